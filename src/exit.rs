@@ -51,13 +51,13 @@ pub(crate) fn code(result: Result<(), Failure>) -> ExitCode {
         // A closed pipe (`| head`) is not an error.
         let _ = crate::cli::print(text);
     } else {
-        eprintln!("holdfast: {}", shown(text));
+        eprintln!("holdfast: {}", format_failure(text));
     }
     ExitCode::from(code)
 }
 
 /// Joins the message into one line, followed by the detail lines.
-fn shown(text: &str) -> String {
+fn format_failure(text: &str) -> String {
     let (details, message): (Vec<&str>, Vec<&str>) =
         text.lines().filter(|l| !l.trim().is_empty()).partition(|l| l.starts_with(DETAIL));
     let message: Vec<&str> = message.into_iter().map(str::trim).collect();
@@ -88,8 +88,8 @@ mod tests {
 
     #[test]
     fn one_line_and_details() {
-        assert_eq!(shown("a\n b\n\nc"), "a b c");
-        assert_eq!(shown("a\rb\x1b[2J\n  c\x07"), "a\\rb\\u001b[2J\n  c\\u0007");
-        assert_eq!(shown("a\n  wanted: x\n  next: y\n"), "a\n  wanted: x\n  next: y");
+        assert_eq!(format_failure("a\n b\n\nc"), "a b c");
+        assert_eq!(format_failure("a\rb\x1b[2J\n  c\x07"), "a\\rb\\u001b[2J\n  c\\u0007");
+        assert_eq!(format_failure("a\n  wanted: x\n  next: y\n"), "a\n  wanted: x\n  next: y");
     }
 }

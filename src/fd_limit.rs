@@ -6,14 +6,14 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 pub(crate) fn raise_limit() -> u64 {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let wanted = Rlimit { current: maximum, maximum };
-    let held = match setrlimit(Resource::Nofile, wanted) {
+    let limit = match setrlimit(Resource::Nofile, wanted) {
         Ok(()) => maximum,
         Err(error) => {
             tracing::debug!(%error, "cannot raise the open file limit");
             current
         }
     };
-    held.unwrap_or(u64::MAX)
+    limit.unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

@@ -115,9 +115,9 @@ impl Sources {
         lookup: &impl Fn(&str) -> Option<std::ffi::OsString>,
     ) -> Result<Option<(String, toml::Table)>, Failure> {
         let mut path = self.environment(CONFIG_FLAG, lookup)?;
-        for (place, argument) in self.argv.iter().enumerate() {
+        for (index, argument) in self.argv.iter().enumerate() {
             if argument == "--config" {
-                path = self.argv.get(place + 1).cloned();
+                path = self.argv.get(index + 1).cloned();
             } else if let Some(value) = argument.strip_prefix("--config=") {
                 path = Some(value.to_owned());
             }
@@ -160,7 +160,7 @@ impl Sources {
             };
             let key = [name.to_owned(), name.replace('-', "_")].into_iter();
             let in_file = key.filter_map(|key| table.remove(&key).map(|value| (key, value))).last();
-            if self.stands_in_argv(name) {
+            if self.is_in_argv(name) {
                 continue;
             }
             if let Some(value) = self.environment(name, lookup)? {
@@ -187,7 +187,7 @@ impl Sources {
         }
     }
 
-    fn stands_in_argv(&self, name: &str) -> bool {
+    fn is_in_argv(&self, name: &str) -> bool {
         self.argv.iter().any(|argument| {
             let given = argument.strip_prefix("--").map(|rest| rest.split('=').next());
             given == Some(Some(name))
@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_one_line_that_says_where() {
+    fn errors_are_one_line_with_their_source() {
         for (argv, environment, file, expected) in [
             (vec!["--id", "x"], vec![], None, "invalid value 'x' for '--id <ID>'"),
             (vec![], vec![], None, "--id <ID>"),

@@ -11,10 +11,10 @@ use std::{env, fs};
 use rustix::thread::{disable_transparent_huge_pages, transparent_huge_pages_are_disabled};
 
 /// Anonymous memory, in KiB, above which a master enables huge pages.
-const GROWN_KIB: u64 = 16 << 10;
+const THRESHOLD_KIB: u64 = 16 << 10;
 
 /// Interval between memory checks.
-const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Makes mimalloc release memory only in whole huge pages. Otherwise it splits them, and after some
 /// minutes of load only a third remain.
@@ -22,16 +22,16 @@ const WHOLE_PAGES: (&str, &str) = ("MIMALLOC_ALLOW_THP", "2");
 
 /// A page size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Pages {
+pub(crate) enum PageSize {
     /// Ordinary pages.
     Small,
     /// Transparent huge pages, where the kernel grants them.
     Large,
 }
 
-impl Pages {
+impl PageSize {
     /// Applies the setting to memory touched from now on and to child processes.
-    pub(crate) fn take(self) {
+    pub(crate) fn apply(self) {
         // Old kernels lack this option; a small process then uses more memory.
         let _is_known = disable_transparent_huge_pages(self == Self::Small);
     }
@@ -40,15 +40,15 @@ impl Pages {
 /// Disables huge pages and re-executes the program, because the allocator has already touched two
 /// huge pages before `main` (a sixth of an idle master). `later` is the page size that the process
 /// may switch to.
-pub(crate) fn begin_small(later: Pages) {
+pub(crate) fn begin_small(later: PageSize) {
     let is_small = || transparent_huge_pages_are_disabled() == Ok(true);
     if is_small() {
         return;
     }
-    Pages::Small.take();
+    PageSize::Small.apply();
     let mut argv = env::args_os();
     if let (true, Ok(program), Some(name)) = (is_small(), env::current_exe(), argv.next()) {
-        let is_ours = later == Pages::Large && env::var_os(WHOLE_PAGES.0).is_none();
+        let is_ours = later == PageSize::Large && env::var_os(WHOLE_PAGES.0).is_none();
         let setting = is_ours.then_some(WHOLE_PAGES);
         // If exec fails, continue in the current image.
         let _error = Command::new(program).arg0(name).args(argv).envs(setting).exec();
@@ -56,12 +56,12 @@ pub(crate) fn begin_small(later: Pages) {
 }
 
 /// Enables huge pages once the process has grown, or if its size cannot be read.
-pub(crate) async fn follow_growth() {
-    let mut looks = tokio::time::interval(LOOK_INTERVAL);
-    while kibibytes("self", "RssAnon").is_ok_and(|own| own < GROWN_KIB) {
-        looks.tick().await;
+pub(crate) async fn enable_when_grown() {
+    let mut ticks = tokio::time::interval(POLL_INTERVAL);
+    while kibibytes("self", "RssAnon").is_ok_and(|own| own < THRESHOLD_KIB) {
+        ticks.tick().await;
     }
-    Pages::Large.take();
+    PageSize::Large.apply();
 }
 
 /// Reads a memory field, in KiB, from `/proc/<process>/status`.

@@ -13,7 +13,7 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::exit::Failure;
 use crate::flags::{Origins, Process};
-use crate::huge_pages::Pages;
+use crate::huge_pages::PageSize;
 
 mod bench;
 mod cli;
@@ -56,7 +56,7 @@ const SUPERVISE: &str = "supervise";
 fn main() -> ExitCode {
     if std::env::args_os().nth(1).is_some_and(|word| word == SUPERVISE) {
         // Tasks must not inherit the agent's huge page setting.
-        Pages::Large.take();
+        PageSize::Large.apply();
         return agent::supervise();
     }
     telemetry::abort_on_panic();
@@ -69,7 +69,7 @@ fn run() -> Result<(), Failure> {
     match argv.first().map(String::as_str) {
         Some("master") => master(rest),
         Some("agent") if !cli::is_agent_command(rest) => agent(rest),
-        Some(cli::ASK) => cli::complete(rest),
+        Some(cli::COMPLETE_COMMAND) => cli::complete(rest),
         Some("dev") => {
             telemetry::start("warn")?;
             runtime(Builder::new_current_thread().enable_all())?.block_on(dev::run(rest))
@@ -91,7 +91,7 @@ fn run() -> Result<(), Failure> {
 }
 
 fn master(argv: &[String]) -> Result<(), Failure> {
-    huge_pages::begin_small(Pages::Large);
+    huge_pages::begin_small(PageSize::Large);
     let (flags, origins) = MASTER.parse::<master::config::Flags>(argv)?;
     let config = flags.into_config().map_err(|error| usage("master", &origins, error))?;
     let filter = telemetry::start(&telemetry::server_default())?;
@@ -108,14 +108,14 @@ fn master(argv: &[String]) -> Result<(), Failure> {
     let verbosity = config.verbosity.clone();
     let runtime = runtime(&mut Builder::new_multi_thread())?;
     runtime.spawn(verbosity.follow(move |level| filter.raise(level)));
-    runtime.spawn(huge_pages::follow_growth());
+    runtime.spawn(huge_pages::enable_when_grown());
     runtime
         .block_on(master::run(config))
         .map_err(|error| Failure::Refused(format!("master: {}", exit::chain(error))))
 }
 
 fn agent(argv: &[String]) -> Result<(), Failure> {
-    huge_pages::begin_small(Pages::Small);
+    huge_pages::begin_small(PageSize::Small);
     let (flags, origins) = AGENT.parse::<agent::config::Flags>(argv)?;
     let config = flags.into_config().map_err(|error| usage("agent", &origins, error))?;
     let filter = telemetry::start(&telemetry::server_default())?;

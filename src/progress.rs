@@ -13,7 +13,7 @@ use crossterm::terminal::{Clear, ClearType};
 use crate::cli::output::escape;
 
 /// Delay before the line appears.
-const PATIENCE: Duration = Duration::from_millis(500);
+const INITIAL_DELAY: Duration = Duration::from_millis(500);
 /// Fallback terminal width.
 const COLUMNS: u16 = 80;
 /// Redraw interval.
@@ -25,44 +25,44 @@ static IS_DRAWN: Mutex<bool> = Mutex::new(false);
 /// Shows a progress line until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Progress {
-    teller: Option<(Sender<String>, JoinHandle<()>)>,
+    drawer: Option<(Sender<String>, JoinHandle<()>)>,
 }
 
 impl Progress {
     /// Starts showing `text`, followed by the elapsed time.
     pub(crate) fn begin(text: impl Into<String>) -> Self {
         let text = text.into();
-        let teller = io::stderr().is_terminal().then(|| {
-            let (say, said) = mpsc::channel();
-            (say, thread::spawn(move || tell(text, &said)))
+        let drawer = io::stderr().is_terminal().then(|| {
+            let (sender, receiver) = mpsc::channel();
+            (sender, thread::spawn(move || draw_loop(text, &receiver)))
         });
-        Self { teller }
+        Self { drawer }
     }
 
     /// Replaces the text.
-    pub(crate) fn say(&self, text: impl FnOnce() -> String) {
-        if let Some((say, _)) = &self.teller {
+    pub(crate) fn set_text(&self, text: impl FnOnce() -> String) {
+        if let Some((sender, _)) = &self.drawer {
             // The receiver lives as long as `self`.
-            let _ = say.send(text());
+            let _ = sender.send(text());
         }
     }
 }
 
 impl Drop for Progress {
     fn drop(&mut self) {
-        let Some((say, thread)) = self.teller.take() else { return };
-        drop(say);
+        let Some((sender, thread)) = self.drawer.take() else { return };
+        drop(sender);
         // The thread does not panic.
         let _ = thread.join();
     }
 }
 
 /// Redraws the line until the sender is dropped.
-fn tell(mut text: String, said: &Receiver<String>) {
+fn draw_loop(mut text: String, receiver: &Receiver<String>) {
     let begun = Instant::now();
-    let mut next = begun + PATIENCE;
+    let mut next = begun + INITIAL_DELAY;
     loop {
-        match said.recv_timeout(next.saturating_duration_since(Instant::now())) {
+        match receiver.recv_timeout(next.saturating_duration_since(Instant::now())) {
             Ok(newer) => text = newer,
             Err(RecvTimeoutError::Disconnected) => break,
             Err(RecvTimeoutError::Timeout) => {
@@ -70,23 +70,23 @@ fn tell(mut text: String, said: &Receiver<String>) {
                 let columns = crossterm::terminal::size().map_or(0, |(columns, _)| columns);
                 let columns = if columns == 0 { COLUMNS } else { columns };
                 let line = line(&text, begun.elapsed(), columns.into());
-                let mut is_drawn = hold();
+                let mut is_drawn = lock();
                 *is_drawn = write!(io::stderr(), "{}{line}", cleared()).is_ok();
                 next = Instant::now() + INTERVAL;
             }
         }
     }
-    clear(&mut hold());
+    clear(&mut lock());
 }
 
 /// Formats the line to fit the terminal, since a wrapped line could not be cleared.
 fn line(text: &str, elapsed: Duration, columns: usize) -> String {
     let time = format!(" ({} s)", elapsed.as_secs());
-    let room = columns.saturating_sub(time.len() + 1);
+    let width = columns.saturating_sub(time.len() + 1);
     let text = escape::line(text.lines().next().unwrap_or_default());
-    let text: String = match text.chars().count() <= room {
+    let text: String = match text.chars().count() <= width {
         true => text,
-        false => text.chars().take(room.saturating_sub(1)).chain(['…']).collect(),
+        false => text.chars().take(width.saturating_sub(1)).chain(['…']).collect(),
     };
     text + &time
 }
@@ -95,7 +95,7 @@ fn cleared() -> String {
     format!("{}{}", MoveToColumn(0), Clear(ClearType::CurrentLine))
 }
 
-fn hold() -> MutexGuard<'static, bool> {
+fn lock() -> MutexGuard<'static, bool> {
     IS_DRAWN.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -108,7 +108,7 @@ fn clear(is_drawn: &mut bool) {
 
 /// Clears the progress line and runs `write`, whose output then appears above it.
 pub(crate) fn above<T>(write: impl FnOnce() -> T) -> T {
-    let mut is_drawn = hold();
+    let mut is_drawn = lock();
     clear(&mut is_drawn);
     write()
 }

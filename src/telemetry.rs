@@ -24,7 +24,7 @@ const FORMAT_VARIABLE: &str = "HOLDFAST_LOG_FORMAT";
 
 /// The crates whose verbosity can be raised at run time. Libraries are excluded because they may
 /// log client secrets.
-const PARTS: [&str; 6] = ["holdfast", "master", "agent", "raft", "edge", "tls"];
+const CRATES: [&str; 6] = ["holdfast", "master", "agent", "raft", "edge", "tls"];
 
 /// A log filter that can be changed at run time.
 pub(crate) struct Filter {
@@ -41,7 +41,7 @@ impl Filter {
         let mut directives = self.directives.clone();
         if level > self.level {
             let word = if level == 1 { "debug" } else { "trace" };
-            directives.extend(PARTS.map(|part| format!(",{part}={word}")));
+            directives.extend(CRATES.map(|part| format!(",{part}={word}")));
         }
         if let Err(error) = self.handle.reload(EnvFilter::new(directives)) {
             tracing::warn!(%error, "cannot change the log level");

@@ -54,8 +54,8 @@ struct Master {
     term: u64,
     elected: watch::Receiver<bool>,
     /// Signals each session attempt made before the election.
-    asked: mpsc::UnboundedSender<()>,
-    heard: mpsc::UnboundedSender<(AgentMessage, Replies)>,
+    early_attempts: mpsc::UnboundedSender<()>,
+    received: mpsc::UnboundedSender<(AgentMessage, Replies)>,
 }
 
 #[tonic::async_trait]
@@ -67,11 +67,11 @@ impl AgentService for Master {
         request: Request<Streaming<AgentEnvelope>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
         if !*self.elected.borrow() {
-            self.asked.send(()).unwrap();
+            self.early_attempts.send(()).unwrap();
             return Err(Status::unavailable("no leader elected"));
         }
         let (replies, outgoing) = mpsc::channel(4_096);
-        let (heard, term) = (self.heard.clone(), self.term);
+        let (received, term) = (self.received.clone(), self.term);
         let mut incoming = request.into_inner();
         tokio::spawn(async move {
             while let Some(Ok(envelope)) = incoming.next().await {
@@ -84,7 +84,7 @@ impl AgentService for Master {
                     };
                     replies.send(Ok(envelope_of(term, &welcome))).await.unwrap();
                 }
-                if heard.send((message, replies.clone())).is_err() {
+                if received.send((message, replies.clone())).is_err() {
                     return;
                 }
             }
@@ -100,19 +100,19 @@ fn envelope_of(term: u64, message: &MasterMessage) -> MasterEnvelope {
 }
 
 /// A listening mock master and the messages it has received.
-struct Running {
+struct MockMaster {
     address: SocketAddr,
     term: u64,
     elected: watch::Sender<bool>,
-    asked: mpsc::UnboundedReceiver<()>,
-    heard: mpsc::UnboundedReceiver<(AgentMessage, Replies)>,
+    early_attempts: mpsc::UnboundedReceiver<()>,
+    received: mpsc::UnboundedReceiver<(AgentMessage, Replies)>,
     replies: Option<Replies>,
     /// Last order reported.
     upto: Seq,
     server: JoinHandle<()>,
 }
 
-impl Running {
+impl MockMaster {
     async fn start(term: u64, address: SocketAddr) -> Self {
         let master = Self::follow(term, address).await;
         master.elected.send_replace(true);
@@ -123,10 +123,11 @@ impl Running {
     async fn follow(term: u64, address: SocketAddr) -> Self {
         let listener = TcpListener::bind(address).await.unwrap();
         let address = listener.local_addr().unwrap();
-        let (heard_tx, heard) = mpsc::unbounded_channel();
+        let (heard_tx, received) = mpsc::unbounded_channel();
         let (elected, elected_rx) = watch::channel(false);
-        let (asked_tx, asked) = mpsc::unbounded_channel();
-        let master = Master { term, elected: elected_rx, asked: asked_tx, heard: heard_tx };
+        let (asked_tx, early_attempts) = mpsc::unbounded_channel();
+        let master =
+            Master { term, elected: elected_rx, early_attempts: asked_tx, received: heard_tx };
         let service = AgentServiceServer::new(master)
             .max_decoding_message_size(64 << 20)
             .max_encoding_message_size(64 << 20);
@@ -135,11 +136,11 @@ impl Running {
             Server::builder().add_service(service).serve_with_incoming(incoming).await.unwrap();
         });
         let (replies, upto) = (None, Seq(0));
-        Self { address, term, elected, asked, heard, replies, upto, server }
+        Self { address, term, elected, early_attempts, received, replies, upto, server }
     }
 
     async fn next(&mut self) -> AgentMessage {
-        let (message, replies) = self.heard.recv().await.unwrap();
+        let (message, replies) = self.received.recv().await.unwrap();
         self.replies = Some(replies);
         message
     }
@@ -150,7 +151,7 @@ impl Running {
             }
         }
     }
-    async fn say(&self, message: MasterMessage) {
+    async fn send(&self, message: MasterMessage) {
         let replies = self.replies.as_ref().unwrap();
         replies.send(Ok(envelope_of(self.term, &message))).await.unwrap();
     }
@@ -159,7 +160,7 @@ impl Running {
         while self.upto < seq {
             if let AgentMessage::Report { upto, exceptions } = self.next().await {
                 assert!(exceptions.is_empty(), "{exceptions:?}");
-                self.say(MasterMessage::Acknowledge { upto }).await;
+                self.send(MasterMessage::Acknowledge { upto }).await;
                 self.upto = self.upto.max(upto);
             }
         }
@@ -225,7 +226,7 @@ fn create(seq: u64) -> Order {
 }
 
 struct Bench {
-    master: Running,
+    master: MockMaster,
     agent: Process,
     work_dir: PathBuf,
     seq: u64,
@@ -233,7 +234,7 @@ struct Bench {
 
 impl Bench {
     async fn start(work_dir: PathBuf) -> Self {
-        let mut master = Running::start(1, "127.0.0.1:0".parse().unwrap()).await;
+        let mut master = MockMaster::start(1, "127.0.0.1:0".parse().unwrap()).await;
         let agent = Process::start(&work_dir, &[master.address]);
         let seq = master.registered().await.0;
         Self { master, agent, work_dir, seq }
@@ -248,7 +249,7 @@ impl Bench {
     async fn fill(&mut self, count: u64, make: impl Fn(u64) -> Order) {
         for orders in self.orders(count, make).chunks(FILL) {
             let last = orders.last().unwrap().seq;
-            self.master.say(MasterMessage::Orders(orders.to_vec())).await;
+            self.master.send(MasterMessage::Orders(orders.to_vec())).await;
             self.master.reported(last).await;
         }
     }
@@ -257,13 +258,13 @@ impl Bench {
     async fn measure(&mut self, name: &str, size: usize, window: usize) {
         let held = self.seq;
         let orders = self.orders(ORDERS, reserve);
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let mut longest = Duration::ZERO;
         let messages: Vec<&[Order]> = orders.chunks(size).collect();
         let ends: Vec<Seq> = messages.iter().map(|orders| orders.last().unwrap().seq).collect();
         let mut reported = 0;
         for (n, orders) in messages.iter().enumerate() {
-            self.master.say(MasterMessage::Orders(orders.to_vec())).await;
+            self.master.send(MasterMessage::Orders(orders.to_vec())).await;
             if n + 1 - reported >= window {
                 let waited = Instant::now();
                 self.master.reported(ends[reported]).await;
@@ -272,18 +273,18 @@ impl Bench {
             }
         }
         self.master.reported(*ends.last().unwrap()).await;
-        let rate = ORDERS as f64 / begun.elapsed().as_secs_f64();
+        let rate = ORDERS as f64 / started_at.elapsed().as_secs_f64();
         println!("{held:>8} held  {name:<34} {rate:>9.0} orders/s, longest wait {longest:?}");
     }
 
     /// Kills the process and waits until it is registered again.
     async fn restart(&mut self) -> Duration {
         let address = self.master.address;
-        let begun = Instant::now();
+        let started_at = Instant::now();
         self.agent = Process::start_after(&mut self.agent, &self.work_dir, address);
         let applied = self.master.registered().await;
         assert_eq!(applied, Seq(self.seq));
-        begun.elapsed()
+        started_at.elapsed()
     }
 }
 
@@ -321,9 +322,9 @@ async fn restart(folder: &Path) {
         order(seq, Operation::Reserve { resources, source: Vec::new() })
     };
     bench.fill(1, disk).await;
-    let begun = Instant::now();
+    let started_at = Instant::now();
     bench.fill(VOLUMES, create).await;
-    println!("{VOLUMES:>8} volumes made in {:?}", begun.elapsed());
+    println!("{VOLUMES:>8} volumes made in {:?}", started_at.elapsed());
     for _ in 0..3 {
         let took = bench.restart().await;
         println!("{VOLUMES:>8} volumes and reservations: killed and registered again in {took:?}");
@@ -335,7 +336,7 @@ async fn restart(folder: &Path) {
 async fn failover(folder: &Path) {
     let free = || async { TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap() };
     let addresses = [free().await, free().await, free().await];
-    let mut master = Running::start(1, addresses[0]).await;
+    let mut master = MockMaster::start(1, addresses[0]).await;
     let _agent = Process::start(&folder.join("failover"), &addresses);
     master.registered().await;
     let mut found = Vec::new();
@@ -345,12 +346,12 @@ async fn failover(folder: &Path) {
         assert!(gone.is_ok(), "the session was open");
         drop(master);
         let at = usize::try_from(n).unwrap() % addresses.len();
-        master = Running::follow(n + 1, addresses[at]).await;
-        master.asked.recv().await.unwrap();
+        master = MockMaster::follow(n + 1, addresses[at]).await;
+        master.early_attempts.recv().await.unwrap();
         master.elected.send_replace(true);
-        let begun = Instant::now();
+        let started_at = Instant::now();
         master.registered().await;
-        found.push(begun.elapsed());
+        found.push(started_at.elapsed());
     }
     found.sort();
     let half = found[found.len() / 2];

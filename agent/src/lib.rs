@@ -40,22 +40,23 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::{info, warn};
 
-use resources::operation::conversion::Incompatible;
+use resources::operation::conversion::CheckpointMismatch;
 
 use self::exec::runner;
 use self::startup::duplicate;
 use self::startup::recovery;
 use self::storage::checkpoint;
 pub use crate::config::{Config, ConfigError, Flags};
-pub use crate::core::event::Attempt;
+pub use crate::core::event::CreateSource;
 pub use crate::driver::emulated::{
-    Directories, Held, Home, Place, ProcessEvent, Processes, Told, emulate,
+    CheckpointSummary, Directories, EmulatedAgent, EmulatedEvent, ProcessEvent, Processes,
+    SimulatedMachine, emulate,
 };
 use crate::driver::{Driver, Handle, State};
-use crate::exec::runner::Program;
+use crate::exec::runner::SupervisorCommand;
 pub use crate::exec::supervisor::supervise;
 use crate::session::Stop;
-pub use crate::session::{Lines, Wire};
+pub use crate::session::{ConnectionPool, Transport};
 pub use crate::startup::disks::Conflict;
 use crate::startup::progress::Progress;
 pub use crate::startup::reconfiguration::Difference;
@@ -66,9 +67,9 @@ const SIGUSR1: &str = "SIGUSR1";
 /// Time limit for a graceful shutdown, and for killing the tasks of an agent that was marked gone.
 const RETIRE_TIMEOUT: Duration = Duration::from_secs(14);
 /// How long to wait for final status acknowledgements after the last executor has exited.
-const LAST_WORDS: Duration = Duration::from_secs(1);
+const FINAL_ACK_TIMEOUT: Duration = Duration::from_secs(1);
 /// The part of `RETIRE_TIMEOUT` that is reserved for unregistering.
-const FAREWELL: Duration = Duration::from_secs(2);
+const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A fatal error. The process prints it and exits with status 1.
 #[derive(Debug, Error)]
@@ -137,7 +138,7 @@ pub enum RunError {
         /// The path of the checkpoint.
         path: String,
         /// The reservation or volume that does not fit.
-        source: Incompatible,
+        source: CheckpointMismatch,
         /// The resources of the last start.
         earlier: String,
     },
@@ -183,11 +184,11 @@ impl From<checkpoint::OpenError> for RunError {
 pub fn run(config: Config) -> BoxFuture<'static, Result<(), RunError>> {
     // A future is compiled in the crate that polls it, with everything it spawns. Boxing compiles
     // it here and avoids a second copy of that code in the caller.
-    Box::pin(live(config))
+    Box::pin(run_agent(config))
 }
 
-async fn live(config: Config) -> Result<(), RunError> {
-    for flag in &config.not_in_force {
+async fn run_agent(config: Config) -> Result<(), RunError> {
+    for flag in &config.ignored_flags {
         info!("--{flag} is accepted but ignored");
     }
     let listen = config.listen.to_string();
@@ -220,7 +221,7 @@ async fn live(config: Config) -> Result<(), RunError> {
         verbosity: config.verbosity.clone(),
     });
     let identity = config.identity.clone();
-    let serving = identity.as_ref().filter(|own| own.serves).map(|own| own.tls.clone());
+    let serving = identity.as_ref().filter(|own| own.serves_https).map(|own| own.tls.clone());
     let server = tokio::spawn(http::serve(listener, serving, server, stopped.clone()));
     let mut renewals = JoinSet::new();
     if let Some(identity) = identity {
@@ -264,7 +265,7 @@ async fn serve_orders(
         // reached it.
         recovered.core.executors().for_each(|(name, row)| tokens.admit(name, &row.container));
     }
-    let driver = Driver::start(recovered, Program::own())
+    let driver = Driver::start(recovered, SupervisorCommand::current_exe())
         .map_err(|source| RunError::io(&work_dir, source))?;
     let handle = driver.handle();
     driver_tx.send_replace(Some(handle.clone()));
@@ -273,12 +274,12 @@ async fn serve_orders(
         let handle = handle.clone();
         let identity = config.identity.as_ref().map(|identity| identity.tls.clone());
         tokio::spawn(async move {
-            let lines = identity.map_or_else(Lines::default, Lines::secure);
-            sessions(&config, &lines, rand::random(), handle, stopped).await
+            let pool = identity.map_or_else(ConnectionPool::default, ConnectionPool::with_tls);
+            run_sessions(&config, &pool, rand::random(), handle, stopped).await
         })
     };
     let mut state = handle.state();
-    let mut over = handle.state();
+    let mut retire_state = handle.state();
     let result = tokio::select! {
         name = signals => {
             info!(signal = name, "the agent stops");
@@ -287,7 +288,7 @@ async fn serve_orders(
             }
             Ok(())
         }
-        () = retired(&mut over) => {
+        () = wait_until_retired(&mut retire_state) => {
             info!("cleanup finished: the executors of earlier runs have exited");
             Ok(())
         }
@@ -309,9 +310,9 @@ async fn serve_orders(
 }
 
 /// Waits for recovery to finish, then runs the session loop.
-async fn sessions(
+async fn run_sessions(
     config: &Config,
-    lines: &Lines,
+    pool: &ConnectionPool,
     seed: u64,
     handle: Handle,
     mut stopped: watch::Receiver<bool>,
@@ -325,22 +326,22 @@ async fn sessions(
         }
         _ = stopped.wait_for(|is_stopped| *is_stopped) => return Ok(()),
     }
-    session::run(config, lines, seed, handle, stopped).await
+    session::run(config, pool, seed, handle, stopped).await
 }
 
 async fn exit_reason(state: &mut watch::Receiver<State>) -> String {
-    let is_last = |state: &State| matches!(state, State::Exit(_) | State::Doomed(_));
+    let is_last = |state: &State| matches!(state, State::Exit(_) | State::Removed(_));
     let last = state.wait_for(is_last).await.map(|state| state.clone());
     match last {
         Ok(State::Exit(reason)) => reason,
-        Ok(State::Doomed(reason)) => {
-            let is_over = |state: &State| matches!(state, State::Exit(_));
-            if timeout(RETIRE_TIMEOUT, state.wait_for(is_over)).await.is_err() {
+        Ok(State::Removed(reason)) => {
+            let has_exited = |state: &State| matches!(state, State::Exit(_));
+            if timeout(RETIRE_TIMEOUT, state.wait_for(has_exited)).await.is_err() {
                 warn!("timed out waiting for executors to exit");
             }
             reason
         }
-        Ok(State::Recovering | State::Ready | State::Retired | State::Left) | Err(_) => {
+        Ok(State::Recovering | State::Ready | State::Retired | State::Unregistered) | Err(_) => {
             "the agent's event loop has stopped".to_owned()
         }
     }
@@ -352,24 +353,24 @@ async fn retire(handle: &Handle) {
     let deadline = Instant::now() + RETIRE_TIMEOUT;
     let mut state = handle.state();
     handle.retire().await;
-    if timeout_at(deadline - FAREWELL, retired(&mut state)).await.is_err() {
+    if timeout_at(deadline - UNREGISTER_TIMEOUT, wait_until_retired(&mut state)).await.is_err() {
         warn!("timed out waiting for executors to exit");
         return;
     }
     let mut left = handle.state();
-    let mut left = pin!(left.wait_for(|state| *state == State::Left));
-    if timeout(LAST_WORDS, &mut left).await.is_ok() {
+    let mut left = pin!(left.wait_for(|state| *state == State::Unregistered));
+    if timeout(FINAL_ACK_TIMEOUT, &mut left).await.is_ok() {
         return;
     }
-    handle.part().await;
+    handle.unregister().await;
     if timeout_at(deadline, &mut left).await.is_err() {
         warn!("timed out unregistering; the masters treat this agent as lost until it returns");
     }
 }
 
 /// Waits until all executors have exited after a shutdown or cleanup request.
-async fn retired(state: &mut watch::Receiver<State>) {
-    let is_retired = |state: &State| matches!(state, State::Retired | State::Left);
+async fn wait_until_retired(state: &mut watch::Receiver<State>) {
+    let is_retired = |state: &State| matches!(state, State::Retired | State::Unregistered);
     if state.wait_for(is_retired).await.is_err() {
         // `exit_reason` reports that the driver has stopped.
         std::future::pending::<()>().await;

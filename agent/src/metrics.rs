@@ -10,8 +10,8 @@ use resources::set::Resources;
 use resources::task::TaskState;
 
 use crate::driver::View;
-use crate::exec::runner::disk_usage::Used;
-use crate::exec::runner::process::taken;
+use crate::exec::runner::disk_usage::VolumeUsage;
+use crate::exec::runner::process::usage;
 use crate::startup::progress::Progress;
 
 /// Resources whose totals are metrics.
@@ -38,7 +38,7 @@ pub(crate) struct Counters {
 
 impl Counters {
     /// Counts a task that ended in `state`.
-    pub(crate) fn ended(&mut self, state: TaskState) {
+    pub(crate) fn record_task_end(&mut self, state: TaskState) {
         let position = TaskState::ALL.iter().position(|known| *known == state);
         if let Some(count) = position.and_then(|position| self.tasks_ended.get_mut(position)) {
             *count += 1;
@@ -99,7 +99,7 @@ fn samples(uptime: Duration, progress: &Progress, view: Option<&View>) -> Vec<Sa
         })
         .mesos("slave/recovery_errors"),
     ];
-    samples.extend(taken(std::process::id()).into_iter().flat_map(|(_, own)| {
+    samples.extend(usage(std::process::id()).into_iter().flat_map(|(_, own)| {
         let help = "Processor time of this process, without its executors.";
         let seconds = (own.user + own.system).as_secs_f64();
         let seconds = gauge("process_cpu_seconds_total", help, seconds);
@@ -205,7 +205,7 @@ fn tasks(view: &View) -> Vec<Sample> {
 
 /// Returns the volume usage metrics from the latest measurement.
 fn volumes(view: &View) -> Vec<Sample> {
-    let sum = |of: fn(&Used) -> u64| number(view.disk.values().map(of).sum());
+    let sum = |of: fn(&VolumeUsage) -> u64| number(view.disk.values().map(of).sum());
     vec![
         gauge(
             "agent_volumes_used_bytes",

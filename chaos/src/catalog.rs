@@ -131,7 +131,7 @@ impl Drill {
 
     /// Describes the fault that the drill injects.
     #[must_use]
-    pub const fn breaks(self) -> &'static str {
+    pub const fn description(self) -> &'static str {
         match self {
             Self::Storm => "Process, network and port faults, in sequence and overlapping",
             Self::Partitions => "Partitions between masters, agents and clients, for up to 30 s",
@@ -174,7 +174,7 @@ impl Drill {
     /// Returns whether `all` includes the drill. Drills whose results depend on the machine's speed
     /// are excluded.
     #[must_use]
-    pub fn is_one_of_all(self) -> bool {
+    pub fn is_in_all(self) -> bool {
         !matches!(self, Self::QuietLeader | Self::LargeState)
     }
 
@@ -193,16 +193,16 @@ impl Drill {
     /// # Errors
     /// Fails if the drill cannot start, for example because no cluster is running.
     pub async fn run(self, plan: &Plan) -> anyhow::Result<Result> {
-        let weather = match self {
-            Self::Storm => storm::Weather::Storm,
-            Self::Partitions => storm::Weather::Partitions,
-            Self::KillStorm => storm::Weather::Kills,
-            Self::LeaderHunt => storm::Weather::Hunt,
+        let fault_mix = match self {
+            Self::Storm => storm::FaultMix::Storm,
+            Self::Partitions => storm::FaultMix::Partitions,
+            Self::KillStorm => storm::FaultMix::Kills,
+            Self::LeaderHunt => storm::FaultMix::Hunt,
             _ => return self.run_rounds(plan).await,
         };
         let Plan { dir, time, record, .. } = plan.clone();
-        let options = storm::Options { dir, time, seed: Some(plan.seed), weather, record };
-        Ok(on_agents(storm::run(options).await?))
+        let options = storm::Options { dir, time, seed: Some(plan.seed), fault_mix, record };
+        Ok(from_report(storm::run(options).await?))
     }
 
     async fn run_rounds(self, plan: &Plan) -> anyhow::Result<Result> {
@@ -257,15 +257,15 @@ impl Drill {
                     skipped: Vec::new(),
                 }
             }
-            Self::LargeState => on_agents(large_state::run(agents, plan.time).await?),
-            Self::AgentKill => on_agents(agent_kill::run(agents).await?),
-            Self::AgentReboot => on_agents(agent_reboot::run(agents).await?),
-            Self::AgentPartition => on_agents(agent_partition::run(agents).await?),
-            Self::StaleCheckpoint => on_agents(stale_checkpoint::run(agents).await?),
-            Self::MastersWiped => on_agents(masters_wiped::run(agents).await?),
-            Self::DiskFull => on_agents(disk_full::run(agents).await?),
-            Self::DroppedPackets => on_agents(dropped_packets::run(agents).await?),
-            Self::LostAnswers => on_agents(lost_answers::run(agents).await?),
+            Self::LargeState => from_report(large_state::run(agents, plan.time).await?),
+            Self::AgentKill => from_report(agent_kill::run(agents).await?),
+            Self::AgentReboot => from_report(agent_reboot::run(agents).await?),
+            Self::AgentPartition => from_report(agent_partition::run(agents).await?),
+            Self::StaleCheckpoint => from_report(stale_checkpoint::run(agents).await?),
+            Self::MastersWiped => from_report(masters_wiped::run(agents).await?),
+            Self::DiskFull => from_report(disk_full::run(agents).await?),
+            Self::DroppedPackets => from_report(dropped_packets::run(agents).await?),
+            Self::LostAnswers => from_report(lost_answers::run(agents).await?),
             Self::Storm | Self::Partitions | Self::KillStorm | Self::LeaderHunt => {
                 Result::default()
             }
@@ -273,7 +273,7 @@ impl Drill {
     }
 }
 
-fn on_agents(report: outcome::Report) -> Result {
+fn from_report(report: outcome::Report) -> Result {
     Result {
         rounds: report.rounds.len(),
         operations: report.rounds.iter().map(|round| round.accepted + round.calls).sum(),
@@ -287,7 +287,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_found_again() {
+    fn names_round_trip() {
         for drill in Drill::ALL {
             assert_eq!(Drill::parse(drill.name()), Some(drill));
         }

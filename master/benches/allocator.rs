@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use criterion::{BenchmarkId, Criterion};
-use master::allocator::agents::Given;
-use master::allocator::types::{AgentResources, FrameworkView, Standing};
+use master::allocator::agents::Offered;
+use master::allocator::types::{Activity, AgentResources, FrameworkView};
 use master::allocator::{Allocation, Allocator, Settings};
 use resources::format::parse;
 use resources::set::Resources;
@@ -19,7 +19,7 @@ use rustix::time::{ClockId, clock_gettime};
 struct Cluster {
     allocator: Allocator,
     now: Timestamp,
-    given: Vec<Allocation>,
+    allocations: Vec<Allocation>,
 }
 
 impl Cluster {
@@ -32,33 +32,33 @@ impl Cluster {
             let role = Role::parse(format!("role-{}", number % roles)).unwrap();
             let view = FrameworkView { roles: [role].into(), ..FrameworkView::default() };
             allocator.framework_changed(&framework_id, view);
-            allocator.framework_standing(&framework_id, Standing::Active);
+            allocator.set_framework_activity(&framework_id, Activity::Active);
         }
         let total = total(reserved);
         for number in 0..agents {
             let agent_id = AgentId::parse(format!("c-S{number}")).unwrap();
             let resources = AgentResources { total: total.clone(), ..AgentResources::default() };
             allocator.agent_resources(&agent_id, resources);
-            allocator.agent_standing(&agent_id, Standing::Active);
+            allocator.set_agent_activity(&agent_id, Activity::Active);
         }
         while allocator.rebuild(1_000) > 0 {}
-        Self { allocator, now: Timestamp::default(), given: Vec::new() }
+        Self { allocator, now: Timestamp::default(), allocations: Vec::new() }
     }
     fn cycle(&mut self) -> Duration {
         self.now = self.now + Duration::from_secs(1);
         let start = Clock::now();
         let given = self.allocator.allocate(self.now);
         let took = start.elapsed();
-        self.given.extend(given);
+        self.allocations.extend(given);
         took
     }
     /// Declines all offers, so that the next cycle allocates the whole cluster.
     fn decline_all(&mut self, refuse: Duration) -> usize {
         let mut parts = 0;
-        for allocation in std::mem::take(&mut self.given) {
+        for allocation in std::mem::take(&mut self.allocations) {
             for part in &allocation.parts {
                 parts += 1;
-                let given = Given {
+                let given = Offered {
                     framework_id: &allocation.framework_id,
                     role: &allocation.role,
                     agent_id: &part.agent_id,
@@ -111,9 +111,9 @@ fn one_operation(reserved: usize) -> Duration {
     let times = (0..1_001).map(|_| {
         let part = parse::resources_text("cpus:0.001", &Role::star()).unwrap();
         own.total.subtract_all(&part);
-        let told = own.clone();
+        let updated = own.clone();
         let start = Clock::now();
-        cluster.allocator.agent_resources(&agent_id, told);
+        cluster.allocator.agent_resources(&agent_id, updated);
         start.elapsed()
     });
     median(times.collect())
@@ -193,7 +193,7 @@ fn print_rebuild() {
         for agent_id in slice {
             let resources = AgentResources { total: total.clone(), ..AgentResources::default() };
             cluster.allocator.agent_resources(agent_id, resources);
-            cluster.allocator.agent_standing(agent_id, Standing::Active);
+            cluster.allocator.set_agent_activity(agent_id, Activity::Active);
         }
         cluster.allocator.rebuild(usize::MAX);
         slices.push(start.elapsed());

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use criterion::{BenchmarkId, Criterion, criterion_group, criterion_main};
 use master::machine::Replica;
-use master::state::Frozen;
+use master::state::StateSnapshot;
 use master::state::command::{Command, Response, limits};
 use raft::{Batch, Machine};
 use resources::operation::Operation;
@@ -31,12 +31,12 @@ use sha2::{Digest, Sha256};
 use self::rig::Log;
 
 /// Numbers of existing reservations.
-const SIZES: [u64; 3] = [0, 2_000, MOST];
-const MOST: u64 = 50_000;
+const SIZES: [u64; 3] = [0, 2_000, RESERVATIONS_MAX];
+const RESERVATIONS_MAX: u64 = 50_000;
 /// Step between successive reservations. It is coprime to their number, so all are visited.
 const STRIDE: u64 = 23_757;
 /// Orders per confirmation during setup.
-const REPORTED_AT_ONCE: u64 = 500;
+const CONFIRM_BATCH: u64 = 500;
 
 struct Bench {
     log: Log,
@@ -50,23 +50,25 @@ impl Bench {
     fn new(reservations: u64) -> Self {
         let declared = Resource::plain("cpus", Value::Scalar(Scalar::from_milli(1_000_000)));
         let mut bench = Self { log: Log::new(vec![declared]), orders: 0, rounds: 0 };
-        let is_kept = |number: u64| reservations > 0 && number.is_multiple_of(MOST / reservations);
-        for number in 0..MOST {
+        let is_kept = |number: u64| {
+            reservations > 0 && number.is_multiple_of(RESERVATIONS_MAX / reservations)
+        };
+        for number in 0..RESERVATIONS_MAX {
             bench.operate(Operation::Reserve {
                 resources: vec![reserved(2 * number)],
                 source: Vec::new(),
             });
-            bench.confirm_at_times();
+            bench.confirm_if_due();
         }
-        for number in (0..MOST).filter(|number| !is_kept(*number)) {
+        for number in (0..RESERVATIONS_MAX).filter(|number| !is_kept(*number)) {
             bench.operate(Operation::Unreserve { resources: vec![reserved(2 * number)] });
-            bench.confirm_at_times();
+            bench.confirm_if_due();
         }
         bench.confirm();
-        assert_eq!(bench.held(), reservations);
+        assert_eq!(bench.reservation_count(), reservations);
         // Fill the table of settled operations, so that eviction costs the same in every case.
         while bench.orders < 2 * limits::SETTLED_OPERATIONS_MAX as u64 {
-            bench.round(Touched::Scattered);
+            bench.round(AccessPattern::Scattered);
         }
         bench
     }
@@ -82,25 +84,25 @@ impl Bench {
         self.log.confirm(self.orders);
     }
 
-    fn confirm_at_times(&mut self) {
-        if self.orders.is_multiple_of(REPORTED_AT_ONCE) {
+    fn confirm_if_due(&mut self) {
+        if self.orders.is_multiple_of(CONFIRM_BATCH) {
             self.confirm();
         }
     }
 
-    fn held(&self) -> u64 {
+    fn reservation_count(&self) -> u64 {
         let total = &self.log.state.agent(&rig::agent_id()).unwrap().total;
         total.iter().filter(|resource| resource.is_reserved()).count() as u64
     }
 
     /// Reserves and unreserves once, which keeps the agent's size constant.
-    fn round(&mut self, touched: Touched) {
+    fn round(&mut self, touched: AccessPattern) {
         let number = match touched {
-            Touched::Few => self.rounds % 8 * STRIDE,
-            Touched::Scattered => self.rounds * STRIDE,
+            AccessPattern::Few => self.rounds % 8 * STRIDE,
+            AccessPattern::Scattered => self.rounds * STRIDE,
         };
         self.rounds += 1;
-        let resources = vec![reserved((number % (2 * MOST)) | 1)];
+        let resources = vec![reserved((number % (2 * RESERVATIONS_MAX)) | 1)];
         self.operate(Operation::Reserve { resources: resources.clone(), source: Vec::new() });
         self.confirm();
         self.operate(Operation::Unreserve { resources });
@@ -110,7 +112,7 @@ impl Bench {
 
 /// Selects the reservations that the rounds touch.
 #[derive(Debug, Clone, Copy)]
-enum Touched {
+enum AccessPattern {
     /// The same eight in rotation. They stay in the CPU cache, so this measures the computation.
     Few,
     /// A different one each time. On a large agent, cache misses dominate.
@@ -140,7 +142,7 @@ fn reserve_and_confirm(criterion: &mut Criterion) {
             b.iter_custom(|times| {
                 let start = Instant::now();
                 for _ in 0..times {
-                    bench.round(Touched::Few);
+                    bench.round(AccessPattern::Few);
                 }
                 start.elapsed() / 2
             });
@@ -155,18 +157,18 @@ fn with_readers(criterion: &mut Criterion) {
     group.warm_up_time(Duration::from_secs(1)).measurement_time(Duration::from_secs(3));
     for size in SIZES {
         let mut bench = Bench::new(size);
-        let mut frozen: Frozen = bench.log.state.freeze();
+        let mut snapshot: StateSnapshot = bench.log.state.snapshot();
         group.bench_function(BenchmarkId::from_parameter(size), |b| {
             b.iter_custom(|times| {
                 let start = Instant::now();
                 for _ in 0..times {
-                    bench.round(Touched::Few);
-                    frozen = bench.log.state.freeze();
+                    bench.round(AccessPattern::Few);
+                    snapshot = bench.log.state.snapshot();
                 }
                 start.elapsed() / 2
             });
         });
-        black_box(&frozen);
+        black_box(&snapshot);
     }
     group.finish();
 }
@@ -178,7 +180,7 @@ fn freeze(criterion: &mut Criterion) {
     for size in SIZES {
         let bench = Bench::new(size);
         group.bench_function(BenchmarkId::from_parameter(size), |b| {
-            b.iter(|| black_box(bench.log.state.freeze()));
+            b.iter(|| black_box(bench.log.state.snapshot()));
         });
     }
     group.finish();
@@ -190,7 +192,7 @@ fn ratios(_: &mut Criterion) {
     const SLICES: usize = 100;
     const ROUNDS: u32 = 500;
     let mut benches = SIZES.map(Bench::new);
-    for touched in [Touched::Few, Touched::Scattered] {
+    for touched in [AccessPattern::Few, AccessPattern::Scattered] {
         let mut times = SIZES.map(|_| Vec::new());
         for _ in 0..SLICES {
             for (bench, times) in benches.iter_mut().zip(&mut times) {
@@ -227,11 +229,11 @@ fn follower(_: &mut Criterion) {
             (0..OPERATIONS / at_once).map(|entry| encoded_entry(entry, at_once)).collect();
         let bytes: usize = entries.iter().map(Vec::len).sum();
         let (warm, measured) = entries.split_at(entries.len() / 2);
-        warm.iter().for_each(|entry| follower.take(entry));
-        follower.spent = Spent::default();
-        measured.iter().for_each(|entry| follower.take(entry));
+        warm.iter().for_each(|entry| follower.apply_entry(entry));
+        follower.spent = Timings::default();
+        measured.iter().for_each(|entry| follower.apply_entry(entry));
         let operations = u32::try_from(measured.len() as u64 * at_once).unwrap();
-        let Spent { decoding, applying, digesting } = follower.spent;
+        let Timings { decoding, applying, digesting } = follower.spent;
         let sum = (decoding + applying + digesting) / operations;
         let bytes = bytes as u64 / (entries.len() as u64 * at_once);
         eprintln!(
@@ -249,11 +251,11 @@ struct Follower {
     replica: Replica,
     index: u64,
     digest: [u8; 32],
-    spent: Spent,
+    spent: Timings,
 }
 
 #[derive(Default)]
-struct Spent {
+struct Timings {
     decoding: Duration,
     applying: Duration,
     digesting: Duration,
@@ -262,11 +264,11 @@ struct Spent {
 impl Follower {
     fn prepare(&mut self, declared: Resource) {
         let log = Log::new(vec![declared]);
-        let chunks: Vec<_> = Replica::chunks(&log.state.freeze()).collect();
-        (self.replica, self.index) = (Replica::thaw(chunks.into_iter()).unwrap(), log.index);
+        let chunks: Vec<_> = Replica::chunks(&log.state.snapshot()).collect();
+        (self.replica, self.index) = (Replica::from_chunks(chunks.into_iter()).unwrap(), log.index);
     }
 
-    fn take(&mut self, entry: &[u8]) {
+    fn apply_entry(&mut self, entry: &[u8]) {
         self.index += 1;
         let start = Instant::now();
         let batch: Batch<Command> = rmp_serde::from_slice(entry).unwrap();

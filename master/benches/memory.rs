@@ -49,7 +49,7 @@ fn measure(what: &str, count: u64, make: impl FnOnce()) {
 struct Cluster {
     log: Log,
     /// Number of orders issued to each agent.
-    given: Vec<u64>,
+    order_counts: Vec<u64>,
     operations: u64,
 }
 
@@ -62,7 +62,7 @@ impl Cluster {
         let registration = rig::registration(&format!("checkpoint-{number:016}"), declared());
         let (response, _) = self.log.apply(CommandKind::RegisterAgent(Box::new(registration)));
         assert!(matches!(response, Response::Registered { .. }), "{response}");
-        self.given.push(0);
+        self.order_counts.push(0);
     }
 
     fn operate(&mut self, number: u64, operation: Operation) {
@@ -70,9 +70,9 @@ impl Cluster {
         let id = format!("1-{}", self.operations);
         let (response, _) = self.log.apply(rig::operate(Self::agent(number), &id, operation));
         assert!(matches!(response, Response::Accepted { .. }), "{response}");
-        let given = &mut self.given[usize::try_from(number).unwrap()];
-        *given += 1;
-        let upto = *given;
+        let order_count = &mut self.order_counts[usize::try_from(number).unwrap()];
+        *order_count += 1;
+        let upto = *order_count;
         self.log.apply(rig::confirm(Self::agent(number), upto));
     }
 }
@@ -113,7 +113,8 @@ fn volume(number: u64) -> Resource {
 }
 
 fn main() {
-    let mut cluster = Cluster { log: Log::new(declared()), given: Vec::new(), operations: 0 };
+    let mut cluster =
+        Cluster { log: Log::new(declared()), order_counts: Vec::new(), operations: 0 };
     measure("an idle agent", AGENTS, || (0..AGENTS).for_each(|number| cluster.register(number)));
 
     // Fill the table of settled operations first, so that it does not grow in later measurements.

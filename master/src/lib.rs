@@ -49,7 +49,7 @@ use self::api::zk;
 use self::process::acl_sync;
 use self::process::dns;
 use self::process::join;
-use crate::api::{Server, Threads};
+use crate::api::{Runtimes, Server};
 use crate::config::Address;
 pub use crate::config::{Config, ConfigError, Flags};
 use crate::leader::{Handle, Leader};
@@ -118,12 +118,12 @@ impl From<StartError> for RunError {
 pub fn run(config: Config) -> BoxFuture<'static, Result<(), RunError>> {
     // A future is compiled in the crate that polls it. Boxing it keeps the code in this crate and
     // saves the caller a second copy.
-    Box::pin(live(config))
+    Box::pin(serve(config))
 }
 
-async fn live(mut config: Config) -> Result<(), RunError> {
-    for flag in &config.dormant {
-        tracing::warn!("{}", crate::config::DormantFlags::warning(flag));
+async fn serve(mut config: Config) -> Result<(), RunError> {
+    for flag in &config.ignored {
+        tracing::warn!("{}", crate::config::IgnoredFlags::warning(flag));
     }
     // Some clients use only the IP address.
     if config.ip.is_none() {
@@ -141,18 +141,18 @@ async fn live(mut config: Config) -> Result<(), RunError> {
     let leader = Thread::start("leader").map_err(RunError::System)?;
     let (node, handle) = start(&consensus, &leader, &config).await?;
 
-    let mut upkeep = JoinSet::new();
+    let mut background = JoinSet::new();
     for identity in [&config.identities.public, &config.identities.peer].into_iter().flatten() {
-        upkeep.spawn(identity.clone().renew());
+        background.spawn(identity.clone().renew());
     }
-    acl_sync::adopt(&config.authorizer, handle.acls().borrow().as_ref());
-    upkeep.spawn(acl_sync::follow(handle.clone(), config.authorizer.clone()));
-    upkeep.spawn(handle.clone().steward());
+    acl_sync::apply_acls(&config.authorizer, handle.acls().borrow().as_ref());
+    background.spawn(acl_sync::watch_acls(handle.clone(), config.authorizer.clone()));
+    background.spawn(handle.clone().run_membership_worker());
     let service = service(&handle, &config);
     if config.audit_bytes > 0 {
-        upkeep.spawn(service.tell_of_refusals());
+        background.spawn(service.flush_audit_buffer());
     }
-    let threads = Threads { calls: leader.runtime().clone(), others: Runtime::current() };
+    let threads = Runtimes { calls: leader.runtime().clone(), others: Runtime::current() };
     let server = Server::start(listener, config.identities.public.clone(), service, threads);
     let zk_tls = config.identities.public.clone().filter(|_| config.identities.covers_zk);
     let zk = zk_listener.map(|listener| zk::Server::start(listener, zk_tls, handle.clone()));
@@ -160,14 +160,14 @@ async fn live(mut config: Config) -> Result<(), RunError> {
 
     let joining = config.join.clone().map(|join| {
         let (node, config) = (node.clone(), Arc::clone(&config));
-        tokio::spawn(async move { join::ask(node, join, &config).await })
+        tokio::spawn(async move { join::join_cluster(node, join, &config).await })
     });
 
     let signal = signals.recv().await;
     joining.inspect(tokio::task::JoinHandle::abort);
     tracing::info!(signal, "master is shutting down");
-    if hand_over(&node).await {
-        server.part().await;
+    if transfer_leadership(&node).await {
+        server.begin_drain().await;
     }
     // Close ZooKeeper sessions before the leader stops, so that clients learn the next leader from
     // another master.
@@ -193,8 +193,8 @@ async fn listen(flag: &'static str, address: &Address) -> Result<TcpListener, Ru
 
 /// Transfers leadership before the streams close, which takes milliseconds instead of an election
 /// timeout. Returns whether another master is known to lead.
-async fn hand_over(node: &Node<Replica>) -> bool {
-    let handing = async {
+async fn transfer_leadership(node: &Node<Replica>) -> bool {
+    let transfer = async {
         let mut leadership = node.leadership();
         let is_known = |now: &Leadership| matches!(now, Leadership::Following { .. });
         match node.transfer_leadership(None).await {
@@ -208,8 +208,8 @@ async fn hand_over(node: &Node<Replica>) -> bool {
             }
         }
     };
-    let handed = tokio::time::timeout(HANDOVER_TIME_MAX, handing).await;
-    handed.unwrap_or_else(|_| {
+    let result = tokio::time::timeout(HANDOVER_TIME_MAX, transfer).await;
+    result.unwrap_or_else(|_| {
         tracing::info!("leadership transfer timed out");
         false
     })
@@ -230,7 +230,7 @@ async fn start(
         );
         world.environment.network = Arc::new(network);
     }
-    world.limits.trail_bytes = config.audit_bytes;
+    world.limits.audit_log_bytes = config.audit_bytes;
     let leader_config = leader_config(&config, world.wall.clone());
     let started = consensus.run(async move { start_node(&config, world).await });
     let node = started.await?;

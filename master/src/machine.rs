@@ -3,12 +3,12 @@
 
 use raft::{Batch, Chunk, CorruptSnapshot, Machine};
 use resources::types::id::LogIndex;
-use resources::types::shared_str::Text;
+use resources::types::shared_str::SharedStr;
 use tokio::sync::watch;
 
 use crate::history::History;
 use crate::state::command::{Command, CommandKind, Effect, Response};
-use crate::state::{Frozen, LEVEL, Moment, Rule, State, codec};
+use crate::state::{LEVEL, Moment, Rule, State, StateSnapshot, codec};
 
 /// This master's copy of the state.
 #[derive(Debug, Default)]
@@ -16,9 +16,9 @@ pub struct Replica {
     state: State,
     history: History,
     /// Publishes the ACLs to subscribers.
-    acls: watch::Sender<Option<Text>>,
+    acls: watch::Sender<Option<SharedStr>>,
     /// Notified when a membership change is accepted or completes.
-    member_news: watch::Sender<()>,
+    member_updates: watch::Sender<()>,
 }
 
 impl Replica {
@@ -36,13 +36,13 @@ impl Replica {
 
     /// Subscribes to the ACLs. The channel closes when a snapshot replaces this replica.
     #[must_use]
-    pub fn acls(&self) -> watch::Receiver<Option<Text>> {
+    pub fn acls(&self) -> watch::Receiver<Option<SharedStr>> {
         self.acls.subscribe()
     }
 
     /// Subscribes to accepted and completed membership changes. Closes like [`Self::acls`].
-    pub fn member_news(&self) -> watch::Receiver<()> {
-        self.member_news.subscribe()
+    pub fn member_updates(&self) -> watch::Receiver<()> {
+        self.member_updates.subscribe()
     }
 
     /// Returns a copy of the state marked as restored, for a cluster that restarts from a backup or
@@ -59,22 +59,22 @@ impl Machine for Replica {
     type Command = Command;
     type Response = Response;
     type Effect = Effect;
-    type Frozen = Frozen;
+    type Snapshot = StateSnapshot;
 
     fn apply(&mut self, index: LogIndex, batch: &Batch<Command>) -> Vec<(Response, Vec<Effect>)> {
         let now = Moment { index, clock: batch.at, wall: batch.wall };
         let commands = batch.commands.iter();
         let outcomes = commands.map(|command| {
             let (response, effects) = self.state.apply(now, command);
-            self.history.follow(&self.state, now, &effects);
+            self.history.record(&self.state, now, &effects);
             (response, effects)
         });
         let outcomes = outcomes.collect();
         if batch.commands.iter().any(|command| sets_acls(&command.kind)) {
             self.acls.send_replace(self.state.acls().cloned());
         }
-        if batch.commands.iter().any(|command| is_about_members(&command.kind)) {
-            self.member_news.send_replace(());
+        if batch.commands.iter().any(|command| is_membership_change(&command.kind)) {
+            self.member_updates.send_replace(());
         }
         outcomes
     }
@@ -85,29 +85,35 @@ impl Machine for Replica {
         self.state.level()
     }
 
-    fn needs(command: &Command) -> u32 {
-        command.kind.needs()
+    fn required_level(command: &Command) -> u32 {
+        command.kind.required_level()
     }
 
-    fn raises(command: &Command) -> Option<u32> {
+    fn activated_level(command: &Command) -> Option<u32> {
         match &command.kind {
             CommandKind::RaiseLevel { level } => Some(*level),
             _ => None,
         }
     }
 
-    fn freeze(&self) -> Frozen {
-        self.state.freeze()
+    fn snapshot(&self) -> StateSnapshot {
+        self.state.snapshot()
     }
 
-    fn chunks(frozen: &Frozen) -> impl Iterator<Item = Chunk> {
-        codec::chunks(frozen).map(Chunk)
+    fn chunks(snapshot: &StateSnapshot) -> impl Iterator<Item = Chunk> {
+        codec::chunks(snapshot).map(Chunk)
     }
 
-    fn thaw(chunks: impl Iterator<Item = Chunk>) -> Result<Self, CorruptSnapshot> {
-        let state = codec::thaw(chunks.map(|chunk| chunk.0)).map_err(CorruptSnapshot::new)?;
+    fn from_chunks(chunks: impl Iterator<Item = Chunk>) -> Result<Self, CorruptSnapshot> {
+        let state =
+            codec::from_chunks(chunks.map(|chunk| chunk.0)).map_err(CorruptSnapshot::new)?;
         let acls = watch::Sender::new(state.acls().cloned());
-        Ok(Self { state, history: History::anew(), acls, member_news: watch::Sender::default() })
+        Ok(Self {
+            state,
+            history: History::from_snapshot(),
+            acls,
+            member_updates: watch::Sender::default(),
+        })
     }
 }
 
@@ -115,6 +121,6 @@ fn sets_acls(kind: &CommandKind) -> bool {
     matches!(kind, CommandKind::SetRule(rule) if matches!(**rule, Rule::Acls(_)))
 }
 
-const fn is_about_members(kind: &CommandKind) -> bool {
+const fn is_membership_change(kind: &CommandKind) -> bool {
     matches!(kind, CommandKind::ChangeMembers(_) | CommandKind::EndMemberChange { .. })
 }

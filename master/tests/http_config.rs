@@ -5,26 +5,26 @@ use master::config::{Config, Flags};
 
 #[derive(Parser)]
 #[command(no_binary_name = true)]
-struct Line {
+struct CommandLine {
     #[command(flatten)]
     flags: Flags,
 }
 
-const LEAST: &[&str] = &["--id", "1", "--work-dir", "d", "--peers", "1=127.0.0.1:6050"];
+const REQUIRED_FLAGS: &[&str] = &["--id", "1", "--work-dir", "d", "--peers", "1=127.0.0.1:6050"];
 
 fn config(more: &[&str]) -> Result<Config, String> {
-    let line = LEAST.iter().chain(more);
-    let flags = Line::try_parse_from(line).map_err(|error| error.to_string())?.flags;
+    let line = REQUIRED_FLAGS.iter().chain(more);
+    let flags = CommandLine::try_parse_from(line).map_err(|error| error.to_string())?.flags;
     flags.into_config().map_err(|error| error.to_string())
 }
 
-fn check_refused(more: &[&str], expected: &str) {
+fn check_rejected(more: &[&str], expected: &str) {
     let error = config(more).err().unwrap_or_else(|| panic!("{more:?} is accepted"));
     assert!(error.contains(expected), "{more:?}: {error}");
 }
 
 #[test]
-fn defaults_are_those_of_the_contract() {
+fn defaults_match_the_documentation() {
     let config = config(&[]).unwrap();
     assert_eq!(config.listen.to_string(), "127.0.0.1:5050");
     assert_eq!(config.advertise.to_string(), "127.0.0.1:5050");
@@ -33,7 +33,7 @@ fn defaults_are_those_of_the_contract() {
     assert_eq!(config.election_timeout.as_millis(), 300);
     assert_eq!(config.agent_ping_timeout.as_secs(), 15);
     assert_eq!(config.agent_pings_missed_max, 5);
-    assert!(config.dormant.is_empty());
+    assert!(config.ignored.is_empty());
     for (name, value) in [
         ("allocation_interval", "1secs"),
         ("agent_reregister_timeout", "10mins"),
@@ -48,7 +48,7 @@ fn defaults_are_those_of_the_contract() {
 }
 
 #[test]
-fn every_flag_of_the_contract_parses() {
+fn every_documented_flag_parses() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("f");
     std::fs::write(&file, "{}").unwrap();
@@ -87,7 +87,7 @@ fn every_flag_of_the_contract_parses() {
     assert_eq!(config.advertise.to_string(), "h:1");
     assert_eq!(config.election_timeout.as_millis(), 500);
     for name in ["max_completed_frameworks", "cluster"] {
-        assert!(config.dormant.contains(&name), "{name}");
+        assert!(config.ignored.contains(&name), "{name}");
     }
     assert_eq!(config.flags["cluster"], "");
     assert_eq!(config.flags["root_submissions"], "false");
@@ -95,53 +95,57 @@ fn every_flag_of_the_contract_parses() {
 
 #[test]
 fn authenticate_frameworks_requires_credentials_of_frameworks() {
-    check_refused(&["--authenticate-frameworks"], "frameworks: requires --credentials");
+    check_rejected(&["--authenticate-frameworks"], "frameworks: requires --credentials");
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("credentials");
     std::fs::write(&file, r#"{"credentials": [{"principal": "a", "secret": "b"}]}"#).unwrap();
     let flags = ["--authenticate-frameworks", "--authenticate-http-frameworks=false"];
     let config =
         config(&[&flags[..], &["--credentials", file.to_str().unwrap()]].concat()).unwrap();
-    assert!(config.dormant.is_empty());
+    assert!(config.ignored.is_empty());
     assert_eq!(config.flags["authenticate_frameworks"], "true");
     assert_eq!(config.flags["authenticate_http_frameworks"], "true");
 }
 
 #[test]
-fn mistakes_say_what_where_and_what_was_expected() {
-    check_refused(&["--listen=5050"], "--listen '5050': expected host:port");
-    check_refused(&["--listen=h:0"], "expected a port from 1 to 65535");
-    check_refused(&["--listen="], "--listen '': expected host:port");
-    check_refused(&["--listen=0.0.0.0:5050"], "--advertise: expected an address");
-    check_refused(&["--listen=0.0.0.0:5050", "--advertise=[::]:1"], "--advertise is [::]:1");
-    check_refused(&["--listen=h:65000"], "--peer-listen: expected host:port");
-    check_refused(&["--election-timeout=150ms"], "at least twice --heartbeat-interval");
-    check_refused(&["--heartbeat-interval=1ms"], "--heartbeat-interval 1ms: expected at least");
-    check_refused(&["--agent-ping-timeout=1ms"], "--agent-ping-timeout 1ms: expected from 1secs");
-    check_refused(&["--max-agent-ping-timeouts=0"], "max-agent-ping-timeouts");
-    check_refused(&["--heartbeat-interval=5"], "heartbeat-interval");
-    check_refused(&["--authenticate-http"], "--authenticate-http: requires --credentials");
-    check_refused(&["--authenticate-agents"], "--authenticate-agents: requires --credentials");
-    check_refused(&["--authenticate-http=yes"], "yes");
-    check_refused(&["--credentials=/nonexistent/file"], "--credentials '/nonexistent/file'");
-    check_refused(&["--acls=/nonexistent/file"], "--acls '/nonexistent/file': ");
-    check_refused(&["--acls={nope"], "--acls '{nope': expected a JSON object");
-    check_refused(&["--acls={\"view_role\":[]}"], "'view_role' is not an ACL action");
-    check_refused(&["--tls-ca=c"], "--tls-ca 'c': requires --tls-cert and --tls-key");
-    check_refused(&["--tls-cert=c"], "--tls-key '': required with a certificate");
-    check_refused(&["--tls-cert=/nonexistent/c", "--tls-key=k"], "--tls-cert '/nonexistent/c': No");
-    check_refused(&["--peer-tls-key=k"], "--peer-tls-cert '': required with a key");
-    check_refused(&["--roles=a,*/b"], "--roles '*/b': expected a role, ");
-    check_refused(&["--recovery-agent-removal-limit=80"], "expected a percentage");
-    check_refused(&["--registry-max-agent-count=-1"], "registry-max-agent-count");
-    check_refused(&["--no-such-flag"], "no-such-flag");
+fn errors_name_the_flag_and_the_expected_value() {
+    check_rejected(&["--listen=5050"], "--listen '5050': expected host:port");
+    check_rejected(&["--listen=h:0"], "expected a port from 1 to 65535");
+    check_rejected(&["--listen="], "--listen '': expected host:port");
+    check_rejected(&["--listen=0.0.0.0:5050"], "--advertise: expected an address");
+    check_rejected(&["--listen=0.0.0.0:5050", "--advertise=[::]:1"], "--advertise is [::]:1");
+    check_rejected(&["--listen=h:65000"], "--peer-listen: expected host:port");
+    check_rejected(&["--election-timeout=150ms"], "at least twice --heartbeat-interval");
+    check_rejected(&["--heartbeat-interval=1ms"], "--heartbeat-interval 1ms: expected at least");
+    check_rejected(&["--agent-ping-timeout=1ms"], "--agent-ping-timeout 1ms: expected from 1secs");
+    check_rejected(&["--max-agent-ping-timeouts=0"], "max-agent-ping-timeouts");
+    check_rejected(&["--heartbeat-interval=5"], "heartbeat-interval");
+    check_rejected(&["--authenticate-http"], "--authenticate-http: requires --credentials");
+    check_rejected(&["--authenticate-agents"], "--authenticate-agents: requires --credentials");
+    check_rejected(&["--authenticate-http=yes"], "yes");
+    check_rejected(&["--credentials=/nonexistent/file"], "--credentials '/nonexistent/file'");
+    check_rejected(&["--acls=/nonexistent/file"], "--acls '/nonexistent/file': ");
+    check_rejected(&["--acls={nope"], "--acls '{nope': expected a JSON object");
+    check_rejected(&["--acls={\"view_role\":[]}"], "'view_role' is not an ACL action");
+    check_rejected(&["--tls-ca=c"], "--tls-ca 'c': requires --tls-cert and --tls-key");
+    check_rejected(&["--tls-cert=c"], "--tls-key '': required with a certificate");
+    check_rejected(
+        &["--tls-cert=/nonexistent/c", "--tls-key=k"],
+        "--tls-cert '/nonexistent/c': No",
+    );
+    check_rejected(&["--peer-tls-key=k"], "--peer-tls-cert '': required with a key");
+    check_rejected(&["--roles=a,*/b"], "--roles '*/b': expected a role, ");
+    check_rejected(&["--recovery-agent-removal-limit=80"], "expected a percentage");
+    check_rejected(&["--registry-max-agent-count=-1"], "registry-max-agent-count");
+    check_rejected(&["--no-such-flag"], "no-such-flag");
 }
 
 #[test]
 fn peers_contain_this_master_once() {
     let peers = |text: &str| {
         let line = ["--id=2", "--work-dir=d", "--peers", text];
-        let flags = Line::try_parse_from(line).unwrap_or_else(|error| panic!("{error}")).flags;
+        let flags =
+            CommandLine::try_parse_from(line).unwrap_or_else(|error| panic!("{error}")).flags;
         flags.into_config().map(|config| config.peers.len()).map_err(|error| error.to_string())
     };
     assert_eq!(peers("1=h:1,2=h:2,3=h:3"), Ok(3));
@@ -159,7 +163,8 @@ fn peers_contain_this_master_once() {
         let error = peers(text).unwrap_err();
         assert!(error.contains(expected), "{text}: {error}");
     }
-    let line = Line::try_parse_from(["--id=1", "--work-dir=d"]).unwrap_or_else(|e| panic!("{e}"));
+    let line =
+        CommandLine::try_parse_from(["--id=1", "--work-dir=d"]).unwrap_or_else(|e| panic!("{e}"));
     assert!(line.flags.into_config().unwrap_err().to_string().starts_with("--peers: expected"));
 }
 
@@ -171,7 +176,7 @@ fn credentials_are_read_at_the_start() {
     std::fs::write(&file, r#"{"credentials":[{"principal":"ops","secret":"s"}]}"#).unwrap();
     assert!(config(&[&flag, "--authenticate-http"]).is_ok());
     std::fs::write(&file, "ops s").unwrap();
-    check_refused(&[&flag], "--credentials");
+    check_rejected(&[&flag], "--credentials");
 }
 
 #[test]
@@ -191,14 +196,14 @@ fn access_control_lists_come_inline_or_from_a_file() {
         };
         assert!(may("a") && !may("b"), "{value}");
         assert_eq!(config.flags["acls"], value);
-        assert!(config.dormant.is_empty());
+        assert!(config.ignored.is_empty());
     }
 }
 
 /// ACLs are read once. An invalid file prevents startup, and later changes to the file have no
 /// effect.
 #[test]
-fn z02_a_broken_list_stops_the_start_and_nothing_later() {
+fn z02_invalid_acls_fail_only_at_startup() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("acls.json");
     let none = r#"{"register_agents":[{"principals":{"type":"ANY"},"agents":{"type":"NONE"}}]}"#;
@@ -210,14 +215,14 @@ fn z02_a_broken_list_stops_the_start_and_nothing_later() {
         !started.authorizer.may(None, register, None),
         "the ACLs loaded at startup still apply"
     );
-    check_refused(&["--acls", file.to_str().unwrap()], "expected a JSON object");
+    check_rejected(&["--acls", file.to_str().unwrap()], "expected a JSON object");
     std::fs::write(
         &file,
         r#"{"view_flags":[{"principals":{"type":"ANY"},
         "flags":{"values":["x"]}}]}"#,
     )
     .unwrap();
-    check_refused(&["--acls", file.to_str().unwrap()], "can only be ANY or NONE");
+    check_rejected(&["--acls", file.to_str().unwrap()], "can only be ANY or NONE");
 }
 
 #[test]

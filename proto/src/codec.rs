@@ -16,7 +16,7 @@ use crate::limits;
 /// Initial buffer size per direction. tonic's default is 8 KiB.
 const BUFFER_BYTES: usize = 256;
 /// Maximum size of pending messages that are batched into one write.
-const JOINED_BYTES: usize = 32 << 10;
+const BATCH_BYTES: usize = 32 << 10;
 
 /// Protobuf, with small buffers.
 #[derive(Debug, Clone)]
@@ -41,7 +41,7 @@ where
     type Decoder = CheckedDecoder<U>;
 
     fn encoder(&mut self) -> Self::Encoder {
-        ProstEncoder::new(BufferSettings::new(BUFFER_BYTES, JOINED_BYTES))
+        ProstEncoder::new(BufferSettings::new(BUFFER_BYTES, BATCH_BYTES))
     }
     fn decoder(&mut self) -> Self::Decoder {
         CheckedDecoder(PhantomData)
@@ -61,7 +61,7 @@ impl<U: Message + Name + Default> Decoder for CheckedDecoder<U> {
     }
 
     fn buffer_settings(&self) -> BufferSettings {
-        BufferSettings::new(BUFFER_BYTES, JOINED_BYTES)
+        BufferSettings::new(BUFFER_BYTES, BATCH_BYTES)
     }
 }
 

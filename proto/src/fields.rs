@@ -61,9 +61,9 @@ impl<'a> Iterator for Fields<'a> {
 }
 
 /// Iterates over the length-delimited fields of a message, stopping at malformed data.
-pub(crate) struct Contents<'a>(pub(crate) &'a [u8]);
+pub(crate) struct DelimitedFields<'a>(pub(crate) &'a [u8]);
 
-impl<'a> Iterator for Contents<'a> {
+impl<'a> Iterator for DelimitedFields<'a> {
     type Item = (u32, &'a [u8]);
 
     #[inline(always)]
@@ -80,7 +80,7 @@ impl<'a> Iterator for Contents<'a> {
     }
 }
 
-impl<'a> Contents<'a> {
+impl<'a> DelimitedFields<'a> {
     /// Returns the first field with this number.
     #[inline(always)]
     pub(crate) fn at(mut self, number: u32) -> Option<&'a [u8]> {
@@ -149,32 +149,32 @@ pub(crate) fn put_sized<O: AsMut<Vec<u8>>, T>(
     out: &mut O,
     write: impl FnOnce(&mut O) -> T,
 ) -> T {
-    let room = prost::length_delimiter_len(bytes);
+    let reserved = prost::length_delimiter_len(bytes);
     put_numbers([key(number, WireType::LengthDelimited)], out.as_mut());
-    out.as_mut().extend(iter::repeat_n(0, room));
+    out.as_mut().extend(iter::repeat_n(0, reserved));
     let begin = out.as_mut().len();
     let written = write(out);
     let out = out.as_mut();
     let length = out.len() - begin;
     let [low, high] = [length, length >> 7].map(|bits| bits.to_le_bytes()[0]);
-    match (room, length) {
+    match (reserved, length) {
         (1, ..0x80) => out[begin - 1] = low,
         (2, 0x80..0x4000) => out[begin - 2..begin].copy_from_slice(&[low | 0x80, high]),
-        _ => put_length(begin - room..begin, out),
+        _ => put_length(begin - reserved..begin, out),
     }
     written
 }
 
 /// Fills in the reserved length prefix, moving the content if the prefix has a different size.
-fn put_length(room: Range<usize>, out: &mut Vec<u8>) {
-    let length = out.len() - room.end;
-    let begin = room.start + prost::length_delimiter_len(length);
-    if begin != room.end {
-        out.resize(begin.max(room.end) + length, 0);
-        out.copy_within(room.end..room.end + length, begin);
+fn put_length(reserved: Range<usize>, out: &mut Vec<u8>) {
+    let length = out.len() - reserved.end;
+    let begin = reserved.start + prost::length_delimiter_len(length);
+    if begin != reserved.end {
+        out.resize(begin.max(reserved.end) + length, 0);
+        out.copy_within(reserved.end..reserved.end + length, begin);
         out.truncate(begin + length);
     }
-    encode_varint(length as u64, &mut &mut out[room.start..begin]);
+    encode_varint(length as u64, &mut &mut out[reserved.start..begin]);
 }
 
 const fn key(number: u32, wire_type: WireType) -> u64 {
@@ -200,7 +200,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn contents_are_found_between_other_fields_and_up_to_a_fault() {
+    fn delimited_fields_are_read_up_to_malformed_data() {
         let (long, mut message) = ([7; 200], Vec::new());
         put_delimited(1, b"a", &mut message);
         put_varint(2, 300, &mut message);
@@ -209,11 +209,11 @@ mod tests {
         put_delimited(4, b"cut", &mut message);
         message.pop();
         let expected: [(u32, &[u8]); 3] = [(1, b"a"), (3, &long), (16, b"")];
-        assert!(Contents(&message).eq(expected));
+        assert!(DelimitedFields(&message).eq(expected));
     }
 
     #[test]
-    fn a_message_is_the_same_whatever_size_was_expected() {
+    fn size_hint_does_not_change_the_encoding() {
         let sizes = [0, 1, 127, 128, 16_383, 16_384];
         for (expected, size) in sizes.into_iter().flat_map(|one| sizes.map(|other| (one, other))) {
             let content: Vec<u8> = (1..=u8::MAX).cycle().take(size).collect();

@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn framed_records_come_back_byte_by_byte() {
+    fn records_round_trip_byte_by_byte() {
         let records: [&[u8]; 3] = [b"{}", b"", b"5\nhello"];
         let stream: Vec<u8> = records.iter().flat_map(|record| frame(record)).collect();
         let mut decoder = Decoder::new(64);

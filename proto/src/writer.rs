@@ -17,7 +17,7 @@ pub(crate) type Field = (u32, &'static str);
 const KEY_BYTES_MAX: usize = 48;
 
 /// Writes the fields of one message. The methods are inlined, so that field names become constants.
-pub(crate) trait Pen: AsMut<Vec<u8>> + Sized {
+pub(crate) trait MessageWriter: AsMut<Vec<u8>> + Sized {
     fn text(&mut self, field: Field, text: &str);
     fn bytes(&mut self, field: Field, bytes: &[u8]);
     fn double(&mut self, field: Field, number: f64);
@@ -35,11 +35,15 @@ pub(crate) trait Pen: AsMut<Vec<u8>> + Sized {
         write: impl Fn(T, &mut Self),
     );
     /// Writes a list of prebuilt messages.
-    fn built_list(&mut self, field: Field, messages: &[impl Name]);
+    fn prebuilt_list(&mut self, field: Field, messages: &[impl Name]);
     /// Writes a map of prebuilt messages.
-    fn built_map<M: Name + Default + PartialEq>(&mut self, field: Field, map: &BTreeMap<String, M>);
+    fn prebuilt_map<M: Name + Default + PartialEq>(
+        &mut self,
+        field: Field,
+        map: &BTreeMap<String, M>,
+    );
     /// Writes a prebuilt message.
-    fn built(&mut self, field: Field, message: Option<&impl Name>);
+    fn prebuilt(&mut self, field: Field, message: Option<&impl Name>);
 
     #[inline(always)]
     fn optional_text(&mut self, field: Field, text: Option<&str>) {
@@ -50,20 +54,20 @@ pub(crate) trait Pen: AsMut<Vec<u8>> + Sized {
 }
 
 /// Appends protobuf.
-pub(crate) struct Wire(pub(crate) Vec<u8>);
+pub(crate) struct ProtobufWriter(pub(crate) Vec<u8>);
 
-impl AsMut<Vec<u8>> for Wire {
+impl AsMut<Vec<u8>> for ProtobufWriter {
     fn as_mut(&mut self) -> &mut Vec<u8> {
         &mut self.0
     }
 }
 
-impl Wire {
+impl ProtobufWriter {
     /// Appends what `write` writes.
     pub(crate) fn append(out: &mut Vec<u8>, write: impl FnOnce(&mut Self)) {
-        let mut pen = Self(std::mem::take(out));
-        write(&mut pen);
-        *out = pen.0;
+        let mut writer = Self(std::mem::take(out));
+        write(&mut writer);
+        *out = writer.0;
     }
 
     /// Writes about `bytes` bytes of fields, nested in the message fields of `path`, outermost
@@ -71,14 +75,14 @@ impl Wire {
     pub(crate) fn within(&mut self, path: &[u32], bytes: usize, write: impl FnOnce(&mut Self)) {
         match path.split_first() {
             Some((outer, rest)) => {
-                put_sized(*outer, bytes, self, |pen| pen.within(rest, bytes, write));
+                put_sized(*outer, bytes, self, |writer| writer.within(rest, bytes, write));
             }
             None => write(self),
         }
     }
 }
 
-impl Pen for Wire {
+impl MessageWriter for ProtobufWriter {
     #[inline(always)]
     fn text(&mut self, field: Field, text: &str) {
         self.bytes(field, text.as_bytes());
@@ -121,13 +125,13 @@ impl Pen for Wire {
         write: impl Fn(T, &mut Self),
     ) {
         for element in elements {
-            self.message(field, |pen| write(element, pen));
+            self.message(field, |writer| write(element, writer));
         }
     }
-    fn built_list(&mut self, field: Field, messages: &[impl Name]) {
+    fn prebuilt_list(&mut self, field: Field, messages: &[impl Name]) {
         message::encode_repeated(field.0, messages, &mut self.0);
     }
-    fn built_map<M: Name + Default + PartialEq>(
+    fn prebuilt_map<M: Name + Default + PartialEq>(
         &mut self,
         field: Field,
         map: &BTreeMap<String, M>,
@@ -137,7 +141,7 @@ impl Pen for Wire {
         btree_map::encode(key, key_len, value, value_len, field.0, map, &mut self.0);
     }
     #[inline(always)]
-    fn built(&mut self, field: Field, message: Option<&impl Name>) {
+    fn prebuilt(&mut self, field: Field, message: Option<&impl Name>) {
         if let Some(message) = message {
             message::encode(field.0, message, &mut self.0);
         }
@@ -145,20 +149,20 @@ impl Pen for Wire {
 }
 
 /// Appends JSON. Every value is followed by a comma, which a closing bracket replaces.
-pub(crate) struct Json(Vec<u8>);
+pub(crate) struct JsonWriter(Vec<u8>);
 
-impl AsMut<Vec<u8>> for Json {
+impl AsMut<Vec<u8>> for JsonWriter {
     fn as_mut(&mut self) -> &mut Vec<u8> {
         &mut self.0
     }
 }
 
-impl Json {
+impl JsonWriter {
     /// Appends what `write` writes, without its last comma.
     pub(crate) fn append(out: &mut Vec<u8>, write: impl FnOnce(&mut Self)) {
-        let (begin, mut pen) = (out.len(), Self(std::mem::take(out)));
-        write(&mut pen);
-        *out = pen.0;
+        let (begin, mut writer) = (out.len(), Self(std::mem::take(out)));
+        write(&mut writer);
+        *out = writer.0;
         if out.len() > begin {
             out.pop();
         }
@@ -179,7 +183,7 @@ impl Json {
     ) {
         self.key(field, b"[");
         for element in elements {
-            self.object(|pen| write(element, pen));
+            self.object(|writer| write(element, writer));
         }
         self.close(b']');
     }
@@ -218,11 +222,11 @@ impl Json {
     }
 }
 
-impl Pen for Json {
+impl MessageWriter for JsonWriter {
     #[inline(always)]
     fn text(&mut self, field: Field, text: &str) {
         self.key(field, b"\"");
-        scalar::letters(text.as_bytes(), &mut self.0);
+        scalar::unquoted_text(text.as_bytes(), &mut self.0);
         self.0.extend_from_slice(b"\",");
     }
     #[inline(always)]
@@ -257,7 +261,7 @@ impl Pen for Json {
     fn id(&mut self, field: Field, id: Option<&str>) {
         if let Some(id) = id {
             self.key(field, br#"{"value":""#);
-            scalar::letters(id.as_bytes(), &mut self.0);
+            scalar::unquoted_text(id.as_bytes(), &mut self.0);
             self.0.extend_from_slice(b"\"},");
         }
     }
@@ -273,13 +277,13 @@ impl Pen for Json {
             self.array(field, elements, write);
         }
     }
-    fn built_list(&mut self, field: Field, messages: &[impl Name]) {
-        self.list(field, messages, |message, pen| {
+    fn prebuilt_list(&mut self, field: Field, messages: &[impl Name]) {
+        self.list(field, messages, |message, writer| {
             let object = json::encode(message);
-            pen.0.extend_from_slice(&object[1..object.len() - 1]);
+            writer.0.extend_from_slice(&object[1..object.len() - 1]);
         });
     }
-    fn built_map<M: Name + Default + PartialEq>(
+    fn prebuilt_map<M: Name + Default + PartialEq>(
         &mut self,
         field: Field,
         map: &BTreeMap<String, M>,
@@ -297,7 +301,7 @@ impl Pen for Json {
         });
     }
     #[inline(always)]
-    fn built(&mut self, field: Field, message: Option<&impl Name>) {
+    fn prebuilt(&mut self, field: Field, message: Option<&impl Name>) {
         if let Some(message) = message {
             self.member(field, |out| out.extend(json::encode(message)));
         }

@@ -23,13 +23,13 @@ const BYTES: usize = 200;
 
 /// A machine that keeps the last value of each of a thousand keys.
 #[derive(Debug, Default, Clone)]
-struct Last(BTreeMap<u64, String>);
+struct LastValues(BTreeMap<u64, String>);
 
-impl Machine for Last {
+impl Machine for LastValues {
     type Command = (u64, String);
     type Response = u64;
     type Effect = ();
-    type Frozen = Last;
+    type Snapshot = LastValues;
 
     fn apply(&mut self, _: LogIndex, batch: &Batch<Self::Command>) -> Vec<(u64, Vec<()>)> {
         let put = |(key, value): &Self::Command| {
@@ -38,15 +38,15 @@ impl Machine for Last {
         };
         batch.commands.iter().map(put).collect()
     }
-    fn freeze(&self) -> Last {
+    fn snapshot(&self) -> LastValues {
         self.clone()
     }
-    fn chunks(frozen: &Last) -> impl Iterator<Item = Chunk> {
+    fn chunks(frozen: &LastValues) -> impl Iterator<Item = Chunk> {
         let text: Vec<String> =
             frozen.0.iter().map(|(key, value)| format!("{key} {value}")).collect();
         std::iter::once(Chunk(text.join("\n").into_bytes()))
     }
-    fn thaw(chunks: impl Iterator<Item = Chunk>) -> Result<Self, CorruptSnapshot> {
+    fn from_chunks(chunks: impl Iterator<Item = Chunk>) -> Result<Self, CorruptSnapshot> {
         let bytes: Vec<u8> = chunks.flat_map(|Chunk(bytes)| bytes).collect();
         let text = String::from_utf8(bytes).map_err(|_| CorruptSnapshot::new("no text"))?;
         let pair = |line: &str| {
@@ -58,7 +58,7 @@ impl Machine for Last {
     }
 }
 
-async fn start(dir: &Path) -> Node<Last> {
+async fn start(dir: &Path) -> Node<LastValues> {
     let address = "127.0.0.1:29870".to_owned();
     let config = NodeConfig {
         id: MasterId(1),
@@ -73,7 +73,7 @@ async fn start(dir: &Path) -> Node<Last> {
     Node::start(config).await.unwrap()
 }
 
-async fn lead(node: &Node<Last>) {
+async fn lead(node: &Node<LastValues>) {
     let mut leadership = node.leadership();
     leadership.wait_for(|now| matches!(now, Leadership::Leading { .. })).await.unwrap();
 }
@@ -84,7 +84,7 @@ fn batch(key: u64) -> Batch<(u64, String)> {
 }
 
 /// Proposes `keys` with at most `in_flight` proposals outstanding.
-async fn write(node: &Node<Last>, keys: impl Iterator<Item = u64>, in_flight: usize) {
+async fn write(node: &Node<LastValues>, keys: impl Iterator<Item = u64>, in_flight: usize) {
     let proposals = futures::stream::iter(keys.map(|key| node.propose(batch(key))));
     let answers = proposals.buffer_unordered(in_flight);
     let answered = |answer: Result<_, raft::ProposeError>| async move {

@@ -51,7 +51,7 @@ impl NodeConfig {
     /// round trip and an fsync: 350 ms with our defaults. Its maximum is the leader lease, which
     /// must expire before a leader is presumed dead. openraft's followers wait for the sum of both;
     /// `leadership/failover/` starts an election earlier, after 600 to 800 ms of silence.
-    pub(crate) fn consensus(&self) -> Result<Config, openraft::ConfigError> {
+    pub(crate) fn openraft_config(&self) -> Result<Config, openraft::ConfigError> {
         let beyond_heartbeat = self.heartbeat + Duration::from_millis(1);
         let timeout_min = (self.election_timeout * 7 / 6).max(beyond_heartbeat);
         Config {
@@ -97,7 +97,7 @@ pub struct Limits {
     /// snapshot. Must not be 0.
     pub kept_entries: u64,
     /// Minimum interval between two comparisons of the members' state digests.
-    pub audit_interval: Duration,
+    pub divergence_check_interval: Duration,
     /// Timeout of a snapshot transfer.
     pub snapshot_transfer: Duration,
     /// Maximum size of an encoded batch. Larger proposals are rejected.
@@ -114,7 +114,7 @@ pub struct Limits {
     /// Bytes of the newest entries kept in memory; older ones are read from the disk.
     pub cache_bytes: usize,
     /// Size limit of the audit log in bytes; 0 disables it.
-    pub trail_bytes: u64,
+    pub audit_log_bytes: u64,
     /// Bytes queued for the log writer. Beyond this, appends wait without blocking a thread.
     pub queue_bytes: usize,
 }
@@ -125,7 +125,7 @@ impl Default for Limits {
             snapshot_entries: 100_000,
             snapshot_log_bytes: 16 << 20,
             kept_entries: 10_000,
-            audit_interval: Duration::from_secs(10),
+            divergence_check_interval: Duration::from_secs(10),
             snapshot_transfer: Duration::from_secs(600),
             batch_bytes: 8 << 20,
             append_bytes: 1 << 20,
@@ -133,7 +133,7 @@ impl Default for Limits {
             commit_bytes: 4 << 20,
             journal_bytes: 4 << 20,
             cache_bytes: 16 << 20,
-            trail_bytes: 0,
+            audit_log_bytes: 0,
             queue_bytes: 64 << 20,
         }
     }
@@ -164,20 +164,20 @@ mod tests {
     /// writes each.
     #[test]
     fn restarted_leader_never_resumes_its_term() {
-        let consensus = config().consensus().unwrap();
+        let consensus = config().openraft_config().unwrap();
         assert_eq!(consensus.enable_leader_restore, Some(false));
         assert_eq!(consensus.enable_pre_vote, Some(true));
     }
 
     #[test]
     fn default_timeouts() {
-        let consensus = config().consensus().unwrap();
+        let consensus = config().openraft_config().unwrap();
         assert_eq!(consensus.heartbeat_interval, 100);
         assert!(consensus.max_in_snapshot_log_to_keep > 0);
     }
 
     #[test]
-    fn vote_may_take_an_election_timeout_and_the_lease_ends_before_the_leader_is_gone() {
+    fn vote_deadline_exceeds_election_timeout_and_lease_expires_first() {
         for (heartbeat, election_timeout) in [(100, 300), (200, 1500), (20, 60), (100, 210)] {
             let ms = Duration::from_millis;
             let config = NodeConfig {
@@ -185,7 +185,7 @@ mod tests {
                 election_timeout: ms(election_timeout),
                 ..config()
             };
-            let consensus = config.consensus().unwrap();
+            let consensus = config.openraft_config().unwrap();
             assert!(consensus.election_timeout_min > election_timeout);
             assert!(ms(consensus.election_timeout_max) < config.election_timeout_max());
         }

@@ -12,7 +12,7 @@ use crate::adapter::codec;
 use crate::log::storage_tests::Sum;
 use crate::machine::Batch;
 use crate::snapshot::archive::Archive;
-use crate::snapshot::store::{Head, checksum};
+use crate::snapshot::store::{SnapshotHeader, checksum};
 
 #[path = "../../proto/tests/wire/damage.rs"]
 pub(crate) mod damage;
@@ -115,7 +115,7 @@ proptest! {
     #![proptest_config(config())]
 
     #[test]
-    fn entries_of_the_log(
+    fn corrupt_log_entries(
         bytes in damaged(entries().iter().map(Message::encode_to_vec).collect()),
     ) {
         bounded(|| {
@@ -133,28 +133,28 @@ proptest! {
     }
 
     #[test]
-    fn words_of_peers(bytes in damaged(messages())) {
+    fn corrupt_peer_messages(bytes in damaged(messages())) {
         bounded(|| {
             if let Ok(request) = wire::AppendRequest::decode(&bytes[..]) {
-                let _whatever = codec::append_from_wire::<Sum>(request);
+                let _result = codec::append_from_wire::<Sum>(request);
             }
             if let Ok(response) = wire::AppendResponse::decode(&bytes[..]) {
-                let _whatever = codec::appended_from_wire::<Sum>(response);
+                let _result = codec::append_response_from_wire::<Sum>(response);
             }
             if let Ok(request) = wire::VoteRequest::decode(&bytes[..]) {
-                let _whatever = codec::vote_request_from_wire::<Sum>(&request);
+                let _result = codec::vote_request_from_wire::<Sum>(&request);
             }
             if let Ok(response) = wire::VoteResponse::decode(&bytes[..]) {
-                let _whatever = codec::vote_response_from_wire::<Sum>(&response);
+                let _result = codec::vote_response_from_wire::<Sum>(&response);
             }
             if let Ok(request) = wire::TransferRequest::decode(&bytes[..]) {
-                let _whatever = codec::transfer_from_wire::<Sum>(&request);
+                let _result = codec::transfer_from_wire::<Sum>(&request);
             }
             if let Ok(response) = wire::TransferResponse::decode(&bytes[..]) {
-                let _whatever = codec::transferred_from_wire::<Sum>(response);
+                let _result = codec::transfer_response_from_wire::<Sum>(response);
             }
             if let Ok(head) = wire::SnapshotHead::decode(&bytes[..]) {
-                let _whatever = Head::from_wire(head);
+                let _result = SnapshotHeader::from_wire(head);
             }
         });
     }
@@ -170,6 +170,6 @@ proptest! {
 #[test]
 fn a_backup_ends_with_its_checksum() {
     let longer = [archive(), vec![0]].concat();
-    let refusal = Archive::read(longer.as_slice()).unwrap_err().to_string();
-    assert_eq!(refusal, "it is damaged: unexpected data after the checksum");
+    let error = Archive::read(longer.as_slice()).unwrap_err().to_string();
+    assert_eq!(error, "it is damaged: unexpected data after the checksum");
 }

@@ -13,7 +13,7 @@ use resources::types::id::MasterId;
 pub enum StartError {
     /// Another socket listens on the peer address.
     #[error("peer address {address} is already in use")]
-    PortTaken {
+    AddressInUse {
         /// The peer address.
         address: String,
     },
@@ -48,7 +48,7 @@ pub enum StartError {
     },
     /// The target directory of a restore is not empty.
     #[error("{} holds data already: restore the backup into an empty directory", dir.display())]
-    InitialisedAlready {
+    AlreadyInitialised {
         /// The data directory.
         dir: PathBuf,
     },
@@ -68,7 +68,7 @@ pub enum StartError {
     },
     /// An earlier run found that this master was removed, or that its disk was wiped.
     #[error("{reason}. If that is a mistake, delete {} and start again", path.display())]
-    Dismissed {
+    MarkedRemoved {
         /// The reason recorded by that run.
         reason: String,
         /// The marker file.
@@ -76,7 +76,7 @@ pub enum StartError {
     },
     /// A recovery was interrupted.
     #[error("a recovery of {} was interrupted: run holdfast recover again", dir.display())]
-    HalfRecovered {
+    RecoveryInterrupted {
         /// The data directory.
         dir: PathBuf,
     },
@@ -202,10 +202,10 @@ impl ProposeError {
 #[derive(Debug, Error)]
 pub enum ClusterIdError {
     /// The directory already has a different cluster id.
-    #[error("this master belongs to cluster {known}, not to {given}")]
+    #[error("this master belongs to cluster {stored}, not to {given}")]
     Other {
         /// The stored id.
-        known: String,
+        stored: String,
         /// The id that was to be stored.
         given: String,
     },

@@ -52,19 +52,20 @@ mod offline;
 mod damage_tests;
 
 pub use adapter::env::Environment;
-pub use apply::audit_log::{Recorded, Stretch, verify_trail};
+pub use apply::audit_log::{AuditEntry, AuditRange, verify_audit_log};
 pub use config::{Limits, NodeConfig};
 pub use error::{ClusterIdError, FatalError, ProposeError, StartError, Wiped};
-pub use health::divergence::Compared;
-pub use health::quarantine::Diverged;
+pub use health::divergence::ComparisonStats;
+pub use health::quarantine::Divergence;
 pub use leadership::Leadership;
 pub use machine::{AppliedBatch, Batch, Chunk, Committed, CorruptSnapshot, Machine};
 pub use membership::{Member, MemberChange, MembershipError, Role};
 pub use node::Node;
-pub use offline::recover::cut_journal;
-pub use offline::restore::{Restoration, restore};
+pub use offline::recover::truncate_journal;
+pub use offline::restore::{RestoreTarget, restore};
 pub use offline::{
-    Content, Facts, LogEntry, Offline, ReplayError, Salvage, Unappliable, is_initialised, salvage,
+    DirectorySummary, EntryContent, LogEntry, Offline, ReplayError, Salvage, UnappliableEntry,
+    is_initialised, salvage,
 };
-pub use snapshot::archive::{Archive, BadArchive, Export};
+pub use snapshot::archive::{Archive, ArchiveError, Export};
 pub use status::{FailoverCounts, PeerStatus, Status, Timing};

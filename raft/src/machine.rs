@@ -26,7 +26,7 @@ pub trait Machine: Default + Send + Sync + 'static {
     /// that must not be lost has to be derivable from the state.
     type Effect: Debug + Send + 'static;
     /// A cheap, immutable snapshot of the state.
-    type Frozen: Send + Sync + 'static;
+    type Snapshot: Send + Sync + 'static;
 
     /// The highest feature level that this build supports. Any change to the behaviour of `apply`
     /// or to the snapshot encoding needs a new level.
@@ -39,12 +39,12 @@ pub trait Machine: Default + Send + Sync + 'static {
     }
 
     /// Returns the feature level that a command requires.
-    fn needs(_: &Self::Command) -> u32 {
+    fn required_level(_: &Self::Command) -> u32 {
         1
     }
 
     /// Returns the feature level that a command activates, if any.
-    fn raises(_: &Self::Command) -> Option<u32> {
+    fn activated_level(_: &Self::Command) -> Option<u32> {
         None
     }
 
@@ -59,17 +59,17 @@ pub trait Machine: Default + Send + Sync + 'static {
 
     /// Takes a snapshot of the state. Runs under the apply lock, so it must take a few milliseconds
     /// at most.
-    fn freeze(&self) -> Self::Frozen;
+    fn snapshot(&self) -> Self::Snapshot;
 
     /// Serializes a snapshot. The bytes must be identical on every replica at the same index, and
     /// each chunk holds at most [`CHUNK_BYTES_MAX`] bytes.
-    fn chunks(frozen: &Self::Frozen) -> impl Iterator<Item = Chunk>;
+    fn chunks(frozen: &Self::Snapshot) -> impl Iterator<Item = Chunk>;
 
     /// Rebuilds the state from its chunks.
     ///
     /// # Errors
     /// [`CorruptSnapshot`] when the chunks are not what [`Machine::chunks`] yields.
-    fn thaw(chunks: impl Iterator<Item = Chunk>) -> Result<Self, CorruptSnapshot>;
+    fn from_chunks(chunks: impl Iterator<Item = Chunk>) -> Result<Self, CorruptSnapshot>;
 }
 
 /// The payload of one log entry: commands, and the times the leader stamped on them.

@@ -17,25 +17,25 @@ use tokio_util::sync::CancellationToken;
 
 use crate::adapter::env::Network;
 use crate::adapter::types::{LogId, Proposal, Raft};
-use crate::apply::audit_log::{Recorded, Stretch, Trail};
+use crate::apply::audit_log::{AuditEntry, AuditLog, AuditRange};
 use crate::apply::levels;
-use crate::apply::reads::{Barrier, not_leading};
+use crate::apply::reads::{ReadBarrier, not_leader_error};
 use crate::apply::state_machine::StateMachine;
 use crate::config::NodeConfig;
 use crate::error::{ClusterIdError, ProposeError};
-use crate::health::disk_reserve::Room;
-use crate::health::divergence::Audited;
-use crate::health::watchdog::Stall;
-use crate::leadership::failover::Counts;
+use crate::health::disk_reserve::DiskReserve;
+use crate::health::divergence::ReplicaDigests;
+use crate::health::watchdog::DiskStall;
+use crate::leadership::failover::FailoverCounters;
 use crate::leadership::handover::best_successor;
-use crate::leadership::{Heard, Leadership, handover};
+use crate::leadership::{LeaderContact, Leadership, handover};
 use crate::lifecycle::assembly;
 use crate::log::store::LogStore;
 use crate::machine::{AppliedBatch, Batch, Committed, Machine};
 use crate::membership::peers::Members;
 use crate::network::{Dialer, Handshake, Mailbox};
 use crate::snapshot::builder;
-use crate::snapshot::download::Partial;
+use crate::snapshot::download::SnapshotDownload;
 use crate::snapshot::store::SnapshotStore;
 use crate::status::{PeerStatus, Status, Timing};
 
@@ -54,7 +54,7 @@ impl<M: Machine> Clone for Node<M> {
 pub(crate) struct Inner<M: Machine> {
     pub(crate) config: NodeConfig,
     pub(crate) timing: Timing,
-    pub(crate) failover: Arc<Counts>,
+    pub(crate) failover: Arc<FailoverCounters>,
     pub(crate) raft: Raft<M>,
     pub(crate) log: LogStore<M>,
     pub(crate) snapshots: Arc<SnapshotStore>,
@@ -65,15 +65,15 @@ pub(crate) struct Inner<M: Machine> {
     pub(crate) dialer: Dialer<M>,
     pub(crate) mailbox: Arc<Mailbox>,
     /// Serializes membership changes.
-    pub(crate) changing: Arc<tokio::sync::Mutex<()>>,
+    pub(crate) membership_lock: Arc<tokio::sync::Mutex<()>>,
     pub(crate) leadership: watch::Receiver<Leadership>,
-    pub(crate) barrier: Barrier,
-    pub(crate) stall: Arc<Stall>,
-    pub(crate) audited: Arc<Audited<M>>,
-    pub(crate) heard: Arc<Heard>,
-    pub(crate) room: Arc<Room>,
-    pub(crate) trail: Trail,
-    pub(crate) partial: Arc<Partial>,
+    pub(crate) barrier: ReadBarrier,
+    pub(crate) stall: Arc<DiskStall>,
+    pub(crate) digests: Arc<ReplicaDigests<M>>,
+    pub(crate) leader_contact: Arc<LeaderContact>,
+    pub(crate) disk_reserve: Arc<DiskReserve>,
+    pub(crate) audit_log: AuditLog,
+    pub(crate) download: Arc<SnapshotDownload>,
     pub(crate) closing: CancellationToken,
     pub(crate) tasks: Mutex<Vec<JoinHandle<()>>>,
 }
@@ -86,7 +86,7 @@ impl<M: Machine> Drop for Inner<M> {
 }
 
 impl<M: Machine> Node<M> {
-    pub(crate) fn of(inner: Inner<M>) -> Self {
+    pub(crate) fn from_inner(inner: Inner<M>) -> Self {
         Self { inner: Arc::new(inner) }
     }
 
@@ -104,7 +104,7 @@ impl<M: Machine> Node<M> {
         if self.inner.closing.is_cancelled() {
             return Err(ProposeError::Stopped);
         }
-        self.expect_sound()?;
+        self.check_not_quarantined()?;
         let known = self.common_level();
         levels::check::<M>(&batch, self.read(Machine::level), known)?;
         let bytes = levels::encode::<M>(&batch);
@@ -153,7 +153,7 @@ impl<M: Machine> Node<M> {
                 Ok(Committed { index: LogIndex(response.log_id.index), responses: response.data })
             }
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward))) => {
-                Err(not_leading(forward.leader_id, forward.reason))
+                Err(not_leader_error(forward.leader_id, forward.reason))
             }
             // The entry was dropped from this node's log but another node may have committed it, or
             // the core stopped while the entry was in flight.
@@ -174,16 +174,16 @@ impl<M: Machine> Node<M> {
     /// # Errors
     /// Any [`ProposeError`] except `Unknown`, since a read changes nothing.
     pub async fn read_barrier(&self) -> Result<LogIndex, ProposeError> {
-        self.expect_sound()?;
-        self.inner.barrier.pass().await
+        self.check_not_quarantined()?;
+        self.inner.barrier.wait().await
     }
 
     /// Checks that the state may be read, i.e. is not known to differ from the majority's.
     ///
     /// # Errors
     /// `NoQuorum` until the state is rebuilt.
-    pub fn expect_sound(&self) -> Result<(), ProposeError> {
-        match self.inner.audited.found() {
+    pub fn check_not_quarantined(&self) -> Result<(), ProposeError> {
+        match self.inner.digests.divergence() {
             Some(_) => Err(ProposeError::NoQuorum),
             None => Ok(()),
         }
@@ -194,45 +194,45 @@ impl<M: Machine> Node<M> {
     ///
     /// # Errors
     /// An I/O error, or `InvalidData` if an entry cannot be decoded.
-    pub async fn recorded(
+    pub async fn read_audit_log(
         &self,
         age: usize,
-    ) -> io::Result<Option<Vec<Recorded<M::Command, M::Response>>>> {
-        self.inner.trail.read::<M>(age).await
+    ) -> io::Result<Option<Vec<AuditEntry<M::Command, M::Response>>>> {
+        self.inner.audit_log.read::<M>(age).await
     }
 
     /// Returns the first index of each audit log file, newest file first.
     ///
     /// # Errors
     /// Any I/O error.
-    pub async fn record_begins(&self) -> io::Result<Vec<LogIndex>> {
-        self.inner.trail.begins().await
+    pub async fn audit_log_first_indexes(&self) -> io::Result<Vec<LogIndex>> {
+        self.inner.audit_log.first_indexes().await
     }
 
     /// Returns the ranges of the audit log up to `upto` whose digest chain is intact.
     ///
     /// # Errors
     /// Any I/O error.
-    pub async fn verify_record(&self, upto: LogIndex) -> io::Result<Vec<Stretch>> {
-        self.inner.trail.verify(upto).await
+    pub async fn verify_audit_log(&self, upto: LogIndex) -> io::Result<Vec<AuditRange>> {
+        self.inner.audit_log.verify(upto).await
     }
 
     /// Returns whether the disk is full and no voter with free space can take over. In that case
     /// only commands that free space should be proposed. If another voter can take over, this node
     /// is about to transfer leadership and its disk reserve covers the writes until then.
     #[must_use]
-    pub fn lacks_room(&self) -> bool {
+    pub fn is_out_of_space(&self) -> bool {
         let (id, timeout) = (self.inner.config.id.0, self.inner.config.election_timeout_max());
         let is_full = |id: u64| self.inner.handshake.is_full(id);
-        self.inner.room.is_full()
-            && !handover::is_room_elsewhere(&self.inner.raft, id, timeout, is_full)
+        self.inner.disk_reserve.is_full()
+            && !handover::has_successor_with_space(&self.inner.raft, id, timeout, is_full)
     }
 
     /// Modifies this replica's state outside the log, as a memory fault would. For tests of
     /// divergence detection.
     #[doc(hidden)]
-    pub fn damage(&self, fault: impl FnOnce(&mut M)) {
-        self.inner.state.damage(fault);
+    pub fn corrupt_state(&self, fault: impl FnOnce(&mut M)) {
+        self.inner.state.corrupt(fault);
     }
 
     /// Subscribes to leadership changes.
@@ -253,15 +253,15 @@ impl<M: Machine> Node<M> {
 
     /// Returns the applied index and an in-memory snapshot of the state at that index.
     #[must_use]
-    pub fn freeze(&self) -> (LogIndex, M::Frozen) {
-        self.inner.state.freeze()
+    pub fn state_snapshot(&self) -> (LogIndex, M::Snapshot) {
+        self.inner.state.snapshot()
     }
 
     /// Waits until an entry after `index` is applied, which may be never.
     pub async fn applied_after(&self, index: LogIndex) {
         let mut applied = self.inner.state.applied();
-        let is_behind = |last: &Option<LogId>| last.is_some_and(|last| last.index > index.0);
-        if applied.wait_for(is_behind).await.is_err() {
+        let is_after = |last: &Option<LogId>| last.is_some_and(|last| last.index > index.0);
+        if applied.wait_for(is_after).await.is_err() {
             std::future::pending().await
         }
     }
@@ -273,7 +273,7 @@ impl<M: Machine> Node<M> {
     ///
     /// # Errors
     /// `NotLeader` as soon as this node no longer leads that term, or `Stopped`.
-    pub async fn assume<T>(
+    pub async fn become_leader<T>(
         &self,
         term: Term,
         f: impl FnOnce(LogIndex, &M) -> T,
@@ -326,7 +326,7 @@ impl<M: Machine> Node<M> {
             }
         };
         let target = target.ok_or(ProposeError::NoQuorum)?;
-        self.inner.heard.note_handover();
+        self.inner.leader_contact.record_handover();
         self.inner
             .raft
             .trigger()
@@ -342,7 +342,7 @@ impl<M: Machine> Node<M> {
             Ok(Err(_)) => Err(ProposeError::Stopped),
             Err(_) => {
                 // After starting a transfer, openraft no longer acts as leader in this term.
-                handover::abdicate(&self.inner.raft, term.0, target).await;
+                handover::step_down(&self.inner.raft, term.0, target).await;
                 Err(ProposeError::Unknown)
             }
         }
@@ -352,14 +352,14 @@ impl<M: Machine> Node<M> {
     /// callers can expect a new leader shortly.
     #[must_use]
     pub fn handover_deadline(&self) -> Option<Instant> {
-        self.inner.heard.handover_deadline()
+        self.inner.leader_contact.handover_deadline()
     }
 
     /// Builds a snapshot now and waits until it is durable.
     ///
     /// # Errors
     /// `Stopped`, `NotLeader` in quarantine.
-    pub async fn snapshot(&self) -> Result<LogIndex, ProposeError> {
+    pub async fn build_snapshot(&self) -> Result<LogIndex, ProposeError> {
         let inner = &self.inner;
         builder::build(&inner.raft, &inner.state, inner.config.heartbeat).await
     }
@@ -389,9 +389,9 @@ impl<M: Machine> Node<M> {
     /// [`ClusterIdError::Other`] if a different id is stored.
     pub async fn set_cluster_id(&self, id: &str) -> Result<(), ClusterIdError> {
         match self.cluster_id() {
-            Some(known) if known == id => return Ok(()),
-            Some(known) => {
-                return Err(ClusterIdError::Other { known, given: id.to_owned() });
+            Some(stored) if stored == id => return Ok(()),
+            Some(stored) => {
+                return Err(ClusterIdError::Other { stored, given: id.to_owned() });
             }
             None => {}
         }
@@ -453,16 +453,16 @@ impl<M: Machine> Node<M> {
             last_quorum_ack,
             age: match is_leading {
                 true => last_quorum_ack,
-                false => inner.heard.last().map(|at| at.elapsed()),
+                false => inner.leader_contact.last().map(|at| at.elapsed()),
             },
             cluster_id: inner.handshake.cluster_id(),
             timing: inner.timing,
             failover: inner.failover.read(),
             disk_stalled: inner.stall.since().map(|since| since.elapsed()),
-            chunks: inner.partial.counts(),
-            is_full: inner.room.is_full(),
-            quarantine: inner.audited.found(),
-            compared: inner.audited.compared(),
+            chunks: inner.download.counts(),
+            is_full: inner.disk_reserve.is_full(),
+            quarantine: inner.digests.divergence(),
+            comparisons: inner.digests.stats(),
             follower_losses: inner.members.acknowledged.losses(),
         }
     }

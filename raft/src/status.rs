@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use resources::types::id::{LogIndex, MasterId, Term};
 
-use crate::health::divergence::Compared;
-use crate::health::quarantine::Diverged;
+use crate::health::divergence::ComparisonStats;
+use crate::health::quarantine::Divergence;
 use crate::leadership::Leadership;
 
 /// The status of a node. The fields are read one by one, not atomically.
@@ -55,9 +55,9 @@ pub struct Status {
     pub is_full: bool,
     /// The divergence from the majority, if one was detected. Until its state is rebuilt, this node
     /// serves no reads and neither leads nor votes.
-    pub quarantine: Option<Diverged>,
+    pub quarantine: Option<Divergence>,
     /// Progress of the state comparisons.
-    pub compared: Compared,
+    pub comparisons: ComparisonStats,
     /// Number of times that a follower of this process had lost acknowledged entries.
     pub follower_losses: u64,
 }

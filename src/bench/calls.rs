@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use super::target::Ground;
+use super::target::ClusterApi;
 
 /// Role of everything that a bench reserves.
 pub(super) const ROLE: &str = "bench";
@@ -87,20 +87,20 @@ impl Reservation {
 }
 
 /// Makes or releases many reservations, unmeasured.
-pub(super) async fn all(ground: &Ground, verb: Verb, many: &[Reservation]) -> Result<(), String> {
+pub(super) async fn all(api: &ClusterApi, verb: Verb, many: &[Reservation]) -> Result<(), String> {
     for some in many.chunks(OPERATIONS) {
         let operations: Vec<Value> = some.iter().map(|each| each.member(verb)).collect();
-        ground.post("/api/v1/transaction", &json!({"operations": operations})).await?;
+        api.post("/api/v1/transaction", &json!({"operations": operations})).await?;
     }
     Ok(())
 }
 
 /// Builds `count` reservations with distinct labels, round-robin over the agents.
-pub(super) fn distinct(agents: &[String], count: usize, ground: &Ground) -> Vec<Reservation> {
+pub(super) fn distinct(agents: &[String], count: usize, api: &ClusterApi) -> Vec<Reservation> {
     let each = |number: usize| Reservation {
         agent_id: agents[number % agents.len()].clone(),
         label: Some(format!("kept-{number}")),
-        principal: ground.principal.clone(),
+        principal: api.principal.clone(),
     };
     (0..count).map(each).collect()
 }
@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn calls_and_members_say_the_same() {
+    fn calls_and_transaction_members_match() {
         let label = Some("7".to_owned());
         let reservation =
             Reservation { agent_id: "c-S0".to_owned(), label, principal: Some("ops".to_owned()) };

@@ -58,7 +58,7 @@ pub(super) struct Connection {
 }
 
 /// A response, borrowed from the connection's buffer.
-pub(super) struct Answer<'a> {
+pub(super) struct HttpResponse<'a> {
     /// The status.
     pub(super) status: u16,
     /// Whether the server closes the connection after it.
@@ -68,7 +68,7 @@ pub(super) struct Answer<'a> {
     pub(super) body: &'a [u8],
 }
 
-impl Answer<'_> {
+impl HttpResponse<'_> {
     /// `host:port` of the `Location`.
     pub(super) fn leader(&self) -> Option<String> {
         let location = header(self.head, "location")?;
@@ -100,7 +100,7 @@ impl Connection {
     ///
     /// # Errors
     /// Fails if the connection breaks, or the response is not HTTP/1.1 with a known length.
-    pub(super) async fn exchange(&mut self, request: &[u8]) -> io::Result<Answer<'_>> {
+    pub(super) async fn exchange(&mut self, request: &[u8]) -> io::Result<HttpResponse<'_>> {
         self.stream.write_all(request).await?;
         self.buffer.clear();
         let head = loop {
@@ -110,11 +110,11 @@ impl Connection {
             if self.buffer.len() > HEAD_BYTES_MAX {
                 return Err(invalid("the response head exceeds 16 KiB"));
             }
-            self.more().await?;
+            self.read_more().await?;
         };
-        let (status, body) = measure(&self.buffer[..head])?;
+        let (status, body) = parse_head(&self.buffer[..head])?;
         while self.buffer.len() < head + body {
-            self.more().await?;
+            self.read_more().await?;
         }
         if self.buffer.len() > head + body {
             return Err(invalid("unexpected data after the response"));
@@ -122,10 +122,10 @@ impl Connection {
         let (head, body) = self.buffer.split_at(head);
         let is_last =
             header(head, "connection").is_some_and(|value| value.eq_ignore_ascii_case(b"close"));
-        Ok(Answer { status, is_last, head, body })
+        Ok(HttpResponse { status, is_last, head, body })
     }
 
-    async fn more(&mut self) -> io::Result<()> {
+    async fn read_more(&mut self) -> io::Result<()> {
         match self.stream.read_buf(&mut self.buffer).await? {
             0 => Err(io::ErrorKind::UnexpectedEof.into()),
             _ => Ok(()),
@@ -144,7 +144,7 @@ fn end_of_head(bytes: &[u8]) -> Option<usize> {
 }
 
 /// Parses the status and the body length.
-fn measure(head: &[u8]) -> io::Result<(u16, usize)> {
+fn parse_head(head: &[u8]) -> io::Result<(u16, usize)> {
     let line = head.strip_prefix(b"HTTP/1.1 ").and_then(|rest| rest.get(..3));
     let status = line.and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok());
     let status = status.ok_or_else(|| invalid("the response is not HTTP/1.1"))?;
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn answers() {
+    async fn responses_are_parsed() {
         let accepted = "HTTP/1.1 202 Accepted\r\netag: \"5\"\r\nContent-Length: 0\r\n\r\n";
         assert_eq!(answered(accepted).await.unwrap(), (202, false, None, Vec::new()));
         let moved = "HTTP/1.1 307 Temporary Redirect\r\nlocation: //a:1/master/x\r\n\
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_no_answer() {
+    async fn invalid_responses_are_errors() {
         for (text, expected) in [
             ("SSH-2.0-OpenSSH\r\n\r\n", io::ErrorKind::InvalidData),
             ("HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n", io::ErrorKind::InvalidData),

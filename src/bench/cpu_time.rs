@@ -28,7 +28,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn own_time_grows_and_nobody_has_none() {
+    fn own_time_grows_and_missing_process_has_none() {
         let own = std::process::id();
         let before = spent_by(&[own]).unwrap();
         let mut sum = 0_u64;

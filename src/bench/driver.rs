@@ -8,12 +8,12 @@ use tokio::task::JoinSet;
 
 use super::connection::Connection;
 use super::cpu_time;
-use super::results::{Figures, Seen};
+use super::results::{RunResult, Samples};
 
 /// Delay after a failed call, to avoid hammering an unhealthy cluster.
-pub(super) const REST: Duration = Duration::from_millis(5);
+pub(super) const ERROR_DELAY: Duration = Duration::from_millis(5);
 /// Timeout of a call.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The workload of one client.
 pub(super) struct Client {
@@ -32,7 +32,7 @@ pub(super) async fn drive(
     time: Duration,
     batch: usize,
     pids: Vec<u32>,
-) -> Result<Figures, String> {
+) -> Result<RunResult, String> {
     let work = move || {
         let runtime = Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| error.to_string())?;
@@ -46,14 +46,14 @@ async fn run(
     time: Duration,
     batch: usize,
     pids: &[u32],
-) -> Result<Figures, String> {
+) -> Result<RunResult, String> {
     let count = clients.len();
     let mut loops = Vec::new();
     for client in clients {
         let connection = Connection::open(&client.address).await;
         let connection = connection.map_err(|error| format!("{}: {error}", client.address))?;
-        let seen = Seen::default();
-        loops.push(Loop { client, connection: Some(connection), place: 0, seen });
+        let samples = Samples::default();
+        loops.push(Loop { client, connection: Some(connection), position: 0, samples });
     }
     let meter = Meter::start(pids);
     let deadline = Instant::now() + time;
@@ -63,11 +63,11 @@ async fn run(
         ended.push(joined.map_err(|error| error.to_string())?);
     }
     let spent = meter.end();
-    let mut seen = Seen::default();
+    let mut samples = Samples::default();
     for each in ended {
-        seen.add(each.end().await);
+        samples.add(each.end().await);
     }
-    Ok(spent.figures(count, batch, seen))
+    Ok(spent.figures(count, batch, samples))
 }
 
 /// Measures wall-clock and CPU time.
@@ -104,10 +104,10 @@ impl<'a> Meter<'a> {
 
 impl Spent {
     /// Combines the times with the clients' samples.
-    pub(super) fn figures(self, clients: usize, batch: usize, mut seen: Seen) -> Figures {
+    pub(super) fn figures(self, clients: usize, batch: usize, mut samples: Samples) -> RunResult {
         let Self { elapsed, servers, own } = self;
-        seen.times.sort_unstable();
-        Figures { clients, batch, elapsed, seen, servers, client: own }
+        samples.times.sort_unstable();
+        RunResult { clients, batch, elapsed, samples, servers, client: own }
     }
 }
 
@@ -115,8 +115,8 @@ struct Loop {
     client: Client,
     /// `None` after a connection error.
     connection: Option<Connection>,
-    place: usize,
-    seen: Seen,
+    position: usize,
+    samples: Samples,
 }
 
 impl Loop {
@@ -126,10 +126,10 @@ impl Loop {
             let is_answered = self.call().await;
             let then = Instant::now();
             match is_answered {
-                Ok(()) => self.seen.times.push(then - now),
+                Ok(()) => self.samples.times.push(then - now),
                 Err(error) => {
-                    self.seen.fail(|| error);
-                    tokio::time::sleep(REST).await;
+                    self.samples.fail(|| error);
+                    tokio::time::sleep(ERROR_DELAY).await;
                 }
             }
             now = then;
@@ -138,14 +138,14 @@ impl Loop {
     }
 
     /// Completes the current cycle, so that nothing stays reserved.
-    async fn end(mut self) -> Seen {
-        while self.place != 0 {
+    async fn end(mut self) -> Samples {
+        while self.position != 0 {
             if let Err(error) = self.call().await {
-                self.seen.fail(|| error);
+                self.samples.fail(|| error);
                 break;
             }
         }
-        self.seen
+        self.samples
     }
 
     async fn call(&mut self) -> Result<(), String> {
@@ -156,8 +156,8 @@ impl Loop {
                 opened.map_err(|error| format!("{}: {error}", self.client.address))?
             }
         };
-        let request = &self.client.cycle[self.place];
-        let exchange = tokio::time::timeout(ANSWER_TIME_MAX, connection.exchange(request));
+        let request = &self.client.cycle[self.position];
+        let exchange = tokio::time::timeout(CALL_TIMEOUT, connection.exchange(request));
         let answer = exchange.await.map_err(|_| "no answer".to_owned())?;
         let answer = answer.map_err(|error| error.to_string())?;
         let is_last = answer.is_last;
@@ -166,7 +166,7 @@ impl Loop {
             false => Err(answer.text()),
         };
         if outcome.is_ok() {
-            self.place = (self.place + 1) % self.client.cycle.len();
+            self.position = (self.position + 1) % self.client.cycle.len();
         }
         if !is_last {
             self.connection = Some(connection);

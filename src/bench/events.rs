@@ -15,19 +15,19 @@ use super::calls::{CYCLE, Reservation};
 use super::connection::Connection;
 use super::cpu_time;
 use super::results::{milliseconds, quantile};
-use super::target::{Ground, Target};
+use super::target::{ClusterApi, Target};
 use crate::cli::Listing;
 use crate::exit::Failure;
 use crate::flags::Process;
 
 /// Events per operation: accepted, resources changed, and finished.
-const EVENTS_EACH: u32 = 3;
+const EVENTS_PER_OPERATION: u32 = 3;
 /// How long to wait for the last events.
-const LAST_MAX: Duration = Duration::from_secs(30);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// One in this many subscribers samples latencies; the others only count events.
-const LOOKS: usize = 16;
+const SAMPLE_EVERY: usize = 16;
 /// Calls per second on each connection; low enough that slow responses do not reduce the rate.
-const CALLS_EACH: u32 = 10;
+const CALLS_PER_CONNECTION: u32 = 10;
 /// Read buffer size of a subscriber.
 const READ_BYTES: usize = 96 << 10;
 /// The JSON that precedes an event's timestamp.
@@ -67,7 +67,7 @@ struct Flags {
 
 impl Flags {
     fn events_of_a_call(&self) -> u32 {
-        EVENTS_EACH * u32::from(self.batch)
+        EVENTS_PER_OPERATION * u32::from(self.batch)
     }
 }
 
@@ -81,20 +81,20 @@ pub(super) async fn run(argv: &[String]) -> Result<(), Failure> {
         return Err(Failure::Usage(text.to_owned()));
     }
     let refused = |error: String| Failure::Refused(format!("bench events: {error}"));
-    let heard = measure(&flags).await.map_err(refused)?;
-    heard.listing(flags.subscribers).print(flags.target.output)
+    let delivery = measure(&flags).await.map_err(refused)?;
+    delivery.listing(flags.subscribers).print(flags.target.output)
 }
 
 /// One subscriber's counters.
 #[derive(Default)]
-struct Ear {
+struct Subscriber {
     events: AtomicU64,
     /// Event latencies; empty unless this subscriber samples them.
     delays: Mutex<Vec<Duration>>,
 }
 
 /// The result of the benchmark.
-struct Heard {
+struct Delivery {
     events: u64,
     /// The achieved events per second.
     rate: f64,
@@ -105,7 +105,7 @@ struct Heard {
     cost: Option<f64>,
 }
 
-impl Heard {
+impl Delivery {
     fn listing(&self, subscribers: usize) -> Listing {
         let at = |share| quantile(&self.delays, share).map_or(0.0, milliseconds);
         let [half, most, worst] = [500, 990, 1000].map(at);
@@ -139,20 +139,20 @@ impl Heard {
     }
 }
 
-async fn measure(flags: &Flags) -> Result<Heard, String> {
-    let ground = flags.target.ground()?;
-    let (agents, leader) = ground.agents(1).await?;
-    let mut ears = Vec::new();
+async fn measure(flags: &Flags) -> Result<Delivery, String> {
+    let api = flags.target.api()?;
+    let (agents, leader) = api.agents(1).await?;
+    let mut subscribers = Vec::new();
     // Dropping the set stops the subscribers.
     let mut listening = JoinSet::new();
     for number in 0..flags.subscribers {
-        let stream = subscribe(&ground, &leader).await.map_err(|error| error.to_string())?;
-        let ear = Arc::<Ear>::default();
-        listening.spawn(listen(stream, Arc::clone(&ear), number % LOOKS == 0));
-        ears.push(ear);
+        let stream = subscribe(&api, &leader).await.map_err(|error| error.to_string())?;
+        let subscriber = Arc::<Subscriber>::default();
+        listening.spawn(listen(stream, Arc::clone(&subscriber), number % SAMPLE_EVERY == 0));
+        subscribers.push(subscriber);
     }
-    let (before, begin) = (cpu_time::spent_by(&ground.pids), Instant::now());
-    let events = load(flags, &ground, &leader, &agents[0]).await?;
+    let (before, begin) = (cpu_time::spent_by(&api.pids), Instant::now());
+    let events = load(flags, &api, &leader, &agents[0]).await?;
     // Count the last call's full interval, even if it returned early.
     let planned = f64::from(events) / f64::from(flags.rate);
     let rate = f64::from(events) / begin.elapsed().as_secs_f64().max(planned);
@@ -161,32 +161,36 @@ async fn measure(flags: &Flags) -> Result<Heard, String> {
         let why = "the leader changed, it lagged too far, or the subscriber limit was hit";
         return Err(format!("a stream has ended: {why}"));
     }
-    let missing = |ear: &Arc<Ear>| expected.saturating_sub(ear.events.load(Ordering::Relaxed));
-    let deadline = Instant::now() + LAST_MAX;
-    while ears.iter().any(|ear| missing(ear) > 0) && Instant::now() < deadline {
+    let missing = |subscriber: &Arc<Subscriber>| {
+        expected.saturating_sub(subscriber.events.load(Ordering::Relaxed))
+    };
+    let deadline = Instant::now() + DRAIN_TIMEOUT;
+    while subscribers.iter().any(|subscriber| missing(subscriber) > 0) && Instant::now() < deadline
+    {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    let spent = cpu_time::spent_by(&ground.pids).zip(before).map(|(now, then)| now - then);
-    let delays = |ear: &Arc<Ear>| {
-        std::mem::take(&mut *ear.delays.lock().unwrap_or_else(PoisonError::into_inner))
+    let spent = cpu_time::spent_by(&api.pids).zip(before).map(|(now, then)| now - then);
+    let delays = |subscriber: &Arc<Subscriber>| {
+        std::mem::take(&mut *subscriber.delays.lock().unwrap_or_else(PoisonError::into_inner))
     };
-    let mut delays: Vec<Duration> = ears.iter().flat_map(delays).collect();
+    let mut delays: Vec<Duration> = subscribers.iter().flat_map(delays).collect();
     delays.sort_unstable();
-    let told: u64 = ears.iter().map(|ear| ear.events.load(Ordering::Relaxed)).sum();
-    let told = u32::try_from(told).unwrap_or(u32::MAX).max(1);
-    Ok(Heard {
+    let delivered: u64 =
+        subscribers.iter().map(|subscriber| subscriber.events.load(Ordering::Relaxed)).sum();
+    let delivered = u32::try_from(delivered).unwrap_or(u32::MAX).max(1);
+    Ok(Delivery {
         events: expected,
         rate,
-        lost: ears.iter().map(missing).sum(),
+        lost: subscribers.iter().map(missing).sum(),
         delays,
-        cost: spent.map(|spent| spent.as_secs_f64() * 1e6 / f64::from(told)),
+        cost: spent.map(|spent| spent.as_secs_f64() * 1e6 / f64::from(delivered)),
     })
 }
 
 /// Subscribes to new events.
-async fn subscribe(ground: &Ground, leader: &str) -> std::io::Result<TcpStream> {
+async fn subscribe(api: &ClusterApi, leader: &str) -> std::io::Result<TcpStream> {
     let path = "/api/v1?holdfast_events=true&after=now";
-    let request = ground.identity.post(leader, path, None, r#"{"type":"SUBSCRIBE"}"#);
+    let request = api.identity.post(leader, path, None, r#"{"type":"SUBSCRIBE"}"#);
     let mut stream = TcpStream::connect(leader).await?;
     stream.write_all(&request).await?;
     // The stream is live once the response head has arrived.
@@ -202,7 +206,7 @@ async fn subscribe(ground: &Ground, leader: &str) -> std::io::Result<TcpStream> 
 
 /// Counts events until the stream ends. Each record is one HTTP chunk, so counting needs no JSON
 /// parsing.
-async fn listen(mut stream: TcpStream, ear: Arc<Ear>, looks: bool) {
+async fn listen(mut stream: TcpStream, subscriber: Arc<Subscriber>, is_sampling: bool) {
     let mut begun = Vec::new();
     while stream.readable().await.is_ok() {
         // A fresh buffer reuses memory that is in the CPU cache; a thousand kept ones would not
@@ -218,14 +222,14 @@ async fn listen(mut stream: TcpStream, ear: Arc<Ear>, looks: bool) {
             }
             // Heartbeats and SUBSCRIBED end with a string, not `}}`, and are not counted.
             events += u64::from(record.ends_with(b"}}"));
-            if looks {
+            if is_sampling {
                 delays.extend(time_of(record).map(|time| now.saturating_sub(time)));
             }
             unread = rest;
         }
         begun.extend_from_slice(unread);
-        ear.delays.lock().unwrap_or_else(PoisonError::into_inner).extend(delays);
-        ear.events.fetch_add(events, Ordering::Relaxed);
+        subscriber.delays.lock().unwrap_or_else(PoisonError::into_inner).extend(delays);
+        subscriber.events.fetch_add(events, Ordering::Relaxed);
     }
 }
 
@@ -248,15 +252,20 @@ fn time_of(record: &[u8]) -> Option<Duration> {
 }
 
 /// Sends calls at a steady rate and returns the number of events that they cause.
-async fn load(flags: &Flags, ground: &Ground, leader: &str, agent_id: &str) -> Result<u32, String> {
-    let (label, principal) = (None, ground.principal.clone());
+async fn load(
+    flags: &Flags,
+    api: &ClusterApi,
+    leader: &str,
+    agent_id: &str,
+) -> Result<u32, String> {
+    let (label, principal) = (None, api.principal.clone());
     let reservation = Reservation { agent_id: agent_id.to_owned(), label, principal };
     let calls = CYCLE.map(|verb| {
         let (path, body) = reservation.request(verb, flags.batch);
-        ground.identity.post(leader, path, None, &body.to_string())
+        api.identity.post(leader, path, None, &body.to_string())
     });
     let events = flags.events_of_a_call();
-    let connections = (flags.rate / events).div_ceil(CALLS_EACH);
+    let connections = (flags.rate / events).div_ceil(CALLS_PER_CONNECTION);
     let all = flags.rate.saturating_mul(flags.seconds) / events;
     let each = all.div_ceil(connections).next_multiple_of(2);
     let (begin, gap) = (Instant::now(), Duration::from_secs(1) * events / flags.rate);

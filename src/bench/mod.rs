@@ -25,7 +25,7 @@ mod results;
 mod stream;
 mod target;
 
-use results::Figures;
+use results::RunResult;
 
 const BENCH: Process = Process {
     name: "bench",
@@ -78,9 +78,9 @@ pub(crate) async fn run(argv: &[String]) -> Result<(), Failure> {
 }
 
 /// Fails the benchmark if any call failed.
-fn end(name: &str, runs: &[Figures]) -> Result<(), Failure> {
-    let errors: u64 = runs.iter().map(|run| run.seen.errors).sum();
-    match runs.iter().find_map(|run| run.seen.first_error.as_ref()) {
+fn end(name: &str, runs: &[RunResult]) -> Result<(), Failure> {
+    let errors: u64 = runs.iter().map(|run| run.samples.errors).sum();
+    match runs.iter().find_map(|run| run.samples.first_error.as_ref()) {
         Some(first) => Err(Failure::Refused(format!("{name}: {errors} calls failed: {first}"))),
         None => Ok(()),
     }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::calls::Verb;
 use super::driver::Client;
-use super::results::Figures;
-use super::target::{Ground, Target};
+use super::results::RunResult;
+use super::target::{ClusterApi, Target};
 use super::{calls, driver, results};
 use crate::exit::Failure;
 use crate::flags::Process;
@@ -53,39 +53,39 @@ pub(super) async fn run(argv: &[String]) -> Result<(), Failure> {
     super::end("bench read", &runs)
 }
 
-async fn measure(flags: &Flags) -> Result<Vec<Figures>, String> {
-    let ground = flags.target.ground()?;
-    let (agents, _) = ground.agents(1).await?;
-    let kept = calls::distinct(&agents, flags.reservations.into(), &ground);
-    calls::all(&ground, Verb::Reserve, &kept).await?;
+async fn measure(flags: &Flags) -> Result<Vec<RunResult>, String> {
+    let api = flags.target.api()?;
+    let (agents, _) = api.agents(1).await?;
+    let kept = calls::distinct(&agents, flags.reservations.into(), &api);
+    calls::all(&api, Verb::Reserve, &kept).await?;
     let runs = async {
         let mut runs = Vec::new();
         for clients in &flags.clients {
-            runs.push(measure_once(flags, &ground, &agents[0], (*clients).into()).await?);
+            runs.push(measure_once(flags, &api, &agents[0], (*clients).into()).await?);
         }
         Ok(runs)
     };
     let runs = runs.await;
-    calls::all(&ground, Verb::Unreserve, &kept).await?;
+    calls::all(&api, Verb::Unreserve, &kept).await?;
     runs
 }
 
 async fn measure_once(
     flags: &Flags,
-    ground: &Ground,
+    api: &ClusterApi,
     agent_id: &str,
     count: usize,
-) -> Result<Figures, String> {
-    let (_, leader) = ground.get("/api/v1/agents").await?;
+) -> Result<RunResult, String> {
+    let (_, leader) = api.get("/api/v1/agents").await?;
     let path = format!("/api/v1/reservations?agent_id={agent_id}");
     let (masters, path) = match flags.stale {
-        true => (ground.masters.clone(), format!("{path}&consistency=stale")),
+        true => (api.masters.clone(), format!("{path}&consistency=stale")),
         false => (vec![leader], path),
     };
     let client = |number: usize| {
         let address = masters[number % masters.len()].clone();
-        Client { cycle: vec![ground.identity.get(&address, &path)], address, expected: 200 }
+        Client { cycle: vec![api.identity.get(&address, &path)], address, expected: 200 }
     };
     let clients = (0..count).map(client).collect();
-    driver::drive(clients, Duration::from_secs(flags.seconds.into()), 1, ground.pids.clone()).await
+    driver::drive(clients, Duration::from_secs(flags.seconds.into()), 1, api.pids.clone()).await
 }

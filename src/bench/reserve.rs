@@ -7,9 +7,9 @@ use serde_json::Value;
 
 use super::calls::{CYCLE, Reservation, Verb};
 use super::driver::Client;
-use super::results::Figures;
-use super::stream::{Bundle, Load};
-use super::target::{Ground, Target};
+use super::results::RunResult;
+use super::stream::{Grouping, Load};
+use super::target::{ClusterApi, Target};
 use super::{calls, driver, results, stream};
 use crate::exit::Failure;
 use crate::flags::Process;
@@ -79,60 +79,60 @@ pub(super) async fn run(argv: &[String]) -> Result<(), Failure> {
     super::end("bench reserve", &runs)
 }
 
-async fn measure(flags: &Flags) -> Result<Vec<Figures>, String> {
-    let ground = flags.target.ground()?;
-    let (agents, _) = ground.agents(flags.agents.into()).await?;
+async fn measure(flags: &Flags) -> Result<Vec<RunResult>, String> {
+    let api = flags.target.api()?;
+    let (agents, _) = api.agents(flags.agents.into()).await?;
     let count = usize::try_from(flags.reservations).map_err(|error| error.to_string())?;
-    let kept = calls::distinct(&agents, count, &ground);
-    calls::all(&ground, Verb::Reserve, &kept).await?;
+    let kept = calls::distinct(&agents, count, &api);
+    calls::all(&api, Verb::Reserve, &kept).await?;
     let runs = async {
         let mut runs = Vec::new();
         for clients in &flags.clients {
-            runs.push(measure_once(flags, &ground, &agents, (*clients).into()).await?);
+            runs.push(measure_once(flags, &api, &agents, (*clients).into()).await?);
         }
         Ok(runs)
     };
     let runs = runs.await;
-    calls::all(&ground, Verb::Unreserve, &kept).await?;
+    calls::all(&api, Verb::Unreserve, &kept).await?;
     runs
 }
 
 async fn measure_once(
     flags: &Flags,
-    ground: &Ground,
+    api: &ClusterApi,
     agents: &[String],
     count: usize,
-) -> Result<Figures, String> {
-    let (_, leader) = ground.get("/api/v1/agents").await?;
+) -> Result<RunResult, String> {
+    let (_, leader) = api.get("/api/v1/agents").await?;
     let reservation = |number: usize| Reservation {
         agent_id: agents[number % agents.len()].clone(),
         label: flags.distinct.then(|| format!("client-{number}")),
-        principal: ground.principal.clone(),
+        principal: api.principal.clone(),
     };
     let time = Duration::from_secs(flags.seconds.into());
     if flags.stream {
         let load = Load {
             address: leader,
-            identity: ground.identity.clone(),
+            identity: api.identity.clone(),
             reservations: (0..count).map(reservation).collect(),
             connections: flags.connections.into(),
             batch: flags.batch,
-            bundle: if flags.transaction { Bundle::Transaction } else { Bundle::Calls },
+            grouping: if flags.transaction { Grouping::Transaction } else { Grouping::Calls },
             is_checkpointed: flags.checkpointed,
         };
-        return stream::drive(load, time, ground.pids.clone()).await;
+        return stream::drive(load, time, api.pids.clone()).await;
     }
     let client = |number: usize| {
         let reservation = reservation(number);
         let request = |verb: Verb| {
             let (path, body) = request(&reservation, verb, flags);
-            ground.identity.post(&leader, &path, None, &body.to_string())
+            api.identity.post(&leader, &path, None, &body.to_string())
         };
         let cycle = CYCLE.into_iter().map(request).collect();
         Client { address: leader.clone(), cycle, expected: 202 }
     };
     let clients = (0..count).map(client).collect();
-    driver::drive(clients, time, flags.batch.into(), ground.pids.clone()).await
+    driver::drive(clients, time, flags.batch.into(), api.pids.clone()).await
 }
 
 fn request(reservation: &Reservation, verb: Verb, flags: &Flags) -> (String, Value) {

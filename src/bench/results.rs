@@ -21,7 +21,7 @@ const HEADERS: [&str; 9] = [
 
 /// The latencies and errors that clients observed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Seen {
+pub(super) struct Samples {
     /// Latencies of the successful calls.
     pub(super) times: Vec<Duration>,
     /// Number of failed calls.
@@ -30,7 +30,7 @@ pub(super) struct Seen {
     pub(super) first_error: Option<String>,
 }
 
-impl Seen {
+impl Samples {
     /// Records a failed call.
     pub(super) fn fail(&mut self, error: impl FnOnce() -> String) {
         self.errors += 1;
@@ -47,7 +47,7 @@ impl Seen {
 
 /// The result of one run.
 #[derive(Debug, Clone)]
-pub(super) struct Figures {
+pub(super) struct RunResult {
     /// Number of concurrent clients.
     pub(super) clients: usize,
     /// Operations in one call.
@@ -55,16 +55,16 @@ pub(super) struct Figures {
     /// Duration of the run.
     pub(super) elapsed: Duration,
     /// The clients' samples, with latencies sorted.
-    pub(super) seen: Seen,
+    pub(super) samples: Samples,
     /// CPU time of all masters; `None` if they are remote.
     pub(super) servers: Option<Duration>,
     /// CPU time of this process.
     pub(super) client: Option<Duration>,
 }
 
-impl Figures {
+impl RunResult {
     fn operations(&self) -> usize {
-        self.seen.times.len() * self.batch
+        self.samples.times.len() * self.batch
     }
 
     /// Returns operations per second.
@@ -73,24 +73,24 @@ impl Figures {
     }
 
     /// Returns CPU microseconds per operation.
-    fn each(&self, spent: Option<Duration>) -> Option<f64> {
+    fn cpu_per_operation(&self, spent: Option<Duration>) -> Option<f64> {
         let operations = self.operations();
         (operations > 0).then(|| Some(spent?.as_secs_f64() * 1e6 / as_float(operations))).flatten()
     }
 
     fn row(&self) -> Vec<String> {
-        let times = &self.seen.times;
+        let times = &self.samples.times;
         let cost = |each: Option<f64>| each.map(|each| format!("{each:.1}")).unwrap_or_default();
         let time = |share| quantile(times, share).map(|time| format!("{:.2}", milliseconds(time)));
         let mut row = vec![self.clients.to_string(), format!("{:.0}", self.rate())];
         row.extend([500, 990, 999, 1000].map(|share| time(share).unwrap_or_default()));
-        row.push(self.seen.errors.to_string());
-        row.extend([self.servers, self.client].map(|spent| cost(self.each(spent))));
+        row.push(self.samples.errors.to_string());
+        row.extend([self.servers, self.client].map(|spent| cost(self.cpu_per_operation(spent))));
         row
     }
 
     fn json(&self) -> Value {
-        let times = &self.seen.times;
+        let times = &self.samples.times;
         let time = |share| quantile(times, share).map(milliseconds);
         json!({
             "clients": self.clients,
@@ -103,28 +103,28 @@ impl Figures {
             "p99_ms": time(990),
             "p999_ms": time(999),
             "worst_ms": time(1000),
-            "errors": self.seen.errors,
-            "first_error": self.seen.first_error,
-            "server_cpu_us": self.each(self.servers),
-            "client_cpu_us": self.each(self.client),
+            "errors": self.samples.errors,
+            "first_error": self.samples.first_error,
+            "server_cpu_us": self.cpu_per_operation(self.servers),
+            "client_cpu_us": self.cpu_per_operation(self.client),
         })
     }
 }
 
 /// All runs as a table.
-pub(super) fn listing(runs: &[Figures]) -> Listing {
+pub(super) fn listing(runs: &[RunResult]) -> Listing {
     Listing {
         headers: HEADERS.to_vec(),
         narrow: HEADERS.len(),
-        rows: runs.iter().map(Figures::row).collect(),
-        json: runs.iter().map(Figures::json).collect(),
+        rows: runs.iter().map(RunResult::row).collect(),
+        json: runs.iter().map(RunResult::json).collect(),
     }
 }
 
 /// Returns a quantile, given in thousandths, of sorted durations.
 pub(super) fn quantile(sorted: &[Duration], of_thousand: usize) -> Option<Duration> {
-    let place = (sorted.len() * of_thousand).div_ceil(1000).saturating_sub(1);
-    sorted.get(place).copied()
+    let index = (sorted.len() * of_thousand).div_ceil(1000).saturating_sub(1);
+    sorted.get(index).copied()
 }
 
 /// Converts a duration to fractional milliseconds.
@@ -157,12 +157,13 @@ mod tests {
 
     #[test]
     fn rates_and_costs_count_operations() {
-        let seen = Seen { times: vec![ms(1); 50], errors: 2, first_error: Some("409".to_owned()) };
-        let figures = Figures {
+        let samples =
+            Samples { times: vec![ms(1); 50], errors: 2, first_error: Some("409".to_owned()) };
+        let figures = RunResult {
             clients: 4,
             batch: 10,
             elapsed: Duration::from_secs(2),
-            seen,
+            samples,
             servers: Some(ms(5)),
             client: None,
         };
@@ -174,10 +175,10 @@ mod tests {
     }
 
     #[test]
-    fn the_first_error_stays() {
-        let mut all = Seen::default();
+    fn first_error_is_kept() {
+        let mut all = Samples::default();
         for text in ["a", "b"] {
-            let mut one = Seen::default();
+            let mut one = Samples::default();
             one.fail(|| text.to_owned());
             all.add(one);
         }

@@ -19,19 +19,19 @@ use tonic::transport::{Channel, Endpoint};
 
 use super::calls::{CYCLE, Reservation, Verb};
 use super::connection::Identity;
-use super::driver::{Meter, REST};
-use super::results::{Figures, Seen};
+use super::driver::{ERROR_DELAY, Meter};
+use super::results::{RunResult, Samples};
 
 /// Capacity of a client's send queue.
 const MESSAGES: usize = 1;
 /// HTTP/2 window size, large enough not to limit throughput.
 const WINDOW: u32 = 4 << 20;
 /// Timeout of a message.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The grouping of a message's operations into calls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Bundle {
+pub(super) enum Grouping {
     /// Each is a call.
     Calls,
     /// All of them are one call.
@@ -51,13 +51,13 @@ pub(super) struct Load {
     /// Operations in a message.
     pub(super) batch: u16,
     /// The grouping of a message's operations.
-    pub(super) bundle: Bundle,
+    pub(super) grouping: Grouping,
     /// Whether an answer waits for the agent's disk.
     pub(super) is_checkpointed: bool,
 }
 
 /// Runs the clients for `time` on a dedicated thread.
-pub(super) async fn drive(load: Load, time: Duration, pids: Vec<u32>) -> Result<Figures, String> {
+pub(super) async fn drive(load: Load, time: Duration, pids: Vec<u32>) -> Result<RunResult, String> {
     let work = move || {
         let runtime = Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| error.to_string())?;
@@ -66,7 +66,7 @@ pub(super) async fn drive(load: Load, time: Duration, pids: Vec<u32>) -> Result<
     tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?
 }
 
-async fn run(load: Load, time: Duration, pids: &[u32]) -> Result<Figures, String> {
+async fn run(load: Load, time: Duration, pids: &[u32]) -> Result<RunResult, String> {
     let mut channels = Vec::new();
     for _ in 0..load.connections {
         channels.push(connect(&load.address).await?);
@@ -86,11 +86,11 @@ async fn run(load: Load, time: Duration, pids: &[u32]) -> Result<Figures, String
         ended.push(joined.map_err(|error| error.to_string())?);
     }
     let spent = meter.end();
-    let mut seen = Seen::default();
+    let mut samples = Samples::default();
     for client in ended {
-        seen.add(client.end().await);
+        samples.add(client.end().await);
     }
-    Ok(spent.figures(count, load.batch.into(), seen))
+    Ok(spent.figures(count, load.batch.into(), samples))
 }
 
 async fn connect(address: &str) -> Result<Channel, String> {
@@ -107,8 +107,8 @@ struct Client {
     requests: mpsc::Sender<ExecuteRequest>,
     answers: Streaming<ExecuteResponse>,
     cycle: [ExecuteRequest; 2],
-    place: usize,
-    seen: Seen,
+    position: usize,
+    samples: Samples,
     /// Whether the stream has failed.
     is_broken: bool,
 }
@@ -133,8 +133,8 @@ impl Client {
             cycle.push(message(reservation, verb, load)?);
         }
         let cycle = cycle.try_into().map_err(|_| "a cycle has two messages")?;
-        let seen = Seen::default();
-        Ok(Self { requests, answers, cycle, place: 0, seen, is_broken: false })
+        let samples = Samples::default();
+        Ok(Self { requests, answers, cycle, position: 0, samples, is_broken: false })
     }
 
     async fn until(mut self, deadline: Instant) -> Self {
@@ -143,10 +143,10 @@ impl Client {
             let is_answered = self.exchange().await;
             let then = Instant::now();
             match is_answered {
-                Ok(()) => self.seen.times.push(then - now),
+                Ok(()) => self.samples.times.push(then - now),
                 Err(error) => {
-                    self.seen.fail(|| error);
-                    tokio::time::sleep(REST).await;
+                    self.samples.fail(|| error);
+                    tokio::time::sleep(ERROR_DELAY).await;
                 }
             }
             now = then;
@@ -155,24 +155,24 @@ impl Client {
     }
 
     /// Completes the current cycle, so that nothing stays reserved.
-    async fn end(mut self) -> Seen {
-        if self.place != 0
+    async fn end(mut self) -> Samples {
+        if self.position != 0
             && !self.is_broken
             && let Err(error) = self.exchange().await
         {
-            self.seen.fail(|| error);
+            self.samples.fail(|| error);
         }
-        self.seen
+        self.samples
     }
 
     /// Sends one message and waits for all of its answers; fails on any rejection.
     async fn exchange(&mut self) -> Result<(), String> {
-        let message = self.cycle[self.place].clone();
+        let message = self.cycle[self.position].clone();
         let mut left = message.calls.len();
         let sent = self.requests.send(message).await;
         let mut refused = None;
         while left > 0 && sent.is_ok() {
-            let answers = tokio::time::timeout(ANSWER_TIME_MAX, self.answers.message()).await;
+            let answers = tokio::time::timeout(CALL_TIMEOUT, self.answers.message()).await;
             let answers = match answers {
                 Ok(Ok(Some(response))) => response.answers,
                 Ok(Ok(None)) => break,
@@ -189,8 +189,9 @@ impl Client {
             for answer in answers {
                 match answer.outcome {
                     Some(Outcome::Accepted(_) | Outcome::Transaction(_)) => {}
-                    Some(Outcome::Refused(no)) => {
-                        refused.get_or_insert(format!("{} {}", no.status, no.message));
+                    Some(Outcome::Refused(rejection)) => {
+                        refused
+                            .get_or_insert(format!("{} {}", rejection.status, rejection.message));
                     }
                     Some(Outcome::DryRun(_)) | None => {
                         refused.get_or_insert("unexpected answer type".to_owned());
@@ -205,7 +206,7 @@ impl Client {
         match refused {
             Some(refused) => Err(refused),
             None => {
-                self.place = (self.place + 1) % self.cycle.len();
+                self.position = (self.position + 1) % self.cycle.len();
                 Ok(())
             }
         }
@@ -222,11 +223,11 @@ fn message(reservation: &Reservation, verb: Verb, load: &Load) -> Result<Execute
     let agent_id = reservation.agent_id.clone();
     let operation = Operation { agent_id, operation: wire.encode_to_vec().into() };
     let operations = vec![operation; load.batch.into()];
-    let what = match load.bundle {
-        Bundle::Calls => operations.into_iter().map(What::Operation).collect(),
-        Bundle::Transaction => vec![What::Transaction(Transaction { operations })],
+    let what = match load.grouping {
+        Grouping::Calls => operations.into_iter().map(What::Operation).collect(),
+        Grouping::Transaction => vec![What::Transaction(Transaction { operations })],
     };
-    let wait = ANSWER_TIME_MAX.as_millis().try_into().ok().filter(|_| load.is_checkpointed);
+    let wait = CALL_TIMEOUT.as_millis().try_into().ok().filter(|_| load.is_checkpointed);
     let call =
         |(tag, what)| Call { tag, what: Some(what), wait_checkpointed_ms: wait, ..Call::default() };
     Ok(ExecuteRequest { calls: (1..).zip(what).map(call).collect() })

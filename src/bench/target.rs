@@ -16,9 +16,9 @@ use crate::cli::Output;
 /// The default master address.
 const MASTER_DEFAULT: &str = "127.0.0.1:5050";
 /// Timeout of a setup call, including retries.
-const PATIENCE: Duration = Duration::from_secs(20);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
 /// Timeout of one attempt.
-const ATTEMPT: Duration = Duration::from_secs(10);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Flags that select the cluster under test.
 #[derive(Debug, clap::Args)]
@@ -42,7 +42,7 @@ pub(super) struct Target {
 }
 
 /// The API of the cluster under test.
-pub(super) struct Ground {
+pub(super) struct ClusterApi {
     /// Public addresses of all masters that are known.
     pub(super) masters: Vec<String>,
     /// Process ids of all masters; empty when they run elsewhere.
@@ -55,8 +55,8 @@ pub(super) struct Ground {
 
 impl Target {
     /// Resolves the flags to the cluster's API.
-    pub(super) fn ground(&self) -> Result<Ground, String> {
-        Ground::new(self.cluster()?.as_ref(), self)
+    pub(super) fn api(&self) -> Result<ClusterApi, String> {
+        ClusterApi::new(self.cluster()?.as_ref(), self)
     }
 
     /// Opens the local cluster, if `--dir` is given.
@@ -69,7 +69,7 @@ impl Target {
     }
 }
 
-impl Ground {
+impl ClusterApi {
     /// Combines the flags with the local cluster's configuration.
     pub(super) fn new(cluster: Option<&Cluster>, target: &Target) -> Result<Self, String> {
         let given = match (&target.principal, &target.secret) {
@@ -112,7 +112,7 @@ impl Ground {
 
     /// Sends a request to the leader until it returns `expected`; returns the body and the leader's
     /// address. The request must be safe to retry.
-    pub(super) async fn ask(
+    pub(super) async fn send(
         &self,
         request: impl Fn(&str) -> Vec<u8>,
         expected: u16,
@@ -123,19 +123,19 @@ impl Ground {
             let answered = async {
                 let mut connection = Connection::open(&address).await?;
                 let answer = connection.exchange(&request(&address)).await?;
-                let told = (answer.status, answer.leader(), answer.text());
-                std::io::Result::Ok((told, answer.body.to_vec()))
+                let summary = (answer.status, answer.leader(), answer.text());
+                std::io::Result::Ok((summary, answer.body.to_vec()))
             };
-            let answered = tokio::time::timeout(ATTEMPT, answered).await;
+            let answered = tokio::time::timeout(ATTEMPT_TIMEOUT, answered).await;
             let (next, why) = match answered {
                 Ok(Ok(((status, ..), body))) if status == expected => return Ok((body, address)),
                 Ok(Ok(((307, leader, text), _))) => (leader, text),
                 Ok(Ok(((503 | 504, _, text), _))) => (None, text),
                 Ok(Ok(((_, _, text), _))) => return Err(format!("{address} answers {text}")),
                 Ok(Err(error)) => (None, error.to_string()),
-                Err(_) => (None, format!("no answer within {} s", ATTEMPT.as_secs())),
+                Err(_) => (None, format!("no answer within {} s", ATTEMPT_TIMEOUT.as_secs())),
             };
-            if begin.elapsed() > PATIENCE {
+            if begin.elapsed() > RETRY_TIMEOUT {
                 return Err(format!("no leader: {address}: {why}"));
             }
             if next.is_none() {
@@ -149,7 +149,7 @@ impl Ground {
     /// GET of `path` at the leader, and the leader's address.
     pub(super) async fn get(&self, path: &str) -> Result<(Value, String), String> {
         let request = |address: &str| self.identity.get(address, path);
-        let (body, address) = self.ask(request, 200).await?;
+        let (body, address) = self.send(request, 200).await?;
         let value = serde_json::from_slice(&body)
             .map_err(|error| format!("{address}{path} is not valid JSON: {error}"))?;
         Ok((value, address))
@@ -169,7 +169,7 @@ impl Ground {
     ) -> Result<(), String> {
         let body = body.to_string();
         let request = |address: &str| self.identity.post(address, path, Some(key), &body);
-        self.ask(request, 202).await.map(drop)
+        self.send(request, 202).await.map(drop)
     }
 
     /// Ids of `count` agents that are connected, and the leader's address.

@@ -50,26 +50,26 @@ impl Listing {
 
     /// Sorts the rows, and the JSON entries with them, by a column.
     fn sort(&mut self, column: &str) -> Result<(), Failure> {
-        let place = self.headers.iter().position(|header| header.eq_ignore_ascii_case(column));
-        let place = place.ok_or_else(|| {
+        let index = self.headers.iter().position(|header| header.eq_ignore_ascii_case(column));
+        let index = index.ok_or_else(|| {
             let known = self.headers.join(", ").to_lowercase();
             Failure::Usage(format!("--sort-by '{column}': expected one of {known}"))
         })?;
         let mut order: Vec<usize> = (0..self.rows.len()).collect();
-        order.sort_by(|one, other| compare(&self.rows[*one][place], &self.rows[*other][place]));
+        order.sort_by(|one, other| compare(&self.rows[*one][index], &self.rows[*other][index]));
         if let Value::Array(entries) = &mut self.json
             && entries.len() == order.len()
         {
-            *entries = order.iter().map(|place| entries[*place].take()).collect();
+            *entries = order.iter().map(|index| entries[*index].take()).collect();
         }
-        self.rows = order.iter().map(|place| std::mem::take(&mut self.rows[*place])).collect();
+        self.rows = order.iter().map(|index| std::mem::take(&mut self.rows[*index])).collect();
         Ok(())
     }
 }
 
 /// Flags of every command that lists something.
 #[derive(Debug, Default, Args)]
-pub(super) struct View {
+pub(super) struct ListFlags {
     /// Sort by this column (any column of -o wide)
     #[arg(long, value_name = "COLUMN")]
     sort_by: Option<String>,
@@ -77,16 +77,16 @@ pub(super) struct View {
     watch: Watch,
 }
 
-impl View {
+impl ListFlags {
     /// Prints the list that `fetch` returns, once or repeatedly with `--watch`.
     pub(super) async fn show(
         &self,
         client: &mut Client,
         output: Output,
-        mut look: impl AsyncFnMut(&mut Client) -> Result<Listing, Failure>,
+        mut fetch: impl AsyncFnMut(&mut Client) -> Result<Listing, Failure>,
     ) -> Result<(), Failure> {
         let text = async |client: &mut Client| {
-            let mut listing = look(client).await?;
+            let mut listing = fetch(client).await?;
             if let Some(column) = &self.sort_by {
                 listing.sort(column)?;
             }
@@ -115,8 +115,8 @@ fn parts(text: &str) -> Vec<Part<'_>> {
     let mut rest = text;
     while let Some(first) = rest.chars().next() {
         let end = rest.find(|c: char| is_numeric(c) != is_numeric(first)).unwrap_or(rest.len());
-        let (part, behind) = rest.split_at(end);
-        rest = behind;
+        let (part, tail) = rest.split_at(end);
+        rest = tail;
         if !is_numeric(first) {
             parts.push(Part::Text(part));
         } else if let Ok(number) = part.parse() {
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn cells_are_sorted_as_people_expect() {
+    fn cells_sort_in_natural_order() {
         for ascending in [
             &["", "2", "10", "S2", "S10"][..],
             &["cpus:0.25", "cpus:0.5", "cpus:4"],
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn each_form() {
+    fn renders_every_format() {
         let lines = |output, screen| {
             let text = listing().text(output, screen).unwrap();
             text.lines().map(str::to_owned).collect::<Vec<_>>()

@@ -29,7 +29,7 @@ mod resource;
 mod selection;
 mod watch;
 
-pub(crate) use commands::completion::{ASK, complete};
+pub(crate) use commands::completion::{COMPLETE_COMMAND, complete};
 pub(crate) use listing::Listing;
 pub(crate) use output::{Output, print};
 
@@ -237,11 +237,11 @@ fn example(command: &clap::Command) -> Option<String> {
 
 /// Returns whether `holdfast agent …` is an operator command rather than the agent process.
 pub(crate) fn is_agent_command(argv: &[String]) -> bool {
-    argv.iter().any(|argument| agent::WORDS.contains(&argument.as_str()))
+    argv.iter().any(|argument| agent::SUBCOMMANDS.contains(&argument.as_str()))
 }
 
 /// A parsed command line.
-struct Taken {
+struct Invocation {
     cli: Cli,
     matches: ArgMatches,
     /// Origins of the flags that came from a context.
@@ -249,26 +249,27 @@ struct Taken {
 }
 
 /// Parses a command line and merges in the flags of its context.
-fn take(argv: &[String]) -> Result<Taken, Failure> {
+fn parse_invocation(argv: &[String]) -> Result<Invocation, Failure> {
     let command = definition().no_binary_name(true);
-    let wrong = |error: &clap::Error| flags::failure(error, "");
-    let mut matches = command.clone().try_get_matches_from(argv).map_err(|e| wrong(&e))?;
+    let to_failure = |error: &clap::Error| flags::failure(error, "");
+    let mut matches = command.clone().try_get_matches_from(argv).map_err(|e| to_failure(&e))?;
     let mut origins = Origins::default();
     if !matches.subcommand_name().is_some_and(|name| WITHOUT_CLUSTER.contains(&name)) {
-        let (mut kept, from) = context::flags(&matches)?;
-        if !kept.is_empty() {
-            kept.extend_from_slice(argv);
-            matches =
-                command.try_get_matches_from(kept).map_err(|e| explained(&from, wrong(&e)))?;
+        let (mut args, from) = context::flags(&matches)?;
+        if !args.is_empty() {
+            args.extend_from_slice(argv);
+            matches = command
+                .try_get_matches_from(args)
+                .map_err(|e| with_origin(&from, to_failure(&e)))?;
         }
         origins = from;
     }
-    let cli = Cli::from_arg_matches(&matches).map_err(|e| explained(&origins, wrong(&e)))?;
-    Ok(Taken { cli, matches, origins })
+    let cli = Cli::from_arg_matches(&matches).map_err(|e| with_origin(&origins, to_failure(&e)))?;
+    Ok(Invocation { cli, matches, origins })
 }
 
 /// Adds the offending flag's origin to a usage error.
-fn explained(origins: &Origins, failure: Failure) -> Failure {
+fn with_origin(origins: &Origins, failure: Failure) -> Failure {
     match failure {
         Failure::Usage(line) => Failure::Usage(origins.explain(&line)),
         other => other,
@@ -277,9 +278,9 @@ fn explained(origins: &Origins, failure: Failure) -> Failure {
 
 /// Runs the operator command of `argv`.
 pub(crate) async fn run(argv: &[String]) -> Result<(), Failure> {
-    let Taken { cli, matches, origins } = take(argv)?;
+    let Invocation { cli, matches, origins } = parse_invocation(argv)?;
     let output = cli.target.output;
-    let client = cli.target.client(&matches).map_err(|failure| explained(&origins, failure));
+    let client = cli.target.client(&matches).map_err(|failure| with_origin(&origins, failure));
     let (mut client, principal) = client?;
     let principal = principal.as_deref();
     match cli.command {
@@ -324,12 +325,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn command_line_is_sound() {
+    fn clap_definition_is_valid() {
         definition().debug_assert();
     }
 
     #[test]
-    fn a_process_and_a_noun_share_the_word_agent() {
+    fn agent_subcommands_are_told_apart_from_the_agent_process() {
         let is_command =
             |argv: &[&str]| is_agent_command(&argv.iter().map(|a| (*a).into()).collect::<Vec<_>>());
         assert!(is_command(&["list"]));

@@ -8,7 +8,7 @@ use clap::{Args, ValueEnum};
 use resources::format::parse;
 use serde_json::{Value, json};
 
-use super::client::call::{Key, Mutating};
+use super::client::call::{Key, MutatingCall};
 use super::client::{Client, error};
 use super::output::{Output, escape, print, print_data, print_line};
 use super::resource;
@@ -102,20 +102,20 @@ impl Mutation {
     }
 
     /// Returns how long to wait for agents, or `None` if the command only waits for the commit.
-    pub(super) fn patience(&self) -> Option<Duration> {
+    pub(super) fn wait_timeout(&self) -> Option<Duration> {
         (self.wait == Wait::Checkpointed).then_some(self.timeout)
     }
 
     /// Builds the call that POSTs `body` to `path` with these flags.
-    pub(super) fn call<'a>(&self, path: &str, body: &'a Value) -> Mutating<'a> {
-        Mutating {
+    pub(super) fn call<'a>(&self, path: &str, body: &'a Value) -> MutatingCall<'a> {
+        MutatingCall {
             path: format!("{path}{}", self.query()),
             body,
-            wait: self.patience().unwrap_or_default(),
+            wait: self.wait_timeout().unwrap_or_default(),
             key: match &self.key {
                 Some(key) => Key::Given(key.clone()),
                 None if self.dry_run => Key::None,
-                None => Key::Made(format!("cli-{:032x}", rand::random::<u128>())),
+                None => Key::Generated(format!("cli-{:032x}", rand::random::<u128>())),
             },
             if_version: None,
         }
@@ -130,7 +130,7 @@ impl Mutation {
         body: &Value,
         if_version: Option<u64>,
     ) -> Result<(), Failure> {
-        let call = Mutating { if_version, ..self.call(path, body) };
+        let call = MutatingCall { if_version, ..self.call(path, body) };
         let is_long = self.wait == Wait::Checkpointed && !self.dry_run;
         let _progress = is_long.then(|| Progress::begin("waiting for the agent"));
         let accepted = client.execute(&call).await?;
@@ -140,8 +140,8 @@ impl Mutation {
         let state = self.wait.name();
         if output.is_data() {
             let mut shown = json!({"operation_id": accepted.operation_id, "state": state});
-            let further = accepted.body.as_ref().and_then(Value::as_object);
-            for (key, value) in further.into_iter().flatten() {
+            let extra = accepted.body.as_ref().and_then(Value::as_object);
+            for (key, value) in extra.into_iter().flatten() {
                 shown[key] = value.clone();
             }
             return print_data(output, &shown);
@@ -168,26 +168,26 @@ impl Mutation {
 }
 
 /// Builds a dry run of a call, regardless of the flags.
-pub(super) fn trial<'a>(path: &str, body: &'a Value) -> Mutating<'a> {
+pub(super) fn dry_run_call<'a>(path: &str, body: &'a Value) -> MutatingCall<'a> {
     let path = format!("{path}?dry_run=true");
-    Mutating { path, body, wait: Duration::ZERO, key: Key::None, if_version: None }
+    MutatingCall { path, body, wait: Duration::ZERO, key: Key::None, if_version: None }
 }
 
 /// Prints a dry run's changes by agent. Fails as the real call would if any check fails.
-pub(super) fn show_dry_run(answer: &Value, output: Output) -> Result<(), Failure> {
+pub(super) fn show_dry_run(response: &Value, output: Output) -> Result<(), Failure> {
     if output.is_data() {
-        print_data(output, answer)?;
+        print_data(output, response)?;
     } else {
-        for change in answer["changes"].as_array().into_iter().flatten() {
-            print(&shown_change(change)?)?;
+        for change in response["changes"].as_array().into_iter().flatten() {
+            print(&format_change(change)?)?;
         }
-        for (sign, lines) in [('-', &answer["before"]), ('+', &answer["after"])] {
+        for (sign, lines) in [('-', &response["before"]), ('+', &response["after"])] {
             for line in lines.as_array().into_iter().flatten().filter_map(Value::as_str) {
                 print_line(&format!("{sign} {line}"))?;
             }
         }
     }
-    let failing = answer["failing"].as_array().map_or(&[][..], Vec::as_slice);
+    let failing = response["failing"].as_array().map_or(&[][..], Vec::as_slice);
     let Some(first) = failing.first() else {
         let text = "dry run: the call would be accepted; nothing was changed\n";
         return if output.is_data() { Ok(()) } else { print(text) };
@@ -211,7 +211,7 @@ fn status(check: &Value) -> u16 {
     check["status"].as_u64().and_then(|status| status.try_into().ok()).unwrap_or(400)
 }
 
-fn shown_change(change: &Value) -> Result<String, Failure> {
+fn format_change(change: &Value) -> Result<String, Failure> {
     let agent = escape::line(change["agent_id"].as_str().unwrap_or_default());
     let mut text = format!("agent {agent}, version {}\n", change["resource_version"]);
     for (key, sign) in [("removed", '-'), ("added", '+')] {
@@ -228,10 +228,10 @@ pub(super) fn confirm(question: &str) -> Result<(), Failure> {
         return Err(Failure::Usage("this cannot be undone: add --yes".to_owned()));
     }
     eprint!("{} [y/N] ", escape::line(question));
-    let mut answer = String::new();
-    let read = io::stderr().flush().and_then(|()| io::stdin().read_line(&mut answer));
+    let mut response = String::new();
+    let read = io::stderr().flush().and_then(|()| io::stdin().read_line(&mut response));
     match read {
-        Ok(_) if matches!(answer.trim(), "y" | "Y" | "yes") => Ok(()),
+        Ok(_) if matches!(response.trim(), "y" | "Y" | "yes") => Ok(()),
         Ok(_) | Err(_) => Err(Failure::Refused("cancelled; nothing was changed".to_owned())),
     }
 }
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn dry_runs_end_as_the_call_would() {
+    fn dry_run_fails_like_the_real_call() {
         let fine = json!({"changes": [], "failing": []});
         assert_eq!(show_dry_run(&fine, Output::Table), Ok(()));
         let check = |status: u16| json!({"failing": [{"status": status, "message": "m"}]});
@@ -262,6 +262,6 @@ mod tests {
     fn changes_are_shown_with_their_reservations() {
         let change = json!({"agent_id": "c-S0", "resource_version": 7, "removed": [
             {"name": "cpus", "type": "SCALAR", "scalar": {"value": 1.0}}], "added": []});
-        assert_eq!(shown_change(&change).unwrap(), "agent c-S0, version 7\n  - cpus:1\n");
+        assert_eq!(format_change(&change).unwrap(), "agent c-S0, version 7\n  - cpus:1\n");
     }
 }

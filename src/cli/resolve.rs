@@ -5,23 +5,23 @@ use serde_json::Value;
 use crate::exit::Failure;
 
 /// Length of a cluster id, which prefixes agent and framework ids.
-const CLUSTER_ID_LETTERS: usize = 19;
+const CLUSTER_ID_LEN: usize = 19;
 /// Prefix of reservation ids.
 const RESERVATION: &str = "rsv-";
 /// Length of an abbreviated reservation id in narrow tables.
-const RESERVATION_LETTERS: usize = RESERVATION.len() + 8;
+const RESERVATION_SHORT_LEN: usize = RESERVATION.len() + 8;
 /// Shortest accepted prefix; with fewer characters a typo could match another reservation.
-const RESERVATION_LETTERS_MIN: usize = RESERVATION.len() + 4;
+const RESERVATION_PREFIX_MIN: usize = RESERVATION.len() + 4;
 
 /// Returns the abbreviation of an id that commands accept, or `None` if `id` has no known form.
 pub(super) fn short(id: &str) -> Option<&str> {
     if let Some(digits) = id.strip_prefix(RESERVATION) {
         let is_id = digits.bytes().all(|byte| byte.is_ascii_hexdigit());
-        return id.get(..RESERVATION_LETTERS).filter(|_| is_id);
+        return id.get(..RESERVATION_SHORT_LEN).filter(|_| is_id);
     }
     let (cluster, rest) = id.split_once('-')?;
     let number = rest.strip_prefix('S').unwrap_or(rest);
-    let is_id = cluster.len() == CLUSTER_ID_LETTERS
+    let is_id = cluster.len() == CLUSTER_ID_LEN
         && cluster.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit())
         && !number.is_empty()
         && number.bytes().all(|byte| byte.is_ascii_digit());
@@ -29,17 +29,17 @@ pub(super) fn short(id: &str) -> Option<&str> {
 }
 
 /// Returns whether `name` is a suffix of `id` that follows a dash.
-pub(super) fn is_end(id: &str, name: &str) -> bool {
+pub(super) fn is_suffix(id: &str, name: &str) -> bool {
     id.strip_suffix(name).is_some_and(|rest| rest.ends_with('-'))
 }
 
 /// Returns whether `name` is a long enough prefix of a reservation id.
 pub(super) fn is_reservation(id: &str, name: &str) -> bool {
-    name.len() >= RESERVATION_LETTERS_MIN && id.starts_with(name)
+    name.len() >= RESERVATION_PREFIX_MIN && id.starts_with(name)
 }
 
 /// Returns the entry whose `key` equals `name`, or else the only entry that the predicate accepts.
-pub(super) fn one<'a>(
+pub(super) fn unique<'a>(
     noun: &str,
     entries: &'a [Value],
     key: &str,
@@ -50,8 +50,8 @@ pub(super) fn one<'a>(
     if let Some(entry) = entries.iter().find(|entry| id(entry) == name) {
         return Ok(entry);
     }
-    let fitting: Vec<&Value> = entries.iter().filter(|entry| fits(id(entry), entry)).collect();
-    match fitting.as_slice() {
+    let matching: Vec<&Value> = entries.iter().filter(|entry| fits(id(entry), entry)).collect();
+    match matching.as_slice() {
         [entry] => Ok(entry),
         [] => {
             Err(Failure::Refused(format!("no {noun} matches '{name}'; see: holdfast {noun} list")))
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn short_ids_are_taken_for_the_long_ones() {
+    fn short_ids_match_full_ids() {
         for (id, expected) in [
             ("4ex4si26u2saqzhkral-S0", Some("S0")),
             ("4ex4si26u2saqzhkral-0001", Some("0001")),
@@ -84,17 +84,17 @@ mod tests {
         ] {
             assert_eq!(short(id), expected, "{id}");
             let Some(name) = expected else { continue };
-            assert!(is_end(id, name) || is_reservation(id, name), "{id}");
+            assert!(is_suffix(id, name) || is_reservation(id, name), "{id}");
         }
         assert!(!is_reservation("rsv-3f7e4ab5d1ff7b7b80a34cb9", "rsv-"));
     }
 
     #[test]
-    fn an_id_goes_before_what_only_fits() {
+    fn exact_id_wins_over_suffix_match() {
         let entries = [json!({"id": "a-1"}), json!({"id": "b-a-1"}), json!({"id": "c-2"})];
         let found = |name: &str| {
-            let fits = |id: &str, _: &Value| is_end(id, name);
-            one("thing", &entries, "id", name, fits).map(|entry| entry["id"].clone())
+            let fits = |id: &str, _: &Value| is_suffix(id, name);
+            unique("thing", &entries, "id", name, fits).map(|entry| entry["id"].clone())
         };
         assert_eq!(found("a-1"), Ok(json!("a-1")));
         assert_eq!(found("2"), Ok(json!("c-2")));

@@ -13,7 +13,7 @@ use crate::exit::Failure;
 
 /// A reserved resource of an agent.
 #[derive(Debug, Clone)]
-pub(super) struct Held {
+pub(super) struct ReservedResource {
     /// The resource.
     pub(super) resource: Resource,
     /// Role of the top reservation.
@@ -26,7 +26,7 @@ pub(super) struct Held {
     pub(super) json: Value,
 }
 
-impl Held {
+impl ReservedResource {
     /// The top reservation.
     pub(super) fn top(&self) -> Option<&Reservation> {
         self.resource.reservations.last()
@@ -40,16 +40,16 @@ impl Held {
 }
 
 /// Returns the reserved resources of a `/slaves` entry.
-pub(super) fn reserved(agent: &Value) -> Result<Vec<Held>, Failure> {
+pub(super) fn reserved(agent: &Value) -> Result<Vec<ReservedResource>, Failure> {
     let roles = agent["reserved_resources_full"].as_object();
     let lists = roles.into_iter().flat_map(|roles| roles.values()).filter_map(Value::as_array);
-    lists.flatten().map(held).collect()
+    lists.flatten().map(parse_reserved).collect()
 }
 
 /// Parses a reserved resource from the master's JSON.
-pub(super) fn held(json: &Value) -> Result<Held, Failure> {
+pub(super) fn parse_reserved(json: &Value) -> Result<ReservedResource, Failure> {
     let resource = read(json)?;
-    Ok(Held {
+    Ok(ReservedResource {
         role: resource.reservation_role().map(ToString::to_string).unwrap_or_default(),
         volume_id: resource.volume_id().map(ToString::to_string),
         text: resource.to_unreserved().to_string(),
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn listed_resources_come_back() {
+    fn listed_resources_are_parsed() {
         let agent = json!({"reserved_resources_full": {"ads": [
             {"name": "disk", "type": "SCALAR", "scalar": {"value": 512.0}, "role": "ads",
              "reservation": {"principal": "ops"},

@@ -10,7 +10,7 @@ use crossterm::terminal::{Clear, ClearType};
 
 use super::client::Client;
 use super::mutation;
-use super::output::{Reader, Screen, escape, print, print_raw, printable};
+use super::output::{Pipe, Screen, escape, print, print_raw, printable};
 use crate::exit::Failure;
 
 /// The shortest polling interval.
@@ -39,14 +39,14 @@ impl Watch {
     pub(super) async fn show(
         &self,
         client: &mut Client,
-        mut look: impl AsyncFnMut(&mut Client) -> Result<String, Failure>,
+        mut fetch: impl AsyncFnMut(&mut Client) -> Result<String, Failure>,
     ) -> Result<(), Failure> {
         let Some(interval) = self.watch else {
-            return print(&look(client).await?);
+            return print(&fetch(client).await?);
         };
         // Printing has no await point, so the signal can only interrupt a read.
         tokio::select! {
-            ended = repeat(client, interval, look) => ended,
+            ended = repeat(client, interval, fetch) => ended,
             signal = tokio::signal::ctrl_c() => {
                 signal.map_err(|error| Failure::Refused(format!("Ctrl-C: {error}")))
             }
@@ -57,17 +57,17 @@ impl Watch {
 async fn repeat(
     client: &mut Client,
     interval: Duration,
-    mut look: impl AsyncFnMut(&mut Client) -> Result<String, Failure>,
+    mut fetch: impl AsyncFnMut(&mut Client) -> Result<String, Failure>,
 ) -> Result<(), Failure> {
     loop {
-        match look(client).await {
+        match fetch(client).await {
             Ok(text) => {
                 let text = printable(&text);
                 let text = match Screen::of_output() {
                     Some(screen) => redrawn(&text, screen).into(),
                     None => text,
                 };
-                if print_raw(&text)? == Reader::Gone {
+                if print_raw(&text)? == Pipe::Closed {
                     return Ok(());
                 }
             }
@@ -84,12 +84,12 @@ async fn repeat(
 fn redrawn(text: &str, screen: Screen) -> String {
     let mut drawn = MoveTo(0, 0).to_string();
     // The last line is for the cursor.
-    let mut room = screen.lines.saturating_sub(1);
+    let mut free_lines = screen.lines.saturating_sub(1);
     for line in text.lines() {
-        let letters = strip_str(line).to_string().chars().count();
-        let needed = letters.div_ceil(screen.columns).max(1);
-        let Some(left) = room.checked_sub(needed) else { break };
-        room = left;
+        let width = strip_str(line).to_string().chars().count();
+        let needed = width.div_ceil(screen.columns).max(1);
+        let Some(left) = free_lines.checked_sub(needed) else { break };
+        free_lines = left;
         drawn = format!("{drawn}{}{line}\n", Clear(ClearType::UntilNewLine));
     }
     format!("{drawn}{}", Clear(ClearType::FromCursorDown))
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_screen_shows_what_it_has_room_for() {
+    fn redraw_drops_lines_that_do_not_fit() {
         let screen = Screen { columns: 10, lines: 4 };
         let shown = |text: &str| {
             let drawn = redrawn(text, screen);

@@ -93,8 +93,8 @@ pub(super) fn layout(dir: &Path, flags: &Flags) -> Result<Layout, Failure> {
 }
 
 /// Merges default and extra flags; an extra flag replaces the default of the same name.
-fn arguments(own: &[(&str, String)], further: &[String]) -> Vec<String> {
-    let further: Vec<String> = further
+fn arguments(own: &[(&str, String)], extra: &[String]) -> Vec<String> {
+    let extra: Vec<String> = extra
         .iter()
         .map(|flag| {
             let flag = flag.trim_start_matches("--");
@@ -107,12 +107,12 @@ fn arguments(own: &[(&str, String)], further: &[String]) -> Vec<String> {
         })
         .collect();
     let is_replaced = |name: &str| {
-        further.iter().any(|flag| flag[2..].split('=').next().is_some_and(|given| given == name))
+        extra.iter().any(|flag| flag[2..].split('=').next().is_some_and(|given| given == name))
     };
     own.iter()
         .filter(|(name, _)| !is_replaced(name))
         .map(|(name, value)| format!("--{name}={value}"))
-        .chain(further.iter().cloned())
+        .chain(extra.iter().cloned())
         .collect()
 }
 
@@ -125,11 +125,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn further_flags_replace_and_extend() {
+    fn extra_flags_replace_and_extend() {
         let own = [("listen", "a:1".to_owned()), ("work-dir", "d".to_owned())];
-        let further = ["strict".to_owned(), "--listen=b:2".to_owned(), "a_b=c d".to_owned()];
+        let extra = ["strict".to_owned(), "--listen=b:2".to_owned(), "a_b=c d".to_owned()];
         assert_eq!(
-            arguments(&own, &further),
+            arguments(&own, &extra),
             ["--work-dir=d", "--strict", "--listen=b:2", "--a-b=c d"]
         );
     }

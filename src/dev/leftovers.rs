@@ -15,7 +15,7 @@ use crate::exit::Failure;
 /// Makes an agent kill its tasks and exit.
 const CLEANUP: &str = "--recover=cleanup";
 /// Timeout of the cleanup, including the tasks' grace periods.
-const PATIENCE: Duration = Duration::from_secs(60);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Kills the tasks of all agents that are not running.
 pub(super) async fn end(cluster: &Cluster) -> Result<(), Failure> {
@@ -52,11 +52,11 @@ async fn clean_up(argv: &[String], log: &Path) -> Result<(), String> {
     let mut command = Command::new(program);
     command.args(arguments).arg(CLEANUP).stdin(Stdio::null()).stdout(out).stderr(err);
     let mut child = command.kill_on_drop(true).spawn().map_err(text)?;
-    match timeout(PATIENCE, child.wait()).await {
+    match timeout(CLEANUP_TIMEOUT, child.wait()).await {
         Ok(Ok(status)) if status.success() => Ok(()),
         Ok(Ok(status)) => Err(format!("the cleanup agent exited with {status}")),
         Ok(Err(error)) => Err(text(error)),
-        Err(_) => Err(format!("cleanup did not finish within {PATIENCE:?}")),
+        Err(_) => Err(format!("cleanup did not finish within {CLEANUP_TIMEOUT:?}")),
     }
 }
 

@@ -29,7 +29,7 @@ const DIR_DEFAULT: &str = "./holdfast-dev";
 const LOCK_FILE: &str = "dev.lock";
 
 /// How long the ports of a stopped cluster may take to become free again.
-const PORT_PATIENCE: Duration = Duration::from_secs(5);
+const PORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 const DEV: Process = Process {
     name: "dev",
@@ -134,14 +134,14 @@ async fn start(dir: &Path, flags: &Flags) -> Result<Cluster, Failure> {
         Some(member) => Err(format!("{} is still ending", cluster.name(member))),
         None => Ok(()),
     };
-    until("killed processes are gone", PORT_PATIENCE, ended).await.map_err(|e| refused(&e))?;
+    until("killed processes are gone", PORT_TIMEOUT, ended).await.map_err(|e| refused(&e))?;
     let dead: Vec<Member> = cluster.members().filter(|member| !cluster.is_alive(*member)).collect();
     // A recently killed process may not have released its ports yet.
-    let patience = if is_resumed { PORT_PATIENCE } else { Duration::ZERO };
+    let timeout = if is_resumed { PORT_TIMEOUT } else { Duration::ZERO };
     for member in &dead {
         for address in cluster.listens(*member) {
             let bind = async || TcpListener::bind(address).map(drop).map_err(|e| e.to_string());
-            let is_free = until(address, patience, bind).await.is_ok();
+            let is_free = until(address, timeout, bind).await.is_ok();
             if !is_free {
                 let name = cluster.name(*member);
                 let text = format!("dev: {address}, needed by {name}, is already in use");

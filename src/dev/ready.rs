@@ -24,7 +24,7 @@ pub(super) struct Ready {
 }
 
 /// The result of polling the cluster.
-enum Seen {
+enum Startup {
     Ready(Ready),
     Dead(Member),
 }
@@ -37,15 +37,15 @@ pub(super) async fn wait(cluster: &Cluster, started: &[Member]) -> Result<Ready,
         _ => Client::new(None),
     };
     let client = client.map_err(|error| refused(&format!("{error:#}")))?;
-    let seen = chaos::client::wait::until("the cluster serves", DEADLINE, async || {
+    let startup = chaos::client::wait::until("the cluster serves", DEADLINE, async || {
         if let Some(dead) = started.iter().find(|member| !cluster.is_alive(**member)) {
-            return Ok(Seen::Dead(*dead));
+            return Ok(Startup::Dead(*dead));
         }
-        look(&client, cluster).await.map(Seen::Ready)
+        probe(&client, cluster).await.map(Startup::Ready)
     });
-    match seen.await.map_err(|error| refused(&format!("{error:#}")))? {
-        Seen::Ready(ready) => Ok(ready),
-        Seen::Dead(member) => Err(Failure::Refused(format!(
+    match startup.await.map_err(|error| refused(&format!("{error:#}")))? {
+        Startup::Ready(ready) => Ok(ready),
+        Startup::Dead(member) => Err(Failure::Refused(format!(
             "dev: {} has ended: {} (log: {})",
             cluster.name(member),
             last_line(cluster.log(member)),
@@ -54,7 +54,7 @@ pub(super) async fn wait(cluster: &Cluster, started: &[Member]) -> Result<Ready,
     }
 }
 
-async fn look(client: &Client, cluster: &Cluster) -> Result<Ready, String> {
+async fn probe(client: &Client, cluster: &Cluster) -> Result<Ready, String> {
     let mut missing = String::new();
     for (leader, master) in cluster.layout().masters.iter().enumerate() {
         match client.get(&master.http, "/slaves").await {
@@ -84,8 +84,8 @@ fn last_line(log: &Path) -> String {
 pub(super) fn describe(cluster: &Cluster, ready: &Ready) -> String {
     let layout = cluster.layout();
     let mut rows = Vec::new();
-    for (place, master) in layout.masters.iter().enumerate() {
-        let role = if place == ready.leader { "leader" } else { "follower" };
+    for (index, master) in layout.masters.iter().enumerate() {
+        let role = if index == ready.leader { "leader" } else { "follower" };
         let pid = master.pid.to_string();
         rows.push([
             master.id.to_string(),

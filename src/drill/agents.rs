@@ -27,13 +27,13 @@ struct Flags {
 }
 
 /// Builds the definitions of these drills.
-pub(super) fn commands() -> [Command; OnAgents::ALL.len()] {
-    OnAgents::ALL.map(|drill| drill.process().command::<Flags>())
+pub(super) fn commands() -> [Command; AgentDrill::ALL.len()] {
+    AgentDrill::ALL.map(|drill| drill.process().command::<Flags>())
 }
 
 /// A drill on agents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum OnAgents {
+pub(super) enum AgentDrill {
     AgentKill,
     AgentReboot,
     AgentPartition,
@@ -42,7 +42,7 @@ pub(super) enum OnAgents {
     DiskFull,
 }
 
-impl OnAgents {
+impl AgentDrill {
     const ALL: [Self; 6] = [
         Self::AgentKill,
         Self::AgentReboot,

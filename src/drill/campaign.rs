@@ -11,7 +11,7 @@ use chaos::catalog::{Drill, Plan, Result as DrillResult};
 use chaos::client::Client;
 use chaos::client::monitor::Monitor;
 use chaos::cluster::{Cluster, Member};
-use chaos::report::html::{Part, Run};
+use chaos::report::html::{DrillRun, Run};
 use chaos::report::record::{Record, Span};
 use clap::Command;
 use rand::Rng as _;
@@ -24,7 +24,7 @@ use crate::progress::Progress;
 use crate::signals::Interrupts;
 
 /// Timeout of the monitor's requests.
-const LOOK_TIME: Duration = Duration::from_millis(500);
+const MONITOR_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Candidate base ports for a new cluster, and the offsets that it uses from the base.
 const PORTS: [u16; 6] = [5050, 9050, 13_050, 17_050, 21_050, 25_050];
@@ -68,7 +68,7 @@ pub(super) fn list() -> String {
     let wide = Drill::ALL.iter().map(|drill| drill.name().len()).max().unwrap_or_default();
     let line = |drill: &Drill| {
         let (name, time) = (drill.name(), drill.round_time().as_secs());
-        format!("  {name:wide$}  {time:>3} s  {}\n", drill.breaks())
+        format!("  {name:wide$}  {time:>3} s  {}\n", drill.description())
     };
     Drill::ALL.iter().map(line).collect()
 }
@@ -83,14 +83,14 @@ pub(super) async fn run(argv: &[String]) -> Result<(), Failure> {
     let record = Record::default();
     let run = tokio::select! {
         run = all(&flags, &drills, &dir, &record) => run,
-        Err(failure) = heed(interrupts, &record) => Err(failure),
+        Err(failure) = handle_interrupts(interrupts, &record) => Err(failure),
     };
     if is_own {
         dev::run(&["stop".to_owned(), format!("--dir={}", dir.display())]).await?;
     }
     let run = run?;
     if let Some(path) = &flags.report {
-        fs::write(path, run.page()).map_err(|error| {
+        fs::write(path, run.to_html()).map_err(|error| {
             Failure::Refused(format!("drill run: {} cannot be written: {error}", path.display()))
         })?;
         cli::print(&format!("report: {}\n", path.display()))?;
@@ -99,9 +99,12 @@ pub(super) async fn run(argv: &[String]) -> Result<(), Failure> {
 }
 
 /// Cancels the run on the first signal, and aborts it on the second.
-async fn heed(mut interrupts: Interrupts, record: &Record) -> Result<Infallible, Failure> {
+async fn handle_interrupts(
+    mut interrupts: Interrupts,
+    record: &Record,
+) -> Result<Infallible, Failure> {
     interrupts.next().await;
-    record.call_off();
+    record.cancel();
     tracing::info!("finishing the round and repairing the cluster; press Ctrl-C again to skip");
     interrupts.next().await;
     Err(refused(&"interrupted twice: faults may still be active; see: holdfast dev stop"))
@@ -109,7 +112,7 @@ async fn heed(mut interrupts: Interrupts, record: &Record) -> Result<Infallible,
 
 fn chosen(names: &[String]) -> Result<Vec<Drill>, Failure> {
     if names == ["all"] {
-        return Ok(Drill::ALL.into_iter().filter(|drill| drill.is_one_of_all()).collect());
+        return Ok(Drill::ALL.into_iter().filter(|drill| drill.is_in_all()).collect());
     }
     let find = |name: &String| {
         let unknown = || format!("drill run: there is no drill '{name}'; see: holdfast drill list");
@@ -152,25 +155,25 @@ async fn all(flags: &Flags, drills: &[Drill], dir: &Path, record: &Record) -> Re
     let cluster = Cluster::open(dir).map_err(|error| refused(&error))?;
     let members = cluster.members().map(|member| cluster.name(member)).collect();
     let client = Client::of_master(cluster.argv(Member::Master(0)))
-        .and_then(|client| client.within(LOOK_TIME))
+        .and_then(|client| client.with_timeout(MONITOR_TIMEOUT))
         .map_err(|error| refused(&error))?;
     drop(cluster);
     let (begun, began) = (SystemTime::now(), record.now());
     let monitor = Monitor::start(dir, client, record.clone());
     let mut parts = Vec::new();
     let weights: u32 = drills.iter().map(|drill| drill.weight()).sum();
-    for drill in drills.iter().take_while(|_| record.goes_on()) {
+    for drill in drills.iter().take_while(|_| record.is_running()) {
         let time = flags.minutes * drill.weight() / weights.max(1);
         let plan = Plan { dir: dir.to_owned(), seed, time, record: record.clone() };
         cli::print(&format!("{}: about {} s\n", drill.name(), time.as_secs()))?;
         let from = record.now();
         let progress = Progress::begin(format!("running {}", drill.name()));
-        let came = drill.run(&plan).await.unwrap_or_else(|error| DrillResult {
+        let result = drill.run(&plan).await.unwrap_or_else(|error| DrillResult {
             violations: vec![format!("the drill could not start: {error:#}")],
             ..DrillResult::default()
         });
         drop(progress);
-        let part = part(*drill, came, Span { from, until: record.now() }, &plan);
+        let part = part(*drill, result, Span { from, until: record.now() }, &plan);
         cli::print(&line(&part))?;
         let is_broken = !part.violations.is_empty();
         parts.push(part);
@@ -187,29 +190,29 @@ async fn all(flags: &Flags, drills: &[Drill], dir: &Path, record: &Record) -> Re
         begun,
         took: record.now() - began,
         members,
-        parts,
-        notes: record.notes(),
+        drills: parts,
+        notes: record.snapshot(),
     })
 }
 
-fn part(drill: Drill, came: DrillResult, span: Span, plan: &Plan) -> Part {
+fn part(drill: Drill, result: DrillResult, span: Span, plan: &Plan) -> DrillRun {
     let minutes = plan.time.as_secs_f64() / 60.0;
-    let again =
+    let rerun_command =
         format!("holdfast drill run {} --minutes {minutes:.1} --seed {}", drill.name(), plan.seed);
-    Part {
+    DrillRun {
         name: drill.name(),
-        breaks: drill.breaks(),
+        description: drill.description(),
         span,
-        rounds: came.rounds,
-        operations: came.operations,
-        violations: came.violations,
-        skipped: came.skipped,
-        again,
+        rounds: result.rounds,
+        operations: result.operations,
+        violations: result.violations,
+        skipped: result.skipped,
+        rerun_command,
     }
 }
 
 /// Formats the result of one drill.
-fn line(part: &Part) -> String {
+fn line(part: &DrillRun) -> String {
     let mut text = format!(
         "  {} rounds, {} operations checked in {:.0} s, {} violations\n",
         part.rounds,
@@ -233,7 +236,7 @@ fn end(run: &Run) -> Result<(), Failure> {
     let (faults, count) = (run.notes.faults.len(), violations.len());
     cli::print(&format!("{faults} faults, {operations} operations checked, {count} violations\n"))?;
     match violations.first() {
-        None if run.notes.is_called_off => Err(refused(&"interrupted")),
+        None if run.notes.is_cancelled => Err(refused(&"interrupted")),
         None => Ok(()),
         Some(first) => Err(Failure::Refused(format!(
             "drill run: {} violations; the first: {first}; to reproduce: {}",

@@ -14,7 +14,7 @@ use crate::cli;
 use crate::exit::Failure;
 use crate::flags::Process;
 
-use self::agents::OnAgents;
+use self::agents::AgentDrill;
 
 mod agents;
 mod campaign;
@@ -121,7 +121,7 @@ pub(crate) async fn run(argv: &[String]) -> Result<(), Failure> {
         "replace-members" => masters::replace(flags).await,
         "quiet-leader" => masters::quiet(flags).await,
         "--help" | "-h" => Err(Failure::Help(format!("{USAGE}{}", campaign::list()))),
-        other => match (OnAgents::parse(other), Drill::parse(other)) {
+        other => match (AgentDrill::parse(other), Drill::parse(other)) {
             (Some(drill), _) => drill.run(flags).await,
             (None, Some(_)) => Err(Failure::Usage(format!(
                 "drill: '{other}' runs by duration; use: holdfast drill run {other}"

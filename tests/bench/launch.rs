@@ -87,14 +87,14 @@ impl Framework {
         let mut volume = disk.clone();
         volume["disk"] = json!({"persistence": {"id": format!("v{round}")},
             "volume": {"container_path": "data", "mode": "RW"}});
-        let plain = |name: &str, amount: f64| {
+        let unreserved = |name: &str, amount: f64| {
             let scalar = json!({"value": amount});
             json!({"name": name, "type": "SCALAR", "scalar": scalar})
         };
         let task_id = format!("t{round}");
         let task = json!({"name": "true", "task_id": {"value": task_id},
             "agent_id": offer["agent_id"],
-            "resources": [plain("cpus", 0.1), plain("mem", 32.0), volume],
+            "resources": [unreserved("cpus", 0.1), unreserved("mem", 32.0), volume],
             "command": {"value": "true"}});
         let begin = Instant::now();
         let operations = json!([
@@ -116,7 +116,7 @@ impl Framework {
             match state.as_str() {
                 "TASK_STAGING" | "TASK_STARTING" | "TASK_RUNNING" => {}
                 "TASK_FINISHED" => {
-                    self.put_back(&volume, &disk).await;
+                    self.release_volume(&volume, &disk).await;
                     return elapsed;
                 }
                 _ => panic!("{status}"),
@@ -124,7 +124,7 @@ impl Framework {
         }
     }
 
-    async fn put_back(&mut self, volume: &Value, disk: &Value) {
+    async fn release_volume(&mut self, volume: &Value, disk: &Value) {
         let offer = loop {
             let offer = self.offer().await;
             if offer["resources"].to_string().contains("persistence") {
@@ -157,7 +157,7 @@ fn free_port() -> u16 {
         .expect("a free block of ports")
 }
 
-fn show(what: &str, mut times: Vec<Duration>) {
+fn print_percentiles(what: &str, mut times: Vec<Duration>) {
     times.sort_unstable();
     let at = |percent: usize| times[(times.len() - 1) * percent / 100].as_secs_f64() * 1e3;
     println!(
@@ -177,7 +177,7 @@ async fn first_offers(cluster: &mut Cluster, framework: &mut Framework) -> Vec<D
         let offer = framework.offer().await;
         let agent = Member::Agent(0);
         cluster.signal(agent, Signal::KILL).unwrap();
-        cluster.ended(&[agent], Duration::from_secs(10)).await.unwrap();
+        cluster.wait_for_exit(&[agent], Duration::from_secs(10)).await.unwrap();
         let id = offer["id"].clone();
         framework.next(|event| event["rescind"]["offer_id"] == id).await;
         let begin = Instant::now();
@@ -196,9 +196,12 @@ async fn measure(dir: &Path) {
     for round in 0..ROUNDS {
         launches.push(framework.launch(round).await);
     }
-    show("ACCEPT (RESERVE, CREATE, LAUNCH `true`) to TASK_FINISHED", launches);
+    print_percentiles("ACCEPT (RESERVE, CREATE, LAUNCH `true`) to TASK_FINISHED", launches);
     let starts = first_offers(&mut cluster, &mut framework).await;
-    show(&format!("start of an agent to its offer, interval {INTERVAL_MS} ms"), starts);
+    print_percentiles(
+        &format!("start of an agent to its offer, interval {INTERVAL_MS} ms"),
+        starts,
+    );
     framework.call("TEARDOWN", "teardown", json!({})).await;
 }
 

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/conformance");
 
 /// Returns the reason why python3 cannot run the cases, if any.
-fn obstacle() -> Option<String> {
+fn missing_prerequisite() -> Option<String> {
     let check = Command::new("python3").args(["-c", "import yaml"]).output();
     match check {
         Ok(output) if output.status.success() => None,
@@ -21,8 +21,8 @@ fn obstacle() -> Option<String> {
 
 #[test]
 fn black_box_cases() {
-    if let Some(obstacle) = obstacle() {
-        test_support::skip(format!("needs python3 with PyYAML: {obstacle}"));
+    if let Some(reason) = missing_prerequisite() {
+        test_support::skip(format!("needs python3 with PyYAML: {reason}"));
         return;
     }
     let mut command = Command::new("python3");

@@ -13,7 +13,7 @@ const ROUND_TRIP_MAX_MS: u64 = 250;
 
 /// The number of machines of each kind. One spare master machine exists in addition.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Size {
+pub(crate) struct ClusterSize {
     /// Masters in the initial membership.
     pub(crate) masters: u64,
     pub(crate) agents: u64,
@@ -25,28 +25,28 @@ pub(crate) struct Size {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fault {
     /// A master loses power between two simulation steps.
-    MasterDark,
+    MasterPowerCut,
     /// A master loses power in the middle of a write.
-    MasterTrips,
+    MasterPowerCutInWrite,
     /// A master process is killed; its machine stays up.
     MasterKilled,
     /// All masters lose power at once.
-    AllMastersDark,
+    AllMastersPowerCut,
     /// All masters but one lose power, so its latest entries exist only in its own log. Used only
     /// in profiles with long faults.
-    FollowersDark,
+    FollowersPowerCut,
     /// A master is partitioned from its peers in both directions.
-    MasterAlone,
+    MasterPartitioned,
     /// A master's messages to its peers are dropped.
-    MasterMute,
+    MasterOutboundDropped,
     /// The peers' messages to a master are dropped.
-    MasterDeaf,
+    MasterInboundDropped,
     /// A master is partitioned from its peers, the agents and the clients.
-    MasterGone,
+    MasterIsolated,
     /// A master is paused with all its connections open.
-    MasterStopped,
+    MasterPaused,
     /// The links between a master and its peers get high latency.
-    MasterLate,
+    MasterHighLatency,
     /// The leader receives its followers' acknowledgements out of order, and only after a successor
     /// has been elected.
     LateAcks,
@@ -56,61 +56,61 @@ pub(crate) enum Fault {
     ClockJumps,
     /// Connections between masters are reset, leader liveness probes return random results, and one
     /// master is partitioned from its peers.
-    Rumours,
+    FalseLivenessProbes,
     /// The leader transfers leadership.
     Handover,
     /// The spare machine replaces a master. Happens at most once per run.
     MasterReplaced,
     /// An agent loses power between two simulation steps.
-    AgentDark,
+    AgentPowerCut,
     /// An agent loses power while it writes a checkpoint.
-    AgentTrips,
+    AgentPowerCutInWrite,
     /// An agent process is killed; its machine stays up.
     AgentKilled,
     /// An agent is partitioned from one master.
-    AgentApart,
+    AgentPartitioned,
     /// An agent is partitioned from all masters.
-    AgentGone,
+    AgentIsolated,
     /// An agent restarts with an old copy of its disk, and later gets its current disk back.
     AgentRestored,
 }
 
 impl Fault {
     const ALL: [Self; 20] = [
-        Self::MasterDark,
-        Self::MasterTrips,
+        Self::MasterPowerCut,
+        Self::MasterPowerCutInWrite,
         Self::MasterKilled,
-        Self::AllMastersDark,
-        Self::MasterAlone,
-        Self::MasterMute,
-        Self::MasterDeaf,
-        Self::MasterGone,
-        Self::MasterStopped,
-        Self::MasterLate,
+        Self::AllMastersPowerCut,
+        Self::MasterPartitioned,
+        Self::MasterOutboundDropped,
+        Self::MasterInboundDropped,
+        Self::MasterIsolated,
+        Self::MasterPaused,
+        Self::MasterHighLatency,
         Self::ClockJumps,
-        Self::Rumours,
+        Self::FalseLivenessProbes,
         Self::Handover,
         Self::MasterReplaced,
-        Self::AgentDark,
-        Self::AgentTrips,
+        Self::AgentPowerCut,
+        Self::AgentPowerCutInWrite,
         Self::AgentKilled,
-        Self::AgentApart,
-        Self::AgentGone,
+        Self::AgentPartitioned,
+        Self::AgentIsolated,
         Self::AgentRestored,
     ];
 }
 
 /// A condition that triggers a fault. Most triggers cause a power cut, with probability one half.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Ambush {
+pub(crate) enum FaultTrigger {
     /// Cuts power to a master that has just entered a new term.
-    Voter,
+    NewTerm,
     /// Cuts power to an agent that has just removed a volume directory.
-    Removal,
+    VolumeRemoval,
     /// Cuts power to the leader while the report of a failed order is being committed.
-    Report,
+    FailureReport,
     /// While two masters act as leader, resets connections to them and cuts power to an agent.
-    Rivals,
+    DualLeaders,
     /// Drops the leader's inbound messages while it has uncommitted entries. No power cut.
     Proposal,
 }
@@ -118,7 +118,7 @@ pub(crate) enum Ambush {
 /// A network condition under which the cluster must keep serving. It is tested before other faults
 /// begin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Trial {
+pub(crate) enum LivenessScenario {
     /// [`Fault::Bridge`] at the leader, with or without load.
     Bridge { is_idle: bool },
     /// All links between masters have this round trip time, and keep it while faults last.
@@ -127,65 +127,73 @@ pub(crate) enum Trial {
 
 /// The cluster size and fault schedule of one run.
 #[derive(Debug, Clone)]
-pub(crate) struct Climate {
-    pub(crate) size: Size,
+pub(crate) struct FaultProfile {
+    pub(crate) size: ClusterSize,
     /// Length of the fault phase.
-    pub(crate) lasts: Duration,
+    pub(crate) duration: Duration,
     /// Interval between faults, in milliseconds.
-    pub(crate) every_ms: Range<u64>,
+    pub(crate) fault_interval_ms: Range<u64>,
     /// Duration of one fault, in milliseconds.
-    pub(crate) each_ms: Range<u64>,
+    pub(crate) fault_duration_ms: Range<u64>,
     pub(crate) faults: Vec<Fault>,
-    pub(crate) ambush: Option<Ambush>,
-    pub(crate) trial: Option<Trial>,
+    pub(crate) trigger: Option<FaultTrigger>,
+    pub(crate) scenario: Option<LivenessScenario>,
     /// Whether some volume creations fail for lack of disk space.
-    pub(crate) is_short_of_room: bool,
+    pub(crate) is_low_on_disk: bool,
 }
 
-impl Climate {
+impl FaultProfile {
     /// Derives the profile from `seed`.
-    pub(crate) fn of(seed: u64) -> Self {
+    pub(crate) fn from_seed(seed: u64) -> Self {
         let mut random = StdRng::seed_from_u64(seed ^ 0x000c_11ba_7e00);
         let count = random.random_range(3..8);
         let mut faults: Vec<Fault> =
             Fault::ALL.choose_multiple(&mut random, count).copied().collect();
         // Every profile needs a power cut, or durability would go untested.
-        faults.push(*[Fault::MasterDark, Fault::MasterTrips].choose(&mut random).unwrap());
-        let ambushes = [Ambush::Voter, Ambush::Removal, Ambush::Report, Ambush::Rivals];
-        let ambush = ambushes.choose(&mut random).copied().filter(|_| random.random_bool(0.5));
-        if matches!(ambush, Some(Ambush::Rivals)) {
-            faults.extend([Fault::Rumours; 3]);
+        faults.push(
+            *[Fault::MasterPowerCut, Fault::MasterPowerCutInWrite].choose(&mut random).unwrap(),
+        );
+        let triggers = [
+            FaultTrigger::NewTerm,
+            FaultTrigger::VolumeRemoval,
+            FaultTrigger::FailureReport,
+            FaultTrigger::DualLeaders,
+        ];
+        let trigger = triggers.choose(&mut random).copied().filter(|_| random.random_bool(0.5));
+        if matches!(trigger, Some(FaultTrigger::DualLeaders)) {
+            faults.extend([Fault::FalseLivenessProbes; 3]);
         }
-        let often = random.random_range(100..1_200);
-        let mut climate = Self {
-            size: Size {
+        let interval_ms = random.random_range(100..1_200);
+        let mut profile = Self {
+            size: ClusterSize {
                 masters: 3,
                 agents: random.random_range(1..=3),
                 operators: random.random_range(1..=3),
                 schedulers: 0,
             },
-            lasts: Duration::from_secs(6),
-            every_ms: often..often * 2,
-            each_ms: 100..random.random_range(1_000..4_000),
+            duration: Duration::from_secs(6),
+            fault_interval_ms: interval_ms..interval_ms * 2,
+            fault_duration_ms: 100..random.random_range(1_000..4_000),
             faults,
-            ambush,
-            trial: None,
-            is_short_of_room: random.random_bool(0.5) || matches!(ambush, Some(Ambush::Report)),
+            trigger,
+            scenario: None,
+            is_low_on_disk: random.random_bool(0.5)
+                || matches!(trigger, Some(FaultTrigger::FailureReport)),
         };
         // Some faults last longer than a master keeps a request waiting for a quorum.
         if random.random_ratio(1, 16) {
-            climate.faults.extend([Fault::FollowersDark; 4]);
-            (climate.lasts, climate.each_ms) = (climate.lasts * 2, 5_500..7_000);
+            profile.faults.extend([Fault::FollowersPowerCut; 4]);
+            (profile.duration, profile.fault_duration_ms) = (profile.duration * 2, 5_500..7_000);
         } else if random.random_ratio(1, 16) {
             // Keep other faults rare, so that the partitioned leader survives to respond.
-            (climate.ambush, climate.size.operators) = (Some(Ambush::Proposal), 4);
-            (climate.lasts, climate.every_ms) = (climate.lasts * 2, 6_000..12_000);
+            (profile.trigger, profile.size.operators) = (Some(FaultTrigger::Proposal), 4);
+            (profile.duration, profile.fault_interval_ms) = (profile.duration * 2, 6_000..12_000);
         } else {
-            climate.vary_network(&mut random);
+            profile.vary_network(&mut random);
         }
         // Use two schedulers, so that one is waiting for the volume that the other releases.
-        climate.size.schedulers = if random.random_ratio(1, 3) { 2 } else { 0 };
-        climate
+        profile.size.schedulers = if random.random_ratio(1, 3) { 2 } else { 0 };
+        profile
     }
 
     /// Gives three seeds in eight a network fault that needs a setup of its own.
@@ -194,18 +202,18 @@ impl Climate {
             0 => {
                 // Each needs a working leader to begin with, so other faults are rare.
                 self.faults.extend([Fault::LateAcks; 16]);
-                self.every_ms = 1_200..1_800;
+                self.fault_interval_ms = 1_200..1_800;
             }
             1 => {
-                self.trial = Some(Trial::Bridge { is_idle: random.random_bool(0.5) });
+                self.scenario = Some(LivenessScenario::Bridge { is_idle: random.random_bool(0.5) });
                 self.faults.extend([Fault::Bridge, Fault::Bridge, Fault::LateAcks]);
-                (self.size.masters, self.lasts) = (5, self.lasts / 2);
+                (self.size.masters, self.duration) = (5, self.duration / 2);
             }
             2 => {
                 // A third of them at the limit.
                 let round_trip_ms = random.random_range(50..350).min(ROUND_TRIP_MAX_MS);
-                self.trial = Some(Trial::SlowLinks { round_trip_ms });
-                self.lasts /= 2;
+                self.scenario = Some(LivenessScenario::SlowLinks { round_trip_ms });
+                self.duration /= 2;
             }
             _ => {}
         }

@@ -43,7 +43,7 @@ use std::time::Duration;
 use mimalloc::MiMalloc;
 use rustix::time::{ClockId, clock_gettime};
 
-use fault_profile::Climate;
+use fault_profile::FaultProfile;
 use world::World;
 
 /// The same allocator as the `holdfast` binary.
@@ -53,12 +53,12 @@ static ALLOCATOR: MiMalloc = MiMalloc;
 /// Number of seeds that `storms` runs unless `SIM_SEEDS` is set.
 const SEEDS: u64 = 6;
 
-fn number(name: &str, default: u64) -> u64 {
+fn env_number(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |text| text.parse().unwrap())
 }
 
 /// Returns the CPU time that this process has used.
-fn processor_time() -> Duration {
+fn cpu_time() -> Duration {
     let time = clock_gettime(ClockId::ProcessCPUTime);
     Duration::new(time.tv_sec.unsigned_abs(), u32::try_from(time.tv_nsec).unwrap())
 }
@@ -66,27 +66,27 @@ fn processor_time() -> Duration {
 /// Runs the seed in `SIM_SEED` (default 1) and prints its trace.
 #[test]
 fn replay() {
-    let seed = number(seeds::SEED, 1);
-    let climate = Climate::of(seed);
-    println!("trace {climate:?}");
-    let mut world = World::new(seed, climate);
-    let ended = world.run();
+    let seed = env_number(seeds::SEED, 1);
+    let profile = FaultProfile::from_seed(seed);
+    println!("trace {profile:?}");
+    let mut world = World::new(seed, profile);
+    let result = world.run();
     for line in world.trace() {
         println!("trace {line}");
     }
-    if let Err(broken) = ended {
-        panic!("invariant violated: {broken}");
+    if let Err(violation) = result {
+        panic!("invariant violated: {violation}");
     }
-    seeds::say_kept(world.elapsed(), processor_time());
+    seeds::print_passed(world.elapsed(), cpu_time());
 }
 
 /// Runs `SIM_SEEDS` seeds, starting at `SIM_FIRST`.
 #[test]
 fn storms() {
-    let first = number("SIM_FIRST", 1);
-    let jobs = usize::try_from(number("SIM_JOBS", 1)).unwrap();
-    let ended = seeds::run(first..first + number("SIM_SEEDS", SEEDS), jobs);
-    seeds::assert_kept(&ended);
+    let first = env_number("SIM_FIRST", 1);
+    let jobs = usize::try_from(env_number("SIM_JOBS", 1)).unwrap();
+    let result = seeds::run(first..first + env_number("SIM_SEEDS", SEEDS), jobs);
+    seeds::assert_passed(&result);
 }
 
 /// Checks that every seed that once failed still passes.
@@ -94,17 +94,17 @@ fn storms() {
 fn corpus() {
     let lines = include_str!("corpus.txt").lines().filter(|line| !line.starts_with('#'));
     let seeds = lines.map(|line| line.split_whitespace().next().unwrap().parse().unwrap());
-    seeds::assert_kept(&seeds::run(seeds, 1));
+    seeds::assert_passed(&seeds::run(seeds, 1));
 }
 
 /// Checks that a seed produces the same trace in two processes, so that no real clock, hash order,
 /// thread or unseeded random number affects a run.
 #[test]
 fn same_seed_same_trace() {
-    let first = number("SIM_FIRST", 1);
-    for seed in first..first + number("SIM_SEEDS", 1) {
-        let ended = seeds::run([seed, seed], 2);
-        let (one, two) = (ended[0].trace(), ended[1].trace());
+    let first = env_number("SIM_FIRST", 1);
+    for seed in first..first + env_number("SIM_SEEDS", 1) {
+        let result = seeds::run([seed, seed], 2);
+        let (one, two) = (result[0].trace(), result[1].trace());
         assert!(one.len() > 10, "seed {seed} left no trace");
         for (line, (one, two)) in one.iter().zip(&two).enumerate() {
             assert_eq!(one, two, "seed {seed}, line {line}");

@@ -3,12 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use agent::Told;
-use resources::cluster::message::{Fence, Settled};
+use agent::EmulatedEvent;
+use resources::cluster::message::{Fence, OrderResult};
 use resources::types::id::{OperationId, Seq, Term};
 
-use crate::checks::Broken;
-use crate::clients::leadership_probe::Rivals;
+use crate::checks::Violation;
+use crate::clients::leadership_probe::DualLeaders;
 
 /// A volume directory that an agent removed.
 #[derive(Debug, Clone)]
@@ -23,9 +23,9 @@ pub(crate) struct Removal {
 
 /// The observed durable state of one agent.
 #[derive(Debug, Default)]
-struct AgentNotes {
+struct AgentObservations {
     fence: Option<Fence>,
-    ended: BTreeMap<Seq, OperationId>,
+    completed: BTreeMap<Seq, OperationId>,
     /// The last order that the agent has reported.
     reported: Option<Seq>,
     /// Whether the agent is running on an old copy of its disk.
@@ -34,23 +34,23 @@ struct AgentNotes {
 
 /// Everything observed during a run.
 #[derive(Debug, Default)]
-pub(crate) struct Notes {
-    agents: BTreeMap<u64, AgentNotes>,
+pub(crate) struct Observations {
+    agents: BTreeMap<u64, AgentObservations>,
     /// Removed volume directories.
     pub(crate) removals: Vec<Removal>,
     /// Number of volume creations that failed for lack of space.
     pub(crate) failures: usize,
     /// The two masters that currently act as leader, if there are two.
-    pub(crate) rivals: Option<Rivals>,
+    pub(crate) dual_leaders: Option<DualLeaders>,
     /// Whether the leadership probe has queried a deposed leader since this flag was cleared.
-    pub(crate) is_deposed_asked: bool,
+    pub(crate) is_deposed_queried: bool,
     /// Operations that a master acknowledged to an operator.
     pub(crate) accepted: BTreeSet<OperationId>,
     /// The first invariant violation.
-    pub(crate) broken: Option<Broken>,
+    pub(crate) violation: Option<Violation>,
 }
 
-impl Notes {
+impl Observations {
     /// Records whether an agent is running on an old copy of its disk.
     pub(crate) fn set_restored(&mut self, agent: u64, is_restored: bool) {
         self.agents.entry(agent).or_default().is_restored = is_restored;
@@ -58,73 +58,73 @@ impl Notes {
 
     /// Returns whether an agent is running on an old copy of its disk.
     pub(crate) fn is_restored(&self, agent: u64) -> bool {
-        self.agents.get(&agent).is_some_and(|notes| notes.is_restored)
+        self.agents.get(&agent).is_some_and(|observed| observed.is_restored)
     }
 
     /// Returns the last order that an agent has durably completed.
-    pub(crate) fn last_ended(&self, agent: u64) -> Seq {
-        let notes = self.agents.get(&agent);
-        let last = notes.and_then(|notes| notes.ended.last_key_value());
+    pub(crate) fn last_completed(&self, agent: u64) -> Seq {
+        let observed = self.agents.get(&agent);
+        let last = observed.and_then(|observed| observed.completed.last_key_value());
         last.map_or(Seq(0), |(seq, _)| *seq)
     }
 
     /// Returns the term of an agent's stored fence.
-    pub(crate) fn obeyed(&self, agent: u64) -> Option<Term> {
+    pub(crate) fn fence_term(&self, agent: u64) -> Option<Term> {
         Some(self.agents.get(&agent)?.fence.as_ref()?.term)
     }
 
     /// Records the completed orders found on an agent's disk at startup.
-    pub(crate) fn found(&mut self, agent: u64, ends: Vec<(Seq, OperationId)>) {
-        let notes = self.agents.entry(agent).or_default();
+    pub(crate) fn record_recovered(&mut self, agent: u64, ends: Vec<(Seq, OperationId)>) {
+        let observed = self.agents.entry(agent).or_default();
         for (seq, operation_id) in ends {
-            notes.ended.entry(seq).or_insert(operation_id);
+            observed.completed.entry(seq).or_insert(operation_id);
         }
     }
 
     /// Records an agent's event and checks it against the earlier ones.
-    pub(crate) fn agent_told(&mut self, agent: u64, told: Told) {
-        let outcome = match told {
-            Told::Registered | Told::Lost => Ok(()),
-            Told::Fenced(fence) => self.fence_never_falls(agent, fence),
-            Told::Ended(end) => self.order_ends_once(agent, end),
-            Told::Reported(upto) => {
-                let notes = self.agents.entry(agent).or_default();
-                if !notes.is_restored {
-                    notes.reported = Some(upto);
+    pub(crate) fn record_agent_event(&mut self, agent: u64, event: EmulatedEvent) {
+        let outcome = match event {
+            EmulatedEvent::Registered | EmulatedEvent::Lost => Ok(()),
+            EmulatedEvent::Fenced(fence) => self.fence_never_decreases(agent, fence),
+            EmulatedEvent::Ended(end) => self.order_completes_once(agent, end),
+            EmulatedEvent::Reported(upto) => {
+                let observed = self.agents.entry(agent).or_default();
+                if !observed.is_restored {
+                    observed.reported = Some(upto);
                 }
                 Ok(())
             }
         };
-        if let Err(broken) = outcome {
-            self.broken.get_or_insert(broken);
+        if let Err(violation) = outcome {
+            self.violation.get_or_insert(violation);
         }
     }
 
     /// Checks that an agent's fence never decreases, even across a power cut. Two leaders that
     /// could both send orders would assign the same sequence numbers.
-    fn fence_never_falls(&mut self, agent: u64, fence: Fence) -> Result<(), Broken> {
-        let notes = self.agents.entry(agent).or_default();
-        if notes.is_restored {
+    fn fence_never_decreases(&mut self, agent: u64, fence: Fence) -> Result<(), Violation> {
+        let observed = self.agents.entry(agent).or_default();
+        if observed.is_restored {
             // An old disk copy legitimately holds an old fence.
             return Ok(());
         }
-        if let Some(known) = notes.fence.as_ref().filter(|known| **known > fence) {
+        if let Some(known) = observed.fence.as_ref().filter(|known| **known > fence) {
             return Err(format!("agent {agent} lowered its fence from {known} to {fence}"));
         }
-        notes.fence = Some(fence);
+        observed.fence = Some(fence);
         Ok(())
     }
 
     /// Checks that no order runs twice and that no sequence number is used for two operations. A
     /// repeated DESTROY could remove the directory of a volume that was created since.
-    fn order_ends_once(&mut self, agent: u64, end: Settled) -> Result<(), Broken> {
-        let notes = self.agents.entry(agent).or_default();
-        if notes.is_restored {
-            return Self::nothing_new_on_an_old_disk(agent, notes, &end);
+    fn order_completes_once(&mut self, agent: u64, end: OrderResult) -> Result<(), Violation> {
+        let observed = self.agents.entry(agent).or_default();
+        if observed.is_restored {
+            return Self::no_new_order_on_old_disk(agent, observed, &end);
         }
-        Self::whom_it_obeys_is_on_disk(agent, notes, &end)?;
-        Self::stored_before_it_is_reported(agent, notes, &end)?;
-        let known = notes.ended.insert(end.seq, end.operation_id.clone());
+        Self::fence_is_stored_before_execution(agent, observed, &end)?;
+        Self::stored_before_it_is_reported(agent, observed, &end)?;
+        let known = observed.completed.insert(end.seq, end.operation_id.clone());
         match known {
             None => Ok(()),
             Some(known) => Err(format!(
@@ -137,13 +137,13 @@ impl Notes {
     /// Checks that an agent stores the fence before it executes an order. Otherwise it could not
     /// tell a deposed leader from the current one after a restart. An operation id starts with the
     /// term that accepted it.
-    fn whom_it_obeys_is_on_disk(
+    fn fence_is_stored_before_execution(
         agent: u64,
-        notes: &AgentNotes,
-        end: &Settled,
-    ) -> Result<(), Broken> {
+        observed: &AgentObservations,
+        end: &OrderResult,
+    ) -> Result<(), Violation> {
         let term = end.operation_id.as_str().split('-').next().and_then(|term| term.parse().ok());
-        let stored = notes.fence.as_ref().map_or(0, |fence| fence.term.0);
+        let stored = observed.fence.as_ref().map_or(0, |fence| fence.term.0);
         if term.is_some_and(|term: u64| term > stored) {
             let id = &end.operation_id;
             return Err(format!(
@@ -157,10 +157,10 @@ impl Notes {
     /// between would make the masters offer resources that the agent does not have.
     fn stored_before_it_is_reported(
         agent: u64,
-        notes: &AgentNotes,
-        end: &Settled,
-    ) -> Result<(), Broken> {
-        match notes.reported >= Some(end.seq) {
+        observed: &AgentObservations,
+        end: &OrderResult,
+    ) -> Result<(), Violation> {
+        match observed.reported >= Some(end.seq) {
             true => Err(format!("agent {agent} reported order {} before it was stored", end.seq)),
             false => Ok(()),
         }
@@ -168,12 +168,12 @@ impl Notes {
 
     /// Checks that no new order runs on an old disk copy. Orders that the copy had already begun
     /// are completed at startup.
-    fn nothing_new_on_an_old_disk(
+    fn no_new_order_on_old_disk(
         agent: u64,
-        notes: &AgentNotes,
-        end: &Settled,
-    ) -> Result<(), Broken> {
-        match notes.ended.get(&end.seq) {
+        observed: &AgentObservations,
+        end: &OrderResult,
+    ) -> Result<(), Violation> {
+        match observed.completed.get(&end.seq) {
             Some(known) if *known == end.operation_id => Ok(()),
             _ => Err(format!("agent {agent} executed {} on an old disk", end.operation_id)),
         }

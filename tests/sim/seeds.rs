@@ -8,15 +8,15 @@ use std::time::Duration;
 /// The environment variable that passes the seed to the child process.
 pub(crate) const SEED: &str = "SIM_SEED";
 /// Prefix of the line that a child process prints if all invariants held.
-const KEPT: &str = "passed after ";
+const PASSED: &str = "passed after ";
 
 /// The output of one seed's process.
-pub(crate) struct Ended {
+pub(crate) struct SeedRun {
     pub(crate) seed: u64,
     output: String,
 }
 
-impl Ended {
+impl SeedRun {
     /// Returns the trace lines, which must be identical in every run of this seed.
     pub(crate) fn trace(&self) -> Vec<&str> {
         self.output.lines().filter(|line| line.starts_with("trace ")).collect()
@@ -24,36 +24,36 @@ impl Ended {
 
     /// Returns simulated time and CPU time in milliseconds, or `None` if the seed failed.
     pub(crate) fn times_ms(&self) -> Option<(u64, u64)> {
-        let line = self.output.lines().find_map(|line| line.strip_prefix(KEPT))?;
+        let line = self.output.lines().find_map(|line| line.strip_prefix(PASSED))?;
         let mut numbers = line.split(' ').filter_map(|word| word.parse().ok());
         Some((numbers.next()?, numbers.next()?))
     }
 
     /// Formats the failure and the command that reproduces it.
-    fn story(&self) -> String {
-        let told: Vec<&str> =
+    fn failure_report(&self) -> String {
+        let messages: Vec<&str> =
             self.output.lines().filter(|line| !line.starts_with("trace ")).collect();
-        let broken = told.iter().find(|line| line.contains("invariant violated: ")).copied();
+        let failed = messages.iter().find(|line| line.contains("invariant violated: ")).copied();
         // For any other panic, show the first one: later panics are usually its consequences.
-        let from_panic = told.iter().skip_while(|line| !line.contains("panicked at"));
+        let from_panic = messages.iter().skip_while(|line| !line.contains("panicked at"));
         let panic: Vec<&str> = from_panic.take(2).copied().collect();
-        let why = match (broken, &panic[..]) {
-            (Some(broken), _) => broken.to_owned(),
-            (None, [place, words]) => format!("{words}\n  {place}"),
-            (None, _) => told.join("\n"),
+        let why = match (failed, &panic[..]) {
+            (Some(failed), _) => failed.to_owned(),
+            (None, [location, message]) => format!("{message}\n  {location}"),
+            (None, _) => messages.join("\n"),
         };
-        format!("seed {}: {why}\n  again: {}", self.seed, again(self.seed))
+        format!("seed {}: {why}\n  again: {}", self.seed, replay_command(self.seed))
     }
 }
 
 /// Returns the command that replays `seed`.
-fn again(seed: u64) -> String {
+fn replay_command(seed: u64) -> String {
     format!("{SEED}={seed} cargo test --test sim -- --exact replay --nocapture")
 }
 
 /// Prints the line that tells the parent process that the seed passed.
-pub(crate) fn say_kept(simulated: Duration, processor: Duration) {
-    println!("{KEPT}{} ms simulated in {} ms", simulated.as_millis(), processor.as_millis());
+pub(crate) fn print_passed(simulated: Duration, cpu: Duration) {
+    println!("{PASSED}{} ms simulated in {} ms", simulated.as_millis(), cpu.as_millis());
 }
 
 fn start(seed: u64) -> Child {
@@ -66,51 +66,51 @@ fn start(seed: u64) -> Child {
         .unwrap()
 }
 
-fn end(seed: u64, process: Child) -> Ended {
+fn wait_for(seed: u64, process: Child) -> SeedRun {
     let output = process.wait_with_output().unwrap();
     let text = [output.stdout, output.stderr].concat();
-    Ended { seed, output: String::from_utf8_lossy(&text).into_owned() }
+    SeedRun { seed, output: String::from_utf8_lossy(&text).into_owned() }
 }
 
 /// Runs `seeds` with up to `jobs` processes at a time. If `SIM_UNTIL_BROKEN` is set, starts no more
 /// after the first failure.
-pub(crate) fn run(seeds: impl IntoIterator<Item = u64>, at_once: usize) -> Vec<Ended> {
-    let is_patient = std::env::var_os("SIM_UNTIL_BROKEN").is_none();
-    let (mut seeds, mut ended) = (seeds.into_iter(), Vec::new());
-    let (tell, told) = std::sync::mpsc::channel();
-    let mut open = 0;
+pub(crate) fn run(seeds: impl IntoIterator<Item = u64>, jobs: usize) -> Vec<SeedRun> {
+    let keep_going = std::env::var_os("SIM_UNTIL_BROKEN").is_none();
+    let (mut seeds, mut runs) = (seeds.into_iter(), Vec::new());
+    let (sender, messages) = std::sync::mpsc::channel();
+    let mut running = 0;
     loop {
-        let is_over = !is_patient && ended.iter().any(|end: &Ended| end.times_ms().is_none());
-        while open < at_once
+        let is_over = !keep_going && runs.iter().any(|end: &SeedRun| end.times_ms().is_none());
+        while running < jobs
             && !is_over
             && let Some(seed) = seeds.next()
         {
-            let (tell, process) = (tell.clone(), start(seed));
-            std::thread::spawn(move || tell.send(end(seed, process)));
-            open += 1;
+            let (sender, process) = (sender.clone(), start(seed));
+            std::thread::spawn(move || sender.send(wait_for(seed, process)));
+            running += 1;
         }
-        if open == 0 {
-            return ended;
+        if running == 0 {
+            return runs;
         }
-        ended.push(told.recv().unwrap());
-        open -= 1;
+        runs.push(messages.recv().unwrap());
+        running -= 1;
     }
 }
 
 /// Prints the simulation speed, and panics with a report for each seed that failed.
-pub(crate) fn assert_kept(ended: &[Ended]) {
+pub(crate) fn assert_passed(runs: &[SeedRun]) {
     let times: BTreeMap<u64, (u64, u64)> =
-        ended.iter().filter_map(|end| Some((end.seed, end.times_ms()?))).collect();
-    let (simulated, processor) =
+        runs.iter().filter_map(|end| Some((end.seed, end.times_ms()?))).collect();
+    let (simulated, cpu) =
         times.values().fold((0, 0), |sum, times| (sum.0 + times.0, sum.1 + times.1));
     println!(
         "{} of {} seeds passed: {} simulated seconds, {} per CPU second",
         times.len(),
-        ended.len(),
+        runs.len(),
         simulated / 1000,
-        simulated / processor.max(1),
+        simulated / cpu.max(1),
     );
-    let broken: Vec<String> =
-        ended.iter().filter(|end| end.times_ms().is_none()).map(Ended::story).collect();
-    assert!(broken.is_empty(), "{}", broken.join("\n"));
+    let failed: Vec<String> =
+        runs.iter().filter(|end| end.times_ms().is_none()).map(SeedRun::failure_report).collect();
+    assert!(failed.is_empty(), "{}", failed.join("\n"));
 }

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use clap::{ArgAction, Args};
-use edge::auth::{Acls, Authenticator, Authorizer, Credentials, Required};
+use edge::auth::{Acls, AuthRequirements, Authenticator, Authorizer, Credentials};
 use edge::flag_value;
 
-use super::{ConfigError, read_file, wrong};
+use super::{ConfigError, invalid_flag, read_file};
 use crate::exec::runner::token::Tokens;
 
 /// Flags for HTTP authentication and authorization.
@@ -40,7 +40,7 @@ pub struct Access {
     /// Evaluates the ACLs.
     pub authorizer: Authorizer,
     /// The realms that require credentials.
-    pub(crate) required: Required,
+    pub(crate) required: AuthRequirements,
     /// Set when custom executors have to authenticate.
     pub(crate) executor_tokens: Option<Arc<Tokens>>,
 }
@@ -48,20 +48,24 @@ pub struct Access {
 impl AccessFlags {
     /// Reads and validates the credential and ACL files.
     pub(super) fn access(&self) -> Result<Access, ConfigError> {
-        let required = Required {
+        let required = AuthRequirements {
             readonly: self.authenticate_http_readonly,
             readwrite: self.authenticate_http_readwrite,
-            ..Required::default()
+            ..AuthRequirements::default()
         };
         let is_given = |value: &&str| !value.is_empty();
         let credentials = self.http_credentials.as_deref().filter(is_given);
-        let credentials = credentials.map(credentials_of).transpose()?;
+        let credentials = credentials.map(read_credentials).transpose()?;
         if credentials.is_none()
             && let Some(flag) = required.first_flag(false)
         {
-            return Err(wrong(flag, "set without credentials", "--http-credentials as well"));
+            return Err(invalid_flag(
+                flag,
+                "set without credentials",
+                "--http-credentials as well",
+            ));
         }
-        let acls = self.acls.as_deref().filter(is_given).map(acls_of).transpose()?;
+        let acls = self.acls.as_deref().filter(is_given).map(read_acls).transpose()?;
         let authorizer = acls.map(Authorizer::new).unwrap_or_default();
         let authenticator = Authenticator::new(credentials.unwrap_or_default(), required);
         let executor_tokens = self.authenticate_http_executors.then(Arc::default);
@@ -83,15 +87,16 @@ impl AccessFlags {
     }
 }
 
-fn credentials_of(file: &str) -> Result<Credentials, ConfigError> {
+fn read_credentials(file: &str) -> Result<Credentials, ConfigError> {
     const FLAG: &str = "http-credentials";
     let text = read_file(FLAG, flag_value::path(file))?;
-    let fail = |error| wrong(FLAG, format!("{file}: {error}"), "credentials in Mesos' JSON form");
+    let fail =
+        |error| invalid_flag(FLAG, format!("{file}: {error}"), "credentials in Mesos' JSON form");
     Credentials::parse(&text).map_err(fail)
 }
 
-fn acls_of(lists: &str) -> Result<Acls, ConfigError> {
-    let fail = |reason: String| wrong("acls", reason, "Mesos' access control lists");
+fn read_acls(lists: &str) -> Result<Acls, ConfigError> {
+    let fail = |reason: String| invalid_flag("acls", reason, "Mesos' access control lists");
     let text = flag_value::content(lists).map_err(|error| fail(format!("{lists}: {error}")))?;
     Acls::parse(&text).map_err(|error| fail(error.to_string()))
 }

@@ -4,20 +4,21 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 
-use super::{ConfigError, wrong};
+use super::{ConfigError, invalid_flag};
 
 const FLAG: &str = "executor-environment-variables";
 /// Mesos' default `PATH`, used if the agent has none.
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// Combines the flag with the search path, locale and time zone among the agent's variables.
-pub(super) fn of_tasks(
+pub(super) fn task_environment(
     flag: Option<&str>,
-    own: impl Iterator<Item = (OsString, OsString)>,
+    inherited: impl Iterator<Item = (OsString, OsString)>,
 ) -> Result<BTreeMap<String, String>, ConfigError> {
-    let own = own.filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+    let inherited =
+        inherited.filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
     let mut all = BTreeMap::from([("PATH".to_owned(), DEFAULT_PATH.to_owned())]);
-    all.extend(own.filter(|(name, _)| {
+    all.extend(inherited.filter(|(name, _)| {
         matches!(name.as_str(), "PATH" | "LANG" | "LANGUAGE" | "TZ") || name.starts_with("LC_")
     }));
     if let Some(flag) = flag.filter(|flag| !flag.is_empty()) {
@@ -27,7 +28,7 @@ pub(super) fn of_tasks(
 }
 
 /// Returns the value for `/flags`. Inline JSON is hidden because it may contain secrets.
-pub(super) fn shown(flag: &str) -> String {
+pub(super) fn redacted(flag: &str) -> String {
     if flag.trim_start().starts_with('{') { "(inline JSON)".to_owned() } else { flag.to_owned() }
 }
 
@@ -35,7 +36,7 @@ pub(super) fn shown(flag: &str) -> String {
 fn parse(flag: &str) -> Result<BTreeMap<String, String>, ConfigError> {
     let fail = |why: String| {
         let expected = r#"a JSON object of strings such as {"NAME":"value"}, or a file of it"#;
-        wrong(FLAG, format!("{}: {why}", shown(flag)), expected)
+        invalid_flag(FLAG, format!("{}: {why}", redacted(flag)), expected)
     };
     let text = edge::flag_value::content(flag).map_err(|error| fail(error.to_string()))?;
     let variables: BTreeMap<String, String> = serde_json::from_str(&text)
@@ -54,16 +55,16 @@ mod tests {
 
     #[test]
     fn only_path_locale_and_time_zone_are_inherited() {
-        let own = ["HOME", "AWS_SECRET_ACCESS_KEY", "LANG", "LC_TIME", "TZ", "MESOS_X"];
-        let own = own.map(|name| (name.into(), "own".into()));
-        let all = of_tasks(Some(r#"{"TZ":"UTC","A":"b"}"#), own.into_iter()).unwrap();
+        let inherited = ["HOME", "AWS_SECRET_ACCESS_KEY", "LANG", "LC_TIME", "TZ", "MESOS_X"];
+        let inherited = inherited.map(|name| (name.into(), "own".into()));
+        let all = task_environment(Some(r#"{"TZ":"UTC","A":"b"}"#), inherited.into_iter()).unwrap();
         let all: Vec<String> = all.iter().map(|(name, value)| format!("{name}={value}")).collect();
         let path = format!("PATH={DEFAULT_PATH}");
         assert_eq!(all, ["A=b", "LANG=own", "LC_TIME=own", &path, "TZ=UTC"]);
     }
 
     #[test]
-    fn a_wrong_flag_is_refused_without_its_values() {
+    fn invalid_flag_error_hides_values() {
         for flag in [r#"{"A":31337}"#, r#"{"A=B":"31337"}"#, r#"{"A":"31337"#, "/nowhere"] {
             let error = parse(flag).unwrap_err();
             assert_eq!(error.flag, FLAG);

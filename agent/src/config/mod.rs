@@ -34,7 +34,7 @@ use resources::types::id::ClusterId;
 use resources::types::role::Role;
 
 pub use self::access::{Access, AccessFlags};
-pub use self::tls::{Identity, TlsFlags};
+pub use self::tls::{TlsFlags, TlsIdentity};
 
 /// Upper limit of `--executor-reregistration-timeout`, as in Mesos.
 const REREGISTRATION_TIMEOUT_MAX: Duration = Duration::from_secs(15);
@@ -185,10 +185,11 @@ impl Credential {
         let path = path.strip_prefix("file://").unwrap_or(path);
         let text = read_file("credential", path)?;
         // The parser's own message could quote the secret.
-        let credential: Self = serde_json::from_str(&text)
-            .map_err(|error| wrong("credential", format!("{path}: line {}", error.line()), FORM))?;
+        let credential: Self = serde_json::from_str(&text).map_err(|error| {
+            invalid_flag("credential", format!("{path}: line {}", error.line()), FORM)
+        })?;
         if credential.principal.is_empty() || credential.principal.contains(':') {
-            return Err(wrong("credential", format!("{path}: principal"), FORM));
+            return Err(invalid_flag("credential", format!("{path}: principal"), FORM));
         }
         Ok(credential)
     }
@@ -232,7 +233,7 @@ pub struct Config {
     /// Name shown to users.
     pub hostname: String,
     /// The certificates, if TLS is enabled.
-    pub identity: Option<Identity>,
+    pub identity: Option<TlsIdentity>,
     /// The credential sent to the masters, if any.
     pub credential: Option<Credential>,
     /// HTTP authentication and authorization.
@@ -242,13 +243,13 @@ pub struct Config {
     /// Overrides the kernel's boot id, so that tests can simulate a reboot.
     pub boot_id: Option<String>,
     /// Executor timeouts and recovery mode.
-    pub executors: Executors,
+    pub executors: ExecutorConfig,
     /// Variables that every task and executor starts with.
     pub executor_environment: BTreeMap<String, String>,
     /// Every flag with its value, for `/state`.
     pub flags: BTreeMap<String, String>,
     /// Flags that were given but are ignored.
-    pub not_in_force: Vec<&'static str>,
+    pub ignored_flags: Vec<&'static str>,
     /// The log file served as `/slave/log`.
     pub log_file: Option<PathBuf>,
     /// The log level, adjustable at run time.
@@ -257,7 +258,7 @@ pub struct Config {
 
 /// Executor timeouts and recovery mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Executors {
+pub struct ExecutorConfig {
     /// Age at which finished sandboxes are removed.
     pub gc_delay: Duration,
     /// Time for an executor to register.
@@ -288,7 +289,7 @@ impl Config {
                 "anybody can act as a custom executor; set --authenticate-http-executors",
             ),
             (
-                self.identity.as_ref().is_some_and(|identity| identity.serves),
+                self.identity.as_ref().is_some_and(|identity| identity.serves_https),
                 "HTTP is not encrypted; set --tls-cert and --tls-key",
             ),
         ];
@@ -303,29 +304,29 @@ impl Flags {
     ///
     /// The error names the flag, the value found and the value expected.
     pub fn into_config(self) -> Result<Config, ConfigError> {
-        let flags = self.texts();
-        let not_in_force = self.not_in_force();
+        let flags = self.flag_values();
+        let ignored_flags = self.ignored_flags();
         let executors = self.executors()?;
         let work_dir = self.work_dir.filter(|dir| !dir.is_empty());
-        let work_dir = work_dir.ok_or_else(|| missing("work-dir", "a directory"))?;
+        let work_dir = work_dir.ok_or_else(|| missing_flag("work-dir", "a directory"))?;
         let listen: Address = address("listen", &self.listen)?;
         let advertise = match self.advertise.filter(|text| !text.is_empty()) {
             Some(text) => address("advertise", &text)?,
             None if matches!(listen.host.as_str(), "0.0.0.0" | "::") => {
-                return Err(missing("advertise", "HOST:PORT, as --listen is a wildcard"));
+                return Err(missing_flag("advertise", "HOST:PORT, as --listen is a wildcard"));
             }
             None => listen.clone(),
         };
         let default_role = Role::parse(self.default_role.clone())
-            .map_err(|error| wrong("default-role", error, "a role"))?;
+            .map_err(|error| invalid_flag("default-role", error, "a role"))?;
         let (resources, resource_names) =
             resource_flag::parse(self.resources.as_deref().unwrap_or_default(), &default_role)?;
         let attributes = parse::attributes(self.attributes.as_deref().unwrap_or_default())
-            .map_err(|error| wrong("attributes", error, "name:value;name:value"))?;
+            .map_err(|error| invalid_flag("attributes", error, "name:value;name:value"))?;
         let join_cluster = self.join_cluster.filter(|id| !id.is_empty()).map(ClusterId::parse);
         let join_cluster = join_cluster
             .transpose()
-            .map_err(|error| wrong("join-cluster", error, "the id of a cluster"))?;
+            .map_err(|error| invalid_flag("join-cluster", error, "the id of a cluster"))?;
         let hostname = self.hostname.filter(|name| !name.is_empty());
         let credential = self.credential.filter(|path| !path.is_empty());
         Ok(Config {
@@ -345,23 +346,23 @@ impl Flags {
             reconfiguration_policy: policy(&self.reconfiguration_policy)?,
             boot_id: self.boot_id,
             executors,
-            executor_environment: environment::of_tasks(
+            executor_environment: environment::task_environment(
                 self.executor_environment_variables.as_deref(),
                 std::env::vars_os(),
             )?,
             flags,
-            not_in_force,
+            ignored_flags,
             log_file: self.external_log_file.filter(|path| !path.is_empty()).map(PathBuf::from),
             verbosity: Verbosity::default(),
         })
     }
 
-    fn executors(&self) -> Result<Executors, ConfigError> {
+    fn executors(&self) -> Result<ExecutorConfig, ConfigError> {
         let duration = |flag, text: &str| {
             parse::duration(text)
-                .map_err(|error| wrong(flag, error, "a duration such as 5secs or 1weeks"))
+                .map_err(|error| invalid_flag(flag, error, "a duration such as 5secs or 1weeks"))
         };
-        let executors = Executors {
+        let executors = ExecutorConfig {
             gc_delay: duration("gc-delay", &self.gc_delay)?,
             registration_timeout: duration(
                 "executor-registration-timeout",
@@ -379,23 +380,23 @@ impl Flags {
         };
         if executors.reregistration_timeout > REREGISTRATION_TIMEOUT_MAX {
             let text = &self.executor_reregistration_timeout;
-            return Err(wrong("executor-reregistration-timeout", text, "at most 15secs"));
+            return Err(invalid_flag("executor-reregistration-timeout", text, "at most 15secs"));
         }
         if !matches!(self.recover.as_str(), "reconnect" | "cleanup") {
-            return Err(wrong("recover", &self.recover, "reconnect or cleanup"));
+            return Err(invalid_flag("recover", &self.recover, "reconnect or cleanup"));
         }
         if !matches!(self.strict.as_str(), "true" | "false") {
-            return Err(wrong("strict", &self.strict, "true or false"));
+            return Err(invalid_flag("strict", &self.strict, "true or false"));
         }
         Ok(executors)
     }
 
-    fn not_in_force(&self) -> Vec<&'static str> {
+    fn ignored_flags(&self) -> Vec<&'static str> {
         if self.strict == "true" { Vec::new() } else { vec!["strict"] }
     }
 
-    fn texts(&self) -> BTreeMap<String, String> {
-        let variables = self.executor_environment_variables.as_deref().map(environment::shown);
+    fn flag_values(&self) -> BTreeMap<String, String> {
+        let variables = self.executor_environment_variables.as_deref().map(environment::redacted);
         let optional = [
             ("master", &self.master),
             ("join_cluster", &self.join_cluster),
@@ -429,16 +430,20 @@ impl Flags {
     }
 }
 
-pub(crate) fn wrong(flag: &'static str, found: impl fmt::Display, expected: &str) -> ConfigError {
+pub(crate) fn invalid_flag(
+    flag: &'static str,
+    found: impl fmt::Display,
+    expected: &str,
+) -> ConfigError {
     ConfigError { flag, found: found.to_string(), expected: expected.to_owned() }
 }
 
-fn missing(flag: &'static str, expected: &str) -> ConfigError {
-    wrong(flag, "missing", expected)
+fn missing_flag(flag: &'static str, expected: &str) -> ConfigError {
+    invalid_flag(flag, "missing", expected)
 }
 
 fn address(flag: &'static str, text: &str) -> Result<Address, ConfigError> {
-    text.parse().map_err(|()| wrong(flag, format!("'{text}'"), "HOST:PORT"))
+    text.parse().map_err(|()| invalid_flag(flag, format!("'{text}'"), "HOST:PORT"))
 }
 
 fn masters(text: &str) -> Result<Vec<Address>, ConfigError> {
@@ -450,7 +455,7 @@ fn masters(text: &str) -> Result<Vec<Address>, ConfigError> {
         }
     }
     if masters.is_empty() {
-        return Err(missing("master", "the masters' addresses, HOST:PORT,HOST:PORT,…"));
+        return Err(missing_flag("master", "the masters' addresses, HOST:PORT,HOST:PORT,…"));
     }
     Ok(masters)
 }
@@ -459,13 +464,15 @@ fn policy(text: &str) -> Result<ReconfigurationPolicy, ConfigError> {
     match text {
         "equal" => Ok(ReconfigurationPolicy::Equal),
         "additive" => Ok(ReconfigurationPolicy::Additive),
-        other => Err(wrong("reconfiguration-policy", format!("'{other}'"), "equal or additive")),
+        other => {
+            Err(invalid_flag("reconfiguration-policy", format!("'{other}'"), "equal or additive"))
+        }
     }
 }
 
 pub(crate) fn read_file(flag: &'static str, path: &str) -> Result<String, ConfigError> {
     fs::read_to_string(path)
-        .map_err(|error| wrong(flag, format!("{path}: {error}"), "a readable file"))
+        .map_err(|error| invalid_flag(flag, format!("{path}: {error}"), "a readable file"))
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use resources::resource::{DiskSourceKind, Resource};
 use resources::set::Resources;
 use resources::types::role::Role;
 
-use crate::config::{ConfigError, read_file, wrong};
+use crate::config::{ConfigError, invalid_flag, read_file};
 
 const FLAG: &str = "resources";
 const FORM: &str = "'name:value;name(role):value', a JSON array of resources, or file:///path";
@@ -26,10 +26,10 @@ pub(crate) fn parse(
     }
     let (resources, names) = match serde_json::from_str::<serde_json::Value>(text) {
         Ok(json) => from_json(json, default_role)?,
-        Err(error) if text.starts_with('[') => return Err(wrong(FLAG, error, FORM)),
+        Err(error) if text.starts_with('[') => return Err(invalid_flag(FLAG, error, FORM)),
         Err(_) => {
             let resources = grammar::resources_text(text, default_role)
-                .map_err(|error| wrong(FLAG, error, FORM))?;
+                .map_err(|error| invalid_flag(FLAG, error, FORM))?;
             (resources, names_in_text(text))
         }
     };
@@ -44,10 +44,10 @@ fn from_json(
     default_role: &Role,
 ) -> Result<(Resources, BTreeSet<String>), ConfigError> {
     let forms: Vec<ResourceForm> =
-        serde_json::from_value(json).map_err(|error| wrong(FLAG, error, FORM))?;
+        serde_json::from_value(json).map_err(|error| invalid_flag(FLAG, error, FORM))?;
     let names = forms.iter().filter_map(|form| form.name.clone()).collect();
-    let resources =
-        grammar::resources_forms(forms, default_role).map_err(|error| wrong(FLAG, error, FORM))?;
+    let resources = grammar::resources_forms(forms, default_role)
+        .map_err(|error| invalid_flag(FLAG, error, FORM))?;
     Ok((resources, names))
 }
 
@@ -63,11 +63,13 @@ fn check_disk(resource: &Resource) -> Result<(), ConfigError> {
     match source.kind {
         DiskSourceKind::Path | DiskSourceKind::Mount if has_root => Ok(()),
         DiskSourceKind::Path | DiskSourceKind::Mount => {
-            Err(wrong(FLAG, resource, "a root for every PATH and MOUNT disk"))
+            Err(invalid_flag(FLAG, resource, "a root for every PATH and MOUNT disk"))
         }
-        DiskSourceKind::Block | DiskSourceKind::Raw => {
-            Err(wrong(FLAG, resource, "PATH or MOUNT disks: others come from resource providers"))
-        }
+        DiskSourceKind::Block | DiskSourceKind::Raw => Err(invalid_flag(
+            FLAG,
+            resource,
+            "PATH or MOUNT disks: others come from resource providers",
+        )),
     }
 }
 

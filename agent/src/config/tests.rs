@@ -24,14 +24,14 @@ fn defaults() {
     assert_eq!(config.masters.len(), 2);
     assert_eq!(config.hostname, "127.0.0.1");
     assert_eq!(config.advertise.to_string(), "127.0.0.1:5051");
-    assert!(config.not_in_force.is_empty());
+    assert!(config.ignored_flags.is_empty());
     assert!(config.resources.is_empty());
 }
 
 #[test]
 fn booleans_and_empty_values() {
-    assert_eq!(read(&["--strict"]).unwrap().not_in_force, Vec::<&str>::new());
-    assert_eq!(read(&["--strict=false"]).unwrap().not_in_force, ["strict"]);
+    assert_eq!(read(&["--strict"]).unwrap().ignored_flags, Vec::<&str>::new());
+    assert_eq!(read(&["--strict=false"]).unwrap().ignored_flags, ["strict"]);
     assert_eq!(read(&["--hostname", ""]).unwrap().hostname, "127.0.0.1");
 }
 
@@ -45,7 +45,7 @@ fn zero_counts_as_named() {
 }
 
 #[test]
-fn one_clear_line() {
+fn invalid_flag_gives_one_line_naming_it() {
     for (flags, flag) in [
         (&["--listen", "nowhere"][..], "listen"),
         (&["--listen", "0.0.0.0:5051"], "advertise"),

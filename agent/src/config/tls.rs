@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use tls::{Clients, Files, Part, Tls};
+use tls::{ClientAuth, FileKind, Files, Tls};
 
 use super::ConfigError;
 
@@ -23,16 +23,16 @@ pub struct TlsFlags {
 
 /// The agent's certificate and trusted certificate authority.
 #[derive(Debug, Clone)]
-pub struct Identity {
+pub struct TlsIdentity {
     /// Used for connections to the masters, and for HTTPS if there is a certificate.
     pub tls: Tls,
     /// Whether there is a certificate for serving HTTPS.
-    pub serves: bool,
+    pub serves_https: bool,
 }
 
 impl TlsFlags {
     /// Loads the files. Returns `None` if no TLS flag is set.
-    pub(super) fn identity(&self) -> Result<Option<Identity>, ConfigError> {
+    pub(super) fn identity(&self) -> Result<Option<TlsIdentity>, ConfigError> {
         let [cert, key, ca] = [&self.tls_cert, &self.tls_key, &self.tls_ca].map(|given| {
             let given = given.as_deref().filter(|path| !path.is_empty())?;
             Some(PathBuf::from(given.strip_prefix("file://").unwrap_or(given)))
@@ -41,15 +41,15 @@ impl TlsFlags {
         if files == Files::default() {
             return Ok(None);
         }
-        let serves = files.cert.is_some();
-        let tls = Tls::load(files, Clients::MayShow).map_err(|error| {
+        let serves_https = files.cert.is_some();
+        let tls = Tls::load(files, ClientAuth::Optional).map_err(|error| {
             let flag = match error.part {
-                Part::Cert => "tls-cert",
-                Part::Key => "tls-key",
-                Part::Ca => "tls-ca",
+                FileKind::Cert => "tls-cert",
+                FileKind::Key => "tls-key",
+                FileKind::Ca => "tls-ca",
             };
             ConfigError { flag, found: error.path.display().to_string(), expected: error.reason }
         })?;
-        Ok(Some(Identity { tls, serves }))
+        Ok(Some(TlsIdentity { tls, serves_https }))
     }
 }

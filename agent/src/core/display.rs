@@ -8,9 +8,9 @@ use resources::task::{StatusUpdate, TaskReport};
 use super::event::{list, settled};
 
 /// A `Display` wrapper for `AgentMessage`, which is defined in another crate.
-pub(crate) struct Shown<'a>(pub(crate) &'a AgentMessage);
+pub(crate) struct MessageDisplay<'a>(pub(crate) &'a AgentMessage);
 
-impl fmt::Display for Shown<'_> {
+impl fmt::Display for MessageDisplay<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             AgentMessage::Register(registration) => register(f, registration),

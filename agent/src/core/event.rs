@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::display::Shown;
-use super::tasks::TaskMemory;
-use super::tasks::event::{Run, TaskEvent, TaskWrite};
+use super::display::MessageDisplay;
+use super::tasks::DurableTasks;
+use super::tasks::event::{RunnerAction, TaskEvent, TaskWrite};
 use resources::cluster::message::{
-    AgentInfo, AgentMessage, Fence, MasterMessage, Order, Outcome, Retry, Settled,
+    AgentInfo, AgentMessage, Fence, MasterMessage, Order, OrderResult, Outcome, Retry,
 };
 use resources::operation::Operation;
 use resources::resource::Resource;
@@ -30,15 +30,15 @@ pub(crate) enum Event {
     /// The stream ended.
     Closed,
     /// The result of a CREATE: one marker per volume, or an error if no directory was created.
-    VolumesMade(Seq, Result<Vec<Marker>, String>),
+    VolumesCreated(Seq, Result<Vec<Marker>, String>),
     /// The directories of a DESTROY are durably moved or emptied.
     VolumesRemoved(Seq),
     /// The result of a periodic volume check.
-    Looked(Vec<Look>),
+    VolumesChecked(Vec<VolumeCheck>),
     /// The work directory's disk became full, or has space again.
     DiskFull(bool),
     /// Unregister now, without waiting for status acknowledgements.
-    Leave,
+    Unregister,
     /// Executor and task events, in order.
     Tasks(Vec<TaskEvent>),
 }
@@ -80,16 +80,16 @@ pub(crate) enum Action {
         /// The sequence number.
         seq: Seq,
         /// The operation that the agent executed.
-        here: OperationId,
+        local: OperationId,
         /// The operation that the master sent.
-        there: OperationId,
+        remote: OperationId,
     },
     /// An action for the executor runner.
-    Run(Run),
+    Run(RunnerAction),
     /// The agent was removed for this reason, and exits once its tasks have ended.
-    Doomed(String),
+    Removed(String),
     /// The master confirmed the unregistration; the process may exit.
-    Left,
+    Unregistered,
     /// End the process with this reason.
     Exit(String),
 }
@@ -127,7 +127,7 @@ pub(crate) enum Write {
         put: Vec<(Resource, u64)>,
     },
     /// The outcome of an order.
-    Settle(Box<Ended>),
+    Settle(Box<CompletedOrder>),
     /// Deletes the outcomes up to this number, which the master has replicated.
     Forget(Seq),
     /// The last executed order and the last failure that later orders may depend on.
@@ -147,16 +147,16 @@ pub(crate) enum Write {
 
 /// An executed order whose outcome the master has not acknowledged.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Ended {
+pub(crate) struct CompletedOrder {
     /// The outcome.
-    pub(crate) settled: Settled,
+    pub(crate) settled: OrderResult,
     /// The operation; `None` in rows of checkpoint format 1.
     pub(crate) operation: Option<Operation>,
 }
 
 /// A volume whose directory cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Unavailable {
+pub(crate) struct UnavailableVolume {
     /// The volume.
     pub(crate) volume: Resource,
     /// The cause, for the operator.
@@ -165,13 +165,13 @@ pub(crate) struct Unavailable {
 
 /// The result of checking one volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Look {
+pub(crate) struct VolumeCheck {
     /// The volume's key.
     pub(crate) key: VolumeKey,
     /// The record that the directory was checked against.
     pub(crate) record: VolumeRecord,
     /// The reason why the volume is unavailable, if it is.
-    pub(crate) wrong: Option<String>,
+    pub(crate) problem: Option<String>,
 }
 
 /// Identifies a volume on one agent.
@@ -237,7 +237,7 @@ pub(crate) enum VolumeStep {
         /// The volumes to create.
         volumes: Vec<Resource>,
         /// The source of the order.
-        attempt: Attempt,
+        attempt: CreateSource,
     },
     /// Remove each directory, but only if it matches its record.
     Destroy {
@@ -250,7 +250,7 @@ pub(crate) enum VolumeStep {
 
 /// The source of a CREATE, which determines how an existing directory is treated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Attempt {
+pub enum CreateSource {
     /// A master, which has compared the agent with its log.
     Ordered,
     /// A replay from the checkpoint, which may be a stale copy. Directories of later orders are
@@ -262,7 +262,7 @@ pub enum Attempt {
 
 /// The checkpointed state from which the core resumes after a restart.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Memory {
+pub(crate) struct DurableState {
     /// The id assigned by the cluster.
     pub(crate) agent_id: Option<AgentId>,
     /// Highest fence seen.
@@ -274,13 +274,13 @@ pub(crate) struct Memory {
     /// Last CREATE that failed.
     pub(crate) failed_seq: Seq,
     /// Outcomes not acknowledged.
-    pub(crate) settled: BTreeMap<Seq, Ended>,
+    pub(crate) settled: BTreeMap<Seq, CompletedOrder>,
     /// Orders that are started but not settled.
     pub(crate) intents: Vec<Order>,
     /// The records of all volume directories.
     pub(crate) volumes: BTreeMap<VolumeKey, VolumeRecord>,
     /// Executors and tasks.
-    pub(crate) tasks: TaskMemory,
+    pub(crate) tasks: DurableTasks,
 }
 
 /// Returns whether an operation creates or removes directories.
@@ -321,7 +321,7 @@ fn outcome(outcome: &Outcome) -> String {
     }
 }
 
-pub(super) fn settled(settled: &Settled) -> String {
+pub(super) fn settled(settled: &OrderResult) -> String {
     format!("{}={}={}", settled.seq, settled.operation_id, outcome(&settled.outcome))
 }
 
@@ -386,7 +386,7 @@ impl fmt::Display for Action {
         match self {
             Self::Checkpoint(writes) => write!(f, "checkpoint [{}]", list(writes)),
             Self::Volumes(step) => write!(f, "volumes: {step}"),
-            Self::Send(message) => write!(f, "send {}", Shown(message)),
+            Self::Send(message) => write!(f, "send {}", MessageDisplay(message)),
             Self::Recovered => f.write_str("recovered"),
             Self::Registered { agent_id, ping_interval, pings_missed_max } => {
                 write!(f, "registered as {agent_id}, ping every {ping_interval:?}, ")?;
@@ -395,12 +395,12 @@ impl fmt::Display for Action {
             Self::Masters(masters) => write!(f, "use masters {}", masters.join(",")),
             Self::Close { reason, pause } => write!(f, "close, {pause:?} pause: {reason}"),
             Self::EmptyTrash(upto) => write!(f, "empty the trash up to {upto}"),
-            Self::Discrepancy { seq, here, there } => {
-                write!(f, "discrepancy: order {seq} is {here} here and {there} there")
+            Self::Discrepancy { seq, local, remote } => {
+                write!(f, "discrepancy: order {seq} is {local} here and {remote} there")
             }
             Self::Run(run) => run.fmt(f),
-            Self::Doomed(reason) => write!(f, "doomed: {reason}"),
-            Self::Left => f.write_str("left"),
+            Self::Removed(reason) => write!(f, "doomed: {reason}"),
+            Self::Unregistered => f.write_str("left"),
             Self::Exit(reason) => write!(f, "exit: {reason}"),
         }
     }

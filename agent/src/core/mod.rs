@@ -40,11 +40,11 @@ use resources::set::Resources;
 use resources::types::id::{AgentId, ClusterId, Seq};
 
 use self::event::{
-    Action, Ended, Event, Identity, Memory, Pause, Unavailable, VolumeKey, VolumeRecord, Write,
-    pause,
+    Action, CompletedOrder, DurableState, Event, Identity, Pause, UnavailableVolume, VolumeKey,
+    VolumeRecord, Write, pause,
 };
-use self::orders::{Hand, Origin};
-use self::shutdown::Parting;
+use self::orders::{ActiveBatch, Origin};
+use self::shutdown::ShutdownState;
 use self::tasks::Tasks;
 use self::tasks::event::Settings;
 
@@ -67,23 +67,23 @@ pub(crate) struct Core {
     total: Resources,
     applied_seq: Seq,
     failed_seq: Seq,
-    settled: BTreeMap<Seq, Ended>,
+    completed: BTreeMap<Seq, CompletedOrder>,
     forget_upto: Option<Seq>,
     volumes: BTreeMap<VolumeKey, VolumeRecord>,
-    unavailable: BTreeMap<VolumeKey, Unavailable>,
+    unavailable: BTreeMap<VolumeKey, UnavailableVolume>,
     /// While set, new tasks and volumes are rejected.
     is_disk_full: bool,
     intents: Vec<Order>,
     queue: VecDeque<Order>,
-    hand: Option<Hand>,
+    batch: Option<ActiveBatch>,
     session: Session,
-    total_is_owed: bool,
+    is_total_requested: bool,
     tasks: Tasks,
     /// Instructions that wait for the orders received before them.
-    asked: VecDeque<Instruction>,
+    instructions: VecDeque<Instruction>,
     /// Set by [`Action::Exit`]; later events are ignored.
     ended: bool,
-    parting: Parting,
+    shutdown: ShutdownState,
 }
 
 /// The state of the stream to the master.
@@ -104,9 +104,9 @@ impl Core {
     pub(crate) fn new(
         identity: Identity,
         settings: Settings,
-        memory: Memory,
+        memory: DurableState,
         total: Resources,
-        unavailable: BTreeMap<VolumeKey, Unavailable>,
+        unavailable: BTreeMap<VolumeKey, UnavailableVolume>,
     ) -> Self {
         let nonce = settings.nonce;
         let tasks = Tasks::new(settings, memory.agent_id.clone(), memory.tasks);
@@ -119,20 +119,20 @@ impl Core {
             total,
             applied_seq: memory.applied_seq,
             failed_seq: memory.failed_seq,
-            settled: memory.settled,
+            completed: memory.settled,
             forget_upto: None,
             volumes: memory.volumes,
             unavailable,
             is_disk_full: false,
             intents: memory.intents,
             queue: VecDeque::new(),
-            hand: None,
+            batch: None,
             session: Session::Closed,
-            total_is_owed: false,
+            is_total_requested: false,
             tasks,
-            asked: VecDeque::new(),
+            instructions: VecDeque::new(),
             ended: false,
-            parting: Parting::default(),
+            shutdown: ShutdownState::default(),
         }
     }
 
@@ -145,29 +145,31 @@ impl Core {
         match event {
             Event::Started => self.start(&mut actions),
             Event::Opened => {
-                self.leave_session();
+                self.reset_session();
                 self.session = Session::Opened;
-                self.pay_debts(&mut actions);
+                self.send_deferred(&mut actions);
             }
             Event::Received(fence, message) => {
                 let is_open = self.session != Session::Closed;
-                if is_open && self.pass_fence(&fence, &mut actions) {
-                    self.obey(fence, &message, &mut actions);
+                if is_open && self.check_fence(&fence, &mut actions) {
+                    self.advance_fence(fence, &message, &mut actions);
                     self.receive(message, &mut actions);
                 }
             }
-            Event::Closed => self.leave_session(),
-            Event::VolumesMade(seq, markers) => self.made(seq, markers, &mut actions),
-            Event::VolumesRemoved(seq) => self.removed(seq, &mut actions),
-            Event::Looked(looks) => self.looked(looks, &mut actions),
+            Event::Closed => self.reset_session(),
+            Event::VolumesCreated(seq, markers) => {
+                self.on_volumes_created(seq, markers, &mut actions)
+            }
+            Event::VolumesRemoved(seq) => self.on_volumes_removed(seq, &mut actions),
+            Event::VolumesChecked(looks) => self.on_volumes_checked(looks, &mut actions),
             Event::DiskFull(is_full) => self.is_disk_full = is_full,
-            Event::Leave => self.parting.is_pressed = true,
+            Event::Unregister => self.shutdown.is_forced = true,
             Event::Tasks(events) => events.into_iter().for_each(|event| self.tasks.step(event)),
         }
-        self.carry_on(&mut actions);
-        self.answer_asked();
-        self.tell_of_tasks(&mut actions);
-        self.part(&mut actions);
+        self.run_batches(&mut actions);
+        self.execute_instructions();
+        self.flush_tasks(&mut actions);
+        self.advance_shutdown(&mut actions);
         actions
     }
 
@@ -192,16 +194,16 @@ impl Core {
         &self.identity
     }
     /// Returns the volumes whose directory is missing or was replaced.
-    pub(crate) fn unavailable(&self) -> impl Iterator<Item = &Unavailable> {
+    pub(crate) fn unavailable(&self) -> impl Iterator<Item = &UnavailableVolume> {
         self.unavailable.values()
     }
     /// Returns the orders whose outcome the master has not acknowledged.
-    pub(crate) fn ended(&self) -> impl Iterator<Item = &Ended> {
-        self.settled.values()
+    pub(crate) fn ended(&self) -> impl Iterator<Item = &CompletedOrder> {
+        self.completed.values()
     }
     /// Returns the orders that are received but not settled, in sequence.
     pub(crate) fn pending(&self) -> impl Iterator<Item = &Order> {
-        self.hand.iter().flat_map(Hand::pending).chain(&self.queue)
+        self.batch.iter().flat_map(ActiveBatch::pending).chain(&self.queue)
     }
 
     fn start(&mut self, actions: &mut Vec<Action>) {
@@ -215,24 +217,24 @@ impl Core {
             actions.push(Action::EmptyTrash(self.applied_seq));
             actions.push(Action::Recovered);
         } else {
-            self.begin(intents, Origin::Recovery, actions);
+            self.begin_batch(intents, Origin::Recovery, actions);
         }
     }
 
     /// Discards everything from the old session that has not started. The master resends it.
-    fn leave_session(&mut self) {
+    fn reset_session(&mut self) {
         self.session = Session::Closed;
         self.queue.clear();
-        self.asked.clear();
-        let upto = self.hand.as_ref().map_or(self.applied_seq, Hand::upto);
-        self.tasks.forget_described(upto);
-        self.tasks.hush();
-        self.total_is_owed = false;
-        self.parting.is_said = false;
+        self.instructions.clear();
+        let upto = self.batch.as_ref().map_or(self.applied_seq, ActiveBatch::upto);
+        self.tasks.drop_launch_facts_after(upto);
+        self.tasks.cancel_retries();
+        self.is_total_requested = false;
+        self.shutdown.is_unregister_sent = false;
     }
 
     /// Closes the stream and returns false if the fence is lower or belongs to another cluster.
-    fn pass_fence(&mut self, fence: &Fence, actions: &mut Vec<Action>) -> bool {
+    fn check_fence(&mut self, fence: &Fence, actions: &mut Vec<Action>) -> bool {
         match &self.fence {
             Some(own) if own.cluster_id != fence.cluster_id => {
                 let (own, other) = (&own.cluster_id, &fence.cluster_id);
@@ -258,7 +260,7 @@ impl Core {
     /// Checkpoints a higher fence before its message is acted on. A rejection does not advance the
     /// fence: an agent that a new incarnation rejects must return with its old fence, or the
     /// masters could not detect that it executed orders of an earlier incarnation.
-    fn obey(&mut self, fence: Fence, message: &MasterMessage, actions: &mut Vec<Action>) {
+    fn advance_fence(&mut self, fence: Fence, message: &MasterMessage, actions: &mut Vec<Action>) {
         let is_refusal = matches!(message, MasterMessage::Refused { .. });
         if is_refusal || self.fence.as_ref() == Some(&fence) {
             return;
@@ -273,7 +275,7 @@ impl Core {
     }
 
     fn close(&mut self, reason: String, pause: Pause, actions: &mut Vec<Action>) {
-        self.leave_session();
+        self.reset_session();
         actions.push(Action::Close { reason, pause });
     }
 
@@ -292,22 +294,22 @@ impl Core {
                 if self.applied_seq > reported_seq {
                     self.report(actions);
                 }
-                self.tasks.say_everything();
+                self.tasks.resend_all();
             }
             MasterMessage::Refused { reason, retry, end_tasks, retry_after } => {
                 match pause(retry, retry_after) {
                     Some(pause) => self.close(format!("refused: {reason}"), pause, actions),
-                    None if end_tasks => self.given_up(&reason, actions),
+                    None if end_tasks => self.on_removed(&reason, actions),
                     None => self.exit(format!("the master refused this agent: {reason}"), actions),
                 }
             }
-            MasterMessage::Orders(orders) => self.take_orders(orders, actions),
+            MasterMessage::Orders(orders) => self.enqueue_orders(orders, actions),
             MasterMessage::Acknowledge { upto } => self.acknowledge(upto),
             MasterMessage::SendTotal => {
-                self.total_is_owed = true;
-                self.pay_debts(actions);
+                self.is_total_requested = true;
+                self.send_deferred(actions);
             }
-            MasterMessage::Instruct(instruction) => self.asked.push_back(instruction),
+            MasterMessage::Instruct(instruction) => self.instructions.push_back(instruction),
             MasterMessage::Ping => actions.push(Action::Send(AgentMessage::Pong)),
             MasterMessage::Masters(masters) => {
                 if masters != self.masters {
@@ -317,15 +319,15 @@ impl Core {
                 }
                 actions.push(Action::Send(AgentMessage::Pong));
             }
-            MasterMessage::Unregistered => self.unregistered(actions),
+            MasterMessage::Unregistered => self.on_unregistered(actions),
             MasterMessage::Adopt { applied_seq, digest } => {
                 self.adopt(applied_seq, digest, actions);
             }
         }
     }
 
-    fn take_orders(&mut self, orders: Vec<Order>, actions: &mut Vec<Action>) {
-        let Session::Registered(asked) = self.session else {
+    fn enqueue_orders(&mut self, orders: Vec<Order>, actions: &mut Vec<Action>) {
+        let Session::Registered(resend_from) = self.session else {
             let reason = "received orders before the registration was accepted".to_owned();
             self.close(reason, Pause::Short, actions);
             return;
@@ -335,12 +337,12 @@ impl Core {
             let expected = self.expected_seq();
             if order.seq < expected {
                 is_repeated |= order.seq <= self.applied_seq;
-                if self.is_discrepant(&order, actions) {
+                if self.check_discrepancy(&order, actions) {
                     return;
                 }
             } else if order.seq > expected {
                 // Request each gap only once: all later orders in flight hit the same gap.
-                if asked != Some(expected) {
+                if resend_from != Some(expected) {
                     self.session = Session::Registered(Some(expected));
                     actions.push(Action::Send(AgentMessage::Resend { from: expected }));
                 }
@@ -352,7 +354,7 @@ impl Core {
         }
         // A duplicate order suggests that its report was lost. If orders are pending, the next
         // report follows anyway.
-        if is_repeated && self.queue.is_empty() && self.hand.is_none() {
+        if is_repeated && self.queue.is_empty() && self.batch.is_none() {
             self.report(actions);
         }
     }
@@ -360,20 +362,22 @@ impl Core {
     /// Returns the first sequence number that is neither applied nor queued.
     fn expected_seq(&self) -> Seq {
         let queued = self.queue.back().map(|order| order.seq);
-        let in_hand = self.hand.as_ref().map(Hand::upto);
-        queued.or(in_hand).unwrap_or(self.applied_seq).next()
+        let in_batch = self.batch.as_ref().map(ActiveBatch::upto);
+        queued.or(in_batch).unwrap_or(self.applied_seq).next()
     }
 
     /// Closes the stream and returns true if this sequence number was executed as a different
     /// operation. Confirming by number would then be wrong; the next registration reports each
     /// outcome with its operation id.
-    fn is_discrepant(&mut self, order: &Order, actions: &mut Vec<Action>) -> bool {
-        let Some(Ended { settled, .. }) = self.settled.get(&order.seq) else { return false };
+    fn check_discrepancy(&mut self, order: &Order, actions: &mut Vec<Action>) -> bool {
+        let Some(CompletedOrder { settled, .. }) = self.completed.get(&order.seq) else {
+            return false;
+        };
         if settled.operation_id == order.operation_id {
             return false;
         }
-        let (seq, here) = (order.seq, settled.operation_id.clone());
-        actions.push(Action::Discrepancy { seq, here, there: order.operation_id.clone() });
+        let (seq, local) = (order.seq, settled.operation_id.clone());
+        actions.push(Action::Discrepancy { seq, local, remote: order.operation_id.clone() });
         self.close("orders differ from those carried out".to_owned(), Pause::Long, actions);
         true
     }
@@ -382,7 +386,7 @@ impl Core {
     /// checkpoint; a restart before then reports them again, which is harmless.
     fn acknowledge(&mut self, upto: Seq) {
         let upto = upto.min(self.applied_seq);
-        self.settled = self.settled.split_off(&upto.next());
+        self.completed = self.completed.split_off(&upto.next());
         self.forget_upto = self.forget_upto.max(Some(upto));
     }
 
@@ -396,8 +400,8 @@ impl Core {
     }
 
     /// Sends the messages that describe the total, once no batch is changing it.
-    fn pay_debts(&mut self, actions: &mut Vec<Action>) {
-        if self.hand.is_some() {
+    fn send_deferred(&mut self, actions: &mut Vec<Action>) {
+        if self.batch.is_some() {
             return;
         }
         if self.session == Session::Opened {
@@ -405,7 +409,7 @@ impl Core {
             let registration = Box::new(self.registration());
             actions.push(Action::Send(AgentMessage::Register(registration)));
         }
-        if std::mem::take(&mut self.total_is_owed) {
+        if std::mem::take(&mut self.is_total_requested) {
             let resources = self.total.iter_with_shares().cloned().collect();
             let total = AgentMessage::Total { applied_seq: self.applied_seq, resources };
             actions.push(Action::Send(total));
@@ -421,8 +425,8 @@ impl Core {
             fence: self.fence.clone(),
             info: self.identity.info.clone(),
             applied_seq: self.applied_seq,
-            resources_digest: self.total.told_digest(),
-            settled: self.settled.values().map(|ended| ended.settled.clone()).collect(),
+            resources_digest: self.total.reported_digest(),
+            settled: self.completed.values().map(|ended| ended.settled.clone()).collect(),
             unavailable: self.unavailable.values().map(|found| found.volume.clone()).collect(),
             tasks: self.tasks.report(),
             executors: self.tasks.named_executors(),

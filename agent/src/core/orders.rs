@@ -11,22 +11,22 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use resources::cluster::message::{Order, Outcome, Settled};
+use resources::cluster::message::{Order, OrderResult, Outcome};
 use resources::operation::Operation;
 use resources::resource::Resource;
 use resources::set::Resources;
 use resources::types::id::Seq;
-use resources::types::raw_message::Opaque;
+use resources::types::raw_message::RawMessage;
 
 use super::event::{
-    Action, Attempt, Ended, Marker, VolumeKey, VolumeRecord, VolumeStep, Write, operation_name,
-    touches_directories,
+    Action, CompletedOrder, CreateSource, Marker, VolumeKey, VolumeRecord, VolumeStep, Write,
+    operation_name, touches_directories,
 };
 use super::{BATCH_ORDERS_MAX, Core, PENDING_ORDERS_MAX};
 
 /// The batch that is being executed.
 #[derive(Debug, Default)]
-pub(super) struct Hand {
+pub(super) struct ActiveBatch {
     /// Orders that have not been examined yet.
     orders: VecDeque<Order>,
     /// The order that waits for its directory step.
@@ -52,14 +52,14 @@ pub(super) struct Hand {
 pub(super) enum Origin {
     /// Orders that touch no directory.
     #[default]
-    Light,
+    NoDirectories,
     /// Orders that are in the checkpoint as intents.
     Intents,
     /// Intents left by an earlier run of the process.
     Recovery,
 }
 
-impl Hand {
+impl ActiveBatch {
     /// Returns the sequence number of the last order.
     pub(super) fn upto(&self) -> Seq {
         self.upto
@@ -101,29 +101,40 @@ impl Hand {
 
 impl Core {
     /// Executes queued batches until the queue is empty or a directory step is pending.
-    pub(super) fn carry_on(&mut self, actions: &mut Vec<Action>) {
-        while self.hand.is_none() && !self.queue.is_empty() && !self.ended {
+    pub(super) fn run_batches(&mut self, actions: &mut Vec<Action>) {
+        while self.batch.is_none() && !self.queue.is_empty() && !self.ended {
             let count = self.queue.len().min(BATCH_ORDERS_MAX);
             let orders: Vec<Order> = self.queue.drain(..count).collect();
             if orders.iter().any(|order| touches_directories(&order.operation)) {
                 actions.push(Action::Checkpoint(vec![Write::Intents(orders.clone())]));
-                self.begin(orders, Origin::Intents, actions);
+                self.begin_batch(orders, Origin::Intents, actions);
             } else {
-                self.begin(orders, Origin::Light, actions);
+                self.begin_batch(orders, Origin::NoDirectories, actions);
             }
         }
     }
 
     /// Starts a batch. `orders` must directly follow `applied_seq`.
-    pub(super) fn begin(&mut self, orders: Vec<Order>, origin: Origin, actions: &mut Vec<Action>) {
+    pub(super) fn begin_batch(
+        &mut self,
+        orders: Vec<Order>,
+        origin: Origin,
+        actions: &mut Vec<Action>,
+    ) {
         let upto = orders.last().map_or(self.applied_seq, |order| order.seq);
         let before = self.total.clone();
-        self.hand = Some(Hand { orders: orders.into(), upto, origin, before, ..Hand::default() });
+        self.batch = Some(ActiveBatch {
+            orders: orders.into(),
+            upto,
+            origin,
+            before,
+            ..ActiveBatch::default()
+        });
         self.advance(actions);
     }
 
     /// Resumes the batch with the result of the pending CREATE.
-    pub(super) fn made(
+    pub(super) fn on_volumes_created(
         &mut self,
         seq: Seq,
         markers: Result<Vec<Marker>, String>,
@@ -142,24 +153,24 @@ impl Core {
     }
 
     /// Resumes the batch after the directories of the pending DESTROY are removed.
-    pub(super) fn removed(&mut self, seq: Seq, actions: &mut Vec<Action>) {
+    pub(super) fn on_volumes_removed(&mut self, seq: Seq, actions: &mut Vec<Action>) {
         let Some(order) = self.take_waiting(seq) else { return };
         let count = volumes_of(&order.operation).len();
         self.record_volumes(&order, vec![None; count]);
-        if let Some(hand) = &mut self.hand {
-            hand.has_trash = true;
+        if let Some(batch) = &mut self.batch {
+            batch.has_trash = true;
         }
         self.finish_order(order);
         self.advance(actions);
     }
 
     fn take_waiting(&mut self, seq: Seq) -> Option<Order> {
-        let waiting = &mut self.hand.as_mut()?.waiting;
+        let waiting = &mut self.batch.as_mut()?.waiting;
         waiting.take_if(|order| order.seq == seq)
     }
 
     fn advance(&mut self, actions: &mut Vec<Action>) {
-        while let Some(order) = self.hand.as_mut().and_then(|hand| hand.orders.pop_front()) {
+        while let Some(order) = self.batch.as_mut().and_then(|batch| batch.orders.pop_front()) {
             if let Err(why) = self.total.check(&order.operation) {
                 // The master checked this order against its copy of the total, so the two copies
                 // have diverged. Continuing could destroy data.
@@ -176,7 +187,7 @@ impl Core {
                 self.fail_order(order, why.to_string());
                 continue;
             }
-            if let Some(reason) = self.obstacle(&order) {
+            if let Some(reason) = self.failure_reason(&order) {
                 if matches!(order.operation, Operation::Destroy { .. }) {
                     self.failed_seq = order.seq;
                 }
@@ -184,29 +195,29 @@ impl Core {
                 continue;
             }
             if let Operation::Launch(launch) = &order.operation {
-                let killed = self.killed_before(&launch.framework_id);
+                let killed = self.pending_kills(&launch.framework_id);
                 self.tasks.launch(order.seq, launch, &killed);
-                if let Some(hand) = &mut self.hand {
-                    hand.has_launch = true;
+                if let Some(batch) = &mut self.batch {
+                    batch.has_launch = true;
                 }
             }
             match self.volume_step(&order) {
                 None => self.finish_order(order),
                 Some(step) => {
-                    if let Some(hand) = &mut self.hand {
-                        hand.waiting = Some(order);
+                    if let Some(batch) = &mut self.batch {
+                        batch.waiting = Some(order);
                     }
                     actions.push(Action::Volumes(step));
                     return;
                 }
             }
         }
-        self.settle_hand(actions);
+        self.finish_batch(actions);
     }
 
     /// Returns the reason to fail an order that fits the total: a full disk, or a volume that is
     /// unavailable or in use.
-    fn obstacle(&self, order: &Order) -> Option<String> {
+    fn failure_reason(&self, order: &Order) -> Option<String> {
         match &order.operation {
             Operation::Create { .. } | Operation::Launch(_) if self.is_disk_full => Some(
                 "the disk of the agent's work directory is full; free space on it, or use another \
@@ -220,7 +231,7 @@ impl Core {
                 let broken = broken.map(|found| {
                     format!("volume {} is unavailable: {}", found.volume, found.reason)
                 });
-                broken.or_else(|| self.tasks.refusal(launch))
+                broken.or_else(|| self.tasks.rejection_reason(launch))
             }
             // The master normally rejects this before it becomes an order.
             Operation::Destroy { volumes } => {
@@ -247,13 +258,15 @@ impl Core {
     }
 
     fn volume_step(&self, order: &Order) -> Option<VolumeStep> {
-        let is_replayed = self.hand.as_ref().is_some_and(|hand| hand.origin == Origin::Recovery);
+        let is_replayed = self.batch.as_ref().is_some_and(|batch| batch.origin == Origin::Recovery);
         // Masters give this id only to the orders of `agent reconcile --recreate`.
         let recreation = self.agent_id.as_ref().map(|agent_id| format!("{agent_id}.{}", order.seq));
         let attempt = match is_replayed {
-            _ if recreation.as_deref() == Some(order.operation_id.as_str()) => Attempt::Recreated,
-            true => Attempt::Replayed,
-            false => Attempt::Ordered,
+            _ if recreation.as_deref() == Some(order.operation_id.as_str()) => {
+                CreateSource::Recreated
+            }
+            true => CreateSource::Replayed,
+            false => CreateSource::Ordered,
         };
         match &order.operation {
             Operation::Create { volumes } => {
@@ -274,7 +287,7 @@ impl Core {
 
     /// Records the new directory of each volume of the order, or its removal.
     fn record_volumes(&mut self, order: &Order, records: Vec<Option<(Seq, Marker)>>) {
-        let Some(hand) = &mut self.hand else { return };
+        let Some(batch) = &mut self.batch else { return };
         let keys = volumes_of(&order.operation).iter().map(VolumeKey::of);
         for (key, record) in keys.zip(records) {
             let Some(key) = key else { continue };
@@ -282,19 +295,19 @@ impl Core {
             if let Some((create_seq, marker)) = record {
                 let record = VolumeRecord { create_seq, marker };
                 self.volumes.insert(key.clone(), record);
-                hand.writes.push(Write::Volume(key, record));
+                batch.writes.push(Write::Volume(key, record));
             } else {
                 self.volumes.remove(&key);
-                hand.writes.push(Write::RemoveVolume(key));
+                batch.writes.push(Write::RemoveVolume(key));
             }
         }
     }
 
     fn finish_order(&mut self, order: Order) {
         self.total.apply(&order.operation).expect("checked before, and nothing changed since");
-        if let Some(hand) = &mut self.hand {
-            hand.touched.extend(order.operation.consumed());
-            hand.touched.extend(order.operation.converted());
+        if let Some(batch) = &mut self.batch {
+            batch.touched.extend(order.operation.consumed());
+            batch.touched.extend(order.operation.converted());
         }
         self.settle(order, Outcome::Finished);
     }
@@ -309,63 +322,63 @@ impl Core {
 
     fn settle(&mut self, order: Order, outcome: Outcome) {
         let Order { seq, operation_id, operation } = order;
-        let settled = Settled { seq, operation_id, outcome };
-        let ended = Ended { settled, operation: Some(brief(operation)) };
-        self.settled.insert(seq, ended.clone());
-        if let Some(hand) = &mut self.hand {
-            hand.writes.push(Write::Settle(Box::new(ended)));
+        let settled = OrderResult { seq, operation_id, outcome };
+        let ended = CompletedOrder { settled, operation: Some(strip_payload(operation)) };
+        self.completed.insert(seq, ended.clone());
+        if let Some(batch) = &mut self.batch {
+            batch.writes.push(Write::Settle(Box::new(ended)));
         }
     }
 
     /// Finishes the batch with one checkpoint, and only then launches tasks and reports.
-    fn settle_hand(&mut self, actions: &mut Vec<Action>) {
-        let Some(mut hand) = self.hand.take() else { return };
-        self.applied_seq = hand.upto;
-        if hand.origin != Origin::Light {
-            hand.writes.push(Write::Intents(Vec::new()));
+    fn finish_batch(&mut self, actions: &mut Vec<Action>) {
+        let Some(mut batch) = self.batch.take() else { return };
+        self.applied_seq = batch.upto;
+        if batch.origin != Origin::NoDirectories {
+            batch.writes.push(Write::Intents(Vec::new()));
         }
-        let entries = hand.entries(&self.total);
-        hand.writes.extend(entries);
-        hand.writes.extend(self.forget_upto.take().map(Write::Forget));
-        hand.writes.push(Write::Applied { seq: self.applied_seq, failed: self.failed_seq });
+        let entries = batch.entries(&self.total);
+        batch.writes.extend(entries);
+        batch.writes.extend(self.forget_upto.take().map(Write::Forget));
+        batch.writes.push(Write::Applied { seq: self.applied_seq, failed: self.failed_seq });
         let mut runs = Vec::new();
-        if hand.has_launch {
+        if batch.has_launch {
             let (rows, begun) = self.tasks.release();
-            hand.writes.extend(rows.into_iter().map(Write::Tasks));
+            batch.writes.extend(rows.into_iter().map(Write::Tasks));
             runs = begun;
         }
-        actions.push(Action::Checkpoint(hand.writes));
+        actions.push(Action::Checkpoint(batch.writes));
         actions.extend(runs.into_iter().map(Action::Run));
         self.report(actions);
-        let is_recovery = hand.origin == Origin::Recovery;
-        if hand.has_trash || is_recovery {
+        let is_recovery = batch.origin == Origin::Recovery;
+        if batch.has_trash || is_recovery {
             actions.push(Action::EmptyTrash(self.applied_seq));
         }
         if is_recovery {
             actions.push(Action::Recovered);
         }
-        self.pay_debts(actions);
+        self.send_deferred(actions);
     }
 
     /// Returns the failed orders that the master has not acknowledged.
     pub(super) fn exceptions(&self) -> BTreeMap<Seq, String> {
-        let failed = |Ended { settled, .. }: &Ended| match &settled.outcome {
+        let failed = |CompletedOrder { settled, .. }: &CompletedOrder| match &settled.outcome {
             Outcome::Finished => None,
             Outcome::Failed { reason } => Some((settled.seq, reason.clone())),
         };
-        self.settled.values().filter_map(failed).collect()
+        self.completed.values().filter_map(failed).collect()
     }
 }
 
 /// Strips the payload of a launch, which the task rows already store.
-fn brief(operation: Operation) -> Operation {
+fn strip_payload(operation: Operation) -> Operation {
     match operation {
         Operation::Launch(mut launch) => {
-            launch.framework = Opaque::default();
+            launch.framework = RawMessage::default();
             launch.executor = None;
             for task in &mut launch.tasks {
                 task.resources.clear();
-                task.wire = Opaque::default();
+                task.wire = RawMessage::default();
             }
             Operation::Launch(launch)
         }

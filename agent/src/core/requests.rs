@@ -41,11 +41,11 @@ impl Core {
 
     /// Executes queued instructions once all earlier orders are done, so that a kill cannot
     /// overtake its launch.
-    pub(super) fn answer_asked(&mut self) {
-        if self.hand.is_some() || !self.queue.is_empty() {
+    pub(super) fn execute_instructions(&mut self) {
+        if self.batch.is_some() || !self.queue.is_empty() {
             return;
         }
-        while let Some(instruction) = self.asked.pop_front() {
+        while let Some(instruction) = self.instructions.pop_front() {
             match instruction {
                 Instruction::Kill { framework_id, task_id, grace } => {
                     self.tasks.kill(&TaskName { framework_id, task_id }, grace);
@@ -66,8 +66,8 @@ impl Core {
     }
 
     /// Returns the framework's tasks that already have a kill queued.
-    pub(super) fn killed_before(&self, framework_id: &FrameworkId) -> BTreeSet<TaskId> {
-        let killed = self.asked.iter().filter_map(|instruction| match instruction {
+    pub(super) fn pending_kills(&self, framework_id: &FrameworkId) -> BTreeSet<TaskId> {
+        let killed = self.instructions.iter().filter_map(|instruction| match instruction {
             Instruction::Kill { framework_id: of, task_id, .. } => {
                 (of == framework_id).then(|| task_id.clone())
             }
@@ -81,7 +81,7 @@ impl Core {
     }
 
     /// Checkpoints all task changes, then emits the actions and messages that depend on them.
-    pub(super) fn tell_of_tasks(&mut self, actions: &mut Vec<Action>) {
+    pub(super) fn flush_tasks(&mut self, actions: &mut Vec<Action>) {
         let out = self.tasks.flush();
         if !out.writes.is_empty() {
             let writes = out.writes.into_iter().map(Write::Tasks).collect();
@@ -102,7 +102,7 @@ impl Core {
         if !out.exits.is_empty() {
             actions.push(Action::Send(AgentMessage::Exited(out.exits)));
         }
-        for (executor, data) in out.words {
+        for (executor, data) in out.framework_messages {
             actions.push(Action::Send(AgentMessage::FrameworkMessage { executor, data }));
         }
     }

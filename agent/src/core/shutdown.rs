@@ -9,32 +9,32 @@ use super::{Core, Session};
 
 /// The progress of a shutdown.
 #[derive(Debug, Default)]
-pub(super) struct Parting {
+pub(super) struct ShutdownState {
     /// Whether to unregister without waiting for status acknowledgements.
-    pub(super) is_pressed: bool,
+    pub(super) is_forced: bool,
     /// Whether `Unregister` was sent on the open stream.
-    pub(super) is_said: bool,
+    pub(super) is_unregister_sent: bool,
     /// Set if the agent was removed. It exits with this reason once its tasks have ended.
-    pub(super) doom: Option<String>,
+    pub(super) exit_reason: Option<String>,
 }
 
 impl Core {
     /// Unregisters or exits if a shutdown is in progress and all executors have exited.
-    pub(super) fn part(&mut self, actions: &mut Vec<Action>) {
+    pub(super) fn advance_shutdown(&mut self, actions: &mut Vec<Action>) {
         if !self.tasks.is_retired() {
             return;
         }
-        if let Some(reason) = self.parting.doom.take() {
+        if let Some(reason) = self.shutdown.exit_reason.take() {
             self.exit(reason, actions);
             return;
         }
         let is_registered = matches!(self.session, Session::Registered(_));
-        let is_due = self.parting.is_pressed || self.tasks.is_empty();
-        if is_registered && is_due && self.hand.is_none() && !self.parting.is_said {
-            self.parting.is_said = true;
+        let is_due = self.shutdown.is_forced || self.tasks.is_empty();
+        if is_registered && is_due && self.batch.is_none() && !self.shutdown.is_unregister_sent {
+            self.shutdown.is_unregister_sent = true;
             // Resend first: each update carries the task's latest state, even if an earlier status
             // is unacknowledged.
-            self.tasks.say_everything();
+            self.tasks.resend_all();
             let statuses = self.tasks.outgoing();
             if !statuses.is_empty() {
                 actions.push(Action::Send(AgentMessage::Statuses(statuses)));
@@ -44,22 +44,22 @@ impl Core {
     }
 
     /// Kills all tasks because an operator removed the agent. Data on disk is kept.
-    pub(super) fn given_up(&mut self, reason: &str, actions: &mut Vec<Action>) {
+    pub(super) fn on_removed(&mut self, reason: &str, actions: &mut Vec<Action>) {
         let reason = format!(
             "the master refused this agent: {reason}; its tasks are ended, nothing was removed \
              from its disk; another --work-dir starts a new agent"
         );
-        self.parting.doom = Some(reason.clone());
+        self.shutdown.exit_reason = Some(reason.clone());
         self.tasks.retire();
-        actions.push(Action::Doomed(reason.clone()));
+        actions.push(Action::Removed(reason.clone()));
         self.close(reason, Pause::Long, actions);
     }
 
     /// Handles the master's confirmation of `Unregister`.
-    pub(super) fn unregistered(&mut self, actions: &mut Vec<Action>) {
-        if self.parting.is_said {
+    pub(super) fn on_unregistered(&mut self, actions: &mut Vec<Action>) {
+        if self.shutdown.is_unregister_sent {
             self.ended = true;
-            actions.push(Action::Left);
+            actions.push(Action::Unregistered);
         }
     }
 
@@ -67,7 +67,7 @@ impl Core {
     /// The total must match the digest that the operator saw. Does nothing if later orders were
     /// already applied.
     pub(super) fn adopt(&mut self, applied_seq: Seq, digest: u128, actions: &mut Vec<Action>) {
-        if self.hand.is_some() || !self.queue.is_empty() {
+        if self.batch.is_some() || !self.queue.is_empty() {
             let reason = "received an adoption while orders are executing".to_owned();
             self.close(reason, Pause::Short, actions);
             return;
@@ -84,7 +84,7 @@ impl Core {
             self.applied_seq = applied_seq;
             // Orders issued before the adoption may no longer fit, and must be allowed to fail.
             self.failed_seq = applied_seq;
-            self.settled.clear();
+            self.completed.clear();
             self.forget_upto = None;
             actions.push(Action::Checkpoint(vec![
                 Write::Forget(applied_seq),

@@ -3,12 +3,12 @@
 
 use resources::resource::Resource;
 
-use super::event::{Action, Look, Pause, Unavailable, VolumeRecord};
+use super::event::{Action, Pause, UnavailableVolume, VolumeCheck, VolumeRecord};
 use super::{Core, Session};
 
 impl Core {
     /// Returns all volumes with their checkpoint records.
-    pub(crate) fn made_volumes(&self) -> Vec<(Resource, VolumeRecord)> {
+    pub(crate) fn recorded_volumes(&self) -> Vec<(Resource, VolumeRecord)> {
         let made = self.volumes.iter().filter_map(|(key, record)| {
             let volume = self.total.find_volume(&key.role, &key.id)?;
             Some((volume.clone(), *record))
@@ -18,26 +18,30 @@ impl Core {
 
     /// Applies the result of a volume check. Ignores volumes destroyed or recreated since the
     /// check, and the whole result while a batch is moving directories.
-    pub(super) fn looked(&mut self, looks: Vec<Look>, actions: &mut Vec<Action>) {
-        if self.hand.is_some() {
+    pub(super) fn on_volumes_checked(
+        &mut self,
+        checks: Vec<VolumeCheck>,
+        actions: &mut Vec<Action>,
+    ) {
+        if self.batch.is_some() {
             return;
         }
-        let mut has_moved = false;
-        for Look { key, record, wrong } in looks {
+        let mut has_changed = false;
+        for VolumeCheck { key, record, problem } in checks {
             if self.volumes.get(&key) != Some(&record) {
                 continue;
             }
             let Some(volume) = self.total.find_volume(&key.role, &key.id).cloned() else {
                 continue;
             };
-            let was = match wrong {
-                Some(reason) => self.unavailable.insert(key, Unavailable { volume, reason }),
+            let previous = match problem {
+                Some(reason) => self.unavailable.insert(key, UnavailableVolume { volume, reason }),
                 None if self.unavailable.remove(&key).is_none() => continue,
                 None => None,
             };
-            has_moved |= was.is_none();
+            has_changed |= previous.is_none();
         }
-        if has_moved && matches!(self.session, Session::Registered(_)) {
+        if has_changed && matches!(self.session, Session::Registered(_)) {
             let reason = "reregistering to report a change in volume availability".to_owned();
             self.close(reason, Pause::Short, actions);
         }

@@ -14,17 +14,17 @@ use resources::task::ExecutorName;
 use resources::types::id::Seq;
 use resources::types::time::Timestamp;
 
-use super::handle::{ExecutorRefusal, Input, Signal, State, Stream, StreamId, Subscription};
-use super::reporting::{changes_surroundings, ends_executor};
+use super::handle::{ExecutorCallError, Input, Signal, State, Stream, StreamId, Subscription};
+use super::reporting::{affects_monitors, ends_executor};
 use super::view::{ExecutorView, TaskView, View};
-use super::volume_monitor::{Lookout, Missing};
+use super::volume_monitor::{UnavailableVolumes, VolumeMonitor};
 use super::{abort, volume_monitor};
 use crate::core::Core;
 use crate::core::event::{Action, Event, Pause, VolumeKey, VolumeStep};
-use crate::core::tasks::event::{Clock, Run, TaskEvent};
+use crate::core::tasks::event::{Clock, RunnerAction, TaskEvent};
 use crate::core::tasks::row::{ExecutorRow, TaskName};
-use crate::exec::runner::disk_usage::{Measured, Usage};
-use crate::exec::runner::gc::Sweep;
+use crate::exec::runner::disk_usage::{Usage, UsageMonitor};
+use crate::exec::runner::gc::SandboxGc;
 use crate::exec::runner::{Runner, executor_stream, is_custom, plan};
 use crate::metrics::Counters;
 use crate::storage::checkpoint::Checkpoint;
@@ -37,7 +37,7 @@ const ORDERS_MAX: usize = 1_024;
 const EVENTS_MAX: usize = 256;
 
 /// The state of the driver's thread.
-pub(super) struct Desk {
+pub(super) struct EventLoop {
     pub(super) core: Core,
     pub(super) checkpoint: Checkpoint,
     pub(super) headroom: Headroom,
@@ -51,35 +51,35 @@ pub(super) struct Desk {
     pub(super) masters: watch::Sender<Vec<String>>,
     pub(super) runner: Runner,
     /// The origin of the core's monotonic clock.
-    pub(super) begun: Instant,
+    pub(super) started_at: Instant,
     pub(super) timer: thread_channel::Sender<Option<Instant>>,
     /// The deadline last sent to the timer thread.
     pub(super) alarm_at: Option<Instant>,
-    pub(super) measured: Measured,
+    pub(super) usage_monitor: UsageMonitor,
     pub(super) usage: watch::Receiver<Usage>,
-    pub(super) sweep: Sweep,
-    pub(super) lookout: Lookout,
+    pub(super) sandbox_gc: SandboxGc,
+    pub(super) volume_monitor: VolumeMonitor,
     /// Tasks whose terminal state has been logged.
-    pub(super) ended: BTreeSet<TaskName>,
+    pub(super) logged_ends: BTreeSet<TaskName>,
 }
 
-impl Desk {
+impl EventLoop {
     pub(super) fn run(&mut self, mut inbox: mpsc::Receiver<Input>) {
         self.step(Event::Started);
         self.check_disk();
-        let mut kept = None;
-        while let Some(input) = kept.take().or_else(|| inbox.blocking_recv()) {
+        let mut next_input = None;
+        while let Some(input) = next_input.take().or_else(|| inbox.blocking_recv()) {
             match input {
-                Input::Event(event @ Event::Looked(_)) => {
+                Input::Event(event @ Event::VolumesChecked(_)) => {
                     self.check_disk();
-                    let before = self.missing();
+                    let before = self.unavailable_volumes();
                     self.step(event);
-                    volume_monitor::tell(&before, &self.missing());
+                    volume_monitor::log_changes(&before, &self.unavailable_volumes());
                 }
                 Input::Event(event) => self.step(event),
                 Input::Tasks(event) => {
                     let mut events = vec![event];
-                    kept = more_events(&mut inbox, &mut events);
+                    next_input = coalesce_events(&mut inbox, &mut events);
                     self.step(Event::Tasks(events));
                 }
                 Input::Subscribe(subscription, answer) => {
@@ -89,7 +89,7 @@ impl Desk {
                 Input::Call(name, event, answer) => {
                     let found = self.find_executor(&name).and_then(|()| {
                         let is_open = self.runner.has_stream(&name);
-                        if is_open { Ok(()) } else { Err(ExecutorRefusal::NotSubscribed) }
+                        if is_open { Ok(()) } else { Err(ExecutorCallError::NotSubscribed) }
                     });
                     if found.is_ok() {
                         self.step(Event::Tasks(vec![event]));
@@ -101,23 +101,23 @@ impl Desk {
                     self.step(Event::Tasks(Vec::new()));
                 }
                 Input::Opened(stream) => {
-                    self.leave();
+                    self.drop_stream();
                     self.stream = Some(stream);
                     self.step(Event::Opened);
                 }
                 Input::Received(id, fence, mut message) => {
                     if self.is_current(id) {
                         if let MasterMessage::Orders(orders) = &mut message {
-                            kept = more_orders(&mut inbox, id, &fence, orders);
+                            next_input = coalesce_orders(&mut inbox, id, &fence, orders);
                             self.check_disk();
                         }
-                        self.describe(&message);
+                        self.decode_for_core(&message);
                         self.step(Event::Received(fence, message));
                     }
                 }
                 Input::Closed(id) => {
                     if self.is_current(id) {
-                        self.leave();
+                        self.drop_stream();
                         self.step(Event::Closed);
                     }
                 }
@@ -127,7 +127,7 @@ impl Desk {
                     let _unread = answer.send(self.view());
                 }
                 Input::Stop => {
-                    self.step(Event::Tasks(vec![TaskEvent::Rest]));
+                    self.step(Event::Tasks(vec![TaskEvent::FlushAll]));
                     return;
                 }
             }
@@ -143,7 +143,7 @@ impl Desk {
         }
     }
 
-    fn leave(&mut self) {
+    fn drop_stream(&mut self) {
         self.stream = None;
         self.is_registered = false;
     }
@@ -154,10 +154,10 @@ impl Desk {
 
     pub(super) fn step(&mut self, event: Event) {
         let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let clock = Clock { elapsed: self.begun.elapsed(), wall: Timestamp::default() + wall };
-        self.carry_out(Event::Tasks(vec![TaskEvent::Tick(clock)]));
-        self.carry_out(event);
-        let alarm_at = self.core.next_tick().and_then(|at| self.begun.checked_add(at));
+        let clock = Clock { elapsed: self.started_at.elapsed(), wall: Timestamp::default() + wall };
+        self.step_core(Event::Tasks(vec![TaskEvent::Tick(clock)]));
+        self.step_core(event);
+        let alarm_at = self.core.next_tick().and_then(|at| self.started_at.checked_add(at));
         if alarm_at != self.alarm_at {
             self.alarm_at = alarm_at;
             if self.timer.send(alarm_at).is_err() {
@@ -166,34 +166,34 @@ impl Desk {
         }
     }
 
-    fn carry_out(&mut self, event: Event) {
+    fn step_core(&mut self, event: Event) {
         for action in self.core.step(event) {
             debug!(%action, "agent");
-            self.act(action);
+            self.execute(action);
         }
     }
 
     /// Decodes the protobuf fields that the core needs, and passes them ahead of the message.
-    fn describe(&mut self, message: &MasterMessage) {
-        let events = described(message);
+    fn decode_for_core(&mut self, message: &MasterMessage) {
+        let events = decode_facts(message);
         if !events.is_empty() {
-            self.carry_out(Event::Tasks(events));
+            self.step_core(Event::Tasks(events));
         }
     }
 
-    fn find_executor(&self, name: &ExecutorName) -> Result<(), ExecutorRefusal> {
+    fn find_executor(&self, name: &ExecutorName) -> Result<(), ExecutorCallError> {
         if !self.core.frameworks().contains_key(&name.framework_id) {
-            return Err(ExecutorRefusal::Framework);
+            return Err(ExecutorCallError::UnknownFramework);
         }
-        let is_it = |(of, row): (&ExecutorName, &ExecutorRow)| of == name && is_custom(row);
-        let is_there = self.core.executors().any(is_it);
-        if is_there { Ok(()) } else { Err(ExecutorRefusal::Executor) }
+        let is_match = |(of, row): (&ExecutorName, &ExecutorRow)| of == name && is_custom(row);
+        let exists = self.core.executors().any(is_match);
+        if exists { Ok(()) } else { Err(ExecutorCallError::UnknownExecutor) }
     }
 
     fn subscribe(
         &mut self,
         subscription: Subscription,
-    ) -> Result<mpsc::Receiver<ExecutorEvent>, ExecutorRefusal> {
+    ) -> Result<mpsc::Receiver<ExecutorEvent>, ExecutorCallError> {
         let Subscription { executor, tasks, updates } = subscription;
         self.find_executor(&executor)?;
         let agent = crate::http::agent_info(self.core.identity(), self.core.agent_id());
@@ -204,35 +204,35 @@ impl Desk {
     }
 
     /// Returns the volumes that the core considers unavailable.
-    fn missing(&self) -> Missing {
+    fn unavailable_volumes(&self) -> UnavailableVolumes {
         let missing = self.core.unavailable();
         missing.filter_map(|it| Some((VolumeKey::of(&it.volume)?, it.reason.clone()))).collect()
     }
 
     /// Sends the current volumes and containers to the background threads.
-    pub(super) fn look_around(&mut self) {
-        self.measured.set(self.core.total().volumes().cloned().collect());
+    pub(super) fn update_monitors(&mut self) {
+        self.usage_monitor.set(self.core.total().volumes().cloned().collect());
         let live = self.core.executors().map(|(_, row)| row.container.clone());
-        self.sweep.set(live.collect::<BTreeSet<String>>());
-        self.lookout.set(self.core.made_volumes());
+        self.sandbox_gc.set(live.collect::<BTreeSet<String>>());
+        self.volume_monitor.set(self.core.recorded_volumes());
     }
 
-    fn act(&mut self, action: Action) {
+    fn execute(&mut self, action: Action) {
         match action {
             Action::Checkpoint(writes) => {
-                let begun = Instant::now();
+                let started_at = Instant::now();
                 if let Err(failure) = self.checkpoint.commit(&writes) {
                     abort(&failure.to_string());
                 }
                 self.counters.checkpoints += 1;
-                self.counters.checkpoint_time += begun.elapsed();
-                self.note(&writes);
-                if writes.iter().any(changes_surroundings) {
-                    self.look_around();
+                self.counters.checkpoint_time += started_at.elapsed();
+                self.report_writes(&writes);
+                if writes.iter().any(affects_monitors) {
+                    self.update_monitors();
                 }
                 if writes.iter().any(ends_executor) {
                     let core = &self.core;
-                    self.runner.keep_streams(|name| core.executors().any(|(of, _)| of == name));
+                    self.runner.retain_streams(|name| core.executors().any(|(of, _)| of == name));
                 }
             }
             Action::Volumes(step) => {
@@ -241,7 +241,7 @@ impl Desk {
                 }
             }
             Action::Send(message) => self.send(message),
-            Action::Recovered => self.reach(State::Ready),
+            Action::Recovered => self.set_state(State::Ready),
             Action::Registered { agent_id, ping_interval, .. } => {
                 self.is_registered = true;
                 self.counters.registrations += 1;
@@ -251,39 +251,39 @@ impl Desk {
             Action::Masters(masters) => drop(self.masters.send_replace(masters)),
             Action::Close { reason, pause } => {
                 self.signal(Signal::Close { reason, pause });
-                self.leave();
+                self.drop_stream();
             }
             Action::EmptyTrash(upto) => {
                 if self.trash.send(upto).is_err() {
                     abort("the thread that empties the trash has ended");
                 }
             }
-            Action::Discrepancy { seq, here, there } => {
+            Action::Discrepancy { seq, local, remote } => {
                 error!(
-                    %seq, operation_id = %here, %there,
+                    %seq, operation_id = %local, there = %remote,
                     "master and agent have different operations under one sequence number"
                 );
             }
-            Action::Run(Run::Retired) => self.reach(State::Retired),
-            Action::Doomed(reason) => self.reach(State::Doomed(reason)),
-            Action::Left => self.reach(State::Left),
+            Action::Run(RunnerAction::Retired) => self.set_state(State::Retired),
+            Action::Removed(reason) => self.set_state(State::Removed(reason)),
+            Action::Unregistered => self.set_state(State::Unregistered),
             Action::Run(run) => self.runner.run(run, &self.core),
-            Action::Exit(reason) => self.reach(State::Exit(reason)),
+            Action::Exit(reason) => self.set_state(State::Exit(reason)),
         }
     }
 
     /// Publishes a new driver state, unless it would undo a shutdown.
-    fn reach(&self, next: State) {
+    fn set_state(&self, next: State) {
         self.state.send_if_modified(|state| {
-            let is_news = match &next {
+            let is_change = match &next {
                 State::Recovering | State::Ready => *state == State::Recovering,
-                State::Retired => !matches!(state, State::Doomed(_) | State::Exit(_)),
-                State::Left | State::Doomed(_) | State::Exit(_) => true,
+                State::Retired => !matches!(state, State::Removed(_) | State::Exit(_)),
+                State::Unregistered | State::Removed(_) | State::Exit(_) => true,
             };
-            if is_news {
+            if is_change {
                 *state = next;
             }
-            is_news
+            is_change
         });
     }
 
@@ -293,7 +293,7 @@ impl Desk {
         if let Err(mpsc::error::TrySendError::Full(_)) = stream.outbox.try_send(message) {
             let reason = "the master does not read its messages".to_owned();
             self.signal(Signal::Close { reason, pause: Pause::Short });
-            self.leave();
+            self.drop_stream();
             self.step(Event::Closed);
         }
     }
@@ -346,7 +346,7 @@ impl Desk {
 }
 
 /// Returns events with the decoded protobuf fields that the core needs from a message.
-pub(super) fn described(message: &MasterMessage) -> Vec<TaskEvent> {
+pub(super) fn decode_facts(message: &MasterMessage) -> Vec<TaskEvent> {
     match message {
         MasterMessage::Orders(orders) => {
             let launches = orders.iter().filter_map(|order| match &order.operation {
@@ -366,7 +366,7 @@ pub(super) fn described(message: &MasterMessage) -> Vec<TaskEvent> {
 
 /// Merges consecutive queued orders of the same stream, so that they share a checkpoint. Returns
 /// the first other input.
-fn more_orders(
+fn coalesce_orders(
     inbox: &mut mpsc::Receiver<Input>,
     id: StreamId,
     fence: &Fence,
@@ -375,7 +375,7 @@ fn more_orders(
     while orders.len() < ORDERS_MAX {
         match inbox.try_recv().ok()? {
             Input::Received(of, under, MasterMessage::Orders(more))
-                if of == id && under == *fence && follow(orders, &more) =>
+                if of == id && under == *fence && is_contiguous(orders, &more) =>
             {
                 orders.extend(more);
             }
@@ -386,7 +386,10 @@ fn more_orders(
 }
 
 /// Merges queued executor events, so that they share a checkpoint. Returns the first other input.
-fn more_events(inbox: &mut mpsc::Receiver<Input>, events: &mut Vec<TaskEvent>) -> Option<Input> {
+fn coalesce_events(
+    inbox: &mut mpsc::Receiver<Input>,
+    events: &mut Vec<TaskEvent>,
+) -> Option<Input> {
     while events.len() < EVENTS_MAX {
         match inbox.try_recv().ok()? {
             Input::Tasks(event) => events.push(event),
@@ -397,6 +400,6 @@ fn more_events(inbox: &mut mpsc::Receiver<Input>, events: &mut Vec<TaskEvent>) -
 }
 
 /// Returns whether `more` continues `orders` without a gap.
-fn follow(orders: &[Order], more: &[Order]) -> bool {
+fn is_contiguous(orders: &[Order], more: &[Order]) -> bool {
     orders.last().zip(more.first()).is_some_and(|(last, first)| last.seq.next() == first.seq)
 }

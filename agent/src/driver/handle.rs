@@ -58,24 +58,24 @@ pub(crate) enum State {
     /// All executors have exited after a shutdown or cleanup request.
     Retired,
     /// The master confirmed the unregistration.
-    Left,
+    Unregistered,
     /// The agent was removed for this reason, and exits once its tasks have ended.
-    Doomed(String),
+    Removed(String),
     /// The agent must end, for this reason.
     Exit(String),
 }
 
 /// The reason for rejecting an executor's call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ExecutorRefusal {
+pub(crate) enum ExecutorCallError {
     /// The framework is unknown.
-    Framework,
+    UnknownFramework,
     /// The executor is unknown, or is not a custom executor.
-    Executor,
+    UnknownExecutor,
     /// The executor has no open stream.
     NotSubscribed,
     /// The agent is shutting down.
-    Ending,
+    ShuttingDown,
 }
 
 /// The content of an executor's SUBSCRIBE call.
@@ -89,7 +89,7 @@ pub(crate) struct Subscription {
     pub(crate) updates: Vec<TaskStatus>,
 }
 
-type Answer<T> = oneshot::Sender<Result<T, ExecutorRefusal>>;
+type ReplySender<T> = oneshot::Sender<Result<T, ExecutorCallError>>;
 
 pub(super) enum Input {
     Event(Event),
@@ -97,8 +97,8 @@ pub(super) enum Input {
     Opened(Stream),
     Received(StreamId, Fence, MasterMessage),
     Closed(StreamId),
-    Subscribe(Box<Subscription>, Answer<mpsc::Receiver<ExecutorEvent>>),
-    Call(ExecutorName, TaskEvent, Answer<()>),
+    Subscribe(Box<Subscription>, ReplySender<mpsc::Receiver<ExecutorEvent>>),
+    Call(ExecutorName, TaskEvent, ReplySender<()>),
     View(oneshot::Sender<View>),
     Tick,
     Stop,
@@ -114,9 +114,9 @@ pub(crate) struct Handle {
 
 /// Sends executor events to the event loop.
 #[derive(Debug, Clone)]
-pub(crate) struct Events(pub(super) mpsc::Sender<Input>);
+pub(crate) struct EventSender(pub(super) mpsc::Sender<Input>);
 
-impl Events {
+impl EventSender {
     /// Sends an event to the core.
     pub(crate) async fn send(&self, event: TaskEvent) {
         if self.0.send(Input::Tasks(event)).await.is_err() {
@@ -140,8 +140,8 @@ impl Handle {
     }
     /// Returns a snapshot of the agent, or `None` if the loop has stopped.
     pub(crate) async fn view(&self) -> Option<View> {
-        let (answer, view) = oneshot::channel();
-        self.send(Input::View(answer)).await;
+        let (reply, view) = oneshot::channel();
+        self.send(Input::View(reply)).await;
         view.await.ok()
     }
     /// Shuts down all executors. The state becomes `Retired` when none is left.
@@ -150,27 +150,27 @@ impl Handle {
     }
     /// Unregisters without waiting for acknowledgements. The state becomes `Unregistered` when the
     /// master confirms.
-    pub(crate) async fn part(&self) {
-        self.send(Input::Event(Event::Leave)).await;
+    pub(crate) async fn unregister(&self) {
+        self.send(Input::Event(Event::Unregister)).await;
     }
     /// Opens the stream of a custom executor.
     pub(crate) async fn subscribe(
         &self,
         subscription: Subscription,
-    ) -> Result<mpsc::Receiver<ExecutorEvent>, ExecutorRefusal> {
-        let (answer, stream) = oneshot::channel();
-        self.send(Input::Subscribe(Box::new(subscription), answer)).await;
-        stream.await.unwrap_or(Err(ExecutorRefusal::Ending))
+    ) -> Result<mpsc::Receiver<ExecutorEvent>, ExecutorCallError> {
+        let (reply, stream) = oneshot::channel();
+        self.send(Input::Subscribe(Box::new(subscription), reply)).await;
+        stream.await.unwrap_or(Err(ExecutorCallError::ShuttingDown))
     }
     /// Delivers a call from a subscribed executor.
     pub(crate) async fn call(
         &self,
         executor: ExecutorName,
         event: TaskEvent,
-    ) -> Result<(), ExecutorRefusal> {
-        let (answer, done) = oneshot::channel();
-        self.send(Input::Call(executor, event, answer)).await;
-        done.await.unwrap_or(Err(ExecutorRefusal::Ending))
+    ) -> Result<(), ExecutorCallError> {
+        let (reply, done) = oneshot::channel();
+        self.send(Input::Call(executor, event, reply)).await;
+        done.await.unwrap_or(Err(ExecutorCallError::ShuttingDown))
     }
     /// Returns the latest list of masters, which may come from the checkpoint.
     pub(crate) fn masters(&self) -> Vec<String> {

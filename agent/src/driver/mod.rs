@@ -29,14 +29,14 @@ use std::time::Instant;
 use tokio::sync::{mpsc, watch};
 use tracing::error;
 
-use self::event_loop::Desk;
+use self::event_loop::EventLoop;
 use self::handle::Input;
 pub(crate) use self::handle::{
-    Events, ExecutorRefusal, Handle, Signal, State, Stream, StreamId, Subscription,
+    EventSender, ExecutorCallError, Handle, Signal, State, Stream, StreamId, Subscription,
 };
 pub(crate) use self::view::{ExecutorView, TaskView, View};
 use crate::core::event::{Event, VolumeStep};
-use crate::exec::runner::{Program, Runner, disk_usage, gc};
+use crate::exec::runner::{Runner, SupervisorCommand, disk_usage, gc};
 use crate::metrics::Counters;
 use crate::startup::recovery::Recovered;
 use crate::storage::checkpoint::free_space::Headroom;
@@ -55,38 +55,38 @@ pub(crate) struct Driver {
 impl Driver {
     /// Starts the threads from recovered state. `program` runs the supervisors. Must be called
     /// within a Tokio runtime.
-    pub(crate) fn start(recovered: Recovered, program: Program) -> std::io::Result<Self> {
+    pub(crate) fn start(recovered: Recovered, program: SupervisorCommand) -> std::io::Result<Self> {
         let (inputs, inbox) = mpsc::channel(INPUTS_MAX);
         let (state_tx, state) = watch::channel(State::Recovering);
         let (masters_tx, masters) = watch::channel(Vec::new());
         let handle = Handle { inputs: inputs.clone(), state, masters };
-        let Recovered { core, checkpoint, volumes, site, gc_delay } = recovered;
+        let Recovered { core, checkpoint, volumes, launch_context, gc_delay } = recovered;
         let runtime = tokio::runtime::Handle::current();
-        let events = Events(inputs.clone());
+        let events = EventSender(inputs.clone());
         let (timer, deadlines) = thread_channel::channel();
-        let alarm = {
+        let timer_thread = {
             let inputs = inputs.clone();
-            spawn("agent-timer", move || wake(&deadlines, &inputs))?
+            spawn("agent-timer", move || run_timer(&deadlines, &inputs))?
         };
-        let (measured, usage) = disk_usage::start(volumes.clone())?;
-        let sweep = gc::start(&site.work_dir, gc_delay)?;
-        let lookout = volume_monitor::start(volumes.clone(), inputs.clone())?;
+        let (usage_monitor, usage) = disk_usage::start(volumes.clone())?;
+        let sandbox_gc = gc::start(&launch_context.work_dir, gc_delay)?;
+        let monitor = volume_monitor::start(volumes.clone(), inputs.clone())?;
         let (steps, steps_rx) = thread_channel::channel();
         let (trash, trash_rx) = thread_channel::channel();
         let worker = {
             let volumes = volumes.clone();
             spawn("agent-volumes", move || change_volumes(&volumes, &steps_rx, &inputs))?
         };
-        let sweeper = {
+        let trash_thread = {
             let volumes = volumes.clone();
             spawn("agent-trash", move || {
                 trash_rx.iter().for_each(|upto| volumes.empty_trash(upto))
             })?
         };
-        let mut desk = Desk {
+        let mut event_loop = EventLoop {
             core,
             checkpoint,
-            headroom: Headroom::new(&site.work_dir),
+            headroom: Headroom::new(&launch_context.work_dir),
             volumes,
             stream: None,
             is_registered: false,
@@ -95,24 +95,24 @@ impl Driver {
             trash,
             state: state_tx,
             masters: masters_tx,
-            runner: Runner::new(runtime, events, program, site),
-            begun: Instant::now(),
+            runner: Runner::new(runtime, events, program, launch_context),
+            started_at: Instant::now(),
             timer,
             alarm_at: None,
-            measured,
+            usage_monitor,
             usage,
-            sweep,
-            lookout,
-            ended: BTreeSet::new(),
+            sandbox_gc,
+            volume_monitor: monitor,
+            logged_ends: BTreeSet::new(),
         };
-        if let Some(agent_id) = desk.core.agent_id() {
-            desk.runner.set_agent_id(agent_id.as_str());
+        if let Some(agent_id) = event_loop.core.agent_id() {
+            event_loop.runner.set_agent_id(agent_id.as_str());
         }
-        desk.look_around();
+        event_loop.update_monitors();
         let thread = spawn("agent-core", move || {
-            desk.run(inbox);
-            drop(desk);
-            for thread in [worker, sweeper, alarm] {
+            event_loop.run(inbox);
+            drop(event_loop);
+            for thread in [worker, trash_thread, timer_thread] {
                 if thread.join().is_err() {
                     error!("a thread of the agent panicked");
                 }
@@ -149,10 +149,10 @@ fn change_volumes(
     while let Ok(step) = steps.recv() {
         let event = match step {
             VolumeStep::Create { seq, volumes: wanted, attempt } => {
-                Event::VolumesMade(seq, volumes.create(seq, &wanted, attempt))
+                Event::VolumesCreated(seq, volumes.create(seq, &wanted, attempt))
             }
-            VolumeStep::Destroy { seq, volumes: unwanted } => {
-                if let Err(failure) = volumes.destroy(seq, &unwanted) {
+            VolumeStep::Destroy { seq, volumes: destroyed } => {
+                if let Err(failure) = volumes.destroy(seq, &destroyed) {
                     abort(&failure.to_string());
                 }
                 Event::VolumesRemoved(seq)
@@ -165,7 +165,7 @@ fn change_volumes(
 }
 
 /// Sends a tick to the loop when its most recent deadline expires.
-fn wake(deadlines: &thread_channel::Receiver<Option<Instant>>, inputs: &mpsc::Sender<Input>) {
+fn run_timer(deadlines: &thread_channel::Receiver<Option<Instant>>, inputs: &mpsc::Sender<Input>) {
     let mut deadline: Option<Instant> = None;
     loop {
         let next = match deadline {

@@ -2,40 +2,40 @@
 
 use tracing::{debug, info, info_span};
 
-use resources::cluster::message::{Outcome, Settled};
+use resources::cluster::message::{OrderResult, Outcome};
 use resources::types::id::AgentId;
 
-use super::event_loop::Desk;
+use super::event_loop::EventLoop;
 use crate::core::event::Write;
 use crate::core::tasks::event::TaskWrite;
 use crate::core::tasks::row::TaskName;
 use crate::metrics::Counters;
 
-impl Desk {
+impl EventLoop {
     /// Logs and counts committed rows, in a span with the agent id and the leader's term.
-    pub(super) fn note(&mut self, writes: &[Write]) {
+    pub(super) fn report_writes(&mut self, writes: &[Write]) {
         let agent_id = self.core.agent_id().map(AgentId::as_str);
         let term = self.core.fence().map(|fence| fence.term.0);
         let _checkpoint = info_span!("checkpoint", agent_id, term).entered();
         for write in writes {
-            note(write, &mut self.counters);
-            self.note_end(write);
+            report_writes(write, &mut self.counters);
+            self.report_task_end(write);
         }
     }
 
     /// Logs a task's terminal state once, however often its row is written.
-    fn note_end(&mut self, write: &Write) {
+    fn report_task_end(&mut self, write: &Write) {
         match write {
             Write::Tasks(TaskWrite::Status(name, row))
-                if row.state.is_terminal() && self.ended.insert(name.clone()) =>
+                if row.state.is_terminal() && self.logged_ends.insert(name.clone()) =>
             {
                 let TaskName { framework_id, task_id } = name;
                 let message = row.last.as_ref().and_then(|status| status.message.as_deref());
                 info!(%framework_id, %task_id, state = %row.state, message, "task ended");
-                self.counters.ended(row.state);
+                self.counters.record_task_end(row.state);
             }
             Write::Tasks(TaskWrite::Task(name, None)) => {
-                self.ended.remove(name);
+                self.logged_ends.remove(name);
             }
             _ => {}
         }
@@ -43,7 +43,7 @@ impl Desk {
 }
 
 /// Returns whether the write changes the set of volumes or executors.
-pub(super) fn changes_surroundings(write: &Write) -> bool {
+pub(super) fn affects_monitors(write: &Write) -> bool {
     matches!(
         write,
         Write::Volume(..) | Write::RemoveVolume(_) | Write::Tasks(TaskWrite::Executor(..))
@@ -55,10 +55,10 @@ pub(super) fn ends_executor(write: &Write) -> bool {
 }
 
 /// Logs and counts order outcomes, volume changes and launches.
-fn note(write: &Write, counters: &mut Counters) {
+fn report_writes(write: &Write, counters: &mut Counters) {
     match write {
         Write::Settle(ended) => {
-            let Settled { seq, operation_id, outcome } = &ended.settled;
+            let OrderResult { seq, operation_id, outcome } = &ended.settled;
             match outcome {
                 Outcome::Failed { reason } => {
                     counters.orders_failed += 1;

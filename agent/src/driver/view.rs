@@ -8,7 +8,7 @@ use resources::set::Resources;
 use resources::task::ExecutorName;
 use resources::types::id::{AgentId, FrameworkId, Seq};
 
-use crate::core::event::{Ended, Identity, Unavailable};
+use crate::core::event::{CompletedOrder, Identity, UnavailableVolume};
 use crate::core::tasks::CompletedTask;
 use crate::core::tasks::row::{ExecutorRow, FrameworkRow, StatusRow, TaskName, TaskRow};
 use crate::exec::runner::disk_usage::Usage;
@@ -26,9 +26,9 @@ pub(crate) struct View {
     /// The last executed order.
     pub(crate) applied_seq: Seq,
     /// Volumes whose directory cannot be used.
-    pub(crate) unavailable: Vec<Unavailable>,
+    pub(crate) unavailable: Vec<UnavailableVolume>,
     /// Orders whose outcome is not acknowledged.
-    pub(crate) ended: Vec<Ended>,
+    pub(crate) ended: Vec<CompletedOrder>,
     /// Orders that are received but not settled.
     pub(crate) pending: Vec<Order>,
     /// Whether the agent is registered with the leader.
@@ -84,7 +84,7 @@ impl From<&CompletedTask> for TaskView {
 
 impl ExecutorView {
     /// Returns whether this executor runs or ran the task.
-    pub(crate) fn is_of(&self, task: &TaskView) -> bool {
+    pub(crate) fn owns(&self, task: &TaskView) -> bool {
         self.name.framework_id == task.name.framework_id
             && self.name.executor_id == task.row.executor_id
     }

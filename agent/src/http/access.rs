@@ -41,10 +41,10 @@ pub(super) async fn authenticate(
 /// Returns whether the viewer may access the endpoint at all.
 pub(super) fn may_read(path: &str, viewer: &Viewer<'_>) -> bool {
     match path {
-        "/flags" => viewer.sees_flags(),
-        "/metrics" | "/metrics/snapshot" => viewer.reads("/metrics/snapshot"),
+        "/flags" => viewer.can_view_flags(),
+        "/metrics" | "/metrics/snapshot" => viewer.can_read_endpoint("/metrics/snapshot"),
         "/containers" | "/files/debug" | "/logging/toggle" | "/monitor/statistics" => {
-            viewer.reads(path)
+            viewer.can_read_endpoint(path)
         }
         _ => true,
     }
@@ -56,7 +56,7 @@ pub(super) fn forbidden(what: &str) -> Response {
 }
 
 /// Removes from the view what the viewer may not see. The resource total is not filtered.
-pub(super) fn seen(mut view: View, viewer: &Viewer<'_>) -> View {
+pub(super) fn filter_view(mut view: View, viewer: &Viewer<'_>) -> View {
     if viewer.is_unlimited() {
         return view;
     }
@@ -77,12 +77,12 @@ pub(super) fn seen(mut view: View, viewer: &Viewer<'_>) -> View {
     view.tasks.retain(sees_task);
     view.completed_tasks.retain(sees_task);
     let declared = &mut view.identity.info.resources;
-    *declared = declared.iter().filter(|resource| viewer.sees(resource)).cloned().collect();
-    view.unavailable.retain(|found| viewer.sees(&found.volume));
-    view.disk.retain(|key, _| viewer.sees_role(key.role.as_str()));
-    view.pending.retain(|order| viewer.sees_operation(&order.operation));
+    *declared = declared.iter().filter(|resource| viewer.can_view(resource)).cloned().collect();
+    view.unavailable.retain(|found| viewer.can_view(&found.volume));
+    view.disk.retain(|key, _| viewer.can_view_role(key.role.as_str()));
+    view.pending.retain(|order| viewer.can_view_operation(&order.operation));
     view.ended.retain(|ended| {
-        ended.operation.as_ref().is_some_and(|operation| viewer.sees_operation(operation))
+        ended.operation.as_ref().is_some_and(|operation| viewer.can_view_operation(operation))
     });
     view
 }
@@ -139,6 +139,6 @@ impl Users {
 
 /// Returns the user that a task specifies.
 fn user(task: &TaskView) -> Option<String> {
-    let v1::TaskInfo { command, executor, .. } = render::stored(&task.row.info.wire);
+    let v1::TaskInfo { command, executor, .. } = render::decode_stored(&task.row.info.wire);
     command.and_then(|command| command.user).or_else(|| executor?.command?.user)
 }

@@ -7,7 +7,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse as _, Response as Answer};
 use edge::auth::Viewer;
-use edge::media::{self, Media, Untyped};
+use edge::media::{self, ContentTypeError, Media};
 use prost::Message as _;
 
 use proto::convert;
@@ -21,7 +21,7 @@ use resources::operation::Operation;
 use resources::types::id::{AgentId, OperationId};
 
 use super::{Server, access, plain, process, render, version};
-use crate::core::event::{Ended, Identity};
+use crate::core::event::{CompletedOrder, Identity};
 use crate::driver::View;
 use crate::metrics;
 
@@ -35,10 +35,10 @@ pub(super) async fn call(
 ) -> Answer {
     let call: Call = match decode(headers, body) {
         Ok(call) => call,
-        Err(refusal) => return *refusal,
+        Err(rejection) => return *rejection,
     };
     let Some(kind) = call.r#type else {
-        return bad("Failed to validate agent::Call: Expecting 'type' to be present");
+        return bad_request("Failed to validate agent::Call: Expecting 'type' to be present");
     };
     let Some(media) = media::of_response(headers) else { return not_acceptable() };
     let kind = Type::try_from(kind).unwrap_or(Type::Unknown);
@@ -46,15 +46,15 @@ pub(super) async fn call(
         return match process::call((kind, call), uri.query(), &view, server, viewer).await {
             Ok(Some(response)) => encode(&response, media),
             Ok(None) => StatusCode::OK.into_response(),
-            Err(refusal) => *refusal,
+            Err(rejection) => *rejection,
         };
     }
-    if kind == Type::GetFlags && !viewer.sees_flags() {
+    if kind == Type::GetFlags && !viewer.can_view_flags() {
         return access::forbidden("view the flags");
     }
     // Metrics are aggregates and are not filtered.
-    let view = if kind == Type::GetMetrics { view } else { access::seen(view, viewer) };
-    match answer(kind, &view, server) {
+    let view = if kind == Type::GetMetrics { view } else { access::filter_view(view, viewer) };
+    match respond(kind, &view, server) {
         Some(response) => encode(&response, media),
         None => {
             plain(StatusCode::NOT_IMPLEMENTED, format!("{} is not supported", kind.as_str_name()))
@@ -62,7 +62,7 @@ pub(super) async fn call(
     }
 }
 
-pub(super) fn bad(text: impl Into<String>) -> Answer {
+pub(super) fn bad_request(text: impl Into<String>) -> Answer {
     plain(StatusCode::BAD_REQUEST, text)
 }
 
@@ -71,22 +71,22 @@ pub(super) fn decode<M: prost::Message + prost::Name + Default>(
     headers: &HeaderMap,
     body: &Bytes,
 ) -> Result<M, Box<Answer>> {
-    let refusal = match media::of_request(headers) {
+    let rejection = match media::of_request(headers) {
         Ok(Media::Json) => match json::decode(body) {
             Ok(message) => return Ok(message),
-            Err(error) => bad(format!("Failed to parse body into JSON: {error}")),
+            Err(error) => bad_request(format!("Failed to parse body into JSON: {error}")),
         },
         Ok(Media::Protobuf) => match json::decode_binary(body) {
             Ok(message) => return Ok(message),
-            Err(error) => bad(format!("Failed to parse body into Call: {error}")),
+            Err(error) => bad_request(format!("Failed to parse body into Call: {error}")),
         },
-        Err(Untyped::Missing) => bad("Expecting 'Content-Type' to be present"),
-        Err(Untyped::Unsupported) => {
+        Err(ContentTypeError::Missing) => bad_request("Expecting 'Content-Type' to be present"),
+        Err(ContentTypeError::Unsupported) => {
             let text = "Expecting 'Content-Type' of application/json or application/x-protobuf";
             plain(StatusCode::UNSUPPORTED_MEDIA_TYPE, text)
         }
     };
-    Err(Box::new(refusal))
+    Err(Box::new(rejection))
 }
 
 /// Returns the 406 response for a client that accepts neither JSON nor protobuf.
@@ -119,7 +119,7 @@ fn flags(server: &Server) -> Vec<v1::Flag> {
 }
 
 /// Builds the response to a call, or `None` if the call is not supported.
-fn answer(kind: Type, view: &View, server: &Server) -> Option<Response> {
+fn respond(kind: Type, view: &View, server: &Server) -> Option<Response> {
     let of = |kind: response::Type| Response { r#type: Some(kind.into()), ..Response::default() };
     let response = match kind {
         Type::GetHealth => Response {
@@ -194,7 +194,7 @@ fn operations(view: &View) -> Vec<v1::Operation> {
         .filter(|order| is_shown(&order.operation))
         .map(|order| operation(view, &order.operation_id, Some(&order.operation), None));
     let ended = view.ended.iter().filter(|ended| ended.operation.as_ref().is_none_or(is_shown));
-    let ended = ended.map(|Ended { settled, operation: done }| {
+    let ended = ended.map(|CompletedOrder { settled, operation: done }| {
         operation(view, &settled.operation_id, done.as_ref(), Some(&settled.outcome))
     });
     ended.chain(pending).collect()

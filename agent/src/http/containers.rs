@@ -12,46 +12,52 @@ use super::{frameworks, render};
 use crate::core::event::VolumeKey;
 use crate::driver::{ExecutorView, View};
 use crate::exec::runner::process;
-use crate::exec::runner::process::Taken;
+use crate::exec::runner::process::ProcessUsage;
 
 /// Bytes of one MB of a resource.
 const MEGABYTE: f64 = 1_048_576.0;
 
 /// `/containers`: every executor with the status of its container.
 pub(super) fn containers(view: &View) -> Value {
-    let taken = by_session();
-    let shown = view.executors.iter().map(|executor| {
-        let mut shown = entry(view, executor, &taken);
-        if let Value::Object(fields) = &mut shown {
+    let usage = usage_by_session();
+    let rendered = view.executors.iter().map(|executor| {
+        let mut rendered = entry(view, executor, &usage);
+        if let Value::Object(fields) = &mut rendered {
             fields.insert("container_id".to_owned(), json!(executor.row.container));
             let status = render::container_status(view, executor);
-            fields
-                .insert("status".to_owned(), status.as_ref().map_or(json!({}), frameworks::shown));
+            fields.insert(
+                "status".to_owned(),
+                status.as_ref().map_or(json!({}), frameworks::to_json),
+            );
         }
-        shown
+        rendered
     });
-    shown.collect()
+    rendered.collect()
 }
 
 /// `/monitor/statistics`: the resource usage of every executor.
 pub(super) fn statistics(view: &View) -> Value {
-    let taken = by_session();
-    view.executors.iter().map(|executor| entry(view, executor, &taken)).collect()
+    let usage = usage_by_session();
+    view.executors.iter().map(|executor| entry(view, executor, &usage)).collect()
 }
 
-fn entry(view: &View, executor: &ExecutorView, taken: &BTreeMap<u32, Taken>) -> Value {
+fn entry(view: &View, executor: &ExecutorView, usage: &BTreeMap<u32, ProcessUsage>) -> Value {
     let info = render::executor_info(executor);
     json!({
         "framework_id": executor.name.framework_id.to_string(),
         "executor_id": executor.name.executor_id.to_string(),
         "executor_name": info.name(),
         "source": info.source(),
-        "statistics": of_executor(view, executor, taken),
+        "statistics": executor_statistics(view, executor, usage),
     })
 }
 
-fn of_executor(view: &View, executor: &ExecutorView, taken: &BTreeMap<u32, Taken>) -> Value {
-    let tasks = view.tasks.iter().filter(|task| executor.is_of(task));
+fn executor_statistics(
+    view: &View,
+    executor: &ExecutorView,
+    usage: &BTreeMap<u32, ProcessUsage>,
+) -> Value {
+    let tasks = view.tasks.iter().filter(|task| executor.owns(task));
     let tasks = tasks.filter(|task| !task.status.state.is_terminal());
     let own = executor.row.info.iter().flat_map(|info| &info.resources);
     let used: Resources = own.chain(tasks.flat_map(|task| &task.row.info.resources)).collect();
@@ -59,15 +65,15 @@ fn of_executor(view: &View, executor: &ExecutorView, taken: &BTreeMap<u32, Taken
     let amount = |name: &str| amounts.get(name).map_or(0.0, |amount| amount.to_f64());
     let pid = render::container_status(view, executor).and_then(|status| status.executor_pid);
     let session = pid.and_then(process::session);
-    let taken = session.and_then(|session| taken.get(&session)).copied().unwrap_or_default();
+    let usage = session.and_then(|session| usage.get(&session)).copied().unwrap_or_default();
     let mut statistics = json!({
         "timestamp": SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64(),
-        "processes": taken.processes,
+        "processes": usage.processes,
         "cpus_limit": amount("cpus"),
-        "cpus_user_time_secs": seconds(taken.user),
-        "cpus_system_time_secs": seconds(taken.system),
+        "cpus_user_time_secs": seconds(usage.user),
+        "cpus_system_time_secs": seconds(usage.system),
         "mem_limit_bytes": amount("mem") * MEGABYTE,
-        "mem_rss_bytes": taken.resident_bytes,
+        "mem_rss_bytes": usage.resident_bytes,
         "disk_limit_bytes": amount("disk") * MEGABYTE,
     });
     let volumes: Vec<Value> = used.volumes().filter_map(|it| volume(view, it)).collect();
@@ -95,11 +101,11 @@ fn seconds(duration: Duration) -> f64 {
 }
 
 /// Sums resource usage by session. An executor and its descendants share one session.
-fn by_session() -> BTreeMap<u32, Taken> {
-    let mut sessions: BTreeMap<u32, Taken> = BTreeMap::new();
+fn usage_by_session() -> BTreeMap<u32, ProcessUsage> {
+    let mut sessions: BTreeMap<u32, ProcessUsage> = BTreeMap::new();
     for pid in process::processes() {
-        if let Some((session, taken)) = process::taken(pid) {
-            sessions.entry(session).or_default().add(taken);
+        if let Some((session, usage)) = process::usage(pid) {
+            sessions.entry(session).or_default().add(usage);
         }
     }
     sessions

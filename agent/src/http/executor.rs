@@ -21,12 +21,12 @@ use proto::mesos::v1::executor::{Call, Event, event};
 use proto::{json, recordio};
 use resources::task::{ExecutorName, StatusSource, TaskState, TaskStatus};
 use resources::types::id::{ExecutorId, FrameworkId, TaskId};
-use resources::types::raw_message::Opaque;
+use resources::types::raw_message::RawMessage;
 
-use super::api::{bad, decode, not_acceptable};
+use super::api::{bad_request, decode, not_acceptable};
 use super::plain;
 use crate::core::tasks::event::TaskEvent;
-use crate::driver::{ExecutorRefusal, Handle, Subscription};
+use crate::driver::{ExecutorCallError, Handle, Subscription};
 use crate::exec::runner::token::{Claims, Tokens};
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30 * 60);
@@ -74,17 +74,17 @@ pub(super) async fn call(
             };
             match driver.subscribe(subscription).await {
                 Ok(events) => stream(events, media),
-                Err(refusal) => refused(refusal),
+                Err(refusal) => error_response(refusal),
             }
         }
         Type::Update => {
             let Some(update) = call.update else {
                 return invalid("Expecting 'update' to be present");
             };
-            match update_of(update.status) {
+            match parse_update(update.status) {
                 Ok(status) => {
                     let event = TaskEvent::Updated(executor.clone(), Box::new(status));
-                    accepted_or_not(driver.call(executor, event).await)
+                    call_response(driver.call(executor, event).await)
                 }
                 Err(reason) => invalid(&reason),
             }
@@ -93,15 +93,15 @@ pub(super) async fn call(
             let Some(message) = call.message else {
                 return invalid("Expecting 'message' to be present");
             };
-            let data = Opaque::from(message.data.to_vec());
-            let event = TaskEvent::Spoke(executor.clone(), data);
-            accepted_or_not(driver.call(executor, event).await)
+            let data = RawMessage::from(message.data.to_vec());
+            let event = TaskEvent::FrameworkMessage(executor.clone(), data);
+            call_response(driver.call(executor, event).await)
         }
         // A heartbeat only keeps the connection alive. The empty event checks that the executor is
         // subscribed.
         Type::Heartbeat => {
-            let event = TaskEvent::Heard(executor.clone(), Vec::new());
-            accepted_or_not(driver.call(executor, event).await)
+            let event = TaskEvent::SupervisorEvents(executor.clone(), Vec::new());
+            call_response(driver.call(executor, event).await)
         }
         Type::Unknown => invalid("Expecting 'type' to be present"),
     }
@@ -119,24 +119,24 @@ fn unauthenticated() -> Response {
 }
 
 fn invalid(reason: &str) -> Response {
-    bad(format!("Failed to validate executor::Call: {reason}"))
+    bad_request(format!("Failed to validate executor::Call: {reason}"))
 }
 
-fn accepted_or_not(done: Result<(), ExecutorRefusal>) -> Response {
+fn call_response(done: Result<(), ExecutorCallError>) -> Response {
     match done {
         Ok(()) => StatusCode::ACCEPTED.into_response(),
-        Err(refusal) => refused(refusal),
+        Err(refusal) => error_response(refusal),
     }
 }
 
-fn refused(refusal: ExecutorRefusal) -> Response {
+fn error_response(refusal: ExecutorCallError) -> Response {
     match refusal {
-        ExecutorRefusal::Framework => bad("Framework cannot be found"),
-        ExecutorRefusal::Executor => bad("Executor cannot be found"),
-        ExecutorRefusal::NotSubscribed => {
+        ExecutorCallError::UnknownFramework => bad_request("Framework cannot be found"),
+        ExecutorCallError::UnknownExecutor => bad_request("Executor cannot be found"),
+        ExecutorCallError::NotSubscribed => {
             plain(StatusCode::FORBIDDEN, "Executor is not subscribed")
         }
-        ExecutorRefusal::Ending => {
+        ExecutorCallError::ShuttingDown => {
             let text = "The agent is shutting down";
             (StatusCode::SERVICE_UNAVAILABLE, [(RETRY_AFTER, "1")], text).into_response()
         }
@@ -152,7 +152,7 @@ fn subscription(
     };
     let tasks = subscribe.unacknowledged_tasks.into_iter().map(task);
     let updates =
-        subscribe.unacknowledged_updates.into_iter().map(|update| update_of(update.status));
+        subscribe.unacknowledged_updates.into_iter().map(|update| parse_update(update.status));
     Ok(Subscription {
         executor,
         tasks: tasks.collect::<Result<_, _>>()?,
@@ -160,7 +160,7 @@ fn subscription(
     })
 }
 
-fn update_of(wire: v1::TaskStatus) -> Result<TaskStatus, String> {
+fn parse_update(wire: v1::TaskStatus) -> Result<TaskStatus, String> {
     if wire.uuid.is_none() {
         return Err("Expecting 'uuid' to be present".to_owned());
     }

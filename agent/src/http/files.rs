@@ -5,44 +5,48 @@ use std::path::{Path, PathBuf};
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use edge::auth::{Action, Viewer};
-use edge::files::{Endpoint, FileError, Files, Found, Shown, look};
+use edge::files::{Attachment, Endpoint, FileError, FileResponse, Files, serve_query};
 use edge::form;
 use resources::resource::volume_path::volume_path;
 
 use super::access::Users;
-use super::{Server, api, json_answer, plain, ready, recovering};
+use super::{Server, api, current_view, json_response, plain, recovering};
 use crate::driver::{ExecutorView, View};
 
 /// The virtual path of the log in Mesos.
 const LOG: &str = "/slave/log";
 
 /// `/files/*`.
-pub(super) async fn answer(
+pub(super) async fn serve_files(
     server: &Server,
     endpoint: Endpoint,
     uri: &Uri,
     viewer: &Viewer<'_>,
 ) -> Response {
-    let Some(view) = ready(server).await else { return recovering() };
+    let Some(view) = current_view(server).await else { return recovering() };
     let query = match form::parse(uri.query().unwrap_or_default()) {
         Ok(query) => query,
-        Err(error) => return api::bad(error.to_string()),
+        Err(error) => return api::bad_request(error.to_string()),
     };
-    let shown = shown(&view, server, viewer);
-    match on_disk(move || look(&shown, endpoint, &query)).await {
-        Ok(Found::Value(value)) => json_answer(&value),
-        Ok(Found::File(response)) => response,
-        Err(refusal) => *refusal,
+    let shown = served_files(&view, server, viewer);
+    match run_blocking(move || serve_query(&shown, endpoint, &query)).await {
+        Ok(FileResponse::Value(value)) => json_response(&value),
+        Ok(FileResponse::File(response)) => response,
+        Err(rejection) => *rejection,
     }
 }
 
 /// Lists the served paths, each with whether this viewer may access it.
-pub(super) fn shown(view: &View, server: &Server, viewer: &Viewer<'_>) -> Files {
-    let is_permitted = viewer.reads_log();
+pub(super) fn served_files(view: &View, server: &Server, viewer: &Viewer<'_>) -> Files {
+    let is_permitted = viewer.can_read_log();
     let log = server.log_file.clone();
-    let log =
-        log.map(|place| Shown { name: LOG.to_owned(), place, linked: Vec::new(), is_permitted });
-    let mut shown: Vec<Shown> = log.into_iter().collect();
+    let log = log.map(|path| Attachment {
+        name: LOG.to_owned(),
+        path,
+        link_targets: Vec::new(),
+        is_permitted,
+    });
+    let mut attachments: Vec<Attachment> = log.into_iter().collect();
     let users = Users::of(view);
     let ended = view.completed_executors.iter().map(|executor| (executor, Vec::new()));
     let live = view.executors.iter();
@@ -52,19 +56,23 @@ pub(super) fn shown(view: &View, server: &Server, viewer: &Viewer<'_>) -> Files 
         let ExecutorView { name, directory, .. } = executor;
         let alias =
             format!("/framework/{}/executor/{}/latest", name.framework_id, name.executor_id);
-        shown.retain(|other| other.name != alias);
+        attachments.retain(|other| other.name != alias);
         let is_permitted = viewer.may(Action::AccessSandbox, users.executor(executor));
-        let of =
-            |name| Shown { name, place: directory.clone(), linked: linked.clone(), is_permitted };
-        shown.extend([directory.display().to_string(), alias].map(of));
+        let of = |name| Attachment {
+            name,
+            path: directory.clone(),
+            link_targets: linked.clone(),
+            is_permitted,
+        };
+        attachments.extend([directory.display().to_string(), alias].map(of));
     }
-    Files { shown }
+    Files { attachments }
 }
 
 /// Returns the paths of the volumes that the executor currently uses. Only links to these are
 /// followed: a task can create other links, and an ended task's volume may have a new owner.
 fn volumes(view: &View, executor: &ExecutorView, work_dir: &Path) -> Vec<PathBuf> {
-    let tasks = view.tasks.iter().filter(|task| executor.is_of(task));
+    let tasks = view.tasks.iter().filter(|task| executor.owns(task));
     let tasks = tasks.filter(|task| !task.status.state.is_terminal());
     let used = tasks.flat_map(|task| &task.row.info.resources);
     let used = used.chain(executor.row.info.iter().flat_map(|info| &info.resources));
@@ -73,7 +81,7 @@ fn volumes(view: &View, executor: &ExecutorView, work_dir: &Path) -> Vec<PathBuf
 }
 
 /// Runs a file operation on a blocking thread and maps its error to a response.
-pub(super) async fn on_disk<T: Send + 'static>(
+pub(super) async fn run_blocking<T: Send + 'static>(
     look: impl FnOnce() -> Result<T, FileError> + Send + 'static,
 ) -> Result<T, Box<Response>> {
     let refused = |error: FileError| {

@@ -7,13 +7,13 @@ use proto::json as wire_json;
 use resources::set::Resources;
 use resources::types::id::FrameworkId;
 
-use super::render::{executor_info, framework_info, stored, task};
+use super::render::{decode_stored, executor_info, framework_info, task};
 use super::state::summary;
 use crate::core::tasks::row::{ExecutorKind, FrameworkRow};
 use crate::driver::{ExecutorView, TaskView, View};
 
 /// Converts a protobuf message to its Mesos JSON form.
-pub(super) fn shown<M: Message + Name>(message: &M) -> Value {
+pub(super) fn to_json<M: Message + Name>(message: &M) -> Value {
     serde_json::from_slice(&wire_json::encode(message)).unwrap_or_default()
 }
 
@@ -40,7 +40,7 @@ pub(super) fn completed_frameworks(view: &View) -> Value {
 
 fn framework(view: &View, id: &FrameworkId, row: &FrameworkRow) -> Value {
     let info = framework_info(id, row);
-    let mut shown = json!({
+    let mut rendered = json!({
         "id": id.to_string(),
         "name": info.name,
         "user": info.user,
@@ -53,10 +53,10 @@ fn framework(view: &View, id: &FrameworkId, row: &FrameworkRow) -> Value {
         "executors": executors(view, id, &view.executors),
         "completed_executors": executors(view, id, &view.completed_executors),
     });
-    if let (Some(principal), Value::Object(shown)) = (&info.principal, &mut shown) {
-        shown.insert("principal".to_owned(), json!(principal));
+    if let (Some(principal), Value::Object(rendered)) = (&info.principal, &mut rendered) {
+        rendered.insert("principal".to_owned(), json!(principal));
     }
-    shown
+    rendered
 }
 
 fn executors(view: &View, id: &FrameworkId, list: &[ExecutorView]) -> Value {
@@ -67,15 +67,15 @@ fn executors(view: &View, id: &FrameworkId, list: &[ExecutorView]) -> Value {
 fn executor(view: &View, executor: &ExecutorView) -> Value {
     let info = executor_info(executor);
     let own = |list: &[TaskView], wanted: &dyn Fn(&TaskView) -> bool| -> Value {
-        let its = list.iter().filter(|task| executor.is_of(task) && wanted(task));
-        its.map(|found| task_value(view, found)).collect()
+        let owned = list.iter().filter(|task| executor.owns(task) && wanted(task));
+        owned.map(|found| task_value(view, found)).collect()
     };
     let is_custom = executor.row.kind == ExecutorKind::Custom;
     let is_queued = |task: &TaskView| {
         is_custom && !task.status.is_delivered && !task.status.state.is_terminal()
     };
     let resources: Resources = executor.row.info.iter().flat_map(|info| &info.resources).collect();
-    let mut shown = json!({
+    let mut rendered = json!({
         "id": executor.name.executor_id.to_string(),
         "name": info.name(),
         "source": info.source.clone().unwrap_or_default(),
@@ -87,38 +87,38 @@ fn executor(view: &View, executor: &ExecutorView) -> Value {
         "queued_tasks": own(&view.tasks, &is_queued),
         "completed_tasks": own(&view.completed_tasks, &|_| true),
     });
-    if let Value::Object(shown) = &mut shown {
+    if let Value::Object(rendered) = &mut rendered {
         if let Some(labels) = &info.labels {
-            shown.insert("labels".to_owned(), self::shown(labels)["labels"].clone());
+            rendered.insert("labels".to_owned(), self::to_json(labels)["labels"].clone());
         }
         if let Some(kind) = info.r#type {
             let name = proto::mesos::v1::executor_info::Type::try_from(kind);
-            shown.insert("type".to_owned(), json!(name.unwrap_or_default().as_str_name()));
+            rendered.insert("type".to_owned(), json!(name.unwrap_or_default().as_str_name()));
         }
     }
-    shown
+    rendered
 }
 
 fn task_value(view: &View, found: &TaskView) -> Value {
     let wire = task(found, view);
     let resources: Resources = found.row.info.resources.iter().collect();
     let statuses = wire.statuses.iter().map(|status| {
-        let mut shown = json!({
+        let mut rendered = json!({
             "state": found.status.state.as_str(),
             "timestamp": status.timestamp(),
         });
-        if let Value::Object(shown) = &mut shown {
+        if let Value::Object(rendered) = &mut rendered {
             if let Some(healthy) = status.healthy {
-                shown.insert("healthy".to_owned(), json!(healthy));
+                rendered.insert("healthy".to_owned(), json!(healthy));
             }
             if let Some(container) = &status.container_status {
-                shown.insert("container_status".to_owned(), self::shown(container));
+                rendered.insert("container_status".to_owned(), self::to_json(container));
             }
         }
-        shown
+        rendered
     });
     let executor_id = wire.executor_id.as_ref().map(|id| id.value.clone()).unwrap_or_default();
-    let mut shown = json!({
+    let mut rendered = json!({
         "id": found.name.task_id.to_string(),
         "name": wire.name,
         "framework_id": found.name.framework_id.to_string(),
@@ -129,19 +129,19 @@ fn task_value(view: &View, found: &TaskView) -> Value {
         "role": found.row.role.to_string(),
         "statuses": statuses.collect::<Value>(),
     });
-    let info: proto::mesos::v1::TaskInfo = stored(&found.row.info.wire);
-    if let Value::Object(shown) = &mut shown {
+    let info: proto::mesos::v1::TaskInfo = decode_stored(&found.row.info.wire);
+    if let Value::Object(rendered) = &mut rendered {
         if let Some(labels) = &info.labels {
-            shown.insert("labels".to_owned(), self::shown(labels)["labels"].clone());
+            rendered.insert("labels".to_owned(), self::to_json(labels)["labels"].clone());
         }
         if let Some(discovery) = &info.discovery {
-            shown.insert("discovery".to_owned(), self::shown(discovery));
+            rendered.insert("discovery".to_owned(), self::to_json(discovery));
         }
         if let Some(container) = &info.container {
-            shown.insert("container".to_owned(), self::shown(container));
+            rendered.insert("container".to_owned(), self::to_json(container));
         }
     }
-    shown
+    rendered
 }
 
 /// Renders the latest measured usage of each volume.

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::body::Body;
-use edge::timeouts::{Conduct, HEAD_TIME_MAX};
+use edge::timeouts::{HEAD_TIME_MAX, SlowClientGuard};
 use edge::{keepalive, timeouts};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
@@ -24,9 +24,9 @@ use super::{Server, answer, route};
 /// Time for open requests to finish at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 /// Delay after a failed accept, for example when file descriptors run out.
-const ACCEPT_REST: Duration = Duration::from_millis(50);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Number of bytes peeked to classify a connection; enough for the longest executor API path.
-const OPENING_BYTES: usize = 48;
+const PEEK_BYTES: usize = 48;
 
 /// The kind of client on a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,7 +56,7 @@ pub(crate) async fn serve(
             Ok(accepted) => accepted,
             Err(error) => {
                 warn!(%error, "cannot accept a connection");
-                tokio::time::sleep(ACCEPT_REST).await;
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             }
         };
@@ -68,7 +68,7 @@ pub(crate) async fn serve(
                 _ = stop.wait_for(|is_stopped| *is_stopped) => None,
             };
             if let Some((stream, client)) = opened {
-                converse(stream, client, server, watcher).await;
+                serve_connection(stream, client, server, watcher).await;
             }
         });
     }
@@ -85,14 +85,14 @@ async fn open(stream: TcpStream, peer: SocketAddr, tls: Option<Tls>) -> Option<(
         debug!(%error, "connection without TCP_NODELAY");
     }
     let is_local = peer.ip().is_loopback() || stream.local_addr().ok()?.ip() == peer.ip();
-    if !is_local && let Err(error) = keepalive::watch(&stream) {
+    if !is_local && let Err(error) = keepalive::enable(&stream) {
         debug!(%error, "cannot enable TCP keepalive");
     }
     let mut stream = match tls {
         None => Stream::from(stream),
         Some(tls) => tls.accept(stream, peer).await?,
     };
-    let mut first = [0; OPENING_BYTES];
+    let mut first = [0; PEEK_BYTES];
     let length = timeout(HEAD_TIME_MAX, stream.peek(&mut first)).await.ok()?.ok()?;
     Some((stream, if is_local { Client::of(&first[..length]) } else { Client::Other }))
 }
@@ -108,20 +108,21 @@ impl Client {
     }
 }
 
-async fn converse(
+async fn serve_connection(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     client: Client,
     server: Arc<Server>,
     watcher: Watcher,
 ) {
-    let conduct = Conduct::default();
-    let seen = conduct.clone();
+    let guard = SlowClientGuard::default();
+    let request_guard = guard.clone();
     let service = service_fn(move |request: axum::http::Request<Incoming>| {
-        seen.has_asked();
-        let (server, seen, version) = (Arc::clone(&server), seen.clone(), request.version());
+        request_guard.record_request();
+        let (server, request_guard, version) =
+            (Arc::clone(&server), request_guard.clone(), request.version());
         async move {
             let answer = answer(&server, request.map(Body::new)).await;
-            Ok::<_, Infallible>(seen.watch(answer, version))
+            Ok::<_, Infallible>(request_guard.watch(answer, version))
         }
     });
     let mut builder = timeouts::server();
@@ -131,7 +132,7 @@ async fn converse(
     let connection = builder.serve_connection(TokioIo::new(stream), service).into_owned();
     let ended = tokio::select! {
         ended = watcher.watch(connection) => ended,
-        why = conduct.is_too_slow() => Err(why.into()),
+        why = guard.timed_out() => Err(why.into()),
     };
     if let Err(error) = ended {
         debug!(%error, "connection ended");
@@ -146,20 +147,20 @@ mod tests {
 
     /// Sends `request` and returns the response once the server closes the connection, or `None` if
     /// it is still open after an hour of paused time.
-    async fn heard(said: &str) -> Option<String> {
+    async fn response_until_closed(request: &str) -> Option<String> {
         let (mut near, far) = tokio::io::duplex(1 << 16);
-        near.write_all(said.as_bytes()).await.unwrap();
+        near.write_all(request.as_bytes()).await.unwrap();
         let (graceful, server) = (GracefulShutdown::new(), super::super::tests::server(None));
-        let client = Client::of(said.as_bytes());
-        tokio::spawn(converse(far, client, Arc::new(server), graceful.watcher()));
-        let mut heard = Vec::new();
-        timeout(Duration::from_secs(3_600), near.read_to_end(&mut heard)).await.ok()?.unwrap();
-        Some(String::from_utf8_lossy(&heard).into_owned())
+        let client = Client::of(request.as_bytes());
+        tokio::spawn(serve_connection(far, client, Arc::new(server), graceful.watcher()));
+        let mut received = Vec::new();
+        timeout(Duration::from_secs(3_600), near.read_to_end(&mut received)).await.ok()?.unwrap();
+        Some(String::from_utf8_lossy(&received).into_owned())
     }
 
     #[tokio::test(start_paused = true)]
     async fn slow_clients_lose_their_connection() {
-        for said in [
+        for request in [
             "P",
             "PRI * HT",
             "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
@@ -167,17 +168,19 @@ mod tests {
             "GET /health HTTP/1.1\r\n\r\n",
             "POST /api/v1/executor HTTP/1.1\r\nHo",
         ] {
-            assert!(heard(said).await.is_some(), "{said}");
+            assert!(response_until_closed(request).await.is_some(), "{request}");
         }
-        let late = heard("POST /api/v1 HTTP/1.1\r\nContent-Length: 20\r\n\r\n{").await.unwrap();
+        let late = response_until_closed("POST /api/v1 HTTP/1.1\r\nContent-Length: 20\r\n\r\n{")
+            .await
+            .unwrap();
         assert!(late.starts_with("HTTP/1.1 400") && late.ends_with("in time"), "{late}");
     }
 
     #[tokio::test(start_paused = true)]
     async fn an_executor_keeps_its_connection_between_calls() {
         for prefix in ["", "/slave(1)", "/slave%281%29"] {
-            let said = format!("POST {prefix}/api/v1/executor HTTP/1.1\r\n\r\n");
-            assert_eq!(heard(&said).await, None, "{said}");
+            let request = format!("POST {prefix}/api/v1/executor HTTP/1.1\r\n\r\n");
+            assert_eq!(response_until_closed(&request).await, None, "{request}");
         }
     }
 

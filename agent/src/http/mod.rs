@@ -34,7 +34,7 @@ use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use edge::auth::Viewer;
 use edge::files::Endpoint;
-use edge::timeouts::{BODY_IS_LATE, BODY_TIME_MAX};
+use edge::timeouts::{BODY_TIME_MAX, BODY_TIMEOUT_MESSAGE};
 use edge::verbosity::Verbosity;
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -90,7 +90,7 @@ async fn answer(server: &Server, request: Request) -> Response {
     let path = route(parts.uri.path());
     let principal = match access::authenticate(server, path, &parts.headers).await {
         Ok(principal) => principal,
-        Err(refusal) => return *refusal,
+        Err(rejection) => return *rejection,
     };
     let viewer = Viewer::new(&server.access.authorizer, principal.as_ref());
     if !access::may_read(path, &viewer) {
@@ -99,7 +99,7 @@ async fn answer(server: &Server, request: Request) -> Response {
     let body = match timeout(BODY_TIME_MAX, axum::body::to_bytes(body, BODY_BYTES_MAX)).await {
         Ok(Ok(body)) => body,
         Ok(Err(_)) => return plain(StatusCode::PAYLOAD_TOO_LARGE, "body is larger than 8 MiB"),
-        Err(_) => return api::bad(BODY_IS_LATE),
+        Err(_) => return api::bad_request(BODY_TIMEOUT_MESSAGE),
     };
     let response = match path {
         "/health" => match is_ready(server) {
@@ -107,31 +107,35 @@ async fn answer(server: &Server, request: Request) -> Response {
             // Still 200, because the process is alive. The body shows where a slow recovery is.
             false => plain(StatusCode::OK, server.progress.to_string()),
         },
-        "/version" => json_answer(&version::version()),
-        "/flags" => json_answer(&json!({ "flags": server.flags })),
+        "/version" => json_response(&version::version()),
+        "/flags" => json_response(&json!({ "flags": server.flags })),
         "/metrics" => {
-            let view = ready(server).await;
+            let view = current_view(server).await;
             let text = metrics::prometheus(server.uptime(), &server.progress, view.as_ref());
             ([(CONTENT_TYPE, PROMETHEUS)], text).into_response()
         }
         "/metrics/snapshot" => metrics_snapshot(server, parts.uri.query()).await,
-        "/state" => match ready(server).await {
-            Some(view) => json_answer(&state::state(view, server, &viewer)),
+        "/state" => match current_view(server).await {
+            Some(view) => json_response(&state::state(view, server, &viewer)),
             None => recovering(),
         },
-        "/containers" => match ready(server).await {
-            Some(view) => of_containers(access::seen(view, &viewer), containers::containers).await,
+        "/containers" => match current_view(server).await {
+            Some(view) => {
+                render_containers(access::filter_view(view, &viewer), containers::containers).await
+            }
             None => recovering(),
         },
-        "/monitor/statistics" => match ready(server).await {
-            Some(view) => of_containers(view, containers::statistics).await,
+        "/monitor/statistics" => match current_view(server).await {
+            Some(view) => render_containers(view, containers::statistics).await,
             None => recovering(),
         },
         "/logging/toggle" => process::toggle(server, parts.uri.query(), &viewer),
-        "/files/browse" => files::answer(server, Endpoint::Browse, &parts.uri, &viewer).await,
-        "/files/debug" => files::answer(server, Endpoint::Debug, &parts.uri, &viewer).await,
-        "/files/read" => files::answer(server, Endpoint::Read, &parts.uri, &viewer).await,
-        "/files/download" => files::answer(server, Endpoint::Download, &parts.uri, &viewer).await,
+        "/files/browse" => files::serve_files(server, Endpoint::Browse, &parts.uri, &viewer).await,
+        "/files/debug" => files::serve_files(server, Endpoint::Debug, &parts.uri, &viewer).await,
+        "/files/read" => files::serve_files(server, Endpoint::Read, &parts.uri, &viewer).await,
+        "/files/download" => {
+            files::serve_files(server, Endpoint::Download, &parts.uri, &viewer).await
+        }
         // Return without `jsonp` wrapping, which would buffer the endless stream.
         "/api/v1/executor" => return v1_executor(server, &parts, &body).await,
         "/api/v1" => v1(server, &parts, &body, &viewer).await,
@@ -148,14 +152,18 @@ async fn metrics_snapshot(server: &Server, query: Option<&str>) -> Response {
     {
         return plain(StatusCode::BAD_REQUEST, format!("Invalid timeout '{timeout}': {error}"));
     }
-    let view = ready(server).await;
-    json_answer(&Value::Object(metrics::snapshot(server.uptime(), &server.progress, view.as_ref())))
+    let view = current_view(server).await;
+    json_response(&Value::Object(metrics::snapshot(
+        server.uptime(),
+        &server.progress,
+        view.as_ref(),
+    )))
 }
 
 /// Renders container statistics on a blocking thread, because it scans `/proc`.
-async fn of_containers(view: View, look: fn(&View) -> Value) -> Response {
-    match tokio::task::spawn_blocking(move || look(&view)).await {
-        Ok(found) => json_answer(&found),
+async fn render_containers(view: View, render: fn(&View) -> Value) -> Response {
+    match tokio::task::spawn_blocking(move || render(&view)).await {
+        Ok(found) => json_response(&found),
         Err(error) => plain(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
     }
 }
@@ -187,7 +195,7 @@ async fn v1(
     body: &Bytes,
     viewer: &Viewer<'_>,
 ) -> Response {
-    let Some(view) = ready(server).await else { return recovering() };
+    let Some(view) = current_view(server).await else { return recovering() };
     if parts.method != Method::POST {
         return not_post(&parts.method);
     }
@@ -222,7 +230,7 @@ fn route(path: &str) -> &'static str {
     KNOWN.into_iter().filter(begins).max_by_key(|known| known.len()).unwrap_or_default()
 }
 
-async fn ready(server: &Server) -> Option<View> {
+async fn current_view(server: &Server) -> Option<View> {
     let driver = recovered(server)?;
     driver.view().await
 }
@@ -247,7 +255,7 @@ fn plain(status: StatusCode, text: impl Into<String>) -> Response {
     (status, text.into()).into_response()
 }
 
-fn json_answer(value: &Value) -> Response {
+fn json_response(value: &Value) -> Response {
     ([(CONTENT_TYPE, "application/json")], value.to_string()).into_response()
 }
 
@@ -289,13 +297,13 @@ pub(crate) mod testing {
         }
     }
 
-    pub(crate) async fn answer(driver: &Handle, request: Request) -> Response {
+    pub(crate) async fn handle_request(driver: &Handle, request: Request) -> Response {
         super::answer(&server(driver), request).await
     }
 
     pub(crate) async fn get(driver: &Handle, path: &str) -> Value {
         let request = Request::get(path).body(Body::empty()).unwrap();
-        let response = answer(driver, request).await;
+        let response = handle_request(driver, request).await;
         let body = axum::body::to_bytes(response.into_body(), usize::MAX).await.unwrap();
         serde_json::from_slice(&body).unwrap()
     }

@@ -6,14 +6,14 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response as Answer};
 use edge::auth::Viewer;
-use edge::files::Part;
+use edge::files::FileChunk;
 use edge::form;
-use edge::verbosity::Raise;
+use edge::verbosity::LevelChange;
 use proto::mesos::v1::agent::call::Type;
 use proto::mesos::v1::agent::{Call, Response, response};
 
-use super::api::bad;
-use super::files::{on_disk, shown};
+use super::api::bad_request;
+use super::files::{run_blocking, served_files};
 use super::{Server, access, plain};
 use crate::driver::View;
 
@@ -27,24 +27,24 @@ pub(super) async fn call(
 ) -> Result<Option<Response>, Box<Answer>> {
     let of = |kind: response::Type| Response { r#type: Some(kind.into()), ..Response::default() };
     match call {
-        Call { set_logging_level: Some(asked), .. } if kind == Type::SetLoggingLevel => {
-            let nanoseconds = u64::try_from(asked.duration.nanoseconds);
+        Call { set_logging_level: Some(request), .. } if kind == Type::SetLoggingLevel => {
+            let nanoseconds = u64::try_from(request.duration.nanoseconds);
             let nanoseconds = nanoseconds
-                .map_err(|_| Box::new(bad("Expecting 'duration' not to be negative")))?;
+                .map_err(|_| Box::new(bad_request("Expecting 'duration' not to be negative")))?;
             let duration = Duration::from_nanos(nanoseconds);
-            raise(server, Raise { level: asked.level, duration }, &parse(query)?, viewer)?;
+            raise(server, LevelChange { level: request.level, duration }, &parse(query)?, viewer)?;
             Ok(None)
         }
-        Call { list_files: Some(asked), .. } if kind == Type::ListFiles => {
-            let shown = shown(view, server, viewer);
-            let file_infos = on_disk(move || shown.list(&asked.path)).await?;
+        Call { list_files: Some(request), .. } if kind == Type::ListFiles => {
+            let shown = served_files(view, server, viewer);
+            let file_infos = run_blocking(move || shown.list(&request.path)).await?;
             let list_files = Some(response::ListFiles { file_infos });
             Ok(Some(Response { list_files, ..of(response::Type::ListFiles) }))
         }
-        Call { read_file: Some(asked), .. } if kind == Type::ReadFile => {
-            let shown = shown(view, server, viewer);
-            let read = move || shown.read(&asked.path, asked.offset, asked.length);
-            let Part { size, data } = on_disk(read).await?;
+        Call { read_file: Some(request), .. } if kind == Type::ReadFile => {
+            let shown = served_files(view, server, viewer);
+            let read = move || shown.read(&request.path, request.offset, request.length);
+            let FileChunk { size, data } = run_blocking(read).await?;
             let read_file = Some(response::ReadFile { size, data: data.into() });
             Ok(Some(Response { read_file, ..of(response::Type::ReadFile) }))
         }
@@ -52,35 +52,37 @@ pub(super) async fn call(
             let member = kind.as_str_name().to_lowercase();
             let text =
                 format!("Failed to validate agent::Call: Expecting '{member}' to be present");
-            Err(Box::new(bad(text)))
+            Err(Box::new(bad_request(text)))
         }
     }
 }
 
 /// `/logging/toggle`: returns the log level, or raises it temporarily.
 pub(super) fn toggle(server: &Server, query: Option<&str>, viewer: &Viewer<'_>) -> Answer {
-    let answer = parse(query).and_then(|query| match Raise::asked(&query).map_err(bad)? {
-        None => Ok(plain(StatusCode::OK, format!("{}\n", server.verbosity.level()))),
-        Some(asked) => raise(server, asked, &query, viewer).map(|()| ().into_response()),
+    let answer = parse(query).and_then(|query| {
+        match LevelChange::from_query(&query).map_err(bad_request)? {
+            None => Ok(plain(StatusCode::OK, format!("{}\n", server.verbosity.level()))),
+            Some(request) => raise(server, request, &query, viewer).map(|()| ().into_response()),
+        }
     });
-    answer.unwrap_or_else(|refusal| *refusal)
+    answer.unwrap_or_else(|rejection| *rejection)
 }
 
 fn raise(
     server: &Server,
-    asked: Raise,
+    request: LevelChange,
     query: &BTreeMap<String, String>,
     viewer: &Viewer<'_>,
 ) -> Result<(), Box<Answer>> {
-    if !viewer.sets_log_level() {
+    if !viewer.can_set_log_level() {
         return Err(Box::new(access::forbidden("set the log level")));
     }
-    if !form::is_dry_run(query).map_err(bad)? {
-        server.verbosity.raise(asked, viewer.principal());
+    if !form::is_dry_run(query).map_err(bad_request)? {
+        server.verbosity.raise(request, viewer.principal());
     }
     Ok(())
 }
 
 fn parse(query: Option<&str>) -> Result<BTreeMap<String, String>, Box<Answer>> {
-    Ok(form::parse(query.unwrap_or_default()).map_err(|error| bad(error.to_string()))?)
+    Ok(form::parse(query.unwrap_or_default()).map_err(|error| bad_request(error.to_string()))?)
 }

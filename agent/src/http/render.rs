@@ -9,13 +9,13 @@ use proto::mesos::v1::agent::response;
 use resources::format::wire::Format;
 use resources::resource::Resource;
 use resources::types::id::FrameworkId;
-use resources::types::raw_message::Opaque;
+use resources::types::raw_message::RawMessage;
 
 use crate::core::tasks::row::{ExecutorKind, FrameworkRow};
 use crate::driver::{ExecutorView, TaskView, View};
 
 /// Decodes a stored message. Undecodable messages were rejected before they were stored.
-pub(super) fn stored<T: prost::Message + Default>(bytes: &Opaque) -> T {
+pub(super) fn decode_stored<T: prost::Message + Default>(bytes: &RawMessage) -> T {
     T::decode(bytes.as_bytes()).unwrap_or_default()
 }
 
@@ -28,7 +28,7 @@ fn allocated(resources: &[Resource], role: &resources::types::role::Role) -> Vec
 /// Builds the `Task` message of a task.
 pub(super) fn task(task: &TaskView, view: &View) -> v1::Task {
     let TaskView { name, row, status } = task;
-    let wire: v1::TaskInfo = stored(&row.info.wire);
+    let wire: v1::TaskInfo = decode_stored(&row.info.wire);
     let head = status.queue.front().or(status.last.as_ref());
     let has_executor = wire.executor.is_some() || wire.command.is_none() || row.is_group;
     v1::Task {
@@ -61,7 +61,7 @@ pub(super) fn tasks(view: &View) -> response::GetTasks {
         let is_custom = view
             .executors
             .iter()
-            .any(|executor| executor.row.kind == ExecutorKind::Custom && executor.is_of(found));
+            .any(|executor| executor.row.kind == ExecutorKind::Custom && executor.owns(found));
         let list = if found.status.state.is_terminal() {
             &mut tasks.terminated_tasks
         } else if is_custom && !found.status.is_delivered {
@@ -79,7 +79,7 @@ pub(super) fn tasks(view: &View) -> response::GetTasks {
 pub(super) fn executor_info(executor: &ExecutorView) -> v1::ExecutorInfo {
     let ExecutorView { name, row, .. } = executor;
     let info = row.info.as_ref();
-    let wire: v1::ExecutorInfo = info.map(|info| stored(&info.wire)).unwrap_or_default();
+    let wire: v1::ExecutorInfo = info.map(|info| decode_stored(&info.wire)).unwrap_or_default();
     let own = info.map(|info| allocated(&info.resources, &row.role));
     let is_command = row.kind == ExecutorKind::Command;
     v1::ExecutorInfo {
@@ -105,7 +105,7 @@ pub(super) fn executors(view: &View) -> response::GetExecutors {
 
 /// A framework's info with its id.
 pub(super) fn framework_info(id: &FrameworkId, row: &FrameworkRow) -> v1::FrameworkInfo {
-    let info: v1::FrameworkInfo = stored(&row.info);
+    let info: v1::FrameworkInfo = decode_stored(&row.info);
     v1::FrameworkInfo { id: Some(v1::FrameworkId { value: id.to_string() }), ..info }
 }
 
@@ -125,7 +125,7 @@ pub(super) fn container_status(
     view: &View,
     executor: &ExecutorView,
 ) -> Option<v1::ContainerStatus> {
-    let task = view.tasks.iter().find(|task| executor.is_of(task))?;
+    let task = view.tasks.iter().find(|task| executor.owns(task))?;
     let status = task.status.last.as_ref()?;
     v1::TaskStatus::decode(status.wire.as_bytes()).ok()?.container_status
 }

@@ -12,7 +12,7 @@ use resources::resource::{Resource, value};
 use resources::set::Resources;
 
 use super::{Server, access, frameworks};
-use crate::core::event::Unavailable;
+use crate::core::event::UnavailableVolume;
 use crate::driver::View;
 
 /// The capabilities of a Mesos 1.11 agent. Each is either implemented or has no effect here.
@@ -31,12 +31,12 @@ const CAPABILITIES: [&str; 8] = [
 /// the viewer may not see are omitted.
 pub(super) fn state(view: View, server: &Server, viewer: &Viewer<'_>) -> Value {
     let used = view.used();
-    let view = &access::seen(view, viewer);
+    let view = &access::filter_view(view, viewer);
     let info = &view.identity.info;
     let total = &view.total;
     let by_role = |set: &Resources, value: &dyn Fn(&Resources) -> Value| -> Value {
         let reservations = set.reservations();
-        let seen = reservations.iter().filter(|(role, _)| viewer.sees_role(role.as_str()));
+        let seen = reservations.iter().filter(|(role, _)| viewer.can_view_role(role.as_str()));
         let entries = seen.map(|(role, set)| (role.to_string(), value(set)));
         Value::Object(entries.collect())
     };
@@ -69,7 +69,7 @@ pub(super) fn state(view: View, server: &Server, viewer: &Viewer<'_>) -> Value {
     });
     if let (Value::Object(state), Value::Object(rest)) = (&mut state, rest) {
         state.extend(rest);
-        if viewer.sees_flags() {
+        if viewer.can_view_flags() {
             state.insert("flags".to_owned(), json!(server.flags));
         }
     }
@@ -123,8 +123,8 @@ fn form(resource: &Resource) -> Value {
 }
 
 /// Renders the unavailable volumes in endpoint format, each with its reason.
-fn unavailable(found: &[Unavailable]) -> Value {
-    let volumes = found.iter().map(|Unavailable { volume, reason }| {
+fn unavailable(found: &[UnavailableVolume]) -> Value {
+    let volumes = found.iter().map(|UnavailableVolume { volume, reason }| {
         let mut volume = form(volume);
         if let Value::Object(volume) = &mut volume {
             volume.insert("reason".to_owned(), json!(reason));

@@ -32,8 +32,8 @@ use proto::holdfast::agent::{AgentEnvelope, MasterEnvelope};
 use resources::cluster::message::{MasterMessage, Retry};
 use resources::types::id::Term;
 
-use self::leader_finder::{End, Patience, Seeker};
-pub use self::pool::{Lines, Wire};
+use self::leader_finder::{AttemptOutcome, LeaderFinder, Timeouts};
+pub use self::pool::{ConnectionPool, Transport};
 use crate::config::{Address, Config};
 use crate::core::event::Pause;
 use crate::driver::{Handle, Signal, Stream, StreamId};
@@ -62,29 +62,29 @@ pub(crate) enum Stop {
 /// the first master to try.
 pub(crate) async fn run(
     config: &Config,
-    lines: &Lines,
+    pool: &ConnectionPool,
     seed: u64,
     driver: Handle,
     mut stop: watch::Receiver<bool>,
 ) -> Result<(), Stop> {
-    let mut seeker = Seeker::new(config.masters.clone(), seed);
+    let mut finder = LeaderFinder::new(config.masters.clone(), seed);
     let header = authorization(config);
     let mut streams = 0;
     loop {
         streams += 1;
-        seeker.learn(&driver.masters());
-        let target = seeker.target();
+        finder.update_masters(&driver.masters());
+        let target = finder.target();
         let id = StreamId(streams);
-        let attempt = Attempt { driver: &driver, lines, header: header.as_ref(), id };
+        let attempt = Attempt { driver: &driver, pool, header: header.as_ref(), id };
         let end = tokio::select! {
-            end = attempt.run(&target, &mut seeker) => end,
+            end = attempt.run(&target, &mut finder) => end,
             () = stopped(&mut stop) => {
                 driver.closed(StreamId(streams)).await;
                 return Ok(());
             }
         };
         driver.closed(StreamId(streams)).await;
-        let pause = seeker.next(&target, end, Instant::now())?;
+        let pause = finder.next(&target, end, Instant::now())?;
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
             () = stopped(&mut stop) => return Ok(()),
@@ -107,35 +107,35 @@ fn authorization(config: &Config) -> Option<MetadataValue<Ascii>> {
 /// One connection to one master.
 struct Attempt<'a> {
     driver: &'a Handle,
-    lines: &'a Lines,
+    pool: &'a ConnectionPool,
     header: Option<&'a MetadataValue<Ascii>>,
     id: StreamId,
 }
 
 impl Attempt<'_> {
-    async fn run(&self, target: &Address, seeker: &mut Seeker) -> End {
-        let patience = seeker.patience();
-        let line = match self.lines.get(target, patience).await {
-            Ok(line) => line,
+    async fn run(&self, target: &Address, finder: &mut LeaderFinder) -> AttemptOutcome {
+        let timeouts = finder.timeouts();
+        let connection = match self.pool.get(target, timeouts).await {
+            Ok(connection) => connection,
             Err(end) => return end,
         };
-        let end = self.hold(line.channel.clone(), patience, target, seeker).await;
+        let end = self.open_session(connection.channel.clone(), timeouts, target, finder).await;
         // An agent that was asked to retry later returns to the same master, so keep the
         // connection.
-        if !matches!(end, End::TurnedAway(..)) {
-            self.lines.give_up(target, &line).await;
+        if !matches!(end, AttemptOutcome::RetryLater(..)) {
+            self.pool.evict(target, &connection).await;
         }
         end
     }
 
     /// Opens a session on the connection and runs it until it ends.
-    async fn hold(
+    async fn open_session(
         &self,
         channel: Channel,
-        patience: Patience,
+        timeouts: Timeouts,
         target: &Address,
-        seeker: &mut Seeker,
-    ) -> End {
+        finder: &mut LeaderFinder,
+    ) -> AttemptOutcome {
         let (outbox, outbox_rx) = mpsc::channel(OUTBOX_MAX);
         let outgoing = ReceiverStream::new(outbox_rx).map(|message| AgentEnvelope::from(&message));
         let mut request = Request::new(outgoing);
@@ -145,34 +145,34 @@ impl Attempt<'_> {
         let mut client = AgentServiceClient::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
-        let incoming = match timeout(patience.answer, client.session(request)).await {
-            Err(_) => return End::Unanswered,
-            Ok(Err(status)) => return ended(&status),
+        let incoming = match timeout(timeouts.answer, client.session(request)).await {
+            Err(_) => return AttemptOutcome::Unanswered,
+            Ok(Err(status)) => return classify_status(&status),
             Ok(Ok(response)) => {
-                seeker.offered(turn(response.metadata()));
+                finder.set_reconnect_delay(reconnect_delay(response.metadata()));
                 response.into_inner()
             }
         };
         let (signals, signals_rx) = mpsc::unbounded_channel();
         self.driver.opened(Stream { id: self.id, outbox, signals }).await;
-        self.attend(incoming, signals_rx, target, seeker).await
+        self.forward_messages(incoming, signals_rx, target, finder).await
     }
 
     /// Forwards messages until the stream is lost. All arms are cancel-safe.
-    async fn attend(
+    async fn forward_messages(
         &self,
         mut incoming: Streaming<MasterEnvelope>,
         mut signals: mpsc::UnboundedReceiver<Signal>,
         target: &Address,
-        seeker: &mut Seeker,
-    ) -> End {
+        finder: &mut LeaderFinder,
+    ) -> AttemptOutcome {
         // None until the agent is registered.
         let mut silence_max = None;
         let deadline_after = |most: Option<_>| Instant::now() + most.unwrap_or(WELCOME_TIMEOUT);
         let mut deadline = deadline_after(silence_max);
         // The master closes the stream right after a rejection or `Unregistered`. Stop reading
         // then, so that the core's signal decides the outcome and not the end of the stream.
-        let mut has_said_all = false;
+        let mut is_finished = false;
         let mut term = Term::default();
         loop {
             tokio::select! {
@@ -181,45 +181,47 @@ impl Attempt<'_> {
                     Some(Signal::Registered { agent_id, ping_interval }) => {
                         silence_max = Some(ping_interval.saturating_mul(SILENT_INTERVALS));
                         deadline = deadline_after(silence_max);
-                        seeker.registered(target, agent_id.as_str(), term);
+                        finder.registered(target, agent_id.as_str(), term);
                     }
                     Some(Signal::Close { reason, pause: Pause::Short }) => {
-                        return End::Lost(reason);
+                        return AttemptOutcome::Lost(reason);
                     }
                     Some(Signal::Close { reason, pause: Pause::Long }) => {
-                        return End::Refused(reason);
+                        return AttemptOutcome::Refused(reason);
                     }
                     Some(Signal::Close { reason, pause: Pause::Told(wait) }) => {
-                        return End::TurnedAway(reason, wait);
+                        return AttemptOutcome::RetryLater(reason, wait);
                     }
                     Some(Signal::Close { reason, pause: Pause::Foreign }) => {
-                        return End::Foreign(reason);
+                        return AttemptOutcome::Foreign(reason);
                     }
-                    None => return End::Lost("replaced by another session".to_owned()),
+                    None => return AttemptOutcome::Lost("replaced by another session".to_owned()),
                 },
-                envelope = incoming.next(), if !has_said_all => {
+                envelope = incoming.next(), if !is_finished => {
                     let envelope = match envelope {
                         Some(Ok(envelope)) => envelope,
-                        Some(Err(status)) => return ended(&status),
-                        None => return End::Lost("the master ended the session".to_owned()),
+                        Some(Err(status)) => return classify_status(&status),
+                        None => {
+                            return AttemptOutcome::Lost("the master ended the session".to_owned());
+                        }
                     };
                     match convert::master_from_wire(envelope) {
                         Ok((_, MasterMessage::Refused { reason, retry: Retry::Duplicate, .. })) => {
-                            return End::Duplicate(reason);
+                            return AttemptOutcome::Duplicate(reason);
                         }
                         Ok((fence, message)) => {
                             if matches!(message, MasterMessage::Ping | MasterMessage::Masters(_)) {
                                 deadline = deadline_after(silence_max);
                             }
-                            (term, has_said_all) = (fence.term, is_last(&message));
+                            (term, is_finished) = (fence.term, is_last(&message));
                             self.driver.received(self.id, fence, message).await;
                         }
-                        Err(error) => return End::Lost(error.to_string()),
+                        Err(error) => return AttemptOutcome::Lost(error.to_string()),
                     }
                 }
                 () = tokio::time::sleep_until(deadline) => {
-                    let silent = |time| End::Lost(format!("no ping for {time:?}"));
-                    return silence_max.map_or(End::Unanswered, silent);
+                    let silent = |time| AttemptOutcome::Lost(format!("no ping for {time:?}"));
+                    return silence_max.map_or(AttemptOutcome::Unanswered, silent);
                 }
             }
         }
@@ -232,36 +234,36 @@ const fn is_last(message: &MasterMessage) -> bool {
 }
 
 /// Returns how long the master asks this agent to wait before reconnecting after a lost session.
-fn turn(metadata: &MetadataMap) -> Duration {
-    let told = metadata.get("holdfast-return-after-ms");
-    Duration::from_millis(told.and_then(|value| value.to_str().ok()?.parse().ok()).unwrap_or(0))
+fn reconnect_delay(metadata: &MetadataMap) -> Duration {
+    let header = metadata.get("holdfast-return-after-ms");
+    Duration::from_millis(header.and_then(|value| value.to_str().ok()?.parse().ok()).unwrap_or(0))
 }
 
 /// Classifies a gRPC status.
-fn ended(status: &Status) -> End {
+fn classify_status(status: &Status) -> AttemptOutcome {
     if let Some(reason) = status.source().and_then(tls::reason) {
-        return End::Refused(reason);
+        return AttemptOutcome::Refused(reason);
     }
     match status.code() {
-        Code::Unauthenticated => End::WrongSecret(status.message().to_owned()),
+        Code::Unauthenticated => AttemptOutcome::WrongSecret(status.message().to_owned()),
         Code::PermissionDenied | Code::FailedPrecondition | Code::InvalidArgument => {
-            End::Refused(status.message().to_owned())
+            AttemptOutcome::Refused(status.message().to_owned())
         }
         Code::Unavailable => {
             let leader = status.metadata().get("holdfast-leader");
             let leader = leader.and_then(|value| value.to_str().ok()?.parse().ok());
             match leader {
-                Some(leader) => End::NotLeading(leader),
-                None => End::Lost(lost(status)),
+                Some(leader) => AttemptOutcome::NotLeading(leader),
+                None => AttemptOutcome::Lost(loss_reason(status)),
             }
         }
-        _ => End::Lost(lost(status)),
+        _ => AttemptOutcome::Lost(loss_reason(status)),
     }
 }
 
 /// Describes why a stream ended. Transport errors are logged at debug level only, because their
 /// text does not help an operator.
-fn lost(status: &Status) -> String {
+fn loss_reason(status: &Status) -> String {
     if status.source().is_some() {
         debug!(code = ?status.code(), message = status.message(), "stream transport error");
         return "the connection was lost".to_owned();
@@ -273,7 +275,7 @@ fn lost(status: &Status) -> String {
 }
 
 /// Returns the root cause of an error, such as "connection refused".
-fn deepest(error: &(dyn std::error::Error + 'static)) -> String {
+fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
     let mut error = error;
     while let Some(source) = error.source() {
         error = source;

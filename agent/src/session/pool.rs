@@ -17,98 +17,106 @@ use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tower::service_fn;
 
-use super::deepest;
-use super::leader_finder::{End, Patience};
+use super::leader_finder::{AttemptOutcome, Timeouts};
+use super::root_cause;
 use crate::config::Address;
 
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A byte stream to a master.
-pub trait Wire: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Wire for T {}
+pub trait Transport: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Transport for T {}
 
-type Connecting = BoxFuture<'static, io::Result<Box<dyn Wire>>>;
+type Connecting = BoxFuture<'static, io::Result<Box<dyn Transport>>>;
 
 /// The open connections of one agent, or of several emulated agents.
 #[derive(Default)]
-pub struct Lines {
-    open: Mutex<Open>,
+pub struct ConnectionPool {
+    open: Mutex<PoolState>,
     /// A custom connector for TLS or a simulated network.
     network: Option<Arc<dyn Fn(String) -> Connecting + Send + Sync>>,
 }
 
-impl fmt::Debug for Lines {
+impl fmt::Debug for ConnectionPool {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Lines").field("open", &self.open).finish_non_exhaustive()
     }
 }
 
 #[derive(Debug, Default)]
-struct Open {
-    lines: BTreeMap<Address, Line>,
+struct PoolState {
+    connections: BTreeMap<Address, Connection>,
     /// The number of connections opened so far.
-    made: u64,
+    opened_count: u64,
 }
 
 /// One connection.
 #[derive(Debug, Clone)]
-pub(super) struct Line {
+pub(super) struct Connection {
     number: u64,
     pub(super) channel: Channel,
 }
 
-impl Lines {
+impl ConnectionPool {
     /// Creates a pool that opens connections with `connect`, which receives `host:port`.
-    pub fn over(connect: impl Fn(String) -> Connecting + Send + Sync + 'static) -> Self {
+    pub fn with_connector(connect: impl Fn(String) -> Connecting + Send + Sync + 'static) -> Self {
         Self { open: Mutex::default(), network: Some(Arc::new(connect)) }
     }
 
     /// Creates a pool that uses TLS.
-    pub(crate) fn secure(tls: Tls) -> Self {
-        Self::over(move |address| {
+    pub(crate) fn with_tls(tls: Tls) -> Self {
+        Self::with_connector(move |address| {
             let tls = tls.clone();
             Box::pin(async move {
                 let stream = TcpStream::connect(&address).await?;
                 stream.set_nodelay(true)?;
                 let stream = tls.connect(stream, tls::host(&address)).await?;
-                Ok(Box::new(stream) as Box<dyn Wire>)
+                Ok(Box::new(stream) as Box<dyn Transport>)
             })
         })
     }
 
     /// Returns the open connection to a master, or opens one. Other users of the pool wait
     /// meanwhile.
-    pub(super) async fn get(&self, target: &Address, patience: Patience) -> Result<Line, End> {
+    pub(super) async fn get(
+        &self,
+        target: &Address,
+        timeouts: Timeouts,
+    ) -> Result<Connection, AttemptOutcome> {
         // Tonic's connect timeout does not cover the DNS lookup, so an outer one is needed.
         let got = async {
             let mut open = self.open.lock().await;
-            if let Some(line) = open.lines.get(target) {
-                return Ok(line.clone());
+            if let Some(connection) = open.connections.get(target) {
+                return Ok(connection.clone());
             }
-            let channel = self.connect(target, patience).await?;
-            open.made += 1;
-            let line = Line { number: open.made, channel };
-            open.lines.insert(target.clone(), line.clone());
-            Ok(line)
+            let channel = self.connect(target, timeouts).await?;
+            open.opened_count += 1;
+            let connection = Connection { number: open.opened_count, channel };
+            open.connections.insert(target.clone(), connection.clone());
+            Ok(connection)
         };
-        let late = || Err(End::Unreachable("connection timed out".to_owned()));
-        timeout(patience.connect * 2, got).await.unwrap_or_else(|_| late())
+        let late = || Err(AttemptOutcome::Unreachable("connection timed out".to_owned()));
+        timeout(timeouts.connect * 2, got).await.unwrap_or_else(|_| late())
     }
 
     /// Removes a connection from the pool. It closes when its last session ends.
-    pub(super) async fn give_up(&self, target: &Address, line: &Line) {
+    pub(super) async fn evict(&self, target: &Address, connection: &Connection) {
         let mut open = self.open.lock().await;
-        if open.lines.get(target).is_some_and(|known| known.number == line.number) {
-            open.lines.remove(target);
+        if open.connections.get(target).is_some_and(|known| known.number == connection.number) {
+            open.connections.remove(target);
         }
     }
 
-    async fn connect(&self, target: &Address, patience: Patience) -> Result<Channel, End> {
+    async fn connect(
+        &self,
+        target: &Address,
+        timeouts: Timeouts,
+    ) -> Result<Channel, AttemptOutcome> {
         let endpoint = Endpoint::from_shared(format!("http://{target}"));
-        let endpoint = endpoint.map_err(|error| End::Lost(error.to_string()))?;
+        let endpoint = endpoint.map_err(|error| AttemptOutcome::Lost(error.to_string()))?;
         let endpoint = endpoint
-            .connect_timeout(patience.connect)
+            .connect_timeout(timeouts.connect)
             .tcp_nodelay(true)
             .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
             .keep_alive_timeout(KEEPALIVE_TIMEOUT)
@@ -125,8 +133,8 @@ impl Lines {
             }
         };
         connected.map_err(|error| match tls::reason(&error) {
-            Some(reason) => End::Refused(reason),
-            None => End::Unreachable(deepest(&error)),
+            Some(reason) => AttemptOutcome::Refused(reason),
+            None => AttemptOutcome::Unreachable(root_cause(&error)),
         })
     }
 }

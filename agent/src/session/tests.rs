@@ -22,7 +22,7 @@ use resources::types::role::Role;
 
 use super::*;
 use crate::driver::Driver;
-use crate::driver::emulated::{Place, emulate};
+use crate::driver::emulated::{EmulatedAgent, emulate};
 use crate::startup::progress::Progress;
 use crate::startup::recovery::recover;
 use crate::tests::harness;
@@ -43,7 +43,7 @@ enum Behaviour {
 struct Master {
     behaviour: Arc<Mutex<Behaviour>>,
     /// Each message from an agent, with the sender for replies.
-    heard: mpsc::UnboundedSender<(AgentMessage, Replies)>,
+    received: mpsc::UnboundedSender<(AgentMessage, Replies)>,
     /// The peer addresses of all sessions; one per connection.
     peers: Arc<Mutex<BTreeSet<SocketAddr>>>,
 }
@@ -78,14 +78,14 @@ impl AgentService for Master {
         };
         drop(behaviour);
         let (replies, outgoing) = mpsc::channel(16);
-        let heard = self.heard.clone();
+        let received = self.received.clone();
         let mut incoming = request.into_inner();
         tokio::spawn(async move {
             while let Some(Ok(envelope)) = incoming.next().await {
                 let message = AgentMessage::try_from(envelope).unwrap();
                 if is_dropped {
                     // An error means that the test is over.
-                    let _unheard = heard.send((message, replies));
+                    let _ignored = received.send((message, replies));
                     return;
                 }
                 if matches!(message, AgentMessage::Register(_)) {
@@ -96,7 +96,7 @@ impl AgentService for Master {
                     };
                     replies.send(Ok(envelope_of(term, &welcome))).await.unwrap();
                 }
-                if heard.send((message, replies.clone())).is_err() {
+                if received.send((message, replies.clone())).is_err() {
                     return;
                 }
             }
@@ -111,33 +111,34 @@ fn envelope_of(term: u64, message: &MasterMessage) -> MasterEnvelope {
     convert::master_to_wire(&fence, message)
 }
 
-struct Running {
+struct MockMaster {
     address: Address,
     behaviour: Arc<Mutex<Behaviour>>,
     peers: Arc<Mutex<BTreeSet<SocketAddr>>>,
-    heard: mpsc::UnboundedReceiver<(AgentMessage, Replies)>,
+    received: mpsc::UnboundedReceiver<(AgentMessage, Replies)>,
     server: JoinHandle<()>,
 }
 
-impl Running {
+impl MockMaster {
     async fn start(behaviour: Behaviour) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
-        let (heard_tx, heard) = mpsc::unbounded_channel();
+        let (received_tx, received) = mpsc::unbounded_channel();
         let behaviour = Arc::new(Mutex::new(behaviour));
         let peers = Arc::<Mutex<BTreeSet<SocketAddr>>>::default();
-        let master = Master { behaviour: behaviour.clone(), heard: heard_tx, peers: peers.clone() };
+        let master =
+            Master { behaviour: behaviour.clone(), received: received_tx, peers: peers.clone() };
         let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
         let server = tokio::spawn(async move {
             let server = Server::builder().add_service(AgentServiceServer::new(master));
             server.serve_with_incoming(incoming).await.unwrap();
         });
         let address = Address { host: "127.0.0.1".to_owned(), port };
-        Self { address, behaviour, peers, heard, server }
+        Self { address, behaviour, peers, received, server }
     }
 
     async fn next(&mut self) -> (AgentMessage, Replies) {
-        timeout(Duration::from_secs(20), self.heard.recv()).await.unwrap().unwrap()
+        timeout(Duration::from_secs(20), self.received.recv()).await.unwrap().unwrap()
     }
 
     async fn registration(&mut self) -> (Registration, Replies) {
@@ -169,8 +170,9 @@ impl Agent {
                 .unwrap();
         let (stop, stopped) = watch::channel(false);
         let handle = driver.handle();
-        let session =
-            tokio::spawn(async move { run(&config, &Lines::default(), 7, handle, stopped).await });
+        let session = tokio::spawn(async move {
+            run(&config, &ConnectionPool::default(), 7, handle, stopped).await
+        });
         Self { _folder: folder, stop, session, driver }
     }
 
@@ -197,8 +199,8 @@ fn reserve(seq: u64) -> MasterMessage {
 
 #[tokio::test]
 async fn follows_the_leader_through_a_change() {
-    let mut second = Running::start(Behaviour::Lead(1)).await;
-    let mut first = Running::start(Behaviour::Follow(Some(second.address.clone()))).await;
+    let mut second = MockMaster::start(Behaviour::Lead(1)).await;
+    let mut first = MockMaster::start(Behaviour::Follow(Some(second.address.clone()))).await;
     // The agent knows only one master, which redirects to the other.
     let agent = Agent::start(vec![first.address.clone()]);
     let (registration, replies) = second.registration().await;
@@ -223,7 +225,7 @@ async fn follows_the_leader_through_a_change() {
 
 #[tokio::test]
 async fn waits_for_a_leader() {
-    let mut only = Running::start(Behaviour::Follow(None)).await;
+    let mut only = MockMaster::start(Behaviour::Follow(None)).await;
     let agent = Agent::start(vec![only.address.clone()]);
     *only.behaviour.lock() = Behaviour::Lead(1);
     only.registration().await;
@@ -232,7 +234,7 @@ async fn waits_for_a_leader() {
 
 #[tokio::test]
 async fn wrong_secret_ends_the_agent() {
-    let only = Running::start(Behaviour::Deny).await;
+    let only = MockMaster::start(Behaviour::Deny).await;
     let agent = Agent::start(vec![only.address.clone()]);
     let reason = agent.session.await.unwrap().unwrap_err().to_string();
     assert!(reason.contains("unknown principal"), "{reason}");
@@ -243,7 +245,7 @@ async fn wrong_secret_ends_the_agent() {
 /// registration, so it is not admitted twice.
 #[tokio::test]
 async fn a10_lost_registrations_are_repeated() {
-    let mut only = Running::start(Behaviour::Drop(10)).await;
+    let mut only = MockMaster::start(Behaviour::Drop(10)).await;
     let agent = Agent::start(vec![only.address.clone()]);
     let first = only.registration().await.0;
     assert_eq!(first.agent_id, None);
@@ -265,8 +267,8 @@ async fn hint_to_a_dead_leader_does_not_hold_up_the_search() {
     let port = dead.local_addr().unwrap().port();
     drop(dead);
     let dead = Address { host: "127.0.0.1".to_owned(), port };
-    let mut first = Running::start(Behaviour::Follow(Some(dead.clone()))).await;
-    let second = Running::start(Behaviour::Follow(Some(dead.clone()))).await;
+    let mut first = MockMaster::start(Behaviour::Follow(Some(dead.clone()))).await;
+    let second = MockMaster::start(Behaviour::Follow(Some(dead.clone()))).await;
     let masters = vec![dead, first.address.clone(), second.address.clone()];
     let agent = Agent::start(masters);
     *first.behaviour.lock() = Behaviour::Lead(2);
@@ -278,7 +280,7 @@ async fn hint_to_a_dead_leader_does_not_hold_up_the_search() {
 #[tokio::test]
 async fn orders_that_come_together_are_checkpointed_together() {
     const ORDERS: u64 = 400;
-    let mut only = Running::start(Behaviour::Lead(1)).await;
+    let mut only = MockMaster::start(Behaviour::Lead(1)).await;
     let agent = Agent::start_with(vec![only.address.clone()], "cpus:1000;mem:64;disk:64");
     let (_, replies) = only.registration().await;
     for seq in 1..=ORDERS {
@@ -301,18 +303,19 @@ async fn orders_that_come_together_are_checkpointed_together() {
 /// Emulated agents share one connection to save sockets, and all reconnect to the next leader.
 #[tokio::test]
 async fn emulated_agents_share_a_connection() {
-    let mut first = Running::start(Behaviour::Lead(1)).await;
-    let mut second = Running::start(Behaviour::Lead(2)).await;
+    let mut first = MockMaster::start(Behaviour::Lead(1)).await;
+    let mut second = MockMaster::start(Behaviour::Lead(2)).await;
     let folder = tempfile::tempdir().unwrap();
     let mut config = harness::config(folder.path(), &["--resources", "cpus:4;mem:64;disk:64"]);
     config.masters = vec![first.address.clone()];
     let (stop, stopped) = watch::channel(false);
-    let (config, lines) = (Arc::new(config), Arc::<Lines>::default());
+    let (config, pool) = (Arc::new(config), Arc::<ConnectionPool>::default());
     let agents: Vec<JoinHandle<Result<(), String>>> = (0..3)
         .map(|number| {
             let advertise = Address { host: format!("h{number}"), port: 5051 };
-            let lines = Arc::clone(&lines);
-            let place = Place { hostname: format!("h{number}"), advertise, lines, home: None };
+            let pool = Arc::clone(&pool);
+            let place =
+                EmulatedAgent { hostname: format!("h{number}"), advertise, pool, machine: None };
             tokio::spawn(emulate(Arc::clone(&config), place, |_| {}, stopped.clone()))
         })
         .collect();

@@ -45,11 +45,11 @@ pub(crate) fn resources(config: &Config, last: &[Resource]) -> Result<Vec<Resour
     let found = parse::resources_text(&found.join(";"), &config.default_role)
         .map_err(|error| RunError::Detection(error.to_string()))?;
     let found = found.iter().cloned().collect();
-    resources.extend(remembered(found, last, config.reconfiguration_policy));
+    resources.extend(ignore_drift(found, last, config.reconfiguration_policy));
     Ok(resources)
 }
 
-fn remembered(
+fn ignore_drift(
     mut found: Vec<Resource>,
     last: &[Resource],
     policy: ReconfigurationPolicy,
@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn part_left_to_the_system() {
+    fn detection_leaves_a_reserve_for_the_system() {
         assert_eq!(usable_mb(16_384, 1_024, 2_048), 15_360);
         assert_eq!(usable_mb(1_000, 1_024, 2_048), 500);
     }
@@ -124,7 +124,7 @@ mod tests {
             (ReconfigurationPolicy::Additive, "mem:9990;disk:1050000", "mem:10000;disk:1050000"),
             (ReconfigurationPolicy::Equal, "cpus:5;ports:[1-8]", "cpus:5;ports:[1-8]"),
         ] {
-            assert_eq!(remembered(set(found), &last, policy), set(expected), "{found}");
+            assert_eq!(ignore_drift(set(found), &last, policy), set(expected), "{found}");
         }
     }
 }

@@ -16,7 +16,7 @@ use crate::RunError;
 use crate::storage::volumes::{LEFTOVERS, TRASH};
 
 /// The directories below a disk root that the agent manages.
-const OWN: [&str; 3] = ["volumes", TRASH, LEFTOVERS];
+const MANAGED_DIRECTORIES: [&str; 3] = ["volumes", TRASH, LEFTOVERS];
 
 /// An overlap that prevents two disks from being used together.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -26,7 +26,7 @@ pub enum Conflict {
         "MOUNT disk {} holds {what} {}, which a DESTROY of its volume would remove",
         mount.display(), other.display()
     )]
-    Swallowed {
+    InsideMount {
         /// Root of the MOUNT disk.
         mount: PathBuf,
         /// The kind of the contained path, for the message.
@@ -99,23 +99,24 @@ pub(crate) fn make_roots(work_dir: &Path, declared: &[Resource]) -> Result<(), R
 }
 
 fn find_conflict(work_dir: &Path, paths: &[PathBuf], mounts: &[PathBuf]) -> Option<Conflict> {
-    let work_dir = real(work_dir);
-    let paths: Vec<PathBuf> = paths.iter().map(|root| real(root)).collect();
-    let mounts: Vec<PathBuf> = mounts.iter().map(|root| real(root)).collect();
+    let work_dir = resolve(work_dir);
+    let paths: Vec<PathBuf> = paths.iter().map(|root| resolve(root)).collect();
+    let mounts: Vec<PathBuf> = mounts.iter().map(|root| resolve(root)).collect();
     for (n, mount) in mounts.iter().enumerate() {
         if mounts[..n].contains(mount) {
             // Mesos allows this, although both disks' volumes then share one directory.
             warn!(root = %mount.display(), "a MOUNT disk is declared twice");
             continue;
         }
-        let swallowed = |what, other: &PathBuf| {
-            let conflict = Conflict::Swallowed { mount: mount.clone(), what, other: other.clone() };
+        let inside_mount = |what, other: &PathBuf| {
+            let conflict =
+                Conflict::InsideMount { mount: mount.clone(), what, other: other.clone() };
             other.starts_with(mount).then_some(conflict)
         };
         let others = mounts.iter().filter(|other| *other != mount);
-        let conflict = swallowed("the work directory", &work_dir)
-            .or_else(|| paths.iter().find_map(|other| swallowed("PATH disk", other)))
-            .or_else(|| others.into_iter().find_map(|other| swallowed("MOUNT disk", other)));
+        let conflict = inside_mount("the work directory", &work_dir)
+            .or_else(|| paths.iter().find_map(|other| inside_mount("PATH disk", other)))
+            .or_else(|| others.into_iter().find_map(|other| inside_mount("MOUNT disk", other)));
         if conflict.is_some() {
             return conflict;
         }
@@ -131,7 +132,7 @@ fn find_conflict(work_dir: &Path, paths: &[PathBuf], mounts: &[PathBuf]) -> Opti
 }
 
 fn is_inside_volumes(root: &Path, owner: &Path) -> bool {
-    OWN.iter().any(|own| root.starts_with(owner.join(own)))
+    MANAGED_DIRECTORIES.iter().any(|own| root.starts_with(owner.join(own)))
 }
 
 /// Detects a root inside another agent's volumes by the `volumes/roles` path components.
@@ -145,7 +146,7 @@ fn owner_by_name(root: &Path) -> Option<PathBuf> {
 }
 
 /// Resolves symbolic links in the part of the path that exists.
-fn real(path: &Path) -> PathBuf {
+fn resolve(path: &Path) -> PathBuf {
     let mut missing = Vec::new();
     let mut there = path;
     loop {
@@ -211,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn disks_in_each_others_way() {
+    fn overlapping_disks_are_detected() {
         let paths = |roots: &[&str]| -> Vec<PathBuf> { roots.iter().map(PathBuf::from).collect() };
         for (path_roots, mount_roots, expected) in [
             (&["/d1", "/d1", "/d1/sub"][..], &["/m1", "/m2"][..], None),

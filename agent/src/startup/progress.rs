@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The number of steps that do not depend on the checkpoint's content.
-const STEPS_ALWAYS: u64 = 3;
+const FIXED_STEPS: u64 = 3;
 
 /// Counts the completed and known steps of recovery.
 #[derive(Debug)]
@@ -16,7 +16,7 @@ pub(crate) struct Progress {
 
 impl Default for Progress {
     fn default() -> Self {
-        Self { done: AtomicU64::new(0), known: AtomicU64::new(STEPS_ALWAYS) }
+        Self { done: AtomicU64::new(0), known: AtomicU64::new(FIXED_STEPS) }
     }
 }
 

@@ -18,14 +18,16 @@ use resources::types::id::{CheckpointId, ClusterId, Incarnation, Seq, Term};
 use crate::RunError;
 use crate::config::Config;
 use crate::core::Core;
-use crate::core::event::{Identity, Memory, Unavailable, VolumeKey, VolumeRecord, Write};
+use crate::core::event::{
+    DurableState, Identity, UnavailableVolume, VolumeKey, VolumeRecord, Write,
+};
 use crate::core::tasks::event::Settings;
 use crate::exec::runner::plan;
-use crate::exec::runner::plan::Site;
+use crate::exec::runner::plan::LaunchContext;
 use crate::startup::progress::Progress;
 use crate::startup::{detect, disks, duplicate, reconfiguration};
 use crate::storage::checkpoint;
-use crate::storage::checkpoint::{Checkpoint, Start, Stored};
+use crate::storage::checkpoint::{Checkpoint, StartRecord, Stored};
 use crate::storage::volumes::Volumes;
 
 /// The Mesos version that the agent reports.
@@ -41,7 +43,7 @@ pub(crate) struct Recovered {
     /// The volume directories.
     pub(crate) volumes: Volumes,
     /// The agent-wide settings for launching executors.
-    pub(crate) site: Site,
+    pub(crate) launch_context: LaunchContext,
     /// Age at which finished sandboxes are removed.
     pub(crate) gc_delay: Duration,
 }
@@ -58,7 +60,7 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
     std::fs::create_dir_all(work_dir).map_err(|source| RunError::io(work_dir, source))?;
     let work_dir = &work_dir.canonicalize().map_err(|source| RunError::io(work_dir, source))?;
     duplicate::check(work_dir)?;
-    let stored = match Checkpoint::look(work_dir)? {
+    let stored = match Checkpoint::inspect(work_dir)? {
         Some(stored) => stored,
         None => {
             Stored::fresh(CheckpointId::parse(random_hex()).expect("hexadecimal digits are an id"))
@@ -81,13 +83,13 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
     let boot_id = detect::boot_id(config);
     let path = checkpoint::path_of(work_dir);
     let forgets_agent_id = reconfiguration::compare(config, &stored, &info, &boot_id, &path)?;
-    let total = lay_over(&stored, &info, &path)?;
+    let total = apply_to_declared(&stored, &info, &path)?;
 
     // All checks have passed; writes start here.
     disks::make_roots(work_dir, &info.resources)?;
     let checkpoint = Checkpoint::open(work_dir, &stored.checkpoint_id)?;
     let boot_counter = stored.boot_counter + 1;
-    let start = Start {
+    let start = StartRecord {
         stored: &stored,
         boot_counter,
         boot_id: &boot_id,
@@ -107,22 +109,26 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
     }
     let volumes =
         Volumes::new(work_dir, &checkpoint_id, &*info.resources, |root| unmounted.contains(root));
-    forget_old_intents(|volume, seq| volumes.is_made_since(volume, seq), &mut memory, &checkpoint)?;
+    drop_stale_intents(
+        |volume, seq| volumes.is_created_after(volume, seq),
+        &mut memory,
+        &checkpoint,
+    )?;
     refresh_records(&volumes, &total, &mut memory, &checkpoint)?;
     volumes.count_leftovers();
-    let look = |volume: &Resource, record: &VolumeRecord| volumes.look(volume, record);
-    let unavailable = find_unavailable(look, &memory, &total, progress);
+    let check = |volume: &Resource, record: &VolumeRecord| volumes.verify(volume, record);
+    let unavailable = find_unavailable(check, &memory, &total, progress);
     info!(
         %checkpoint_id, boot_counter, applied_seq = %memory.applied_seq,
         volumes = memory.volumes.len(), unavailable = unavailable.len(), "checkpoint read"
     );
     let identity = Identity { checkpoint_id, boot_counter, info };
-    let site = site(config, work_dir, boot_id, &memory, &volumes);
+    let site = launch_context(config, work_dir, boot_id, &memory, &volumes);
     let settings = settings(config, rand::rng().random());
-    describe_launches(&mut memory);
+    decode_launch_facts(&mut memory);
     let core = Core::new(identity, settings, memory, total, unavailable);
     let gc_delay = config.executors.gc_delay;
-    Ok(Recovered { core, checkpoint, volumes, site, gc_delay })
+    Ok(Recovered { core, checkpoint, volumes, launch_context: site, gc_delay })
 }
 
 /// Moves the work directory to another cluster, unless it already belongs to it. Incarnation 0 is
@@ -130,7 +136,7 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
 /// agent as diverged, and an operator adopts its resources.
 fn join_cluster(
     cluster_id: &ClusterId,
-    memory: &mut Memory,
+    memory: &mut DurableState,
     checkpoint: &Checkpoint,
 ) -> Result<(), RunError> {
     let former = memory.fence.as_ref().map(|fence| &fence.cluster_id);
@@ -148,14 +154,16 @@ fn join_cluster(
 /// Drops the intents if one of their volumes was created by a later order. The checkpoint is then a
 /// stale copy, and replaying could destroy newer data. If the orders are still pending, a master
 /// resends them.
-pub(crate) fn forget_old_intents(
-    is_made_since: impl Fn(&Resource, Seq) -> bool,
-    memory: &mut Memory,
+pub(crate) fn drop_stale_intents(
+    is_created_after: impl Fn(&Resource, Seq) -> bool,
+    memory: &mut DurableState,
     checkpoint: &Checkpoint,
 ) -> Result<(), RunError> {
     let Some(begun) = memory.intents.last().map(|order| order.seq) else { return Ok(()) };
-    let mut volumes = memory.intents.iter().flat_map(|order| reached(&order.operation));
-    let Some(volume) = volumes.find(|volume| is_made_since(volume, begun)) else { return Ok(()) };
+    let mut volumes = memory.intents.iter().flat_map(|order| accessed_volumes(&order.operation));
+    let Some(volume) = volumes.find(|volume| is_created_after(volume, begun)) else {
+        return Ok(());
+    };
     warn!(%volume, %begun, "a newer volume exists; skipping replay until a master resends");
     memory.intents.clear();
     let forgotten = checkpoint.commit(&[Write::Intents(Vec::new())]);
@@ -167,7 +175,7 @@ pub(crate) fn forget_old_intents(
 fn refresh_records(
     volumes: &Volumes,
     total: &Resources,
-    memory: &mut Memory,
+    memory: &mut DurableState,
     checkpoint: &Checkpoint,
 ) -> Result<(), RunError> {
     let tasks = memory.tasks.tasks.values().flat_map(|(row, _)| &row.info.resources);
@@ -191,7 +199,7 @@ fn refresh_records(
 }
 
 /// Returns the volumes whose files an operation can access.
-fn reached(operation: &Operation) -> Vec<Resource> {
+fn accessed_volumes(operation: &Operation) -> Vec<Resource> {
     match operation {
         Operation::Create { volumes } | Operation::Destroy { volumes } => volumes.clone(),
         Operation::Launch(launch) => launch.needed().volumes().cloned().collect(),
@@ -200,29 +208,29 @@ fn reached(operation: &Operation) -> Vec<Resource> {
 }
 
 /// Decodes the facts of the launches among the intents, which the core needs to replay them.
-pub(crate) fn describe_launches(memory: &mut Memory) {
+pub(crate) fn decode_launch_facts(memory: &mut DurableState) {
     let launches = memory.intents.iter().filter_map(|order| match &order.operation {
         Operation::Launch(launch) => Some((order.seq, plan::facts(launch))),
         _ => None,
     });
-    memory.tasks.described = launches.collect();
+    memory.tasks.launch_facts = launches.collect();
 }
 
 /// Builds the agent-wide settings for launching executors.
-fn site(
+fn launch_context(
     config: &Config,
     work_dir: &Path,
     boot_id: String,
-    memory: &Memory,
+    memory: &DurableState,
     volumes: &Volumes,
-) -> Site {
-    Site {
+) -> LaunchContext {
+    LaunchContext {
         work_dir: work_dir.to_owned(),
         boot_id,
         endpoint: config.advertise.to_string(),
         agent_id: memory.agent_id.as_ref().map(ToString::to_string).unwrap_or_default(),
         shutdown_grace: config.executors.shutdown_grace,
-        return_time: config.executors.reregistration_timeout,
+        reregistration_timeout: config.executors.reregistration_timeout,
         volumes: volumes.clone(),
         environment: config.executor_environment.clone(),
         tokens: config.access.executor_tokens.clone(),
@@ -242,21 +250,21 @@ pub(crate) fn settings(config: &Config, nonce: u64) -> Settings {
 
 /// Returns the volumes whose directory cannot be used, with the reason.
 pub(crate) fn find_unavailable(
-    look: impl Fn(&Resource, &VolumeRecord) -> Result<(), String>,
-    memory: &Memory,
+    check: impl Fn(&Resource, &VolumeRecord) -> Result<(), String>,
+    memory: &DurableState,
     total: &Resources,
     progress: &Progress,
-) -> BTreeMap<VolumeKey, Unavailable> {
+) -> BTreeMap<VolumeKey, UnavailableVolume> {
     let begun: BTreeSet<VolumeKey> = memory.intents.iter().flat_map(destroyed).collect();
     let mut unavailable = BTreeMap::new();
     for (key, record) in &memory.volumes {
         // A DESTROY that was begun may have moved the directory already.
         let volume = total.find_volume(&key.role, &key.id).filter(|_| !begun.contains(key));
         if let Some(volume) = volume
-            && let Err(reason) = look(volume, record)
+            && let Err(reason) = check(volume, record)
         {
             error!(%volume, reason, "the volume is unavailable");
-            unavailable.insert(key.clone(), Unavailable { volume: volume.clone(), reason });
+            unavailable.insert(key.clone(), UnavailableVolume { volume: volume.clone(), reason });
         }
         progress.step();
     }
@@ -271,7 +279,7 @@ fn destroyed(order: &Order) -> Vec<VolumeKey> {
 }
 
 /// Applies the checkpointed reservations and volumes to the currently declared resources.
-pub(crate) fn lay_over(
+pub(crate) fn apply_to_declared(
     stored: &Stored,
     info: &AgentInfo,
     path: &Path,

@@ -27,10 +27,10 @@ mod armed {
         static ARMED: RefCell<Option<Armed>> = const { RefCell::new(None) };
     }
 
-    pub(crate) fn pass(place: &'static str) {
+    pub(crate) fn pass(name: &'static str) {
         let is_dead = ARMED.with_borrow_mut(|armed| {
             let Some(armed) = armed else { return false };
-            armed.passed.insert(place);
+            armed.passed.insert(name);
             armed.fuel = armed.fuel.saturating_sub(1);
             if armed.fuel == 0 {
                 (armed.on_death)();
@@ -48,15 +48,15 @@ mod armed {
     /// names of the passed failpoints are added to `failpoints`.
     pub(crate) fn run<T>(
         fuel: usize,
-        places: &mut BTreeSet<&'static str>,
+        failpoints: &mut BTreeSet<&'static str>,
         on_death: impl Fn() + 'static,
-        life: impl FnOnce() -> T,
+        body: impl FnOnce() -> T,
     ) -> Option<T> {
         let on_death = Box::new(on_death);
         ARMED.set(Some(Armed { fuel, passed: BTreeSet::new(), on_death }));
-        let end = catch_unwind(AssertUnwindSafe(life));
+        let end = catch_unwind(AssertUnwindSafe(body));
         let armed = ARMED.take();
-        places.extend(armed.into_iter().flat_map(|armed| armed.passed));
+        failpoints.extend(armed.into_iter().flat_map(|armed| armed.passed));
         match end {
             Ok(value) => Some(value),
             Err(payload) if payload.is::<Killed>() => None,

@@ -8,7 +8,9 @@ use tokio::net::TcpListener;
 
 use resources::cluster::message::MasterMessage;
 
-use super::harness::{Agent, Kind, Mounted, Rig, config, folder, image, mount_at, unmount};
+use super::harness::{
+    Agent, DiskKind, Fixture, Mounted, config, folder, mount_at, snapshot_tree, unmount,
+};
 use crate::RunError;
 use crate::core::event::Write;
 use crate::startup::progress::Progress;
@@ -16,7 +18,7 @@ use crate::startup::recovery::recover;
 use crate::storage::checkpoint::Checkpoint;
 
 #[tokio::test]
-async fn taken_port_is_one_line() {
+async fn port_in_use_gives_one_line_error() {
     let folder = folder();
     let taken = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut config = config(folder.path(), &[]);
@@ -29,77 +31,77 @@ async fn taken_port_is_one_line() {
 #[test]
 fn mount_disk_needs_a_mount() {
     let root = folder();
-    let rig = Rig::new(Kind::Mount(root.path().to_owned()));
-    let error = recover(&rig.config(&[]), &Progress::default()).unwrap_err();
+    let fixture = Fixture::new(DiskKind::Mount(root.path().to_owned()));
+    let error = recover(&fixture.config(&[]), &Progress::default()).unwrap_err();
     assert!(matches!(error, RunError::NotMounted { .. }), "{error}");
-    assert_eq!(image(rig.work_dir()), [], "nothing is made");
+    assert_eq!(snapshot_tree(fixture.work_dir()), [], "nothing is made");
 }
 
 #[test]
 fn second_agent_on_a_work_directory_is_refused() {
-    let rig = Rig::new(Kind::Root);
-    let mut first = rig.start();
+    let fixture = Fixture::new(DiskKind::Root);
+    let mut first = fixture.start();
     first.register();
-    let text = rig.refusal(&[]);
+    let text = fixture.start_error(&[]);
     assert!(text.contains("another agent process runs on this work directory"), "{text}");
     drop(first);
-    rig.start();
+    fixture.start();
 }
 
 #[test]
-fn master_of_another_cluster_is_never_obeyed() {
-    let mut rig = Rig::new(Kind::Root);
-    let batch = vec![rig.reserve(100), rig.create(&[("v1", 64)])];
-    rig.start().serve(&[batch]);
+fn master_of_another_cluster_is_ignored() {
+    let mut fixture = Fixture::new(DiskKind::Root);
+    let batch = vec![fixture.reserve(100), fixture.create(&[("v1", 64)])];
+    fixture.start().serve(&[batch]);
     for _ in 0..2 {
-        let mut agent = rig.start();
+        let mut agent = fixture.start();
         agent.step(crate::core::event::Event::Opened);
         agent.receive_from("d", MasterMessage::Ping);
         assert!(!agent.sent.contains(&resources::cluster::message::AgentMessage::Pong));
         assert_eq!(agent.exit, None, "its own masters may still be there");
     }
-    assert!(rig.directory("v1").is_dir());
-    assert_eq!(rig.start().total().volumes().count(), 1);
+    assert!(fixture.directory("v1").is_dir());
+    assert_eq!(fixture.start().total().volumes().count(), 1);
 }
 
 #[test]
-fn read_only_disk_is_one_line() {
+fn read_only_disk_gives_one_line_error() {
     let Some(mounted) = Mounted::try_new("size=16m") else { return };
-    let mut rig = Rig::new(Kind::Root);
-    rig.folder = tempfile::tempdir_in(mounted.path()).unwrap();
-    rig.start();
+    let mut fixture = Fixture::new(DiskKind::Root);
+    fixture.folder = tempfile::tempdir_in(mounted.path()).unwrap();
+    fixture.start();
     mounted.mount("remount,ro");
-    let text = rig.refusal(&[]);
+    let text = fixture.start_error(&[]);
     assert!(text.contains("agent.redb") && text.contains("Read-only file system"), "{text}");
     mounted.mount("remount,rw");
-    rig.start();
+    fixture.start();
 }
 
 #[test]
 fn full_disk_at_the_first_start() {
     let Some(mounted) = Mounted::try_new("size=16k") else { return };
-    let mut rig = Rig::new(Kind::Root);
-    rig.folder = tempfile::tempdir_in(mounted.path()).unwrap();
-    let text = rig.refusal(&[]);
+    let mut fixture = Fixture::new(DiskKind::Root);
+    fixture.folder = tempfile::tempdir_in(mounted.path()).unwrap();
+    let text = fixture.start_error(&[]);
     assert!(text.contains("agent.redb") && text.contains("No space left"), "{text}");
     mounted.mount("remount,size=16m");
-    rig.start();
+    fixture.start();
 }
 
 #[test]
 fn full_disk_while_running() {
     let Some(mounted) = Mounted::try_new("size=16m") else { return };
-    let mut rig = Rig::new(Kind::Root);
-    rig.folder = tempfile::tempdir_in(mounted.path()).unwrap();
-    let batch = vec![rig.reserve(100), rig.create(&[("v1", 64)])];
-    let mut agent = rig.start();
+    let mut fixture = Fixture::new(DiskKind::Root);
+    fixture.folder = tempfile::tempdir_in(mounted.path()).unwrap();
+    let batch = vec![fixture.reserve(100), fixture.create(&[("v1", 64)])];
+    let mut agent = fixture.start();
     agent.serve(&[batch]);
     let total = agent.total().clone();
     let filler = mounted.path().join("filler");
     let _full = fs::write(&filler, vec![7; 16 << 20]).unwrap_err();
     // Write more than the file has preallocated.
     let put = (0..8_000).map(|n| {
-        let mut resource = rig.reserved(1);
+        let mut resource = fixture.reserved(1);
         resource.name = format!("name{n}").into();
         (resource, 1)
     });
@@ -108,82 +110,82 @@ fn full_disk_while_running() {
     assert!(failure.contains("No space left"), "{failure}");
     drop(agent);
     fs::remove_file(filler).unwrap();
-    let agent = rig.start();
+    let agent = fixture.start();
     assert_eq!(*agent.total(), total, "the last checkpoint stands");
-    assert!(rig.directory("v1").is_dir());
+    assert!(fixture.directory("v1").is_dir());
 }
 
 /// With no inodes left on a PATH disk, the whole CREATE fails and is rolled back.
 #[test]
 fn full_disk_fails_the_create() {
     let Some(mounted) = Mounted::try_new("size=64k,nr_inodes=12") else { return };
-    let mut rig = Rig::new(Kind::Path(mounted.path().join("disk")));
+    let mut fixture = Fixture::new(DiskKind::Path(mounted.path().join("disk")));
     let volumes: Vec<String> = (0..9).map(|n| format!("v{n}")).collect();
     let volumes: Vec<(&str, i64)> = volumes.iter().map(|id| (id.as_str(), 1)).collect();
-    let batch = vec![rig.reserve(100), rig.create(&volumes), rig.create(&[("w", 1)])];
-    let mut agent = rig.start();
+    let batch = vec![fixture.reserve(100), fixture.create(&volumes), fixture.create(&[("w", 1)])];
+    let mut agent = fixture.start();
     agent.serve(&[batch]);
     let failures = agent.failures();
     assert!(failures.len() == 1 && failures[0].contains("No space left"), "{failures:?}");
-    let directory = rig.directory("w");
+    let directory = fixture.directory("w");
     assert!(directory.is_dir());
     let made = fs::read_dir(directory.parent().unwrap()).unwrap().count();
     assert_eq!(made, 1, "the failed ones are taken back");
-    assert!(agent.total().contains_one(&rig.reserved(99)), "the reservation stands");
+    assert!(agent.total().contains_one(&fixture.reserved(99)), "the reservation stands");
 }
 
-fn with_two_volumes() -> Rig {
-    let mut rig = Rig::new(Kind::Root);
-    let batch = vec![rig.reserve(200), rig.create(&[("v1", 64), ("v2", 64)])];
-    rig.start().serve(&[batch]);
-    rig
+fn with_two_volumes() -> Fixture {
+    let mut fixture = Fixture::new(DiskKind::Root);
+    let batch = vec![fixture.reserve(200), fixture.create(&[("v1", 64), ("v2", 64)])];
+    fixture.start().serve(&[batch]);
+    fixture
 }
 
 /// Asserts that `v1`, replaced by something else, is unavailable and that destroying it succeeds.
-fn is_left_alone(rig: &mut Rig, wrong: &str) {
-    let mut agent = rig.start();
+fn assert_left_alone(fixture: &mut Fixture, wrong: &str) {
+    let mut agent = fixture.start();
     let reasons = agent.unavailable();
     assert!(reasons.len() == 1 && reasons[0].ends_with(wrong), "{reasons:?}");
     agent.register();
-    assert_eq!(agent.registration().unavailable, [rig.volume("v1", 64)]);
-    let batch = vec![rig.destroy(&[("v1", 64)])];
+    assert_eq!(agent.registration().unavailable, [fixture.volume("v1", 64)]);
+    let batch = vec![fixture.destroy(&[("v1", 64)])];
     agent.serve(&[batch]);
     assert_eq!(agent.failures(), Vec::<String>::new());
     assert_eq!(agent.unavailable(), Vec::<String>::new());
-    assert!(rig.directory("v2").is_dir(), "the other volume");
+    assert!(fixture.directory("v2").is_dir(), "the other volume");
 }
 
 #[test]
 fn volume_replaced_by_a_file() {
-    let mut rig = with_two_volumes();
-    fs::remove_dir(rig.directory("v1")).unwrap();
-    fs::write(rig.directory("v1"), "precious").unwrap();
-    is_left_alone(&mut rig, "no directory");
-    assert_eq!(fs::read_to_string(rig.directory("v1")).unwrap(), "precious");
+    let mut fixture = with_two_volumes();
+    fs::remove_dir(fixture.directory("v1")).unwrap();
+    fs::write(fixture.directory("v1"), "precious").unwrap();
+    assert_left_alone(&mut fixture, "no directory");
+    assert_eq!(fs::read_to_string(fixture.directory("v1")).unwrap(), "precious");
 }
 
 #[test]
 fn volume_replaced_by_a_link() {
-    let mut rig = with_two_volumes();
+    let mut fixture = with_two_volumes();
     let elsewhere = folder();
     fs::write(elsewhere.path().join("precious"), "x").unwrap();
-    let moved = rig.work_dir().join("moved");
-    fs::rename(rig.directory("v1"), &moved).unwrap();
-    symlink(elsewhere.path(), rig.directory("v1")).unwrap();
-    is_left_alone(&mut rig, "symbolic link");
-    assert!(rig.directory("v1").is_symlink() && moved.is_dir());
+    let moved = fixture.work_dir().join("moved");
+    fs::rename(fixture.directory("v1"), &moved).unwrap();
+    symlink(elsewhere.path(), fixture.directory("v1")).unwrap();
+    assert_left_alone(&mut fixture, "symbolic link");
+    assert!(fixture.directory("v1").is_symlink() && moved.is_dir());
     assert!(elsewhere.path().join("precious").exists());
 }
 
 #[test]
 fn volume_replaced_by_a_mount() {
-    let mut rig = with_two_volumes();
-    let directory = rig.directory("v1");
+    let mut fixture = with_two_volumes();
+    let directory = fixture.directory("v1");
     if !mount_at(&directory, "size=64k") {
         return;
     }
     fs::write(directory.join("precious"), "x").unwrap();
-    is_left_alone(&mut rig, "another file system is mounted there");
+    assert_left_alone(&mut fixture, "another file system is mounted there");
     assert!(directory.join("precious").exists());
     unmount(&directory);
 }
@@ -191,56 +193,56 @@ fn volume_replaced_by_a_mount() {
 /// Emptying the trash must not descend into a file system mounted inside a volume.
 #[test]
 fn mount_inside_a_destroyed_volume_is_not_emptied() {
-    let mut rig = with_two_volumes();
-    let inside = rig.directory("v1").join("inside");
+    let mut fixture = with_two_volumes();
+    let inside = fixture.directory("v1").join("inside");
     fs::create_dir(&inside).unwrap();
     if !mount_at(&inside, "size=64k") {
         return;
     }
     fs::write(inside.join("precious"), "x").unwrap();
-    let mut agent = rig.start();
-    let batch = vec![rig.destroy(&[("v1", 64)])];
+    let mut agent = fixture.start();
+    let batch = vec![fixture.destroy(&[("v1", 64)])];
     agent.serve(&[batch]);
-    assert_eq!(rig.trash(), 1);
+    assert_eq!(fixture.trash(), 1);
     let id = agent.recovered.core.identity().checkpoint_id.to_string();
-    let moved = rig.work_dir().join(".trash").join(id).join("3-0/inside");
+    let moved = fixture.work_dir().join(".trash").join(id).join("3-0/inside");
     assert!(moved.join("precious").exists());
     drop(agent);
     unmount(&moved);
-    rig.start();
-    assert_eq!(rig.trash(), 0, "tried again at the next start");
+    fixture.start();
+    assert_eq!(fixture.trash(), 0, "tried again at the next start");
 }
 
 /// A DESTROY that cannot empty a mount fails, and succeeds once the obstacle is gone.
 #[test]
 fn mount_inside_a_mount_disk_stops_its_destroy() {
     let Some(mounted) = Mounted::try_new("size=1m") else { return };
-    let mut rig = Rig::new(Kind::Mount(mounted.path().to_owned()));
-    let before = vec![rig.reserve(64), rig.create(&[("v1", 64)])];
-    let destroy = rig.destroy(&[("v1", 64)]);
-    let mut agent = rig.start();
+    let mut fixture = Fixture::new(DiskKind::Mount(mounted.path().to_owned()));
+    let before = vec![fixture.reserve(64), fixture.create(&[("v1", 64)])];
+    let destroy = fixture.destroy(&[("v1", 64)]);
+    let mut agent = fixture.start();
     agent.serve(&[before]);
     let inside = mounted.path().join("inside");
     fs::create_dir(&inside).unwrap();
     assert!(mount_at(&inside, "size=64k"));
     fs::write(inside.join("precious"), "x").unwrap();
-    let record = rig.volume("v1", 64);
+    let record = fixture.volume("v1", 64);
     drop(agent);
-    let stored = Checkpoint::look(rig.work_dir()).unwrap().unwrap();
+    let stored = Checkpoint::inspect(fixture.work_dir()).unwrap().unwrap();
     let known = *stored.memory.volumes.values().next().unwrap();
-    let volumes = rig.start().recovered.volumes;
+    let volumes = fixture.start().recovered.volumes;
     let failure = volumes.destroy(destroy.seq, &[(record, Some(known))]).unwrap_err().to_string();
     assert!(failure.contains("inside: a file system is mounted there"), "{failure}");
     assert!(inside.join("precious").exists());
     unmount(&inside);
-    rig.start().serve(&[vec![destroy]]);
+    fixture.start().serve(&[vec![destroy]]);
     assert_eq!(fs::read_dir(mounted.path()).unwrap().count(), 0);
 }
 
 #[test]
 fn disk_inside_a_volume_is_refused() {
-    let rig = with_two_volumes();
-    let before = image(rig.work_dir());
+    let fixture = with_two_volumes();
+    let before = snapshot_tree(fixture.work_dir());
     let disk = |root: &str, kind: &str| {
         format!(
             r#"[{{"name":"cpus","type":"SCALAR","scalar":{{"value":4}}}},
@@ -252,18 +254,18 @@ fn disk_inside_a_volume_is_refused() {
         )
     };
     let refused = |root: &str, kind: &str| {
-        let mut other = Rig::new(Kind::Root);
+        let mut other = Fixture::new(DiskKind::Root);
         other.flags = vec!["--resources".to_owned(), disk(root, kind)];
         let config =
-            config(rig.work_dir(), &other.flags.iter().map(String::as_str).collect::<Vec<_>>());
+            config(fixture.work_dir(), &other.flags.iter().map(String::as_str).collect::<Vec<_>>());
         super::harness::one_line(&Agent::try_start(&config).unwrap_err())
     };
-    let inside = rig.directory("v1").join("disk");
+    let inside = fixture.directory("v1").join("disk");
     let text = refused(inside.to_str().unwrap(), "path");
     assert!(text.contains("lies inside the volumes of"), "{text}");
     let text = refused("volumes/roles/web", "path");
     assert!(text.contains("lies inside the volumes of"), "{text}");
-    let text = refused(rig.work_dir().parent().unwrap().to_str().unwrap(), "mount");
+    let text = refused(fixture.work_dir().parent().unwrap().to_str().unwrap(), "mount");
     assert!(text.contains("holds the work directory"), "{text}");
-    assert_eq!(image(rig.work_dir()), before, "nothing is made or removed");
+    assert_eq!(snapshot_tree(fixture.work_dir()), before, "nothing is made or removed");
 }

@@ -9,20 +9,20 @@ use std::path::Path;
 use resources::cluster::message::Order;
 use resources::set::Resources;
 
-use super::harness::{Agent, Kind, Mounted, Rig, folder};
+use super::harness::{Agent, DiskKind, Fixture, Mounted, folder};
 
 /// The setup batches and the batches during which the agent is killed. Each is one message.
-struct Plot {
-    rig: Rig,
+struct Scenario {
+    fixture: Fixture,
     before: Vec<Vec<Order>>,
     batches: Vec<Vec<Order>>,
 }
 
 /// Returns the valid totals after a restart: the initial one and the one after each batch.
-fn stages(plot: &Plot, start: &Resources) -> Vec<Resources> {
+fn stages(scenario: &Scenario, start: &Resources) -> Vec<Resources> {
     let mut total = start.clone();
     let mut stages = vec![total.clone()];
-    for batch in &plot.batches {
+    for batch in &scenario.batches {
         for order in batch {
             total.apply(&order.operation).unwrap();
         }
@@ -32,43 +32,44 @@ fn stages(plot: &Plot, start: &Resources) -> Vec<Resources> {
 }
 
 /// Kills the scenario at each failpoint in turn, and each following recovery likewise.
-fn kill_everywhere(write: impl Fn() -> Plot, keep: &[&str]) -> BTreeSet<&'static str> {
-    let mut places = BTreeSet::new();
+fn kill_everywhere(write: impl Fn() -> Scenario, keep: &[&str]) -> BTreeSet<&'static str> {
+    let mut failpoints = BTreeSet::new();
     for fuel in 1.. {
-        let plot = write();
-        let rig = &plot.rig;
-        let mut agent = rig.start();
-        agent.serve(&plot.before);
-        let stages = stages(&plot, agent.total());
+        let scenario = write();
+        let fixture = &scenario.fixture;
+        let mut agent = fixture.start();
+        agent.serve(&scenario.before);
+        let stages = stages(&scenario, agent.total());
         drop(agent);
         for volume in stages[0].volumes() {
-            let directory = rig.directory(volume.volume_id().unwrap().as_str());
+            let directory = fixture.directory(volume.volume_id().unwrap().as_str());
             fs::write(directory.join("precious"), "x").unwrap();
         }
-        let kept: Vec<u64> = keep.iter().map(|id| inode(&rig.directory(id))).collect();
+        let kept: Vec<u64> = keep.iter().map(|id| inode(&fixture.directory(id))).collect();
 
-        let end = rig.live(fuel, &mut places, |agent| agent.serve(&plot.batches));
+        let end =
+            fixture.run_until_killed(fuel, &mut failpoints, |agent| agent.serve(&scenario.batches));
         let mut recoveries = 1;
-        while rig.live(recoveries, &mut places, |_| ()).is_none() {
+        while fixture.run_until_killed(recoveries, &mut failpoints, |_| ()).is_none() {
             recoveries += 1;
         }
-        let mut agent = rig.start();
+        let mut agent = fixture.start();
         let stage = stages.iter().position(|stage| stage == agent.total());
         assert!(stage.is_some(), "killed at {fuel}: {}", agent.total());
-        check_directories(&agent, rig, &stages, fuel);
-        agent.serve(&plot.batches);
+        check_directories(&agent, fixture, &stages, fuel);
+        agent.serve(&scenario.batches);
         assert_eq!(agent.total(), stages.last().unwrap(), "killed at {fuel}");
         assert_eq!(agent.failures(), Vec::<String>::new(), "killed at {fuel}");
-        check_directories(&agent, rig, &stages, fuel);
-        assert_eq!(rig.trash(), 0, "killed at {fuel}");
-        let now: Vec<u64> = keep.iter().map(|id| inode(&rig.directory(id))).collect();
+        check_directories(&agent, fixture, &stages, fuel);
+        assert_eq!(fixture.trash(), 0, "killed at {fuel}");
+        let now: Vec<u64> = keep.iter().map(|id| inode(&fixture.directory(id))).collect();
         assert_eq!(now, kept, "killed at {fuel}");
         for id in keep {
-            assert!(rig.directory(id).join("precious").exists(), "killed at {fuel}");
+            assert!(fixture.directory(id).join("precious").exists(), "killed at {fuel}");
         }
         if end.is_some() {
             assert!(fuel > 3, "the agent was killed only {fuel} times");
-            return places;
+            return failpoints;
         }
     }
     unreachable!("a run eventually passes all failpoints")
@@ -79,9 +80,9 @@ fn inode(path: &Path) -> u64 {
 }
 
 /// Asserts that exactly the existing volumes have directories.
-fn check_directories(agent: &Agent, rig: &Rig, stages: &[Resources], fuel: usize) {
+fn check_directories(agent: &Agent, fixture: &Fixture, stages: &[Resources], fuel: usize) {
     assert_eq!(agent.unavailable(), Vec::<String>::new(), "killed at {fuel}");
-    if matches!(rig.kind, Kind::Mount(_)) {
+    if matches!(fixture.kind, DiskKind::Mount(_)) {
         return;
     }
     let ids = |total: &Resources| -> BTreeSet<String> {
@@ -89,29 +90,29 @@ fn check_directories(agent: &Agent, rig: &Rig, stages: &[Resources], fuel: usize
     };
     let volumes = ids(agent.total());
     for id in stages.iter().flat_map(ids) {
-        let is_there = rig.directory(&id).is_dir();
+        let is_there = fixture.directory(&id).is_dir();
         assert_eq!(is_there, volumes.contains(&id), "{id}, killed at {fuel}");
     }
 }
 
 /// Several orders in one batch, and more than one batch.
-fn directories(kind: Kind) -> Plot {
-    let mut rig = Rig::new(kind);
-    let before = vec![vec![rig.reserve(300), rig.create(&[("v1", 64), ("v2", 64)])]];
+fn directories(kind: DiskKind) -> Scenario {
+    let mut fixture = Fixture::new(kind);
+    let before = vec![vec![fixture.reserve(300), fixture.create(&[("v1", 64), ("v2", 64)])]];
     let batches = vec![
         vec![
-            rig.destroy(&[("v1", 64)]),
-            rig.create(&[("v1", 64)]),
-            rig.destroy(&[("v1", 64)]),
-            rig.create(&[("v3", 32), ("v4", 32)]),
-            rig.reserve(100),
+            fixture.destroy(&[("v1", 64)]),
+            fixture.create(&[("v1", 64)]),
+            fixture.destroy(&[("v1", 64)]),
+            fixture.create(&[("v3", 32), ("v4", 32)]),
+            fixture.reserve(100),
         ],
-        vec![rig.destroy(&[("v2", 64), ("v3", 32)]), rig.unreserve(100)],
+        vec![fixture.destroy(&[("v2", 64), ("v3", 32)]), fixture.unreserve(100)],
     ];
-    Plot { rig, before, batches }
+    Scenario { fixture, before, batches }
 }
 
-const DIRECTORY_PLACES: [&str; 12] = [
+const DIRECTORY_FAILPOINTS: [&str; 12] = [
     "a directory is made",
     "a volume is moved to the trash",
     "a volume's directory is synced",
@@ -128,8 +129,8 @@ const DIRECTORY_PLACES: [&str; 12] = [
 
 #[test]
 fn killed_anywhere_on_the_root_disk() {
-    let places = kill_everywhere(|| directories(Kind::Root), &[]);
-    assert_eq!(Vec::from_iter(places), DIRECTORY_PLACES);
+    let failpoints = kill_everywhere(|| directories(DiskKind::Root), &[]);
+    assert_eq!(Vec::from_iter(failpoints), DIRECTORY_FAILPOINTS);
 }
 
 #[test]
@@ -138,10 +139,10 @@ fn killed_anywhere_on_a_path_disk() {
     let n = std::cell::Cell::new(0);
     let fresh = || {
         n.set(n.get() + 1);
-        directories(Kind::Path(disks.path().join(n.get().to_string())))
+        directories(DiskKind::Path(disks.path().join(n.get().to_string())))
     };
-    let places = kill_everywhere(fresh, &[]);
-    assert_eq!(Vec::from_iter(places), DIRECTORY_PLACES);
+    let failpoints = kill_everywhere(fresh, &[]);
+    assert_eq!(Vec::from_iter(failpoints), DIRECTORY_FAILPOINTS);
 }
 
 #[test]
@@ -152,35 +153,35 @@ fn killed_anywhere_on_a_mount_disk() {
             let path = entry.path();
             if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) }.unwrap();
         }
-        let mut rig = Rig::new(Kind::Mount(mounted.path().to_owned()));
-        let before = vec![vec![rig.reserve(64), rig.create(&[("v1", 64)])]];
+        let mut fixture = Fixture::new(DiskKind::Mount(mounted.path().to_owned()));
+        let before = vec![vec![fixture.reserve(64), fixture.create(&[("v1", 64)])]];
         let batches = vec![
-            vec![rig.destroy(&[("v1", 64)]), rig.create(&[("v2", 64)])],
-            vec![rig.destroy(&[("v2", 64)]), rig.unreserve(64)],
+            vec![fixture.destroy(&[("v1", 64)]), fixture.create(&[("v2", 64)])],
+            vec![fixture.destroy(&[("v2", 64)]), fixture.unreserve(64)],
         ];
         fs::create_dir(mounted.path().join("folder")).unwrap();
         fs::write(mounted.path().join("folder/file"), "x").unwrap();
-        Plot { rig, before, batches }
+        Scenario { fixture, before, batches }
     };
-    let places = kill_everywhere(write, &[]);
+    let failpoints = kill_everywhere(write, &[]);
     assert_eq!(fs::read_dir(mounted.path()).unwrap().count(), 0, "emptied in place");
-    assert!(places.contains("an emptied mount is synced"), "{places:?}");
-    assert!(places.contains("an entry is removed"), "{places:?}");
+    assert!(failpoints.contains("an emptied mount is synced"), "{failpoints:?}");
+    assert!(failpoints.contains("an entry is removed"), "{failpoints:?}");
 }
 
 /// Builds a scenario with a single operation on a divisible disk.
-fn single(kind: Kind, name: &str) -> Plot {
-    let mut rig = Rig::new(kind);
-    let before = vec![vec![rig.reserve(300), rig.create(&[("v1", 64), ("v2", 64)])]];
+fn single(kind: DiskKind, name: &str) -> Scenario {
+    let mut fixture = Fixture::new(kind);
+    let before = vec![vec![fixture.reserve(300), fixture.create(&[("v1", 64), ("v2", 64)])]];
     let order = match name {
-        "reserve" => rig.reserve(50),
-        "unreserve" => rig.unreserve(50),
-        "create" => rig.create(&[("v3", 32), ("v4", 32)]),
-        "destroy" => rig.destroy(&[("v2", 64)]),
-        "grow" => rig.grow("v1", 64, 36),
-        _ => rig.shrink("v1", 64, 24),
+        "reserve" => fixture.reserve(50),
+        "unreserve" => fixture.unreserve(50),
+        "create" => fixture.create(&[("v3", 32), ("v4", 32)]),
+        "destroy" => fixture.destroy(&[("v2", 64)]),
+        "grow" => fixture.grow("v1", 64, 36),
+        _ => fixture.shrink("v1", 64, 24),
     };
-    Plot { rig, before, batches: vec![vec![order]] }
+    Scenario { fixture, before, batches: vec![vec![order]] }
 }
 
 #[test]
@@ -189,11 +190,11 @@ fn killed_anywhere_in_each_operation() {
     let n = std::cell::Cell::new(0);
     let path = || {
         n.set(n.get() + 1);
-        Kind::Path(disks.path().join(n.get().to_string()))
+        DiskKind::Path(disks.path().join(n.get().to_string()))
     };
     for name in ["reserve", "unreserve", "create", "destroy", "grow", "shrink"] {
         let keep: &[&str] = if name == "destroy" { &["v1"] } else { &["v1", "v2"] };
-        kill_everywhere(|| single(Kind::Root, name), keep);
+        kill_everywhere(|| single(DiskKind::Root, name), keep);
         kill_everywhere(|| single(path(), name), keep);
     }
 }
@@ -207,14 +208,14 @@ fn killed_anywhere_in_each_operation_on_a_mount_disk() {
             for entry in fs::read_dir(mounted.path()).unwrap().flatten() {
                 fs::remove_file(entry.path()).unwrap();
             }
-            let mut rig = Rig::new(Kind::Mount(mounted.path().to_owned()));
-            let (reserve, create) = (rig.reserve(64), rig.create(&[("v1", 64)]));
-            let (destroy, unreserve) = (rig.destroy(&[("v1", 64)]), rig.unreserve(64));
+            let mut fixture = Fixture::new(DiskKind::Mount(mounted.path().to_owned()));
+            let (reserve, create) = (fixture.reserve(64), fixture.create(&[("v1", 64)]));
+            let (destroy, unreserve) = (fixture.destroy(&[("v1", 64)]), fixture.unreserve(64));
             let orders = [reserve, create, destroy, unreserve];
             let names = ["reserve", "create", "destroy", "unreserve"];
             let at = names.iter().position(|of| *of == name).unwrap();
             let before = vec![orders[..at].to_vec()];
-            Plot { rig, before, batches: vec![vec![orders[at].clone()]] }
+            Scenario { fixture, before, batches: vec![vec![orders[at].clone()]] }
         };
         kill_everywhere(write, &[]);
     }
@@ -224,14 +225,22 @@ fn killed_anywhere_in_each_operation_on_a_mount_disk() {
 #[test]
 fn v04_killed_anywhere_while_a_volume_is_resized() {
     let write = || {
-        let mut rig = Rig::new(Kind::Root);
-        let before = vec![vec![rig.reserve(300), rig.create(&[("v1", 64), ("v2", 64)])]];
+        let mut fixture = Fixture::new(DiskKind::Root);
+        let before = vec![vec![fixture.reserve(300), fixture.create(&[("v1", 64), ("v2", 64)])]];
         let batches = vec![
-            vec![rig.grow("v1", 64, 100), rig.shrink("v1", 164, 50), rig.grow("v1", 114, 6)],
-            vec![rig.shrink("v1", 120, 20), rig.create(&[("v3", 8)]), rig.grow("v3", 8, 8)],
-            vec![rig.destroy(&[("v3", 16)]), rig.shrink("v1", 100, 36)],
+            vec![
+                fixture.grow("v1", 64, 100),
+                fixture.shrink("v1", 164, 50),
+                fixture.grow("v1", 114, 6),
+            ],
+            vec![
+                fixture.shrink("v1", 120, 20),
+                fixture.create(&[("v3", 8)]),
+                fixture.grow("v3", 8, 8),
+            ],
+            vec![fixture.destroy(&[("v3", 16)]), fixture.shrink("v1", 100, 36)],
         ];
-        Plot { rig, before, batches }
+        Scenario { fixture, before, batches }
     };
     kill_everywhere(write, &["v1", "v2"]);
 }
@@ -239,24 +248,24 @@ fn v04_killed_anywhere_while_a_volume_is_resized() {
 /// The checkpoint is created only once, wherever the first start is killed.
 #[test]
 fn killed_anywhere_at_the_first_start() {
-    let mut places = BTreeSet::new();
+    let mut failpoints = BTreeSet::new();
     for fuel in 1.. {
-        let mut rig = Rig::new(Kind::Root);
-        let orders = [vec![rig.reserve(64)], vec![rig.create(&[("v1", 64)])]];
+        let mut fixture = Fixture::new(DiskKind::Root);
+        let orders = [vec![fixture.reserve(64)], vec![fixture.create(&[("v1", 64)])]];
         let mut known = None;
         let mut ended = false;
         for fuel in [fuel, fuel / 2, fuel / 3] {
-            let end = rig.live(fuel.max(1), &mut places, |agent| {
+            let end = fixture.run_until_killed(fuel.max(1), &mut failpoints, |agent| {
                 agent.serve(&orders);
                 known = Some(agent.recovered.core.identity().checkpoint_id.clone());
             });
             ended |= end.is_some();
         }
-        let mut agent = rig.start();
+        let mut agent = fixture.start();
         let id = agent.recovered.core.identity().checkpoint_id.clone();
         assert!(known.is_none_or(|known| known == id), "killed at {fuel}");
         agent.serve(&orders);
-        assert!(rig.directory("v1").is_dir());
+        assert!(fixture.directory("v1").is_dir());
         assert_eq!(agent.total().volumes().count(), 1);
         if ended {
             break;
@@ -265,9 +274,9 @@ fn killed_anywhere_at_the_first_start() {
     for place in [
         "the checkpoint is made under another name",
         "the checkpoint has its name",
-        "the id stands beside the checkpoint",
+        "the id file is written",
     ] {
-        assert!(places.contains(place), "{places:?}");
+        assert!(failpoints.contains(place), "{failpoints:?}");
     }
 }
 
@@ -275,31 +284,33 @@ fn killed_anywhere_at_the_first_start() {
 #[test]
 fn v02_killed_twice_anywhere() {
     let write = || {
-        let mut rig = Rig::new(Kind::Root);
-        let before = vec![vec![rig.reserve(300), rig.create(&[("v1", 64)])]];
-        let batches = vec![vec![rig.destroy(&[("v1", 64)]), rig.create(&[("v1", 64)])]];
-        Plot { rig, before, batches }
+        let mut fixture = Fixture::new(DiskKind::Root);
+        let before = vec![vec![fixture.reserve(300), fixture.create(&[("v1", 64)])]];
+        let batches = vec![vec![fixture.destroy(&[("v1", 64)]), fixture.create(&[("v1", 64)])]];
+        Scenario { fixture, before, batches }
     };
-    let mut places = BTreeSet::new();
+    let mut failpoints = BTreeSet::new();
     for first in 1.. {
         let mut is_over = false;
         for second in 1.. {
-            let plot = write();
-            let mut agent = plot.rig.start();
-            agent.serve(&plot.before);
+            let scenario = write();
+            let mut agent = scenario.fixture.start();
+            agent.serve(&scenario.before);
             let expected = agent.total().clone();
             drop(agent);
-            fs::write(plot.rig.directory("v1").join("old"), "x").unwrap();
-            let life = plot.rig.live(first, &mut places, |agent| agent.serve(&plot.batches));
-            is_over = life.is_some();
-            let recovery = plot.rig.live(second, &mut places, |_| ());
-            let mut agent = plot.rig.start();
+            fs::write(scenario.fixture.directory("v1").join("old"), "x").unwrap();
+            let first_run = scenario
+                .fixture
+                .run_until_killed(first, &mut failpoints, |agent| agent.serve(&scenario.batches));
+            is_over = first_run.is_some();
+            let recovery = scenario.fixture.run_until_killed(second, &mut failpoints, |_| ());
+            let mut agent = scenario.fixture.start();
             assert_eq!(*agent.total(), expected, "killed at {first} and {second}");
-            agent.serve(&plot.batches);
+            agent.serve(&scenario.batches);
             assert_eq!(*agent.total(), expected, "killed at {first} and {second}");
-            let v1 = plot.rig.directory("v1");
+            let v1 = scenario.fixture.directory("v1");
             assert_eq!(fs::read_dir(v1).unwrap().count(), 0, "killed at {first} and {second}");
-            assert_eq!(plot.rig.trash(), 0, "killed at {first} and {second}");
+            assert_eq!(scenario.fixture.trash(), 0, "killed at {first} and {second}");
             if recovery.is_some() {
                 break;
             }

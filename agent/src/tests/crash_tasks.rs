@@ -7,22 +7,22 @@ use std::fs;
 use resources::cluster::message::Order;
 use resources::task::TaskState;
 
-use super::harness::{Agent, Kind, Rig, STARTED};
+use super::harness::{Agent, DiskKind, Fixture, STARTED};
 use super::live_agent::{Task, launch};
 
 const TASKS: [&str; 3] = ["t1", "t2", "t3"];
 
-fn plot() -> (Rig, Vec<Vec<Order>>) {
-    let mut rig = Rig::new(Kind::Root);
-    let reserve = rig.reserve(64);
-    let create = rig.create(&[("v1", 64)]);
+fn scenario() -> (Fixture, Vec<Vec<Order>>) {
+    let mut fixture = Fixture::new(DiskKind::Root);
+    let reserve = fixture.reserve(64);
+    let create = fixture.create(&[("v1", 64)]);
     let task = |id: &str| Task::shell(id, "true");
-    let with_volume = task("t1").with(rig.volume("v1", 64));
+    let with_volume = task("t1").with(fixture.volume("v1", 64));
     let batches = vec![
         vec![reserve, create, launch(3, &[with_volume], None, true)],
         vec![launch(4, &[task("t2")], None, true), launch(5, &[task("t3")], None, true)],
     ];
-    (rig, batches)
+    (fixture, batches)
 }
 
 fn state_of(agent: &Agent, id: &str) -> TaskState {
@@ -33,18 +33,18 @@ fn state_of(agent: &Agent, id: &str) -> TaskState {
 
 #[test]
 fn killed_anywhere_while_tasks_are_launched() {
-    let mut places = BTreeSet::new();
+    let mut failpoints = BTreeSet::new();
     for fuel in 1.. {
-        let (rig, batches) = plot();
-        drop(rig.start());
-        let end = rig.live(fuel, &mut places, |agent| agent.serve(&batches));
+        let (fixture, batches) = scenario();
+        drop(fixture.start());
+        let end = fixture.run_until_killed(fuel, &mut failpoints, |agent| agent.serve(&batches));
         let mut recoveries = 1;
-        while rig.live(recoveries, &mut places, |_| ()).is_none() {
+        while fixture.run_until_killed(recoveries, &mut failpoints, |_| ()).is_none() {
             recoveries += 1;
         }
-        let mut agent = rig.start();
+        let mut agent = fixture.start();
         agent.serve(&batches);
-        let started = fs::read_to_string(rig.work_dir().join(STARTED)).unwrap_or_default();
+        let started = fs::read_to_string(fixture.work_dir().join(STARTED)).unwrap_or_default();
         for id in TASKS {
             let starts = started.lines().filter(|line| *line == id).count();
             let state = state_of(&agent, id);
@@ -68,6 +68,6 @@ fn killed_anywhere_while_tasks_are_launched() {
         "the next action",
         "the proof is there",
     ] {
-        assert!(places.contains(place), "{places:?}");
+        assert!(failpoints.contains(place), "{failpoints:?}");
     }
 }

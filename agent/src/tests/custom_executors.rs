@@ -12,8 +12,8 @@ use resources::cluster::message::{AgentMessage, Instruction, MasterMessage};
 use resources::task::{StatusReason, TaskState};
 use serde_json::{Value, json};
 
-use super::harness::{Kind, Rig};
-use super::live_agent::{Pilot, Task, executor_name, launch, sandbox, wait_for};
+use super::harness::{DiskKind, Fixture};
+use super::live_agent::{LiveAgent, Task, executor_name, launch, sandbox, wait_for};
 use crate::http::testing;
 
 /// A short grace period, because these executors ignore the shutdown event.
@@ -36,7 +36,7 @@ fn task(id: &str) -> Task {
 }
 
 /// A client of the executor API.
-struct Api<'a>(&'a Pilot);
+struct Api<'a>(&'a LiveAgent);
 
 impl Api<'_> {
     async fn call(&self, id: &str, call: Value) -> axum::response::Response {
@@ -45,7 +45,7 @@ impl Api<'_> {
         let request = Request::post("/slave(1)/api/v1/executor");
         let request = request.header(CONTENT_TYPE, "application/json");
         let request = request.body(Body::from(body.to_string())).unwrap();
-        testing::answer(&self.0.handle, request).await
+        testing::handle_request(&self.0.handle, request).await
     }
 
     async fn status(&self, id: &str, call: Value) -> u16 {
@@ -95,12 +95,12 @@ const UUIDS: [&str; 3] =
 
 #[tokio::test]
 async fn one_executor_runs_many_tasks() {
-    let rig = Rig::new(Kind::Root);
-    let mut pilot = Pilot::start(&rig, &GRACE).await;
+    let fixture = Fixture::new(DiskKind::Root);
+    let mut agent = LiveAgent::start(&fixture, &GRACE).await;
     let first = launch(1, &[task("t1")], Some((executor("e"), true)), true);
-    pilot.say(MasterMessage::Orders(vec![first])).await;
-    wait_for_executor(&rig, "e").await;
-    let sandbox = sandbox(&rig, "e");
+    agent.send(MasterMessage::Orders(vec![first])).await;
+    wait_for_executor(&fixture, "e").await;
+    let sandbox = sandbox(&fixture, "e");
     let environment = fs::read_to_string(sandbox.join("environment")).unwrap();
     let sandbox = sandbox.display();
     for line in [
@@ -120,9 +120,9 @@ async fn one_executor_runs_many_tasks() {
         assert!(environment.contains(line), "{line} {environment}");
     }
     let heartbeat = json!({"type": "HEARTBEAT"});
-    assert_eq!(Api(&pilot).status("e", heartbeat.clone()).await, 403);
-    assert_eq!(Api(&pilot).status("other", heartbeat).await, 400);
-    let mut events = Api(&pilot).subscribe("e", &[]).await;
+    assert_eq!(Api(&agent).status("e", heartbeat.clone()).await, 403);
+    assert_eq!(Api(&agent).status("other", heartbeat).await, 400);
+    let mut events = Api(&agent).subscribe("e", &[]).await;
     let subscribed = events.next("SUBSCRIBED").await;
     assert_eq!(subscribed["executor_info"]["executor_id"], json!({"value": "e"}));
     assert_eq!(subscribed["framework_info"]["id"], json!({"value": "f"}));
@@ -131,124 +131,124 @@ async fn one_executor_runs_many_tasks() {
     assert_eq!(launched["task"]["data"], json!("b3BhcXVl"));
     assert_eq!(launched["task"]["resources"][0]["name"], json!("cpus"));
 
-    Api(&pilot).update("e", "t1", "TASK_RUNNING", UUIDS[0]).await;
+    Api(&agent).update("e", "t1", "TASK_RUNNING", UUIDS[0]).await;
     assert_eq!(events.next("ACKNOWLEDGED").await["uuid"], json!(UUIDS[0]));
-    pilot.until_state("t1", TaskState::Running).await;
+    agent.until_state("t1", TaskState::Running).await;
     // A duplicate is acknowledged again but not forwarded.
-    Api(&pilot).update("e", "t1", "TASK_RUNNING", UUIDS[0]).await;
+    Api(&agent).update("e", "t1", "TASK_RUNNING", UUIDS[0]).await;
     events.next("ACKNOWLEDGED").await;
 
     let second = launch(2, &[task("t2")], Some((executor("e"), false)), true);
-    pilot.say(MasterMessage::Orders(vec![second])).await;
+    agent.send(MasterMessage::Orders(vec![second])).await;
     assert_eq!(events.next("LAUNCH").await["task"]["task_id"], json!({"value": "t2"}));
-    pilot.kill("t2", None).await;
+    agent.kill("t2", None).await;
     assert_eq!(events.next("KILL").await["task_id"], json!({"value": "t2"}));
-    Api(&pilot).update("e", "t2", "TASK_KILLED", UUIDS[1]).await;
+    Api(&agent).update("e", "t2", "TASK_KILLED", UUIDS[1]).await;
     events.next("ACKNOWLEDGED").await;
-    pilot.until_state("t2", TaskState::Killed).await;
+    agent.until_state("t2", TaskState::Killed).await;
 
     let message = json!({"type": "MESSAGE", "message": {"data": "eA=="}});
-    assert_eq!(Api(&pilot).status("e", message).await, 202);
-    let is_word = |m: &AgentMessage| matches!(m, AgentMessage::FrameworkMessage { .. });
-    pilot.until(|pilot| pilot.messages.iter().any(is_word)).await;
+    assert_eq!(Api(&agent).status("e", message).await, 202);
+    let is_message = |m: &AgentMessage| matches!(m, AgentMessage::FrameworkMessage { .. });
+    agent.until(|agent| agent.messages.iter().any(is_message)).await;
     let data = b"y".to_vec().into();
-    pilot.instruct(Instruction::ExecutorMessage { executor: executor_name("e"), data }).await;
+    agent.instruct(Instruction::ExecutorMessage { executor: executor_name("e"), data }).await;
     assert_eq!(events.next("MESSAGE").await["data"], json!("eQ=="));
 
-    let mut state = testing::get(&pilot.handle, "/state").await;
+    let mut state = testing::get(&agent.handle, "/state").await;
     let shown = state["frameworks"][0]["executors"][0].take();
     assert_eq!(shown["id"], json!("e"));
     assert_eq!(shown["tasks"][0]["id"], json!("t1"));
     assert_eq!(shown["directory"], json!(sandbox.to_string()));
-    pilot.instruct(Instruction::ShutDownExecutor(executor_name("e"))).await;
+    agent.instruct(Instruction::ShutDownExecutor(executor_name("e"))).await;
     events.next("SHUTDOWN").await;
-    Api(&pilot).update("e", "t1", "TASK_FINISHED", UUIDS[2]).await;
-    pilot.until_state("t1", TaskState::Finished).await;
-    assert_eq!(pilot.states("t1"), [TaskState::Running, TaskState::Finished]);
-    pilot.stop().await;
+    Api(&agent).update("e", "t1", "TASK_FINISHED", UUIDS[2]).await;
+    agent.until_state("t1", TaskState::Finished).await;
+    assert_eq!(agent.states("t1"), [TaskState::Running, TaskState::Finished]);
+    agent.stop().await;
 }
 
-async fn wait_for_executor(rig: &Rig, id: &str) {
+async fn wait_for_executor(fixture: &Fixture, id: &str) {
     let runs = format!("slaves/S0/frameworks/f/executors/{id}/runs/latest/environment");
-    wait_for(&rig.work_dir().join(runs)).await;
+    wait_for(&fixture.work_dir().join(runs)).await;
 }
 
 #[tokio::test]
 async fn an_executor_comes_back_to_a_restarted_agent() {
-    let rig = Rig::new(Kind::Root);
-    let mut pilot = Pilot::start(&rig, &GRACE).await;
+    let fixture = Fixture::new(DiskKind::Root);
+    let mut agent = LiveAgent::start(&fixture, &GRACE).await;
     let executors = [launch(1, &[task("t1")], Some((executor("e1"), true)), true), {
         launch(2, &[task("t2")], Some((executor("e2"), true)), true)
     }];
-    pilot.say(MasterMessage::Orders(executors.into())).await;
-    wait_for_executor(&rig, "e1").await;
-    wait_for_executor(&rig, "e2").await;
+    agent.send(MasterMessage::Orders(executors.into())).await;
+    wait_for_executor(&fixture, "e1").await;
+    wait_for_executor(&fixture, "e2").await;
     for (id, uuid) in [("e1", UUIDS[0]), ("e2", UUIDS[1])] {
-        let mut events = Api(&pilot).subscribe(id, &[]).await;
+        let mut events = Api(&agent).subscribe(id, &[]).await;
         events.next("SUBSCRIBED").await;
         let task = events.next("LAUNCH").await["task"]["task_id"]["value"].clone();
-        Api(&pilot).update(id, task.as_str().unwrap(), "TASK_RUNNING", uuid).await;
+        Api(&agent).update(id, task.as_str().unwrap(), "TASK_RUNNING", uuid).await;
     }
-    pilot.until_state("t1", TaskState::Running).await;
-    pilot.until_state("t2", TaskState::Running).await;
-    pilot.leave().await;
+    agent.until_state("t1", TaskState::Running).await;
+    agent.until_state("t2", TaskState::Running).await;
+    agent.stop_keeping_tasks().await;
     let flags = ["--executor-reregistration-timeout", "300ms"];
     let flags = [&flags[..], &GRACE].concat();
-    let mut pilot = Pilot::start(&rig, &flags).await;
-    let mut events = Api(&pilot).subscribe("e1", &["t1"]).await;
+    let mut agent = LiveAgent::start(&fixture, &flags).await;
+    let mut events = Api(&agent).subscribe("e1", &["t1"]).await;
     events.next("SUBSCRIBED").await;
-    pilot.until_state("t2", TaskState::Failed).await;
-    let reason = pilot.statuses.last().unwrap().status.reason;
+    agent.until_state("t2", TaskState::Failed).await;
+    let reason = agent.statuses.last().unwrap().status.reason;
     assert_eq!(reason, Some(StatusReason::ExecutorReregistrationTimeout));
-    Api(&pilot).update("e1", "t1", "TASK_FINISHED", UUIDS[2]).await;
-    pilot.until_state("t1", TaskState::Finished).await;
-    pilot.instruct(Instruction::ShutDownFramework(super::live_agent::framework_id())).await;
+    Api(&agent).update("e1", "t1", "TASK_FINISHED", UUIDS[2]).await;
+    agent.until_state("t1", TaskState::Finished).await;
+    agent.instruct(Instruction::ShutDownFramework(super::live_agent::framework_id())).await;
     events.next("ACKNOWLEDGED").await;
     events.next("SHUTDOWN").await;
-    pilot.stop().await;
+    agent.stop().await;
 }
 
 #[tokio::test]
-async fn an_executor_that_never_speaks_is_ended() {
-    let rig = Rig::new(Kind::Root);
-    let mut pilot = Pilot::start(&rig, &["--executor-registration-timeout", "200ms"]).await;
+async fn an_executor_that_never_subscribes_is_killed() {
+    let fixture = Fixture::new(DiskKind::Root);
+    let mut agent = LiveAgent::start(&fixture, &["--executor-registration-timeout", "200ms"]).await;
     let order = launch(1, &[task("t1")], Some((executor("e"), true)), true);
-    pilot.say(MasterMessage::Orders(vec![order])).await;
-    pilot.until_state("t1", TaskState::Failed).await;
-    let reason = pilot.statuses.last().unwrap().status.reason;
+    agent.send(MasterMessage::Orders(vec![order])).await;
+    agent.until_state("t1", TaskState::Failed).await;
+    let reason = agent.statuses.last().unwrap().status.reason;
     assert_eq!(reason, Some(StatusReason::ExecutorRegistrationTimeout));
-    pilot.until(|pilot| pilot.exits.len() == 1).await;
+    agent.until(|agent| agent.exits.len() == 1).await;
     // A task killed before its executor subscribes never starts.
     let order = launch(2, &[task("t2")], Some((executor("late"), true)), true);
-    pilot.say(MasterMessage::Orders(vec![order])).await;
-    pilot.kill("t2", None).await;
-    pilot.until_state("t2", TaskState::Killed).await;
-    let reason = pilot.statuses.last().unwrap().status.reason;
+    agent.send(MasterMessage::Orders(vec![order])).await;
+    agent.kill("t2", None).await;
+    agent.until_state("t2", TaskState::Killed).await;
+    let reason = agent.statuses.last().unwrap().status.reason;
     assert_eq!(reason, Some(StatusReason::TaskKilledDuringLaunch));
-    pilot.until(|pilot| pilot.exits.len() == 2).await;
-    pilot.stop().await;
+    agent.until(|agent| agent.exits.len() == 2).await;
+    agent.stop().await;
 }
 
 #[tokio::test]
 async fn the_volume_of_a_task_is_placed_before_its_executor_gets_it() {
-    let mut rig = Rig::new(Kind::Root);
-    let mut pilot = Pilot::start(&rig, &GRACE).await;
-    let first = task("t1").with(rig.volume("v1", 64));
-    let mut orders = vec![rig.reserve(128), rig.create(&[("v1", 64), ("v2", 64)])];
+    let mut fixture = Fixture::new(DiskKind::Root);
+    let mut agent = LiveAgent::start(&fixture, &GRACE).await;
+    let first = task("t1").with(fixture.volume("v1", 64));
+    let mut orders = vec![fixture.reserve(128), fixture.create(&[("v1", 64), ("v2", 64)])];
     orders.push(launch(3, &[first], Some((executor("e"), true)), true));
-    pilot.say(MasterMessage::Orders(orders)).await;
-    wait_for_executor(&rig, "e").await;
-    let mut events = Api(&pilot).subscribe("e", &[]).await;
+    agent.send(MasterMessage::Orders(orders)).await;
+    wait_for_executor(&fixture, "e").await;
+    let mut events = Api(&agent).subscribe("e", &[]).await;
     events.next("SUBSCRIBED").await;
     events.next("LAUNCH").await;
-    let link = sandbox(&rig, "e").join("data");
-    assert_eq!(fs::read_link(&link).unwrap(), rig.directory("v1"));
+    let link = sandbox(&fixture, "e").join("data");
+    assert_eq!(fs::read_link(&link).unwrap(), fixture.directory("v1"));
 
-    let second = task("t2").with(rig.volume("v2", 64));
+    let second = task("t2").with(fixture.volume("v2", 64));
     let order = launch(4, &[second], Some((executor("e"), false)), true);
-    pilot.say(MasterMessage::Orders(vec![order])).await;
-    assert_eq!(pilot.end_of("t2").await, TaskState::Failed);
-    assert!(pilot.message_of("t2").contains("'data' exists"), "{}", pilot.message_of("t2"));
-    assert_eq!(fs::read_link(&link).unwrap(), rig.directory("v1"));
-    pilot.stop().await;
+    agent.send(MasterMessage::Orders(vec![order])).await;
+    assert_eq!(agent.end_of("t2").await, TaskState::Failed);
+    assert!(agent.message_of("t2").contains("'data' exists"), "{}", agent.message_of("t2"));
+    assert_eq!(fs::read_link(&link).unwrap(), fixture.directory("v1"));
+    agent.stop().await;
 }

@@ -12,16 +12,16 @@ use rand::{Rng as _, SeedableRng as _};
 use resources::cluster::message::{AgentMessage, Order};
 use resources::types::id::{AgentId, Seq};
 
-use super::harness::{Agent, Kind, Mounted, Rig, config, image};
+use super::harness::{Agent, DiskKind, Fixture, Mounted, config, snapshot_tree};
 
 /// An agent `S0` with 200 MB reserved, and the volume `v1` with a file in it.
-pub(crate) fn with_volume(kind: Kind) -> Rig {
-    let mut rig = Rig::new(kind);
-    let mb = if matches!(rig.kind, Kind::Mount(_)) { 64 } else { 200 };
-    let batch = vec![rig.reserve(mb), rig.create(&[("v1", 64)])];
-    rig.start().serve(&[batch]);
-    fs::write(rig.directory("v1").join("precious"), "x").unwrap();
-    rig
+pub(crate) fn with_volume(kind: DiskKind) -> Fixture {
+    let mut fixture = Fixture::new(kind);
+    let mb = if matches!(fixture.kind, DiskKind::Mount(_)) { 64 } else { 200 };
+    let batch = vec![fixture.reserve(mb), fixture.create(&[("v1", 64)])];
+    fixture.start().serve(&[batch]);
+    fs::write(fixture.directory("v1").join("precious"), "x").unwrap();
+    fixture
 }
 
 type Damage = fn(&Path);
@@ -54,34 +54,34 @@ fn a01_damaged_files_are_named_and_nothing_is_removed() {
             rustix::fs::mknodat(rustix::fs::CWD, path, kind, mode, 0).unwrap();
         }),
     ];
-    let rig = with_volume(Kind::Root);
-    let good = fs::read(rig.checkpoint()).unwrap();
+    let fixture = with_volume(DiskKind::Root);
+    let good = fs::read(fixture.checkpoint()).unwrap();
     for (name, damage) in damages {
-        damage(&rig.checkpoint());
+        damage(&fixture.checkpoint());
         let is_pipe = name == "a pipe";
-        let before = if is_pipe { Vec::new() } else { image(rig.work_dir()) };
-        let text = rig.refusal(&[]);
+        let before = if is_pipe { Vec::new() } else { snapshot_tree(fixture.work_dir()) };
+        let text = fixture.start_error(&[]);
         assert!(text.contains("agent.redb"), "{name}: {text}");
         if !is_pipe {
-            assert_eq!(image(rig.work_dir()), before, "{name}");
+            assert_eq!(snapshot_tree(fixture.work_dir()), before, "{name}");
         }
-        assert!(rig.directory("v1").join("precious").exists(), "{name}");
-        let path = rig.checkpoint();
+        assert!(fixture.directory("v1").join("precious").exists(), "{name}");
+        let path = fixture.checkpoint();
         if path.is_dir() {
             fs::remove_dir(&path).unwrap()
         } else {
             let _gone = fs::remove_file(&path);
         }
         fs::write(&path, &good).unwrap();
-        assert_eq!(rig.start().total().volumes().count(), 1, "{name}: repaired");
+        assert_eq!(fixture.start().total().volumes().count(), 1, "{name}: repaired");
     }
     // The id file can be recreated from the checkpoint.
-    let name = rig.work_dir().join("meta/checkpoint_id");
+    let name = fixture.work_dir().join("meta/checkpoint_id");
     fs::write(&name, "garbled").unwrap();
-    let text = rig.refusal(&[]);
+    let text = fixture.start_error(&[]);
     assert!(text.contains("meta/checkpoint_id"), "{text}");
     fs::remove_file(&name).unwrap();
-    assert_eq!(rig.start().total().volumes().count(), 1, "made again");
+    assert_eq!(fixture.start().total().volumes().count(), 1, "made again");
     assert!(name.exists());
 }
 
@@ -91,12 +91,12 @@ fn a01_damaged_files_are_named_and_nothing_is_removed() {
 fn a03_operations_and_resources_are_one_record() {
     for seed in 0..6 {
         let mut rng = StdRng::seed_from_u64(seed);
-        let mut rig = Rig::new(Kind::Root);
-        let mut model = rig.start().total().clone();
-        let mut orders: Vec<Order> = vec![rig.reserve(500)];
+        let mut fixture = Fixture::new(DiskKind::Root);
+        let mut model = fixture.start().total().clone();
+        let mut orders: Vec<Order> = vec![fixture.reserve(500)];
         model.apply(&orders[0].operation).unwrap();
         let mut sizes: [Option<i64>; 4] = [None; 4];
-        let mut places = BTreeSet::new();
+        let mut failpoints = BTreeSet::new();
         for _ in 0..12 {
             for _ in 0..rng.random_range(1..5) {
                 let at = rng.random_range(0..sizes.len());
@@ -104,93 +104,93 @@ fn a03_operations_and_resources_are_one_record() {
                 let order = match (sizes[at], rng.random_range(0..4)) {
                     (None, _) => {
                         sizes[at] = Some(20);
-                        rig.create(&[(&id, 20)])
+                        fixture.create(&[(&id, 20)])
                     }
                     (Some(mb), 0) => {
                         sizes[at] = None;
-                        rig.destroy(&[(&id, mb)])
+                        fixture.destroy(&[(&id, mb)])
                     }
                     (Some(mb), 1) if mb > 5 => {
                         sizes[at] = Some(mb - 5);
-                        rig.shrink(&id, mb, 5)
+                        fixture.shrink(&id, mb, 5)
                     }
                     (Some(mb), 2) if mb < 60 => {
                         sizes[at] = Some(mb + 7);
-                        rig.grow(&id, mb, 7)
+                        fixture.grow(&id, mb, 7)
                     }
-                    (Some(_), _) => rig.reserve(1),
+                    (Some(_), _) => fixture.reserve(1),
                 };
                 model.apply(&order.operation).unwrap();
                 orders.push(order);
             }
             let batch = [orders.clone()];
             let fuel = rng.random_range(1..40);
-            rig.live(fuel, &mut places, |agent| agent.serve(&batch));
-            rig.live(rng.random_range(1..10), &mut places, |_| ());
+            fixture.run_until_killed(fuel, &mut failpoints, |agent| agent.serve(&batch));
+            fixture.run_until_killed(rng.random_range(1..10), &mut failpoints, |_| ());
         }
-        let mut agent = rig.start();
+        let mut agent = fixture.start();
         agent.serve(&[orders.clone()]);
         assert_eq!(*agent.total(), model, "seed {seed}");
         assert_eq!(agent.applied(), orders.last().unwrap().seq, "seed {seed}");
         assert_eq!(agent.failures(), Vec::<String>::new(), "seed {seed}");
         for (at, size) in sizes.iter().enumerate() {
-            let is_there = rig.directory(&format!("v{at}")).is_dir();
+            let is_there = fixture.directory(&format!("v{at}")).is_dir();
             assert_eq!(is_there, size.is_some(), "seed {seed}");
         }
     }
 }
 
 #[test]
-fn a04_orders_of_the_time_away_are_carried_out() {
-    let mut rig = with_volume(Kind::Root);
+fn a04_orders_issued_while_offline_are_executed() {
+    let mut fixture = with_volume(DiskKind::Root);
     let away = vec![
-        rig.destroy(&[("v1", 64)]),
-        rig.reserve(100),
-        rig.create(&[("v2", 128)]),
-        rig.unreserve(100),
+        fixture.destroy(&[("v1", 64)]),
+        fixture.reserve(100),
+        fixture.create(&[("v2", 128)]),
+        fixture.unreserve(100),
     ];
     // The agent restarts several times before it receives them.
     for _ in 0..3 {
-        let mut agent = rig.start();
+        let mut agent = fixture.start();
         agent.register();
         assert_eq!(agent.registration().applied_seq, Seq(2));
     }
-    let mut agent = rig.start();
+    let mut agent = fixture.start();
     agent.serve(&[away]);
     assert_eq!(agent.applied(), Seq(6));
     assert_eq!(agent.failures(), Vec::<String>::new());
-    assert!(!rig.directory("v1").exists() && rig.directory("v2").is_dir());
+    assert!(!fixture.directory("v1").exists() && fixture.directory("v2").is_dir());
     let Some(AgentMessage::Report { upto, exceptions }) = agent.sent.last() else { panic!() };
     assert!(*upto == Seq(6) && exceptions.is_empty());
 }
 
 #[test]
 fn a05_reboot_keeps_id_and_volumes() {
-    let rig = with_volume(Kind::Root);
-    let before = rig.start().total().clone();
-    let mut agent = Agent::try_start(&rig.config(&["--boot-id", "b2"])).unwrap();
+    let fixture = with_volume(DiskKind::Root);
+    let before = fixture.start().total().clone();
+    let mut agent = Agent::try_start(&fixture.config(&["--boot-id", "b2"])).unwrap();
     assert_eq!(agent.recovered.core.agent_id().map(AgentId::as_str), Some("S0"));
     assert_eq!(*agent.total(), before);
     agent.register();
     assert_eq!(agent.registration().unavailable, []);
-    assert!(rig.directory("v1").join("precious").exists());
+    assert!(fixture.directory("v1").join("precious").exists());
 }
 
 #[test]
 fn a08_changed_flags_are_taken_or_explained() {
-    let mut rig = Rig::new(Kind::Root);
-    rig.flags = ["--resources", "cpus:4;mem:64;disk:1000"].map(String::from).into();
-    let batch = vec![rig.reserve(200), rig.create(&[("v1", 64)])];
-    rig.start().serve(&[batch]);
+    let mut fixture = Fixture::new(DiskKind::Root);
+    fixture.flags = ["--resources", "cpus:4;mem:64;disk:1000"].map(String::from).into();
+    let batch = vec![fixture.reserve(200), fixture.create(&[("v1", 64)])];
+    fixture.start().serve(&[batch]);
     let start = |resources: &str| {
         let flags = ["--reconfiguration-policy", "additive", "--resources", resources];
-        Agent::try_start(&config(rig.work_dir(), &flags))
+        Agent::try_start(&config(fixture.work_dir(), &flags))
     };
-    let before = image(rig.work_dir());
+    let before = snapshot_tree(fixture.work_dir());
     for less in ["cpus:4;mem:64;disk:900", "cpus:4;mem:63;disk:1000", "cpus:4;mem:64;disk:20"] {
         let text = super::harness::one_line(&start(less).unwrap_err());
         assert!(text.contains("resources was 'cpus:4; disk:1000; mem:64; "), "{text}");
-        assert_eq!(image(rig.work_dir()), before, "{text}");
+        assert_eq!(snapshot_tree(fixture.work_dir()), before, "{text}");
     }
     for more in
         ["cpus:8;mem:64;disk:1000", "cpus:8;mem:64;disk:2000", "cpus:8;mem:64;disk:2000;x:1"]

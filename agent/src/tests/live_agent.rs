@@ -17,20 +17,20 @@ use resources::task::{ExecutorInfo, ExecutorName, Launch, StatusUpdate, TaskInfo
 use resources::types::id::{
     AgentId, ClusterId, ExecutorId, FrameworkId, Incarnation, OperationId, Seq, TaskId, Term,
 };
-use resources::types::raw_message::Opaque;
+use resources::types::raw_message::RawMessage;
 use resources::types::role::Role;
 
 use super::harness;
-use super::harness::Rig;
+use super::harness::Fixture;
 use crate::driver::{Driver, Handle, State, Stream, StreamId};
 use crate::startup::progress::Progress;
 use crate::startup::recovery::recover;
 
 /// The timeout of every wait.
-const PATIENCE: Duration = Duration::from_secs(20);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A running agent and the messages it has sent.
-pub(crate) struct Pilot {
+pub(crate) struct LiveAgent {
     driver: Driver,
     pub(crate) handle: Handle,
     outbox: mpsc::Receiver<AgentMessage>,
@@ -40,11 +40,11 @@ pub(crate) struct Pilot {
     pub(crate) messages: Vec<AgentMessage>,
 }
 
-impl Pilot {
+impl LiveAgent {
     /// Starts the agent, and registers it.
-    pub(crate) async fn start(rig: &Rig, flags: &[&str]) -> Self {
+    pub(crate) async fn start(fixture: &Fixture, flags: &[&str]) -> Self {
         let driver = Driver::start(
-            recover(&rig.config(flags), &Progress::default()).unwrap(),
+            recover(&fixture.config(flags), &Progress::default()).unwrap(),
             harness::program(),
         )
         .unwrap();
@@ -55,20 +55,20 @@ impl Pilot {
         let (signals, _) = mpsc::unbounded_channel();
         handle.opened(Stream { id: stream, outbox: outbox_tx, signals }).await;
         let (statuses, exits, messages) = (Vec::new(), Vec::new(), Vec::new());
-        let mut pilot = Self { driver, handle, outbox, stream, statuses, exits, messages };
+        let mut agent = Self { driver, handle, outbox, stream, statuses, exits, messages };
         let is_register = |message: &AgentMessage| matches!(message, AgentMessage::Register(_));
-        pilot.until(|pilot| pilot.messages.iter().any(is_register)).await;
+        agent.until(|agent| agent.messages.iter().any(is_register)).await;
         let welcome = MasterMessage::Welcome {
             agent_id: AgentId::parse("S0").unwrap(),
             ping_interval: Duration::from_secs(15),
             pings_missed_max: 5,
         };
-        pilot.say(welcome).await;
-        pilot
+        agent.send(welcome).await;
+        agent
     }
 
     /// Stops the agent and leaves its tasks running.
-    pub(crate) async fn leave(self) {
+    pub(crate) async fn stop_keeping_tasks(self) {
         self.driver.stop().await;
     }
 
@@ -79,19 +79,19 @@ impl Pilot {
         // Unresponsive executors are killed after their grace period. The result of `wait_for`
         // holds a lock that the driver needs, so it must be dropped at once.
         let retired = state.wait_for(|state| *state == State::Retired);
-        let is_retired = tokio::time::timeout(PATIENCE, retired).await.is_ok();
+        let is_retired = tokio::time::timeout(WAIT_TIMEOUT, retired).await.is_ok();
         assert!(is_retired, "an executor is left");
         self.driver.stop().await;
     }
 
-    pub(crate) async fn say(&self, message: MasterMessage) {
+    pub(crate) async fn send(&self, message: MasterMessage) {
         let cluster_id = ClusterId::parse("c").unwrap();
         let fence = Fence { cluster_id, incarnation: Incarnation(0), term: Term(1) };
         self.handle.received(self.stream, fence, message).await;
     }
 
     pub(crate) async fn instruct(&self, instruction: Instruction) {
-        self.say(MasterMessage::Instruct(instruction)).await;
+        self.send(MasterMessage::Instruct(instruction)).await;
     }
 
     pub(crate) async fn kill(&self, task: &str, grace: Option<Duration>) {
@@ -101,7 +101,7 @@ impl Pilot {
 
     /// Receives messages and acknowledges statuses until the condition holds.
     pub(crate) async fn until(&mut self, holds: impl Fn(&Self) -> bool) {
-        let deadline = tokio::time::Instant::now() + PATIENCE;
+        let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
         while !holds(self) {
             let message = tokio::time::timeout_at(deadline, self.outbox.recv()).await;
             let message =
@@ -126,7 +126,7 @@ impl Pilot {
 
     /// Waits until nothing is left to be acknowledged.
     pub(crate) async fn until_no_task(&self) {
-        let deadline = tokio::time::Instant::now() + PATIENCE;
+        let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
         while !self.handle.view().await.unwrap().tasks.is_empty() {
             assert!(tokio::time::Instant::now() < deadline, "a task is left");
             tokio::task::yield_now().await;
@@ -135,24 +135,24 @@ impl Pilot {
 
     /// The states of a task in their order.
     pub(crate) fn states(&self, task: &str) -> Vec<TaskState> {
-        let its = self.statuses.iter().filter(|update| update.status.task_id.as_str() == task);
-        its.map(|update| update.status.state).collect()
+        let matching = self.statuses.iter().filter(|update| update.status.task_id.as_str() == task);
+        matching.map(|update| update.status.state).collect()
     }
 
     pub(crate) async fn until_state(&mut self, task: &str, state: TaskState) {
-        self.until(|pilot| pilot.states(task).contains(&state)).await;
+        self.until(|agent| agent.states(task).contains(&state)).await;
     }
 
     /// Waits for the end of a task.
     pub(crate) async fn end_of(&mut self, task: &str) -> TaskState {
-        self.until(|pilot| pilot.states(task).iter().any(|state| state.is_terminal())).await;
+        self.until(|agent| agent.states(task).iter().any(|state| state.is_terminal())).await;
         *self.states(task).last().unwrap()
     }
 
     /// Returns the message of a task's last status.
     pub(crate) fn message_of(&self, task: &str) -> String {
-        let its = self.statuses.iter().rev();
-        let last = its.into_iter().find(|update| update.status.task_id.as_str() == task);
+        let matching = self.statuses.iter().rev();
+        let last = matching.into_iter().find(|update| update.status.task_id.as_str() == task);
         last.unwrap().status.message.clone().unwrap_or_default()
     }
 }
@@ -166,13 +166,14 @@ pub(crate) fn executor_name(id: &str) -> ExecutorName {
 }
 
 /// The sandbox of the newest run of an executor.
-pub(crate) fn sandbox(rig: &Rig, executor: &str) -> PathBuf {
-    let runs = rig.work_dir().join("slaves/S0/frameworks/f/executors").join(executor).join("runs");
+pub(crate) fn sandbox(fixture: &Fixture, executor: &str) -> PathBuf {
+    let runs =
+        fixture.work_dir().join("slaves/S0/frameworks/f/executors").join(executor).join("runs");
     std::fs::read_link(runs.join("latest")).unwrap()
 }
 
 pub(crate) async fn wait_for(path: &Path) {
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
     while !path.exists() {
         assert!(tokio::time::Instant::now() < deadline, "{} is missing", path.display());
         tokio::task::yield_now().await;
@@ -214,7 +215,7 @@ impl Task {
         change(&mut self.info);
         self
     }
-    pub(crate) fn by(self, user: &str) -> Self {
+    pub(crate) fn run_as(self, user: &str) -> Self {
         self.change(|info| info.command.as_mut().unwrap().user = Some(user.to_owned()))
     }
     fn info(&self) -> TaskInfo {
@@ -222,7 +223,7 @@ impl Task {
             task_id: TaskId::parse(self.info.task_id.value.as_str()).unwrap(),
             name: self.info.name.clone(),
             resources: self.resources.clone(),
-            wire: Opaque::from(self.info.encode_to_vec()),
+            wire: RawMessage::from(self.info.encode_to_vec()),
         }
     }
 }
@@ -249,13 +250,13 @@ pub(crate) fn launch(
         .is_some_and(|(info, _)| info.r#type() == v1::executor_info::Type::Default);
     let launch = Launch {
         framework_id: framework_id(),
-        framework: Opaque::from(framework.encode_to_vec()),
+        framework: RawMessage::from(framework.encode_to_vec()),
         role: Role::parse("ads").unwrap(),
         is_executor_new: executor.as_ref().is_some_and(|(_, is_new)| *is_new),
         executor: executor.map(|(info, _)| ExecutorInfo {
             executor_id: ExecutorId::parse(info.executor_id.value.as_str()).unwrap(),
             resources: cpus(),
-            wire: Opaque::from(info.encode_to_vec()),
+            wire: RawMessage::from(info.encode_to_vec()),
         }),
         tasks: tasks.iter().map(Task::info).collect(),
         is_group,

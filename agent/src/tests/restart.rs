@@ -2,35 +2,36 @@
 
 use resources::types::id::{AgentId, Seq};
 
-use super::harness::{Agent, Kind, Rig, config, image, one_line};
+use super::harness::{Agent, DiskKind, Fixture, config, one_line, snapshot_tree};
 
 const RESOURCES: &str = "cpus:4;mem:64;disk:1000";
 
 struct Restarts {
-    rig: Rig,
+    fixture: Fixture,
 }
 
 impl Restarts {
     /// An agent `S0` with 100 MB reserved, and a volume of 64 of them.
     fn new() -> Self {
-        let mut rig = Rig::new(Kind::Root);
-        rig.flags = ["--resources", RESOURCES, "--attributes", "rack:a"].map(String::from).into();
-        let batch = vec![rig.reserve(100), rig.create(&[("v1", 64)])];
-        rig.start().serve(&[batch]);
-        Self { rig }
+        let mut fixture = Fixture::new(DiskKind::Root);
+        fixture.flags =
+            ["--resources", RESOURCES, "--attributes", "rack:a"].map(String::from).into();
+        let batch = vec![fixture.reserve(100), fixture.create(&[("v1", 64)])];
+        fixture.start().serve(&[batch]);
+        Self { fixture }
     }
 
     fn try_start(&self, flags: &[&str]) -> Result<Agent, String> {
-        let config = config(self.rig.work_dir(), flags);
+        let config = config(self.fixture.work_dir(), flags);
         Agent::try_start(&config).map_err(|error| one_line(&error))
     }
     fn start(&self, flags: &[&str]) -> Agent {
         self.try_start(flags).unwrap()
     }
     fn refusal(&self, flags: &[&str]) -> String {
-        let before = image(self.rig.work_dir());
+        let before = snapshot_tree(self.fixture.work_dir());
         let text = self.try_start(flags).unwrap_err();
-        assert_eq!(image(self.rig.work_dir()), before, "{text}");
+        assert_eq!(snapshot_tree(self.fixture.work_dir()), before, "{text}");
         assert!(text.contains("agent.redb"), "the file is named: {text}");
         text
     }
@@ -82,7 +83,7 @@ fn growth_keeps_the_id() {
     ];
     let agent = restarts.start(&more);
     assert_eq!(id_of(&agent), Some("S0"));
-    assert!(agent.total().contains_one(&restarts.rig.volume("v1", 64)));
+    assert!(agent.total().contains_one(&restarts.fixture.volume("v1", 64)));
     let milli = |name: &str| agent.total().scalar(name).unwrap().milli();
     assert_eq!((milli("cpus"), milli("disk"), milli("gpus")), (8_000, 2_000_000, 1_000));
     drop(agent);
@@ -92,7 +93,7 @@ fn growth_keeps_the_id() {
 }
 
 #[test]
-fn incompatible_after_a_reboot_is_a_new_agent_with_everything() {
+fn incompatible_flags_after_a_reboot_drop_the_id_and_keep_volumes() {
     let restarts = Restarts::new();
     let changed = ["--resources", RESOURCES, "--attributes", "rack:b", "--boot-id", "b2"];
     let mut agent = restarts.start(&changed);
@@ -102,8 +103,8 @@ fn incompatible_after_a_reboot_is_a_new_agent_with_everything() {
     assert_eq!(registration.agent_id, None);
     assert_eq!(registration.applied_seq, Seq(2));
     let checkpoint_id = registration.checkpoint_id.clone();
-    assert!(agent.total().contains_one(&restarts.rig.volume("v1", 64)));
-    assert!(restarts.rig.directory("v1").is_dir());
+    assert!(agent.total().contains_one(&restarts.fixture.volume("v1", 64)));
+    assert!(restarts.fixture.directory("v1").is_dir());
     drop(agent);
     // The old id is dropped permanently, even though that start never reached a master.
     let agent = restarts.start(&changed);
@@ -112,7 +113,7 @@ fn incompatible_after_a_reboot_is_a_new_agent_with_everything() {
 }
 
 #[test]
-fn what_is_reserved_must_fit_whatever_else() {
+fn reservations_must_fit_under_any_policy() {
     let restarts = Restarts::new();
     for flags in [
         &["--resources", "cpus:4;mem:64;disk:99", "--boot-id", "b2"][..],

@@ -7,8 +7,8 @@ use std::time::Duration;
 use resources::cluster::message::MasterMessage;
 use resources::task::TaskState;
 
-use super::harness::{Kind, Rig};
-use super::live_agent::{Pilot, Task, default_executor, launch, sandbox, wait_for};
+use super::harness::{DiskKind, Fixture};
+use super::live_agent::{LiveAgent, Task, default_executor, launch, sandbox, wait_for};
 use crate::exec::runner::process;
 
 const UNTIL_GO: &str = "until test -e go; do sleep 0.01; done";
@@ -38,106 +38,108 @@ fn assert_gone(pid: u32) {
 
 #[tokio::test]
 async fn a_process_whose_name_is_not_utf8_ends_with_its_task() {
-    let rig = Rig::new(Kind::Root);
-    let mut pilot = Pilot::start(&rig, &[]).await;
+    let fixture = Fixture::new(DiskKind::Root);
+    let mut agent = LiveAgent::start(&fixture, &[]).await;
     let line = daemon("", r#"printf "a) \377" > /proc/$$/comm"#) + "; " + UNTIL_GO;
-    pilot.say(MasterMessage::Orders(vec![launch(1, &[Task::shell("t", &line)], None, true)])).await;
-    pilot.until_state("t", TaskState::Running).await;
-    let pid = pid_in(&sandbox(&rig, "t").join("daemon")).await;
+    agent
+        .send(MasterMessage::Orders(vec![launch(1, &[Task::shell("t", &line)], None, true)]))
+        .await;
+    agent.until_state("t", TaskState::Running).await;
+    let pid = pid_in(&sandbox(&fixture, "t").join("daemon")).await;
     assert_eq!(fs::read(format!("/proc/{pid}/comm")).unwrap(), b"a) \xff\n");
-    fs::write(sandbox(&rig, "t").join("go"), "").unwrap();
-    assert_eq!(pilot.end_of("t").await, TaskState::Finished);
+    fs::write(sandbox(&fixture, "t").join("go"), "").unwrap();
+    assert_eq!(agent.end_of("t").await, TaskState::Finished);
     assert_gone(pid);
-    pilot.stop().await;
+    agent.stop().await;
 }
 
 #[tokio::test]
 async fn a_daemon_ends_with_its_own_task_of_a_group() {
-    let rig = Rig::new(Kind::Root);
-    let mut pilot = Pilot::start(&rig, &[]).await;
+    let fixture = Fixture::new(DiskKind::Root);
+    let mut agent = LiveAgent::start(&fixture, &[]).await;
     let line = daemon("env -i PATH=$PATH", "true") + "; " + UNTIL_GO;
     let group = ["t1", "t2"].map(|id| Task::shell(id, &line));
     let order = launch(1, &group, Some((default_executor("e"), true)), true);
-    pilot.say(MasterMessage::Orders(vec![order])).await;
-    pilot.until_state("t2", TaskState::Running).await;
-    let tasks = sandbox(&rig, "e").join("tasks");
+    agent.send(MasterMessage::Orders(vec![order])).await;
+    agent.until_state("t2", TaskState::Running).await;
+    let tasks = sandbox(&fixture, "e").join("tasks");
     let (first, second) =
         (pid_in(&tasks.join("t1/daemon")).await, pid_in(&tasks.join("t2/daemon")).await);
     fs::write(tasks.join("t1/go"), "").unwrap();
-    assert_eq!(pilot.end_of("t1").await, TaskState::Finished);
+    assert_eq!(agent.end_of("t1").await, TaskState::Finished);
     assert_gone(first);
     assert!(process::is_alive(second));
-    pilot.kill("t2", None).await;
-    assert_eq!(pilot.end_of("t2").await, TaskState::Killed);
+    agent.kill("t2", None).await;
+    assert_eq!(agent.end_of("t2").await, TaskState::Killed);
     assert_gone(second);
-    pilot.stop().await;
+    agent.stop().await;
 }
 
 #[tokio::test]
 async fn a_daemon_ends_when_the_supervisor_is_killed() {
     for is_agent_up in [true, false] {
-        let rig = Rig::new(Kind::Root);
-        let mut pilot = Pilot::start(&rig, &[]).await;
+        let fixture = Fixture::new(DiskKind::Root);
+        let mut agent = LiveAgent::start(&fixture, &[]).await;
         let line = format!("echo $PPID > supervisor; {}; {UNTIL_GO}", daemon("", "true"));
         let order = launch(1, &[Task::shell("t", &line)], None, true);
-        pilot.say(MasterMessage::Orders(vec![order])).await;
-        pilot.until_state("t", TaskState::Running).await;
-        let pid = pid_in(&sandbox(&rig, "t").join("daemon")).await;
-        let supervisor = pid_in(&sandbox(&rig, "t").join("supervisor")).await;
+        agent.send(MasterMessage::Orders(vec![order])).await;
+        agent.until_state("t", TaskState::Running).await;
+        let pid = pid_in(&sandbox(&fixture, "t").join("daemon")).await;
+        let supervisor = pid_in(&sandbox(&fixture, "t").join("supervisor")).await;
         if is_agent_up {
             process::kill(supervisor);
         } else {
-            pilot.leave().await;
+            agent.stop_keeping_tasks().await;
             process::kill_until_gone(|| vec![supervisor]);
-            pilot = Pilot::start(&rig, &[]).await;
+            agent = LiveAgent::start(&fixture, &[]).await;
         }
-        assert_eq!(pilot.end_of("t").await, TaskState::Failed);
+        assert_eq!(agent.end_of("t").await, TaskState::Failed);
         assert_gone(pid);
-        pilot.stop().await;
+        agent.stop().await;
     }
 }
 
 /// A stopping agent must not treat its recovered supervisors as lost.
 #[tokio::test]
 async fn a_task_outlives_several_agents() {
-    let rig = Rig::new(Kind::Root);
-    let mut pilot = Pilot::start(&rig, &[]).await;
+    let fixture = Fixture::new(DiskKind::Root);
+    let mut agent = LiveAgent::start(&fixture, &[]).await;
     let order = launch(1, &[Task::shell("t", UNTIL_GO)], None, true);
-    pilot.say(MasterMessage::Orders(vec![order])).await;
-    pilot.until_state("t", TaskState::Running).await;
+    agent.send(MasterMessage::Orders(vec![order])).await;
+    agent.until_state("t", TaskState::Running).await;
     for _ in 0..3 {
-        pilot.leave().await;
-        pilot = Pilot::start(&rig, &[]).await;
+        agent.stop_keeping_tasks().await;
+        agent = LiveAgent::start(&fixture, &[]).await;
     }
-    fs::write(sandbox(&rig, "t").join("go"), "").unwrap();
-    assert_eq!(pilot.end_of("t").await, TaskState::Finished);
-    pilot.stop().await;
+    fs::write(sandbox(&fixture, "t").join("go"), "").unwrap();
+    assert_eq!(agent.end_of("t").await, TaskState::Finished);
+    agent.stop().await;
 }
 
 #[tokio::test]
 async fn a_task_id_that_comes_again_gets_a_new_directory_and_can_be_killed() {
-    let rig = Rig::new(Kind::Root);
-    let mut pilot = Pilot::start(&rig, &[]).await;
+    let fixture = Fixture::new(DiskKind::Root);
+    let mut agent = LiveAgent::start(&fixture, &[]).await;
     let group = |seq, id, line| {
         let executor = Some((default_executor("e"), seq == 1));
         MasterMessage::Orders(vec![launch(seq, &[Task::shell(id, line)], executor, true)])
     };
-    pilot.say(group(1, "other", UNTIL_GO)).await;
-    pilot.say(group(2, "t", "touch go")).await;
-    assert_eq!(pilot.end_of("t").await, TaskState::Finished);
-    pilot.statuses.clear();
-    pilot.say(group(3, "t", UNTIL_GO)).await;
-    pilot.until_state("t", TaskState::Running).await;
-    assert!(sandbox(&rig, "e").join("ended-task-1/go").exists());
-    pilot.kill("t", Some(Duration::ZERO)).await;
-    assert_eq!(pilot.end_of("t").await, TaskState::Killed);
-    pilot.stop().await;
+    agent.send(group(1, "other", UNTIL_GO)).await;
+    agent.send(group(2, "t", "touch go")).await;
+    assert_eq!(agent.end_of("t").await, TaskState::Finished);
+    agent.statuses.clear();
+    agent.send(group(3, "t", UNTIL_GO)).await;
+    agent.until_state("t", TaskState::Running).await;
+    assert!(sandbox(&fixture, "e").join("ended-task-1/go").exists());
+    agent.kill("t", Some(Duration::ZERO)).await;
+    assert_eq!(agent.end_of("t").await, TaskState::Killed);
+    agent.stop().await;
 }
 
 #[tokio::test]
 async fn a_group_that_is_refused_leaves_the_others_running() {
-    let rig = Rig::new(Kind::Root);
-    let mut pilot = Pilot::start(&rig, &[]).await;
+    let fixture = Fixture::new(DiskKind::Root);
+    let mut agent = LiveAgent::start(&fixture, &[]).await;
     let limited = Task::shell("t2", "true").change(|info| {
         info.limits.insert("mem".to_owned(), proto::mesos::v1::value::Scalar { value: 64.0 });
     });
@@ -145,11 +147,11 @@ async fn a_group_that_is_refused_leaves_the_others_running() {
         launch(1, &[Task::shell("t1", UNTIL_GO)], Some((default_executor("e"), true)), true),
         launch(2, &[limited], Some((default_executor("e"), false)), true),
     ];
-    pilot.say(MasterMessage::Orders(orders)).await;
-    assert_eq!(pilot.end_of("t2").await, TaskState::Failed);
-    assert!(pilot.message_of("t2").contains("'limits' is not"), "{}", pilot.message_of("t2"));
-    pilot.until_state("t1", TaskState::Running).await;
-    fs::write(sandbox(&rig, "e").join("tasks/t1/go"), "").unwrap();
-    assert_eq!(pilot.end_of("t1").await, TaskState::Finished);
-    pilot.stop().await;
+    agent.send(MasterMessage::Orders(orders)).await;
+    assert_eq!(agent.end_of("t2").await, TaskState::Failed);
+    assert!(agent.message_of("t2").contains("'limits' is not"), "{}", agent.message_of("t2"));
+    agent.until_state("t1", TaskState::Running).await;
+    fs::write(sandbox(&fixture, "e").join("tasks/t1/go"), "").unwrap();
+    assert_eq!(agent.end_of("t1").await, TaskState::Finished);
+    agent.stop().await;
 }

@@ -11,8 +11,8 @@ use resources::operation::Operation;
 use resources::resource::{Resource, VolumeMode};
 use resources::task::TaskState;
 
-use super::harness::{Kind, Rig};
-use super::live_agent::{Pilot, Task, default_executor, launch, sandbox, wait_for};
+use super::harness::{DiskKind, Fixture};
+use super::live_agent::{LiveAgent, Task, default_executor, launch, sandbox, wait_for};
 
 fn is_root() -> bool {
     let is_root = rustix::process::geteuid().is_root();
@@ -33,10 +33,10 @@ fn access(path: &Path) -> (u32, u32) {
 }
 
 /// Launches a command task under the number `seq`, and waits for its end.
-async fn run(pilot: &mut Pilot, seq: u64, task: Task) -> (TaskState, String) {
+async fn run(agent: &mut LiveAgent, seq: u64, task: Task) -> (TaskState, String) {
     let id = task.info.task_id.value.clone();
-    pilot.say(MasterMessage::Orders(vec![launch(seq, &[task], None, true)])).await;
-    (pilot.end_of(&id).await, pilot.message_of(&id))
+    agent.send(MasterMessage::Orders(vec![launch(seq, &[task], None, true)])).await;
+    (agent.end_of(&id).await, agent.message_of(&id))
 }
 
 #[track_caller]
@@ -55,22 +55,24 @@ fn fetching(task: Task, file: &Path) -> Task {
 }
 
 /// Builds a tar archive of the files that a shell command creates.
-fn archive(rig: &Rig, name: &str, make: &str) -> PathBuf {
+fn archive(fixture: &Fixture, name: &str, make: &str) -> PathBuf {
     let line = format!("mkdir {name} && cd {name} && {make} && tar -cf ../{name}.tar .");
     let mut shell = Command::new("sh");
-    assert!(shell.args(["-c", &line]).current_dir(rig.work_dir()).status().unwrap().success());
-    rig.work_dir().join(format!("{name}.tar"))
+    assert!(shell.args(["-c", &line]).current_dir(fixture.work_dir()).status().unwrap().success());
+    fixture.work_dir().join(format!("{name}.tar"))
 }
 
 /// Starts an agent and creates the volume `v1` with orders 1 and 2.
-async fn with_volume(rig: &mut Rig, shared: bool) -> (Pilot, Resource) {
-    let pilot = Pilot::start(rig, &[]).await;
-    let mut volume = rig.volume("v1", 64);
+async fn with_volume(fixture: &mut Fixture, shared: bool) -> (LiveAgent, Resource) {
+    let agent = LiveAgent::start(fixture, &[]).await;
+    let mut volume = fixture.volume("v1", 64);
     volume.shared = shared;
-    let orders =
-        vec![rig.reserve(64), rig.order(Operation::Create { volumes: vec![volume.clone()] })];
-    pilot.say(MasterMessage::Orders(orders)).await;
-    (pilot, volume)
+    let orders = vec![
+        fixture.reserve(64),
+        fixture.order(Operation::Create { volumes: vec![volume.clone()] }),
+    ];
+    agent.send(MasterMessage::Orders(orders)).await;
+    (agent, volume)
 }
 
 #[tokio::test]
@@ -78,31 +80,32 @@ async fn a_task_of_an_unknown_or_empty_user_never_runs() {
     if !is_root() {
         return;
     }
-    let rig = Rig::new(Kind::Root);
-    let mut pilot = Pilot::start(&rig, &[]).await;
+    let fixture = Fixture::new(DiskKind::Root);
+    let mut agent = LiveAgent::start(&fixture, &[]).await;
     let cases =
         [("no-such-user", "\"no-such-user\" is unknown"), ("0", "is unknown"), ("", "empty")];
     for (seq, (user, text)) in (1..).zip(cases) {
-        let task = Task::shell(&format!("t{seq}"), "true").by(user);
-        assert_failed(run(&mut pilot, seq, task).await, text);
+        let task = Task::shell(&format!("t{seq}"), "true").run_as(user);
+        assert_failed(run(&mut agent, seq, task).await, text);
     }
-    pilot.stop().await;
+    agent.stop().await;
 }
 
 #[tokio::test]
 async fn a_task_inherits_only_the_listed_variables() {
-    let rig = Rig::new(Kind::Root);
-    let mut pilot = Pilot::start(&rig, &["--executor-environment-variables", r#"{"A":"b"}"#]).await;
+    let fixture = Fixture::new(DiskKind::Root);
+    let mut agent =
+        LiveAgent::start(&fixture, &["--executor-environment-variables", r#"{"A":"b"}"#]).await;
     let task = Task::shell("t", "env").change(|info| {
         info.command.as_mut().unwrap().shell = Some(false);
     });
-    assert_finished(run(&mut pilot, 1, task).await);
+    assert_finished(run(&mut agent, 1, task).await);
     let listed = ["MESOS_", "LC_", "LANG=", "LANGUAGE=", "TZ=", "PATH="];
-    let all = fs::read_to_string(sandbox(&rig, "t").join("stdout")).unwrap();
+    let all = fs::read_to_string(sandbox(&fixture, "t").join("stdout")).unwrap();
     let others = all.lines().filter(|line| !listed.iter().any(|start| line.starts_with(start)));
     let names: Vec<&str> = others.map(|line| line.split('=').next().unwrap()).collect();
     assert_eq!(names, ["A"]);
-    pilot.stop().await;
+    agent.stop().await;
 }
 
 #[tokio::test]
@@ -110,64 +113,64 @@ async fn files_are_fetched_with_the_rights_of_the_task() {
     if !is_root() {
         return;
     }
-    let rig = Rig::new(Kind::Root);
-    let mut pilot = Pilot::start(&rig, &[]).await;
-    let secret = rig.work_dir().join("secret");
+    let fixture = Fixture::new(DiskKind::Root);
+    let mut agent = LiveAgent::start(&fixture, &[]).await;
+    let secret = fixture.work_dir().join("secret");
     fs::write(&secret, "of root").unwrap();
     fs::set_permissions(&secret, Permissions::from_mode(0o600)).unwrap();
-    let task = fetching(Task::shell("t1", "true").by("nobody"), &secret);
-    assert_failed(run(&mut pilot, 1, task).await, "Permission denied");
-    assert!(!sandbox(&rig, "t1").join("secret").exists());
+    let task = fetching(Task::shell("t1", "true").run_as("nobody"), &secret);
+    assert_failed(run(&mut agent, 1, task).await, "Permission denied");
+    assert!(!sandbox(&fixture, "t1").join("secret").exists());
 
-    let packed = archive(&rig, "a", "echo x > file && echo y | gzip > ../plain.gz");
-    let task = fetching(Task::shell("t2", "grep x file && grep y plain").by("nobody"), &packed);
-    assert_finished(run(&mut pilot, 2, fetching(task, &rig.work_dir().join("plain.gz"))).await);
-    assert_eq!(access(&sandbox(&rig, "t2").join("file")).0, uid("nobody"));
-    assert_eq!(access(&sandbox(&rig, "t2")), (uid("nobody"), 0o700));
-    pilot.stop().await;
+    let packed = archive(&fixture, "a", "echo x > file && echo y | gzip > ../plain.gz");
+    let task = fetching(Task::shell("t2", "grep x file && grep y plain").run_as("nobody"), &packed);
+    assert_finished(run(&mut agent, 2, fetching(task, &fixture.work_dir().join("plain.gz"))).await);
+    assert_eq!(access(&sandbox(&fixture, "t2").join("file")).0, uid("nobody"));
+    assert_eq!(access(&sandbox(&fixture, "t2")), (uid("nobody"), 0o700));
+    agent.stop().await;
 }
 
 #[tokio::test]
 async fn an_archive_cannot_redirect_the_logs() {
-    let rig = Rig::new(Kind::Root);
-    let mut pilot = Pilot::start(&rig, &[]).await;
-    let victim = rig.work_dir().join("victim");
+    let fixture = Fixture::new(DiskKind::Root);
+    let mut agent = LiveAgent::start(&fixture, &[]).await;
+    let victim = fixture.work_dir().join("victim");
     fs::write(&victim, "").unwrap();
     let link = format!("ln -s {}", victim.display());
     let cases = [(link.as_str(), "stdout"), (&link, "stderr"), ("mkfifo", "stdout")];
     for (seq, (make, log)) in (1..).zip(cases) {
         let id = format!("t{seq}");
-        let packed = archive(&rig, &id, &format!("{make} {log}"));
+        let packed = archive(&fixture, &id, &format!("{make} {log}"));
         let task = fetching(Task::shell(&id, "echo out; echo err >&2"), &packed);
-        assert_failed(run(&mut pilot, seq, task).await, &format!("/{log}: "));
+        assert_failed(run(&mut agent, seq, task).await, &format!("/{log}: "));
         assert_eq!(fs::read(&victim).unwrap(), b"");
     }
-    pilot.stop().await;
+    agent.stop().await;
 }
 
 #[tokio::test]
 async fn an_archive_cannot_replace_a_volume() {
-    let mut rig = Rig::new(Kind::Root);
-    let (mut pilot, volume) = with_volume(&mut rig, false).await;
-    let packed = archive(&rig, "a", "mkdir data && echo x > data/packed");
+    let mut fixture = Fixture::new(DiskKind::Root);
+    let (mut agent, volume) = with_volume(&mut fixture, false).await;
+    let packed = archive(&fixture, "a", "mkdir data && echo x > data/packed");
     let task = fetching(Task::shell("t", "echo x > data/file").with(volume), &packed);
-    assert_failed(run(&mut pilot, 3, task).await, "container path 'data' exists");
-    assert_eq!(fs::read_dir(rig.directory("v1")).unwrap().count(), 0);
-    pilot.stop().await;
+    assert_failed(run(&mut agent, 3, task).await, "container path 'data' exists");
+    assert_eq!(fs::read_dir(fixture.directory("v1")).unwrap().count(), 0);
+    agent.stop().await;
 }
 
 #[tokio::test]
 async fn the_volume_of_a_default_executor_is_placed() {
-    let mut rig = Rig::new(Kind::Root);
-    let (mut pilot, volume) = with_volume(&mut rig, false).await;
+    let mut fixture = Fixture::new(DiskKind::Root);
+    let (mut agent, volume) = with_volume(&mut fixture, false).await;
     let group = [Task::shell("t", "echo x > ../../data/file")];
     let mut order = launch(3, &group, Some((default_executor("e"), true)), true);
     let Operation::Launch(launch) = &mut order.operation else { unreachable!() };
     launch.executor.as_mut().unwrap().resources.push(volume);
-    pilot.say(MasterMessage::Orders(vec![order])).await;
-    assert_eq!(pilot.end_of("t").await, TaskState::Finished);
-    assert_eq!(fs::read_to_string(rig.directory("v1").join("file")).unwrap(), "x\n");
-    pilot.stop().await;
+    agent.send(MasterMessage::Orders(vec![order])).await;
+    assert_eq!(agent.end_of("t").await, TaskState::Finished);
+    assert_eq!(fs::read_to_string(fixture.directory("v1").join("file")).unwrap(), "x\n");
+    agent.stop().await;
 }
 
 #[tokio::test]
@@ -175,28 +178,28 @@ async fn sandboxes_and_volumes_are_closed_to_other_users() {
     if !is_root() {
         return;
     }
-    let mut rig = Rig::new(Kind::Root);
-    let (mut pilot, volume) = with_volume(&mut rig, false).await;
-    let task = Task::shell("t1", "echo x > $MESOS_SANDBOX/data/file").by("nobody");
-    assert_finished(run(&mut pilot, 3, task.with(volume.clone())).await);
-    for path in [sandbox(&rig, "t1"), rig.directory("v1")] {
+    let mut fixture = Fixture::new(DiskKind::Root);
+    let (mut agent, volume) = with_volume(&mut fixture, false).await;
+    let task = Task::shell("t1", "echo x > $MESOS_SANDBOX/data/file").run_as("nobody");
+    assert_finished(run(&mut agent, 3, task.with(volume.clone())).await);
+    for path in [sandbox(&fixture, "t1"), fixture.directory("v1")] {
         assert_eq!(access(&path), (uid("nobody"), 0o700), "{}", path.display());
     }
-    assert_eq!(access(&rig.work_dir().join("meta/runs")), (0, 0o700));
-    let next = Task::shell("t2", "cat data/file && touch data/more").by("daemon").with(volume);
-    assert_finished(run(&mut pilot, 4, next).await);
-    assert_eq!(access(&rig.directory("v1")), (uid("daemon"), 0o700));
+    assert_eq!(access(&fixture.work_dir().join("meta/runs")), (0, 0o700));
+    let next = Task::shell("t2", "cat data/file && touch data/more").run_as("daemon").with(volume);
+    assert_finished(run(&mut agent, 4, next).await);
+    assert_eq!(access(&fixture.directory("v1")), (uid("daemon"), 0o700));
 
     let group = [
-        Task::shell("g1", "touch $MESOS_SANDBOX/own").by("nobody"),
-        Task::shell("g2", "touch own && ! ls ../g1 && ! touch ../g3").by("daemon"),
+        Task::shell("g1", "touch $MESOS_SANDBOX/own").run_as("nobody"),
+        Task::shell("g2", "touch own && ! ls ../g1 && ! touch ../g3").run_as("daemon"),
     ];
     let order = launch(5, &group, Some((default_executor("e"), true)), true);
-    pilot.say(MasterMessage::Orders(vec![order])).await;
+    agent.send(MasterMessage::Orders(vec![order])).await;
     for task in ["g1", "g2"] {
-        assert_eq!(pilot.end_of(task).await, TaskState::Finished, "{task}");
+        assert_eq!(agent.end_of(task).await, TaskState::Finished, "{task}");
     }
-    pilot.stop().await;
+    agent.stop().await;
 }
 
 #[tokio::test]
@@ -204,19 +207,19 @@ async fn a_shared_volume_is_open_to_its_tasks_only() {
     if !is_root() {
         return;
     }
-    let mut rig = Rig::new(Kind::Root);
-    let (mut pilot, volume) = with_volume(&mut rig, true).await;
+    let mut fixture = Fixture::new(DiskKind::Root);
+    let (mut agent, volume) = with_volume(&mut fixture, true).await;
     let line = "echo x > data/first; until test -e data/go; do sleep 0.01; done";
-    let first = Task::shell("t1", line).by("nobody").with(volume.clone());
-    pilot.say(MasterMessage::Orders(vec![launch(3, &[first], None, true)])).await;
-    wait_for(&rig.directory("v1").join("first")).await;
-    let stranger = Task::shell("t2", &format!("! ls {}", rig.directory("v1").display()));
-    assert_finished(run(&mut pilot, 4, stranger.by("daemon")).await);
-    let second = Task::shell("t3", "cat data/first && touch data/go").by("daemon").with(volume);
-    assert_finished(run(&mut pilot, 5, second).await);
-    assert_eq!(pilot.end_of("t1").await, TaskState::Finished);
-    assert_eq!(access(&rig.directory("v1")), (uid("nobody"), 0o2770));
-    pilot.stop().await;
+    let first = Task::shell("t1", line).run_as("nobody").with(volume.clone());
+    agent.send(MasterMessage::Orders(vec![launch(3, &[first], None, true)])).await;
+    wait_for(&fixture.directory("v1").join("first")).await;
+    let stranger = Task::shell("t2", &format!("! ls {}", fixture.directory("v1").display()));
+    assert_finished(run(&mut agent, 4, stranger.run_as("daemon")).await);
+    let second = Task::shell("t3", "cat data/first && touch data/go").run_as("daemon").with(volume);
+    assert_finished(run(&mut agent, 5, second).await);
+    assert_eq!(agent.end_of("t1").await, TaskState::Finished);
+    assert_eq!(access(&fixture.directory("v1")), (uid("nobody"), 0o2770));
+    agent.stop().await;
 }
 
 #[tokio::test]
@@ -224,17 +227,19 @@ async fn a_volume_that_was_read_only_goes_to_the_next_task_of_the_executor() {
     if !is_root() {
         return;
     }
-    let mut rig = Rig::new(Kind::Root);
-    let (mut pilot, volume) = with_volume(&mut rig, false).await;
+    let mut fixture = Fixture::new(DiskKind::Root);
+    let (mut agent, volume) = with_volume(&mut fixture, false).await;
     let read_only = super::supervised::mounted(&volume, VolumeMode::Ro);
     let group = |seq, task| {
         let executor = Some((default_executor("e"), seq == 3));
         MasterMessage::Orders(vec![launch(seq, &[task], executor, true)])
     };
-    pilot.say(group(3, Task::shell("other", "sleep 1000"))).await;
-    pilot.say(group(4, Task::shell("t1", "! touch data/x").by("nobody").with(read_only))).await;
-    assert_eq!(pilot.end_of("t1").await, TaskState::Finished);
-    pilot.say(group(5, Task::shell("t2", "touch data/x").by("daemon").with(volume))).await;
-    assert_eq!(pilot.end_of("t2").await, TaskState::Finished);
-    pilot.stop().await;
+    agent.send(group(3, Task::shell("other", "sleep 1000"))).await;
+    agent
+        .send(group(4, Task::shell("t1", "! touch data/x").run_as("nobody").with(read_only)))
+        .await;
+    assert_eq!(agent.end_of("t1").await, TaskState::Finished);
+    agent.send(group(5, Task::shell("t2", "touch data/x").run_as("daemon").with(volume))).await;
+    assert_eq!(agent.end_of("t2").await, TaskState::Finished);
+    agent.stop().await;
 }

@@ -17,7 +17,7 @@ pub struct Account {
 
 /// An operation on an account. As in Mesos, changes to a volume state its current size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Move {
+pub enum AccountOp {
     /// RESERVE of this amount.
     Reserve(i64),
     /// UNRESERVE of this amount.
@@ -58,7 +58,7 @@ pub enum Move {
 
 /// The result of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Told {
+pub enum WriteResult {
     /// Accepted.
     Done,
     /// Rejected because of the account's state.
@@ -71,47 +71,47 @@ pub enum Told {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Call {
     /// An atomic write.
-    Asked {
+    Write {
         /// The operations, in order.
-        moves: Vec<Move>,
+        ops: Vec<AccountOp>,
         /// The result.
-        told: Told,
+        result: WriteResult,
     },
     /// A read.
-    Seen(Account),
+    Read(Account),
 }
 
 impl Account {
     /// Applies one operation, or returns `None` if it is invalid.
     #[must_use]
-    pub fn moved(&self, by: Move) -> Option<Self> {
+    pub fn apply(&self, by: AccountOp) -> Option<Self> {
         let mut account = self.clone();
         let size = |volume: u8| self.volumes.get(&volume).copied();
         match by {
-            Move::Reserve(milli) => account.plain += milli,
-            Move::Unreserve(milli) => account.plain -= milli,
-            Move::Create { volume, milli } => {
+            AccountOp::Reserve(milli) => account.plain += milli,
+            AccountOp::Unreserve(milli) => account.plain -= milli,
+            AccountOp::Create { volume, milli } => {
                 if size(volume).is_some() {
                     return None;
                 }
                 account.plain -= milli;
                 account.volumes.insert(volume, milli);
             }
-            Move::Destroy { volume, milli } => {
+            AccountOp::Destroy { volume, milli } => {
                 if size(volume) != Some(milli) {
                     return None;
                 }
                 account.plain += milli;
                 account.volumes.remove(&volume);
             }
-            Move::Grow { volume, milli, by } => {
+            AccountOp::Grow { volume, milli, by } => {
                 if size(volume) != Some(milli) {
                     return None;
                 }
                 account.plain -= by;
                 account.volumes.insert(volume, milli + by);
             }
-            Move::Shrink { volume, milli, by } => {
+            AccountOp::Shrink { volume, milli, by } => {
                 if size(volume) != Some(milli) || by >= milli {
                     return None;
                 }
@@ -124,8 +124,8 @@ impl Account {
 
     /// Applies several operations, or returns `None` if any is invalid.
     #[must_use]
-    pub fn moved_by(&self, moves: &[Move]) -> Option<Self> {
-        moves.iter().try_fold(self.clone(), |account, by| account.moved(*by))
+    pub fn apply_all(&self, moves: &[AccountOp]) -> Option<Self> {
+        moves.iter().try_fold(self.clone(), |account, by| account.apply(*by))
     }
 }
 
@@ -134,17 +134,19 @@ impl Object for Account {
 
     fn after(&self, call: &Call) -> Option<Self> {
         match call {
-            Call::Asked { moves, told: Told::Done | Told::Unknown } => self.moved_by(moves),
-            Call::Asked { moves, told: Told::Refused } => match self.moved_by(moves) {
+            Call::Write { ops, result: WriteResult::Done | WriteResult::Unknown } => {
+                self.apply_all(ops)
+            }
+            Call::Write { ops, result: WriteResult::Refused } => match self.apply_all(ops) {
                 Some(_) => None,
                 None => Some(self.clone()),
             },
-            Call::Seen(found) => (found == self).then(|| self.clone()),
+            Call::Read(found) => (found == self).then(|| self.clone()),
         }
     }
 
-    fn is_look(call: &Call) -> bool {
-        matches!(call, Call::Seen(_) | Call::Asked { told: Told::Refused, .. })
+    fn is_read_only(call: &Call) -> bool {
+        matches!(call, Call::Read(_) | Call::Write { result: WriteResult::Refused, .. })
     }
 }
 
@@ -156,7 +158,7 @@ mod tests {
     use rand::{Rng as _, SeedableRng as _};
 
     use super::*;
-    use crate::check::linearizability::{Entry, Verdict, explain};
+    use crate::check::linearizability::{Entry, Verdict, linearize};
 
     fn account(plain: i64, volumes: &[(u8, i64)]) -> Account {
         Account { plain, volumes: volumes.iter().copied().collect() }
@@ -166,37 +168,38 @@ mod tests {
     fn moves() {
         let held = account(5, &[(1, 3)]);
         for (by, expected) in [
-            (Move::Reserve(2), Some(account(7, &[(1, 3)]))),
-            (Move::Unreserve(5), Some(account(0, &[(1, 3)]))),
-            (Move::Unreserve(6), None),
-            (Move::Create { volume: 2, milli: 5 }, Some(account(0, &[(1, 3), (2, 5)]))),
-            (Move::Create { volume: 2, milli: 6 }, None),
-            (Move::Create { volume: 1, milli: 1 }, None),
-            (Move::Destroy { volume: 1, milli: 3 }, Some(account(8, &[]))),
-            (Move::Destroy { volume: 1, milli: 2 }, None),
-            (Move::Grow { volume: 1, milli: 3, by: 5 }, Some(account(0, &[(1, 8)]))),
-            (Move::Grow { volume: 1, milli: 3, by: 6 }, None),
-            (Move::Shrink { volume: 1, milli: 3, by: 2 }, Some(account(7, &[(1, 1)]))),
-            (Move::Shrink { volume: 1, milli: 3, by: 3 }, None),
+            (AccountOp::Reserve(2), Some(account(7, &[(1, 3)]))),
+            (AccountOp::Unreserve(5), Some(account(0, &[(1, 3)]))),
+            (AccountOp::Unreserve(6), None),
+            (AccountOp::Create { volume: 2, milli: 5 }, Some(account(0, &[(1, 3), (2, 5)]))),
+            (AccountOp::Create { volume: 2, milli: 6 }, None),
+            (AccountOp::Create { volume: 1, milli: 1 }, None),
+            (AccountOp::Destroy { volume: 1, milli: 3 }, Some(account(8, &[]))),
+            (AccountOp::Destroy { volume: 1, milli: 2 }, None),
+            (AccountOp::Grow { volume: 1, milli: 3, by: 5 }, Some(account(0, &[(1, 8)]))),
+            (AccountOp::Grow { volume: 1, milli: 3, by: 6 }, None),
+            (AccountOp::Shrink { volume: 1, milli: 3, by: 2 }, Some(account(7, &[(1, 1)]))),
+            (AccountOp::Shrink { volume: 1, milli: 3, by: 3 }, None),
         ] {
-            assert_eq!(held.moved(by), expected, "{by:?}");
+            assert_eq!(held.apply(by), expected, "{by:?}");
         }
     }
 
     /// Simulates a storm: calls overlap, and each fault loses four responses.
     #[test]
-    fn forty_calls_of_unknown_end_are_explained() {
+    fn forty_unknown_outcomes_are_linearized() {
         let mut rng = StdRng::seed_from_u64(1);
         let mut held = Account::default();
         let entry = |at: u64| {
             let (is_lost, milli) = (at % 200 < 4, rng.random_range(1..=16));
-            let by = if rng.random() { Move::Reserve(milli) } else { Move::Unreserve(milli) };
-            let asked = |told| Call::Asked { moves: vec![by], told };
-            let call = match held.moved(by) {
-                _ if is_lost => asked(Told::Unknown),
-                _ if rng.random() => Call::Seen(held.clone()),
-                Some(_) => asked(Told::Done),
-                None => asked(Told::Refused),
+            let by =
+                if rng.random() { AccountOp::Reserve(milli) } else { AccountOp::Unreserve(milli) };
+            let asked = |result| Call::Write { ops: vec![by], result };
+            let call = match held.apply(by) {
+                _ if is_lost => asked(WriteResult::Unknown),
+                _ if rng.random() => Call::Read(held.clone()),
+                Some(_) => asked(WriteResult::Done),
+                None => asked(WriteResult::Refused),
             };
             if let Some(after) = held.after(&call).filter(|_| !is_lost || rng.random()) {
                 held = after;
@@ -206,17 +209,17 @@ mod tests {
             Entry { call, begun, ended: (!is_lost).then_some(ended) }
         };
         let entries: Vec<_> = (100..2_100).map(entry).collect();
-        assert_eq!(explain(&Account::default(), &entries), Verdict::Explained);
+        assert_eq!(linearize(&Account::default(), &entries), Verdict::Linearizable);
     }
 
     #[test]
-    fn answers_fit_what_is_held() {
+    fn results_must_match_the_state() {
         let held = account(5, &[]);
-        let asked = |milli, told| Call::Asked { moves: vec![Move::Unreserve(milli)], told };
-        assert_eq!(held.after(&asked(5, Told::Done)), Some(account(0, &[])));
-        assert_eq!(held.after(&asked(6, Told::Done)), None, "more than there was");
-        assert_eq!(held.after(&asked(6, Told::Refused)), Some(held.clone()));
-        assert_eq!(held.after(&asked(5, Told::Refused)), None, "rejected without a reason");
-        assert_eq!(held.after(&Call::Seen(account(4, &[]))), None);
+        let asked = |milli, result| Call::Write { ops: vec![AccountOp::Unreserve(milli)], result };
+        assert_eq!(held.after(&asked(5, WriteResult::Done)), Some(account(0, &[])));
+        assert_eq!(held.after(&asked(6, WriteResult::Done)), None, "more than there was");
+        assert_eq!(held.after(&asked(6, WriteResult::Refused)), Some(held.clone()));
+        assert_eq!(held.after(&asked(5, WriteResult::Refused)), None, "rejected without a reason");
+        assert_eq!(held.after(&Call::Read(account(4, &[]))), None);
     }
 }

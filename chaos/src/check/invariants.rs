@@ -9,21 +9,21 @@ use crate::client::observe::{Group, Groups};
 /// removed ones do not, those with unknown outcome exist once or not at all, and nothing else
 /// exists. Only the agents in `groups` are checked.
 #[must_use]
-pub fn check(history: &History, place: &str, groups: &[(usize, &Groups)]) -> Vec<String> {
+pub fn check(history: &History, location: &str, groups: &[(usize, &Groups)]) -> Vec<String> {
     let mut violations = Vec::new();
     for (agent, groups) in groups {
         for ((_, object), expectation) in history.iter().filter(|(subject, _)| subject.0 == *agent)
         {
-            if let Err(found) = judge(object, expectation, groups) {
-                violations.push(format!("{place}: {object:?} must be {expectation:?}: {found}"));
+            if let Err(found) = check_object(object, expectation, groups) {
+                violations.push(format!("{location}: {object:?} must be {expectation:?}: {found}"));
             }
         }
-        violations.extend(strangers(history, place, *agent, groups));
+        violations.extend(unexpected_objects(history, location, *agent, groups));
     }
     violations
 }
 
-fn judge(object: &Object, expectation: Expectation, groups: &Groups) -> Result<(), String> {
+fn check_object(object: &Object, expectation: Expectation, groups: &Groups) -> Result<(), String> {
     let empty = Group::default();
     let group = match object {
         Object::Mark { label } | Object::Pool { label } => groups.get(label),
@@ -60,7 +60,12 @@ fn is_empty(group: &Group) -> bool {
 }
 
 /// Reports objects of this run that were never requested on this agent.
-fn strangers(history: &History, place: &str, agent: usize, groups: &Groups) -> Vec<String> {
+fn unexpected_objects(
+    history: &History,
+    location: &str,
+    agent: usize,
+    groups: &Groups,
+) -> Vec<String> {
     let mut labels = BTreeSet::new();
     let mut volumes = BTreeSet::new();
     for ((_, object), _) in history.iter().filter(|(subject, _)| subject.0 == agent) {
@@ -73,12 +78,12 @@ fn strangers(history: &History, place: &str, agent: usize, groups: &Groups) -> V
             }
         }
     }
-    let strange_labels = groups.keys().filter(|label| !labels.contains(label.as_str()));
+    let unexpected_labels = groups.keys().filter(|label| !labels.contains(label.as_str()));
     let held = groups.values().flat_map(|group| &group.volumes);
-    let strange_volumes = held.map(|(id, _)| id).filter(|id| !volumes.contains(id.as_str()));
-    strange_labels
-        .chain(strange_volumes)
-        .map(|name| format!("{place}: holds {name}, which was never requested"))
+    let unexpected_volumes = held.map(|(id, _)| id).filter(|id| !volumes.contains(id.as_str()));
+    unexpected_labels
+        .chain(unexpected_volumes)
+        .map(|name| format!("{location}: holds {name}, which was never requested"))
         .collect()
 }
 
@@ -89,7 +94,7 @@ pub fn settle(history: &History, groups: &[Groups]) -> Vec<(Subject, Expectation
     for (subject, expectation) in history.iter() {
         let Some(held) = groups.get(subject.0) else { continue };
         if expectation == Expectation::Either {
-            let now = match judge(&subject.1, Expectation::Present, held) {
+            let now = match check_object(&subject.1, Expectation::Present, held) {
                 Ok(()) => Expectation::Present,
                 Err(_) => Expectation::Absent,
             };

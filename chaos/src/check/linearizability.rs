@@ -10,7 +10,7 @@ use std::hash::Hash;
 use std::time::Duration;
 
 /// Maximum number of search states per object.
-const TRIED_MAX: usize = 400_000;
+const STATES_MAX: usize = 400_000;
 
 /// The sequential model of an object.
 pub trait Object: Clone + Eq + Hash + Debug {
@@ -22,7 +22,7 @@ pub trait Object: Clone + Eq + Hash + Debug {
     fn after(&self, call: &Self::Call) -> Option<Self>;
 
     /// Returns whether a call never changes the state, like a read or a rejected write.
-    fn is_look(call: &Self::Call) -> bool;
+    fn is_read_only(call: &Self::Call) -> bool;
 }
 
 /// One call, with times relative to a common origin.
@@ -40,36 +40,36 @@ pub struct Entry<C> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
     /// The history is linearizable.
-    Explained,
+    Linearizable,
     /// The history is not linearizable; describes the longest valid prefix.
-    Impossible(String),
+    NotLinearizable(String),
     /// The search limit was reached.
     Undecided,
 }
 
 /// The set of completed calls that are already linearized.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-struct Placed {
+struct Linearized {
     /// All calls with a lower index are in the set.
     first: usize,
     /// Members above `first`, sorted.
     beyond: Vec<usize>,
 }
 
-impl Placed {
+impl Linearized {
     fn has(&self, answered: usize) -> bool {
         answered < self.first || self.beyond.contains(&answered)
     }
 
     fn with(&self, answered: usize) -> Self {
-        let mut placed = self.clone();
-        placed.beyond.push(answered);
-        placed.beyond.sort_unstable();
-        while placed.beyond.first() == Some(&placed.first) {
-            placed.beyond.remove(0);
-            placed.first += 1;
+        let mut linearized = self.clone();
+        linearized.beyond.push(answered);
+        linearized.beyond.sort_unstable();
+        while linearized.beyond.first() == Some(&linearized.first) {
+            linearized.beyond.remove(0);
+            linearized.first += 1;
         }
-        placed
+        linearized
     }
 
     fn count(&self) -> usize {
@@ -79,12 +79,12 @@ impl Placed {
 
 /// A search state: a linearized prefix of the history.
 #[derive(Clone)]
-struct Attempt<O> {
-    placed: Placed,
+struct SearchState<O> {
+    linearized: Linearized,
     /// Calls with unknown outcome that are assumed to have taken effect.
     open: Vec<usize>,
     /// The cost of those assumptions, in units of completed calls.
-    doubt: usize,
+    penalty: usize,
     object: O,
 }
 
@@ -107,90 +107,104 @@ impl<'a, C> History<'a, C> {
     }
 
     /// Returns the states that extend `attempt` by one call.
-    fn further<O: Object<Call = C>>(&self, attempt: &Attempt<O>) -> Vec<Attempt<O>> {
-        let Attempt { placed, open, doubt, object } = attempt;
-        let (next, latest) = next(&self.answered, placed);
-        let with = |place: &usize| {
-            let object = object.after(&self.answered[*place].0.call)?;
-            Some(Attempt { placed: placed.with(*place), open: open.clone(), doubt: *doubt, object })
+    fn successors<O: Object<Call = C>>(&self, attempt: &SearchState<O>) -> Vec<SearchState<O>> {
+        let SearchState { linearized, open, penalty, object } = attempt;
+        let (next, latest) = next(&self.answered, linearized);
+        let with = |index: &usize| {
+            let object = object.after(&self.answered[*index].0.call)?;
+            Some(SearchState {
+                linearized: linearized.with(*index),
+                open: open.clone(),
+                penalty: *penalty,
+                object,
+            })
         };
         // A read that is valid now cannot block other calls, so take it greedily.
-        let mut looks = next.iter().filter(|place| O::is_look(&self.answered[**place].0.call));
-        if let Some(further) = looks.find_map(with) {
-            return vec![further];
+        let mut reads = next.iter().filter(|index| O::is_read_only(&self.answered[**index].0.call));
+        if let Some(successors) = reads.find_map(with) {
+            return vec![successors];
         }
-        let mut further: Vec<_> = next.iter().rev().filter_map(with).collect();
-        for (place, (entry, before)) in self.open.iter().enumerate() {
+        let mut successors: Vec<_> = next.iter().rev().filter_map(with).collect();
+        for (index, (entry, before)) in self.open.iter().enumerate() {
             if entry.begun <= latest
-                && !open.contains(&place)
+                && !open.contains(&index)
                 && let Some(object) = object.after(&entry.call)
             {
                 // Such a call usually takes effect soon or never, so late guesses cost more.
-                let age = placed.count().saturating_sub(*before);
-                let (open, doubt) = ([open, &[place][..]].concat(), doubt + 1 + age);
-                further.push(Attempt { placed: placed.clone(), open, doubt, object });
+                let age = linearized.count().saturating_sub(*before);
+                let (open, penalty) = ([open, &[index][..]].concat(), penalty + 1 + age);
+                successors.push(SearchState {
+                    linearized: linearized.clone(),
+                    open,
+                    penalty,
+                    object,
+                });
             }
         }
-        further
+        successors
     }
 }
 
 /// Checks whether `entries` are linearizable, starting from the state `initial`.
-pub fn explain<O: Object>(initial: &O, entries: &[Entry<O::Call>]) -> Verdict {
+pub fn linearize<O: Object>(initial: &O, entries: &[Entry<O::Call>]) -> Verdict {
     let history = History::of(entries);
-    let mut best =
-        Attempt { placed: Placed::default(), open: Vec::new(), doubt: 0, object: initial.clone() };
+    let mut best = SearchState {
+        linearized: Linearized::default(),
+        open: Vec::new(),
+        penalty: 0,
+        object: initial.clone(),
+    };
     // Best-first search by remaining calls plus penalty; ties go to the newest state.
     let mut waiting = BTreeMap::from([((0, Reverse(0)), best.clone())]);
-    let mut tried: HashMap<(Placed, O), Vec<Vec<usize>>> = HashMap::new();
+    let mut tried: HashMap<(Linearized, O), Vec<Vec<usize>>> = HashMap::new();
     let mut made = 0;
     while let Some((_, attempt)) = waiting.pop_first() {
-        if attempt.placed.count() == history.answered.len() {
-            return Verdict::Explained;
+        if attempt.linearized.count() == history.answered.len() {
+            return Verdict::Linearizable;
         }
         // Prune if this state was reached with a subset of these open calls, which dominates it.
-        let others = tried.entry((attempt.placed.clone(), attempt.object.clone())).or_default();
-        if others.iter().any(|other| other.iter().all(|place| attempt.open.contains(place))) {
+        let others = tried.entry((attempt.linearized.clone(), attempt.object.clone())).or_default();
+        if others.iter().any(|other| other.iter().all(|index| attempt.open.contains(index))) {
             continue;
         }
         others.push(attempt.open.clone());
-        for further in history.further(&attempt) {
+        for successors in history.successors(&attempt) {
             made += 1;
-            let left = history.answered.len() - further.placed.count();
-            waiting.insert((left + further.doubt, Reverse(made)), further);
+            let left = history.answered.len() - successors.linearized.count();
+            waiting.insert((left + successors.penalty, Reverse(made)), successors);
         }
-        if made > TRIED_MAX {
+        if made > STATES_MAX {
             return Verdict::Undecided;
         }
-        if attempt.placed.count() > best.placed.count() {
+        if attempt.linearized.count() > best.linearized.count() {
             best = attempt;
         }
     }
-    let (Attempt { placed, object, .. }, History { answered, .. }) = (best, history);
-    let (next, _) = next(&answered, &placed);
-    let next: Vec<&O::Call> = next.into_iter().map(|place| &answered[place].0.call).collect();
-    Verdict::Impossible(format!(
+    let (SearchState { linearized, object, .. }, History { answered, .. }) = (best, history);
+    let (next, _) = next(&answered, &linearized);
+    let next: Vec<&O::Call> = next.into_iter().map(|index| &answered[index].0.call).collect();
+    Verdict::NotLinearizable(format!(
         "after {} of {} calls it is {object:?}, and none of these fits: {next:?}",
-        placed.count(),
+        linearized.count(),
         answered.len()
     ))
 }
 
 /// Returns the completed calls that may be linearized next, which are those that started before any
 /// remaining call ended, and that earliest end time.
-fn next<C>(answered: &[(&Entry<C>, Duration)], placed: &Placed) -> (Vec<usize>, Duration) {
+fn next<C>(answered: &[(&Entry<C>, Duration)], linearized: &Linearized) -> (Vec<usize>, Duration) {
     let mut latest = Duration::MAX;
     let mut next = Vec::new();
-    for (place, (entry, ended)) in answered.iter().enumerate().skip(placed.first) {
+    for (index, (entry, ended)) in answered.iter().enumerate().skip(linearized.first) {
         if entry.begun > latest {
             break;
         }
-        if !placed.has(place) {
+        if !linearized.has(index) {
             latest = latest.min(*ended);
-            next.push(place);
+            next.push(index);
         }
     }
-    next.retain(|place| answered[*place].0.begun <= latest);
+    next.retain(|index| answered[*index].0.begun <= latest);
     (next, latest)
 }
 
@@ -218,7 +232,7 @@ mod tests {
             }
         }
 
-        fn is_look(call: &Call) -> bool {
+        fn is_read_only(call: &Call) -> bool {
             matches!(call, Call::Read(_))
         }
     }
@@ -233,12 +247,12 @@ mod tests {
                 ended: (*ended > 0).then(|| Duration::from_secs(*ended)),
             })
             .collect();
-        let verdict = explain(&Register(0), &entries);
-        assert_eq!(verdict == Verdict::Explained, expected, "{calls:?}: {verdict:?}");
+        let verdict = linearize(&Register(0), &entries);
+        assert_eq!(verdict == Verdict::Linearizable, expected, "{calls:?}: {verdict:?}");
     }
 
     #[test]
-    fn orders_within_time_are_found_and_others_are_not() {
+    fn accepts_exactly_the_linearizable_histories() {
         use Call::{Read, Write};
         check(&[], true);
         check(&[(Write(1), 1, 2), (Read(1), 3, 4)], true);
@@ -263,6 +277,6 @@ mod tests {
                 Entry { call: Call::Write(number % 7), begun, ended }
             })
             .collect();
-        assert_eq!(explain(&Register(0), &entries), Verdict::Explained);
+        assert_eq!(linearize(&Register(0), &entries), Verdict::Linearizable);
     }
 }

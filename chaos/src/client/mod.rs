@@ -28,7 +28,7 @@ const CALL_DEADLINE: Duration = Duration::from_secs(10);
 const OPERATION_ID: &str = "holdfast-operation-id";
 
 /// An effectively infinite timeout, for streams.
-const ENDLESS: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+const NO_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// An HTTP Basic credential.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -71,8 +71,8 @@ pub fn trusted_file(argv: &[String]) -> Option<&str> {
 
 /// The value of a flag among a process's arguments.
 fn flag<'a>(argv: &'a [String], name: &str) -> Option<&'a str> {
-    let value = |(place, argument): (usize, &'a String)| match argument.strip_prefix(name)? {
-        "" => argv.get(place + 1).map(String::as_str),
+    let value = |(index, argument): (usize, &'a String)| match argument.strip_prefix(name)? {
+        "" => argv.get(index + 1).map(String::as_str),
         rest => rest.strip_prefix('='),
     };
     argv.iter().enumerate().filter_map(value).next_back()
@@ -151,13 +151,13 @@ impl Client {
     ///
     /// # Errors
     /// Fails if the HTTP client cannot be built.
-    pub fn within(&self, deadline: Duration) -> anyhow::Result<Self> {
+    pub fn with_timeout(&self, deadline: Duration) -> anyhow::Result<Self> {
         Ok(Self { http: http(deadline, &self.roots)?, ..self.clone() })
     }
 
     /// Makes the client record its outcomes in `record`.
     #[must_use]
-    pub fn noted(self, record: &Record) -> Self {
+    pub fn with_record(self, record: &Record) -> Self {
         Self { record: record.clone(), ..self }
     }
 
@@ -231,7 +231,13 @@ impl Client {
     }
 
     /// POST of `body` to `path` at `address`, under a key if there is one.
-    pub async fn ask(&self, address: &str, path: &str, key: Option<&str>, body: &Value) -> Reply {
+    pub async fn send_with_reply(
+        &self,
+        address: &str,
+        path: &str,
+        key: Option<&str>,
+        body: &Value,
+    ) -> Reply {
         let header = key.map(|key| ("idempotency-key", key));
         self.reply(&self.url(address, path), body, header).await
     }
@@ -240,7 +246,7 @@ impl Client {
     ///
     /// # Errors
     /// Describes any result other than a 200 with JSON.
-    pub async fn answer(&self, address: &str, call: &Value) -> Result<Value, String> {
+    pub async fn read_call(&self, address: &str, call: &Value) -> Result<Value, String> {
         let request = self.http.post(self.url(address, "/api/v1")).json(call);
         let text = read(address, self.authorised(request)).await?;
         serde_json::from_str(&text).map_err(|error| format!("{address}: {error}"))
@@ -258,7 +264,7 @@ impl Client {
     ) -> reqwest::Result<usize> {
         let url = self.url(address, path);
         let request = call.map_or_else(|| self.http.get(&url), |it| self.http.post(&url).json(it));
-        let request = self.authorised(request.header("accept", accept)).timeout(ENDLESS);
+        let request = self.authorised(request.header("accept", accept)).timeout(NO_TIMEOUT);
         let (mut response, mut bytes) = (request.send().await?.error_for_status()?, 0);
         while let Some(chunk) = response.chunk().await? {
             bytes += chunk.len();
@@ -272,8 +278,8 @@ impl Client {
     }
 
     /// Starts a POST without a timeout.
-    pub(crate) fn endless(&self, url: &str) -> reqwest::RequestBuilder {
-        self.authorised(self.http.post(url)).timeout(ENDLESS)
+    pub(crate) fn post_without_timeout(&self, url: &str) -> reqwest::RequestBuilder {
+        self.authorised(self.http.post(url)).timeout(NO_TIMEOUT)
     }
 
     /// POSTs a call with an optional extra header.

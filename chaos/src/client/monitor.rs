@@ -13,7 +13,7 @@ use crate::report::record::Record;
 use crate::report::record::invariant::Invariant;
 
 /// Polling interval.
-const PAUSE: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A background task that polls until it is dropped.
 #[derive(Debug)]
@@ -21,18 +21,18 @@ pub struct Monitor(JoinHandle<()>);
 
 /// The observed state of a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Found {
-    Runs,
-    StandsStill,
-    IsDown,
+enum ProcessState {
+    Running,
+    Stopped,
+    Dead,
 }
 
-impl Found {
+impl ProcessState {
     const fn fault(self) -> Option<&'static str> {
         match self {
-            Self::Runs => None,
-            Self::StandsStill => Some("stopped"),
-            Self::IsDown => Some("killed"),
+            Self::Running => None,
+            Self::Stopped => Some("stopped"),
+            Self::Dead => Some("killed"),
         }
     }
 }
@@ -52,59 +52,64 @@ impl Drop for Monitor {
 }
 
 async fn watch(dir: PathBuf, client: Client, record: Record) {
-    let mut known: BTreeMap<String, (u32, Found)> = BTreeMap::new();
+    let mut known: BTreeMap<String, (u32, ProcessState)> = BTreeMap::new();
     loop {
         // Reload each time, because drills restart processes and replace masters.
         if let Ok(cluster) = Cluster::open(&dir) {
             for member in cluster.members() {
                 let (name, pid) = (cluster.name(member), cluster.pid(member));
-                let found = find(&cluster, member);
+                let found = process_state(&cluster, member);
                 let before = known.insert(name.clone(), (pid, found));
-                note(&record, &name, before, (pid, found));
+                record_change(&record, &name, before, (pid, found));
             }
-            ask(&cluster, &client, &record).await;
+            poll_leaders(&cluster, &client, &record).await;
         }
-        wait::some(PAUSE).await;
+        wait::sleep(POLL_INTERVAL).await;
     }
 }
 
-fn find(cluster: &Cluster, member: Member) -> Found {
+fn process_state(cluster: &Cluster, member: Member) -> ProcessState {
     match cluster.is_alive(member) {
-        false => Found::IsDown,
-        true if process::is_stopped(cluster.pid(member)) => Found::StandsStill,
-        true => Found::Runs,
+        false => ProcessState::Dead,
+        true if process::is_stopped(cluster.pid(member)) => ProcessState::Stopped,
+        true => ProcessState::Running,
     }
 }
 
-fn note(record: &Record, name: &str, before: Option<(u32, Found)>, now: (u32, Found)) {
-    let before = before.unwrap_or((now.0, Found::Runs));
+fn record_change(
+    record: &Record,
+    name: &str,
+    before: Option<(u32, ProcessState)>,
+    now: (u32, ProcessState),
+) {
+    let before = before.unwrap_or((now.0, ProcessState::Running));
     if let Some(fault) = before.1.fault().filter(|_| before.1 != now.1) {
-        record.mends(name, fault);
+        record.fault_ended(name, fault);
     }
     if let Some(fault) = now.1.fault().filter(|_| before.1 != now.1) {
-        record.breaks(name, fault);
+        record.fault_started(name, fault);
     }
     // The process died and restarted between two polls.
-    if before.0 != now.0 && before.1 == Found::Runs && now.1 == Found::Runs {
-        record.breaks(name, "killed");
-        record.mends(name, "killed");
+    if before.0 != now.0 && before.1 == ProcessState::Running && now.1 == ProcessState::Running {
+        record.fault_started(name, "killed");
+        record.fault_ended(name, "killed");
     }
 }
 
 /// Queries all masters concurrently and checks that no term has two leaders.
-async fn ask(cluster: &Cluster, client: &Client, record: &Record) {
-    let mut looks = tokio::task::JoinSet::new();
+async fn poll_leaders(cluster: &Cluster, client: &Client, record: &Record) {
+    let mut queries = tokio::task::JoinSet::new();
     for address in cluster.masters() {
         let client = client.clone();
-        looks.spawn(async move { client.get(&address, "/api/v1/server").await });
+        queries.spawn(async move { client.get(&address, "/api/v1/server").await });
     }
-    while let Some(look) = looks.join_next().await {
-        let Ok(Ok(server)) = look else { continue };
+    while let Some(query) = queries.join_next().await {
+        let Ok(Ok(server)) = query else { continue };
         let (Some(id), Some(term)) = (server["id"].as_u64(), server["term"].as_u64()) else {
             continue;
         };
         if server["role"] == "leader" {
-            let other = record.leads(id, term);
+            let other = record.observe_leader(id, term);
             let other = other.map(|other| format!("masters {other} and {id} led term {term}"));
             record.checked(Invariant::OneLeader, 1, other.as_slice());
         }

@@ -141,10 +141,10 @@ pub async fn leader(
 ) -> anyhow::Result<usize> {
     wait::until("a leader", deadline, async || {
         let mut last = "no master".to_owned();
-        for (place, master) in cluster.layout().masters.iter().enumerate() {
+        for (index, master) in cluster.layout().masters.iter().enumerate() {
             // Only the leader returns 200. Filter out all agents, since the list may be gigabytes.
             match client.get(&master.http, "/slaves?slave_id=none").await {
-                Ok(_) => return Ok(place),
+                Ok(_) => return Ok(index),
                 Err(error) => last = error,
             }
         }

@@ -32,7 +32,7 @@ pub enum Subscribed {
     /// The stream is open.
     Open(Box<Subscription>),
     /// This master is unavailable or not the leader; holds the leader's address if known.
-    Elsewhere(Option<String>),
+    NotLeader(Option<String>),
     /// Rejected for this reason.
     Refused(String),
 }
@@ -40,10 +40,10 @@ pub enum Subscribed {
 impl Client {
     /// SUBSCRIBE at one address.
     pub async fn subscribe(&self, address: &str, call: &Value) -> Subscribed {
-        let request = self.endless(&self.url(address, PATH)).json(call);
+        let request = self.post_without_timeout(&self.url(address, PATH)).json(call);
         let response = match request.send().await {
             Ok(response) => response,
-            Err(_) => return Subscribed::Elsewhere(None),
+            Err(_) => return Subscribed::NotLeader(None),
         };
         let header = |name: &str| {
             response.headers().get(name).and_then(|value| value.to_str().ok()).map(str::to_owned)
@@ -56,8 +56,8 @@ impl Client {
                 records: Records::default(),
             })),
             (200, None) => Subscribed::Refused(format!("no {STREAM_ID}")),
-            (307, _) => Subscribed::Elsewhere(header("location").as_deref().and_then(authority)),
-            (503, _) => Subscribed::Elsewhere(None),
+            (307, _) => Subscribed::NotLeader(header("location").as_deref().and_then(authority)),
+            (503, _) => Subscribed::NotLeader(None),
             (status, _) => {
                 let text = response.text().await.unwrap_or_default();
                 Subscribed::Refused(format!("{status} {text}"))
@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_come_whole_however_they_are_cut() {
+    fn records_are_reassembled_from_any_split() {
         let wire = b"2\n{}11\n{\"a\": \"\\n\"}0\n";
         for size in 1..wire.len() {
             let mut records = Records::default();
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_record_is_refused() {
+    fn malformed_records_are_rejected() {
         for wire in [&b"x\n{}"[..], b"-1\n", b"1111111111111111111111111"] {
             let mut records = Records::default();
             records.push(wire);

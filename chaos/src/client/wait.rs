@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::bail;
 
 /// Polling interval.
-const PAUSE: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Sleeps briefly between two attempts of a client.
 pub async fn pause() {
@@ -13,7 +13,7 @@ pub async fn pause() {
 }
 
 /// Sleeps for `time`, for example to inject a fault at a random moment.
-pub async fn some(time: Duration) {
+pub async fn sleep(time: Duration) {
     tokio::time::sleep(time).await;
 }
 
@@ -32,7 +32,7 @@ where
             Err(missing) if begin.elapsed() > deadline => {
                 bail!("{what}: not within {} s: {missing}", deadline.as_secs())
             }
-            Err(_) => tokio::time::sleep(PAUSE).await,
+            Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
         }
     }
 }

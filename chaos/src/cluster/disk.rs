@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn markers_are_told_from_anything_else() {
+    fn contents_are_classified() {
         let work_dir = tempfile::tempdir().unwrap();
         let work_dir = work_dir.path();
         for id in ["r-a", "r-b", "r-c", "r-d", "other"] {
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn copies_are_whole() {
+    fn copy_is_recursive() {
         let folder = tempfile::tempdir().unwrap();
         let (from, to) = (folder.path().join("a"), folder.path().join("b"));
         fs::create_dir_all(from.join("x/y")).unwrap();

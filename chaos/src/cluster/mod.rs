@@ -157,8 +157,8 @@ impl Cluster {
     #[must_use]
     pub fn name(&self, member: Member) -> String {
         match member {
-            Member::Master(place) => format!("master {}", self.layout.masters[place].id),
-            Member::Agent(place) => self.layout.agents[place].name.clone(),
+            Member::Master(index) => format!("master {}", self.layout.masters[index].id),
+            Member::Agent(index) => self.layout.agents[index].name.clone(),
         }
     }
 
@@ -166,8 +166,8 @@ impl Cluster {
     #[must_use]
     pub fn pid(&self, member: Member) -> u32 {
         match member {
-            Member::Master(place) => self.layout.masters[place].pid,
-            Member::Agent(place) => self.layout.agents[place].pid,
+            Member::Master(index) => self.layout.masters[index].pid,
+            Member::Agent(index) => self.layout.agents[index].pid,
         }
     }
 
@@ -175,8 +175,8 @@ impl Cluster {
     #[must_use]
     pub fn argv(&self, member: Member) -> &[String] {
         match member {
-            Member::Master(place) => &self.layout.masters[place].argv,
-            Member::Agent(place) => &self.layout.agents[place].argv,
+            Member::Master(index) => &self.layout.masters[index].argv,
+            Member::Agent(index) => &self.layout.agents[index].argv,
         }
     }
 
@@ -184,8 +184,8 @@ impl Cluster {
     #[must_use]
     pub fn log(&self, member: Member) -> &Path {
         match member {
-            Member::Master(place) => Path::new(&self.layout.masters[place].log),
-            Member::Agent(place) => Path::new(&self.layout.agents[place].log),
+            Member::Master(index) => Path::new(&self.layout.masters[index].log),
+            Member::Agent(index) => Path::new(&self.layout.agents[index].log),
         }
     }
 
@@ -193,20 +193,20 @@ impl Cluster {
     #[must_use]
     pub fn listens(&self, member: Member) -> Vec<&str> {
         match member {
-            Member::Master(place) => {
-                let master = &self.layout.masters[place];
+            Member::Master(index) => {
+                let master = &self.layout.masters[index];
                 let zk = master.argv.iter().filter_map(|flag| flag.strip_prefix("--zk-listen="));
                 [&*master.http, &master.peer].into_iter().chain(zk).collect()
             }
-            Member::Agent(place) => vec![&self.layout.agents[place].http],
+            Member::Agent(index) => vec![&self.layout.agents[index].http],
         }
     }
 
     /// Sets the executable for later starts, keeping the arguments.
     pub fn set_program(&mut self, member: Member, program: &str) {
         let argv = match member {
-            Member::Master(place) => &mut self.layout.masters[place].argv,
-            Member::Agent(place) => &mut self.layout.agents[place].argv,
+            Member::Master(index) => &mut self.layout.masters[index].argv,
+            Member::Agent(index) => &mut self.layout.agents[index].argv,
         };
         if let Some(first) = argv.first_mut() {
             program.clone_into(first);
@@ -216,8 +216,8 @@ impl Cluster {
     /// Sets `--name=value` for later starts, replacing any flag of that name.
     pub fn set_flag(&mut self, member: Member, name: &str, value: &str) {
         let argv = match member {
-            Member::Master(place) => &mut self.layout.masters[place].argv,
-            Member::Agent(place) => &mut self.layout.agents[place].argv,
+            Member::Master(index) => &mut self.layout.masters[index].argv,
+            Member::Agent(index) => &mut self.layout.agents[index].argv,
         };
         let prefix = format!("--{name}=");
         argv.retain(|argument| !argument.starts_with(&prefix));
@@ -238,8 +238,8 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails if the file cannot be written.
-    pub fn remove_master(&mut self, place: usize) -> anyhow::Result<()> {
-        self.layout.masters.remove(place);
+    pub fn remove_master(&mut self, index: usize) -> anyhow::Result<()> {
+        self.layout.masters.remove(index);
         self.save()
     }
 
@@ -317,8 +317,8 @@ impl Cluster {
         self.children.retain_mut(|child| !matches!(child.try_wait(), Ok(Some(_))));
         self.children.push(child);
         match member {
-            Member::Master(place) => self.layout.masters[place].pid = pid,
-            Member::Agent(place) => self.layout.agents[place].pid = pid,
+            Member::Master(index) => self.layout.masters[index].pid = pid,
+            Member::Agent(index) => self.layout.agents[index].pid = pid,
         }
         if let Some(started) = process::started(pid) {
             self.started.insert(pid, started);
@@ -342,7 +342,11 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails if one is still running after `deadline`.
-    pub async fn ended(&self, members: &[Member], deadline: Duration) -> anyhow::Result<()> {
+    pub async fn wait_for_exit(
+        &self,
+        members: &[Member],
+        deadline: Duration,
+    ) -> anyhow::Result<()> {
         wait::until("processes end", deadline, async || {
             match members.iter().find(|member| self.is_alive(**member)) {
                 Some(member) => Err(format!("{} runs", self.name(*member))),
@@ -369,7 +373,7 @@ impl Cluster {
             for member in members {
                 self.signal(*member, signal)?;
             }
-            if self.ended(members, END_DEADLINE).await.is_ok() {
+            if self.wait_for_exit(members, END_DEADLINE).await.is_ok() {
                 return Ok(());
             }
         }
@@ -404,7 +408,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn flags_replace_their_like() {
+    fn set_flag_replaces_the_old_value() {
         let folder = tempfile::tempdir().unwrap();
         let mut cluster = cluster(folder.path());
         for boot in ["a", "b"] {
@@ -451,12 +455,13 @@ mod tests {
         let never_through = ["sh", "-c", "kill -STOP $$"].map(str::to_owned);
         cluster.start_under(Member::Agent(0), &never_through).unwrap();
         let pid = cluster.pid(Member::Agent(0));
-        let stands = async || process::is_stopped(pid).then_some(()).ok_or_else(|| "runs".into());
-        wait::until("it is stopped", END_DEADLINE, stands).await.unwrap();
+        let is_stopped =
+            async || process::is_stopped(pid).then_some(()).ok_or_else(|| "runs".into());
+        wait::until("it is stopped", END_DEADLINE, is_stopped).await.unwrap();
         let is_alive = cluster.is_alive(Member::Agent(0));
         process::signal(pid, Signal::KILL).unwrap();
         assert!(is_alive);
-        cluster.ended(&[Member::Agent(0)], END_DEADLINE).await.unwrap();
+        cluster.wait_for_exit(&[Member::Agent(0)], END_DEADLINE).await.unwrap();
     }
 
     #[test]
@@ -472,7 +477,7 @@ mod tests {
     }
 
     #[test]
-    fn layout_is_the_contract() {
+    fn layout_format_is_stable() {
         let folder = tempfile::tempdir().unwrap();
         let mut cluster = cluster(folder.path());
         cluster.layout.masters.push(MasterEntry {

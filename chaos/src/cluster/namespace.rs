@@ -37,7 +37,7 @@ impl Namespace {
     /// Fails if the kernel or the installed tools do not support it.
     pub fn with_small_disk(dir: &Path, kilobytes: u64) -> anyhow::Result<Self> {
         let dir = dir.to_str().context("the directory name is not UTF-8")?;
-        Self::hold("--mount", SMALL_DISK, &[dir, &kilobytes.to_string()])
+        Self::spawn_holder("--mount", SMALL_DISK, &[dir, &kilobytes.to_string()])
     }
 
     /// Creates a network namespace with only a loopback interface.
@@ -45,10 +45,10 @@ impl Namespace {
     /// # Errors
     /// As [`Namespace::with_small_disk`].
     pub fn with_own_network() -> anyhow::Result<Self> {
-        Self::hold("--net", NETWORK, &[])
+        Self::spawn_holder("--net", NETWORK, &[])
     }
 
-    fn hold(kind: &'static str, script: &str, arguments: &[&str]) -> anyhow::Result<Self> {
+    fn spawn_holder(kind: &'static str, script: &str, arguments: &[&str]) -> anyhow::Result<Self> {
         let is_user = !rustix::process::geteuid().is_root();
         let mut command = Command::new("unshare");
         if is_user {
@@ -57,11 +57,11 @@ impl Namespace {
         command.args([kind, "--", "sh", "-c", script, "sh"]).args(arguments);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut holder = command.spawn().context("unshare cannot be started")?;
-        let mut said = String::new();
+        let mut line = String::new();
         if let Some(stdout) = holder.stdout.take() {
-            BufReader::new(stdout).read_line(&mut said)?;
+            BufReader::new(stdout).read_line(&mut line)?;
         }
-        if said.trim() != READY {
+        if line.trim() != READY {
             let mut reason = String::new();
             if let Some(mut stderr) = holder.stderr.take() {
                 stderr.read_to_string(&mut reason)?;

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::cluster::namespace::Namespace;
-use crate::cluster::proxy::{Door, Line, Way};
+use crate::cluster::proxy::{LinkState, NetnsHandle, Upstream};
 use crate::cluster::{Cluster, Member, proxy};
 
 /// One end of a link.
@@ -32,40 +32,40 @@ const NO_FILTER: &str = "add table inet drill; delete table inet drill";
 
 /// The virtual network; dropping it closes all links.
 #[derive(Debug)]
-pub struct Web {
-    hosts: BTreeMap<Member, (Namespace, Door)>,
+pub struct Network {
+    hosts: BTreeMap<Member, (Namespace, NetnsHandle)>,
     /// Link states by (caller, callee).
-    lines: BTreeMap<(End, End), watch::Sender<Line>>,
-    links: JoinSet<()>,
+    link_states: BTreeMap<(End, End), watch::Sender<LinkState>>,
+    proxies: JoinSet<()>,
     has_filter: bool,
 }
 
-impl Web {
+impl Network {
     /// Creates the namespaces and links. No process of the cluster may be running.
     ///
     /// # Errors
     /// Fails if namespaces are unavailable or an address is in use.
-    pub async fn lay(cluster: &Cluster) -> anyhow::Result<Self> {
+    pub async fn create(cluster: &Cluster) -> anyhow::Result<Self> {
         let mut hosts = BTreeMap::new();
         for member in cluster.members() {
             let namespace = Namespace::with_own_network()?;
-            let door = Door::into(&namespace)?;
-            hosts.insert(member, (namespace, door));
+            let handle = NetnsHandle::into(&namespace)?;
+            hosts.insert(member, (namespace, handle));
         }
-        let (lines, links) = (BTreeMap::new(), JoinSet::new());
-        let mut web = Self { hosts, lines, links, has_filter: false };
-        web.has_filter = web.filter(NO_FILTER).is_ok();
+        let (link_states, proxies) = (BTreeMap::new(), JoinSet::new());
+        let mut network = Self { hosts, link_states, proxies, has_filter: false };
+        network.has_filter = network.filter(NO_FILTER).is_ok();
         let ends = cluster.members().map(End::Process).chain([End::Outside]);
         for from in ends {
             for to in cluster.members().filter(|to| End::Process(*to) != from) {
-                web.lay_line(from, to, &called(cluster, from, to)).await?;
+                network.add_link(from, to, &reachable_addresses(cluster, from, to)).await?;
             }
         }
-        Ok(web)
+        Ok(network)
     }
 
-    async fn lay_line(&mut self, from: End, to: Member, called: &[&str]) -> anyhow::Result<()> {
-        let line = watch::Sender::new(Line::Open);
+    async fn add_link(&mut self, from: End, to: Member, called: &[&str]) -> anyhow::Result<()> {
+        let line = watch::Sender::new(LinkState::Open);
         for address in called {
             let listener = match from {
                 End::Outside => {
@@ -73,10 +73,10 @@ impl Web {
                 }
                 End::Process(member) => self.hosts[&member].1.listen(address).await?,
             };
-            let way = Way::Behind(self.hosts[&to].1.clone(), (*address).to_owned());
-            self.links.spawn(proxy::serve(listener, line.subscribe(), way));
+            let route = Upstream::Namespaced(self.hosts[&to].1.clone(), (*address).to_owned());
+            self.proxies.spawn(proxy::serve(listener, line.subscribe(), route));
         }
-        self.lines.insert((from, End::Process(to)), line);
+        self.link_states.insert((from, End::Process(to)), line);
         Ok(())
     }
 
@@ -88,9 +88,9 @@ impl Web {
 
     /// Sets the state of the link between two ends, as seen from `from`: with `CallerOnly` only its
     /// data passes, whichever end opened the connection.
-    pub fn set(&self, from: End, to: End, line: Line) {
-        for (way, line) in [((from, to), line), ((to, from), line.seen_from_the_other_side())] {
-            if let Some(known) = self.lines.get(&way) {
+    pub fn set(&self, from: End, to: End, line: LinkState) {
+        for (route, line) in [((from, to), line), ((to, from), line.reversed())] {
+            if let Some(known) = self.link_states.get(&route) {
                 known.send_replace(line);
             }
         }
@@ -101,8 +101,8 @@ impl Web {
     /// # Errors
     /// Fails if the packet filter cannot be changed.
     pub fn heal(&self) -> anyhow::Result<()> {
-        for line in self.lines.values() {
-            line.send_replace(Line::Open);
+        for line in self.link_states.values() {
+            line.send_replace(LinkState::Open);
         }
         if self.has_filter { self.filter(NO_FILTER) } else { Ok(()) }
     }
@@ -131,12 +131,12 @@ impl Web {
 
     /// Closes all links and releases their addresses.
     pub async fn end(mut self) {
-        self.links.shutdown().await;
+        self.proxies.shutdown().await;
     }
 }
 
 /// Returns the addresses of `to` that `from` connects to.
-fn called(cluster: &Cluster, from: End, to: Member) -> Vec<&str> {
+fn reachable_addresses(cluster: &Cluster, from: End, to: Member) -> Vec<&str> {
     let listens = cluster.listens(to);
     match (from, to) {
         (End::Process(Member::Master(_)), Member::Master(_)) => listens,

@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn knows_itself_and_forgets_the_dead() {
+    fn start_time_exists_only_for_live_processes() {
         let own = std::process::id();
         assert!(started(own).is_some());
         assert!(!arguments(own).is_empty());

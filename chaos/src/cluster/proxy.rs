@@ -23,7 +23,7 @@ const CHUNK_BYTES: usize = 16 << 10;
 
 /// The state of a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Line {
+pub enum LinkState {
     /// Forwards all data.
     Open,
     /// Holds back data in both directions.
@@ -45,7 +45,7 @@ enum Side {
     Called,
 }
 
-impl Line {
+impl LinkState {
     fn passes(self, side: Side) -> bool {
         match self {
             Self::Open | Self::Slow(_) => true,
@@ -57,7 +57,7 @@ impl Line {
 
     /// Returns the equivalent state for connections in the opposite direction.
     #[must_use]
-    pub fn seen_from_the_other_side(self) -> Self {
+    pub fn reversed(self) -> Self {
         match self {
             Self::CallerOnly => Self::CalledOnly,
             Self::CalledOnly => Self::CallerOnly,
@@ -68,22 +68,22 @@ impl Line {
 
 /// A handle to a thread that opens sockets in another network namespace.
 #[derive(Debug, Clone)]
-pub struct Door(thread_channel::Sender<Wish>);
+pub struct NetnsHandle(thread_channel::Sender<SocketRequest>);
 
 #[derive(Debug)]
-enum Wish {
+enum SocketRequest {
     Listen(String, oneshot::Sender<std::io::Result<StdListener>>),
     Connect(oneshot::Sender<std::io::Result<TcpSocket>>),
 }
 
-impl Door {
+impl NetnsHandle {
     /// Starts a thread in the network of `namespace`.
     ///
     /// # Errors
     /// Fails if the namespace cannot be entered.
     pub fn into(namespace: &Namespace) -> anyhow::Result<Self> {
         let network = File::open(format!("/proc/{}/ns/net", namespace.pid()))?;
-        let (wishes, inbox) = thread_channel::channel();
+        let (requests, inbox) = thread_channel::channel();
         let (entered, has_entered) = thread_channel::channel();
         // `setns` affects only the calling thread.
         thread::Builder::new().name("drill-door".to_owned()).spawn(move || {
@@ -91,17 +91,17 @@ impl Door {
                 move_into_link_name_space(network.as_fd(), Some(LinkNameSpaceType::Network));
             let may_go_on = moved.is_ok();
             if entered.send(moved).is_ok() && may_go_on {
-                grant(&inbox);
+                serve_requests(&inbox);
             }
         })?;
         has_entered.recv()?.context("the network of the agent cannot be entered")?;
-        Ok(Self(wishes))
+        Ok(Self(requests))
     }
 
     /// Listens on an address of that network.
     pub(crate) async fn listen(&self, address: &str) -> anyhow::Result<TcpListener> {
         let (answer, listener) = oneshot::channel();
-        self.0.send(Wish::Listen(address.to_owned(), answer))?;
+        self.0.send(SocketRequest::Listen(address.to_owned(), answer))?;
         let listener = listener.await??;
         listener.set_nonblocking(true)?;
         Ok(TcpListener::from_std(listener)?)
@@ -109,18 +109,18 @@ impl Door {
 
     async fn connect(&self, address: &str) -> anyhow::Result<TcpStream> {
         let (answer, socket) = oneshot::channel();
-        self.0.send(Wish::Connect(answer))?;
+        self.0.send(SocketRequest::Connect(answer))?;
         // Connect on this side, so that an unresponsive address does not block the thread.
         Ok(socket.await??.connect(address.parse()?).await?)
     }
 }
 
-fn grant(inbox: &thread_channel::Receiver<Wish>) {
-    while let Ok(wish) = inbox.recv() {
+fn serve_requests(inbox: &thread_channel::Receiver<SocketRequest>) {
+    while let Ok(request) = inbox.recv() {
         // The requester may have dropped the receiver.
-        match wish {
-            Wish::Listen(address, answer) => drop(answer.send(StdListener::bind(address))),
-            Wish::Connect(answer) => drop(answer.send(TcpSocket::new_v4())),
+        match request {
+            SocketRequest::Listen(address, answer) => drop(answer.send(StdListener::bind(address))),
+            SocketRequest::Connect(answer) => drop(answer.send(TcpSocket::new_v4())),
         }
     }
 }
@@ -128,26 +128,26 @@ fn grant(inbox: &thread_channel::Receiver<Wish>) {
 /// Links between one network namespace and the host's; dropping this closes them.
 #[derive(Debug)]
 pub struct Links {
-    line: watch::Sender<Line>,
+    line: watch::Sender<LinkState>,
     /// Keeps the inbound link open.
-    _always: watch::Sender<Line>,
+    _always: watch::Sender<LinkState>,
     links: JoinSet<()>,
 }
 
 /// The destination of a proxied connection.
 #[derive(Debug, Clone)]
-pub(crate) enum Way {
+pub(crate) enum Upstream {
     /// An address in this process's network.
-    Here(String),
+    Local(String),
     /// An address in another network namespace.
-    Behind(Door, String),
+    Namespaced(NetnsHandle, String),
 }
 
-impl Way {
+impl Upstream {
     async fn connect(&self) -> anyhow::Result<TcpStream> {
         match self {
-            Self::Here(address) => Ok(TcpStream::connect(address).await?),
-            Self::Behind(door, address) => door.connect(address).await,
+            Self::Local(address) => Ok(TcpStream::connect(address).await?),
+            Self::Namespaced(handle, address) => handle.connect(address).await,
         }
     }
 }
@@ -158,22 +158,26 @@ impl Links {
     ///
     /// # Errors
     /// Fails if an address cannot be bound.
-    pub async fn lay(door: &Door, outside: &[String], inside: &str) -> anyhow::Result<Self> {
-        let line = watch::Sender::new(Line::Open);
+    pub async fn create(
+        handle: &NetnsHandle,
+        outside: &[String],
+        inside: &str,
+    ) -> anyhow::Result<Self> {
+        let line = watch::Sender::new(LinkState::Open);
         let mut links = JoinSet::new();
         for address in outside {
-            let listener = door.listen(address).await?;
-            links.spawn(serve(listener, line.subscribe(), Way::Here(address.clone())));
+            let listener = handle.listen(address).await?;
+            links.spawn(serve(listener, line.subscribe(), Upstream::Local(address.clone())));
         }
         let listener = TcpListener::bind(inside).await.with_context(|| inside.to_owned())?;
-        let always = watch::Sender::new(Line::Open);
-        let way = Way::Behind(door.clone(), inside.to_owned());
-        links.spawn(serve(listener, always.subscribe(), way));
+        let always = watch::Sender::new(LinkState::Open);
+        let upstream = Upstream::Namespaced(handle.clone(), inside.to_owned());
+        links.spawn(serve(listener, always.subscribe(), upstream));
         Ok(Self { line, _always: always, links })
     }
 
     /// Sets the link's state, for existing and new connections.
-    pub fn set(&self, line: Line) {
+    pub fn set(&self, line: LinkState) {
         self.line.send_replace(line);
     }
 
@@ -184,39 +188,43 @@ impl Links {
 }
 
 /// Proxies connections until it is dropped.
-pub(crate) async fn serve(listener: TcpListener, line: watch::Receiver<Line>, way: Way) {
+pub(crate) async fn serve(
+    listener: TcpListener,
+    line: watch::Receiver<LinkState>,
+    upstream: Upstream,
+) {
     let mut connections = JoinSet::new();
     while let Ok((caller, _)) = listener.accept().await {
         while connections.try_join_next().is_some() {}
-        let (way, line) = (way.clone(), line.clone());
-        if *line.borrow() == Line::Broken {
+        let (upstream, line) = (upstream.clone(), line.clone());
+        if *line.borrow() == LinkState::Broken {
             continue;
         }
         connections.spawn(async move {
             // If the upstream connection fails, close the caller's too.
-            let Ok(called) = way.connect().await else { return };
+            let Ok(called) = upstream.connect().await else { return };
             // Disable Nagle's algorithm, so that the proxy adds no delay.
             let _set = (caller.set_nodelay(true), called.set_nodelay(true));
             let (from_caller, to_caller) = caller.into_split();
             let (from_called, to_called) = called.into_split();
-            let there = pass(from_caller, to_called, Side::Caller, line.clone());
-            let back = pass(from_called, to_caller, Side::Called, line.clone());
+            let there = forward(from_caller, to_called, Side::Caller, line.clone());
+            let back = forward(from_called, to_caller, Side::Called, line.clone());
             let mut line = line;
             // Dropping the copy futures loses data, as a connection reset does.
             tokio::select! {
                 _ = async { tokio::join!(there, back) } => {}
-                _ = line.wait_for(|line| *line == Line::Broken) => {}
+                _ = line.wait_for(|line| *line == LinkState::Broken) => {}
             }
         });
     }
 }
 
 /// Copies one direction until either side closes.
-async fn pass(
+async fn forward(
     mut from: tokio::net::tcp::OwnedReadHalf,
     mut to: tokio::net::tcp::OwnedWriteHalf,
     side: Side,
-    mut line: watch::Receiver<Line>,
+    mut line: watch::Receiver<LinkState>,
 ) {
     let mut chunk = vec![0; CHUNK_BYTES];
     loop {
@@ -224,7 +232,7 @@ async fn pass(
         // The end of the stream is also held back while the link is blocked.
         let passing = line.wait_for(|line| line.passes(side)).await.map(|line| *line);
         match passing {
-            Ok(Line::Slow(time)) => wait::some(time).await,
+            Ok(LinkState::Slow(time)) => wait::sleep(time).await,
             Ok(_) => {}
             Err(_) => return,
         }
@@ -239,13 +247,13 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_cut_line_holds_back_and_passes_on_later() {
+    async fn blocked_data_is_delivered_after_healing() {
         let called = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = called.local_addr().unwrap().to_string();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let between = listener.local_addr().unwrap();
-        let line = watch::Sender::new(Line::Open);
-        let _link = tokio::spawn(serve(listener, line.subscribe(), Way::Here(address)));
+        let line = watch::Sender::new(LinkState::Open);
+        let _link = tokio::spawn(serve(listener, line.subscribe(), Upstream::Local(address)));
         let mut caller = TcpStream::connect(between).await.unwrap();
         let (mut other, _) = called.accept().await.unwrap();
         let mut byte = [0];
@@ -254,17 +262,17 @@ mod tests {
         assert_eq!(&byte, b"1");
 
         // One-way link: the response arrives, but the request does not.
-        line.send_replace(Line::CalledOnly);
+        line.send_replace(LinkState::CalledOnly);
         caller.write_all(b"2").await.unwrap();
         other.write_all(b"3").await.unwrap();
         caller.read_exact(&mut byte).await.unwrap();
         assert_eq!(&byte, b"3");
         assert!(other.try_read(&mut byte).is_err());
-        line.send_replace(Line::Open);
+        line.send_replace(LinkState::Open);
         other.read_exact(&mut byte).await.unwrap();
         assert_eq!(&byte, b"2");
 
-        line.send_replace(Line::Broken);
+        line.send_replace(LinkState::Broken);
         assert_eq!(caller.read(&mut byte).await.unwrap_or_default(), 0);
         let mut late = TcpStream::connect(between).await.unwrap();
         assert_eq!(late.read(&mut byte).await.unwrap_or_default(), 0);

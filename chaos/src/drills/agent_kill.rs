@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use rand::Rng as _;
 
-use super::fixture::{DEADLINE, Ground, Options};
+use super::fixture::{DEADLINE, Fixture, Options};
 use super::outcome::{Report, Round};
 use crate::check::slots::verdict::Failures;
 use crate::client::wait;
@@ -26,27 +26,27 @@ const KILL_AFTER_MAX_US: u64 = 30_000;
 /// # Errors
 /// Fails if no cluster is running in the directory.
 pub async fn run(options: Options) -> anyhow::Result<Report> {
-    let mut ground = Ground::prepare(&options).await?;
-    ground.add_slots_everywhere(SLOTS);
-    Ok(ground.drill(options.rounds, (), kill, async |_, ()| Ok(())).await)
+    let mut fixture = Fixture::prepare(&options).await?;
+    fixture.add_slots_everywhere(SLOTS);
+    Ok(fixture.drill(options.rounds, (), kill, async |_, ()| Ok(())).await)
 }
 
-async fn kill(ground: &mut Ground, (): &mut (), round: usize) -> anyhow::Result<Round> {
-    let agent = ground.agent_of(round);
+async fn kill(fixture: &mut Fixture, (): &mut (), round: usize) -> anyhow::Result<Round> {
+    let agent = fixture.agent_of(round);
     let member = Member::Agent(agent);
-    let pause = Duration::from_micros(ground.rng.random_range(0..KILL_AFTER_MAX_US));
-    ground.plan(agent, STEPS_MAX);
-    let burst = ground.send().await?;
-    wait::some(pause).await;
-    ground.cluster.signal(member, Signal::KILL)?;
+    let pause = Duration::from_micros(fixture.rng.random_range(0..KILL_AFTER_MAX_US));
+    fixture.plan(agent, STEPS_MAX);
+    let burst = fixture.send().await?;
+    wait::sleep(pause).await;
+    fixture.cluster.signal(member, Signal::KILL)?;
     let killed_at = Instant::now();
-    ground.cluster.ended(&[member], DEADLINE).await?;
-    ground.cluster.start(member)?;
-    ground.take(burst).await?;
-    let settled = ground.settle(Failures::Allowed).await?;
+    fixture.cluster.wait_for_exit(&[member], DEADLINE).await?;
+    fixture.cluster.start(member)?;
+    fixture.collect(burst).await?;
+    let settled = fixture.settle(Failures::Allowed).await?;
     Ok(Round {
         round,
-        on: ground.cluster.name(member),
+        on: fixture.cluster.name(member),
         what: format!("killed after {:.1} ms", pause.as_secs_f64() * 1_000.0),
         healed_ms: killed_at.elapsed().as_millis(),
         ..settled

@@ -11,15 +11,15 @@ use anyhow::{Context as _, bail};
 use rand::Rng as _;
 use serde_json::Value;
 
-use super::fixture::{DEADLINE, Ground, Options};
+use super::fixture::{DEADLINE, Fixture, Options};
 use super::outcome::{Report, Round};
 use crate::check::slots::verdict::Failures;
-use crate::check::slots::{Holding, Slot, verdict};
+use crate::check::slots::{Slot, SlotState, verdict};
 use crate::client::{Outcome, observe, wait};
 use crate::cluster::Member;
 use crate::cluster::namespace::Namespace;
 use crate::cluster::process::Signal;
-use crate::cluster::proxy::{Door, Line, Links};
+use crate::cluster::proxy::{LinkState, Links, NetnsHandle};
 
 /// Slots on each agent.
 const SLOTS: usize = 4;
@@ -34,34 +34,34 @@ const CUT_AFTER_MAX_MS: u64 = 30;
 const SLOW: Duration = Duration::from_millis(30);
 
 /// Longest agent timeout that the drill accepts.
-const PATIENCE_MAX: Duration = Duration::from_secs(10);
+const AGENT_TIMEOUT_MAX: Duration = Duration::from_secs(10);
 
 /// Answer to calls on an agent that is unreachable.
 const NO_AGENT: (u16, &str) = (400, "No agent found with specified ID");
 
 /// The fault applied to an agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Harm {
+enum AgentFault {
     /// Its process is paused.
     Stopped,
     /// Its link is set to this state.
-    On(Line),
+    On(LinkState),
 }
 
 /// The faults in order. Their number is odd, so each alternates between short and long.
-const HARMS: [Harm; 5] = [
-    Harm::Stopped,
-    Harm::On(Line::Cut),
-    Harm::On(Line::CalledOnly),
-    Harm::On(Line::CallerOnly),
-    Harm::On(Line::Slow(SLOW)),
+const FAULTS: [AgentFault; 5] = [
+    AgentFault::Stopped,
+    AgentFault::On(LinkState::Cut),
+    AgentFault::On(LinkState::CalledOnly),
+    AgentFault::On(LinkState::CallerOnly),
+    AgentFault::On(LinkState::Slow(SLOW)),
 ];
 
 /// The agents' network namespaces; empty if namespaces are unavailable.
-struct Lines {
-    of: Vec<(Namespace, Links)>,
+struct AgentNetworks {
+    agents: Vec<(Namespace, Links)>,
     /// The time after which masters mark an agent unreachable.
-    patience: Duration,
+    agent_timeout: Duration,
 }
 
 /// Runs the drill, cleans up, and returns a report with any violations.
@@ -69,60 +69,68 @@ struct Lines {
 /// # Errors
 /// Fails if no cluster is running in the directory, or its agent timeout is too long.
 pub async fn run(options: Options) -> anyhow::Result<Report> {
-    let mut ground = Ground::prepare(&options).await?;
-    let patience = patience(ground.cluster.argv(Member::Master(0)))?;
-    if patience > PATIENCE_MAX {
+    let mut fixture = Fixture::prepare(&options).await?;
+    let patience = agent_timeout(fixture.cluster.argv(Member::Master(0)))?;
+    if patience > AGENT_TIMEOUT_MAX {
         bail!(
             "the masters wait {} s for an agent; start the cluster with: holdfast dev \
              --master-flag agent-ping-timeout=1secs --master-flag max-agent-ping-timeouts=2",
             patience.as_secs()
         );
     }
-    ground.add_slots_everywhere(SLOTS);
-    let mut lines = Lines { of: Vec::new(), patience };
-    if let Err(reason) = lines.lay(&mut ground).await {
-        ground.skipped.push(format!("cut and slow links: {reason:#}"));
-        lines.take_up(&mut ground).await?;
+    fixture.add_slots_everywhere(SLOTS);
+    let mut networks = AgentNetworks { agents: Vec::new(), agent_timeout: patience };
+    if let Err(reason) = networks.set_up(&mut fixture).await {
+        fixture.skipped.push(format!("cut and slow links: {reason:#}"));
+        networks.tear_down(&mut fixture).await?;
     }
-    Ok(ground
-        .drill(options.rounds, lines, part, async |ground, lines| lines.take_up(ground).await)
+    Ok(fixture
+        .drill(options.rounds, networks, partition, async |fixture, networks| {
+            networks.tear_down(fixture).await
+        })
         .await)
 }
 
-async fn part(ground: &mut Ground, lines: &mut Lines, round: usize) -> anyhow::Result<Round> {
-    let agent = ground.agent_of(round / 2);
-    let harm = match lines.of.is_empty() {
-        true => Harm::Stopped,
-        false => HARMS[(round - 1) % HARMS.len()],
+async fn partition(
+    fixture: &mut Fixture,
+    networks: &mut AgentNetworks,
+    round: usize,
+) -> anyhow::Result<Round> {
+    let agent = fixture.agent_of(round / 2);
+    let fault = match networks.agents.is_empty() {
+        true => AgentFault::Stopped,
+        false => FAULTS[(round - 1) % FAULTS.len()],
     };
     let is_long = round.is_multiple_of(2);
-    let pause = Duration::from_millis(ground.rng.random_range(0..CUT_AFTER_MAX_MS));
-    ground.plan(agent, STEPS_MAX);
-    let burst = ground.send().await?;
-    wait::some(pause).await;
-    lines.harm(ground, agent, harm)?;
-    ground.take(burst).await?;
+    let pause = Duration::from_millis(fixture.rng.random_range(0..CUT_AFTER_MAX_MS));
+    fixture.plan(agent, STEPS_MAX);
+    let burst = fixture.send().await?;
+    wait::sleep(pause).await;
+    networks.inject(fixture, agent, fault)?;
+    fixture.collect(burst).await?;
     let mut violations = Vec::new();
-    let mut what = format!("{harm:?}").to_lowercase();
-    match (harm, is_long) {
-        (Harm::Stopped | Harm::On(Line::Cut | Line::CalledOnly), true) => {
-            violations.extend(unreachable(ground, agent, lines.patience).await?);
+    let mut what = format!("{fault:?}").to_lowercase();
+    match (fault, is_long) {
+        (AgentFault::Stopped | AgentFault::On(LinkState::Cut | LinkState::CalledOnly), true) => {
+            violations.extend(unreachable(fixture, agent, networks.agent_timeout).await?);
             what += ", unreachable";
         }
         // Some of the agent's messages still arrive, so its state is not predictable.
-        (Harm::On(Line::CallerOnly), true) => wait::some(lines.patience * 3 / 2).await,
+        (AgentFault::On(LinkState::CallerOnly), true) => {
+            wait::sleep(networks.agent_timeout * 3 / 2).await
+        }
         (_, _) => {
-            wait::some(lines.patience.mul_f64(ground.rng.random_range(0.0..0.4))).await;
-            destroy_one(ground, agent).await?;
+            wait::sleep(networks.agent_timeout.mul_f64(fixture.rng.random_range(0.0..0.4))).await;
+            destroy_one(fixture, agent).await?;
         }
     }
-    lines.heal(ground, agent, harm)?;
+    networks.heal(fixture, agent, fault)?;
     let healed_at = Instant::now();
-    let settled = ground.settle(Failures::Forbidden).await?;
+    let settled = fixture.settle(Failures::Forbidden).await?;
     violations.extend(settled.violations);
     Ok(Round {
         round,
-        on: ground.cluster.name(Member::Agent(agent)),
+        on: fixture.cluster.name(Member::Agent(agent)),
         what,
         healed_ms: healed_at.elapsed().as_millis(),
         violations,
@@ -131,7 +139,7 @@ async fn part(ground: &mut Ground, lines: &mut Lines, round: usize) -> anyhow::R
 }
 
 /// Computes the agent timeout from a master's flags.
-fn patience(argv: &[String]) -> anyhow::Result<Duration> {
+fn agent_timeout(argv: &[String]) -> anyhow::Result<Duration> {
     let flag = |name: &str| {
         let prefix = format!("--{name}=");
         argv.iter().rev().find_map(|argument| argument.strip_prefix(&prefix))
@@ -151,26 +159,27 @@ fn patience(argv: &[String]) -> anyhow::Result<Duration> {
 
 /// Destroys a volume on a briefly absent agent; the call is accepted and completes when the agent
 /// returns.
-async fn destroy_one(ground: &mut Ground, agent: usize) -> anyhow::Result<()> {
-    let mut slots = ground.slots.iter_mut().filter(|slot| slot.agent == agent);
-    if let Some(slot) = slots.find(|slot| matches!(slot.ahead(), Holding::Volume { .. })) {
+async fn destroy_one(fixture: &mut Fixture, agent: usize) -> anyhow::Result<()> {
+    let mut slots = fixture.slots.iter_mut().filter(|slot| slot.agent == agent);
+    if let Some(slot) = slots.find(|slot| matches!(slot.planned_state(), SlotState::Volume { .. }))
+    {
         slot.plan_destroy();
     }
-    let burst = ground.send().await?;
-    ground.take(burst).await
+    let burst = fixture.send().await?;
+    fixture.collect(burst).await
 }
 
 /// Waits until the agent is marked unreachable, then checks its state and that calls on it fail.
 async fn unreachable(
-    ground: &mut Ground,
+    fixture: &mut Fixture,
     agent: usize,
-    patience: Duration,
+    agent_timeout: Duration,
 ) -> anyhow::Result<Vec<String>> {
-    let http = ground.cluster.layout().agents[agent].http.clone();
-    let client = ground.workload.client.clone();
+    let http = fixture.cluster.layout().agents[agent].http.clone();
+    let client = fixture.workload.client.clone();
     let entry: Value =
-        wait::until("the agent is unreachable", patience * 3 + DEADLINE, async || {
-            let address = ground.leader_address().await.map_err(|error| format!("{error:#}"))?;
+        wait::until("the agent is unreachable", agent_timeout * 3 + DEADLINE, async || {
+            let address = fixture.leader_address().await.map_err(|error| format!("{error:#}"))?;
             let slaves = client.get(&address, "/slaves").await?;
             if observe::slave(&slaves, &http).is_some() {
                 return Err("it is still listed as reachable".to_owned());
@@ -181,28 +190,34 @@ async fn unreachable(
         })
         .await?;
     let mut violations = Vec::new();
-    if entry["id"] != ground.workload.agents[agent].as_str() {
+    if entry["id"] != fixture.workload.agents[agent].as_str() {
         violations.push(format!("its id changed to {}", entry["id"]));
     }
     // Settled slots must still be listed; those with pending steps are checked later.
-    let groups = observe::groups(&entry["reserved_resources_full"], &ground.run)?;
-    let quiet: Vec<Slot> = ground
+    let groups = observe::groups(&entry["reserved_resources_full"], &fixture.run)?;
+    let quiet: Vec<Slot> = fixture
         .slots
         .iter()
-        .filter(|slot| slot.agent == agent && slot.asked.is_empty())
+        .filter(|slot| slot.agent == agent && slot.pending.is_empty())
         .cloned()
         .collect();
     let known = groups.into_iter().filter(|(label, _)| quiet.iter().any(|s| s.label == *label));
-    violations.extend(verdict::held("an unreachable agent", &quiet, agent, &known.collect()));
+    violations.extend(verdict::check_state(
+        "an unreachable agent",
+        &quiet,
+        agent,
+        &known.collect(),
+    ));
 
-    let mut target = ground.leader_address().await?;
-    let volumes = ground.slots.iter().filter(|slot| slot.agent == agent && slot.volume().is_some());
+    let mut target = fixture.leader_address().await?;
+    let volumes =
+        fixture.slots.iter().filter(|slot| slot.agent == agent && slot.volume().is_some());
     for slot in volumes.cloned().collect::<Vec<Slot>>() {
         let mut probe = slot.clone();
-        probe.asked.clear();
+        probe.pending.clear();
         probe.plan_destroy();
-        let call = ground.call(&probe, &probe.asked[0]);
-        let answer = ground.workload.attempt(&mut target, &call).await?;
+        let call = fixture.call(&probe, &probe.pending[0]);
+        let answer = fixture.workload.attempt(&mut target, &call).await?;
         match &answer.outcome {
             Outcome::Refused { status, text }
                 if *status == NO_AGENT.0 && text.contains(NO_AGENT.1) => {}
@@ -212,54 +227,54 @@ async fn unreachable(
     Ok(violations)
 }
 
-impl Lines {
+impl AgentNetworks {
     /// Restarts every agent in its own network namespace.
-    async fn lay(&mut self, ground: &mut Ground) -> anyhow::Result<()> {
-        let masters = ground.cluster.masters();
-        for agent in 0..ground.workload.agents.len() {
+    async fn set_up(&mut self, fixture: &mut Fixture) -> anyhow::Result<()> {
+        let masters = fixture.cluster.masters();
+        for agent in 0..fixture.workload.agents.len() {
             let namespace = Namespace::with_own_network()?;
-            let door = Door::into(&namespace)?;
+            let handle = NetnsHandle::into(&namespace)?;
             let member = Member::Agent(agent);
-            let http = ground.cluster.layout().agents[agent].http.clone();
-            ground.cluster.signal(member, Signal::KILL)?;
-            ground.cluster.ended(&[member], DEADLINE).await?;
-            let links = Links::lay(&door, &masters, &http).await?;
-            ground.wrappers.insert(member, namespace.wrapper());
-            self.of.push((namespace, links));
-            ground.start(member)?;
+            let http = fixture.cluster.layout().agents[agent].http.clone();
+            fixture.cluster.signal(member, Signal::KILL)?;
+            fixture.cluster.wait_for_exit(&[member], DEADLINE).await?;
+            let links = Links::create(&handle, &masters, &http).await?;
+            fixture.wrappers.insert(member, namespace.wrapper());
+            self.agents.push((namespace, links));
+            fixture.start(member)?;
         }
-        ground.settle(Failures::Forbidden).await.map(drop)
+        fixture.settle(Failures::Forbidden).await.map(drop)
     }
 
     /// Restarts every agent in the host's network.
-    async fn take_up(&mut self, ground: &mut Ground) -> anyhow::Result<()> {
-        for (agent, (_, links)) in self.of.drain(..).enumerate() {
+    async fn tear_down(&mut self, fixture: &mut Fixture) -> anyhow::Result<()> {
+        for (agent, (_, links)) in self.agents.drain(..).enumerate() {
             let member = Member::Agent(agent);
-            ground.cluster.signal(member, Signal::CONT)?;
-            ground.cluster.signal(member, Signal::KILL)?;
-            ground.cluster.ended(&[member], DEADLINE).await?;
+            fixture.cluster.signal(member, Signal::CONT)?;
+            fixture.cluster.signal(member, Signal::KILL)?;
+            fixture.cluster.wait_for_exit(&[member], DEADLINE).await?;
             links.end().await;
-            ground.wrappers.remove(&member);
+            fixture.wrappers.remove(&member);
         }
-        ground.start_dead()?;
-        ground.settle(Failures::Forbidden).await.map(drop)
+        fixture.start_dead()?;
+        fixture.settle(Failures::Forbidden).await.map(drop)
     }
 
-    fn harm(&self, ground: &Ground, agent: usize, harm: Harm) -> anyhow::Result<()> {
-        match harm {
-            Harm::Stopped => ground.cluster.signal(Member::Agent(agent), Signal::STOP),
-            Harm::On(line) => {
-                self.of[agent].1.set(line);
+    fn inject(&self, fixture: &Fixture, agent: usize, fault: AgentFault) -> anyhow::Result<()> {
+        match fault {
+            AgentFault::Stopped => fixture.cluster.signal(Member::Agent(agent), Signal::STOP),
+            AgentFault::On(line) => {
+                self.agents[agent].1.set(line);
                 Ok(())
             }
         }
     }
 
-    fn heal(&self, ground: &Ground, agent: usize, harm: Harm) -> anyhow::Result<()> {
-        match harm {
-            Harm::Stopped => ground.cluster.signal(Member::Agent(agent), Signal::CONT),
-            Harm::On(_) => {
-                self.of[agent].1.set(Line::Open);
+    fn heal(&self, fixture: &Fixture, agent: usize, fault: AgentFault) -> anyhow::Result<()> {
+        match fault {
+            AgentFault::Stopped => fixture.cluster.signal(Member::Agent(agent), Signal::CONT),
+            AgentFault::On(_) => {
+                self.agents[agent].1.set(LinkState::Open);
                 Ok(())
             }
         }
@@ -271,14 +286,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patience_is_in_the_flags() {
+    fn agent_timeout_is_read_from_flags() {
         for (flags, expected) in [
             (&["--agent-ping-timeout=1secs", "--max-agent-ping-timeouts=2"][..], 2.0),
             (&["--agent-ping-timeout=1500ms", "--max-agent-ping-timeouts=1"], 1.5),
             (&["--listen=a:1"], 75.0),
         ] {
             let argv: Vec<String> = flags.iter().map(|flag| (*flag).to_owned()).collect();
-            assert_eq!(patience(&argv).unwrap(), Duration::from_secs_f64(expected));
+            assert_eq!(agent_timeout(&argv).unwrap(), Duration::from_secs_f64(expected));
         }
     }
 }

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use rand::Rng as _;
 
-use super::cleanup::sweep;
-use super::fixture::{DEADLINE, Ground, Options};
+use super::cleanup::remove_all;
+use super::fixture::{DEADLINE, Fixture, Options};
 use super::framework_failover::calls::STARTS;
 use super::framework_failover::framework::{Framework, Stage};
 use super::outcome::{Report, Round};
@@ -44,32 +44,32 @@ struct Tasks {
 /// # Errors
 /// Fails if no cluster is running in the directory.
 pub async fn run(options: Options) -> anyhow::Result<Report> {
-    let mut ground = Ground::prepare(&options).await?;
-    ground.add_slots_everywhere(SLOTS);
-    let prefix = format!("t{}", ground.run);
-    let masters = ground.cluster.masters();
-    let client = ground.workload.client.clone();
+    let mut fixture = Fixture::prepare(&options).await?;
+    fixture.add_slots_everywhere(SLOTS);
+    let prefix = format!("t{}", fixture.run);
+    let masters = fixture.cluster.masters();
+    let client = fixture.workload.client.clone();
     let mut framework = Framework::new(client, masters, &format!("drill {prefix}"));
     framework.subscribe().await?;
     let tasks = Tasks { framework, prefix, made: 0 };
-    Ok(ground.drill(options.rounds, tasks, reboot, end).await)
+    Ok(fixture.drill(options.rounds, tasks, reboot, end).await)
 }
 
-async fn reboot(ground: &mut Ground, tasks: &mut Tasks, round: usize) -> anyhow::Result<Round> {
-    let agent = tasks.launch(ground).await?;
-    let agent_id = ground.workload.agents[agent].clone();
-    let doomed = tasks.running_on(&agent_id);
-    let starts = tasks.starts(ground, agent, &doomed).await?;
-    tasks.framework.doomed.extend(doomed.iter().cloned());
+async fn reboot(fixture: &mut Fixture, tasks: &mut Tasks, round: usize) -> anyhow::Result<Round> {
+    let agent = tasks.launch(fixture).await?;
+    let agent_id = fixture.workload.agents[agent].clone();
+    let victims = tasks.running_on(&agent_id);
+    let starts = tasks.starts(fixture, agent, &victims).await?;
+    tasks.framework.expected_to_end.extend(victims.iter().cloned());
 
     let member = Member::Agent(agent);
-    let pause = Duration::from_micros(ground.rng.random_range(0..KILL_AFTER_MAX_US));
-    ground.plan(agent, STEPS_MAX);
-    let burst = ground.send().await?;
-    wait::some(pause).await;
+    let pause = Duration::from_micros(fixture.rng.random_range(0..KILL_AFTER_MAX_US));
+    fixture.plan(agent, STEPS_MAX);
+    let burst = fixture.send().await?;
+    wait::sleep(pause).await;
     let killed_at = Instant::now();
-    let work_dir = std::fs::canonicalize(ground.work_dir(agent))?;
-    ground.cluster.signal(member, Signal::KILL)?;
+    let work_dir = std::fs::canonicalize(fixture.work_dir(agent))?;
+    fixture.cluster.signal(member, Signal::KILL)?;
     // A supervisor may spawn processes when its agent dies, so repeat until none is left.
     wait::until("all processes of the agent exit", DEADLINE, async || {
         let alive = process::working_in(&work_dir);
@@ -79,18 +79,18 @@ async fn reboot(ground: &mut Ground, tasks: &mut Tasks, round: usize) -> anyhow:
         if alive.is_empty() { Ok(()) } else { Err(format!("processes {alive:?}")) }
     })
     .await?;
-    ground.cluster.ended(&[member], DEADLINE).await?;
-    ground.cluster.set_flag(member, "boot-id", &format!("{}boot-{round}", ground.run));
-    ground.cluster.start(member)?;
-    ground.take(burst).await?;
-    let mut settled = ground.settle(Failures::Allowed).await?;
-    tasks.ended(&doomed).await?;
+    fixture.cluster.wait_for_exit(&[member], DEADLINE).await?;
+    fixture.cluster.set_flag(member, "boot-id", &format!("{}boot-{round}", fixture.run));
+    fixture.cluster.start(member)?;
+    fixture.collect(burst).await?;
+    let mut settled = fixture.settle(Failures::Allowed).await?;
+    tasks.ended(&victims).await?;
     settled.violations.append(&mut tasks.framework.violations);
-    settled.violations.extend(tasks.check(ground, agent, &doomed, &starts).await?);
+    settled.violations.extend(tasks.check(fixture, agent, &victims, &starts).await?);
     Ok(Round {
         round,
-        on: ground.cluster.name(member),
-        what: format!("rebooted after {:.1} ms, {} tasks", ms(pause), doomed.len()),
+        on: fixture.cluster.name(member),
+        what: format!("rebooted after {:.1} ms, {} tasks", ms(pause), victims.len()),
         healed_ms: killed_at.elapsed().as_millis(),
         volumes: settled.volumes + starts.len(),
         ..settled
@@ -101,39 +101,39 @@ fn ms(time: Duration) -> f64 {
     time.as_secs_f64() * 1_000.0
 }
 
-async fn end(ground: &mut Ground, tasks: &mut Tasks) -> anyhow::Result<()> {
+async fn end(fixture: &mut Fixture, tasks: &mut Tasks) -> anyhow::Result<()> {
     tasks.framework.is_ending = true;
     let teardown = tasks.framework.identity.teardown();
     tasks.framework.send(&teardown).await?;
-    for agent in 0..ground.workload.agents.len() {
-        let work_dir = std::fs::canonicalize(ground.work_dir(agent))?;
+    for agent in 0..fixture.workload.agents.len() {
+        let work_dir = std::fs::canonicalize(fixture.work_dir(agent))?;
         wait::until("processes of tasks end", DEADLINE, async || {
             let alive = process::working_in(&work_dir);
             if alive.is_empty() { Ok(()) } else { Err(format!("processes {alive:?} run")) }
         })
         .await?;
     }
-    sweep(&tasks.framework.client, &ground.cluster, &tasks.prefix).await
+    remove_all(&tasks.framework.client, &fixture.cluster, &tasks.prefix).await
 }
 
 impl Tasks {
     /// Launches a round's tasks and returns the index of the agent that runs the last one.
-    async fn launch(&mut self, ground: &Ground) -> anyhow::Result<usize> {
+    async fn launch(&mut self, fixture: &Fixture) -> anyhow::Result<usize> {
         for _ in 0..TASKS {
             self.made += 1;
-            self.framework.want(format!("{}{}", self.prefix, self.made));
+            self.framework.add_job(format!("{}{}", self.prefix, self.made));
         }
         let revive = self.framework.identity.revive();
         self.framework.send(&revive).await?;
         self.framework
             .until("all tasks run", DEADLINE, |framework| {
-                let open = framework.count(&Stage::Wanted) + framework.count(&Stage::Sent);
+                let open = framework.count(&Stage::Waiting) + framework.count(&Stage::Sent);
                 if open == 0 { Ok(()) } else { Err(format!("{open} do not")) }
             })
             .await?;
         let last = self.framework.jobs.get(&format!("{}{}", self.prefix, self.made));
         let agent_id = last.and_then(|job| job.agent_id.clone()).context("a task just launched")?;
-        let agents = &ground.workload.agents;
+        let agents = &fixture.workload.agents;
         agents.iter().position(|id| *id == agent_id).context("an agent of this cluster")
     }
 
@@ -144,21 +144,21 @@ impl Tasks {
         jobs.map(|(id, _)| id.clone()).collect()
     }
 
-    fn file(ground: &Ground, agent: usize, task_id: &str) -> PathBuf {
-        disk::folder(&ground.work_dir(agent)).join(task_id).join(STARTS)
+    fn file(fixture: &Fixture, agent: usize, task_id: &str) -> PathBuf {
+        disk::folder(&fixture.work_dir(agent)).join(task_id).join(STARTS)
     }
 
     /// Waits for the line that each task writes into its volume; a task may be running before it
     /// has executed its first command.
     async fn starts(
         &self,
-        ground: &Ground,
+        fixture: &Fixture,
         agent: usize,
         task_ids: &[String],
     ) -> anyhow::Result<BTreeMap<String, String>> {
         let mut starts = BTreeMap::new();
         for id in task_ids {
-            let path = Self::file(ground, agent, id);
+            let path = Self::file(fixture, agent, id);
             let text = wait::until("the task's start marker", DEADLINE, async || {
                 let text = std::fs::read_to_string(&path);
                 let text = text.map_err(|error| format!("{}: {error}", path.display()))?;
@@ -184,15 +184,15 @@ impl Tasks {
     /// Checks that no task is still running or was restarted, and that each volume kept its data.
     async fn check(
         &self,
-        ground: &Ground,
+        fixture: &Fixture,
         agent: usize,
         task_ids: &[String],
         starts: &BTreeMap<String, String>,
     ) -> anyhow::Result<Vec<String>> {
         let mut violations = Vec::new();
-        let address = ground.leader_address().await?;
-        let client = &ground.workload.client;
-        let groups = observe::master(client, &ground.cluster, &address, &self.prefix).await?;
+        let address = fixture.leader_address().await?;
+        let client = &fixture.workload.client;
+        let groups = observe::master(client, &fixture.cluster, &address, &self.prefix).await?;
         let tasks = client.get(&address, "/tasks?limit=-1").await;
         let tasks = tasks.map_err(|error| anyhow::anyhow!("{error}"))?;
         for id in task_ids {
@@ -208,7 +208,7 @@ impl Tasks {
             if volumes != 1 {
                 violations.push(format!("/slaves has {volumes} volumes of {id}"));
             }
-            let now = std::fs::read_to_string(Self::file(ground, agent, id));
+            let now = std::fs::read_to_string(Self::file(fixture, agent, id));
             if now.as_ref().ok() != starts.get(id) {
                 violations.push(format!("the volume of {id} holds {now:?}"));
             }

@@ -11,7 +11,11 @@ use crate::cluster::Cluster;
 const DEADLINE: Duration = Duration::from_secs(60);
 
 /// Destroys the volumes and releases the reservations whose labels start with `run`.
-pub(super) async fn sweep(client: &Client, cluster: &Cluster, run: &str) -> anyhow::Result<()> {
+pub(super) async fn remove_all(
+    client: &Client,
+    cluster: &Cluster,
+    run: &str,
+) -> anyhow::Result<()> {
     remove(client, cluster, run, "DESTROY_VOLUMES").await?;
     remove(client, cluster, run, "UNRESERVE_RESOURCES").await
 }
@@ -29,7 +33,7 @@ async fn remove(client: &Client, cluster: &Cluster, run: &str, kind: &str) -> an
         let groups = observe::master(client, cluster, address, run).await;
         let mut left = 0;
         let slaves = client.get(address, "/slaves").await?;
-        for (place, groups) in groups.map_err(|error| format!("{error:#}"))?.iter().enumerate() {
+        for (index, groups) in groups.map_err(|error| format!("{error:#}"))?.iter().enumerate() {
             let all = groups.values().flat_map(|group| &group.resources);
             let chosen = all.filter(|held| held["disk"]["persistence"].is_object() == are_volumes);
             let chosen: Vec<Value> = chosen.cloned().collect();
@@ -37,7 +41,7 @@ async fn remove(client: &Client, cluster: &Cluster, run: &str, kind: &str) -> an
                 continue;
             }
             left += chosen.len();
-            let http = &cluster.layout().agents[place].http;
+            let http = &cluster.layout().agents[index].http;
             let agent = observe::slave(&slaves, http).map(|entry| &entry["id"]);
             let call = json!({"type": kind, key: {"agent_id": {"value": agent}, list: chosen}});
             let outcome = client.call(address, &call).await;

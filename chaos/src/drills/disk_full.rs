@@ -14,7 +14,7 @@ use std::time::Instant;
 use anyhow::Context as _;
 use serde_json::json;
 
-use super::fixture::{DEADLINE, Ground, Options};
+use super::fixture::{DEADLINE, Fixture, Options};
 use super::outcome::{Report, Round};
 use crate::check::slots::verdict::Failures;
 use crate::client::wait;
@@ -41,7 +41,7 @@ const BALLAST: &str = "ballast";
 #[derive(Default)]
 struct Disks {
     /// Each process with its namespace and its work directory inside it.
-    of: Vec<(Member, Namespace, PathBuf)>,
+    processes: Vec<(Member, Namespace, PathBuf)>,
     /// Index of the temporary agent.
     agent: usize,
 }
@@ -51,28 +51,28 @@ struct Disks {
 /// # Errors
 /// Fails if no cluster is running in the directory.
 pub async fn run(options: Options) -> anyhow::Result<Report> {
-    let mut ground = Ground::prepare(&options).await?;
-    if let Err(reason) = Namespace::with_small_disk(ground.cluster.dir(), DISK_KILOBYTES) {
-        ground.skipped.push(format!("all rounds: {reason:#}"));
-        let nothing = async |_: &mut Ground, (): &mut (), _| Ok(Round::default());
-        return Ok(ground.drill(0, (), nothing, async |_, ()| Ok(())).await);
+    let mut fixture = Fixture::prepare(&options).await?;
+    if let Err(reason) = Namespace::with_small_disk(fixture.cluster.dir(), DISK_KILOBYTES) {
+        fixture.skipped.push(format!("all rounds: {reason:#}"));
+        let nothing = async |_: &mut Fixture, (): &mut (), _| Ok(Round::default());
+        return Ok(fixture.drill(0, (), nothing, async |_, ()| Ok(())).await);
     }
     let mut disks = Disks::default();
-    if let Err(error) = disks.make(&mut ground).await {
-        disks.unmake(&mut ground).await?;
+    if let Err(error) = disks.set_up(&mut fixture).await {
+        disks.tear_down(&mut fixture).await?;
         return Err(error);
     }
-    ground.add_slots(disks.agent, SLOTS);
-    let end = async |ground: &mut Ground, disks: &mut Disks| {
-        disks.give_up_agent(ground).await?;
-        disks.unmake(ground).await
+    fixture.add_slots(disks.agent, SLOTS);
+    let end = async |fixture: &mut Fixture, disks: &mut Disks| {
+        disks.mark_agent_gone(fixture).await?;
+        disks.tear_down(fixture).await
     };
-    Ok(ground.drill(options.rounds, disks, run_full, end).await)
+    Ok(fixture.drill(options.rounds, disks, run_full, end).await)
 }
 
-async fn run_full(ground: &mut Ground, disks: &mut Disks, round: usize) -> anyhow::Result<Round> {
-    let leader = ground.leader().await?;
-    let masters = ground.cluster.layout().masters.len();
+async fn run_full(fixture: &mut Fixture, disks: &mut Disks, round: usize) -> anyhow::Result<Round> {
+    let leader = fixture.leader().await?;
+    let masters = fixture.cluster.layout().masters.len();
     let (member, role, space) = match round % 4 {
         1 => (Member::Agent(disks.agent), "agent", Space::Bytes),
         2 if masters > 1 => (Member::Master((leader + 1) % masters), "follower", Space::Bytes),
@@ -81,30 +81,30 @@ async fn run_full(ground: &mut Ground, disks: &mut Disks, round: usize) -> anyho
     };
     let ballast = disks.path(member)?.join(BALLAST);
     fill(&ballast, space)?;
-    let mut round = Round { round, on: ground.cluster.name(member), ..Round::default() };
+    let mut round = Round { round, on: fixture.cluster.name(member), ..Round::default() };
     let mut bursts = 0;
-    while bursts < BURSTS_MAX && ground.cluster.is_alive(member) {
+    while bursts < BURSTS_MAX && fixture.cluster.is_alive(member) {
         bursts += 1;
-        ground.plan(disks.agent, STEPS_MAX);
-        let burst = ground.send().await?;
-        ground.take(burst).await?;
-        wait_for_end(ground, disks.agent, member).await?;
-        if ground.cluster.is_alive(member) {
+        fixture.plan(disks.agent, STEPS_MAX);
+        let burst = fixture.send().await?;
+        fixture.collect(burst).await?;
+        wait_for_end(fixture, disks.agent, member).await?;
+        if fixture.cluster.is_alive(member) {
             // The process survived; resolve these steps before sending more.
-            let borne = ground.settle_unmarked(Failures::Allowed).await?;
-            round.add(borne);
+            let survived = fixture.settle_unmarked(Failures::Allowed).await?;
+            round.add(survived);
         }
     }
-    let has_ended = !ground.cluster.is_alive(member);
+    let has_ended = !fixture.cluster.is_alive(member);
     if has_ended && matches!(member, Member::Agent(_)) {
         round.violations.push("the agent ended on its full disk".to_owned());
     }
     free(&ballast)?;
     let freed_at = Instant::now();
     if has_ended {
-        ground.start(member)?;
+        fixture.start(member)?;
     }
-    let settled = ground.settle(Failures::Allowed).await?;
+    let settled = fixture.settle(Failures::Allowed).await?;
     round.volumes = settled.volumes;
     round.add(settled);
     round.healed_ms = freed_at.elapsed().as_millis();
@@ -114,13 +114,13 @@ async fn run_full(ground: &mut Ground, disks: &mut Disks, round: usize) -> anyho
 }
 
 /// Waits until the process has exited or the agent has no pending orders.
-async fn wait_for_end(ground: &Ground, agent: usize, member: Member) -> anyhow::Result<()> {
+async fn wait_for_end(fixture: &Fixture, agent: usize, member: Member) -> anyhow::Result<()> {
     wait::until("an end, or nothing pending", DEADLINE, async || {
-        if !ground.cluster.is_alive(member) {
+        if !fixture.cluster.is_alive(member) {
             return Ok(());
         }
-        let address = ground.leader_address().await.map_err(|error| format!("{error:#}"))?;
-        let known = ground.known_as(agent, &address).await?;
+        let address = fixture.leader_address().await.map_err(|error| format!("{error:#}"))?;
+        let known = fixture.agent_entry(agent, &address).await?;
         match known["pending"].as_u64() {
             Some(0) => Ok(()),
             pending => Err(format!("{pending:?} are pending")),
@@ -130,61 +130,61 @@ async fn wait_for_end(ground: &Ground, agent: usize, member: Member) -> anyhow::
 }
 
 impl Disks {
-    async fn make(&mut self, ground: &mut Ground) -> anyhow::Result<()> {
-        for place in 0..ground.cluster.layout().masters.len() {
-            let member = Member::Master(place);
-            let dir = PathBuf::from(&ground.cluster.layout().masters[place].work_dir);
-            ground.cluster.signal(member, Signal::KILL)?;
-            ground.cluster.ended(&[member], DEADLINE).await?;
+    async fn set_up(&mut self, fixture: &mut Fixture) -> anyhow::Result<()> {
+        for index in 0..fixture.cluster.layout().masters.len() {
+            let member = Member::Master(index);
+            let dir = PathBuf::from(&fixture.cluster.layout().masters[index].work_dir);
+            fixture.cluster.signal(member, Signal::KILL)?;
+            fixture.cluster.wait_for_exit(&[member], DEADLINE).await?;
             let kilobytes = 2 * size(&dir)? / 1024 + DISK_KILOBYTES;
             let namespace = Namespace::with_small_disk(&dir, kilobytes)?;
             disk::copy(&dir, &namespace.path(&dir))?;
-            ground.wrappers.insert(member, namespace.wrapper());
-            self.of.push((member, namespace, dir));
-            ground.start(member)?;
+            fixture.wrappers.insert(member, namespace.wrapper());
+            self.processes.push((member, namespace, dir));
+            fixture.start(member)?;
             // Restart one master at a time, to keep a quorum.
-            ground.all_masters_agree().await?;
+            fixture.all_masters_agree().await?;
         }
-        self.agent = add_agent(ground)?;
+        self.agent = add_agent(fixture)?;
         let member = Member::Agent(self.agent);
-        let (agent, dir) = (self.agent, ground.work_dir(self.agent));
+        let (agent, dir) = (self.agent, fixture.work_dir(self.agent));
         let namespace = Namespace::with_small_disk(&dir, DISK_KILOBYTES)?;
-        ground.wrappers.insert(member, namespace.wrapper());
-        ground.roots.insert(agent, namespace.path(&dir));
-        self.of.push((member, namespace, dir));
-        ground.start(member)?;
-        let known = ground
-            .until_known(agent, "the agent is registered", DEADLINE, |known| {
+        fixture.wrappers.insert(member, namespace.wrapper());
+        fixture.roots.insert(agent, namespace.path(&dir));
+        self.processes.push((member, namespace, dir));
+        fixture.start(member)?;
+        let known = fixture
+            .wait_for_agent(agent, "the agent is registered", DEADLINE, |known| {
                 known["connected"] == true
             })
             .await?;
-        ground.add_agent_id(known["id"].as_str().context("an agent without id")?);
+        fixture.add_agent_id(known["id"].as_str().context("an agent without id")?);
         Ok(())
     }
 
     /// Returns a process's work directory as reachable from outside its namespace.
     fn path(&self, member: Member) -> anyhow::Result<PathBuf> {
-        let found = self.of.iter().find(|(of, _, _)| *of == member);
+        let found = self.processes.iter().find(|(of, _, _)| *of == member);
         let (_, namespace, dir) = found.context("a process without a small disk")?;
         Ok(namespace.path(dir))
     }
 
     /// Marks the temporary agent as gone.
-    async fn give_up_agent(&self, ground: &Ground) -> anyhow::Result<()> {
+    async fn mark_agent_gone(&self, fixture: &Fixture) -> anyhow::Result<()> {
         let gone = json!({"type": "MARK_AGENT_GONE", "mark_agent_gone":
-            {"agent_id": {"value": ground.workload.agents[self.agent]}}});
-        let mut target = ground.leader_address().await?;
-        let answer = ground.workload.attempt(&mut target, &gone).await?;
+            {"agent_id": {"value": fixture.workload.agents[self.agent]}}});
+        let mut target = fixture.leader_address().await?;
+        let answer = fixture.workload.attempt(&mut target, &gone).await?;
         tracing::debug!(?answer, "marked the drill's agent as gone");
         Ok(())
     }
 
     /// Copies the masters' directories back and removes the temporary agent.
-    async fn unmake(&mut self, ground: &mut Ground) -> anyhow::Result<()> {
-        for (member, namespace, dir) in self.of.drain(..) {
-            ground.cluster.signal(member, Signal::KILL)?;
-            ground.cluster.ended(&[member], DEADLINE).await?;
-            ground.wrappers.remove(&member);
+    async fn tear_down(&mut self, fixture: &mut Fixture) -> anyhow::Result<()> {
+        for (member, namespace, dir) in self.processes.drain(..) {
+            fixture.cluster.signal(member, Signal::KILL)?;
+            fixture.cluster.wait_for_exit(&[member], DEADLINE).await?;
+            fixture.wrappers.remove(&member);
             match member {
                 Member::Master(_) => {
                     // Copy first: removing the mount point also removes the tmpfs.
@@ -192,13 +192,13 @@ impl Disks {
                     disk::copy(&namespace.path(&dir), &back)?;
                     disk::remove(&dir)?;
                     fs::rename(&back, &dir)?;
-                    ground.start(member)?;
-                    ground.all_masters_agree().await?;
+                    fixture.start(member)?;
+                    fixture.all_masters_agree().await?;
                 }
                 Member::Agent(agent) => {
-                    ground.roots.remove(&agent);
+                    fixture.roots.remove(&agent);
                     disk::remove(&dir)?;
-                    ground.cluster.remove_last_agent()?;
+                    fixture.cluster.remove_last_agent()?;
                 }
             }
         }
@@ -207,14 +207,14 @@ impl Disks {
 }
 
 /// Adds a temporary agent with the flags of the first one.
-fn add_agent(ground: &mut Ground) -> anyhow::Result<usize> {
-    let dir = ground.cluster.dir().to_owned();
+fn add_agent(fixture: &mut Fixture) -> anyhow::Result<usize> {
+    let dir = fixture.cluster.dir().to_owned();
     let own = |name: &str| {
         let path = dir.join(name).into_os_string().into_string();
         path.map_err(|path| anyhow::anyhow!("{} is not UTF-8", path.display()))
     };
     let http = TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string();
-    let first = ground.cluster.layout().agents.first().context("an agent")?.clone();
+    let first = fixture.cluster.layout().agents.first().context("an agent")?.clone();
     let work_dir = own("drill-agent")?;
     disk::remove(Path::new(&work_dir))?;
     fs::create_dir_all(&work_dir)?;
@@ -226,10 +226,10 @@ fn add_agent(ground: &mut Ground) -> anyhow::Result<usize> {
         log: own("drill-agent.log")?,
         argv: first.argv,
     };
-    let place = ground.cluster.add_agent(entry)?;
-    ground.cluster.set_flag(Member::Agent(place), "listen", &http);
-    ground.cluster.set_flag(Member::Agent(place), "work-dir", &work_dir);
-    Ok(place)
+    let index = fixture.cluster.add_agent(entry)?;
+    fixture.cluster.set_flag(Member::Agent(index), "listen", &http);
+    fixture.cluster.set_flag(Member::Agent(index), "work-dir", &work_dir);
+    Ok(index)
 }
 
 /// Bytes of all files in a directory.

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail, ensure};
 use serde_json::{Value, json};
 
-use super::fixture::{DEADLINE, Ground, Options};
+use super::fixture::{DEADLINE, Fixture, Options};
 use super::outcome::{Report, Round};
 use super::workload::ROLE;
 use crate::client::{Outcome, observe, wait};
@@ -27,7 +27,7 @@ const AT_ONCE: usize = 100;
 const STEPS_A_MINUTE: u64 = 62;
 const STEPS_MAX: u64 = 10 * STEPS_A_MINUTE;
 /// The throttled follower's duty cycle of pausing and running.
-const CRAWL: [(Signal, Duration); 2] =
+const THROTTLE: [(Signal, Duration); 2] =
     [(Signal::STOP, Duration::from_millis(480)), (Signal::CONT, Duration::from_millis(20))];
 /// Size limit of log and snapshot in a busy but empty cluster. Masters do not compact files below
 /// half of this.
@@ -42,86 +42,86 @@ const CHURN: usize = 250_000;
 /// # Errors
 /// Fails unless a cluster of at least three masters is running in the directory.
 pub async fn run(options: Options, time: Duration) -> anyhow::Result<Report> {
-    let mut ground = Ground::prepare(&options).await?;
-    ensure!(ground.workload.masters.len() >= 3, "the drill needs at least three masters");
-    ground.is_crowded = true;
+    let mut fixture = Fixture::prepare(&options).await?;
+    ensure!(fixture.workload.masters.len() >= 3, "the drill needs at least three masters");
+    fixture.has_many_operations = true;
     let steps = usize::try_from((time.as_secs() * STEPS_A_MINUTE / 60).clamp(1, STEPS_MAX))?;
-    Ok(ground.drill(1, 0..steps, tide, async |_, _| Ok(())).await)
+    Ok(fixture.drill(1, 0..steps, grow_and_shrink, async |_, _| Ok(())).await)
 }
 
-async fn tide(
-    ground: &mut Ground,
+async fn grow_and_shrink(
+    fixture: &mut Fixture,
     steps: &mut Range<usize>,
     round: usize,
 ) -> anyhow::Result<Round> {
-    let (leader, term) = office(ground).await?;
-    let before = reserved_milli(ground).await?;
-    let follower = Member::Master((leader + 1) % ground.workload.masters.len());
-    let risen = tokio::select! {
-        risen = send(ground, "RESERVE", steps.clone(), LABEL_BYTES) => risen,
-        Err(error) = crawl(ground, follower) => Err(error),
+    let (leader, term) = leader_and_term(fixture).await?;
+    let before = reserved_milli(fixture).await?;
+    let follower = Member::Master((leader + 1) % fixture.workload.masters.len());
+    let grown = tokio::select! {
+        grown = send(fixture, "RESERVE", steps.clone(), LABEL_BYTES) => grown,
+        Err(error) = throttle(fixture, follower) => Err(error),
     };
-    ground.cluster.signal(follower, Signal::CONT)?;
-    let reserved = risen?;
-    agree(ground).await?;
-    let (_, now) = office(ground).await?;
+    fixture.cluster.signal(follower, Signal::CONT)?;
+    let reserved = grown?;
+    agree(fixture).await?;
+    let (_, now) = leader_and_term(fixture).await?;
     let mut violations = Vec::from_iter((now != term).then(|| format!("term {now} after {term}")));
 
-    let (healed_ms, peak) = (kill_all(ground).await?.as_millis(), file_bytes(ground)?);
-    let held = reserved_milli(ground).await? - before;
+    let (healed_ms, peak) = (kill_all(fixture).await?.as_millis(), file_bytes(fixture)?);
+    let held = reserved_milli(fixture).await? - before;
     let lost = (held != i64::try_from(reserved)?).then(|| format!("{held} of {reserved} are held"));
-    ground.record.checked(Invariant::RecordsStand, reserved, lost.as_slice());
+    fixture.record.checked(Invariant::NoLostWrites, reserved, lost.as_slice());
     violations.extend(lost);
 
-    let mut accepted = reserved + send(ground, "UNRESERVE", steps.clone(), LABEL_BYTES).await?;
-    while file_bytes(ground)? > FILE_BYTES_MAX && ground.record.goes_on() {
+    let mut accepted = reserved + send(fixture, "UNRESERVE", steps.clone(), LABEL_BYTES).await?;
+    while file_bytes(fixture)? > FILE_BYTES_MAX && fixture.record.is_running() {
         if accepted > CHURN_MAX {
             violations.push(format!("the files have not shrunk after {accepted} operations"));
             break;
         }
         for kind in ["RESERVE", "UNRESERVE"].repeat(CHURN / (2 * 10 * AT_ONCE)) {
-            accepted += send(ground, kind, 0..10, 0).await?;
+            accepted += send(fixture, kind, 0..10, 0).await?;
         }
         // Files are compacted at the start.
-        kill_all(ground).await?;
+        kill_all(fixture).await?;
     }
-    agree(ground).await?;
-    let what = format!("{} MiB of files, then {}", peak >> 20, file_bytes(ground)? >> 20);
+    agree(fixture).await?;
+    let what = format!("{} MiB of files, then {}", peak >> 20, file_bytes(fixture)? >> 20);
     let on = "masters".to_owned();
     Ok(Round { round, on, what, accepted, healed_ms, violations, ..Round::default() })
 }
 
 /// Limits a process to 4 % of wall-clock time until this future is dropped.
-async fn crawl(ground: &Ground, member: Member) -> anyhow::Result<Infallible> {
+async fn throttle(fixture: &Fixture, member: Member) -> anyhow::Result<Infallible> {
     loop {
-        for (signal, time) in CRAWL {
-            ground.cluster.signal(member, signal)?;
-            wait::some(time).await;
+        for (signal, time) in THROTTLE {
+            fixture.cluster.signal(member, signal)?;
+            wait::sleep(time).await;
         }
     }
 }
 
 /// Sends one transaction per step, round-robin over the agents; returns the operation count.
 async fn send(
-    ground: &Ground,
+    fixture: &Fixture,
     kind: &str,
     steps: Range<usize>,
     label_bytes: usize,
 ) -> anyhow::Result<usize> {
-    let workload = &ground.workload;
-    let mut target = workload.masters[office(ground).await?.0].clone();
+    let workload = &fixture.workload;
+    let mut target = workload.masters[leader_and_term(fixture).await?.0].clone();
     for step in steps.clone() {
         let operation = |number| {
-            let label = format!("{}{step}-{number:0label_bytes$}", ground.run);
+            let label = format!("{}{step}-{number:0label_bytes$}", fixture.run);
             let what = json!({"resources": [workload.reserved("mem", 1, &label)]});
-            let agent_id = &workload.agents[ground.agent_of(step)];
+            let agent_id = &workload.agents[fixture.agent_of(step)];
             json!({"agent_id": agent_id, "type": kind, kind.to_lowercase(): what})
         };
         let body = json!({"operations": (0..AT_ONCE).map(operation).collect::<Vec<Value>>()});
         let outcome = wait::until(kind, DEADLINE, async || {
             match workload.client.send(&target, "/api/v1/transaction", &body).await {
                 Outcome::NotExecuted { leader } => {
-                    target = leader.unwrap_or_else(|| workload.after(&target));
+                    target = leader.unwrap_or_else(|| workload.next_master(&target));
                     Err("no master accepts it".to_owned())
                 }
                 other => Ok(other),
@@ -136,28 +136,28 @@ async fn send(
 }
 
 /// Kills and restarts all masters; returns the time until all are ready.
-async fn kill_all(ground: &mut Ground) -> anyhow::Result<Duration> {
-    let masters: Vec<Member> = (0..ground.workload.masters.len()).map(Member::Master).collect();
-    ground.cluster.end(&masters, &[Signal::KILL]).await?;
+async fn kill_all(fixture: &mut Fixture) -> anyhow::Result<Duration> {
+    let masters: Vec<Member> = (0..fixture.workload.masters.len()).map(Member::Master).collect();
+    fixture.cluster.end(&masters, &[Signal::KILL]).await?;
     let begin = Instant::now();
-    ground.start_dead()?;
-    ground.masters_ready().await?;
+    fixture.start_dead()?;
+    fixture.masters_ready().await?;
     Ok(begin.elapsed())
 }
 
-async fn agree(ground: &Ground) -> anyhow::Result<()> {
-    observe::digests_agree(&ground.workload.client, &ground.workload.masters, DEADLINE).await?;
-    ground.record.checked(Invariant::MastersAgree, 1, &[]);
+async fn agree(fixture: &Fixture) -> anyhow::Result<()> {
+    observe::digests_agree(&fixture.workload.client, &fixture.workload.masters, DEADLINE).await?;
+    fixture.record.checked(Invariant::MastersAgree, 1, &[]);
     Ok(())
 }
 
 /// Returns the leader's index and term without reading the state.
-async fn office(ground: &Ground) -> anyhow::Result<(usize, u64)> {
+async fn leader_and_term(fixture: &Fixture) -> anyhow::Result<(usize, u64)> {
     wait::until("a leader", DEADLINE, async || {
-        for (place, master) in ground.workload.masters.iter().enumerate() {
-            let server = ground.workload.client.get(master, "/api/v1/server").await?;
+        for (index, master) in fixture.workload.masters.iter().enumerate() {
+            let server = fixture.workload.client.get(master, "/api/v1/server").await?;
             if let Some(term) = server["term"].as_u64().filter(|_| server["role"] == "leader") {
-                return Ok((place, term));
+                return Ok((index, term));
             }
         }
         Err("no master reports being the leader".to_owned())
@@ -166,13 +166,14 @@ async fn office(ground: &Ground) -> anyhow::Result<(usize, u64)> {
 }
 
 /// Returns the memory reserved for drills, once every agent is connected.
-async fn reserved_milli(ground: &Ground) -> anyhow::Result<i64> {
+async fn reserved_milli(fixture: &Fixture) -> anyhow::Result<i64> {
     wait::until("all agents", DEADLINE, async || {
-        let (leader, _) = office(ground).await.map_err(|error| error.to_string())?;
-        let state = ground.workload.client.get(&ground.workload.masters[leader], "/state").await?;
+        let (leader, _) = leader_and_term(fixture).await.map_err(|error| error.to_string())?;
+        let state =
+            fixture.workload.client.get(&fixture.workload.masters[leader], "/state").await?;
         let agents = state["slaves"].as_array().into_iter().flatten();
         let active: Vec<&Value> = agents.filter(|agent| agent["active"] == true).collect();
-        if active.len() < ground.workload.agents.len() {
+        if active.len() < fixture.workload.agents.len() {
             return Err(format!("{} are active", active.len()));
         }
         let held = active.iter().filter_map(|it| it["reserved_resources"][ROLE]["mem"].as_f64());
@@ -182,8 +183,8 @@ async fn reserved_milli(ground: &Ground) -> anyhow::Result<i64> {
 }
 
 /// Returns the largest combined size of log and snapshot on any master.
-fn file_bytes(ground: &Ground) -> anyhow::Result<u64> {
-    ground.cluster.layout().masters.iter().try_fold(0, |most, master| {
+fn file_bytes(fixture: &Fixture) -> anyhow::Result<u64> {
+    fixture.cluster.layout().masters.iter().try_fold(0, |most, master| {
         let length = |name| {
             let path = Path::new(&master.work_dir).join(name);
             fs::metadata(&path).map(|file| file.len()).with_context(|| path.display().to_string())

@@ -18,7 +18,9 @@ use crate::client::observe::Groups;
 use crate::client::{Client, Outcome, observe, wait};
 use crate::cluster::process::Signal;
 use crate::cluster::{Cluster, Member};
-use crate::drills::workload::{Caller, Ended, Progress, ROLE, Workload, kind, operator_call};
+use crate::drills::workload::{
+    Caller, CompletedCall, Progress, ROLE, Workload, kind, operator_call,
+};
 use crate::report::record::Record;
 use crate::report::record::invariant::Invariant;
 use crate::report::{Report, Round};
@@ -111,7 +113,8 @@ impl Drill {
         if cluster.layout().agents.is_empty() {
             bail!("the cluster has no agent");
         }
-        let client = Client::of_master(cluster.argv(Member::Master(0)))?.noted(&options.record);
+        let client =
+            Client::of_master(cluster.argv(Member::Master(0)))?.with_record(&options.record);
         let leader = observe::leader(&client, &cluster, DEADLINE).await?;
         let slaves = client.get(&cluster.masters()[leader], "/slaves").await;
         let slaves = slaves.map_err(|error| anyhow::anyhow!("{error}"))?;
@@ -142,9 +145,9 @@ impl Drill {
         let leader = observe::leader(&self.workload.client, &self.cluster, DEADLINE).await?;
         let pool = self.make_volume(round, leader).await?;
         let (killed_at, calls) = self.kill_under_load(round, leader, pool).await?;
-        let gap_ms = self.take(&calls, leader, killed_at)?;
+        let gap_ms = self.record_calls(&calls, leader, killed_at)?;
         let killed = Member::Master(leader);
-        self.cluster.ended(&[killed], DEADLINE).await?;
+        self.cluster.wait_for_exit(&[killed], DEADLINE).await?;
         let next = observe::leader(&self.workload.client, &self.cluster, DEADLINE).await?;
 
         let mut violations = self.history.refused[refused..].to_vec();
@@ -153,7 +156,7 @@ impl Drill {
         violations.extend(self.check_masters().await?);
         violations.extend(self.check_agents(next).await?);
         violations.extend(self.check_markers());
-        let number = |place: usize| self.cluster.layout().masters[place].id;
+        let number = |index: usize| self.cluster.layout().masters[index].id;
         Ok(Round {
             round,
             killed: number(leader),
@@ -211,7 +214,7 @@ impl Drill {
         leader: usize,
         pool: (usize, String),
         progress: &Arc<Progress>,
-    ) -> JoinSet<anyhow::Result<Vec<Ended>>> {
+    ) -> JoinSet<anyhow::Result<Vec<CompletedCall>>> {
         let mut callers = JoinSet::new();
         for number in 0..CALLERS {
             let caller = Caller::new(
@@ -234,7 +237,7 @@ impl Drill {
         round: usize,
         leader: usize,
         pool: (usize, String),
-    ) -> anyhow::Result<(Instant, Vec<Ended>)> {
+    ) -> anyhow::Result<(Instant, Vec<CompletedCall>)> {
         let progress = Arc::new(Progress::default());
         let mut callers = self.callers(round, leader, pool, &progress);
         let enough = self.rng.random_range(20..80);
@@ -254,7 +257,12 @@ impl Drill {
     }
 
     /// Adds the calls to the history and returns the failover gap in milliseconds.
-    fn take(&mut self, calls: &[Ended], leader: usize, killed: Instant) -> anyhow::Result<u128> {
+    fn record_calls(
+        &mut self,
+        calls: &[CompletedCall],
+        leader: usize,
+        killed: Instant,
+    ) -> anyhow::Result<u128> {
         for call in calls {
             self.history.record(&call.subject, call.change, &call.answer.outcome);
         }
@@ -270,8 +278,8 @@ impl Drill {
     /// Checks every running master against the history, once their digests agree.
     pub(super) async fn check_masters(&mut self) -> anyhow::Result<Vec<String>> {
         let mut alive = Vec::new();
-        for (place, master) in self.cluster.layout().masters.iter().enumerate() {
-            if self.cluster.is_alive(Member::Master(place)) {
+        for (index, master) in self.cluster.layout().masters.iter().enumerate() {
+            if self.cluster.is_alive(Member::Master(index)) {
                 alive.push((format!("master {}", master.id), master.http.clone()));
             }
         }
@@ -287,7 +295,7 @@ impl Drill {
             // From now on, all masters and agents must agree on the calls with unknown outcome.
             self.history.settle(invariants::settle(&self.history, &held));
         }
-        self.record.checked(Invariant::RecordsStand, checked, &violations);
+        self.record.checked(Invariant::NoLostWrites, checked, &violations);
         Ok(violations)
     }
 
@@ -299,18 +307,18 @@ impl Drill {
     pub(super) async fn check_agents(&self, leader: usize) -> anyhow::Result<Vec<String>> {
         let wanted = self.on_master(&self.workload.masters[leader]).await?;
         let mut violations = Vec::new();
-        for (place, agent) in self.cluster.layout().agents.iter().enumerate() {
+        for (index, agent) in self.cluster.layout().agents.iter().enumerate() {
             let what = format!("{} holds what the leader has", agent.name);
             let held = wait::until(&what, DEADLINE, async || {
                 let held = observe::agent(&self.workload.client, &agent.http, &self.run).await;
                 let held = held.map_err(|error| format!("{error:#}"))?;
-                match held == wanted[place] {
+                match held == wanted[index] {
                     true => Ok(held),
-                    false => Err(difference(&held, &wanted[place])),
+                    false => Err(difference(&held, &wanted[index])),
                 }
             })
             .await?;
-            violations.extend(invariants::check(&self.history, &agent.name, &[(place, &held)]));
+            violations.extend(invariants::check(&self.history, &agent.name, &[(index, &held)]));
         }
         self.record.checked(Invariant::AgentsAgree, self.history.len(), &violations);
         Ok(violations)

@@ -1,56 +1,59 @@
 //! Moves a cluster into a virtual network and back.
 
-use super::fixture::Ground;
+use super::fixture::Fixture;
 use crate::check::slots::verdict::Failures;
 use crate::cluster::Member;
-use crate::cluster::network::Web;
+use crate::cluster::network::Network;
 use crate::cluster::process::Signal;
 
 /// Restarts every process in its own network namespace, or in place if namespaces are unavailable.
-pub(super) async fn lay(ground: &mut Ground) -> anyhow::Result<Option<Web>> {
-    lay_with(ground, &[]).await
+pub(super) async fn set_up(fixture: &mut Fixture) -> anyhow::Result<Option<Network>> {
+    set_up_with(fixture, &[]).await
 }
 
 /// Like `set_up`, with these `NAME=VALUE` settings in the masters' environment.
-pub(super) async fn lay_with(
-    ground: &mut Ground,
+pub(super) async fn set_up_with(
+    fixture: &mut Fixture,
     settings: &[&str],
-) -> anyhow::Result<Option<Web>> {
-    kill_all(ground).await?;
-    let web = match Web::lay(&ground.cluster).await {
-        Ok(web) => {
-            let wrappers = ground.cluster.members().map(|member| {
-                let mut wrapper = web.wrapper(member);
+) -> anyhow::Result<Option<Network>> {
+    kill_all(fixture).await?;
+    let network = match Network::create(&fixture.cluster).await {
+        Ok(network) => {
+            let wrappers = fixture.cluster.members().map(|member| {
+                let mut wrapper = network.wrapper(member);
                 if matches!(member, Member::Master(_)) && !settings.is_empty() {
                     wrapper.extend(["env"].iter().chain(settings).map(|word| (*word).to_owned()));
                 }
                 (member, wrapper)
             });
-            ground.wrappers = wrappers.collect();
-            Some(web)
+            fixture.wrappers = wrappers.collect();
+            Some(network)
         }
         Err(reason) => {
-            ground.skipped.push(format!("network faults: {reason:#}"));
+            fixture.skipped.push(format!("network faults: {reason:#}"));
             None
         }
     };
-    ground.start_dead()?;
-    ground.settle(Failures::Forbidden).await?;
-    Ok(web)
+    fixture.start_dead()?;
+    fixture.settle(Failures::Forbidden).await?;
+    Ok(network)
 }
 
 /// Restarts every process in the host's network.
-pub(super) async fn take_up(ground: &mut Ground, web: Option<Web>) -> anyhow::Result<()> {
-    kill_all(ground).await?;
-    ground.wrappers.clear();
-    if let Some(web) = web {
-        web.end().await;
+pub(super) async fn tear_down(
+    fixture: &mut Fixture,
+    network: Option<Network>,
+) -> anyhow::Result<()> {
+    kill_all(fixture).await?;
+    fixture.wrappers.clear();
+    if let Some(network) = network {
+        network.end().await;
     }
-    ground.start_dead()?;
-    ground.settle(Failures::Forbidden).await.map(drop)
+    fixture.start_dead()?;
+    fixture.settle(Failures::Forbidden).await.map(drop)
 }
 
-async fn kill_all(ground: &Ground) -> anyhow::Result<()> {
-    let members: Vec<Member> = ground.cluster.members().collect();
-    ground.cluster.end(&members, &[Signal::KILL]).await
+async fn kill_all(fixture: &Fixture) -> anyhow::Result<()> {
+    let members: Vec<Member> = fixture.cluster.members().collect();
+    fixture.cluster.end(&members, &[Signal::KILL]).await
 }

@@ -9,7 +9,7 @@ use std::time::Instant;
 use anyhow::Context as _;
 use serde_json::Value;
 
-use super::fixture::{DEADLINE, Ground, Options};
+use super::fixture::{DEADLINE, Fixture, Options};
 use super::outcome::{Report, Round};
 use crate::check::slots::verdict::Failures;
 use crate::client::{observe, wait};
@@ -30,9 +30,9 @@ const REFUSED: i32 = 1;
 /// # Errors
 /// Fails if no cluster is running in the directory.
 pub async fn run(options: Options) -> anyhow::Result<Report> {
-    let mut ground = Ground::prepare(&options).await?;
-    ground.add_slots_everywhere(SLOTS);
-    Ok(ground.drill(options.rounds, (), wipe, async |_, ()| Ok(())).await)
+    let mut fixture = Fixture::prepare(&options).await?;
+    fixture.add_slots_everywhere(SLOTS);
+    Ok(fixture.drill(options.rounds, (), wipe, async |_, ()| Ok(())).await)
 }
 
 /// The state that the masters restart with.
@@ -44,53 +44,53 @@ enum Loss {
     Older,
 }
 
-async fn wipe(ground: &mut Ground, (): &mut (), round: usize) -> anyhow::Result<Round> {
+async fn wipe(fixture: &mut Fixture, (): &mut (), round: usize) -> anyhow::Result<Round> {
     let loss = if round % 2 == 1 { Loss::Wiped } else { Loss::Older };
     let mut violations = Vec::new();
     if loss == Loss::Older {
-        stop_masters(ground).await?;
-        for dir in master_dirs(ground) {
-            disk::copy(&dir, &beside(&dir, "old"))?;
+        stop_masters(fixture).await?;
+        for dir in master_dirs(fixture) {
+            disk::copy(&dir, &sibling(&dir, "old"))?;
         }
-        start_masters(ground)?;
+        start_masters(fixture)?;
     }
-    for agent in 0..ground.workload.agents.len() {
-        ground.plan(agent, STEPS_MAX);
+    for agent in 0..fixture.workload.agents.len() {
+        fixture.plan(agent, STEPS_MAX);
     }
-    let settled = ground.do_all(Failures::Forbidden).await?;
+    let settled = fixture.send_and_settle(Failures::Forbidden).await?;
     violations.extend(settled.violations);
 
-    stop_masters(ground).await?;
-    for dir in master_dirs(ground) {
-        fs::rename(&dir, beside(&dir, "aside"))?;
+    stop_masters(fixture).await?;
+    for dir in master_dirs(fixture) {
+        fs::rename(&dir, sibling(&dir, "aside"))?;
         if loss == Loss::Older {
-            fs::rename(beside(&dir, "old"), &dir)?;
+            fs::rename(sibling(&dir, "old"), &dir)?;
         }
     }
-    start_masters(ground)?;
+    start_masters(fixture)?;
     violations.extend(match loss {
-        Loss::Wiped => exits(ground).await?,
-        Loss::Older => waits(ground).await?,
+        Loss::Wiped => check_agents_exit(fixture).await?,
+        Loss::Older => check_agents_wait(fixture).await?,
     });
-    for agent in 0..ground.workload.agents.len() {
-        violations.extend(ground.lost_data(agent)?);
+    for agent in 0..fixture.workload.agents.len() {
+        violations.extend(fixture.lost_data(agent)?);
     }
 
-    let stale_term = term(ground).await?;
+    let stale_term = term(fixture).await?;
     let begin = Instant::now();
-    stop_masters(ground).await?;
-    for dir in master_dirs(ground) {
+    stop_masters(fixture).await?;
+    for dir in master_dirs(fixture) {
         disk::remove(&dir)?;
-        fs::rename(beside(&dir, "aside"), &dir)?;
+        fs::rename(sibling(&dir, "aside"), &dir)?;
     }
-    ground.start_dead()?;
+    fixture.start_dead()?;
     // The agents may have followed the older copy into a later term, and never go back to an
     // earlier one. Each restart takes the right masters one term further.
-    while loss == Loss::Older && term(ground).await? < stale_term {
-        stop_masters(ground).await?;
-        start_masters(ground)?;
+    while loss == Loss::Older && term(fixture).await? < stale_term {
+        stop_masters(fixture).await?;
+        start_masters(fixture)?;
     }
-    let back = ground.settle(Failures::Forbidden).await?;
+    let back = fixture.settle(Failures::Forbidden).await?;
     violations.extend(back.violations);
     Ok(Round {
         round,
@@ -104,67 +104,67 @@ async fn wipe(ground: &mut Ground, (): &mut (), round: usize) -> anyhow::Result<
 }
 
 /// The leader's term.
-async fn term(ground: &Ground) -> anyhow::Result<u64> {
-    let address = ground.leader_address().await?;
-    let server = ground.workload.client.get(&address, "/api/v1/server").await;
+async fn term(fixture: &Fixture) -> anyhow::Result<u64> {
+    let address = fixture.leader_address().await?;
+    let server = fixture.workload.client.get(&address, "/api/v1/server").await;
     let server = server.map_err(|error| anyhow::anyhow!("{error}"))?;
     server["term"].as_u64().context("the leader does not report its term")
 }
 
-fn masters(ground: &Ground) -> Vec<Member> {
-    ground.cluster.members().filter(|member| matches!(member, Member::Master(_))).collect()
+fn masters(fixture: &Fixture) -> Vec<Member> {
+    fixture.cluster.members().filter(|member| matches!(member, Member::Master(_))).collect()
 }
 
-fn master_dirs(ground: &Ground) -> Vec<PathBuf> {
-    ground.cluster.layout().masters.iter().map(|master| PathBuf::from(&master.work_dir)).collect()
+fn master_dirs(fixture: &Fixture) -> Vec<PathBuf> {
+    fixture.cluster.layout().masters.iter().map(|master| PathBuf::from(&master.work_dir)).collect()
 }
 
 /// Returns a sibling path with the given extension.
-fn beside(dir: &Path, ending: &str) -> PathBuf {
+fn sibling(dir: &Path, ending: &str) -> PathBuf {
     dir.with_extension(ending)
 }
 
-async fn stop_masters(ground: &Ground) -> anyhow::Result<()> {
-    let masters = masters(ground);
+async fn stop_masters(fixture: &Fixture) -> anyhow::Result<()> {
+    let masters = masters(fixture);
     for member in &masters {
-        ground.cluster.signal(*member, Signal::KILL)?;
+        fixture.cluster.signal(*member, Signal::KILL)?;
     }
-    ground.cluster.ended(&masters, DEADLINE).await?;
-    ground.record.history_ends();
+    fixture.cluster.wait_for_exit(&masters, DEADLINE).await?;
+    fixture.record.reset_history();
     Ok(())
 }
 
-fn start_masters(ground: &mut Ground) -> anyhow::Result<()> {
-    masters(ground).into_iter().try_for_each(|member| ground.cluster.start(member))
+fn start_masters(fixture: &mut Fixture) -> anyhow::Result<()> {
+    masters(fixture).into_iter().try_for_each(|member| fixture.cluster.start(member))
 }
 
 /// Checks that each agent exits with a reason, both while running and when restarted.
-async fn exits(ground: &mut Ground) -> anyhow::Result<Vec<String>> {
-    ground.leader().await?;
+async fn check_agents_exit(fixture: &mut Fixture) -> anyhow::Result<Vec<String>> {
+    fixture.leader().await?;
     let agents: Vec<Member> =
-        ground.cluster.members().filter(|member| matches!(member, Member::Agent(_))).collect();
-    ground.cluster.ended(&agents, DEADLINE).await.context("agents of another cluster")?;
+        fixture.cluster.members().filter(|member| matches!(member, Member::Agent(_))).collect();
+    fixture.cluster.wait_for_exit(&agents, DEADLINE).await.context("agents of another cluster")?;
     let mut seen = Vec::new();
     for member in &agents {
-        seen.push(fs::metadata(ground.cluster.log(*member))?.len());
-        ground.cluster.start(*member)?;
+        seen.push(fs::metadata(fixture.cluster.log(*member))?.len());
+        fixture.cluster.start(*member)?;
     }
-    ground.cluster.ended(&agents, DEADLINE).await.context("agents started again")?;
+    fixture.cluster.wait_for_exit(&agents, DEADLINE).await.context("agents started again")?;
     let mut violations = Vec::new();
     for (member, seen) in agents.iter().zip(seen) {
-        let name = ground.cluster.name(*member);
-        let code = ground.cluster.exit_code(*member);
+        let name = fixture.cluster.name(*member);
+        let code = fixture.cluster.exit_code(*member);
         if code != Some(REFUSED) {
             violations.push(format!("{name} exited with {code:?} on another cluster"));
         }
-        let log = fs::read(ground.cluster.log(*member))?;
+        let log = fs::read(fixture.cluster.log(*member))?;
         let since = log.get(usize::try_from(seen)?..).unwrap_or_default();
         if !String::from_utf8_lossy(since).contains("belongs to cluster") {
             violations.push(format!("{name} exited without logging the reason"));
         }
     }
-    let address = ground.leader_address().await?;
-    let agents = ground.workload.client.get(&address, "/api/v1/agents").await;
+    let address = fixture.leader_address().await?;
+    let agents = fixture.workload.client.get(&address, "/api/v1/agents").await;
     let agents = agents.map_err(|error| anyhow::anyhow!("{error}"))?;
     if agents.as_array().is_none_or(|agents| !agents.is_empty()) {
         violations.push(format!("another cluster lists agents: {agents}"));
@@ -174,9 +174,9 @@ async fn exits(ground: &mut Ground) -> anyhow::Result<Vec<String>> {
 
 /// Checks that an agent that is ahead of the log raises an alarm, keeps running, and gets no
 /// operations while its state differs from the log.
-async fn waits(ground: &Ground) -> anyhow::Result<Vec<String>> {
-    let address = ground.leader_address().await?;
-    let client = &ground.workload.client;
+async fn check_agents_wait(fixture: &Fixture) -> anyhow::Result<Vec<String>> {
+    let address = fixture.leader_address().await?;
+    let client = &fixture.workload.client;
     wait::until("an alarm about agents ahead of the log", DEADLINE, async || {
         let metrics = client.text(&address, "/metrics").await?;
         let alarms = metrics.lines().find_map(|line| line.strip_prefix("master_alarms "));
@@ -187,15 +187,15 @@ async fn waits(ground: &Ground) -> anyhow::Result<Vec<String>> {
     })
     .await?;
     let mut violations = Vec::new();
-    for (place, agent) in ground.cluster.layout().agents.iter().enumerate() {
-        if !ground.cluster.is_alive(Member::Agent(place)) {
+    for (index, agent) in fixture.cluster.layout().agents.iter().enumerate() {
+        if !fixture.cluster.is_alive(Member::Agent(index)) {
             violations.push(format!("{} ended, though its masters may come back", agent.name));
         }
-        let known = ground.known_as(place, &address).await;
+        let known = fixture.agent_entry(index, &address).await;
         if known.as_ref().is_ok_and(is_trusted) {
-            let held = observe::agent(client, &agent.http, &ground.run).await?;
-            let here = observe::master(client, &ground.cluster, &address, &ground.run).await?;
-            if held != here[place] {
+            let held = observe::agent(client, &agent.http, &fixture.run).await?;
+            let here = observe::master(client, &fixture.cluster, &address, &fixture.run).await?;
+            if held != here[index] {
                 violations
                     .push(format!("{} was admitted with state missing from the log", agent.name));
             }

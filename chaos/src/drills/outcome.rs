@@ -63,7 +63,7 @@ pub struct Report {
     /// The completed rounds.
     pub rounds: Vec<Round>,
     /// Violations outside the rounds, such as a failed cleanup.
-    pub beside: Vec<String>,
+    pub other_violations: Vec<String>,
     /// Parts that were skipped on this machine, with the reasons.
     pub skipped: Vec<String>,
 }
@@ -71,7 +71,7 @@ pub struct Report {
 impl Report {
     /// Returns all violations.
     pub fn violations(&self) -> impl Iterator<Item = &String> {
-        self.rounds.iter().flat_map(|round| &round.violations).chain(&self.beside)
+        self.rounds.iter().flat_map(|round| &round.violations).chain(&self.other_violations)
     }
 }
 
@@ -102,8 +102,8 @@ impl fmt::Display for Report {
                 round.violations.len().to_string(),
             ]);
         }
-        for (place, column) in table.column_iter_mut().enumerate() {
-            if place != 1 && place != 2 {
+        for (index, column) in table.column_iter_mut().enumerate() {
+            if index != 1 && index != 2 {
                 column.set_cell_alignment(CellAlignment::Right);
             }
         }

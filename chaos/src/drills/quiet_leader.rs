@@ -159,7 +159,9 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
     let (mut last, mut acknowledged_at) = (report.term, begun);
     let subject = (0, Object::Mark { label: format!("quiet-{}", std::process::id()) });
     let mut change = Change::Make;
-    while (begun.elapsed() < options.time && options.record.goes_on()) || change == Change::Remove {
+    while (begun.elapsed() < options.time && options.record.is_running())
+        || change == Change::Remove
+    {
         let call = workload.call(&subject, change);
         let answer = workload.attempt(&mut target, &call).await?;
         match answer.outcome {

@@ -37,7 +37,7 @@ pub struct Workload {
 
 /// The result of one call.
 #[derive(Debug, Clone)]
-pub struct Answer {
+pub struct CallResult {
     /// The outcome; never [`Outcome::NotExecuted`].
     pub outcome: Outcome,
     /// The operation id, if the call was accepted.
@@ -54,26 +54,26 @@ impl Workload {
     ///
     /// # Errors
     /// Fails if no master executes the call within a minute.
-    pub async fn attempt(&self, target: &mut String, call: &Value) -> anyhow::Result<Answer> {
+    pub async fn attempt(&self, target: &mut String, call: &Value) -> anyhow::Result<CallResult> {
         let begin = Instant::now();
         loop {
             let Reply { outcome, operation_id } = self.client.operate(target, call).await;
             let Outcome::NotExecuted { leader } = outcome else {
                 let (by, at) = (target.clone(), Instant::now());
-                return Ok(Answer { outcome, operation_id, by, at });
+                return Ok(CallResult { outcome, operation_id, by, at });
             };
             if begin.elapsed() > LEADERLESS_DEADLINE {
                 bail!("no master has executed a call for {} s", LEADERLESS_DEADLINE.as_secs());
             }
-            *target = leader.unwrap_or_else(|| self.after(target));
+            *target = leader.unwrap_or_else(|| self.next_master(target));
             wait::pause().await;
         }
     }
 
     /// The next master of the list.
-    pub(super) fn after(&self, target: &str) -> String {
-        let place = self.masters.iter().position(|master| master == target).unwrap_or(0);
-        self.masters[(place + 1) % self.masters.len()].clone()
+    pub(super) fn next_master(&self, target: &str) -> String {
+        let index = self.masters.iter().position(|master| master == target).unwrap_or(0);
+        self.masters[(index + 1) % self.masters.len()].clone()
     }
 
     /// The operator call that makes or removes `subject`.
@@ -195,13 +195,13 @@ impl Default for Progress {
 
 /// A completed call.
 #[derive(Debug, Clone)]
-pub struct Ended {
+pub struct CompletedCall {
     /// The object of the call.
     pub subject: Subject,
     /// Whether it was created or removed.
     pub change: Change,
     /// The call's result.
-    pub answer: Answer,
+    pub answer: CallResult,
 }
 
 /// A closed-loop caller: one call in flight at any time.
@@ -249,7 +249,7 @@ impl Caller {
     ///
     /// # Errors
     /// Fails if no master executes a call within a minute.
-    pub async fn run(mut self) -> anyhow::Result<Vec<Ended>> {
+    pub async fn run(mut self) -> anyhow::Result<Vec<CompletedCall>> {
         let mut calls = Vec::new();
         loop {
             let (subject, change) = self.choose();
@@ -257,7 +257,7 @@ impl Caller {
             let begun = Instant::now();
             let answer = self.workload.attempt(&mut self.target, &call).await?;
             let outcome = answer.outcome.clone();
-            calls.push(Ended { subject: subject.clone(), change, answer });
+            calls.push(CompletedCall { subject: subject.clone(), change, answer });
             match outcome {
                 Outcome::Accepted => {
                     self.progress.accepted.fetch_add(1, Ordering::Relaxed);
@@ -321,7 +321,7 @@ mod tests {
         let volume = &call["create_volumes"]["volumes"][0];
         assert_eq!(volume["scalar"]["value"].to_string(), "0.01");
         assert_eq!(volume["disk"]["persistence"]["id"], "v");
-        assert_eq!(workload.after("b:2"), "a:1");
-        assert_eq!(workload.after("unknown:3"), "b:2");
+        assert_eq!(workload.next_master("b:2"), "a:1");
+        assert_eq!(workload.next_master("unknown:3"), "b:2");
     }
 }

@@ -57,7 +57,7 @@ pub fn is_dry_run(query: &BTreeMap<String, String>) -> Result<bool, String> {
 pub fn pairs(text: &str) -> impl Iterator<Item = Result<(String, String), InvalidForm>> {
     split(text).map(|pair| {
         let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
-        Ok((decode(key, Plus::Blank)?, decode(value, Plus::Blank)?))
+        Ok((decode(key, Plus::Space)?, decode(value, Plus::Space)?))
     })
 }
 
@@ -73,7 +73,7 @@ pub fn decode_path(segment: &str) -> Option<Cow<'_, str>> {
 /// Decoding of `+`: a space in forms, a literal plus in paths.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Plus {
-    Blank,
+    Space,
     Plus,
 }
 
@@ -82,7 +82,7 @@ fn decode(text: &str, plus: Plus) -> Result<String, InvalidForm> {
     let mut rest = text.bytes();
     while let Some(byte) = rest.next() {
         bytes.push(match byte {
-            b'+' if plus == Plus::Blank => b' ',
+            b'+' if plus == Plus::Space => b' ',
             b'%' => hex(rest.next())
                 .zip(hex(rest.next()))
                 .map(|(high, low)| high << 4 | low)
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plus_in_a_path_is_a_plus() {
+    fn plus_in_a_path_is_literal() {
         assert_eq!(decode_path("a+b%20c").as_deref(), Some("a+b c"));
         assert_eq!(decode_path("a%"), None);
     }

@@ -9,21 +9,21 @@ use std::time::Duration;
 use rustix::net::sockopt;
 
 /// Idle time before the first keepalive probe, and the interval between probes.
-const ASK_AFTER: Duration = Duration::from_secs(5);
+const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum time that data or probes may stay unacknowledged (`TCP_USER_TIMEOUT`). Also disconnects
 /// clients that stop reading.
-const UNDELIVERED_MAX: Duration = Duration::from_secs(20);
+const USER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Enables keepalive and the user timeout on a socket.
 ///
 /// # Errors
 /// Fails if the kernel rejects a socket option.
-pub fn watch(connection: &impl AsFd) -> io::Result<()> {
+pub fn enable(connection: &impl AsFd) -> io::Result<()> {
     sockopt::set_socket_keepalive(connection, true)?;
-    sockopt::set_tcp_keepidle(connection, ASK_AFTER)?;
-    sockopt::set_tcp_keepintvl(connection, ASK_AFTER)?;
-    let undelivered_max_ms = u32::try_from(UNDELIVERED_MAX.as_millis()).unwrap_or(u32::MAX);
-    sockopt::set_tcp_user_timeout(connection, undelivered_max_ms)?;
+    sockopt::set_tcp_keepidle(connection, PROBE_INTERVAL)?;
+    sockopt::set_tcp_keepintvl(connection, PROBE_INTERVAL)?;
+    let user_timeout_ms = u32::try_from(USER_TIMEOUT.as_millis()).unwrap_or(u32::MAX);
+    sockopt::set_tcp_user_timeout(connection, user_timeout_ms)?;
     Ok(())
 }
 
@@ -35,14 +35,14 @@ mod tests {
 
     /// L25: the socket options are in effect on an accepted connection.
     #[test]
-    fn l25_the_kernel_watches_connections() {
+    fn l25_keepalive_options_are_set() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let _other = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (accepted, _) = listener.accept().unwrap();
-        watch(&accepted).unwrap();
+        enable(&accepted).unwrap();
         assert!(sockopt::socket_keepalive(&accepted).unwrap());
-        assert_eq!(sockopt::tcp_keepidle(&accepted).unwrap(), ASK_AFTER);
-        assert_eq!(sockopt::tcp_keepintvl(&accepted).unwrap(), ASK_AFTER);
+        assert_eq!(sockopt::tcp_keepidle(&accepted).unwrap(), PROBE_INTERVAL);
+        assert_eq!(sockopt::tcp_keepintvl(&accepted).unwrap(), PROBE_INTERVAL);
         assert_eq!(sockopt::tcp_user_timeout(&accepted).unwrap(), 20_000);
     }
 }

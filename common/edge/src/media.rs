@@ -32,7 +32,7 @@ impl Media {
 
 /// An unusable `Content-Type` on a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Untyped {
+pub enum ContentTypeError {
     /// The header is missing.
     Missing,
     /// The type is neither JSON nor protobuf.
@@ -43,12 +43,12 @@ pub enum Untyped {
 ///
 /// # Errors
 /// Fails if `Content-Type` is missing or unsupported.
-pub fn of_request(headers: &HeaderMap) -> Result<Media, Untyped> {
+pub fn of_request(headers: &HeaderMap) -> Result<Media, ContentTypeError> {
     match headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes) {
-        None => Err(Untyped::Missing),
+        None => Err(ContentTypeError::Missing),
         Some(b"application/json") => Ok(Media::Json),
         Some(b"application/x-protobuf") => Ok(Media::Protobuf),
-        Some(_) => Err(Untyped::Unsupported),
+        Some(_) => Err(ContentTypeError::Unsupported),
     }
 }
 
@@ -66,7 +66,7 @@ pub fn of_response(headers: &HeaderMap) -> Option<Media> {
     if ranges.is_empty() {
         return Some(Media::Json);
     }
-    [Media::Json, Media::Protobuf].into_iter().find(|media| is_welcome(&ranges, media.name()))
+    [Media::Json, Media::Protobuf].into_iter().find(|media| is_acceptable(&ranges, media.name()))
 }
 
 /// Parses a media range into its name and whether its quality is above zero.
@@ -79,12 +79,12 @@ fn range(text: &str) -> Option<(String, bool)> {
 }
 
 /// Returns whether `name` is acceptable. The most specific matching range decides.
-fn is_welcome(ranges: &[(String, bool)], name: &str) -> bool {
+fn is_acceptable(ranges: &[(String, bool)], name: &str) -> bool {
     [name, "application/*", "*/*"]
         .into_iter()
         .find_map(|wanted| {
             let mut matching = ranges.iter().filter(|(range, _)| range == wanted).peekable();
-            matching.peek().is_some().then(|| matching.any(|(_, welcome)| *welcome))
+            matching.peek().is_some().then(|| matching.any(|(_, acceptable)| *acceptable))
         })
         .unwrap_or(false)
 }
@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_are_json_wherever_that_is_welcome() {
+    fn responses_prefer_json() {
         for (values, expected) in [
             (&[][..], Some(Media::Json)),
             (&["*/*"], Some(Media::Json)),
@@ -128,8 +128,8 @@ mod tests {
         assert_eq!(of("application/json"), Ok(Media::Json));
         assert_eq!(of("application/x-protobuf"), Ok(Media::Protobuf));
         for other in ["application/json; charset=utf-8", "text/plain", "application/recordio"] {
-            assert_eq!(of(other), Err(Untyped::Unsupported), "{other}");
+            assert_eq!(of(other), Err(ContentTypeError::Unsupported), "{other}");
         }
-        assert_eq!(of_request(&HeaderMap::new()), Err(Untyped::Missing));
+        assert_eq!(of_request(&HeaderMap::new()), Err(ContentTypeError::Missing));
     }
 }

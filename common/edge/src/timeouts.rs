@@ -21,12 +21,12 @@ pub const HEAD_TIME_MAX: Duration = Duration::from_secs(60);
 /// Timeout for the request body.
 pub const BODY_TIME_MAX: Duration = Duration::from_secs(30);
 /// Error message for a body that exceeds [`BODY_TIME_MAX`].
-pub const BODY_IS_LATE: &str = "The request body did not arrive in time";
+pub const BODY_TIMEOUT_MESSAGE: &str = "The request body did not arrive in time";
 /// Time that an HTTP/2 client may leave a response chunk unread. Checked once every
 /// [`HEAD_TIME_MAX`].
 const UNREAD_TIME_MAX: Duration = Duration::from_secs(20);
 /// Maximum size of such a chunk.
-const PIECE_BYTES_MAX: usize = 64 << 10;
+const CHUNK_BYTES_MAX: usize = 64 << 10;
 /// Idle time before an HTTP/2 ping. Aggressive pings kill healthy streams. Agents send messages
 /// more often than this, so tens of thousands of them cause no pings.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
@@ -49,51 +49,51 @@ pub fn server() -> auto::Builder<TokioExecutor> {
 /// what could be the HTTP/2 preface, and an HTTP/2 client that stops reading a response. There is
 /// one guard per connection; clones share its state.
 #[derive(Debug, Clone, Default)]
-pub struct Conduct(Arc<Seen>);
+pub struct SlowClientGuard(Arc<GuardState>);
 
 #[derive(Debug, Default)]
-struct Seen {
-    has_asked: AtomicBool,
-    answers: Mutex<Vec<Weak<Unread>>>,
+struct GuardState {
+    has_request: AtomicBool,
+    responses: Mutex<Vec<Weak<BlockedSince>>>,
 }
 
 /// The time since which a response chunk has been waiting for the client, if any.
-type Unread = Mutex<Option<Instant>>;
+type BlockedSince = Mutex<Option<Instant>>;
 
-impl Conduct {
+impl SlowClientGuard {
     /// Records that the headers of a request have arrived.
-    pub fn has_asked(&self) {
-        self.0.has_asked.store(true, Ordering::Relaxed);
+    pub fn record_request(&self) {
+        self.0.has_request.store(true, Ordering::Relaxed);
     }
 
     /// Wraps a streamed HTTP/2 response to track whether it is being read. Other responses are
     /// returned unchanged: the TCP user timeout covers HTTP/1.1, and gRPC streams have their own
     /// limits.
     #[must_use]
-    pub fn watch(&self, answer: Response, version: Version) -> Response {
+    pub fn watch(&self, response: Response, version: Version) -> Response {
         let is_grpc = |media: &HeaderValue| media.as_bytes().starts_with(b"application/grpc");
         if version != Version::HTTP_2
-            || answer.body().size_hint().exact().is_some()
-            || answer.headers().get(CONTENT_TYPE).is_some_and(is_grpc)
+            || response.body().size_hint().exact().is_some()
+            || response.headers().get(CONTENT_TYPE).is_some_and(is_grpc)
         {
-            return answer;
+            return response;
         }
-        let unread = Arc::<Unread>::default();
-        let mut answers = self.0.answers.lock();
-        answers.retain(|answer| answer.strong_count() > 0);
-        answers.push(Arc::downgrade(&unread));
-        answer.map(|body| in_pieces(body, unread))
+        let unread = Arc::<BlockedSince>::default();
+        let mut responses = self.0.responses.lock();
+        responses.retain(|response| response.strong_count() > 0);
+        responses.push(Arc::downgrade(&unread));
+        response.map(|body| tracked_chunks(body, unread))
     }
 
     /// Resolves with the reason once the client has exceeded a timeout.
-    pub async fn is_too_slow(&self) -> &'static str {
+    pub async fn timed_out(&self) -> &'static str {
         loop {
             tokio::time::sleep(HEAD_TIME_MAX).await;
-            if !self.0.has_asked.load(Ordering::Relaxed) {
+            if !self.0.has_request.load(Ordering::Relaxed) {
                 return "timed out waiting for the first request";
             }
-            let answers = self.0.answers.lock();
-            let mut waiting = answers.iter().filter_map(|answer| *answer.upgrade()?.lock());
+            let responses = self.0.responses.lock();
+            let mut waiting = responses.iter().filter_map(|response| *response.upgrade()?.lock());
             if waiting.any(|since| since.elapsed() >= UNREAD_TIME_MAX) {
                 return "the client stopped reading a response";
             }
@@ -103,7 +103,7 @@ impl Conduct {
 
 /// Splits a body into chunks and timestamps each. hyper polls for the next chunk only after flow
 /// control has admitted the previous one.
-fn in_pieces(body: Body, unread: Arc<Unread>) -> Body {
+fn tracked_chunks(body: Body, unread: Arc<BlockedSince>) -> Body {
     let begin = (body.into_data_stream(), Bytes::new(), unread);
     Body::from_stream(stream::try_unfold(begin, |(mut body, mut rest, unread)| async move {
         *unread.lock() = None;
@@ -112,8 +112,8 @@ fn in_pieces(body: Body, unread: Arc<Unread>) -> Body {
             rest = next;
         }
         *unread.lock() = Some(Instant::now());
-        let piece = rest.split_to(rest.len().min(PIECE_BYTES_MAX));
-        Ok::<_, axum::Error>(Some((piece, (body, rest, unread))))
+        let chunk = rest.split_to(rest.len().min(CHUNK_BYTES_MAX));
+        Ok::<_, axum::Error>(Some((chunk, (body, rest, unread))))
     }))
 }
 
@@ -127,41 +127,41 @@ mod tests {
     const HOUR: Duration = Duration::from_secs(3600);
 
     /// Returns a tracked body that yields `bytes` bytes at once and then stays pending.
-    fn watched(conduct: &Conduct, bytes: usize) -> axum::body::BodyDataStream {
+    fn watched(guard: &SlowClientGuard, bytes: usize) -> axum::body::BodyDataStream {
         let all = stream::iter([Ok::<_, axum::Error>(vec![0; bytes])]).chain(stream::pending());
-        conduct.has_asked();
-        let answer = conduct.watch(Response::new(Body::from_stream(all)), Version::HTTP_2);
-        answer.into_body().into_data_stream()
+        guard.record_request();
+        let response = guard.watch(Response::new(Body::from_stream(all)), Version::HTTP_2);
+        response.into_body().into_data_stream()
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_answer_that_is_not_read_ends_its_connection() {
-        let conduct = Conduct::default();
-        let mut body = watched(&conduct, 1);
+    async fn unread_response_times_out() {
+        let guard = SlowClientGuard::default();
+        let mut body = watched(&guard, 1);
         body.next().await.unwrap().unwrap();
         assert_eq!(
-            timeout(HOUR, conduct.is_too_slow()).await,
+            timeout(HOUR, guard.timed_out()).await,
             Ok("the client stopped reading a response")
         );
         drop(body);
-        timeout(HOUR, conduct.is_too_slow()).await.expect_err("a dropped response is not tracked");
+        timeout(HOUR, guard.timed_out()).await.expect_err("a dropped response is not tracked");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_reader_and_one_who_is_told_nothing_stay() {
-        let (conduct, mut read) = (Conduct::default(), 0);
-        let mut body = watched(&conduct, 20 * PIECE_BYTES_MAX);
+    async fn slow_reader_and_idle_stream_do_not_time_out() {
+        let (guard, mut read) = (SlowClientGuard::default(), 0);
+        let mut body = watched(&guard, 20 * CHUNK_BYTES_MAX);
         let reading = async {
             let mut pace = tokio::time::interval(UNREAD_TIME_MAX / 2);
-            while let Some(piece) = body.next().await {
-                read += piece.unwrap().len();
+            while let Some(chunk) = body.next().await {
+                read += chunk.unwrap().len();
                 pace.tick().await;
             }
         };
         tokio::select! {
             () = reading => unreachable!("the body never ends"),
-            ended = timeout(HOUR, conduct.is_too_slow()) => ended.unwrap_err(),
+            ended = timeout(HOUR, guard.timed_out()) => ended.unwrap_err(),
         };
-        assert_eq!(read, 20 * PIECE_BYTES_MAX);
+        assert_eq!(read, 20 * CHUNK_BYTES_MAX);
     }
 }

@@ -17,20 +17,20 @@ const DURATION_MAX: Duration = Duration::from_secs(100 * 365 * 86_400);
 
 /// A temporary log level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Raise {
+pub struct LevelChange {
     /// Mesos' verbosity number, as returned by [`level`].
     pub level: u32,
     /// Time until the level reverts.
     pub duration: Duration,
 }
 
-impl Raise {
+impl LevelChange {
     /// Parses a `/logging/toggle` query such as `?level=1&duration=15mins`. Returns `None` if it
     /// only reads the level.
     ///
     /// # Errors
     /// Fails if one of the two parameters is missing or malformed.
-    pub fn asked(query: &BTreeMap<String, String>) -> Result<Option<Self>, String> {
+    pub fn from_query(query: &BTreeMap<String, String>) -> Result<Option<Self>, String> {
         let (level, duration) = match (query.get("level"), query.get("duration")) {
             (None, None) => return Ok(None),
             (None, Some(_)) => return Err("Expecting 'level=value' in query".to_owned()),
@@ -56,17 +56,17 @@ pub fn level() -> u32 {
 
 /// A handle to the temporary log level of the process. Clones share the same state.
 #[derive(Debug, Clone)]
-pub struct Verbosity(Arc<watch::Sender<Raised>>);
+pub struct Verbosity(Arc<watch::Sender<LevelOverride>>);
 
 #[derive(Debug, Clone, Copy)]
-struct Raised {
+struct LevelOverride {
     level: u32,
     until: Instant,
 }
 
 impl Default for Verbosity {
     fn default() -> Self {
-        Self(Arc::new(watch::Sender::new(Raised { level: 0, until: Instant::now() })))
+        Self(Arc::new(watch::Sender::new(LevelOverride { level: 0, until: Instant::now() })))
     }
 }
 
@@ -74,34 +74,38 @@ impl Verbosity {
     /// Returns the effective level.
     #[must_use]
     pub fn level(&self) -> u32 {
-        let Raised { level, until } = *self.0.borrow();
+        let LevelOverride { level, until } = *self.0.borrow();
         let raised = if Instant::now() < until { level } else { 0 };
         raised.max(self::level())
     }
 
     /// Sets a temporary level, replacing any earlier one. A level below the startup level has no
     /// effect.
-    pub fn raise(&self, Raise { level, duration }: Raise, principal: Option<&Principal>) {
+    pub fn raise(
+        &self,
+        LevelChange { level, duration }: LevelChange,
+        principal: Option<&Principal>,
+    ) {
         let principal = principal.map(Principal::as_str);
         tracing::info!(principal, level, ?duration, "log level changed by an operator");
         let until = Instant::now() + duration.min(DURATION_MAX);
-        self.0.send_replace(Raised { level, until });
+        self.0.send_replace(LevelOverride { level, until });
     }
 
     /// Calls the callback with each new level, and with 0 when it expires. Never returns.
-    pub async fn follow(self, mut tell: impl FnMut(u32)) {
+    pub async fn follow(self, mut on_change: impl FnMut(u32)) {
         let mut changes = self.0.subscribe();
         loop {
             // Cannot fail: `self` holds the sender.
             let _ = changes.changed().await;
             loop {
-                let Raised { level, until } = *changes.borrow_and_update();
-                tell(level);
+                let LevelOverride { level, until } = *changes.borrow_and_update();
+                on_change(level);
                 if timeout_at(until, changes.changed()).await.is_err() {
                     break;
                 }
             }
-            tell(0);
+            on_change(0);
         }
     }
 }
@@ -114,37 +118,37 @@ mod tests {
     use crate::form;
 
     #[tokio::test(start_paused = true)]
-    async fn a_level_lasts_for_its_time() {
+    async fn level_reverts_after_its_duration() {
         let verbosity = Verbosity::default();
-        let (told, mut levels) = mpsc::unbounded_channel();
-        let following = verbosity.clone().follow(move |level| told.send(level).unwrap());
+        let (sender, mut levels) = mpsc::unbounded_channel();
+        let following = verbosity.clone().follow(move |level| sender.send(level).unwrap());
         let following = tokio::spawn(following);
         tokio::task::yield_now().await;
         let minutes = |minutes: u64| Duration::from_secs(60 * minutes);
-        verbosity.raise(Raise { level: 3, duration: minutes(1) }, None);
+        verbosity.raise(LevelChange { level: 3, duration: minutes(1) }, None);
         assert_eq!(levels.recv().await, Some(3));
         assert_eq!(verbosity.level(), 3);
         // The second level has its own expiry, independent of the first.
-        verbosity.raise(Raise { level: 1, duration: minutes(10) }, None);
+        verbosity.raise(LevelChange { level: 1, duration: minutes(10) }, None);
         assert_eq!(levels.recv().await, Some(1));
         let begin = Instant::now();
         assert_eq!(levels.recv().await, Some(0));
         assert!(begin.elapsed() >= minutes(10));
         assert_eq!(verbosity.level(), 0);
-        verbosity.raise(Raise { level: 2, duration: Duration::MAX }, None);
+        verbosity.raise(LevelChange { level: 2, duration: Duration::MAX }, None);
         assert_eq!(levels.recv().await, Some(2));
         following.abort();
     }
 
     #[test]
-    fn what_is_asked() {
-        let asked = |query| Raise::asked(&form::parse(query).unwrap());
-        assert_eq!(asked("jsonp=f"), Ok(None));
-        let raise = Raise { level: 1, duration: Duration::from_secs(900) };
-        assert_eq!(asked("level=1&duration=15mins"), Ok(Some(raise)));
+    fn parses_toggle_queries() {
+        let parse_query = |query| LevelChange::from_query(&form::parse(query).unwrap());
+        assert_eq!(parse_query("jsonp=f"), Ok(None));
+        let raise = LevelChange { level: 1, duration: Duration::from_secs(900) };
+        assert_eq!(parse_query("level=1&duration=15mins"), Ok(Some(raise)));
         for wrong in ["level=3", "duration=1mins", "level=-1&duration=1mins", "level=1&duration=x"]
         {
-            assert!(asked(wrong).is_err(), "{wrong}");
+            assert!(parse_query(wrong).is_err(), "{wrong}");
         }
     }
 }

@@ -58,11 +58,11 @@ fn line(size: usize) -> String {
         total.apply(&reserve).expect("enough is free");
         total.apply(&unreserve).expect("it is reserved");
     }) / 2;
-    let mut frozen = total.clone();
+    let mut snapshot = total.clone();
     let freeze = shortest(|| {
         let freeze = total.clone();
         total.apply(&reserve).expect("enough is free");
-        frozen = freeze;
+        snapshot = freeze;
     });
     format!(
         "{size:>6} {add:>9.1?} {subtract:>9.1?} {contains:>9.1?} {check:>9.1?} {apply:>9.1?} \

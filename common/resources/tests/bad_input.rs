@@ -26,7 +26,7 @@ fn form(object: &Value) -> ResourceForm {
 
 /// Checks that `object` is rejected at index 1 of a list, after a valid one.
 #[track_caller]
-fn refused(object: &Value, expected: &str) {
+fn assert_rejected(object: &Value, expected: &str) {
     let good = json!({"name": "cpus", "type": "SCALAR", "scalar": {"value": 1}});
     let list = validate::resources(ListField::Resources, [form(&good), form(object)]);
     let message = list.expect_err("refused").to_string();
@@ -66,10 +66,10 @@ fn amounts() {
         (json!(0.0004), "scalar 0.0004 is negative, or rounds to nothing"),
         (json!(1e-300), "scalar 1e-300 is negative, or rounds to nothing"),
     ] {
-        refused(&cpus(&json!({"scalar": {"value": value}})), expected);
+        assert_rejected(&cpus(&json!({"scalar": {"value": value}})), expected);
     }
-    refused(&json!({"name": "cpus", "type": "SCALAR"}), "needs 'scalar'");
-    refused(&cpus(&json!({"set": {"item": ["a"]}})), "no 'ranges' or 'set'");
+    assert_rejected(&json!({"name": "cpus", "type": "SCALAR"}), "needs 'scalar'");
+    assert_rejected(&cpus(&json!({"set": {"item": ["a"]}})), "no 'ranges' or 'set'");
 }
 
 #[test]
@@ -78,13 +78,13 @@ fn ranges_and_sets() {
         let list = pairs.iter().map(|(begin, end)| json!({"begin": begin, "end": end}));
         json!({"name": "ports", "type": "RANGES", "ranges": {"range": list.collect::<Vec<_>>()}})
     };
-    refused(&ports(&[(1, 5), (3, 8)]), "ranges 1-5 and 3-8 overlap");
-    refused(&ports(&[(7, 8), (1, 7)]), "ranges 1-7 and 7-8 overlap");
-    refused(&ports(&[(1, 2), (1, 2)]), "overlap");
-    refused(&ports(&[(0, u64::MAX), (u64::MAX, u64::MAX)]), "overlap");
-    refused(&ports(&[(9, 4)]), "range 9-4 ends before it begins");
+    assert_rejected(&ports(&[(1, 5), (3, 8)]), "ranges 1-5 and 3-8 overlap");
+    assert_rejected(&ports(&[(7, 8), (1, 7)]), "ranges 1-7 and 7-8 overlap");
+    assert_rejected(&ports(&[(1, 2), (1, 2)]), "overlap");
+    assert_rejected(&ports(&[(0, u64::MAX), (u64::MAX, u64::MAX)]), "overlap");
+    assert_rejected(&ports(&[(9, 4)]), "range 9-4 ends before it begins");
     let item = "x".repeat(300);
-    refused(
+    assert_rejected(
         &json!({"name": "zones", "type": "SET", "set": {"item": [item, item]}}),
         "… (300 bytes)' twice",
     );
@@ -104,7 +104,7 @@ fn ids() {
         (&"x".repeat(300), "id has 300 bytes, more than 255"),
         (&"/".repeat(255), "… (255 bytes)'"),
     ] {
-        refused(&volume(id, "data"), expected);
+        assert_rejected(&volume(id, "data"), expected);
         assert!(is_sane(&AgentId::parse(id).unwrap_err().to_string()));
     }
 }
@@ -129,10 +129,13 @@ fn roles() {
         (&"r".repeat(201), "role has 201 bytes, more than 200"),
         (&format!("{}/", "r".repeat(199)), "… (200 bytes)'"),
     ] {
-        refused(&cpus(&json!({"reservations": [{"type": "DYNAMIC", "role": role}]})), expected);
-        refused(&cpus(&json!({"role": role, "reservation": {}})), expected);
+        assert_rejected(
+            &cpus(&json!({"reservations": [{"type": "DYNAMIC", "role": role}]})),
+            expected,
+        );
+        assert_rejected(&cpus(&json!({"role": role, "reservation": {}})), expected);
     }
-    refused(&cpus(&json!({"allocation_info": {"role": "a b"}})), "white space");
+    assert_rejected(&cpus(&json!({"allocation_info": {"role": "a b"}})), "white space");
 }
 
 #[test]
@@ -142,26 +145,35 @@ fn formats_may_not_be_mixed() {
         object.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
         object
     };
-    refused(&stack(json!({"role": "web"})), "'role' is 'web', but 'reservations' says 'ads'");
-    refused(&stack(json!({"role": "ads"})), "must both be set, or neither");
-    refused(&stack(json!({"reservation": {}})), "must both be set, or neither");
-    refused(
+    assert_rejected(
+        &stack(json!({"role": "web"})),
+        "'role' is 'web', but 'reservations' says 'ads'",
+    );
+    assert_rejected(&stack(json!({"role": "ads"})), "must both be set, or neither");
+    assert_rejected(&stack(json!({"reservation": {}})), "must both be set, or neither");
+    assert_rejected(
         &stack(json!({"role": "ads", "reservation": {"principal": "x"}})),
         "principals in 'reservation' and 'reservations' differ",
     );
     let two = json!([{"type": "STATIC", "role": "eng"}, {"type": "DYNAMIC", "role": "eng/db"}]);
-    refused(&cpus(&json!({"reservations": two, "role": "eng/db"})), "beside refined");
-    refused(&cpus(&json!({"role": "ads", "reservation": {"type": "DYNAMIC"}})), "belongs into");
+    assert_rejected(&cpus(&json!({"reservations": two, "role": "eng/db"})), "beside refined");
+    assert_rejected(
+        &cpus(&json!({"role": "ads", "reservation": {"type": "DYNAMIC"}})),
+        "belongs into",
+    );
     let apart = json!([{"type": "STATIC", "role": "eng"}, {"type": "DYNAMIC", "role": "web"}]);
-    refused(&cpus(&json!({"reservations": apart})), "'web' of a refined reservation is not below");
+    assert_rejected(
+        &cpus(&json!({"reservations": apart})),
+        "'web' of a refined reservation is not below",
+    );
 }
 
 #[track_caller]
-fn invalid(operation: &Operation, place: Option<(ListField, usize)>, expected: &str) {
-    let judged = validate::operation(operation, Some(&Principal::new("ops")));
-    let wrong = judged.expect_err("refused");
+fn invalid(operation: &Operation, location: Option<(ListField, usize)>, expected: &str) {
+    let result = validate::operation(operation, Some(&Principal::new("ops")));
+    let wrong = result.expect_err("refused");
     let message = wrong.to_string();
-    assert_eq!(wrong.place(), place, "{message}");
+    assert_eq!(wrong.location(), location, "{message}");
     assert!(message.contains(expected), "{message}");
     assert!(!matches!(wrong.reason(), InvalidOperation::Element { .. }));
     assert!(is_sane(&message), "{message}");
@@ -201,7 +213,7 @@ fn the_bad_element_of_an_operation_is_named() {
 }
 
 #[test]
-fn frameworks_are_told_where_too() {
+fn framework_errors_name_the_element() {
     let ads = Role::parse("ads").unwrap();
     let (roles, capabilities) = (BTreeSet::from([ads.clone()]), BTreeSet::new());
     let caller = FrameworkCaller {
@@ -211,8 +223,8 @@ fn frameworks_are_told_where_too() {
         capabilities: &capabilities,
     };
     let check = |operation: Operation, caller: &FrameworkCaller<'_>, expected: &str| {
-        let judged = validate::framework_operation(&operation, caller);
-        let message = judged.map_or_else(|wrong| wrong.to_string(), |()| "ok".to_owned());
+        let result = validate::framework_operation(&operation, caller);
+        let message = result.map_or_else(|wrong| wrong.to_string(), |()| "ok".to_owned());
         assert!(message.contains(expected) && is_sane(&message), "{message}");
     };
     let reserved = |role: &str| {
@@ -245,7 +257,7 @@ fn frameworks_are_told_where_too() {
 }
 
 #[test]
-fn flags_of_an_agent_are_quoted_briefly() {
+fn agent_flag_errors_are_truncated() {
     let long = "x".repeat(9_999);
     let digits = "9".repeat(400);
     for text in

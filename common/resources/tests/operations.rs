@@ -133,7 +133,7 @@ fn resize() {
 }
 
 #[test]
-fn what_fails_in_part_changes_nothing() {
+fn partial_failure_changes_nothing() {
     let role = Role::star();
     let mut total = parse::resources_text("cpus:4;disk(ads):100", &role).unwrap();
     total.apply(&reserve(vec![cpus(3.0, OPS)])).unwrap();

@@ -9,7 +9,7 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ClientCertVerifierBuilder, WebPkiClientVerifier};
 use rustls::{CertificateError, ClientConfig, Error, RootCertStore, ServerConfig};
 
-use crate::files::{Files, Identity, LoadError, Part};
+use crate::files::{FileKind, Files, Identity, LoadError};
 
 /// ALPN protocols of listeners, in order of preference.
 const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
@@ -17,11 +17,11 @@ const HOUR: Duration = Duration::from_secs(3600);
 
 /// The policy for client certificates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Clients {
+pub enum ClientAuth {
     /// A certificate is required. Without a CA file, our own certificate file is the trust root.
-    MustShow,
+    Required,
     /// A certificate is optional. With a CA file, one is requested and must be valid if presented.
-    MayShow,
+    Optional,
 }
 
 /// The configurations built from one version of the files.
@@ -30,46 +30,49 @@ pub(crate) struct Configs {
     /// `None` if we have no certificate.
     pub(crate) server: Option<Arc<ServerConfig>>,
     pub(crate) client: Arc<ClientConfig>,
-    own: Option<Own>,
+    own: Option<OwnCertificate>,
 }
 
 /// Our certificate chain, and a verifier that checks it as a peer would.
 #[derive(Debug)]
-struct Own {
+struct OwnCertificate {
     chain: Vec<CertificateDer<'static>>,
-    judge: Arc<dyn ClientCertVerifier>,
+    verifier: Arc<dyn ClientCertVerifier>,
 }
 
 impl Configs {
-    pub(crate) fn load(files: &Files, clients: Clients) -> Result<Self, LoadError> {
+    pub(crate) fn load(files: &Files, clients: ClientAuth) -> Result<Self, LoadError> {
         let identity = files.identity()?;
         let authorities = files.authorities()?;
         let roots = Arc::new(roots(files, identity.as_ref(), authorities.as_deref())?);
-        let judge = || WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider());
+        let verifier =
+            || WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider());
         let own = match &identity {
             None => None,
             Some(identity) => {
-                let judge = judge().build().map_err(|error| files.error(Part::Ca, error))?;
-                Some(Own { chain: identity.chain.clone(), judge })
+                let verifier =
+                    verifier().build().map_err(|error| files.error(FileKind::Ca, error))?;
+                Some(OwnCertificate { chain: identity.chain.clone(), verifier })
             }
         };
-        let asks = match (&authorities, clients) {
-            (None, Clients::MayShow) => None,
-            (_, Clients::MustShow) => Some(judge()),
-            (Some(_), Clients::MayShow) => Some(judge().allow_unauthenticated()),
+        let client_verifier = match (&authorities, clients) {
+            (None, ClientAuth::Optional) => None,
+            (_, ClientAuth::Required) => Some(verifier()),
+            (Some(_), ClientAuth::Optional) => Some(verifier().allow_unauthenticated()),
         };
-        let server = identity.as_ref().map(|own| server(files, own, asks)).transpose()?;
+        let server =
+            identity.as_ref().map(|own| server(files, own, client_verifier)).transpose()?;
         let client = client(files, identity, &roots)?;
         Ok(Self { server: server.map(Arc::new), client: Arc::new(client), own })
     }
 
     /// Describes the expiry of our certificate if it is within `time`.
-    pub(crate) fn end_within(&self, time: Duration) -> Option<String> {
-        let Own { chain, judge } = self.own.as_ref()?;
-        let (leaf, between) = chain.split_first()?;
+    pub(crate) fn expiry_within(&self, time: Duration) -> Option<String> {
+        let OwnCertificate { chain, verifier } = self.own.as_ref()?;
+        let (leaf, intermediates) = chain.split_first()?;
         let now = Duration::from_secs(UnixTime::now().as_secs());
         let then = UnixTime::since_unix_epoch(now + time);
-        match judge.verify_client_cert(leaf, between, then) {
+        match verifier.verify_client_cert(leaf, intermediates, then) {
             Err(Error::InvalidCertificate(CertificateError::ExpiredContext {
                 not_after, ..
             })) => {
@@ -99,9 +102,9 @@ fn roots(
     authorities: Option<&[CertificateDer<'static>]>,
 ) -> Result<RootCertStore, LoadError> {
     let (part, trusted) = match (authorities, identity) {
-        (Some(authorities), _) => (Part::Ca, authorities),
-        (None, Some(own)) => (Part::Cert, own.chain.as_slice()),
-        (None, None) => return Err(files.error(Part::Ca, "expected a CA certificate")),
+        (Some(authorities), _) => (FileKind::Ca, authorities),
+        (None, Some(own)) => (FileKind::Cert, own.chain.as_slice()),
+        (None, None) => return Err(files.error(FileKind::Ca, "expected a CA certificate")),
     };
     let mut roots = RootCertStore::empty();
     for certificate in trusted {
@@ -113,21 +116,21 @@ fn roots(
 fn server(
     files: &Files,
     own: &Identity,
-    asks: Option<ClientCertVerifierBuilder>,
+    client_verifier: Option<ClientCertVerifierBuilder>,
 ) -> Result<ServerConfig, LoadError> {
     let builder = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
-        .map_err(|error| files.error(Part::Cert, error))?;
-    let builder = match asks {
+        .map_err(|error| files.error(FileKind::Cert, error))?;
+    let builder = match client_verifier {
         None => builder.with_no_client_auth(),
-        Some(judge) => {
-            let judge = judge.build().map_err(|error| files.error(Part::Ca, error))?;
-            builder.with_client_cert_verifier(judge)
+        Some(verifier) => {
+            let verifier = verifier.build().map_err(|error| files.error(FileKind::Ca, error))?;
+            builder.with_client_cert_verifier(verifier)
         }
     };
     let mut config = builder
         .with_single_cert(own.chain.clone(), own.key.clone_key())
-        .map_err(|error| files.error(Part::Key, error))?;
+        .map_err(|error| files.error(FileKind::Key, error))?;
     config.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).to_vec();
     Ok(config)
 }
@@ -139,12 +142,12 @@ fn client(
 ) -> Result<ClientConfig, LoadError> {
     let builder = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
-        .map_err(|error| files.error(Part::Ca, error))?
+        .map_err(|error| files.error(FileKind::Ca, error))?
         .with_root_certificates(Arc::clone(roots));
     match own {
         None => Ok(builder.with_no_client_auth()),
         Some(own) => builder
             .with_client_auth_cert(own.chain, own.key)
-            .map_err(|error| files.error(Part::Key, error)),
+            .map_err(|error| files.error(FileKind::Key, error)),
     }
 }

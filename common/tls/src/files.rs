@@ -23,7 +23,7 @@ pub struct Files {
 
 /// One of the TLS files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Part {
+pub enum FileKind {
     /// The certificate.
     Cert,
     /// The private key.
@@ -37,7 +37,7 @@ pub enum Part {
 #[error("{}: {reason}", path.display())]
 pub struct LoadError {
     /// The affected file.
-    pub part: Part,
+    pub part: FileKind,
     /// Its path, or empty if it was not configured.
     pub path: PathBuf,
     /// A description of the problem.
@@ -50,7 +50,7 @@ pub(crate) type Stamp = [Option<(i64, i64, u64, u64)>; 3];
 impl Files {
     /// Returns whether both have readable CA files with no certificate in common.
     #[must_use]
-    pub fn is_apart_from(&self, other: &Self) -> bool {
+    pub fn has_disjoint_cas(&self, other: &Self) -> bool {
         match (self.authorities(), other.authorities()) {
             (Ok(Some(ours)), Ok(Some(theirs))) => !ours.iter().any(|it| theirs.contains(it)),
             _ => false,
@@ -59,8 +59,8 @@ impl Files {
 
     pub(crate) fn stamp(&self) -> Stamp {
         [&self.cert, &self.key, &self.ca].map(|path| {
-            let about = fs::metadata(path.as_ref()?).ok()?;
-            Some((about.mtime(), about.mtime_nsec(), about.len(), about.ino()))
+            let metadata = fs::metadata(path.as_ref()?).ok()?;
+            Some((metadata.mtime(), metadata.mtime_nsec(), metadata.len(), metadata.ino()))
         })
     }
 
@@ -71,12 +71,12 @@ impl Files {
         };
         match (&self.cert, &self.key) {
             (None, None) => Ok(None),
-            (Some(_), None) => missing(Part::Key, "required with a certificate"),
-            (None, Some(_)) => missing(Part::Cert, "required with a key"),
+            (Some(_), None) => missing(FileKind::Key, "required with a certificate"),
+            (None, Some(_)) => missing(FileKind::Cert, "required with a key"),
             (Some(cert), Some(key)) => {
-                let chain = certificates(Part::Cert, cert)?;
+                let chain = certificates(FileKind::Cert, cert)?;
                 let key = PrivateKeyDer::from_pem_file(key)
-                    .map_err(|error| broken(Part::Key, key, &error, "a private key"))?;
+                    .map_err(|error| pem_error(FileKind::Key, key, &error, "a private key"))?;
                 Ok(Some(Identity { chain, key }))
             }
         }
@@ -84,15 +84,15 @@ impl Files {
 
     /// Reads the CA certificates, if configured.
     pub(crate) fn authorities(&self) -> Result<Option<Vec<CertificateDer<'static>>>, LoadError> {
-        self.ca.as_deref().map(|ca| certificates(Part::Ca, ca)).transpose()
+        self.ca.as_deref().map(|ca| certificates(FileKind::Ca, ca)).transpose()
     }
 
     /// Builds an error about one of the files.
-    pub(crate) fn error(&self, part: Part, reason: impl fmt::Display) -> LoadError {
+    pub(crate) fn error(&self, part: FileKind, reason: impl fmt::Display) -> LoadError {
         let path = match part {
-            Part::Cert => &self.cert,
-            Part::Key => &self.key,
-            Part::Ca => &self.ca,
+            FileKind::Cert => &self.cert,
+            FileKind::Key => &self.key,
+            FileKind::Ca => &self.ca,
         };
         LoadError { part, path: path.clone().unwrap_or_default(), reason: reason.to_string() }
     }
@@ -112,8 +112,8 @@ pub(crate) struct Identity {
     pub(crate) key: PrivateKeyDer<'static>,
 }
 
-fn certificates(part: Part, path: &Path) -> Result<Vec<CertificateDer<'static>>, LoadError> {
-    let failed = |error: &pem::Error| broken(part, path, error, "certificates");
+fn certificates(part: FileKind, path: &Path) -> Result<Vec<CertificateDer<'static>>, LoadError> {
+    let failed = |error: &pem::Error| pem_error(part, path, error, "certificates");
     let read = CertificateDer::pem_file_iter(path).map_err(|error| failed(&error))?;
     let read: Vec<_> = read.collect::<Result<_, _>>().map_err(|error| failed(&error))?;
     match read.is_empty() {
@@ -122,7 +122,7 @@ fn certificates(part: Part, path: &Path) -> Result<Vec<CertificateDer<'static>>,
     }
 }
 
-fn broken(part: Part, path: &Path, error: &pem::Error, expected: &str) -> LoadError {
+fn pem_error(part: FileKind, path: &Path, error: &pem::Error, expected: &str) -> LoadError {
     let reason = match error {
         pem::Error::Io(error) => error.to_string(),
         _ => format!("expected {expected} in PEM form"),

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use rustls::{AlertDescription, CertificateError, Error as TlsError};
 
 /// Minimum time between warnings about one address.
-const TELL_AGAIN: Duration = Duration::from_secs(60);
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum number of addresses tracked for rate limiting.
 const ADDRESSES_MAX: usize = 1_024;
 
@@ -21,16 +21,16 @@ pub fn reason(error: &(dyn Error + 'static)) -> Option<String> {
     let mut next = Some(error);
     while let Some(error) = next {
         if let Some(error) = error.downcast_ref::<TlsError>() {
-            return Some(words(error));
+            return Some(describe(error));
         }
         // HTTP/2 keeps only the text of an I/O error.
         if let Some(alert) = alert_in(&error.to_string()) {
-            return Some(words(&TlsError::AlertReceived(alert)));
+            return Some(describe(&TlsError::AlertReceived(alert)));
         }
         // `io::Error::source` skips the wrapped error, so unwrap it explicitly.
-        let held = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
-        next = match held {
-            Some(held) => Some(held),
+        let inner = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
+        next = match inner {
+            Some(inner) => Some(inner),
             None => error.source(),
         };
     }
@@ -46,15 +46,17 @@ fn alert_in(text: &str) -> Option<AlertDescription> {
         AlertDescription::CertificateUnknown,
         AlertDescription::HandshakeFailure,
     ];
-    let is_told =
+    let is_mentioned =
         |alert: &AlertDescription| text.contains(&TlsError::AlertReceived(*alert).to_string());
-    ABOUT_CERTIFICATES.into_iter().find(is_told)
+    ABOUT_CERTIFICATES.into_iter().find(is_mentioned)
 }
 
-fn words(error: &TlsError) -> String {
+fn describe(error: &TlsError) -> String {
     match error {
         TlsError::NoCertificatesPresented => "it presented no certificate".to_owned(),
-        TlsError::InvalidCertificate(error) => format!("its certificate {}", flaw(error)),
+        TlsError::InvalidCertificate(error) => {
+            format!("its certificate {}", describe_certificate_error(error))
+        }
         TlsError::AlertReceived(alert) => match alert {
             AlertDescription::CertificateRequired => {
                 "the peer requires a client certificate".to_owned()
@@ -75,7 +77,7 @@ fn words(error: &TlsError) -> String {
     }
 }
 
-fn flaw(error: &CertificateError) -> String {
+fn describe_certificate_error(error: &CertificateError) -> String {
     match error {
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
             "has expired".to_owned()
@@ -99,10 +101,10 @@ fn flaw(error: &CertificateError) -> String {
 
 /// Logs rejected handshakes, rate-limited per address because anyone can connect.
 #[derive(Debug, Default)]
-pub(crate) struct Refusals(Mutex<BTreeMap<IpAddr, Instant>>);
+pub(crate) struct RejectionLog(Mutex<BTreeMap<IpAddr, Instant>>);
 
-impl Refusals {
-    pub(crate) fn tell(&self, peer: SocketAddr, error: &io::Error) {
+impl RejectionLog {
+    pub(crate) fn log_error(&self, peer: SocketAddr, error: &io::Error) {
         match reason(error) {
             Some(reason) if self.is_due(peer.ip()) => {
                 tracing::warn!(%peer, reason, "TLS connection rejected");
@@ -112,21 +114,21 @@ impl Refusals {
     }
 
     /// Logs a connection that was rejected after its handshake.
-    pub(crate) fn tell_why(&self, peer: SocketAddr, reason: &str) {
+    pub(crate) fn log_reason(&self, peer: SocketAddr, reason: &str) {
         if self.is_due(peer.ip()) {
             tracing::warn!(%peer, reason, "TLS connection rejected");
         }
     }
 
     fn is_due(&self, address: IpAddr) -> bool {
-        let (now, mut told) = (Instant::now(), self.0.lock());
-        if told.len() >= ADDRESSES_MAX {
-            told.retain(|_, at| now.duration_since(*at) < TELL_AGAIN);
+        let (now, mut logged) = (Instant::now(), self.0.lock());
+        if logged.len() >= ADDRESSES_MAX {
+            logged.retain(|_, at| now.duration_since(*at) < LOG_INTERVAL);
         }
-        let is_due = told.get(&address).is_none_or(|at| now.duration_since(*at) >= TELL_AGAIN);
+        let is_due = logged.get(&address).is_none_or(|at| now.duration_since(*at) >= LOG_INTERVAL);
         // While the table is full, new addresses are not logged, so a flood cannot fill the log.
-        if is_due && told.len() < ADDRESSES_MAX {
-            told.insert(address, now);
+        if is_due && logged.len() < ADDRESSES_MAX {
+            logged.insert(address, now);
             return true;
         }
         false

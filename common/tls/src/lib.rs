@@ -29,10 +29,10 @@ use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use crate::configs::Configs;
-use crate::handshake_error::Refusals;
+use crate::handshake_error::RejectionLog;
 
-pub use crate::configs::Clients;
-pub use crate::files::{Files, LoadError, Part};
+pub use crate::configs::ClientAuth;
+pub use crate::files::{FileKind, Files, LoadError};
 pub use crate::handshake_error::reason;
 pub use crate::stream::{Parked, Stream};
 
@@ -41,7 +41,7 @@ const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(5);
 /// The record type that starts a TLS handshake.
 const HANDSHAKE: u8 = 22;
 /// The response to a plain HTTP request on a TLS port.
-const USE_TLS: &[u8] = b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\n\
+const USE_TLS_RESPONSE: &[u8] = b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\n\
     Content-Length: 38\r\nConnection: close\r\n\r\nThis port speaks TLS: use https://...\n";
 
 /// The host of `host:port`, without the brackets of an IPv6 address.
@@ -59,9 +59,9 @@ pub struct Tls(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     files: Files,
-    clients: Clients,
+    clients: ClientAuth,
     current: RwLock<Configs>,
-    refusals: Refusals,
+    rejections: RejectionLog,
 }
 
 impl Tls {
@@ -69,42 +69,42 @@ impl Tls {
     ///
     /// # Errors
     /// Names the unusable file and the problem.
-    pub fn load(files: Files, clients: Clients) -> Result<Self, LoadError> {
+    pub fn load(files: Files, clients: ClientAuth) -> Result<Self, LoadError> {
         let current = RwLock::new(Configs::load(&files, clients)?);
-        Ok(Self(Arc::new(Shared { files, clients, current, refusals: Refusals::default() })))
+        Ok(Self(Arc::new(Shared { files, clients, current, rejections: RejectionLog::default() })))
     }
 
     /// Runs the server side of a handshake. On failure, returns `None` and logs the reason, at most
     /// once a minute per address.
     pub async fn accept(&self, stream: TcpStream, peer: SocketAddr) -> Option<Stream> {
-        let shaken = timeout(HANDSHAKE_TIME_MAX, self.shake(stream)).await;
-        let shaken = shaken.unwrap_or_else(|elapsed| Err(elapsed.into()));
-        shaken.inspect_err(|error| self.0.refusals.tell(peer, error)).ok()
+        let result = timeout(HANDSHAKE_TIME_MAX, self.server_handshake(stream)).await;
+        let result = result.unwrap_or_else(|elapsed| Err(elapsed.into()));
+        result.inspect_err(|error| self.0.rejections.log_error(peer, error)).ok()
     }
 
     /// Returns whether the peer's certificate is valid for one of `hosts`. Logs a rejection like
     /// [`Self::accept`].
     #[must_use]
-    pub fn admits(&self, stream: &Stream, peer: SocketAddr, hosts: &[&str]) -> bool {
-        let shown = stream.certificate().and_then(|it| ParsedCertificate::try_from(it).ok());
+    pub fn verify_peer(&self, stream: &Stream, peer: SocketAddr, hosts: &[&str]) -> bool {
+        let certificate = stream.certificate().and_then(|it| ParsedCertificate::try_from(it).ok());
         let mut names = hosts.iter().filter_map(|host| ServerName::try_from(*host).ok());
         let is_named =
-            shown.is_some_and(|it| names.any(|name| verify_server_name(&it, &name).is_ok()));
+            certificate.is_some_and(|it| names.any(|name| verify_server_name(&it, &name).is_ok()));
         if !is_named {
             let hosts = hosts.join(", ");
             let reason = format!("its certificate matches no known peer ({hosts})");
-            self.0.refusals.tell_why(peer, &reason);
+            self.0.rejections.log_reason(peer, &reason);
         }
         is_named
     }
 
-    async fn shake(&self, mut stream: TcpStream) -> io::Result<Stream> {
+    async fn server_handshake(&self, mut stream: TcpStream) -> io::Result<Stream> {
         let config = self.0.current.read().server.clone();
         let config = config.ok_or(io::ErrorKind::Unsupported)?;
         let mut first = [0];
         if stream.peek(&mut first).await? == 1 && first[0] != HANDSHAKE {
             if first[0].is_ascii_uppercase() {
-                stream.write_all(USE_TLS).await?;
+                stream.write_all(USE_TLS_RESPONSE).await?;
             }
             let no_tls = rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType);
             return Err(io::Error::new(io::ErrorKind::InvalidData, no_tls));
@@ -120,9 +120,9 @@ impl Tls {
     pub async fn connect(&self, stream: TcpStream, host: &str) -> io::Result<Stream> {
         let name = ServerName::try_from(host.to_owned())
             .map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
-        let shaking = TlsConnector::from(self.client()).connect(name, stream.into());
-        let shaken = timeout(HANDSHAKE_TIME_MAX, shaking).await?;
-        shaken.map(Stream::connected).map_err(|error| match error.kind() {
+        let handshake = TlsConnector::from(self.client()).connect(name, stream.into());
+        let result = timeout(HANDSHAKE_TIME_MAX, handshake).await?;
+        result.map(Stream::connected).map_err(|error| match error.kind() {
             io::ErrorKind::UnexpectedEof | io::ErrorKind::BrokenPipe => {
                 io::Error::new(io::ErrorKind::ConnectionReset, error)
             }

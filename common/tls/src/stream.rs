@@ -78,15 +78,15 @@ impl Stream {
             Kind::Plain(socket) => socket.get()?.peek(bytes).await,
             Kind::Accepted(stream) => {
                 std::future::poll_fn(|context| {
-                    let there = ready!(Pin::new(&mut **stream).poll_fill_buf(context))?;
-                    Poll::Ready(Ok(copied(there, bytes)))
+                    let buffered = ready!(Pin::new(&mut **stream).poll_fill_buf(context))?;
+                    Poll::Ready(Ok(copied(buffered, bytes)))
                 })
                 .await
             }
             Kind::Connected(stream) => {
                 std::future::poll_fn(|context| {
-                    let there = ready!(Pin::new(&mut **stream).poll_fill_buf(context))?;
-                    Poll::Ready(Ok(copied(there, bytes)))
+                    let buffered = ready!(Pin::new(&mut **stream).poll_fill_buf(context))?;
+                    Poll::Ready(Ok(copied(buffered, bytes)))
                 })
                 .await
             }
@@ -133,9 +133,9 @@ impl Socket {
     }
 }
 
-fn copied(there: &[u8], bytes: &mut [u8]) -> usize {
-    let length = there.len().min(bytes.len());
-    bytes[..length].copy_from_slice(&there[..length]);
+fn copied(buffered: &[u8], bytes: &mut [u8]) -> usize {
+    let length = buffered.len().min(bytes.len());
+    bytes[..length].copy_from_slice(&buffered[..length]);
     length
 }
 

@@ -8,12 +8,12 @@ use resources::types::role::Role;
 
 use super::agents::entry::{Agent, AgentIndex, Work};
 use super::agents::filters::Filters;
-use super::agents::ledger::Books;
+use super::agents::ledger::Totals;
 use super::amounts::Amounts;
 use super::fairness::drf::NodeId;
 use super::frameworks::clients::Client;
 use super::obstacle::Obstacle;
-use super::types::{Capabilities, Part, Settings, Standing};
+use super::types::{Activity, Capabilities, Part, Settings};
 use crate::state::reservations::owner_guard::GuardedRoles;
 
 /// The two passes of a cycle over its agents.
@@ -24,14 +24,14 @@ pub(super) enum Stage {
 }
 
 /// The state of a cycle in progress.
-pub(super) struct Run<'a> {
-    pub(super) books: &'a mut Books,
+pub(super) struct Cycle<'a> {
+    pub(super) totals: &'a mut Totals,
     pub(super) filters: &'a Filters,
     pub(super) settings: &'a Settings,
     /// Shared volumes allocated in this cycle. Each is allocated at most once per cycle.
-    pub(super) given_shared: BTreeMap<AgentIndex, Resources>,
+    pub(super) allocated_shared: BTreeMap<AgentIndex, Resources>,
     /// The allocated parts, indexed by client.
-    pub(super) given: Vec<Vec<Part>>,
+    pub(super) allocated: Vec<Vec<Part>>,
     pub(super) withheld: Vec<AgentIndex>,
 }
 
@@ -45,27 +45,31 @@ struct Offer {
 
 /// The state of allocating one agent in one stage.
 #[derive(Default)]
-struct Turn {
+struct AgentPass {
     grants: Vec<(NodeId, Resources, Amounts)>,
     /// Role groups and capabilities for which the remaining resources are too small. The remainder
     /// only shrinks, so they can be skipped.
-    hopeless: BTreeSet<(NodeId, Capabilities)>,
+    unsatisfiable: BTreeSet<(NodeId, Capabilities)>,
     is_withheld: bool,
     /// Cached scalar totals of the free resources, valid until the first grant.
     free: Option<Amounts>,
 }
 
-impl<'a> Run<'a> {
+impl<'a> Cycle<'a> {
     /// Starts a cycle.
-    pub(super) fn new(books: &'a mut Books, filters: &'a Filters, settings: &'a Settings) -> Self {
-        let (given, withheld) = (Vec::new(), Vec::new());
-        Self { books, filters, settings, given_shared: BTreeMap::new(), given, withheld }
+    pub(super) fn new(
+        totals: &'a mut Totals,
+        filters: &'a Filters,
+        settings: &'a Settings,
+    ) -> Self {
+        let (allocated, withheld) = (Vec::new(), Vec::new());
+        Self { totals, filters, settings, allocated_shared: BTreeMap::new(), allocated, withheld }
     }
 
     /// Checks that an agent can be offered at all.
     fn check_agent(&self, agent: &Agent) -> Result<(), Obstacle> {
         let is_listed = |hosts: &BTreeSet<String>| hosts.contains(&*agent.profile.hostname);
-        if agent.standing == Standing::Inactive {
+        if agent.activity == Activity::Inactive {
             Err(Obstacle::Inactive)
         } else if !self.settings.whitelist.as_ref().is_none_or(is_listed) {
             Err(Obstacle::Unlisted)
@@ -78,162 +82,169 @@ impl<'a> Run<'a> {
 
     /// Returns what a framework would get from an agent if it were next, or the first failing
     /// check.
-    pub(super) fn try_out(
+    pub(super) fn dry_run(
         &mut self,
         index: AgentIndex,
         agent: &Agent,
         node: NodeId,
     ) -> Result<Resources, Obstacle> {
         self.check_agent(agent)?;
-        let mut turn = Turn::default();
-        let quotas = &self.books.quotas;
-        let top = self.books.clients.role(node).and_then(|role| quotas.role_over(role));
+        let mut pass = AgentPass::default();
+        let quotas = &self.totals.quotas;
+        let top = self.totals.clients.role(node).and_then(|role| quotas.quota_role(role));
         let is_due = top.is_some_and(|top| !quotas.is_satisfied(top));
-        let mut get = |stage| self.offer_for(index, agent, node, stage, &mut turn);
+        let mut get = |stage| self.offer_for(index, agent, node, stage, &mut pass);
         let guaranteed = if is_due { get(Stage::Guarantees).ok() } else { None };
         let offer = guaranteed.map_or_else(|| get(Stage::Fairness), Ok)?;
         Ok(offer.resources)
     }
 
     /// Runs the first stage, which serves roles with unmet guarantees.
-    pub(super) fn guarantee(&mut self, index: AgentIndex, agent: &mut Agent) {
+    pub(super) fn allocate_guarantees(&mut self, index: AgentIndex, agent: &mut Agent) {
         if self.check_agent(agent).is_err() || agent.free.unreserved.is_empty() {
             return;
         }
-        let roles = self.books.quotas.unsatisfied().cloned();
+        let roles = self.totals.quotas.unsatisfied().cloned();
         let mut roles: Vec<(NodeId, Role)> =
-            roles.filter_map(|role| Some((self.books.tree.role_node(&role)?, role))).collect();
-        roles.sort_by(|(left, _), (right, _)| self.books.tree.compare_places(*left, *right));
-        let mut turn = Turn::default();
+            roles.filter_map(|role| Some((self.totals.tree.role_node(&role)?, role))).collect();
+        roles.sort_by(|(left, _), (right, _)| {
+            self.totals.tree.compare_traversal_order(*left, *right)
+        });
+        let mut pass = AgentPass::default();
         for (node, role) in roles {
-            let mut walk = self.books.tree.walk_below(node);
-            while let Some(client) = walk.next(&self.books.tree) {
-                if agent.free.unreserved.is_empty() || self.books.quotas.is_satisfied(&role) {
+            let mut walk = self.totals.tree.walk_below(node);
+            while let Some(client) = walk.next(&self.totals.tree) {
+                if agent.free.unreserved.is_empty() || self.totals.quotas.is_satisfied(&role) {
                     break;
                 }
-                self.show(index, agent, client, Stage::Guarantees, &mut turn);
+                self.offer_to(index, agent, client, Stage::Guarantees, &mut pass);
             }
         }
-        self.end_turn(index, agent, turn);
+        self.finish_pass(index, agent, pass);
     }
 
     /// Runs the second stage, which serves all roles in DRF order.
-    pub(super) fn share_out(&mut self, index: AgentIndex, agent: &mut Agent) {
+    pub(super) fn allocate_fair_shares(&mut self, index: AgentIndex, agent: &mut Agent) {
         let work = std::mem::take(&mut agent.work);
         if self.check_agent(agent).is_err() {
             return;
         }
-        let free = agent.free.amounts(&mut self.books.kinds);
+        let free = agent.free.amounts(&mut self.totals.kinds);
         let is_enough = self.is_enough(&free);
-        let mut turn = Turn { free: Some(free), ..Turn::default() };
+        let mut pass = AgentPass { free: Some(free), ..AgentPass::default() };
         if !is_enough {
-            self.show_to_the_modest(index, agent, &mut turn);
+            self.offer_to_custom_minimums(index, agent, &mut pass);
         } else {
             match work {
                 Work::Nothing => {}
                 Work::Clients(clients) => {
-                    self.show_to_few(index, agent, clients.into_iter().collect(), &mut turn);
+                    self.offer_to_some(index, agent, clients.into_iter().collect(), &mut pass);
                 }
-                Work::Everything => self.show_to_all(index, agent, &mut turn),
+                Work::Everything => self.offer_to_all(index, agent, &mut pass),
             }
         }
-        self.end_turn(index, agent, turn);
+        self.finish_pass(index, agent, pass);
     }
-    fn show_to_few(
+    fn offer_to_some(
         &mut self,
         index: AgentIndex,
         agent: &mut Agent,
-        mut few: Vec<NodeId>,
-        turn: &mut Turn,
+        mut clients: Vec<NodeId>,
+        pass: &mut AgentPass,
     ) {
-        few.retain(|client| self.books.tree.is_active(*client));
-        if few.len() > 1 {
-            few.sort_by(|left, right| self.books.tree.compare_places(*left, *right));
+        clients.retain(|client| self.totals.tree.is_active(*client));
+        if clients.len() > 1 {
+            clients.sort_by(|left, right| self.totals.tree.compare_traversal_order(*left, *right));
         }
-        for client in few {
-            self.show(index, agent, client, Stage::Fairness, turn);
+        for client in clients {
+            self.offer_to(index, agent, client, Stage::Fairness, pass);
         }
     }
     /// Offers an agent to clients with their own minimum, which may accept less than the default.
-    fn show_to_the_modest(&mut self, index: AgentIndex, agent: &mut Agent, turn: &mut Turn) {
-        let few = self.books.clients.with_own_minimum().collect();
-        self.show_to_few(index, agent, few, turn);
+    fn offer_to_custom_minimums(
+        &mut self,
+        index: AgentIndex,
+        agent: &mut Agent,
+        pass: &mut AgentPass,
+    ) {
+        let clients = self.totals.clients.with_own_minimum().collect();
+        self.offer_to_some(index, agent, clients, pass);
     }
-    fn show_to_all(&mut self, index: AgentIndex, agent: &mut Agent, turn: &mut Turn) {
-        let mut walk = self.books.tree.walk();
-        while self.is_unreserved_enough(agent, turn) {
-            let grants = turn.grants.len();
-            while turn.grants.len() == grants {
-                let Some(client) = walk.next(&self.books.tree) else { return };
-                self.show(index, agent, client, Stage::Fairness, turn);
+    fn offer_to_all(&mut self, index: AgentIndex, agent: &mut Agent, pass: &mut AgentPass) {
+        let mut walk = self.totals.tree.walk();
+        while self.is_unreserved_enough(agent, pass) {
+            let grants = pass.grants.len();
+            while pass.grants.len() == grants {
+                let Some(client) = walk.next(&self.totals.tree) else { return };
+                self.offer_to(index, agent, client, Stage::Fairness, pass);
             }
         }
         // The remainder can reach the minimum only with reserved resources. Those can go only to
         // the subtrees of their roles, which are disjoint.
-        let left = agent.free.amounts(&mut self.books.kinds);
+        let left = agent.free.amounts(&mut self.totals.kinds);
         if self.is_enough(&left) && !agent.free.is_plain() {
-            let tree = &self.books.tree;
+            let tree = &self.totals.tree;
             let mut owners = agent.free.topmost_owners(|role| tree.role_node(role));
-            owners.sort_by(|left, right| tree.compare_places(*left, *right));
+            owners.sort_by(|left, right| tree.compare_traversal_order(*left, *right));
             for owner in owners {
-                let mut walk = self.books.tree.walk_below(owner);
-                while let Some(client) = walk.next(&self.books.tree) {
-                    self.show(index, agent, client, Stage::Fairness, turn);
+                let mut walk = self.totals.tree.walk_below(owner);
+                while let Some(client) = walk.next(&self.totals.tree) {
+                    self.offer_to(index, agent, client, Stage::Fairness, pass);
                 }
             }
         }
-        self.show_to_the_modest(index, agent, turn);
+        self.offer_to_custom_minimums(index, agent, pass);
     }
     fn is_enough(&self, amounts: &Amounts) -> bool {
-        let kinds = &self.books.kinds;
+        let kinds = &self.totals.kinds;
         let amount_of = |name: &str| kinds.find(name).map_or(0, |kind| amounts.get(kind));
         self.settings.min_allocatable.is_reached(amount_of)
     }
     /// Returns whether the remaining unreserved resources reach the minimum on their own.
-    fn is_unreserved_enough(&mut self, agent: &Agent, turn: &Turn) -> bool {
+    fn is_unreserved_enough(&mut self, agent: &Agent, pass: &AgentPass) -> bool {
         if agent.free.unreserved.is_empty() {
             return false;
         }
-        match &turn.free {
+        match &pass.free {
             Some(free) if agent.free.is_plain() => self.is_enough(free),
             Some(_) | None => {
-                let amounts = self.books.kinds.amounts(&agent.free.unreserved);
+                let amounts = self.totals.kinds.amounts(&agent.free.unreserved);
                 self.is_enough(&amounts)
             }
         }
     }
 
     /// Allocates to one client whatever it is eligible for on this agent.
-    fn show(
+    fn offer_to(
         &mut self,
         index: AgentIndex,
         agent: &mut Agent,
         node: NodeId,
         stage: Stage,
-        turn: &mut Turn,
+        pass: &mut AgentPass,
     ) {
-        let Ok(offer) = self.offer_for(index, agent, node, stage, turn) else { return };
+        let Ok(offer) = self.offer_for(index, agent, node, stage, pass) else { return };
         let Offer { resources, amounts, is_all } = offer;
-        let kinds = &mut self.books.kinds;
-        match self.books.clients.role(node) {
+        let kinds = &mut self.totals.kinds;
+        match self.totals.clients.role(node) {
             Some(role) if is_all => agent.free.take_all(role, kinds),
             Some(_) | None => agent.free.take(&resources, kinds),
         }
-        if !self.books.quotas.is_empty() {
-            self.books.consume(agent, node, &resources);
+        if !self.totals.quotas.is_empty() {
+            self.totals.consume(agent, node, &resources);
         }
         if agent.free.has_shared() {
             let shared = resources.filter(|resource| resource.shared);
             if !shared.is_empty() {
-                self.given_shared.entry(index).or_default().add_all(&shared);
+                self.allocated_shared.entry(index).or_default().add_all(&shared);
             }
         }
         let (held, is_new) = agent.held.get_or_insert(node, resources.clone());
         if !is_new {
             held.add_all(&resources);
         }
-        turn.free = None;
-        turn.grants.push((node, resources, amounts));
+        pass.free = None;
+        pass.grants.push((node, resources, amounts));
     }
 
     /// Returns the offer for a client on an agent, or the first failing check.
@@ -243,13 +254,13 @@ impl<'a> Run<'a> {
         agent: &Agent,
         node: NodeId,
         stage: Stage,
-        turn: &mut Turn,
+        pass: &mut AgentPass,
     ) -> Result<Offer, Obstacle> {
-        let client = self.books.clients.get(node).ok_or(Obstacle::Disconnected)?;
+        let client = self.totals.clients.get(node).ok_or(Obstacle::Disconnected)?;
         // Frameworks with the same role and capabilities see the same resources.
-        let alike = (self.books.tree.group_of(node), client.capabilities);
+        let class = (self.totals.tree.group_of(node), client.capabilities);
         let mut is_ordinary = stage == Stage::Fairness && client.min_allocatable.is_none();
-        if is_ordinary && turn.hopeless.contains(&alike) {
+        if is_ordinary && pass.unsatisfiable.contains(&class) {
             return Err(Obstacle::Resources);
         }
         check_pair(self.settings, agent, client)?;
@@ -258,20 +269,20 @@ impl<'a> Run<'a> {
             if groups.iter().all(|group| group.is_empty()) {
                 return Err(Obstacle::Resources);
             }
-            if self.filters.refuse(index, node, groups.into_iter()) {
+            if self.filters.is_filtered(index, node, groups.into_iter()) {
                 return Err(Obstacle::Refused);
             }
         }
         let nothing = Resources::new();
-        let given = self.given_shared.get(&index).unwrap_or(&nothing);
-        let mut candidate = agent.free.candidate(&client.role, client.capabilities, given);
-        let mut is_all = agent.free.is_understood(client.capabilities);
-        let mut too_little = Obstacle::Resources;
-        if let Some(own) = own_part(&self.books.guarded_roles, &candidate, client) {
-            (candidate, is_all, is_ordinary, too_little) = (own, false, false, Obstacle::Owner);
+        let allocated = self.allocated_shared.get(&index).unwrap_or(&nothing);
+        let mut candidate = agent.free.candidate(&client.role, client.capabilities, allocated);
+        let mut is_all = agent.free.is_supported_by(client.capabilities);
+        let mut obstacle = Obstacle::Resources;
+        if let Some(own) = usable_part(&self.totals.guarded_roles, &candidate, client) {
+            (candidate, is_all, is_ordinary, obstacle) = (own, false, false, Obstacle::Owner);
         }
-        if !self.books.quotas.is_empty() {
-            let (quotas, kinds) = (&self.books.quotas, &mut self.books.kinds);
+        if !self.totals.quotas.is_empty() {
+            let (quotas, kinds) = (&self.totals.quotas, &mut self.totals.kinds);
             let trimmed = match stage {
                 Stage::Guarantees => {
                     let helpful = quotas.guarantee(kinds, &candidate, &client.role);
@@ -280,32 +291,32 @@ impl<'a> Run<'a> {
                 Stage::Fairness => quotas.trim(kinds, candidate, &client.role),
             };
             if trimmed.is_trimmed {
-                (turn.is_withheld, is_all, too_little) = (true, false, Obstacle::Quota);
+                (pass.is_withheld, is_all, obstacle) = (true, false, Obstacle::Quota);
             }
             candidate = trimmed.resources;
         }
         let minimum = client.minimum(self.settings);
-        let amounts = match &turn.free {
+        let amounts = match &pass.free {
             Some(free) if is_all && agent.free.is_plain() => free.clone(),
-            Some(_) | None => self.books.kinds.amounts(&candidate),
+            Some(_) | None => self.totals.kinds.amounts(&candidate),
         };
-        let kinds = &self.books.kinds;
+        let kinds = &self.totals.kinds;
         let amount_of = |name: &str| kinds.find(name).map_or(0, |kind| amounts.get(kind));
         if candidate.is_empty() || !minimum.is_reached(amount_of) {
             if is_ordinary {
-                turn.hopeless.insert(alike);
+                pass.unsatisfiable.insert(class);
             }
-            return Err(too_little);
+            return Err(obstacle);
         }
-        if self.filters.refuse(index, node, std::iter::once(&candidate)) {
+        if self.filters.is_filtered(index, node, std::iter::once(&candidate)) {
             return Err(Obstacle::Refused);
         }
         // A shared volume stays free, so without this check it would be offered to the same client
         // forever.
-        let has_it = |resource: &Resource| {
+        let is_already_held = |resource: &Resource| {
             resource.shared && agent.held.get(&node).is_some_and(|held| held.contains_one(resource))
         };
-        if candidate.iter().all(has_it) {
+        if candidate.iter().all(is_already_held) {
             return Err(Obstacle::Offered);
         }
         Ok(Offer { resources: candidate, amounts, is_all })
@@ -313,16 +324,16 @@ impl<'a> Run<'a> {
 
     /// Records an agent's grants. Shares change only here, so that one agent is allocated under one
     /// order.
-    fn end_turn(&mut self, index: AgentIndex, agent: &mut Agent, turn: Turn) {
-        for (client, resources, amounts) in turn.grants {
-            self.books.grant(agent, client, &amounts);
-            if self.given.len() <= client.0 {
-                self.given.resize_with(client.0 + 1, Vec::new);
+    fn finish_pass(&mut self, index: AgentIndex, agent: &mut Agent, pass: AgentPass) {
+        for (client, resources, amounts) in pass.grants {
+            self.totals.grant(agent, client, &amounts);
+            if self.allocated.len() <= client.0 {
+                self.allocated.resize_with(client.0 + 1, Vec::new);
             }
             let part = Part { agent_id: agent.agent_id.clone(), resources };
-            self.given[client.0].push(part);
+            self.allocated[client.0].push(part);
         }
-        if turn.is_withheld {
+        if pass.is_withheld {
             self.withheld.push(index);
         }
     }
@@ -330,7 +341,11 @@ impl<'a> Run<'a> {
 
 /// Returns the part of a candidate that the client may use, or `None` if no owner guard restricts
 /// it.
-fn own_part(guarded: &GuardedRoles, candidate: &Resources, client: &Client) -> Option<Resources> {
+fn usable_part(
+    guarded: &GuardedRoles,
+    candidate: &Resources,
+    client: &Client,
+) -> Option<Resources> {
     let may_use = |resource: &Resource| guarded.may_use(resource, client.principal.as_ref());
     let is_all = guarded.is_empty() || candidate.iter().all(may_use);
     (!is_all).then(|| candidate.filter(may_use))

@@ -70,41 +70,41 @@ pub(super) fn is_countable(resource: &Resource) -> bool {
 }
 
 /// Number of kinds stored inline: cpus, mem, disk and one more.
-const NEAR: usize = 4;
+const INLINE_KINDS: usize = 4;
 
 /// A sum per kind, in thousandths. Kept small because each agent has several.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Amounts {
-    near: [i64; NEAR],
+    inline: [i64; INLINE_KINDS],
     /// Overflow storage by kind, for further kinds and for amounts beyond 64 bits.
     #[expect(clippy::box_collection, reason = "8 bytes instead of 24, and rarely set")]
-    far: Option<Box<Vec<i128>>>,
+    overflow: Option<Box<Vec<i128>>>,
 }
 
 impl Amounts {
     pub(super) fn get(&self, kind: usize) -> i128 {
-        let near = self.near.get(kind).copied().unwrap_or_default();
-        i128::from(near) + self.far().get(kind).copied().unwrap_or_default()
+        let inline = self.inline.get(kind).copied().unwrap_or_default();
+        i128::from(inline) + self.overflow().get(kind).copied().unwrap_or_default()
     }
     pub(super) fn add_one(&mut self, kind: usize, amount: i128) {
-        if let Some(near) = self.near.get_mut(kind)
-            && let Ok(sum) = i64::try_from(i128::from(*near) + amount)
+        if let Some(inline) = self.inline.get_mut(kind)
+            && let Ok(sum) = i64::try_from(i128::from(*inline) + amount)
         {
-            *near = sum;
+            *inline = sum;
             return;
         }
-        let far = self.far.get_or_insert_default();
-        if far.len() <= kind {
-            far.resize(kind + 1, 0);
+        let overflow = self.overflow.get_or_insert_default();
+        if overflow.len() <= kind {
+            overflow.resize(kind + 1, 0);
         }
-        far[kind] += amount;
+        overflow[kind] += amount;
     }
-    fn far(&self) -> &[i128] {
-        self.far.as_deref().map_or(&[], Vec::as_slice)
+    fn overflow(&self) -> &[i128] {
+        self.overflow.as_deref().map_or(&[], Vec::as_slice)
     }
     /// Returns the number of kinds that may be non-zero.
     fn kinds(&self) -> usize {
-        self.far().len().max(NEAR)
+        self.overflow().len().max(INLINE_KINDS)
     }
     pub(super) fn add(&mut self, other: &Self) {
         for (kind, amount) in other.iter() {
@@ -143,8 +143,8 @@ mod tests {
 
     proptest! {
         #[test]
-        fn sums_are_exact_beyond_64_bits(steps in vec((0..NEAR + 2, any::<i64>()), 0..40)) {
-            let (mut amounts, mut sums) = (Amounts::default(), [0; NEAR + 2]);
+        fn sums_are_exact_beyond_64_bits(steps in vec((0..INLINE_KINDS + 2, any::<i64>()), 0..40)) {
+            let (mut amounts, mut sums) = (Amounts::default(), [0; INLINE_KINDS + 2]);
             for (kind, amount) in steps {
                 amounts.add_one(kind, amount.into());
                 sums[kind] += i128::from(amount);

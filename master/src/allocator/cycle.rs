@@ -7,68 +7,68 @@ use resources::types::time::Timestamp;
 
 use super::Allocator;
 use super::agents::entry::AgentIndex;
-use super::allocate::{Run, Stage};
+use super::allocate::{Cycle, Stage};
 use super::fairness::drf::NodeId;
 use super::types::{Allocation, Part};
 
 /// If more clients than this changed, agents are offered to all clients in DRF order instead.
-const FRESH_CLIENTS_MAX: usize = 16;
+const CHANGED_CLIENTS_MAX: usize = 16;
 
 impl Allocator {
     /// Runs one cycle and returns its allocations. They stay held until they are released.
     pub fn allocate(&mut self, now: Timestamp) -> Vec<Allocation> {
-        self.collect_news(now);
-        if self.asked.is_empty() || self.is_recovering(now) {
+        self.process_changes(now);
+        if self.queued.is_empty() || self.is_recovering(now) {
             return Vec::new();
         }
         self.run += 1;
-        self.books.tree.settle(&self.books.kinds);
-        let mut run = Run::new(&mut self.books, &self.filters, &self.settings);
-        let asked = std::mem::take(&mut self.asked);
-        if run.books.quotas.unsatisfied().next().is_some() {
-            for index in in_order(&asked, self.run, Stage::Guarantees) {
+        self.totals.tree.sort(&self.totals.kinds);
+        let mut run = Cycle::new(&mut self.totals, &self.filters, &self.settings);
+        let queued = std::mem::take(&mut self.queued);
+        if run.totals.quotas.unsatisfied().next().is_some() {
+            for index in visit_order(&queued, self.run, Stage::Guarantees) {
                 if let Some(agent) = &mut self.agents[index.0] {
-                    run.guarantee(index, agent);
+                    run.allocate_guarantees(index, agent);
                 }
             }
         }
-        for index in in_order(&asked, self.run, Stage::Fairness) {
+        for index in visit_order(&queued, self.run, Stage::Fairness) {
             if let Some(agent) = &mut self.agents[index.0] {
-                run.share_out(index, agent);
+                run.allocate_fair_shares(index, agent);
             }
         }
-        let (given, given_shared) = (run.given, run.given_shared);
+        let (allocated, allocated_shared) = (run.allocated, run.allocated_shared);
         self.withheld.extend(run.withheld);
-        for index in given_shared.into_keys() {
+        for index in allocated_shared.into_keys() {
             // Other frameworks may get a copy in later cycles. Recompute so that the totals count
             // it once.
             self.mark_stale(index);
-            self.ask_everything(index);
+            self.queue_for_all(index);
         }
-        self.grouped(given)
+        self.grouped(allocated)
     }
 
     /// Processes pending changes and queues the agents to visit.
-    fn collect_news(&mut self, now: Timestamp) {
-        self.end_refusals(now);
+    fn process_changes(&mut self, now: Timestamp) {
+        self.expire_filters(now);
         self.rebuild(usize::MAX);
         if !self.vacating.is_empty() {
             let agents = &self.agents;
-            self.asked.retain(|index| agents[index.0].is_some());
+            self.queued.retain(|index| agents[index.0].is_some());
             self.vacant.append(&mut self.vacating);
         }
-        for (client, framework_id, role) in self.books.clients.sweep() {
-            self.books.tree.remove_client(&role, &framework_id);
+        for (client, framework_id, role) in self.totals.clients.sweep() {
+            self.totals.tree.remove_client(&role, &framework_id);
             self.filters.clear_client(client);
-            self.fresh.remove(&client);
+            self.changed_clients.remove(&client);
         }
-        if self.books.quotas.take_moved() {
+        if self.totals.quotas.take_loosened() {
             for index in std::mem::take(&mut self.withheld) {
-                self.ask_everything(index);
+                self.queue_for_all(index);
             }
         }
-        let fresh = std::mem::take(&mut self.fresh);
-        if fresh.is_empty() {
+        let changed = std::mem::take(&mut self.changed_clients);
+        if changed.is_empty() {
             return;
         }
         for at in 0..self.agents.len() {
@@ -77,31 +77,33 @@ impl Allocator {
             if agent.free.is_empty() && !agent.free.has_shared() {
                 continue;
             }
-            let is_new = if fresh.len() > FRESH_CLIENTS_MAX {
-                agent.ask_everything()
+            let is_new = if changed.len() > CHANGED_CLIENTS_MAX {
+                agent.queue_for_all()
             } else {
-                fresh.iter().fold(false, |is_new, client| agent.ask_client(*client) | is_new)
+                changed
+                    .iter()
+                    .fold(false, |is_new, client| agent.queue_for_client(*client) | is_new)
             };
             if is_new {
-                self.asked.push(index);
+                self.queued.push(index);
             }
         }
     }
 
     /// Removes expired filters and queues their agents for the affected clients.
-    pub(super) fn end_refusals(&mut self, now: Timestamp) {
+    pub(super) fn expire_filters(&mut self, now: Timestamp) {
         for (index, client) in self.filters.expire(now) {
-            self.ask_client(index, client);
+            self.queue_for_client(index, client);
         }
     }
 
-    fn grouped(&self, given: Vec<Vec<Part>>) -> Vec<Allocation> {
-        let given = given.into_iter().enumerate().filter(|(_, parts)| !parts.is_empty());
-        let allocation = |(place, parts)| {
-            let (framework_id, role) = self.books.clients.key(NodeId(place));
+    fn grouped(&self, allocated: Vec<Vec<Part>>) -> Vec<Allocation> {
+        let allocated = allocated.into_iter().enumerate().filter(|(_, parts)| !parts.is_empty());
+        let allocation = |(slot, parts)| {
+            let (framework_id, role) = self.totals.clients.key(NodeId(slot));
             Allocation { framework_id, role, parts }
         };
-        let mut allocations: Vec<Allocation> = given.map(allocation).collect();
+        let mut allocations: Vec<Allocation> = allocated.map(allocation).collect();
         allocations.sort_unstable_by(|left, right| {
             (&left.framework_id, &left.role).cmp(&(&right.framework_id, &right.role))
         });
@@ -112,14 +114,14 @@ impl Allocator {
 /// Orders agents by slot, rotated by a hash of the cycle and stage, so that no agent is always
 /// first and the order is deterministic. Mesos shuffles instead, but visiting neighbours in memory
 /// is several times faster.
-fn in_order(asked: &[AgentIndex], run: u64, stage: Stage) -> Vec<AgentIndex> {
-    let mut turns = asked.to_vec();
-    turns.sort_unstable();
-    turns.dedup();
-    let agents = u64::try_from(turns.len().max(1)).unwrap_or(u64::MAX);
+fn visit_order(queued: &[AgentIndex], run: u64, stage: Stage) -> Vec<AgentIndex> {
+    let mut order = queued.to_vec();
+    order.sort_unstable();
+    order.dedup();
+    let agents = u64::try_from(order.len().max(1)).unwrap_or(u64::MAX);
     let first = mix(run << 1 | u64::from(stage == Stage::Guarantees)) % agents;
-    turns.rotate_left(usize::try_from(first).unwrap_or_default());
-    turns
+    order.rotate_left(usize::try_from(first).unwrap_or_default());
+    order
 }
 
 /// The finalizer of SplitMix64.

@@ -8,10 +8,10 @@ use resources::types::time::Timestamp;
 
 use super::Allocator;
 use super::agents::entry::Agent;
-use super::allocate::Run;
+use super::allocate::Cycle;
 use super::fairness::drf::NodeId;
 use super::frameworks::clients::Clients;
-use super::obstacle::{Finding, Measure, Obstacle, Taker};
+use super::obstacle::{Evidence, Finding, Holder, Obstacle};
 
 impl Allocator {
     /// Returns, per role and agent, what a framework would be offered if it were next, or the first
@@ -23,18 +23,18 @@ impl Allocator {
         agents: &[AgentId],
         now: Timestamp,
     ) -> Vec<Finding> {
-        self.end_refusals(now);
+        self.expire_filters(now);
         self.rebuild(usize::MAX);
         let is_recovering = self.is_recovering(now);
         let mut findings = Vec::new();
-        for (role, client) in self.interests(framework_id) {
+        for (role, client) in self.role_clients(framework_id) {
             let client = client.and_then(|client| match is_recovering {
                 true => Err(Obstacle::Recovering),
                 false => Ok(client),
             });
             match client {
                 Ok(client) => {
-                    let each = agents.iter().map(|id| self.look(id, (client, &role), now));
+                    let each = agents.iter().map(|id| self.explain_agent(id, (client, &role), now));
                     findings.extend(each);
                 }
                 Err(obstacle) => findings.push(Finding {
@@ -42,14 +42,14 @@ impl Allocator {
                     agent_id: None,
                     obstacle: Some(obstacle),
                     free: Resources::new(),
-                    measure: Measure::Nothing,
+                    evidence: Evidence::Nothing,
                 }),
             }
         }
         findings
     }
 
-    fn look(
+    fn explain_agent(
         &mut self,
         agent_id: &AgentId,
         (client, role): (NodeId, &Role),
@@ -60,34 +60,34 @@ impl Allocator {
             agent_id: Some(agent_id.clone()),
             obstacle: Some(Obstacle::Inactive),
             free: Resources::new(),
-            measure: Measure::Nothing,
+            evidence: Evidence::Nothing,
         };
         // Unreachable and unregistered agents may be unknown to the allocator.
         let Some(index) = self.by_agent_id.get(agent_id).copied() else { return finding };
         let Some(agent) = self.agents[index.0].as_deref() else { return finding };
-        let mut run = Run::new(&mut self.books, &self.filters, &self.settings);
-        let obstacle = match run.try_out(index, agent, client) {
+        let mut run = Cycle::new(&mut self.totals, &self.filters, &self.settings);
+        let obstacle = match run.dry_run(index, agent, client) {
             Ok(resources) => {
                 (finding.obstacle, finding.free) = (None, resources);
                 return finding;
             }
             Err(obstacle) => obstacle,
         };
-        let Some(own) = self.books.clients.get(client) else { return finding };
+        let Some(own) = self.totals.clients.get(client) else { return finding };
         finding.obstacle = Some(obstacle);
         finding.free = agent.free.candidate(role, own.capabilities, &Resources::new());
-        finding.measure = match obstacle {
+        finding.evidence = match obstacle {
             Obstacle::Refused => {
-                let ends = self.filters.refused_until(index, client, &finding.free);
-                ends.map_or(Measure::Nothing, |ends| Measure::Refusal(ends.since(now)))
+                let ends = self.filters.filtered_until(index, client, &finding.free);
+                ends.map_or(Evidence::Nothing, |ends| Evidence::Filter(ends.since(now)))
             }
             Obstacle::Quota => {
-                let (quotas, kinds) = (&self.books.quotas, &mut self.books.kinds);
-                Measure::Quota(quotas.bounds_of(kinds, &finding.free, role))
+                let (quotas, kinds) = (&self.totals.quotas, &mut self.totals.kinds);
+                Evidence::Quota(quotas.bounds_of(kinds, &finding.free, role))
             }
-            Obstacle::Resources => Measure::Resources {
+            Obstacle::Resources => Evidence::Resources {
                 minimum: own.minimum(&self.settings).clone(),
-                taken: taken(agent, role, &self.books.clients),
+                taken: holders(agent, role, &self.totals.clients),
             },
             Obstacle::Disconnected
             | Obstacle::Suppressed
@@ -99,20 +99,20 @@ impl Allocator {
             | Obstacle::FlatRoles
             | Obstacle::Constraints
             | Obstacle::Owner
-            | Obstacle::Offered => Measure::Nothing,
+            | Obstacle::Offered => Evidence::Nothing,
         };
         finding
     }
 }
 
 /// Lists the holders of an agent's resources that cannot be offered to a role.
-fn taken(agent: &Agent, role: &Role, clients: &Clients) -> Vec<(Taker, Resources)> {
+fn holders(agent: &Agent, role: &Role, clients: &Clients) -> Vec<(Holder, Resources)> {
     let used = agent.resources.used.iter();
-    let used = used.map(|((id, _), part)| (Taker::Tasks(id.clone()), part.clone()));
+    let used = used.map(|((id, _), part)| (Holder::Tasks(id.clone()), part.clone()));
     let held = agent.held.iter();
-    let held = held.map(|(client, part)| (Taker::Offer(clients.key(*client).0), part.clone()));
+    let held = held.map(|(client, part)| (Holder::Offer(clients.key(*client).0), part.clone()));
     let reserved = agent.free.all().filter(|resource| !resource.is_allocatable_to(role));
     let others =
-        [(Taker::Orders, agent.resources.unconfirmed.clone()), (Taker::Reservations, reserved)];
+        [(Holder::Orders, agent.resources.unconfirmed.clone()), (Holder::Reservations, reserved)];
     used.chain(held).chain(others).filter(|(_, part)| !part.is_empty()).collect()
 }

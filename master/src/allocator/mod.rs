@@ -41,7 +41,7 @@ use resources::types::time::Timestamp;
 
 use self::agents::entry::{Agent, AgentIndex};
 use self::agents::filters::Filters;
-use self::agents::ledger::Books;
+use self::agents::ledger::Totals;
 use self::amounts::Kinds;
 use self::fairness::drf::{NodeId, Tree};
 use self::fairness::quota::Quotas;
@@ -54,7 +54,7 @@ use crate::state::reservations::owner_guard::GuardedRoles;
 #[derive(Debug, Clone, Copy)]
 struct Recovery {
     agents_wanted: usize,
-    ends: Timestamp,
+    deadline: Timestamp,
 }
 
 /// The allocator's state for one term.
@@ -69,14 +69,14 @@ pub struct Allocator {
     by_agent_id: BTreeMap<AgentId, AgentIndex>,
     active_agents: usize,
     frameworks: BTreeMap<FrameworkId, Framework>,
-    books: Books,
+    totals: Totals,
     filters: Filters,
     /// Agents whose free resources and ledger must be recomputed.
     stale: Vec<AgentIndex>,
     /// Agents that the next cycle visits.
-    asked: Vec<AgentIndex>,
+    queued: Vec<AgentIndex>,
     /// Clients that may now accept resources on any agent that they did not accept before.
-    fresh: BTreeSet<NodeId>,
+    changed_clients: BTreeSet<NodeId>,
     /// Agents with resources that quota withheld.
     withheld: BTreeSet<AgentIndex>,
     recovery: Option<Recovery>,
@@ -87,7 +87,7 @@ impl Allocator {
     /// Creates an empty allocator.
     #[must_use]
     pub fn new(settings: Settings) -> Self {
-        let books = Books {
+        let totals = Totals {
             guarded_roles: GuardedRoles::default(),
             kinds: Kinds::new(settings.excluded_from_fairness.clone()),
             tree: Tree::new(),
@@ -102,11 +102,11 @@ impl Allocator {
             by_agent_id: BTreeMap::new(),
             active_agents: 0,
             frameworks: BTreeMap::new(),
-            books,
+            totals,
             filters: Filters::default(),
             stale: Vec::new(),
-            asked: Vec::new(),
-            fresh: BTreeSet::new(),
+            queued: Vec::new(),
+            changed_clients: BTreeSet::new(),
             withheld: BTreeSet::new(),
             recovery: None,
             run: 0,
@@ -118,13 +118,13 @@ impl Allocator {
     pub fn recover(&mut self, agents_known: usize, now: Timestamp) {
         let agents_wanted = agents_known.saturating_mul(self.settings.recovery_percent) / 100;
         self.recovery =
-            Some(Recovery { agents_wanted, ends: now + self.settings.recovery_timeout });
+            Some(Recovery { agents_wanted, deadline: now + self.settings.recovery_timeout });
     }
     fn is_recovering(&mut self, now: Timestamp) -> bool {
         let is_over = self.recovery.is_none_or(|recovery| {
-            self.books.quotas.is_empty()
+            self.totals.quotas.is_empty()
                 || self.active_agents >= recovery.agents_wanted
-                || now >= recovery.ends
+                || now >= recovery.deadline
         });
         if is_over {
             self.recovery = None;
@@ -156,13 +156,13 @@ impl Allocator {
     }
     /// Returns whether any framework is active.
     #[must_use]
-    pub fn has_takers(&self) -> bool {
+    pub fn has_active_frameworks(&self) -> bool {
         self.frameworks.values().any(Framework::is_active)
     }
     /// Returns the resources that were allocated to a framework and not yet released.
     #[must_use]
     pub fn held(&self, framework_id: &FrameworkId, role: &Role, agent_id: &AgentId) -> Resources {
-        let client = self.books.tree.find_client(role, framework_id);
+        let client = self.totals.tree.find_client(role, framework_id);
         let agent = self.by_agent_id.get(agent_id).and_then(|index| self.agents[index.0].as_ref());
         let held = client.zip(agent).and_then(|(client, agent)| agent.held.get(&client));
         held.cloned().unwrap_or_default()
@@ -170,12 +170,12 @@ impl Allocator {
     /// Returns a role's unweighted dominant share as (part, whole), for metrics.
     #[must_use]
     pub fn dominant_share(&self, role: &Role) -> Option<(u64, u64)> {
-        self.books.tree.dominant_share(role)
+        self.totals.tree.dominant_share(role)
     }
     /// Returns the number of agents on which a framework has a filter in this role, for metrics.
     #[must_use]
-    pub fn refused_agents(&self, framework_id: &FrameworkId, role: &Role) -> usize {
-        let client = self.books.tree.find_client(role, framework_id);
+    pub fn filtered_agents(&self, framework_id: &FrameworkId, role: &Role) -> usize {
+        let client = self.totals.tree.find_client(role, framework_id);
         client.map_or(0, |client| self.filters.count_of(client))
     }
 
@@ -186,32 +186,32 @@ impl Allocator {
             self.stale.push(index);
         }
     }
-    fn ask_everything(&mut self, index: AgentIndex) {
+    fn queue_for_all(&mut self, index: AgentIndex) {
         if let Some(agent) = &mut self.agents[index.0]
-            && agent.ask_everything()
+            && agent.queue_for_all()
         {
-            self.asked.push(index);
+            self.queued.push(index);
         }
     }
-    fn ask_client(&mut self, index: AgentIndex, client: NodeId) {
+    fn queue_for_client(&mut self, index: AgentIndex, client: NodeId) {
         if let Some(agent) = &mut self.agents[index.0]
-            && agent.ask_client(client)
+            && agent.queue_for_client(client)
         {
-            self.asked.push(index);
+            self.queued.push(index);
         }
     }
     /// Recomputes an agent if it is stale, and returns it.
     fn refresh(&mut self, index: AgentIndex) -> Option<&Agent> {
         let agent = self.agents[index.0].as_mut()?;
         if std::mem::take(&mut agent.is_stale) {
-            let has_changed = agent.recount(&mut self.books.kinds);
+            let has_changed = agent.recompute_free(&mut self.totals.kinds);
             // Resources left by an ACCEPT are both free and filtered, so share their memory.
             if let Some(refused) = self.filters.any_of(index) {
                 agent.free.unreserved.share_entries(refused);
             }
-            self.books.restate(agent);
+            self.totals.update_agent(agent);
             if has_changed {
-                self.ask_everything(index);
+                self.queue_for_all(index);
             }
         }
         self.agents[index.0].as_deref()

@@ -102,16 +102,16 @@ pub struct Finding {
     /// quota allows.
     pub free: Resources,
     /// The numbers behind the obstacle.
-    pub measure: Measure,
+    pub evidence: Evidence,
 }
 
 /// The figures behind an obstacle.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Measure {
+pub enum Evidence {
     /// The check has no figures.
     Nothing,
     /// The remaining duration of the filter.
-    Refusal(Duration),
+    Filter(Duration),
     /// The bound for each kind that quota restricts.
     Quota(Vec<Bound>),
     /// The minimum offer size and the holders of the other resources.
@@ -119,13 +119,13 @@ pub enum Measure {
         /// The minimum size of an offer.
         minimum: MinAllocatable,
         /// The holders of the agent's other resources.
-        taken: Vec<(Taker, Resources)>,
+        taken: Vec<(Holder, Resources)>,
     },
 }
 
 /// The holder of resources that are not free for a framework.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Taker {
+pub enum Holder {
     /// Tasks and executors of a framework.
     Tasks(FrameworkId),
     /// A framework that has them on offer or has just accepted them.

@@ -10,7 +10,7 @@ use resources::resource::quantity::Quantities;
 use resources::set::Resources;
 use resources::types::id::{AgentId, FrameworkId, Principal};
 use resources::types::role::Role;
-use resources::types::shared_str::Text;
+use resources::types::shared_str::SharedStr;
 
 use super::frameworks::constraints::Constraints;
 
@@ -81,13 +81,13 @@ impl MinAllocatable {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct AgentProfile {
     /// The hostname, for the whitelist and constraints.
-    pub hostname: Text,
+    pub hostname: SharedStr,
     /// The attributes, for constraints.
     pub attributes: Box<[Attribute]>,
     /// Region of its fault domain.
-    pub region: Option<Text>,
+    pub region: Option<SharedStr>,
     /// Zone of its fault domain.
-    pub zone: Option<Text>,
+    pub zone: Option<SharedStr>,
     /// Whether the agent lacks HIERARCHICAL_ROLE, so that it is not offered to nested roles.
     pub lacks_hierarchical_role: bool,
 }
@@ -109,7 +109,7 @@ pub struct AgentResources {
 /// Whether an agent or framework takes part in allocation. An agent must be connected and not
 /// deactivated; a framework must be connected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Standing {
+pub enum Activity {
     /// Offers may be made.
     Active,
     /// No offers are made. Existing allocations still count.

@@ -3,15 +3,15 @@
 
 /// A map backed by a sorted vector.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Few<K, V>(Vec<(K, V)>);
+pub(super) struct VecMap<K, V>(Vec<(K, V)>);
 
-impl<K, V> Default for Few<K, V> {
+impl<K, V> Default for VecMap<K, V> {
     fn default() -> Self {
         Self(Vec::new())
     }
 }
 
-impl<K: Ord, V> Few<K, V> {
+impl<K: Ord, V> VecMap<K, V> {
     pub(super) const fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

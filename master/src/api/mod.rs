@@ -67,43 +67,43 @@ use self::unversioned::read;
 use self::write::execute;
 use operator::events::Feed;
 use render::offers::Offers;
-use render::read_context::{Picture, Source};
-use request::Incoming;
-use request::error::{ErrorForm, Failure};
-use request::redirect::{Gate, Standing};
-use request::route::{Reach, Route};
+use render::read_context::{OwnedReadContext, ReadContext};
+use request::ApiRequest;
+use request::error::{ApiError, ErrorFormat};
+use request::redirect::{LeaderLocation, LeaderWatch};
+use request::route::{Route, ServedBy};
 
 pub(crate) use render::v1_messages::master_info;
-pub(crate) use request::Certified;
+pub(crate) use request::ClientCertified;
 pub(crate) use server::service::Service;
-pub(crate) use server::{Server, Threads, bind, serve_stream};
-pub(crate) use write::audit_buffer::Refusals;
+pub(crate) use server::{Runtimes, Server, bind, serve_stream};
+pub(crate) use write::audit_buffer::AuditBuffer;
 
 /// The state shared by all request handlers.
 pub(crate) struct App {
     handle: Handle,
     config: Arc<Config>,
-    gate: Gate,
+    leader_watch: LeaderWatch,
     counters: Counters,
     feed: Feed,
-    refusals: Arc<Refusals>,
+    audit_buffer: Arc<AuditBuffer>,
     started: Instant,
 }
 
 impl App {
     /// Returns the buffer that records denied requests.
-    pub(crate) fn refusals(&self) -> Arc<Refusals> {
-        Arc::clone(&self.refusals)
+    pub(crate) fn audit_buffer(&self) -> Arc<AuditBuffer> {
+        Arc::clone(&self.audit_buffer)
     }
 
     pub(crate) fn new(handle: Handle, config: Arc<Config>) -> Self {
         Self {
-            gate: Gate::new(handle.leadership_changes()),
+            leader_watch: LeaderWatch::new(handle.leadership_changes()),
             feed: Feed::new(handle.clone(), config.subscribers_max),
             handle,
             config,
             counters: Counters::default(),
-            refusals: Arc::default(),
+            audit_buffer: Arc::default(),
             started: Instant::now(),
         }
     }
@@ -111,94 +111,94 @@ impl App {
     /// Authenticates the caller. Returns `None` if the realm requires no credentials.
     async fn authenticate(
         &self,
-        incoming: &Incoming,
+        request: &ApiRequest,
         realm: Realm,
-    ) -> Result<Option<Principal>, Failure> {
-        let header = incoming.header(AUTHORIZATION);
-        let known = self.config.authenticator.http(realm, header).await;
-        known.map_err(|_| Failure::Unauthenticated(realm))
+    ) -> Result<Option<Principal>, ApiError> {
+        let header = request.header(AUTHORIZATION);
+        let principal = self.config.authenticator.http(realm, header).await;
+        principal.map_err(|_| ApiError::Unauthenticated(realm))
     }
 
     /// Returns the caller's read permissions.
-    fn viewer<'a>(&'a self, incoming: &'a Incoming) -> Viewer<'a> {
-        Viewer::new(&self.config.authorizer, incoming.principal.as_ref())
+    fn viewer<'a>(&'a self, request: &'a ApiRequest) -> Viewer<'a> {
+        Viewer::new(&self.config.authorizer, request.principal.as_ref())
     }
 
     /// Bundles the inputs of a read so that a streamed response can own them.
-    fn source(&self, incoming: &Incoming, view: View, offers: Offers) -> Source {
-        let principal = incoming.principal.clone();
-        Source { view, offers, authorizer: self.config.authorizer.clone(), principal }
+    fn owned_context(&self, request: &ApiRequest, view: View, offers: Offers) -> OwnedReadContext {
+        let principal = request.principal.clone();
+        OwnedReadContext { view, offers, authorizer: self.config.authorizer.clone(), principal }
     }
 
     /// Fails with 503 until the feature level is active, as during a rolling upgrade.
-    fn check_level(&self, level: u32) -> Result<(), Failure> {
+    fn check_level(&self, level: u32) -> Result<(), ApiError> {
         if self.handle.level() >= level {
             return Ok(());
         }
-        Err(Failure::Overloaded {
-            what: "not all masters support this feature yet; finish the upgrade",
+        Err(ApiError::Overloaded {
+            reason: "not all masters support this feature yet; finish the upgrade",
             retry_after: Duration::from_secs(1),
         })
     }
 
     /// Returns the state that a read is served from.
-    async fn view(&self, incoming: &Incoming, consistency: Consistency) -> Result<View, Failure> {
-        self.until_read(incoming, || self.handle.view(consistency)).await
+    async fn view(&self, request: &ApiRequest, consistency: Consistency) -> Result<View, ApiError> {
+        self.read_with_retry(request, || self.handle.view(consistency)).await
     }
 
     /// Runs a read, and retries it if this master is the leader again after a leadership transfer.
-    async fn until_read<T, F: Future<Output = Result<T, ReadFailure>>>(
+    async fn read_with_retry<T, F: Future<Output = Result<T, ReadFailure>>>(
         &self,
-        incoming: &Incoming,
+        request: &ApiRequest,
         read: impl Fn() -> F,
-    ) -> Result<T, Failure> {
+    ) -> Result<T, ApiError> {
         loop {
-            let asked = match self.gate.standing() {
-                Standing::Here(term) => Some(term),
-                Standing::Elsewhere(_) | Standing::Nowhere => None,
+            let read_term = match self.leader_watch.leader_location() {
+                LeaderLocation::Local(term) => Some(term),
+                LeaderLocation::Remote(_) | LeaderLocation::Unknown => None,
             };
             match read().await {
                 Ok(read) => return Ok(read),
-                Err(ReadFailure::Quarantined) => return Err(Failure::Quarantined),
+                Err(ReadFailure::Quarantined) => return Err(ApiError::Quarantined),
                 Err(ReadFailure::NotLeader | ReadFailure::NoLeader) => {}
             }
             // Retrying is safe: the new term has its own read barrier.
-            let Standing::Here(_) = self.settled(asked).await else {
-                return Err(self.not_here(incoming));
+            let LeaderLocation::Local(_) = self.locate_leader(read_term).await else {
+                return Err(self.not_leader_error(request));
             };
         }
     }
 
     /// Locates the leader for a read, ignoring this master's own term `failed`.
-    async fn settled(&self, failed: Option<Term>) -> Standing {
-        self.gate.settled(failed, self.handle.handover_deadline()).await
+    async fn locate_leader(&self, failed: Option<Term>) -> LeaderLocation {
+        self.leader_watch.locate_for_read(failed, self.handle.handover_deadline()).await
     }
 
     /// Returns a redirect to the leader, or 503 if there is no other leader to redirect to.
-    fn not_here(&self, incoming: &Incoming) -> Failure {
-        match self.gate.standing() {
-            Standing::Elsewhere(advertise) => {
-                Failure::Redirect { location: redirect::location(&advertise, &incoming.head.uri) }
+    fn not_leader_error(&self, request: &ApiRequest) -> ApiError {
+        match self.leader_watch.leader_location() {
+            LeaderLocation::Remote(advertise) => {
+                ApiError::Redirect { location: redirect::location(&advertise, &request.head.uri) }
             }
             // `Local` means that this master was re-elected; the failure belongs to the previous
             // term.
-            Standing::Here(_) | Standing::Nowhere => Failure::NoLeader,
+            LeaderLocation::Local(_) | LeaderLocation::Unknown => ApiError::NoLeader,
         }
     }
 }
 
-async fn answer(app: &App, mut incoming: Incoming) -> Response {
-    let form = ErrorForm::of(incoming.headers());
-    let outcome = dispatch(app, &mut incoming).await;
-    app.refusals.note(&incoming, outcome.as_ref().err());
-    incoming.discard().await;
+async fn handle_request(app: &App, mut request: ApiRequest) -> Response {
+    let form = ErrorFormat::of(request.headers());
+    let outcome = dispatch(app, &mut request).await;
+    app.audit_buffer.record(&request, outcome.as_ref().err());
+    request.discard().await;
     finish(app, form, outcome)
 }
 
 /// Converts the outcome into a response and counts it in the metrics.
-fn finish(app: &App, form: ErrorForm, outcome: Result<Response, Failure>) -> Response {
+fn finish(app: &App, form: ErrorFormat, outcome: Result<Response, ApiError>) -> Response {
     let response = outcome.unwrap_or_else(|failure| {
-        if let Failure::Internal(reason) = &failure {
+        if let ApiError::Internal(reason) = &failure {
             tracing::error!(reason, "request failed with an internal error");
         }
         tracing::debug!(status = failure.status().as_u16(), ?failure, "request refused");
@@ -208,66 +208,74 @@ fn finish(app: &App, form: ErrorForm, outcome: Result<Response, Failure>) -> Res
     response
 }
 
-async fn dispatch(app: &App, incoming: &mut Incoming) -> Result<Response, Failure> {
-    let path = incoming.head.uri.path();
+async fn dispatch(app: &App, request: &mut ApiRequest) -> Result<Response, ApiError> {
+    let path = request.head.uri.path();
     let Some(route) = route::resolve(path) else {
-        return Err(Failure::NotFound(format!("Not found: {path}")));
+        return Err(ApiError::NotFound(format!("Not found: {path}")));
     };
     if let Some(realm) = route.realm() {
-        incoming.principal = app.authenticate(incoming, realm).await?;
+        request.principal = app.authenticate(request, realm).await?;
     }
-    match route.reach() {
-        Reach::Anywhere => {
-            check_method(&route, incoming)?;
-            anywhere(app, &route, incoming).await
+    match route.served_by() {
+        ServedBy::AnyMaster => {
+            check_method(&route, request)?;
+            dispatch_local(app, &route, request).await
         }
-        Reach::Leader => of_leader(app, &route, incoming).await,
+        ServedBy::Leader => dispatch_leader(app, &route, request).await,
     }
 }
 
-async fn anywhere(app: &App, route: &Route, incoming: &Incoming) -> Result<Response, Failure> {
+async fn dispatch_local(
+    app: &App,
+    route: &Route,
+    request: &ApiRequest,
+) -> Result<Response, ApiError> {
     match route {
         Route::Health => Ok(read::health()),
         Route::Ready => read::ready(app),
-        Route::Version => read::version(incoming),
-        Route::Flags => read::flags(app, incoming),
-        Route::Metrics => read::metrics(app, incoming).await,
-        Route::MetricsSnapshot => read::metrics_snapshot(app, incoming).await,
+        Route::Version => read::version(request),
+        Route::Flags => read::flags(app, request),
+        Route::Metrics => read::metrics(app, request).await,
+        Route::MetricsSnapshot => read::metrics_snapshot(app, request).await,
         Route::Redirect => {
-            let leader = match app.settled(None).await {
-                Standing::Here(_) => app.config.advertise.to_string(),
-                Standing::Elsewhere(advertise) => advertise,
-                Standing::Nowhere => return Err(Failure::NoLeader),
+            let leader = match app.locate_leader(None).await {
+                LeaderLocation::Local(_) => app.config.advertise.to_string(),
+                LeaderLocation::Remote(advertise) => advertise,
+                LeaderLocation::Unknown => return Err(ApiError::NoLeader),
             };
-            Err(Failure::Redirect { location: format!("//{leader}") })
+            Err(ApiError::Redirect { location: format!("//{leader}") })
         }
-        Route::Server => agents::server(app, incoming),
-        Route::AuditCheck => audit::verify(app, incoming).await,
-        Route::Logging => process::toggle(app, incoming),
-        Route::Files(endpoint) => process::files(app, incoming, *endpoint).await,
+        Route::Server => agents::server(app, request),
+        Route::AuditVerify => audit::verify(app, request).await,
+        Route::Logging => process::toggle(app, request),
+        Route::Files(endpoint) => process::files(app, request, *endpoint).await,
         _ => unreachable!("served_by() sends these routes to the leader"),
     }
 }
 
 #[expect(clippy::too_many_lines, reason = "an arm for each route")]
-async fn of_leader(app: &App, route: &Route, incoming: &mut Incoming) -> Result<Response, Failure> {
+async fn dispatch_leader(
+    app: &App,
+    route: &Route,
+    request: &mut ApiRequest,
+) -> Result<Response, ApiError> {
     match route {
-        Route::Operator => operator::call(app, incoming).await,
-        Route::Scheduler => scheduler::call(app, incoming).await,
+        Route::Operator => operator::call(app, request).await,
+        Route::Scheduler => scheduler::call(app, request).await,
         Route::Servers => {
-            admit_read(app, incoming, consistency(incoming)?).await?;
-            check_method(route, incoming)?;
-            servers::list(app, incoming)
+            admit_read(app, request, consistency(request)?).await?;
+            check_method(route, request)?;
+            servers::list(app, request)
         }
         Route::Snapshot => {
-            admit_read(app, incoming, Consistency::Linearizable).await?;
-            check_method(route, incoming)?;
-            snapshot::save(app, incoming).await
+            admit_read(app, request, Consistency::Linearizable).await?;
+            check_method(route, request)?;
+            snapshot::save(app, request).await
         }
         Route::Audit => {
-            admit_read(app, incoming, consistency(incoming)?).await?;
-            check_method(route, incoming)?;
-            audit::list(app, incoming).await
+            admit_read(app, request, consistency(request)?).await?;
+            check_method(route, request)?;
+            audit::list(app, request).await
         }
         Route::Legacy(_)
         | Route::Teardown
@@ -276,15 +284,15 @@ async fn of_leader(app: &App, route: &Route, incoming: &mut Incoming) -> Result<
         | Route::Machine(_)
         | Route::CancelPurge(_)
         | Route::AgentPrincipal(_)
-        | Route::Reconcile(_) => route_write(app, route, incoming).await,
+        | Route::Reconcile(_) => dispatch_write(app, route, request).await,
         Route::Quota
         | Route::Weights
         | Route::MaintenanceSchedule
         | Route::Acls
         | Route::Purges
-            if !incoming.is_read() =>
+            if !request.is_read() =>
         {
-            route_write(app, route, incoming).await
+            dispatch_write(app, route, request).await
         }
         Route::Slaves
         | Route::State
@@ -297,7 +305,7 @@ async fn of_leader(app: &App, route: &Route, incoming: &mut Incoming) -> Result<
         | Route::Agent(_)
         | Route::Operations
         | Route::Operation(_)
-        | Route::TransactionOf(_)
+        | Route::TransactionStatus(_)
         | Route::Reservations
         | Route::Volumes
         | Route::Quota
@@ -307,7 +315,7 @@ async fn of_leader(app: &App, route: &Route, incoming: &mut Incoming) -> Result<
         | Route::Permission
         | Route::Purges
         | Route::Purge(_)
-        | Route::MaintenanceStatus => show(app, route, incoming).await,
+        | Route::MaintenanceStatus => dispatch_read(app, route, request).await,
         Route::Health
         | Route::Ready
         | Route::Version
@@ -315,7 +323,7 @@ async fn of_leader(app: &App, route: &Route, incoming: &mut Incoming) -> Result<
         | Route::Metrics
         | Route::MetricsSnapshot
         | Route::Redirect
-        | Route::AuditCheck
+        | Route::AuditVerify
         | Route::Logging
         | Route::Files(_)
         | Route::Server => unreachable!("served_by() serves these routes on any master"),
@@ -323,117 +331,121 @@ async fn of_leader(app: &App, route: &Route, incoming: &mut Incoming) -> Result<
 }
 
 /// Serves a read of the state at the requested consistency.
-async fn show(app: &App, route: &Route, incoming: &Incoming) -> Result<Response, Failure> {
-    let consistency = consistency(incoming)?;
-    admit_read(app, incoming, consistency).await?;
-    check_method(route, incoming)?;
+async fn dispatch_read(
+    app: &App,
+    route: &Route,
+    request: &ApiRequest,
+) -> Result<Response, ApiError> {
+    let consistency = consistency(request)?;
+    admit_read(app, request, consistency).await?;
+    check_method(route, request)?;
     match route {
-        Route::Agent(id) => return agents::agent(app, incoming, consistency, id).await,
-        Route::Reservations => return inventory::reservations(app, incoming, consistency).await,
-        Route::Volumes => return inventory::volumes(app, incoming, consistency).await,
+        Route::Agent(id) => return agents::agent(app, request, consistency, id).await,
+        Route::Reservations => return inventory::reservations(app, request, consistency).await,
+        Route::Volumes => return inventory::volumes(app, request, consistency).await,
         _ => {}
     }
-    let view = app.view(incoming, consistency).await?;
+    let view = app.view(request, consistency).await?;
     let offers = match route.shows_offers() {
-        true => Offers::now(app).await,
+        true => Offers::fetch(app).await,
         false => Offers::default(),
     };
     let applied = view.applied;
-    let source = Arc::new(app.source(incoming, view, offers));
-    let picture = source.picture();
+    let source = Arc::new(app.owned_context(request, view, offers));
+    let context = source.context();
     let mut response = match route {
-        Route::State => read::state(app, &source, incoming)?,
-        Route::Frameworks => read::frameworks(&source, incoming)?,
-        Route::Slaves => read::slaves(&source, incoming)?,
+        Route::State => read::state(app, &source, request)?,
+        Route::Frameworks => read::frameworks(&source, request)?,
+        Route::Slaves => read::slaves(&source, request)?,
         Route::MaintenanceStatus => {
-            let answers = app.handle.inverse_answers().await;
-            read::message(incoming, &maintenance::status(&picture, &answers))?
+            let answers = app.handle.inverse_offer_responses().await;
+            read::message(request, &maintenance::status(&context, &answers))?
         }
-        _ => of_state(app, route, &picture, incoming)?,
+        _ => render_state(app, route, &context, request)?,
     };
-    staleness::mark(app, consistency, applied, &mut response);
+    staleness::add_headers(app, consistency, applied, &mut response);
     Ok(response)
 }
 
 /// Dispatches mutating endpoints other than the v1 operator and scheduler APIs.
-async fn route_write(
+async fn dispatch_write(
     app: &App,
     route: &Route,
-    incoming: &mut Incoming,
-) -> Result<Response, Failure> {
-    execute::admit(app, incoming).await?;
-    check_method(route, incoming)?;
+    request: &mut ApiRequest,
+) -> Result<Response, ApiError> {
+    execute::admit(app, request).await?;
+    check_method(route, request)?;
     match route {
-        Route::Legacy(call) => forms::call(app, incoming, *call).await,
-        Route::Teardown => teardown::legacy(app, incoming).await,
-        Route::Transaction => transaction::call(app, incoming).await,
-        Route::Members(call) => servers::change(app, incoming, *call).await,
-        Route::Machine(way) => maintenance::write_machines(app, incoming, *way).await,
-        Route::Reconcile(id) => reconcile::call(app, incoming, id).await,
-        Route::AgentPrincipal(id) => agent_commands::set_principal(app, incoming, id).await,
-        Route::Purges => purges::start(app, incoming).await,
-        Route::CancelPurge(id) => purges::cancel(app, incoming, id).await,
-        Route::Quota => quota::write(app, incoming).await,
-        Route::Weights => weights::write(app, incoming).await,
-        Route::Acls => acls::write(app, incoming).await,
-        Route::MaintenanceSchedule => maintenance::write_schedule(app, incoming).await,
+        Route::Legacy(call) => forms::call(app, request, *call).await,
+        Route::Teardown => teardown::legacy(app, request).await,
+        Route::Transaction => transaction::call(app, request).await,
+        Route::Members(call) => servers::change(app, request, *call).await,
+        Route::Machine(way) => maintenance::write_machines(app, request, *way).await,
+        Route::Reconcile(id) => reconcile::call(app, request, id).await,
+        Route::AgentPrincipal(id) => agent_commands::set_principal(app, request, id).await,
+        Route::Purges => purges::start(app, request).await,
+        Route::CancelPurge(id) => purges::cancel(app, request, id).await,
+        Route::Quota => quota::write(app, request).await,
+        Route::Weights => weights::write(app, request).await,
+        Route::Acls => acls::write(app, request).await,
+        Route::MaintenanceSchedule => maintenance::write_schedule(app, request).await,
         _ => unreachable!("dispatch_leader() passes only mutating routes"),
     }
 }
 
-fn of_state(
+fn render_state(
     app: &App,
     route: &Route,
-    picture: &Picture<'_>,
-    incoming: &Incoming,
-) -> Result<Response, Failure> {
-    let view = picture.view;
+    context: &ReadContext<'_>,
+    request: &ApiRequest,
+) -> Result<Response, ApiError> {
+    let view = context.view;
     match route {
-        Route::StateSummary => read::overview(app, picture, incoming),
-        Route::Overview => overview::read(app, picture, incoming),
-        Route::Tasks => read::tasks(picture, incoming),
-        Route::Roles => read::roles(app, picture, incoming),
-        Route::Agents => agents::agents(app, view, incoming),
-        Route::Operations => operations::list(app, view, incoming),
-        Route::Operation(id) => operations::one(app, view, incoming, id),
-        Route::TransactionOf(id) => transaction::entry(app, view, incoming, id),
-        Route::Purges => purges::list(app, &view.state, incoming),
-        Route::Purge(id) => purges::show(app, &view.state, incoming, id),
-        Route::Quota => read::message(incoming, &quota::status(picture)),
-        Route::Weights => weights::read(picture, incoming),
-        Route::Acls => acls::show(app, view, incoming),
-        Route::Permission => acls::may(app, incoming),
-        Route::MaintenanceSchedule => read::message(incoming, &maintenance::schedule(picture)),
+        Route::StateSummary => read::state_summary(app, context, request),
+        Route::Overview => overview::read(app, context, request),
+        Route::Tasks => read::tasks(context, request),
+        Route::Roles => read::roles(app, context, request),
+        Route::Agents => agents::agents(app, view, request),
+        Route::Operations => operations::list(app, view, request),
+        Route::Operation(id) => operations::get(app, view, request, id),
+        Route::TransactionStatus(id) => transaction::get(app, view, request, id),
+        Route::Purges => purges::list(app, &view.state, request),
+        Route::Purge(id) => purges::show(app, &view.state, request, id),
+        Route::Quota => read::message(request, &quota::status(context)),
+        Route::Weights => weights::read(context, request),
+        Route::Acls => acls::show(app, view, request),
+        Route::Permission => acls::check_permission(app, request),
+        Route::MaintenanceSchedule => read::message(request, &maintenance::schedule(context)),
         _ => unreachable!("dispatch_leader() passes only read routes"),
     }
 }
 
 /// Parses the `consistency` query parameter.
-fn consistency(incoming: &Incoming) -> Result<Consistency, Failure> {
-    match incoming.query()?.get("consistency").map(String::as_str) {
+fn consistency(request: &ApiRequest) -> Result<Consistency, ApiError> {
+    match request.query()?.get("consistency").map(String::as_str) {
         None | Some("linearizable") => Ok(Consistency::Linearizable),
         Some("stale") => Ok(Consistency::Stale),
-        Some(other) => Err(Failure::bad_request(format!(
+        Some(other) => Err(ApiError::bad_request(format!(
             "Expecting 'consistency' to be 'linearizable' or 'stale', found '{other}'"
         ))),
     }
 }
 
 /// Admits a read, redirects it to the leader, or fails with 503. Does not wait for an election.
-async fn admit_read(app: &App, incoming: &Incoming, wanted: Consistency) -> Result<(), Failure> {
+async fn admit_read(app: &App, request: &ApiRequest, wanted: Consistency) -> Result<(), ApiError> {
     if wanted == Consistency::Stale {
         return Ok(());
     }
-    match app.settled(None).await {
-        Standing::Here(_) => Ok(()),
-        Standing::Elsewhere(_) | Standing::Nowhere => Err(app.not_here(incoming)),
+    match app.locate_leader(None).await {
+        LeaderLocation::Local(_) => Ok(()),
+        LeaderLocation::Remote(_) | LeaderLocation::Unknown => Err(app.not_leader_error(request)),
     }
 }
 
-fn check_method(route: &Route, incoming: &Incoming) -> Result<(), Failure> {
+fn check_method(route: &Route, request: &ApiRequest) -> Result<(), ApiError> {
     let allowed = route.methods();
-    if allowed.is_empty() || allowed.contains(&incoming.head.method) {
+    if allowed.is_empty() || allowed.contains(&request.head.method) {
         return Ok(());
     }
-    Err(Failure::MethodNotAllowed { allowed, received: incoming.head.method.clone() })
+    Err(ApiError::MethodNotAllowed { allowed, received: request.head.method.clone() })
 }

@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn forms_of_addresses() {
+    fn parses_and_formats_addresses() {
         for text in ["127.0.0.1:5050", "master-1.example:1", "[::1]:65535", "localhost:80"] {
             assert_eq!(text.parse::<Address>().unwrap().to_string(), text);
         }

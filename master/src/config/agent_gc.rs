@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use super::flags::{duration, duration_text};
-use crate::leader::Forgetting;
+use crate::leader::AgentGcPolicy;
 
 /// Garbage collection of absent agents.
 #[derive(Debug, Clone, clap::Args)]
-pub struct ForgettingFlags {
+pub struct AgentGcFlags {
     /// Time between garbage collections of absent agents; gone agents and agents with reservations,
     /// volumes, orders or tasks are always kept
     #[arg(long, value_name = "DURATION", default_value = "15mins", value_parser = duration)]
@@ -20,9 +20,9 @@ pub struct ForgettingFlags {
     pub registry_max_agent_count: usize,
 }
 
-impl ForgettingFlags {
-    pub(super) const fn forgetting(&self) -> Forgetting {
-        Forgetting {
+impl AgentGcFlags {
+    pub(super) const fn policy(&self) -> AgentGcPolicy {
+        AgentGcPolicy {
             interval: self.registry_gc_interval,
             age_max: self.registry_max_agent_age,
             count_max: self.registry_max_agent_count,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::flags::{duration, duration_text};
-use crate::leader::{Rate, Removal, Share};
+use crate::leader::{Rate, RemovalPolicy, Share};
 
 /// Limits on marking agents unreachable.
 #[derive(Debug, Clone, clap::Args)]
@@ -17,8 +17,11 @@ pub struct RemovalFlags {
 }
 
 impl RemovalFlags {
-    pub(super) const fn removal(&self) -> Removal {
-        Removal { limit: self.recovery_agent_removal_limit, rate: self.agent_removal_rate_limit }
+    pub(super) const fn removal(&self) -> RemovalPolicy {
+        RemovalPolicy {
+            limit: self.recovery_agent_removal_limit,
+            rate: self.agent_removal_rate_limit,
+        }
     }
     /// Returns these flags under their Mesos names.
     pub(super) fn values(&self) -> Vec<(&'static str, String)> {
@@ -78,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn rates_name_a_number_and_a_time() {
+    fn parses_rates() {
         let ten_minutes = Duration::from_secs(600);
         assert_eq!(rate("1/10mins"), Ok(Rate { count: 1, per: ten_minutes }));
         for text in ["", "1", "/10mins", "0/10mins", "1/0secs", "x/1secs", "1/x"] {

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::DormantFlags;
-use super::agent_gc::ForgettingFlags;
+use super::IgnoredFlags;
+use super::agent_gc::AgentGcFlags;
 use super::agent_removal::RemovalFlags;
-use super::observability::WatchingFlags;
+use super::observability::ObservabilityFlags;
 use super::tls::TlsFlags;
 
 /// The default of `--listen`.
@@ -130,16 +130,16 @@ pub struct Flags {
     pub removal: RemovalFlags,
     /// Garbage collection of absent agents
     #[command(flatten)]
-    pub forgetting: ForgettingFlags,
+    pub forgetting: AgentGcFlags,
     /// Event stream and log file
     #[command(flatten)]
-    pub watching: WatchingFlags,
+    pub watching: ObservabilityFlags,
     /// Certificates
     #[command(flatten)]
     pub tls: TlsFlags,
     /// Flags that are accepted for Mesos and ignored
     #[command(flatten)]
-    pub dormant: DormantFlags,
+    pub dormant: IgnoredFlags,
 }
 
 /// Parses a duration flag.

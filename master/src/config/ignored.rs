@@ -12,7 +12,7 @@ pub(super) struct Entry<'a> {
     pub(super) default: Option<&'static str>,
 }
 
-macro_rules! dormant {
+macro_rules! ignored_flags {
     (
         options {
             $($option:ident: $parser:ident $(= $option_default:literal)?, $option_why:literal;)*
@@ -21,7 +21,7 @@ macro_rules! dormant {
     ) => {
         /// Flags that are accepted but have no effect. `None` means that the flag is not set.
         #[derive(Debug, Clone, Default, clap::Args)]
-        pub struct DormantFlags {
+        pub struct IgnoredFlags {
             $(#[doc = $option_why]
             #[arg(help = concat!("Ignored (accepted for Mesos): ", $option_why))]
             #[arg(long, value_name = "VALUE", value_parser = $parser)]
@@ -33,7 +33,7 @@ macro_rules! dormant {
             pub $switch: Option<String>,)*
         }
 
-        impl DormantFlags {
+        impl IgnoredFlags {
             /// Returns the warning for a flag that was set, given its name in `/flags`.
             #[must_use]
             pub fn warning(name: &str) -> String {
@@ -50,7 +50,7 @@ macro_rules! dormant {
                     $(Entry {
                         name: stringify!($option),
                         given: self.$option.as_deref(),
-                        default: dormant!(@default $($option_default)?),
+                        default: ignored_flags!(@default $($option_default)?),
                     },)*
                     $(Entry {
                         name: stringify!($switch),
@@ -65,7 +65,7 @@ macro_rules! dormant {
     (@default $default:literal) => { Some($default) };
 }
 
-dormant! {
+ignored_flags! {
     options {
         registry_fetch_timeout: duration_value = "1mins", "the Raft log replaces the registry";
         registry_store_timeout: duration_value = "20secs", "the Raft log replaces the registry";
@@ -124,12 +124,12 @@ mod tests {
 
     #[test]
     fn help_and_warning_of_each_flag_say_that_it_is_ignored() {
-        let command = DormantFlags::augment_args(Command::new("master"));
+        let command = IgnoredFlags::augment_args(Command::new("master"));
         for flag in command.get_arguments() {
             let help = flag.get_help().unwrap().to_string();
             let reason = help.strip_prefix("Ignored (accepted for Mesos): ").unwrap();
             let expected = format!("--{} is ignored: {reason}", flag.get_long().unwrap());
-            assert_eq!(DormantFlags::warning(flag.get_id().as_str()), expected);
+            assert_eq!(IgnoredFlags::warning(flag.get_id().as_str()), expected);
         }
         assert_eq!(command.get_arguments().count(), 14);
     }

@@ -98,14 +98,14 @@ mod tests {
     }
 
     #[test]
-    fn clusters_and_who_asks() {
-        for (text, address, asks) in [
+    fn parses_address_and_credentials() {
+        for (text, address, expected) in [
             ("http://10.0.0.1:5050", "10.0.0.1:5050", None),
             ("m1.example:5050/", "m1.example:5050", None),
             ("http://ops:s3:c@m1:5050", "m1:5050", credential("ops", "s3:c")),
         ] {
             let join: Join = text.parse().unwrap();
-            assert_eq!((join.address.to_string().as_str(), &join.credential), (address, &asks));
+            assert_eq!((join.address.to_string().as_str(), &join.credential), (address, &expected));
             assert_eq!(format!("{join:?}"), format!("http://{address}"));
         }
     }
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_that_are_none() {
+    fn invalid_urls_are_rejected() {
         for (text, expected) in [
             ("", InvalidJoin::Address(InvalidAddress::NoPort)),
             ("m1", InvalidJoin::Address(InvalidAddress::NoPort)),

@@ -32,17 +32,17 @@ use resources::types::id::MasterId;
 use resources::types::role::{InvalidRole, Role};
 use thiserror::Error;
 
-use crate::auth::{Acls, Authenticator, Authorizer, Credentials, Required};
+use crate::auth::{Acls, AuthRequirements, Authenticator, Authorizer, Credentials};
 use crate::{allocator, leader};
 
 pub use self::tls::{Identities, TlsFlags};
 pub use address::{Address, InvalidAddress};
 pub use flags::Flags;
-pub use ignored::DormantFlags;
+pub use ignored::IgnoredFlags;
 pub use join::{InvalidJoin, Join};
 
 /// Offset of the default peer port from the public port.
-const PEER_PORT_DISTANCE: u16 = 1000;
+const PEER_PORT_OFFSET: u16 = 1000;
 /// Shortest heartbeat interval that a busy machine can sustain.
 const HEARTBEAT_MIN: Duration = Duration::from_millis(10);
 /// Longest useful election timeout, given that agents are pinged every few seconds.
@@ -52,7 +52,7 @@ const PING_TIMEOUT: std::ops::RangeInclusive<Duration> =
     Duration::from_secs(1)..=Duration::from_secs(15 * 60);
 
 /// Maximum number of characters quoted in an error, since a value may be a whole file.
-const NAMED_CHARACTERS_MAX: usize = 60;
+const QUOTED_CHARACTERS_MAX: usize = 60;
 
 /// Peer addresses by master.
 type Peers = BTreeMap<MasterId, Address>;
@@ -107,9 +107,9 @@ pub struct Config {
     /// Minimum time for agents and frameworks to reconnect to a new leader.
     pub agent_reregister_timeout: Duration,
     /// Limits on marking agents unreachable.
-    pub removal: leader::Removal,
+    pub removal: leader::RemovalPolicy,
     /// Garbage collection of absent agents.
-    pub forgetting: leader::Forgetting,
+    pub agent_gc: leader::AgentGcPolicy,
     /// Maximum number of event stream subscribers.
     pub subscribers_max: usize,
     /// The log file served as `/master/log`.
@@ -119,7 +119,7 @@ pub struct Config {
     /// Every flag with its value in Mesos' spelling, for `/flags` and `/state`.
     pub flags: BTreeMap<String, String>,
     /// Flags that were set but have no effect.
-    pub dormant: Vec<&'static str>,
+    pub ignored: Vec<&'static str>,
 }
 
 /// An invalid flag or combination of flags. The exit status is 2.
@@ -254,7 +254,7 @@ impl Flags {
             None => listen.with_port(
                 listen
                     .port()
-                    .checked_add(PEER_PORT_DISTANCE)
+                    .checked_add(PEER_PORT_OFFSET)
                     .ok_or(ConfigError::PeerPort { listen_port: listen.port() })?,
             ),
         };
@@ -266,11 +266,11 @@ impl Flags {
         self.check_durations()?;
         let whitelist = self.roles.as_deref().map(whitelist).transpose()?;
         let entries = self.dormant.entries();
-        let dormant = entries.iter().filter(|entry| entry.given.is_some()).map(|e| e.name);
+        let ignored = entries.iter().filter(|entry| entry.given.is_some()).map(|e| e.name);
         Ok(Config {
             id,
             flags: self.values([&listen, &advertise, &peer_listen], join.as_ref()),
-            dormant: dormant.collect(),
+            ignored: ignored.collect(),
             listen,
             ip: advertise.ipv4().map(IpAddr::V4),
             advertise,
@@ -293,7 +293,7 @@ impl Flags {
             offer_timeout: self.offer_timeout,
             agent_reregister_timeout: self.agent_reregister_timeout,
             removal: self.removal.removal(),
-            forgetting: self.forgetting.forgetting(),
+            agent_gc: self.forgetting.policy(),
             subscribers_max: self.watching.max_operator_event_stream_subscribers,
             log_file: self.watching.external_log_file,
             verbosity: Verbosity::default(),
@@ -333,7 +333,7 @@ impl Flags {
 
     fn authenticator(&self) -> Result<Authenticator, ConfigError> {
         let all = self.authenticate_http;
-        let required = Required {
+        let required = AuthRequirements {
             readonly: all || self.authenticate_http_readonly,
             readwrite: all || self.authenticate_http_readwrite,
             frameworks: all || self.authenticate_http_frameworks || self.authenticate_frameworks,
@@ -364,7 +364,7 @@ impl Flags {
         let Some(given) = &self.acls else { return Ok(Authorizer::default()) };
         let fail = |reason: String| ConfigError::File {
             flag: "acls",
-            path: given.chars().take(NAMED_CHARACTERS_MAX).collect(),
+            path: given.chars().take(QUOTED_CHARACTERS_MAX).collect(),
             reason,
         };
         let text = edge::flag_value::content(given).map_err(|error| fail(error.to_string()))?;
@@ -377,8 +377,8 @@ impl Flags {
         join: Option<&Join>,
     ) -> BTreeMap<String, String> {
         let all = self.authenticate_http;
-        let dormant = self.dormant.entries();
-        let mut values: BTreeMap<String, String> = dormant
+        let ignored = self.dormant.entries();
+        let mut values: BTreeMap<String, String> = ignored
             .iter()
             .filter_map(|entry| Some((entry.name.to_owned(), entry.given.or(entry.default)?)))
             .map(|(name, value)| (name, value.to_owned()))

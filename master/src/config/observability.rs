@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 /// Event stream and log file.
 #[derive(Debug, Clone, clap::Args)]
-pub struct WatchingFlags {
+pub struct ObservabilityFlags {
     /// Maximum number of operator event stream subscribers; beyond it, the oldest is disconnected
     #[arg(long, value_name = "N", default_value_t = 1000)]
     pub max_operator_event_stream_subscribers: usize,
@@ -13,7 +13,7 @@ pub struct WatchingFlags {
     pub external_log_file: Option<PathBuf>,
 }
 
-impl WatchingFlags {
+impl ObservabilityFlags {
     /// Returns these flags under their Mesos names.
     pub(super) fn values(&self) -> impl Iterator<Item = (&'static str, String)> {
         let subscribers_max = self.max_operator_event_stream_subscribers.to_string();

@@ -8,7 +8,7 @@ use resources::resource::quantity::Quantities;
 use resources::types::role::Role;
 
 use super::flags::duration_text;
-use super::{ConfigError, Flags, NAMED_CHARACTERS_MAX};
+use super::{ConfigError, Flags, QUOTED_CHARACTERS_MAX};
 use crate::allocator::Settings;
 use crate::allocator::types::MinAllocatable;
 
@@ -23,7 +23,7 @@ impl Flags {
             allocation_interval: self.allocation_interval,
             min_allocatable: self.min_allocatable()?,
             filter_gpu_resources: self.filter_gpu_resources,
-            whitelist: self.agents_offered()?,
+            whitelist: self.agent_whitelist()?,
             recovery_timeout: self.allocator_recovery_timeout,
             recovery_percent: percent(self.allocator_agent_recovery_factor),
             ..defaults
@@ -43,14 +43,14 @@ impl Flags {
     }
 
     /// Reads the whitelisted hostnames. Returns `None` if all agents are offered.
-    fn agents_offered(&self) -> Result<Option<BTreeSet<String>>, ConfigError> {
+    fn agent_whitelist(&self) -> Result<Option<BTreeSet<String>>, ConfigError> {
         let Some(given) = self.whitelist.as_deref().filter(|given| *given != "*") else {
             return Ok(None);
         };
         let text = std::fs::read_to_string(flag_value::path(given));
         let text = text.map_err(|error| ConfigError::File {
             flag: "whitelist",
-            path: given.chars().take(NAMED_CHARACTERS_MAX).collect(),
+            path: given.chars().take(QUOTED_CHARACTERS_MAX).collect(),
             reason: error.to_string(),
         })?;
         let names = text.lines().map(str::trim).filter(|name| !name.is_empty());

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use edge::flag_value::path;
-use tls::{Clients, Files, Part, Tls};
+use tls::{ClientAuth, FileKind, Files, Tls};
 
 use super::ConfigError;
 
@@ -64,11 +64,11 @@ impl TlsFlags {
         };
         Ok(Identities {
             has_peer_authority: authority(&self.peer_tls_ca)
-                .is_apart_from(&authority(&self.tls_ca)),
-            public: identity(public, given, Clients::MayShow)?,
+                .has_disjoint_cas(&authority(&self.tls_ca)),
+            public: identity(public, given, ClientAuth::Optional)?,
             certifies_agents: self.tls_ca.is_some(),
             covers_zk: self.zk_tls,
-            peer: identity(peer, given_of_peers, Clients::MustShow)?,
+            peer: identity(peer, given_of_peers, ClientAuth::Required)?,
         })
     }
 
@@ -89,7 +89,7 @@ impl TlsFlags {
 fn identity(
     flags: [&'static str; 3],
     given: [&Option<String>; 3],
-    clients: Clients,
+    clients: ClientAuth,
 ) -> Result<Option<Tls>, ConfigError> {
     let [cert, key, ca] =
         given.map(|given| given.as_deref().map(|given| PathBuf::from(path(given))));
@@ -107,9 +107,9 @@ fn identity(
         Ok(tls) => Ok(Some(tls)),
         Err(error) => {
             let flag = match error.part {
-                Part::Cert => cert_flag,
-                Part::Key => key_flag,
-                Part::Ca => ca_flag,
+                FileKind::Cert => cert_flag,
+                FileKind::Key => key_flag,
+                FileKind::Ca => ca_flag,
             };
             fail(flag, error.path.display().to_string(), error.reason)
         }

@@ -11,8 +11,8 @@ use resources::types::role::Role;
 
 use crate::state::command::{Change, Effect};
 use crate::state::operations::OperationState;
-use crate::state::reservations::ownership::leases::Warning;
-use crate::state::reservations::safeguards::Safeguarded;
+use crate::state::reservations::ownership::leases::LeaseWarning;
+use crate::state::reservations::safeguards::SafeguardChange;
 use crate::state::{Agent, Framework, State, Task};
 
 /// A change in the cluster that subscribers are notified of.
@@ -43,9 +43,9 @@ pub enum Event {
     /// A role's quota was set or removed.
     QuotaUpdated(Role, Option<Box<Quota>>),
     /// A reservation's lease expires soon unless it is renewed.
-    Expiring(Box<Warning>),
+    Expiring(Box<LeaseWarning>),
     /// Volumes were protected, unprotected, trashed or restored.
-    Safeguarded(Box<Safeguarded>),
+    Safeguarded(Box<SafeguardChange>),
 }
 
 /// The direction of an operation's resource conversion.
@@ -81,7 +81,7 @@ impl Event {
 
 /// Derives the events of one command. Failed operations are undone last and in reverse order,
 /// because an operation may have used the output of an earlier one.
-pub(super) fn of(state: &State, effects: &[Effect]) -> Vec<Event> {
+pub(super) fn from_effects(state: &State, effects: &[Effect]) -> Vec<Event> {
     let (mut events, mut undone) = (Vec::new(), Vec::new());
     for effect in effects {
         match effect {
@@ -96,12 +96,12 @@ pub(super) fn of(state: &State, effects: &[Effect]) -> Vec<Event> {
                     undone.push(Event::Converted(id.clone(), Outcome::Undone));
                 }
             }
-            Effect::Change(change) => changed(state, change, &mut events),
+            Effect::Change(change) => push_change_events(state, change, &mut events),
             Effect::Order(_)
             | Effect::Acknowledge(..)
             | Effect::Resync(_)
             | Effect::Instruct(..)
-            | Effect::Tell(..)
+            | Effect::Notify(..)
             | Effect::CapacityChanged(_) => {}
         }
     }
@@ -109,7 +109,7 @@ pub(super) fn of(state: &State, effects: &[Effect]) -> Vec<Event> {
     events
 }
 
-fn changed(state: &State, change: &Change, events: &mut Vec<Event>) {
+fn push_change_events(state: &State, change: &Change, events: &mut Vec<Event>) {
     let agent = |id: &AgentId| state.shared_agent(id);
     let owner = |task: &Task| {
         state.last_framework(&task.framework_id).map(|framework| Arc::clone(&framework.info))
@@ -118,7 +118,7 @@ fn changed(state: &State, change: &Change, events: &mut Vec<Event>) {
         Change::TaskAdded(task) => {
             events.extend(owner(task).map(|owner| Event::TaskAdded(Arc::clone(task), owner)));
         }
-        Change::TaskMoved(task) => {
+        Change::TaskUpdated(task) => {
             events.extend(owner(task).map(|owner| Event::TaskUpdated(Arc::clone(task), owner)));
         }
         Change::AgentAdded(id, _) => events.extend(agent(id).map(Event::AgentAdded)),
@@ -144,7 +144,7 @@ fn changed(state: &State, change: &Change, events: &mut Vec<Event>) {
         | Change::FrameworkDisconnected(id) => {
             // A framework that the same command removes is reported only as removed.
             events.extend(state.framework(id).map(|framework| {
-                let outline = Arc::new(framework.outline());
+                let outline = Arc::new(framework.without_tasks());
                 match change {
                     Change::FrameworkSubscribed(_) if framework.epoch == 1 => {
                         Event::FrameworkAdded(outline)
@@ -154,29 +154,30 @@ fn changed(state: &State, change: &Change, events: &mut Vec<Event>) {
             }));
         }
         Change::FrameworkRemoved(id) => {
-            let outline = state.last_framework(id).map(|framework| Arc::new(framework.outline()));
+            let outline =
+                state.last_framework(id).map(|framework| Arc::new(framework.without_tasks()));
             events.extend(outline.map(Event::FrameworkRemoved));
         }
-        Change::Safeguarded(what) => events.push(Event::Safeguarded(what.clone())),
+        Change::SafeguardChanged(what) => events.push(Event::Safeguarded(what.clone())),
         Change::LeaseExpiring(warning) => events.push(Event::Expiring(warning.clone())),
         Change::QuotaUpdated(roles) | Change::QuotaSet(roles) => {
             let quotas = roles.iter().map(|role| (role.clone(), state.quota(role).cloned()));
-            let told =
+            let to_event =
                 |(role, quota): (_, Option<Quota>)| Event::QuotaUpdated(role, quota.map(Box::new));
-            events.extend(quotas.map(told));
+            events.extend(quotas.map(to_event));
         }
         Change::OperationSettled(..)
         | Change::ClusterFormed(_)
         | Change::LeaderAnnounced(..)
         | Change::AgentForgotten(_)
         | Change::AgentShutDown(_)
-        | Change::TransactionMoved(..)
+        | Change::TransactionUpdated(..)
         | Change::MaintenanceScheduled(_)
         | Change::MachinesUp(_)
         | Change::WeightsUpdated(_)
         | Change::AclsReplaced
         | Change::PurgeStarted(..)
-        | Change::PurgeLeft(..)
+        | Change::PurgeAgentFinished(..)
         | Change::PurgeCancelled(_)
         | Change::GuardUpdated(_)
         | Change::AlarmRaised(_) => {}

@@ -25,23 +25,23 @@ const WEIGHT_MAX: usize = (1 << 16) - 1;
 /// The position of an event: its log index and its number within that entry. Clients can resume
 /// from it at any master.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
+pub struct EventCursor {
     /// Index of the log entry.
     pub index: LogIndex,
     /// Number of the event within the entry, starting at 1.
     pub number: u32,
 }
 
-impl Place {
+impl EventCursor {
     /// Returns the cursor after all events of an entry.
     #[must_use]
-    pub const fn behind(index: LogIndex) -> Self {
+    pub const fn end_of(index: LogIndex) -> Self {
         Self { index, number: u32::MAX }
     }
 }
 
 /// `57-3`, or `57` for the end of an entry.
-impl fmt::Display for Place {
+impl fmt::Display for EventCursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.number {
             u32::MAX => write!(f, "{}", self.index),
@@ -53,20 +53,20 @@ impl fmt::Display for Place {
 /// A string that is not a valid cursor.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("expected a log index, or an event cursor such as 57-3")]
-pub struct InvalidPlace;
+pub struct InvalidCursor;
 
-impl FromStr for Place {
-    type Err = InvalidPlace;
-    fn from_str(text: &str) -> Result<Self, InvalidPlace> {
+impl FromStr for EventCursor {
+    type Err = InvalidCursor;
+    fn from_str(text: &str) -> Result<Self, InvalidCursor> {
         // Reject a leading `+`, which `parse` would accept.
         let is_plain = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
         let (index, number) = text.split_once('-').map_or((text, None), |(i, n)| (i, Some(n)));
         if !is_plain(index) || !number.is_none_or(is_plain) {
-            return Err(InvalidPlace);
+            return Err(InvalidCursor);
         }
-        let index = LogIndex(index.parse().map_err(|_| InvalidPlace)?);
+        let index = LogIndex(index.parse().map_err(|_| InvalidCursor)?);
         let number = number.map_or(Ok(u32::MAX), |number| number.parse());
-        Ok(Self { index, number: number.map_err(|_| InvalidPlace)? })
+        Ok(Self { index, number: number.map_err(|_| InvalidCursor)? })
     }
 }
 
@@ -74,7 +74,7 @@ impl FromStr for Place {
 #[derive(Debug, Clone)]
 pub struct Record {
     /// The event's position.
-    pub place: Place,
+    pub cursor: EventCursor,
     /// Wall time of the event's entry, for display.
     pub at: Timestamp,
     /// The event.
@@ -84,49 +84,49 @@ pub struct Record {
 /// The events after a cursor are not retained on this master.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("the requested events are no longer retained")]
-pub struct Forgotten;
+pub struct CursorExpired;
 
 /// The most recent events.
 #[derive(Debug)]
 pub struct History {
     records: VecDeque<Record>,
     /// All events after this cursor are retained. `None` between a snapshot and the next entry.
-    since: Option<Place>,
+    since: Option<EventCursor>,
     weight: usize,
 }
 
 /// The history of a replica that starts at the beginning of the log.
 impl Default for History {
     fn default() -> Self {
-        Self { since: Some(Place::behind(LogIndex(0))), ..Self::anew() }
+        Self { since: Some(EventCursor::end_of(LogIndex(0))), ..Self::from_snapshot() }
     }
 }
 
 impl History {
     /// Creates the history of a replica that starts from a snapshot.
     #[must_use]
-    pub const fn anew() -> Self {
+    pub const fn from_snapshot() -> Self {
         Self { records: VecDeque::new(), since: None, weight: 0 }
     }
 
     /// Records the events of one command. `state` is the state after the command.
-    pub fn follow(&mut self, state: &State, now: Moment, effects: &[Effect]) {
-        self.since.get_or_insert(Place::behind(LogIndex(now.index.0.saturating_sub(1))));
-        for event in event::of(state, effects) {
+    pub fn record(&mut self, state: &State, now: Moment, effects: &[Effect]) {
+        self.since.get_or_insert(EventCursor::end_of(LogIndex(now.index.0.saturating_sub(1))));
+        for event in event::from_effects(state, effects) {
             self.push(now, event);
         }
     }
 
     fn push(&mut self, now: Moment, event: Event) {
-        let last = self.records.back().filter(|last| last.place.index == now.index);
-        let number = last.map_or(1, |last| last.place.number + 1);
+        let last = self.records.back().filter(|last| last.cursor.index == now.index);
+        let number = last.map_or(1, |last| last.cursor.number + 1);
         self.weight += event.weight();
-        let place = Place { index: now.index, number };
-        self.records.push_back(Record { place, at: now.wall, event });
+        let cursor = EventCursor { index: now.index, number };
+        self.records.push_back(Record { cursor, at: now.wall, event });
         while self.weight > WEIGHT_MAX {
             let Some(oldest) = self.records.pop_front() else { return };
             self.weight -= oldest.event.weight();
-            self.since = Some(oldest.place);
+            self.since = Some(oldest.cursor);
         }
     }
 
@@ -134,11 +134,14 @@ impl History {
     ///
     /// # Errors
     /// Fails if some of them are not retained.
-    pub fn after(&self, place: Place) -> Result<impl Iterator<Item = &Record>, Forgotten> {
-        if self.since.is_none_or(|since| place < since) {
-            return Err(Forgotten);
+    pub fn after(
+        &self,
+        cursor: EventCursor,
+    ) -> Result<impl Iterator<Item = &Record>, CursorExpired> {
+        if self.since.is_none_or(|since| cursor < since) {
+            return Err(CursorExpired);
         }
-        let begin = self.records.partition_point(|record| record.place <= place);
+        let begin = self.records.partition_point(|record| record.cursor <= cursor);
         Ok(self.records.range(begin..))
     }
 
@@ -149,7 +152,7 @@ impl History {
 
     /// Returns the earliest valid cursor, if it is known yet.
     #[must_use]
-    pub const fn since(&self) -> Option<Place> {
+    pub const fn since(&self) -> Option<EventCursor> {
         self.since
     }
 }

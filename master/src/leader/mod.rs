@@ -34,10 +34,10 @@ use tokio::time::{Interval, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
 pub use self::core::counters::{AgentCounts, Counts, OfferCounts, OperationCounts};
+pub use self::core::{AgentGcPolicy, Rate, RemovalPolicy, Share};
 use self::core::{Core, Pings, Settings};
-pub use self::core::{Forgetting, Rate, Removal, Share};
 pub use self::handle::Handle;
-pub(crate) use self::handle::events::{Happening, Piece};
+pub(crate) use self::handle::events::{EventPage, EventRecord};
 pub use self::handle::view::{
     AgentView, Consistency, Leadership, MasterIdentity, ReadFailure, View,
 };
@@ -47,18 +47,18 @@ pub use self::runtime::clock::WallClock;
 pub use self::types::constraints::offer_constraints;
 pub use self::types::event::{SessionView, SessionViews};
 pub use self::types::request::{
-    Accepted, Administration, Call, Granted, NotSettled, ProposeFailure, Refusal, Request, Ruling,
-    Transaction, TransactionAccepted,
+    Accepted, AdminCommand, Call, ProposeFailure, Reply, Request, RequestError, RuleRequest,
+    Transaction, TransactionAccepted, WaitError,
 };
 
 use self::handle::{INBOX_MESSAGES_MAX, Inbox, Shared};
 use self::runtime::agent_outbox::Outboxes;
-use self::runtime::agent_reader::Hearing;
-use self::runtime::inbox::noted;
-use self::runtime::proposer::{Landed, Proposer};
+use self::runtime::agent_reader::AgentReader;
+use self::runtime::inbox::applied_event;
+use self::runtime::proposer::{BatchResult, Proposer};
 use self::runtime::scheduler_streams::Streams;
-use self::runtime::term::Following;
-use self::runtime::waiters::Waiting;
+use self::runtime::term::QuorumCheck;
+use self::runtime::waiters::Waiters;
 use self::types::event::Event;
 use crate::allocator;
 use crate::machine::Replica;
@@ -69,10 +69,10 @@ const TICK: Duration = Duration::from_millis(100);
 const DRAINED_MESSAGES_MAX: usize = 1_024;
 /// Maximum number of agent messages per iteration. A call takes several iterations and must not
 /// wait behind a thundering herd of agents.
-const DRAINED_OF_AGENTS_MAX: usize = 128;
+const DRAINED_AGENT_MESSAGES_MAX: usize = 128;
 
 /// Number of yields to other tasks before a batch is closed. Larger batches need fewer fsyncs.
-const GATHERING_TURNS: usize = 2;
+const BATCHING_YIELDS: usize = 2;
 
 /// Configuration of the leader.
 #[derive(Debug, Clone)]
@@ -98,9 +98,9 @@ pub struct Config {
     /// Initial role weights, used only if the cluster has none.
     pub weights: BTreeMap<Role, Weight>,
     /// `--recovery-agent-removal-limit`, `--agent-removal-rate-limit`.
-    pub removal: Removal,
+    pub removal: RemovalPolicy,
     /// `--registry-gc-interval`, `--registry-max-agent-age`, `--registry-max-agent-count`.
-    pub forgetting: Forgetting,
+    pub agent_gc: AgentGcPolicy,
 }
 
 /// The event loop.
@@ -111,13 +111,13 @@ pub struct Leader {
     proposer: Proposer,
     outboxes: Outboxes,
     streams: Streams,
-    waiting: Waiting,
+    waiters: Waiters,
     raft: watch::Receiver<NodeLeadership>,
-    sink: Option<mpsc::UnboundedReceiver<AppliedBatch<Replica>>>,
+    applied_batches: Option<mpsc::UnboundedReceiver<AppliedBatch<Replica>>>,
     /// The term for which this master is becoming leader.
     assuming: Option<Term>,
     has_quorum: bool,
-    following: Following,
+    quorum_check: QuorumCheck,
     is_cluster_id_stored: bool,
     sessions_revision: u64,
     inbox: mpsc::Receiver<Inbox>,
@@ -125,9 +125,9 @@ pub struct Leader {
     /// none. In a shared queue, agents would starve calls.
     agents_inbox: mpsc::Receiver<Inbox>,
     jobs: JoinSet<Job>,
-    hearing: Hearing,
+    agent_reader: AgentReader,
     /// The task behind `agent_reader`.
-    reading: JoinSet<()>,
+    reader_task: JoinSet<()>,
     /// One task per scheduler stream, which completes when the stream closes.
     watchers: JoinSet<StreamId>,
     leadership: watch::Sender<Leadership>,
@@ -138,7 +138,7 @@ pub struct Leader {
 
 /// The result of a background task of the loop.
 pub(crate) enum Job {
-    Landed(Landed),
+    BatchDone(BatchResult),
     Barrier(Result<(), ProposeError>),
     Assumed(Term, Result<Assumed, ProposeError>),
     ClusterIdStored(Result<(), ClusterIdError>),
@@ -153,7 +153,7 @@ impl Leader {
     pub fn start(node: Node<Replica>, config: Config) -> Handle {
         let (inbox_sender, inbox) = mpsc::channel(INBOX_MESSAGES_MAX);
         let (agents_sender, agents_inbox) = mpsc::channel(INBOX_MESSAGES_MAX);
-        let (hearing, reading) = Hearing::to(agents_sender.clone());
+        let (agent_reader, reader_task) = AgentReader::new(agents_sender.clone());
         let (leadership, leadership_receiver) = watch::channel(Leadership::Unknown);
         let (sessions, sessions_receiver) = watch::channel(SessionViews::default());
         let (counts, counts_receiver) = watch::channel(Arc::default());
@@ -169,19 +169,19 @@ impl Leader {
             ),
             outboxes: Outboxes::default(),
             streams: Streams::default(),
-            waiting: Waiting::default(),
+            waiters: Waiters::default(),
             raft: node.leadership(),
-            sink: None,
+            applied_batches: None,
             assuming: None,
             has_quorum: false,
-            following: Following::default(),
+            quorum_check: QuorumCheck::default(),
             is_cluster_id_stored: false,
             sessions_revision: 0,
             inbox,
             agents_inbox,
             jobs: JoinSet::new(),
-            hearing,
-            reading: JoinSet::from_iter([reading]),
+            agent_reader,
+            reader_task: JoinSet::from_iter([reader_task]),
             watchers: JoinSet::new(),
             leadership,
             sessions,
@@ -202,7 +202,7 @@ impl Leader {
             identity,
             shutdown,
             event_loop: Mutex::new(Some(event_loop)),
-            sessions_made: AtomicU64::new(1),
+            next_session_id: AtomicU64::new(1),
         })
     }
 
@@ -219,69 +219,71 @@ impl Leader {
                     }
                     self.leadership_changed(&mut events);
                 }
-                Some(applied) = next(&mut self.sink) => {
-                    events.push(noted(applied, self.core.term()));
+                Some(applied) = next(&mut self.applied_batches) => {
+                    events.push(applied_event(applied, self.core.term()));
                 }
-                Some(job) = self.jobs.join_next() => self.finished(job, &mut events),
+                Some(job) = self.jobs.join_next() => self.job_finished(job, &mut events),
                 Some(watcher) = self.watchers.join_next() => {
                     self.stream_ended(watcher, &mut events);
                 }
                 message = self.inbox.recv() => {
                     let Some(message) = message else { break };
-                    self.take_in(message, &mut events);
+                    self.receive(message, &mut events);
                 }
-                Some(message) = self.agents_inbox.recv() => self.take_in(message, &mut events),
-                _ = ticks.tick() => self.ticked(&mut events),
+                Some(message) = self.agents_inbox.recv() => self.receive(message, &mut events),
+                _ = ticks.tick() => self.on_tick(&mut events),
                 // A new leader rebuilds the next slice of its allocator as soon as it is idle.
                 () = tokio::task::yield_now(), if self.core.is_rebuilding() => {}
             }
-            self.gather(&mut events).await;
-            self.act(events).await;
+            self.collect_events(&mut events).await;
+            self.step(events).await;
         }
-        self.end().await;
+        self.shut_down().await;
     }
 
     /// Collects other pending input and yields briefly to let more arrive: a batch costs one fsync
     /// regardless of its size.
-    async fn gather(&mut self, events: &mut Vec<Event>) {
-        let mut of_agents = 0;
-        for turn in 0..=GATHERING_TURNS {
-            while let Some(applied) = self.sink.as_mut().and_then(|sink| sink.try_recv().ok()) {
-                events.push(noted(applied, self.core.term()));
+    async fn collect_events(&mut self, events: &mut Vec<Event>) {
+        let mut agent_messages = 0;
+        for round in 0..=BATCHING_YIELDS {
+            while let Some(applied) =
+                self.applied_batches.as_mut().and_then(|sink| sink.try_recv().ok())
+            {
+                events.push(applied_event(applied, self.core.term()));
             }
             while let Some(job) = self.jobs.try_join_next() {
-                self.finished(job, events);
+                self.job_finished(job, events);
             }
             while events.len() < DRAINED_MESSAGES_MAX
                 && let Ok(message) = self.inbox.try_recv()
             {
-                self.take_in(message, events);
+                self.receive(message, events);
             }
-            while of_agents < DRAINED_OF_AGENTS_MAX
+            while agent_messages < DRAINED_AGENT_MESSAGES_MAX
                 && let Ok(message) = self.agents_inbox.try_recv()
             {
-                of_agents += 1;
-                self.take_in(message, events);
+                agent_messages += 1;
+                self.receive(message, events);
             }
-            if turn < GATHERING_TURNS {
+            if round < BATCHING_YIELDS {
                 tokio::task::yield_now().await;
             }
         }
     }
 
-    fn ticked(&mut self, events: &mut Vec<Event>) {
+    fn on_tick(&mut self, events: &mut Vec<Event>) {
         let acknowledged = self.node.status().last_quorum_ack;
-        self.look_for_quorum(acknowledged);
-        events.extend(self.waiting.sweep());
+        self.check_quorum(acknowledged);
+        events.extend(self.waiters.sweep());
         self.counts.send_if_modified(|known| {
-            let is_news = **known != *self.core.counts();
-            if is_news {
+            let has_changed = **known != *self.core.counts();
+            if has_changed {
                 *known = Arc::new(self.core.counts().clone());
             }
-            is_news
+            has_changed
         });
         if self.core.term().is_some() {
-            events.push(Event::Ticked { has_quorum: self.has_quorum });
+            events.push(Event::Tick { has_quorum: self.has_quorum });
             events.push(Event::MastersKnown { addresses: self.master_addresses() });
             let level = self.node.common_level();
             if level > self.node.read(|replica| replica.state().level()) {
@@ -329,7 +331,7 @@ fn settings(config: &Config) -> Settings {
         agent_reregister_timeout: config.agent_reregister_timeout,
         weights: config.weights.clone(),
         removal: config.removal,
-        forgetting: config.forgetting,
+        agent_gc: config.agent_gc,
     }
 }
 

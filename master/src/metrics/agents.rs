@@ -1,10 +1,10 @@
 //! Metrics of agent states, registrations and transitions.
 
-use super::inputs::Facts;
+use super::inputs::MetricInputs;
 use super::{Sample, count, number};
 use crate::leader::AgentCounts;
 
-pub(super) fn samples(facts: &Facts) -> Vec<Sample> {
+pub(super) fn samples(facts: &MetricInputs) -> Vec<Sample> {
     let (all, counts) = (facts.state.agents, &facts.counts);
     let connected = facts.agents_connected.min(all);
     let active = facts.agents_active.min(connected);
@@ -31,21 +31,21 @@ pub(super) fn samples(facts: &Facts) -> Vec<Sample> {
         Sample::only_mesos("master/messages_register_slave", count(counts.agents_registered)),
         Sample::only_mesos("master/messages_reregister_slave", count(counts.agents_reregistered)),
         Sample::only_mesos("master/messages_unregister_slave", count(agents.unregistered)),
-        moved("departed", agents.departed).mesos("master/slave_unreachable_scheduled"),
-        moved("back_in_time", agents.back_in_time).mesos("master/slave_unreachable_canceled"),
-        moved("returned", agents.returned),
-        moved("unreachable", agents.unreachable).mesos("master/slave_unreachable_completed"),
-        moved("unregistered", agents.unregistered)
+        transitions("departed", agents.departed).mesos("master/slave_unreachable_scheduled"),
+        transitions("back_in_time", agents.back_in_time).mesos("master/slave_unreachable_canceled"),
+        transitions("returned", agents.returned),
+        transitions("unreachable", agents.unreachable).mesos("master/slave_unreachable_completed"),
+        transitions("unregistered", agents.unregistered)
             .mesos("master/slave_removals/reason_unregistered"),
-        moved("gone", agents.gone),
-        moved("forgotten", agents.forgotten),
+        transitions("gone", agents.gone),
+        transitions("forgotten", agents.forgotten),
     ]
     .into_iter()
     .chain(removals(agents))
     .collect()
 }
 
-fn moved(to: &'static str, value: u64) -> Sample {
+fn transitions(to: &'static str, value: u64) -> Sample {
     let help = "Agent state transitions while this process was leader.";
     Sample::counter("master_agent_changes_total", help, value).label("to", to)
 }

@@ -2,20 +2,20 @@
 
 use resources::resource::value::Scalar;
 
-use super::inputs::Facts;
-use super::totals::Claim;
+use super::inputs::MetricInputs;
+use super::totals::Revocability;
 use super::{Sample, number};
 
-pub(super) fn samples(facts: &Facts) -> Vec<Sample> {
+pub(super) fn samples(facts: &MetricInputs) -> Vec<Sample> {
     let mut samples = plain(facts);
     samples.extend(revocable(facts));
     samples.extend(reserved(facts));
     samples
 }
 
-fn plain(facts: &Facts) -> Vec<Sample> {
+fn plain(facts: &MetricInputs) -> Vec<Sample> {
     let [totals, used, offered] = [&facts.state.totals, &facts.state.used, &facts.state.offered]
-        .map(|a| a.iter(Claim::Plain));
+        .map(|a| a.iter(Revocability::Plain));
     let each = totals.zip(used).zip(offered);
     let samples = each.flat_map(|(((name, total), (_, used)), (_, offered))| {
         let taken = used.saturating_add(offered);
@@ -45,9 +45,9 @@ fn plain(facts: &Facts) -> Vec<Sample> {
 
 /// Returns the revocable metrics, which Mesos dashboards expect although agents declare no
 /// revocable resources.
-fn revocable(facts: &Facts) -> Vec<Sample> {
+fn revocable(facts: &MetricInputs) -> Vec<Sample> {
     let (totals, used) = (&facts.state.totals, &facts.state.used);
-    let each = totals.iter(Claim::Revocable).zip(used.iter(Claim::Revocable));
+    let each = totals.iter(Revocability::Revocable).zip(used.iter(Revocability::Revocable));
     let samples = each.flat_map(|((name, total), (_, used))| {
         let named = |what: &str| format!("master/{name}_revocable_{what}");
         [
@@ -59,8 +59,8 @@ fn revocable(facts: &Facts) -> Vec<Sample> {
     samples.collect()
 }
 
-fn reserved(facts: &Facts) -> Vec<Sample> {
-    let reserved = facts.state.reserved.iter(Claim::Plain).map(|(name, sum)| {
+fn reserved(facts: &MetricInputs) -> Vec<Sample> {
+    let reserved = facts.state.reserved.iter(Revocability::Plain).map(|(name, sum)| {
         let help = "Reserved resources of all agents; mem and disk in megabytes.";
         Sample::gauge("master_resources_reserved", help, sum.to_f64()).label("resource", name)
     });

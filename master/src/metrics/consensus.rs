@@ -1,9 +1,9 @@
 //! Raft metrics: log indexes, disk latency, divergence checks and failover.
 
-use super::inputs::RaftFacts;
+use super::inputs::RaftStats;
 use super::{Sample, count, flag, number};
 
-pub(super) fn samples(raft: &RaftFacts) -> Vec<Sample> {
+pub(super) fn samples(raft: &RaftStats) -> Vec<Sample> {
     let mut samples = vec![
         Sample::gauge("master_raft_term", "Term of this master.", count(raft.term)),
         Sample::gauge("master_raft_last_log_index", "Last log index.", count(raft.last_log)),
@@ -40,7 +40,7 @@ pub(super) fn samples(raft: &RaftFacts) -> Vec<Sample> {
     samples
 }
 
-fn comparison(raft: &RaftFacts) -> [Sample; 6] {
+fn comparison(raft: &RaftStats) -> [Sample; 6] {
     let compared = raft.compared.index.map_or(0, |index| index.0);
     [
         Sample::gauge(
@@ -76,7 +76,7 @@ fn comparison(raft: &RaftFacts) -> [Sample; 6] {
     ]
 }
 
-fn timing(raft: &RaftFacts) -> Vec<Sample> {
+fn timing(raft: &RaftStats) -> Vec<Sample> {
     let mut samples = Vec::new();
     if let Some(timing) = raft.timing {
         for (family, help, value) in [
@@ -110,7 +110,7 @@ fn timing(raft: &RaftFacts) -> Vec<Sample> {
     samples
 }
 
-fn failover(raft: &RaftFacts) -> Vec<Sample> {
+fn failover(raft: &RaftStats) -> Vec<Sample> {
     let counts = &raft.failover;
     let found = [
         ("dead", counts.found_dead),

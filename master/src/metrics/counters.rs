@@ -11,7 +11,7 @@ use super::inputs::{OPERATIONS, kind};
 /// HTTP status classes.
 const CLASSES: [&str; 5] = ["1xx", "2xx", "3xx", "4xx", "5xx"];
 /// Error reasons by HTTP status. The last entry covers all other statuses from 400 up.
-const REFUSALS: [(&str, u16); 11] = [
+const ERROR_REASONS: [(&str, u16); 11] = [
     ("bad_request", 400),
     ("unauthenticated", 401),
     ("forbidden", 403),
@@ -29,7 +29,7 @@ const REFUSALS: [(&str, u16); 11] = [
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     responses: [AtomicU64; CLASSES.len()],
-    refusals: [AtomicU64; REFUSALS.len()],
+    errors: [AtomicU64; ERROR_REASONS.len()],
     accepted: [AtomicU64; OPERATIONS.len()],
 }
 
@@ -41,9 +41,9 @@ impl Counters {
             counter.fetch_add(1, Ordering::Relaxed);
         }
         if status.as_u16() >= 400 {
-            let reason = REFUSALS.iter().position(|(_, code)| *code == status.as_u16());
-            let reason = reason.unwrap_or(REFUSALS.len() - 1);
-            self.refusals[reason].fetch_add(1, Ordering::Relaxed);
+            let reason = ERROR_REASONS.iter().position(|(_, code)| *code == status.as_u16());
+            let reason = reason.unwrap_or(ERROR_REASONS.len() - 1);
+            self.errors[reason].fetch_add(1, Ordering::Relaxed);
         }
     }
 
@@ -68,7 +68,7 @@ impl Counters {
                 counter,
             )
         });
-        let refusals = REFUSALS.into_iter().zip(&self.refusals).map(|((reason, _), counter)| {
+        let errors = ERROR_REASONS.into_iter().zip(&self.errors).map(|((reason, _), counter)| {
             count(
                 "master_http_refusals_total",
                 "HTTP errors by reason.",
@@ -80,6 +80,6 @@ impl Counters {
             let help = "Operations answered with 202.";
             count("master_operations_accepted_total", help, ("operation", kind), counter)
         });
-        responses.chain(refusals).chain(accepted).collect()
+        responses.chain(errors).chain(accepted).collect()
     }
 }

@@ -5,13 +5,13 @@ use std::fmt::Write as _;
 
 use resources::task::TaskState;
 
-use super::inputs::Facts;
-use super::totals::FrameworkFacts;
+use super::inputs::MetricInputs;
+use super::totals::FrameworkStats;
 use super::{Sample, count, flag, number};
 use crate::leader::OfferCounts;
 
 /// Non-terminal task states, with their names in metrics.
-const GAUGES: [(TaskState, &str); 5] = [
+const ACTIVE_STATES: [(TaskState, &str); 5] = [
     (TaskState::Staging, "staging"),
     (TaskState::Starting, "starting"),
     (TaskState::Running, "running"),
@@ -20,7 +20,7 @@ const GAUGES: [(TaskState, &str); 5] = [
 ];
 
 /// Terminal task states, with their names in metrics.
-const ENDS: [(TaskState, &str); 8] = [
+const TERMINAL_STATES: [(TaskState, &str); 8] = [
     (TaskState::Finished, "finished"),
     (TaskState::Failed, "failed"),
     (TaskState::Killed, "killed"),
@@ -46,19 +46,19 @@ const CALLS: [(&str, &str); 11] = [
     ("REQUEST", "master/messages_resource_request"),
 ];
 
-pub(super) fn samples(facts: &Facts) -> Vec<Sample> {
+pub(super) fn samples(facts: &MetricInputs) -> Vec<Sample> {
     let mut samples = connections(facts);
     samples.extend(offers(facts));
     samples.extend(tasks(facts));
     samples.extend(calls(facts));
     for framework in &facts.state.frameworks {
         let offers = facts.counts.by_framework.get(&framework.id);
-        of_one(framework, offers.copied().unwrap_or_default(), &mut samples);
+        framework_samples(framework, offers.copied().unwrap_or_default(), &mut samples);
     }
     samples
 }
 
-fn connections(facts: &Facts) -> Vec<Sample> {
+fn connections(facts: &MetricInputs) -> Vec<Sample> {
     let frameworks = &facts.state.frameworks;
     let connected = frameworks.iter().filter(|framework| framework.is_subscribed).count();
     let away = frameworks.len() - connected;
@@ -75,20 +75,20 @@ fn connections(facts: &Facts) -> Vec<Sample> {
     ]
 }
 
-fn offers(facts: &Facts) -> Vec<Sample> {
-    let out = number(facts.state.offers);
+fn offers(facts: &MetricInputs) -> Vec<Sample> {
+    let outstanding = number(facts.state.offers);
     let mut samples = vec![
-        Sample::gauge("master_offers_outstanding", "Outstanding offers.", out)
+        Sample::gauge("master_offers_outstanding", "Outstanding offers.", outstanding)
             .mesos("master/outstanding_offers"),
     ];
-    samples.extend(of_offers(facts.counts.offers).map(|(what, value)| {
+    samples.extend(offer_counts(facts.counts.offers).map(|(event, value)| {
         let help = "Offers sent, accepted, declined and rescinded.";
-        Sample::counter("master_offers_total", help, value).label("event", what)
+        Sample::counter("master_offers_total", help, value).label("event", event)
     }));
     samples
 }
 
-fn of_offers(offers: OfferCounts) -> [(&'static str, u64); 4] {
+fn offer_counts(offers: OfferCounts) -> [(&'static str, u64); 4] {
     [
         ("sent", offers.sent),
         ("accepted", offers.accepted),
@@ -97,24 +97,24 @@ fn of_offers(offers: OfferCounts) -> [(&'static str, u64); 4] {
     ]
 }
 
-fn tasks(facts: &Facts) -> Vec<Sample> {
-    let here = GAUGES.into_iter().map(|(state, name)| {
+fn tasks(facts: &MetricInputs) -> Vec<Sample> {
+    let active = ACTIVE_STATES.into_iter().map(|(state, name)| {
         let value = facts.state.tasks.get(&state).copied().unwrap_or_default();
         Sample::gauge("master_tasks", "Tasks by state.", count(value))
             .label("state", name)
             .mesos(format!("master/tasks_{name}"))
     });
-    let ended = ENDS.into_iter().map(|(state, name)| {
+    let ended = TERMINAL_STATES.into_iter().map(|(state, name)| {
         let value = facts.counts.tasks.get(&state).copied().unwrap_or_default();
         let help = "Tasks that terminated while this process was leader, by state.";
         Sample::counter("master_tasks_ended_total", help, value)
             .label("state", name)
             .mesos(format!("master/tasks_{name}"))
     });
-    here.chain(ended).collect()
+    active.chain(ended).collect()
 }
 
-fn calls(facts: &Facts) -> Vec<Sample> {
+fn calls(facts: &MetricInputs) -> Vec<Sample> {
     let counts = &facts.counts;
     let of = |name: &str| counts.calls.get(name).copied().unwrap_or_default();
     let mut samples: Vec<Sample> = CALLS
@@ -151,16 +151,16 @@ fn calls(facts: &Facts) -> Vec<Sample> {
 }
 
 /// Appends the metrics of one framework.
-fn of_one(framework: &FrameworkFacts, offers: OfferCounts, samples: &mut Vec<Sample>) {
+fn framework_samples(framework: &FrameworkStats, offers: OfferCounts, samples: &mut Vec<Sample>) {
     let prefix = format!("master/frameworks/{}/{}", escaped(&framework.name), framework.id);
     let mut put = |name: &str, value: f64| {
         samples.push(Sample::of_tenant(format!("{prefix}/{name}"), value));
     };
     put("subscribed", flag(framework.is_subscribed));
-    for (what, value) in of_offers(offers) {
-        put(&format!("offers/{what}"), count(value));
+    for (event, value) in offer_counts(offers) {
+        put(&format!("offers/{event}"), count(value));
     }
-    for (state, _) in GAUGES {
+    for (state, _) in ACTIVE_STATES {
         let value = framework.tasks.get(&state).copied().unwrap_or_default();
         put(&format!("tasks/active/{}", state.as_str().to_lowercase()), count(value));
     }

@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use raft::{Compared, FailoverCounts, Timing};
+use raft::{ComparisonStats, FailoverCounts, Timing};
 use resources::operation::Operation;
 use resources::types::id::LogIndex;
 
-use super::StateFacts;
+use super::StateTotals;
 use crate::leader::Counts;
 
 /// The resource names that have metrics.
@@ -18,22 +18,22 @@ pub(super) const OPERATIONS: [&str; 6] =
 
 /// All inputs of the metrics.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Facts {
+pub(crate) struct MetricInputs {
     pub(crate) uptime: Duration,
     pub(crate) is_leader: bool,
     /// Number of agents with a session. `agents_active` counts those that are not deactivated.
     pub(crate) agents_connected: usize,
     pub(crate) agents_active: usize,
-    pub(crate) raft: RaftFacts,
+    pub(crate) raft: RaftStats,
     /// Counters of this process's activity as leader.
     pub(crate) counts: Counts,
     /// State totals. Empty on a follower, apart from the alarm count.
-    pub(crate) state: StateFacts,
+    pub(crate) state: StateTotals,
 }
 
 /// The Raft status of this master.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct RaftFacts {
+pub(crate) struct RaftStats {
     pub(crate) term: u64,
     pub(crate) last_log: u64,
     pub(crate) committed: u64,
@@ -51,11 +51,11 @@ pub(crate) struct RaftFacts {
     pub(crate) is_disk_full: bool,
     /// Duration of the current disk stall, if any.
     pub(crate) disk_stalled: Option<Duration>,
-    pub(crate) compared: Compared,
+    pub(crate) compared: ComparisonStats,
     pub(crate) follower_losses: u64,
 }
 
-impl RaftFacts {
+impl RaftStats {
     pub(crate) fn of(status: &raft::Status) -> Self {
         let at = |index: Option<LogIndex>| index.map_or(0, |index| index.0);
         Self {
@@ -74,7 +74,7 @@ impl RaftFacts {
             is_disk_full: status.is_full,
             disk_stalled: status.disk_stalled,
             is_quarantined: status.quarantine.is_some(),
-            compared: status.compared,
+            compared: status.comparisons,
             follower_losses: status.follower_losses,
         }
     }

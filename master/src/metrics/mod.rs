@@ -24,8 +24,8 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 pub(crate) use counters::Counters;
-pub(crate) use inputs::{Facts, RaftFacts};
-pub(crate) use totals::StateFacts;
+pub(crate) use inputs::{MetricInputs, RaftStats};
+pub(crate) use totals::StateTotals;
 
 /// One value with its names.
 #[derive(Debug, Clone, PartialEq)]
@@ -36,7 +36,7 @@ pub(crate) struct Sample {
     series: Option<Series>,
     pub(crate) value: f64,
     /// Whether `mesos` contains the name of a role or framework.
-    pub(crate) names_a_tenant: bool,
+    pub(crate) has_tenant_name: bool,
 }
 
 /// A Prometheus series.
@@ -58,23 +58,23 @@ enum Kind {
 impl Sample {
     fn gauge(family: &'static str, help: &'static str, value: f64) -> Self {
         let series = Series { family, help, kind: Kind::Gauge, labels: Vec::new() };
-        Self { mesos: None, series: Some(series), value, names_a_tenant: false }
+        Self { mesos: None, series: Some(series), value, has_tenant_name: false }
     }
     fn counter(family: &'static str, help: &'static str, value: u64) -> Self {
-        Self::rising(family, help, count(value))
+        Self::fractional_counter(family, help, count(value))
     }
     /// Creates a counter with a fractional value.
-    fn rising(family: &'static str, help: &'static str, value: f64) -> Self {
+    fn fractional_counter(family: &'static str, help: &'static str, value: f64) -> Self {
         let series = Series { family, help, kind: Kind::Counter, labels: Vec::new() };
-        Self { mesos: None, series: Some(series), value, names_a_tenant: false }
+        Self { mesos: None, series: Some(series), value, has_tenant_name: false }
     }
     /// Creates a sample that appears only in `/metrics/snapshot`.
     fn only_mesos(name: impl Into<Cow<'static, str>>, value: f64) -> Self {
-        Self { mesos: Some(name.into()), series: None, value, names_a_tenant: false }
+        Self { mesos: Some(name.into()), series: None, value, has_tenant_name: false }
     }
     /// Like `only_mesos`, for a name that contains a role or framework.
     fn of_tenant(name: String, value: f64) -> Self {
-        Self { names_a_tenant: true, ..Self::only_mesos(name, value) }
+        Self { has_tenant_name: true, ..Self::only_mesos(name, value) }
     }
     fn mesos(self, name: impl Into<Cow<'static, str>>) -> Self {
         Self { mesos: Some(name.into()), ..self }
@@ -88,7 +88,7 @@ impl Sample {
 }
 
 /// Returns the current value of every metric.
-pub(crate) fn samples(facts: &Facts, counters: &Counters) -> Vec<Sample> {
+pub(crate) fn samples(facts: &MetricInputs, counters: &Counters) -> Vec<Sample> {
     let mut samples = process::samples(facts);
     samples.extend(agents::samples(facts));
     samples.extend(amounts::samples(facts));

@@ -5,63 +5,63 @@ use std::time::Duration;
 
 use resources::types::time::Timestamp;
 
-use super::inputs::{Facts, OPERATIONS};
-use super::{Sample, StateFacts, count, number};
+use super::inputs::{MetricInputs, OPERATIONS};
+use super::{Sample, StateTotals, count, number};
 use crate::leader::OperationCounts;
 
 /// Operation states that never occur here but that Mesos dashboards expect.
-const NEVER: [&str; 2] = ["recovering", "dropped"];
+const UNUSED_STATES: [&str; 2] = ["recovering", "dropped"];
 /// Mesos operations that need a resource provider, which is not supported.
-const WITHOUT: [&str; 2] = ["create_disk", "destroy_disk"];
+const UNSUPPORTED_OPERATIONS: [&str; 2] = ["create_disk", "destroy_disk"];
 
-pub(super) fn samples(facts: &Facts) -> Vec<Sample> {
+pub(super) fn samples(inputs: &MetricInputs) -> Vec<Sample> {
     let mut samples = Vec::new();
-    let mut all = Line::default();
+    let mut all = OperationStats::default();
     for kind in OPERATIONS {
-        let line = Line::of(facts, kind);
-        all.add(&line);
+        let stats = OperationStats::of(inputs, kind);
+        all.add(&stats);
         let help = "Operations that their agent has not confirmed.";
         samples.push(
-            Sample::gauge("master_operations_pending", help, number(line.pending))
+            Sample::gauge("master_operations_pending", help, number(stats.pending))
                 .label("operation", kind),
         );
         let help = "Pending operations on unreachable or unregistered agents.";
         samples.push(
-            Sample::gauge("master_operations_unreachable", help, number(line.unreachable))
+            Sample::gauge("master_operations_unreachable", help, number(stats.unreachable))
                 .label("operation", kind),
         );
         let help = "Operations that finished while this process was leader.";
         samples.push(
-            Sample::counter("master_operations_finished_total", help, line.ended.finished)
+            Sample::counter("master_operations_finished_total", help, stats.ended.finished)
                 .label("operation", kind),
         );
         let help = "Operations that failed on their agent.";
         samples.push(
-            Sample::counter("master_operations_failed_total", help, line.ended.failed)
+            Sample::counter("master_operations_failed_total", help, stats.ended.failed)
                 .label("operation", kind),
         );
         let help = "Operations that ended because their agents are gone.";
         samples.push(
-            Sample::counter("master_operations_gone_total", help, line.ended.gone)
+            Sample::counter("master_operations_gone_total", help, stats.ended.gone)
                 .label("operation", kind),
         );
         let help = "Operations rejected by validation against the state.";
         samples.push(
-            Sample::counter("master_operations_refused_total", help, line.ended.refused)
+            Sample::counter("master_operations_refused_total", help, stats.ended.rejected)
                 .label("operation", kind),
         );
-        line.samples(&format!("master/operations/{kind}"), &mut samples);
+        stats.samples(&format!("master/operations/{kind}"), &mut samples);
     }
-    for kind in WITHOUT {
-        Line::default().samples(&format!("master/operations/{kind}"), &mut samples);
+    for kind in UNSUPPORTED_OPERATIONS {
+        OperationStats::default().samples(&format!("master/operations/{kind}"), &mut samples);
     }
     all.samples("master/operations", &mut samples);
     let help = "All unconfirmed operations.";
     samples.push(Sample::gauge("master_operations_pending_all", help, number(all.pending)));
-    samples.extend(facts.state.oldest_pending.map(oldest));
-    let StateFacts { finished, failed, gone, .. } = facts.state;
-    let on_record = [("finished", finished), ("failed", failed), ("gone_by_operator", gone)];
-    samples.extend(on_record.map(|(state, count)| {
+    samples.extend(inputs.state.oldest_pending.map(oldest));
+    let StateTotals { finished, failed, gone, .. } = inputs.state;
+    let retained = [("finished", finished), ("failed", failed), ("gone_by_operator", gone)];
+    samples.extend(retained.map(|(state, count)| {
         let help = "Completed operations that are still retained.";
         Sample::gauge("master_operations_on_record", help, number(count)).label("state", state)
     }));
@@ -78,20 +78,20 @@ fn oldest(submitted_at: Timestamp) -> Sample {
 
 /// The counts for one operation type, or for all.
 #[derive(Debug, Default)]
-struct Line {
+struct OperationStats {
     pending: usize,
     unreachable: usize,
     ended: OperationCounts,
 }
 
-impl Line {
-    fn of(facts: &Facts, kind: &str) -> Self {
+impl OperationStats {
+    fn of(inputs: &MetricInputs, kind: &str) -> Self {
         let name = kind.to_uppercase();
         let of = |counts: &BTreeMap<_, usize>| counts.get(kind).copied().unwrap_or_default();
         Self {
-            pending: of(&facts.state.pending),
-            unreachable: of(&facts.state.unreachable),
-            ended: facts.counts.operations.get(name.as_str()).copied().unwrap_or_default(),
+            pending: of(&inputs.state.pending),
+            unreachable: of(&inputs.state.unreachable),
+            ended: inputs.counts.operations.get(name.as_str()).copied().unwrap_or_default(),
         }
     }
 
@@ -101,23 +101,23 @@ impl Line {
         self.ended.finished += other.ended.finished;
         self.ended.failed += other.ended.failed;
         self.ended.gone += other.ended.gone;
-        self.ended.refused += other.ended.refused;
+        self.ended.rejected += other.ended.rejected;
     }
 
     /// Appends the samples under their Mesos names. Mesos calls a rejected operation an error.
     fn samples(&self, prefix: &str, samples: &mut Vec<Sample>) {
-        let OperationCounts { finished, failed, gone, refused } = self.ended;
+        let OperationCounts { finished, failed, gone, rejected } = self.ended;
         let (pending, unreachable) = (number(self.pending), number(self.unreachable));
         let mut put = |name: &str, value: f64| {
             samples.push(Sample::only_mesos(format!("{prefix}/{name}"), value));
         };
-        put("total", pending + unreachable + count(finished + failed + gone + refused));
+        put("total", pending + unreachable + count(finished + failed + gone + rejected));
         put("pending", pending);
         put("finished", count(finished));
         put("failed", count(failed));
-        put("error", count(refused));
+        put("error", count(rejected));
         put("unreachable", unreachable);
         put("gone_by_operator", count(gone));
-        NEVER.into_iter().for_each(|name| put(name, 0.0));
+        UNUSED_STATES.into_iter().for_each(|name| put(name, 0.0));
     }
 }

@@ -4,13 +4,13 @@ use std::fs;
 
 use edge::system::{self, kibibytes};
 
-use super::inputs::Facts;
+use super::inputs::MetricInputs;
 use super::{Sample, count, flag, number};
 
 /// Clock ticks per second in `/proc/PID/stat`, the same on all supported Linux platforms.
-const TICKS_A_SECOND: f64 = 100.0;
+const TICKS_PER_SECOND: f64 = 100.0;
 
-pub(super) fn samples(facts: &Facts) -> Vec<Sample> {
+pub(super) fn samples(facts: &MetricInputs) -> Vec<Sample> {
     let uptime = facts.uptime.as_secs_f64();
     let mut samples = vec![
         Sample::gauge("master_uptime_seconds", "Time since the process started.", uptime)
@@ -21,12 +21,12 @@ pub(super) fn samples(facts: &Facts) -> Vec<Sample> {
     ];
     samples
         .extend(system::gauges().into_iter().map(|(name, value)| Sample::only_mesos(name, value)));
-    samples.extend(own());
+    samples.extend(process_samples());
     samples
 }
 
 /// Returns the standard Prometheus `process_*` metrics.
-fn own() -> Vec<Sample> {
+fn process_samples() -> Vec<Sample> {
     let mut samples = Vec::new();
     let status = read("status");
     if let Some(kibibytes) = kibibytes(&status, "VmRSS:") {
@@ -36,8 +36,8 @@ fn own() -> Vec<Sample> {
     }
     if let Some(ticks) = ticks(&read("stat")) {
         let help = "CPU time of this process.";
-        let seconds = count(ticks) / TICKS_A_SECOND;
-        samples.push(Sample::rising("process_cpu_seconds_total", help, seconds));
+        let seconds = count(ticks) / TICKS_PER_SECOND;
+        samples.push(Sample::fractional_counter("process_cpu_seconds_total", help, seconds));
     }
     // Since Linux 6.2, the directory's size is the number of open files. Before that it is 0.
     let open = fs::metadata("/proc/self/fd").map_or(0, |folder| folder.len());
@@ -45,8 +45,8 @@ fn own() -> Vec<Sample> {
         samples.push(Sample::gauge("process_open_fds", "Open files.", count(open)));
     }
     let limits = read("limits");
-    if let Some(most) = open_files_max(&limits) {
-        samples.push(Sample::gauge("process_max_fds", "Limit on open files.", count(most)));
+    if let Some(limit) = open_files_max(&limits) {
+        samples.push(Sample::gauge("process_max_fds", "Limit on open files.", count(limit)));
     }
     samples
 }
@@ -76,12 +76,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn this_process() {
+    fn parses_and_exports_process_metrics() {
         let text = "7 (a) b) S 1 7 7 0 -1 4194560 100 0 0 0 25 17 0 0 20 0 1 0 5 9 9";
         assert_eq!(ticks(text), Some(42));
         let text = "Limit  Soft Limit  Hard Limit  Units\nMax open files  1024  4096  files\n";
         assert_eq!(open_files_max(text), Some(1024));
-        let text = prometheus(&own());
+        let text = prometheus(&process_samples());
         assert!(text.contains("# TYPE process_cpu_seconds_total counter"), "{text}");
         assert!(text.contains("process_resident_memory_bytes "), "{text}");
     }

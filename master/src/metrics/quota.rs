@@ -6,15 +6,15 @@ use std::collections::BTreeSet;
 use resources::resource::value::Scalar;
 
 use super::Sample;
-use super::inputs::Facts;
-use super::totals::QuotaFacts;
+use super::inputs::MetricInputs;
+use super::totals::QuotaUsage;
 
-pub(super) fn samples(facts: &Facts) -> Vec<Sample> {
+pub(super) fn samples(facts: &MetricInputs) -> Vec<Sample> {
     facts.state.quotas.iter().flat_map(of_role).collect()
 }
 
-fn of_role(facts: &QuotaFacts) -> Vec<Sample> {
-    let QuotaFacts { role, quota, consumed, offered } = facts;
+fn of_role(facts: &QuotaUsage) -> Vec<Sample> {
+    let QuotaUsage { role, quota, consumed, offered } = facts;
     let limits = &quota.limits.0;
     let kinds = quota.guarantees.iter().map(|(name, _)| name);
     let kinds: BTreeSet<&str> = kinds.chain(limits.keys().map(String::as_str)).collect();

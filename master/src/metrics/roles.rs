@@ -7,7 +7,7 @@ use resources::resource::{DiskSourceKind, Resource};
 use resources::types::role::Role;
 
 use super::Sample;
-use super::inputs::{Facts, TOTALS};
+use super::inputs::{MetricInputs, TOTALS};
 
 /// Maximum number of roles with their own series, since frameworks choose role names freely.
 /// Further roles are summed in series without a `role` label.
@@ -60,7 +60,7 @@ fn disk(resource: &Resource) -> &'static str {
     }
 }
 
-pub(super) fn samples(facts: &Facts) -> Vec<Sample> {
+pub(super) fn samples(facts: &MetricInputs) -> Vec<Sample> {
     let each = facts.state.holdings.0.iter();
     let each = each.flat_map(|(role, sums)| sums.iter().map(move |(kind, sum)| (role, kind, sum)));
     each.map(|(role, kind, sum)| sample(role.as_ref(), *kind, *sum)).collect()
@@ -92,12 +92,12 @@ fn sample(role: Option<&Role>, kind: Kind, sum: Scalar) -> Sample {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{StateFacts, prometheus};
+    use super::super::{StateTotals, prometheus};
     use super::*;
 
     fn text(holdings: Holdings) -> String {
-        let state = StateFacts { holdings, ..StateFacts::default() };
-        prometheus(&samples(&Facts { state, ..Facts::default() }))
+        let state = StateTotals { holdings, ..StateTotals::default() };
+        prometheus(&samples(&MetricInputs { state, ..MetricInputs::default() }))
     }
 
     fn amount(name: &str) -> Resource {
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn series_have_an_end() {
+    fn number_of_series_is_bounded() {
         let mut holdings = Holdings::default();
         for number in 0..ROLES_MAX + 10 {
             let role = Role::parse(format!("r{number}")).unwrap();

@@ -14,7 +14,7 @@ fn each_family_has_one_help_and_type() {
     counters.count(StatusCode::ACCEPTED);
     counters.count(StatusCode::OK);
     let uptime = Duration::from_millis(1500);
-    let facts = Facts { is_leader: true, uptime, ..Facts::default() };
+    let facts = MetricInputs { is_leader: true, uptime, ..MetricInputs::default() };
     let text = prometheus(&samples(&facts, &counters));
     assert!(text.contains("# TYPE master_uptime_seconds gauge\nmaster_uptime_seconds 1.5\n"));
     assert!(text.contains("master_http_responses_total{class=\"2xx\"} 2\n"), "{text}");
@@ -40,7 +40,7 @@ fn each_family_has_one_help_and_type() {
 
 #[test]
 fn mesos_names_are_unique() {
-    let samples = samples(&Facts::default(), &Counters::default());
+    let samples = samples(&MetricInputs::default(), &Counters::default());
     let names: Vec<_> = samples.iter().filter_map(|sample| sample.mesos.clone()).collect();
     let unique: BTreeSet<_> = names.iter().collect();
     assert_eq!(unique.len(), names.len());

@@ -21,7 +21,7 @@ use crate::state::operations::{OperationRecord, OperationState};
 
 /// Totals over the replicated state.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct StateFacts {
+pub(crate) struct StateTotals {
     pub(super) agents: usize,
     pub(super) unreachable_agents: usize,
     pub(super) alarms: usize,
@@ -44,11 +44,11 @@ pub(crate) struct StateFacts {
     pub(super) finished: usize,
     pub(super) failed: usize,
     pub(super) gone: usize,
-    pub(super) frameworks: Vec<FrameworkFacts>,
+    pub(super) frameworks: Vec<FrameworkStats>,
     /// Number of tasks by state.
     pub(super) tasks: BTreeMap<TaskState, u64>,
     /// Roles with quota.
-    pub(super) quotas: Vec<QuotaFacts>,
+    pub(super) quotas: Vec<QuotaUsage>,
 }
 
 /// Amounts by resource name, with revocable ones separate.
@@ -60,14 +60,14 @@ pub(super) struct Amounts {
 
 /// Whether an amount is revocable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Claim {
+pub(super) enum Revocability {
     Plain,
     Revocable,
 }
 
 /// The quota and consumption of one role.
 #[derive(Debug, Clone)]
-pub(super) struct QuotaFacts {
+pub(super) struct QuotaUsage {
     pub(super) role: Role,
     pub(super) quota: Quota,
     /// Consumption, excluding offers.
@@ -76,18 +76,18 @@ pub(super) struct QuotaFacts {
     pub(super) offered: Quantities,
 }
 
-impl QuotaFacts {
-    fn is_over(&self, role: &Role) -> bool {
+impl QuotaUsage {
+    fn covers(&self, role: &Role) -> bool {
         *role == self.role || role.is_strict_subrole_of(&self.role)
     }
 }
 
-fn quotas(state: &State) -> Vec<QuotaFacts> {
+fn quotas(state: &State) -> Vec<QuotaUsage> {
     if state.quotas().next().is_none() {
         return Vec::new();
     }
     let mut consumption = state.consumption(state.quotas().map(|(role, _)| role));
-    let facts = state.quotas().map(|(role, quota)| QuotaFacts {
+    let facts = state.quotas().map(|(role, quota)| QuotaUsage {
         role: role.clone(),
         quota: quota.clone(),
         consumed: consumption.remove(role).unwrap_or_default(),
@@ -102,7 +102,7 @@ fn is_plain(resource: &Resource) -> bool {
 
 /// The metric inputs of one framework.
 #[derive(Debug, Clone)]
-pub(super) struct FrameworkFacts {
+pub(super) struct FrameworkStats {
     pub(super) id: FrameworkId,
     pub(super) name: String,
     pub(super) is_subscribed: bool,
@@ -111,7 +111,7 @@ pub(super) struct FrameworkFacts {
     pub(super) tasks: BTreeMap<TaskState, u64>,
 }
 
-impl StateFacts {
+impl StateTotals {
     /// Computes the totals that every master publishes.
     pub(crate) fn of_follower(state: &State) -> Self {
         Self { alarms: state.alarms().count(), ..Self::default() }
@@ -128,7 +128,7 @@ impl StateFacts {
             facts.offers += 1;
             facts.offered.add_all(resources);
             resources.iter().for_each(|r| facts.holdings.add(role, Hold::Offered, r));
-            let over = facts.quotas.iter_mut().find(|quota| quota.is_over(role));
+            let over = facts.quotas.iter_mut().find(|quota| quota.covers(role));
             if let Some(quota) = over {
                 quota.offered.add(&Quantities::from(&resources.filter(is_plain)));
             }
@@ -152,7 +152,7 @@ impl StateFacts {
             }
         }
         for framework in state.frameworks() {
-            let framework = FrameworkFacts::of(framework);
+            let framework = FrameworkStats::of(framework);
             for (state, count) in &framework.tasks {
                 *facts.tasks.entry(*state).or_default() += count;
             }
@@ -163,10 +163,10 @@ impl StateFacts {
 
     fn add_pending(&mut self, state: &State, record: &OperationRecord) {
         let Some(kind) = kind(&record.operation) else { return };
-        let is_there = state.agent(&record.agent_id).is_some_and(Agent::is_counted);
-        let counts = if is_there { &mut self.pending } else { &mut self.unreachable };
+        let is_registered = state.agent(&record.agent_id).is_some_and(Agent::is_counted);
+        let counts = if is_registered { &mut self.pending } else { &mut self.unreachable };
         *counts.entry(kind).or_default() += 1;
-        if is_there {
+        if is_registered {
             let oldest = self.oldest_pending.unwrap_or(record.submitted_at);
             self.oldest_pending = Some(oldest.min(record.submitted_at));
         }
@@ -190,24 +190,27 @@ impl Amounts {
     }
 
     fn add(&mut self, resource: &Resource) {
-        let place = TOTALS.iter().position(|name| *name == resource.name);
-        if let (Some(place), Value::Scalar(amount)) = (place, &resource.value) {
+        let index = TOTALS.iter().position(|name| *name == resource.name);
+        if let (Some(index), Value::Scalar(amount)) = (index, &resource.value) {
             let sums = if resource.revocable { &mut self.revocable } else { &mut self.plain };
-            sums[place] = sums[place].saturating_add(*amount);
+            sums[index] = sums[index].saturating_add(*amount);
         }
     }
 
     /// Iterates over the resource names and their amounts.
-    pub(super) fn iter(&self, claim: Claim) -> impl Iterator<Item = (&'static str, Scalar)> {
-        let sums = match claim {
-            Claim::Plain => self.plain,
-            Claim::Revocable => self.revocable,
+    pub(super) fn iter(
+        &self,
+        revocability: Revocability,
+    ) -> impl Iterator<Item = (&'static str, Scalar)> {
+        let sums = match revocability {
+            Revocability::Plain => self.plain,
+            Revocability::Revocable => self.revocable,
         };
         TOTALS.into_iter().zip(sums)
     }
 }
 
-impl FrameworkFacts {
+impl FrameworkStats {
     fn of(framework: &Framework) -> Self {
         let suppressed = |role: &Role| (role.clone(), framework.suppressed.contains(role));
         let mut tasks = BTreeMap::new();

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
 
-use raft::{Archive, BadArchive, Restoration, StartError};
+use raft::{Archive, ArchiveError, RestoreTarget, StartError};
 use resources::types::id::{AgentId, ClusterId, Incarnation, LogIndex, MasterId, Seq, Term};
 use resources::types::time::Timestamp;
 use serde::Serialize;
@@ -33,7 +33,7 @@ pub enum BackupError {
         path: PathBuf,
         /// The defect in the archive.
         #[source]
-        source: BadArchive,
+        source: ArchiveError,
     },
     /// The work directory cannot be created.
     #[error(transparent)]
@@ -99,7 +99,7 @@ impl Backup {
         let file = File::open(path)
             .map_err(|source| BackupError::File { path: path.to_owned(), source })?;
         let archive = Archive::read(BufReader::new(file)).map_err(bad)?;
-        let replica = archive.thaw::<Replica>().map_err(bad)?;
+        let replica = archive.to_machine::<Replica>().map_err(bad)?;
         Ok(Self { archive, replica })
     }
 
@@ -136,8 +136,8 @@ impl Backup {
     ) -> Result<(), BackupError> {
         let restored = self.replica.restored();
         let cluster_id = restored.cluster_id().map(ToString::to_string);
-        let archive = self.archive.with_state::<Replica>(&restored.freeze());
-        let into = Restoration { id, peers, work_dir, cluster_id };
+        let archive = self.archive.with_state::<Replica>(&restored.snapshot());
+        let into = RestoreTarget { id, peers, work_dir, cluster_id };
         Ok(raft::restore::<Replica>(&archive, into).await?)
     }
 }
@@ -146,7 +146,7 @@ fn agents(state: &State) -> Vec<AgentSummary> {
     let agents = state.agents().map(|agent| AgentSummary {
         id: agent.id.clone(),
         address: format!("{}:{}", agent.info.host, agent.info.port),
-        last_seq: agent.last_given(),
+        last_seq: agent.last_issued(),
         reserved: agent.total.iter().filter(|resource| resource.is_reserved()).count(),
         volumes: agent.total.iter().filter(|resource| resource.volume_id().is_some()).count(),
     });

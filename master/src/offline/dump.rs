@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
-use raft::{Content, LogEntry, Offline, ReplayError, Role, Stretch};
+use raft::{AuditRange, EntryContent, LogEntry, Offline, ReplayError, Role};
 use resources::types::id::{LogIndex, MasterId};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -32,7 +32,7 @@ pub async fn log(work_dir: &Path, from: LogIndex, to: LogIndex) -> Result<Dump, 
         Ok(offline) => offline,
         Err(error) => return salvaged(work_dir, from, to, error),
     };
-    let facts = offline.facts();
+    let facts = offline.summary();
     let mut lines = vec![json!({
         "master": facts.id.0,
         "cluster_id": facts.cluster_id,
@@ -78,12 +78,12 @@ fn salvaged(
 /// Fails if the directory cannot be read.
 pub async fn state(work_dir: &Path, at: Option<LogIndex>) -> Result<Dump, raft::StartError> {
     let offline = Offline::<Replica>::open(work_dir).await?;
-    let to = at.or(offline.facts().committed).unwrap_or_default();
+    let to = at.or(offline.summary().committed).unwrap_or_default();
     let replayed = offline.replay(to, &BTreeSet::new()).await;
     let lines = offline.read(|index, replica| {
-        let frozen = raft::Machine::freeze(replica);
+        let snapshot = raft::Machine::snapshot(replica);
         let head = json!({"applied": index.0});
-        std::iter::once(head).chain(codec::lines(&frozen).map(|row| json(&row))).collect()
+        std::iter::once(head).chain(codec::lines(&snapshot).map(|row| json(&row))).collect()
     });
     offline.close().await?;
     match replayed {
@@ -97,30 +97,30 @@ pub async fn state(work_dir: &Path, at: Option<LogIndex>) -> Result<Dump, raft::
 ///
 /// # Errors
 /// Fails if it cannot be read or a master has it open.
-pub fn trail(work_dir: &Path) -> io::Result<Vec<Value>> {
-    Ok(raft::verify_trail(work_dir)?.iter().map(stretch).collect())
+pub fn audit_log(work_dir: &Path) -> io::Result<Vec<Value>> {
+    Ok(raft::verify_audit_log(work_dir)?.iter().map(audit_range).collect())
 }
 
-pub(crate) fn stretch(stretch: &Stretch) -> Value {
-    let digest: String = stretch.digest.iter().map(|byte| format!("{byte:02x}")).collect();
-    json!({"first": stretch.first.0, "last": stretch.last.0, "sha256": digest})
+pub(crate) fn audit_range(range: &AuditRange) -> Value {
+    let digest: String = range.digest.iter().map(|byte| format!("{byte:02x}")).collect();
+    json!({"first": range.first.0, "last": range.last.0, "sha256": digest})
 }
 
 fn entry(entry: &LogEntry<Command>) -> Value {
     let mut line = json!({"index": entry.index.0, "term": entry.term.0, "bytes": entry.bytes});
     match &entry.content {
-        Content::Blank => line["kind"] = json!("blank"),
-        Content::Membership(of) => {
+        EntryContent::Blank => line["kind"] = json!("blank"),
+        EntryContent::Membership(of) => {
             line["kind"] = json!("membership");
             line["members"] = members(of);
         }
-        Content::Batch(batch) => {
+        EntryContent::Batch(batch) => {
             line["kind"] = json!("commands");
             line["at"] = json(&batch.at);
             line["wall"] = json(&batch.wall);
             line["commands"] = batch.commands.iter().map(json).collect();
         }
-        Content::Unreadable { reason } => {
+        EntryContent::Unreadable { reason } => {
             line["kind"] = json!("unreadable");
             line["reason"] = json!(reason);
         }

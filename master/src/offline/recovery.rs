@@ -8,7 +8,10 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use raft::{Content, Facts, LogEntry, Offline, ReplayError, Role, StartError, Unappliable};
+use raft::{
+    DirectorySummary, EntryContent, LogEntry, Offline, ReplayError, Role, StartError,
+    UnappliableEntry,
+};
 use resources::types::id::{AgentId, ClusterId, Incarnation, LogIndex, MasterId, Seq, Term};
 use serde::Serialize;
 use serde_json::Value;
@@ -30,7 +33,7 @@ pub enum RecoveryError {
     Directory(#[from] StartError),
     /// An entry cannot be applied.
     #[error("{0}; as a last resort --skip-entry {index} goes on without it", index = .0.index)]
-    Entry(#[source] Unappliable),
+    Entry(#[source] UnappliableEntry),
     /// An entry to skip does not exist or has no commands.
     #[error("there are no commands at entry {index}: the log holds entries {first} to {last}")]
     NothingToSkip {
@@ -79,18 +82,18 @@ pub struct Report {
     /// received a success response.
     pub unconfirmed: u64,
     /// The members that are removed. They are rejected if they reconnect.
-    pub left_behind: Vec<Left>,
+    pub left_behind: Vec<RemovedMember>,
     /// The skipped entries.
-    pub skipped: Vec<Skipped>,
+    pub skipped: Vec<SkippedEntry>,
     /// The agents, each with its last order known to the survivor.
-    pub agents: Vec<Known>,
+    pub agents: Vec<KnownAgent>,
     /// Descriptions of the data that may be lost.
     pub may_be_lost: Vec<String>,
 }
 
 /// A member that the recovery removes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Left {
+pub struct RemovedMember {
     /// The member's id.
     pub id: MasterId,
     /// The member's peer address.
@@ -101,7 +104,7 @@ pub struct Left {
 
 /// A log entry that the recovery skips.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Skipped {
+pub struct SkippedEntry {
     /// The entry's index.
     pub index: LogIndex,
     /// The entry's term.
@@ -112,7 +115,7 @@ pub struct Skipped {
 
 /// An agent in the survivor's state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Known {
+pub struct KnownAgent {
     /// The agent's id.
     pub id: AgentId,
     /// Sequence number of the agent's last order.
@@ -141,8 +144,11 @@ impl Survivor {
     ///
     /// # Errors
     /// Fails like [`Self::open`], or if the journal cannot be truncated.
-    pub async fn cut(work_dir: &Path, skip: &BTreeSet<LogIndex>) -> Result<Self, RecoveryError> {
-        let damage = raft::cut_journal(work_dir)?;
+    pub async fn open_truncated(
+        work_dir: &Path,
+        skip: &BTreeSet<LogIndex>,
+    ) -> Result<Self, RecoveryError> {
+        let damage = raft::truncate_journal(work_dir)?;
         let mut survivor = Self::open(work_dir, skip).await?;
         let Report { last, may_be_lost, .. } = &mut survivor.report;
         may_be_lost
@@ -160,7 +166,7 @@ impl Survivor {
     ///
     /// # Errors
     /// Fails on an I/O error.
-    pub async fn leave(self) -> Result<(), RecoveryError> {
+    pub async fn close(self) -> Result<(), RecoveryError> {
         Ok(self.offline.close().await?)
     }
 
@@ -169,8 +175,8 @@ impl Survivor {
     /// # Errors
     /// Fails if the directory or the report cannot be written.
     pub async fn recover(self, work_dir: &Path) -> Result<Report, RecoveryError> {
-        let frozen = self.offline.read(|_, replica| replica.restored().freeze());
-        self.offline.recover(&frozen).await?;
+        let snapshot = self.offline.read(|_, replica| replica.restored().snapshot());
+        self.offline.recover(&snapshot).await?;
         let path = work_dir.join(REPORT);
         let text = serde_json::to_vec_pretty(&self.report).map_err(io::Error::from);
         let written = text.and_then(|text| {
@@ -189,7 +195,7 @@ async fn read(
     offline: &Offline<Replica>,
     skip: &BTreeSet<LogIndex>,
 ) -> Result<Report, RecoveryError> {
-    let facts = offline.facts();
+    let facts = offline.summary();
     let first = facts.first.max(facts.snapshot.map_or(LogIndex(0), |last| LogIndex(last.0 + 1)));
     let skipped = offline.replay(offline.end(), skip).await.map_err(|error| match error {
         ReplayError::Entry(entry) => RecoveryError::Entry(entry),
@@ -204,20 +210,24 @@ async fn read(
     Ok(offline.read(|_, replica| report(&facts, replica.state(), &skipped)))
 }
 
-fn report(facts: &Facts, state: &State, skipped: &[LogEntry<Command>]) -> Report {
+fn report(facts: &DirectorySummary, state: &State, skipped: &[LogEntry<Command>]) -> Report {
     let (last, term) = facts.last.unwrap_or_default();
     let committed = facts.committed.unwrap_or_default();
     let own = facts.members.iter().find(|(id, ..)| *id == facts.id);
     let left = facts.members.iter().filter(|(id, ..)| *id != facts.id);
-    let left_behind: Vec<Left> = left
-        .map(|(id, role, peer)| Left { id: *id, peer: peer.clone(), voter: *role == Role::Voter })
+    let left_behind: Vec<RemovedMember> = left
+        .map(|(id, role, peer)| RemovedMember {
+            id: *id,
+            peer: peer.clone(),
+            voter: *role == Role::Voter,
+        })
         .collect();
-    let agents: Vec<Known> = state
+    let agents: Vec<KnownAgent> = state
         .agents()
-        .map(|agent| Known { id: agent.id.clone(), last_seq: agent.last_given() })
+        .map(|agent| KnownAgent { id: agent.id.clone(), last_seq: agent.last_issued() })
         .collect();
     let unconfirmed = last.0.saturating_sub(committed.0);
-    let skipped: Vec<Skipped> = skipped.iter().map(skipped_entry).collect();
+    let skipped: Vec<SkippedEntry> = skipped.iter().map(skipped_entry).collect();
     Report {
         id: facts.id,
         peer: own.map(|(_, _, peer)| peer.clone()).unwrap_or_default(),
@@ -234,17 +244,22 @@ fn report(facts: &Facts, state: &State, skipped: &[LogEntry<Command>]) -> Report
     }
 }
 
-fn skipped_entry(entry: &LogEntry<Command>) -> Skipped {
+fn skipped_entry(entry: &LogEntry<Command>) -> SkippedEntry {
     let commands = match &entry.content {
-        Content::Batch(batch) => batch.commands.iter().map(dump::json).collect(),
-        Content::Unreadable { reason } => Value::String(reason.clone()),
-        Content::Blank | Content::Membership(_) => Value::Null,
+        EntryContent::Batch(batch) => batch.commands.iter().map(dump::json).collect(),
+        EntryContent::Unreadable { reason } => Value::String(reason.clone()),
+        EntryContent::Blank | EntryContent::Membership(_) => Value::Null,
     };
-    Skipped { index: entry.index, term: entry.term, commands }
+    SkippedEntry { index: entry.index, term: entry.term, commands }
 }
 
 /// Describes the data that may be missing from this log.
-fn losses(facts: &Facts, unconfirmed: u64, left: &[Left], skipped: &[Skipped]) -> Vec<String> {
+fn losses(
+    facts: &DirectorySummary,
+    unconfirmed: u64,
+    left: &[RemovedMember],
+    skipped: &[SkippedEntry],
+) -> Vec<String> {
     let last = facts.last.unwrap_or_default().0;
     let mut losses = Vec::new();
     let voters = left.iter().filter(|left| left.voter).count();

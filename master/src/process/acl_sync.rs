@@ -1,17 +1,17 @@
 //! Keeps this master's authorizer in sync with the replicated ACLs, on every master and across
 //! restarts.
 
-use resources::types::shared_str::Text;
+use resources::types::shared_str::SharedStr;
 
 use crate::auth::{Acls, Authorizer};
 use crate::leader::Handle;
 
 /// Applies each change of the replicated ACLs. Never returns.
-pub(crate) async fn follow(handle: Handle, authorizer: Authorizer) {
+pub(crate) async fn watch_acls(handle: Handle, authorizer: Authorizer) {
     loop {
         let mut acls = handle.acls();
         loop {
-            adopt(&authorizer, acls.borrow_and_update().as_ref());
+            apply_acls(&authorizer, acls.borrow_and_update().as_ref());
             if acls.changed().await.is_err() {
                 // A snapshot replaced the replica, so subscribe again.
                 break;
@@ -21,12 +21,12 @@ pub(crate) async fn follow(handle: Handle, authorizer: Authorizer) {
 }
 
 /// Activates the replicated ACLs, or those from the flags if the cluster has none.
-pub(crate) fn adopt(authorizer: &Authorizer, text: Option<&Text>) {
+pub(crate) fn apply_acls(authorizer: &Authorizer, text: Option<&SharedStr>) {
     let acls = text.map(|text| {
         Acls::parse(text).unwrap_or_else(|error| {
             // Fail closed: a newer version may have written rules that deny something.
             tracing::error!(%error, "cannot parse the cluster's ACLs; denying all actions");
-            Acls::closed()
+            Acls::deny_all()
         })
     });
     authorizer.replace(acls);

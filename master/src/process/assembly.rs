@@ -53,7 +53,7 @@ impl Master {
     pub async fn start_in(config: Config, world: World) -> Result<Self, StartError> {
         let node = start_node(&config, world.clone()).await?;
         let handle = Leader::start(node.clone(), leader_config(&config, world.wall));
-        tokio::spawn(handle.clone().steward());
+        tokio::spawn(handle.clone().run_membership_worker());
         Ok(Self { node, service: service(&handle, &Arc::new(config)) })
     }
 
@@ -93,7 +93,7 @@ pub(crate) async fn start_node(config: &Config, world: World) -> Result<Node<Rep
 /// Builds the service for the public port.
 pub(crate) fn service(handle: &Handle, config: &Arc<Config>) -> Service {
     let app = App::new(handle.clone(), Arc::clone(config));
-    let agents = agent::Agents::new(handle.clone(), config, app.refusals());
+    let agents = agent::AgentGrpcService::new(handle.clone(), config, app.audit_buffer());
     Service::new(Arc::new(app), agents)
 }
 
@@ -114,6 +114,6 @@ pub(crate) fn leader_config(config: &Config, wall: WallClock) -> leader::Config 
         agent_reregister_timeout: config.agent_reregister_timeout,
         weights: config.weights.clone(),
         removal: config.removal,
-        forgetting: config.forgetting,
+        agent_gc: config.agent_gc,
     }
 }

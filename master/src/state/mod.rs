@@ -46,13 +46,13 @@ use resources::types::id::{
     Term,
 };
 use resources::types::role::Role;
-use resources::types::shared_str::Text;
+use resources::types::shared_str::SharedStr;
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 pub use self::agents::activation::{Activation, Drain};
-pub use self::agents::gc::Forgotten;
-pub use self::agents::gone::Gone;
+pub use self::agents::gc::ForgottenAgent;
+pub use self::agents::gone::GoneAgent;
 pub use self::agents::presence::{Away, Presence};
 pub use self::agents::{Agent, AgentStatus};
 pub use self::cluster::maintenance::Maintenance;
@@ -60,14 +60,14 @@ use self::cluster::members::{ChangeId, MemberOperation};
 pub use self::cluster::rules::Rule;
 use self::command::level;
 use self::command::limits;
-use self::command::rejection::Concern;
+use self::command::rejection::AlarmAction;
 pub use self::command::rejection::{ActivationRefusal, RegistrationRefusal, Rejection};
-pub use self::command::{Change, Command, CommandKind, Effect, Response, SourceAddr, Standing};
+pub use self::command::{Change, Command, CommandKind, Effect, Response, SourceAddr, SyncStatus};
 pub use self::frameworks::apply_accept::VoidAccept;
 pub use self::frameworks::tasks::{KillRequest, Task, TaskName};
 pub use self::frameworks::{Connection, Framework};
-pub use self::operations::dry_run::{Asked, DryRun};
-use self::operations::idempotency::{KeyLimits, KeyName, KeyTable, Looked};
+pub use self::operations::dry_run::{DryRun, OperationRequest};
+use self::operations::idempotency::{KeyLimits, KeyLookup, KeyName, KeyTable};
 pub use self::operations::transactions::{TransactionId, TransactionRecord, TransactionState};
 pub use self::operations::{OperationRecord, OperationState};
 use self::reservations::owner_guard::GuardedRoles;
@@ -97,18 +97,18 @@ pub struct State {
     /// yet.
     is_restored: bool,
     clock: Timestamp,
-    leader: Option<Announcement>,
+    leader: Option<LeaderRecord>,
     /// The public address that each master announced when it last led.
     masters: BTreeMap<MasterId, String>,
     agents: Trie<AgentId, Arc<Agent>>,
     by_checkpoint: Trie<CheckpointId, AgentId>,
-    agents_made: u64,
+    next_agent_number: u64,
     /// Agents that an operator marked gone. They are kept permanently.
-    gone: PersistentMap<AgentId, Arc<Gone>>,
+    gone: PersistentMap<AgentId, Arc<GoneAgent>>,
     gone_checkpoints: PersistentMap<CheckpointId, AgentId>,
     gone_order: PersistentMap<u64, AgentId>,
     /// Garbage-collected agents by work directory, so that none is mistaken for a new agent.
-    forgotten: PersistentMap<CheckpointId, Forgotten>,
+    forgotten: PersistentMap<CheckpointId, ForgottenAgent>,
     forgotten_ids: PersistentMap<AgentId, CheckpointId>,
     /// Pending and recently settled operations.
     operations: Trie<OperationId, Arc<OperationRecord>>,
@@ -120,7 +120,7 @@ pub struct State {
     keys: KeyTable,
     alarms: VecDeque<Alarm>,
     frameworks: PersistentMap<FrameworkId, Arc<Framework>>,
-    frameworks_made: u64,
+    next_framework_number: u64,
     /// Removed frameworks with their removal numbers. A tombstone is permanent unless this
     /// cluster's counter issued the id; see `State::was_issued`.
     tombstones: PersistentMap<FrameworkId, u64>,
@@ -129,16 +129,16 @@ pub struct State {
     quotas: PersistentMap<Role, Arc<Quota>>,
     weights: PersistentMap<Role, Weight>,
     maintenance: Arc<Maintenance>,
-    acls: Option<Text>,
+    acls: Option<SharedStr>,
     guarded_roles: GuardedRoles,
     purges: PersistentMap<PurgeId, Purge>,
     member_operations: PersistentMap<ChangeId, MemberOperation>,
-    member_changes_made: u64,
+    member_change_count: u64,
 }
 
 /// The record that a leader writes at the start of its term.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Announcement {
+pub struct LeaderRecord {
     /// The leader's id.
     pub master_id: MasterId,
     /// The leader's public address.
@@ -160,9 +160,9 @@ pub struct Alarm {
 
 /// An immutable view of the state. It is cheap to take, because it shares all data with the state.
 #[derive(Debug, Clone)]
-pub struct Frozen(State);
+pub struct StateSnapshot(State);
 
-impl Deref for Frozen {
+impl Deref for StateSnapshot {
     type Target = State;
     fn deref(&self) -> &State {
         &self.0
@@ -181,7 +181,7 @@ impl Default for State {
             masters: BTreeMap::new(),
             agents: Trie::default(),
             by_checkpoint: Trie::default(),
-            agents_made: 0,
+            next_agent_number: 0,
             gone: PersistentMap::default(),
             gone_checkpoints: PersistentMap::default(),
             gone_order: PersistentMap::default(),
@@ -194,7 +194,7 @@ impl Default for State {
             keys: KeyTable::default(),
             alarms: VecDeque::new(),
             frameworks: PersistentMap::default(),
-            frameworks_made: 0,
+            next_framework_number: 0,
             tombstones: PersistentMap::default(),
             completed_frameworks: PersistentMap::default(),
             quotas: PersistentMap::default(),
@@ -204,7 +204,7 @@ impl Default for State {
             guarded_roles: GuardedRoles::default(),
             purges: PersistentMap::default(),
             member_operations: PersistentMap::default(),
-            member_changes_made: 0,
+            member_change_count: 0,
         }
     }
 }
@@ -219,46 +219,46 @@ impl State {
         match &command.key {
             Some(key) => {
                 let (principal, key) = (command.principal.clone(), key.clone());
-                self.repeat_or_decide(now, command, KeyName { principal, key })
+                self.execute_keyed(now, command, KeyName { principal, key })
             }
-            None => self.decide(now, command),
+            None => self.execute(now, command),
         }
     }
 
     /// Returns the stored response of a repeated idempotency key, or applies the command and stores
     /// its response.
-    fn repeat_or_decide(
+    fn execute_keyed(
         &mut self,
         now: Moment,
         command: &Command,
         name: KeyName,
     ) -> (Response, Vec<Effect>) {
         match self.keys.look_up(&name, command, KeyLimits::at(self.level)) {
-            Ok(Looked::Known(response)) => (response, Vec::new()),
-            Ok(Looked::Fresh(digest)) => {
-                let (response, effects) = self.decide(now, command);
-                self.keys.keep(now, name, digest, &response);
+            Ok(KeyLookup::Repeat(response)) => (response, Vec::new()),
+            Ok(KeyLookup::Fresh(digest)) => {
+                let (response, effects) = self.execute(now, command);
+                self.keys.store(now, name, digest, &response);
                 (response, effects)
             }
             Err(rejection) => (Response::Rejected(rejection), Vec::new()),
         }
     }
 
-    fn decide(&mut self, now: Moment, command: &Command) -> (Response, Vec<Effect>) {
+    fn execute(&mut self, now: Moment, command: &Command) -> (Response, Vec<Effect>) {
         let versions = self.check_versions(&command.if_versions);
         // Describe the affected objects before the change, for the audit diff.
-        let old = self.concerned(&command.kind);
-        match versions.and_then(|()| self.change(now, command)) {
+        let old = self.describe_affected(&command.kind);
+        match versions.and_then(|()| self.dispatch(now, command)) {
             Ok((response, effects)) => {
-                let amendment = old.map(|old| self.amended(&old, &command.kind));
-                (amendment.map_or(response, Response::Amended), effects)
+                let diff = old.map(|old| self.diff_since(&old, &command.kind));
+                (diff.map_or(response, Response::Amended), effects)
             }
             Err(rejection) => {
                 // A rejection carries no effects, so the event for its alarm is built here.
-                let effects = match rejection.concern() {
-                    Concern::Broken(what) => self.raise_alarm(now.index, what),
-                    Concern::Raised => self.alarms_of(now.index),
-                    Concern::None => Vec::new(),
+                let effects = match rejection.alarm_action() {
+                    AlarmAction::Raise(what) => self.raise_alarm(now.index, what),
+                    AlarmAction::AlreadyRaised => self.alarm_effects(now.index),
+                    AlarmAction::None => Vec::new(),
                 };
                 (Response::Rejected(rejection), effects)
             }
@@ -266,23 +266,23 @@ impl State {
     }
 
     #[expect(clippy::too_many_lines, reason = "an arm for each command")]
-    fn change(
+    fn dispatch(
         &mut self,
         now: Moment,
         command: &Command,
     ) -> Result<(Response, Vec<Effect>), Rejection> {
         match &command.kind {
             CommandKind::FormCluster { cluster_id } => self.form_cluster(cluster_id),
-            CommandKind::TakeOffice { master_id, advertise, term } => {
-                Ok(self.take_office(now, *master_id, advertise, *term))
+            CommandKind::AnnounceLeader { master_id, advertise, term } => {
+                Ok(self.announce_leader(now, *master_id, advertise, *term))
             }
             CommandKind::RegisterAgent(registration) => self.register_agent(now, registration),
             CommandKind::Operate { agent_id, operation_id, operation } => {
                 let principal = command.principal.as_ref();
                 self.operate(now, principal, (agent_id, operation_id, operation))
             }
-            CommandKind::Safeguard { agent_id, volumes, care } => {
-                self.safeguard(now, command.principal.as_ref(), (agent_id, volumes, *care))
+            CommandKind::Safeguard { agent_id, volumes, action } => {
+                self.safeguard(now, command.principal.as_ref(), (agent_id, volumes, *action))
             }
             CommandKind::EmptyTrash { agent_id, operation_id, volume, until } => {
                 self.empty_trash(now, (agent_id, operation_id), (volume, *until))
@@ -305,7 +305,7 @@ impl State {
             CommandKind::Reconcile { agent_id, held, choices } => {
                 self.reconcile(now, command, (agent_id, *held, choices))
             }
-            CommandKind::NewIncarnation { incarnation } => Ok(self.begin_anew(*incarnation)),
+            CommandKind::NewIncarnation { incarnation } => Ok(self.start_incarnation(*incarnation)),
             CommandKind::RaiseLevel { level } => {
                 self.level = self.level.max(*level);
                 Ok((Response::Done, Vec::new()))
@@ -322,10 +322,10 @@ impl State {
             CommandKind::Disconnect { frameworks, grace } => {
                 Ok(self.disconnect(now, frameworks, *grace))
             }
-            CommandKind::RemoveFramework { framework_id, witness } => {
-                Ok(self.remove_framework(now, framework_id, *witness))
+            CommandKind::RemoveFramework { framework_id, expected } => {
+                Ok(self.remove_framework(now, framework_id, *expected))
             }
-            CommandKind::Accept { name, accept } => self.judge(now, name, accept),
+            CommandKind::Accept { name, accept } => self.apply_accept(now, name, accept),
             CommandKind::Kill { framework_id, task_id, grace } => {
                 Ok(self.kill(framework_id, task_id, *grace))
             }
@@ -335,14 +335,14 @@ impl State {
             CommandKind::AcknowledgeTask { framework_id, task_id, uuid } => {
                 Ok(self.acknowledge_task(framework_id, task_id, *uuid))
             }
-            CommandKind::AcknowledgeOperation { framework_id, own_id, uuid } => {
-                Ok(self.acknowledge_operation(framework_id, own_id, *uuid))
+            CommandKind::AcknowledgeOperation { framework_id, framework_operation_id, uuid } => {
+                Ok(self.acknowledge_operation(framework_id, framework_operation_id, *uuid))
             }
             CommandKind::SetRule(rule) => self.set_rule(now, rule),
-            CommandKind::Depart { agents } => Ok(self.depart(now, agents)),
-            CommandKind::Return { agent_id, epoch } => Ok(self.come_back(agent_id, *epoch)),
-            CommandKind::MarkUnreachable { agent_id, witness } => {
-                Ok(self.mark_unreachable(now, agent_id, *witness))
+            CommandKind::MarkAway { agents } => Ok(self.mark_away(now, agents)),
+            CommandKind::MarkPresent { agent_id, epoch } => Ok(self.mark_present(agent_id, *epoch)),
+            CommandKind::MarkUnreachable { agent_id, expected } => {
+                Ok(self.mark_unreachable(now, agent_id, *expected))
             }
             CommandKind::Unregister { agent_id } => self.unregister(now, agent_id),
             CommandKind::MarkGone { agent_id } => self.mark_gone(now, agent_id),
@@ -387,7 +387,7 @@ impl State {
         Ok((Response::Done, vec![Effect::Change(Change::ClusterFormed(id.clone()))]))
     }
 
-    fn take_office(
+    fn announce_leader(
         &mut self,
         now: Moment,
         master_id: MasterId,
@@ -396,7 +396,7 @@ impl State {
     ) -> (Response, Vec<Effect>) {
         let (advertise, elected_at) = (advertise.to_owned(), now.wall);
         self.masters.insert(master_id, advertise.clone());
-        self.leader = Some(Announcement { master_id, advertise, term, elected_at });
+        self.leader = Some(LeaderRecord { master_id, advertise, term, elected_at });
         (Response::Done, vec![Effect::Change(Change::LeaderAnnounced(master_id, term))])
     }
 
@@ -408,7 +408,7 @@ impl State {
         vec![Effect::Change(Change::AlarmRaised(text))]
     }
 
-    fn alarms_of(&self, index: LogIndex) -> Vec<Effect> {
+    fn alarm_effects(&self, index: LogIndex) -> Vec<Effect> {
         let last = self.alarms.back().filter(|alarm| alarm.index == index);
         last.map(|alarm| Effect::Change(Change::AlarmRaised(alarm.text.clone())))
             .into_iter()
@@ -421,7 +421,7 @@ impl State {
 
     /// Returns an immutable view of the current state.
     #[must_use]
-    pub fn freeze(&self) -> Frozen {
-        Frozen(self.clone())
+    pub fn snapshot(&self) -> StateSnapshot {
+        StateSnapshot(self.clone())
     }
 }

@@ -10,14 +10,14 @@ use resources::types::id::{
 use resources::types::time::Timestamp;
 
 use super::agents::Agent;
-use super::agents::gone::Gone;
+use super::agents::gone::GoneAgent;
 use super::command::OperationStatus;
 use super::frameworks::Framework;
 use super::frameworks::tasks::Task;
 use super::operations::OperationRecord;
 use super::operations::idempotency::KeyTable;
 use super::operations::transactions::{TransactionId, TransactionRecord};
-use super::{Alarm, Announcement, State};
+use super::{Alarm, LeaderRecord, State};
 
 impl State {
     /// Returns the active feature level.
@@ -54,7 +54,7 @@ impl State {
     }
     /// Returns the last announced leader.
     #[must_use]
-    pub const fn leader(&self) -> Option<&Announcement> {
+    pub const fn leader(&self) -> Option<&LeaderRecord> {
         self.leader.as_ref()
     }
     /// Returns the public address that a master announced when it last led.
@@ -80,16 +80,16 @@ impl State {
     }
     /// Looks up an agent that was marked gone.
     #[must_use]
-    pub fn gone_agent(&self, id: &AgentId) -> Option<&Gone> {
+    pub fn gone_agent(&self, id: &AgentId) -> Option<&GoneAgent> {
         self.gone.get(id).map(Arc::as_ref)
     }
     /// Returns the agents that were marked gone, oldest first.
-    pub fn gone_agents(&self) -> impl Iterator<Item = &Gone> {
+    pub fn gone_agents(&self) -> impl Iterator<Item = &GoneAgent> {
         self.gone_order.values().filter_map(|id| self.gone_agent(id))
     }
     /// Looks up a gone agent by its work directory.
     #[must_use]
-    pub fn gone_agent_of(&self, checkpoint_id: &CheckpointId) -> Option<&Gone> {
+    pub fn gone_agent_of(&self, checkpoint_id: &CheckpointId) -> Option<&GoneAgent> {
         self.gone_agent(self.gone_checkpoints.get(checkpoint_id)?)
     }
     /// Returns the number of agents, excluding gone and forgotten ones.
@@ -170,7 +170,7 @@ impl State {
     }
     /// Returns whether this framework was removed. Its id can never be used again.
     #[must_use]
-    pub fn removed_framework(&self, id: &FrameworkId) -> bool {
+    pub fn is_framework_removed(&self, id: &FrameworkId) -> bool {
         self.tombstones.contains_key(id) || !self.frameworks.contains_key(id) && self.was_issued(id)
     }
     /// Returns the recently removed frameworks, oldest first.
@@ -185,16 +185,19 @@ impl State {
     /// Returns the instructions to send to an agent after its orders: kill tasks, stop processes
     /// and shut down removed frameworks. Takes time linear in the agent's tasks and orders.
     pub fn instructions(&self, agent_id: &AgentId) -> impl Iterator<Item = Instruction> {
-        self.agent(agent_id).map(|agent| self.asked_of(agent)).unwrap_or_default().into_iter()
+        self.agent(agent_id)
+            .map(|agent| self.pending_instructions(agent))
+            .unwrap_or_default()
+            .into_iter()
     }
     /// Looks up an operation by its framework-assigned id, until its final status is acknowledged.
     #[must_use]
     pub fn operation_of(
         &self,
         framework_id: &FrameworkId,
-        own_id: &OperationId,
+        framework_operation_id: &OperationId,
     ) -> Option<&OperationRecord> {
-        self.operation(self.framework(framework_id)?.operations.get(own_id)?)
+        self.operation(self.framework(framework_id)?.operations.get(framework_operation_id)?)
     }
     /// Returns the final operation statuses that a framework has not acknowledged, for resending.
     pub fn feedback(&self, framework_id: &FrameworkId) -> impl Iterator<Item = OperationStatus> {

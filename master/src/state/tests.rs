@@ -60,7 +60,7 @@ pub(crate) fn corrupted() -> State {
 }
 
 /// Returns the operation that breaks an invariant of `corrupted`.
-pub(crate) fn breaking() -> Operation {
+pub(crate) fn invariant_breaking_operation() -> Operation {
     unreserve("ports:[1-10]")
 }
 
@@ -69,14 +69,14 @@ fn broken_invariant_is_a_fault_and_changes_nothing() {
     let member =
         |operation| Member { agent_id: agent_id(), operation_id: operation_id("2-1.1"), operation };
     let transaction_id = TransactionId::parse("2-1").unwrap();
-    let breaking = breaking();
+    let breaking = invariant_breaking_operation();
     let kinds = [
         operate("2-1", breaking.clone()),
         CommandKind::Transact { transaction_id, members: vec![member(breaking)] },
     ];
     for kind in kinds {
         let state = corrupted();
-        let before = state.freeze();
+        let before = state.snapshot();
         let mut log = Log { state, index: 7 };
         let (response, effects) = log.apply(kind);
         let Response::Rejected(rejection) = response else { panic!("{response}") };
@@ -97,7 +97,7 @@ fn broken_invariant_is_a_fault_and_changes_nothing() {
 /// Settled operations beyond the limit are evicted oldest first; pending ones never are. A
 /// transaction is evicted with its last operation.
 #[test]
-fn memory_of_operations_is_bounded() {
+fn settled_operations_are_bounded() {
     let mut log = Log::new(plain("cpus:4"));
     let transaction_id = TransactionId::parse("1-1").unwrap();
     let member = |number: u64, operation| Member {
@@ -137,7 +137,7 @@ fn memory_of_operations_is_bounded() {
 
 /// Stored responses are limited by total size as well as by count.
 #[test]
-fn memory_of_outcomes_is_bounded() {
+fn stored_responses_are_bounded_by_size() {
     let mut table = KeyTable::default();
     let principal = Some(Principal::new("ops"));
     let now = Moment {
@@ -160,12 +160,12 @@ fn memory_of_outcomes_is_bounded() {
         principal: principal.clone(),
         key: command::IdempotencyKey::parse(format!("k{number}")).unwrap(),
     };
-    let asked = command(CommandKind::RaiseAlarm { agent_id: Some(agent_id()), text });
+    let request = command(CommandKind::RaiseAlarm { agent_id: Some(agent_id()), text });
     let bounds = &limits::KEYS_BEFORE_HARDENING;
     // Only the size of the response counts, not that of the command.
-    let looked = table.look_up(&name(0, &principal), &asked, bounds).unwrap();
-    let Looked::Fresh(digest) = looked else { panic!("unknown key") };
-    table.keep(now, name(0, &principal), digest, &response);
+    let lookup = table.look_up(&name(0, &principal), &request, bounds).unwrap();
+    let KeyLookup::Fresh(digest) = lookup else { panic!("unknown key") };
+    table.store(now, name(0, &principal), digest, &response);
     let own = codec::encoded_bytes(table.iter().next().unwrap());
     assert!(own < 512, "{own}");
 
@@ -180,28 +180,31 @@ fn memory_of_outcomes_is_bounded() {
         tasks: Vec::new(),
     });
     let mut number = 1;
-    while table.look_up(&name(number, &principal), &asked, bounds).is_ok() {
-        table.keep(now, name(number, &principal), digest, &large);
+    while table.look_up(&name(number, &principal), &request, bounds).is_ok() {
+        table.store(now, name(number, &principal), digest, &large);
         number += 1;
     }
     assert_eq!(number, 33, "outcomes of a megabyte");
-    match table.look_up(&name(number, &principal), &asked, bounds) {
+    match table.look_up(&name(number, &principal), &request, bounds) {
         Err(Rejection::KeyTableFull { quota, bytes, bytes_max, .. }) => {
             assert_eq!(quota, operations::idempotency::KeyQuota::Caller(principal.clone()));
             assert!(bytes >= bytes_max);
         }
         other => panic!("{other:?}"),
     }
-    assert!(table.look_up(&name(number, &None), &asked, bounds).is_ok(), "other callers still fit");
     assert!(
-        table.look_up(&name(1, &principal), &asked, bounds).is_ok(),
+        table.look_up(&name(number, &None), &request, bounds).is_ok(),
+        "other callers still fit"
+    );
+    assert!(
+        table.look_up(&name(1, &principal), &request, bounds).is_ok(),
         "a stored key is still answered"
     );
 }
 
 /// The state retains 100,000 settled records, so none may reference entries of the agent's total.
 #[test]
-fn finished_operation_holds_nothing_of_the_total() {
+fn finished_operation_does_not_retain_resource_entries() {
     let mut log = Log::new(plain("disk:64"));
     let persistence = Some(Persistence { id: "v".parse().unwrap(), principal: None });
     let volume = Some(VolumeMount { container_path: "data".to_owned(), mode: VolumeMode::Rw });
@@ -215,16 +218,16 @@ fn finished_operation_holds_nothing_of_the_total() {
 }
 
 #[test]
-fn like_agents_keep_what_they_declare_once() {
+fn identical_agents_share_declared_resources() {
     let mut log = Log::new(plain("cpus:4;mem:64"));
     for (directory, declared) in [("w2", "cpus:4;mem:64"), ("w3", "cpus:2;mem:64")] {
         let registration = rig::registration(directory, plain(declared));
         log.apply(CommandKind::RegisterAgent(Box::new(registration)));
     }
     log.apply(operate("1-1", reserve("cpus:1")));
-    let thawed = codec::thaw(codec::chunks(&log.state.freeze())).unwrap();
-    assert_eq!(thawed, log.state);
-    for state in [&log.state, &thawed] {
+    let decoded = codec::from_chunks(codec::chunks(&log.state.snapshot())).unwrap();
+    assert_eq!(decoded, log.state);
+    for state in [&log.state, &decoded] {
         let [first, like, other] = state.agents().collect::<Vec<_>>()[..] else { panic!() };
         assert!(first.base.iter().zip(like.total.iter()).all(|(a, b)| std::ptr::eq(a, b)));
         assert_eq!(like.total.to_string(), "cpus:4; mem:64");
@@ -236,7 +239,7 @@ fn like_agents_keep_what_they_declare_once() {
 /// so one more word can cost 25 %. `benches/memory.rs` and `holdfast bench agents` measure the
 /// total.
 #[test]
-fn records_stay_in_their_classes_of_sizes() {
+fn records_fit_their_size_classes() {
     use resources::resource::{Disk, Reservation, Resource};
 
     let word = size_of::<usize>();

@@ -67,16 +67,16 @@ async fn routes_methods_and_forms() {
         (Some(JSON), None, r#"{"type":"TEARDOWN"}"#, 400, "'teardown' to be present"),
         (Some("application/x-protobuf"), None, "\u{8}", 400, ""),
     ] {
-        let answer = post(kind, accept, body).await;
-        assert_eq!(answer.status, status, "{kind:?} {accept:?} {body}: {}", answer.text);
-        assert!(answer.text.contains(text), "{body}: {}", answer.text);
+        let response = post(kind, accept, body).await;
+        assert_eq!(response.status, status, "{kind:?} {accept:?} {body}: {}", response.text);
+        assert!(response.text.contains(text), "{body}: {}", response.text);
     }
     let scheduler = send(client().post(url("/master/api/v1/scheduler"))).await;
     assert_eq!(scheduler.status, 400);
 
     let large = vec![b' '; (8 << 20) + 1];
-    let answer = send(client().post(url("/api/v1")).header("content-type", JSON).body(large));
-    assert_eq!(answer.await.status, 413);
+    let response = send(client().post(url("/api/v1")).header("content-type", JSON).body(large));
+    assert_eq!(response.await.status, 413);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -152,7 +152,7 @@ async fn reserve_create_destroy_unreserve() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn h01_answers_wait_for_the_agent_on_demand() {
+async fn h01_responses_wait_for_the_agent_on_demand() {
     let cluster = Cluster::start(1, 1, &[]).await;
     let leader = cluster.leader().await;
     let agent = Agent::register(&leader, "a1", "cpus:8").await;
@@ -163,13 +163,13 @@ async fn h01_answers_wait_for_the_agent_on_demand() {
     assert_eq!(record["state"], "OPERATION_FINISHED");
     assert_eq!(record["type"], "RESERVE");
 
-    agent.obey.send_replace(false);
+    agent.confirm_orders.send_replace(false);
     let waited = call(&leader, "?wait=checkpointed&timeout=50ms", &reservation(&agent, 1.0)).await;
     assert_eq!(waited.status, 504, "{}", waited.text);
     let id = waited.header("holdfast-operation-id").unwrap().to_owned();
     let pending = call(&leader, "", &json!({"type": "GET_OPERATIONS"})).await;
     assert!(pending.text.contains("OPERATION_PENDING"), "{}", pending.text);
-    agent.obey.send_replace(true);
+    agent.confirm_orders.send_replace(true);
     until("it is confirmed", async || {
         let record = json(&leader, &format!("/api/v1/operations/{id}")).await.unwrap();
         record["state"] == "OPERATION_FINISHED"
@@ -188,14 +188,14 @@ async fn errors_in_json_only_on_demand() {
     let cluster = Cluster::start(1, 1, &[]).await;
     let leader = cluster.leader().await;
     let agent = Agent::register(&leader, "a1", "cpus:8").await;
-    let ask = |name: &'static str, value: &'static str| {
+    let post = |name: &'static str, value: &'static str| {
         let url = format!("http://{leader}/api/v1");
         send(client().post(url).json(&reservation(&agent, 9.0)).header(name, value))
     };
-    let text = ask("Accept", JSON).await;
+    let text = post("Accept", JSON).await;
     assert_eq!(text.status, 409);
     assert_eq!(text.header("content-type"), Some("text/plain; charset=utf-8"));
-    let json = ask("Holdfast-Errors", "json").await;
+    let json = post("Holdfast-Errors", "json").await;
     assert_eq!((json.status, json.header("content-type")), (409, Some(JSON)));
     let report: Value = serde_json::from_str(&json.text).unwrap();
     assert_eq!(report["code"], "FailedPrecondition");
@@ -205,7 +205,7 @@ async fn errors_in_json_only_on_demand() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn credentials_come_before_everything() {
+async fn authentication_is_checked_first() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("credentials");
     std::fs::write(&file, r#"{"credentials":[{"principal":"ops","secret":"s:t"}]}"#).unwrap();
@@ -237,7 +237,7 @@ async fn credentials_come_before_everything() {
 /// A single master has no peer acknowledgements to confirm its leadership, and must not step down
 /// for that.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lone_master_goes_on_leading_while_nothing_happens() {
+async fn idle_single_master_stays_leader() {
     let cluster = Cluster::start(1, 1, &["--heartbeat-interval=20ms", "--election-timeout=50ms"]);
     let cluster = cluster.await;
     let leader = cluster.leader().await;
@@ -272,11 +272,11 @@ async fn h03_followers_redirect_and_answer_stale_reads() {
     ] {
         for method in [reqwest::Method::GET, reqwest::Method::POST, reqwest::Method::HEAD] {
             let request = client().request(method.clone(), format!("http://{follower}{path}"));
-            let answer = send(request).await;
-            assert_eq!((answer.status, answer.text.as_str()), (307, ""), "{method} {path}");
+            let response = send(request).await;
+            assert_eq!((response.status, response.text.as_str()), (307, ""), "{method} {path}");
             let expected = format!("//{leader}{location}");
-            assert_eq!(answer.header("location"), Some(expected.as_str()));
-            assert_eq!(answer.header("content-length"), Some("0"));
+            assert_eq!(response.header("location"), Some(expected.as_str()));
+            assert_eq!(response.header("content-length"), Some("0"));
         }
     }
     assert_eq!(call(&leader, "", &reservation(&agent, 2.0)).await.status, 202);

@@ -3,19 +3,19 @@
 
 use serde_json::{Value, json};
 
-use crate::scheduler::{Stream, ask, subscribe};
+use crate::scheduler::{EventStream, scheduler_call, subscribe};
 use crate::support::calls::{call, form, send};
 use crate::support::{self, Agent, Cluster, get, until};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn answers_hold_nothing_that_old_clients_do_not_know() {
+async fn responses_are_compatible_with_old_clients() {
     let cluster = Cluster::start(1, 1, &[]).await;
     let leader = cluster.leader().await;
     let _agent = Agent::register(&leader, "a1", "cpus:4").await;
     let read = async |kind: &str| {
-        let answer = call(&leader, "", &json!({"type": kind})).await;
-        assert_eq!(answer.status, 200, "{kind}: {}", answer.text);
-        answer.json()
+        let response = call(&leader, "", &json!({"type": kind})).await;
+        assert_eq!(response.status, 200, "{kind}: {}", response.text);
+        response.json()
     };
     // mesos-go rejects a response that contains an unknown enum name.
     let agents = read("GET_AGENTS").await;
@@ -36,14 +36,14 @@ async fn answers_hold_nothing_that_old_clients_do_not_know() {
 
 /// Clients connect to the address in SUBSCRIBED, and different clients read different fields.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_names_itself_in_every_way() {
+async fn master_info_has_all_address_fields() {
     let cluster = Cluster::start(1, 1, &[]).await;
     let leader = cluster.leader().await;
-    let mut stream = Stream::open(&leader, &subscribe(&json!({}))).await;
+    let mut stream = EventStream::open(&leader, &subscribe(&json!({}))).await;
     let subscribed = stream.event().await.unwrap();
     let mut info = subscribed["subscribed"]["master_info"].clone();
-    let answer = call(&leader, "", &json!({"type": "GET_MASTER"})).await.json();
-    assert_eq!(answer["get_master"]["master_info"], info);
+    let response = call(&leader, "", &json!({"type": "GET_MASTER"})).await.json();
+    assert_eq!(response["get_master"]["master_info"], info);
 
     let port: u16 = leader.rsplit(':').next().unwrap().parse().unwrap();
     assert!(info["id"].take().as_str().unwrap().ends_with("-M1"));
@@ -56,13 +56,13 @@ async fn a_leader_names_itself_in_every_way() {
 
 /// pymesos adds capabilities on its own, and future clients may send unknown ones.
 #[tokio::test(flavor = "multi_thread")]
-async fn capabilities_that_mean_nothing_here_refuse_nobody() {
+async fn unknown_capabilities_are_ignored() {
     let cluster = Cluster::start(1, 1, &[]).await;
     let leader = cluster.leader().await;
     let kinds = ["MULTI_ROLE", "GPU_RESOURCES", "FROM_THE_FUTURE"];
     let capabilities = kinds.map(|kind| json!({"type": kind}));
     let info = json!({"capabilities": capabilities});
-    Stream::open(&leader, &subscribe(&info)).await.subscribed().await;
+    EventStream::open(&leader, &subscribe(&info)).await.subscribed().await;
 }
 
 /// mesos-framework treats any other status as a failure.
@@ -70,7 +70,7 @@ async fn capabilities_that_mean_nothing_here_refuse_nobody() {
 async fn every_call_of_a_framework_is_answered_202() {
     let cluster = Cluster::start(1, 1, &[]).await;
     let leader = cluster.leader().await;
-    let mut stream = Stream::open(&leader, &subscribe(&json!({}))).await;
+    let mut stream = EventStream::open(&leader, &subscribe(&json!({}))).await;
     let id = stream.subscribed().await;
     let stream_id = stream.stream_id.clone().unwrap();
     let (one, uuid) = (json!({"value": "x"}), "AAAAAAAAAAAAAAAAAAAAAA==");
@@ -97,8 +97,8 @@ async fn every_call_of_a_framework_is_answered_202() {
         ("TEARDOWN", Value::Null),
     ] {
         let call = json!({"type": kind, kind.to_lowercase(): body});
-        let answer = ask(&leader, &id, &stream_id, call).await;
-        assert_eq!((answer.status, answer.text.as_str()), (202, ""), "{kind}");
+        let response = scheduler_call(&leader, &id, &stream_id, call).await;
+        assert_eq!((response.status, response.text.as_str()), (202, ""), "{kind}");
     }
 }
 
@@ -111,13 +111,13 @@ async fn a_framework_may_stay_at_a_follower() {
     until("it knows the leader", async || get(follower, "/slaves").await.unwrap().0 == 307).await;
     let client = reqwest::Client::builder().no_proxy().build().unwrap();
     let request = || client.post(format!("http://{follower}/api/v1/scheduler"));
-    let mut stream = Stream::of(request().json(&subscribe(&json!({})))).await;
+    let mut stream = EventStream::from_request(request().json(&subscribe(&json!({})))).await;
     let id = stream.subscribed().await;
     let stream_id = stream.stream_id.clone().unwrap();
     for kind in ["REVIVE", "TEARDOWN"] {
         let call = json!({"type": kind, "framework_id": {"value": id}});
-        let answer = send(request().header("Mesos-Stream-Id", &stream_id).json(&call)).await;
-        assert_eq!(answer.status, 202, "{kind}: {}", answer.text);
+        let response = send(request().header("Mesos-Stream-Id", &stream_id).json(&call)).await;
+        assert_eq!(response.status, 202, "{kind}: {}", response.text);
     }
     while stream.event().await.is_some() {}
     let frameworks = support::json(&leader, "/master/frameworks").await.unwrap();
@@ -127,17 +127,17 @@ async fn a_framework_may_stay_at_a_follower() {
 /// dcos-shakedown cleans up by posting what it reads, which has both the legacy and the current
 /// reservation fields.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_slaves_shows_can_be_posted_back() {
+async fn resources_from_slaves_can_be_posted_back() {
     let cluster = Cluster::start(1, 1, &[]).await;
     let leader = cluster.leader().await;
     let agent = Agent::register(&leader, "a1", "cpus:4;disk:100").await;
     let post = async |path: &str, list: &str, resources: &Value| {
         let resources = resources.to_string();
         let fields = [("slaveId", agent.id.as_str()), (list, resources.as_str())];
-        let answer = form(&leader, path, &fields).await;
-        assert_eq!(answer.status, 202, "{path}: {}", answer.text);
+        let response = form(&leader, path, &fields).await;
+        assert_eq!(response.status, 202, "{path}: {}", response.text);
     };
-    let held = async || {
+    let reservations = async || {
         let slaves = support::json(&leader, "/slaves").await.unwrap();
         slaves["slaves"][0]["reserved_resources_full"].clone()
     };
@@ -149,11 +149,11 @@ async fn what_slaves_shows_can_be_posted_back() {
     post("/reserve", "resources", &json!([disk])).await;
     post("/create-volumes", "volumes", &json!([volume])).await;
 
-    let shown = held().await["s"].clone();
+    let shown = reservations().await["s"].clone();
     for key in ["role", "reservation", "reservations", "disk"] {
         assert!(shown[0][key] != Value::Null, "{key}: {shown}");
     }
     post("/destroy-volumes", "volumes", &shown).await;
-    post("/unreserve", "resources", &held().await["s"]).await;
-    assert_eq!(held().await, json!({}));
+    post("/unreserve", "resources", &reservations().await["s"]).await;
+    assert_eq!(reservations().await, json!({}));
 }

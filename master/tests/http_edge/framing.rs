@@ -8,16 +8,16 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use tokio::net::TcpStream;
 
 use crate::operator::events;
-use crate::scheduler::{Stream, subscribe};
+use crate::scheduler::{EventStream, subscribe};
 use crate::support::calls::{form_body, reservation, reserved_cpus, send};
 use crate::support::{Agent, Cluster, client};
 
 const JSON: &str = "application/json";
 
 /// A raw connection for one request.
-struct Wire(BufReader<TcpStream>);
+struct RawConnection(BufReader<TcpStream>);
 
-impl Wire {
+impl RawConnection {
     /// Posts a body in two chunks, with `Connection: close`.
     async fn post(address: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Self {
         let mut socket = TcpStream::connect(address).await.unwrap();
@@ -78,36 +78,38 @@ async fn one_record_is_one_chunk() {
     let leader = cluster.leader().await;
     let mut streams = Vec::new();
     for (path, body) in subscriptions() {
-        let mut wire = Wire::post(&leader, path, &[("Content-Type", JSON)], body.as_bytes()).await;
-        let head = wire.head().await;
+        let mut connection =
+            RawConnection::post(&leader, path, &[("Content-Type", JSON)], body.as_bytes()).await;
+        let head = connection.head().await;
         assert!(head.starts_with("http/1.1 200"), "{head}");
         for header in ["transfer-encoding: chunked", "content-type: application/json"] {
             assert!(head.contains(&format!("\r\n{header}\r\n")), "{head}");
         }
-        let subscribed = wire.record().await;
+        let subscribed = connection.record().await;
         assert_eq!(subscribed["type"], "SUBSCRIBED");
         assert_eq!(subscribed["subscribed"]["heartbeat_interval_seconds"], 15.0);
-        assert_eq!(wire.record().await, json!({"type": "HEARTBEAT"}), "at once");
-        streams.push(wire);
+        assert_eq!(connection.record().await, json!({"type": "HEARTBEAT"}), "at once");
+        streams.push(connection);
     }
     let _agent = Agent::register(&leader, "a1", "cpus:4;mem:64").await;
-    for (wire, kind) in streams.iter_mut().zip(["OFFERS", "AGENT_ADDED"]) {
-        assert_eq!(wire.record().await["type"], kind);
+    for (connection, kind) in streams.iter_mut().zip(["OFFERS", "AGENT_ADDED"]) {
+        assert_eq!(connection.record().await["type"], kind);
     }
 }
 
 /// Events of one batch are encoded once for all subscribers with the same format. Each must still
 /// be its own chunk, and HTTP/1.0 clients get no chunk framing.
 #[tokio::test(flavor = "multi_thread")]
-async fn many_events_at_once_are_a_chunk_each_and_none_for_who_knows_no_chunks() {
+async fn batched_events_get_one_chunk_each_except_on_http_1_0() {
     let cluster = Cluster::start(1, 1, &[]).await;
     let leader = cluster.leader().await;
     let agent = Agent::register(&leader, "a1", "cpus:8").await;
     let (path, body) = ("/api/v1?holdfast_events=true&after=now", r#"{"type":"SUBSCRIBE"}"#);
-    let mut wire = Wire::post(&leader, path, &[("Content-Type", JSON)], body.as_bytes()).await;
-    wire.head().await;
+    let mut connection =
+        RawConnection::post(&leader, path, &[("Content-Type", JSON)], body.as_bytes()).await;
+    connection.head().await;
     let old = client().post(format!("http://{leader}{path}")).version(reqwest::Version::HTTP_10);
-    let mut old = Stream::of(old.header("Content-Type", JSON).body(body)).await;
+    let mut old = EventStream::from_request(old.header("Content-Type", JSON).body(body)).await;
 
     let reserve = json!({"agent_id": {"value": agent.id.as_str()}, "type": "RESERVE",
         "reserve": {"resources": [reserved_cpus("ads", 0.01)]}});
@@ -115,12 +117,12 @@ async fn many_events_at_once_are_a_chunk_each_and_none_for_who_knows_no_chunks()
     let all = json!({"operations": vec![reserve; 200]});
     assert_eq!(send(client().post(url).json(&all)).await.status, 202);
     let kinds = ["OPERATION_UPDATED", "RESERVATION_UPDATED"];
-    let mut places = BTreeSet::new();
-    while places.len() < 600 {
-        let event = wire.record().await;
+    let mut cursors = BTreeSet::new();
+    while cursors.len() < 600 {
+        let event = connection.record().await;
         if kinds.iter().any(|kind| event["type"] == *kind) {
             assert_eq!(events::next(&mut old, &kinds).await, event);
-            assert!(places.insert(event["place"].to_string()), "twice: {event}");
+            assert!(cursors.insert(event["place"].to_string()), "twice: {event}");
         }
     }
 }
@@ -132,16 +134,17 @@ async fn streams_of_a_deposed_leader_end_cleanly() {
     let leader = cluster.leader().await;
     let mut streams = Vec::new();
     for (path, body) in subscriptions() {
-        let mut wire = Wire::post(&leader, path, &[("Content-Type", JSON)], body.as_bytes()).await;
-        wire.head().await;
-        assert_eq!(wire.record().await["type"], "SUBSCRIBED");
-        streams.push(wire);
+        let mut connection =
+            RawConnection::post(&leader, path, &[("Content-Type", JSON)], body.as_bytes()).await;
+        connection.head().await;
+        assert_eq!(connection.record().await["type"], "SUBSCRIBED");
+        streams.push(connection);
     }
     let url = format!("http://{leader}/api/v1/servers/transfer-leader");
     assert_eq!(send(client().post(url).json(&json!({}))).await.status, 200);
-    for mut wire in streams {
-        while !wire.chunk().await.is_empty() {}
-        assert_eq!(wire.0.read(&mut [0]).await.unwrap(), 0, "the connection is closed");
+    for mut connection in streams {
+        while !connection.chunk().await.is_empty() {}
+        assert_eq!(connection.0.read(&mut [0]).await.unwrap(), 0, "the connection is closed");
     }
 }
 
@@ -150,7 +153,7 @@ async fn bodies_may_come_in_chunks_and_202_has_none() {
     let cluster = Cluster::start(1, 1, &[]).await;
     let leader = cluster.leader().await;
     let agent = Agent::register(&leader, "a1", "cpus:4").await;
-    let mut stream = Stream::open(&leader, &subscribe(&json!({}))).await;
+    let mut stream = EventStream::open(&leader, &subscribe(&json!({}))).await;
     let id = stream.subscribed().await;
     let stream_id = stream.stream_id.clone().unwrap();
     let revive = json!({"type": "REVIVE", "framework_id": {"value": id}}).to_string();
@@ -164,7 +167,7 @@ async fn bodies_may_come_in_chunks_and_202_has_none() {
     ] {
         let mut headers = vec![("Content-Type", kind)];
         headers.extend((!stream_id.is_empty()).then_some(("mesos-stream-id", stream_id)));
-        let head = Wire::post(&leader, path, &headers, body.as_bytes()).await.head().await;
+        let head = RawConnection::post(&leader, path, &headers, body.as_bytes()).await.head().await;
         assert!(head.starts_with("http/1.1 202"), "{path}: {head}");
         assert!(head.contains("\r\ncontent-length: 0\r\n"), "{path}: {head}");
         assert!(!head.contains("content-type"), "{path}: {head}");

@@ -35,14 +35,14 @@ use resources::types::id::{AgentId, FrameworkId};
 use resources::types::role::Role;
 use resources::types::time::Timestamp;
 
-use master::allocator::agents::Given;
+use master::allocator::agents::Offered;
 use master::allocator::frameworks::constraints::{
     Constraint, Constraints, Pattern, Predicate, Selector,
 };
-use master::allocator::obstacle::{Finding, Measure, Taker};
+use master::allocator::obstacle::{Evidence, Finding, Holder};
 use master::allocator::types::{
-    AgentProfile, AgentResources, Capabilities, FrameworkView, MinAllocatable, REFUSE_DEFAULT,
-    Standing,
+    Activity, AgentProfile, AgentResources, Capabilities, FrameworkView, MinAllocatable,
+    REFUSE_DEFAULT,
 };
 use master::allocator::{Allocator, Settings};
 use resources::cluster::quota::Quota;
@@ -52,8 +52,8 @@ use super::lines::notation;
 #[test]
 fn allocator() {
     super::run_all("allocator", || {
-        let mut play = Play::new();
-        move |line: &str| play.line(line)
+        let mut runner = Runner::new();
+        move |line: &str| runner.line(line)
     });
 }
 
@@ -64,7 +64,7 @@ struct Offer {
     resources: Resources,
 }
 
-struct Play {
+struct Runner {
     allocator: Allocator,
     now: Timestamp,
     agents: BTreeMap<String, AgentResources>,
@@ -153,7 +153,7 @@ fn per_role<T>(words: &Words<'_>, name: &str, parse: impl Fn(&str) -> T) -> BTre
     given.map(|(role, text)| (Role::parse(role).unwrap(), parse(text))).into_iter().collect()
 }
 
-impl Play {
+impl Runner {
     fn new() -> Self {
         Self {
             allocator: Allocator::new(Settings::default()),
@@ -170,7 +170,7 @@ impl Play {
             "settings" => self.settings(&words),
             "agent" | "total" | "use" | "on" | "off" | "remove" => self.agent(&words),
             "framework" | "come" | "go" | "end" => self.framework(&words),
-            "revive" | "suppress" => return self.interest(&words),
+            "revive" | "suppress" => return self.revive_or_suppress(&words),
             "run" => return self.run(&words),
             "why" => {
                 let framework_id = FrameworkId::parse(words.plain[1]).unwrap();
@@ -244,7 +244,7 @@ impl Play {
                 };
                 own.total = list(words.plain[2]);
                 self.allocator.agent_changed(&agent_id, profile);
-                self.allocator.agent_standing(&agent_id, Standing::Active);
+                self.allocator.set_agent_activity(&agent_id, Activity::Active);
             }
             "total" => {
                 own.total = list(words.plain[2]);
@@ -258,8 +258,8 @@ impl Play {
                     text => own.used.insert_mut(key, list(text)),
                 }
             }
-            "on" => return self.allocator.agent_standing(&agent_id, Standing::Active),
-            "off" => return self.allocator.agent_standing(&agent_id, Standing::Inactive),
+            "on" => return self.allocator.set_agent_activity(&agent_id, Activity::Active),
+            "off" => return self.allocator.set_agent_activity(&agent_id, Activity::Inactive),
             "remove" => return self.allocator.agent_removed(&agent_id),
             other => panic!("no such line: {other}"),
         }
@@ -289,16 +289,16 @@ impl Play {
                 };
                 self.frameworks.insert(framework_id.clone());
                 self.allocator.framework_changed(&framework_id, view);
-                self.allocator.framework_standing(&framework_id, Standing::Active);
+                self.allocator.set_framework_activity(&framework_id, Activity::Active);
             }
-            "come" => self.allocator.framework_standing(&framework_id, Standing::Active),
-            "go" => self.allocator.framework_standing(&framework_id, Standing::Inactive),
+            "come" => self.allocator.set_framework_activity(&framework_id, Activity::Active),
+            "go" => self.allocator.set_framework_activity(&framework_id, Activity::Inactive),
             "end" => self.allocator.framework_removed(&framework_id),
             other => panic!("no such line: {other}"),
         }
     }
 
-    fn interest(&mut self, words: &Words<'_>) -> Vec<String> {
+    fn revive_or_suppress(&mut self, words: &Words<'_>) -> Vec<String> {
         let framework_id = FrameworkId::parse(words.plain[1]).unwrap();
         let roles: Vec<Role> = roles(words.plain.get(2).unwrap_or(&""));
         let done = match words.plain[0] {
@@ -312,13 +312,13 @@ impl Play {
         let seconds = words.plain.get(1).map_or(1, |text| text.parse().unwrap());
         self.now = self.now + Duration::from_secs(seconds);
         let mut lines = Vec::new();
-        let foreseen = self.foresee();
+        let predicted = self.predict_offers();
         for allocation in self.allocator.allocate(self.now) {
             for part in allocation.parts {
                 let key = (&allocation.framework_id, &allocation.role, &part.agent_id);
-                let is_foreseen =
-                    foreseen.iter().any(|(id, role, agent_id)| (id, role, agent_id) == key);
-                assert!(is_foreseen, "`explain` did not predict the offer {key:?}");
+                let is_predicted =
+                    predicted.iter().any(|(id, role, agent_id)| (id, role, agent_id) == key);
+                assert!(is_predicted, "`explain` did not predict the offer {key:?}");
                 let offer = Offer {
                     framework_id: allocation.framework_id.clone(),
                     role: allocation.role.clone(),
@@ -350,23 +350,23 @@ impl Play {
     }
 
     /// Predicts which frameworks and roles would get an offer from which agents.
-    fn foresee(&mut self) -> Vec<(FrameworkId, Role, AgentId)> {
-        let mut foreseen = Vec::new();
+    fn predict_offers(&mut self) -> Vec<(FrameworkId, Role, AgentId)> {
+        let mut predicted = Vec::new();
         for framework_id in self.frameworks.clone() {
             let findings = self.explain(&framework_id).into_iter();
             let free = findings.filter(|finding| finding.obstacle.is_none());
             let keys =
                 free.map(|found| (framework_id.clone(), found.role, found.agent_id.unwrap()));
-            foreseen.extend(keys);
+            predicted.extend(keys);
         }
-        foreseen
+        predicted
     }
 
     fn settle(&mut self, words: &Words<'_>) {
         let number: usize = words.plain[1].strip_prefix('o').unwrap().parse().unwrap();
         let offer = &self.offers[number - 1];
         let refuse = words.seconds("refuse").unwrap_or(REFUSE_DEFAULT);
-        let mut given = Given {
+        let mut given = Offered {
             framework_id: &offer.framework_id,
             role: &offer.role,
             agent_id: &offer.agent_id,
@@ -374,11 +374,11 @@ impl Play {
         };
         match words.plain[0] {
             "decline" => self.allocator.decline(given, refuse, self.now),
-            "release" => self.allocator.give_back(given),
+            "release" => self.allocator.release(given),
             _ => {
                 let part = list(words.plain[2]);
                 given.resources = &part;
-                self.allocator.refuse(given, refuse, self.now);
+                self.allocator.add_filter(given, refuse, self.now);
             }
         }
     }
@@ -391,10 +391,10 @@ fn line(finding: &Finding) -> String {
     let Some(obstacle) = finding.obstacle else {
         return format!("{head}: would get {}", finding.free);
     };
-    let numbers = match &finding.measure {
-        Measure::Nothing => String::new(),
-        Measure::Refusal(left) => format!(", for {left:?}"),
-        Measure::Quota(bounds) => {
+    let numbers = match &finding.evidence {
+        Evidence::Nothing => String::new(),
+        Evidence::Filter(left) => format!(", for {left:?}"),
+        Evidence::Quota(bounds) => {
             let bound = bounds.iter().map(|bound| {
                 let limit = bound.limit.map_or_else(|| "none".to_owned(), |l| l.to_string());
                 format!(
@@ -404,12 +404,12 @@ fn line(finding: &Finding) -> String {
             });
             bound.collect()
         }
-        Measure::Resources { taken, .. } => {
+        Evidence::Resources { taken, .. } => {
             let taken = taken.iter().map(|(taker, part)| match taker {
-                Taker::Tasks(id) => format!(", tasks of {id} [{part}]"),
-                Taker::Offer(id) => format!(", offer to {id} [{part}]"),
-                Taker::Orders => format!(", unconfirmed [{part}]"),
-                Taker::Reservations => format!(", reserved [{part}]"),
+                Holder::Tasks(id) => format!(", tasks of {id} [{part}]"),
+                Holder::Offer(id) => format!(", offer to {id} [{part}]"),
+                Holder::Orders => format!(", unconfirmed [{part}]"),
+                Holder::Reservations => format!(", reserved [{part}]"),
             });
             taken.collect()
         }

@@ -11,8 +11,8 @@ use resources::types::id::{AgentId, FrameworkId};
 use resources::types::role::Role;
 use resources::types::time::Timestamp;
 
-use master::allocator::agents::Given;
-use master::allocator::types::{AgentResources, Capabilities, FrameworkView, Standing};
+use master::allocator::agents::Offered;
+use master::allocator::types::{Activity, AgentResources, Capabilities, FrameworkView};
 use master::allocator::{Allocation, Allocator, Settings};
 
 use super::lines::notation;
@@ -37,7 +37,7 @@ enum Step {
     Confirm(usize, bool),
     Suppress(usize),
     Revive(usize),
-    Stand(usize, bool),
+    SetActive(usize, bool),
     Quota(usize, u8),
 }
 
@@ -50,7 +50,7 @@ fn step() -> impl Strategy<Value = Step> {
         2 => (0usize..3, any::<bool>()).prop_map(|(agent, all)| Step::Confirm(agent, all)),
         1 => (0usize..4).prop_map(Step::Suppress),
         2 => (0usize..4).prop_map(Step::Revive),
-        1 => (0usize..3, any::<bool>()).prop_map(|(agent, is_up)| Step::Stand(agent, is_up)),
+        1 => (0usize..3, any::<bool>()).prop_map(|(agent, is_up)| Step::SetActive(agent, is_up)),
         1 => (0usize..2, 0u8..4).prop_map(|(role, size)| Step::Quota(role, size)),
     ]
 }
@@ -100,27 +100,31 @@ impl World {
                 ..FrameworkView::default()
             };
             allocator.framework_changed(&framework_id(framework), view);
-            allocator.framework_standing(&framework_id(framework), Standing::Active);
+            allocator.set_framework_activity(&framework_id(framework), Activity::Active);
         }
         for (agent, text) in AGENTS.iter().enumerate() {
             let own = AgentResources { total: resources(text), ..AgentResources::default() };
             allocator.agent_resources(&agent_id(agent), own.clone());
-            allocator.agent_standing(&agent_id(agent), Standing::Active);
+            allocator.set_agent_activity(&agent_id(agent), Activity::Active);
             agents.push(own);
         }
         let now = Timestamp::default();
         Self { allocator, agents, offers: Vec::new(), is_up: [true; 3], now }
     }
 
-    fn tell(&mut self, agent: usize) {
+    fn sync_agent(&mut self, agent: usize) {
         self.allocator.agent_resources(&agent_id(agent), self.agents[agent].clone());
     }
-    fn settle(&mut self, at: usize, how: impl FnOnce(&mut Allocator, Given<'_>)) -> Option<Offer> {
+    fn settle(
+        &mut self,
+        at: usize,
+        how: impl FnOnce(&mut Allocator, Offered<'_>),
+    ) -> Option<Offer> {
         if at >= self.offers.len() {
             return None;
         }
         let offer = self.offers.swap_remove(at);
-        let given = Given {
+        let given = Offered {
             framework_id: &framework_id(offer.framework),
             role: &role(offer.framework),
             agent_id: &agent_id(offer.agent),
@@ -145,18 +149,18 @@ impl World {
                 let mut used = self.agents[offer.agent].used.get(&key).cloned().unwrap_or_default();
                 used.add_all(&offer.resources);
                 self.agents[offer.agent].used.insert_mut(key, used);
-                self.tell(offer.agent);
-                self.settle(at, Allocator::give_back);
+                self.sync_agent(offer.agent);
+                self.settle(at, Allocator::release);
             }
             Step::End(agent) => {
                 self.agents[agent].used = Default::default();
-                self.tell(agent);
+                self.sync_agent(agent);
             }
             Step::Confirm(agent, all) => {
                 let total = &self.agents[agent].total;
                 let part = total.filter(|resource| resource.is_reserved());
                 self.agents[agent].unconfirmed = if all { Resources::new() } else { part };
-                self.tell(agent);
+                self.sync_agent(agent);
             }
             Step::Suppress(framework) => {
                 self.allocator.suppress(&framework_id(framework), &[]).unwrap();
@@ -164,10 +168,10 @@ impl World {
             Step::Revive(framework) => {
                 self.allocator.revive(&framework_id(framework), &[role(framework)]).unwrap();
             }
-            Step::Stand(agent, is_up) => {
+            Step::SetActive(agent, is_up) => {
                 self.is_up[agent] = is_up;
-                let standing = if is_up { Standing::Active } else { Standing::Inactive };
-                self.allocator.agent_standing(&agent_id(agent), standing);
+                let activity = if is_up { Activity::Active } else { Activity::Inactive };
+                self.allocator.set_agent_activity(&agent_id(agent), activity);
             }
             Step::Quota(top, size) => {
                 let text = format!("cpus:{size}");
@@ -187,11 +191,11 @@ impl World {
     fn run(&mut self) {
         self.now = self.now + Duration::from_secs(1);
         let given = self.allocator.allocate(self.now);
-        self.note(given);
+        self.record_offers(given);
         self.check();
-        self.nothing_more_is_wanted();
+        self.check_nothing_left();
     }
-    fn note(&mut self, given: Vec<Allocation>) {
+    fn record_offers(&mut self, given: Vec<Allocation>) {
         for allocation in given {
             let framework = (0..ROLES.len())
                 .find(|framework| framework_id(*framework) == allocation.framework_id)
@@ -236,10 +240,10 @@ impl World {
 
     /// Checks that forcing every agent to be revisited yields no more offers, so the run was right
     /// to skip unchanged agents.
-    fn nothing_more_is_wanted(&mut self) {
+    fn check_nothing_left(&mut self) {
         for agent in (0..AGENTS.len()).filter(|agent| self.is_up[*agent]) {
-            for standing in [Standing::Inactive, Standing::Active] {
-                self.allocator.agent_standing(&agent_id(agent), standing);
+            for activity in [Activity::Inactive, Activity::Active] {
+                self.allocator.set_agent_activity(&agent_id(agent), activity);
             }
         }
         let again = self.allocator.allocate(self.now);
@@ -247,7 +251,7 @@ impl World {
             // Only a shared volume may be offered to another framework.
             assert!(part.resources.iter().any(|resource| resource.shared), "{part:?}");
         }
-        self.note(again);
+        self.record_offers(again);
     }
 }
 
@@ -255,7 +259,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
 
     #[test]
-    fn nothing_is_given_twice_or_lost(steps in prop::collection::vec(step(), 1..60)) {
+    fn nothing_is_offered_twice_or_lost(steps in prop::collection::vec(step(), 1..60)) {
         let mut world = World::new();
         for step in &steps {
             world.play(step);
@@ -267,7 +271,7 @@ proptest! {
         for agent in 0..AGENTS.len() {
             world.play(&Step::End(agent));
             world.play(&Step::Confirm(agent, true));
-            world.play(&Step::Stand(agent, true));
+            world.play(&Step::SetActive(agent, true));
             let free = world.allocator.free(&agent_id(agent));
             prop_assert_eq!(&free, &world.agents[agent].total);
         }
@@ -309,13 +313,13 @@ proptest! {
             }
             let view = FrameworkView { roles: [role].into(), ..FrameworkView::default() };
             allocator.framework_changed(&framework_id(framework), view);
-            allocator.framework_standing(&framework_id(framework), Standing::Active);
+            allocator.set_framework_activity(&framework_id(framework), Activity::Active);
         }
         let whole = usize::try_from(weight).unwrap() + frameworks - 1;
         for agent in 0..whole * each {
             let own = AgentResources { total: resources("cpus:1;mem:64"), ..Default::default() };
             allocator.agent_resources(&agent_id(agent), own);
-            allocator.agent_standing(&agent_id(agent), Standing::Active);
+            allocator.set_agent_activity(&agent_id(agent), Activity::Active);
         }
         let given = allocator.allocate(Timestamp::from_nanos(1));
         for (framework, allocation) in given.iter().enumerate() {

@@ -11,7 +11,7 @@ use rand::{Rng as _, SeedableRng as _};
 use master::state::Presence;
 use resources::task::TaskState;
 
-use super::leader::Play;
+use super::leader::Runner;
 use super::lines::schedulers::framework_id;
 
 const SEEDS: u64 = 500;
@@ -85,43 +85,43 @@ fn framework(number: usize) -> Vec<String> {
     ]
 }
 
-fn arrive(seed: u64) {
+fn run_seed(seed: u64) {
     let mut random = StdRng::seed_from_u64(seed);
-    let mut play = Play::new();
+    let mut runner = Runner::new();
     for line in before().iter().map(String::as_str).chain(["office 2", "commit"]) {
-        play.line(line);
+        runner.line(line);
     }
     let agents: Vec<Vec<String>> = (0..AGENTS).map(|number| agent(number, &mut random)).collect();
-    let mut ways: Vec<_> = agents.into_iter().map(Vec::into_iter).collect();
-    ways.extend((0..FRAMEWORKS).map(|number| framework(number).into_iter()));
+    let mut queues: Vec<_> = agents.into_iter().map(Vec::into_iter).collect();
+    queues.extend((0..FRAMEWORKS).map(|number| framework(number).into_iter()));
     loop {
-        let open: Vec<usize> = (0..ways.len()).filter(|way| ways[*way].len() > 0).collect();
-        let Some(way) = open.choose(&mut random) else { break };
-        let line = ways[*way].next().unwrap();
+        let open: Vec<usize> = (0..queues.len()).filter(|queue| queues[*queue].len() > 0).collect();
+        let Some(queue) = open.choose(&mut random) else { break };
+        let line = queues[*queue].next().unwrap();
         // A real peer sends nothing more until its registration is committed.
         if !line.starts_with("open") && !line.starts_with("register") {
-            play.line("commit");
+            runner.line("commit");
         }
-        play.line(&line);
+        runner.line(&line);
         if random.random_bool(0.4) {
-            play.line("commit");
+            runner.line("commit");
         }
         if random.random_bool(0.1) {
-            play.line("tick 1");
-            play.line("commit");
+            runner.line("tick 1");
+            runner.line("commit");
         }
     }
     for line in ["commit", "tick 1", "commit", "tick 1", "commit"] {
-        play.line(line);
+        runner.line(line);
     }
-    let state = &play.state;
+    let state = &runner.state;
     assert_eq!(state.alarms().count(), 0, "{:?}", state.alarms().collect::<Vec<_>>());
     assert_eq!(state.agents_len(), AGENTS);
     let mut live = BTreeSet::new();
     for agent in state.agents() {
-        assert_eq!(agent.presence, Presence::Here, "{agent}");
+        assert_eq!(agent.presence, Presence::Present, "{agent}");
         assert_eq!(agent.pending.len(), 0, "{agent}");
-        assert!(play.core.session_views().live.contains_key(&agent.id), "{agent} has no session");
+        assert!(runner.core.session_views().live.contains_key(&agent.id), "{agent} has no session");
         live.insert(agent.id.clone());
     }
     assert_eq!(live.len(), AGENTS);
@@ -137,9 +137,9 @@ fn arrive(seed: u64) {
 }
 
 #[test]
-fn f04_any_order_of_arrival_is_fine() {
+fn f04_failover_converges_in_any_arrival_order() {
     for seed in 0..SEEDS {
-        let outcome = std::panic::catch_unwind(|| arrive(seed));
+        let outcome = std::panic::catch_unwind(|| run_seed(seed));
         assert!(outcome.is_ok(), "seed {seed}");
     }
 }

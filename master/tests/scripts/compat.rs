@@ -156,7 +156,7 @@ fn snapshot_with_differences() {
 const FORGOTTEN: [&str; 1] = ["forget c-S0@4 c-S1@5"];
 
 #[test]
-fn forgetting_commands_of_version_1() {
+fn agent_gc_commands_of_version_1() {
     check_commands("forgotten-1", FORGOTTEN.iter());
 }
 
@@ -191,7 +191,7 @@ fn agent_principals_of_version_1() {
 }
 
 /// Safeguards, the owner guard, leases and purges.
-const TENURE: [&str; 10] = [
+const OWNERSHIP: [&str; 10] = [
     "safeguard c-S0 protect disk:10@ads#v1",
     "safeguard c-S0 trash disk:10@ads#v2 for=60 as=ops",
     "empty c-S0 1-3 ads/v2 until=1",
@@ -205,8 +205,8 @@ const TENURE: [&str; 10] = [
 ];
 
 #[test]
-fn tenure_of_version_1() {
-    check_commands("command-tenure-1", TENURE.iter());
+fn ownership_of_version_1() {
+    check_commands("command-tenure-1", OWNERSHIP.iter());
     let before = [
         "form c",
         "raise 5",
@@ -217,7 +217,7 @@ fn tenure_of_version_1() {
         "reserve c-S0 1-2 cpus:1@ci^holdfast.ttl=1h",
         "confirm c-S0 3",
     ];
-    check_snapshot("snapshot-1-tenure.msgpack", &[&before[..], &TENURE].concat());
+    check_snapshot("snapshot-1-tenure.msgpack", &[&before[..], &OWNERSHIP].concat());
 }
 
 /// Membership changes.
@@ -246,9 +246,9 @@ fn check_snapshot(name: &str, commands: &[&str]) {
         let now = Moment { index: LogIndex(index), clock: at, wall: at };
         state.apply(now, &command(text));
     }
-    let written = || codec::chunks(&state.freeze()).flatten().collect();
+    let written = || codec::chunks(&state.snapshot()).flatten().collect();
     let bytes = golden(name, written);
-    assert_eq!(codec::thaw(std::iter::once(bytes.clone())).unwrap(), state);
+    assert_eq!(codec::from_chunks(std::iter::once(bytes.clone())).unwrap(), state);
     // Encoding must be deterministic, because replicas compare the bytes.
     assert_eq!(written(), bytes);
 }
@@ -313,7 +313,7 @@ fn snapshot_with_rules() {
 
 /// Covers agents in each presence and activation state, and a gone agent with its resources.
 #[test]
-fn snapshot_with_the_life_of_agents() {
+fn snapshot_with_agent_lifecycle() {
     let commands = [
         "form c",
         "register w1 declares=cpus:8;disk:100",

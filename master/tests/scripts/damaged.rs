@@ -24,7 +24,7 @@ fn golden(series: &str) -> Vec<Vec<u8>> {
 }
 
 fn state() -> State {
-    codec::thaw(std::iter::once(golden("snapshot-1-frameworks").remove(0))).unwrap()
+    codec::from_chunks(std::iter::once(golden("snapshot-1-frameworks").remove(0))).unwrap()
 }
 
 proptest! {
@@ -38,17 +38,17 @@ proptest! {
             let mut state = state();
             let at = Timestamp::from_nanos(90_000_000_000);
             state.apply(Moment { index: LogIndex(90), clock: at, wall: at }, &command);
-            let frozen = state.freeze();
-            let kept = codec::chunks(&frozen);
-            assert_eq!(codec::thaw(kept).unwrap(), state);
+            let snapshot = state.snapshot();
+            let chunks = codec::chunks(&snapshot);
+            assert_eq!(codec::from_chunks(chunks).unwrap(), state);
         });
     }
 
     #[test]
     fn snapshots(bytes in damaged(golden("snapshot-"))) {
         bounded(|| {
-            let Ok(state) = codec::thaw(std::iter::once(bytes)) else { return };
-            assert_eq!(codec::thaw(codec::chunks(&state.freeze())).unwrap(), state);
+            let Ok(state) = codec::from_chunks(std::iter::once(bytes)) else { return };
+            assert_eq!(codec::from_chunks(codec::chunks(&state.snapshot())).unwrap(), state);
         });
     }
 }

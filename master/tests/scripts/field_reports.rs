@@ -16,17 +16,17 @@ use master::state::{RegistrationRefusal, Rejection, Response, TaskName};
 
 use super::lines::command;
 use super::lines::notation::list;
-use super::state::Play;
+use super::state::Runner;
 
 /// R05: extreme amounts are rejected without overflow and without changing the state.
 #[test]
 fn r05_largest_amounts_are_refused() {
-    let mut play = Play::default();
-    play.line("form c");
-    play.line("register w1 declares=cpus:9000000000000000;disk:9000000000000000");
-    play.line("reserve c-S0 1-1 disk:9000000000000000@r");
-    play.line("create c-S0 1-2 disk:4000000000000000@r#v1");
-    let before = play.line("show c-S0");
+    let mut runner = Runner::default();
+    runner.line("form c");
+    runner.line("register w1 declares=cpus:9000000000000000;disk:9000000000000000");
+    runner.line("reserve c-S0 1-1 disk:9000000000000000@r");
+    runner.line("create c-S0 1-2 disk:4000000000000000@r#v1");
+    let before = runner.line("show c-S0");
     let max = Scalar::from_milli(i64::MAX);
     let with = |text: &str, amount: Scalar| {
         let mut resource = list(text).remove(0);
@@ -34,7 +34,7 @@ fn r05_largest_amounts_are_refused() {
         resource
     };
     let volume = Box::new(list("disk:4000000000000000@r#v1").remove(0));
-    let asked = [
+    let operations = [
         Operation::Reserve { resources: vec![with("cpus:1@r", max)], source: Vec::new() },
         Operation::Reserve { resources: vec![with("cpus:1@r", max); 3], source: Vec::new() },
         Operation::Unreserve { resources: vec![with("disk:1@r", max)] },
@@ -54,16 +54,16 @@ fn r05_largest_amounts_are_refused() {
             source: Vec::new(),
         },
     ];
-    for (operation, number) in asked.into_iter().zip(1..) {
+    for (operation, number) in operations.into_iter().zip(1..) {
         let agent_id = AgentId::parse("c-S0").unwrap();
         let operation_id = OperationId::parse(format!("2-{number}")).unwrap();
         let kind = CommandKind::Operate { agent_id, operation_id, operation };
-        let (response, _) = play.apply(&master::state::Command { kind, ..command("form c") });
+        let (response, _) = runner.apply(&master::state::Command { kind, ..command("form c") });
         let Response::Rejected(rejection) = response else { panic!("{number}: {response}") };
         assert!(!matches!(rejection, Rejection::Fault { .. }), "{number}: {rejection}");
-        play.check();
+        runner.check();
     }
-    assert_eq!(play.line("show c-S0"), before);
+    assert_eq!(runner.line("show c-S0"), before);
 }
 
 fn registrations() -> Vec<RegistrationRefusal> {
@@ -74,7 +74,7 @@ fn registrations() -> Vec<RegistrationRefusal> {
         RegistrationRefusal::NewerIncarnation { theirs: 2, ours: 1 },
         RegistrationRefusal::AheadOfLog { applied_seq: Seq(3), given: Seq(2) },
         RegistrationRefusal::NotDeclarable { resource: "cpus:1".to_owned() },
-        RegistrationRefusal::OtherDigest,
+        RegistrationRefusal::DigestMismatch,
         RegistrationRefusal::MachineDown { machine: MachineId::parse(Some("h1"), None).unwrap() },
         RegistrationRefusal::Incompatible { reason: "cpus:2 is not there".to_owned() },
     ]
@@ -186,7 +186,7 @@ fn refusals() -> Vec<Rejection> {
         Rejection::Overloaded { agent_id: agent_id(), pending: 4_096 },
         Rejection::Regressed { agent_id: agent_id(), applied_seq: Seq(1), confirmed_seq: Seq(2) },
         Rejection::Diverged { agent_id: agent_id() },
-        Rejection::VersionMoved { agent_id: agent_id(), wanted: 3, found: 4 },
+        Rejection::VersionMismatch { agent_id: agent_id(), wanted: 3, found: 4 },
         Rejection::DuplicateOperation { operation_id: operation_id() },
         Rejection::KeyReused { key, index: LogIndex(7) },
         full(KeyQuota::Cluster),
@@ -194,7 +194,7 @@ fn refusals() -> Vec<Rejection> {
         Rejection::TooLarge { bytes: 9, bytes_max: 8 },
         Rejection::TransactionSize { operations: 1_025 },
         Rejection::ClusterFormed { cluster_id: cluster_id() },
-        Rejection::NeverGiven { agent_id: agent_id(), upto: Seq(9), given: Seq(8) },
+        Rejection::NeverIssued { agent_id: agent_id(), upto: Seq(9), given: Seq(8) },
         Rejection::Fault { index: LogIndex(7), what: "changes the quantity".to_owned() },
     ];
     let registrations = registrations().into_iter().map(Rejection::Registration);
@@ -210,7 +210,7 @@ fn refusals() -> Vec<Rejection> {
 /// U02: each rejection names its object, the requested and available amounts, the blockers, and the
 /// next step in one sentence.
 #[test]
-fn u02_every_refusal_helps() {
+fn u02_every_rejection_has_details_and_a_hint() {
     let refusals = refusals();
     assert!(refusals.len() >= 60);
     for rejection in &refusals {
@@ -232,9 +232,9 @@ fn u02_every_refusal_helps() {
                 | Rejection::KeyTableFull { .. }
                 | Rejection::TooLarge { .. }
                 | Rejection::TransactionSize { .. }
-                | Rejection::VersionMoved { .. }
+                | Rejection::VersionMismatch { .. }
                 | Rejection::Regressed { .. }
-                | Rejection::NeverGiven { .. }
+                | Rejection::NeverIssued { .. }
         );
         if is_bounded {
             for text in [rejection.wanted(), rejection.available()].concat() {
@@ -249,7 +249,7 @@ fn u02_every_refusal_helps() {
             assert_eq!(rejection.wanted().len(), wanted.len());
         }
         // Wrapping a rejection in a transaction does not change how it is classified.
-        assert_eq!(rejection.is_kept_under_key(), rejection.root().is_kept_under_key());
+        assert_eq!(rejection.is_stored_under_key(), rejection.root().is_stored_under_key());
         assert_eq!(rejection.is_retryable(), rejection.root().is_retryable());
     }
 }

@@ -40,34 +40,34 @@ fn run_all<P: FnMut(&str) -> Vec<String>>(folder: &str, fresh: impl Fn() -> P) {
     let mut wrong = Vec::new();
     for path in scripts {
         let script = fs::read_to_string(&path).unwrap();
-        let played = play_script(&script, fresh());
-        if played == script {
+        let actual = run_script(&script, fresh());
+        if actual == script {
             continue;
         }
         if is_recording {
-            fs::write(&path, played).unwrap();
+            fs::write(&path, actual).unwrap();
         } else {
-            wrong.push(format!("{}: {}", path.display(), first_difference(&script, &played)));
+            wrong.push(format!("{}: {}", path.display(), first_difference(&script, &actual)));
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
 /// Runs a script and returns it with the actual output in place of the expected output.
-fn play_script(script: &str, mut play: impl FnMut(&str) -> Vec<String>) -> String {
-    let mut played = Vec::new();
+fn run_script(script: &str, mut play: impl FnMut(&str) -> Vec<String>) -> String {
+    let mut actual = Vec::new();
     for block in script.trim_end().split("\n\n") {
-        let (asked, _) = block.split_once("\n---").unwrap_or((block, ""));
-        let mut lines: Vec<String> = asked.lines().map(str::to_owned).collect();
-        let commands = asked.lines().filter(|line| !line.starts_with('#'));
+        let (input, _) = block.split_once("\n---").unwrap_or((block, ""));
+        let mut lines: Vec<String> = input.lines().map(str::to_owned).collect();
+        let commands = input.lines().filter(|line| !line.starts_with('#'));
         let output: Vec<String> = commands.flat_map(&mut play).collect();
         if !output.is_empty() {
             lines.push("---".to_owned());
             lines.extend(output);
         }
-        played.push(lines.join("\n"));
+        actual.push(lines.join("\n"));
     }
-    played.join("\n\n") + "\n"
+    actual.join("\n\n") + "\n"
 }
 
 fn first_difference(wanted: &str, found: &str) -> String {

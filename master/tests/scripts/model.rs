@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 
-use resources::cluster::message::{AgentInfo, Outcome, Registration, Settled};
+use resources::cluster::message::{AgentInfo, OrderResult, Outcome, Registration};
 use resources::operation::Operation;
 use resources::set::Resources;
 use resources::types::id::{AgentId, CheckpointId, ClusterId, LogIndex, OperationId, Seq};
@@ -21,28 +21,28 @@ use super::lines::notation::list;
 #[derive(Debug, Clone)]
 enum Step {
     /// An operator requests one of a few operations that often depend on each other.
-    Ask(u8),
+    Request(u8),
     /// The agent executes its next order. If `fails` is set, a CREATE fails.
-    CarryOut { fails: bool },
+    Execute { fails: bool },
     /// The agent reports its executed orders.
     Report,
     /// The agent re-registers on a new stream.
-    Return,
+    Reregister,
     /// The state is encoded and decoded.
     Snapshot,
 }
 
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
-        6 => (0u8..14).prop_map(Step::Ask),
-        5 => prop::bool::weighted(0.3).prop_map(|fails| Step::CarryOut { fails }),
+        6 => (0u8..14).prop_map(Step::Request),
+        5 => prop::bool::weighted(0.3).prop_map(|fails| Step::Execute { fails }),
         2 => Just(Step::Report),
-        1 => Just(Step::Return),
+        1 => Just(Step::Reregister),
         1 => Just(Step::Snapshot),
     ]
 }
 
-fn asked(number: u8) -> Operation {
+fn sample_operation(number: u8) -> Operation {
     let (verb, text) = [
         ("reserve", "disk:40@ads"),
         ("reserve", "disk:10@ads;cpus:1@ads"),
@@ -70,7 +70,7 @@ fn asked(number: u8) -> Operation {
 
 const DECLARED: &str = "cpus:4;disk:100";
 
-struct Play {
+struct Simulation {
     state: State,
     index: u64,
     /// Every issued order, with its outcome on the agent.
@@ -80,18 +80,18 @@ struct Play {
     acknowledged: usize,
 }
 
-impl Play {
+impl Simulation {
     fn new() -> Self {
-        let mut play = Self {
+        let mut simulation = Self {
             state: State::default(),
             index: 0,
             orders: Vec::new(),
             held: list(DECLARED).into_iter().collect(),
             acknowledged: 0,
         };
-        play.apply(CommandKind::FormCluster { cluster_id: ClusterId::parse("c").unwrap() });
-        play.register();
-        play
+        simulation.apply(CommandKind::FormCluster { cluster_id: ClusterId::parse("c").unwrap() });
+        simulation.register();
+        simulation
     }
 
     fn apply(&mut self, kind: CommandKind) -> Response {
@@ -111,28 +111,28 @@ impl Play {
         AgentId::parse("c-S0").unwrap()
     }
 
-    fn carried_out(&self) -> usize {
+    fn executed(&self) -> usize {
         self.orders.iter().take_while(|(_, _, outcome)| outcome.is_some()).count()
     }
 
     fn step(&mut self, step: &Step) {
         match step {
-            Step::Ask(number) => self.ask(*number),
-            Step::CarryOut { fails } => self.carry_out(*fails),
+            Step::Request(number) => self.request(*number),
+            Step::Execute { fails } => self.execute_next(*fails),
             Step::Report => self.report(),
-            Step::Return => self.register(),
+            Step::Reregister => self.register(),
             Step::Snapshot => {
-                let thawed = codec::thaw(codec::chunks(&self.state.freeze())).unwrap();
-                assert_eq!(thawed, self.state);
-                self.state = thawed;
+                let decoded = codec::from_chunks(codec::chunks(&self.state.snapshot())).unwrap();
+                assert_eq!(decoded, self.state);
+                self.state = decoded;
             }
         }
         self.check();
     }
 
-    fn ask(&mut self, number: u8) {
+    fn request(&mut self, number: u8) {
         let operation_id = OperationId::parse(format!("1-{}", self.index)).unwrap();
-        let operation = asked(number);
+        let operation = sample_operation(number);
         let kind = CommandKind::Operate {
             agent_id: Self::agent_id(),
             operation_id: operation_id.clone(),
@@ -155,7 +155,7 @@ impl Play {
         }
     }
 
-    fn carry_out(&mut self, fails: bool) {
+    fn execute_next(&mut self, fails: bool) {
         let Some((_, operation, outcome)) = self.orders.iter_mut().find(|order| order.2.is_none())
         else {
             return;
@@ -170,11 +170,11 @@ impl Play {
         };
     }
 
-    fn outcomes(&self) -> impl Iterator<Item = Settled> + '_ {
+    fn outcomes(&self) -> impl Iterator<Item = OrderResult> + '_ {
         let given = self.orders.iter().enumerate().skip(self.acknowledged);
         given.map_while(|(at, (operation_id, _, outcome))| {
             let (operation_id, outcome) = (operation_id.clone(), outcome.clone()?);
-            Some(Settled { seq: Seq(at as u64 + 1), operation_id, outcome })
+            Some(OrderResult { seq: Seq(at as u64 + 1), operation_id, outcome })
         })
     }
 
@@ -184,11 +184,11 @@ impl Play {
             Outcome::Failed { reason } => Some((settled.seq, reason)),
         });
         let exceptions = failed.collect();
-        let carried_out = self.carried_out();
-        let upto = Seq(carried_out as u64);
+        let executed = self.executed();
+        let upto = Seq(executed as u64);
         let kind = CommandKind::Confirm { agent_id: Self::agent_id(), upto, exceptions };
         assert_eq!(self.apply(kind), Response::Done);
-        self.acknowledged = carried_out;
+        self.acknowledged = executed;
     }
 
     fn register(&mut self) {
@@ -206,7 +206,7 @@ impl Play {
                 attributes: Vec::new(),
                 resources: list(DECLARED).into(),
             },
-            applied_seq: Seq(self.carried_out() as u64),
+            applied_seq: Seq(self.executed() as u64),
             resources_digest: self.held.digest(),
             settled: self.outcomes().collect(),
             unavailable: Vec::new(),
@@ -241,20 +241,20 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
     #[test]
-    fn both_sides_end_alike(steps in prop::collection::vec(step(), 0..80)) {
-        let mut play = Play::new();
+    fn master_and_agent_converge(steps in prop::collection::vec(step(), 0..80)) {
+        let mut simulation = Simulation::new();
         for step in &steps {
-            play.step(step);
+            simulation.step(step);
         }
-        for _ in 0..play.orders.len() {
-            play.carry_out(false);
+        for _ in 0..simulation.orders.len() {
+            simulation.execute_next(false);
         }
-        play.report();
-        play.check();
-        let agent = play.state.agent(&Play::agent_id()).unwrap();
-        prop_assert_eq!(&agent.total, &play.held);
-        prop_assert_eq!(agent.confirmed(), play.held.clone());
-        prop_assert_eq!(agent.total.digest(), play.held.digest());
+        simulation.report();
+        simulation.check();
+        let agent = simulation.state.agent(&Simulation::agent_id()).unwrap();
+        prop_assert_eq!(&agent.total, &simulation.held);
+        prop_assert_eq!(agent.confirmed(), simulation.held.clone());
+        prop_assert_eq!(agent.total.digest(), simulation.held.digest());
         prop_assert!(agent.pending.is_empty());
     }
 
@@ -266,19 +266,19 @@ proptest! {
         damage in 1u8..,
         cut in any::<bool>(),
     ) {
-        let mut play = Play::new();
+        let mut simulation = Simulation::new();
         for step in &steps {
-            play.step(step);
+            simulation.step(step);
         }
-        let mut bytes: Vec<u8> = codec::chunks(&play.state.freeze()).flatten().collect();
+        let mut bytes: Vec<u8> = codec::chunks(&simulation.state.snapshot()).flatten().collect();
         let at = at.index(bytes.len());
         if cut {
             bytes.truncate(at);
-            prop_assert!(codec::thaw(std::iter::once(bytes)).is_err());
+            prop_assert!(codec::from_chunks(std::iter::once(bytes)).is_err());
         } else {
             // Corruption inside a string may go unnoticed here; the store's checksums catch it.
             bytes[at] ^= damage;
-            drop(codec::thaw(std::iter::once(bytes)));
+            drop(codec::from_chunks(std::iter::once(bytes)));
         }
     }
 }

@@ -32,10 +32,10 @@ use resources::types::id::{AgentId, FrameworkId, LogIndex, Seq};
 use resources::types::role::Role;
 use resources::types::time::Timestamp;
 
-use master::state::agents::reconcile::{Comparison, compare, surplus};
+use master::state::agents::reconcile::{Comparison, compare, stop_unwanted};
 use master::state::command::{Command, CommandKind};
-use master::state::operations::dry_run::{Asked, DryRun, Together};
-use master::state::operations::explain::Explained;
+use master::state::operations::dry_run::{DryRun, OperationRequest, RequestKind};
+use master::state::operations::explain::OperationExplanation;
 use master::state::{Effect, Moment, Rejection, Response, State, codec};
 
 use super::lines::schedulers::framework_id;
@@ -44,29 +44,29 @@ use super::lines::{Line, command, members, registration};
 #[test]
 fn state() {
     super::run_all("state", || {
-        let mut play = Play::default();
-        move |line: &str| play.line(line)
+        let mut runner = Runner::default();
+        move |line: &str| runner.line(line)
     });
 }
 
 /// Returns the number of snapshot rows after 100 and after 300 frameworks were added and removed.
 fn rows_after_framework_churn(level: u32) -> [usize; 2] {
-    let mut play = Play::default();
-    play.line("form c");
-    play.line(&format!("raise {level}"));
-    play.line("subscribe f id=own");
-    play.line("remove own");
+    let mut runner = Runner::default();
+    runner.line("form c");
+    runner.line(&format!("raise {level}"));
+    runner.line("subscribe f id=own");
+    runner.line("remove own");
     let rows = [0..100, 100..300].map(|numbers| {
         for number in numbers {
-            play.apply(&command("subscribe f"));
-            play.apply(&command(&format!("remove c-{number:04}")));
+            runner.apply(&command("subscribe f"));
+            runner.apply(&command(&format!("remove c-{number:04}")));
         }
-        codec::lines(&play.state.freeze()).count()
+        codec::lines(&runner.state.snapshot()).count()
     });
     for (id, is_removed) in
         [("own", true), ("c-0000", true), ("c-0299", true), ("c-0300", false), ("c-1", false)]
     {
-        let answer = play.line(&format!("subscribe f id={id}")).remove(0);
+        let answer = runner.line(&format!("subscribe f id={id}")).remove(0);
         assert_eq!(answer.contains("removed"), is_removed, "{id}: {answer}");
     }
     rows
@@ -81,14 +81,14 @@ fn removed_frameworks_stay_removed_without_growing_the_state() {
 }
 
 #[derive(Default)]
-pub(crate) struct Play {
+pub(crate) struct Runner {
     pub(crate) state: State,
     index: u64,
     clock: Timestamp,
     refused: Option<Rejection>,
 }
 
-impl Play {
+impl Runner {
     pub(crate) fn line(&mut self, text: &str) -> Vec<String> {
         let line = Line::new(text);
         match line.words[0] {
@@ -122,13 +122,13 @@ impl Play {
             }
             "terms" => {
                 let agent = self.state.agent(&AgentId::parse(line.words[1]).unwrap());
-                return super::lines::ownership::terms(
+                return super::lines::ownership::describe_ownership(
                     agent.unwrap(),
                     self.clock,
                     self.state.level(),
                 );
             }
-            "servers" => return super::lines::members::on_record(&self.state),
+            "servers" => return super::lines::members::list_changes(&self.state),
             "help" => return self.help(),
             "frameworks" => return self.frameworks(),
             "tasks" => return self.tasks(&framework_id(line.words[1])),
@@ -139,8 +139,8 @@ impl Play {
             }
             "instructions" => {
                 let id = AgentId::parse(line.words[1]).unwrap();
-                let asked = self.state.instructions(&id);
-                return asked.map(|asked| asked.to_string()).collect();
+                let item = self.state.instructions(&id);
+                return item.map(|item| item.to_string()).collect();
             }
             "completed" => return self.completed(&framework_id(line.words[1])),
             "use" => return self.uses(&AgentId::parse(line.words[1]).unwrap()),
@@ -164,14 +164,14 @@ impl Play {
     pub(crate) fn apply(&mut self, command: &Command) -> (Response, Vec<Effect>) {
         self.index += 1;
         let now = Moment { index: LogIndex(self.index), clock: self.clock, wall: self.clock };
-        let before = self.state.freeze();
-        let foreseen = match &command.kind {
+        let before = self.state.snapshot();
+        let predicted = match &command.kind {
             CommandKind::SetRule(rule) => Some(before.check_rule(rule)),
-            _ => asked(command).map(|asked| before.check(&asked)),
+            _ => early_check_request(command).map(|item| before.check(&item)),
         };
         let (response, effects) = self.state.apply(now, command);
         if command.key.is_none()
-            && let Some(foreseen) = foreseen
+            && let Some(predicted) = predicted
         {
             let is_duplicate = matches!(
                 &response,
@@ -179,7 +179,7 @@ impl Play {
                     if matches!(rejection.root(), Rejection::DuplicateOperation { .. })
             );
             let refused = matches!(response, Response::Rejected(_));
-            assert!(foreseen.is_err() == refused || is_duplicate, "the early check disagrees");
+            assert!(predicted.is_err() == refused || is_duplicate, "the early check disagrees");
         }
         if let Response::Rejected(rejection) = &response {
             self.refused = Some(rejection.clone());
@@ -207,8 +207,8 @@ impl Play {
     fn show(&self, id: &str) -> Vec<String> {
         let Some(agent) = self.state.agent(&AgentId::parse(id).unwrap()) else {
             let gone = self.state.gone_agent(&AgentId::parse(id).unwrap());
-            let told = gone.map(|gone| format!("gone at {}, held {}", gone.at, gone.held));
-            return vec![told.unwrap_or_else(|| format!("no agent {id}"))];
+            let description = gone.map(|gone| format!("gone at {}, held {}", gone.at, gone.held));
+            return vec![description.unwrap_or_else(|| format!("no agent {id}"))];
         };
         let mut lines = vec![agent.to_string(), format!("  total {}", agent.total)];
         let confirmed = agent.confirmed();
@@ -230,7 +230,7 @@ impl Play {
     fn frameworks(&self) -> Vec<String> {
         let live = self.state.frameworks().map(ToString::to_string);
         let removed = self.state.completed_frameworks().map(|framework| {
-            assert!(self.state.removed_framework(&framework.id));
+            assert!(self.state.is_framework_removed(&framework.id));
             format!("removed {}", framework.id)
         });
         live.chain(removed).collect()
@@ -269,9 +269,9 @@ impl Play {
             Comparison::Change(_) => "change",
             Comparison::Refuse(_) => "refuse",
         };
-        let asked = surplus(&self.state, &registration);
-        let asked = asked.iter().map(|asked| format!("  instruct {asked}"));
-        std::iter::once(outcome.to_owned()).chain(asked).collect()
+        let item = stop_unwanted(&self.state, &registration);
+        let item = item.iter().map(|item| format!("  instruct {item}"));
+        std::iter::once(outcome.to_owned()).chain(item).collect()
     }
 
     fn quotas(&self) -> Vec<String> {
@@ -330,13 +330,13 @@ impl Play {
     fn dry_run(&self, text: &str) -> Vec<String> {
         let (line, members) = (Line::new(text), members(text, 1));
         let principal = line.principal();
-        let asked = Asked {
+        let item = OperationRequest {
             principal: principal.as_ref(),
             if_versions: line.versions(),
             operations: members.iter().map(|(id, operation)| (id, operation)).collect(),
-            together: if members.len() == 1 { Together::No } else { Together::Yes },
+            kind: if members.len() == 1 { RequestKind::Single } else { RequestKind::Transaction },
         };
-        let DryRun { changes, failing } = self.state.dry_run(&asked);
+        let DryRun { changes, failing } = self.state.dry_run(&item);
         let failing = failing.iter().map(|failed| match failed.position {
             Some(position) => format!("operations[{position}]: {}", failed.rejection),
             None => failed.rejection.to_string(),
@@ -357,7 +357,7 @@ impl Play {
         let agents = self.state.agents().map(|agent| {
             match self.state.explain(principal.as_ref(), &agent.id, &operations) {
                 None => format!("{} would do it", agent.id),
-                Some(Explained { rejection, reserved }) => {
+                Some(OperationExplanation { rejection, reserved }) => {
                     let reserved: Resources = reserved.into_iter().collect();
                     format!("{}: {rejection}; reserved [{reserved}]", agent.id)
                 }
@@ -381,22 +381,23 @@ impl Play {
             }
         }
         self.check_consumption();
-        let thawed = codec::thaw(codec::chunks(&self.state.freeze())).unwrap();
-        assert_eq!(thawed, self.state);
+        let decoded = codec::from_chunks(codec::chunks(&self.state.snapshot())).unwrap();
+        assert_eq!(decoded, self.state);
     }
 }
 
 /// Returns the request that the leader would check before proposing this command.
-fn asked(command: &Command) -> Option<Asked<'_>> {
-    let (operations, together) = match &command.kind {
+fn early_check_request(command: &Command) -> Option<OperationRequest<'_>> {
+    let (operations, kind) = match &command.kind {
         CommandKind::Operate { agent_id, operation, .. } => {
-            (vec![(agent_id, operation)], Together::No)
+            (vec![(agent_id, operation)], RequestKind::Single)
         }
-        CommandKind::Transact { members, .. } => {
-            (members.iter().map(|m| (&m.agent_id, &m.operation)).collect(), Together::Yes)
-        }
+        CommandKind::Transact { members, .. } => (
+            members.iter().map(|m| (&m.agent_id, &m.operation)).collect(),
+            RequestKind::Transaction,
+        ),
         _ => return None,
     };
     let principal = command.principal.as_ref();
-    Some(Asked { principal, if_versions: command.if_versions.clone(), operations, together })
+    Some(OperationRequest { principal, if_versions: command.if_versions.clone(), operations, kind })
 }

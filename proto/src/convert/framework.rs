@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_framework_comes_back_as_it_was_given() {
+    fn framework_info_round_trips() {
         let given = r#"{"user":"u","name":"n","id":{"value":"f-1"},"failover_timeout":2.5,
             "checkpoint":true,"hostname":"h","webui_url":"http://x","roles":["a","b/c"],
             "capabilities":[{"type":"MULTI_ROLE"},{"type":"NEW_ONE"},{"type":"GPU_RESOURCES"}],
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn refused_ones() {
+    fn invalid_frameworks_are_rejected() {
         let refused =
             |more: &str| read(&format!(r#"{{"user":"u","name":"n"{more}}}"#)).unwrap_err();
         assert_eq!(refused(r#","roles":["a"]"#), InvalidFramework::RolesWithoutMultiRole);

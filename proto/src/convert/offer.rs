@@ -17,12 +17,12 @@ const AGENT_PATH: &str = "/slave(1)";
 
 /// The resource format that a framework understands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Dialect {
+pub struct OfferFormat {
     format: Format,
     is_multi_role: bool,
 }
 
-impl Dialect {
+impl OfferFormat {
     /// Derives the format from the framework's capabilities.
     #[must_use]
     pub fn of(info: &FrameworkInfo) -> Self {
@@ -65,8 +65,8 @@ impl Dialect {
 
     /// Builds an offer.
     #[must_use]
-    pub fn offer(self, parts: &Parts<'_>) -> v1::Offer {
-        let Parts { offer_id, framework_id, role, agent_id, agent, resources, executor_ids } =
+    pub fn offer(self, parts: &OfferParts<'_>) -> v1::Offer {
+        let OfferParts { offer_id, framework_id, role, agent_id, agent, resources, executor_ids } =
             parts;
         let executor = |id: &ExecutorId| v1::ExecutorId { value: id.to_string() };
         v1::Offer {
@@ -87,7 +87,7 @@ impl Dialect {
 
 /// The contents of an offer.
 #[derive(Debug, Clone)]
-pub struct Parts<'a> {
+pub struct OfferParts<'a> {
     /// The offer's id.
     pub offer_id: &'a OfferId,
     /// The receiving framework.
@@ -127,7 +127,7 @@ mod tests {
     use std::time::Duration;
 
     use resources::format::parse;
-    use resources::types::raw_message::Opaque;
+    use resources::types::raw_message::RawMessage;
 
     use super::*;
 
@@ -142,7 +142,7 @@ mod tests {
             checkpoint: false,
             hostname: String::new(),
             min_allocatable: BTreeMap::new(),
-            wire: Opaque::default(),
+            wire: RawMessage::default(),
         }
     }
 
@@ -164,7 +164,7 @@ mod tests {
             serde_json::from_str(refined).unwrap();
         let refined = Resource::try_from(forms[0].clone()).unwrap();
         let set = parse::resources_text("cpus:2;disk(a):10", &Role::star()).unwrap();
-        let parts = Parts {
+        let parts = OfferParts {
             offer_id: &OfferId::parse("o").unwrap(),
             framework_id: &FrameworkId::parse("f").unwrap(),
             role: &Role::parse("a/b").unwrap(),
@@ -173,11 +173,11 @@ mod tests {
             resources: set.iter().chain([&refined]).collect(),
             executor_ids: &[ExecutorId::parse("e").unwrap()],
         };
-        Dialect::of(&framework(capabilities)).offer(&parts)
+        OfferFormat::of(&framework(capabilities)).offer(&parts)
     }
 
     #[test]
-    fn an_old_framework_hears_the_old_format() {
+    fn legacy_framework_gets_the_pre_refinement_format() {
         let offer = offer(&[]);
         assert_eq!(offer.allocation_info, None);
         assert_eq!(offer.resources.len(), 2, "a refined reservation has no old form");
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn an_agent_known_by_its_name_has_that_for_an_ip() {
+    fn url_ip_falls_back_to_the_host_name() {
         for (host, expected) in [
             ("10.0.0.7", "10.0.0.7"),
             ("[fd00::7]", "fd00::7"),
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_framework_hears_stacks_and_its_allocation() {
+    fn capable_framework_gets_stacks_and_allocation_info() {
         use FrameworkCapability::{MultiRole, ReservationRefinement};
         let offer = offer(&[MultiRole, ReservationRefinement]);
         assert_eq!(offer.allocation_info.unwrap().role.as_deref(), Some("a/b"));

@@ -17,7 +17,7 @@ const REFUSE_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// Returns the duration of a decline filter. A missing, negative or NaN value gives the default.
 #[must_use]
-pub fn refuse(filters: Option<&v1::Filters>) -> Duration {
+pub fn refuse_duration(filters: Option<&v1::Filters>) -> Duration {
     let Some(seconds) = filters.and_then(|filters| filters.refuse_seconds) else {
         return REFUSE_DEFAULT;
     };
@@ -44,8 +44,10 @@ pub fn roles(texts: &[String]) -> Option<BTreeSet<Role>> {
 /// Parses offer ids. A malformed id becomes a placeholder that matches no offer.
 #[must_use]
 pub fn offer_ids(wire: &[v1::OfferId]) -> Vec<OfferId> {
-    let nobody = || OfferId::parse("no offer").expect("the constant is a valid id");
-    wire.iter().map(|id| OfferId::parse(id.value.as_str()).unwrap_or_else(|_| nobody())).collect()
+    let placeholder = || OfferId::parse("no offer").expect("the constant is a valid id");
+    wire.iter()
+        .map(|id| OfferId::parse(id.value.as_str()).unwrap_or_else(|_| placeholder()))
+        .collect()
 }
 
 /// Returns the call's framework id, or `None` if it is missing or malformed.
@@ -102,13 +104,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refusals() {
+    fn decline_filter_durations() {
         #[track_caller]
         fn check(seconds: Option<f64>, expected: Duration) {
             let filters = v1::Filters { refuse_seconds: seconds };
-            assert_eq!(refuse(Some(&filters)), expected);
+            assert_eq!(refuse_duration(Some(&filters)), expected);
         }
-        assert_eq!(refuse(None), REFUSE_DEFAULT);
+        assert_eq!(refuse_duration(None), REFUSE_DEFAULT);
         check(None, REFUSE_DEFAULT);
         check(Some(0.0), Duration::ZERO);
         check(Some(0.25), Duration::from_millis(250));
@@ -121,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_the_wrong_form() {
+    fn malformed_fields() {
         let wire = |value: &str| v1::OfferId { value: value.to_owned() };
         let ids = offer_ids(&[wire("a/b"), wire("o1")]);
         assert_eq!(ids[1].as_str(), "o1");

@@ -6,7 +6,7 @@ use std::time::Duration;
 use prost::Message as _;
 use resources::task::{StatusReason, StatusSource, TaskState, TaskStatus};
 use resources::types::id::{AgentId, ExecutorId, InvalidId, TaskId, UpdateId};
-use resources::types::raw_message::Opaque;
+use resources::types::raw_message::RawMessage;
 use resources::types::time::Timestamp;
 
 use crate::convert::InvalidWire;
@@ -40,7 +40,7 @@ pub fn from_wire(wire: v1::TaskStatus) -> Result<TaskStatus, InvalidWire> {
             .as_ref()
             .map(|time| Timestamp::from_nanos(u64::try_from(time.nanoseconds).unwrap_or_default())),
         healthy: wire.healthy,
-        data: Opaque::from(wire.data.as_deref().unwrap_or_default().to_vec()),
+        data: RawMessage::from(wire.data.as_deref().unwrap_or_default().to_vec()),
         wire: rest_of(wire),
     })
 }
@@ -99,7 +99,7 @@ fn time_from_seconds(seconds: f64) -> Timestamp {
 }
 
 /// Encodes the fields that the domain type lacks.
-fn rest_of(wire: v1::TaskStatus) -> Opaque {
+fn rest_of(wire: v1::TaskStatus) -> RawMessage {
     let rest = v1::TaskStatus {
         labels: wire.labels,
         container_status: wire.container_status,
@@ -107,7 +107,11 @@ fn rest_of(wire: v1::TaskStatus) -> Opaque {
         limitation: wire.limitation,
         ..Default::default()
     };
-    if rest == v1::TaskStatus::default() { Opaque::default() } else { rest.encode_to_vec().into() }
+    if rest == v1::TaskStatus::default() {
+        RawMessage::default()
+    } else {
+        rest.encode_to_vec().into()
+    }
 }
 
 fn id<T>(field: &'static str, parsed: Result<T, InvalidId>) -> Result<T, InvalidWire> {

@@ -19,12 +19,12 @@ pub(crate) fn double(number: f64, out: &mut Vec<u8>) {
 /// read a record.
 pub(crate) fn text(text: &[u8], out: &mut Vec<u8>) {
     out.push(b'"');
-    letters(text, out);
+    unquoted_text(text, out);
     out.push(b'"');
 }
 
 /// Like `text`, without the quotes.
-pub(crate) fn letters(text: &[u8], out: &mut Vec<u8>) {
+pub(crate) fn unquoted_text(text: &[u8], out: &mut Vec<u8>) {
     // No early exit, so that the check vectorizes over 16 bytes.
     let is_plain = |byte: u8| (b' '..=b'~').contains(&byte) & (byte != b'"') & (byte != b'\\');
     let are_plain = |bytes: &[u8]| bytes.iter().fold(true, |so_far, byte| so_far & is_plain(*byte));
@@ -41,9 +41,9 @@ pub(crate) fn letters(text: &[u8], out: &mut Vec<u8>) {
 }
 
 #[inline]
-pub(crate) fn quoted(harmless: &[u8], out: &mut Vec<u8>) {
+pub(crate) fn quoted(ascii: &[u8], out: &mut Vec<u8>) {
     out.push(b'"');
-    out.extend_from_slice(harmless);
+    out.extend_from_slice(ascii);
     out.push(b'"');
 }
 

@@ -174,7 +174,7 @@ const STATE_CONNECTED: i32 = 3;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Body {
     /// An empty response.
-    Nothing,
+    Empty,
     /// The metadata of an existing node.
     Stat(Stat),
     /// Data of a node.
@@ -207,7 +207,7 @@ impl Reply {
         record.put_i64(self.zxid);
         record.put_i32(self.outcome.as_ref().err().map_or(0, |error| error.code()));
         match &self.outcome {
-            Err(_) | Ok(Body::Nothing) => {}
+            Err(_) | Ok(Body::Empty) => {}
             Ok(Body::Stat(stat)) => stat.put(&mut record),
             Ok(Body::Data(data, stat)) => {
                 put_buffer(&mut record, data);
@@ -268,6 +268,6 @@ fn body(reader: &mut Reader<'_>, request: &Request) -> Result<Body, Malformed> {
         | Request::Create { .. }
         | Request::Write(_)
         | Request::Close
-        | Request::Unknown(_) => Body::Nothing,
+        | Request::Unknown(_) => Body::Empty,
     })
 }

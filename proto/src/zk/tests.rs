@@ -83,7 +83,7 @@ fn requests_that_are_refused_or_tolerated() {
 }
 
 #[test]
-fn records_that_are_none() {
+fn malformed_records() {
     let too_short = Err(Malformed::Short);
     assert_eq!(Call::decode(&[]), too_short);
     assert_eq!(Call::decode(&bytes("0000000100000003000000062f6d")), too_short);
@@ -139,7 +139,7 @@ fn exchange() -> impl Strategy<Value = (Request, Result<Body, ErrorCode>)> {
     let path = || "/mesos".to_owned();
     let children = move |with_stat| Request::GetChildren { path: path(), watch: false, with_stat };
     prop_oneof![
-        Just((Request::Ping, Ok(Body::Nothing))),
+        Just((Request::Ping, Ok(Body::Empty))),
         Just((Request::Write(2), Err(ErrorCode::NoAuth))),
         Just((Request::Sync { path: path() }, Ok(Body::Path(path())))),
         stat().prop_map(move |stat| {
@@ -156,19 +156,19 @@ fn exchange() -> impl Strategy<Value = (Request, Result<Body, ErrorCode>)> {
 
 proptest! {
     #[test]
-    fn requests_come_back(xid: i32, request in request()) {
+    fn requests_round_trip(xid: i32, request in request()) {
         let call = Call { xid, request };
         prop_assert_eq!(Call::decode(&call.encode()), Ok(call));
     }
 
     #[test]
-    fn answers_come_back(xid in 0..i32::MAX, zxid: i64, (request, outcome) in exchange()) {
+    fn responses_round_trip(xid in 0..i32::MAX, zxid: i64, (request, outcome) in exchange()) {
         let reply = Reply { xid, zxid, outcome };
         prop_assert_eq!(Reply::decode(&reply.encode(), &request), Ok(reply));
     }
 
     #[test]
-    fn events_come_back(path in "\\PC{0,20}", at in 0..3_usize, request in request()) {
+    fn events_round_trip(path in "\\PC{0,20}", at in 0..3_usize, request in request()) {
         let change = [Change::Created, Change::Deleted, Change::Children][at];
         let outcome = Ok(Body::Event(Event { change, path }));
         let reply = Reply { xid: xid::EVENT, zxid: -1, outcome };
@@ -176,7 +176,7 @@ proptest! {
     }
 
     #[test]
-    fn garbage_is_refused_or_means_something(frame in vec(any::<u8>(), 0..80), kind in 0..120_i32) {
+    fn random_input_never_panics(frame in vec(any::<u8>(), 0..80), kind in 0..120_i32) {
         let _ = Connect::decode(&frame);
         let _ = Call::decode(&frame);
         // Most opcodes are unknown, so use a small one to reach the record decoders.

@@ -46,7 +46,7 @@ static DEFINITIONS: LazyLock<DescriptorPool> = LazyLock::new(|| {
 pub(crate) fn text<M: Name>() -> impl Strategy<Value = Vec<u8>> + use<M> {
     let definition = DEFINITIONS.get_message_by_name(&M::full_name()).unwrap();
     vec(any::<u8>(), 0..300)
-        .prop_map(move |choices| Dice(choices).message(&definition).to_string().into_bytes())
+        .prop_map(move |choices| Choices(choices).message(&definition).to_string().into_bytes())
 }
 
 /// The message itself.
@@ -55,9 +55,9 @@ pub(crate) fn message<M: Name + Default + std::fmt::Debug>() -> impl Strategy<Va
 }
 
 /// A pre-generated sequence of random choices. Once it is exhausted, each choice is the simplest.
-struct Dice(Vec<u8>);
+struct Choices(Vec<u8>);
 
-impl Dice {
+impl Choices {
     fn below(&mut self, count: usize) -> usize {
         usize::from(self.0.pop().unwrap_or_default()) % count
     }

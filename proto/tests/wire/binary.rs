@@ -76,7 +76,7 @@ fn unknown_fields_are_skipped() {
 }
 
 #[test]
-fn no_message() {
+fn malformed_bytes_are_rejected() {
     let long = [0x0a, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01];
     for wire in [&b"\x0a\x05ab"[..], b"\x0a", b"\x08\x01", b"\xff", b"\x00", b"{\"value\"", &long] {
         let result = decode_binary::<AgentId>(wire);
@@ -90,7 +90,7 @@ fn no_message() {
 }
 
 #[test]
-fn any_bytes_are_answered() {
+fn arbitrary_bytes_never_panic() {
     use proptest::prelude::*;
     proptest!(|(bytes in proptest::collection::vec(any::<u8>(), 0..64))| {
         decode_binary::<master::Call>(&bytes).ok();
@@ -102,7 +102,7 @@ fn any_bytes_are_answered() {
 }
 
 #[test]
-fn whole_messages_come_back() {
+fn complete_messages_round_trip() {
     let call = master::Call {
         r#type: Some(master::call::Type::MarkAgentGone.into()),
         mark_agent_gone: Some(master::call::MarkAgentGone {

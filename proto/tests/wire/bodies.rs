@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::strategy::Union;
 use prost::Name;
-use proto::convert::task::{AskedTask, Under};
+use proto::convert::task::{LaunchContext, RequestedTask};
 use proto::convert::{self, framework, maintenance, operation, quota, resource, status};
 use proto::json::{decode, decode_binary, encode};
 use proto::mesos::v1::{self, agent, executor, master, scheduler};
@@ -54,7 +54,7 @@ impl Taken for master::Call {
 
 impl Taken for scheduler::call::Accept {
     fn take(self) {
-        let _whatever = convert::scheduler::refuse(self.filters.as_ref());
+        let _whatever = convert::scheduler::refuse_duration(self.filters.as_ref());
         self.operations.into_iter().map(operation::from_wire).for_each(drop);
     }
 }
@@ -73,12 +73,12 @@ impl Taken for v1::FrameworkInfo {
 
 impl Taken for v1::TaskInfo {
     fn take(self) {
-        let under = Under {
+        let under = LaunchContext {
             framework_id: &"a".parse().unwrap(),
             agent_id: &"a".parse().unwrap(),
             role: &"a".parse().unwrap(),
         };
-        drop(AskedTask::from_wire(self, &under).map(|task| task.check(&under)));
+        drop(RequestedTask::from_wire(self, &under).map(|task| task.check(&under)));
     }
 }
 
@@ -129,7 +129,7 @@ fn cases<M: Taken>(
         .boxed()
 }
 
-fn made_up<M: Taken>(encoding: Encoding) -> BoxedStrategy<Case> {
+fn generated<M: Taken>(encoding: Encoding) -> BoxedStrategy<Case> {
     cases::<M>(arbitrary::text::<M>(), encoding)
 }
 
@@ -138,17 +138,17 @@ fn all(encoding: Encoding) -> impl Strategy<Value = Case> {
     Union::new([
         cases::<master::Call>(known(&CALLS[..2]), encoding),
         cases::<scheduler::Call>(known(&CALLS[2..]), encoding),
-        made_up::<master::Call>(encoding),
-        made_up::<agent::Call>(encoding),
-        made_up::<scheduler::Call>(encoding),
-        made_up::<executor::Call>(encoding),
-        made_up::<scheduler::call::Accept>(encoding),
-        made_up::<v1::Resource>(encoding),
-        made_up::<v1::FrameworkInfo>(encoding),
-        made_up::<v1::TaskInfo>(encoding),
-        made_up::<v1::TaskStatus>(encoding),
-        made_up::<v1::quota::QuotaConfig>(encoding),
-        made_up::<v1::maintenance::Schedule>(encoding),
+        generated::<master::Call>(encoding),
+        generated::<agent::Call>(encoding),
+        generated::<scheduler::Call>(encoding),
+        generated::<executor::Call>(encoding),
+        generated::<scheduler::call::Accept>(encoding),
+        generated::<v1::Resource>(encoding),
+        generated::<v1::FrameworkInfo>(encoding),
+        generated::<v1::TaskInfo>(encoding),
+        generated::<v1::TaskStatus>(encoding),
+        generated::<v1::quota::QuotaConfig>(encoding),
+        generated::<v1::maintenance::Schedule>(encoding),
     ])
 }
 

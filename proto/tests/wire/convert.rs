@@ -12,7 +12,7 @@ use crate::samples::{operations, refined, samples};
 const ANSWERS: &str = include_str!("../data/mesos-1.11-answers.json");
 
 #[test]
-fn resources_come_back_in_every_format() {
+fn resources_round_trip_in_every_format() {
     for format in [Format::Post, Format::Pre, Format::Endpoint] {
         for sample in samples() {
             let wire = resource::try_to_wire(&sample, format).unwrap();
@@ -49,7 +49,7 @@ fn endpoint_format_is_that_of_mesos() {
 }
 
 #[test]
-fn operations_come_back() {
+fn operations_round_trip() {
     let id = OperationId::parse("7-1").unwrap();
     for sample in operations() {
         for format in [Format::Post, Format::Endpoint] {

@@ -233,7 +233,7 @@ fn missing_fields_are_named_at_any_depth() {
 }
 
 #[test]
-fn no_json() {
+fn invalid_json_is_rejected() {
     for broken in ["", "{", "{\"type\":}", "{} {}", "nonsense", "{\"a\":\"\u{1}\"}"] {
         let error = decode::<master::Call>(broken.as_bytes()).expect_err(broken).to_string();
         assert!(error.starts_with("Failed to parse body into JSON: "), "{broken}: {error}");
@@ -265,7 +265,7 @@ fn depth_is_bounded() {
 }
 
 #[test]
-fn answers_keep_their_arrays() {
+fn responses_keep_empty_arrays() {
     let get_state = master::response::GetState {
         get_tasks: Some(Default::default()),
         get_executors: Some(Default::default()),

@@ -61,7 +61,7 @@ fn responses() -> Vec<ExecuteResponse> {
 }
 
 #[test]
-fn bytes_are_those_of_version_1_and_come_back() {
+fn encoding_matches_version_1_and_round_trips() {
     let mut lines = String::new();
     let mut line = |bytes: &[u8]| {
         bytes.iter().for_each(|byte| write!(lines, "{byte:02x}").unwrap());

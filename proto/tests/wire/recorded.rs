@@ -23,7 +23,7 @@ fn without_checkpoint(value: &mut Value) {
 }
 
 #[test]
-fn answers_of_mesos_are_printed_as_mesos_prints_them() {
+fn recorded_mesos_responses_round_trip() {
     let mut answers: Value = serde_json::from_str(ANSWERS).unwrap();
     let answers = answers.as_object_mut().unwrap();
     assert_eq!(answers.len(), 5);

@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 use prost::Message as _;
-use proto::convert::render::{Listed, ShownAgent, ShownAgentInfo, ShownTask};
+use proto::convert::render::{ListFormat, RenderedAgent, RenderedAgentInfo, RenderedTask};
 use proto::convert::{attribute, resource, status};
 use proto::json;
 use proto::mesos::v1;
@@ -29,10 +29,10 @@ fn task<M: prost::Name + Default>(members: &[&Value]) -> M {
     json::decode(task.to_string().as_bytes()).unwrap()
 }
 
-fn assert_shown_as(expected: &v1::Task, info: &[u8], resources: &[Resource]) {
+fn assert_rendered_as(expected: &v1::Task, info: &[u8], resources: &[Resource]) {
     let status = expected.statuses.first().map(|it| status::from_wire(it.clone()).unwrap());
     let executor_id = expected.executor_id.as_ref().map(|id| id.value.parse().unwrap());
-    let shown = ShownTask {
+    let shown = RenderedTask {
         name: "n",
         task_id: &"t".parse().unwrap(),
         framework_id: &"f".parse().unwrap(),
@@ -47,8 +47,8 @@ fn assert_shown_as(expected: &v1::Task, info: &[u8], resources: &[Resource]) {
     assert_eq!(shown.message(), *expected);
     let (mut written, mut printed) = (Vec::new(), Vec::new());
     let twice = || [shown; 2].into_iter();
-    ShownTask::append_all(&mut twice(), Listed::Wire { within: &[], list: 2 }, &mut written);
-    ShownTask::append_all(&mut twice(), Listed::Json, &mut printed);
+    RenderedTask::append_all(&mut twice(), ListFormat::Wire { within: &[], list: 2 }, &mut written);
+    RenderedTask::append_all(&mut twice(), ListFormat::Json, &mut printed);
     let list =
         v1::master::response::GetTasks { tasks: vec![expected.clone(); 2], ..Default::default() };
     assert_eq!(written, list.encode_to_vec());
@@ -57,12 +57,12 @@ fn assert_shown_as(expected: &v1::Task, info: &[u8], resources: &[Resource]) {
 }
 
 #[test]
-fn what_cannot_be_read_is_left_out() {
-    assert_shown_as(&task(&[]), b"\x52\x01\xff", &[]);
+fn undecodable_fields_are_omitted() {
+    assert_rendered_as(&task(&[]), b"\x52\x01\xff", &[]);
 }
 
 #[test]
-fn every_field_is_shown() {
+fn every_task_field_is_rendered() {
     let labels = json!({"labels": [{"key": "k", "value": "ä".repeat(10_000)}]});
     let uuid = "BwcHBwcHBwcHBwcHBwcHBw==";
     let given = json!({"labels": labels, "discovery": {"visibility": "CLUSTER"},
@@ -89,13 +89,13 @@ fn every_field_is_shown() {
         json!({"executor": executor("eve")}),
     ] {
         let info: v1::TaskInfo = task(&[&given, &users]);
-        assert_shown_as(&expected, &info.encode_to_vec(), &resources);
+        assert_rendered_as(&expected, &info.encode_to_vec(), &resources);
     }
 }
 
 proptest! {
     #[test]
-    fn whatever_was_given_is_shown(given in arbitrary::message::<v1::TaskInfo>()) {
+    fn arbitrary_tasks_are_rendered(given in arbitrary::message::<v1::TaskInfo>()) {
         let given = v1::TaskInfo { command: None, executor: None, ..given };
         let info = given.encode_to_vec();
         let v1::TaskInfo { labels, discovery, container, health_check, kill_policy, .. } = given;
@@ -104,17 +104,17 @@ proptest! {
             limits: given.limits,
             ..task(&[])
         };
-        assert_shown_as(&expected, &info, &[]);
+        assert_rendered_as(&expected, &info, &[]);
     }
 }
 
 #[test]
-fn every_field_of_an_agent_is_shown() {
+fn every_agent_field_is_rendered() {
     let (given, id, role) = (registration().info, "a".parse().unwrap(), "ads".parse().unwrap());
     let all: Resources = samples().into_iter().chain([refined()]).collect();
     let all = all.map(|it| Resource { allocation_role: None, ..it.clone() });
-    let shown = || ShownAgent {
-        info: ShownAgentInfo { id: &id, given: &given, resources: all.iter().collect() },
+    let shown = || RenderedAgent {
+        info: RenderedAgentInfo { id: &id, declared: &given, resources: all.iter().collect() },
         active: true,
         pid: "p".to_owned(),
         registered_at: Timestamp::from_nanos(1),
@@ -156,8 +156,8 @@ fn every_field_of_an_agent_is_shown() {
         estimated_drain_start_time: time(3),
     };
     let (mut written, mut printed) = (Vec::new(), Vec::new());
-    shown().append(Listed::Wire { within: &[], list: 1 }, &mut written);
-    shown().append(Listed::Json, &mut printed);
+    shown().append(ListFormat::Wire { within: &[], list: 1 }, &mut written);
+    shown().append(ListFormat::Json, &mut printed);
     assert_eq!(String::from_utf8(printed), String::from_utf8(json::encode(&expected)));
     assert_eq!(written, GetAgents { agents: vec![expected], ..Default::default() }.encode_to_vec());
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use resources::cluster::message::{
-    AgentInfo, Attribute, AttributeValue, Fence, Outcome, Registration, Settled,
+    AgentInfo, Attribute, AttributeValue, Fence, OrderResult, Outcome, Registration,
 };
 use resources::operation::Operation;
 use resources::resource::stack::Stack;
@@ -116,7 +116,7 @@ pub(super) fn fence() -> Fence {
 }
 
 pub(super) fn registration() -> Registration {
-    let settled = |seq, outcome| Settled {
+    let settled = |seq, outcome| OrderResult {
         seq: Seq(seq),
         operation_id: OperationId::parse(format!("7-{seq}")).unwrap(),
         outcome,

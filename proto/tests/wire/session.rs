@@ -71,7 +71,7 @@ fn refused(reason: &str, retry: Retry) -> MasterMessage {
 }
 
 #[test]
-fn messages_of_agents_come_back() {
+fn agent_messages_round_trip() {
     for message in agent_messages() {
         let bytes = wire::AgentEnvelope::from(&message).encode_to_vec();
         let envelope = wire::AgentEnvelope::decode(&bytes[..]).unwrap();
@@ -80,7 +80,7 @@ fn messages_of_agents_come_back() {
 }
 
 #[test]
-fn messages_of_masters_come_back() {
+fn master_messages_round_trip() {
     for message in master_messages() {
         let bytes = master_to_wire(&fence(), &message).encode_to_vec();
         let envelope = wire::MasterEnvelope::decode(&bytes[..]).unwrap();
@@ -89,7 +89,7 @@ fn messages_of_masters_come_back() {
 }
 
 #[test]
-fn bytes_are_those_of_version_1() {
+fn encoding_matches_version_1() {
     let agent = agent_messages();
     let agent = agent.iter().map(|m| wire::AgentEnvelope::from(m).encode_to_vec());
     let master = master_messages();

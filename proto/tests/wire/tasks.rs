@@ -16,7 +16,7 @@ use resources::task::{
     TaskReport, TaskState, TaskStatus,
 };
 use resources::types::id::{AgentId, ExecutorId, FrameworkId, OperationId, Seq, TaskId, UpdateId};
-use resources::types::raw_message::Opaque;
+use resources::types::raw_message::RawMessage;
 use resources::types::role::Role;
 use resources::types::time::Timestamp;
 
@@ -34,7 +34,7 @@ fn executor() -> ExecutorName {
     ExecutorName { framework_id: framework_id(), executor_id: ExecutorId::parse("e").unwrap() }
 }
 
-fn bytes(bytes: &[u8]) -> Opaque {
+fn bytes(bytes: &[u8]) -> RawMessage {
     bytes.to_vec().into()
 }
 
@@ -83,7 +83,7 @@ fn status() -> TaskStatus {
         unreachable_at: Some(Timestamp::from_nanos(5)),
         healthy: Some(false),
         data: bytes(&[0, 1, 2]),
-        wire: Opaque::default(),
+        wire: RawMessage::default(),
     }
 }
 
@@ -130,7 +130,7 @@ fn instructions() -> Vec<Instruction> {
 }
 
 #[test]
-fn what_agents_say_of_tasks_comes_back() {
+fn agent_task_messages_round_trip() {
     for message in agent_messages() {
         let bytes = wire::AgentEnvelope::from(&message).encode_to_vec();
         let envelope = wire::AgentEnvelope::decode(&bytes[..]).unwrap();
@@ -139,7 +139,7 @@ fn what_agents_say_of_tasks_comes_back() {
 }
 
 #[test]
-fn launches_and_instructions_come_back() {
+fn launches_and_instructions_round_trip() {
     let orders = launches().into_iter().zip(1..).map(|(launch, seq)| Order {
         seq: Seq(seq),
         operation_id: OperationId::parse(format!("7-{seq}")).unwrap(),
@@ -155,7 +155,7 @@ fn launches_and_instructions_come_back() {
 }
 
 #[test]
-fn statuses_without_meaning_are_refused() {
+fn invalid_statuses_are_rejected() {
     let refused = |break_it: &dyn Fn(&mut wire::StatusUpdate)| {
         let update = StatusUpdate {
             framework_id: framework_id(),

@@ -31,7 +31,7 @@ pub(crate) const ENTRY_VERSION: u32 = 1;
 
 /// A decoding failure.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-pub(crate) enum Undecodable {
+pub(crate) enum DecodeError {
     #[error("not the expected encoding: {0}")]
     Encoding(String),
     #[error("field '{0}' is missing")]
@@ -46,18 +46,18 @@ pub(crate) enum Undecodable {
     Membership(String),
 }
 
-impl From<prost::DecodeError> for Undecodable {
+impl From<prost::DecodeError> for DecodeError {
     fn from(error: prost::DecodeError) -> Self {
         Self::Encoding(error.to_string())
     }
 }
 
-pub(crate) fn check_version(found: u32, known: u32) -> Result<(), Undecodable> {
-    if found > known { Err(Undecodable::Version { found, known }) } else { Ok(()) }
+pub(crate) fn check_version(found: u32, known: u32) -> Result<(), DecodeError> {
+    if found > known { Err(DecodeError::Version { found, known }) } else { Ok(()) }
 }
 
-fn required<T>(field: Option<T>, name: &'static str) -> Result<T, Undecodable> {
-    field.ok_or(Undecodable::Missing(name))
+fn required<T>(field: Option<T>, name: &'static str) -> Result<T, DecodeError> {
+    field.ok_or(DecodeError::Missing(name))
 }
 
 pub(crate) fn encode_batch<C: Serialize>(batch: &Batch<C>) -> Bytes {
@@ -65,8 +65,8 @@ pub(crate) fn encode_batch<C: Serialize>(batch: &Batch<C>) -> Bytes {
     Bytes::copy_from_slice(&pack(batch))
 }
 
-pub(crate) fn decode_batch<C: DeserializeOwned>(bytes: &[u8]) -> Result<Batch<C>, Undecodable> {
-    rmp_serde::from_slice(bytes).map_err(|error| Undecodable::Encoding(error.to_string()))
+pub(crate) fn decode_batch<C: DeserializeOwned>(bytes: &[u8]) -> Result<Batch<C>, DecodeError> {
+    rmp_serde::from_slice(bytes).map_err(|error| DecodeError::Encoding(error.to_string()))
 }
 
 /// Serializes a value as MessagePack with field names.
@@ -94,7 +94,7 @@ pub(crate) fn vote_from_wire(vote: &wire::Vote) -> Vote {
     Vote::from_leader_id(LeaderId::new(vote.term, vote.node), vote.committed)
 }
 
-fn required_vote(vote: Option<&wire::Vote>) -> Result<Vote, Undecodable> {
+fn required_vote(vote: Option<&wire::Vote>) -> Result<Vote, DecodeError> {
     Ok(vote_from_wire(required(vote, "vote")?))
 }
 
@@ -116,7 +116,7 @@ pub(crate) fn membership_to_wire(membership: &Membership) -> wire::Membership {
     }
 }
 
-pub(crate) fn membership_from_wire(from: wire::Membership) -> Result<Membership, Undecodable> {
+pub(crate) fn membership_from_wire(from: wire::Membership) -> Result<Membership, DecodeError> {
     if from.voters.is_empty() && from.members.is_empty() {
         return Ok(Membership::default());
     }
@@ -127,7 +127,7 @@ pub(crate) fn membership_from_wire(from: wire::Membership) -> Result<Membership,
         voters.collect::<Vec<BTreeSet<u64>>>(),
         members.collect::<BTreeMap<u64, Peer>>(),
     )
-    .map_err(|error| Undecodable::Membership(error.to_string()))
+    .map_err(|error| DecodeError::Membership(error.to_string()))
 }
 
 pub(crate) fn stored_membership_to_wire(stored: &StoredMembership) -> wire::StoredMembership {
@@ -139,7 +139,7 @@ pub(crate) fn stored_membership_to_wire(stored: &StoredMembership) -> wire::Stor
 
 pub(crate) fn stored_membership_from_wire(
     from: Option<wire::StoredMembership>,
-) -> Result<StoredMembership, Undecodable> {
+) -> Result<StoredMembership, DecodeError> {
     let from = from.unwrap_or_default();
     let membership = membership_from_wire(from.membership.unwrap_or_default())?;
     Ok(StoredMembership::new(from.at.as_ref().map(log_id_from_wire), membership))
@@ -159,7 +159,7 @@ pub(crate) fn entry_to_wire<M: Machine>(entry: &Entry<M>) -> wire::Entry {
     }
 }
 
-pub(crate) fn entry_from_wire<M: Machine>(from: wire::Entry) -> Result<Entry<M>, Undecodable> {
+pub(crate) fn entry_from_wire<M: Machine>(from: wire::Entry) -> Result<Entry<M>, DecodeError> {
     use wire::entry::Payload;
     check_version(from.version, ENTRY_VERSION)?;
     let log_id = log_id_from_wire(&required(from.id, "id")?);
@@ -177,7 +177,7 @@ pub(crate) fn encode_entry<M: Machine>(entry: &Entry<M>) -> Vec<u8> {
     entry_to_wire::<M>(entry).encode_to_vec()
 }
 
-pub(crate) fn decode_entry<M: Machine>(bytes: &[u8]) -> Result<Entry<M>, Undecodable> {
+pub(crate) fn decode_entry<M: Machine>(bytes: &[u8]) -> Result<Entry<M>, DecodeError> {
     entry_from_wire::<M>(wire::Entry::decode(bytes)?)
 }
 
@@ -194,7 +194,7 @@ pub(crate) fn append_to_wire<M: Machine>(request: &AppendEntries<M>) -> wire::Ap
 
 pub(crate) fn append_from_wire<M: Machine>(
     from: wire::AppendRequest,
-) -> Result<AppendEntries<M>, Undecodable> {
+) -> Result<AppendEntries<M>, DecodeError> {
     let previous = from.previous.as_ref().map(log_id_from_wire);
     let entries: Vec<Entry<M>> =
         from.entries.into_iter().map(entry_from_wire::<M>).collect::<Result<_, _>>()?;
@@ -205,7 +205,7 @@ pub(crate) fn append_from_wire<M: Machine>(
         // The index comes from a peer, so guard against overflow.
         let expected = last.map_or(Some(0), |last| last.checked_add(1));
         if expected != Some(found) {
-            return Err(Undecodable::Gap { expected: expected.unwrap_or(u64::MAX), found });
+            return Err(DecodeError::Gap { expected: expected.unwrap_or(u64::MAX), found });
         }
         last = Some(found);
     }
@@ -217,7 +217,7 @@ pub(crate) fn append_from_wire<M: Machine>(
     })
 }
 
-pub(crate) fn appended_to_wire<M: Machine>(
+pub(crate) fn append_response_to_wire<M: Machine>(
     result: &StreamAppendResult<Types<M>>,
 ) -> wire::AppendResponse {
     use wire::append_response::Result as Answer;
@@ -230,9 +230,9 @@ pub(crate) fn appended_to_wire<M: Machine>(
     wire::AppendResponse { result: Some(answer) }
 }
 
-pub(crate) fn appended_from_wire<M: Machine>(
+pub(crate) fn append_response_from_wire<M: Machine>(
     from: wire::AppendResponse,
-) -> Result<StreamAppendResult<Types<M>>, Undecodable> {
+) -> Result<StreamAppendResult<Types<M>>, DecodeError> {
     use wire::append_response::Result as Answer;
     Ok(match required(from.result, "result")? {
         Answer::Matched(matched) => Ok(Some(log_id_from_wire(&matched))),
@@ -254,7 +254,7 @@ pub(crate) fn vote_request_to_wire<M: Machine>(
 
 pub(crate) fn vote_request_from_wire<M: Machine>(
     from: &wire::VoteRequest,
-) -> Result<VoteRequest<Types<M>>, Undecodable> {
+) -> Result<VoteRequest<Types<M>>, DecodeError> {
     Ok(VoteRequest {
         vote: required_vote(from.vote.as_ref())?,
         last_log_id: from.last_log.as_ref().map(log_id_from_wire),
@@ -274,7 +274,7 @@ pub(crate) fn vote_response_to_wire<M: Machine>(
 
 pub(crate) fn vote_response_from_wire<M: Machine>(
     from: &wire::VoteResponse,
-) -> Result<VoteResponse<Types<M>>, Undecodable> {
+) -> Result<VoteResponse<Types<M>>, DecodeError> {
     Ok(VoteResponse {
         vote: required_vote(from.vote.as_ref())?,
         vote_granted: from.granted,
@@ -294,12 +294,12 @@ pub(crate) fn transfer_to_wire<M: Machine>(
 
 pub(crate) fn transfer_from_wire<M: Machine>(
     from: &wire::TransferRequest,
-) -> Result<TransferLeaderRequest<Types<M>>, Undecodable> {
+) -> Result<TransferLeaderRequest<Types<M>>, DecodeError> {
     let vote = required_vote(from.from.as_ref())?;
     Ok(TransferLeaderRequest::new(vote, from.to, from.last_log.as_ref().map(log_id_from_wire)))
 }
 
-pub(crate) fn transferred_to_wire<M: Machine>(
+pub(crate) fn transfer_response_to_wire<M: Machine>(
     response: &TransferLeaderResponse<Types<M>>,
 ) -> wire::TransferResponse {
     use wire::transfer_response::Result as Answer;
@@ -321,9 +321,9 @@ pub(crate) fn transferred_to_wire<M: Machine>(
     wire::TransferResponse { result: Some(answer) }
 }
 
-pub(crate) fn transferred_from_wire<M: Machine>(
+pub(crate) fn transfer_response_from_wire<M: Machine>(
     from: wire::TransferResponse,
-) -> Result<TransferLeaderResponse<Types<M>>, Undecodable> {
+) -> Result<TransferLeaderResponse<Types<M>>, DecodeError> {
     use wire::transfer_response::Result as Answer;
     Ok(match required(from.result, "result")? {
         Answer::Accepted(_) => Ok(()),

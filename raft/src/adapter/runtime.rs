@@ -20,13 +20,13 @@ thread_local! {
 /// A guard that makes [`random`] deterministic on this thread. A simulation runs all its hosts on
 /// one thread, so one guard covers them all.
 #[derive(Debug)]
-pub struct Seeded {
+pub struct SeedGuard {
     previous: Option<u64>,
     // The seed is thread-local, so the guard must not be `Send`.
     not_send: PhantomData<*const ()>,
 }
 
-impl Seeded {
+impl SeedGuard {
     /// Derives random numbers from `seed` until the guard is dropped.
     #[must_use]
     pub fn new(seed: u64) -> Self {
@@ -34,7 +34,7 @@ impl Seeded {
     }
 }
 
-impl Drop for Seeded {
+impl Drop for SeedGuard {
     fn drop(&mut self) {
         SEED.set(self.previous);
     }
@@ -60,7 +60,7 @@ fn mix(state: u64) -> u64 {
     state ^ (state >> 31)
 }
 
-type Numbers = DeterministicRng<TokioRuntime>;
+type SeededRuntime = DeterministicRng<TokioRuntime>;
 
 /// Tokio, with the random numbers of this module.
 #[derive(Debug)]
@@ -74,7 +74,7 @@ impl AsyncRuntime for Runtime {
     type TimeoutError = <TokioRuntime as AsyncRuntime>::TimeoutError;
     type Timeout<R, T: Future<Output = R> + OptionalSend> =
         <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
-    type ThreadLocalRng = <Numbers as AsyncRuntime>::ThreadLocalRng;
+    type ThreadLocalRng = <SeededRuntime as AsyncRuntime>::ThreadLocalRng;
     type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
     type Watch = <TokioRuntime as AsyncRuntime>::Watch;
     type Oneshot = <TokioRuntime as AsyncRuntime>::Oneshot;
@@ -110,7 +110,7 @@ impl AsyncRuntime for Runtime {
     }
     fn thread_rng() -> Self::ThreadLocalRng {
         // Use openraft's generator, to avoid depending on its version of `rand`.
-        Numbers::scope(random(), async { Numbers::thread_rng() })
+        SeededRuntime::scope(random(), async { SeededRuntime::thread_rng() })
             .now_or_never()
             .expect("a future without a suspension point is ready at once")
     }
@@ -137,9 +137,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn seed_decides_every_draw() {
+    fn same_seed_gives_same_numbers() {
         let draw = |seed| {
-            let _seeded = Seeded::new(seed);
+            let _seeded = SeedGuard::new(seed);
             [random(), random(), random()]
         };
         assert_eq!(draw(7), draw(7));

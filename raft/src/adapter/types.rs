@@ -11,7 +11,7 @@ use openraft::vote::RaftLeaderId;
 use openraft::{EntryPayload, OptionalSend, RaftTypeConfig};
 
 use crate::adapter::codec;
-use crate::adapter::codec::Undecodable;
+use crate::adapter::codec::DecodeError;
 use crate::adapter::runtime::Runtime;
 use crate::apply::state_machine::StateMachine;
 use crate::machine::{Batch, Machine};
@@ -119,7 +119,7 @@ impl<C> Proposal<C> {
 
 impl<C: serde::de::DeserializeOwned> Proposal<C> {
     /// Returns the proposer's copy of the batch if it is still alive, and otherwise decodes it.
-    pub(crate) fn batch(&self) -> Result<Arc<Batch<C>>, Undecodable> {
+    pub(crate) fn batch(&self) -> Result<Arc<Batch<C>>, DecodeError> {
         match self.decoded.upgrade() {
             Some(batch) => Ok(batch),
             None => Ok(Arc::new(codec::decode_batch(&self.bytes)?)),

@@ -15,10 +15,10 @@ use crate::error::ProposeError;
 use crate::machine::{Batch, Machine};
 
 /// Prefix of a batch above level 1: a MessagePack map of four fields, and the first field's name.
-const STAMP: &[u8] = b"\x84\xa5needs";
+const LEVEL_PREFIX: &[u8] = b"\x84\xa5needs";
 
 #[derive(Serialize)]
-struct Stamped<'a, C> {
+struct LeveledBatch<'a, C> {
     needs: u32,
     at: Timestamp,
     wall: Timestamp,
@@ -27,7 +27,8 @@ struct Stamped<'a, C> {
 
 /// Returns the feature level required to apply a batch.
 fn needs<M: Machine>(batch: &Batch<M::Command>) -> u32 {
-    let needs = |command| M::needs(command).max(M::raises(command).unwrap_or_default());
+    let needs =
+        |command| M::required_level(command).max(M::activated_level(command).unwrap_or_default());
     batch.commands.iter().map(needs).max().unwrap_or_default().max(1)
 }
 
@@ -37,14 +38,14 @@ pub(crate) fn encode<M: Machine>(batch: &Batch<M::Command>) -> Bytes {
         1 => crate::adapter::codec::encode_batch(batch),
         needs => {
             let Batch { at, wall, commands } = batch;
-            pack(&Stamped { needs, at: *at, wall: *wall, commands }).into()
+            pack(&LeveledBatch { needs, at: *at, wall: *wall, commands }).into()
         }
     }
 }
 
 /// Returns the level that an encoded batch requires, or `u32::MAX` if the level is unreadable.
-pub(crate) fn needed(bytes: &[u8]) -> u32 {
-    let level = bytes.strip_prefix(STAMP).map(rmp_serde::from_read::<_, u32>);
+pub(crate) fn encoded_level(bytes: &[u8]) -> u32 {
+    let level = bytes.strip_prefix(LEVEL_PREFIX).map(rmp_serde::from_read::<_, u32>);
     level.map_or(1, |level| level.unwrap_or(u32::MAX))
 }
 
@@ -55,9 +56,9 @@ pub(crate) fn check<M: Machine>(
     known: u32,
 ) -> Result<(), ProposeError> {
     for command in &batch.commands {
-        let (needs, has) = match M::raises(command) {
+        let (needs, has) = match M::activated_level(command) {
             Some(raised) => (raised, known),
-            None => (M::needs(command), level),
+            None => (M::required_level(command), level),
         };
         if needs > has {
             return Err(ProposeError::TooNew { needs, has });
@@ -73,15 +74,15 @@ mod tests {
 
     /// Bytes written by a released version must always decode.
     #[test]
-    fn golden_bytes_of_a_stamped_batch() {
+    fn golden_bytes_of_a_leveled_batch() {
         let (at, wall) = (Timestamp::from_nanos(5), Timestamp::from_nanos(6));
         let golden = b"\x84\xa5needs\x03\xa2at\x05\xa4wall\x06\xa8commands\x91\x07";
-        let stamped = pack(&Stamped { needs: 3, at, wall, commands: &[7_u64] });
+        let stamped = pack(&LeveledBatch { needs: 3, at, wall, commands: &[7_u64] });
         assert_eq!(stamped, golden);
-        assert_eq!(needed(golden), 3);
+        assert_eq!(encoded_level(golden), 3);
         let batch = Batch { at, wall, commands: vec![7] };
         assert_eq!(codec::decode_batch::<u64>(golden).unwrap(), batch);
-        assert_eq!(needed(&codec::encode_batch(&batch)), 1);
-        assert_eq!(needed(b"\x84\xa5needs"), u32::MAX, "cut off");
+        assert_eq!(encoded_level(&codec::encode_batch(&batch)), 1);
+        assert_eq!(encoded_level(b"\x84\xa5needs"), u32::MAX, "cut off");
     }
 }

@@ -17,16 +17,16 @@ use crate::error::ProposeError;
 use crate::machine::Machine;
 use crate::membership::peers::Members;
 
-type Answer = Result<LogIndex, ProposeError>;
+type ReadResult = Result<LogIndex, ProposeError>;
 
 /// Batches readers. One round serves all readers that arrived before it began; those that arrive
 /// during a round share the next one.
 #[derive(Clone)]
-pub(crate) struct Barrier {
-    waiting: mpsc::UnboundedSender<oneshot::Sender<Answer>>,
+pub(crate) struct ReadBarrier {
+    waiting: mpsc::UnboundedSender<oneshot::Sender<ReadResult>>,
 }
 
-impl Barrier {
+impl ReadBarrier {
     /// Returns the barrier and the task that serves it until the barrier is dropped.
     pub(crate) fn new<M: Machine>(
         raft: Raft<M>,
@@ -38,7 +38,7 @@ impl Barrier {
     }
 
     /// Waits until everything committed before the call is applied locally.
-    pub(crate) async fn pass(&self) -> Answer {
+    pub(crate) async fn wait(&self) -> ReadResult {
         let (answer, passed) = oneshot::channel();
         self.waiting.send(answer).map_err(|_| ProposeError::Stopped)?;
         passed.await.map_err(|_| ProposeError::Stopped)?
@@ -49,14 +49,14 @@ async fn serve<M: Machine>(
     raft: Raft<M>,
     members: Arc<Members>,
     timeout: Duration,
-    mut readers: mpsc::UnboundedReceiver<oneshot::Sender<Answer>>,
+    mut readers: mpsc::UnboundedReceiver<oneshot::Sender<ReadResult>>,
 ) {
     while let Some(first) = readers.recv().await {
         let mut served = vec![first];
         while let Ok(reader) = readers.try_recv() {
             served.push(reader);
         }
-        let answer = match tokio::time::timeout(timeout, round(&raft, &members)).await {
+        let answer = match tokio::time::timeout(timeout, read_index_round(&raft, &members)).await {
             Ok(answer) => answer,
             Err(_) => Err(ProposeError::NoQuorum),
         };
@@ -67,11 +67,13 @@ async fn serve<M: Machine>(
     }
 }
 
-async fn round<M: Machine>(raft: &Raft<M>, members: &Members) -> Answer {
+async fn read_index_round<M: Machine>(raft: &Raft<M>, members: &Members) -> ReadResult {
     // Taken before calling openraft, so that the heartbeats it sends for this read count.
     let began = members.confirmations.now();
-    let linearizer =
-        raft.get_read_linearizer(ReadPolicy::ReadIndex).await.map_err(|error| refusal(&error))?;
+    let linearizer = raft
+        .get_read_linearizer(ReadPolicy::ReadIndex)
+        .await
+        .map_err(|error| to_propose_error(&error))?;
     let ready = linearizer.await_ready(raft).await.map_err(|_| ProposeError::Stopped)?;
     let (index, term) =
         (ready.read_log_id().index(), ready.read_log_id().committed_leader_id().term);
@@ -84,7 +86,7 @@ async fn round<M: Machine>(raft: &Raft<M>, members: &Members) -> Answer {
         let voters = now.membership_config.membership().get_joint_config();
         tokio::select! {
             biased;
-            () = members.confirmations.quorum(now.id, voters, term, began) => {
+            () = members.confirmations.wait_for_quorum(now.id, voters, term, began) => {
                 return Ok(LogIndex(index));
             }
             changed = metrics.changed() => changed.map_err(|_| ProposeError::Stopped)?,
@@ -92,12 +94,12 @@ async fn round<M: Machine>(raft: &Raft<M>, members: &Members) -> Answer {
     }
 }
 
-fn refusal<M: Machine>(
+fn to_propose_error<M: Machine>(
     error: &RaftError<Types<M>, LinearizableReadError<Types<M>>>,
 ) -> ProposeError {
     match error {
         RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)) => {
-            not_leading(forward.leader_id, forward.reason)
+            not_leader_error(forward.leader_id, forward.reason)
         }
         RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)) => ProposeError::NoQuorum,
         RaftError::Fatal(_) => ProposeError::Stopped,
@@ -105,7 +107,7 @@ fn refusal<M: Machine>(
 }
 
 /// Converts openraft's reason for forwarding a request into a `ProposeError`.
-pub(crate) fn not_leading(leader: Option<u64>, reason: ForwardReason) -> ProposeError {
+pub(crate) fn not_leader_error(leader: Option<u64>, reason: ForwardReason) -> ProposeError {
     match reason {
         ForwardReason::LeaseExpired => ProposeError::NoQuorum,
         ForwardReason::NotLeader | ForwardReason::LeadershipTransfer => {

@@ -13,29 +13,29 @@ use crate::adapter::env::Disk;
 /// Name of the reserve file.
 const FILE: &str = "headroom";
 /// Size of the reserve file.
-const KEPT_BYTES: u64 = 2 << 20;
+const RESERVE_BYTES: u64 = 2 << 20;
 /// The disk counts as full below this many free bytes.
 const FULL_BYTES: u64 = 1 << 20;
 /// The disk stops counting as full at this many free bytes in addition to the reserve.
 const FREE_BYTES: u64 = 2 << 20;
 /// Interval between checks.
-const EVERY: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Tracks whether the local disk is full and manages the reserve file.
-pub(crate) struct Room {
+pub(crate) struct DiskReserve {
     path: PathBuf,
     dir: PathBuf,
     disk: Arc<dyn Disk>,
     is_full: AtomicBool,
 }
 
-impl fmt::Debug for Room {
+impl fmt::Debug for DiskReserve {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("DiskReserve").field("is_full", &self.is_full()).finish_non_exhaustive()
     }
 }
 
-impl Room {
+impl DiskReserve {
     pub(crate) fn new(disk: Arc<dyn Disk>, dir: PathBuf) -> Self {
         Self { path: dir.join(FILE), dir, disk, is_full: AtomicBool::new(false) }
     }
@@ -46,7 +46,7 @@ impl Room {
 
     /// Checks the free space and creates or releases the reserve. Also runs before the first write
     /// at startup, which may need the reserve.
-    pub(crate) fn look(&self) {
+    pub(crate) fn check(&self) {
         let free = match self.disk.free_bytes(&self.dir) {
             Ok(Some(free)) => free,
             Ok(None) => return,
@@ -55,12 +55,12 @@ impl Room {
                 return;
             }
         };
-        let is_kept = self.disk.holds_data(&self.path).unwrap_or(false);
-        let needed = if is_kept { FREE_BYTES } else { FREE_BYTES + KEPT_BYTES };
+        let has_reserve = self.disk.has_content(&self.path).unwrap_or(false);
+        let needed = if has_reserve { FREE_BYTES } else { FREE_BYTES + RESERVE_BYTES };
         if free < FULL_BYTES {
-            self.fill_up(free, is_kept);
+            self.mark_full(free, has_reserve);
         } else if free >= needed {
-            if !is_kept && let Err(error) = self.disk.reserve(&self.path, KEPT_BYTES) {
+            if !has_reserve && let Err(error) = self.disk.reserve(&self.path, RESERVE_BYTES) {
                 tracing::debug!(%error, "cannot create the disk reserve file");
             }
             if self.is_full.swap(false, Ordering::AcqRel) {
@@ -69,7 +69,7 @@ impl Room {
         }
     }
 
-    fn fill_up(&self, free: u64, is_kept: bool) {
+    fn mark_full(&self, free: u64, has_reserve: bool) {
         if !self.is_full.swap(true, Ordering::AcqRel) {
             tracing::error!(
                 free,
@@ -78,7 +78,7 @@ impl Room {
                  that need space"
             );
         }
-        if is_kept && let Err(error) = self.disk.remove(&self.path) {
+        if has_reserve && let Err(error) = self.disk.remove(&self.path) {
             tracing::warn!(%error, "cannot remove the disk reserve file");
         }
     }
@@ -86,8 +86,8 @@ impl Room {
     /// Checks the disk periodically. Never returns.
     pub(crate) async fn watch(self: Arc<Self>) {
         loop {
-            tokio::time::sleep(EVERY).await;
-            self.look();
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            self.check();
         }
     }
 }

@@ -20,7 +20,7 @@ const MAGIC: &str = "holdfast quarantine 1";
 
 /// A difference between the local state and the majority's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Diverged {
+pub struct Divergence {
     /// The index at which it was detected.
     pub index: LogIndex,
     /// The local digest: that of the chain of commands and responses or, if the chains are equal,
@@ -33,44 +33,44 @@ pub struct Diverged {
 pub(crate) struct Quarantine {
     path: PathBuf,
     disk: Arc<dyn Disk>,
-    found: watch::Sender<Option<Diverged>>,
+    divergence: watch::Sender<Option<Divergence>>,
 }
 
 impl Quarantine {
     /// Loads the quarantine status from the work directory.
     pub(crate) fn open(environment: &Environment, dir: &Path) -> io::Result<Self> {
         let (path, disk) = (dir.join(FILE), environment.disk.clone());
-        let found = match disk.holds_data(&path)? {
+        let divergence = match disk.has_content(&path)? {
             true => Some(read(disk.as_ref(), &path)?),
             false => None,
         };
-        Ok(Self { path, disk, found: watch::Sender::new(found) })
+        Ok(Self { path, disk, divergence: watch::Sender::new(divergence) })
     }
 
-    pub(crate) fn is_on(&self) -> bool {
-        self.found.borrow().is_some()
+    pub(crate) fn is_active(&self) -> bool {
+        self.divergence.borrow().is_some()
     }
 
-    pub(crate) fn found(&self) -> Option<Diverged> {
-        *self.found.borrow()
+    pub(crate) fn divergence(&self) -> Option<Divergence> {
+        *self.divergence.borrow()
     }
 
-    pub(crate) fn changes(&self) -> watch::Receiver<Option<Diverged>> {
-        self.found.subscribe()
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Option<Divergence>> {
+        self.divergence.subscribe()
     }
 
     /// Starts the quarantine in memory at once, then persists it.
-    pub(crate) fn begin(&self, found: Diverged) {
-        self.found.send_replace(Some(found));
-        let (ours, theirs) = (hex(&found.ours), hex(&found.theirs));
+    pub(crate) fn begin(&self, divergence: Divergence) {
+        self.divergence.send_replace(Some(divergence));
+        let (ours, theirs) = (hex(&divergence.ours), hex(&divergence.theirs));
         tracing::error!(
-            index = found.index.0,
+            index = divergence.index.0,
             ours,
             theirs,
             "the state of this master differs from that of the majority: it is quarantined and \
              will be rebuilt from the leader's snapshot"
         );
-        let text = format!("{MAGIC}\n{} {ours} {theirs}\n", found.index);
+        let text = format!("{MAGIC}\n{} {ours} {theirs}\n", divergence.index);
         if let Err(error) = write(self.disk.as_ref(), &self.path, text.as_bytes()) {
             tracing::warn!(%error, "cannot write the quarantine file");
         }
@@ -78,7 +78,7 @@ impl Quarantine {
 
     /// Ends the quarantine after the state was replaced.
     pub(crate) fn end(&self) {
-        if self.found.send_replace(None).is_none() {
+        if self.divergence.send_replace(None).is_none() {
             return;
         }
         // If a power failure undoes the removal, the state is merely rebuilt again.
@@ -104,7 +104,7 @@ fn open(disk: &dyn Disk, path: &Path) -> io::Result<Box<dyn crate::adapter::env:
 }
 
 /// Reads the marker file. A torn file still means quarantine, with zeroed details.
-fn read(disk: &dyn Disk, path: &Path) -> io::Result<Diverged> {
+fn read(disk: &dyn Disk, path: &Path) -> io::Result<Divergence> {
     let file = open(disk, path)?;
     let length = usize::try_from(file.len()?.min(1024)).unwrap_or_default();
     let mut bytes = vec![0; length];
@@ -112,11 +112,11 @@ fn read(disk: &dyn Disk, path: &Path) -> io::Result<Diverged> {
     Ok(parse(&String::from_utf8_lossy(&bytes)).unwrap_or_default())
 }
 
-fn parse(text: &str) -> Option<Diverged> {
+fn parse(text: &str) -> Option<Divergence> {
     let (_, line) = text.split_once('\n').filter(|(magic, _)| *magic == MAGIC)?;
     let mut words = line.split_whitespace();
     let index = LogIndex(words.next()?.parse().ok()?);
-    Some(Diverged { index, ours: unhex(words.next()?)?, theirs: unhex(words.next()?)? })
+    Some(Divergence { index, ours: unhex(words.next()?)?, theirs: unhex(words.next()?)? })
 }
 
 fn hex(bytes: &Checksum) -> String {
@@ -138,17 +138,17 @@ mod tests {
     fn quarantine_outlives_a_restart() {
         let (environment, dir) = (Environment::os(), tempfile::tempdir().unwrap());
         let open = || Quarantine::open(&environment, dir.path()).unwrap();
-        let found = Diverged { index: LogIndex(7), ours: [1; 32], theirs: [0xfe; 32] };
+        let divergence = Divergence { index: LogIndex(7), ours: [1; 32], theirs: [0xfe; 32] };
         let quarantine = open();
-        assert!(!quarantine.is_on());
-        quarantine.begin(found);
+        assert!(!quarantine.is_active());
+        quarantine.begin(divergence);
         drop(quarantine);
         let quarantine = open();
-        assert_eq!(quarantine.found(), Some(found));
+        assert_eq!(quarantine.divergence(), Some(divergence));
         quarantine.end();
-        assert!(!quarantine.is_on() && !open().is_on());
+        assert!(!quarantine.is_active() && !open().is_active());
         // A marker torn by a power failure still counts.
         std::fs::write(dir.path().join(FILE), "holdfast quar").unwrap();
-        assert_eq!(open().found(), Some(Diverged::default()));
+        assert_eq!(open().divergence(), Some(Divergence::default()));
     }
 }

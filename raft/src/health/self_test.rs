@@ -19,7 +19,7 @@ const FILE: &str = "sync-test";
 const WRITES: usize = 50;
 /// Minimum number of writes. A slow disk stops here once `TIME_BUDGET` is used up.
 const WRITES_MIN: usize = 10;
-const PATIENCE: Duration = Duration::from_millis(500);
+const TIME_BUDGET: Duration = Duration::from_millis(500);
 const BLOCK: [u8; 4096] = [0x5a; 4096];
 
 /// The election timeout must cover this many fsyncs at the 99th percentile.
@@ -34,13 +34,13 @@ pub(crate) async fn timing(
     config: &NodeConfig,
 ) -> Result<Timing, StartError> {
     let path = config.work_dir.join(FILE);
-    let sync_p99 = match environment.disk.known_sync() {
+    let sync_p99 = match environment.disk.known_sync_latency() {
         Some(time) => time,
-        None => measured(environment, &path)
+        None => measure_in_background(environment, &path)
             .await
             .map_err(|source| StartError::Io { path: path.clone(), source })?,
     };
-    let timing = adapted(config.heartbeat, config.election_timeout, sync_p99);
+    let timing = adapt_timing(config.heartbeat, config.election_timeout, sync_p99);
     if timing.election_timeout > config.election_timeout {
         tracing::warn!(
             ?sync_p99,
@@ -53,7 +53,7 @@ pub(crate) async fn timing(
 }
 
 /// Returns the configured timing, raised if the election timeout covers too few fsyncs.
-fn adapted(heartbeat: Duration, election_timeout: Duration, sync_p99: Duration) -> Timing {
+fn adapt_timing(heartbeat: Duration, election_timeout: Duration, sync_p99: Duration) -> Timing {
     let wanted = sync_p99.saturating_mul(SYNCS_PER_TIMEOUT).min(ELECTION_TIMEOUT_MAX);
     if wanted <= election_timeout {
         return Timing { heartbeat, election_timeout, sync_p99 };
@@ -63,7 +63,7 @@ fn adapted(heartbeat: Duration, election_timeout: Duration, sync_p99: Duration) 
     Timing { heartbeat, election_timeout: wanted, sync_p99 }
 }
 
-async fn measured(environment: &Environment, path: &Path) -> io::Result<Duration> {
+async fn measure_in_background(environment: &Environment, path: &Path) -> io::Result<Duration> {
     let (done, result) = oneshot::channel();
     let (disk, path) = (environment.disk.clone(), path.to_owned());
     let job = Box::new(move || drop(done.send(measure(&disk, &path))));
@@ -80,7 +80,7 @@ fn measure(disk: &Arc<dyn Disk>, path: &Path) -> io::Result<Duration> {
     let mut times = Vec::with_capacity(WRITES);
     // Each write extends the file, as a growing log does.
     let mut offset = 0;
-    while times.len() < WRITES && (times.len() < WRITES_MIN || began.elapsed() < PATIENCE) {
+    while times.len() < WRITES && (times.len() < WRITES_MIN || began.elapsed() < TIME_BUDGET) {
         let started = Instant::now();
         file.write(offset, &BLOCK)?;
         file.sync_data()?;
@@ -103,7 +103,7 @@ mod tests {
 
     /// Checks the heartbeat and timeout, in milliseconds, that result from a measurement.
     fn check(configured: (u64, u64), sync_p99: u64, expected: (u64, u64)) {
-        let timing = adapted(millis(configured.0), millis(configured.1), millis(sync_p99));
+        let timing = adapt_timing(millis(configured.0), millis(configured.1), millis(sync_p99));
         let found = (timing.heartbeat, timing.election_timeout);
         assert_eq!(found, (millis(expected.0), millis(expected.1)), "{sync_p99} ms");
         assert_eq!(timing.sync_p99, millis(sync_p99));
@@ -124,7 +124,7 @@ mod tests {
     async fn real_disk_is_measured_and_left_as_it_was() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join(FILE);
-        let sync_p99 = measured(&Environment::os(), &path).await.unwrap();
+        let sync_p99 = measure_in_background(&Environment::os(), &path).await.unwrap();
         assert!(sync_p99 > Duration::ZERO);
         assert!(!path.exists());
     }

@@ -12,24 +12,24 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::adapter::types::Raft;
-use crate::health::disk_reserve::Room;
-use crate::health::divergence::Audited;
-use crate::leadership::Heard;
-use crate::leadership::handover::{abdicate, best_successor, is_room_elsewhere};
+use crate::health::disk_reserve::DiskReserve;
+use crate::health::divergence::ReplicaDigests;
+use crate::leadership::LeaderContact;
+use crate::leadership::handover::{best_successor, has_successor_with_space, step_down};
 use crate::log::store::LogStore;
 use crate::machine::Machine;
 use crate::network::Handshake;
 
 /// The start of the current disk stall, if any. A stalled node rejects vote requests.
 #[derive(Debug, Default)]
-pub(crate) struct Stall(Mutex<Option<Instant>>);
+pub(crate) struct DiskStall(Mutex<Option<Instant>>);
 
-impl Stall {
+impl DiskStall {
     pub(crate) fn since(&self) -> Option<Instant> {
         *self.0.lock()
     }
 
-    pub(crate) fn is_on(&self) -> bool {
+    pub(crate) fn is_stalled(&self) -> bool {
         self.since().is_some()
     }
 }
@@ -38,10 +38,10 @@ pub(crate) struct Watchdog<M: Machine> {
     pub(crate) id: u64,
     pub(crate) raft: Raft<M>,
     pub(crate) log: LogStore<M>,
-    pub(crate) heard: Arc<Heard>,
-    pub(crate) stall: Arc<Stall>,
-    pub(crate) audited: Arc<Audited<M>>,
-    pub(crate) room: Arc<Room>,
+    pub(crate) leader_contact: Arc<LeaderContact>,
+    pub(crate) stall: Arc<DiskStall>,
+    pub(crate) digests: Arc<ReplicaDigests<M>>,
+    pub(crate) disk_reserve: Arc<DiskReserve>,
     pub(crate) handshake: Arc<Handshake>,
     /// A write that takes longer counts as a stall. Equals the longest election timeout.
     pub(crate) timeout: Duration,
@@ -51,7 +51,7 @@ pub(crate) struct Watchdog<M: Machine> {
 
 /// A leadership transfer that the watchdog started.
 #[derive(Debug, Clone, Copy)]
-struct Resigned {
+struct PendingTransfer {
     term: u64,
     to: u64,
     at: Instant,
@@ -60,7 +60,7 @@ struct Resigned {
 impl<M: Machine> Watchdog<M> {
     /// Checks the node's health periodically. Never returns.
     pub(crate) async fn run(self) {
-        let (mut resigned, mut was_fit) = (None, true);
+        let (mut resigned, mut was_eligible) = (None, true);
         loop {
             let due = Instant::now() + self.heartbeat;
             tokio::time::sleep_until(due).await;
@@ -70,30 +70,31 @@ impl<M: Machine> Watchdog<M> {
                 continue;
             }
             let since = self.log.writing_since().filter(|since| since.elapsed() > self.timeout);
-            self.note(since);
-            let is_sound = since.is_none() && self.audited.found().is_none();
-            let is_fit = is_sound && !self.gives_way();
-            if is_fit != was_fit {
-                self.raft.runtime_config().elect(is_fit);
-                was_fit = is_fit;
+            self.update_stall(since);
+            let is_healthy = since.is_none() && self.digests.divergence().is_none();
+            let is_eligible = is_healthy && !self.should_yield_for_space();
+            if is_eligible != was_eligible {
+                self.raft.runtime_config().elect(is_eligible);
+                was_eligible = is_eligible;
             }
-            if !is_fit {
+            if !is_eligible {
                 resigned = self.resign(resigned).await;
             }
             // Stepping down writes a vote, which would block on a stalled disk.
             if since.is_none() {
-                resigned = self.conclude(resigned).await;
+                resigned = self.step_down_if_overdue(resigned).await;
             }
         }
     }
 
     /// Returns whether the local disk is full and another voter with free space can lead.
-    fn gives_way(&self) -> bool {
+    fn should_yield_for_space(&self) -> bool {
         let is_full = |id: u64| self.handshake.is_full(id);
-        self.room.is_full() && is_room_elsewhere(&self.raft, self.id, self.timeout, is_full)
+        self.disk_reserve.is_full()
+            && has_successor_with_space(&self.raft, self.id, self.timeout, is_full)
     }
 
-    fn note(&self, since: Option<Instant>) {
+    fn update_stall(&self, since: Option<Instant>) {
         let before = std::mem::replace(&mut *self.stall.0.lock(), since);
         if before.is_some() == since.is_some() {
             return;
@@ -108,15 +109,15 @@ impl<M: Machine> Watchdog<M> {
     }
 
     /// Returns the current term if this node is the leader.
-    fn led_term(&self) -> Option<u64> {
+    fn leader_term(&self) -> Option<u64> {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         metrics.state.is_leader().then(|| metrics.vote.leader_id().term())
     }
 
     /// Starts a leadership transfer, once per term. A sole voter keeps leading.
-    async fn resign(&self, before: Option<Resigned>) -> Option<Resigned> {
-        let Some(term) = self.led_term() else { return before };
+    async fn resign(&self, before: Option<PendingTransfer>) -> Option<PendingTransfer> {
+        let Some(term) = self.leader_term() else { return before };
         if before.is_some_and(|before| before.term == term) {
             return before;
         }
@@ -124,24 +125,27 @@ impl<M: Machine> Watchdog<M> {
         let to = best_successor(&self.raft, self.id, self.timeout, is_full);
         let Some(to) = to else { return before };
         // Stop reporting leadership first, since the transfer may block.
-        self.heard.resign(term);
-        self.heard.note_handover();
+        self.leader_contact.resign(term);
+        self.leader_contact.record_handover();
         if let Err(error) = self.raft.trigger().transfer_leader(to).await {
             tracing::debug!(%error, "the consensus core has stopped");
         }
-        Some(Resigned { term, to, at: Instant::now() })
+        Some(PendingTransfer { term, to, at: Instant::now() })
     }
 
     /// Steps down if the successor has not taken over within the timeout.
-    async fn conclude(&self, resigned: Option<Resigned>) -> Option<Resigned> {
-        let Resigned { term, to, at } = resigned?;
-        if self.led_term() != Some(term) {
+    async fn step_down_if_overdue(
+        &self,
+        resigned: Option<PendingTransfer>,
+    ) -> Option<PendingTransfer> {
+        let PendingTransfer { term, to, at } = resigned?;
+        if self.leader_term() != Some(term) {
             return None;
         }
         if at.elapsed() < self.timeout {
             return resigned;
         }
-        abdicate(&self.raft, term, to).await;
+        step_down(&self.raft, term, to).await;
         None
     }
 }

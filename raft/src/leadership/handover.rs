@@ -33,7 +33,7 @@ pub(crate) fn best_successor<M: Machine>(
 }
 
 /// Returns whether another voter with free disk space can lead.
-pub(crate) fn is_room_elsewhere<M: Machine>(
+pub(crate) fn has_successor_with_space<M: Machine>(
     raft: &Raft<M>,
     me: u64,
     timeout: Duration,
@@ -58,7 +58,7 @@ pub(crate) fn is_room_elsewhere<M: Machine>(
 /// but does not campaign either. If this node has the longest log, no other can win. So it votes
 /// for the successor in the next term, as if asked to, which makes it an ordinary follower. An
 /// unrequested vote is safe in Raft.
-pub(crate) async fn abdicate<M: Machine>(raft: &Raft<M>, term: u64, to: u64) {
+pub(crate) async fn step_down<M: Machine>(raft: &Raft<M>, term: u64, to: u64) {
     let (answer, found) = oneshot::channel();
     let read = move |state: &RaftState<Types<M>>| {
         let last: Option<LogId> = state.log_ids.last().copied();

@@ -79,11 +79,11 @@ impl fmt::Display for Leadership {
 /// The last message from a leader: when it arrived, which process sent it, and whether that process
 /// was found dead afterwards.
 #[derive(Debug, Default)]
-pub(crate) struct Heard {
-    last: Mutex<Option<Sign>>,
-    awaited: AtomicBool,
-    came: Notify,
-    given_up: Notify,
+pub(crate) struct LeaderContact {
+    last: Mutex<Option<Contact>>,
+    is_watcher_waiting: AtomicBool,
+    received: Notify,
+    invalidated: Notify,
     /// The last term in which this node resigned as leader.
     resigned: AtomicU64,
     /// Deadline of the last known leadership transfer.
@@ -91,23 +91,23 @@ pub(crate) struct Heard {
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Sign {
+struct Contact {
     term: u64,
     leader: u64,
     boot: u64,
     at: Instant,
-    is_given_up: bool,
+    is_marked_dead: bool,
 }
 
-impl Sign {
-    fn is_of(&self, vote: &Vote) -> bool {
+impl Contact {
+    fn matches(&self, vote: &Vote) -> bool {
         self.term == vote.leader_id().term() && self.leader == *vote.leader_id().node_id()
     }
 }
 
-impl Heard {
+impl LeaderContact {
     /// Records a message from the leader with this vote, sent by its incarnation `boot`.
-    pub(crate) fn note(&self, vote: &Vote, boot: u64) {
+    pub(crate) fn record(&self, vote: &Vote, boot: u64) {
         if !vote.is_committed() {
             return;
         }
@@ -118,48 +118,50 @@ impl Heard {
                 return;
             }
             let at = Instant::now();
-            *last = Some(Sign { term, leader, boot, at, is_given_up: false });
+            *last = Some(Contact { term, leader, boot, at, is_marked_dead: false });
         }
         // This runs thousands of times a second, so wake the watcher only if it is waiting.
-        if self.awaited.swap(false, Ordering::AcqRel) {
-            self.came.notify_one();
+        if self.is_watcher_waiting.swap(false, Ordering::AcqRel) {
+            self.received.notify_one();
         }
     }
 
     /// Returns the time of the last message from a leader.
     pub(crate) fn last(&self) -> Option<Instant> {
-        self.last.lock().map(|sign| sign.at)
+        self.last.lock().map(|contact| contact.at)
     }
 
     /// Returns the incarnation that last sent a message with this vote.
     pub(crate) fn boot_of(&self, vote: &Vote) -> Option<u64> {
-        (*self.last.lock()).filter(|sign| sign.is_of(vote)).map(|sign| sign.boot)
+        (*self.last.lock()).filter(|contact| contact.matches(vote)).map(|contact| contact.boot)
     }
 
     /// Marks the leader with this vote as dead until its next message. Returns whether it was not
     /// marked already.
-    pub(crate) fn give_up(&self, vote: &Vote) -> bool {
+    pub(crate) fn mark_dead(&self, vote: &Vote) -> bool {
         let mut last = self.last.lock();
-        let Some(sign) = last.as_mut().filter(|sign| sign.is_of(vote)) else { return false };
-        let is_news = !std::mem::replace(&mut sign.is_given_up, true);
-        self.given_up.notify_one();
-        is_news
+        let Some(contact) = last.as_mut().filter(|contact| contact.matches(vote)) else {
+            return false;
+        };
+        let is_changed = !std::mem::replace(&mut contact.is_marked_dead, true);
+        self.invalidated.notify_one();
+        is_changed
     }
 
     /// Returns whether the leader with this vote was found dead and has sent nothing since.
-    pub(crate) fn is_given_up(&self, vote: &Vote) -> bool {
-        self.last.lock().is_some_and(|sign| sign.is_of(vote) && sign.is_given_up)
+    pub(crate) fn is_marked_dead(&self, vote: &Vote) -> bool {
+        self.last.lock().is_some_and(|contact| contact.matches(vote) && contact.is_marked_dead)
     }
 
     /// Records that this node no longer leads `term`, regardless of the consensus core's state.
     pub(crate) fn resign(&self, term: u64) {
         self.resigned.fetch_max(term, Ordering::AcqRel);
-        self.given_up.notify_one();
+        self.invalidated.notify_one();
     }
 
     /// Records that a leadership transfer has started. Called on the leader, the successor and the
     /// voters.
-    pub(crate) fn note_handover(&self) {
+    pub(crate) fn record_handover(&self) {
         *self.handover.lock() = Some(Instant::now() + HANDOVER_TIME_MAX);
     }
 
@@ -173,75 +175,76 @@ impl Heard {
     }
 
     fn deadline(&self, vote: &Vote, timeout: Duration) -> Option<Instant> {
-        let sign = (*self.last.lock())?;
-        (sign.is_of(vote) && !sign.is_given_up).then(|| sign.at + timeout)
+        let contact = (*self.last.lock())?;
+        (contact.matches(vote) && !contact.is_marked_dead).then(|| contact.at + timeout)
     }
 }
 
 /// The task that keeps the published `Leadership` current until the node stops.
-pub(crate) struct Watcher {
-    pub(crate) heard: Arc<Heard>,
+pub(crate) struct LeadershipWatcher {
+    pub(crate) leader_contact: Arc<LeaderContact>,
     /// The longest election timeout.
     pub(crate) timeout: Duration,
-    pub(crate) announced: watch::Sender<Leadership>,
+    pub(crate) publisher: watch::Sender<Leadership>,
     pub(crate) closing: CancellationToken,
 }
 
-impl Watcher {
+impl LeadershipWatcher {
     pub(crate) async fn run<M: Machine>(
         self,
         mut metrics: WatchReceiverOf<Types<M>, RaftServerMetrics<Types<M>>>,
     ) {
-        let heard = &self.heard;
+        let leader_contact = &self.leader_contact;
         loop {
-            heard.awaited.store(true, Ordering::Release);
-            let (now, deadline) = judge(&metrics.borrow_and_update(), heard, self.timeout);
-            self.announce(now);
+            leader_contact.is_watcher_waiting.store(true, Ordering::Release);
+            let (now, deadline) =
+                current_leadership(&metrics.borrow_and_update(), leader_contact, self.timeout);
+            self.publish(now);
             let expired = async {
                 match deadline {
                     Some(deadline) => tokio::time::sleep_until(deadline).await,
-                    None => heard.came.notified().await,
+                    None => leader_contact.received.notified().await,
                 }
             };
             tokio::select! {
                 biased;
                 () = self.closing.cancelled() => break,
                 changed = metrics.changed() => if changed.is_err() { break },
-                () = heard.given_up.notified() => {}
+                () = leader_contact.invalidated.notified() => {}
                 () = expired => {}
             }
         }
-        let term = self.announced.borrow().term();
-        self.announce(Leadership::Unknown { term });
+        let term = self.publisher.borrow().term();
+        self.publish(Leadership::Unknown { term });
     }
 
-    fn announce(&self, now: Leadership) {
-        self.announced.send_if_modified(|known| {
-            let is_news = *known != now;
-            if is_news {
+    fn publish(&self, now: Leadership) {
+        self.publisher.send_if_modified(|known| {
+            let is_changed = *known != now;
+            if is_changed {
                 tracing::info!(term = now.term().0, "{now}");
                 *known = now;
             }
-            is_news
+            is_changed
         });
     }
 }
 
 /// Returns the current leadership and the time at which it expires without further messages.
-fn judge<M: Machine>(
+fn current_leadership<M: Machine>(
     metrics: &RaftServerMetrics<Types<M>>,
-    heard: &Heard,
+    leader_contact: &LeaderContact,
     timeout: Duration,
 ) -> (Leadership, Option<Instant>) {
     let term = metrics.vote.leader_id().term();
-    if metrics.state.is_leader() && heard.has_resigned(term) {
+    if metrics.state.is_leader() && leader_contact.has_resigned(term) {
         return (Leadership::Unknown { term: Term(term) }, None);
     }
     if metrics.state.is_leader() {
         return (Leadership::Leading { term: Term(term) }, None);
     }
     let leader = metrics.current_leader.filter(|leader| *leader != metrics.id);
-    let deadline = leader.and_then(|_| heard.deadline(&metrics.vote, timeout));
+    let deadline = leader.and_then(|_| leader_contact.deadline(&metrics.vote, timeout));
     match (leader, deadline) {
         (Some(leader), Some(deadline)) if deadline > Instant::now() => {
             let following = Leadership::Following { leader: MasterId(leader), term: Term(term) };

@@ -45,7 +45,7 @@ impl<M: Machine> QuorumLoss<M> {
         let (mut known, mut since) = (0, Instant::now());
         loop {
             tokio::time::sleep(self.heartbeat).await;
-            let (term, acknowledged) = self.led().unwrap_or_default();
+            let (term, acknowledged) = self.leader_state().unwrap_or_default();
             if term != known {
                 (known, since) = (term, Instant::now());
             }
@@ -57,7 +57,7 @@ impl<M: Machine> QuorumLoss<M> {
 
     /// Returns the term that this node leads and the age of its last quorum acknowledgement. `None`
     /// for a follower or a sole voter, which is its own quorum.
-    fn led(&self) -> Option<(u64, Option<Duration>)> {
+    fn leader_state(&self) -> Option<(u64, Option<Duration>)> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let has_other_voters = metrics.membership_config.voter_ids().any(|id| id != metrics.id);

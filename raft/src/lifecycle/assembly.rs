@@ -14,33 +14,33 @@ use tokio_util::sync::CancellationToken;
 use crate::adapter::env::{Environment, FatalHook, Listener};
 use crate::adapter::runtime;
 use crate::adapter::types::Raft;
-use crate::apply::audit_log::Trail;
-use crate::apply::reads::Barrier;
+use crate::apply::audit_log::AuditLog;
+use crate::apply::reads::ReadBarrier;
 use crate::apply::state_machine::StateMachine;
 use crate::config::NodeConfig;
 use crate::error::StartError;
-use crate::health::disk_reserve::Room;
-use crate::health::divergence::{Audited, Auditor, Repair};
+use crate::health::disk_reserve::DiskReserve;
+use crate::health::divergence::{DivergenceChecker, Repair, ReplicaDigests};
 use crate::health::self_test;
-use crate::health::watchdog::{Stall, Watchdog};
-use crate::leadership::failover::{Counts, Failover, Prober};
+use crate::health::watchdog::{DiskStall, Watchdog};
+use crate::leadership::failover::{Failover, FailoverCounters, Prober};
 use crate::leadership::quorum_loss::QuorumLoss;
-use crate::leadership::{Heard, Leadership, Watcher};
-use crate::lifecycle::background::Upkeep;
+use crate::leadership::{LeaderContact, Leadership, LeadershipWatcher};
+use crate::lifecycle::background::Maintenance;
 use crate::lifecycle::bootstrap;
-use crate::lifecycle::bootstrap::{Entry, Files};
+use crate::lifecycle::bootstrap::{Files, StartMode};
 use crate::lifecycle::supervisor::Supervisor;
 use crate::log::store::LogStore;
 use crate::machine::Machine;
 use crate::membership::formation::Formation;
 use crate::membership::peers::Members;
-use crate::membership::registry::Registry;
-use crate::membership::removal::Dismissal;
-use crate::membership::{Finisher, removal};
+use crate::membership::registry::MemberRegistry;
+use crate::membership::removal::RemovalWatcher;
+use crate::membership::{JointConfigFinisher, removal};
 use crate::network::{self, Dialer, Handshake, Mailbox, PeerService};
 use crate::node::{Inner, Node};
 use crate::offline::recover;
-use crate::snapshot::download::Partial;
+use crate::snapshot::download::SnapshotDownload;
 use crate::snapshot::store::SnapshotStore;
 use crate::status::Timing;
 
@@ -61,7 +61,7 @@ impl<M: Machine> Node<M> {
         config: NodeConfig,
         environment: Environment,
     ) -> Result<Self, StartError> {
-        Self::start_as(Entry::Found, config, environment).await
+        Self::start_as(StartMode::Bootstrap, config, environment).await
     }
 
     /// Starts a node that waits to be added to a cluster by [`Node::add_learner`] on the leader.
@@ -80,22 +80,24 @@ impl<M: Machine> Node<M> {
     /// See [`StartError`].
     pub async fn join_in(config: NodeConfig, environment: Environment) -> Result<Self, StartError> {
         let config = NodeConfig { peers: BTreeMap::new(), ..config };
-        Self::start_as(Entry::Join, config, environment).await
+        Self::start_as(StartMode::Join, config, environment).await
     }
 
     async fn start_as(
-        entry: Entry,
+        mode: StartMode,
         config: NodeConfig,
         environment: Environment,
     ) -> Result<Self, StartError> {
-        let files = Files::of(&config.work_dir);
+        let files = Files::in_dir(&config.work_dir);
         files.prepare(&environment, &config.work_dir)?;
         recover::check(environment.disk.as_ref(), &config.work_dir)?;
         removal::check(environment.disk.as_ref(), &config.work_dir)?;
-        let room = Arc::new(Room::new(environment.disk.clone(), config.work_dir.clone()));
-        room.look();
+        let disk_reserve =
+            Arc::new(DiskReserve::new(environment.disk.clone(), config.work_dir.clone()));
+        disk_reserve.check();
         let log = LogStore::<M>::open(&environment, &files.log, &config.limits)?;
-        let started = Self::start_on(log.clone(), room, entry, config, &environment, &files).await;
+        let started =
+            Self::start_on(log.clone(), disk_reserve, mode, config, &environment, &files).await;
         if started.is_err() {
             // Release the file lock before returning. The startup error matters more than one from
             // closing.
@@ -106,8 +108,8 @@ impl<M: Machine> Node<M> {
 
     async fn start_on(
         log: LogStore<M>,
-        room: Arc<Room>,
-        entry: Entry,
+        disk_reserve: Arc<DiskReserve>,
+        mode: StartMode,
         config: NodeConfig,
         environment: &Environment,
         files: &Files,
@@ -116,14 +118,15 @@ impl<M: Machine> Node<M> {
         let (heartbeat, election_timeout) = (timing.heartbeat, timing.election_timeout);
         let config = NodeConfig { heartbeat, election_timeout, ..config };
         let snapshots = Arc::new(SnapshotStore::open(environment, &files.snapshot)?);
-        files.compare(&log, &snapshots)?;
-        let partial = partial(environment, &config.work_dir, &snapshots)?;
-        let trail = Trail::new(environment, &config.work_dir, config.limits.trail_bytes);
-        let state = StateMachine::<M>::open(environment, snapshots.clone(), trail.clone())?;
-        let (identity, store) = bootstrap::claim(&log, &snapshots, &config, entry, files).await?;
+        files.check_snapshot_covers_purged(&log, &snapshots)?;
+        let download = partial(environment, &config.work_dir, &snapshots)?;
+        let audit_log = AuditLog::new(environment, &config.work_dir, config.limits.audit_log_bytes);
+        let state = StateMachine::<M>::open(environment, snapshots.clone(), audit_log.clone())?;
+        let (identity, store) = bootstrap::claim(&log, &snapshots, &config, mode, files).await?;
         let members = Arc::new(members(store, &config, &log, &snapshots));
         let (boot, advertise) = ((runtime::random(), M::LEVEL), config.advertise.clone());
-        let handshake = Handshake::new(boot, room.clone(), advertise, &identity, members.clone());
+        let handshake =
+            Handshake::new(boot, disk_reserve.clone(), advertise, &identity, members.clone());
         let handshake = Arc::new(handshake);
         let dialer = Dialer::<M>::new(
             log.clone(),
@@ -151,7 +154,7 @@ impl<M: Machine> Node<M> {
             network: environment.network.clone(),
             fatal: environment.fatal.clone(),
         };
-        let audited = Arc::new(Audited::new(state.clone()));
+        let digests = Arc::new(ReplicaDigests::new(state.clone()));
         let is_joining = formation.identity.peers.is_empty();
         let listener = Some(listener);
         let parts = Parts {
@@ -163,10 +166,10 @@ impl<M: Machine> Node<M> {
             handshake,
             members,
             dialer,
-            audited,
-            partial,
-            room,
-            trail,
+            digests,
+            download,
+            disk_reserve,
+            audit_log,
             is_joining,
             listener,
         };
@@ -187,45 +190,52 @@ impl<M: Machine> Node<M> {
     fn run(config: NodeConfig, environment: &Environment, mut parts: Parts<M>) -> Self {
         let closing = CancellationToken::new();
         let timeout = config.election_timeout_max();
-        let (announced, leadership) = watch::channel(Leadership::Unknown { term: Term(0) });
+        let (publisher, leadership) = watch::channel(Leadership::Unknown { term: Term(0) });
         let (barrier, serving_reads) =
-            Barrier::new(parts.raft.clone(), parts.members.clone(), timeout * 2);
+            ReadBarrier::new(parts.raft.clone(), parts.members.clone(), timeout * 2);
         let shared = Shared::default();
-        let watcher =
-            Watcher { heard: shared.heard.clone(), timeout, announced, closing: closing.clone() };
+        let watcher = LeadershipWatcher {
+            leader_contact: shared.leader_contact.clone(),
+            timeout,
+            publisher,
+            closing: closing.clone(),
+        };
         let failover = Arc::new(parts.failover(&config, environment, &shared));
         let serving = {
             let fatal = environment.fatal.clone();
-            parts.serving(&config, &shared, failover.clone(), fatal, closing.clone())
+            parts.server(&config, &shared, failover.clone(), fatal, closing.clone())
         };
-        let (auditor, repair) = parts.auditing(&config, &leadership);
-        let dismissal = parts.dismissal(&config, environment, &leadership);
+        let (checker, repair) = parts.divergence_tasks(&config, &leadership);
+        let removal_watcher = parts.removal_watcher(&config, environment, &leadership);
         let (registry, watchdog) = (parts.registry(), parts.watchdog(&config, &shared));
-        let upkeep = parts.upkeep(&config, environment, closing.clone());
+        let maintenance = parts.maintenance(&config, environment, closing.clone());
         let quorum_loss = parts.quorum_loss(&config);
         let Parts { timing, raft, log, snapshots, state, handshake, members, .. } = parts;
-        let Parts { audited, room, partial, trail, dialer, .. } = parts;
-        let finisher = Finisher { raft: raft.clone(), changing: shared.changing.clone() };
+        let Parts { digests, disk_reserve, download, audit_log, dialer, .. } = parts;
+        let finisher = JointConfigFinisher {
+            raft: raft.clone(),
+            membership_lock: shared.membership_lock.clone(),
+        };
         let supervisor = Supervisor { closing: closing.clone(), fatal: environment.fatal.clone() };
         let tasks = vec![
             supervisor.spawn("peer listener", serving),
             supervisor.spawn("leadership", watcher.run::<M>(raft.server_metrics())),
             supervisor.spawn_endless("reads", serving_reads),
-            supervisor.spawn_endless("upkeep", upkeep.run()),
+            supervisor.spawn_endless("upkeep", maintenance.run()),
             supervisor.spawn_endless("members", registry.run()),
             supervisor.spawn_endless("membership", finisher.run()),
-            supervisor.spawn_endless("dismissal", dismissal.run()),
+            supervisor.spawn_endless("dismissal", removal_watcher.run()),
             supervisor.spawn_endless("watchdog", watchdog.run()),
             supervisor.spawn_endless("quorum loss", quorum_loss.run()),
             supervisor.spawn_endless("election timer", failover.clone().watch_silence()),
             supervisor.spawn_endless("failover", failover.run()),
-            supervisor.spawn_endless("room", room.clone().watch()),
-            supervisor.spawn_endless("trail", trail.clone().run()),
-            supervisor.spawn_endless("audit", auditor.run()),
+            supervisor.spawn_endless("room", disk_reserve.clone().watch()),
+            supervisor.spawn_endless("trail", audit_log.clone().run()),
+            supervisor.spawn_endless("audit", checker.run()),
             supervisor.spawn_endless("repair", repair.run()),
         ];
-        let Shared { heard, counts, stall, changing, mailbox } = shared;
-        Self::of(Inner {
+        let Shared { leader_contact, counts, stall, membership_lock, mailbox } = shared;
+        Self::from_inner(Inner {
             config,
             timing,
             failover: counts,
@@ -238,15 +248,15 @@ impl<M: Machine> Node<M> {
             network: environment.network.clone(),
             dialer,
             mailbox,
-            changing,
+            membership_lock,
             leadership,
             barrier,
             stall,
-            audited,
-            room,
-            trail,
-            partial,
-            heard,
+            digests,
+            disk_reserve,
+            audit_log,
+            download,
+            leader_contact,
             closing,
             tasks: Mutex::new(tasks),
         })
@@ -260,10 +270,10 @@ fn members<M: Machine>(
     log: &LogStore<M>,
     snapshots: &SnapshotStore,
 ) -> Members {
-    let members = Members::new(store, log.stake(), log.stores());
-    members.see_at(config.peers.iter().map(|(id, address)| (id.0, address.clone())));
+    let members = Members::new(store, log.history_flag(), log.store_ids());
+    members.remember_addresses(config.peers.iter().map(|(id, address)| (id.0, address.clone())));
     for stored in [log.membership(), snapshots.membership()].iter().flatten() {
-        members.see(stored);
+        members.remember(stored);
     }
     members
 }
@@ -274,11 +284,11 @@ fn partial(
     environment: &Environment,
     dir: &Path,
     snapshots: &SnapshotStore,
-) -> Result<Arc<Partial>, StartError> {
-    let partial = Partial::new(environment, dir);
-    let tidied = partial.tidy(snapshots.last());
-    tidied.map_err(|source| StartError::Io { path: dir.to_owned(), source })?;
-    Ok(Arc::new(partial))
+) -> Result<Arc<SnapshotDownload>, StartError> {
+    let download = SnapshotDownload::new(environment, dir);
+    let cleaned = download.discard_if_stale(snapshots.last());
+    cleaned.map_err(|source| StartError::Io { path: dir.to_owned(), source })?;
+    Ok(Arc::new(download))
 }
 
 /// Starts the openraft core.
@@ -288,7 +298,8 @@ async fn core<M: Machine>(
     log: LogStore<M>,
     state: StateMachine<M>,
 ) -> Result<Raft<M>, StartError> {
-    let consensus = config.consensus().map_err(|e| StartError::Config { reason: e.to_string() })?;
+    let consensus =
+        config.openraft_config().map_err(|e| StartError::Config { reason: e.to_string() })?;
     Raft::<M>::new(config.id.0, Arc::new(consensus), dialer, log, state).await.map_err(|fatal| {
         StartError::Corrupt { path: config.work_dir.clone(), reason: fatal.to_string() }
     })
@@ -297,11 +308,11 @@ async fn core<M: Machine>(
 /// State shared by several tasks.
 #[derive(Default)]
 struct Shared {
-    heard: Arc<Heard>,
-    counts: Arc<Counts>,
+    leader_contact: Arc<LeaderContact>,
+    counts: Arc<FailoverCounters>,
     mailbox: Arc<Mailbox>,
-    stall: Arc<Stall>,
-    changing: Arc<tokio::sync::Mutex<()>>,
+    stall: Arc<DiskStall>,
+    membership_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// The components from which a node's tasks are built.
@@ -314,18 +325,18 @@ struct Parts<M: Machine> {
     handshake: Arc<Handshake>,
     members: Arc<Members>,
     dialer: Dialer<M>,
-    audited: Arc<Audited<M>>,
-    partial: Arc<Partial>,
-    room: Arc<Room>,
-    trail: Trail,
+    digests: Arc<ReplicaDigests<M>>,
+    download: Arc<SnapshotDownload>,
+    disk_reserve: Arc<DiskReserve>,
+    audit_log: AuditLog,
     is_joining: bool,
     /// Taken by the server task.
     listener: Option<Box<dyn Listener>>,
 }
 
 impl<M: Machine> Parts<M> {
-    fn registry(&self) -> Registry<M> {
-        Registry {
+    fn registry(&self) -> MemberRegistry<M> {
+        MemberRegistry {
             raft: self.raft.clone(),
             log: self.log.clone(),
             members: self.members.clone(),
@@ -333,13 +344,13 @@ impl<M: Machine> Parts<M> {
         }
     }
 
-    fn upkeep(
+    fn maintenance(
         &self,
         config: &NodeConfig,
         environment: &Environment,
         closing: CancellationToken,
-    ) -> Upkeep<M> {
-        Upkeep {
+    ) -> Maintenance<M> {
+        Maintenance {
             raft: self.raft.clone(),
             log: self.log.clone(),
             snapshots: self.snapshots.clone(),
@@ -349,13 +360,13 @@ impl<M: Machine> Parts<M> {
         }
     }
 
-    fn dismissal(
+    fn removal_watcher(
         &self,
         config: &NodeConfig,
         environment: &Environment,
         leadership: &watch::Receiver<Leadership>,
-    ) -> Dismissal<M> {
-        Dismissal {
+    ) -> RemovalWatcher<M> {
+        RemovalWatcher {
             id: config.id.0,
             is_initial: !self.is_joining,
             raft: self.raft.clone(),
@@ -382,39 +393,39 @@ impl<M: Machine> Parts<M> {
             id: config.id.0,
             raft: self.raft.clone(),
             log: self.log.clone(),
-            heard: shared.heard.clone(),
+            leader_contact: shared.leader_contact.clone(),
             stall: shared.stall.clone(),
-            audited: self.audited.clone(),
-            room: self.room.clone(),
+            digests: self.digests.clone(),
+            disk_reserve: self.disk_reserve.clone(),
             handshake: self.handshake.clone(),
             timeout: config.election_timeout_max(),
             heartbeat: config.heartbeat,
         }
     }
 
-    fn auditing(
+    fn divergence_tasks(
         &self,
         config: &NodeConfig,
         leadership: &watch::Receiver<Leadership>,
-    ) -> (Auditor<M>, Repair<M>) {
-        let auditor = Auditor {
+    ) -> (DivergenceChecker<M>, Repair<M>) {
+        let checker = DivergenceChecker {
             id: config.id.0,
             raft: self.raft.clone(),
-            audited: self.audited.clone(),
+            digests: self.digests.clone(),
             dialer: self.dialer.clone(),
             leadership: leadership.clone(),
-            every: config.limits.audit_interval,
+            interval: config.limits.divergence_check_interval,
             heartbeat: config.heartbeat,
         };
         let repair = Repair {
             state: self.state.clone(),
             log: self.log.clone(),
             dialer: self.dialer.clone(),
-            partial: self.partial.clone(),
+            download: self.download.clone(),
             leadership: leadership.clone(),
             pause: config.heartbeat * 5,
         };
-        (auditor, repair)
+        (checker, repair)
     }
 
     fn failover(
@@ -427,19 +438,19 @@ impl<M: Machine> Parts<M> {
             id: config.id.0,
             lease: config.lease(),
             timeout: config.election_timeout_max(),
-            room: self.room.clone(),
+            disk_reserve: self.disk_reserve.clone(),
             raft: self.raft.clone(),
             log: self.log.clone(),
-            lines: Arc::default(),
-            heard: shared.heard.clone(),
+            connections: Arc::default(),
+            leader_contact: shared.leader_contact.clone(),
             stall: shared.stall.clone(),
-            audited: self.audited.clone(),
+            digests: self.digests.clone(),
             prober: Prober::new(environment.network.clone(), self.handshake.clone()),
             counts: shared.counts.clone(),
         }
     }
 
-    fn serving(
+    fn server(
         &mut self,
         config: &NodeConfig,
         shared: &Shared,
@@ -451,13 +462,13 @@ impl<M: Machine> Parts<M> {
             mailbox: shared.mailbox.clone(),
             raft: self.raft.clone(),
             handshake: self.handshake.clone(),
-            heard: shared.heard.clone(),
+            leader_contact: shared.leader_contact.clone(),
             failover,
             members: self.members.clone(),
             stall: shared.stall.clone(),
-            audited: self.audited.clone(),
+            digests: self.digests.clone(),
             snapshots: self.snapshots.clone(),
-            partial: self.partial.clone(),
+            download: self.download.clone(),
             heartbeat: config.heartbeat,
             fatal,
             is_joining: self.is_joining,
@@ -471,7 +482,7 @@ async fn listen(environment: &Environment, address: &str) -> Result<Box<dyn List
     environment.network.listen(address).await.map_err(|source| {
         let address = address.to_owned();
         match source.kind() {
-            io::ErrorKind::AddrInUse => StartError::PortTaken { address },
+            io::ErrorKind::AddrInUse => StartError::AddressInUse { address },
             _ => StartError::Listen { address, source },
         }
     })

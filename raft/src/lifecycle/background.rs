@@ -17,9 +17,9 @@ use crate::snapshot::store::SnapshotStore;
 
 /// The log may grow to this multiple of the snapshot threshold. The surplus serves slightly lagging
 /// followers.
-const KEPT: u64 = 4;
+const LOG_SIZE_FACTOR: u64 = 4;
 
-pub(crate) struct Upkeep<M: Machine> {
+pub(crate) struct Maintenance<M: Machine> {
     pub(crate) raft: Raft<M>,
     pub(crate) log: LogStore<M>,
     pub(crate) snapshots: Arc<SnapshotStore>,
@@ -28,12 +28,12 @@ pub(crate) struct Upkeep<M: Machine> {
     pub(crate) closing: CancellationToken,
 }
 
-impl<M: Machine> Upkeep<M> {
+impl<M: Machine> Maintenance<M> {
     /// Runs until the core stops, which is fatal unless the node is shutting down.
     pub(crate) async fn run(self) {
         let mut metrics = self.raft.metrics();
         // The applied index at the last snapshot request, to avoid duplicate requests.
-        let mut asked = None;
+        let mut requested_at = None;
         loop {
             let (running, snapshot, applied) = {
                 let now = metrics.borrow_and_update();
@@ -41,45 +41,45 @@ impl<M: Machine> Upkeep<M> {
                 (now.running_state.clone(), index(now.snapshot), index(now.last_applied))
             };
             if let Err(error) = running {
-                return self.ended(&error);
+                return self.on_core_stopped(&error);
             }
-            let shrunk = self.shrink(snapshot, applied, &mut asked).await;
-            if let Err(error) = shrunk {
-                return self.ended(&error);
+            let compacted = self.compact(snapshot, applied, &mut requested_at).await;
+            if let Err(error) = compacted {
+                return self.on_core_stopped(&error);
             }
             if metrics.changed().await.is_err() {
-                return self.ended(&Fatal::Stopped);
+                return self.on_core_stopped(&Fatal::Stopped);
             }
         }
     }
 
     /// Ends the process, which would otherwise look alive but serve nothing.
-    fn ended(&self, error: &Fatal<Types<M>>) {
+    fn on_core_stopped(&self, error: &Fatal<Types<M>>) {
         if !self.closing.is_cancelled() {
             self.fatal.fatal(&FatalError::Consensus(error.to_string()));
         }
     }
 
     /// Triggers a snapshot when enough bytes have accumulated, and purges old entries.
-    async fn shrink(
+    async fn compact(
         &self,
         snapshot: Option<u64>,
         applied: Option<u64>,
-        asked: &mut Option<u64>,
+        requested_at: &mut Option<u64>,
     ) -> Result<(), Fatal<Types<M>>> {
         let due = self.limits.snapshot_log_bytes.max(self.snapshots.length());
         // The first snapshot after a start ignores the previous snapshot's size. The state may have
         // shrunk, and a node that restarts often would replay the same long log each time.
-        let behind_max = if asked.is_some() { due } else { self.limits.snapshot_log_bytes };
+        let threshold = if requested_at.is_some() { due } else { self.limits.snapshot_log_bytes };
         // Count from the last request too, since it may be declined while a peer downloads the
         // snapshot.
-        if applied > snapshot && self.log.bytes_behind(snapshot.max(*asked)) > behind_max {
-            *asked = applied;
+        if applied > snapshot && self.log.bytes_after(snapshot.max(*requested_at)) > threshold {
+            *requested_at = applied;
             self.raft.trigger().snapshot().await?;
         }
-        if self.log.bytes_behind(None) > due * KEPT
+        if self.log.bytes_after(None) > due * LOG_SIZE_FACTOR
             && let (Some(surplus), Some(snapshot)) =
-                (self.log.index_leaving(due * KEPT / 2), snapshot)
+                (self.log.purge_index_for(due * LOG_SIZE_FACTOR / 2), snapshot)
         {
             self.raft.trigger().purge_log(surplus.min(snapshot)).await?;
         }

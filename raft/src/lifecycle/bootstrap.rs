@@ -26,7 +26,7 @@ pub(crate) struct Files {
 }
 
 impl Files {
-    pub(crate) fn of(dir: &Path) -> Self {
+    pub(crate) fn in_dir(dir: &Path) -> Self {
         Self { log: dir.join("raft-log.redb"), snapshot: dir.join("raft-snapshot.redb") }
     }
 
@@ -40,12 +40,12 @@ impl Files {
         let disk = environment.disk.as_ref();
         disk.create_dir(dir).map_err(io(dir))?;
         for unfinished in [&self.log, &self.snapshot].map(|path| path.with_extension("new")) {
-            if disk.holds_data(&unfinished).map_err(io(&unfinished))? {
+            if disk.has_content(&unfinished).map_err(io(&unfinished))? {
                 disk.remove(&unfinished).map_err(io(&unfinished))?;
             }
         }
-        let has_log = disk.holds_data(&self.log).map_err(io(&self.log))?;
-        let has_snapshot = disk.holds_data(&self.snapshot).map_err(io(&self.snapshot))?;
+        let has_log = disk.has_content(&self.log).map_err(io(&self.log))?;
+        let has_snapshot = disk.has_content(&self.snapshot).map_err(io(&self.snapshot))?;
         if has_snapshot && !has_log {
             return Err(corrupt(&self.log, "it is missing, while the snapshot is there"));
         }
@@ -53,7 +53,7 @@ impl Files {
     }
 
     /// Checks that the snapshot covers all purged entries. Otherwise state has been lost.
-    pub(crate) fn compare<M: Machine>(
+    pub(crate) fn check_snapshot_covers_purged<M: Machine>(
         &self,
         log: &LogStore<M>,
         snapshots: &SnapshotStore,
@@ -71,9 +71,9 @@ impl Files {
 
 /// The way in which a node with an empty directory enters a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Entry {
+pub(crate) enum StartMode {
     /// Forms a new cluster with the initial members.
-    Found,
+    Bootstrap,
     /// Waits to be added to an existing cluster.
     Join,
 }
@@ -84,17 +84,17 @@ pub(crate) async fn claim<M: Machine>(
     log: &LogStore<M>,
     snapshots: &SnapshotStore,
     config: &NodeConfig,
-    entry: Entry,
+    mode: StartMode,
     files: &Files,
 ) -> Result<(wire::Identity, u64), StartError> {
     let io = |source| StartError::Io { path: files.log.clone(), source };
-    let identity = claim_identity(log, snapshots, config, entry)?;
-    let store = match log.store() {
+    let identity = claim_identity(log, snapshots, config, mode)?;
+    let store = match log.store_id() {
         Some(store) => store,
         None => {
             // 0 is reserved for "no store id".
             let store = runtime::random().max(1);
-            log.set_store(store).await.map_err(io)?;
+            log.set_store_id(store).await.map_err(io)?;
             store
         }
     };
@@ -108,7 +108,7 @@ fn claim_identity<M: Machine>(
     log: &LogStore<M>,
     snapshots: &SnapshotStore,
     config: &NodeConfig,
-    entry: Entry,
+    mode: StartMode,
 ) -> Result<wire::Identity, StartError> {
     let dir = &config.work_dir;
     if let Some(identity) = log.identity() {
@@ -123,7 +123,7 @@ fn claim_identity<M: Machine>(
         if !identity.peers.is_empty() && is_other_cluster(&known, &config.peers) {
             return Err(StartError::OtherCluster {
                 dir: dir.clone(),
-                members: text(known.iter().map(|peer| (peer.node, &*peer.address))),
+                members: format_peers(known.iter().map(|peer| (peer.node, &*peer.address))),
                 peers: peers_text(&config.peers),
             });
         }
@@ -134,12 +134,12 @@ fn claim_identity<M: Machine>(
         address: address.clone(),
         store: 0,
     };
-    let peers = match entry {
-        Entry::Join => Vec::new(),
-        Entry::Found if config.peers.contains_key(&config.id) => {
+    let peers = match mode {
+        StartMode::Join => Vec::new(),
+        StartMode::Bootstrap if config.peers.contains_key(&config.id) => {
             config.peers.iter().map(member).collect()
         }
-        Entry::Found => {
+        StartMode::Bootstrap => {
             let peers = peers_text(&config.peers);
             return Err(StartError::NotAMember { id: config.id, peers });
         }
@@ -158,17 +158,17 @@ fn is_other_cluster(known: &[wire::Member], given: &BTreeMap<MasterId, String>) 
 }
 
 fn peers_text(peers: &BTreeMap<MasterId, String>) -> String {
-    text(peers.iter().map(|(id, address)| (id.0, address.as_str())))
+    format_peers(peers.iter().map(|(id, address)| (id.0, address.as_str())))
 }
 
-fn text<'a>(peers: impl Iterator<Item = (u64, &'a str)>) -> String {
+fn format_peers<'a>(peers: impl Iterator<Item = (u64, &'a str)>) -> String {
     peers.map(|(id, address)| format!("{id}={address}")).collect::<Vec<_>>().join(",")
 }
 
 /// Writes a new cluster's first membership, after formation (see `membership/formation.rs`). Every
 /// initial member may call this: all write the same first entry, and a node that has already seen a
 /// leader or a vote skips it.
-pub(crate) async fn form<M: Machine>(
+pub(crate) async fn initialize_cluster<M: Machine>(
     raft: &Raft<M>,
     identity: &wire::Identity,
 ) -> Result<(), StartError> {
@@ -193,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cluster_is_known_by_any_address_in_common() {
+    fn one_common_member_identifies_the_cluster() {
         let known = |list: &[(u64, &str)]| -> Vec<wire::Member> {
             let member = |(node, address): &(u64, &str)| wire::Member {
                 node: *node,

@@ -22,10 +22,10 @@ impl Supervisor {
         name: &'static str,
         task: impl Future<Output = ()> + Send + 'static,
     ) -> JoinHandle<()> {
-        let alarm = Alarm { name, closing: self.closing.clone(), fatal: self.fatal.clone() };
+        let guard = TaskGuard { name, closing: self.closing.clone(), fatal: self.fatal.clone() };
         tokio::spawn(async move {
             task.await;
-            alarm.ring();
+            guard.report();
         })
     }
 
@@ -44,24 +44,24 @@ impl Supervisor {
 
 /// Reports a fatal error if its task returns or panics before shutdown. A task dropped by the
 /// runtime is not reported, because the process is exiting or a test has killed the node.
-struct Alarm {
+struct TaskGuard {
     name: &'static str,
     closing: CancellationToken,
     fatal: Arc<dyn FatalHook>,
 }
 
-impl Alarm {
-    fn ring(&self) {
+impl TaskGuard {
+    fn report(&self) {
         if !self.closing.is_cancelled() {
             self.fatal.fatal(&FatalError::Task(self.name));
         }
     }
 }
 
-impl Drop for Alarm {
+impl Drop for TaskGuard {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            self.ring();
+            self.report();
         }
     }
 }
@@ -73,24 +73,24 @@ mod tests {
     use super::*;
 
     #[derive(Default)]
-    struct Rung(Mutex<Vec<String>>);
+    struct RecordedErrors(Mutex<Vec<String>>);
 
-    impl FatalHook for Rung {
+    impl FatalHook for RecordedErrors {
         fn fatal(&self, error: &FatalError) {
             self.0.lock().push(error.to_string());
         }
     }
 
     #[tokio::test]
-    async fn early_end_is_fatal_and_an_end_in_order_is_not() {
-        let (rung, closing) = (Arc::new(Rung::default()), CancellationToken::new());
-        let supervisor = Supervisor { closing: closing.clone(), fatal: rung.clone() };
+    async fn task_exit_is_fatal_only_before_shutdown() {
+        let (errors, closing) = (Arc::new(RecordedErrors::default()), CancellationToken::new());
+        let supervisor = Supervisor { closing: closing.clone(), fatal: errors.clone() };
         supervisor.spawn("returning", async {}).await.unwrap();
         supervisor.spawn_endless("also returning", async {}).await.unwrap();
         let panicking = supervisor.spawn("panicking", async { panic!("on purpose") });
         assert!(panicking.await.unwrap_err().is_panic());
         let expected = ["returning", "also returning", "panicking"];
-        assert_eq!(*rung.0.lock(), expected.map(|name| format!("the task '{name}' ended")));
+        assert_eq!(*errors.0.lock(), expected.map(|name| format!("the task '{name}' ended")));
 
         let endless = supervisor.spawn_endless("endless", std::future::pending());
         let orderly = supervisor.spawn("orderly", closing.clone().cancelled_owned());
@@ -98,6 +98,6 @@ mod tests {
         endless.await.unwrap();
         orderly.await.unwrap();
         supervisor.spawn("aborted", std::future::pending()).abort();
-        assert_eq!(rung.0.lock().len(), expected.len());
+        assert_eq!(errors.0.lock().len(), expected.len());
     }
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use redb::{Builder, Database, DatabaseError, StorageBackend, StorageError};
 
-use crate::adapter::codec::Undecodable;
+use crate::adapter::codec::DecodeError;
 use crate::adapter::env::{Disk, File, OpenError};
 use crate::error::StartError;
 
@@ -15,8 +15,8 @@ use crate::error::StartError;
 const CACHE_BYTES: usize = 4 << 20;
 /// A redb file does not shrink while a single page at its end is in use. It is compacted at startup
 /// if it exceeds both this size and `COMPACT_MIN_RATIO` times its contents.
-const COMPACTED_FROM_BYTES: u64 = 256 << 20;
-const COMPACTED_FROM_TIMES: u64 = 4;
+const COMPACT_MIN_BYTES: u64 = 256 << 20;
+const COMPACT_MIN_RATIO: u64 = 4;
 /// Bytes after which a file is synced in the middle of a transaction. A journal fsync waits for
 /// earlier writes to the disk, so behind a whole snapshot it would count as a stall and cost the
 /// leader its leadership.
@@ -61,7 +61,7 @@ impl StorageBackend for Backend {
 /// cause a panic or return wrong data long after startup.
 pub(crate) fn open(disk: &dyn Disk, path: &Path) -> Result<Database, StartError> {
     let io = |source| StartError::Io { path: path.to_owned(), source };
-    if !disk.holds_data(path).map_err(io)? {
+    if !disk.has_content(path).map_err(io)? {
         // Create it under a temporary name, so that a power failure cannot leave a file that looks
         // corrupt.
         let unfinished = path.with_extension("new");
@@ -69,7 +69,7 @@ pub(crate) fn open(disk: &dyn Disk, path: &Path) -> Result<Database, StartError>
         file.set_len(0).map_err(io)?;
         let created = Builder::new().create_with_backend(Backend::new(file));
         let closed = created.and_then(Database::close);
-        closed.map_err(|error| refusal(&unfinished, error))?;
+        closed.map_err(|error| to_start_error(&unfinished, error))?;
         disk.rename(&unfinished, path).map_err(io)?;
     }
     let checked = |file| {
@@ -77,12 +77,12 @@ pub(crate) fn open(disk: &dyn Disk, path: &Path) -> Result<Database, StartError>
             .set_cache_size(CACHE_BYTES)
             .set_check_integrity_on_open(true)
             .create_with_backend(Backend::new(file))
-            .map_err(|error| refusal(path, error))
+            .map_err(|error| to_start_error(path, error))
     };
     let file = open_file(disk, path)?;
     let length = file.len().map_err(io)?;
     let mut database = checked(file)?;
-    if length <= COMPACTED_FROM_BYTES {
+    if length <= COMPACT_MIN_BYTES {
         return Ok(database);
     }
     match compact(&mut database, path, length) {
@@ -99,11 +99,11 @@ pub(crate) fn open(disk: &dyn Disk, path: &Path) -> Result<Database, StartError>
 /// Compacts the file if most of it is free. Compaction uses ordinary transactions and is crash
 /// safe.
 fn compact(database: &mut Database, path: &Path, length: u64) -> Result<(), redb::Error> {
-    let look = database.begin_write()?;
-    let stats = look.stats()?;
-    look.abort()?;
+    let transaction = database.begin_write()?;
+    let stats = transaction.stats()?;
+    transaction.abort()?;
     let held = stats.allocated_pages() * stats.page_size() as u64;
-    if length > held * COMPACTED_FROM_TIMES {
+    if length > held * COMPACT_MIN_RATIO {
         tracing::info!(file = %path.display(), length, held, "compacting");
         database.compact()?;
     }
@@ -118,7 +118,7 @@ pub(crate) fn open_file(disk: &dyn Disk, path: &Path) -> Result<Box<dyn File>, S
     })
 }
 
-fn refusal(path: &Path, error: DatabaseError) -> StartError {
+fn to_start_error(path: &Path, error: DatabaseError) -> StartError {
     match error {
         DatabaseError::DatabaseAlreadyOpen | DatabaseError::LockProtocolMismatch => {
             StartError::InUse { path: path.to_owned() }
@@ -149,7 +149,7 @@ pub(crate) fn io_error(error: impl Into<redb::Error>) -> io::Error {
 }
 
 /// Converts a decoding failure of stored bytes to an I/O error.
-pub(crate) fn invalid_data(error: Undecodable) -> io::Error {
+pub(crate) fn invalid_data(error: DecodeError) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error)
 }
 
@@ -167,9 +167,9 @@ mod tests {
 
     /// Counts the bytes that were written before each sync.
     #[derive(Debug)]
-    struct Counting(Box<dyn File>, Arc<Mutex<Vec<usize>>>);
+    struct CountingFile(Box<dyn File>, Arc<Mutex<Vec<usize>>>);
 
-    impl File for Counting {
+    impl File for CountingFile {
         fn len(&self) -> io::Result<u64> {
             self.0.len()
         }
@@ -193,7 +193,7 @@ mod tests {
     fn a_large_transaction_reaches_the_disk_in_steps() {
         let (folder, steps) = (tempfile::tempdir().unwrap(), Arc::new(Mutex::new(vec![0])));
         let file = Environment::os().disk.open(&folder.path().join("snapshot")).unwrap();
-        let backend = Backend::new(Box::new(Counting(file, Arc::clone(&steps))));
+        let backend = Backend::new(Box::new(CountingFile(file, Arc::clone(&steps))));
         let database = Builder::new().create_with_backend(backend).unwrap();
         let (write, row) = (database.begin_write().unwrap(), vec![7; 100_000]);
         for key in 0..200 {

@@ -10,17 +10,17 @@ use redb::{Database, Durability};
 use crate::adapter::env::Disk;
 use crate::error::StartError;
 use crate::log::database::corrupt;
-use crate::log::journal::{Journal, Mark, Record, Segments};
-use crate::log::rows::{IDENTITY, IDENTITY_VERSION, Stored};
+use crate::log::journal::{Checkpoint, Journal, Record, Segments};
+use crate::log::rows::{IDENTITY, IDENTITY_VERSION, StoredLog};
 use crate::log::{database, journal, rows};
 use crate::machine::Machine;
 
 /// An opened log and its contents.
-pub(crate) struct Opened<M: Machine> {
+pub(crate) struct OpenedLog<M: Machine> {
     pub(crate) database: Database,
     pub(crate) journal: Journal,
-    pub(crate) mark: Mark,
-    pub(crate) stored: Stored<M>,
+    pub(crate) checkpoint: Checkpoint,
+    pub(crate) stored: StoredLog<M>,
 }
 
 /// Opens the database, replays the journal records that it lacks, and reads it. Creates the journal
@@ -29,31 +29,31 @@ pub(crate) fn open<M: Machine>(
     disk: &dyn Disk,
     path: &Path,
     journal_bytes: usize,
-) -> Result<Opened<M>, StartError> {
+) -> Result<OpenedLog<M>, StartError> {
     let io = |source| StartError::Io { path: path.to_owned(), source };
     // The database is created first, so a journal without one means that it was lost.
-    if !disk.holds_data(path).map_err(io)? && journal::is_beside(disk, path).map_err(io)? {
+    if !disk.has_content(path).map_err(io)? && journal::exists(disk, path).map_err(io)? {
         return Err(corrupt(path, "it is missing, while its journal is there"));
     }
     let database = database::open(disk, path)?;
-    let (segments, mark, records) = match rows::mark(&database, path)? {
-        Some(mut mark) => {
+    let (segments, checkpoint, records) = match rows::read_checkpoint(&database, path)? {
+        Some(mut checkpoint) => {
             let segments = Segments::open(disk, path, journal_bytes)?;
-            let (records, last) = segments.tail(&mark)?;
-            mark.applied = last;
-            mark.renew();
-            (segments, mark, records)
+            let (records, last) = segments.tail(&checkpoint)?;
+            checkpoint.applied = last;
+            checkpoint.recycle_all();
+            (segments, checkpoint, records)
         }
         // Creating a journal would overwrite the existing one.
         None if journal::was_used(disk, path)? => {
             return Err(corrupt(path, "it has no checkpoint for the existing journal"));
         }
         None => {
-            let (segments, mark) = Segments::create(disk, path, journal_bytes)?;
-            (segments, mark, Vec::new())
+            let (segments, checkpoint) = Segments::create(disk, path, journal_bytes)?;
+            (segments, checkpoint, Vec::new())
         }
     };
-    rows::apply(&database, &records, &mark, Durability::Immediate).map_err(io)?;
+    rows::apply(&database, &records, &checkpoint, Durability::Immediate).map_err(io)?;
     let mut stored = rows::read::<M>(&database, path)?;
     if let Some(identity) = &mut stored.identity
         && identity.version < IDENTITY_VERSION
@@ -61,10 +61,10 @@ pub(crate) fn open<M: Machine>(
         // Raise the version, so that builds without journal support refuse this log.
         identity.version = IDENTITY_VERSION;
         let raised = [meta(IDENTITY, identity)];
-        rows::apply(&database, &raised, &mark, Durability::Immediate).map_err(io)?;
+        rows::apply(&database, &raised, &checkpoint, Durability::Immediate).map_err(io)?;
     }
-    let journal = Journal::new(disk, segments, &mark)?;
-    Ok(Opened { database, journal, mark, stored })
+    let journal = Journal::new(disk, segments, &checkpoint)?;
+    Ok(OpenedLog { database, journal, checkpoint, stored })
 }
 
 fn meta(key: &'static str, row: &wire::Identity) -> Record {

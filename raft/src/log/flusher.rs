@@ -9,22 +9,22 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::adapter::env::{Disk, FatalHook};
 use crate::error::FatalError;
-use crate::log::journal::{Mark, Record};
+use crate::log::journal::{Checkpoint, Record};
 use crate::log::rows::Rows;
 
 /// Records to write to the database.
-pub(crate) struct Order {
+pub(crate) struct FlushRequest {
     pub(crate) records: Vec<Record>,
     /// Sequence number of the last group among the records.
     pub(crate) upto: u64,
-    pub(crate) then: Then,
+    pub(crate) then: AfterFlush,
 }
 
 /// The action to take after the records are written.
-pub(crate) enum Then {
+pub(crate) enum AfterFlush {
     Nothing,
     /// Sync, and release the segment for its next generation.
-    Renew {
+    Recycle {
         slot: usize,
     },
     /// Sync, and notify the sender.
@@ -33,22 +33,22 @@ pub(crate) enum Then {
     Close(oneshot::Sender<io::Result<()>>),
 }
 
-pub(crate) struct Filler {
+pub(crate) struct Flusher {
     pub(crate) rows: Arc<Rows>,
-    pub(crate) mark: Mark,
-    pub(crate) orders: mpsc::UnboundedReceiver<Order>,
+    pub(crate) checkpoint: Checkpoint,
+    pub(crate) requests: mpsc::UnboundedReceiver<FlushRequest>,
     /// Sends the new generation of each released segment to the writer.
-    pub(crate) renewed: mpsc::UnboundedSender<u64>,
+    pub(crate) recycled: mpsc::UnboundedSender<u64>,
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) fatal: Arc<dyn FatalHook>,
 }
 
-impl Filler {
+impl Flusher {
     /// Runs until it is asked to close, the writer is gone, or a write fails. On failure the
     /// writer's pending requests are dropped.
     pub(crate) async fn run(mut self) {
-        while let Some(order) = self.orders.recv().await {
-            let closing = match self.fill(order).await {
+        while let Some(request) = self.requests.recv().await {
+            let closing = match self.flush(request).await {
                 Ok(closing) => closing,
                 Err(error) => {
                     self.fatal.fatal(&FatalError::Log(error));
@@ -63,14 +63,17 @@ impl Filler {
         }
     }
 
-    async fn fill(&mut self, order: Order) -> io::Result<Option<oneshot::Sender<io::Result<()>>>> {
-        let Order { records, upto, then } = order;
-        self.mark.applied = upto;
+    async fn flush(
+        &mut self,
+        request: FlushRequest,
+    ) -> io::Result<Option<oneshot::Sender<io::Result<()>>>> {
+        let FlushRequest { records, upto, then } = request;
+        self.checkpoint.applied = upto;
         let durability = match &then {
-            Then::Nothing => Durability::None,
-            Then::Sync(_) | Then::Close(_) => Durability::Immediate,
-            Then::Renew { slot } => {
-                self.mark.renew_slot(*slot);
+            AfterFlush::Nothing => Durability::None,
+            AfterFlush::Sync(_) | AfterFlush::Close(_) => Durability::Immediate,
+            AfterFlush::Recycle { slot } => {
+                self.checkpoint.recycle_slot(*slot);
                 Durability::Immediate
             }
         };
@@ -80,18 +83,20 @@ impl Filler {
                 tokio::time::sleep(latency).await;
             }
         }
-        self.rows.apply(&records, &self.mark, durability)?;
+        self.rows.apply(&records, &self.checkpoint, durability)?;
         match then {
-            Then::Nothing => {}
-            Then::Renew { slot } => drop(self.renewed.send(self.mark.generations[slot])),
-            Then::Sync(done) => drop(done.send(())),
-            Then::Close(closed) => return Ok(Some(closed)),
+            AfterFlush::Nothing => {}
+            AfterFlush::Recycle { slot } => {
+                _ = self.recycled.send(self.checkpoint.generations[slot]);
+            }
+            AfterFlush::Sync(done) => drop(done.send(())),
+            AfterFlush::Close(closed) => return Ok(Some(closed)),
         }
         Ok(None)
     }
 }
 
-impl Drop for Filler {
+impl Drop for Flusher {
     /// Releases the file lock, even if readers still hold `rows`.
     fn drop(&mut self) {
         self.rows.abandon();

@@ -10,7 +10,7 @@ use parking_lot::RwLock;
 use tempfile::TempDir;
 
 use crate::adapter::codec;
-use crate::adapter::codec::Undecodable;
+use crate::adapter::codec::DecodeError;
 use crate::adapter::env::{Disk, Environment, File, OpenError, OsDisk};
 use crate::adapter::types::{CommittedLeaderId, Entry, LogId, Vote};
 use crate::config::Limits;
@@ -26,17 +26,17 @@ const SMALL: usize = 8 << 10;
 
 /// Locked exclusively to copy the files and shared to write them. The writers have their own
 /// threads, and a crash image must be from one instant.
-static MOMENT: RwLock<()> = RwLock::new(());
+static COPY_LOCK: RwLock<()> = RwLock::new(());
 
 fn open(dir: &Path, journal_bytes: usize) -> Result<LogStore<Sum>, StartError> {
     let limits = Limits { journal_bytes, ..Limits::default() };
-    let environment = Environment { disk: Arc::new(Copied), ..Environment::os() };
+    let environment = Environment { disk: Arc::new(LockingDisk), ..Environment::os() };
     LogStore::open(&environment, &dir.join(FILES[0]), &limits)
 }
 
 /// Copies the files as a crash at this instant would leave them.
-fn killed(dir: &Path) -> TempDir {
-    let _moment = MOMENT.write();
+fn crash_image(dir: &Path) -> TempDir {
+    let _guard = COPY_LOCK.write();
     let copy = tempfile::tempdir().unwrap();
     for file in FILES {
         fs::copy(dir.join(file), copy.path().join(file)).unwrap();
@@ -45,20 +45,20 @@ fn killed(dir: &Path) -> TempDir {
 }
 
 /// The real disk, with writes synchronized against `crash_image`.
-struct Copied;
+struct LockingDisk;
 
 #[derive(Debug)]
-struct CopiedFile(Box<dyn File>);
+struct LockingFile(Box<dyn File>);
 
-impl Disk for Copied {
+impl Disk for LockingDisk {
     fn create_dir(&self, dir: &Path) -> io::Result<()> {
         OsDisk.create_dir(dir)
     }
-    fn holds_data(&self, path: &Path) -> io::Result<bool> {
-        OsDisk.holds_data(path)
+    fn has_content(&self, path: &Path) -> io::Result<bool> {
+        OsDisk.has_content(path)
     }
     fn open(&self, path: &Path) -> Result<Box<dyn File>, OpenError> {
-        Ok(Box::new(CopiedFile(OsDisk.open(path)?)))
+        Ok(Box::new(LockingFile(OsDisk.open(path)?)))
     }
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         OsDisk.rename(from, to)
@@ -68,7 +68,7 @@ impl Disk for Copied {
     }
 }
 
-impl File for CopiedFile {
+impl File for LockingFile {
     fn len(&self) -> io::Result<u64> {
         self.0.len()
     }
@@ -76,14 +76,14 @@ impl File for CopiedFile {
         self.0.read(offset, out)
     }
     fn set_len(&self, len: u64) -> io::Result<()> {
-        let _moment = MOMENT.read();
+        let _guard = COPY_LOCK.read();
         self.0.set_len(len)
     }
     fn sync_data(&self) -> io::Result<()> {
         self.0.sync_data()
     }
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        let _moment = MOMENT.read();
+        let _guard = COPY_LOCK.read();
         self.0.write(offset, data)
     }
 }
@@ -96,7 +96,7 @@ async fn indexes(log: &mut LogStore<Sum>) -> Vec<u64> {
 /// Crashes repeatedly while writing entries, votes, truncations and purges over many segments.
 /// Rounds alternate between continuing from the crash image and from the original.
 #[tokio::test]
-async fn killed_process_leaves_everything_it_promised() {
+async fn crash_preserves_all_acknowledged_writes() {
     let mut dir = tempfile::tempdir().unwrap();
     let mut log = open(dir.path(), SMALL).unwrap();
     let (mut first, mut next) = (0, 0);
@@ -115,7 +115,7 @@ async fn killed_process_leaves_everything_it_promised() {
             append(&mut log, vec![entry(next, 2000)]).await;
             next += 1;
         }
-        let copy = killed(dir.path());
+        let copy = crash_image(dir.path());
         let mut found = open(copy.path(), SMALL).unwrap();
         assert_eq!(indexes(&mut found).await, (first..next).collect::<Vec<_>>(), "{round}");
         assert_eq!(found.read_vote().await.unwrap(), Some(Vote::new(round + 1, 2)));
@@ -131,7 +131,7 @@ async fn killed_process_leaves_everything_it_promised() {
 
 /// Rotates segments with groups of many sizes, some larger than a segment.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn segments_take_turns_under_load() {
+async fn segments_rotate_under_load() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = open(dir.path(), SMALL).unwrap();
     for index in 0..400 {
@@ -141,7 +141,7 @@ async fn segments_take_turns_under_load() {
         };
         append(&mut log, vec![entry(index, usize::try_from(bytes).unwrap())]).await;
     }
-    let copy = killed(dir.path());
+    let copy = crash_image(dir.path());
     let mut found = open(copy.path(), SMALL).unwrap();
     assert_eq!(indexes(&mut found).await, (0..400).collect::<Vec<_>>());
     found.close().await.unwrap();
@@ -152,9 +152,9 @@ async fn segments_take_turns_under_load() {
     log.close().await.unwrap();
 }
 
-fn flip(path: PathBuf, place: usize) {
+fn flip(path: PathBuf, offset: usize) {
     let mut bytes = fs::read(&path).unwrap();
-    bytes[place] ^= 1;
+    bytes[offset] ^= 1;
     fs::write(path, bytes).unwrap();
 }
 
@@ -165,13 +165,13 @@ async fn groups() -> TempDir {
     for index in 0..4 {
         append(&mut log, vec![entry(index, 100)]).await;
     }
-    let copy = killed(dir.path());
+    let copy = crash_image(dir.path());
     log.close().await.unwrap();
     copy
 }
 
 #[tokio::test]
-async fn damage_is_told_and_nothing_is_changed() {
+async fn corruption_is_reported_and_nothing_is_changed() {
     type Damage = fn(&Path);
     let damages: [(&str, &str, Damage); 10] = [
         ("raft-log-0.journal", "group 1 is damaged or missing, but group 2 is intact", |dir| {
@@ -238,11 +238,11 @@ async fn lost_end_of_any_file_loses_no_entry_silently() {
     let mut older = Vec::new();
     for index in 0..ENTRIES {
         append(&mut log, vec![entry(index, 100)]).await;
-        older.extend((index % 13 == 0 && index < 30).then(|| killed(dir.path())));
+        older.extend((index % 13 == 0 && index < 30).then(|| crash_image(dir.path())));
     }
-    let intact = killed(dir.path());
+    let intact = crash_image(dir.path());
     log.close().await.unwrap();
-    let mut refusals = 0;
+    let mut rejections = 0;
     for file in FILES {
         let bytes = fs::read(intact.path().join(file)).unwrap();
         let cuts = (0..8).map(|eighths| bytes[..bytes.len() * eighths / 8].to_vec());
@@ -250,14 +250,14 @@ async fn lost_end_of_any_file_loses_no_entry_silently() {
         let zeroed = zeroed.map(|[zeros, cut]| [cut, zeros].concat());
         let copies = older.iter().map(|copy| fs::read(copy.path().join(file)).unwrap());
         for (case, damaged) in cuts.chain(zeroed).chain(copies).enumerate() {
-            let copy = killed(intact.path());
+            let copy = crash_image(intact.path());
             let path = copy.path().join(file);
             fs::write(&path, damaged).unwrap();
             let mut log = match open(copy.path(), SMALL) {
                 Ok(log) => log,
                 Err(StartError::Corrupt { path: named, reason }) => {
                     assert_eq!(named, path, "case {case}: {reason}");
-                    refusals += 1;
+                    rejections += 1;
                     fs::write(&path, &bytes).unwrap();
                     open(copy.path(), SMALL).unwrap()
                 }
@@ -267,7 +267,7 @@ async fn lost_end_of_any_file_loses_no_entry_silently() {
             log.close().await.unwrap();
         }
     }
-    assert!(refusals > 30, "{refusals}");
+    assert!(rejections > 30, "{rejections}");
 }
 
 /// Opens a version 1 log, written by a released build without a journal.
@@ -281,8 +281,8 @@ async fn directory_without_a_journal_gets_one() {
         assert_eq!(log.read_vote().await.unwrap(), Some(Vote::new(3, 2)));
         assert_eq!(log.read_committed().await.unwrap(), Some(id(7)));
         assert_eq!(log.purged(), Some(id(2)));
-        assert_eq!(log.store(), Some(77));
-        assert_eq!(log.stores(), [(1, 11), (2, 77)].into());
+        assert_eq!(log.store_id(), Some(77));
+        assert_eq!(log.store_ids(), [(1, 11), (2, 77)].into());
         let identity = log.identity().unwrap();
         assert_eq!((identity.node, &*identity.cluster_id), (2, "golden"));
         assert_eq!(indexes(&mut log).await, (3..next).collect::<Vec<_>>());
@@ -292,8 +292,8 @@ async fn directory_without_a_journal_gets_one() {
     // A build without journal support must reject the raised identity version.
     let opened = files::open::<Sum>(&OsDisk, &dir.path().join(FILES[0]), SMALL).unwrap();
     let found = opened.stored.identity.unwrap().version;
-    let refusal = codec::check_version(found, 1);
-    assert_eq!(refusal, Err(Undecodable::Version { found: 2, known: 1 }));
+    let error = codec::check_version(found, 1);
+    assert_eq!(error, Err(DecodeError::Version { found: 2, known: 1 }));
 }
 
 /// Entries evicted from the cache are read from the database, alone and together with cached ones,

@@ -17,13 +17,13 @@ use proto::holdfast::raft as wire;
 use redb::{Database, Durability, ReadableDatabase, ReadableTable, TableDefinition, TableError};
 
 use crate::adapter::codec;
-use crate::adapter::codec::Undecodable;
+use crate::adapter::codec::DecodeError;
 use crate::adapter::types::{Entry, LogId, Vote};
 use crate::error::StartError;
 use crate::log::database::{corrupt, invalid_data, io_error};
-use crate::log::journal::{Mark, Record};
+use crate::log::journal::{Checkpoint, Record};
 use crate::machine::Machine;
-use crate::membership::peers::Stores;
+use crate::membership::peers::StoreIds;
 
 pub(crate) const LOG: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("raft_log");
 const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("raft_meta");
@@ -63,11 +63,11 @@ impl Rows {
     pub(crate) fn apply(
         &self,
         records: &[Record],
-        mark: &Mark,
+        checkpoint: &Checkpoint,
         durability: Durability,
     ) -> io::Result<()> {
         let database = self.database.read();
-        apply(database.as_ref().ok_or_else(closed)?, records, mark, durability)?;
+        apply(database.as_ref().ok_or_else(closed)?, records, checkpoint, durability)?;
         let end = |end: u64, record: &Record| match record {
             Record::Entry { index, .. } => index + 1,
             Record::Truncate { first } => end.min(*first),
@@ -122,7 +122,7 @@ fn closed() -> io::Error {
 pub(crate) fn apply(
     database: &Database,
     records: &[Record],
-    mark: &Mark,
+    checkpoint: &Checkpoint,
     durability: Durability,
 ) -> io::Result<()> {
     let mut transaction = database.begin_write().map_err(io_error)?;
@@ -153,13 +153,13 @@ pub(crate) fn apply(
                 }
             }
         }
-        put(JOURNAL, &mark.encode())?;
+        put(JOURNAL, &checkpoint.encode())?;
     }
     transaction.commit().map_err(io_error)
 }
 
 /// The contents of the log's database.
-pub(crate) struct Stored<M: Machine> {
+pub(crate) struct StoredLog<M: Machine> {
     pub(crate) entries: Vec<Entry<M>>,
     pub(crate) vote: Option<Vote>,
     pub(crate) committed: Option<LogId>,
@@ -168,10 +168,10 @@ pub(crate) struct Stored<M: Machine> {
     /// The directory's store id, if it has one.
     pub(crate) store: Option<u64>,
     /// The members' store ids.
-    pub(crate) stores: Stores,
+    pub(crate) stores: StoreIds,
 }
 
-impl<M: Machine> Default for Stored<M> {
+impl<M: Machine> Default for StoredLog<M> {
     fn default() -> Self {
         Self {
             entries: Vec::new(),
@@ -180,19 +180,25 @@ impl<M: Machine> Default for Stored<M> {
             purged: None,
             identity: None,
             store: None,
-            stores: Stores::new(),
+            stores: StoreIds::new(),
         }
     }
 }
 
 /// Reads the whole database.
-pub(crate) fn read<M: Machine>(database: &Database, path: &Path) -> Result<Stored<M>, StartError> {
+pub(crate) fn read<M: Machine>(
+    database: &Database,
+    path: &Path,
+) -> Result<StoredLog<M>, StartError> {
     read_tables(database).map_err(|error| error.at(path))
 }
 
 /// Reads the journal checkpoint, or `None` if the database has no journal.
-pub(crate) fn mark(database: &Database, path: &Path) -> Result<Option<Mark>, StartError> {
-    let read = || -> Result<Option<Mark>, ReadError> {
+pub(crate) fn read_checkpoint(
+    database: &Database,
+    path: &Path,
+) -> Result<Option<Checkpoint>, StartError> {
+    let read = || -> Result<Option<Checkpoint>, ReadError> {
         let transaction = database.begin_read().map_err(io_error)?;
         let meta = match transaction.open_table(META) {
             Ok(meta) => meta,
@@ -200,14 +206,14 @@ pub(crate) fn mark(database: &Database, path: &Path) -> Result<Option<Mark>, Sta
             Err(error) => return Err(io_error(error).into()),
         };
         let Some(row) = meta.get(JOURNAL).map_err(io_error)? else { return Ok(None) };
-        Ok(Some(Mark::decode(row.value())?))
+        Ok(Some(Checkpoint::decode(row.value())?))
     };
     read().map_err(|error| error.at(path))
 }
 
 enum ReadError {
     Disk(io::Error),
-    Content(Undecodable),
+    Content(DecodeError),
 }
 
 impl ReadError {
@@ -219,8 +225,8 @@ impl ReadError {
     }
 }
 
-impl From<Undecodable> for ReadError {
-    fn from(error: Undecodable) -> Self {
+impl From<DecodeError> for ReadError {
+    fn from(error: DecodeError) -> Self {
         Self::Content(error)
     }
 }
@@ -231,8 +237,8 @@ impl From<io::Error> for ReadError {
     }
 }
 
-fn read_tables<M: Machine>(database: &Database) -> Result<Stored<M>, ReadError> {
-    let mut stored = Stored::default();
+fn read_tables<M: Machine>(database: &Database) -> Result<StoredLog<M>, ReadError> {
+    let mut stored = StoredLog::default();
     let transaction = database.begin_read().map_err(io_error)?;
     let meta = match transaction.open_table(META) {
         Ok(meta) => meta,
@@ -244,27 +250,27 @@ fn read_tables<M: Machine>(database: &Database) -> Result<Stored<M>, ReadError> 
         Ok(meta.get(key).map_err(io_error)?.map(|row| row.value().to_vec()))
     };
     if let Some(row) = get(VOTE)? {
-        let vote = wire::Vote::decode(row.as_slice()).map_err(Undecodable::from)?;
+        let vote = wire::Vote::decode(row.as_slice()).map_err(DecodeError::from)?;
         stored.vote = Some(codec::vote_from_wire(&vote));
     }
     let log_id = |key: &str| -> Result<Option<LogId>, ReadError> {
         let Some(row) = get(key)? else { return Ok(None) };
-        let id = wire::LogId::decode(row.as_slice()).map_err(Undecodable::from)?;
+        let id = wire::LogId::decode(row.as_slice()).map_err(DecodeError::from)?;
         Ok(Some(codec::log_id_from_wire(&id)))
     };
     stored.committed = log_id(COMMITTED)?;
     stored.purged = log_id(PURGED)?;
     if let Some(row) = get(IDENTITY)? {
-        let identity = wire::Identity::decode(row.as_slice()).map_err(Undecodable::from)?;
+        let identity = wire::Identity::decode(row.as_slice()).map_err(DecodeError::from)?;
         codec::check_version(identity.version, IDENTITY_VERSION)?;
         stored.identity = Some(identity);
     }
     if let Some(row) = get(STORE)? {
-        let number = row.try_into().map_err(|_| Undecodable::Missing("store"))?;
+        let number = row.try_into().map_err(|_| DecodeError::Missing("store"))?;
         stored.store = Some(u64::from_be_bytes(number));
     }
     if let Some(row) = get(STORES)? {
-        let known = wire::KnownStores::decode(row.as_slice()).map_err(Undecodable::from)?;
+        let known = wire::KnownStores::decode(row.as_slice()).map_err(DecodeError::from)?;
         codec::check_version(known.version, STORES_VERSION)?;
         stored.stores = known.stores.iter().map(|known| (known.node, known.store)).collect();
     }

@@ -17,7 +17,7 @@ use tempfile::TempDir;
 use crate::adapter::codec;
 use crate::adapter::env::Environment;
 use crate::adapter::types::{CommittedLeaderId, Entry, LogId, Proposal, Types, Vote};
-use crate::apply::audit_log::Trail;
+use crate::apply::audit_log::AuditLog;
 use crate::apply::state_machine::StateMachine;
 use crate::config::Limits;
 use crate::log::store::LogStore;
@@ -32,7 +32,7 @@ impl Machine for Sum {
     type Command = u64;
     type Response = u64;
     type Effect = ();
-    type Frozen = u64;
+    type Snapshot = u64;
 
     fn apply(&mut self, _: LogIndex, batch: &Batch<u64>) -> Vec<(u64, Vec<()>)> {
         let add = |number: &u64| {
@@ -41,13 +41,13 @@ impl Machine for Sum {
         };
         batch.commands.iter().map(add).collect()
     }
-    fn freeze(&self) -> u64 {
+    fn snapshot(&self) -> u64 {
         self.0
     }
     fn chunks(frozen: &u64) -> impl Iterator<Item = Chunk> {
         std::iter::once(Chunk(frozen.to_be_bytes().to_vec()))
     }
-    fn thaw(mut chunks: impl Iterator<Item = Chunk>) -> Result<Self, CorruptSnapshot> {
+    fn from_chunks(mut chunks: impl Iterator<Item = Chunk>) -> Result<Self, CorruptSnapshot> {
         let Chunk(bytes) = chunks.next().ok_or_else(|| CorruptSnapshot::new("no chunk"))?;
         let bytes = bytes.try_into().map_err(|_| CorruptSnapshot::new("not 8 bytes"))?;
         Ok(Self(u64::from_be_bytes(bytes)))
@@ -87,13 +87,14 @@ impl StoreBuilder<Types<Sum>, LogStore<Sum>, StateMachine<Sum>, TempDir> for Sto
         let dir = tempfile::tempdir().unwrap();
         let log = open_log(&dir, &Limits::default());
         let state =
-            StateMachine::open(&Environment::os(), open_snapshots(&dir), Trail::off()).unwrap();
+            StateMachine::open(&Environment::os(), open_snapshots(&dir), AuditLog::disabled())
+                .unwrap();
         Ok((dir, log, state))
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn suite_of_the_consensus_library() {
+async fn openraft_storage_suite() {
     Suite::test_all(Stores).await.unwrap();
 }
 
@@ -123,7 +124,7 @@ async fn everything_survives_a_reopen() {
 
 /// A committed vote is written with the next group. It must not be lost or overwrite a later vote.
 #[tokio::test]
-async fn leadership_rides_with_the_next_commit() {
+async fn committed_vote_is_written_with_the_next_group() {
     let dir = tempfile::tempdir().unwrap();
     let reopened = |log: LogStore<Sum>| async {
         log.close().await.unwrap();
@@ -161,9 +162,9 @@ async fn messages_are_bounded_by_bytes_but_never_empty() {
         lengths.push(log.limited_get_log_entries(start, 4).await.unwrap().len());
     }
     assert_eq!(lengths, [2, 1, 1, 1]);
-    assert_eq!(log.index_leaving(200), Some(2));
-    assert_eq!(log.index_leaving(1 << 20), None);
-    let behind = |index| log.bytes_behind(index);
+    assert_eq!(log.purge_index_for(200), Some(2));
+    assert_eq!(log.purge_index_for(1 << 20), None);
+    let behind = |index| log.bytes_after(index);
     assert_eq!(behind(None), behind(Some(0)) + 300 + (behind(Some(2)) - 10));
     assert_eq!((behind(Some(1)) > 2000, behind(Some(3)), behind(Some(9))), (true, 0, 0));
 }
@@ -175,9 +176,9 @@ async fn purged_entries_leave_no_hole() {
     let mut log = open_log(&dir, &Limits::default());
     append(&mut log, (0..10).map(|index| entry(index, 10)).collect()).await;
     log.purge(LogId::new(CommittedLeaderId::new(1), 4)).await.unwrap();
-    assert_eq!(log.first(), 5);
-    assert_eq!(log.bytes_behind(None), log.bytes_behind(Some(3)));
-    assert_eq!(log.bytes_behind(Some(6)) * 5, log.bytes_behind(None) * 3);
+    assert_eq!(log.first_index(), 5);
+    assert_eq!(log.bytes_after(None), log.bytes_after(Some(3)));
+    assert_eq!(log.bytes_after(Some(6)) * 5, log.bytes_after(None) * 3);
     assert!(log.limited_get_log_entries(4, 10).await.unwrap().is_empty());
     assert_eq!(log.limited_get_log_entries(5, 10).await.unwrap().len(), 5);
 }
@@ -200,7 +201,7 @@ fn gaps_between_entries_are_refused() {
     };
     assert_eq!(message(3, &[4, 5]), Ok(2));
     assert_eq!(message(3, &[]), Ok(0));
-    let gap = |expected, found| Err(codec::Undecodable::Gap { expected, found });
+    let gap = |expected, found| Err(codec::DecodeError::Gap { expected, found });
     assert_eq!(message(1, &[380]), gap(2, 380));
     assert_eq!(message(3, &[4, 6]), gap(5, 6));
 }
@@ -226,7 +227,7 @@ async fn full_queue_suspends_and_loses_nothing() {
 
 /// The snapshot store verifies chunks and rejects reads of a replaced snapshot.
 #[tokio::test]
-async fn chunks_belong_to_their_head() {
+async fn chunks_of_a_replaced_snapshot_are_not_served() {
     let dir = tempfile::tempdir().unwrap();
     let snapshots = open_snapshots(&dir);
     let covers = |index| Coverage {
@@ -266,5 +267,5 @@ fn golden_bytes_of_an_entry() {
 fn entries_of_a_newer_version_are_refused() {
     let newer = b"\x08\x02\x12\x04\x08\x03\x10\x09\x1a\x00";
     let error = codec::decode_entry::<Sum>(newer).unwrap_err();
-    assert!(matches!(error, codec::Undecodable::Version { found: 2, known: 1 }), "{error}");
+    assert!(matches!(error, codec::DecodeError::Version { found: 2, known: 1 }), "{error}");
 }

@@ -15,12 +15,12 @@ use tokio::time::Instant;
 use crate::adapter::env::{Disk, FatalHook};
 use crate::adapter::types::Types;
 use crate::error::FatalError;
-use crate::log::flusher::{Order, Then};
+use crate::log::flusher::{AfterFlush, FlushRequest};
 use crate::log::journal::{Journal, Record};
 use crate::machine::Machine;
 
 /// Bytes of records to collect before waking the flusher, so that it is not woken for each group.
-const BEHIND_BYTES: usize = 256 << 10;
+const FLUSH_BYTES: usize = 256 << 10;
 
 /// A change to the log.
 pub(crate) enum Change<M: Machine> {
@@ -30,7 +30,7 @@ pub(crate) enum Change<M: Machine> {
     },
     Vote(Bytes),
     /// A durable vote that has become committed. Written with the next group.
-    Elected(Bytes),
+    CommittedVote(Bytes),
     /// Also reaches the database before it is acknowledged, because old entries are read from
     /// there.
     Truncate {
@@ -55,7 +55,7 @@ pub(crate) struct Request<M: Machine> {
 }
 
 /// The callbacks of a change in the current group, and its share of the queue budget.
-struct Waiting<M: Machine> {
+struct Waiter<M: Machine> {
     flushed: Option<IOFlushed<Types<M>>>,
     done: Option<oneshot::Sender<io::Result<()>>>,
     _permit: OwnedSemaphorePermit,
@@ -63,8 +63,8 @@ struct Waiting<M: Machine> {
 
 /// The durability that a group needs before its changes are acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Due {
-    Nowhere,
+enum RequiredSync {
+    Deferred,
     Journal,
     Database,
 }
@@ -79,26 +79,26 @@ pub(crate) struct Writer<M: Machine> {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) fatal: Arc<dyn FatalHook>,
     pub(crate) times: Arc<Mutex<CommitTimes>>,
-    pub(crate) filler: mpsc::UnboundedSender<Order>,
+    pub(crate) flusher: mpsc::UnboundedSender<FlushRequest>,
     /// Receives the new generation of each segment that is free for reuse.
-    pub(crate) renewed: mpsc::UnboundedReceiver<u64>,
-    pub(crate) next: Next,
-    pub(crate) behind: Behind,
+    pub(crate) recycled: mpsc::UnboundedReceiver<u64>,
+    pub(crate) pending: PendingChanges,
+    pub(crate) unflushed: Unflushed,
 }
 
 /// Changes that are not in any group yet.
 #[derive(Default)]
-pub(crate) struct Next {
+pub(crate) struct PendingChanges {
     /// In arrival order.
     records: Vec<Record>,
     /// The newest commit index whose entry was already dequeued.
     committed: Option<Bytes>,
-    elected: Option<Bytes>,
+    committed_vote: Option<Bytes>,
 }
 
 /// Records that are in the journal but not yet sent to the flusher.
 #[derive(Default)]
-pub(crate) struct Behind {
+pub(crate) struct Unflushed {
     records: Vec<Record>,
     bytes: usize,
 }
@@ -143,19 +143,20 @@ impl<M: Machine> Writer<M> {
             requests.push(request);
         }
         if self.requests.is_empty() {
-            self.next.committed = committed;
+            self.pending.committed = committed;
         }
         requests
     }
 
     async fn commit(&mut self, requests: Vec<Request<M>>) -> io::Result<()> {
-        let (mut due, mut waiting) = (Due::Nowhere, Vec::with_capacity(requests.len()));
+        let (mut required, mut waiting) =
+            (RequiredSync::Deferred, Vec::with_capacity(requests.len()));
         for Request { change, done, permit } in requests {
-            let (needed, flushed) = self.next.take_in(change);
-            due = due.max(needed);
-            waiting.push(Waiting::<M> { flushed, done, _permit: permit });
+            let (needed, flushed) = self.pending.add(change);
+            required = required.max(needed);
+            waiting.push(Waiter::<M> { flushed, done, _permit: permit });
         }
-        if due == Due::Nowhere {
+        if required == RequiredSync::Deferred {
             return Ok(());
         }
         self.times.lock().writing_since = Some(Instant::now());
@@ -164,119 +165,122 @@ impl<M: Machine> Writer<M> {
             tokio::time::sleep(latency).await;
         }
         let started = Instant::now();
-        let result = self.write(due).await;
-        self.times.lock().wrote(started.elapsed());
+        let result = self.write(required).await;
+        self.times.lock().record(started.elapsed());
         if let Err(error) = &result {
             // Report first: the production hook exits before any caller sees the error.
-            self.fatal.fatal(&FatalError::Log(copy(error)));
+            self.fatal.fatal(&FatalError::Log(clone_error(error)));
         }
         for waiting in waiting {
-            waiting.answer(result.as_ref().copied().map_err(copy));
+            waiting.complete(result.as_ref().copied().map_err(clone_error));
         }
         result?;
-        self.rest()
+        self.seal_if_idle()
     }
 
-    async fn write(&mut self, due: Due) -> io::Result<()> {
-        let records = self.next.take();
+    async fn write(&mut self, required: RequiredSync) -> io::Result<()> {
+        let records = self.pending.take();
         if !self.journal.stage(&records) {
-            self.turn().await?;
+            self.rotate_segment().await?;
         }
         self.journal.commit()?;
-        self.behind.add(records);
-        if due == Due::Database {
+        self.unflushed.add(records);
+        if required == RequiredSync::Database {
             let (done, synced) = oneshot::channel();
-            self.order(Then::Sync(done))?;
+            self.request_flush(AfterFlush::Sync(done))?;
             synced.await.map_err(|_| stopped())?;
-        } else if self.behind.bytes >= BEHIND_BYTES {
-            self.order(Then::Nothing)?;
+        } else if self.unflushed.bytes >= FLUSH_BYTES {
+            self.request_flush(AfterFlush::Nothing)?;
         }
         Ok(())
     }
 
     /// Switches to the other segment, once its previous contents are durable in the database.
-    async fn turn(&mut self) -> io::Result<()> {
-        self.order(Then::Renew { slot: self.journal.slot() })?;
-        let generation = self.renewed.recv().await.ok_or_else(stopped)?;
-        self.journal.roll(generation);
+    async fn rotate_segment(&mut self) -> io::Result<()> {
+        self.request_flush(AfterFlush::Recycle { slot: self.journal.slot() })?;
+        let generation = self.recycled.recv().await.ok_or_else(stopped)?;
+        self.journal.rotate(generation);
         Ok(())
     }
 
     /// Seals the journal if no further change is waiting.
-    fn rest(&mut self) -> io::Result<()> {
+    fn seal_if_idle(&mut self) -> io::Result<()> {
         if !self.requests.is_empty() {
             return Ok(());
         }
         let sealed = self.journal.seal();
         if let Err(error) = &sealed {
-            self.fatal.fatal(&FatalError::Log(copy(error)));
+            self.fatal.fatal(&FatalError::Log(clone_error(error)));
         }
         sealed
     }
 
     /// Sends the unflushed records to the flusher.
-    fn order(&mut self, then: Then) -> io::Result<()> {
-        let Behind { records, .. } = std::mem::take(&mut self.behind);
-        let order = Order { records, upto: self.journal.sequence(), then };
-        self.filler.send(order).map_err(|_| stopped())
+    fn request_flush(&mut self, then: AfterFlush) -> io::Result<()> {
+        let Unflushed { records, .. } = std::mem::take(&mut self.unflushed);
+        let request = FlushRequest { records, upto: self.journal.sequence(), then };
+        self.flusher.send(request).map_err(|_| stopped())
     }
 
     async fn close(mut self) -> io::Result<()> {
-        let records = self.next.take();
-        self.behind.add(records);
+        let records = self.pending.take();
+        self.unflushed.add(records);
         let (done, closed) = oneshot::channel();
-        self.order(Then::Close(done))?;
+        self.request_flush(AfterFlush::Close(done))?;
         closed.await.map_err(|_| stopped())?
     }
 }
 
-impl Next {
+impl PendingChanges {
     /// Adds a change and returns how durable it must be. A change that a restart can do without
     /// gets no fsync of its own.
-    fn take_in<M: Machine>(&mut self, change: Change<M>) -> (Due, Option<IOFlushed<Types<M>>>) {
+    fn add<M: Machine>(
+        &mut self,
+        change: Change<M>,
+    ) -> (RequiredSync, Option<IOFlushed<Types<M>>>) {
         let mut flushed_later = None;
-        let due = match change {
+        let required = match change {
             Change::Append { entries, flushed } => {
                 self.records.extend(entries);
                 flushed_later = Some(flushed);
-                Due::Journal
+                RequiredSync::Journal
             }
             Change::Vote(vote) => {
-                self.elected = None;
+                self.committed_vote = None;
                 self.records.push(Record::Vote(vote));
-                Due::Journal
+                RequiredSync::Journal
             }
-            Change::Elected(vote) => {
-                self.elected = Some(vote);
-                Due::Nowhere
+            Change::CommittedVote(vote) => {
+                self.committed_vote = Some(vote);
+                RequiredSync::Deferred
             }
             Change::Truncate { first } => {
                 self.records.push(Record::Truncate { first });
-                Due::Database
+                RequiredSync::Database
             }
             Change::Purge { last, id } => {
                 self.records.push(Record::Purge { last, id });
-                Due::Nowhere
+                RequiredSync::Deferred
             }
             Change::Meta(key, row) => {
                 self.records.push(Record::Meta { key: Bytes::from_static(key.as_bytes()), row });
-                Due::Database
+                RequiredSync::Database
             }
-            Change::Close => Due::Nowhere,
+            Change::Close => RequiredSync::Deferred,
         };
-        (due, flushed_later)
+        (required, flushed_later)
     }
 
     fn take(&mut self) -> Vec<Record> {
         let mut records = std::mem::take(&mut self.records);
         records.extend(self.committed.take().map(Record::Committed));
         // Goes last. A vote that arrived after it has already cleared it.
-        records.extend(self.elected.take().map(Record::Vote));
+        records.extend(self.committed_vote.take().map(Record::Vote));
         records
     }
 }
 
-impl Behind {
+impl Unflushed {
     fn add(&mut self, records: Vec<Record>) {
         self.bytes += records.iter().map(Record::len).sum::<usize>();
         if self.records.is_empty() {
@@ -292,7 +296,7 @@ impl<M: Machine> Change<M> {
         match self {
             Self::Append { entries, .. } => entries.iter().map(Record::len).sum(),
             Self::Vote(_)
-            | Self::Elected(_)
+            | Self::CommittedVote(_)
             | Self::Truncate { .. }
             | Self::Purge { .. }
             | Self::Meta(..)
@@ -301,8 +305,8 @@ impl<M: Machine> Change<M> {
     }
 }
 
-impl<M: Machine> Waiting<M> {
-    fn answer(self, result: io::Result<()>) {
+impl<M: Machine> Waiter<M> {
+    fn complete(self, result: io::Result<()>) {
         match (self.flushed, self.done) {
             (Some(flushed), _) => flushed.io_completed(result),
             // The caller may have dropped the receiver.
@@ -316,7 +320,7 @@ fn stopped() -> io::Error {
     io::Error::new(io::ErrorKind::BrokenPipe, "the log's flusher has stopped")
 }
 
-fn copy(error: &io::Error) -> io::Error {
+fn clone_error(error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), error.to_string())
 }
 
@@ -329,11 +333,11 @@ pub(crate) struct CommitTimes {
 }
 
 impl CommitTimes {
-    const KEPT: usize = 512;
+    const SAMPLES_MAX: usize = 512;
 
-    fn wrote(&mut self, time: Duration) {
+    fn record(&mut self, time: Duration) {
         self.writing_since = None;
-        if self.recent.len() == Self::KEPT {
+        if self.recent.len() == Self::SAMPLES_MAX {
             self.recent.pop_front();
         }
         self.recent.push_back(time);

@@ -1,6 +1,6 @@
 //! Executes a `MemberChange`, or validates it as a dry run.
 
-use super::{MemberChange, MembershipError, Picture, Role};
+use super::{MemberChange, MembershipError, MembershipView, Role};
 use crate::error::ProposeError;
 use crate::machine::Machine;
 use crate::node::Node;
@@ -17,12 +17,12 @@ impl<M: Machine> Node<M> {
             MemberChange::Remove { id } => self.remove(*id).await.map(drop),
             MemberChange::Replace { old, new, peer } => {
                 if old == new {
-                    self.try_members(change).await?;
+                    self.check_member_change(change).await?;
                 }
                 self.replace(*old, *new, peer).await.map(drop)
             }
             MemberChange::TransferLeader { to } => {
-                self.leading()?.expect_successor(*to)?;
+                self.leader_view()?.check_successor(*to)?;
                 if *to == Some(self.inner.config.id) {
                     return Ok(());
                 }
@@ -39,44 +39,46 @@ impl<M: Machine> Node<M> {
     ///
     /// # Errors
     /// The error that the change would return.
-    pub async fn try_members(&self, change: &MemberChange) -> Result<(), MembershipError> {
-        let picture = self.leading()?;
+    pub async fn check_member_change(&self, change: &MemberChange) -> Result<(), MembershipError> {
+        let view = self.leader_view()?;
         match change {
-            MemberChange::Add { id, peer } => self.newcomer(&picture, *id, peer).await.map(drop),
-            MemberChange::Promote { id } => match picture.expect_role(*id)? {
-                Role::Learner => self.judge_promotion(*id).await.map(drop),
+            MemberChange::Add { id, peer } => {
+                self.check_new_member(&view, *id, peer).await.map(drop)
+            }
+            MemberChange::Promote { id } => match view.role_of_member(*id)? {
+                Role::Learner => self.check_promotion(*id).await.map(drop),
                 Role::Voter => Ok(()),
             },
-            MemberChange::Remove { id } => match picture.expect_role(*id)? {
+            MemberChange::Remove { id } => match view.role_of_member(*id)? {
                 Role::Learner => Ok(()),
-                Role::Voter => self.judge_removal(*id).await.map(drop),
+                Role::Voter => self.check_removal(*id).await.map(drop),
             },
             MemberChange::Replace { old, new, peer } if old == new => {
-                if picture.expect_member(*old)?.addr == *peer {
+                if view.check_member(*old)?.addr == *peer {
                     // The address is unchanged, so succeed only if the member responds there.
-                    let check = |picture: &Picture| picture.expect_answering(*old);
+                    let check = |view: &MembershipView| view.check_answering(*old);
                     return self
-                        .judged(self.inner.config.election_timeout_max(), check)
+                        .wait_for_view(self.inner.config.election_timeout_max(), check)
                         .await
                         .map(drop);
                 }
-                picture.expect_free(peer)?;
-                self.met(*old, peer).await.map(drop)
+                view.check_address_free(peer)?;
+                self.identify_peer(*old, peer).await.map(drop)
             }
-            MemberChange::Replace { old, new, .. } if picture.is_replaced(*old, *new) => Ok(()),
+            MemberChange::Replace { old, new, .. } if view.is_replaced(*old, *new) => Ok(()),
             MemberChange::Replace { old, new, peer } => {
-                picture.expect_member(*old)?;
-                picture.expect_no_voter(*new)?;
-                let is_met = self.newcomer(&picture, *new, peer).await?.is_some();
-                let check = |picture: &Picture| {
-                    let mut picture = picture.clone();
-                    picture.answering.extend(is_met.then_some(new.0));
-                    picture.expect_answering(*new)?;
-                    picture.expect_quorum(&picture.voters_replacing(*old, *new))
+                view.check_member(*old)?;
+                view.check_not_voter(*new)?;
+                let is_reachable = self.check_new_member(&view, *new, peer).await?.is_some();
+                let check = |view: &MembershipView| {
+                    let mut view = view.clone();
+                    view.answering.extend(is_reachable.then_some(new.0));
+                    view.check_answering(*new)?;
+                    view.check_quorum(&view.voters_replacing(*old, *new))
                 };
-                self.judged(self.inner.config.election_timeout_max(), check).await.map(drop)
+                self.wait_for_view(self.inner.config.election_timeout_max(), check).await.map(drop)
             }
-            MemberChange::TransferLeader { to } => picture.expect_successor(*to),
+            MemberChange::TransferLeader { to } => view.check_successor(*to),
         }
     }
 }

@@ -11,23 +11,23 @@ use tokio::sync::Mutex;
 use crate::adapter::types::Raft;
 use crate::machine::Machine;
 
-pub(crate) struct Finisher<M: Machine> {
+pub(crate) struct JointConfigFinisher<M: Machine> {
     pub(crate) raft: Raft<M>,
     /// Serializes membership changes.
-    pub(crate) changing: Arc<Mutex<()>>,
+    pub(crate) membership_lock: Arc<Mutex<()>>,
 }
 
-impl<M: Machine> Finisher<M> {
+impl<M: Machine> JointConfigFinisher<M> {
     /// Watches for a joint configuration while this node leads. Never returns.
     pub(crate) async fn run(self) {
         let mut metrics = self.raft.server_metrics();
         loop {
-            let is_halfway = {
+            let is_joint = {
                 let now = metrics.borrow_and_update();
                 let sets = now.membership_config.membership().get_joint_config().len();
                 now.state.is_leader() && sets > 1
             };
-            if is_halfway {
+            if is_joint {
                 self.finish().await;
             }
             if metrics.changed().await.is_err() {
@@ -40,7 +40,7 @@ impl<M: Machine> Finisher<M> {
     /// Waits for any running change, then moves to the new voter set if the configuration is still
     /// joint.
     async fn finish(&self) {
-        let _changing = self.changing.lock().await;
+        let _guard = self.membership_lock.lock().await;
         let sets = {
             let metrics = self.raft.server_metrics();
             let now = metrics.borrow_watched();
@@ -50,8 +50,8 @@ impl<M: Machine> Finisher<M> {
             return;
         }
         tracing::info!("finishing an interrupted membership change");
-        let nothing_more = ChangeMembers::AddVoterIds(BTreeSet::new());
-        if let Err(error) = self.raft.change_membership(nothing_more, false).await {
+        let no_change = ChangeMembers::AddVoterIds(BTreeSet::new());
+        if let Err(error) = self.raft.change_membership(no_change, false).await {
             // The joint entry is uncommitted or leadership was lost. The next metrics change
             // retries.
             tracing::debug!(%error, "cannot finish the membership change yet");

@@ -30,14 +30,14 @@ use crate::error::{FatalError, StartError, Wiped};
 use crate::lifecycle::bootstrap;
 use crate::log::store::LogStore;
 use crate::machine::Machine;
-use crate::membership::peers::{Members, Stores};
-use crate::network::{self, Handshake, Unmet};
+use crate::membership::peers::{Members, StoreIds};
+use crate::network::{self, Handshake, IdentifyError};
 
 /// Delay after the first round. It grows linearly, up to `BACKOFF_STEPS_MAX` times this.
-const PAUSE: Duration = Duration::from_millis(50);
-const PAUSES_MAX: u32 = 10;
+const BACKOFF_STEP: Duration = Duration::from_millis(50);
+const BACKOFF_STEPS_MAX: u32 = 10;
 /// Time after which missing initial members are logged as a warning.
-const WORTH_A_WARNING: Duration = Duration::from_secs(10);
+const WARN_AFTER: Duration = Duration::from_secs(10);
 
 /// Polls the initial members until this node is admitted or found to be wiped.
 pub(crate) struct Formation<M: Machine> {
@@ -52,13 +52,13 @@ pub(crate) struct Formation<M: Machine> {
 
 /// The result of one round of polling.
 #[derive(Debug, PartialEq, Eq)]
-enum Found {
+enum RoundResult {
     /// A member with history has this node's store id. Holds all store ids that it knows.
-    Known(Stores),
+    Known(StoreIds),
     /// A member with history has another store id for this node, or none.
-    Unknown { by: u64 },
+    Mismatch { by: u64 },
     /// No member has history. Holds the store ids of all.
-    Nothing(Stores),
+    AllFresh(StoreIds),
     /// These members did not respond, and the others have no history.
     Absent(Vec<u64>),
 }
@@ -66,23 +66,23 @@ enum Found {
 impl<M: Machine> Formation<M> {
     /// Makes one attempt. Returns `Ok(true)` if this node may participate.
     pub(crate) async fn step(&self) -> Result<bool, StartError> {
-        if self.members.may_promise() {
+        if self.members.may_participate() {
             return Ok(true);
         }
         if self.identity.peers.is_empty() {
             return Ok(false);
         }
         match self.round().await {
-            Found::Unknown { by } => Err(StartError::Wiped(self.wiped(by))),
-            Found::Known(stores) => self.begin(stores).await.map(|()| true),
-            Found::Absent(_) => Ok(false),
-            Found::Nothing(stores) => {
-                let is_lasting = self.others().is_empty()
-                    || self.round().await == Found::Nothing(stores.clone());
-                if is_lasting {
-                    self.begin(stores).await?;
+            RoundResult::Mismatch { by } => Err(StartError::Wiped(self.wiped(by))),
+            RoundResult::Known(stores) => self.admit(stores).await.map(|()| true),
+            RoundResult::Absent(_) => Ok(false),
+            RoundResult::AllFresh(stores) => {
+                let is_stable = self.others().is_empty()
+                    || self.round().await == RoundResult::AllFresh(stores.clone());
+                if is_stable {
+                    self.admit(stores).await?;
                 }
-                Ok(is_lasting)
+                Ok(is_stable)
             }
         }
     }
@@ -90,8 +90,8 @@ impl<M: Machine> Formation<M> {
     /// Retries until formation succeeds or fails fatally. Never returns.
     pub(crate) async fn run(self) {
         let decided = self.decide().await;
-        if let Err(refusal) = decided {
-            let error = match refusal {
+        if let Err(failure) = decided {
+            let error = match failure {
                 StartError::Wiped(wiped) => FatalError::Wiped(wiped),
                 other => FatalError::Consensus(other.to_string()),
             };
@@ -101,23 +101,24 @@ impl<M: Machine> Formation<M> {
     }
 
     async fn decide(&self) -> Result<(), StartError> {
-        let mut disowned = self.handshake.disowned();
+        let mut rejected_by = self.handshake.store_rejected_by();
         let began = Instant::now();
-        let mut warn_at = Some(began + WORTH_A_WARNING);
+        let mut warn_at = Some(began + WARN_AFTER);
         for round in 1.. {
             if self.step().await? {
                 break;
             }
             if round == 1 {
-                tracing::info!("{}", self.waiting());
+                tracing::info!("{}", self.waiting_message());
             }
             if warn_at.is_some_and(|at| at <= Instant::now()) {
                 warn_at = None;
-                tracing::warn!("{}", self.waiting());
+                tracing::warn!("{}", self.waiting_message());
             }
             // An incoming call can also reveal the mismatch, possibly before any poll does.
-            let told = disowned.wait_for(Option::is_some);
-            match tokio::time::timeout(PAUSE * PAUSES_MAX.min(round), told).await {
+            let mismatch = rejected_by.wait_for(Option::is_some);
+            match tokio::time::timeout(BACKOFF_STEP * BACKOFF_STEPS_MAX.min(round), mismatch).await
+            {
                 Ok(Ok(by)) => return Err(StartError::Wiped(self.wiped(by.unwrap_or_default()))),
                 Ok(Err(watch::error::RecvError { .. })) => break,
                 Err(_) => {}
@@ -126,7 +127,7 @@ impl<M: Machine> Formation<M> {
         Ok(())
     }
 
-    fn waiting(&self) -> String {
+    fn waiting_message(&self) -> String {
         if self.identity.peers.is_empty() {
             return "waiting to be added to a cluster".to_owned();
         }
@@ -144,44 +145,44 @@ impl<M: Machine> Formation<M> {
     }
 
     /// Polls all other initial members concurrently.
-    async fn round(&self) -> Found {
-        let meetings = self.others().into_iter().map(|peer| async {
+    async fn round(&self) -> RoundResult {
+        let calls = self.others().into_iter().map(|peer| async {
             let (network, handshake) = (self.network.as_ref(), &*self.handshake);
-            (peer.node, network::meet(network, handshake, peer.node, &peer.address).await)
+            (peer.node, network::identify(network, handshake, peer.node, &peer.address).await)
         });
-        let answers: BTreeMap<u64, Result<wire::Hello, Unmet>> =
-            join_all(meetings).await.into_iter().collect();
+        let answers: BTreeMap<u64, Result<wire::Hello, IdentifyError>> =
+            join_all(calls).await.into_iter().collect();
         for (peer, answer) in &answers {
             if let Err(error) = answer {
                 tracing::debug!(peer, %error, "cannot reach an initial member");
             }
         }
         let answers = answers.into_iter().map(|(peer, answer)| (peer, answer.ok())).collect();
-        judge(self.identity.node, self.members.own(), &answers)
+        evaluate(self.identity.node, self.members.own_store_id(), &answers)
     }
 
     /// Persists all store ids, and only then lets this node participate.
-    async fn begin(&self, stores: Stores) -> Result<(), StartError> {
-        self.members.adopt(&stores);
-        let written = self.log.set_stores(&self.members.stores()).await;
+    async fn admit(&self, stores: StoreIds) -> Result<(), StartError> {
+        self.members.record_store_ids(&stores);
+        let written = self.log.set_store_ids(&self.members.store_ids()).await;
         written.map_err(|error| StartError::Config { reason: error.to_string() })?;
         self.members.admit();
-        bootstrap::form(&self.raft, &self.identity).await
+        bootstrap::initialize_cluster(&self.raft, &self.identity).await
     }
 }
 
 /// Evaluates the peers' responses for node `me` with store id `own`.
-fn judge(me: u64, own: u64, answers: &BTreeMap<u64, Option<wire::Hello>>) -> Found {
-    let known = |hello: &wire::Hello| -> Stores {
+fn evaluate(me: u64, own: u64, answers: &BTreeMap<u64, Option<wire::Hello>>) -> RoundResult {
+    let known = |hello: &wire::Hello| -> StoreIds {
         hello.stores.iter().map(|known| (known.node, known.store)).collect()
     };
-    let (mut fresh, mut knowing, mut absent) = (Stores::from([(me, own)]), None, Vec::new());
+    let (mut fresh, mut knowing, mut absent) = (StoreIds::from([(me, own)]), None, Vec::new());
     for (peer, answer) in answers {
         match answer.as_ref().map_or(wire::Stake::Unknown, wire::Hello::stake) {
             wire::Stake::Formed => {
                 let stores = answer.as_ref().map(known).unwrap_or_default();
                 if stores.get(&me) != Some(&own) {
-                    return Found::Unknown { by: *peer };
+                    return RoundResult::Mismatch { by: *peer };
                 }
                 knowing = Some(stores);
             }
@@ -193,9 +194,9 @@ fn judge(me: u64, own: u64, answers: &BTreeMap<u64, Option<wire::Hello>>) -> Fou
         }
     }
     match (knowing, absent.is_empty()) {
-        (Some(stores), _) => Found::Known(stores),
-        (None, true) => Found::Nothing(fresh),
-        (None, false) => Found::Absent(absent),
+        (Some(stores), _) => RoundResult::Known(stores),
+        (None, true) => RoundResult::AllFresh(fresh),
+        (None, false) => RoundResult::Absent(absent),
     }
 }
 
@@ -210,28 +211,28 @@ mod tests {
     }
 
     /// Evaluates two responses for node 1 with store id 10.
-    fn found(two: Option<wire::Hello>, three: Option<wire::Hello>) -> Found {
-        judge(1, 10, &BTreeMap::from([(2, two), (3, three)]))
+    fn found(two: Option<wire::Hello>, three: Option<wire::Hello>) -> RoundResult {
+        evaluate(1, 10, &BTreeMap::from([(2, two), (3, three)]))
     }
 
     #[test]
-    fn nobody_with_a_history() {
+    fn no_member_has_history() {
         let fresh = |store| hello(store, wire::Stake::Fresh, &[]);
-        let all = Stores::from([(1, 10), (2, 20), (3, 30)]);
-        assert_eq!(found(fresh(20), fresh(30)), Found::Nothing(all));
-        assert_eq!(found(fresh(20), None), Found::Absent(vec![3]));
+        let all = StoreIds::from([(1, 10), (2, 20), (3, 30)]);
+        assert_eq!(found(fresh(20), fresh(30)), RoundResult::AllFresh(all));
+        assert_eq!(found(fresh(20), None), RoundResult::Absent(vec![3]));
         let older = hello(0, wire::Stake::Unknown, &[]);
-        assert_eq!(found(older, fresh(30)), Found::Absent(vec![2]));
+        assert_eq!(found(older, fresh(30)), RoundResult::Absent(vec![2]));
     }
 
     #[test]
-    fn somebody_with_a_history() {
+    fn member_with_history_decides() {
         let formed = |stores: &[(u64, u64)]| hello(20, wire::Stake::Formed, stores);
-        let ours = Stores::from([(1, 10), (2, 20)]);
-        assert_eq!(found(formed(&[(1, 10), (2, 20)]), None), Found::Known(ours));
-        assert_eq!(found(formed(&[(1, 11)]), None), Found::Unknown { by: 2 });
-        assert_eq!(found(formed(&[]), None), Found::Unknown { by: 2 });
+        let ours = StoreIds::from([(1, 10), (2, 20)]);
+        assert_eq!(found(formed(&[(1, 10), (2, 20)]), None), RoundResult::Known(ours));
+        assert_eq!(found(formed(&[(1, 11)]), None), RoundResult::Mismatch { by: 2 });
+        assert_eq!(found(formed(&[]), None), RoundResult::Mismatch { by: 2 });
         let three = hello(30, wire::Stake::Formed, &[(1, 12)]);
-        assert_eq!(found(formed(&[(1, 10)]), three), Found::Unknown { by: 3 });
+        assert_eq!(found(formed(&[(1, 10)]), three), RoundResult::Mismatch { by: 3 });
     }
 }

@@ -34,21 +34,21 @@ pub use resources::cluster::members::{MemberChange, MembershipError};
 use resources::types::id::{LogIndex, MasterId};
 use tokio::time::Instant;
 
-use self::peers::Stores;
+use self::peers::StoreIds;
 use crate::adapter::types::{LogId, Peer};
-use crate::apply::reads::not_leading;
+use crate::apply::reads::not_leader_error;
 use crate::leadership::Leadership;
 use crate::machine::Machine;
-use crate::network::{self, Unmet};
+use crate::network::{self, IdentifyError};
 use crate::node::Node;
 
-pub(crate) use finish::Finisher;
-use view::Picture;
+pub(crate) use finish::JointConfigFinisher;
+use view::MembershipView;
 
 /// Timeout for committing a change, and for a replacement to catch up.
-const PATIENCE: Duration = Duration::from_secs(20);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Timeout for waiting for another change to finish.
-const BUSY: Duration = Duration::from_millis(500);
+const LOCK_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum lag, in entries, of a learner that is promoted. Allows for batches in flight.
 const LAG_MAX: u64 = 100;
 
@@ -97,29 +97,29 @@ impl<M: Machine> Node<M> {
     /// Returns all members, including this node, ordered by id.
     #[must_use]
     pub fn membership(&self) -> Vec<Member> {
-        let picture = Picture::of(self);
-        let membership = picture.membership.membership();
+        let view = MembershipView::current(self);
+        let membership = view.membership.membership();
         let members = membership.nodes().map(|(id, peer)| Member {
             id: MasterId(*id),
-            role: picture.role(*id),
+            role: view.role(*id),
             address: peer.addr.clone(),
-            advertise: if *id == picture.me {
+            advertise: if *id == view.me {
                 Some(self.inner.config.advertise.clone())
             } else {
                 self.peer_advertise(MasterId(*id))
             },
-            is_answering: picture.is_leading.then(|| picture.answering.contains(id)),
-            matched: picture.matched(*id).map(|id| LogIndex(id.index)),
-            lag: picture.is_leading.then(|| picture.lag(*id)),
-            round_trip: self.inner.members.round_trips.of(*id),
+            is_answering: view.is_leading.then(|| view.answering.contains(id)),
+            matched: view.matched(*id).map(|id| LogIndex(id.index)),
+            lag: view.is_leading.then(|| view.lag(*id)),
+            round_trip: self.inner.members.round_trips.median_of(*id),
         });
         members.collect()
     }
 
     /// Allows calls from masters at these addresses (`host:port`) when certificates are checked. A
     /// joining node needs this because it knows no members yet.
-    pub fn expect_calls_from(&self, addresses: impl IntoIterator<Item = String>) {
-        self.inner.members.see_at(addresses.into_iter().map(|address| (0, address)));
+    pub fn allow_calls_from(&self, addresses: impl IntoIterator<Item = String>) {
+        self.inner.members.remember_addresses(addresses.into_iter().map(|address| (0, address)));
     }
 
     /// Adds a node as a learner. It must be running (see [`Node::join`]) and respond at `address`.
@@ -132,7 +132,7 @@ impl<M: Machine> Node<M> {
         id: MasterId,
         address: &str,
     ) -> Result<LogIndex, MembershipError> {
-        let _changing = self.changing().await?;
+        let _guard = self.lock_membership().await?;
         self.add(id, address).await
     }
 
@@ -141,13 +141,13 @@ impl<M: Machine> Node<M> {
     /// # Errors
     /// See [`MembershipError`].
     pub async fn promote(&self, id: MasterId) -> Result<LogIndex, MembershipError> {
-        let _changing = self.changing().await?;
-        let picture = self.leading()?;
-        if picture.expect_role(id)? == Role::Voter {
-            return Ok(picture.index());
+        let _guard = self.lock_membership().await?;
+        let view = self.leader_view()?;
+        if view.role_of_member(id)? == Role::Voter {
+            return Ok(view.index());
         }
-        let picture = self.judge_promotion(id).await?;
-        self.commit(&picture, ChangeMembers::AddVoterIds(BTreeSet::from([id.0]))).await
+        let view = self.check_promotion(id).await?;
+        self.commit(&view, ChangeMembers::AddVoterIds(BTreeSet::from([id.0]))).await
     }
 
     /// Removes a member. To remove itself, the leader transfers leadership and returns `NotLeader`
@@ -156,15 +156,15 @@ impl<M: Machine> Node<M> {
     /// # Errors
     /// See [`MembershipError`].
     pub async fn remove(&self, id: MasterId) -> Result<LogIndex, MembershipError> {
-        let _changing = self.changing().await?;
-        let picture = self.leading()?;
+        let _guard = self.lock_membership().await?;
+        let view = self.leader_view()?;
         let ids = BTreeSet::from([id.0]);
-        if picture.expect_role(id)? == Role::Learner {
-            return self.commit(&picture, ChangeMembers::RemoveNodes(ids)).await;
+        if view.role_of_member(id)? == Role::Learner {
+            return self.commit(&view, ChangeMembers::RemoveNodes(ids)).await;
         }
-        let picture = self.judge_removal(id).await?;
-        self.step_aside_for(id).await?;
-        self.commit(&picture, ChangeMembers::RemoveVoters(ids)).await
+        let view = self.check_removal(id).await?;
+        self.transfer_if_self(id).await?;
+        self.commit(&view, ChangeMembers::RemoveVoters(ids)).await
     }
 
     /// Replaces `old` with `new` at `address`: adds `new` if needed, waits for it to catch up, then
@@ -183,26 +183,26 @@ impl<M: Machine> Node<M> {
         if old == new {
             return self.set_address(old, address).await;
         }
-        let _changing = self.changing().await?;
-        let picture = self.leading()?;
-        if picture.is_replaced(old, new) {
-            return Ok(picture.index());
+        let _guard = self.lock_membership().await?;
+        let view = self.leader_view()?;
+        if view.is_replaced(old, new) {
+            return Ok(view.index());
         }
-        picture.expect_member(old)?;
-        picture.expect_no_voter(new)?;
-        self.step_aside_for(old).await?;
+        view.check_member(old)?;
+        view.check_not_voter(new)?;
+        self.transfer_if_self(old).await?;
         self.add(new, address).await?;
-        let picture = self
-            .judged(PATIENCE, |picture| {
-                picture.expect_caught_up(new)?;
-                picture.expect_quorum(&picture.voters_replacing(old, new))
+        let view = self
+            .wait_for_view(CHANGE_TIMEOUT, |view| {
+                view.check_caught_up(new)?;
+                view.check_quorum(&view.voters_replacing(old, new))
             })
             .await?;
-        let change = match picture.role(old.0) {
+        let change = match view.role(old.0) {
             Role::Learner => ChangeMembers::RemoveNodes(BTreeSet::from([old.0])),
-            Role::Voter => ChangeMembers::ReplaceAllVoters(picture.voters_replacing(old, new)),
+            Role::Voter => ChangeMembers::ReplaceAllVoters(view.voters_replacing(old, new)),
         };
-        self.commit(&picture, change).await
+        self.commit(&view, change).await
     }
 
     /// Changes a member's peer address. It must respond there with its known store id. If it is
@@ -215,28 +215,28 @@ impl<M: Machine> Node<M> {
         id: MasterId,
         address: &str,
     ) -> Result<LogIndex, MembershipError> {
-        let _changing = self.changing().await?;
-        let picture = self.leading()?;
-        let peer = picture.expect_member(id)?;
+        let _guard = self.lock_membership().await?;
+        let view = self.leader_view()?;
+        let peer = view.check_member(id)?;
         if peer.addr == address {
-            return Ok(picture.index());
+            return Ok(view.index());
         }
-        picture.expect_free(address)?;
-        self.step_aside_for(id).await?;
-        let hello = self.met(id, address).await?;
+        view.check_address_free(address)?;
+        self.transfer_if_self(id).await?;
+        let hello = self.identify_peer(id, address).await?;
         let peer = Peer { addr: address.to_owned(), store: hello.store };
-        self.commit(&picture, ChangeMembers::SetNodes(BTreeMap::from([(id.0, peer)]))).await
+        self.commit(&view, ChangeMembers::SetNodes(BTreeMap::from([(id.0, peer)]))).await
     }
 
     /// Takes the membership lock. Waits briefly, because `JointConfigFinisher` takes it after every
     /// change.
-    async fn changing(&self) -> Result<tokio::sync::MutexGuard<'_, ()>, MembershipError> {
-        let waiting = tokio::time::timeout(BUSY, self.inner.changing.lock());
+    async fn lock_membership(&self) -> Result<tokio::sync::MutexGuard<'_, ()>, MembershipError> {
+        let waiting = tokio::time::timeout(LOCK_TIMEOUT, self.inner.membership_lock.lock());
         waiting.await.map_err(|_| MembershipError::InProgress)
     }
 
     /// Returns the current view of the members, or an error if this node does not lead.
-    fn leading(&self) -> Result<Picture, MembershipError> {
+    fn leader_view(&self) -> Result<MembershipView, MembershipError> {
         if self.inner.closing.is_cancelled() {
             return Err(MembershipError::Stopped);
         }
@@ -247,39 +247,39 @@ impl<M: Machine> Node<M> {
             }
             Leadership::Unknown { .. } => return Err(MembershipError::NotLeader { leader: None }),
         }
-        Ok(Picture::of(self))
+        Ok(MembershipView::current(self))
     }
 
     async fn add(&self, id: MasterId, address: &str) -> Result<LogIndex, MembershipError> {
-        let picture = self.leading()?;
-        let Some(hello) = self.newcomer(&picture, id, address).await? else {
-            return Ok(picture.index());
+        let view = self.leader_view()?;
+        let Some(hello) = self.check_new_member(&view, id, address).await? else {
+            return Ok(view.index());
         };
         // Record the store id before replication starts. The new member accepts entries only from a
         // leader that sends its store id back.
-        self.inner.members.adopt(&Stores::from([(id.0, hello.store)]));
+        self.inner.members.record_store_ids(&StoreIds::from([(id.0, hello.store)]));
         let peer = Peer { addr: address.to_owned(), store: hello.store };
-        self.commit(&picture, ChangeMembers::AddNodes(BTreeMap::from([(id.0, peer)]))).await
+        self.commit(&view, ChangeMembers::AddNodes(BTreeMap::from([(id.0, peer)]))).await
     }
 
     /// Validates a node to add and returns its hello, or `None` if it is already a member at this
     /// address.
-    async fn newcomer(
+    async fn check_new_member(
         &self,
-        picture: &Picture,
+        view: &MembershipView,
         id: MasterId,
         address: &str,
     ) -> Result<Option<wire::Hello>, MembershipError> {
-        match picture.peer(id.0) {
+        match view.peer(id.0) {
             Some(peer) if peer.addr == address => return Ok(None),
             Some(peer) => {
                 let address = peer.addr.clone();
                 return Err(MembershipError::AlreadyMember { id, address });
             }
-            None => picture.expect_free(address)?,
+            None => view.check_address_free(address)?,
         }
-        let known = self.inner.members.store_of(id.0);
-        let hello = self.met(id, address).await?;
+        let known = self.inner.members.store_id_of(id.0);
+        let hello = self.identify_peer(id, address).await?;
         // An earlier leader may have started to add it, with an entry that was later overwritten.
         let is_begun = known == 0 && self.cluster_id().is_some_and(|own| own == hello.cluster_id);
         if hello.stake() == wire::Stake::Formed && known != hello.store && !is_begun {
@@ -289,30 +289,34 @@ impl<M: Machine> Node<M> {
         Ok(Some(hello))
     }
 
-    async fn judge_promotion(&self, id: MasterId) -> Result<Picture, MembershipError> {
-        let check = |picture: &Picture| {
-            picture.expect_caught_up(id)?;
-            picture.expect_quorum(&picture.voters_with(&[id.0], &[]))
+    async fn check_promotion(&self, id: MasterId) -> Result<MembershipView, MembershipError> {
+        let check = |view: &MembershipView| {
+            view.check_caught_up(id)?;
+            view.check_quorum(&view.voters_with(&[id.0], &[]))
         };
-        self.judged(self.inner.config.election_timeout_max(), check).await
+        self.wait_for_view(self.inner.config.election_timeout_max(), check).await
     }
 
-    async fn judge_removal(&self, id: MasterId) -> Result<Picture, MembershipError> {
-        let check = |picture: &Picture| picture.expect_quorum(&picture.voters_with(&[], &[id.0]));
-        self.judged(self.inner.config.election_timeout_max(), check).await
+    async fn check_removal(&self, id: MasterId) -> Result<MembershipView, MembershipError> {
+        let check = |view: &MembershipView| view.check_quorum(&view.voters_with(&[], &[id.0]));
+        self.wait_for_view(self.inner.config.election_timeout_max(), check).await
     }
 
     /// Contacts `address` and checks that the node there is `id` and has a store id.
-    async fn met(&self, id: MasterId, address: &str) -> Result<wire::Hello, MembershipError> {
+    async fn identify_peer(
+        &self,
+        id: MasterId,
+        address: &str,
+    ) -> Result<wire::Hello, MembershipError> {
         let inner = &self.inner;
         let refused =
             |reason: String| MembershipError::Refused { id, address: address.to_owned(), reason };
-        let meeting = network::meet(inner.network.as_ref(), &inner.handshake, id.0, address);
-        let hello = meeting.await.map_err(|unmet| match unmet {
-            Unmet::Silent(reason) => {
+        let call = network::identify(inner.network.as_ref(), &inner.handshake, id.0, address);
+        let hello = call.await.map_err(|error| match error {
+            IdentifyError::Unreachable(reason) => {
                 MembershipError::Unreachable { id, address: address.to_owned(), reason }
             }
-            Unmet::Stranger(reason) => refused(reason),
+            IdentifyError::Mismatch(reason) => refused(reason),
         })?;
         if hello.node != id.0 {
             return Err(refused(format!("it is master {}", hello.node)));
@@ -324,7 +328,7 @@ impl<M: Machine> Node<M> {
     }
 
     /// Transfers leadership if `id` is this node, so that a leader never removes or moves itself.
-    async fn step_aside_for(&self, id: MasterId) -> Result<(), MembershipError> {
+    async fn transfer_if_self(&self, id: MasterId) -> Result<(), MembershipError> {
         if id != self.inner.config.id {
             return Ok(());
         }
@@ -342,40 +346,44 @@ impl<M: Machine> Node<M> {
 
     /// Waits until the view passes `check`, or returns the last error after `timeout`. Only members
     /// that have responded since this call began count as responding.
-    async fn judged(
+    async fn wait_for_view(
         &self,
-        patience: Duration,
-        check: impl Fn(&Picture) -> Result<(), MembershipError>,
-    ) -> Result<Picture, MembershipError> {
+        timeout: Duration,
+        check: impl Fn(&MembershipView) -> Result<(), MembershipError>,
+    ) -> Result<MembershipView, MembershipError> {
         let begin = Instant::now();
-        let deadline = begin + patience;
+        let deadline = begin + timeout;
         let mut metrics = self.inner.raft.metrics();
         loop {
             drop(metrics.borrow_and_update());
-            self.leading()?;
-            let picture = Picture::since(self, Some(begin));
-            let Err(refusal) = check(&picture) else { return Ok(picture) };
+            self.leader_view()?;
+            let view = MembershipView::since(self, Some(begin));
+            let Err(error) = check(&view) else { return Ok(view) };
             match tokio::time::timeout_at(deadline, metrics.changed()).await {
                 Ok(Ok(())) => {}
                 Ok(Err(_)) => return Err(MembershipError::Stopped),
-                Err(_) => return Err(refusal),
+                Err(_) => return Err(error),
             }
         }
     }
 
     /// Proposes a change on condition that the membership is still the validated one, and waits for
     /// it to complete.
-    async fn commit(&self, judged: &Picture, change: Change) -> Result<LogIndex, MembershipError> {
-        let last_membership_log_id: Option<LogId> = *judged.membership.log_id();
+    async fn commit(
+        &self,
+        validated: &MembershipView,
+        change: Change,
+    ) -> Result<LogIndex, MembershipError> {
+        let last_membership_log_id: Option<LogId> = *validated.membership.log_id();
         let unchanged = Precondition::LastMembershipLogId { last_membership_log_id };
         let changing = self.inner.raft.change_membership_if(change, false, [unchanged]);
-        let Ok(changed) = tokio::time::timeout(PATIENCE, changing).await else {
+        let Ok(changed) = tokio::time::timeout(CHANGE_TIMEOUT, changing).await else {
             return Err(MembershipError::Unknown);
         };
         match changed {
             Ok(response) => Ok(LogIndex(response.log_id.index)),
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward))) => {
-                Err(not_leading(forward.leader_id, forward.reason).into())
+                Err(not_leader_error(forward.leader_id, forward.reason).into())
             }
             Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
                 ChangeMembershipError::InProgress(_)

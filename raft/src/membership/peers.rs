@@ -10,31 +10,31 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::adapter::types::{Membership, StoredMembership};
-use crate::network::{Acknowledged, Confirmations, RoundTrips};
+use crate::network::{AckTracker, Confirmations, RoundTrips};
 
 /// Store ids by node id.
-pub(crate) type Stores = BTreeMap<u64, u64>;
+pub(crate) type StoreIds = BTreeMap<u64, u64>;
 
 /// The members known to this node.
 #[derive(Debug, Default)]
 pub(crate) struct Members {
-    own: u64,
+    own_store_id: u64,
     /// Whether the local directory has stored a vote or an entry. Set by the log.
-    stake: Arc<AtomicBool>,
+    history_flag: Arc<AtomicBool>,
     /// Whether formation found that the cluster has no other directory for this node id.
     admitted: AtomicBool,
-    known: Mutex<Known>,
-    news: Notify,
+    known: Mutex<MemberTable>,
+    changed: Notify,
     /// The indexes that followers have acknowledged to this leader.
-    pub(crate) acknowledged: Acknowledged,
+    pub(crate) acknowledged: AckTracker,
     pub(crate) confirmations: Confirmations,
     pub(crate) round_trips: RoundTrips,
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct MemberTable {
     addresses: BTreeMap<u64, String>,
-    stores: Stores,
+    stores: StoreIds,
     committed: Arc<StoredMembership>,
     /// Ids and addresses of all masters known to this process, including former members.
     seen: BTreeSet<(u64, String)>,
@@ -43,18 +43,18 @@ struct Known {
 impl Members {
     /// Creates the table from the local store id `own`, the log's history flag and the persisted
     /// store ids.
-    pub(crate) fn new(own: u64, stake: Arc<AtomicBool>, stores: Stores) -> Self {
-        let known = Mutex::new(Known { stores, ..Known::default() });
-        Self { own, stake, known, ..Self::default() }
+    pub(crate) fn new(own_store_id: u64, history_flag: Arc<AtomicBool>, stores: StoreIds) -> Self {
+        let known = Mutex::new(MemberTable { stores, ..MemberTable::default() });
+        Self { own_store_id, history_flag, known, ..Self::default() }
     }
 
-    pub(crate) fn own(&self) -> u64 {
-        self.own
+    pub(crate) fn own_store_id(&self) -> u64 {
+        self.own_store_id
     }
 
     /// Returns whether the local directory holds an entry, a vote or a snapshot.
-    pub(crate) fn is_formed(&self) -> bool {
-        self.stake.load(Ordering::Acquire)
+    pub(crate) fn has_history(&self) -> bool {
+        self.history_flag.load(Ordering::Acquire)
     }
 
     /// Allows this node to participate although it has no history.
@@ -64,21 +64,21 @@ impl Members {
 
     /// Sets the history flag, as the log's first write does.
     #[cfg(test)]
-    pub(crate) fn form(&self) {
-        self.stake.store(true, Ordering::Release);
+    pub(crate) fn set_has_history(&self) {
+        self.history_flag.store(true, Ordering::Release);
     }
 
     /// Returns whether this node may vote and acknowledge entries.
-    pub(crate) fn may_promise(&self) -> bool {
-        self.is_formed() || self.admitted.load(Ordering::Acquire)
+    pub(crate) fn may_participate(&self) -> bool {
+        self.has_history() || self.admitted.load(Ordering::Acquire)
     }
 
     /// Returns a member's store id, or 0 if it is unknown.
-    pub(crate) fn store_of(&self, node: u64) -> u64 {
+    pub(crate) fn store_id_of(&self, node: u64) -> u64 {
         self.known.lock().stores.get(&node).copied().unwrap_or_default()
     }
 
-    pub(crate) fn stores(&self) -> Stores {
+    pub(crate) fn store_ids(&self) -> StoreIds {
         self.known.lock().stores.clone()
     }
 
@@ -88,35 +88,35 @@ impl Members {
     }
 
     /// Records store ids, replacing earlier ones of the same nodes.
-    pub(crate) fn adopt(&self, stores: &Stores) {
+    pub(crate) fn record_store_ids(&self, stores: &StoreIds) {
         let mut known = self.known.lock();
         let before = known.stores.clone();
         known.stores.extend(stores);
         if known.stores != before {
-            self.news.notify_one();
+            self.changed.notify_one();
         }
     }
 
     /// Records a member's store id on first contact. Ignores non-members.
-    pub(crate) fn meet(&self, node: u64, store: u64) {
+    pub(crate) fn record_first_contact(&self, node: u64, store: u64) {
         let mut known = self.known.lock();
         if known.addresses.contains_key(&node) && !known.stores.contains_key(&node) {
             known.stores.insert(node, store);
-            self.news.notify_one();
+            self.changed.notify_one();
         }
     }
 
     /// Updates addresses and store ids from the effective membership.
-    pub(crate) fn follow(&self, membership: &Membership) {
+    pub(crate) fn update_from(&self, membership: &Membership) {
         let nodes = || membership.nodes();
-        let stores: Stores = nodes()
+        let stores: StoreIds = nodes()
             .filter(|(_, peer)| peer.store != 0)
             .map(|(node, peer)| (*node, peer.store))
             .collect();
         self.known.lock().addresses =
             nodes().map(|(node, peer)| (*node, peer.addr.clone())).collect();
-        self.adopt(&stores);
-        self.see(membership);
+        self.record_store_ids(&stores);
+        self.remember(membership);
     }
 
     pub(crate) fn set_committed(&self, committed: Arc<StoredMembership>) {
@@ -134,12 +134,12 @@ impl Members {
     }
 
     /// Records these nodes as current or former masters of the cluster.
-    pub(crate) fn see(&self, membership: &Membership) {
-        self.see_at(membership.nodes().map(|(node, peer)| (*node, peer.addr.clone())));
+    pub(crate) fn remember(&self, membership: &Membership) {
+        self.remember_addresses(membership.nodes().map(|(node, peer)| (*node, peer.addr.clone())));
     }
 
     /// Records masters by id and address. Id 0 means unknown.
-    pub(crate) fn see_at(&self, masters: impl IntoIterator<Item = (u64, String)>) {
+    pub(crate) fn remember_addresses(&self, masters: impl IntoIterator<Item = (u64, String)>) {
         self.known.lock().seen.extend(masters);
     }
 
@@ -150,19 +150,19 @@ impl Members {
     }
 
     /// Returns the ids of all known current and former members.
-    pub(crate) fn ever(&self) -> BTreeSet<u64> {
+    pub(crate) fn all_known_ids(&self) -> BTreeSet<u64> {
         let known = self.known.lock();
         known.seen.iter().map(|(node, _)| node).chain(known.stores.keys()).copied().collect()
     }
 
     /// Wakes the task that persists the table.
-    pub(crate) fn wake(&self) {
-        self.news.notify_one();
+    pub(crate) fn notify_changed(&self) {
+        self.changed.notify_one();
     }
 
     /// Waits until the table has changed since the last call. Supports one waiter.
-    pub(crate) async fn news(&self) {
-        self.news.notified().await;
+    pub(crate) async fn changed(&self) {
+        self.changed.notified().await;
     }
 }
 
@@ -180,37 +180,37 @@ mod tests {
     }
 
     #[test]
-    fn first_meeting_with_a_member_is_remembered() {
+    fn store_id_is_recorded_on_first_contact() {
         let members = Members::default();
-        members.meet(1, 10);
-        assert_eq!(members.store_of(1), 0, "a stranger");
-        members.follow(&membership(0));
+        members.record_first_contact(1, 10);
+        assert_eq!(members.store_id_of(1), 0, "a stranger");
+        members.update_from(&membership(0));
         assert_eq!(members.address_of(1).as_deref(), Some("a:1"));
-        assert!(members.news().now_or_never().is_none());
-        members.meet(1, 10);
-        members.meet(1, 11);
-        assert_eq!(members.store_of(1), 10);
-        assert!(members.news().now_or_never().is_some());
+        assert!(members.changed().now_or_never().is_none());
+        members.record_first_contact(1, 10);
+        members.record_first_contact(1, 11);
+        assert_eq!(members.store_id_of(1), 10);
+        assert!(members.changed().now_or_never().is_some());
     }
 
     #[test]
-    fn membership_has_the_last_word() {
-        let members = Members::new(7, Arc::default(), Stores::from([(2, 20)]));
-        members.follow(&membership(21));
-        assert_eq!(members.store_of(2), 21);
-        assert!(members.news().now_or_never().is_some());
-        members.follow(&membership(21));
-        assert!(members.news().now_or_never().is_none());
+    fn membership_overrides_recorded_store_ids() {
+        let members = Members::new(7, Arc::default(), StoreIds::from([(2, 20)]));
+        members.update_from(&membership(21));
+        assert_eq!(members.store_id_of(2), 21);
+        assert!(members.changed().now_or_never().is_some());
+        members.update_from(&membership(21));
+        assert!(members.changed().now_or_never().is_none());
     }
 
     #[test]
-    fn promises_need_a_stake_or_an_admission() {
-        let stake = Arc::new(AtomicBool::new(false));
-        let members = Members::new(7, stake.clone(), Stores::new());
-        assert!(!members.may_promise());
+    fn participation_needs_history_or_admission() {
+        let history_flag = Arc::new(AtomicBool::new(false));
+        let members = Members::new(7, history_flag.clone(), StoreIds::new());
+        assert!(!members.may_participate());
         members.admit();
-        assert!(members.may_promise() && !members.is_formed());
-        stake.store(true, Ordering::Release);
-        assert!(members.is_formed());
+        assert!(members.may_participate() && !members.has_history());
+        history_flag.store(true, Ordering::Release);
+        assert!(members.has_history());
     }
 }

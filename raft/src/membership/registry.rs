@@ -12,40 +12,40 @@ use crate::machine::Machine;
 use crate::membership::peers::Members;
 use crate::network::Handshake;
 
-pub(crate) struct Registry<M: Machine> {
+pub(crate) struct MemberRegistry<M: Machine> {
     pub(crate) raft: Raft<M>,
     pub(crate) log: LogStore<M>,
     pub(crate) members: Arc<Members>,
     pub(crate) handshake: Arc<Handshake>,
 }
 
-impl<M: Machine> Registry<M> {
+impl<M: Machine> MemberRegistry<M> {
     /// Follows membership changes until the core stops. Never returns.
     pub(crate) async fn run(self) {
         let mut metrics = self.raft.server_metrics();
-        let mut stored = self.log.stores();
+        let mut stored = self.log.store_ids();
         loop {
             let now = metrics.borrow_and_update().clone();
-            self.members.follow(now.membership_config.membership());
+            self.members.update_from(now.membership_config.membership());
             self.members.set_committed(now.committed_membership_config);
-            let stores = self.members.stores();
+            let stores = self.members.store_ids();
             let written =
-                if stores == stored { Ok(()) } else { self.log.set_stores(&stores).await };
-            if let Err(error) = written.and(self.keep_cluster_id().await) {
+                if stores == stored { Ok(()) } else { self.log.set_store_ids(&stores).await };
+            if let Err(error) = written.and(self.persist_cluster_id().await) {
                 // No retry is needed: a log write error is fatal anyway.
                 tracing::debug!(%error, "cannot store the members' store ids");
             }
             stored = stores;
             tokio::select! {
                 changed = metrics.changed() => if changed.is_err() { break },
-                () = self.members.news() => {}
+                () = self.members.changed() => {}
             }
         }
         std::future::pending().await
     }
 
     /// Persists the cluster id received from the leader that added this node.
-    async fn keep_cluster_id(&self) -> io::Result<()> {
+    async fn persist_cluster_id(&self) -> io::Result<()> {
         let Some(mut identity) = self.log.identity() else { return Ok(()) };
         let cluster = self.handshake.cluster();
         if cluster.id.is_empty() || !identity.cluster_id.is_empty() {

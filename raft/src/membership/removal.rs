@@ -32,7 +32,7 @@ const FILE: &str = "dismissed";
 /// Maximum bytes read from the marker file.
 const REASON_BYTES_MAX: u64 = 1024;
 
-pub(crate) struct Dismissal<M: Machine> {
+pub(crate) struct RemovalWatcher<M: Machine> {
     pub(crate) id: u64,
     /// Whether this directory was one of the initial members.
     pub(crate) is_initial: bool,
@@ -46,28 +46,30 @@ pub(crate) struct Dismissal<M: Machine> {
     pub(crate) pause: Duration,
 }
 
-impl<M: Machine> Dismissal<M> {
+impl<M: Machine> RemovalWatcher<M> {
     /// Waits for a removal or a wiped disk, writes the marker and reports a fatal error. Never
     /// returns.
     pub(crate) async fn run(self) {
         let id = MasterId(self.id);
-        let end = tokio::select! {
+        let reason = tokio::select! {
             biased;
-            by = self.handshake.displaced() => FatalError::Wiped(Wiped { id, by: MasterId(by) }),
-            by = self.removed() => FatalError::Removed { id, by: MasterId(by) },
+            by = self.handshake.wiped_disk_reported_by() => {
+                FatalError::Wiped(Wiped { id, by: MasterId(by) })
+            }
+            by = self.wait_until_removed() => FatalError::Removed { id, by: MasterId(by) },
         };
         // Without the marker, each restart would serve until it detects this again.
-        if let Err(error) = note(self.environment.disk.as_ref(), &self.work_dir, &end) {
+        if let Err(error) = write_marker(self.environment.disk.as_ref(), &self.work_dir, &reason) {
             tracing::warn!(%error, "cannot write the removal marker to the work directory");
         }
-        self.environment.fatal.fatal(&end);
+        self.environment.fatal.fatal(&reason);
         std::future::pending().await
     }
 
     /// Waits until a peer reports a committed membership without this node that is newer than one
     /// with it, and returns that peer. A learner that is catching up also sees memberships without
     /// itself, but those are older.
-    async fn removed(&self) -> u64 {
+    async fn wait_until_removed(&self) -> u64 {
         // An initial member is in the first membership, even if it has not seen that committed.
         let mut member_at = self.is_initial.then_some(0);
         loop {
@@ -84,8 +86,8 @@ impl<M: Machine> Dismissal<M> {
             if !matches!(*self.leadership.borrow(), Leadership::Unknown { .. }) {
                 continue;
             }
-            for (peer, theirs) in self.ask().await {
-                self.members.see(theirs.membership());
+            for (peer, theirs) in self.fetch_memberships().await {
+                self.members.remember(theirs.membership());
                 let is_newer = member_at.is_some() && index_of(&theirs) > member_at;
                 if is_newer && theirs.get_node(&self.id).is_none() {
                     return peer;
@@ -99,17 +101,17 @@ impl<M: Machine> Dismissal<M> {
     fn is_in(&self, membership: &StoredMembership) -> bool {
         membership.get_node(&self.id).is_some_and(|peer| match peer.store {
             0 => self.is_initial,
-            store => store == self.members.own(),
+            store => store == self.members.own_store_id(),
         })
     }
 
     /// Fetches the committed memberships of the reachable members. Older builds report none.
-    async fn ask(&self) -> Vec<(u64, StoredMembership)> {
+    async fn fetch_memberships(&self) -> Vec<(u64, StoredMembership)> {
         let known = self.raft.server_metrics().borrow_watched().membership_config.clone();
         let others = known.nodes().filter(|(id, _)| **id != self.id);
         let answers = others.map(|(id, peer)| async move {
             let network = self.environment.network.as_ref();
-            let hello = network::meet(network, &self.handshake, *id, &peer.addr).await.ok()?;
+            let hello = network::identify(network, &self.handshake, *id, &peer.addr).await.ok()?;
             Some((*id, codec::stored_membership_from_wire(Some(hello.committed?)).ok()?))
         });
         join_all(answers).await.into_iter().flatten().collect()
@@ -120,9 +122,9 @@ fn index_of(membership: &StoredMembership) -> Option<u64> {
     membership.log_id().map(|id| id.index)
 }
 
-fn note(disk: &dyn Disk, work_dir: &Path, end: &FatalError) -> io::Result<()> {
+fn write_marker(disk: &dyn Disk, work_dir: &Path, reason: &FatalError) -> io::Result<()> {
     let file = open_file(disk, &work_dir.join(FILE)).map_err(io::Error::other)?;
-    file.write(0, format!("{end}\n").as_bytes())?;
+    file.write(0, format!("{reason}\n").as_bytes())?;
     file.sync_data()
 }
 
@@ -130,12 +132,15 @@ fn note(disk: &dyn Disk, work_dir: &Path, end: &FatalError) -> io::Result<()> {
 pub(crate) fn check(disk: &dyn Disk, work_dir: &Path) -> Result<(), StartError> {
     let path = work_dir.join(FILE);
     let io = |source| StartError::Io { path: path.clone(), source };
-    if !disk.holds_data(&path).map_err(io)? {
+    if !disk.has_content(&path).map_err(io)? {
         return Ok(());
     }
     let file = open_file(disk, &path)?;
     let length = file.len().map_err(io)?.min(REASON_BYTES_MAX);
     let mut text = vec![0; usize::try_from(length).expect("it is bounded above")];
     file.read(0, &mut text).map_err(io)?;
-    Err(StartError::Dismissed { reason: String::from_utf8_lossy(&text).trim().to_owned(), path })
+    Err(StartError::MarkedRemoved {
+        reason: String::from_utf8_lossy(&text).trim().to_owned(),
+        path,
+    })
 }

@@ -17,7 +17,7 @@ use crate::node::Node;
 
 /// The members as one node sees them.
 #[derive(Clone)]
-pub(super) struct Picture {
+pub(super) struct MembershipView {
     pub(super) me: u64,
     pub(super) is_leading: bool,
     pub(super) membership: Arc<StoredMembership>,
@@ -26,12 +26,12 @@ pub(super) struct Picture {
     matched: BTreeMap<u64, Option<LogId>>,
     last_log: Option<u64>,
     /// Ids of current and former members.
-    ever: BTreeSet<u64>,
+    all_known_ids: BTreeSet<u64>,
 }
 
-impl Picture {
+impl MembershipView {
     /// Returns the current view.
-    pub(super) fn of<M: Machine>(node: &Node<M>) -> Self {
+    pub(super) fn current<M: Machine>(node: &Node<M>) -> Self {
         Self::since(node, None)
     }
 
@@ -45,8 +45,8 @@ impl Picture {
         let timeout = inner.config.election_timeout_max();
         let age_max = begin.map_or(timeout, |begin| begin.elapsed().min(timeout));
         let me = inner.config.id.0;
-        let heard = metrics.heartbeat.iter().flatten();
-        let answering = heard
+        let acks = metrics.heartbeat.iter().flatten();
+        let answering = acks
             .filter(|(_, at)| at.is_some_and(|at| at.elapsed() < age_max))
             .map(|(id, _)| *id)
             .chain([me])
@@ -62,7 +62,7 @@ impl Picture {
             answering,
             matched: if is_leading { matched } else { BTreeMap::new() },
             last_log: metrics.last_log_index,
-            ever: inner.members.ever(),
+            all_known_ids: inner.members.all_known_ids(),
         }
     }
 
@@ -75,7 +75,7 @@ impl Picture {
         self.membership.membership().get_node(&id)
     }
 
-    pub(super) fn has(&self, id: u64) -> bool {
+    pub(super) fn contains(&self, id: u64) -> bool {
         self.peer(id).is_some()
     }
 
@@ -114,12 +114,12 @@ impl Picture {
 
     /// Returns whether the replacement is already complete. False if `old` never was a member.
     pub(super) fn is_replaced(&self, old: MasterId, new: MasterId) -> bool {
-        let has_left = self.ever.contains(&old.0) && !self.has(old.0);
-        has_left && self.has(new.0) && self.role(new.0) == Role::Voter
+        let has_left = self.all_known_ids.contains(&old.0) && !self.contains(old.0);
+        has_left && self.contains(new.0) && self.role(new.0) == Role::Voter
     }
 
     /// Rejects a replacement that already votes, since the cluster would lose a voter.
-    pub(super) fn expect_no_voter(&self, id: MasterId) -> Result<(), MembershipError> {
+    pub(super) fn check_not_voter(&self, id: MasterId) -> Result<(), MembershipError> {
         // During a replacement it is in only one of the two sets.
         let sets = self.membership.membership().get_joint_config();
         if sets.iter().all(|voters| voters.contains(&id.0)) {
@@ -129,28 +129,28 @@ impl Picture {
         Ok(())
     }
 
-    pub(super) fn expect_role(&self, id: MasterId) -> Result<Role, MembershipError> {
-        self.expect_member(id).map(|_| self.role(id.0))
+    pub(super) fn role_of_member(&self, id: MasterId) -> Result<Role, MembershipError> {
+        self.check_member(id).map(|_| self.role(id.0))
     }
 
     /// Checks that `to`, or else some other voter, can take over leadership.
-    pub(super) fn expect_successor(&self, to: Option<MasterId>) -> Result<(), MembershipError> {
+    pub(super) fn check_successor(&self, to: Option<MasterId>) -> Result<(), MembershipError> {
         let Some(id) = to else {
             let is_alone = self.voters_with(&[], &[self.me]).is_disjoint(&self.answering);
             return if is_alone { Err(no_successor()) } else { Ok(()) };
         };
-        if self.expect_role(id)? == Role::Learner {
+        if self.role_of_member(id)? == Role::Learner {
             let reason = format!("master {id} is a learner and cannot lead");
             return Err(MembershipError::Impossible { reason });
         }
-        self.expect_answering(id)
+        self.check_answering(id)
     }
 
-    pub(super) fn expect_member(&self, id: MasterId) -> Result<&Peer, MembershipError> {
+    pub(super) fn check_member(&self, id: MasterId) -> Result<&Peer, MembershipError> {
         self.peer(id.0).ok_or(MembershipError::NotAMember { id })
     }
 
-    pub(super) fn expect_free(&self, address: &str) -> Result<(), MembershipError> {
+    pub(super) fn check_address_free(&self, address: &str) -> Result<(), MembershipError> {
         let mut nodes = self.membership.membership().nodes();
         match nodes.find(|(_, peer)| peer.addr == address) {
             Some((id, _)) => Err(MembershipError::AddressTaken {
@@ -161,16 +161,16 @@ impl Picture {
         }
     }
 
-    pub(super) fn expect_caught_up(&self, id: MasterId) -> Result<(), MembershipError> {
+    pub(super) fn check_caught_up(&self, id: MasterId) -> Result<(), MembershipError> {
         let lag = self.lag(id.0);
         // A new learner has not caught up until it has matched an entry, however short the log.
         if lag > LAG_MAX || self.matched(id.0).is_none() {
             return Err(MembershipError::NotCaughtUp { id, lag, limit: LAG_MAX });
         }
-        self.expect_answering(id)
+        self.check_answering(id)
     }
 
-    pub(super) fn expect_answering(&self, id: MasterId) -> Result<(), MembershipError> {
+    pub(super) fn check_answering(&self, id: MasterId) -> Result<(), MembershipError> {
         if !self.answering.contains(&id.0) {
             return Err(MembershipError::NotAnswering { id });
         }
@@ -178,7 +178,7 @@ impl Picture {
     }
 
     /// Checks that a quorum of `voters` is responding.
-    pub(super) fn expect_quorum(&self, voters: &BTreeSet<u64>) -> Result<(), MembershipError> {
+    pub(super) fn check_quorum(&self, voters: &BTreeSet<u64>) -> Result<(), MembershipError> {
         let answering = voters.intersection(&self.answering).count();
         let needed = voters.len() / 2 + 1;
         if answering < needed {
@@ -194,15 +194,15 @@ mod tests {
     use crate::adapter::types::{CommittedLeaderId, Membership};
 
     /// Returns node 1's view of voters 1 to 3 and learner 4, at addresses `a1` to `a4`.
-    fn picture(answering: &[u64]) -> Picture {
+    fn view_with(answering: &[u64]) -> MembershipView {
         let peer = |id: u64| (id, Peer { addr: format!("a{id}"), store: 0 });
         let nodes: BTreeMap<u64, Peer> = (1..=4).map(peer).collect();
         let membership = Membership::new(vec![BTreeSet::from([1, 2, 3])], nodes).unwrap();
         let at = |index| Some(LogId::new(CommittedLeaderId::new(1), index));
-        Picture {
+        MembershipView {
             me: 1,
             is_leading: true,
-            ever: (1..=5).collect(),
+            all_known_ids: (1..=5).collect(),
             membership: Arc::new(StoredMembership::new(at(7), membership)),
             answering: answering.iter().copied().collect(),
             matched: BTreeMap::from([(2, at(500)), (3, at(399)), (4, at(398)), (5, None)]),
@@ -217,8 +217,8 @@ mod tests {
     #[test]
     fn change_must_leave_a_quorum_that_answers() {
         let check = |answering: &[u64], added: &[u64], removed: &[u64]| {
-            let picture = picture(answering);
-            picture.expect_quorum(&picture.voters_with(added, removed))
+            let view = view_with(answering);
+            view.check_quorum(&view.voters_with(added, removed))
         };
         assert_eq!(check(&[1, 2, 3], &[], &[3]), Ok(()));
         assert_eq!(check(&[1, 2], &[], &[3]), Ok(()), "a dead one may go");
@@ -231,12 +231,12 @@ mod tests {
     #[test]
     fn learner_must_have_caught_up_and_answer() {
         let id = MasterId;
-        assert_eq!(picture(&[3]).expect_caught_up(id(2)), Err(not_answering(2)));
-        assert_eq!(picture(&[2]).expect_caught_up(id(2)), Ok(()));
-        assert_eq!(picture(&[3]).lag(3), 101);
+        assert_eq!(view_with(&[3]).check_caught_up(id(2)), Err(not_answering(2)));
+        assert_eq!(view_with(&[2]).check_caught_up(id(2)), Ok(()));
+        assert_eq!(view_with(&[3]).lag(3), 101);
         let behind = |id, lag| MembershipError::NotCaughtUp { id, lag, limit: LAG_MAX };
-        assert_eq!(picture(&[4]).expect_caught_up(id(4)), Err(behind(id(4), 102)));
-        assert_eq!(picture(&[5]).expect_caught_up(id(5)), Err(behind(id(5), 501)));
+        assert_eq!(view_with(&[4]).check_caught_up(id(4)), Err(behind(id(4), 102)));
+        assert_eq!(view_with(&[5]).check_caught_up(id(5)), Err(behind(id(5), 501)));
     }
 
     fn not_answering(id: u64) -> MembershipError {
@@ -244,20 +244,20 @@ mod tests {
     }
 
     #[test]
-    fn members_are_told_apart() {
-        let picture = picture(&[]);
-        assert_eq!((picture.role(3), picture.role(4)), (Role::Voter, Role::Learner));
-        assert_eq!(picture.index(), LogIndex(7));
+    fn roles_and_addresses_are_looked_up() {
+        let view = view_with(&[]);
+        assert_eq!((view.role(3), view.role(4)), (Role::Voter, Role::Learner));
+        assert_eq!(view.index(), LogIndex(7));
         let taken = MembershipError::AddressTaken { id: MasterId(2), address: "a2".to_owned() };
-        assert_eq!(picture.expect_free("a2"), Err(taken));
-        assert_eq!(picture.expect_free("a9"), Ok(()));
+        assert_eq!(view.check_address_free("a2"), Err(taken));
+        assert_eq!(view.check_address_free("a9"), Ok(()));
         let stranger = MembershipError::NotAMember { id: MasterId(9) };
-        assert_eq!(picture.expect_member(MasterId(9)).unwrap_err(), stranger);
+        assert_eq!(view.check_member(MasterId(9)).unwrap_err(), stranger);
     }
 
     #[test]
     fn only_a_former_member_counts_as_replaced() {
-        let is_replaced = |old| picture(&[1]).is_replaced(MasterId(old), MasterId(3));
+        let is_replaced = |old| view_with(&[1]).is_replaced(MasterId(old), MasterId(3));
         assert_eq!([2, 5, 9].map(is_replaced), [false, true, false]);
     }
 }

@@ -30,23 +30,23 @@ use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Request, Response, Status};
 
-use super::acknowledged::Promise;
-use super::heartbeats::{Answer, Heartbeats};
+use super::acknowledged::Ack;
+use super::heartbeats::{HeartbeatResult, Heartbeats};
 use super::{
     CALL_TIMEOUT, CONNECT_TIMEOUT, CONNECTION_WINDOW, Handshake, KEEPALIVE_INTERVAL,
     KEEPALIVE_TIMEOUT, STREAM_WINDOW, commits, transfer,
 };
 use crate::adapter::codec;
-use crate::adapter::codec::Undecodable;
+use crate::adapter::codec::DecodeError;
 use crate::adapter::env::Network;
 use crate::adapter::types::{CommittedLeaderId, Peer, Types, Vote};
 use crate::leadership::quorum_loss::Silence;
 use crate::log::store::LogStore;
 use crate::machine::Machine;
 use crate::membership::peers::Members;
-use crate::snapshot::store::Image;
+use crate::snapshot::store::SnapshotHandle;
 
-pub(super) type Failure<M> = RPCError<Types<M>>;
+pub(super) type RpcError<M> = RPCError<Types<M>>;
 type Client = RaftServiceClient<Channel>;
 
 /// The purpose of a connection.
@@ -62,10 +62,10 @@ pub(super) enum Lane {
 
 /// Connects to peers.
 pub(crate) struct Dialer<M: Machine> {
-    links: Arc<Links<M>>,
+    shared: Arc<DialerShared<M>>,
 }
 
-struct Links<M: Machine> {
+struct DialerShared<M: Machine> {
     log: LogStore<M>,
     network: Arc<dyn Network>,
     handshake: Arc<Handshake>,
@@ -78,7 +78,7 @@ struct Links<M: Machine> {
 
 impl<M: Machine> Clone for Dialer<M> {
     fn clone(&self) -> Self {
-        Self { links: self.links.clone() }
+        Self { shared: self.shared.clone() }
     }
 }
 
@@ -92,30 +92,38 @@ impl<M: Machine> Dialer<M> {
         backoff: Duration,
     ) -> Self {
         let (channels, silence) = (Mutex::default(), Arc::default());
-        let links =
-            Links { log, network, handshake, message_bytes, backoff, members, silence, channels };
-        Self { links: Arc::new(links) }
+        let shared = DialerShared {
+            log,
+            network,
+            handshake,
+            message_bytes,
+            backoff,
+            members,
+            silence,
+            channels,
+        };
+        Self { shared: Arc::new(shared) }
     }
 
     /// Returns the switch that withholds messages which would renew a follower's lease.
     pub(crate) fn silence(&self) -> Arc<Silence> {
-        self.links.silence.clone()
+        self.shared.silence.clone()
     }
 
     /// Returns a connection to a member, for calls that do not come from openraft.
     pub(super) fn member(&self, target: u64, lane: Lane) -> io::Result<Connection<M>> {
-        let address = self.links.members.address_of(target);
+        let address = self.shared.members.address_of(target);
         let addr = address.ok_or_else(|| io::Error::other("the peer is not a member"))?;
         Ok(self.connection(target, &Peer { addr, store: 0 }, lane))
     }
 
     fn connection(&self, target: u64, node: &Peer, lane: Lane) -> Connection<M> {
-        let (links, address) = (self.links.clone(), node.addr.clone());
-        Connection { links, target, address, lane, heartbeats: Heartbeats::new() }
+        let (shared, address) = (self.shared.clone(), node.addr.clone());
+        Connection { shared, target, address, lane, heartbeats: Heartbeats::new() }
     }
 }
 
-impl<M: Machine> Links<M> {
+impl<M: Machine> DialerShared<M> {
     /// Returns the channel for a peer and lane, replacing one to an outdated address. It connects
     /// lazily and reconnects after a failure.
     fn channel(
@@ -167,7 +175,7 @@ impl<M: Machine> RaftNetworkFactory<Types<M>> for Dialer<M> {
 
 /// A client for one peer.
 pub(crate) struct Connection<M: Machine> {
-    links: Arc<Links<M>>,
+    shared: Arc<DialerShared<M>>,
     target: u64,
     address: String,
     lane: Lane,
@@ -177,39 +185,42 @@ pub(crate) struct Connection<M: Machine> {
 impl<M: Machine> Connection<M> {
     /// Returns another handle, for a call that outlives openraft's deadline.
     fn detached(&self) -> Self {
-        let (links, address) = (self.links.clone(), self.address.clone());
-        Self { links, address, heartbeats: Heartbeats::new(), ..*self }
+        let (shared, address) = (self.shared.clone(), self.address.clone());
+        Self { shared, address, heartbeats: Heartbeats::new(), ..*self }
     }
 
-    pub(super) fn client(&self, lane: Lane) -> Result<Client, Failure<M>> {
+    pub(super) fn client(&self, lane: Lane) -> Result<Client, RpcError<M>> {
         // openraft keeps its clients when a member's address changes, so look it up each time.
-        let moved = self.links.members.address_of(self.target);
+        let moved = self.shared.members.address_of(self.target);
         let address = moved.as_ref().unwrap_or(&self.address);
         let channel =
-            self.links.channel(self.target, lane, address).map_err(|e| unreachable(&e))?;
+            self.shared.channel(self.target, lane, address).map_err(|e| unreachable(&e))?;
         Ok(RaftServiceClient::new(channel)
-            .max_decoding_message_size(self.links.message_bytes)
-            .max_encoding_message_size(self.links.message_bytes))
+            .max_decoding_message_size(self.shared.message_bytes)
+            .max_encoding_message_size(self.shared.message_bytes))
     }
 
     pub(super) fn request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
-        self.links.handshake.stamp(request.metadata_mut(), self.target);
+        self.shared.handshake.attach_hello(request.metadata_mut(), self.target);
         request
     }
 
     /// Verifies the responder's hello and returns the response's message.
-    pub(super) fn open<T>(&self, answer: Result<Response<T>, Status>) -> Result<T, Failure<M>> {
+    pub(super) fn check_response<T>(
+        &self,
+        answer: Result<Response<T>, Status>,
+    ) -> Result<T, RpcError<M>> {
         let answer = answer.map_err(|status| {
-            self.links.handshake.note_refusal(self.target, &status);
+            self.shared.handshake.log_rejection(self.target, &status);
             unreachable(&status)
         })?;
-        self.links.handshake.check(answer.metadata()).map_err(|status| unreachable(&status))?;
+        self.shared.handshake.check(answer.metadata()).map_err(|status| unreachable(&status))?;
         Ok(answer.into_inner())
     }
 
-    fn expect_no_silence(&self, term: u64) -> Result<(), Failure<M>> {
-        match self.links.silence.covers(term) {
+    fn check_not_silenced(&self, term: u64) -> Result<(), RpcError<M>> {
+        match self.shared.silence.covers(term) {
             true => Err(unreachable(&io::Error::other("no quorum acknowledges this leader"))),
             false => Ok(()),
         }
@@ -217,74 +228,74 @@ impl<M: Machine> Connection<M> {
 
     /// Returns a function that checks a stream's responses against the peer's earlier
     /// acknowledgements.
-    fn watch(&self, term: u64) -> impl Fn(&StreamAppendResult<Types<M>>) + use<M> {
-        let (members, peer, lane) = (self.links.members.clone(), self.target, self.lane);
-        let before = members.acknowledged.of(peer, term);
+    fn ack_checker(&self, term: u64) -> impl Fn(&StreamAppendResult<Types<M>>) + use<M> {
+        let (members, peer, lane) = (self.shared.members.clone(), self.target, self.lane);
+        let before = members.acknowledged.last_ack(peer, term);
         move |answer| match answer {
             Ok(Some(matched)) if lane == Lane::Log => {
-                members.acknowledged.note(peer, Promise { term, index: matched.index });
+                members.acknowledged.record(peer, Ack { term, index: matched.index });
             }
             Err(StreamAppendError::Conflict(at)) => {
-                members.acknowledged.lacks(peer, at.index, before)
+                members.acknowledged.record_conflict(peer, at.index, before)
             }
             Ok(_) | Err(StreamAppendError::HigherVote(_)) => {}
         }
     }
 
     /// Sends one heartbeat, and records the round trip and the confirmation of leadership.
-    async fn heartbeat(self, heartbeat: AppendEntriesRequest<Types<M>>) -> Answer<M> {
-        let (term, members) = (heartbeat.vote.leader_id().term(), &self.links.members);
-        let (watch, mut client) = (self.watch(term), self.client(Lane::Control)?);
+    async fn heartbeat(self, heartbeat: AppendEntriesRequest<Types<M>>) -> HeartbeatResult<M> {
+        let (term, members) = (heartbeat.vote.leader_id().term(), &self.shared.members);
+        let (check_ack, mut client) = (self.ack_checker(term), self.client(Lane::Control)?);
         let request = self.request(stream::iter([codec::append_to_wire::<M>(&heartbeat)]));
         let (moment, began) = (members.confirmations.now(), Instant::now());
-        let mut answers = self.open(client.stream_append(request).await)?;
+        let mut answers = self.check_response(client.stream_append(request).await)?;
         // Measure here: the peer opens the stream at once, but its response may wait for its disk.
-        members.round_trips.note(self.target, began);
+        members.round_trips.record(self.target, began);
         let answer = answers.message().await.map_err(|status| unreachable(&status))?;
-        let answer = answer.ok_or(Undecodable::Missing("answer"));
-        let result = decoded::<M, _>(answer.and_then(codec::appended_from_wire::<M>))?;
-        watch(&result);
+        let answer = answer.ok_or(DecodeError::Missing("answer"));
+        let result = decoded::<M, _>(answer.and_then(codec::append_response_from_wire::<M>))?;
+        check_ack(&result);
         if !matches!(result, Err(StreamAppendError::HigherVote(_))) {
-            members.confirmations.note(self.target, term, moment);
+            members.confirmations.record(self.target, term, moment);
         }
         // Read to the end, because dropping the stream earlier resets it.
         drop(answers.message().await);
         Ok(result)
     }
 
-    async fn ask_vote(
+    async fn request_vote(
         &self,
         request: &VoteRequest<Types<M>>,
         deadline: Duration,
         is_pre_vote: bool,
-    ) -> Result<VoteResponse<Types<M>>, Failure<M>> {
+    ) -> Result<VoteResponse<Types<M>>, RpcError<M>> {
         let mut client = self.client(Lane::Control)?;
         let request = self.request(codec::vote_request_to_wire::<M>(request));
         let began = Instant::now();
-        let answer = within::<M, _>(deadline.max(CALL_TIMEOUT), async {
+        let answer = with_timeout::<M, _>(deadline.max(CALL_TIMEOUT), async {
             if is_pre_vote { client.pre_vote(request).await } else { client.vote(request).await }
         })
         .await?;
-        let answer = self.open(answer)?;
+        let answer = self.check_response(answer)?;
         if is_pre_vote {
-            self.links.members.round_trips.note(self.target, began);
+            self.shared.members.round_trips.record(self.target, began);
         }
         decoded::<M, _>(codec::vote_response_from_wire::<M>(&answer))
     }
 }
 
-pub(super) fn unreachable<M: Machine>(error: &(impl std::error::Error + 'static)) -> Failure<M> {
+pub(super) fn unreachable<M: Machine>(error: &(impl std::error::Error + 'static)) -> RpcError<M> {
     RPCError::Unreachable(Unreachable::new(error))
 }
 
-async fn within<M: Machine, T>(
+async fn with_timeout<M: Machine, T>(
     deadline: Duration,
     call: impl Future<Output = T>,
-) -> Result<T, Failure<M>> {
+) -> Result<T, RpcError<M>> {
     tokio::time::timeout(deadline, call).await.map_err(|elapsed| unreachable(&elapsed))
 }
 
-fn decoded<M: Machine, T>(result: Result<T, Undecodable>) -> Result<T, Failure<M>> {
+fn decoded<M: Machine, T>(result: Result<T, DecodeError>) -> Result<T, RpcError<M>> {
     result.map_err(|error| unreachable(&error))
 }
 
@@ -295,7 +306,7 @@ impl<M: Machine> NetStreamAppend<Types<M>> for Connection<M> {
         &'s mut self,
         mut input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<AppendResults<'s, M>, Failure<M>>>
+    ) -> BoxFuture<'s, Result<AppendResults<'s, M>, RpcError<M>>>
     where
         S: Stream<Item = AppendEntriesRequest<Types<M>>> + OptionalSend + Unpin + 'static,
     {
@@ -307,36 +318,36 @@ impl<M: Machine> NetStreamAppend<Types<M>> for Connection<M> {
                 return Ok(Box::pin(stream::empty()) as AppendResults<'s, M>);
             };
             let term = first.vote.leader_id().term();
-            self.expect_no_silence(term)?;
+            self.check_not_silenced(term)?;
             if self.lane == Lane::Control {
                 let (previous, call) = (first.prev_log_id, self.detached().heartbeat(first));
-                let call = async move { within::<M, _>(CALL_TIMEOUT, call).await? };
+                let call = async move { with_timeout::<M, _>(CALL_TIMEOUT, call).await? };
                 let result = self.heartbeats.send(previous, option.soft_ttl(), call).await?;
                 return Ok(Box::pin(stream::iter([Ok(result)])) as AppendResults<'s, M>);
             }
             // End the stream if its entries are purged. openraft then switches to the snapshot.
-            let log = self.links.log.clone();
-            let is_served = move |request: &AppendEntriesRequest<Types<M>>| {
-                request.prev_log_id.map_or(0, |id| id.index + 1) >= log.first()
+            let log = self.shared.log.clone();
+            let is_available = move |request: &AppendEntriesRequest<Types<M>>| {
+                request.prev_log_id.map_or(0, |id| id.index + 1) >= log.first_index()
             };
-            if !is_served(&first) {
+            if !is_available(&first) {
                 return Err(unreachable(&io::Error::other("the entries are purged")));
             }
-            let (watch, silence) = (self.watch(term), self.links.silence.clone());
+            let (check_ack, silence) = (self.ack_checker(term), self.shared.silence.clone());
             let mut client = self.client(self.lane)?;
             let requests = stream::once(std::future::ready(first))
-                .chain(commits::merged::<M, _>(input))
+                .chain(commits::merge_commits::<M, _>(input))
                 .take_while(move |next| {
-                    std::future::ready(is_served(next) && !silence.covers(term))
+                    std::future::ready(is_available(next) && !silence.covers(term))
                 })
                 .map(|request| codec::append_to_wire::<M>(&request));
             let request = self.request(requests);
-            let answer = within::<M, _>(CALL_TIMEOUT, client.stream_append(request)).await?;
-            let results = self.open(answer)?.map(|answer| {
+            let answer = with_timeout::<M, _>(CALL_TIMEOUT, client.stream_append(request)).await?;
+            let results = self.check_response(answer)?.map(|answer| {
                 let answer = answer.map_err(|status| unreachable(&status))?;
-                decoded::<M, _>(codec::appended_from_wire::<M>(answer))
+                decoded::<M, _>(codec::append_response_from_wire::<M>(answer))
             });
-            Ok(Box::pin(results.inspect_ok(watch)) as AppendResults<'s, M>)
+            Ok(Box::pin(results.inspect_ok(check_ack)) as AppendResults<'s, M>)
         })
     }
 }
@@ -346,8 +357,8 @@ impl<M: Machine> NetVote<Types<M>> for Connection<M> {
         &mut self,
         request: VoteRequest<Types<M>>,
         option: RPCOption,
-    ) -> Result<VoteResponse<Types<M>>, Failure<M>> {
-        self.ask_vote(&request, option.soft_ttl(), false).await
+    ) -> Result<VoteResponse<Types<M>>, RpcError<M>> {
+        self.request_vote(&request, option.soft_ttl(), false).await
     }
 
     /// Overrides openraft's default, which grants a pre-vote without asking the peer.
@@ -355,11 +366,11 @@ impl<M: Machine> NetVote<Types<M>> for Connection<M> {
         &mut self,
         request: VoteRequest<Types<M>>,
         option: RPCOption,
-    ) -> Result<VoteResponse<Types<M>>, Failure<M>> {
+    ) -> Result<VoteResponse<Types<M>>, RpcError<M>> {
         // Spawned, so that the round trip is measured even on a link too slow for elections.
         let (peer, deadline) = (self.detached(), option.soft_ttl());
-        let asking = tokio::spawn(async move { peer.ask_vote(&request, deadline, true).await });
-        asking.await.map_err(|error| unreachable(&error))?
+        let call = tokio::spawn(async move { peer.request_vote(&request, deadline, true).await });
+        call.await.map_err(|error| unreachable(&error))?
     }
 }
 
@@ -368,47 +379,47 @@ impl<M: Machine> NetTransferLeader<Types<M>> for Connection<M> {
         &mut self,
         request: TransferLeaderRequest<Types<M>>,
         option: RPCOption,
-    ) -> Result<TransferLeaderResponse<Types<M>>, Failure<M>> {
+    ) -> Result<TransferLeaderResponse<Types<M>>, RpcError<M>> {
         let mut client = self.client(Lane::Control)?;
         let request = self.request(codec::transfer_to_wire::<M>(&request));
         let deadline = option.soft_ttl().max(CALL_TIMEOUT);
-        let answer = within::<M, _>(deadline, client.transfer_leader(request)).await?;
-        decoded::<M, _>(codec::transferred_from_wire::<M>(self.open(answer)?))
+        let answer = with_timeout::<M, _>(deadline, client.transfer_leader(request)).await?;
+        decoded::<M, _>(codec::transfer_response_from_wire::<M>(self.check_response(answer)?))
     }
 }
 
 impl<M: Machine> NetBackoff<Types<M>> for Connection<M> {
     fn backoff(&self) -> Option<Backoff> {
-        Some(Backoff::new(std::iter::repeat(self.links.backoff)))
+        Some(Backoff::new(std::iter::repeat(self.shared.backoff)))
     }
 }
 
 impl<M: Machine> NetSnapshot<Types<M>> for Connection<M> {
-    type SnapshotData = Image;
+    type SnapshotData = SnapshotHandle;
 
     async fn full_snapshot(
         &mut self,
         vote: Vote,
-        snapshot: Snapshot<CommittedLeaderId, u64, Peer, Image>,
+        snapshot: Snapshot<CommittedLeaderId, u64, Peer, SnapshotHandle>,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<Types<M>>, StreamingError<Types<M>>> {
-        self.expect_no_silence(vote.leader_id().term())?;
+        self.check_not_silenced(vote.leader_id().term())?;
         let mut client = self.client(Lane::Bulk)?;
         let head = self.request(snapshot.snapshot.head.to_wire());
         // A peer of an older program cannot say, and gets all of it.
-        let reached = within::<M, _>(CALL_TIMEOUT, client.snapshot_offset(head)).await;
-        let reached = reached.and_then(|answer| self.open(answer)).unwrap_or_default();
-        let from = transfer::first_chunk(&snapshot.snapshot, &reached);
+        let progress = with_timeout::<M, _>(CALL_TIMEOUT, client.snapshot_offset(head)).await;
+        let progress = progress.and_then(|answer| self.check_response(answer)).unwrap_or_default();
+        let from = transfer::first_chunk(&snapshot.snapshot, &progress);
         let request = self.request(transfer::parts(&vote, snapshot.snapshot, from));
-        let sending = within::<M, _>(option.soft_ttl(), client.snapshot(request));
+        let sending = with_timeout::<M, _>(option.soft_ttl(), client.snapshot(request));
         let answer = tokio::select! {
             biased;
             closed = cancel => return Err(StreamingError::Closed(closed)),
             answer = sending => answer?,
         };
-        let answer = self.open(answer)?;
-        let vote = answer.vote.as_ref().ok_or(Undecodable::Missing("vote"));
+        let answer = self.check_response(answer)?;
+        let vote = answer.vote.as_ref().ok_or(DecodeError::Missing("vote"));
         let vote = decoded::<M, _>(vote)?;
         Ok(SnapshotResponse::new(codec::vote_from_wire(vote)))
     }

@@ -12,23 +12,23 @@ use tokio::sync::watch;
 
 /// A logical timestamp that orders heartbeats and reads. A real clock could give two the same time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Moment(u64);
+pub(crate) struct LogicalTime(u64);
 
 #[derive(Debug, Default)]
 pub(crate) struct Confirmations {
-    moments: AtomicU64,
+    clock: AtomicU64,
     /// For each peer, the term and the start of the newest heartbeat that it has accepted.
-    newest: watch::Sender<BTreeMap<u64, (u64, Moment)>>,
+    newest: watch::Sender<BTreeMap<u64, (u64, LogicalTime)>>,
 }
 
 impl Confirmations {
     /// Returns a timestamp later than all previous ones.
-    pub(crate) fn now(&self) -> Moment {
-        Moment(self.moments.fetch_add(1, Ordering::SeqCst))
+    pub(crate) fn now(&self) -> LogicalTime {
+        LogicalTime(self.clock.fetch_add(1, Ordering::SeqCst))
     }
 
     /// Records that `peer` accepted a heartbeat of `term` that was sent after `began`.
-    pub(super) fn note(&self, peer: u64, term: u64, began: Moment) {
+    pub(super) fn record(&self, peer: u64, term: u64, began: LogicalTime) {
         self.newest.send_modify(|newest| {
             let known = newest.entry(peer).or_insert((term, began));
             *known = (term, began).max(*known);
@@ -37,8 +37,14 @@ impl Confirmations {
 
     /// Waits until a majority of each set of voters has accepted a heartbeat of `term` that was
     /// sent after `since`. The leader `me` counts without one.
-    pub(crate) async fn quorum(&self, me: u64, voters: &[BTreeSet<u64>], term: u64, since: Moment) {
-        let is_quorum = |newest: &BTreeMap<u64, (u64, Moment)>| {
+    pub(crate) async fn wait_for_quorum(
+        &self,
+        me: u64,
+        voters: &[BTreeSet<u64>],
+        term: u64,
+        since: LogicalTime,
+    ) {
+        let is_quorum = |newest: &BTreeMap<u64, (u64, LogicalTime)>| {
             let has_confirmed = |id: &&u64| {
                 **id == me || newest.get(*id).is_some_and(|(of, at)| *of == term && *at > since)
             };
@@ -61,18 +67,18 @@ mod tests {
         let (before, read) = (confirmations.now(), confirmations.now());
         let (old, new) = (BTreeSet::from([1, 2, 3]), BTreeSet::from([3, 4, 5]));
         let passes = |voters: &[BTreeSet<u64>]| {
-            confirmations.quorum(1, voters, 7, read).now_or_never().is_some()
+            confirmations.wait_for_quorum(1, voters, 7, read).now_or_never().is_some()
         };
         let (single, joint) = ([old.clone()], [old, new]);
         assert!(passes(&[BTreeSet::from([1])]));
-        confirmations.note(2, 7, before);
-        confirmations.note(3, 6, confirmations.now());
-        confirmations.note(4, 7, confirmations.now());
+        confirmations.record(2, 7, before);
+        confirmations.record(3, 6, confirmations.now());
+        confirmations.record(4, 7, confirmations.now());
         assert!(!passes(&single));
-        confirmations.note(2, 7, confirmations.now());
-        confirmations.note(2, 7, before);
+        confirmations.record(2, 7, confirmations.now());
+        confirmations.record(2, 7, before);
         assert!(passes(&single) && !passes(&joint));
-        confirmations.note(5, 7, confirmations.now());
+        confirmations.record(5, 7, confirmations.now());
         assert!(passes(&joint));
     }
 }

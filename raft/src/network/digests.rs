@@ -8,17 +8,17 @@ use proto::holdfast::raft as wire;
 
 use super::CALL_TIMEOUT;
 use super::client::{Dialer, Lane};
-use super::transfer::{self, Received};
+use super::transfer::{self, ReceivedSnapshot};
 use crate::health::divergence;
 use crate::machine::Machine;
-use crate::snapshot::download::Partial;
+use crate::snapshot::download::SnapshotDownload;
 
 /// Timeout for the leader to build a snapshot and start sending it.
-const SNAPSHOT_PATIENCE: Duration = Duration::from_secs(60);
+const SNAPSHOT_BUILD_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl<M: Machine> Dialer<M> {
     /// Asks a member for its digests.
-    pub(crate) async fn ask_digest(
+    pub(crate) async fn request_digests(
         &self,
         target: u64,
         request: wire::DigestRequest,
@@ -26,20 +26,20 @@ impl<M: Machine> Dialer<M> {
         let connection = self.member(target, Lane::Control)?;
         let mut client = connection.client(Lane::Control).map_err(io::Error::other)?;
         let answer = client.digest(connection.request(request)).await;
-        connection.open(answer).map_err(io::Error::other)
+        connection.check_response(answer).map_err(io::Error::other)
     }
 
     /// Notifies a member that its state differs from the majority's.
-    pub(crate) async fn tell_quarantine(
+    pub(crate) async fn send_quarantine(
         &self,
         target: u64,
         request: wire::QuarantineRequest,
     ) -> io::Result<()> {
         let connection = self.member(target, Lane::Control)?;
         let mut client = connection.client(Lane::Control).map_err(io::Error::other)?;
-        let telling = client.quarantine(connection.request(request));
-        let answer = tokio::time::timeout(CALL_TIMEOUT, telling).await?;
-        connection.open(answer).map(drop).map_err(io::Error::other)
+        let call = client.quarantine(connection.request(request));
+        let answer = tokio::time::timeout(CALL_TIMEOUT, call).await?;
+        connection.check_response(answer).map(drop).map_err(io::Error::other)
     }
 
     /// Downloads a snapshot that covers index `at_least` from the leader, resuming a partial
@@ -48,24 +48,24 @@ impl<M: Machine> Dialer<M> {
         &self,
         target: u64,
         at_least: u64,
-        partial: &Arc<Partial>,
-    ) -> io::Result<Received> {
+        download: &Arc<SnapshotDownload>,
+    ) -> io::Result<ReceivedSnapshot> {
         let connection = self.member(target, Lane::Bulk)?;
         let mut client = connection.client(Lane::Bulk).map_err(io::Error::other)?;
-        let found = partial.found()?;
-        let reached = found.as_ref().map(|(_, reached)| wire::SnapshotReached {
-            chunks: reached.chunks,
-            checksum: reached.checksum.to_vec().into(),
+        let found = download.current()?;
+        let progress = found.as_ref().map(|(_, progress)| wire::SnapshotReached {
+            chunks: progress.chunks,
+            checksum: progress.checksum.to_vec().into(),
         });
         let request = wire::FetchRequest {
             version: divergence::VERSION,
             at_least,
             partial: found.map(|(head, _)| head.to_wire()),
-            reached,
+            reached: progress,
         };
         let fetching = client.fetch_snapshot(connection.request(request));
-        let answer = tokio::time::timeout(SNAPSHOT_PATIENCE, fetching).await?;
-        let parts = connection.open(answer).map_err(io::Error::other)?;
-        transfer::receive(partial, parts).await.map_err(io::Error::other)
+        let answer = tokio::time::timeout(SNAPSHOT_BUILD_TIMEOUT, fetching).await?;
+        let parts = connection.check_response(answer).map_err(io::Error::other)?;
+        transfer::receive(download, parts).await.map_err(io::Error::other)
     }
 }

@@ -15,7 +15,7 @@ use crate::machine::Machine;
 use crate::node::Node;
 
 /// Maximum number of queued commands.
-const WAITING_MAX: usize = 16;
+const QUEUE_MAX: usize = 16;
 
 /// Commands forwarded by peers.
 #[derive(Default)]
@@ -24,7 +24,7 @@ pub(crate) struct Mailbox(Mutex<Vec<wire::Relayed>>);
 impl Mailbox {
     pub(super) fn put(&self, relayed: wire::Relayed) -> Result<(), Status> {
         let mut waiting = self.0.lock();
-        if waiting.len() >= WAITING_MAX {
+        if waiting.len() >= QUEUE_MAX {
             return Err(Status::resource_exhausted("nobody has taken the commands before it"));
         }
         waiting.push(relayed);
@@ -45,7 +45,7 @@ impl<M: Machine> Node<M> {
         let mut client = connection.client(Lane::Bulk).map_err(io::Error::other)?;
         let request = connection.request(wire::Relayed { command: codec::pack(command).into() });
         let answer = tokio::time::timeout(CALL_TIMEOUT, client.relay(request)).await?;
-        connection.open(answer).map(drop).map_err(io::Error::other)
+        connection.check_response(answer).map(drop).map_err(io::Error::other)
     }
 
     /// Takes the commands forwarded since the last call, dropping those that cannot be decoded.

@@ -13,26 +13,26 @@ use openraft::raft::{StreamAppendError, StreamAppendResult};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::client::{Failure, unreachable};
+use super::client::{RpcError, unreachable};
 use crate::adapter::types::{LogId, Types};
 use crate::machine::Machine;
 
-pub(super) type Answer<M> = Result<StreamAppendResult<Types<M>>, Failure<M>>;
+pub(super) type HeartbeatResult<M> = Result<StreamAppendResult<Types<M>>, RpcError<M>>;
 
 /// The heartbeats in flight. Each has a timeout, which bounds their number.
-pub(super) struct Heartbeats<M: Machine>(JoinSet<Ended<M>>);
+pub(super) struct Heartbeats<M: Machine>(JoinSet<FinishedHeartbeat<M>>);
 
-struct Ended<M: Machine> {
+struct FinishedHeartbeat<M: Machine> {
     /// The entry that the heartbeat expected the peer to have.
     previous: Option<LogId>,
     is_late: bool,
-    answer: Answer<M>,
+    answer: HeartbeatResult<M>,
 }
 
-impl<M: Machine> Ended<M> {
+impl<M: Machine> FinishedHeartbeat<M> {
     /// Returns whether this response can be reused for a later heartbeat after `previous`. Only a
     /// late one can, or on a fast link every response would stay one heartbeat behind.
-    fn stands_for(&self, previous: Option<LogId>) -> bool {
+    fn is_reusable_for(&self, previous: Option<LogId>) -> bool {
         self.is_late
             && match &self.answer {
                 Ok(Ok(_) | Err(StreamAppendError::HigherVote(_))) => true,
@@ -53,24 +53,24 @@ impl<M: Machine> Heartbeats<M> {
         &mut self,
         previous: Option<LogId>,
         late: Duration,
-        call: impl Future<Output = Answer<M>> + Send + 'static,
-    ) -> Answer<M> {
+        call: impl Future<Output = HeartbeatResult<M>> + Send + 'static,
+    ) -> HeartbeatResult<M> {
         // Use only the newest finished call. A backlog would make a dead peer look alive for that
         // many heartbeats.
-        let ended = std::iter::from_fn(|| self.0.try_join_next()).flatten();
-        let waiting = ended.filter(|ended| ended.stands_for(previous)).last();
+        let finished = std::iter::from_fn(|| self.0.try_join_next()).flatten();
+        let waiting = finished.filter(|finished| finished.is_reusable_for(previous)).last();
         let began = Instant::now();
         let own = self.0.spawn(async move {
             let answer = call.await;
-            Ended { previous, is_late: began.elapsed() >= late, answer }
+            FinishedHeartbeat { previous, is_late: began.elapsed() >= late, answer }
         });
-        if let Some(ended) = waiting {
-            return ended.answer;
+        if let Some(finished) = waiting {
+            return finished.answer;
         }
         while let Some(joined) = self.0.join_next_with_id().await {
-            let (id, ended) = joined.map_err(|error| unreachable::<M>(&error))?;
-            if id == own.id() || ended.stands_for(previous) {
-                return ended.answer;
+            let (id, finished) = joined.map_err(|error| unreachable::<M>(&error))?;
+            if id == own.id() || finished.is_reusable_for(previous) {
+                return finished.answer;
             }
         }
         Err(unreachable::<M>(&io::Error::other("the heartbeat was cancelled")))

@@ -13,7 +13,7 @@ use tonic::metadata::{BinaryMetadataKey, MetadataMap, MetadataValue};
 use tonic::{Code, Status};
 
 use crate::adapter::codec;
-use crate::health::disk_reserve::Room;
+use crate::health::disk_reserve::DiskReserve;
 use crate::membership::peers::Members;
 
 /// Protocol version that this build sends, and the highest that it accepts.
@@ -30,9 +30,9 @@ pub(crate) enum Mismatch {
     #[error("peer {node} wants master {to}, this is master {me}")]
     Address { node: u64, to: u64, me: u64 },
     #[error("another process calls itself master {0}, too")]
-    Twin(u64),
+    DuplicateId(u64),
     #[error("peer {node} belongs to cluster {theirs}, this master to {ours}")]
-    Cluster { node: u64, theirs: String, ours: String },
+    ClusterIdentity { node: u64, theirs: String, ours: String },
     #[error("peer {0} was started with other initial members")]
     Peers(u64),
     #[error(
@@ -44,14 +44,14 @@ pub(crate) enum Mismatch {
         "peer {0} came back with another data directory: its disk was wiped or exchanged; \
          replace master {0} by one with a new id"
     )]
-    Store(u64),
+    PeerStoreChanged(u64),
     #[error("peer {0} knows this master with another data directory")]
-    Disowned(u64),
+    OwnStoreChanged(u64),
 }
 
 /// The set of checks for a hello.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Scope {
+enum CheckScope {
     /// All checks.
     Call,
     /// Does not reject a wrong store id, because the caller may need the response to learn that its
@@ -61,7 +61,7 @@ enum Scope {
 
 /// A directory's cluster id and lineage. The lineage changes with each restore or recovery.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Cluster {
+pub(crate) struct ClusterIdentity {
     /// Empty until it is known.
     pub(crate) id: String,
     pub(crate) lineage: u64,
@@ -73,26 +73,26 @@ pub(crate) struct Handshake {
     node: u64,
     boot: u64,
     level: u32,
-    room: Arc<Room>,
+    disk_reserve: Arc<DiskReserve>,
     advertise: String,
     peers_hash: Vec<u8>,
-    cluster: RwLock<Cluster>,
+    cluster: RwLock<ClusterIdentity>,
     members: Arc<Members>,
-    met: Mutex<BTreeMap<u64, wire::Hello>>,
+    peer_hellos: Mutex<BTreeMap<u64, wire::Hello>>,
     /// Mismatches already logged, so that a retrying peer causes only one line.
     logged: Mutex<BTreeSet<String>>,
     /// The peer that has another store id for this node. Set only while this node has no history.
-    disowned: watch::Sender<Option<u64>>,
+    store_rejected_by: watch::Sender<Option<u64>>,
     /// Whether this directory formed a one-node cluster, and thus never checked with peers.
-    is_lone_founder: bool,
+    is_single_node_bootstrap: bool,
     /// The peer that called such a node expecting another store id.
-    displaced: watch::Sender<Option<u64>>,
+    wiped_disk_reported_by: watch::Sender<Option<u64>>,
 }
 
 impl Handshake {
     pub(crate) fn new(
         (boot, level): (u64, u32),
-        room: Arc<Room>,
+        disk_reserve: Arc<DiskReserve>,
         advertise: String,
         identity: &wire::Identity,
         members: Arc<Members>,
@@ -101,19 +101,19 @@ impl Handshake {
             node: identity.node,
             boot,
             level,
-            room,
+            disk_reserve,
             advertise,
             members,
             peers_hash: hash_of(&identity.peers),
-            cluster: RwLock::new(Cluster {
+            cluster: RwLock::new(ClusterIdentity {
                 id: identity.cluster_id.clone(),
                 lineage: identity.lineage,
             }),
-            met: Mutex::default(),
+            peer_hellos: Mutex::default(),
             logged: Mutex::default(),
-            disowned: watch::Sender::new(None),
-            is_lone_founder: identity.peers.len() == 1 && identity.lineage == 0,
-            displaced: watch::Sender::new(None),
+            store_rejected_by: watch::Sender::new(None),
+            is_single_node_bootstrap: identity.peers.len() == 1 && identity.lineage == 0,
+            wiped_disk_reported_by: watch::Sender::new(None),
         }
     }
 
@@ -122,24 +122,24 @@ impl Handshake {
     }
 
     /// Subscribes to the peer that has another store id for this node, which has no history.
-    pub(crate) fn disowned(&self) -> watch::Receiver<Option<u64>> {
-        self.disowned.subscribe()
+    pub(crate) fn store_rejected_by(&self) -> watch::Receiver<Option<u64>> {
+        self.store_rejected_by.subscribe()
     }
 
     /// Waits until a peer reveals that this node formed a second cluster on a member's wiped disk,
     /// and returns that peer.
-    pub(crate) async fn displaced(&self) -> u64 {
-        let mut displaced = self.displaced.subscribe();
+    pub(crate) async fn wiped_disk_reported_by(&self) -> u64 {
+        let mut displaced = self.wiped_disk_reported_by.subscribe();
         let by = displaced.wait_for(Option::is_some).await.expect("the sender is borrowed here");
         by.unwrap_or_default()
     }
 
     /// Returns whether the caller expects this node id at this address with another store id. A
     /// node whose own cluster has grown holds data that others need, so it only rejects the caller.
-    fn is_displaced_by(&self, hello: &wire::Hello) -> bool {
-        let is_meant = hello.to == self.node && hello.node != self.node;
-        let is_other = hello.you != 0 && hello.you != self.members.own();
-        self.is_lone_founder && is_meant && is_other && self.members.is_alone()
+    fn reveals_wiped_disk(&self, hello: &wire::Hello) -> bool {
+        let is_addressed_here = hello.to == self.node && hello.node != self.node;
+        let is_other = hello.you != 0 && hello.you != self.members.own_store_id();
+        self.is_single_node_bootstrap && is_addressed_here && is_other && self.members.is_alone()
     }
 
     /// Builds the hello for node `to`, which is 0 in a response.
@@ -150,15 +150,15 @@ impl Handshake {
             node: self.node,
             boot: self.boot,
             level: self.level,
-            is_full: self.room.is_full(),
+            is_full: self.disk_reserve.is_full(),
             to,
             cluster_id: cluster.id,
             lineage: cluster.lineage,
             peers_hash: self.peers_hash.clone().into(),
             advertise: self.advertise.clone(),
-            store: self.members.own(),
+            store: self.members.own_store_id(),
             stake: self.stake().into(),
-            you: if to == 0 { 0 } else { self.members.store_of(to) },
+            you: if to == 0 { 0 } else { self.members.store_id_of(to) },
             stores: Vec::new(),
             committed: None,
         }
@@ -166,22 +166,22 @@ impl Handshake {
 
     /// Builds the response to a greeting. It adds the store ids and the committed membership, which
     /// formation and removal detection need.
-    pub(crate) fn introduction(&self) -> wire::Hello {
+    pub(crate) fn greeting_response(&self) -> wire::Hello {
         let known = |(node, store)| wire::KnownStore { node, store };
-        let stores = self.members.stores().into_iter().map(known).collect();
+        let stores = self.members.store_ids().into_iter().map(known).collect();
         let committed = Some(codec::stored_membership_to_wire(&self.members.committed()));
         wire::Hello { stores, committed, ..self.hello(0) }
     }
 
     fn stake(&self) -> wire::Stake {
-        if self.members.is_formed() { wire::Stake::Formed } else { wire::Stake::Fresh }
+        if self.members.has_history() { wire::Stake::Formed } else { wire::Stake::Fresh }
     }
 
     pub(crate) fn cluster_id(&self) -> Option<String> {
         Some(self.cluster().id).filter(|id| !id.is_empty())
     }
 
-    pub(crate) fn cluster(&self) -> Cluster {
+    pub(crate) fn cluster(&self) -> ClusterIdentity {
         self.cluster.read().clone()
     }
 
@@ -193,72 +193,76 @@ impl Handshake {
     pub(crate) fn join(&self, leader: &wire::Hello) {
         let mut known = self.cluster.write();
         if known.id.is_empty() && !leader.cluster_id.is_empty() {
-            *known = Cluster { id: leader.cluster_id.clone(), lineage: leader.lineage };
-            self.members.wake();
+            *known = ClusterIdentity { id: leader.cluster_id.clone(), lineage: leader.lineage };
+            self.members.notify_changed();
         }
     }
 
     /// Returns the public address that `node` announced.
     pub(crate) fn advertise_of(&self, node: u64) -> Option<String> {
-        self.met.lock().get(&node).map(|hello| hello.advertise.clone())
+        self.peer_hellos.lock().get(&node).map(|hello| hello.advertise.clone())
     }
 
     /// Returns the feature level that `node` last announced, or 0 without any contact.
     pub(crate) fn level_of(&self, node: u64) -> u32 {
-        self.met.lock().get(&node).map_or(0, |hello| hello.level)
+        self.peer_hellos.lock().get(&node).map_or(0, |hello| hello.level)
     }
 
     /// Returns whether `node` last reported a full disk.
     pub(crate) fn is_full(&self, node: u64) -> bool {
-        self.met.lock().get(&node).is_some_and(|hello| hello.is_full)
+        self.peer_hellos.lock().get(&node).is_some_and(|hello| hello.is_full)
     }
 
     /// Adds this process's hello to the metadata of a call or response.
-    pub(crate) fn stamp(&self, metadata: &mut MetadataMap, to: u64) {
+    pub(crate) fn attach_hello(&self, metadata: &mut MetadataMap, to: u64) {
         metadata.insert_bin(key(), MetadataValue::from_bytes(&self.hello(to).encode_to_vec()));
     }
 
     /// Validates, records and returns the hello of a call or response.
     pub(crate) fn check(&self, metadata: &MetadataMap) -> Result<wire::Hello, Status> {
-        self.examine(metadata, Scope::Call)
+        self.check_in_scope(metadata, CheckScope::Call)
     }
 
     /// Like `check`, but tolerates a wrong store id.
     pub(crate) fn check_greeting(&self, metadata: &MetadataMap) -> Result<wire::Hello, Status> {
-        self.examine(metadata, Scope::Greeting)
+        self.check_in_scope(metadata, CheckScope::Greeting)
     }
 
     /// Returns the status for a caller whose certificate matches no known master. A node on a wiped
     /// disk knows none of its former peers, so such a call may still reveal the wipe.
-    pub(crate) fn refuse_unknown(&self, metadata: &MetadataMap) -> Status {
-        if let Some(hello) = decode(metadata).filter(|hello| self.is_displaced_by(hello)) {
-            self.displaced.send_replace(Some(hello.node));
+    pub(crate) fn reject_unknown(&self, metadata: &MetadataMap) -> Status {
+        if let Some(hello) = decode(metadata).filter(|hello| self.reveals_wiped_disk(hello)) {
+            self.wiped_disk_reported_by.send_replace(Some(hello.node));
         }
         Status::failed_precondition("its certificate is for none of the masters known there")
     }
 
-    fn examine(&self, metadata: &MetadataMap, scope: Scope) -> Result<wire::Hello, Status> {
+    fn check_in_scope(
+        &self,
+        metadata: &MetadataMap,
+        scope: CheckScope,
+    ) -> Result<wire::Hello, Status> {
         let hello = decode(metadata);
         // Check this before the cluster ids, which would differ. A greeting is no proof: an
         // operator may have given another cluster the wrong address.
         if let Some(hello) = &hello
-            && scope == Scope::Call
-            && self.is_displaced_by(hello)
+            && scope == CheckScope::Call
+            && self.reveals_wiped_disk(hello)
         {
-            self.displaced.send_replace(Some(hello.node));
+            self.wiped_disk_reported_by.send_replace(Some(hello.node));
         }
         let checked = match hello {
             Some(hello) => self.compare(&hello).map(|()| hello),
             None => Err(Mismatch::Missing),
         };
         let checked = checked.and_then(|hello| match self.compare_store(&hello) {
-            Err(mismatch) if scope == Scope::Call => Err(mismatch),
+            Err(mismatch) if scope == CheckScope::Call => Err(mismatch),
             Err(mismatch) => {
                 self.log(&mismatch.to_string());
                 Ok(hello)
             }
             Ok(()) => {
-                self.met.lock().insert(hello.node, hello.clone());
+                self.peer_hellos.lock().insert(hello.node, hello.clone());
                 Ok(hello)
             }
         });
@@ -270,7 +274,7 @@ impl Handshake {
     }
 
     /// Logs that a peer rejects this node, once per reason.
-    pub(crate) fn note_refusal(&self, peer: u64, status: &Status) {
+    pub(crate) fn log_rejection(&self, peer: u64, status: &Status) {
         if status.code() == Code::FailedPrecondition {
             let text = format!("master {peer} refuses this master: {}", status.message());
             if self.logged.lock().insert(text.clone()) {
@@ -288,22 +292,24 @@ impl Handshake {
     /// Checks both store ids. A member's votes and entries are in its directory, so another
     /// directory is a different member.
     fn compare_store(&self, hello: &wire::Hello) -> Result<(), Mismatch> {
-        let (node, own) = (hello.node, self.members.own());
+        let (node, own) = (hello.node, self.members.own_store_id());
         if hello.you != 0 && own != 0 && hello.you != own {
-            if !self.members.is_formed() {
-                self.disowned.send_replace(Some(node));
+            if !self.members.has_history() {
+                self.store_rejected_by.send_replace(Some(node));
             }
-            return Err(Mismatch::Disowned(node));
+            return Err(Mismatch::OwnStoreChanged(node));
         }
         // A node without history has no reliable store ids and relies on no peer yet.
-        if hello.store == 0 || !self.members.is_formed() {
+        if hello.store == 0 || !self.members.has_history() {
             return Ok(());
         }
-        match self.members.store_of(node) {
-            0 if hello.stake() == wire::Stake::Formed => self.members.meet(node, hello.store),
+        match self.members.store_id_of(node) {
+            0 if hello.stake() == wire::Stake::Formed => {
+                self.members.record_first_contact(node, hello.store)
+            }
             0 => {}
             known if known == hello.store => {}
-            _ => return Err(Mismatch::Store(node)),
+            _ => return Err(Mismatch::PeerStoreChanged(node)),
         }
         Ok(())
     }
@@ -314,7 +320,7 @@ impl Handshake {
             return Err(Mismatch::Protocol { node, protocol: hello.protocol });
         }
         if node == self.node {
-            return Err(Mismatch::Twin(node));
+            return Err(Mismatch::DuplicateId(node));
         }
         if hello.to != 0 && hello.to != self.node {
             return Err(Mismatch::Address { node, to: hello.to, me: self.node });
@@ -323,7 +329,7 @@ impl Handshake {
         if !ours.id.is_empty() && !hello.cluster_id.is_empty() {
             if ours.id != hello.cluster_id {
                 let theirs = hello.cluster_id.clone();
-                return Err(Mismatch::Cluster { node, theirs, ours: ours.id.clone() });
+                return Err(Mismatch::ClusterIdentity { node, theirs, ours: ours.id.clone() });
             }
             if ours.lineage != hello.lineage {
                 return Err(Mismatch::Lineage(node));
@@ -361,13 +367,18 @@ fn hash_of(peers: &[wire::Member]) -> Vec<u8> {
 mod tests {
     use super::*;
     use crate::adapter::env::Environment;
-    use crate::membership::peers::Stores;
+    use crate::membership::peers::StoreIds;
 
     fn handshake(node: u64, cluster_id: &str, address: &str) -> Handshake {
-        knowing(node, cluster_id, address, Stores::new())
+        handshake_with_stores(node, cluster_id, address, StoreIds::new())
     }
 
-    fn knowing(node: u64, cluster_id: &str, address: &str, stores: Stores) -> Handshake {
+    fn handshake_with_stores(
+        node: u64,
+        cluster_id: &str,
+        address: &str,
+        stores: StoreIds,
+    ) -> Handshake {
         let member =
             |node, address: &str| wire::Member { node, address: address.to_owned(), store: 0 };
         let identity = wire::Identity {
@@ -378,8 +389,8 @@ mod tests {
             lineage: 0,
         };
         let members = Arc::new(Members::new(node * 10, Arc::default(), stores));
-        let room = Arc::new(Room::new(Environment::os().disk, "nowhere".into()));
-        Handshake::new((7, 1), room, format!("public{node}:1"), &identity, members)
+        let disk_reserve = Arc::new(DiskReserve::new(Environment::os().disk, "nowhere".into()));
+        Handshake::new((7, 1), disk_reserve, format!("public{node}:1"), &identity, members)
     }
 
     fn greet(from: &Handshake, to: u64, receiver: &Handshake) -> Result<(), Mismatch> {
@@ -387,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn members_of_one_cluster_talk() {
+    fn members_of_one_cluster_are_accepted() {
         let (one, two) = (handshake(1, "", "a:1"), handshake(2, "", "a:1"));
         assert_eq!(greet(&one, 2, &two), Ok(()));
         one.set_cluster_id("c");
@@ -397,14 +408,14 @@ mod tests {
     }
 
     #[test]
-    fn strangers_are_refused() {
+    fn mismatched_peers_are_rejected() {
         let two = handshake(2, "c", "a:1");
         let refused = |from: &Handshake, to| greet(from, to, &two).unwrap_err();
         let other = handshake(1, "d", "a:1");
-        assert!(matches!(refused(&other, 2), Mismatch::Cluster { node: 1, .. }));
+        assert!(matches!(refused(&other, 2), Mismatch::ClusterIdentity { node: 1, .. }));
         assert_eq!(refused(&handshake(1, "", "x:9"), 2), Mismatch::Peers(1));
         assert!(matches!(refused(&handshake(1, "c", "a:1"), 3), Mismatch::Address { .. }));
-        assert_eq!(refused(&handshake(2, "c", "a:1"), 2), Mismatch::Twin(2));
+        assert_eq!(refused(&handshake(2, "c", "a:1"), 2), Mismatch::DuplicateId(2));
         let left_behind = wire::Hello { lineage: 7, ..handshake(1, "c", "a:1").hello(2) };
         assert_eq!(two.compare(&left_behind), Err(Mismatch::Lineage(1)));
         let newer = wire::Hello { protocol: PROTOCOL + 1, ..handshake(1, "c", "a:1").hello(2) };
@@ -416,17 +427,21 @@ mod tests {
         let (one, two) = (handshake(1, "", "a:1"), handshake(2, "", "a:1"));
         let mut metadata = MetadataMap::new();
         assert!(two.check(&metadata).is_err());
-        one.stamp(&mut metadata, 2);
+        one.attach_hello(&mut metadata, 2);
         two.check(&metadata).unwrap();
         assert_eq!(two.advertise_of(1).as_deref(), Some("public1:1"));
     }
 
     /// Checks a hello from node 1 on a node 2 that knows these store ids.
-    fn call(stores: Stores, hello: &wire::Hello, is_formed: bool) -> (Handshake, Result<(), Code>) {
-        let two = knowing(2, "c", "a:1", stores);
-        if is_formed {
+    fn call(
+        stores: StoreIds,
+        hello: &wire::Hello,
+        has_history: bool,
+    ) -> (Handshake, Result<(), Code>) {
+        let two = handshake_with_stores(2, "c", "a:1", stores);
+        if has_history {
             two.members.admit();
-            two.members.form();
+            two.members.set_has_history();
         }
         let mut metadata = MetadataMap::new();
         metadata.insert_bin(key(), MetadataValue::from_bytes(&hello.encode_to_vec()));
@@ -438,7 +453,7 @@ mod tests {
     fn member_with_another_directory_is_refused() {
         let hello = handshake(1, "c", "a:1").hello(2);
         assert_eq!(hello.store, 10);
-        let known = |store| Stores::from([(1, store)]);
+        let known = |store| StoreIds::from([(1, store)]);
         assert_eq!(call(known(10), &hello, true).1, Ok(()));
         assert_eq!(call(known(11), &hello, true).1, Err(Code::FailedPrecondition));
         assert_eq!(call(known(11), &hello, false).1, Ok(()), "nothing is sure yet");
@@ -447,15 +462,15 @@ mod tests {
     }
 
     #[test]
-    fn node_hears_that_its_directory_is_not_the_known_one() {
+    fn node_learns_that_its_store_id_is_wrong() {
         let hello = wire::Hello { you: 21, ..handshake(1, "c", "a:1").hello(2) };
-        let (fresh, refused) = call(Stores::new(), &hello, false);
+        let (fresh, refused) = call(StoreIds::new(), &hello, false);
         assert_eq!(refused, Err(Code::FailedPrecondition));
-        assert_eq!(*fresh.disowned().borrow(), Some(1));
-        let (formed, refused) = call(Stores::new(), &hello, true);
+        assert_eq!(*fresh.store_rejected_by().borrow(), Some(1));
+        let (formed, refused) = call(StoreIds::new(), &hello, true);
         assert_eq!(refused, Err(Code::FailedPrecondition));
-        assert_eq!(*formed.disowned().borrow(), None, "it holds what others may need");
+        assert_eq!(*formed.store_rejected_by().borrow(), None, "it holds what others may need");
         let right = wire::Hello { you: 20, ..hello };
-        assert_eq!(call(Stores::new(), &right, false).1, Ok(()));
+        assert_eq!(call(StoreIds::new(), &right, false).1, Ok(()));
     }
 }

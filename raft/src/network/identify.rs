@@ -14,32 +14,32 @@ use crate::adapter::env::{Network, Socket};
 
 /// Failure to identify the expected node.
 #[derive(Debug, Error)]
-pub(crate) enum Unmet {
+pub(crate) enum IdentifyError {
     /// There was no response.
     #[error("nobody answers: {0}")]
-    Silent(String),
+    Unreachable(String),
     /// A process responded, but the handshake failed.
     #[error("{0}")]
-    Stranger(String),
+    Mismatch(String),
 }
 
 /// Connects to `address` and checks that `node` responds there.
-pub(crate) async fn meet(
+pub(crate) async fn identify(
     network: &dyn Network,
     handshake: &Handshake,
     node: u64,
     address: &str,
-) -> Result<wire::Hello, Unmet> {
-    let meeting = async {
+) -> Result<wire::Hello, IdentifyError> {
+    let call = async {
         let socket = network.connect(address.to_owned()).await;
-        let socket = socket.map_err(|error| Unmet::Silent(error.to_string()))?;
+        let socket = socket.map_err(|error| IdentifyError::Unreachable(error.to_string()))?;
         greet(handshake, socket, node, address).await.map_err(|status| match status.code() {
-            Code::FailedPrecondition => Unmet::Stranger(status.message().to_owned()),
-            _ => Unmet::Silent(status.message().to_owned()),
+            Code::FailedPrecondition => IdentifyError::Mismatch(status.message().to_owned()),
+            _ => IdentifyError::Unreachable(status.message().to_owned()),
         })
     };
-    let silent = |_| Unmet::Silent(format!("no answer within {CALL_TIMEOUT:?}"));
-    tokio::time::timeout(CALL_TIMEOUT, meeting).await.map_err(silent)?
+    let timed_out = |_| IdentifyError::Unreachable(format!("no answer within {CALL_TIMEOUT:?}"));
+    tokio::time::timeout(CALL_TIMEOUT, call).await.map_err(timed_out)?
 }
 
 /// Sends a greeting over a new connection and returns the peer's hello.
@@ -62,7 +62,7 @@ pub(crate) async fn greet(
         .await
         .map_err(unavailable)?;
     let mut request = Request::new(handshake.hello(node));
-    handshake.stamp(request.metadata_mut(), node);
+    handshake.attach_hello(request.metadata_mut(), node);
     let answer = RaftServiceClient::new(channel).greet(request).await?;
     handshake.check(answer.metadata())?;
     Ok(answer.into_inner())

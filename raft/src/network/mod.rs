@@ -30,12 +30,12 @@ mod transfer;
 
 use std::time::Duration;
 
-pub(crate) use acknowledged::Acknowledged;
+pub(crate) use acknowledged::AckTracker;
 pub(crate) use client::Dialer;
 pub(crate) use confirmations::Confirmations;
 pub(crate) use forward::Mailbox;
 pub(crate) use hello::Handshake;
-pub(crate) use identify::{Unmet, greet, meet};
+pub(crate) use identify::{IdentifyError, greet, identify};
 pub(crate) use round_trips::RoundTrips;
 pub(crate) use server::{PeerService, serve};
 

@@ -21,7 +21,7 @@ type Samples = VecDeque<(Instant, Duration)>;
 
 impl RoundTrips {
     /// Records a call to `peer` that started at `began` and was just answered without disk I/O.
-    pub(super) fn note(&self, peer: u64, began: Instant) {
+    pub(super) fn record(&self, peer: u64, began: Instant) {
         let mut by_peer = self.0.lock();
         let samples = by_peer.entry(peer).or_default();
         if samples.len() == SAMPLES_MAX {
@@ -31,7 +31,7 @@ impl RoundTrips {
     }
 
     /// Returns the median round-trip time of the recent calls to `peer`.
-    pub(crate) fn of(&self, peer: u64) -> Option<Duration> {
+    pub(crate) fn median_of(&self, peer: u64) -> Option<Duration> {
         self.0.lock().get(&peer).and_then(median)
     }
 }
@@ -54,12 +54,12 @@ mod tests {
         for time in [750, 250, 240, 260, 10, 10, 10] {
             let began = Instant::now();
             tokio::time::advance(Duration::from_millis(time)).await;
-            trips.note(2, began);
-            found.push(trips.of(2).map_or(0, |trip| trip.as_millis()));
+            trips.record(2, began);
+            found.push(trips.median_of(2).map_or(0, |trip| trip.as_millis()));
         }
         assert_eq!(found, [0, 0, 250, 260, 250, 240, 10]);
-        assert_eq!(trips.of(3), None);
+        assert_eq!(trips.median_of(3), None);
         tokio::time::advance(AGE_MAX).await;
-        assert_eq!(trips.of(2), None);
+        assert_eq!(trips.median_of(2), None);
     }
 }

@@ -22,20 +22,20 @@ use super::{
     transfer,
 };
 use crate::adapter::codec;
-use crate::adapter::codec::{Undecodable, check_version};
+use crate::adapter::codec::{DecodeError, check_version};
 use crate::adapter::env::{FatalHook, Listener};
 use crate::adapter::types::{Raft, Types};
 use crate::error::FatalError;
 use crate::health::divergence;
-use crate::health::divergence::{Audited, digests_from_wire, digests_to_wire};
-use crate::health::watchdog::Stall;
-use crate::leadership::Heard;
-use crate::leadership::failover::{Failover, Incarnation, Line};
+use crate::health::divergence::{ReplicaDigests, digests_from_wire, digests_to_wire};
+use crate::health::watchdog::DiskStall;
+use crate::leadership::LeaderContact;
+use crate::leadership::failover::{Failover, Incarnation, PeerConnection};
 use crate::machine::Machine;
 use crate::membership::peers::Members;
 use crate::snapshot::builder;
-use crate::snapshot::download::{Partial, Reached};
-use crate::snapshot::store::{Head, Image, SnapshotStore, Source};
+use crate::snapshot::download::{DownloadProgress, SnapshotDownload};
+use crate::snapshot::store::{SnapshotHandle, SnapshotHeader, SnapshotSource, SnapshotStore};
 
 type AppendEntries<M> = AppendEntriesRequest<Types<M>>;
 
@@ -43,14 +43,14 @@ type AppendEntries<M> = AppendEntriesRequest<Types<M>>;
 pub(crate) struct PeerService<M: Machine> {
     pub(crate) raft: Raft<M>,
     pub(crate) handshake: Arc<Handshake>,
-    pub(crate) heard: Arc<Heard>,
+    pub(crate) leader_contact: Arc<LeaderContact>,
     pub(crate) failover: Arc<Failover<M>>,
     pub(crate) members: Arc<Members>,
-    pub(crate) stall: Arc<Stall>,
+    pub(crate) stall: Arc<DiskStall>,
     pub(crate) mailbox: Arc<Mailbox>,
-    pub(crate) audited: Arc<Audited<M>>,
+    pub(crate) digests: Arc<ReplicaDigests<M>>,
     pub(crate) snapshots: Arc<SnapshotStore>,
-    pub(crate) partial: Arc<Partial>,
+    pub(crate) download: Arc<SnapshotDownload>,
     pub(crate) heartbeat: Duration,
     pub(crate) fatal: Arc<dyn FatalHook>,
     /// Whether this node waits to be added to a cluster instead of forming one.
@@ -60,7 +60,7 @@ pub(crate) struct PeerService<M: Machine> {
 /// The caller's incarnation and connection.
 struct Caller {
     boot: u64,
-    line: Line,
+    connection: PeerConnection,
 }
 
 /// Serves peers until `closing`.
@@ -70,7 +70,7 @@ pub(crate) async fn serve<M: Machine>(
     message_bytes: usize,
     closing: CancellationToken,
 ) {
-    let (members, lines) = (service.members.clone(), service.failover.lines.clone());
+    let (members, connections) = (service.members.clone(), service.failover.connections.clone());
     let service = RaftServiceServer::new(service)
         .max_decoding_message_size(message_bytes)
         .max_encoding_message_size(message_bytes);
@@ -81,7 +81,7 @@ pub(crate) async fn serve<M: Machine>(
         .initial_connection_window_size(CONNECTION_WINDOW)
         .add_service(service)
         .serve_with_incoming_shutdown(
-            incoming(listener, members, lines, closing.clone()),
+            incoming(listener, members, connections, closing.clone()),
             closing.cancelled_owned(),
         )
         .await;
@@ -103,32 +103,32 @@ fn stopped(error: impl ToString) -> Status {
 }
 
 impl<M: Machine> PeerService<M> {
-    fn answer<T>(&self, message: T) -> Response<T> {
+    fn respond<T>(&self, message: T) -> Response<T> {
         let mut response = Response::new(message);
-        self.handshake.stamp(response.metadata_mut(), 0);
+        self.handshake.attach_hello(response.metadata_mut(), 0);
         response
     }
 
     /// Validates the caller and attributes the connection to its process.
     fn admit<T>(&self, request: &Request<T>) -> Result<Caller, Status> {
-        let Origin { line, is_known } = origin(request);
+        let Origin { connection, is_known } = origin(request);
         if !is_known {
-            return Err(self.handshake.refuse_unknown(request.metadata()));
+            return Err(self.handshake.reject_unknown(request.metadata()));
         }
         let hello = self.handshake.check(request.metadata())?;
-        self.may_promise_to(&hello)?;
-        line.claim(Incarnation { node: hello.node, boot: hello.boot });
-        Ok(Caller { boot: hello.boot, line: line.clone() })
+        self.check_may_participate(&hello)?;
+        connection.claim(Incarnation { node: hello.node, boot: hello.boot });
+        Ok(Caller { boot: hello.boot, connection: connection.clone() })
     }
 
     /// Rejects calls while a node without history might have a wiped disk (see
     /// `membership/formation.rs`). A joining node is admitted once a leader sends its store id.
-    fn may_promise_to(&self, caller: &wire::Hello) -> Result<(), Status> {
+    fn check_may_participate(&self, caller: &wire::Hello) -> Result<(), Status> {
         let members = &self.members;
-        if members.may_promise() {
+        if members.may_participate() {
             return Ok(());
         }
-        if !self.is_joining || caller.you != members.own() {
+        if !self.is_joining || caller.you != members.own_store_id() {
             return Err(Status::unavailable("this master is not a member yet"));
         }
         self.handshake.join(caller);
@@ -138,18 +138,18 @@ impl<M: Machine> PeerService<M> {
 
     /// Fails if the disk is stalled or the state is quarantined. A vote that cannot be written
     /// would block the core and the candidate.
-    fn expect_fitness(&self) -> Result<(), Status> {
-        if self.stall.is_on() {
+    fn check_healthy(&self) -> Result<(), Status> {
+        if self.stall.is_stalled() {
             return Err(Status::unavailable("the disk of this master does not answer"));
         }
-        match self.audited.found() {
+        match self.digests.divergence() {
             Some(_) => Err(Status::unavailable("the state of this master is being rebuilt")),
             None => Ok(()),
         }
     }
 
     /// Checks that `vote` is that of this node's leader. Only the leader may compare or quarantine.
-    fn expect_leader(&self, vote: Option<&wire::Vote>) -> Result<(), Status> {
+    fn check_leader(&self, vote: Option<&wire::Vote>) -> Result<(), Status> {
         let vote = vote.ok_or_else(|| invalid("there is no vote"))?;
         let metrics = self.raft.server_metrics();
         let followed = metrics.borrow_watched().vote;
@@ -166,9 +166,9 @@ impl<M: Machine> PeerService<M> {
         input: Streaming<wire::AppendRequest>,
         caller: Caller,
     ) -> impl Stream<Item = AppendEntries<M>> + Send + use<M> {
-        let (heard, fatal) = (self.heard.clone(), self.fatal.clone());
-        stream::unfold((input, heard, fatal, caller), |from| async move {
-            let (mut input, heard, fatal, caller) = from;
+        let (leader_contact, fatal) = (self.leader_contact.clone(), self.fatal.clone());
+        stream::unfold((input, leader_contact, fatal, caller), |from| async move {
+            let (mut input, leader_contact, fatal, caller) = from;
             let message = match input.message().await {
                 Ok(message) => message?,
                 Err(status) => {
@@ -180,12 +180,12 @@ impl<M: Machine> PeerService<M> {
                 Ok(request) => {
                     // Buffered messages from a closed connection do not show that the leader is
                     // alive.
-                    if caller.line.is_open() {
-                        heard.note(&request.vote, caller.boot);
+                    if caller.connection.is_open() {
+                        leader_contact.record(&request.vote, caller.boot);
                     }
-                    Some((request, (input, heard, fatal, caller)))
+                    Some((request, (input, leader_contact, fatal, caller)))
                 }
-                Err(Undecodable::Version { found, known }) => {
+                Err(DecodeError::Version { found, known }) => {
                     let what = "an entry of the leader".to_owned();
                     fatal.fatal(&FatalError::TooNew { what, needs: found, known });
                     None
@@ -209,7 +209,7 @@ impl<M: Machine> RaftService for PeerService<M> {
         if origin(&request).is_known {
             self.handshake.check_greeting(request.metadata())?;
         }
-        Ok(self.answer(self.handshake.introduction()))
+        Ok(self.respond(self.handshake.greeting_response()))
     }
 
     async fn relay(
@@ -218,7 +218,7 @@ impl<M: Machine> RaftService for PeerService<M> {
     ) -> Result<Response<wire::Empty>, Status> {
         self.admit(&request)?;
         self.mailbox.put(request.into_inner())?;
-        Ok(self.answer(wire::Empty {}))
+        Ok(self.respond(wire::Empty {}))
     }
 
     type StreamAppendStream =
@@ -231,10 +231,10 @@ impl<M: Machine> RaftService for PeerService<M> {
         let caller = self.admit(&request)?;
         let results = self.raft.stream_append(self.requests(request.into_inner(), caller));
         let answers = results.map(|result| match result {
-            Ok(result) => Ok(codec::appended_to_wire::<M>(&result)),
+            Ok(result) => Ok(codec::append_response_to_wire::<M>(&result)),
             Err(fatal) => Err(stopped(fatal)),
         });
-        Ok(self.answer(Box::pin(answers)))
+        Ok(self.respond(Box::pin(answers)))
     }
 
     async fn vote(
@@ -242,15 +242,15 @@ impl<M: Machine> RaftService for PeerService<M> {
         request: Request<wire::VoteRequest>,
     ) -> Result<Response<wire::VoteResponse>, Status> {
         self.admit(&request)?;
-        self.expect_fitness()?;
+        self.check_healthy()?;
         let request = codec::vote_request_from_wire::<M>(request.get_ref()).map_err(invalid)?;
         // A transfer is authorised by a live leader, so no probe is needed.
         match request.leadership_transfer {
-            true => self.heard.note_handover(),
+            true => self.leader_contact.record_handover(),
             false => self.failover.before_vote(request.vote.leader_id().term()).await,
         }
         let response = self.raft.vote(request).await.map_err(stopped)?;
-        Ok(self.answer(codec::vote_response_to_wire::<M>(&response)))
+        Ok(self.respond(codec::vote_response_to_wire::<M>(&response)))
     }
 
     async fn pre_vote(
@@ -258,11 +258,11 @@ impl<M: Machine> RaftService for PeerService<M> {
         request: Request<wire::VoteRequest>,
     ) -> Result<Response<wire::VoteResponse>, Status> {
         self.admit(&request)?;
-        self.expect_fitness()?;
+        self.check_healthy()?;
         let request = codec::vote_request_from_wire::<M>(request.get_ref()).map_err(invalid)?;
         self.failover.before_vote(request.vote.leader_id().term()).await;
         let response = self.raft.pre_vote(request).await.map_err(stopped)?;
-        Ok(self.answer(codec::vote_response_to_wire::<M>(&response)))
+        Ok(self.respond(codec::vote_response_to_wire::<M>(&response)))
     }
 
     async fn transfer_leader(
@@ -272,11 +272,11 @@ impl<M: Machine> RaftService for PeerService<M> {
         self.admit(&request)?;
         let request = codec::transfer_from_wire::<M>(request.get_ref()).map_err(invalid)?;
         if *request.to_node_id() == self.handshake.node() {
-            self.expect_fitness()?;
+            self.check_healthy()?;
         }
-        self.heard.note_handover();
+        self.leader_contact.record_handover();
         let response = self.raft.handle_transfer_leader(request).await.map_err(stopped)?;
-        Ok(self.answer(codec::transferred_to_wire::<M>(&response)))
+        Ok(self.respond(codec::transfer_response_to_wire::<M>(&response)))
     }
 
     async fn snapshot_offset(
@@ -284,9 +284,10 @@ impl<M: Machine> RaftService for PeerService<M> {
         request: Request<wire::SnapshotHead>,
     ) -> Result<Response<wire::SnapshotReached>, Status> {
         self.admit(&request)?;
-        let head = Head::from_wire(request.into_inner()).map_err(invalid)?;
-        let Reached { chunks, checksum } = self.partial.reached(&head).map_err(stopped)?;
-        Ok(self.answer(wire::SnapshotReached { chunks, checksum: checksum.to_vec().into() }))
+        let head = SnapshotHeader::from_wire(request.into_inner()).map_err(invalid)?;
+        let DownloadProgress { chunks, checksum } =
+            self.download.progress(&head).map_err(stopped)?;
+        Ok(self.respond(wire::SnapshotReached { chunks, checksum: checksum.to_vec().into() }))
     }
 
     async fn snapshot(
@@ -294,16 +295,16 @@ impl<M: Machine> RaftService for PeerService<M> {
         request: Request<Streaming<wire::SnapshotPart>>,
     ) -> Result<Response<wire::SnapshotResponse>, Status> {
         let caller = self.admit(&request)?;
-        let received = transfer::receive(&self.partial, request.into_inner()).await?;
+        let received = transfer::receive(&self.download, request.into_inner()).await?;
         let (vote, image) = (received.vote, received.image.clone());
-        if caller.line.is_open() {
-            self.heard.note(&vote, caller.boot);
+        if caller.connection.is_open() {
+            self.leader_contact.record(&vote, caller.boot);
         }
         let snapshot = Snapshot { meta: image.head.meta(), snapshot: image };
         let response = self.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?;
-        received.forget();
+        received.discard();
         let vote = Some(codec::vote_to_wire(&response.vote));
-        Ok(self.answer(wire::SnapshotResponse { vote }))
+        Ok(self.respond(wire::SnapshotResponse { vote }))
     }
 
     async fn digest(
@@ -314,13 +315,13 @@ impl<M: Machine> RaftService for PeerService<M> {
         self.admit(&request)?;
         let request = request.get_ref();
         check_version(request.version, divergence::VERSION).map_err(invalid)?;
-        self.expect_leader(request.vote.as_ref())?;
-        let told = self.audited.tell(LogIndex(request.index)).await;
-        let result = match told {
+        self.check_leader(request.vote.as_ref())?;
+        let reported = self.digests.report(LogIndex(request.index)).await;
+        let result = match reported {
             Some(digests) => Answer::Digests(digests_to_wire(&digests)),
             None => Answer::Nothing(wire::Empty {}),
         };
-        Ok(self.answer(wire::DigestResponse { result: Some(result) }))
+        Ok(self.respond(wire::DigestResponse { result: Some(result) }))
     }
 
     async fn quarantine(
@@ -330,11 +331,11 @@ impl<M: Machine> RaftService for PeerService<M> {
         self.admit(&request)?;
         let request = request.get_ref();
         check_version(request.version, divergence::VERSION).map_err(invalid)?;
-        self.expect_leader(request.vote.as_ref())?;
+        self.check_leader(request.vote.as_ref())?;
         let ours = digests_from_wire(request.yours.as_ref()).map_err(invalid)?;
         let theirs = digests_from_wire(request.right.as_ref()).map_err(invalid)?;
-        self.audited.hear(&ours, &theirs);
-        Ok(self.answer(wire::Empty {}))
+        self.digests.handle_verdict(&ours, &theirs);
+        Ok(self.respond(wire::Empty {}))
     }
 
     type FetchSnapshotStream =
@@ -345,22 +346,23 @@ impl<M: Machine> RaftService for PeerService<M> {
         request: Request<wire::FetchRequest>,
     ) -> Result<Response<Self::FetchSnapshotStream>, Status> {
         self.admit(&request)?;
-        self.expect_fitness()?;
+        self.check_healthy()?;
         let request = request.into_inner();
         check_version(request.version, divergence::VERSION).map_err(invalid)?;
-        let reaches =
-            |head: &Head| head.covers.last.map_or(0, |last| last.index) >= request.at_least;
+        let reaches = |head: &SnapshotHeader| {
+            head.coverage.last.map_or(0, |last| last.index) >= request.at_least
+        };
         if !self.snapshots.head().as_ref().is_some_and(reaches) {
-            let state = &self.audited.state;
+            let state = &self.digests.state;
             builder::build(&self.raft, state, self.heartbeat).await.map_err(stopped)?;
         }
         let head = self.snapshots.head().filter(reaches);
         let head = head.ok_or_else(|| stopped("the snapshot does not reach so far yet"))?;
         let vote = self.raft.server_metrics().borrow_watched().vote;
-        let image = Image { head, source: Source::Stored(self.snapshots.clone()) };
-        let has_some = request.partial.as_ref() == Some(&image.head.to_wire());
-        let reached = request.reached.filter(|_| has_some).unwrap_or_default();
-        let from = transfer::first_chunk(&image, &reached);
-        Ok(self.answer(Box::pin(transfer::parts(&vote, image, from).map(Ok))))
+        let image = SnapshotHandle { head, source: SnapshotSource::Stored(self.snapshots.clone()) };
+        let is_resumable = request.partial.as_ref() == Some(&image.head.to_wire());
+        let progress = request.reached.filter(|_| is_resumable).unwrap_or_default();
+        let from = transfer::first_chunk(&image, &progress);
+        Ok(self.respond(Box::pin(transfer::parts(&vote, image, from).map(Ok))))
     }
 }

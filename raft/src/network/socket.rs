@@ -14,8 +14,8 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::server::Connected;
 
 use super::CALL_TIMEOUT;
-use crate::adapter::env::{Accepted, BoxFuture, Listener, Socket};
-use crate::leadership::failover::{Line, Lines};
+use crate::adapter::env::{AcceptedConnection, BoxFuture, Listener, Socket};
+use crate::leadership::failover::{PeerConnection, PeerConnections};
 use crate::membership::peers::Members;
 
 /// Pause after a failed accept, so that a process without free descriptors does not spin.
@@ -25,17 +25,17 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 pub(super) fn incoming(
     listener: Box<dyn Listener>,
     members: Arc<Members>,
-    lines: Arc<Lines>,
+    connections: Arc<PeerConnections>,
     closing: CancellationToken,
 ) -> impl Stream<Item = Result<PeerSocket, Infallible>> {
     let known = move || members.seen_addresses();
-    let state = (listener, known, lines, closing);
-    stream::unfold(state, |(listener, known, lines, closing)| async move {
+    let state = (listener, known, connections, closing);
+    stream::unfold(state, |(listener, known, connections, closing)| async move {
         loop {
             match listener.accept_known(&known).await {
                 Ok(accepted) => {
-                    let peer = PeerSocket::new(accepted, lines.accept(), closing.clone());
-                    return Some((Ok(peer), (listener, known, lines, closing)));
+                    let peer = PeerSocket::new(accepted, connections.accept(), closing.clone());
+                    return Some((Ok(peer), (listener, known, connections, closing)));
                 }
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept a peer connection");
@@ -49,7 +49,7 @@ pub(super) fn incoming(
 /// The connection on which a call arrived.
 #[derive(Debug, Clone)]
 pub(super) struct Origin {
-    pub(super) line: Line,
+    pub(super) connection: PeerConnection,
     /// Whether the caller is a known master.
     pub(super) is_known: bool,
 }
@@ -63,8 +63,12 @@ pub(super) struct PeerSocket {
 }
 
 impl PeerSocket {
-    fn new(accepted: Accepted, line: Line, closing: CancellationToken) -> Self {
-        let Accepted { socket, is_known } = accepted;
+    fn new(
+        accepted: AcceptedConnection,
+        connection: PeerConnection,
+        closing: CancellationToken,
+    ) -> Self {
+        let AcceptedConnection { socket, is_known } = accepted;
         let closing: BoxFuture<'static, ()> = match is_known {
             true => Box::pin(closing.cancelled_owned()),
             // Allow time for one call. The peer may be known by the time it reconnects.
@@ -72,7 +76,7 @@ impl PeerSocket {
                 let _ = tokio::time::timeout(CALL_TIMEOUT, closing.cancelled()).await;
             }),
         };
-        Self { socket, origin: Origin { line, is_known }, closing, is_closed: false }
+        Self { socket, origin: Origin { connection, is_known }, closing, is_closed: false }
     }
 
     fn poll_closed(&mut self, context: &mut Context<'_>) -> bool {
@@ -90,7 +94,7 @@ impl Connected for PeerSocket {
 
 impl Drop for PeerSocket {
     fn drop(&mut self) {
-        self.origin.line.close();
+        self.origin.connection.close();
     }
 }
 
@@ -103,15 +107,15 @@ impl AsyncRead for PeerSocket {
         if self.poll_closed(context) {
             return Poll::Ready(Ok(()));
         }
-        let (had, room) = (buffer.filled().len(), buffer.remaining());
+        let (filled, capacity) = (buffer.filled().len(), buffer.remaining());
         let read = Pin::new(&mut self.socket).poll_read(context, buffer);
         let is_end = match &read {
-            Poll::Ready(Ok(())) => buffer.filled().len() == had && room > 0,
+            Poll::Ready(Ok(())) => buffer.filled().len() == filled && capacity > 0,
             Poll::Ready(Err(_)) => true,
             Poll::Pending => false,
         };
         if is_end {
-            self.origin.line.close();
+            self.origin.connection.close();
         }
         read
     }

@@ -11,15 +11,15 @@ use tonic::{Status, Streaming};
 use super::server::invalid;
 use crate::adapter::codec;
 use crate::adapter::types::Vote;
-use crate::snapshot::download::Partial;
+use crate::snapshot::download::SnapshotDownload;
 use crate::snapshot::store;
-use crate::snapshot::store::{Head, Image, Source};
+use crate::snapshot::store::{SnapshotHandle, SnapshotHeader, SnapshotSource};
 
 /// Streams a snapshot from chunk `from`, reading chunks lazily. A read error ends the stream, and
 /// the receiver then rejects the incomplete snapshot.
 pub(super) fn parts(
     vote: &Vote,
-    image: Image,
+    image: SnapshotHandle,
     from: u64,
 ) -> impl Stream<Item = wire::SnapshotPart> + Send + 'static {
     use wire::snapshot_part::Part;
@@ -29,12 +29,12 @@ pub(super) fn parts(
         from,
     };
     let opening = wire::SnapshotPart { part: Some(Part::Opening(opening)) };
-    let mut serving = image.serve();
+    let mut lease = image.lease();
     let chunks = stream::unfold(from, move |number| {
         // The transfer counts as started once a second chunk is requested, because the first was
         // then sent. If it is dropped after that, the snapshot is retained for a resume.
-        serving.iter_mut().for_each(|serving| serving.owe(number > from));
-        let serving = &mut serving;
+        lease.iter_mut().for_each(|lease| lease.set_incomplete(number > from));
+        let lease = &mut lease;
         let chunk = (number < image.head.chunks).then(|| image.chunk(number));
         std::future::ready(match chunk {
             Some(Ok(data)) => {
@@ -47,7 +47,7 @@ pub(super) fn parts(
                 None
             }
             None => {
-                serving.iter_mut().for_each(|serving| serving.owe(false));
+                lease.iter_mut().for_each(|lease| lease.set_incomplete(false));
                 None
             }
         })
@@ -56,18 +56,18 @@ pub(super) fn parts(
 }
 
 /// A completely received snapshot. No other download starts until this is dropped.
-pub(crate) struct Received {
+pub(crate) struct ReceivedSnapshot {
     pub(crate) vote: Vote,
-    pub(crate) image: Image,
-    partial: Arc<Partial>,
-    _turn: OwnedMutexGuard<()>,
+    pub(crate) image: SnapshotHandle,
+    download: Arc<SnapshotDownload>,
+    _lock: OwnedMutexGuard<()>,
 }
 
-impl Received {
+impl ReceivedSnapshot {
     /// Deletes the download, after it was installed or is no longer needed.
-    pub(crate) fn forget(self) {
+    pub(crate) fn discard(self) {
         drop(self.image);
-        if let Err(error) = self.partial.forget() {
+        if let Err(error) = self.download.discard() {
             tracing::warn!(%error, "cannot remove the downloaded snapshot");
         }
     }
@@ -75,35 +75,35 @@ impl Received {
 
 /// Receives a snapshot and verifies all of it, without installing it.
 pub(super) async fn receive(
-    partial: &Arc<Partial>,
+    download: &Arc<SnapshotDownload>,
     mut parts: Streaming<wire::SnapshotPart>,
-) -> Result<Received, Status> {
+) -> Result<ReceivedSnapshot, Status> {
     use wire::snapshot_part::Part;
     let Some(Part::Opening(opening)) = parts.message().await?.and_then(|part| part.part) else {
         return Err(invalid("a snapshot starts with its opening"));
     };
     let vote = opening.vote.ok_or_else(|| invalid("the opening has no vote"))?;
     let head = opening.head.ok_or_else(|| invalid("the opening has no head"))?;
-    let head = Head::from_wire(head).map_err(invalid)?;
-    let turn = partial.turn().await;
-    partial.begin(&head, opening.from).map_err(invalid)?;
+    let head = SnapshotHeader::from_wire(head).map_err(invalid)?;
+    let lock = download.lock().await;
+    download.begin(&head, opening.from).map_err(invalid)?;
     while let Some(part) = parts.message().await? {
         let Some(Part::Chunk(chunk)) = part.part else {
             return Err(invalid("a chunk was due"));
         };
-        partial.add(&chunk).map_err(invalid)?;
+        download.add(&chunk).map_err(invalid)?;
     }
-    let head = partial.finish().map_err(invalid)?;
-    let image = Image { head, source: Source::Received(partial.clone()) };
-    let (vote, partial) = (codec::vote_from_wire(&vote), partial.clone());
-    Ok(Received { vote, image, partial, _turn: turn })
+    let head = download.finish().map_err(invalid)?;
+    let image = SnapshotHandle { head, source: SnapshotSource::Received(download.clone()) };
+    let (vote, download) = (codec::vote_from_wire(&vote), download.clone());
+    Ok(ReceivedSnapshot { vote, image, download, _lock: lock })
 }
 
 /// Returns the chunk at which to resume, or 0 if the peer's chunks are from another snapshot.
-pub(super) fn first_chunk(image: &Image, reached: &wire::SnapshotReached) -> u64 {
-    let is_of_it = reached.chunks <= image.head.chunks
+pub(super) fn first_chunk(image: &SnapshotHandle, progress: &wire::SnapshotReached) -> u64 {
+    let is_prefix = progress.chunks <= image.head.chunks
         && image
-            .checksum_of(reached.chunks)
-            .is_ok_and(|checksum| checksum.as_slice() == &reached.checksum[..]);
-    if is_of_it { reached.chunks } else { 0 }
+            .checksum_of(progress.chunks)
+            .is_ok_and(|checksum| checksum.as_slice() == &progress.checksum[..]);
+    if is_prefix { progress.chunks } else { 0 }
 }

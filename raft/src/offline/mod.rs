@@ -26,7 +26,7 @@ use thiserror::Error;
 use crate::adapter::codec;
 use crate::adapter::env::Environment;
 use crate::adapter::types::{Entry, LogId, Membership};
-use crate::apply::audit_log::Trail;
+use crate::apply::audit_log::AuditLog;
 use crate::apply::state_machine::StateMachine;
 use crate::config::Limits;
 use crate::error::StartError;
@@ -42,7 +42,7 @@ pub use salvage::{Salvage, salvage};
 #[must_use]
 pub fn is_initialised(work_dir: &Path) -> bool {
     let disk = Environment::os().disk;
-    disk.holds_data(&Files::of(work_dir).log).unwrap_or(false)
+    disk.has_content(&Files::in_dir(work_dir).log).unwrap_or(false)
 }
 
 /// An opened work directory, locked so that no master can start on it.
@@ -60,7 +60,7 @@ pub struct Offline<M: Machine> {
 
 /// A summary of a work directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Facts {
+pub struct DirectorySummary {
     /// The master that owns the directory.
     pub id: MasterId,
     /// The cluster id, if it is stored.
@@ -91,12 +91,12 @@ pub struct LogEntry<C> {
     /// Size of the payload in bytes.
     pub bytes: usize,
     /// The decoded payload.
-    pub content: Content<C>,
+    pub content: EntryContent<C>,
 }
 
 /// The payload of a log entry.
 #[derive(Debug, Clone)]
-pub enum Content<C> {
+pub enum EntryContent<C> {
     /// The blank entry that starts a term.
     Blank,
     /// A new membership.
@@ -113,7 +113,7 @@ pub enum Content<C> {
 /// An entry that cannot be applied.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("entry {index} cannot be applied: {reason}")]
-pub struct Unappliable {
+pub struct UnappliableEntry {
     /// The entry's log index.
     pub index: LogIndex,
     /// Description of the problem.
@@ -126,7 +126,7 @@ impl<M: Machine> Offline<M> {
     /// # Errors
     /// See [`StartError`]. Returns `InUse` while a master runs in the directory.
     pub async fn open(work_dir: &Path) -> Result<Self, StartError> {
-        let (environment, files) = (Environment::os(), Files::of(work_dir));
+        let (environment, files) = (Environment::os(), Files::in_dir(work_dir));
         if !is_initialised(work_dir) {
             return Err(StartError::Empty { dir: work_dir.to_owned() });
         }
@@ -144,11 +144,11 @@ impl<M: Machine> Offline<M> {
         environment: &Environment,
         work_dir: &Path,
     ) -> Result<Self, StartError> {
-        let files = Files::of(work_dir);
+        let files = Files::in_dir(work_dir);
         let io = |source| StartError::Io { path: files.log.clone(), source };
         let snapshots = Arc::new(SnapshotStore::open(environment, &files.snapshot)?);
-        files.compare(log, &snapshots)?;
-        let state = StateMachine::<M>::open(environment, snapshots.clone(), Trail::off())?;
+        files.check_snapshot_covers_purged(log, &snapshots)?;
+        let state = StateMachine::<M>::open(environment, snapshots.clone(), AuditLog::disabled())?;
         let Some(identity) = log.identity() else {
             return Err(StartError::Empty { dir: work_dir.to_owned() });
         };
@@ -170,16 +170,16 @@ impl<M: Machine> Offline<M> {
 
     /// Returns a summary of the directory.
     #[must_use]
-    pub fn facts(&self) -> Facts {
+    pub fn summary(&self) -> DirectorySummary {
         let index = |id: Option<LogId>| id.map(|id| LogIndex(id.index));
         let vote = self.vote.as_ref();
-        Facts {
+        DirectorySummary {
             id: MasterId(self.identity.node),
             cluster_id: Some(self.identity.cluster_id.clone()).filter(|id| !id.is_empty()),
             term: self.term(),
             voted_for: vote
                 .map(|vote| (MasterId(*vote.leader_id().node_id()), vote.is_committed())),
-            first: LogIndex(self.log.first()),
+            first: LogIndex(self.log.first_index()),
             last: self.last.map(|id| (LogIndex(id.index), term_of(&id))),
             committed: index(self.committed),
             snapshot: index(self.snapshots.last()),
@@ -204,8 +204,8 @@ impl<M: Machine> Offline<M> {
     }
 
     /// Returns the position replayed so far.
-    pub(crate) fn covers(&self) -> Coverage {
-        self.state.covers()
+    pub(crate) fn coverage(&self) -> Coverage {
+        self.state.coverage()
     }
 
     /// Returns the retained entries from `from` to `to`, inclusive.
@@ -235,29 +235,29 @@ impl<M: Machine> Offline<M> {
         to: LogIndex,
         skip: &BTreeSet<LogIndex>,
     ) -> Result<Vec<LogEntry<M::Command>>, ReplayError> {
-        let from = self.covers().last.map_or(0, |last| last.index + 1);
+        let from = self.coverage().last.map_or(0, |last| last.index + 1);
         let mut skipped = Vec::new();
         for raw in &self.raw(LogIndex(from), to).await? {
             let index = LogIndex(raw.log_id.index);
             if skip.contains(&index) && matches!(raw.payload, EntryPayload::Normal(_)) {
                 skipped.push(entry::<M>(raw));
-                self.state.pass_over(raw.log_id);
+                self.state.skip(raw.log_id);
                 continue;
             }
             self.state.replay(raw).map_err(|error| match error {
                 crate::error::FatalError::Apply { index, reason } => {
-                    Unappliable { index: LogIndex(index), reason }
+                    UnappliableEntry { index: LogIndex(index), reason }
                 }
-                other => Unappliable { index, reason: other.to_string() },
+                other => UnappliableEntry { index, reason: other.to_string() },
             })?;
         }
         Ok(skipped)
     }
 
     /// Runs a function on the replayed state and its index.
-    pub fn read<T>(&self, look: impl FnOnce(LogIndex, &M) -> T) -> T {
-        let last = self.covers().last.map_or(0, |last| last.index);
-        self.state.read(|machine| look(LogIndex(last), machine))
+    pub fn read<T>(&self, f: impl FnOnce(LogIndex, &M) -> T) -> T {
+        let last = self.coverage().last.map_or(0, |last| last.index);
+        self.state.read(|machine| f(LogIndex(last), machine))
     }
 
     /// Closes the log and the snapshot.
@@ -275,7 +275,7 @@ impl<M: Machine> Offline<M> {
 pub enum ReplayError {
     /// An entry cannot be applied.
     #[error(transparent)]
-    Entry(#[from] Unappliable),
+    Entry(#[from] UnappliableEntry),
     /// The log cannot be read.
     #[error(transparent)]
     Files(#[from] StartError),
@@ -296,15 +296,15 @@ fn members(membership: &Membership) -> Vec<(MasterId, Role, String)> {
 
 fn entry<M: Machine>(raw: &Entry<M>) -> LogEntry<M::Command> {
     let (bytes, content) = match &raw.payload {
-        EntryPayload::Blank => (0, Content::Blank),
+        EntryPayload::Blank => (0, EntryContent::Blank),
         EntryPayload::Membership(membership) => {
             let bytes = prost::Message::encoded_len(&codec::membership_to_wire(membership));
-            (bytes, Content::Membership(members(membership)))
+            (bytes, EntryContent::Membership(members(membership)))
         }
         EntryPayload::Normal(proposal) => {
             let content = match codec::decode_batch(proposal.bytes()) {
-                Ok(batch) => Content::Batch(batch),
-                Err(error) => Content::Unreadable { reason: error.to_string() },
+                Ok(batch) => EntryContent::Batch(batch),
+                Err(error) => EntryContent::Unreadable { reason: error.to_string() },
             };
             (proposal.bytes().len(), content)
         }

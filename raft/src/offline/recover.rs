@@ -22,12 +22,12 @@ use crate::log::journal::Segments;
 use crate::log::store::LogStore;
 use crate::log::{database, rows};
 use crate::machine::Machine;
-use crate::membership::peers::Stores;
+use crate::membership::peers::StoreIds;
 use crate::offline::{Offline, is_initialised};
 use crate::snapshot::store::{Coverage, SnapshotStore};
 
 /// Name of the marker file that exists while a recovery is in progress.
-const MARK: &str = "recovery";
+const MARKER_FILE: &str = "recovery";
 
 impl<M: Machine> Offline<M> {
     /// Makes this directory the only member of its cluster, with `state` replacing the replayed
@@ -35,11 +35,11 @@ impl<M: Machine> Offline<M> {
     ///
     /// # Errors
     /// See [`StartError`].
-    pub async fn recover(self, state: &M::Frozen) -> Result<(), StartError> {
+    pub async fn recover(self, state: &M::Snapshot) -> Result<(), StartError> {
         let environment = Environment::os();
         let covers = self.sole_member()?;
-        let mark = self.work_dir.join(MARK);
-        write_mark(environment.disk.as_ref(), &mark)
+        let mark = self.work_dir.join(MARKER_FILE);
+        write_marker(environment.disk.as_ref(), &mark)
             .map_err(|source| StartError::Io { path: mark.clone(), source })?;
         let (term, last) = (self.term(), covers.last);
         let peers = covers.membership.membership().nodes().map(|(id, peer)| wire::Member {
@@ -68,12 +68,12 @@ impl<M: Machine> Offline<M> {
         let membership = self.membership();
         let peer = membership.as_ref().and_then(|membership| membership.get_node(&id));
         let Some(peer) = peer else {
-            return Err(StartError::Removed { dir: self.work_dir.clone(), id: self.facts().id });
+            return Err(StartError::Removed { dir: self.work_dir.clone(), id: self.summary().id });
         };
         let nodes = BTreeMap::from([(id, Peer { addr: peer.addr.clone(), store: 0 })]);
         let membership = Membership::new(vec![BTreeSet::from([id])], nodes)
             .map_err(|error| StartError::Config { reason: error.to_string() })?;
-        let covers = self.covers();
+        let covers = self.coverage();
         Ok(Coverage { membership: StoredMembership::new(covers.last, membership), ..covers })
     }
 
@@ -82,8 +82,8 @@ impl<M: Machine> Offline<M> {
     /// # Errors
     /// See [`StartError`].
     #[doc(hidden)]
-    pub async fn falsify(self, state: &M::Frozen) -> Result<(), StartError> {
-        replace::<M>(&self.snapshots, self.covers(), state)
+    pub async fn overwrite_snapshot(self, state: &M::Snapshot) -> Result<(), StartError> {
+        replace::<M>(&self.snapshots, self.coverage(), state)
             .map_err(|source| StartError::Io { path: self.files.snapshot.clone(), source })?;
         self.close().await
     }
@@ -101,19 +101,19 @@ impl<M: Machine> Offline<M> {
 ///
 /// # Errors
 /// See [`StartError`]. Other kinds of corruption are errors too.
-pub fn cut_journal(work_dir: &Path) -> Result<Option<String>, StartError> {
+pub fn truncate_journal(work_dir: &Path) -> Result<Option<String>, StartError> {
     if !is_initialised(work_dir) {
         return Err(StartError::Empty { dir: work_dir.to_owned() });
     }
-    let (disk, path) = (Environment::os().disk, Files::of(work_dir).log);
+    let (disk, path) = (Environment::os().disk, Files::in_dir(work_dir).log);
     let database = database::open(disk.as_ref(), &path)?;
-    let Some(mut mark) = rows::mark(&database, &path)? else { return Ok(None) };
+    let Some(mut mark) = rows::read_checkpoint(&database, &path)? else { return Ok(None) };
     let segments = Segments::open(disk.as_ref(), &path, Limits::default().journal_bytes)?;
     let tail = segments.up_to_damage(&mark)?;
     let Some(damage) = tail.damage else { return Ok(None) };
     mark.applied = tail.last;
-    mark.renew();
-    write_mark(disk.as_ref(), &work_dir.join(MARK))
+    mark.recycle_all();
+    write_marker(disk.as_ref(), &work_dir.join(MARKER_FILE))
         .and_then(|()| rows::apply(&database, &tail.records, &mark, Durability::Immediate))
         .and_then(|()| segments.extend())
         .map_err(|source| StartError::Io { path, source })?;
@@ -123,7 +123,7 @@ pub fn cut_journal(work_dir: &Path) -> Result<Option<String>, StartError> {
 fn replace<M: Machine>(
     snapshots: &SnapshotStore,
     covers: Coverage,
-    state: &M::Frozen,
+    state: &M::Snapshot,
 ) -> io::Result<()> {
     snapshots.replace(covers, M::chunks(state)).map(drop)
 }
@@ -142,12 +142,12 @@ async fn rewrite<M: Machine>(
         log.purge(last).await?;
     }
     let store = runtime::random().max(1);
-    log.set_store(store).await?;
-    log.set_stores(&Stores::from([(id, store)])).await?;
+    log.set_store_id(store).await?;
+    log.set_store_ids(&StoreIds::from([(id, store)])).await?;
     log.set_identity(identity).await
 }
 
-fn write_mark(disk: &dyn Disk, mark: &Path) -> io::Result<()> {
+fn write_marker(disk: &dyn Disk, mark: &Path) -> io::Result<()> {
     let file = disk.open(mark).map_err(|error| match error {
         OpenError::InUse => io::Error::from(io::ErrorKind::ResourceBusy),
         OpenError::Io(error) => error,
@@ -158,10 +158,10 @@ fn write_mark(disk: &dyn Disk, mark: &Path) -> io::Result<()> {
 
 /// Fails if a recovery of the directory was interrupted.
 pub(crate) fn check(disk: &dyn Disk, work_dir: &Path) -> Result<(), StartError> {
-    let mark = work_dir.join(MARK);
-    match disk.holds_data(&mark) {
+    let mark = work_dir.join(MARKER_FILE);
+    match disk.has_content(&mark) {
         Ok(false) => Ok(()),
-        Ok(true) => Err(StartError::HalfRecovered { dir: work_dir.to_owned() }),
+        Ok(true) => Err(StartError::RecoveryInterrupted { dir: work_dir.to_owned() }),
         Err(source) => Err(StartError::Io { path: mark, source }),
     }
 }

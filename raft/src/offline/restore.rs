@@ -26,7 +26,7 @@ use crate::snapshot::store::{Checksum, Coverage, SnapshotStore};
 
 /// The target of a restore.
 #[derive(Debug, Clone)]
-pub struct Restoration {
+pub struct RestoreTarget {
     /// The master that will own the directory.
     pub id: MasterId,
     /// All masters of the new cluster, including this one, with their peer addresses.
@@ -42,11 +42,11 @@ pub struct Restoration {
 ///
 /// # Errors
 /// See [`StartError`].
-pub async fn restore<M: Machine>(archive: &Archive, into: Restoration) -> Result<(), StartError> {
+pub async fn restore<M: Machine>(archive: &Archive, into: RestoreTarget) -> Result<(), StartError> {
     let work_dir = into.work_dir.clone();
     let io = |source| StartError::Io { path: work_dir.clone(), source };
-    if holds_anything(&work_dir).map_err(io)? {
-        return Err(StartError::InitialisedAlready { dir: work_dir });
+    if is_non_empty(&work_dir).map_err(io)? {
+        return Err(StartError::AlreadyInitialised { dir: work_dir });
     }
     let mut unfinished = work_dir.clone().into_os_string();
     unfinished.push(".restoring");
@@ -56,7 +56,7 @@ pub async fn restore<M: Machine>(archive: &Archive, into: Restoration) -> Result
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) => return Err(io(error)),
     }
-    write::<M>(archive, Restoration { work_dir: unfinished.clone(), ..into }).await?;
+    write::<M>(archive, RestoreTarget { work_dir: unfinished.clone(), ..into }).await?;
     let moved = fs::rename(&unfinished, &work_dir).and_then(|()| match work_dir.parent() {
         Some(parent) if parent != Path::new("") => File::open(parent)?.sync_all(),
         _ => File::open(".")?.sync_all(),
@@ -64,7 +64,7 @@ pub async fn restore<M: Machine>(archive: &Archive, into: Restoration) -> Result
     moved.map_err(io)
 }
 
-fn holds_anything(dir: &Path) -> io::Result<bool> {
+fn is_non_empty(dir: &Path) -> io::Result<bool> {
     match fs::read_dir(dir) {
         Ok(mut entries) => Ok(entries.next().is_some()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
@@ -72,17 +72,17 @@ fn holds_anything(dir: &Path) -> io::Result<bool> {
     }
 }
 
-async fn write<M: Machine>(archive: &Archive, into: Restoration) -> Result<(), StartError> {
+async fn write<M: Machine>(archive: &Archive, into: RestoreTarget) -> Result<(), StartError> {
     let environment = Environment::os();
-    let Restoration { id, peers, work_dir, cluster_id } = into;
+    let RestoreTarget { id, peers, work_dir, cluster_id } = into;
     if !peers.contains_key(&id) {
         let peers: Vec<String> = peers.iter().map(|(id, at)| format!("{id}={at}")).collect();
         return Err(StartError::NotAMember { id, peers: peers.join(",") });
     }
-    let files = Files::of(&work_dir);
+    let files = Files::in_dir(&work_dir);
     files.prepare(&environment, &work_dir)?;
     let covers =
-        Coverage { membership: membership(archive, &peers)?, ..archive.head.covers.clone() };
+        Coverage { membership: membership(archive, &peers)?, ..archive.head.coverage.clone() };
     let last = covers.last;
     let io = |path: &Path| {
         let path = path.to_owned();
@@ -101,7 +101,7 @@ async fn write<M: Machine>(archive: &Archive, into: Restoration) -> Result<(), S
             log.save_vote(&Vote::new(term, id.0)).await?;
             log.purge(last).await?;
         }
-        log.set_store(runtime::random().max(1)).await?;
+        log.set_store_id(runtime::random().max(1)).await?;
         let member = |(id, address): (&MasterId, &String)| wire::Member {
             node: id.0,
             address: address.clone(),
@@ -144,5 +144,5 @@ fn membership(
     let nodes: BTreeMap<u64, Peer> = peers.iter().map(peer).collect();
     let membership = Membership::new(vec![voters], nodes)
         .map_err(|error| StartError::Config { reason: error.to_string() })?;
-    Ok(StoredMembership::new(archive.head.covers.last, membership))
+    Ok(StoredMembership::new(archive.head.coverage.last, membership))
 }

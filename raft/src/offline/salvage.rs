@@ -11,9 +11,9 @@ use redb::{Builder, Database, Durability, ReadableDatabase, StorageBackend as _}
 use resources::types::id::{LogIndex, Term};
 use serde::de::DeserializeOwned;
 
-use super::{Content, LogEntry};
+use super::{EntryContent, LogEntry};
 use crate::adapter::codec;
-use crate::adapter::codec::Undecodable;
+use crate::adapter::codec::DecodeError;
 use crate::adapter::env::Environment;
 use crate::config::Limits;
 use crate::error::StartError;
@@ -42,7 +42,7 @@ pub fn salvage<C: DeserializeOwned>(
     from: LogIndex,
     to: LogIndex,
 ) -> Result<Salvage<C>, StartError> {
-    let path = Files::of(work_dir).log;
+    let path = Files::in_dir(work_dir).log;
     let bytes = fs::read(&path).map_err(|source| StartError::Io { path: path.clone(), source })?;
     let copy = InMemoryBackend::new();
     let length = bytes.len() as u64;
@@ -51,7 +51,7 @@ pub fn salvage<C: DeserializeOwned>(
         .map_err(|error| corrupt(&path, error))?;
     let database = Builder::new().create_with_backend(copy);
     let database = database.map_err(|error| corrupt(&path, error))?;
-    let damage = bring_journal(&database, &path).err();
+    let damage = replay_journal(&database, &path).err();
     let opened = database
         .begin_read()
         .map_err(io_error)
@@ -86,38 +86,38 @@ pub fn salvage<C: DeserializeOwned>(
 }
 
 /// Replays the journal next to `path` into the copy, as a start would.
-fn bring_journal(copy: &Database, path: &Path) -> Result<(), StartError> {
-    let Some(mark) = rows::mark(copy, path)? else { return Ok(()) };
+fn replay_journal(copy: &Database, path: &Path) -> Result<(), StartError> {
+    let Some(checkpoint) = rows::read_checkpoint(copy, path)? else { return Ok(()) };
     let disk = Environment::os().disk;
     let tail = Segments::open(disk.as_ref(), path, Limits::default().journal_bytes)?
-        .up_to_damage(&mark)?;
-    rows::apply(copy, &tail.records, &mark, Durability::None)
+        .up_to_damage(&checkpoint)?;
+    rows::apply(copy, &tail.records, &checkpoint, Durability::None)
         .map_err(|source| StartError::Io { path: path.to_owned(), source })?;
     tail.damage.map_or(Ok(()), Err)
 }
 
-fn read<C: DeserializeOwned>(place: u64, row: &[u8]) -> Result<LogEntry<C>, Undecodable> {
+fn read<C: DeserializeOwned>(key: u64, row: &[u8]) -> Result<LogEntry<C>, DecodeError> {
     use wire::entry::Payload;
     let from = wire::Entry::decode(row)?;
     codec::check_version(from.version, codec::ENTRY_VERSION)?;
-    let id = from.id.ok_or(Undecodable::Missing("id"))?;
-    if id.index != place {
-        return Err(Undecodable::Gap { expected: place, found: id.index });
+    let id = from.id.ok_or(DecodeError::Missing("id"))?;
+    if id.index != key {
+        return Err(DecodeError::Gap { expected: key, found: id.index });
     }
-    let (bytes, content) = match from.payload.ok_or(Undecodable::Missing("payload"))? {
-        Payload::Blank(_) => (0, Content::Blank),
+    let (bytes, content) = match from.payload.ok_or(DecodeError::Missing("payload"))? {
+        Payload::Blank(_) => (0, EntryContent::Blank),
         Payload::Batch(batch) => (
             batch.len(),
             match codec::decode_batch(&batch) {
-                Ok(batch) => Content::Batch(batch),
-                Err(error) => Content::Unreadable { reason: error.to_string() },
+                Ok(batch) => EntryContent::Batch(batch),
+                Err(error) => EntryContent::Unreadable { reason: error.to_string() },
             },
         ),
         Payload::Membership(membership) => {
             let bytes = membership.encoded_len();
             let membership = codec::membership_from_wire(membership)?;
             let members: Vec<(_, Role, String)> = super::members(&membership);
-            (bytes, Content::Membership(members))
+            (bytes, EntryContent::Membership(members))
         }
     };
     Ok(LogEntry { index: LogIndex(id.index), term: Term(id.term), bytes, content })

@@ -9,7 +9,7 @@ use openraft::type_config::TypeConfigExt;
 use resources::types::id::LogIndex;
 use tempfile::TempDir;
 
-use super::{Content, Offline, ReplayError, salvage};
+use super::{EntryContent, Offline, ReplayError, salvage};
 use crate::adapter::codec;
 use crate::adapter::env::Environment;
 use crate::adapter::types::{CommittedLeaderId, Entry, LogId, Proposal, Types};
@@ -28,19 +28,19 @@ impl Machine for Count {
     type Command = u64;
     type Response = ();
     type Effect = ();
-    type Frozen = u64;
+    type Snapshot = u64;
 
     fn apply(&mut self, _: LogIndex, batch: &Batch<u64>) -> Vec<((), Vec<()>)> {
         self.0 += batch.commands.len() as u64;
         batch.commands.iter().map(|_| ((), Vec::new())).collect()
     }
-    fn freeze(&self) -> u64 {
+    fn snapshot(&self) -> u64 {
         self.0
     }
     fn chunks(frozen: &u64) -> impl Iterator<Item = Chunk> {
         std::iter::once(Chunk(frozen.to_be_bytes().to_vec()))
     }
-    fn thaw(mut chunks: impl Iterator<Item = Chunk>) -> Result<Self, CorruptSnapshot> {
+    fn from_chunks(mut chunks: impl Iterator<Item = Chunk>) -> Result<Self, CorruptSnapshot> {
         let Chunk(bytes) = chunks.next().ok_or_else(|| CorruptSnapshot::new("no chunk"))?;
         let bytes = bytes.try_into().map_err(|_| CorruptSnapshot::new("not 8 bytes"))?;
         Ok(Self(u64::from_be_bytes(bytes)))
@@ -49,9 +49,12 @@ impl Machine for Count {
 
 /// Writes a log of ten entries with one command each. The entry at `bad` cannot be decoded.
 async fn log(dir: &TempDir, bad: u64) {
-    let mut log =
-        LogStore::<Count>::open(&Environment::os(), &Files::of(dir.path()).log, &Limits::default())
-            .unwrap();
+    let mut log = LogStore::<Count>::open(
+        &Environment::os(),
+        &Files::in_dir(dir.path()).log,
+        &Limits::default(),
+    )
+    .unwrap();
     let entries = (0..10).map(|index| {
         let batch = Batch { at: Default::default(), wall: Default::default(), commands: vec![7] };
         let bytes = if index == bad { vec![0xc1; 9].into() } else { codec::encode_batch(&batch) };
@@ -79,7 +82,7 @@ async fn entry_that_cannot_be_applied_is_named_and_can_be_left_out() {
     let ReplayError::Entry(entry) = failed else { panic!("{failed}") };
     assert_eq!(entry.index, LogIndex(6));
     let skipped = offline.replay(offline.end(), &BTreeSet::from([LogIndex(6)])).await.unwrap();
-    assert!(matches!(skipped[0].content, Content::Unreadable { .. }), "{skipped:?}");
+    assert!(matches!(skipped[0].content, EntryContent::Unreadable { .. }), "{skipped:?}");
     assert_eq!(offline.read(|index, count| (index, count.0)), (LogIndex(9), 9));
     offline.close().await.unwrap();
 }
@@ -88,7 +91,7 @@ async fn entry_that_cannot_be_applied_is_named_and_can_be_left_out() {
 async fn damaged_log_is_read_up_to_the_damage() {
     let dir = tempfile::tempdir().unwrap();
     log(&dir, 99).await;
-    let database = redb::Database::open(Files::of(dir.path()).log).unwrap();
+    let database = redb::Database::open(Files::in_dir(dir.path()).log).unwrap();
     let transaction = database.begin_write().unwrap();
     transaction.open_table(LOG).unwrap().insert(4, [0xff; 30].as_slice()).unwrap();
     transaction.commit().unwrap();
@@ -102,7 +105,7 @@ async fn damaged_log_is_read_up_to_the_damage() {
 }
 
 #[tokio::test]
-async fn directory_of_nobody_is_refused() {
+async fn uninitialised_directory_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let opened = Offline::<Count>::open(dir.path()).await.map(drop);
     assert!(matches!(opened, Err(StartError::Empty { .. })), "{opened:?}");

@@ -15,11 +15,13 @@ use resources::types::id::{LogIndex, MasterId, Term};
 use sha2::{Digest as _, Sha256};
 use thiserror::Error;
 
-use crate::adapter::codec::Undecodable;
+use crate::adapter::codec::DecodeError;
 use crate::error::ProposeError;
 use crate::machine::{Chunk, Machine};
 use crate::node::Node;
-use crate::snapshot::store::{BadChunks, Head, Serving, SnapshotStore, Verifier};
+use crate::snapshot::store::{
+    ChunkError, ChunkVerifier, SnapshotHeader, SnapshotLease, SnapshotStore,
+};
 
 /// First bytes of the file.
 const MAGIC: &[u8] = b"holdfast snapshot 1\n";
@@ -29,13 +31,13 @@ const MESSAGE_BYTES_MAX: u32 = 2 << 20;
 /// A verified backup, in memory.
 #[derive(Debug, Clone)]
 pub struct Archive {
-    pub(crate) head: Head,
+    pub(crate) head: SnapshotHeader,
     pub(crate) chunks: Vec<Chunk>,
 }
 
 /// Failure to read a backup.
 #[derive(Debug, Error)]
-pub enum BadArchive {
+pub enum ArchiveError {
     /// The file does not start with the magic line.
     #[error("it is not a Holdfast snapshot")]
     Magic,
@@ -69,40 +71,40 @@ impl Archive {
     ///
     /// # Errors
     /// See [`ArchiveError`].
-    pub fn read(from: impl Read) -> Result<Self, BadArchive> {
-        let mut from = Hashed { from, hash: Sha256::new() };
+    pub fn read(from: impl Read) -> Result<Self, ArchiveError> {
+        let mut from = HashingReader { from, hash: Sha256::new() };
         let mut magic = [0; MAGIC.len()];
         match from.read_exact(&mut magic) {
             Ok(()) if magic == *MAGIC => {}
-            Ok(()) => return Err(BadArchive::Magic),
+            Ok(()) => return Err(ArchiveError::Magic),
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-                return Err(BadArchive::Magic);
+                return Err(ArchiveError::Magic);
             }
-            Err(error) => return Err(BadArchive::Io(error)),
+            Err(error) => return Err(ArchiveError::Io(error)),
         }
-        let nothing = BadArchive::Truncated { chunks: 0, expected: 0 };
+        let nothing = ArchiveError::Truncated { chunks: 0, expected: 0 };
         let head = message(&mut from)?.ok_or(nothing)?;
-        let head = wire::SnapshotHead::decode(head.as_slice()).map_err(Undecodable::from);
-        let head = head.and_then(Head::from_wire).map_err(undecodable)?;
-        let (mut verifier, mut chunks) = (Verifier::default(), Vec::new());
+        let head = wire::SnapshotHead::decode(head.as_slice()).map_err(DecodeError::from);
+        let head = head.and_then(SnapshotHeader::from_wire).map_err(undecodable)?;
+        let (mut verifier, mut chunks) = (ChunkVerifier::default(), Vec::new());
         for found in 0..head.chunks {
-            let truncated = BadArchive::Truncated { chunks: found, expected: head.chunks };
+            let truncated = ArchiveError::Truncated { chunks: found, expected: head.chunks };
             let bytes = message(&mut from)?.ok_or(truncated)?;
-            let chunk = wire::SnapshotChunk::decode(bytes.as_slice()).map_err(Undecodable::from);
+            let chunk = wire::SnapshotChunk::decode(bytes.as_slice()).map_err(DecodeError::from);
             let chunk = chunk.map_err(undecodable)?;
             verifier.add(chunk.number, &chunk.data, &chunk.checksum).map_err(damaged)?;
             chunks.push(Chunk(chunk.data.to_vec()));
         }
         verifier.finish(&head).map_err(damaged)?;
         let whole = from.hash.clone().finalize();
-        let truncated = BadArchive::Truncated { chunks: head.chunks, expected: head.chunks };
+        let truncated = ArchiveError::Truncated { chunks: head.chunks, expected: head.chunks };
         if message(&mut from)?.ok_or(truncated)?.as_slice() != whole.as_slice() {
             let reason = "the file's checksum does not match".to_owned();
-            return Err(BadArchive::Damaged { reason });
+            return Err(ArchiveError::Damaged { reason });
         }
-        if filled(&mut from, &mut [0])? {
+        if try_read_exact(&mut from, &mut [0])? {
             let reason = "unexpected data after the checksum".to_owned();
-            return Err(BadArchive::Damaged { reason });
+            return Err(ArchiveError::Damaged { reason });
         }
         Ok(Self { head, chunks })
     }
@@ -110,19 +112,19 @@ impl Archive {
     /// Returns the index of the last entry that the backup covers.
     #[must_use]
     pub fn index(&self) -> LogIndex {
-        LogIndex(self.head.covers.last.map_or(0, |last| last.index))
+        LogIndex(self.head.coverage.last.map_or(0, |last| last.index))
     }
 
     /// Returns the term of the last entry that the backup covers.
     #[must_use]
     pub fn term(&self) -> Term {
-        Term(self.head.covers.last.map_or(0, |last| last.committed_leader_id().term))
+        Term(self.head.coverage.last.map_or(0, |last| last.committed_leader_id().term))
     }
 
     /// Returns the members at the time of the backup, with their peer addresses.
     #[must_use]
     pub fn members(&self) -> Vec<(MasterId, String)> {
-        let membership = self.head.covers.membership.membership();
+        let membership = self.head.coverage.membership.membership();
         membership.nodes().map(|(id, peer)| (MasterId(*id), peer.addr.clone())).collect()
     }
 
@@ -136,25 +138,25 @@ impl Archive {
     ///
     /// # Errors
     /// Fails if this build cannot decode the chunks.
-    pub fn thaw<M: Machine>(&self) -> Result<M, BadArchive> {
-        M::thaw(self.chunks.iter().cloned())
-            .map_err(|error| BadArchive::Damaged { reason: error.to_string() })
+    pub fn to_machine<M: Machine>(&self) -> Result<M, ArchiveError> {
+        M::from_chunks(self.chunks.iter().cloned())
+            .map_err(|error| ArchiveError::Damaged { reason: error.to_string() })
     }
 
     /// Replaces the state and keeps the position, for a restore that modifies the state.
     #[must_use]
-    pub fn with_state<M: Machine>(self, frozen: &M::Frozen) -> Self {
-        Self { head: self.head, chunks: M::chunks(frozen).collect() }
+    pub fn with_state<M: Machine>(self, snapshot: &M::Snapshot) -> Self {
+        Self { head: self.head, chunks: M::chunks(snapshot).collect() }
     }
 }
 
 /// A reader that hashes the bytes it reads.
-struct Hashed<R> {
+struct HashingReader<R> {
     from: R,
     hash: Sha256,
 }
 
-impl<R: Read> Read for Hashed<R> {
+impl<R: Read> Read for HashingReader<R> {
     fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
         let read = self.from.read(bytes)?;
         self.hash.update(&bytes[..read]);
@@ -162,47 +164,47 @@ impl<R: Read> Read for Hashed<R> {
     }
 }
 
-fn damaged(error: BadChunks) -> BadArchive {
-    BadArchive::Damaged { reason: error.to_string() }
+fn damaged(error: ChunkError) -> ArchiveError {
+    ArchiveError::Damaged { reason: error.to_string() }
 }
 
-fn undecodable(error: Undecodable) -> BadArchive {
+fn undecodable(error: DecodeError) -> ArchiveError {
     match error {
-        Undecodable::Version { .. } => BadArchive::Version { reason: error.to_string() },
-        other => BadArchive::Damaged { reason: other.to_string() },
+        DecodeError::Version { .. } => ArchiveError::Version { reason: error.to_string() },
+        other => ArchiveError::Damaged { reason: other.to_string() },
     }
 }
 
 /// Reads the next length-prefixed part. Returns `None` at the end of the file, even within a part.
-fn message(from: &mut impl Read) -> Result<Option<Vec<u8>>, BadArchive> {
+fn message(from: &mut impl Read) -> Result<Option<Vec<u8>>, ArchiveError> {
     let mut length = [0; 4];
-    if !filled(from, &mut length)? {
+    if !try_read_exact(from, &mut length)? {
         return Ok(None);
     }
     let length = u32::from_be_bytes(length);
     if length > MESSAGE_BYTES_MAX {
         let reason = format!("a part has {length} bytes; the limit is {MESSAGE_BYTES_MAX}");
-        return Err(BadArchive::Damaged { reason });
+        return Err(ArchiveError::Damaged { reason });
     }
     let mut bytes = vec![0; length as usize];
-    Ok(filled(from, &mut bytes)?.then_some(bytes))
+    Ok(try_read_exact(from, &mut bytes)?.then_some(bytes))
 }
 
-fn filled(from: &mut impl Read, bytes: &mut [u8]) -> Result<bool, BadArchive> {
+fn try_read_exact(from: &mut impl Read, bytes: &mut [u8]) -> Result<bool, ArchiveError> {
     match from.read_exact(bytes) {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(false),
-        Err(error) => Err(BadArchive::Io(error)),
+        Err(error) => Err(ArchiveError::Io(error)),
     }
 }
 
 /// An iterator over the parts of a backup. The snapshot is not replaced while it exists.
 pub struct Export {
-    head: Head,
+    head: SnapshotHeader,
     store: Arc<SnapshotStore>,
     next: Part,
     hash: Sha256,
-    _serving: Serving,
+    _lease: SnapshotLease,
 }
 
 #[derive(Clone, Copy)]
@@ -210,14 +212,14 @@ enum Part {
     Head,
     Chunk(u64),
     Checksum,
-    Nothing,
+    Done,
 }
 
 impl Export {
     /// Returns the index of the last entry that the backup covers.
     #[must_use]
     pub fn index(&self) -> LogIndex {
-        LogIndex(self.head.covers.last.map_or(0, |last| last.index))
+        LogIndex(self.head.coverage.last.map_or(0, |last| last.index))
     }
 
     /// Returns chunk `number`, or the checksum if there are no more chunks.
@@ -232,7 +234,7 @@ impl Iterator for Export {
     fn next(&mut self) -> Option<Self::Item> {
         let mut bytes = BytesMut::new();
         match self.next {
-            Part::Nothing => return None,
+            Part::Done => return None,
             Part::Head => {
                 bytes.put_slice(MAGIC);
                 put(&mut bytes, &self.head.to_wire().encode_to_vec());
@@ -242,7 +244,7 @@ impl Iterator for Export {
                 let data = match self.store.chunk(&self.head, number) {
                     Ok(data) => data,
                     Err(error) => {
-                        self.next = Part::Nothing;
+                        self.next = Part::Done;
                         return Some(Err(error));
                     }
                 };
@@ -254,7 +256,7 @@ impl Iterator for Export {
             Part::Checksum => {
                 let whole = std::mem::take(&mut self.hash).finalize();
                 put(&mut bytes, &whole);
-                self.next = Part::Nothing;
+                self.next = Part::Done;
             }
         }
         self.hash.update(&bytes);
@@ -274,10 +276,10 @@ impl<M: Machine> Node<M> {
     /// `Stopped`, or `NotLeader` in quarantine.
     pub async fn export(&self) -> Result<Export, ProposeError> {
         let store = &self.inner.snapshots;
-        self.snapshot().await?;
-        let serving = store.serve();
+        self.build_snapshot().await?;
+        let lease = store.lease();
         let head = store.head().ok_or(ProposeError::Stopped)?;
         let (next, hash) = (Part::Head, Sha256::new());
-        Ok(Export { head, store: store.clone(), next, hash, _serving: serving })
+        Ok(Export { head, store: store.clone(), next, hash, _lease: lease })
     }
 }

@@ -18,10 +18,10 @@ pub(crate) async fn build<M: Machine>(
 ) -> Result<LogIndex, ProposeError> {
     let wanted = *state.applied().borrow();
     let mut metrics = raft.metrics();
-    let mut asked_at = None;
+    let mut requested_at = None;
     loop {
         // A quarantined state must not be snapshotted.
-        if state.quarantine().is_on() {
+        if state.quarantine().is_active() {
             return Err(ProposeError::NotLeader { leader: None });
         }
         let reached = metrics.borrow_and_update().snapshot;
@@ -29,15 +29,15 @@ pub(crate) async fn build<M: Machine>(
             return Ok(LogIndex(reached.map_or(0, |id| id.index)));
         }
         // A build that was already running may end before the wanted index, so trigger again.
-        if asked_at != Some(reached) {
-            asked_at = Some(reached);
+        if requested_at != Some(reached) {
+            requested_at = Some(reached);
             raft.trigger().snapshot().await.map_err(|_| ProposeError::Stopped)?;
         }
         // There is no notification if a build is declined during a transfer, so retry after a
         // timeout.
         match tokio::time::timeout(heartbeat, metrics.changed()).await {
             Ok(changed) => changed.map_err(|_| ProposeError::Stopped)?,
-            Err(_) => asked_at = None,
+            Err(_) => requested_at = None,
         }
     }
 }

@@ -19,7 +19,7 @@ use tokio::sync::OwnedMutexGuard;
 
 use crate::adapter::env::{Disk, Environment, File, OpenError};
 use crate::adapter::types::LogId;
-use crate::snapshot::store::{BadChunks, Checksum, Head, Verifier};
+use crate::snapshot::store::{Checksum, ChunkError, ChunkVerifier, SnapshotHeader};
 
 /// Name of the file in the work directory.
 const FILE: &str = "raft-snapshot.partial";
@@ -30,20 +30,20 @@ const PART_BYTES_MAX: u64 = 2 << 20;
 const SYNC_BYTES: u64 = 16 << 20;
 
 /// The snapshot download in progress, if any.
-pub(crate) struct Partial {
+pub(crate) struct SnapshotDownload {
     path: PathBuf,
     disk: Arc<dyn Disk>,
-    open: Mutex<Option<Incoming>>,
+    open: Mutex<Option<DownloadFile>>,
     /// Allows one transfer at a time.
     receiving: Arc<tokio::sync::Mutex<()>>,
     received: AtomicU64,
     resumed: AtomicU64,
 }
 
-struct Incoming {
+struct DownloadFile {
     file: Box<dyn File>,
-    head: Head,
-    verifier: Verifier,
+    head: SnapshotHeader,
+    verifier: ChunkVerifier,
     /// Offset and length of each encoded chunk.
     chunks: Vec<(u64, usize)>,
     end: u64,
@@ -52,13 +52,13 @@ struct Incoming {
 
 /// The progress of a download.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Reached {
+pub(crate) struct DownloadProgress {
     pub(crate) chunks: u64,
     /// SHA-256 over the checksums of the received chunks.
     pub(crate) checksum: Checksum,
 }
 
-impl Partial {
+impl SnapshotDownload {
     pub(crate) fn new(environment: &Environment, dir: &Path) -> Self {
         Self {
             path: dir.join(FILE),
@@ -71,15 +71,15 @@ impl Partial {
     }
 
     /// Waits for exclusive use of the download.
-    pub(crate) async fn turn(&self) -> OwnedMutexGuard<()> {
+    pub(crate) async fn lock(&self) -> OwnedMutexGuard<()> {
         self.receiving.clone().lock_owned().await
     }
 
     /// Discards the download unless it is newer than `newest`, the stored snapshot.
-    pub(crate) fn tidy(&self, newest: Option<LogId>) -> io::Result<()> {
-        match self.found()? {
-            Some((head, _)) if head.covers.last > newest => Ok(()),
-            Some(_) | None => self.forget(),
+    pub(crate) fn discard_if_stale(&self, newest: Option<LogId>) -> io::Result<()> {
+        match self.current()? {
+            Some((head, _)) if head.coverage.last > newest => Ok(()),
+            Some(_) | None => self.discard(),
         }
     }
 
@@ -89,20 +89,20 @@ impl Partial {
     }
 
     /// Returns the header and progress of the current download, if any.
-    pub(crate) fn found(&self) -> io::Result<Option<(Head, Reached)>> {
+    pub(crate) fn current(&self) -> io::Result<Option<(SnapshotHeader, DownloadProgress)>> {
         let mut open = self.open.lock();
         self.load(&mut open)?;
-        Ok(open.as_ref().map(|incoming| (incoming.head.clone(), incoming.reached())))
+        Ok(open.as_ref().map(|current| (current.head.clone(), current.progress())))
     }
 
     /// Returns the progress of this snapshot, which is zero if another one is being downloaded.
-    pub(crate) fn reached(&self, head: &Head) -> io::Result<Reached> {
-        let found = self.found()?.filter(|(found, _)| found == head);
-        Ok(found.map(|(_, reached)| reached).unwrap_or_default())
+    pub(crate) fn progress(&self, head: &SnapshotHeader) -> io::Result<DownloadProgress> {
+        let found = self.current()?.filter(|(found, _)| found == head);
+        Ok(found.map(|(_, progress)| progress).unwrap_or_default())
     }
 
-    fn load(&self, open: &mut Option<Incoming>) -> io::Result<()> {
-        if open.is_none() && self.disk.holds_data(&self.path)? {
+    fn load(&self, open: &mut Option<DownloadFile>) -> io::Result<()> {
+        if open.is_none() && self.disk.has_content(&self.path)? {
             let file = self.file()?;
             *open = read(file)?;
         }
@@ -118,110 +118,117 @@ impl Partial {
 
     /// Starts or resumes a download at chunk `from`. 0 discards any previous data; any other value
     /// must equal the number of chunks received of this snapshot.
-    pub(crate) fn begin(&self, head: &Head, from: u64) -> io::Result<()> {
+    pub(crate) fn begin(&self, head: &SnapshotHeader, from: u64) -> io::Result<()> {
         let mut open = self.open.lock();
         self.load(&mut open)?;
-        let reached = open.as_ref().filter(|incoming| incoming.head == *head);
-        let reached = reached.map_or(0, |incoming| incoming.chunks.len() as u64);
-        if from > 0 && from == reached {
+        let progress = open.as_ref().filter(|current| current.head == *head);
+        let progress = progress.map_or(0, |current| current.chunks.len() as u64);
+        if from > 0 && from == progress {
             self.resumed.fetch_add(from, Ordering::Relaxed);
             return Ok(());
         }
         if from > 0 {
-            let text = format!("{reached} chunks are there, not {from}");
+            let text = format!("{progress} chunks are there, not {from}");
             return Err(io::Error::new(io::ErrorKind::InvalidData, text));
         }
         // Reuse the open file, which holds the lock.
         let file = match open.take() {
-            Some(incoming) => incoming.file,
+            Some(current) => current.file,
             None => self.file()?,
         };
         file.set_len(0)?;
         let mut opening = MAGIC.to_vec();
         put(&mut opening, &head.to_wire().encode_to_vec());
         file.write(0, &opening)?;
-        *open = Some(Incoming::new(file, head.clone(), opening.len() as u64));
+        *open = Some(DownloadFile::new(file, head.clone(), opening.len() as u64));
         Ok(())
     }
 
     /// Verifies and appends the next chunk.
     pub(crate) fn add(&self, chunk: &wire::SnapshotChunk) -> io::Result<()> {
         let mut open = self.open.lock();
-        let incoming = open.as_mut().ok_or(io::ErrorKind::NotFound)?;
+        let current = open.as_mut().ok_or(io::ErrorKind::NotFound)?;
         let mut bytes = Vec::new();
         put(&mut bytes, &chunk.encode_to_vec());
-        incoming.verify(chunk).map_err(invalid)?;
-        incoming.file.write(incoming.end, &bytes)?;
-        incoming.note(bytes.len());
+        current.verify(chunk).map_err(invalid)?;
+        current.file.write(current.end, &bytes)?;
+        current.record_chunk(bytes.len());
         self.received.fetch_add(1, Ordering::Relaxed);
-        if incoming.unsynced >= SYNC_BYTES {
-            incoming.file.sync_data()?;
-            incoming.unsynced = 0;
+        if current.unsynced >= SYNC_BYTES {
+            current.file.sync_data()?;
+            current.unsynced = 0;
         }
         Ok(())
     }
 
     /// Checks that the snapshot is complete. Discards it if it does not match its header.
-    pub(crate) fn finish(&self) -> io::Result<Head> {
+    pub(crate) fn finish(&self) -> io::Result<SnapshotHeader> {
         let checked = {
             let open = self.open.lock();
-            let incoming = open.as_ref().ok_or(io::ErrorKind::NotFound)?;
-            let checked = incoming.verifier.clone().finish(&incoming.head);
-            checked.map(|()| incoming.head.clone())
+            let current = open.as_ref().ok_or(io::ErrorKind::NotFound)?;
+            let checked = current.verifier.clone().finish(&current.head);
+            checked.map(|()| current.head.clone())
         };
         match checked {
             Ok(head) => Ok(head),
             // Keep an incomplete download for a resume.
-            Err(error @ BadChunks::Count { .. }) => Err(invalid(error)),
+            Err(error @ ChunkError::Count { .. }) => Err(invalid(error)),
             Err(error) => {
-                self.forget()?;
+                self.discard()?;
                 Err(invalid(error))
             }
         }
     }
 
     /// Reads and verifies one chunk of this snapshot.
-    pub(crate) fn chunk(&self, head: &Head, number: u64) -> io::Result<Bytes> {
+    pub(crate) fn chunk(&self, head: &SnapshotHeader, number: u64) -> io::Result<Bytes> {
         let open = self.open.lock();
-        let incoming = open.as_ref().filter(|incoming| incoming.head == *head);
-        let incoming = incoming.ok_or(io::ErrorKind::NotFound)?;
-        let place = usize::try_from(number).ok().and_then(|at| incoming.chunks.get(at));
+        let current = open.as_ref().filter(|current| current.head == *head);
+        let current = current.ok_or(io::ErrorKind::NotFound)?;
+        let place = usize::try_from(number).ok().and_then(|at| current.chunks.get(at));
         let (at, length) = *place.ok_or(io::ErrorKind::NotFound)?;
         let mut part = vec![0; length];
-        incoming.file.read(at, &mut part)?;
+        current.file.read(at, &mut part)?;
         let chunk = wire::SnapshotChunk::decode(part.as_slice()).map_err(invalid)?;
         match crate::snapshot::store::checksum(&chunk.data).as_slice() == &chunk.checksum[..] {
             true => Ok(chunk.data),
-            false => Err(invalid(BadChunks::Checksum(number))),
+            false => Err(invalid(ChunkError::Checksum(number))),
         }
     }
 
     /// Deletes the download.
-    pub(crate) fn forget(&self) -> io::Result<()> {
+    pub(crate) fn discard(&self) -> io::Result<()> {
         drop(self.open.lock().take());
-        match self.disk.holds_data(&self.path)? {
+        match self.disk.has_content(&self.path)? {
             true => self.disk.remove(&self.path),
             false => Ok(()),
         }
     }
 }
 
-impl Incoming {
-    fn new(file: Box<dyn File>, head: Head, end: u64) -> Self {
-        Self { file, head, verifier: Verifier::default(), chunks: Vec::new(), end, unsynced: 0 }
+impl DownloadFile {
+    fn new(file: Box<dyn File>, head: SnapshotHeader, end: u64) -> Self {
+        Self {
+            file,
+            head,
+            verifier: ChunkVerifier::default(),
+            chunks: Vec::new(),
+            end,
+            unsynced: 0,
+        }
     }
 
-    fn reached(&self) -> Reached {
-        let checksum = self.verifier.so_far();
-        Reached { chunks: self.chunks.len() as u64, checksum }
+    fn progress(&self) -> DownloadProgress {
+        let checksum = self.verifier.running_checksum();
+        DownloadProgress { chunks: self.chunks.len() as u64, checksum }
     }
 
-    fn verify(&mut self, chunk: &wire::SnapshotChunk) -> Result<(), BadChunks> {
+    fn verify(&mut self, chunk: &wire::SnapshotChunk) -> Result<(), ChunkError> {
         self.verifier.add(chunk.number, &chunk.data, &chunk.checksum)
     }
 
     /// Records that a chunk of `bytes`, including its length prefix, was appended.
-    fn note(&mut self, bytes: usize) {
+    fn record_chunk(&mut self, bytes: usize) {
         self.chunks.push((self.end + 4, bytes - 4));
         self.end += bytes as u64;
         self.unsynced += bytes as u64;
@@ -238,7 +245,7 @@ fn put(bytes: &mut Vec<u8>, part: &[u8]) {
 }
 
 /// Loads the valid chunks of a download file. Returns `None` if it has no valid header.
-fn read(file: Box<dyn File>) -> io::Result<Option<Incoming>> {
+fn read(file: Box<dyn File>) -> io::Result<Option<DownloadFile>> {
     let length = file.len()?;
     let mut magic = [0; MAGIC.len()];
     if length < magic.len() as u64 {
@@ -251,16 +258,16 @@ fn read(file: Box<dyn File>) -> io::Result<Option<Incoming>> {
     };
     let end = start + 4 + head.len() as u64;
     let Some(head) = wire::SnapshotHead::decode(head.as_slice()).ok() else { return Ok(None) };
-    let Ok(head) = Head::from_wire(head) else { return Ok(None) };
-    let mut incoming = Incoming::new(file, head, end);
-    while let Some(bytes) = part(incoming.file.as_ref(), incoming.end, length)? {
+    let Ok(head) = SnapshotHeader::from_wire(head) else { return Ok(None) };
+    let mut current = DownloadFile::new(file, head, end);
+    while let Some(bytes) = part(current.file.as_ref(), current.end, length)? {
         let Ok(chunk) = wire::SnapshotChunk::decode(bytes.as_slice()) else { break };
-        if incoming.verify(&chunk).is_err() {
+        if current.verify(&chunk).is_err() {
             break;
         }
-        incoming.note(bytes.len() + 4);
+        current.record_chunk(bytes.len() + 4);
     }
-    Ok(Some(incoming))
+    Ok(Some(current))
 }
 
 /// Reads the length-prefixed part at offset `at`, if it is complete.
@@ -292,79 +299,79 @@ mod tests {
         (0..10).map(chunk).collect()
     }
 
-    fn head(of: &[wire::SnapshotChunk]) -> Head {
-        let mut verifier = Verifier::default();
+    fn head(of: &[wire::SnapshotChunk]) -> SnapshotHeader {
+        let mut verifier = ChunkVerifier::default();
         for chunk in of {
             verifier.add(chunk.number, &chunk.data, &chunk.checksum).unwrap();
         }
-        let (covers, checksum) = (Coverage::default(), verifier.so_far());
-        Head { covers, chunks: 10, checksum, length: 10_000 }
+        let (coverage, checksum) = (Coverage::default(), verifier.running_checksum());
+        SnapshotHeader { coverage, chunks: 10, checksum, length: 10_000 }
     }
 
-    fn open(dir: &Path) -> Partial {
-        Partial::new(&Environment::os(), dir)
+    fn open(dir: &Path) -> SnapshotDownload {
+        SnapshotDownload::new(&Environment::os(), dir)
     }
 
     #[test]
-    fn transfer_goes_on_where_it_ended() {
+    fn transfer_resumes_after_a_restart() {
         let dir = tempfile::tempdir().unwrap();
         let (all, path) = (chunks(0), dir.path().join(FILE));
         let head = head(&all);
-        let partial = open(dir.path());
-        assert_eq!(partial.reached(&head).unwrap(), Reached::default());
-        partial.begin(&head, 0).unwrap();
+        let download = open(dir.path());
+        assert_eq!(download.progress(&head).unwrap(), DownloadProgress::default());
+        download.begin(&head, 0).unwrap();
         for chunk in &all[..6] {
-            partial.add(chunk).unwrap();
+            download.add(chunk).unwrap();
         }
-        assert!(partial.finish().is_err());
-        drop(partial);
+        assert!(download.finish().is_err());
+        drop(download);
         // Simulate a torn write of the sixth chunk.
         let bytes = std::fs::read(&path).unwrap();
         std::fs::write(&path, &bytes[..bytes.len() - 10]).unwrap();
 
-        let partial = open(dir.path());
-        let reached = partial.reached(&head).unwrap();
-        assert_eq!(reached.chunks, 5);
-        let mut verifier = Verifier::default();
+        let download = open(dir.path());
+        let progress = download.progress(&head).unwrap();
+        assert_eq!(progress.chunks, 5);
+        let mut verifier = ChunkVerifier::default();
         for chunk in &all[..5] {
             verifier.add(chunk.number, &chunk.data, &chunk.checksum).unwrap();
         }
-        assert_eq!(reached.checksum, verifier.so_far());
-        assert!(partial.begin(&head, 6).is_err(), "a gap");
-        partial.begin(&head, 5).unwrap();
-        assert!(partial.add(&all[6]).is_err(), "a gap");
+        assert_eq!(progress.checksum, verifier.running_checksum());
+        assert!(download.begin(&head, 6).is_err(), "a gap");
+        download.begin(&head, 5).unwrap();
+        assert!(download.add(&all[6]).is_err(), "a gap");
         for chunk in &all[5..] {
-            partial.add(chunk).unwrap();
+            download.add(chunk).unwrap();
         }
-        assert_eq!(partial.finish().unwrap(), head);
-        assert_eq!(partial.counts(), (5, 5));
+        assert_eq!(download.finish().unwrap(), head);
+        assert_eq!(download.counts(), (5, 5));
         for chunk in &all {
-            assert_eq!(partial.chunk(&head, chunk.number).unwrap(), chunk.data);
+            assert_eq!(download.chunk(&head, chunk.number).unwrap(), chunk.data);
         }
-        partial.forget().unwrap();
+        download.discard().unwrap();
         assert!(!path.exists());
     }
 
     #[test]
-    fn another_snapshot_or_a_damaged_one_begins_anew() {
+    fn different_or_corrupt_snapshot_restarts_the_download() {
         let dir = tempfile::tempdir().unwrap();
         let (one, other) = (chunks(0), chunks(7));
-        let partial = open(dir.path());
-        partial.begin(&head(&one), 0).unwrap();
-        one.iter().for_each(|chunk| partial.add(chunk).unwrap());
-        assert_eq!(partial.reached(&head(&other)).unwrap(), Reached::default());
-        partial.begin(&head(&other), 0).unwrap();
-        assert_eq!(partial.reached(&head(&one)).unwrap(), Reached::default());
-        other[..3].iter().for_each(|chunk| partial.add(chunk).unwrap());
-        drop(partial);
+        let download = open(dir.path());
+        download.begin(&head(&one), 0).unwrap();
+        one.iter().for_each(|chunk| download.add(chunk).unwrap());
+        assert_eq!(download.progress(&head(&other)).unwrap(), DownloadProgress::default());
+        download.begin(&head(&other), 0).unwrap();
+        assert_eq!(download.progress(&head(&one)).unwrap(), DownloadProgress::default());
+        other[..3].iter().for_each(|chunk| download.add(chunk).unwrap());
+        drop(download);
         let path = dir.path().join(FILE);
         let bytes = std::fs::read(&path).unwrap();
         for place in 0..bytes.len() {
             let mut flipped = bytes.clone();
             flipped[place] ^= 4;
             std::fs::write(&path, &flipped).unwrap();
-            let partial = open(dir.path());
-            let chunks = partial.reached(&head(&other)).unwrap().chunks;
+            let download = open(dir.path());
+            let chunks = download.progress(&head(&other)).unwrap().chunks;
             assert!(chunks < 3, "byte {place} was flipped but not detected");
         }
     }

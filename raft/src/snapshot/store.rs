@@ -21,14 +21,14 @@ use thiserror::Error;
 use tokio::time::Instant;
 
 use crate::adapter::codec;
-use crate::adapter::codec::Undecodable;
+use crate::adapter::codec::DecodeError;
 use crate::adapter::env::Environment;
 use crate::adapter::types::{LogId, Membership, SnapshotMeta, StoredMembership};
 use crate::error::StartError;
 use crate::log::database;
 use crate::log::database::{corrupt, invalid_data, io_error};
 use crate::machine::Chunk;
-use crate::snapshot::download::Partial;
+use crate::snapshot::download::SnapshotDownload;
 
 const HEAD: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("snapshot_head");
 const CHUNKS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("snapshot_chunks");
@@ -36,15 +36,15 @@ const HEAD_KEY: &str = "head";
 const HEAD_VERSION: u32 = 1;
 const CHECKSUM_BYTES: usize = 32;
 /// How long a snapshot is retained so that an interrupted transfer can resume.
-const RESUME_PATIENCE: Duration = Duration::from_secs(10);
+const RESUME_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A SHA-256 hash.
 pub(crate) type Checksum = [u8; CHECKSUM_BYTES];
 
 /// A snapshot's log position, size and checksum.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Head {
-    pub(crate) covers: Coverage,
+pub(crate) struct SnapshotHeader {
+    pub(crate) coverage: Coverage,
     pub(crate) chunks: u64,
     /// SHA-256 over the checksums of all chunks.
     pub(crate) checksum: Checksum,
@@ -61,40 +61,40 @@ pub(crate) struct Coverage {
     pub(crate) digest: Checksum,
 }
 
-impl Head {
+impl SnapshotHeader {
     pub(crate) fn meta(&self) -> SnapshotMeta {
         SnapshotMeta {
-            last_log_id: self.covers.last,
-            last_membership: self.covers.membership.clone(),
+            last_log_id: self.coverage.last,
+            last_membership: self.coverage.membership.clone(),
         }
     }
 
     pub(crate) fn to_wire(&self) -> wire::SnapshotHead {
         wire::SnapshotHead {
             version: HEAD_VERSION,
-            last: self.covers.last.as_ref().map(codec::log_id_to_wire),
-            membership: Some(codec::stored_membership_to_wire(&self.covers.membership)),
-            digest: self.covers.digest.to_vec().into(),
+            last: self.coverage.last.as_ref().map(codec::log_id_to_wire),
+            membership: Some(codec::stored_membership_to_wire(&self.coverage.membership)),
+            digest: self.coverage.digest.to_vec().into(),
             chunks: self.chunks,
             checksum: self.checksum.to_vec().into(),
             length: self.length,
         }
     }
 
-    pub(crate) fn from_wire(from: wire::SnapshotHead) -> Result<Self, Undecodable> {
+    pub(crate) fn from_wire(from: wire::SnapshotHead) -> Result<Self, DecodeError> {
         codec::check_version(from.version, HEAD_VERSION)?;
-        let covers = Coverage {
+        let coverage = Coverage {
             last: from.last.as_ref().map(codec::log_id_from_wire),
             membership: codec::stored_membership_from_wire(from.membership)?,
-            digest: array(&from.digest)?,
+            digest: checksum_from_bytes(&from.digest)?,
         };
-        let checksum = array(&from.checksum)?;
-        Ok(Self { covers, chunks: from.chunks, checksum, length: from.length })
+        let checksum = checksum_from_bytes(&from.checksum)?;
+        Ok(Self { coverage, chunks: from.chunks, checksum, length: from.length })
     }
 }
 
-pub(crate) fn array(bytes: &[u8]) -> Result<Checksum, Undecodable> {
-    bytes.try_into().map_err(|_| Undecodable::Encoding(format!("{} bytes of hash", bytes.len())))
+pub(crate) fn checksum_from_bytes(bytes: &[u8]) -> Result<Checksum, DecodeError> {
+    bytes.try_into().map_err(|_| DecodeError::Encoding(format!("{} bytes of hash", bytes.len())))
 }
 
 pub(crate) fn checksum(bytes: &[u8]) -> Checksum {
@@ -103,7 +103,7 @@ pub(crate) fn checksum(bytes: &[u8]) -> Checksum {
 
 /// A mismatch between chunks and their header.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-pub(crate) enum BadChunks {
+pub(crate) enum ChunkError {
     #[error("chunk {0} differs from its checksum")]
     Checksum(u64),
     #[error("chunk {found} came where chunk {expected} was due")]
@@ -116,54 +116,54 @@ pub(crate) enum BadChunks {
 
 /// Verifies each chunk as it is added, and the overall checksum at the end.
 #[derive(Default, Clone)]
-pub(crate) struct Verifier {
+pub(crate) struct ChunkVerifier {
     whole: Sha256,
     chunks: u64,
 }
 
-impl Verifier {
-    fn add_own(&mut self, checksum: &Checksum) {
+impl ChunkVerifier {
+    fn add_checksum(&mut self, checksum: &Checksum) {
         self.whole.update(checksum);
         self.chunks += 1;
     }
 
-    pub(crate) fn add(&mut self, number: u64, data: &[u8], sum: &[u8]) -> Result<(), BadChunks> {
+    pub(crate) fn add(&mut self, number: u64, data: &[u8], sum: &[u8]) -> Result<(), ChunkError> {
         if number != self.chunks {
-            return Err(BadChunks::Order { expected: self.chunks, found: number });
+            return Err(ChunkError::Order { expected: self.chunks, found: number });
         }
         let expected = checksum(data);
         if expected.as_slice() != sum {
-            return Err(BadChunks::Checksum(number));
+            return Err(ChunkError::Checksum(number));
         }
-        self.add_own(&expected);
+        self.add_checksum(&expected);
         Ok(())
     }
 
     /// Returns the SHA-256 over the checksums of the chunks added so far.
-    pub(crate) fn so_far(&self) -> Checksum {
+    pub(crate) fn running_checksum(&self) -> Checksum {
         self.whole.clone().finalize().into()
     }
 
-    pub(crate) fn finish(self, head: &Head) -> Result<(), BadChunks> {
+    pub(crate) fn finish(self, head: &SnapshotHeader) -> Result<(), ChunkError> {
         if self.chunks != head.chunks {
-            return Err(BadChunks::Count { expected: head.chunks, found: self.chunks });
+            return Err(ChunkError::Count { expected: head.chunks, found: self.chunks });
         }
         let whole: Checksum = self.whole.finalize().into();
-        if whole == head.checksum { Ok(()) } else { Err(BadChunks::Whole) }
+        if whole == head.checksum { Ok(()) } else { Err(ChunkError::Whole) }
     }
 }
 
 /// A handle to a snapshot, either in the store or in a verified download.
 #[derive(Clone)]
-pub(crate) struct Image {
-    pub(crate) head: Head,
-    pub(crate) source: Source,
+pub(crate) struct SnapshotHandle {
+    pub(crate) head: SnapshotHeader,
+    pub(crate) source: SnapshotSource,
 }
 
 #[derive(Clone)]
-pub(crate) enum Source {
+pub(crate) enum SnapshotSource {
     Stored(Arc<SnapshotStore>),
-    Received(Arc<Partial>),
+    Received(Arc<SnapshotDownload>),
 }
 
 /// The database that holds the newest snapshot.
@@ -171,34 +171,34 @@ pub(crate) struct SnapshotStore {
     path: PathBuf,
     /// `None` once closed.
     database: RwLock<Option<Database>>,
-    head: RwLock<Option<Head>>,
+    head: RwLock<Option<SnapshotHeader>>,
     /// Number of active leases.
-    served: AtomicUsize,
+    leases: AtomicUsize,
     /// The snapshot of an interrupted transfer and the deadline for resuming it. The deadline runs
     /// from the first interruption, so that a failing peer cannot block snapshots forever.
-    held: Mutex<Option<(Checksum, Instant)>>,
+    retained: Mutex<Option<(Checksum, Instant)>>,
 }
 
 /// A lease held by a transfer or a backup. No new snapshot is built while one exists.
-pub(crate) struct Serving {
+pub(crate) struct SnapshotLease {
     store: Arc<SnapshotStore>,
     /// Whether the transfer has started but not finished.
-    is_owed: bool,
+    is_incomplete: bool,
 }
 
-impl Serving {
+impl SnapshotLease {
     /// Sets whether the transfer has started but not finished.
-    pub(crate) fn owe(&mut self, is_owed: bool) {
-        self.is_owed = is_owed;
+    pub(crate) fn set_incomplete(&mut self, is_incomplete: bool) {
+        self.is_incomplete = is_incomplete;
     }
 }
 
-impl Drop for Serving {
+impl Drop for SnapshotLease {
     fn drop(&mut self) {
-        if self.is_owed {
-            self.store.hold();
+        if self.is_incomplete {
+            self.store.retain_for_resume();
         }
-        self.store.served.fetch_sub(1, Ordering::AcqRel);
+        self.store.leases.fetch_sub(1, Ordering::AcqRel);
     }
 }
 
@@ -214,37 +214,37 @@ impl SnapshotStore {
             path: path.to_owned(),
             database: RwLock::new(Some(database)),
             head: RwLock::new(head),
-            served: AtomicUsize::new(0),
-            held: Mutex::default(),
+            leases: AtomicUsize::new(0),
+            retained: Mutex::default(),
         })
     }
 
     /// Pins the snapshot while a peer reads it. A new snapshot would abort the transfer and allow
     /// purging the entries that the peer needs next, so a peer slower than the snapshot rate would
     /// never catch up.
-    pub(crate) fn serve(self: &Arc<Self>) -> Serving {
-        self.served.fetch_add(1, Ordering::AcqRel);
-        Serving { store: self.clone(), is_owed: false }
+    pub(crate) fn lease(self: &Arc<Self>) -> SnapshotLease {
+        self.leases.fetch_add(1, Ordering::AcqRel);
+        SnapshotLease { store: self.clone(), is_incomplete: false }
     }
 
-    fn hold(&self) {
+    fn retain_for_resume(&self) {
         let Some(head) = self.head() else { return };
-        let mut held = self.held.lock();
+        let mut held = self.retained.lock();
         if held.is_none_or(|(of, _)| of != head.checksum) {
-            *held = Some((head.checksum, Instant::now() + RESUME_PATIENCE));
+            *held = Some((head.checksum, Instant::now() + RESUME_TIMEOUT));
         }
     }
 
-    pub(crate) fn is_served(&self) -> bool {
-        let is_held = self.held.lock().is_some_and(|(_, until)| until > Instant::now());
-        is_held || self.served.load(Ordering::Acquire) > 0
+    pub(crate) fn is_leased(&self) -> bool {
+        let is_held = self.retained.lock().is_some_and(|(_, until)| until > Instant::now());
+        is_held || self.leases.load(Ordering::Acquire) > 0
     }
 
     pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
-    pub(crate) fn head(&self) -> Option<Head> {
+    pub(crate) fn head(&self) -> Option<SnapshotHeader> {
         self.head.read().clone()
     }
 
@@ -255,27 +255,27 @@ impl SnapshotStore {
 
     /// Returns the last entry that the snapshot covers.
     pub(crate) fn last(&self) -> Option<LogId> {
-        self.head.read().as_ref().and_then(|head| head.covers.last)
+        self.head.read().as_ref().and_then(|head| head.coverage.last)
     }
 
     /// Returns the membership as of the snapshot.
     pub(crate) fn membership(&self) -> Option<Membership> {
         let head = self.head.read();
-        head.as_ref().map(|head| head.covers.membership.membership().clone())
+        head.as_ref().map(|head| head.coverage.membership.membership().clone())
     }
 
     /// Replaces the snapshot durably. On failure the old one remains, but the file must not be
     /// written again.
     pub(crate) fn replace(
         &self,
-        covers: Coverage,
+        coverage: Coverage,
         chunks: impl Iterator<Item = Chunk>,
-    ) -> io::Result<Head> {
+    ) -> io::Result<SnapshotHeader> {
         let guard = self.database.read();
         let database = guard.as_ref().ok_or_else(closed)?;
         let mut transaction = database.begin_write().map_err(io_error)?;
         transaction.set_durability(Durability::Immediate).map_err(io_error)?;
-        let mut verifier = Verifier::default();
+        let mut verifier = ChunkVerifier::default();
         let mut length = 0;
         transaction.delete_table(CHUNKS).map_err(io_error)?;
         {
@@ -285,12 +285,12 @@ impl SnapshotStore {
                 let mut row = sum.to_vec();
                 row.extend_from_slice(&data);
                 rows.insert(verifier.chunks, row.as_slice()).map_err(io_error)?;
-                verifier.add_own(&sum);
+                verifier.add_checksum(&sum);
                 length += data.len() as u64;
             }
         }
         let (chunks, checksum) = (verifier.chunks, verifier.whole.finalize().into());
-        let head = Head { covers, chunks, checksum, length };
+        let head = SnapshotHeader { coverage, chunks, checksum, length };
         {
             let mut heads = transaction.open_table(HEAD).map_err(io_error)?;
             let row = head.to_wire().encode_to_vec();
@@ -303,7 +303,7 @@ impl SnapshotStore {
 
     /// Reads and verifies one chunk. Returns `NotFound` if the snapshot was replaced. Each call
     /// uses its own short transaction, because a long one would prevent page reuse.
-    pub(crate) fn chunk(&self, head: &Head, number: u64) -> io::Result<Bytes> {
+    pub(crate) fn chunk(&self, head: &SnapshotHeader, number: u64) -> io::Result<Bytes> {
         let guard = self.database.read();
         let database = guard.as_ref().ok_or_else(closed)?;
         if stored_head(database)?.as_ref() != Some(head) {
@@ -315,7 +315,7 @@ impl SnapshotStore {
         let row = row.as_ref().map(redb::AccessGuard::value);
         match row.and_then(|row| row.split_at_checked(CHECKSUM_BYTES)) {
             Some((sum, data)) if checksum(data) == sum => Ok(Bytes::copy_from_slice(data)),
-            _ => Err(io::Error::new(io::ErrorKind::InvalidData, BadChunks::Checksum(number))),
+            _ => Err(io::Error::new(io::ErrorKind::InvalidData, ChunkError::Checksum(number))),
         }
     }
 
@@ -331,7 +331,7 @@ fn closed() -> io::Error {
     io::Error::new(io::ErrorKind::BrokenPipe, "the snapshot file is closed")
 }
 
-fn stored_head(database: &Database) -> io::Result<Option<Head>> {
+fn stored_head(database: &Database) -> io::Result<Option<SnapshotHeader>> {
     let transaction = database.begin_read().map_err(io_error)?;
     let heads = match transaction.open_table(HEAD) {
         Ok(heads) => heads,
@@ -339,35 +339,35 @@ fn stored_head(database: &Database) -> io::Result<Option<Head>> {
         Err(error) => return Err(io_error(error)),
     };
     let Some(row) = heads.get(HEAD_KEY).map_err(io_error)? else { return Ok(None) };
-    let head = wire::SnapshotHead::decode(row.value()).map_err(Undecodable::from);
-    head.and_then(Head::from_wire).map(Some).map_err(invalid_data)
+    let head = wire::SnapshotHead::decode(row.value()).map_err(DecodeError::from);
+    head.and_then(SnapshotHeader::from_wire).map(Some).map_err(invalid_data)
 }
 
-impl Image {
+impl SnapshotHandle {
     /// Pins a stored snapshot while the lease exists, and a while longer if the transfer is
     /// interrupted.
-    pub(crate) fn serve(&self) -> Option<Serving> {
+    pub(crate) fn lease(&self) -> Option<SnapshotLease> {
         match &self.source {
-            Source::Stored(store) => Some(store.serve()),
-            Source::Received(_) => None,
+            SnapshotSource::Stored(store) => Some(store.lease()),
+            SnapshotSource::Received(_) => None,
         }
     }
 
     /// Reads the chunk with this number.
     pub(crate) fn chunk(&self, number: u64) -> io::Result<Bytes> {
         match &self.source {
-            Source::Stored(store) => store.chunk(&self.head, number),
-            Source::Received(partial) => partial.chunk(&self.head, number),
+            SnapshotSource::Stored(store) => store.chunk(&self.head, number),
+            SnapshotSource::Received(download) => download.chunk(&self.head, number),
         }
     }
 
     /// Returns the SHA-256 over the checksums of the first `chunks` chunks.
     pub(crate) fn checksum_of(&self, chunks: u64) -> io::Result<Checksum> {
-        let mut verifier = Verifier::default();
+        let mut verifier = ChunkVerifier::default();
         for number in 0..chunks.min(self.head.chunks) {
-            verifier.add_own(&checksum(&self.chunk(number)?));
+            verifier.add_checksum(&checksum(&self.chunk(number)?));
         }
-        Ok(verifier.so_far())
+        Ok(verifier.running_checksum())
     }
 
     /// Reads all chunks in order.

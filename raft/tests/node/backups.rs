@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use raft::{Archive, BadArchive, Limits, Restoration, StartError};
+use raft::{Archive, ArchiveError, Limits, RestoreTarget, StartError};
 use resources::types::id::MasterId;
 
 use crate::harness::Cluster;
@@ -14,7 +14,7 @@ async fn backup(cluster: &Cluster) -> Vec<u8> {
     export.map(|part| part.unwrap()).collect::<Vec<_>>().concat()
 }
 
-async fn filled() -> Cluster {
+async fn cluster_with_data() -> Cluster {
     let cluster = Cluster::start(3, Limits::default()).await;
     let (node, _) = cluster.leader().await;
     for key in 1..=20 {
@@ -24,8 +24,8 @@ async fn filled() -> Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn three_empty_directories_become_the_cluster_again() {
-    let old = filled().await;
+async fn cluster_is_restored_into_three_empty_directories() {
+    let old = cluster_with_data().await;
     let archive = Archive::read(backup(&old).await.as_slice()).unwrap();
     let (node, _) = old.leader().await;
     node.propose(put(99, 99)).await.unwrap();
@@ -37,10 +37,10 @@ async fn three_empty_directories_become_the_cluster_again() {
     for id in 1..=3 {
         let work_dir = new.config(id).work_dir;
         let into =
-            Restoration { id: MasterId(id), peers: peers.clone(), work_dir, cluster_id: None };
+            RestoreTarget { id: MasterId(id), peers: peers.clone(), work_dir, cluster_id: None };
         raft::restore::<Register>(&archive, into.clone()).await.unwrap();
         let again = raft::restore::<Register>(&archive, into).await;
-        assert!(matches!(again, Err(StartError::InitialisedAlready { .. })), "{again:?}");
+        assert!(matches!(again, Err(StartError::AlreadyInitialised { .. })), "{again:?}");
         new.start_node(id).await;
     }
     let (node, _) = new.leader().await;
@@ -63,14 +63,14 @@ async fn three_empty_directories_become_the_cluster_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bytes_that_are_no_backup_are_told_apart() {
-    let cluster = filled().await;
+async fn invalid_backups_are_rejected() {
+    let cluster = cluster_with_data().await;
     let bytes = backup(&cluster).await;
     let read = |bytes: &[u8]| Archive::read(bytes).map(|archive| archive.index());
-    assert!(matches!(read(b""), Err(BadArchive::Magic)));
-    assert!(matches!(read(b"#!/bin/sh\necho nothing to see here\n"), Err(BadArchive::Magic)));
+    assert!(matches!(read(b""), Err(ArchiveError::Magic)));
+    assert!(matches!(read(b"#!/bin/sh\necho nothing to see here\n"), Err(ArchiveError::Magic)));
     for length in 20..bytes.len() {
-        assert!(matches!(read(&bytes[..length]), Err(BadArchive::Truncated { .. })), "{length}");
+        assert!(matches!(read(&bytes[..length]), Err(ArchiveError::Truncated { .. })), "{length}");
     }
     for place in 0..bytes.len() {
         let mut flipped = bytes.clone();
@@ -78,8 +78,8 @@ async fn bytes_that_are_no_backup_are_told_apart() {
         assert!(read(&flipped).is_err(), "byte {place} of {} was flipped undetected", bytes.len());
     }
     let longer = [bytes.clone(), vec![0; 8]].concat();
-    assert!(matches!(read(&longer), Err(BadArchive::Damaged { .. })));
-    let not_a_member = Restoration {
+    assert!(matches!(read(&longer), Err(ArchiveError::Damaged { .. })));
+    let not_a_member = RestoreTarget {
         id: MasterId(9),
         peers: BTreeMap::from([(MasterId(1), "127.0.0.1:1".to_owned())]),
         work_dir: tempfile::tempdir().unwrap().path().join("new"),

@@ -23,7 +23,7 @@ async fn committed_batches_reach_every_node() {
     cluster.converge().await;
     for node in cluster.nodes.values() {
         assert_eq!(node.read(|register| register.get(1)), Some((11, second.index)));
-        assert_eq!(node.freeze().1.get(1), Some((11, second.index)));
+        assert_eq!(node.state_snapshot().1.get(1), Some((11, second.index)));
     }
     let status = leader.status();
     assert_eq!((status.term, status.leadership), (term, Leadership::Leading { term }));
@@ -37,10 +37,10 @@ async fn followers_refuse_and_name_the_leader() {
     let cluster = Cluster::start(3, Limits::default()).await;
     let follower = &cluster.nodes[&cluster.follower().await];
     let (leader, _) = cluster.leader().await;
-    let refusal = ProposeError::NotLeader { leader: Some(leader.status().id) };
-    assert_eq!(follower.propose(put(1, 1)).await.unwrap_err(), refusal);
-    assert_eq!(follower.read_barrier().await.unwrap_err(), refusal);
-    assert_eq!(follower.transfer_leadership(None).await.unwrap_err(), refusal);
+    let expected = ProposeError::NotLeader { leader: Some(leader.status().id) };
+    assert_eq!(follower.propose(put(1, 1)).await.unwrap_err(), expected);
+    assert_eq!(follower.read_barrier().await.unwrap_err(), expected);
+    assert_eq!(follower.transfer_leadership(None).await.unwrap_err(), expected);
     let id = leader.status().id;
     assert_eq!(follower.peer_advertise(id), Some(format!("public{id}:5050")));
 }
@@ -65,27 +65,29 @@ async fn lagging_follower_gets_the_snapshot() {
     let follower = cluster.follower().await;
     cluster.leader().await.0.propose(put(1000, 1)).await.unwrap();
     cluster.converge().await;
-    let had = cluster.nodes[&follower].status().last_log;
+    let last_log = cluster.nodes[&follower].status().last_log;
     cluster.stop_node(follower).await;
     let (leader, _) = cluster.leader().await;
     for key in 0..100 {
         leader.propose(put(key, key)).await.unwrap();
     }
-    let covered = leader.snapshot().await.unwrap();
+    let covered = leader.build_snapshot().await.unwrap();
     assert!(covered >= LogIndex(100));
-    eventually("a purge past the follower's log", || (leader.status().purged > had).then_some(()))
-        .await;
+    eventually("a purge past the follower's log", || {
+        (leader.status().purged > last_log).then_some(())
+    })
+    .await;
     cluster.start_node(follower).await;
     cluster.leader().await;
     cluster.converge().await;
     let node = &cluster.nodes[&follower];
     assert_eq!(node.read(|register| register.len()), 101);
-    assert!(node.status().snapshot.unwrap() > had.unwrap());
+    assert!(node.status().snapshot.unwrap() > last_log.unwrap());
 
     // The installed snapshot is durable, so the node restarts from it.
     cluster.stop_node(follower).await;
     cluster.start_node(follower).await;
-    assert!(cluster.nodes[&follower].status().applied.unwrap() > had.unwrap());
+    assert!(cluster.nodes[&follower].status().applied.unwrap() > last_log.unwrap());
     cluster.leader().await;
     cluster.converge().await;
 }
@@ -109,7 +111,7 @@ async fn first_snapshot_after_a_start_does_not_wait_for_the_size_of_the_last() {
     many.commands.extend((1..5_000).flat_map(|key| put(key, key).commands));
     let (leader, _) = cluster.leader().await;
     leader.propose(many).await.unwrap();
-    let large = leader.snapshot().await.unwrap();
+    let large = leader.build_snapshot().await.unwrap();
     cluster.stop_node(1).await;
     cluster.start_node(1).await;
 
@@ -175,12 +177,12 @@ async fn nothing_is_read_or_proposed_without_a_quorum() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sink_starts_where_the_look_at_the_state_ended() {
+async fn sink_starts_right_after_the_state_that_was_read() {
     let cluster = Cluster::start(3, Limits::default()).await;
     let (leader, term) = cluster.leader().await;
     leader.propose(put(1, 1)).await.unwrap();
     let look = |index, register: &crate::support::register::Register| (index, register.len());
-    let ((index, keys), mut sink) = leader.assume(term, look).await.unwrap();
+    let ((index, keys), mut sink) = leader.become_leader(term, look).await.unwrap();
     assert_eq!(keys, 1);
     let committed = leader.propose(put(2, 5)).await.unwrap();
     let applied = sink.recv().await.unwrap();
@@ -189,12 +191,12 @@ async fn sink_starts_where_the_look_at_the_state_ended() {
     assert_eq!(applied.outcomes.len(), 1);
     assert_eq!(applied.outcomes[0].1, [2]);
 
-    let (_, mut fresh) = leader.assume(term, look).await.unwrap();
+    let (_, mut fresh) = leader.become_leader(term, look).await.unwrap();
     assert!(sink.recv().await.is_none(), "the former sink ends");
     leader.propose(put(3, 5)).await.unwrap();
     assert_eq!(fresh.recv().await.unwrap().outcomes[0].1, [3]);
 
-    let wrong = leader.assume(Term(term.0 + 1), look).await.unwrap_err();
+    let wrong = leader.become_leader(Term(term.0 + 1), look).await.unwrap_err();
     assert!(matches!(wrong, ProposeError::NotLeader { .. }));
     leader.transfer_leadership(None).await.unwrap();
     let (id, _) = cluster.leader_after(term.0).await;

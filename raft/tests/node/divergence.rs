@@ -9,10 +9,10 @@ use crate::harness::{Cluster, eventually};
 use crate::support::register::put;
 
 fn limits() -> Limits {
-    Limits { audit_interval: Duration::from_millis(200), ..Limits::default() }
+    Limits { divergence_check_interval: Duration::from_millis(200), ..Limits::default() }
 }
 
-async fn filled() -> Cluster {
+async fn cluster_with_data() -> Cluster {
     let cluster = Cluster::start(3, limits()).await;
     let (leader, _) = cluster.leader().await;
     for key in 1..=20 {
@@ -25,56 +25,56 @@ async fn filled() -> Cluster {
 /// Asserts that all replicas have the same state.
 async fn assert_equal(cluster: &Cluster) {
     cluster.converge().await;
-    let states: Vec<_> = cluster.nodes.values().map(|node| node.freeze().1).collect();
+    let states: Vec<_> = cluster.nodes.values().map(|node| node.state_snapshot().1).collect();
     assert!(states.iter().all(|state| *state == states[0]), "{states:?}");
 }
 
-async fn mended(cluster: &Cluster, id: u64) {
+async fn wait_until_repaired(cluster: &Cluster, id: u64) {
     let node = &cluster.nodes[&id];
     eventually("the end of the quarantine", || {
         let status = node.status();
-        (status.compared.divergences == 1 && status.quarantine.is_none()).then_some(())
+        (status.comparisons.divergences == 1 && status.quarantine.is_none()).then_some(())
     })
     .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn flipped_bit_of_a_follower_is_found_and_mended() {
-    let cluster = filled().await;
+async fn diverged_follower_is_detected_and_repaired() {
+    let cluster = cluster_with_data().await;
     let (id, term) = cluster.leader_after(0).await;
     let follower = cluster.follower().await;
-    cluster.nodes[&follower].damage(|register| register.flip(7));
-    mended(&cluster, follower).await;
+    cluster.nodes[&follower].corrupt_state(|register| register.flip(7));
+    wait_until_repaired(&cluster, follower).await;
     cluster.nodes[&id].propose(put(21, 1)).await.unwrap();
     assert_equal(&cluster).await;
     assert_eq!(cluster.leader_after(0).await, (id, term), "the leader is unchanged");
-    let sound = cluster.nodes.iter().filter(|(id, _)| **id != follower);
-    for (id, node) in sound {
-        assert_eq!(node.status().compared.divergences, 0, "{id}");
+    let healthy = cluster.nodes.iter().filter(|(id, _)| **id != follower);
+    for (id, node) in healthy {
+        assert_eq!(node.status().comparisons.divergences, 0, "{id}");
     }
-    let compared = cluster.nodes[&follower].status().compared.index;
+    let compared = cluster.nodes[&follower].status().comparisons.index;
     eventually("the next comparison", || {
-        (cluster.nodes[&follower].status().compared.index > compared).then_some(())
+        (cluster.nodes[&follower].status().comparisons.index > compared).then_some(())
     })
     .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leader_with_a_flipped_bit_leads_no_more() {
-    let cluster = filled().await;
+async fn diverged_leader_steps_down() {
+    let cluster = cluster_with_data().await;
     let (id, term) = cluster.leader_after(0).await;
-    cluster.nodes[&id].damage(|register| register.flip(7));
+    cluster.nodes[&id].corrupt_state(|register| register.flip(7));
     let (next, _) = cluster.leader_after(term.0).await;
     assert_ne!(next, id);
-    mended(&cluster, id).await;
+    wait_until_repaired(&cluster, id).await;
     cluster.nodes[&next].propose(put(21, 1)).await.unwrap();
     assert_equal(&cluster).await;
 }
 
 /// Entries committed during the rebuild must be in the rebuilt state.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn replica_is_mended_while_entries_come() {
-    let cluster = filled().await;
+async fn replica_is_repaired_under_load() {
+    let cluster = cluster_with_data().await;
     let (id, _) = cluster.leader_after(0).await;
     let follower = cluster.follower().await;
     let leader = cluster.nodes[&id].clone();
@@ -87,8 +87,8 @@ async fn replica_is_mended_while_entries_come() {
         }
         key
     });
-    cluster.nodes[&follower].damage(|register| register.flip(7));
-    mended(&cluster, follower).await;
+    cluster.nodes[&follower].corrupt_state(|register| register.flip(7));
+    wait_until_repaired(&cluster, follower).await;
     stop.send_replace(true);
     let written = load.await.unwrap() - 100;
     assert_equal(&cluster).await;
@@ -99,24 +99,24 @@ async fn replica_is_mended_while_entries_come() {
 /// A quarantine survives a restart, and blocks reads and leadership until the state is rebuilt.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn quarantine_holds_after_a_restart() {
-    let mut cluster = filled().await;
+    let mut cluster = cluster_with_data().await;
     for id in 1..=3 {
         cluster.stop_node(id).await;
     }
-    let note = cluster.config(1).work_dir.join("quarantine");
-    std::fs::write(&note, "holdfast quarantine 1\n").unwrap();
+    let marker = cluster.config(1).work_dir.join("quarantine");
+    std::fs::write(&marker, "holdfast quarantine 1\n").unwrap();
     cluster.start_node(1).await;
     let node = cluster.nodes[&1].clone();
     assert!(node.status().quarantine.is_some());
-    assert_eq!(node.expect_sound(), Err(ProposeError::NoQuorum));
+    assert_eq!(node.check_not_quarantined(), Err(ProposeError::NoQuorum));
     assert_eq!(node.read_barrier().await, Err(ProposeError::NoQuorum));
     assert_eq!(node.propose(put(1, 1)).await.unwrap_err(), ProposeError::NoQuorum);
     cluster.start_node(2).await;
     cluster.start_node(3).await;
     let (leader, _) = cluster.leader_after(0).await;
     assert_ne!(MasterId(leader), MasterId(1));
-    eventually("a state that was rebuilt", || node.expect_sound().ok()).await;
-    assert!(!note.exists());
+    eventually("a state that was rebuilt", || node.check_not_quarantined().ok()).await;
+    assert!(!marker.exists());
     assert_equal(&cluster).await;
     assert_eq!(node.read(|register| register.len()), 20);
 }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft::adapter::env::{InTasks, OsNetwork};
+use raft::adapter::env::{OsNetwork, TaskExecutor};
 use raft::{
     Batch, Chunk, CorruptSnapshot, Environment, FailoverCounts, Leadership, Limits, Machine, Node,
     NodeConfig,
@@ -56,7 +56,7 @@ async fn killed_leader_is_replaced_and_comes_back_as_a_follower() {
 
 /// Followers stop reporting a dead leader even before a new one is elected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn dead_leader_is_not_named_any_more() {
+async fn dead_leader_is_no_longer_reported() {
     let mut cluster = Cluster::start(3, Limits::default()).await;
     let (leader, term) = settled(&cluster).await;
     let mut watches: Vec<_> = cluster
@@ -123,7 +123,7 @@ async fn fooled_follower_changes_nothing() {
     let cluster = Cluster::start(3, Limits::default()).await;
     let (leader, term) = settled(&cluster).await;
     let fooled = cluster.follower().await;
-    cluster.faults[&fooled].refuse_knocks();
+    cluster.faults[&fooled].refuse_probes();
     let counts = || cluster.nodes[&fooled].status().failover;
     for elections in 1..=3 {
         eventually("an election that is rejected", || {
@@ -141,7 +141,7 @@ async fn fooled_follower_changes_nothing() {
 async fn silent_leader_is_left_to_the_election_timeout() {
     let mut cluster = Cluster::start(3, Limits::default()).await;
     let (leader, term) = settled(&cluster).await;
-    cluster.faults[&leader].fall_silent();
+    cluster.faults[&leader].pause();
     let next = eventually("another leader", || {
         let leads = |node: &Node<_>| match *node.leadership().borrow() {
             Leadership::Leading { term: now } => now > term,
@@ -176,22 +176,22 @@ async fn leadership_goes_to_a_voter_that_answers() {
 
 /// A machine whose `apply` panics.
 #[derive(Default)]
-struct Broken;
+struct PanickingMachine;
 
-impl Machine for Broken {
+impl Machine for PanickingMachine {
     type Command = ();
     type Response = ();
     type Effect = ();
-    type Frozen = ();
+    type Snapshot = ();
 
     fn apply(&mut self, _: LogIndex, _: &Batch<()>) -> Vec<((), Vec<()>)> {
         panic!("the machine is broken on purpose")
     }
-    fn freeze(&self) {}
+    fn snapshot(&self) {}
     fn chunks((): &()) -> impl Iterator<Item = Chunk> {
         std::iter::empty()
     }
-    fn thaw(_: impl Iterator<Item = Chunk>) -> Result<Self, CorruptSnapshot> {
+    fn from_chunks(_: impl Iterator<Item = Chunk>) -> Result<Self, CorruptSnapshot> {
         Ok(Self)
     }
 }
@@ -203,7 +203,7 @@ async fn panicking_core_ends_the_process() {
     let environment = Environment {
         network: Arc::new(OsNetwork),
         disk: Arc::new(SimDisk::default()),
-        executor: Arc::new(InTasks),
+        executor: Arc::new(TaskExecutor),
         fatal: Arc::new(fatal.clone()),
     };
     let address = "127.0.0.1:1".to_owned();
@@ -217,13 +217,13 @@ async fn panicking_core_ends_the_process() {
         election_timeout: NodeConfig::ELECTION_TIMEOUT,
         limits: Limits::default(),
     };
-    let node = Node::<Broken>::start_in(config, environment).await.unwrap();
+    let node = Node::<PanickingMachine>::start_in(config, environment).await.unwrap();
     let mut leadership = node.leadership();
     leadership.wait_for(|now| matches!(now, Leadership::Leading { .. })).await.unwrap();
     let at = Timestamp::from_nanos(0);
-    let patience = Duration::from_secs(60);
+    let timeout = Duration::from_secs(60);
     let batch = Batch { at, wall: at, commands: vec![()] };
-    let answer = tokio::time::timeout(patience, node.propose(batch)).await;
+    let answer = tokio::time::timeout(timeout, node.propose(batch)).await;
     assert!(answer.unwrap().is_err());
     eventually("a fatal error", || fatal.seen().first().cloned()).await;
     node.shutdown().await;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft::adapter::env::{InTasks, OsNetwork};
+use raft::adapter::env::{OsNetwork, TaskExecutor};
 use raft::{Environment, Leadership, Limits, Node, NodeConfig, StartError};
 use resources::types::id::MasterId;
 
@@ -14,13 +14,13 @@ use crate::support::disk::SimDisk;
 use crate::support::register::{Register, put};
 
 /// A timeout longer than any operation takes in paused time.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 async fn start(disk: &SimDisk, fatal: &Recorder) -> Result<Node<Register>, StartError> {
     let environment = Environment {
         network: Arc::new(OsNetwork),
         disk: Arc::new(disk.clone()),
-        executor: Arc::new(InTasks),
+        executor: Arc::new(TaskExecutor),
         fatal: Arc::new(fatal.clone()),
     };
     let config = NodeConfig {
@@ -40,19 +40,19 @@ async fn start(disk: &SimDisk, fatal: &Recorder) -> Result<Node<Register>, Start
 async fn lead(node: &Node<Register>) -> bool {
     let mut leadership = node.leadership();
     let leading = leadership.wait_for(|now| matches!(now, Leadership::Leading { .. }));
-    matches!(tokio::time::timeout(PATIENCE, leading).await, Ok(Ok(_)))
+    matches!(tokio::time::timeout(TIMEOUT, leading).await, Ok(Ok(_)))
 }
 
 /// Writes keys until one fails, with periodic snapshots. Returns the acknowledged keys.
 async fn write(node: &Node<Register>, keys: std::ops::Range<u64>) -> Vec<u64> {
     let mut acknowledged = Vec::new();
     for key in keys {
-        let answer = tokio::time::timeout(PATIENCE, node.propose(put(key, key))).await;
+        let answer = tokio::time::timeout(TIMEOUT, node.propose(put(key, key))).await;
         match answer.expect("a proposal completes even if the disk fails") {
             Ok(_) => acknowledged.push(key),
             Err(_) => break,
         }
-        if key % 4 == 3 && tokio::time::timeout(PATIENCE, node.snapshot()).await.is_err() {
+        if key % 4 == 3 && tokio::time::timeout(TIMEOUT, node.build_snapshot()).await.is_err() {
             break;
         }
     }
@@ -69,7 +69,7 @@ async fn slow_disk_raises_the_timeouts() {
     assert_eq!(configured.election_timeout, NodeConfig::ELECTION_TIMEOUT);
     node.shutdown().await;
     let slow = Duration::from_millis(150);
-    disk.syncs_take(slow);
+    disk.set_sync_latency(slow);
     let node = start(&disk, &fatal).await.unwrap();
     let raised = node.status().timing;
     assert_eq!(raised.sync_p99, slow);
@@ -81,11 +81,11 @@ async fn slow_disk_raises_the_timeouts() {
 
 /// Injects a fault at the n-th write, resize or sync, for every n. Checks that the fatal hook runs
 /// and that acknowledged writes survive a subsequent power failure.
-async fn strike_at_every_step(strike: fn(&SimDisk, u64), has_struck: fn(&SimDisk) -> bool) {
+async fn inject_at_every_step(inject: fn(&SimDisk, u64), has_fired: fn(&SimDisk) -> bool) {
     let mut fired = 0;
     for n in 1.. {
         let (disk, fatal) = (SimDisk::default(), Recorder::default());
-        strike(&disk, n);
+        inject(&disk, n);
         let mut acknowledged = Vec::new();
         let started = start(&disk, &fatal).await;
         if let Ok(node) = &started
@@ -93,7 +93,7 @@ async fn strike_at_every_step(strike: fn(&SimDisk, u64), has_struck: fn(&SimDisk
         {
             acknowledged = write(node, 0..6).await;
         }
-        if !has_struck(&disk) {
+        if !has_fired(&disk) {
             assert!(fatal.seen().is_empty(), "{:?}", fatal.seen());
             assert_eq!(acknowledged.len(), 6);
             break;
@@ -101,10 +101,10 @@ async fn strike_at_every_step(strike: fn(&SimDisk, u64), has_struck: fn(&SimDisk
         fired = n;
         if let Ok(node) = started {
             assert!(!fatal.seen().is_empty(), "operation {n} failed unnoticed");
-            disk.cut(n);
+            disk.cut_power(n);
             node.shutdown().await;
         }
-        disk.cut(n + 1_000_000);
+        disk.cut_power(n + 1_000_000);
 
         let fresh = Recorder::default();
         let node = start(&disk, &fresh).await.unwrap_or_else(|error| panic!("{n}: {error}"));
@@ -119,13 +119,13 @@ async fn strike_at_every_step(strike: fn(&SimDisk, u64), has_struck: fn(&SimDisk
 }
 
 #[tokio::test(start_paused = true)]
-async fn failing_write_is_fatal_and_takes_nothing_acknowledged() {
-    strike_at_every_step(SimDisk::fail_at, SimDisk::has_failed).await;
+async fn write_error_is_fatal_and_loses_no_acknowledged_write() {
+    inject_at_every_step(SimDisk::fail_at, SimDisk::has_failed).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn power_that_fails_at_any_step_takes_nothing_acknowledged() {
-    strike_at_every_step(SimDisk::trip_in, SimDisk::is_off).await;
+async fn power_failure_at_any_step_loses_no_acknowledged_write() {
+    inject_at_every_step(SimDisk::fail_power_after, SimDisk::is_off).await;
 }
 
 /// Cuts the power between writes: unsynced data is lost and no file is closed.
@@ -142,14 +142,14 @@ async fn killed_node_keeps_every_acknowledged_write() {
         }
         acknowledged.extend(write(&node, round * 10..round * 10 + 5).await);
         // A proposal is in flight when the power fails.
-        let under_way = tokio::spawn({
+        let in_flight = tokio::spawn({
             let node = node.clone();
             async move { node.propose(put(round * 10 + 9, 0)).await }
         });
         tokio::task::yield_now().await;
-        disk.cut(round);
-        under_way.abort();
-        drop(under_way.await);
+        disk.cut_power(round);
+        in_flight.abort();
+        drop(in_flight.await);
         node.shutdown().await;
     }
     assert_eq!(acknowledged.len(), 100);

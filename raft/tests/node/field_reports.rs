@@ -12,8 +12,8 @@ use raft::{
 use resources::types::id::{LogIndex, MasterId};
 use resources::types::time::Timestamp;
 
-use crate::harness::{Cluster, config, eventually, free_address, within_patience};
-use crate::membership::{add, leader, other_than, promoted, roles, voters, write};
+use crate::harness::{Cluster, config, eventually, free_address, with_timeout};
+use crate::membership::{add, leader, other_than, promote_when_ready, roles, voters, write};
 use crate::support::register::{Register, padded, put};
 
 fn snapshots_every(snapshot_entries: u64) -> Limits {
@@ -21,7 +21,7 @@ fn snapshots_every(snapshot_entries: u64) -> Limits {
 }
 
 /// Retries a membership change on the current leader until it succeeds.
-async fn agreed(
+async fn change_until_done(
     cluster: &Cluster,
     change: impl AsyncFn(Node<Register>) -> Result<LogIndex, MembershipError>,
 ) {
@@ -34,7 +34,7 @@ async fn agreed(
             tokio::task::yield_now().await;
         }
     };
-    within_patience("a change of the members", changing).await;
+    with_timeout("a change of the members", changing).await;
 }
 
 /// F08: under repeated leadership transfers and load, no term has two leaders and no acknowledged
@@ -61,10 +61,10 @@ async fn f08_leadership_handed_on_again_and_again_loses_nothing() {
     let written = Arc::default();
     let nodes = Arc::new(Mutex::new(cluster.nodes.clone()));
     let writer = tokio::spawn(write(nodes, Arc::clone(&written)));
-    let mut handed = 0;
-    while handed < 60 {
+    let mut transfers = 0;
+    while transfers < 60 {
         let node = cluster.newest_leader().await;
-        handed += u32::from(node.transfer_leadership(None).await.is_ok());
+        transfers += u32::from(node.transfer_leadership(None).await.is_ok());
     }
     let before = *written.lock();
     eventually("more writes", || (*written.lock() > before + 20).then_some(())).await;
@@ -102,7 +102,7 @@ async fn split(cluster: &mut Cluster) -> Option<(Node<Register>, Node<Register>)
     while roles(&node)[&4] == Role::Learner && !promoting.is_finished() {
         tokio::task::yield_now().await;
     }
-    cluster.faults[&old].fall_silent();
+    cluster.faults[&old].pause();
     promoting.abort();
     let next = eventually("another leader", || {
         let mut others = cluster.nodes.iter().filter(|(id, _)| **id != old);
@@ -130,20 +130,20 @@ async fn l01_a_snapshot_replaces_members_that_were_never_agreed_on() {
         panic!("the fourth voter was replicated in every attempt");
     };
     let (old, term) = (node.status().id.0, node.status().term);
-    agreed(&cluster, async |node| node.remove(MasterId(4)).await).await;
+    change_until_done(&cluster, async |node| node.remove(MasterId(4)).await).await;
     cluster.stop_node(4).await;
     cluster.join_node(5).await;
     let address = cluster.address(5).to_owned();
-    agreed(&cluster, async |node| node.add_learner(MasterId(5), &address).await).await;
-    agreed(&cluster, async |node| node.promote(MasterId(5)).await).await;
-    agreed(&cluster, async |node| node.remove(MasterId(5)).await).await;
+    change_until_done(&cluster, async |node| node.add_learner(MasterId(5), &address).await).await;
+    change_until_done(&cluster, async |node| node.promote(MasterId(5)).await).await;
+    change_until_done(&cluster, async |node| node.remove(MasterId(5)).await).await;
     cluster.stop_node(5).await;
     let had = node.status().last_log;
     for key in 0..100 {
         cluster.write(key).await;
     }
     eventually("a purge past the old log", || (next.status().purged > had).then_some(())).await;
-    cluster.faults[&old].speak();
+    cluster.faults[&old].resume();
     eventually("the snapshot", || (node.status().snapshot > had).then_some(())).await;
     cluster.leader_after(term.0).await;
     cluster.converge().await;
@@ -162,13 +162,13 @@ async fn l03_a_leader_that_dies_while_it_is_removed_leaves_a_cluster() {
             let mut cluster = Cluster::start(size, Limits::default()).await;
             let (old, node) = leader(&cluster).await;
             node.propose(put(1, 1)).await.unwrap();
-            let asked = tokio::spawn(async move { node.remove(MasterId(old)).await });
+            let removal = tokio::spawn(async move { node.remove(MasterId(old)).await });
             for _ in 0..pauses {
                 tokio::task::yield_now().await;
             }
             cluster.kill(old);
-            asked.abort();
-            drop(asked.await);
+            removal.abort();
+            drop(removal.await);
             cluster.start_node(old).await;
             let all = cluster.nodes.keys().copied().collect::<Vec<_>>();
             let rest = all.iter().copied().filter(|id| *id != old).collect::<Vec<_>>();
@@ -196,18 +196,18 @@ async fn l06_changes_around_members_that_hang_come_to_an_end() {
     let mut cluster = Cluster::start(3, Limits::default()).await;
     let (id, node) = leader(&cluster).await;
     let hanging = other_than(&cluster, &[id]);
-    cluster.faults[&hanging].fall_silent();
+    cluster.faults[&hanging].pause();
     node.propose(put(1, 1)).await.unwrap();
     node.remove(MasterId(hanging)).await.unwrap();
     node.propose(put(2, 2)).await.unwrap();
     // One address accepts connections but never responds; nothing listens at the other.
     let mute = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     for address in [mute.local_addr().unwrap().to_string(), free_address()] {
-        let refusal = node.add_learner(MasterId(9), &address).await.unwrap_err();
-        assert!(matches!(refusal, MembershipError::Unreachable { .. }), "{address}: {refusal}");
+        let error = node.add_learner(MasterId(9), &address).await.unwrap_err();
+        assert!(matches!(error, MembershipError::Unreachable { .. }), "{address}: {error}");
     }
     add(&mut cluster, 4).await;
-    promoted(&node, 4).await;
+    promote_when_ready(&node, 4).await;
     let remaining = other_than(&cluster, &[id, hanging, 4]);
     let mut ids = [id, remaining, 4];
     ids.sort_unstable();
@@ -273,19 +273,19 @@ static STAGE: (Gate<Stage>, Condvar) = (Gate::new(Stage::Idle), Condvar::new());
 
 /// A machine whose snapshots block until the test releases them.
 #[derive(Default)]
-struct Slow(u64);
+struct SlowSnapshots(u64);
 
-impl Machine for Slow {
+impl Machine for SlowSnapshots {
     type Command = ();
     type Response = ();
     type Effect = ();
-    type Frozen = u64;
+    type Snapshot = u64;
 
     fn apply(&mut self, _: LogIndex, batch: &Batch<()>) -> Vec<((), Vec<()>)> {
         self.0 += 1;
         batch.commands.iter().map(|()| ((), Vec::new())).collect()
     }
-    fn freeze(&self) -> u64 {
+    fn snapshot(&self) -> u64 {
         self.0
     }
     fn chunks(frozen: &u64) -> impl Iterator<Item = Chunk> {
@@ -297,7 +297,7 @@ impl Machine for Slow {
         }
         std::iter::once(Chunk(frozen.to_le_bytes().to_vec()))
     }
-    fn thaw(mut chunks: impl Iterator<Item = Chunk>) -> Result<Self, CorruptSnapshot> {
+    fn from_chunks(mut chunks: impl Iterator<Item = Chunk>) -> Result<Self, CorruptSnapshot> {
         let bytes = chunks.next().and_then(|chunk| chunk.0.try_into().ok());
         Ok(Self(u64::from_le_bytes(bytes.unwrap_or_default())))
     }
@@ -311,9 +311,9 @@ async fn l11_a_slow_snapshot_changes_no_leader() {
     let mut nodes = Vec::new();
     for (id, dir) in (1..=3).zip(&dirs) {
         let config = config(id, dir, &peers, Limits::default());
-        nodes.push(Node::<Slow>::start_in(config, Environment::os()).await.unwrap());
+        nodes.push(Node::<SlowSnapshots>::start_in(config, Environment::os()).await.unwrap());
     }
-    let leads = |node: &&Node<Slow>| node.status().last_quorum_ack.is_some();
+    let leads = |node: &&Node<SlowSnapshots>| node.status().last_quorum_ack.is_some();
     let leader = eventually("a leader", || nodes.iter().find(leads).cloned()).await;
     let at = Timestamp::from_nanos(0);
     let write = || leader.propose(Batch { at, wall: at, commands: vec![()] });
@@ -321,24 +321,24 @@ async fn l11_a_slow_snapshot_changes_no_leader() {
     let term = leader.status().term;
     let making = tokio::spawn({
         let leader = leader.clone();
-        async move { leader.snapshot().await }
+        async move { leader.build_snapshot().await }
     });
     let (stage, moved) = &STAGE;
     eventually("the start of the snapshot", || {
         (*stage.lock().unwrap() == Stage::Begun).then_some(())
     })
     .await;
-    let mut heard = 0;
+    let mut writes = 0;
     let begun = std::time::Instant::now();
     while begun.elapsed() < leader.status().timing.election_timeout * 3 {
         write().await.unwrap();
-        heard += 1;
+        writes += 1;
     }
     *stage.lock().unwrap() = Stage::MayEnd;
     moved.notify_all();
     making.await.unwrap().unwrap();
-    assert!(heard > 0);
-    assert_eq!(leader.status().term, term, "after {heard} writes");
+    assert!(writes > 0);
+    assert_eq!(leader.status().term, term, "after {writes} writes");
     assert!(leader.status().snapshot.is_some());
     for node in nodes {
         node.shutdown().await;
@@ -354,7 +354,7 @@ async fn l24_a_removed_member_that_still_runs_disturbs_nobody() {
     node.remove(MasterId(removed)).await.unwrap();
     let term = node.status().term;
     // Make it repeatedly find the leader dead and request votes.
-    cluster.faults[&removed].refuse_knocks();
+    cluster.faults[&removed].refuse_probes();
     for key in 0..200 {
         cluster.faults[&removed].cut();
         cluster.faults[&id].cut();

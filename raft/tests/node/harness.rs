@@ -17,10 +17,10 @@ use tokio::runtime::{Builder, Runtime};
 use crate::support::Recorder;
 use crate::support::faulty::{Faults, Faulty};
 use crate::support::register::{Register, put};
-use crate::support::stall::{Gate, Stalling};
+use crate::support::stall::{Gate, StallingDisk};
 
 /// A timeout far above what any test needs, so that only a bug triggers it.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) struct Cluster {
     dirs: BTreeMap<u64, TempDir>,
@@ -49,7 +49,7 @@ fn runtime() -> Runtime {
 
 static PORTS: AtomicU16 = AtomicU16::new(0);
 /// Lock files of the ports in use, held until the process exits.
-static TAKEN: Mutex<Vec<File>> = Mutex::new(Vec::new());
+static PORT_LOCKS: Mutex<Vec<File>> = Mutex::new(Vec::new());
 
 /// Returns an unused address below the ephemeral port range. A lock file keeps other test processes
 /// off the port while nothing listens on it.
@@ -61,7 +61,7 @@ pub(crate) fn free_address() -> String {
         let lock = File::create(lock).unwrap();
         let address = format!("127.0.0.1:{port}");
         if lock.try_lock().is_ok() && TcpListener::bind(&address).is_ok() {
-            TAKEN.lock().unwrap().push(lock);
+            PORT_LOCKS.lock().unwrap().push(lock);
             return address;
         }
     }
@@ -121,7 +121,7 @@ impl Cluster {
                 }
             }
         };
-        within_patience("the release of the file locks", starting).await;
+        with_timeout("the release of the file locks", starting).await;
     }
 
     pub(crate) async fn try_start_node(&mut self, id: u64) -> Result<(), StartError> {
@@ -164,7 +164,7 @@ impl Cluster {
         let fatal = Recorder::default();
         self.fatal.insert(id, fatal.clone());
         let gate = self.gates.entry(id).or_default().clone();
-        let disk = Arc::new(Stalling { disk: OsDisk, gate });
+        let disk = Arc::new(StallingDisk { disk: OsDisk, gate });
         Environment { network, disk, fatal: Arc::new(fatal), ..Environment::os() }
     }
 
@@ -180,9 +180,9 @@ impl Cluster {
                 self.runtimes.insert(id, runtime);
                 Ok(())
             }
-            Err(refusal) => {
+            Err(error) => {
                 runtime.shutdown_background();
-                Err(refusal)
+                Err(error)
             }
         }
     }
@@ -254,7 +254,7 @@ impl Cluster {
                 }
             }
         };
-        within_patience("an acknowledged write", writing).await;
+        with_timeout("an acknowledged write", writing).await;
     }
 
     pub(crate) async fn leader(&self) -> (&Node<Register>, Term) {
@@ -287,23 +287,23 @@ impl Cluster {
 }
 
 /// Polls until `poll` returns a value.
-pub(crate) async fn eventually<T>(what: &str, look: impl Fn() -> Option<T>) -> T {
+pub(crate) async fn eventually<T>(what: &str, poll: impl Fn() -> Option<T>) -> T {
     let mut ticks = tokio::time::interval(Duration::from_millis(5));
     let waiting = async {
         loop {
             ticks.tick().await;
-            if let Some(found) = look() {
+            if let Some(found) = poll() {
                 return found;
             }
         }
     };
-    within_patience(what, waiting).await
+    with_timeout(what, waiting).await
 }
 
 /// Awaits a future, and fails the test on timeout.
-pub(crate) async fn within_patience<T>(what: &str, coming: impl Future<Output = T>) -> T {
-    match tokio::time::timeout(PATIENCE, coming).await {
-        Ok(come) => come,
+pub(crate) async fn with_timeout<T>(what: &str, future: impl Future<Output = T>) -> T {
+    match tokio::time::timeout(TIMEOUT, future).await {
+        Ok(value) => value,
         Err(_) => panic!("timed out waiting for {what}"),
     }
 }

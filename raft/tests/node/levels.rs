@@ -41,16 +41,16 @@ impl Machine for Newer {
     type Command = NewerPut;
     type Response = Replaced;
     type Effect = u64;
-    type Frozen = Newer;
+    type Snapshot = Newer;
 
     const LEVEL: u32 = 2;
     fn level(&self) -> u32 {
         self.level.max(1)
     }
-    fn needs(command: &NewerPut) -> u32 {
+    fn required_level(command: &NewerPut) -> u32 {
         if command.double.is_some() { 2 } else { 1 }
     }
-    fn raises(command: &NewerPut) -> Option<u32> {
+    fn activated_level(command: &NewerPut) -> Option<u32> {
         command.raise
     }
     fn apply(&mut self, index: LogIndex, batch: &Batch<NewerPut>) -> Vec<(Replaced, Vec<u64>)> {
@@ -68,14 +68,14 @@ impl Machine for Newer {
         }
         outcomes
     }
-    fn freeze(&self) -> Newer {
+    fn snapshot(&self) -> Newer {
         self.clone()
     }
     fn chunks(frozen: &Newer) -> impl Iterator<Item = Chunk> {
         Register::chunks(&frozen.register)
     }
-    fn thaw(chunks: impl Iterator<Item = Chunk>) -> Result<Self, CorruptSnapshot> {
-        Ok(Self { register: Register::thaw(chunks)?, level: 1 })
+    fn from_chunks(chunks: impl Iterator<Item = Chunk>) -> Result<Self, CorruptSnapshot> {
+        Ok(Self { register: Register::from_chunks(chunks)?, level: 1 })
     }
 }
 
@@ -86,7 +86,7 @@ fn command(double: Option<bool>, raise: Option<u32>) -> Batch<NewerPut> {
 }
 
 /// A member's configuration and directory, on which either version can start.
-struct Place {
+struct MemberSetup {
     config: NodeConfig,
     _dir: TempDir,
 }
@@ -104,7 +104,7 @@ impl<M: Machine> Drop for Running<M> {
     }
 }
 
-impl Place {
+impl MemberSetup {
     async fn start<M: Machine>(&self) -> Running<M> {
         self.try_start().await.unwrap()
     }
@@ -116,9 +116,9 @@ impl Place {
         let starting = runtime.spawn(Node::<M>::start_in(self.config.clone(), environment));
         match starting.await.unwrap() {
             Ok(node) => Ok(Running { node, runtime: Some(runtime), fatal }),
-            Err(refusal) => {
+            Err(error) => {
                 runtime.shutdown_background();
-                Err(refusal)
+                Err(error)
             }
         }
     }
@@ -134,24 +134,24 @@ impl<M: Machine> Running<M> {
     }
 }
 
-fn places() -> Vec<Place> {
+fn setups() -> Vec<MemberSetup> {
     let peers: BTreeMap<MasterId, String> =
         (1..=3).map(|id| (MasterId(id), free_address())).collect();
-    let place = |id| {
+    let member = |id| {
         let dir = tempfile::tempdir().unwrap();
-        Place { config: config(id, &dir, &peers, Limits::default()), _dir: dir }
+        MemberSetup { config: config(id, &dir, &peers, Limits::default()), _dir: dir }
     };
-    (1..=3).map(place).collect()
+    (1..=3).map(member).collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_commands_wait_until_all_members_know_them() {
-    let places = places();
+    let members = setups();
     let mut newer = Vec::new();
-    for place in &places[..2] {
-        newer.push(place.start::<Newer>().await);
+    for member in &members[..2] {
+        newer.push(member.start::<Newer>().await);
     }
-    let older = places[2].start::<Register>().await;
+    let older = members[2].start::<Register>().await;
     let leader = || newer.iter().find(|running| running.leads());
     eventually("a leader", || {
         if older.leads() {
@@ -176,14 +176,14 @@ async fn new_commands_wait_until_all_members_know_them() {
 
     // Upgrade and downgrade before the level is raised.
     older.stop().await;
-    let upgraded = places[2].start::<Newer>().await;
+    let upgraded = members[2].start::<Newer>().await;
     eventually("the new level of all", || (first.common_level() == 2).then_some(())).await;
     upgraded.stop().await;
-    let older = places[2].start::<Register>().await;
+    let older = members[2].start::<Register>().await;
     eventually("the old level of all", || (first.common_level() == 1).then_some(())).await;
     assert!(older.fatal.seen().is_empty());
     older.stop().await;
-    let upgraded = places[2].start::<Newer>().await;
+    let upgraded = members[2].start::<Newer>().await;
     eventually("the new level of all", || (first.common_level() == 2).then_some(())).await;
     let refused = first.propose(command(Some(true), None)).await.unwrap_err();
     assert_eq!(refused, ProposeError::TooNew { needs: 2, has: 1 }, "the level is not active yet");
@@ -195,9 +195,9 @@ async fn new_commands_wait_until_all_members_know_them() {
 
     // Downgrade again. The old version must stop instead of skipping unknown entries.
     upgraded.stop().await;
-    let said = match places[2].try_start::<Register>().await {
-        Err(refusal) => refusal.to_string(),
+    let message = match members[2].try_start::<Register>().await {
+        Err(error) => error.to_string(),
         Ok(older) => eventually("a refusal", || older.fatal.seen().into_iter().next()).await,
     };
-    assert!(said.contains("needs version ≥ 2, and this program knows 1"), "{said}");
+    assert!(message.contains("needs version ≥ 2, and this program knows 1"), "{message}");
 }

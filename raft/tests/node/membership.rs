@@ -39,15 +39,15 @@ pub(crate) async fn add(cluster: &mut Cluster, id: u64) {
     node.add_learner(MasterId(id), &address).await.unwrap();
 }
 
-pub(crate) async fn promoted(node: &Node<Register>, id: u64) {
+pub(crate) async fn promote_when_ready(node: &Node<Register>, id: u64) {
     loop {
         match node.promote(MasterId(id)).await {
             Ok(_) => return,
             Err(MembershipError::NotCaughtUp { .. } | MembershipError::NotAnswering { .. }) => {
-                let is_there = |member: &raft::Member| {
+                let is_ready = |member: &raft::Member| {
                     member.id.0 == id && member.lag == Some(0) && member.is_answering == Some(true)
                 };
-                let caught_up = || node.membership().iter().any(is_there).then_some(());
+                let caught_up = || node.membership().iter().any(is_ready).then_some(());
                 eventually("a learner that has caught up", caught_up).await;
             }
             Err(error) => panic!("{error}"),
@@ -65,7 +65,7 @@ async fn member_is_added_promoted_and_removed() {
         node.propose(put(key, key)).await.unwrap();
     }
     // Idle from here on: the learner gets the snapshot without a new write.
-    node.snapshot().await.unwrap();
+    node.build_snapshot().await.unwrap();
     add(&mut cluster, 4).await;
     assert_eq!(roles(&node)[&4], Role::Learner);
     let joined = cluster.nodes[&4].clone();
@@ -74,7 +74,7 @@ async fn member_is_added_promoted_and_removed() {
     })
     .await;
     eventually("the cluster id on the learner", || joined.cluster_id()).await;
-    promoted(&node, 4).await;
+    promote_when_ready(&node, 4).await;
     node.promote(MasterId(4)).await.unwrap();
     assert_eq!(roles(&node), voters(&[1, 2, 3, 4]));
     let member = node.membership().pop().unwrap();
@@ -161,7 +161,7 @@ async fn every_member_is_replaced_under_load() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn steps_that_cannot_be_right_are_refused() {
+async fn invalid_changes_are_rejected() {
     let mut cluster = Cluster::start(3, Limits::default()).await;
     let (id, node) = leader(&cluster).await;
     let follower = other_than(&cluster, &[id]);
@@ -279,8 +279,8 @@ async fn wiped_member_is_replaced_under_a_new_id() {
     cluster.stop_node(4).await;
     cluster.wipe(4);
     cluster.join_node(4).await;
-    let said = eventually("a refusal", || cluster.fatal(4).first().cloned()).await;
-    assert!(said.contains("master 4 is known to master"), "{said}");
+    let message = eventually("a refusal", || cluster.fatal(4).first().cloned()).await;
+    assert!(message.contains("master 4 is known to master"), "{message}");
     assert_eq!(cluster.nodes[&4].status().last_log, None);
 }
 

@@ -3,13 +3,13 @@
 
 use std::collections::BTreeSet;
 
-use raft::{Content, Limits, MembershipError, Offline, StartError};
+use raft::{EntryContent, Limits, MembershipError, Offline, StartError};
 use resources::types::id::{LogIndex, MasterId};
 
 use crate::harness::{Cluster, eventually};
 use crate::support::register::{Register, put};
 
-async fn filled() -> (Cluster, u64) {
+async fn cluster_with_data() -> (Cluster, u64) {
     let cluster = Cluster::start(3, Limits::default()).await;
     let (leader, _) = cluster.leader_after(0).await;
     for node in cluster.nodes.values() {
@@ -37,7 +37,7 @@ async fn recover(cluster: &Cluster, id: u64, skip: &[LogIndex]) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn survivor_keeps_its_log_and_grows_to_three_again() {
-    let (mut cluster, id) = filled().await;
+    let (mut cluster, id) = cluster_with_data().await;
     for other in others(id) {
         cluster.kill(other);
     }
@@ -110,24 +110,26 @@ async fn survivor_keeps_its_log_and_grows_to_three_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn entry_is_left_out_as_a_last_resort() {
-    let (mut cluster, id) = filled().await;
+async fn recovery_can_skip_an_entry() {
+    let (mut cluster, id) = cluster_with_data().await;
     for other in others(id) {
         cluster.stop_node(other).await;
     }
     cluster.stop_node(id).await;
     let dir = cluster.config(id).work_dir;
     let offline = Offline::<Register>::open(&dir).await.unwrap();
-    let facts = offline.facts();
-    assert_eq!((facts.id, facts.cluster_id.as_deref()), (MasterId(id), Some("c1")));
-    assert_eq!(facts.members.len(), 3);
+    let summary = offline.summary();
+    assert_eq!((summary.id, summary.cluster_id.as_deref()), (MasterId(id), Some("c1")));
+    assert_eq!(summary.members.len(), 3);
     let entries = offline.entries(LogIndex(0), offline.end()).await.unwrap();
-    assert!(matches!(entries[0].content, Content::Membership(_)));
-    let holds = |content: &Content<_>, key: u64| match content {
-        Content::Batch(batch) => {
+    assert!(matches!(entries[0].content, EntryContent::Membership(_)));
+    let holds = |content: &EntryContent<_>, key: u64| match content {
+        EntryContent::Batch(batch) => {
             batch.commands.iter().any(|command: &crate::support::register::Put| command.key == key)
         }
-        Content::Blank | Content::Membership(_) | Content::Unreadable { .. } => false,
+        EntryContent::Blank | EntryContent::Membership(_) | EntryContent::Unreadable { .. } => {
+            false
+        }
     };
     let bad = entries.iter().find(|entry| holds(&entry.content, 7)).unwrap().index;
     offline.close().await.unwrap();

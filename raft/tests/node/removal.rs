@@ -4,20 +4,20 @@ use raft::{Limits, MemberChange, MembershipError, StartError};
 use resources::types::id::MasterId;
 
 use crate::harness::{Cluster, eventually};
-use crate::membership::{add, leader, other_than, promoted};
+use crate::membership::{add, leader, other_than, promote_when_ready};
 
 /// Asserts that the node stops for this reason and that its directory cannot start again.
-async fn assert_dismissed(cluster: &mut Cluster, id: u64, reason: &str) {
-    let said = eventually("the end of the node", || cluster.fatal(id).pop()).await;
-    assert!(said.contains(reason), "{said}");
+async fn assert_stops_for_good(cluster: &mut Cluster, id: u64, reason: &str) {
+    let message = eventually("the end of the node", || cluster.fatal(id).pop()).await;
+    assert!(message.contains(reason), "{message}");
     cluster.stop_node(id).await;
-    let refusal = cluster.try_start_node(id).await.unwrap_err();
-    assert!(matches!(refusal, StartError::Dismissed { .. }), "{refusal}");
-    assert!(refusal.to_string().contains(reason), "{refusal}");
+    let error = cluster.try_start_node(id).await.unwrap_err();
+    assert!(matches!(error, StartError::MarkedRemoved { .. }), "{error}");
+    assert!(error.to_string().contains(reason), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn removed_voter_and_learner_end() {
+async fn removed_voter_and_learner_stop() {
     let mut cluster = Cluster::start(3, Limits::default()).await;
     let (id, node) = leader(&cluster).await;
     add(&mut cluster, 4).await;
@@ -28,7 +28,8 @@ async fn removed_voter_and_learner_end() {
         node.remove(MasterId(removed)).await.unwrap();
     }
     for removed in [voter, 4] {
-        assert_dismissed(&mut cluster, removed, &format!("master {removed} was removed")).await;
+        assert_stops_for_good(&mut cluster, removed, &format!("master {removed} was removed"))
+            .await;
     }
     assert!(cluster.nodes.keys().all(|id| cluster.fatal(*id).is_empty()));
 }
@@ -54,10 +55,10 @@ async fn member_that_was_replaced_while_down_ends_when_it_returns() {
     node.change_members(&change(old)).await.unwrap();
     let unknown = Err(MembershipError::NotAMember { id: MasterId(9) });
     assert_eq!(node.change_members(&change(9)).await, unknown);
-    assert_eq!(node.try_members(&change(9)).await, unknown);
+    assert_eq!(node.check_member_change(&change(9)).await, unknown);
 
     cluster.start_node(old).await;
-    assert_dismissed(&mut cluster, old, "was removed").await;
+    assert_stops_for_good(&mut cluster, old, "was removed").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -67,13 +68,13 @@ async fn wiped_founder_of_a_grown_cluster_ends() {
     node.set_cluster_id("grown").await.unwrap();
     for id in [2, 3] {
         add(&mut cluster, id).await;
-        promoted(&node, id).await;
+        promote_when_ready(&node, id).await;
     }
     cluster.converge().await;
     cluster.stop_node(1).await;
     cluster.wipe(1);
     cluster.write(1).await;
     cluster.try_start_with(alone).await.unwrap();
-    assert_dismissed(&mut cluster, 1, "with another data directory").await;
+    assert_stops_for_good(&mut cluster, 1, "with another data directory").await;
     cluster.write(2).await;
 }

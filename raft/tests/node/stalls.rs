@@ -19,7 +19,7 @@ async fn recovered(node: &Node<Register>) {
     eventually("the end of a stall", || node.status().disk_stalled.is_none().then_some(())).await;
 }
 
-fn led_term(node: &Node<Register>) -> Option<Term> {
+fn leader_term(node: &Node<Register>) -> Option<Term> {
     match *node.leadership().borrow() {
         Leadership::Leading { term } => Some(term),
         Leadership::Following { .. } | Leadership::Unknown { .. } => None,
@@ -35,11 +35,11 @@ async fn leader_with_a_stalled_disk_is_replaced_and_comes_back() {
     stall(&cluster, old, stalled).await;
     let (next, next_term) = eventually("another leader", || {
         let mut others = cluster.nodes.iter().filter(|(id, _)| **id != old);
-        others.find_map(|(_, node)| Some((node, led_term(node)?)))
+        others.find_map(|(_, node)| Some((node, leader_term(node)?)))
     })
     .await;
     assert!(next_term > term);
-    assert_eq!(led_term(stalled), None);
+    assert_eq!(leader_term(stalled), None);
     assert!(stalled.status().disk_stalled.is_some());
     // The other two are a quorum.
     next.propose(put(2, 2)).await.unwrap();
@@ -59,7 +59,7 @@ async fn leader_with_a_stalled_disk_is_replaced_and_comes_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn follower_with_a_stalled_disk_stands_for_nothing() {
+async fn follower_with_a_stalled_disk_does_not_campaign() {
     let mut cluster = Cluster::start(3, Limits::default()).await;
     let (leader, term) = cluster.leader_after(0).await;
     let stalled = cluster.follower().await;
@@ -100,7 +100,7 @@ async fn single_node_waits_for_its_disk() {
 /// Both followers are down when the leader's disk stalls, so the transfer fails. The leader must
 /// step down, or it could neither lead nor be re-elected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leader_that_nobody_succeeds_stands_for_election_again() {
+async fn leader_without_a_successor_steps_down_and_campaigns() {
     let mut cluster = Cluster::start(3, Limits::default()).await;
     let (old, term) = cluster.leader_after(0).await;
     let node = cluster.nodes[&old].clone();
@@ -111,7 +111,7 @@ async fn leader_that_nobody_succeeds_stands_for_election_again() {
     }
     // Its log is now the longest, so only this node can be elected.
     stall(&cluster, old, &node).await;
-    eventually("the leader to step down", || led_term(&node).is_none().then_some(())).await;
+    eventually("the leader to step down", || leader_term(&node).is_none().then_some(())).await;
     cluster.gates[&old].open();
     cluster.start_node(others[0]).await;
     let (next, next_term) = cluster.leader_after(term.0).await;
@@ -126,25 +126,25 @@ async fn full_disk_leads_only_if_nobody_else_can() {
     let cluster = Cluster::start(3, Limits::default()).await;
     let (old, term) = cluster.leader_after(0).await;
     let full = |id: u64| cluster.nodes[&id].status().is_full;
-    let kept = cluster.config(old).work_dir.join("headroom");
-    eventually("the disk reserve file", || kept.exists().then_some(())).await;
-    cluster.gates[&old].leave(10);
+    let reserve = cluster.config(old).work_dir.join("headroom");
+    eventually("the disk reserve file", || reserve.exists().then_some(())).await;
+    cluster.gates[&old].set_free_bytes(10);
     let (next, _) = cluster.leader_after(term.0).await;
     assert_ne!(next, old);
-    assert!(full(old) && !kept.exists());
-    assert!(!cluster.nodes[&old].lacks_room(), "the new leader has free space");
+    assert!(full(old) && !reserve.exists());
+    assert!(!cluster.nodes[&old].is_out_of_space(), "the new leader has free space");
     cluster.write(1).await;
     // With all disks full, the leader stays and accepts proposals.
     for gate in cluster.gates.values() {
-        gate.leave(10);
+        gate.set_free_bytes(10);
     }
     eventually("full disks", || (1..=3).all(full).then_some(())).await;
-    let lacks = |node: &Node<Register>| led_term(node).is_some() && node.lacks_room();
+    let lacks = |node: &Node<Register>| leader_term(node).is_some() && node.is_out_of_space();
     let leader_lacks = || cluster.nodes.values().any(lacks).then_some(());
     eventually("a leader that is out of space", leader_lacks).await;
     cluster.write(2).await;
     for gate in cluster.gates.values() {
-        gate.leave(100 << 20);
+        gate.set_free_bytes(100 << 20);
     }
     eventually("free disk space", || (1..=3).all(|id| !full(id)).then_some(())).await;
     // The first node with free space may take over from one that is still full.

@@ -11,18 +11,18 @@ use tempfile::TempDir;
 use crate::harness::{config, free_address};
 use crate::support::register::{Register, put};
 
-struct Alone {
+struct SingleNode {
     dir: TempDir,
     peers: BTreeMap<MasterId, String>,
 }
 
-impl Alone {
+impl SingleNode {
     /// Runs a one-node cluster, writes to it and stops it.
-    async fn ran() -> Self {
+    async fn with_data() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let peers = BTreeMap::from([(MasterId(1), free_address())]);
-        let alone = Self { dir, peers };
-        let node = Node::<Register>::start(alone.config()).await.unwrap();
+        let single = Self { dir, peers };
+        let node = Node::<Register>::start(single.config()).await.unwrap();
         node.leadership()
             .wait_for(|now| matches!(now, raft::Leadership::Leading { .. }))
             .await
@@ -30,63 +30,63 @@ impl Alone {
         for key in 0..50 {
             node.propose(put(key, key)).await.unwrap();
         }
-        node.snapshot().await.unwrap();
+        node.build_snapshot().await.unwrap();
         node.shutdown().await;
-        alone
+        single
     }
 
     fn config(&self) -> NodeConfig {
         config(1, &self.dir, &self.peers, Limits::default())
     }
 
-    async fn refusal(&self, config: NodeConfig) -> StartError {
+    async fn start_error(&self, config: NodeConfig) -> StartError {
         match Node::<Register>::start(config).await {
             Ok(_) => panic!("the node started"),
-            Err(refusal) => refusal,
+            Err(error) => error,
         }
     }
 }
 
 #[tokio::test]
 async fn directory_of_another_node() {
-    let alone = Alone::ran().await;
-    let other = NodeConfig { id: MasterId(2), ..alone.config() };
-    let refusal = alone.refusal(other).await;
-    assert!(matches!(refusal, StartError::OtherNode { owner: MasterId(1), .. }), "{refusal}");
+    let single = SingleNode::with_data().await;
+    let other = NodeConfig { id: MasterId(2), ..single.config() };
+    let error = single.start_error(other).await;
+    assert!(matches!(error, StartError::OtherNode { owner: MasterId(1), .. }), "{error}");
 }
 
 #[tokio::test]
 async fn directory_of_another_cluster() {
-    let alone = Alone::ran().await;
+    let single = SingleNode::with_data().await;
     let peers = BTreeMap::from([(MasterId(1), free_address())]);
-    let refusal = alone.refusal(NodeConfig { peers, ..alone.config() }).await;
-    assert!(matches!(refusal, StartError::OtherCluster { .. }), "{refusal}");
+    let error = single.start_error(NodeConfig { peers, ..single.config() }).await;
+    assert!(matches!(error, StartError::OtherCluster { .. }), "{error}");
 }
 
 #[tokio::test]
 async fn members_without_this_node() {
-    let alone = Alone { dir: tempfile::tempdir().unwrap(), peers: BTreeMap::new() };
-    let refusal = alone.refusal(alone.config()).await;
-    assert!(matches!(refusal, StartError::NotAMember { .. }), "{refusal}");
+    let single = SingleNode { dir: tempfile::tempdir().unwrap(), peers: BTreeMap::new() };
+    let error = single.start_error(single.config()).await;
+    assert!(matches!(error, StartError::NotAMember { .. }), "{error}");
 }
 
 #[tokio::test]
 async fn taken_port() {
-    let alone = Alone::ran().await;
+    let single = SingleNode::with_data().await;
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let listen = taken.local_addr().unwrap().to_string();
-    let refusal = alone.refusal(NodeConfig { listen, ..alone.config() }).await;
-    assert!(matches!(refusal, StartError::PortTaken { .. }), "{refusal}");
+    let error = single.start_error(NodeConfig { listen, ..single.config() }).await;
+    assert!(matches!(error, StartError::AddressInUse { .. }), "{error}");
     // The failed start released the file locks.
-    Node::<Register>::start(alone.config()).await.unwrap().shutdown().await;
+    Node::<Register>::start(single.config()).await.unwrap().shutdown().await;
 }
 
 #[tokio::test]
 async fn directory_in_use() {
-    let alone = Alone::ran().await;
-    let node = Node::<Register>::start(alone.config()).await.unwrap();
-    let refusal = alone.refusal(alone.config()).await;
-    assert!(matches!(refusal, StartError::InUse { .. }), "{refusal}");
+    let single = SingleNode::with_data().await;
+    let node = Node::<Register>::start(single.config()).await.unwrap();
+    let error = single.start_error(single.config()).await;
+    assert!(matches!(error, StartError::InUse { .. }), "{error}");
     node.shutdown().await;
 }
 
@@ -108,8 +108,8 @@ async fn damaged_files() {
         }),
         ("removed", |path| fs::remove_file(path).unwrap()),
     ];
-    let alone = Alone::ran().await;
-    let dir = alone.config().work_dir;
+    let single = SingleNode::with_data().await;
+    let dir = single.config().work_dir;
     for file in ["raft-log.redb", "raft-snapshot.redb"] {
         let path = dir.join(file);
         let intact = fs::read(&path).unwrap();
@@ -119,10 +119,10 @@ async fn damaged_files() {
                 continue;
             }
             damage(&path);
-            let refusal = alone.refusal(alone.config()).await;
-            assert!(matches!(refusal, StartError::Corrupt { .. }), "{name} {file}: {refusal:?}");
+            let error = single.start_error(single.config()).await;
+            assert!(matches!(error, StartError::Corrupt { .. }), "{name} {file}: {error:?}");
             fs::write(&path, &intact).unwrap();
         }
     }
-    Node::<Register>::start(alone.config()).await.unwrap().shutdown().await;
+    Node::<Register>::start(single.config()).await.unwrap().shutdown().await;
 }

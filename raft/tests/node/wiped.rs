@@ -18,7 +18,7 @@ async fn formed() -> (Cluster, u64, [u64; 2]) {
     (cluster, leader, [others[0], others[1]])
 }
 
-fn has_stake(node: &Node<Register>) -> bool {
+fn has_history(node: &Node<Register>) -> bool {
     let status = node.status();
     status.term.0 > 0 || status.last_log.is_some()
 }
@@ -28,16 +28,16 @@ async fn wiped_follower_does_not_start_again() {
     let (mut cluster, leader, [wiped, _]) = formed().await;
     cluster.stop_node(wiped).await;
     cluster.wipe(wiped);
-    let refusal = cluster.try_start_node(wiped).await.unwrap_err();
-    let StartError::Wiped(Wiped { id, .. }) = &refusal else { panic!("{refusal}") };
+    let error = cluster.try_start_node(wiped).await.unwrap_err();
+    let StartError::Wiped(Wiped { id, .. }) = &error else { panic!("{error}") };
     assert_eq!(*id, MasterId(wiped));
-    assert!(refusal.to_string().contains("--join"), "{refusal}");
+    assert!(error.to_string().contains("--join"), "{error}");
     cluster.nodes[&leader].propose(put(2, 2)).await.unwrap();
 }
 
 /// Simulates a restored disk backup or a rolled-back virtual machine.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn follower_on_an_older_copy_is_named_and_mended() {
+async fn follower_on_an_older_copy_is_reported_and_repaired() {
     let (mut cluster, _, [behind, _]) = formed().await;
     cluster.stop_node(behind).await;
     let files = std::fs::read_dir(cluster.config(behind).work_dir).unwrap();
@@ -73,12 +73,12 @@ async fn wiped_follower_elects_nobody_while_the_leader_is_away() {
     cluster.kill(leader);
     // No peer is up to check with, so it waits and does not vote.
     cluster.start_node(wiped).await;
-    assert!(!has_stake(&cluster.nodes[&wiped]));
+    assert!(!has_history(&cluster.nodes[&wiped]));
     cluster.start_node(other).await;
-    let said =
+    let message =
         eventually("the wiped node's fatal error", || cluster.fatal(wiped).first().cloned()).await;
-    assert!(said.contains(&format!("master {wiped} is known to master {other}")), "{said}");
-    assert!(!has_stake(&cluster.nodes[&wiped]));
+    assert!(message.contains(&format!("master {wiped} is known to master {other}")), "{message}");
+    assert!(!has_history(&cluster.nodes[&wiped]));
     let now = *cluster.nodes[&other].leadership().borrow();
     assert!(matches!(now, Leadership::Unknown { .. }), "{now}");
 
@@ -105,7 +105,7 @@ async fn two_wiped_of_three_form_no_cluster_of_their_own() {
     cluster.start_node(leader).await;
     for id in [one, two] {
         eventually("a refusal", || cluster.fatal(id).first().cloned()).await;
-        assert!(!has_stake(&cluster.nodes[&id]));
+        assert!(!has_history(&cluster.nodes[&id]));
     }
     assert!(cluster.nodes[&leader].status().last_log.is_some());
 }
@@ -121,7 +121,7 @@ async fn cluster_is_formed_when_all_have_met() {
     cluster.stop_node(1).await;
     cluster.wipe(1);
     cluster.start_node(1).await;
-    assert!(cluster.nodes.values().all(|node| !has_stake(node)));
+    assert!(cluster.nodes.values().all(|node| !has_history(node)));
     cluster.start_node(3).await;
     cluster.leader_after(0).await;
     cluster.converge().await;
@@ -130,13 +130,13 @@ async fn cluster_is_formed_when_all_have_met() {
 /// Directories from a version without store ids get them at startup, and wipes are detected from
 /// then on.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn older_directories_are_taken_over() {
+async fn older_directories_get_store_ids() {
     let (mut cluster, _, [wiped, _]) = formed().await;
     for id in 1..=3 {
         cluster.stop_node(id).await;
     }
     for id in 1..=3 {
-        forget_numbers(&cluster, id);
+        remove_store_ids(&cluster, id);
     }
     for id in 1..=3 {
         cluster.start_node(id).await;
@@ -145,14 +145,14 @@ async fn older_directories_are_taken_over() {
     cluster.converge().await;
     cluster.stop_node(wiped).await;
     cluster.wipe(wiped);
-    let refusal = cluster.try_start_node(wiped).await.unwrap_err();
-    assert!(matches!(refusal, StartError::Wiped(_)), "{refusal}");
+    let error = cluster.try_start_node(wiped).await.unwrap_err();
+    assert!(matches!(error, StartError::Wiped(_)), "{error}");
 }
 
 const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("raft_meta");
 
 /// Removes the store ids, as in a directory of an older version.
-fn forget_numbers(cluster: &Cluster, id: u64) {
+fn remove_store_ids(cluster: &Cluster, id: u64) {
     let path = cluster.config(id).work_dir.join("raft-log.redb");
     let database = redb::Database::open(path).unwrap();
     let write = database.begin_write().unwrap();

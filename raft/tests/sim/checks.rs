@@ -35,19 +35,19 @@ pub(crate) struct Acknowledged {
 }
 
 /// A description of a violated invariant.
-pub(crate) type Broken = String;
+pub(crate) type Violation = String;
 
 /// The terms and leaders observed so far.
 #[derive(Debug, Default)]
-pub(crate) struct Watch {
+pub(crate) struct TermChecker {
     terms: BTreeMap<u64, u64>,
     leaders: BTreeMap<u64, u64>,
 }
 
-impl Watch {
+impl TermChecker {
     /// Checks that a node's term never decreases, even across a crash, and that a term has at most
     /// one leader.
-    pub(crate) fn look(&mut self, nodes: &Nodes) -> Result<(), Broken> {
+    pub(crate) fn check(&mut self, nodes: &Nodes) -> Result<(), Violation> {
         for (id, node) in nodes {
             let leadership = *node.leadership().borrow();
             let term = leadership.term().0;
@@ -75,9 +75,12 @@ impl Watch {
 
 /// Checks that every node has every acknowledged write at its index, and that no index was
 /// acknowledged twice.
-pub(crate) fn kept(acknowledged: &[Acknowledged], nodes: &Nodes) -> Result<(), Broken> {
-    let places: BTreeSet<LogIndex> = acknowledged.iter().map(|write| write.index).collect();
-    if places.len() != acknowledged.len() {
+pub(crate) fn check_durability(
+    acknowledged: &[Acknowledged],
+    nodes: &Nodes,
+) -> Result<(), Violation> {
+    let indexes: BTreeSet<LogIndex> = acknowledged.iter().map(|write| write.index).collect();
+    if indexes.len() != acknowledged.len() {
         return Err("one log position was acknowledged for two writes".to_owned());
     }
     for (id, node) in nodes {
@@ -92,7 +95,7 @@ pub(crate) fn kept(acknowledged: &[Acknowledged], nodes: &Nodes) -> Result<(), B
 }
 
 /// Checks that all nodes have the same digest and that no follower lost acknowledged entries.
-pub(crate) fn equal(nodes: &Nodes) -> Result<(), Broken> {
+pub(crate) fn check_consistency(nodes: &Nodes) -> Result<(), Violation> {
     if nodes.values().any(|node| node.status().follower_losses > 0) {
         return Err("a follower lost what it had acknowledged".to_owned());
     }
@@ -101,7 +104,7 @@ pub(crate) fn equal(nodes: &Nodes) -> Result<(), Broken> {
 }
 
 /// Returns whether all nodes follow one leader and have applied its whole log.
-pub(crate) fn is_quiet(nodes: &Nodes) -> bool {
+pub(crate) fn is_converged(nodes: &Nodes) -> bool {
     let statuses: Vec<_> = nodes.values().map(|node| node.status()).collect();
     let Some(leader) = statuses.iter().find(|s| matches!(s.leadership, Leadership::Leading { .. }))
     else {

@@ -30,12 +30,12 @@ impl Client {
             let Some(node) = leader(&self.nodes, &mut random) else { continue };
             // Rarely longer than a lease: a client blocked on an old leader cannot catch a stale
             // read.
-            let patience = Duration::from_millis(random.random_range(20..800));
+            let timeout = Duration::from_millis(random.random_range(20..800));
             if random.random_bool(0.2) {
-                self.read(&node, patience).await?;
+                self.read(&node, timeout).await?;
             } else {
                 key += 1;
-                self.write(&node, patience, key, random.random()).await;
+                self.write(&node, timeout, key, random.random()).await;
             }
         }
         Ok(())
@@ -43,11 +43,11 @@ impl Client {
 
     /// Proposes on the node's own runtime. The clocks of simulated hosts differ by their real start
     /// times, and `propose` compares the clock with the last quorum acknowledgement.
-    async fn write(&self, node: &Running, patience: Duration, key: u64, value: u64) {
+    async fn write(&self, node: &Running, timeout: Duration, key: u64, value: u64) {
         let proposer = node.node.clone();
         let mut proposing =
             node.runtime.spawn(async move { proposer.propose(put(key, value)).await });
-        match tokio::time::timeout(patience, &mut proposing).await {
+        match tokio::time::timeout(timeout, &mut proposing).await {
             Ok(Ok(Ok(committed))) => {
                 let index = committed.index;
                 self.acknowledged.lock().push(Acknowledged { key, value, index });
@@ -58,9 +58,9 @@ impl Client {
     }
 
     /// Checks that a write acknowledged before the read barrier is visible after it.
-    async fn read(&self, node: &Running, patience: Duration) -> turmoil::Result {
+    async fn read(&self, node: &Running, timeout: Duration) -> turmoil::Result {
         let before = self.acknowledged.lock().last().copied();
-        let passed = tokio::time::timeout(patience, node.read_barrier()).await;
+        let passed = tokio::time::timeout(timeout, node.read_barrier()).await;
         if let (Some(write), Ok(Ok(_))) = (before, passed) {
             let found = node.read(|register| register.get(write.key));
             if found != Some((write.value, write.index)) {

@@ -13,16 +13,16 @@ fn until(world: &mut World, what: impl Fn(&World) -> bool) {
     }
 }
 
-fn is_sound(world: &World, id: u64) -> bool {
+fn is_healthy(world: &World, id: u64) -> bool {
     world.status(id).is_some_and(|status| status.quarantine.is_none())
 }
 
-fn was_found(world: &World, id: u64) -> bool {
-    world.status(id).is_some_and(|status| status.compared.divergences > 0)
+fn was_detected(world: &World, id: u64) -> bool {
+    world.status(id).is_some_and(|status| status.comparisons.divergences > 0)
 }
 
 #[test]
-fn flipped_bit_is_found_and_mended() {
+fn flipped_bit_is_detected_and_repaired() {
     for seed in 700..706 {
         let mut world = World::new(seed);
         let (leader, term) = world.settle();
@@ -33,13 +33,13 @@ fn flipped_bit_is_found_and_mended() {
             true => leader,
             false => (1..=SIZE).find(|id| *id != leader).unwrap(),
         };
-        world.damage(victim, 7);
-        until(&mut world, |world| was_found(world, victim));
-        until(&mut world, |world| is_sound(world, victim));
+        world.flip_bit(victim, 7);
+        until(&mut world, |world| was_detected(world, victim));
+        until(&mut world, |world| is_healthy(world, victim));
         let (next, after) = world.settle();
         assert_eq!(of_leader, (next, after) != (leader, term), "seed {seed}");
         world.write(next, 200..220);
-        world.settle_whole();
+        world.settle_and_check();
     }
 }
 
@@ -52,22 +52,22 @@ fn power_fails_while_a_state_is_rebuilt() {
         let mut world = World::new(710 + step);
         let (leader, _) = world.settle();
         world.write(leader, 0..150);
-        world.settle_whole();
+        world.settle_and_check();
         world.run(Duration::from_secs(2));
         let victim = (1..=SIZE).find(|id| *id != leader).unwrap();
-        world.damage(victim, 7);
-        world.disk(victim).trip_in(step);
-        let is_over = |world: &World| was_found(world, victim) && is_sound(world, victim);
+        world.flip_bit(victim, 7);
+        world.disk(victim).fail_power_after(step);
+        let is_over = |world: &World| was_detected(world, victim) && is_healthy(world, victim);
         until(&mut world, |world| world.disk(victim).is_off() || is_over(world));
         if world.disk(victim).is_off() {
             died += 1;
             world.crash(victim);
             world.restart(victim);
         }
-        world.disk(victim).mend();
+        world.disk(victim).cancel_power_failure();
         world.run(Duration::from_secs(3));
-        until(&mut world, |world| is_sound(world, victim));
-        world.settle_whole();
+        until(&mut world, |world| is_healthy(world, victim));
+        world.settle_and_check();
     }
     assert!(died > 3, "{died} deaths");
 }

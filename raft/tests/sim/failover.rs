@@ -6,12 +6,12 @@ use std::time::Duration;
 use raft::NodeConfig;
 use resources::types::id::Term;
 
-use crate::fault_profile::Storm;
+use crate::fault_profile::FaultProfile;
 use crate::world::World;
 
 /// A new leader is elected long before the dead one's lease expires.
 #[test]
-fn death_of_a_leader_is_answered_at_once() {
+fn dead_leader_is_replaced_at_once() {
     for seed in 300..310 {
         let mut world = World::new(seed);
         let (leader, term) = world.settle();
@@ -63,7 +63,7 @@ fn silent_leader_is_challenged_soon_after_the_election_timeout() {
 fn death_that_no_probe_proves_is_left_to_the_election_timeout() {
     let mut world = World::new(311);
     let (leader, _) = world.settle();
-    (1..=3).for_each(|id| world.faults(id).ignore_knocks());
+    (1..=3).for_each(|id| world.faults(id).ignore_probes());
     world.kill(leader);
     world.run(NodeConfig::ELECTION_TIMEOUT * 5);
     let (next, _) = world.leader_without(Some(leader)).expect("another leader");
@@ -77,7 +77,7 @@ fn fooled_follower_changes_nothing() {
         let mut world = World::new(seed);
         let (leader, term) = world.settle();
         let fooled = (1..=3).find(|id| *id != leader).unwrap();
-        world.faults(fooled).refuse_knocks();
+        world.faults(fooled).refuse_probes();
         for _ in 0..20 {
             world.faults(fooled).cut();
             world.run(Duration::from_millis(400));
@@ -92,7 +92,7 @@ macro_rules! seeds {
     ($($name:ident: $seed:expr;)*) => { $(
         #[test]
         fn $name() {
-            World::new($seed).weather(&lying()).unwrap();
+            World::new($seed).run_with_faults(&false_probes()).unwrap();
         }
     )* };
 }
@@ -108,9 +108,9 @@ seeds! {
 }
 
 /// Returns a fault profile with false probe results.
-pub(crate) fn lying() -> Storm {
-    let (lasts, every) = (Duration::from_secs(12), Duration::from_millis(500));
-    Storm { lasts, every, knocks_lie: true, ..Storm::default() }
+pub(crate) fn false_probes() -> FaultProfile {
+    let (duration, interval) = (Duration::from_secs(12), Duration::from_millis(500));
+    FaultProfile { duration, interval, probes_lie: true, ..FaultProfile::default() }
 }
 
 /// Validates the profile: false probe results must depose live leaders. Each real fault explains at
@@ -118,7 +118,7 @@ pub(crate) fn lying() -> Storm {
 /// results there are more faults than leaders.
 #[test]
 fn lying_storm_seed_2() {
-    let trace = World::new(402).weather(&lying()).unwrap();
+    let trace = World::new(402).run_with_faults(&false_probes()).unwrap();
     let leaders = trace.iter().find(|line| line.starts_with("leaders ")).unwrap();
     let terms = leaders.matches(':').count();
     let is_real = |line: &&String| line.contains(" crash ") || line.contains(" isolate ");

@@ -4,25 +4,25 @@ use std::time::Duration;
 
 /// The faults to inject.
 #[derive(Debug, Clone)]
-pub(crate) struct Storm {
+pub(crate) struct FaultProfile {
     /// Duration of the fault injection.
-    pub(crate) lasts: Duration,
+    pub(crate) duration: Duration,
     /// Interval between crashes or partitions.
-    pub(crate) every: Duration,
+    pub(crate) interval: Duration,
     /// Whether disks ignore fsync.
     pub(crate) disks_lie: bool,
     /// Whether connections are cut and probes get random false or late results, independently on
     /// each host.
-    pub(crate) knocks_lie: bool,
+    pub(crate) probes_lie: bool,
 }
 
-impl Default for Storm {
+impl Default for FaultProfile {
     fn default() -> Self {
         Self {
-            lasts: Duration::from_secs(15),
-            every: Duration::from_millis(1500),
+            duration: Duration::from_secs(15),
+            interval: Duration::from_millis(1500),
             disks_lie: false,
-            knocks_lie: false,
+            probes_lie: false,
         }
     }
 }

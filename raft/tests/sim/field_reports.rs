@@ -26,7 +26,7 @@ fn load(world: &mut World, leader: u64, rounds: u64, mut between: impl FnMut(&mu
 /// Asserts that the leader and term are unchanged and that all nodes have all writes.
 fn assert_undisturbed(mut world: World, leader: (u64, Term), what: &str) {
     assert_eq!(world.settle(), leader, "{what}");
-    world.settle_whole();
+    world.settle_and_check();
 }
 
 /// F06: a leader without a quorum neither acknowledges nor exposes uncommitted writes.
@@ -37,15 +37,15 @@ fn f06_leader_without_a_quorum_acknowledges_nothing() {
         let (leader, _) = world.settle();
         world.write(leader, 0..10);
         world.isolate(leader);
-        let asked: Vec<_> = (1000..1050).map(|key| world.try_write(leader, key)).collect();
+        let proposals: Vec<_> = (1000..1050).map(|key| world.try_write(leader, key)).collect();
         let (next, _) = world.settle_without(leader);
         world.write(next, 10..20);
         let shown = (1000..1050).filter(|key| world.holds(leader, *key)).count();
         assert_eq!(shown, 0, "seed {seed}: shown before it is committed");
         world.heal(leader);
-        world.settle_whole();
-        for (key, asked) in (1000..1050).zip(asked) {
-            let is_acknowledged = asked.lock().as_ref().is_some_and(Result::is_ok);
+        world.settle_and_check();
+        for (key, proposals) in (1000..1050).zip(proposals) {
+            let is_acknowledged = proposals.lock().as_ref().is_some_and(Result::is_ok);
             let on = (1..=SIZE).filter(|id| world.holds(*id, key)).count() as u64;
             assert!(on == 0 || on == SIZE, "seed {seed}: key {key} is on {on} of {SIZE}");
             assert!(!is_acknowledged || on == SIZE, "seed {seed}: key {key} is lost");
@@ -69,7 +69,7 @@ fn f13_leader_without_a_quorum_answers_no_reads() {
             assert!(!answer.as_ref().is_some_and(Result::is_ok), "seed {seed}: {answer:?}");
         }
         world.heal(leader);
-        world.settle_whole();
+        world.settle_and_check();
     }
 }
 
@@ -96,7 +96,7 @@ fn l10_leaders_killed_one_after_the_other_lose_nothing() {
         for id in 1..=SIZE {
             world.restart(id);
         }
-        world.settle_whole();
+        world.settle_and_check();
     }
 }
 
@@ -108,9 +108,9 @@ fn l24_member_that_is_connected_one_way_changes_no_term() {
         let (leader, term) = world.settle();
         let half = follower_of(leader);
         if is_deaf {
-            world.deafen(half);
+            world.drop_inbound(half);
         } else {
-            world.mute(half);
+            world.drop_outbound(half);
         }
         load(&mut world, leader, 20, |world, _| {
             assert_eq!(world.status(leader).unwrap().term, term, "seed {seed}");

@@ -22,14 +22,14 @@ fn late_acknowledgements_confirm_no_read() {
         let before = last(&world, old);
         let late = world.try_write(old, 1);
         world.until(SECOND, |world| followers.iter().find(|id| last(world, **id) > before));
-        world.faults(old).fall_silent();
+        world.faults(old).pause();
         let (next, _) = world.settle_without(old);
         world.write(next, 2..3);
 
         let read = world.try_read(old);
         for follower in &followers {
             world.run(Duration::from_millis(20));
-            world.faults(old).hear_answers_of(address(*follower));
+            world.faults(old).deliver_responses_from(address(*follower));
         }
         let answer = world.until(5 * SECOND, |_| read.lock().clone());
         assert!(answer.is_err(), "seed {seed}: a stale read passed");

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use raft::adapter::env::InTasks;
+use raft::adapter::env::TaskExecutor;
 use raft::{Environment, Limits, Node, NodeConfig, StartError};
 use resources::types::id::MasterId;
 use tokio::runtime::Handle;
@@ -36,7 +36,7 @@ fn config(id: u64, size: u64) -> NodeConfig {
             kept_entries: 20,
             // Small enough that a few seconds of writes fill a segment.
             journal_bytes: 12 << 10,
-            audit_interval: Duration::from_secs(1),
+            divergence_check_interval: Duration::from_secs(1),
             ..Limits::default()
         },
     }
@@ -53,7 +53,7 @@ pub(crate) async fn run(
     let environment = Environment {
         network,
         disk: Arc::new(disk.clone()),
-        executor: Arc::new(InTasks),
+        executor: Arc::new(TaskExecutor),
         fatal: Arc::new(fatal.clone()),
     };
     match Node::start_in(config(id, size), environment).await {
@@ -63,8 +63,8 @@ pub(crate) async fn run(
         }
         // The power failed during startup.
         Err(_) if disk.is_off() => {}
-        Err(refusal @ StartError::Wiped(_)) => fatal.note(refusal.to_string()),
-        Err(refusal) => return Err(refusal.into()),
+        Err(error @ StartError::Wiped(_)) => fatal.note(error.to_string()),
+        Err(error) => return Err(error.into()),
     }
     std::future::pending::<()>().await;
     Ok(())

@@ -32,7 +32,7 @@ mod world;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use fault_profile::Storm;
+use fault_profile::FaultProfile;
 use world::World;
 
 /// Environment variable with the seed for `replay`.
@@ -44,7 +44,7 @@ macro_rules! seeds {
     ($($name:ident: $seed:expr;)*) => { $(
         #[test]
         fn $name() {
-            World::new($seed).weather(&Storm::default()).unwrap();
+            World::new($seed).run_with_faults(&FaultProfile::default()).unwrap();
         }
     )* };
 }
@@ -90,9 +90,9 @@ fn isolated_leader_is_replaced_and_comes_back_as_follower() {
 /// Validates the simulator: with disks that ignore fsync, some seed must violate an invariant.
 #[test]
 fn disks_that_lie_are_noticed() {
-    let storm = Storm { disks_lie: true, ..Storm::default() };
+    let profile = FaultProfile { disks_lie: true, ..FaultProfile::default() };
     let noticed = (1..=3).any(|seed| {
-        let outcome = std::panic::catch_unwind(|| World::new(seed).weather(&storm));
+        let outcome = std::panic::catch_unwind(|| World::new(seed).run_with_faults(&profile));
         !matches!(outcome, Ok(Ok(_)))
     });
     assert!(noticed);
@@ -136,8 +136,12 @@ fn same_seed_same_trace() {
 #[test]
 fn replay() {
     let seed = std::env::var(SEED).map_or(1, |seed| seed.parse().unwrap());
-    let storm = if std::env::var(LIES).is_ok() { failover::lying() } else { Storm::default() };
-    let trace = World::new(seed).weather(&storm);
+    let profile = if std::env::var(LIES).is_ok() {
+        failover::false_probes()
+    } else {
+        FaultProfile::default()
+    };
+    let trace = World::new(seed).run_with_faults(&profile);
     for line in trace.unwrap() {
         println!("trace {line}");
     }

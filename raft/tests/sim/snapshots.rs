@@ -8,7 +8,7 @@ use resources::types::id::LogIndex;
 use crate::world::{SIZE, World};
 
 /// Builds a cluster with a follower that needs entries which the leader has purged.
-fn behind(seed: u64) -> (World, u64, u64) {
+fn lagging_follower(seed: u64) -> (World, u64, u64) {
     let mut world = World::new(seed);
     let (leader, _) = world.settle();
     let follower = (1..=SIZE).find(|id| *id != leader).unwrap();
@@ -31,8 +31,8 @@ fn behind(seed: u64) -> (World, u64, u64) {
 fn receiver_dies_at_any_step() {
     let mut died = 0;
     for step in (0..14).step_by(2) {
-        let (mut world, _, follower) = behind(600 + step);
-        world.disk(follower).trip_in(step);
+        let (mut world, _, follower) = lagging_follower(600 + step);
+        world.disk(follower).fail_power_after(step);
         world.heal(follower);
         world.run(Duration::from_secs(2));
         if world.disk(follower).is_off() {
@@ -40,8 +40,8 @@ fn receiver_dies_at_any_step() {
             world.crash(follower);
             world.restart(follower);
         }
-        world.disk(follower).mend();
-        world.settle_whole();
+        world.disk(follower).cancel_power_failure();
+        world.settle_and_check();
         let installed = world.status(follower).unwrap().snapshot;
         assert!(installed > Some(LogIndex(50)), "step {step}: {installed:?}");
     }
@@ -50,14 +50,14 @@ fn receiver_dies_at_any_step() {
 
 /// The sender dies during the transfer, or just after it.
 #[test]
-fn sender_dies_on_the_way() {
+fn sender_dies_during_the_transfer() {
     for pause in 0..4 {
-        let (mut world, leader, follower) = behind(620 + pause);
+        let (mut world, leader, follower) = lagging_follower(620 + pause);
         world.heal(follower);
         world.run(Duration::from_millis(100 + 50 * pause));
         world.kill(leader);
         world.settle_without(leader);
         world.restart(leader);
-        world.settle_whole();
+        world.settle_and_check();
     }
 }

@@ -17,9 +17,9 @@ fn wiped_disk_elects_nobody() {
         world.restart(wiped);
         world.run(Duration::from_secs(10));
         assert_eq!(world.leader(), None, "seed {seed}");
-        assert!(!world.has_promised(wiped), "seed {seed}");
-        let said = world.fatal(wiped);
-        assert!(said.iter().any(|line| line.contains("another data directory")), "{said:?}");
+        assert!(!world.has_history(wiped), "seed {seed}");
+        let errors = world.fatal(wiped);
+        assert!(errors.iter().any(|line| line.contains("another data directory")), "{errors:?}");
 
         world.kill(wiped);
         world.restart(leader);
@@ -42,10 +42,10 @@ fn wiped_majority_forms_no_cluster() {
         world.restart(*id);
     }
     world.run(Duration::from_secs(20));
-    assert!(wiped.iter().all(|id| !world.has_promised(*id)));
+    assert!(wiped.iter().all(|id| !world.has_history(*id)));
     world.restart(leader);
     world.run(Duration::from_secs(5));
     for id in &wiped {
-        assert!(!world.has_promised(*id) && world.fatal(*id).len() == 1);
+        assert!(!world.has_history(*id) && world.fatal(*id).len() == 1);
     }
 }

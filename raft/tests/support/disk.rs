@@ -26,7 +26,7 @@ struct State {
     fails_at: Option<u64>,
     has_failed: bool,
     lies: bool,
-    trips_in: Option<u64>,
+    power_fails_in: Option<u64>,
     is_off: bool,
     latency: Option<StdRng>,
     known_sync: Duration,
@@ -82,7 +82,7 @@ impl SimDisk {
     }
 
     /// Sets the fsync latency that a starting node measures.
-    pub(crate) fn syncs_take(&self, time: Duration) {
+    pub(crate) fn set_sync_latency(&self, time: Duration) {
         self.0.lock().known_sync = time;
     }
 
@@ -98,13 +98,13 @@ impl SimDisk {
 
     /// Schedules a power failure after `operations` more writes, resizes or syncs. All I/O then
     /// fails until `cut_power` is called.
-    pub(crate) fn trip_in(&self, operations: u64) {
-        self.0.lock().trips_in = Some(operations);
+    pub(crate) fn fail_power_after(&self, operations: u64) {
+        self.0.lock().power_fails_in = Some(operations);
     }
 
     /// Cancels a scheduled power failure.
-    pub(crate) fn mend(&self) {
-        self.0.lock().trips_in = None;
+    pub(crate) fn cancel_power_failure(&self) {
+        self.0.lock().power_fails_in = None;
     }
 
     /// Returns whether the power has failed.
@@ -113,13 +113,13 @@ impl SimDisk {
     }
 
     /// Makes fsync a no-op, to check that the simulation detects lost writes.
-    pub(crate) fn lie(&self) {
+    pub(crate) fn ignore_syncs(&self) {
         self.0.lock().lies = true;
     }
 
     /// Simulates a power cut. Each sector of each unsynced write survives at random, and open
     /// handles return errors.
-    pub(crate) fn cut(&self, seed: u64) {
+    pub(crate) fn cut_power(&self, seed: u64) {
         let mut random = StdRng::seed_from_u64(seed);
         let mut guard = self.0.lock();
         let state = &mut *guard;
@@ -137,7 +137,7 @@ impl SimDisk {
         }
         state.epoch += 1;
         state.fails_at = None;
-        state.trips_in = None;
+        state.power_fails_in = None;
         state.is_off = false;
     }
 
@@ -148,7 +148,7 @@ impl SimDisk {
     }
 
     /// Replaces all files with an earlier image. Open handles return errors.
-    pub(crate) fn put_back(&self, image: BTreeMap<PathBuf, Vec<u8>>) {
+    pub(crate) fn restore_image(&self, image: BTreeMap<PathBuf, Vec<u8>>) {
         let file = |durable: Vec<u8>| {
             let (current, unsynced) = (durable.clone(), Vec::new());
             Image { durable, current, unsynced }
@@ -176,7 +176,7 @@ impl Disk for SimDisk {
     fn create_dir(&self, _: &Path) -> io::Result<()> {
         Ok(())
     }
-    fn holds_data(&self, path: &Path) -> io::Result<bool> {
+    fn has_content(&self, path: &Path) -> io::Result<bool> {
         Ok(self.0.lock().files.get(path).is_some_and(|image| !image.current.is_empty()))
     }
     fn open(&self, path: &Path) -> Result<Box<dyn File>, OpenError> {
@@ -195,7 +195,7 @@ impl Disk for SimDisk {
         let removed = self.0.lock().files.remove(path);
         removed.map(drop).ok_or(io::ErrorKind::NotFound.into())
     }
-    fn known_sync(&self) -> Option<Duration> {
+    fn known_sync_latency(&self) -> Option<Duration> {
         Some(self.0.lock().known_sync)
     }
     fn latency(&self) -> Duration {
@@ -228,7 +228,7 @@ impl Handle {
     fn change<T>(&self, f: impl FnOnce(&mut Image) -> T) -> io::Result<T> {
         self.with(|state, path| {
             state.operations += 1;
-            match &mut state.trips_in {
+            match &mut state.power_fails_in {
                 Some(0) => {
                     state.is_off = true;
                     return Err(io::Error::other("the power failed"));

@@ -31,14 +31,14 @@ struct State {
     is_silent: bool,
     silenced: Vec<Waker>,
     /// Addresses whose responses are delivered during a pause.
-    heard: BTreeSet<String>,
-    knocks: Knocks,
+    unpaused: BTreeSet<String>,
+    probe_mode: ProbeMode,
     lies: u64,
 }
 
 /// The behaviour of a node's probes.
 #[derive(Default)]
-enum Knocks {
+enum ProbeMode {
     #[default]
     Honest,
     Refused,
@@ -49,7 +49,7 @@ enum Knocks {
 }
 
 /// The delay and injected error of one probe.
-struct Answer {
+struct ProbeOutcome {
     delay: Duration,
     lie: Option<io::ErrorKind>,
 }
@@ -61,47 +61,47 @@ impl Faults {
     }
 
     /// Pauses reads, writes and accepts without closing anything, like a stopped process.
-    pub(crate) fn fall_silent(&self) {
+    pub(crate) fn pause(&self) {
         self.0.lock().is_silent = true;
     }
 
     /// Resumes paused traffic.
-    pub(crate) fn speak(&self) {
+    pub(crate) fn resume(&self) {
         let mut state = self.0.lock();
         state.is_silent = false;
-        state.heard.clear();
+        state.unpaused.clear();
         let silenced = std::mem::take(&mut state.silenced);
         drop(state);
         silenced.into_iter().for_each(Waker::wake);
     }
 
     /// Lets a paused node read the responses on its outgoing connections to `address`.
-    pub(crate) fn hear_answers_of(&self, address: String) {
+    pub(crate) fn deliver_responses_from(&self, address: String) {
         let mut state = self.0.lock();
-        state.heard.insert(address);
+        state.unpaused.insert(address);
         let silenced = std::mem::take(&mut state.silenced);
         drop(state);
         silenced.into_iter().for_each(Waker::wake);
     }
 
     /// Makes every probe fail with `ConnectionRefused`.
-    pub(crate) fn refuse_knocks(&self) {
-        self.0.lock().knocks = Knocks::Refused;
+    pub(crate) fn refuse_probes(&self) {
+        self.0.lock().probe_mode = ProbeMode::Refused;
     }
 
     /// Makes every probe hang.
-    pub(crate) fn ignore_knocks(&self) {
-        self.0.lock().knocks = Knocks::Unanswered;
+    pub(crate) fn ignore_probes(&self) {
+        self.0.lock().probe_mode = ProbeMode::Unanswered;
     }
 
     /// Gives probes random results.
-    pub(crate) fn lie_at_random(&self, seed: u64) {
-        self.0.lock().knocks = Knocks::Random(Box::new(StdRng::seed_from_u64(seed)));
+    pub(crate) fn randomize_probes(&self, seed: u64) {
+        self.0.lock().probe_mode = ProbeMode::Random(Box::new(StdRng::seed_from_u64(seed)));
     }
 
     /// Gives probes their true results again.
-    pub(crate) fn be_honest(&self) {
-        self.0.lock().knocks = Knocks::Honest;
+    pub(crate) fn restore_probes(&self) {
+        self.0.lock().probe_mode = ProbeMode::Honest;
     }
 
     /// Returns the number of falsified probe results.
@@ -109,14 +109,14 @@ impl Faults {
         self.0.lock().lies
     }
 
-    fn answer(&self) -> Answer {
+    fn answer(&self) -> ProbeOutcome {
         let mut state = self.0.lock();
         let refused = Some(io::ErrorKind::ConnectionRefused);
-        let answer = match &mut state.knocks {
-            Knocks::Honest => Answer { delay: Duration::ZERO, lie: None },
-            Knocks::Unanswered => Answer { delay: Duration::from_secs(60), lie: None },
-            Knocks::Refused => Answer { delay: Duration::ZERO, lie: refused },
-            Knocks::Random(random) => {
+        let answer = match &mut state.probe_mode {
+            ProbeMode::Honest => ProbeOutcome { delay: Duration::ZERO, lie: None },
+            ProbeMode::Unanswered => ProbeOutcome { delay: Duration::from_secs(60), lie: None },
+            ProbeMode::Refused => ProbeOutcome { delay: Duration::ZERO, lie: refused },
+            ProbeMode::Random(random) => {
                 let late = if random.random_bool(0.2) { 180 } else { 5 };
                 let delay = Duration::from_millis(random.random_range(0..late));
                 let lie = match random.random_range(0..10) {
@@ -124,7 +124,7 @@ impl Faults {
                     7..8 => Some(io::ErrorKind::TimedOut),
                     _ => None,
                 };
-                Answer { delay, lie }
+                ProbeOutcome { delay, lie }
             }
         };
         state.lies += u64::from(answer.lie.is_some());
@@ -171,15 +171,16 @@ impl Network for Faulty {
             Ok(faults.socket(connecting.await?, CancellationToken::new(), Some(address)))
         })
     }
-    fn knock(&self, address: String) -> BoxFuture<'static, io::Result<Box<dyn Socket>>> {
-        let (knocking, Answer { delay, lie }) = (self.connect(address), self.faults.answer());
+    fn probe(&self, address: String) -> BoxFuture<'static, io::Result<Box<dyn Socket>>> {
+        let (connecting, ProbeOutcome { delay, lie }) =
+            (self.connect(address), self.faults.answer());
         Box::pin(async move {
             if !delay.is_zero() {
                 tokio::time::sleep(delay).await;
             }
             match lie {
                 Some(kind) => Err(kind.into()),
-                None => knocking.await,
+                None => connecting.await,
             }
         })
     }
@@ -233,8 +234,9 @@ impl AsyncRead for FaultySocket {
         if self.poll_cut(context) {
             return Poll::Ready(Ok(()));
         }
-        let is_heard = self.to.as_ref().is_some_and(|to| self.faults.0.lock().heard.contains(to));
-        if !is_heard && self.faults.is_silent(context) {
+        let is_unpaused =
+            self.to.as_ref().is_some_and(|to| self.faults.0.lock().unpaused.contains(to));
+        if !is_unpaused && self.faults.is_silent(context) {
             return Poll::Pending;
         }
         Pin::new(&mut self.inner).poll_read(context, buffer)

@@ -49,7 +49,7 @@ impl Machine for Register {
     type Response = Replaced;
     /// The key that changed.
     type Effect = u64;
-    type Frozen = Register;
+    type Snapshot = Register;
 
     fn apply(&mut self, index: LogIndex, batch: &Batch<Put>) -> Vec<(Replaced, Vec<u64>)> {
         let put = |put: &Put| {
@@ -58,7 +58,7 @@ impl Machine for Register {
         };
         batch.commands.iter().map(put).collect()
     }
-    fn freeze(&self) -> Register {
+    fn snapshot(&self) -> Register {
         self.clone()
     }
     fn chunks(frozen: &Register) -> impl Iterator<Item = Chunk> {
@@ -74,7 +74,7 @@ impl Machine for Register {
             .collect();
         chunks.into_iter()
     }
-    fn thaw(chunks: impl Iterator<Item = Chunk>) -> Result<Self, CorruptSnapshot> {
+    fn from_chunks(chunks: impl Iterator<Item = Chunk>) -> Result<Self, CorruptSnapshot> {
         let mut register = Self::default();
         for Chunk(bytes) in chunks {
             let text = String::from_utf8(bytes).map_err(CorruptSnapshot::new)?;

@@ -28,7 +28,7 @@ impl Gate {
     }
 
     /// Overrides the free space that the disk reports.
-    pub(crate) fn leave(&self, free_bytes: u64) {
+    pub(crate) fn set_free_bytes(&self, free_bytes: u64) {
         *self.free_bytes.lock() = Some(free_bytes);
     }
 
@@ -41,17 +41,17 @@ impl Gate {
 }
 
 /// A disk whose fsyncs pass through a gate.
-pub(crate) struct Stalling<D> {
+pub(crate) struct StallingDisk<D> {
     pub(crate) disk: D,
     pub(crate) gate: Arc<Gate>,
 }
 
-impl<D: Disk> Disk for Stalling<D> {
+impl<D: Disk> Disk for StallingDisk<D> {
     fn create_dir(&self, dir: &Path) -> io::Result<()> {
         self.disk.create_dir(dir)
     }
-    fn holds_data(&self, path: &Path) -> io::Result<bool> {
-        self.disk.holds_data(path)
+    fn has_content(&self, path: &Path) -> io::Result<bool> {
+        self.disk.has_content(path)
     }
     fn open(&self, path: &Path) -> Result<Box<dyn File>, OpenError> {
         let file = self.disk.open(path)?;

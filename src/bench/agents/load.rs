@@ -23,7 +23,7 @@ static KEYS: AtomicU64 = AtomicU64::new(0);
 const IN_FLIGHT: usize = 8;
 
 /// Time without a response or event after which the cluster counts as stuck.
-pub(super) const SILENCE_MAX: Duration = Duration::from_secs(60);
+pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Builds a reservation with its own label.
 fn labelled(agent_id: &str, label: String) -> Reservation {
@@ -83,11 +83,11 @@ async fn commit(
         let next = || masters[attempt % masters.len()].clone();
         match answer {
             Outcome::Accepted => break,
-            Outcome::NotExecuted { leader } if begin.elapsed() < SILENCE_MAX => {
+            Outcome::NotExecuted { leader } if begin.elapsed() < STALL_TIMEOUT => {
                 target = leader.unwrap_or_else(next);
                 wait::pause().await;
             }
-            Outcome::Unknown { .. } if begin.elapsed() < SILENCE_MAX => {
+            Outcome::Unknown { .. } if begin.elapsed() < STALL_TIMEOUT => {
                 target = next();
                 wait::pause().await;
             }
@@ -107,17 +107,18 @@ const CALLS_OPEN_MAX: usize = 1_000;
 type Call = (Duration, Duration);
 
 /// Open-loop operator calls that continue through a failover.
-pub(crate) struct Storm {
+pub(crate) struct FailoverLoad {
     calls: tokio::task::JoinHandle<Result<Vec<Call>, String>>,
     stop: watch::Sender<bool>,
 }
 
-impl Storm {
+impl FailoverLoad {
     /// Starts reserving across the agents. It uses its own thread and connections, so that calls do
     /// not queue behind the emulated agents.
     pub(crate) fn start(client: &Client, masters: &[String], ids: &[String]) -> Self {
         let (stop, stopped) = watch::channel(false);
-        let (client, masters, ids) = (client.within(SILENCE_MAX), masters.to_vec(), ids.to_vec());
+        let (client, masters, ids) =
+            (client.with_timeout(STALL_TIMEOUT), masters.to_vec(), ids.to_vec());
         let calls = tokio::task::spawn_blocking(move || {
             let client = client.map_err(|error| format!("{error:#}"))?;
             let runtime = Builder::new_current_thread().enable_all().build();

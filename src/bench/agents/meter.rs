@@ -27,7 +27,7 @@ impl Meter {
     }
 
     /// Formats the cost per item, or returns `None` if `count` is zero.
-    pub(super) fn for_each(&self, count: usize, noun: &str) -> Result<Option<String>, String> {
+    pub(super) fn per_item(&self, count: usize, noun: &str) -> Result<Option<String>, String> {
         let (grown, spent) = self.read()?;
         Ok((grown * 1024).checked_div(count as u64).map(|bytes| {
             let micros = spent.as_micros() / count as u128;

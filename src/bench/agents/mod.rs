@@ -22,7 +22,7 @@ use chaos::client::{Client, observe, wait};
 use chaos::cluster::process::Signal;
 use chaos::cluster::{Cluster, Member};
 
-use self::load::Storm;
+use self::load::FailoverLoad;
 use self::meter::Meter;
 use self::offers::Decliners;
 use self::swarm::Swarm;
@@ -35,11 +35,11 @@ use crate::{cli, fd_limit, huge_pages};
 const REGISTRATIONS: &str = "master_agent_registrations_total";
 
 /// One in this many descriptors is kept for logs, peers, clients and reconnects.
-const FILES_APART: u64 = 5;
+const RESERVED_FILES_DIVISOR: u64 = 5;
 
 /// Agents per connection when descriptors are short. It is generous because agents connect to every
 /// master while they look for the leader.
-const SHARING: u32 = 100;
+const AGENTS_PER_CONNECTION: u32 = 100;
 
 /// Number of times that each agent is offered to the declining frameworks.
 const CYCLES: usize = 5;
@@ -132,22 +132,22 @@ impl Bench {
     async fn run(mut self) -> Result<(), String> {
         let leader = self.leader().await?;
         let meter = self.meter(leader)?;
-        say(&format!("leader: master {}, {} KiB resident", leader + 1, meter.kibibytes))?;
+        print_line(&format!("leader: master {}, {} KiB resident", leader + 1, meter.kibibytes))?;
 
         let begin = Instant::now();
         let mut swarm = Swarm::start(self.count, self.connections, &self.cluster.masters())
             .map_err(|failure| format!("{failure:?}"))?;
         let times = swarm.registered(&vec![0; self.count], begin).await?;
         let shared = self.connections.min(self.count);
-        say(&format!(
+        print_line(&format!(
             "{} agents on {shared} connections registered: {}",
             self.count,
-            spread(&times)
+            format_latencies(&times)
         ))?;
-        self.tell_cost(leader, &meter, self.count, "agent")?;
-        say(&format!("emulator: {} B for each agent", self.emulator_bytes()?))?;
+        self.print_cost(leader, &meter, self.count, "agent")?;
+        print_line(&format!("emulator: {} B for each agent", self.emulator_bytes()?))?;
         if let Some(idle) = self.idle {
-            self.rest(leader, idle).await?;
+            self.measure_idle(leader, idle).await?;
             swarm.end().await;
             return Ok(());
         }
@@ -163,12 +163,12 @@ impl Bench {
         let meter = self.meter(leader)?;
         let ends = tasks.launch(ids.len(), self.tasks).await?;
         let sum = ids.len() * self.tasks;
-        say(&format!("{sum} tasks run after {:.2} s", begin.elapsed().as_secs_f64()))?;
+        print_line(&format!("{sum} tasks run after {:.2} s", begin.elapsed().as_secs_f64()))?;
         match ends {
-            0 => self.tell_cost(leader, &meter, sum, "task")?,
-            _ => say(&format!("terms that ended meanwhile: {ends}"))?,
+            0 => self.print_cost(leader, &meter, sum, "task")?,
+            _ => print_line(&format!("terms that ended meanwhile: {ends}"))?,
         }
-        self.at_rest().await?;
+        self.wait_until_idle().await?;
         let leader = self.leader().await?;
         self.read_state(leader).await?;
 
@@ -188,16 +188,16 @@ impl Bench {
         let committed = begin.elapsed();
         self.nothing_pending().await?;
         let sum = self.count * self.reservations;
-        say(&format!(
+        print_line(&format!(
             "{sum} reservations: committed after {:.2} s, confirmed by all agents after {:.2} s",
             committed.as_secs_f64(),
             begin.elapsed().as_secs_f64()
         ))?;
         let grown = self.resident(leader)?.saturating_sub(at_half) * 1024;
         if let Some(each) = grown.checked_div((self.count * (self.reservations - half)) as u64) {
-            say(&format!("leader: {each} B for each reservation of the second half"))?;
+            print_line(&format!("leader: {each} B for each reservation of the second half"))?;
         }
-        self.tell_cost(leader, &meter, sum, "reservation")
+        self.print_cost(leader, &meter, sum, "reservation")
     }
 
     /// Measures the leader's cost of one offer and its decline.
@@ -211,8 +211,8 @@ impl Bench {
         frameworks.decline(2 * self.count).await?;
         let meter = self.meter(leader)?;
         let offers = frameworks.decline(CYCLES * self.count).await?;
-        say(&format!("{offers} offers to {} frameworks", self.frameworks))?;
-        self.tell_cost(leader, &meter, offers, "offer")
+        print_line(&format!("{offers} offers to {} frameworks", self.frameworks))?;
+        self.print_cost(leader, &meter, offers, "offer")
     }
 
     /// Kills the leader, and measures agent reregistration and operator latency meanwhile.
@@ -227,15 +227,22 @@ impl Bench {
         let killed_at = Instant::now();
         let text = |error| format!("{error:#}");
         self.cluster.signal(Member::Master(leader), Signal::KILL).map_err(text)?;
-        let storm = Storm::start(&self.client, &self.cluster.masters(), ids);
+        let load = FailoverLoad::start(&self.client, &self.cluster.masters(), ids);
         let times = swarm.registered(&before, killed_at).await?;
-        let calls = storm.end().await?;
-        self.cluster.ended(&[Member::Master(leader)], DEADLINE).await.map_err(text)?;
+        let calls = load.end().await?;
+        self.cluster.wait_for_exit(&[Member::Master(leader)], DEADLINE).await.map_err(text)?;
         let next = self.leader().await?;
         let address = self.cluster.masters()[next].clone();
         let first = calls.iter().map(|(begun, took)| *begun + *took).min().unwrap_or_default();
-        say(&format!("new leader: master {}, first RESERVE answered after {first:.0?}", next + 1))?;
-        say(&format!("{} agents registered again: {}", self.count, spread(&times)))?;
+        print_line(&format!(
+            "new leader: master {}, first RESERVE answered after {first:.0?}",
+            next + 1
+        ))?;
+        print_line(&format!(
+            "{} agents registered again: {}",
+            self.count,
+            format_latencies(&times)
+        ))?;
         let sorted = |from: Duration| {
             let after = calls.iter().filter(|(begun, _)| *begun >= from);
             let mut times: Vec<Duration> = after.map(|(_, took)| *took).collect();
@@ -245,10 +252,14 @@ impl Bench {
         for (when, times) in
             [("from the kill on", sorted(Duration::ZERO)), ("later", sorted(first))]
         {
-            say(&format!("{} RESERVE begun {when}: {}", times.len(), spread(&times)))?;
+            print_line(&format!(
+                "{} RESERVE begun {when}: {}",
+                times.len(),
+                format_latencies(&times)
+            ))?;
         }
         if let Some((begun, _)) = calls.iter().max_by_key(|(_, took)| *took) {
-            say(&format!("the slowest began {begun:.1?} after the kill"))?;
+            print_line(&format!("the slowest began {begun:.1?} after the kill"))?;
         }
         // The leader publishes its metrics only periodically.
         let waited = wait::until("the leader has counted all agents", DEADLINE, async || {
@@ -262,11 +273,14 @@ impl Bench {
         for kind in ["unchanged", "new_or_changed"] {
             let name = format!("{REGISTRATIONS}{{kind=\"{kind}\"}}");
             let count = self.metric(&address, |line| line == name).await?;
-            say(&format!("registrations {kind}: {count}"))?;
+            print_line(&format!("registrations {kind}: {count}"))?;
         }
         let more = self.applied(next).await?.saturating_sub(entries);
-        say(&format!("log: {more} entries since the kill, of {} RESERVE and others", calls.len()))?;
-        say(&format!("new leader: {} KiB resident", self.resident(next)?))?;
+        print_line(&format!(
+            "log: {more} entries since the kill, of {} RESERVE and others",
+            calls.len()
+        ))?;
+        print_line(&format!("new leader: {} KiB resident", self.resident(next)?))?;
         self.cluster.start(Member::Master(leader)).map_err(text)
     }
 
@@ -280,13 +294,13 @@ impl Bench {
     }
 
     /// Measures the leader's cost of idle agents.
-    async fn rest(&self, leader: usize, idle: Duration) -> Result<(), String> {
+    async fn measure_idle(&self, leader: usize, idle: Duration) -> Result<(), String> {
         let (meter, begin) = (self.meter(leader)?, Instant::now());
-        wait::some(idle).await;
+        wait::sleep(idle).await;
         let (_, spent) = meter.read()?;
         let percent = 100.0 * spent.div_duration_f64(begin.elapsed());
-        say(&format!("leader: {percent:.1} % of a processor while all agents are idle"))?;
-        say(&format!("leader: {} KiB resident", self.resident(leader)?))
+        print_line(&format!("leader: {percent:.1} % of a processor while all agents are idle"))?;
+        print_line(&format!("leader: {} KiB resident", self.resident(leader)?))
     }
 
     async fn leader(&self) -> Result<usize, String> {
@@ -339,23 +353,27 @@ impl Bench {
         Meter::start(self.cluster.pid(Member::Master(master)))
     }
 
-    fn tell_cost(
+    fn print_cost(
         &self,
         leader: usize,
         meter: &Meter,
         count: usize,
         noun: &str,
     ) -> Result<(), String> {
-        let Some(cost) = meter.for_each(count, noun)? else { return Ok(()) };
-        say(&format!("leader: {cost}; {} KiB resident", self.resident(leader)?))
+        let Some(cost) = meter.per_item(count, noun)? else { return Ok(()) };
+        print_line(&format!("leader: {cost}; {} KiB resident", self.resident(leader)?))
     }
 }
 
 /// Chooses the number of connections within the open file limit, which the masters share.
 fn connections(flags: &Flags) -> Result<usize, String> {
     let limit = fd_limit::raise_limit();
-    let possible = u32::try_from(limit - limit / FILES_APART).unwrap_or(u32::MAX);
-    let usual = if flags.count <= possible { flags.count } else { flags.count.div_ceil(SHARING) };
+    let possible = u32::try_from(limit - limit / RESERVED_FILES_DIVISOR).unwrap_or(u32::MAX);
+    let usual = if flags.count <= possible {
+        flags.count
+    } else {
+        flags.count.div_ceil(AGENTS_PER_CONNECTION)
+    };
     let wanted = flags.connections.unwrap_or(usual);
     if wanted == 0 || wanted > possible {
         return Err(format!(
@@ -366,7 +384,7 @@ fn connections(flags: &Flags) -> Result<usize, String> {
 }
 
 /// Formats the median, p99 and maximum.
-fn spread(sorted: &[Duration]) -> String {
+fn format_latencies(sorted: &[Duration]) -> String {
     let at = |share: usize| sorted.get(sorted.len() * share / 100).or(sorted.last());
     let text = |time: Option<&Duration>| match time {
         Some(time) => format!("{:.1} ms", time.as_secs_f64() * 1_000.0),
@@ -375,7 +393,7 @@ fn spread(sorted: &[Duration]) -> String {
     format!("median {}, p99 {}, worst {}", text(at(50)), text(at(99)), text(sorted.last()))
 }
 
-fn say(line: &str) -> Result<(), String> {
+fn print_line(line: &str) -> Result<(), String> {
     cli::print(&format!("{line}\n")).map_err(|failure| format!("{failure:?}"))
 }
 
@@ -384,9 +402,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spreads_name_what_is_there() {
+    fn latency_summaries() {
         let times: Vec<Duration> = (1..=200).map(Duration::from_millis).collect();
-        assert_eq!(spread(&times), "median 101.0 ms, p99 199.0 ms, worst 200.0 ms");
-        assert_eq!(spread(&[]), "median -, p99 -, worst -");
+        assert_eq!(format_latencies(&times), "median 101.0 ms, p99 199.0 ms, worst 200.0 ms");
+        assert_eq!(format_latencies(&[]), "median -, p99 -, worst -");
     }
 }

@@ -21,16 +21,16 @@ impl Decliners {
         address: &str,
         count: usize,
     ) -> Result<Self, String> {
-        let (mut frameworks, (tell, declined)) = (JoinSet::new(), mpsc::channel(1));
+        let (mut frameworks, (sender, declined)) = (JoinSet::new(), mpsc::channel(1));
         for number in 0..count {
             let role = format!("decliner-{number}");
             let (id, mut stream) = tasks::subscribe(client, address, (&role, None), 0).await?;
-            let (client, tell) = (client.clone(), tell.clone());
+            let (client, sender) = (client.clone(), sender.clone());
             frameworks.spawn(async move {
                 loop {
                     let event = tasks::next(&mut stream).await?;
                     let Some(offers) = event["offers"]["offers"].as_array() else { continue };
-                    tell.send(offers.len()).await.map_err(|error| error.to_string())?;
+                    sender.send(offers.len()).await.map_err(|error| error.to_string())?;
                     // A lost call shows up as missing offers.
                     client
                         .schedule(&stream.address, &stream.stream_id, &decline(&id, offers))
@@ -48,7 +48,7 @@ impl Decliners {
             tokio::select! {
                 Some(count) = self.declined.recv() => sum += count,
                 Some(ended) = self.frameworks.join_next() => load::joined(Some(ended))?,
-                () = chaos::client::wait::some(load::SILENCE_MAX) => {
+                () = chaos::client::wait::sleep(load::STALL_TIMEOUT) => {
                     return Err("no more offers".into());
                 }
             }

@@ -5,25 +5,27 @@ use std::time::{Duration, Instant};
 use chaos::client::wait;
 use serde_json::json;
 
-use super::{Bench, DEADLINE, say, spread};
+use super::{Bench, DEADLINE, format_latencies, print_line};
 
 /// Number of reads in each format.
 const READS: usize = 7;
 
 /// The masters are idle if they use at most half a CPU for this long.
-const REST: Duration = Duration::from_secs(2);
+const IDLE_WINDOW: Duration = Duration::from_secs(2);
 
 impl Bench {
     /// Waits for background work such as a snapshot to end, so that it does not count towards the
     /// next step.
-    pub(super) async fn at_rest(&self) -> Result<(), String> {
+    pub(super) async fn wait_until_idle(&self) -> Result<(), String> {
         let waited = wait::until("the masters are idle", DEADLINE, async || {
             let masters = 0..self.cluster.masters().len();
             let meters: Vec<_> = masters.map(|it| self.meter(it)).collect::<Result<_, _>>()?;
-            wait::some(REST).await;
+            wait::sleep(IDLE_WINDOW).await;
             let each = meters.iter().map(|meter| meter.read().map(|(_, spent)| spent));
             match each.sum::<Result<Duration, _>>()? {
-                spent if spent > REST / 2 => Err(format!("they took {spent:?} in {REST:?}")),
+                spent if spent > IDLE_WINDOW / 2 => {
+                    Err(format!("they took {spent:?} in {IDLE_WINDOW:?}"))
+                }
                 _ => Ok(()),
             }
         });
@@ -52,7 +54,10 @@ impl Bench {
                 more = more.max(self.resident(leader)?.saturating_sub(before));
             }
             times.sort_unstable();
-            say(&format!("{name}: {size} MiB, {}; up to {more} KiB more", spread(&times)))?;
+            print_line(&format!(
+                "{name}: {size} MiB, {}; up to {more} KiB more",
+                format_latencies(&times)
+            ))?;
         }
         Ok(())
     }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use agent::config::Address;
-use agent::{Lines, Place, Told};
+use agent::{ConnectionPool, EmulatedAgent, EmulatedEvent};
 use chaos::client::wait;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -21,7 +21,7 @@ const DEADLINE: Duration = Duration::from_secs(600);
 
 /// One agent's registration counters.
 #[derive(Debug, Default)]
-struct Seen {
+struct Registration {
     /// Number of registrations.
     registrations: AtomicU32,
     /// Time of the last one, in microseconds since the swarm started.
@@ -30,7 +30,7 @@ struct Seen {
 
 /// All emulated agents.
 pub(crate) struct Swarm {
-    seen: Arc<Vec<Seen>>,
+    seen: Arc<Vec<Registration>>,
     begun: Instant,
     stop: watch::Sender<bool>,
     agents: JoinSet<Result<(), String>>,
@@ -45,27 +45,31 @@ impl Swarm {
     ) -> Result<Self, Failure> {
         let config = Arc::new(config(masters)?);
         let sharing = count.div_ceil(connections.max(1)).max(1);
-        let mut lines = Arc::default();
-        let seen: Arc<Vec<Seen>> = Arc::new((0..count).map(|_| Seen::default()).collect());
+        let mut pool = Arc::default();
+        let seen: Arc<Vec<Registration>> =
+            Arc::new((0..count).map(|_| Registration::default()).collect());
         let begun = Instant::now();
         let stop = watch::Sender::new(false);
         let mut agents = JoinSet::new();
         for number in 0..count {
             if number % sharing == 0 {
-                lines = Arc::default();
+                pool = Arc::default();
             }
-            let place = place(number, Arc::clone(&lines));
+            let place = identity(number, Arc::clone(&pool));
             let seen = Arc::clone(&seen);
-            let tell = move |told| match told {
-                Told::Registered => {
+            let on_event = move |event| match event {
+                EmulatedEvent::Registered => {
                     let at = u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX);
                     seen[number].at_us.store(at, Ordering::Relaxed);
                     seen[number].registrations.fetch_add(1, Ordering::Release);
                 }
                 // These events only matter for agents with a disk.
-                Told::Lost | Told::Fenced(_) | Told::Ended(_) | Told::Reported(_) => {}
+                EmulatedEvent::Lost
+                | EmulatedEvent::Fenced(_)
+                | EmulatedEvent::Ended(_)
+                | EmulatedEvent::Reported(_) => {}
             };
-            agents.spawn(agent::emulate(Arc::clone(&config), place, tell, stop.subscribe()));
+            agents.spawn(agent::emulate(Arc::clone(&config), place, on_event, stop.subscribe()));
         }
         Ok(Self { seen, begun, stop, agents })
     }
@@ -91,8 +95,9 @@ impl Swarm {
         })
         .await;
         waited.map_err(|error| format!("{error:#}"))??;
-        let at =
-            |seen: &Seen| self.begun + Duration::from_micros(seen.at_us.load(Ordering::Relaxed));
+        let at = |seen: &Registration| {
+            self.begun + Duration::from_micros(seen.at_us.load(Ordering::Relaxed))
+        };
         let mut times: Vec<Duration> =
             self.seen.iter().map(|seen| at(seen).saturating_duration_since(since)).collect();
         times.sort_unstable();
@@ -120,9 +125,9 @@ fn config(masters: &[String]) -> Result<agent::Config, Failure> {
 }
 
 /// Gives each agent a distinct advertised address, on which it does not listen.
-fn place(number: usize, lines: Arc<Lines>) -> Place {
+fn identity(number: usize, pool: Arc<ConnectionPool>) -> EmulatedAgent {
     let (high, low) = (number / 250, number % 250 + 1);
     let host = format!("10.{}.{}.{low}", high / 250, high % 250);
     let advertise = Address { host, port: 5051 };
-    Place { hostname: format!("emulated-{number}"), advertise, lines, home: None }
+    EmulatedAgent { hostname: format!("emulated-{number}"), advertise, pool, machine: None }
 }

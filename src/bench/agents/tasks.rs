@@ -10,14 +10,14 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::load::SILENCE_MAX;
+use super::load::STALL_TIMEOUT;
 use crate::bench::calls::ROLE;
 
 /// Calls of the framework in flight.
 const CALLS: usize = 64;
 
 /// Maximum launched but unacknowledged tasks: half of a stream's queue limit.
-const TASKS_ON_THEIR_WAY: usize = 8_000;
+const TASKS_IN_FLIGHT_MAX: usize = 8_000;
 
 /// The framework's failover timeout, in seconds.
 const FAILOVER_SECONDS: u32 = 3_600;
@@ -43,13 +43,13 @@ impl Tasks {
     /// acknowledged. Returns how often the stream ended meanwhile.
     pub(super) async fn launch(&mut self, agents: usize, each: usize) -> Result<usize, String> {
         let (mut progress, mut ends) = (Progress { each, ..Progress::default() }, 0);
-        let mut calls: JoinSet<Called> = JoinSet::new();
+        let mut calls: JoinSet<CallKind> = JoinSet::new();
         while progress.acknowledged < agents * each {
             tokio::select! {
                 event = next_or_end(&mut self.stream) => match event? {
                     Some(event) => {
-                        if let Some((called, acknowledge)) = progress.heard(&event)? {
-                            self.send(&mut calls, called, acknowledge);
+                        if let Some((kind, acknowledge)) = progress.handle_event(&event)? {
+                            self.send(&mut calls, kind, acknowledge);
                         }
                     }
                     None => {
@@ -59,20 +59,20 @@ impl Tasks {
                         ends += 1;
                     }
                 },
-                Some(called) = calls.join_next() => match called {
-                    Ok(Called::Acknowledge) => progress.acknowledged += 1,
-                    Ok(Called::Other) => {}
+                Some(kind) = calls.join_next() => match kind {
+                    Ok(CallKind::Acknowledge) => progress.acknowledged += 1,
+                    Ok(CallKind::Other) => {}
                     Err(error) => return Err(error.to_string()),
                 },
             }
             while let Some(accept) = progress.next_accept() {
-                self.send(&mut calls, Called::Other, accept);
+                self.send(&mut calls, CallKind::Other, accept);
             }
         }
         Ok(ends)
     }
 
-    fn send(&self, calls: &mut JoinSet<Called>, called: Called, mut call: Value) {
+    fn send(&self, calls: &mut JoinSet<CallKind>, kind: CallKind, mut call: Value) {
         call["framework_id"] = json!({"value": self.framework_id});
         let (client, permits) = (self.client.clone(), Arc::clone(&self.permits));
         let (address, stream_id) = (self.stream.address.clone(), self.stream.stream_id.clone());
@@ -81,14 +81,14 @@ impl Tasks {
             let _permit = permits.acquire().await;
             // A lost call shows up as a missing update.
             let _outcome = client.schedule(&address, &stream_id, &call).await;
-            called
+            kind
         });
     }
 }
 
 /// The kind of a completed call.
 #[derive(Debug, Clone, Copy)]
-enum Called {
+enum CallKind {
     /// The first acknowledgement of a task.
     Acknowledge,
     Other,
@@ -111,7 +111,7 @@ struct Progress {
 impl Progress {
     /// Builds the ACCEPT for the oldest offer, unless too many tasks are in flight.
     fn next_accept(&mut self) -> Option<Value> {
-        if self.done.len() * self.each >= self.acknowledged + TASKS_ON_THEIR_WAY {
+        if self.done.len() * self.each >= self.acknowledged + TASKS_IN_FLIGHT_MAX {
             return None;
         }
         let offer = self.offers.pop_front()?;
@@ -128,7 +128,7 @@ impl Progress {
     }
 
     /// Handles an event and returns the acknowledgement that it needs, if any.
-    fn heard(&mut self, event: &Value) -> Result<Option<(Called, Value)>, String> {
+    fn handle_event(&mut self, event: &Value) -> Result<Option<(CallKind, Value)>, String> {
         match event["type"].as_str().unwrap_or_default() {
             "OFFERS" => {
                 let offers = event["offers"]["offers"].as_array().into_iter().flatten();
@@ -153,7 +153,7 @@ impl Progress {
                 let body = json!({"agent_id": status["agent_id"],
                     "task_id": status["task_id"], "uuid": status["uuid"]});
                 let call = json!({"type": "ACKNOWLEDGE", "acknowledge": body});
-                Ok(Some((if is_new { Called::Acknowledge } else { Called::Other }, call)))
+                Ok(Some((if is_new { CallKind::Acknowledge } else { CallKind::Other }, call)))
             }
             _ => Ok(None),
         }
@@ -171,7 +171,7 @@ async fn at_leader(
     id: Option<&str>,
 ) -> Result<(String, Box<Subscription>), String> {
     let mut addresses = masters.iter().cycle();
-    let waited = wait::until("a framework is subscribed", SILENCE_MAX, async || {
+    let waited = wait::until("a framework is subscribed", STALL_TIMEOUT, async || {
         let address = addresses.next().ok_or("no master")?;
         subscribe(client, address, (ROLE, id), FAILOVER_SECONDS).await
     });
@@ -210,9 +210,9 @@ pub(crate) async fn next(stream: &mut Subscription) -> Result<Value, String> {
 }
 
 async fn next_or_end(stream: &mut Subscription) -> Result<Option<Value>, String> {
-    match timeout(SILENCE_MAX, stream.next()).await {
+    match timeout(STALL_TIMEOUT, stream.next()).await {
         Ok(event) => event.map_err(|error| format!("{error:#}")),
-        Err(_) => Err(format!("no event for {} s", SILENCE_MAX.as_secs())),
+        Err(_) => Err(format!("no event for {} s", STALL_TIMEOUT.as_secs())),
     }
 }
 
@@ -247,7 +247,7 @@ mod tests {
 
     fn offer_all(progress: &mut Progress) -> Vec<usize> {
         let offers = ["a", "b"].map(|id| json!({"id": {"value": id}, "agent_id": {"value": id}}));
-        progress.heard(&json!({"type": "OFFERS", "offers": {"offers": offers}})).unwrap();
+        progress.handle_event(&json!({"type": "OFFERS", "offers": {"offers": offers}})).unwrap();
         let tasks = |call: Value| {
             call["accept"]["operations"][0]["launch"]["task_infos"].as_array().map_or(0, Vec::len)
         };
@@ -260,15 +260,15 @@ mod tests {
     }
 
     #[test]
-    fn a_new_leader_is_asked_for_the_tasks_that_nothing_was_heard_of() {
+    fn tasks_without_updates_are_relaunched_after_failover() {
         let mut progress = Progress { each: 2, ..Progress::default() };
         assert_eq!(offer_all(&mut progress), [2, 2]);
         assert_eq!(offer_all(&mut progress), [0, 0]);
-        progress.heard(&update("a", "TASK_RUNNING", "")).unwrap();
+        progress.handle_event(&update("a", "TASK_RUNNING", "")).unwrap();
         progress.lose_leader();
         assert_eq!(offer_all(&mut progress), [0, 2]);
         let twice = update("b", "TASK_ERROR", "task has the duplicate ID 'b-0'");
-        assert!(progress.heard(&twice).unwrap().is_none(), "the old leader had launched it");
-        assert!(progress.heard(&update("b", "TASK_ERROR", "too large")).is_err());
+        assert!(progress.handle_event(&twice).unwrap().is_none(), "the old leader had launched it");
+        assert!(progress.handle_event(&update("b", "TASK_ERROR", "too large")).is_err());
     }
 }

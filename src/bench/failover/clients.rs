@@ -9,63 +9,63 @@ use std::time::{Duration, Instant};
 use chaos::client::wait;
 use tokio::task::JoinSet;
 
-use super::Lived;
+use super::ClientStats;
 use crate::bench::calls::{CYCLE, Reservation};
 use crate::bench::connection::{Connection, Identity};
-use crate::bench::target::Ground;
+use crate::bench::target::ClusterApi;
 
 /// Timeout of a call, including retries.
-const PATIENCE: Duration = Duration::from_secs(10);
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The running clients.
-pub(super) struct Witnesses {
+pub(super) struct Observers {
     phase: Arc<Phase>,
-    clients: JoinSet<Lived>,
+    clients: JoinSet<ClientStats>,
 }
 
 #[derive(Default)]
 struct Phase {
-    is_attending: AtomicBool,
+    is_measuring: AtomicBool,
     is_over: AtomicBool,
 }
 
-impl Witnesses {
+impl Observers {
     /// Starts `count` clients; every other one reads.
-    pub(super) fn start(ground: &Ground, agent_id: &str, count: usize) -> Self {
+    pub(super) fn start(api: &ClusterApi, agent_id: &str, count: usize) -> Self {
         let phase = Arc::new(Phase::default());
         let mut clients = JoinSet::new();
         for number in 0..count {
             let calls = match number % 2 {
-                0 => Calls::writes(ground, agent_id, number),
+                0 => Calls::writes(api, agent_id, number),
                 _ => Calls::Reads(format!("/api/v1/reservations?agent_id={agent_id}")),
             };
-            let witness = Witness {
-                identity: ground.identity.clone(),
-                masters: ground.masters.clone(),
-                place: number,
-                address: ground.masters[number % ground.masters.len()].clone(),
+            let observer = Observer {
+                identity: api.identity.clone(),
+                masters: api.masters.clone(),
+                master_index: number,
+                address: api.masters[number % api.masters.len()].clone(),
                 connection: None,
                 calls,
                 done: 0,
-                lived: Lived::default(),
+                stats: ClientStats::default(),
             };
-            clients.spawn(witness.run(Arc::clone(&phase)));
+            clients.spawn(observer.run(Arc::clone(&phase)));
         }
         Self { phase, clients }
     }
 
     /// Starts measuring gaps.
-    pub(super) fn attend(&self) {
-        self.phase.is_attending.store(true, Ordering::Release);
+    pub(super) fn start_measuring(&self) {
+        self.phase.is_measuring.store(true, Ordering::Release);
     }
 
     /// Stops the clients and returns their totals, with the longest gap of any client.
-    pub(super) async fn end(mut self) -> Lived {
+    pub(super) async fn end(mut self) -> ClientStats {
         self.phase.is_over.store(true, Ordering::Release);
-        let mut all = Lived::default();
+        let mut all = ClientStats::default();
         while let Some(ended) = self.clients.join_next().await {
             match ended {
-                Ok(lived) => all.add(lived),
+                Ok(stats) => all.add(stats),
                 Err(error) => {
                     all.failed += 1;
                     all.first_failure.get_or_insert(error.to_string());
@@ -85,11 +85,11 @@ enum Calls {
 }
 
 impl Calls {
-    fn writes(ground: &Ground, agent_id: &str, number: usize) -> Self {
+    fn writes(api: &ClusterApi, agent_id: &str, number: usize) -> Self {
         let reservation = Reservation {
             agent_id: agent_id.to_owned(),
             label: Some(format!("witness-{number}")),
-            principal: ground.principal.clone(),
+            principal: api.principal.clone(),
         };
         let bodies = CYCLE.map(|verb| reservation.call(verb).to_string());
         Self::Writes { run: rand::random(), bodies }
@@ -106,7 +106,7 @@ impl Calls {
     }
 
     /// Returns whether every RESERVE has been followed by its UNRESERVE.
-    fn are_even(&self, done: usize) -> bool {
+    fn is_balanced(&self, done: usize) -> bool {
         match self {
             Self::Writes { bodies, .. } => done.is_multiple_of(bodies.len()),
             Self::Reads(_) => true,
@@ -121,46 +121,46 @@ impl Calls {
     }
 }
 
-struct Witness {
+struct Observer {
     identity: Identity,
     masters: Vec<String>,
-    place: usize,
+    master_index: usize,
     address: String,
     connection: Option<Connection>,
     calls: Calls,
     /// Number of successful calls.
     done: usize,
-    lived: Lived,
+    stats: ClientStats,
 }
 
-impl Witness {
-    async fn run(mut self, phase: Arc<Phase>) -> Lived {
+impl Observer {
+    async fn run(mut self, phase: Arc<Phase>) -> ClientStats {
         let (mut last, mut longest) = (Instant::now(), Duration::ZERO);
-        while !phase.is_over.load(Ordering::Acquire) || !self.calls.are_even(self.done) {
+        while !phase.is_over.load(Ordering::Acquire) || !self.calls.is_balanced(self.done) {
             if !self.call().await {
                 break;
             }
             let now = Instant::now();
-            if phase.is_attending.load(Ordering::Acquire) {
+            if phase.is_measuring.load(Ordering::Acquire) {
                 longest = longest.max(now - last);
             }
             last = now;
         }
-        self.lived.gaps = vec![longest];
-        self.lived
+        self.stats.gaps = vec![longest];
+        self.stats
     }
 
     /// Retries one call until it succeeds; returns false on timeout.
     async fn call(&mut self) -> bool {
         let begin = Instant::now();
-        while begin.elapsed() < PATIENCE {
+        while begin.elapsed() < CALL_TIMEOUT {
             if self.attempt().await {
                 self.done += 1;
-                self.lived.calls += 1;
+                self.stats.calls += 1;
                 return true;
             }
         }
-        self.fail(format!("no answer within {} s", PATIENCE.as_secs()));
+        self.fail(format!("no answer within {} s", CALL_TIMEOUT.as_secs()));
         false
     }
 
@@ -170,7 +170,7 @@ impl Witness {
             None => match Connection::open(&self.address).await {
                 Ok(connection) => connection,
                 Err(_) => {
-                    self.elsewhere().await;
+                    self.try_next_master().await;
                     return false;
                 }
             },
@@ -179,7 +179,7 @@ impl Witness {
         let (status, leader, is_last, text) = match connection.exchange(&request).await {
             Ok(answer) => (answer.status, answer.leader(), answer.is_last, answer.text()),
             Err(_) => {
-                self.lived.retried += 1;
+                self.stats.retried += 1;
                 return false;
             }
         };
@@ -198,21 +198,21 @@ impl Witness {
             }
             _ => {
                 self.fail(text);
-                self.elsewhere().await;
+                self.try_next_master().await;
             }
         }
         false
     }
 
-    async fn elsewhere(&mut self) {
+    async fn try_next_master(&mut self) {
         wait::pause().await;
-        self.place += 1;
-        self.address = self.masters[self.place % self.masters.len()].clone();
+        self.master_index += 1;
+        self.address = self.masters[self.master_index % self.masters.len()].clone();
         self.connection = None;
     }
 
     fn fail(&mut self, text: String) {
-        self.lived.failed += 1;
-        self.lived.first_failure.get_or_insert(text);
+        self.stats.failed += 1;
+        self.stats.first_failure.get_or_insert(text);
     }
 }

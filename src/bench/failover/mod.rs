@@ -15,17 +15,17 @@ use clap::ValueEnum;
 use serde_json::{Value, json};
 
 use super::results::{milliseconds, quantile};
-use super::target::{Ground, Target};
+use super::target::{ClusterApi, Target};
 use crate::cli::Listing;
 use crate::exit::Failure;
 use crate::flags::Process;
 
-use self::clients::Witnesses;
+use self::clients::Observers;
 
 /// Timeout of each wait.
 const DEADLINE: Duration = Duration::from_secs(60);
 /// How long clients run before and after the leader change.
-const CALM: Duration = Duration::from_millis(300);
+const SETTLE_TIME: Duration = Duration::from_millis(300);
 
 /// The columns.
 const HEADERS: [&str; 8] =
@@ -96,8 +96,8 @@ pub(super) async fn run(argv: &[String]) -> Result<(), Failure> {
     for by in &flags.by {
         all.push(bench.rounds(*by, &flags).await.map_err(refused)?);
     }
-    let failed: u64 = all.iter().map(|lived| lived.failed).sum();
-    let first = all.iter().find_map(|lived| lived.first_failure.clone());
+    let failed: u64 = all.iter().map(|stats| stats.failed).sum();
+    let first = all.iter().find_map(|stats| stats.first_failure.clone());
     listing(&flags.by, all).print(flags.target.output)?;
     match first {
         Some(first) => Err(refused(format!("{failed} calls failed: {first}"))),
@@ -107,7 +107,7 @@ pub(super) async fn run(argv: &[String]) -> Result<(), Failure> {
 
 /// The clients' results over one or more rounds.
 #[derive(Debug, Clone, Default)]
-struct Lived {
+struct ClientStats {
     /// The gap of each round.
     gaps: Vec<Duration>,
     /// Successful calls.
@@ -119,7 +119,7 @@ struct Lived {
     first_failure: Option<String>,
 }
 
-impl Lived {
+impl ClientStats {
     fn add(&mut self, other: Self) {
         self.gaps.extend(other.gaps);
         self.calls += other.calls;
@@ -132,7 +132,7 @@ impl Lived {
 struct Bench {
     cluster: Cluster,
     client: Client,
-    ground: Ground,
+    api: ClusterApi,
 }
 
 impl Bench {
@@ -142,28 +142,28 @@ impl Bench {
             cluster.ok_or("--dir is required: expected the directory of a dev cluster")?;
         let text = |error| format!("{error:#}");
         let client = Client::of_master(cluster.argv(Member::Master(0))).map_err(text)?;
-        Ok(Self { ground: Ground::new(Some(&cluster), &flags.target)?, cluster, client })
+        Ok(Self { api: ClusterApi::new(Some(&cluster), &flags.target)?, cluster, client })
     }
 
-    async fn rounds(&mut self, by: By, flags: &Flags) -> Result<Lived, String> {
-        let mut all = Lived::default();
+    async fn rounds(&mut self, by: By, flags: &Flags) -> Result<ClientStats, String> {
+        let mut all = ClientStats::default();
         for round in 1..=flags.rounds {
-            let leader = self.in_order().await?;
+            let leader = self.wait_until_healthy().await?;
             all.add(match by {
-                By::Kill | By::Freeze => self.lose(by, leader, round).await?,
-                By::Stop | By::Transfer => self.replace(by, leader, flags.clients).await?,
+                By::Kill | By::Freeze => self.crash_leader(by, leader, round).await?,
+                By::Stop | By::Transfer => self.hand_over(by, leader, flags.clients).await?,
             });
         }
-        self.in_order().await?;
+        self.wait_until_healthy().await?;
         all.gaps.sort_unstable();
         Ok(all)
     }
 
     /// Restarts dead masters, waits until all agree, and returns the leader's index.
-    async fn in_order(&mut self) -> Result<usize, String> {
+    async fn wait_until_healthy(&mut self) -> Result<usize, String> {
         let text = |error| format!("{error:#}");
-        for place in 0..self.cluster.masters().len() {
-            let master = Member::Master(place);
+        for index in 0..self.cluster.masters().len() {
+            let master = Member::Master(index);
             if !self.cluster.is_alive(master) {
                 self.cluster.start(master).map_err(text)?;
             }
@@ -175,40 +175,50 @@ impl Bench {
     }
 
     /// Kills or freezes the leader and measures the time to the next accepted write.
-    async fn lose(&mut self, by: By, leader: usize, round: u32) -> Result<Lived, String> {
-        let (agents, _) = self.ground.agents(1).await?;
+    async fn crash_leader(
+        &mut self,
+        by: By,
+        leader: usize,
+        round: u32,
+    ) -> Result<ClientStats, String> {
+        let (agents, _) = self.api.agents(1).await?;
         let masters = self.cluster.masters().into_iter().enumerate();
-        let survivors = masters.filter(|(place, _)| *place != leader).map(|(_, master)| master);
+        let survivors = masters.filter(|(index, _)| *index != leader).map(|(_, master)| master);
         let (member, is_killed) = (Member::Master(leader), by == By::Kill);
         let signal =
             |signal| self.cluster.signal(member, signal).map_err(|error| format!("{error:#}"));
-        let probes = probe::Probes::new(&self.ground, survivors.collect(), &agents[0], round);
-        let take_away = || signal(if is_killed { Signal::KILL } else { Signal::STOP });
-        let gap = probes.first_accepted(&self.ground, take_away).await;
+        let probes = probe::Probes::new(&self.api, survivors.collect(), &agents[0], round);
+        let remove_leader = || signal(if is_killed { Signal::KILL } else { Signal::STOP });
+        let gap = probes.first_accepted(&self.api, remove_leader).await;
         if !is_killed {
             signal(Signal::CONT)?;
         }
         let gap = gap?;
         if is_killed {
-            let ended = self.cluster.ended(&[member], DEADLINE).await;
+            let ended = self.cluster.wait_for_exit(&[member], DEADLINE).await;
             ended.map_err(|error| format!("{error:#}"))?;
         }
-        self.in_order().await?;
-        probes.undo(&self.ground).await?;
-        Ok(Lived { gaps: vec![gap], calls: 1, ..Lived::default() })
+        self.wait_until_healthy().await?;
+        probes.undo(&self.api).await?;
+        Ok(ClientStats { gaps: vec![gap], calls: 1, ..ClientStats::default() })
     }
 
     /// Stops the leader or transfers leadership while clients are running.
-    async fn replace(&mut self, by: By, leader: usize, clients: u16) -> Result<Lived, String> {
-        let (agents, _) = self.ground.agents(1).await?;
+    async fn hand_over(
+        &mut self,
+        by: By,
+        leader: usize,
+        clients: u16,
+    ) -> Result<ClientStats, String> {
+        let (agents, _) = self.api.agents(1).await?;
         let (member, text) = (Member::Master(leader), |error| format!("{error:#}"));
-        let witnesses = Witnesses::start(&self.ground, &agents[0], clients.into());
-        wait::some(CALM).await;
-        witnesses.attend();
+        let observers = Observers::start(&self.api, &agents[0], clients.into());
+        wait::sleep(SETTLE_TIME).await;
+        observers.start_measuring();
         match by {
             By::Stop => {
                 self.cluster.signal(member, Signal::TERM).map_err(text)?;
-                self.cluster.ended(&[member], DEADLINE).await.map_err(text)?;
+                self.cluster.wait_for_exit(&[member], DEADLINE).await.map_err(text)?;
             }
             By::Kill | By::Freeze | By::Transfer => {
                 let ids: Vec<u64> = self.cluster.layout().masters.iter().map(|m| m.id).collect();
@@ -216,37 +226,37 @@ impl Bench {
                 let path = "/api/v1/servers/transfer-leader";
                 let request = |address: &str| {
                     let body = json!({"to": next}).to_string();
-                    self.ground.identity.post(address, path, None, &body)
+                    self.api.identity.post(address, path, None, &body)
                 };
-                self.ground.ask(request, 200).await?;
+                self.api.send(request, 200).await?;
             }
         }
-        wait::some(CALM).await;
-        Ok(witnesses.end().await)
+        wait::sleep(SETTLE_TIME).await;
+        Ok(observers.end().await)
     }
 }
 
-fn listing(by: &[By], all: Vec<Lived>) -> Listing {
-    let time = |lived: &Lived, share| quantile(&lived.gaps, share).map(milliseconds);
-    let row = |(by, lived): (&By, &Lived)| {
-        let mut row = vec![by.name().to_owned(), lived.gaps.len().to_string()];
-        let times = [500, 990, 1000].map(|share| time(lived, share));
+fn listing(by: &[By], all: Vec<ClientStats>) -> Listing {
+    let time = |stats: &ClientStats, share| quantile(&stats.gaps, share).map(milliseconds);
+    let row = |(by, stats): (&By, &ClientStats)| {
+        let mut row = vec![by.name().to_owned(), stats.gaps.len().to_string()];
+        let times = [500, 990, 1000].map(|share| time(stats, share));
         row.extend(times.map(|time| time.map(|time| format!("{time:.1}")).unwrap_or_default()));
-        row.extend([lived.calls, lived.retried, lived.failed].map(|count| count.to_string()));
+        row.extend([stats.calls, stats.retried, stats.failed].map(|count| count.to_string()));
         row
     };
-    let entry = |(by, lived): (&By, &Lived)| -> Value {
+    let entry = |(by, stats): (&By, &ClientStats)| -> Value {
         json!({
             "leader_is": by.name(),
-            "rounds": lived.gaps.len(),
-            "median_ms": time(lived, 500),
-            "p99_ms": time(lived, 990),
-            "worst_ms": time(lived, 1000),
-            "gaps_ms": lived.gaps.iter().copied().map(milliseconds).collect::<Vec<_>>(),
-            "calls": lived.calls,
-            "retried": lived.retried,
-            "failed": lived.failed,
-            "first_failure": lived.first_failure,
+            "rounds": stats.gaps.len(),
+            "median_ms": time(stats, 500),
+            "p99_ms": time(stats, 990),
+            "worst_ms": time(stats, 1000),
+            "gaps_ms": stats.gaps.iter().copied().map(milliseconds).collect::<Vec<_>>(),
+            "calls": stats.calls,
+            "retried": stats.retried,
+            "failed": stats.failed,
+            "first_failure": stats.first_failure,
         })
     };
     Listing {

@@ -9,10 +9,10 @@ use tokio::task::JoinSet;
 
 use crate::bench::calls::{Reservation, Verb};
 use crate::bench::connection::Connection;
-use crate::bench::target::Ground;
+use crate::bench::target::ClusterApi;
 
 /// Timeout of the failover.
-const PATIENCE: Duration = Duration::from_secs(60);
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One call per surviving master, each with its own idempotency key so that it executes once.
 pub(super) struct Probes(Vec<Probe>);
@@ -25,14 +25,19 @@ struct Probe {
 
 impl Probes {
     /// Probes that reserve on this agent.
-    pub(super) fn new(ground: &Ground, survivors: Vec<String>, agent_id: &str, round: u32) -> Self {
+    pub(super) fn new(
+        api: &ClusterApi,
+        survivors: Vec<String>,
+        agent_id: &str,
+        round: u32,
+    ) -> Self {
         let run = rand::random::<u64>();
         let probe = |(number, address): (usize, String)| Probe {
             key: format!("probe-{run:016x}-{number}"),
             reservation: Reservation {
                 agent_id: agent_id.to_owned(),
                 label: Some(format!("probe-{round}-{number}")),
-                principal: ground.principal.clone(),
+                principal: api.principal.clone(),
             },
             address,
         };
@@ -42,37 +47,37 @@ impl Probes {
     /// Removes the leader and returns the time until a survivor accepts a call.
     pub(super) async fn first_accepted(
         &self,
-        ground: &Ground,
-        take_away: impl FnOnce() -> Result<(), String>,
+        api: &ClusterApi,
+        remove_leader: impl FnOnce() -> Result<(), String>,
     ) -> Result<Duration, String> {
-        let mut asking = JoinSet::new();
+        let mut probes = JoinSet::new();
         let begin = Instant::now();
-        take_away()?;
+        remove_leader()?;
         for probe in &self.0 {
             let (address, body) = (probe.address.clone(), probe.body(Verb::Reserve).to_string());
-            let request = ground.identity.post(&address, "/api/v1", Some(&probe.key), &body);
-            asking.spawn(async move {
+            let request = api.identity.post(&address, "/api/v1", Some(&probe.key), &body);
+            probes.spawn(async move {
                 while !accepts(&address, &request).await {
                     wait::pause().await;
                 }
                 begin.elapsed()
             });
         }
-        match tokio::time::timeout(PATIENCE, asking.join_next()).await {
+        match tokio::time::timeout(FAILOVER_TIMEOUT, probes.join_next()).await {
             Ok(Some(Ok(gap))) => Ok(gap),
             Ok(Some(Err(error))) => Err(error.to_string()),
             Ok(None) => Err("there is no survivor".to_owned()),
-            Err(_) => Err(format!("no survivor accepts within {} s", PATIENCE.as_secs())),
+            Err(_) => Err(format!("no survivor accepts within {} s", FAILOVER_TIMEOUT.as_secs())),
         }
     }
 
     /// Releases the reservations. Each RESERVE is first repeated with its key, in case it is still
     /// in flight.
-    pub(super) async fn undo(&self, ground: &Ground) -> Result<(), String> {
+    pub(super) async fn undo(&self, api: &ClusterApi) -> Result<(), String> {
         for probe in &self.0 {
-            ground.post_keyed("/api/v1", &probe.key, &probe.body(Verb::Reserve)).await?;
+            api.post_keyed("/api/v1", &probe.key, &probe.body(Verb::Reserve)).await?;
             let key = format!("{}-undo", probe.key);
-            ground.post_keyed("/api/v1", &key, &probe.body(Verb::Unreserve)).await?;
+            api.post_keyed("/api/v1", &key, &probe.body(Verb::Unreserve)).await?;
         }
         Ok(())
     }

@@ -12,7 +12,7 @@ pub(crate) enum Key {
     /// A key given with `--key`.
     Given(String),
     /// A random key. It is dropped if the masters' key table is full.
-    Made(String),
+    Generated(String),
 }
 
 impl Key {
@@ -20,14 +20,14 @@ impl Key {
     pub(crate) fn text(&self) -> Option<&str> {
         match self {
             Self::None => None,
-            Self::Given(key) | Self::Made(key) => Some(key),
+            Self::Given(key) | Self::Generated(key) => Some(key),
         }
     }
 }
 
 /// A mutating call.
 #[derive(Debug)]
-pub(crate) struct Mutating<'a> {
+pub(crate) struct MutatingCall<'a> {
     /// Path and query.
     pub(crate) path: String,
     /// The body.

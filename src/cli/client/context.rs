@@ -10,7 +10,7 @@ use clap::ArgMatches;
 use clap::parser::ValueSource;
 use toml::{Table, Value};
 
-use super::target::is_typed;
+use super::target::is_on_command_line;
 use crate::exit::Failure;
 use crate::flags::{Origins, texts};
 
@@ -80,7 +80,7 @@ impl File {
     pub(crate) fn context(
         &self,
         name: &str,
-        asker: &str,
+        origin: &str,
     ) -> Result<Vec<(&'static str, Vec<String>)>, Failure> {
         let at = self.path.display();
         let context = self.table.get(CONTEXTS).and_then(|contexts| contexts.get(name));
@@ -89,7 +89,7 @@ impl File {
                 [] => "none".to_owned(),
                 names => names.join(", "),
             };
-            Failure::Usage(format!("{asker}: there is no context '{name}'; {at} has {known}"))
+            Failure::Usage(format!("{origin}: there is no context '{name}'; {at} has {known}"))
         })?;
         let wrong = |key: &str, expected: &str| {
             Failure::Usage(format!("{at}, key '{CONTEXTS}.{name}{key}': expected {expected}"))
@@ -123,11 +123,11 @@ fn path() -> Result<PathBuf, Failure> {
 /// already on the command line.
 pub(crate) fn flags(matches: &ArgMatches) -> Result<(Vec<String>, Origins), Failure> {
     let named = matches.get_one::<String>("context").filter(|name| !name.is_empty());
-    let is_asked_for = is_typed(matches, "context");
-    if matches.value_source("master") != Some(ValueSource::DefaultValue) && !is_asked_for {
+    let is_explicit = is_on_command_line(matches, "context");
+    if matches.value_source("master") != Some(ValueSource::DefaultValue) && !is_explicit {
         return Ok(Default::default());
     }
-    if named.is_none() && (is_asked_for || path().is_err()) {
+    if named.is_none() && (is_explicit || path().is_err()) {
         return Ok(Default::default());
     }
     let file = File::read()?;
@@ -137,10 +137,10 @@ pub(crate) fn flags(matches: &ArgMatches) -> Result<(Vec<String>, Origins), Fail
         (None, Some(name)) => (name, current.as_str()),
         (None, None) => return Ok(Default::default()),
     };
-    let is_identified = IDENTITY.iter().any(|flag| is_typed(matches, flag));
+    let is_identified = IDENTITY.iter().any(|flag| is_on_command_line(matches, flag));
     let (mut typed, mut origins) = (Vec::new(), Origins::default());
     for (flag, values) in file.context(name, asker)? {
-        if is_typed(matches, flag) || (is_identified && IDENTITY.contains(&flag)) {
+        if is_on_command_line(matches, flag) || (is_identified && IDENTITY.contains(&flag)) {
             continue;
         }
         let origin = format!("{}, key '{CONTEXTS}.{name}.{flag}'", file.path.display());
@@ -186,7 +186,7 @@ master = 'c:1'
     }
 
     #[test]
-    fn mistakes_name_file_and_key() {
+    fn errors_name_file_and_key() {
         for (text, expected) in [
             ("current = ", "FILE: line 1 is not valid TOML"),
             ("current = 1", "FILE, key 'current'"),

@@ -3,11 +3,11 @@
 use reqwest::StatusCode;
 use serde_json::Value;
 
-use super::{Attempt, Client, Request, SILENCE, error};
+use super::{Attempt, Client, PROBE_TIMEOUT, Request, error};
 
 impl Client {
     /// Adds these members to the masters to try.
-    pub(crate) fn learn(&mut self, members: &Value) {
+    pub(crate) fn add_members(&mut self, members: &Value) {
         let members = members.as_array().into_iter().flatten();
         for address in members.filter_map(|member| member["advertise"].as_str()) {
             if !self.masters.iter().any(|known| known == address) {
@@ -25,14 +25,14 @@ impl Client {
     /// Like `get_at`, but returns the raw body.
     pub(crate) async fn read_at(&self, address: &str, path: &str) -> Result<Vec<u8>, String> {
         let url = self.url(address, path);
-        match self.attempt(&url, &Request::get(path), Some(SILENCE)).await {
+        match self.attempt(&url, &Request::get(path), Some(PROBE_TIMEOUT)).await {
             Attempt::Answered(answer) if answer.status == StatusCode::OK => Ok(answer.body),
             Attempt::Answered(answer) => Err(error::text(answer.status, &answer.body)),
             Attempt::Redirected(to) => Err(format!("redirects to {to}")),
             Attempt::NoLeader(text)
             | Attempt::Busy(text)
-            | Attempt::Broken(text)
-            | Attempt::Distrusted(text) => Err(text),
+            | Attempt::NoResponse(text)
+            | Attempt::TlsFailed(text) => Err(text),
         }
     }
 }

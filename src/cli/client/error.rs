@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn details_stand_below_the_message() {
+    fn details_follow_the_message() {
         let body = r#"{"code": "FailedPrecondition", "message": "not\nenough", "agent_id": "c-S0",
             "wanted": ["cpus:2", "mem:1"], "available": null, "blocked_by": [], "hint": "wait",
             "index": 1}"#;

@@ -27,21 +27,21 @@ use tls::Tls;
 
 pub(crate) use agent::config::Credential;
 
-use self::call::{Accepted, Key, Mutating};
+use self::call::{Accepted, Key, MutatingCall};
 use crate::exit::Failure;
 use crate::progress::{Above, Progress};
 
 /// Total time to look for a leader.
-const PATIENCE: Duration = Duration::from_secs(10);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Timeout of one attempt, in addition to any wait requested from the master.
-const ATTEMPT: Duration = Duration::from_secs(10);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Response timeout for a master that was not named as the leader; it may be frozen.
-const SILENCE: Duration = Duration::from_secs(3);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Timeout of a download.
-const DOWNLOAD: Duration = Duration::from_secs(3600);
+const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// Download progress is shown from this size on.
 const MEGABYTE: usize = 1_000_000;
@@ -50,7 +50,7 @@ const MEGABYTE: usize = 1_000_000;
 const NO_LEADER: &str = "No leader";
 
 /// Pause before the next attempt when a master cannot serve now.
-const PAUSE: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 const OPERATION_ID: &str = "holdfast-operation-id";
 const TRANSACTION_ID: &str = "holdfast-transaction-id";
@@ -69,7 +69,7 @@ pub(crate) struct Client {
     /// Address that answered last, and its number when known.
     leader: Option<(String, Option<u64>)>,
     /// Whether to report leader changes; true if standard error is a terminal.
-    is_watched: bool,
+    is_interactive: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -89,7 +89,7 @@ struct Request<'a> {
 
 impl<'a> Request<'a> {
     fn get(path: &'a str) -> Self {
-        let (method, body, timeout) = (Method::GET, None, ATTEMPT);
+        let (method, body, timeout) = (Method::GET, None, ATTEMPT_TIMEOUT);
         let (key, if_version, progress) = (None, None, None);
         Self { method, path, body, timeout, key, if_version, is_read: true, progress }
     }
@@ -100,16 +100,16 @@ impl<'a> Request<'a> {
     }
 
     /// Returns how long to wait for a response before trying another master, if that is safe.
-    fn silence(&self) -> Option<Duration> {
+    fn probe_timeout(&self) -> Option<Duration> {
         let waits = match self.is_read {
             true => Duration::ZERO,
-            false => self.timeout.saturating_sub(ATTEMPT),
+            false => self.timeout.saturating_sub(ATTEMPT_TIMEOUT),
         };
-        self.is_repeatable().then(|| SILENCE + waits)
+        self.is_repeatable().then(|| PROBE_TIMEOUT + waits)
     }
 }
 
-struct Answer {
+struct HttpResponse {
     status: StatusCode,
     headers: HeaderMap,
     body: Vec<u8>,
@@ -117,7 +117,7 @@ struct Answer {
 
 /// The result of one attempt.
 enum Attempt {
-    Answered(Answer),
+    Answered(HttpResponse),
     /// A redirect to the leader, with the full URL.
     Redirected(String),
     /// Not executed: there is no leader, or the connection failed.
@@ -125,9 +125,9 @@ enum Attempt {
     /// Not executed: the leader is overloaded.
     Busy(String),
     /// Sent without a response, so the outcome is unknown.
-    Broken(String),
+    NoResponse(String),
     /// Certificate verification failed; a retry cannot help.
-    Distrusted(String),
+    TlsFailed(String),
 }
 
 impl Client {
@@ -153,8 +153,8 @@ impl Client {
             http = http.use_preconfigured_tls(tls.client_config());
         }
         let http = http.build().map_err(|error| Failure::Refused(error.to_string()))?;
-        let is_watched = std::io::stderr().is_terminal();
-        Ok(Self { http, scheme, masters, credential, leader: None, is_watched })
+        let is_interactive = std::io::stderr().is_terminal();
+        Ok(Self { http, scheme, masters, credential, leader: None, is_interactive })
     }
 
     fn url(&self, address: &str, path: &str) -> String {
@@ -167,8 +167,8 @@ impl Client {
     }
 
     /// Stops reporting leader changes.
-    pub(crate) fn be_quiet(&mut self) {
-        self.is_watched = false;
+    pub(crate) fn set_quiet(&mut self) {
+        self.is_interactive = false;
     }
 
     /// Returns the caller's credential, if any.
@@ -186,7 +186,7 @@ impl Client {
     }
 
     /// POSTs a read-only call to the leader.
-    pub(crate) async fn ask(&mut self, call: &Value) -> Result<Value, Failure> {
+    pub(crate) async fn read_call(&mut self, call: &Value) -> Result<Value, Failure> {
         let path = "/api/v1";
         let request = Request { method: Method::POST, body: Some(call), ..Request::get(path) };
         let answer = self.send(&request).await?;
@@ -213,7 +213,7 @@ impl Client {
         progress: &Progress,
     ) -> Result<Vec<u8>, Failure> {
         let progress = Some(progress);
-        let request = Request { timeout: DOWNLOAD, progress, ..Request::get(path) };
+        let request = Request { timeout: DOWNLOAD_TIMEOUT, progress, ..Request::get(path) };
         let answer = self.send(&request).await?;
         match answer.status {
             StatusCode::OK => Ok(answer.body),
@@ -231,19 +231,19 @@ impl Client {
     }
 
     /// POSTs a mutating call. If the masters' key table is full, a generated key is dropped.
-    pub(crate) async fn execute(&mut self, call: &Mutating<'_>) -> Result<Accepted, Failure> {
+    pub(crate) async fn execute(&mut self, call: &MutatingCall<'_>) -> Result<Accepted, Failure> {
         let mut request = Request {
             method: Method::POST,
             path: &call.path,
             body: Some(call.body),
-            timeout: ATTEMPT + call.wait,
+            timeout: ATTEMPT_TIMEOUT + call.wait,
             key: call.key.text(),
             if_version: call.if_version,
             is_read: false,
             progress: None,
         };
         let mut answer = self.send(&request).await?;
-        if answer.status == StatusCode::TOO_MANY_REQUESTS && matches!(call.key, Key::Made(_)) {
+        if answer.status == StatusCode::TOO_MANY_REQUESTS && matches!(call.key, Key::Generated(_)) {
             request.key = None;
             answer = self.send(&request).await?;
         }
@@ -260,7 +260,7 @@ impl Client {
                 let text = error::text(answer.status, &answer.body);
                 let (text, details) = text.split_once('\n').unwrap_or((&text, ""));
                 let id = operation_id.map(|id| format!("; see: holdfast operation wait {id}"));
-                let text = format!("{text}{}{}", id.unwrap_or_default(), again(&request));
+                let text = format!("{text}{}{}", id.unwrap_or_default(), retry_hint(&request));
                 Err(Failure::Unknown(format!("{text}\n{details}")))
             }
             status => Err(error::failure(status, &answer.body)),
@@ -268,7 +268,7 @@ impl Client {
     }
 
     /// Retries until a master responds, for at most `LEADER_TIMEOUT`.
-    async fn send(&mut self, request: &Request<'_>) -> Result<Answer, Failure> {
+    async fn send(&mut self, request: &Request<'_>) -> Result<HttpResponse, Failure> {
         let begin = Instant::now();
         let mut in_turn = self.masters.clone().into_iter().cycle();
         let mut next = move || in_turn.next().unwrap_or_default();
@@ -279,29 +279,29 @@ impl Client {
             None => self.url(&next(), request.path),
         };
         // Time out early only if another master can be tried and this is not a redirect's target.
-        let mut may_be_left = self.masters.len() > 1;
+        let mut can_fail_over = self.masters.len() > 1;
         loop {
-            let silence = request.silence().filter(|_| may_be_left);
-            let attempt = self.attempt(&url, request, silence).await;
-            let is_late = begin.elapsed() >= PATIENCE;
+            let probe_timeout = request.probe_timeout().filter(|_| can_fail_over);
+            let attempt = self.attempt(&url, request, probe_timeout).await;
+            let is_late = begin.elapsed() >= LEADER_TIMEOUT;
             let reason = match attempt {
                 Attempt::Answered(answer) => {
-                    self.found(&url, begin.elapsed()).await;
+                    self.remember_leader(&url, begin.elapsed()).await;
                     return Ok(answer);
                 }
                 Attempt::Redirected(location) if !is_late => {
                     url = location;
-                    may_be_left = false;
+                    can_fail_over = false;
                     continue;
                 }
                 Attempt::Redirected(location) => format!("{url} redirects to {location}"),
-                Attempt::Distrusted(reason) => {
+                Attempt::TlsFailed(reason) => {
                     return Err(Failure::Refused(format!("{url}: {reason}")));
                 }
-                Attempt::Broken(reason) => {
+                Attempt::NoResponse(reason) => {
                     is_unknown |= !request.is_read;
                     if is_late || !request.is_repeatable() {
-                        let again = again(request);
+                        let again = retry_hint(request);
                         let text = format!("the outcome is unknown: {url}: {reason}{again}");
                         return Err(Failure::Unknown(text));
                     }
@@ -316,16 +316,18 @@ impl Client {
                 return Err(self.no_leader(request, &reason, is_unknown));
             }
             url = self.url(&next(), request.path);
-            may_be_left = self.masters.len() > 1;
-            tokio::time::sleep(PAUSE).await;
+            can_fail_over = self.masters.len() > 1;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
     fn no_leader(&self, request: &Request<'_>, reason: &str, is_unknown: bool) -> Failure {
-        let (seconds, masters) = (PATIENCE.as_secs(), self.masters.join(","));
+        let (seconds, masters) = (LEADER_TIMEOUT.as_secs(), self.masters.join(","));
         let text = format!("no leader answered within {seconds} s (masters {masters}): {reason}");
         match is_unknown {
-            true => Failure::Unknown(format!("the outcome is unknown: {text}{}", again(request))),
+            true => {
+                Failure::Unknown(format!("the outcome is unknown: {text}{}", retry_hint(request)))
+            }
             false => Failure::NoLeader(text),
         }
     }
@@ -334,7 +336,7 @@ impl Client {
         &self,
         url: &str,
         request: &Request<'_>,
-        silence: Option<Duration>,
+        probe_timeout: Option<Duration>,
     ) -> Attempt {
         let mut builder = self.request(request.method.clone(), url).timeout(request.timeout);
         if let Some(body) = request.body {
@@ -346,18 +348,18 @@ impl Client {
         if let Some(version) = request.if_version {
             builder = builder.header(IF_MATCH, format!("\"{version}\""));
         }
-        let patience = silence.unwrap_or(request.timeout);
-        let Ok(sent) = tokio::time::timeout(patience, builder.send()).await else {
-            return Attempt::Broken(format!("no answer within {} s", patience.as_secs()));
+        let timeout = probe_timeout.unwrap_or(request.timeout);
+        let Ok(sent) = tokio::time::timeout(timeout, builder.send()).await else {
+            return Attempt::NoResponse(format!("no answer within {} s", timeout.as_secs()));
         };
         let response = match sent {
             Ok(response) => response,
             Err(error) if tls::reason(&error).is_some() => {
-                return Attempt::Distrusted(cause(&error));
+                return Attempt::TlsFailed(cause(&error));
             }
             Err(error) if error.is_connect() => return Attempt::NoLeader(cause(&error)),
             Err(error) if error.is_builder() => return Attempt::NoLeader(cause(&error)),
-            Err(error) => return Attempt::Broken(cause(&error)),
+            Err(error) => return Attempt::NoResponse(cause(&error)),
         };
         let (status, headers) = (response.status(), response.headers().clone());
         if status == StatusCode::TEMPORARY_REDIRECT {
@@ -367,15 +369,15 @@ impl Client {
                 None => Attempt::NoLeader(format!("{url} redirects without a valid Location")),
             };
         }
-        let body = match whole(response, request.progress).await {
+        let body = match read_body(response, request.progress).await {
             Ok(body) => body,
             Err(error) if status.is_success() && request.is_read => {
-                return Attempt::Broken(cause(&error));
+                return Attempt::NoResponse(cause(&error));
             }
             // The status line alone decides the outcome of a mutating call.
             Err(_) => Vec::new(),
         };
-        let answer = Answer { status, headers, body };
+        let answer = HttpResponse { status, headers, body };
         if status == StatusCode::SERVICE_UNAVAILABLE {
             let text = error::text(answer.status, &answer.body);
             return match text.starts_with(NO_LEADER) {
@@ -387,23 +389,23 @@ impl Client {
     }
 
     /// Remembers the leader, and reports a change of leader on a terminal.
-    async fn found(&mut self, url: &str, elapsed: Duration) {
+    async fn remember_leader(&mut self, url: &str, elapsed: Duration) {
         let address = url.split_once("://").map_or(url, |(_, rest)| rest);
         let address = address.split(['/', '?']).next().unwrap_or(address).to_owned();
         if self.leader.as_ref().is_some_and(|(known, _)| *known == address) {
             return;
         }
-        let number = if self.is_watched { self.number(&address).await } else { None };
+        let number = if self.is_interactive { self.number(&address).await } else { None };
         let old = self.leader.replace((address.clone(), number));
-        if let (true, Some((old_address, old_number))) = (self.is_watched, old) {
+        if let (true, Some((old_address, old_number))) = (self.is_interactive, old) {
             let name = |number: Option<u64>, address: String| {
                 number.map_or(address, |number| number.to_string())
             };
             let (old, new) = (name(old_number, old_address), name(number, address));
-            let told =
+            let message =
                 format!("leader changed {old}→{new}, resumed after {} ms", elapsed.as_millis());
             // A closed terminal is not an error.
-            let _ = writeln!(Above, "{told}");
+            let _ = writeln!(Above, "{message}");
         }
     }
 
@@ -413,7 +415,7 @@ impl Client {
 }
 
 /// Reads a response body, reporting progress.
-async fn whole(
+async fn read_body(
     mut response: reqwest::Response,
     progress: Option<&Progress>,
 ) -> Result<Vec<u8>, reqwest::Error> {
@@ -422,7 +424,7 @@ async fn whole(
     while let Some(chunk) = response.chunk().await? {
         body.extend_from_slice(&chunk);
         if body.len() >= MEGABYTE {
-            progress.say(|| format!("{} MB received", body.len() / MEGABYTE));
+            progress.set_text(|| format!("{} MB received", body.len() / MEGABYTE));
         }
     }
     Ok(body)
@@ -430,8 +432,9 @@ async fn whole(
 
 /// Picks the scheme: an explicit one in an address wins; otherwise HTTPS if TLS is configured.
 fn scheme(masters: &[String], has_tls: bool) -> Result<&'static str, Failure> {
-    let says = |scheme: &str| masters.iter().find(|master| master.trim().starts_with(scheme));
-    match (says("http://"), says("https://")) {
+    let with_scheme =
+        |scheme: &str| masters.iter().find(|master| master.trim().starts_with(scheme));
+    match (with_scheme("http://"), with_scheme("https://")) {
         (Some(_), None) => Ok("http"),
         (None, Some(master)) if !has_tls => Err(Failure::Usage(format!(
             "--master {master}: expected --tls-ca, the CA that signed the masters' certificates"
@@ -457,14 +460,14 @@ fn absolute(scheme: &str, location: &str) -> Option<String> {
     location.starts_with("http").then(|| location.to_owned())
 }
 
-fn json(path: &str, answer: &Answer) -> Result<Value, Failure> {
+fn json(path: &str, answer: &HttpResponse) -> Result<Value, Failure> {
     serde_json::from_slice(&answer.body).map_err(|error| {
         Failure::Refused(format!("{path}: the response is not valid JSON: {error}"))
     })
 }
 
 /// Returns a hint on how to retry safely, if the call has an idempotency key.
-fn again(request: &Request<'_>) -> String {
+fn retry_hint(request: &Request<'_>) -> String {
     let key = request.key.map(|key| {
         format!(
             "; repeat the command with --key {key} to get the result without executing it twice"

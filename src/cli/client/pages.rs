@@ -25,14 +25,14 @@ impl Client {
                 return Err(Failure::Refused(format!("{path}: the response is not a list")));
             };
             entries.extend(page);
-            next = following(&answer.headers);
+            next = next_page(&answer.headers);
         }
         Ok(entries)
     }
 }
 
 /// Returns the path and query of the next page (RFC 8288).
-fn following(headers: &HeaderMap) -> Option<String> {
+fn next_page(headers: &HeaderMap) -> Option<String> {
     let link = headers.get(LINK)?.to_str().ok()?;
     let (path, relation) = link.strip_prefix('<')?.split_once('>')?;
     relation.contains("rel=\"next\"").then(|| path.to_owned())
@@ -47,11 +47,11 @@ mod tests {
     #[test]
     fn links() {
         let next = |link: &'static str| {
-            following(&HeaderMap::from_iter([(LINK, HeaderValue::from_static(link))]))
+            next_page(&HeaderMap::from_iter([(LINK, HeaderValue::from_static(link))]))
         };
         assert_eq!(next("</a?after=x>; rel=\"next\"").as_deref(), Some("/a?after=x"));
         assert_eq!(next("</a>; rel=\"prev\""), None);
         assert_eq!(next("/a"), None);
-        assert_eq!(following(&HeaderMap::new()), None);
+        assert_eq!(next_page(&HeaderMap::new()), None);
     }
 }

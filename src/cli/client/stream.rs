@@ -4,16 +4,16 @@ use reqwest::header::LOCATION;
 use reqwest::{Method, Response, StatusCode};
 use serde_json::Value;
 
-use super::{Client, SILENCE, absolute, cause, error};
+use super::{Client, PROBE_TIMEOUT, absolute, cause, error};
 use crate::exit::Failure;
 
 /// The result of opening a stream on one master.
-enum Opened {
+enum OpenResult {
     Stream(Response),
     /// A redirect to this URL.
-    Elsewhere(String),
+    Redirect(String),
     /// The master is unreachable or knows no leader.
-    Nowhere(String),
+    Unavailable(String),
 }
 
 impl Client {
@@ -25,9 +25,9 @@ impl Client {
             // The redirect's target may have lost leadership and redirect again.
             for _ in 0..=self.masters.len() {
                 match self.open_at(&url, body).await? {
-                    Opened::Stream(response) => return Ok(response),
-                    Opened::Elsewhere(location) => url = location,
-                    Opened::Nowhere(why) => {
+                    OpenResult::Stream(response) => return Ok(response),
+                    OpenResult::Redirect(location) => url = location,
+                    OpenResult::Unavailable(why) => {
                         reason = why;
                         break;
                     }
@@ -38,35 +38,35 @@ impl Client {
         Err(Failure::NoLeader(format!("no leader answers (masters {masters}): {reason}")))
     }
 
-    async fn open_at(&self, url: &str, body: &Value) -> Result<Opened, Failure> {
+    async fn open_at(&self, url: &str, body: &Value) -> Result<OpenResult, Failure> {
         let sent = self.request(Method::POST, url).json(body).send();
-        let response = match tokio::time::timeout(SILENCE, sent).await {
+        let response = match tokio::time::timeout(PROBE_TIMEOUT, sent).await {
             Ok(Ok(response)) => response,
             Ok(Err(error)) if tls::reason(&error).is_some() => {
                 return Err(Failure::Refused(format!("{url}: {}", cause(&error))));
             }
-            Ok(Err(error)) => return Ok(Opened::Nowhere(cause(&error))),
+            Ok(Err(error)) => return Ok(OpenResult::Unavailable(cause(&error))),
             Err(_) => {
-                let why = format!("{url}: no answer within {} s", SILENCE.as_secs());
-                return Ok(Opened::Nowhere(why));
+                let why = format!("{url}: no answer within {} s", PROBE_TIMEOUT.as_secs());
+                return Ok(OpenResult::Unavailable(why));
             }
         };
         match response.status() {
-            StatusCode::OK => Ok(Opened::Stream(response)),
+            StatusCode::OK => Ok(OpenResult::Stream(response)),
             StatusCode::TEMPORARY_REDIRECT => {
                 let location = response.headers().get(LOCATION);
                 let location = location.and_then(|location| location.to_str().ok());
                 let location = location.and_then(|location| absolute(self.scheme, location));
                 Ok(location.map_or_else(
-                    || Opened::Nowhere(format!("{url} redirects without a valid Location")),
-                    Opened::Elsewhere,
+                    || OpenResult::Unavailable(format!("{url} redirects without a valid Location")),
+                    OpenResult::Redirect,
                 ))
             }
             status => {
                 let body = response.bytes().await.unwrap_or_default();
                 match status {
                     StatusCode::SERVICE_UNAVAILABLE => {
-                        Ok(Opened::Nowhere(error::text(status, &body)))
+                        Ok(OpenResult::Unavailable(error::text(status, &body)))
                     }
                     _ => Err(error::failure(status, &body)),
                 }

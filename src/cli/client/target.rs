@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
-use tls::{Clients, Files, Part, Tls};
+use tls::{ClientAuth, FileKind, Files, Tls};
 
 use super::{Client, Credential};
 use crate::cli::output::Output;
@@ -58,7 +58,8 @@ impl Target {
     fn credential(&self, matches: &ArgMatches) -> Result<Option<Credential>, Failure> {
         // `--principal` on the command line overrides a credential file from the environment.
         let file = self.credential.as_ref().filter(|file| {
-            let is_meant = is_typed(matches, "credential") || !is_typed(matches, "principal");
+            let is_meant = is_on_command_line(matches, "credential")
+                || !is_on_command_line(matches, "principal");
             is_meant && !file.as_os_str().is_empty()
         });
         match (file, &self.principal, &self.secret) {
@@ -83,12 +84,12 @@ impl Target {
         if files == Files::default() {
             return Ok(None);
         }
-        let tls = Tls::load(files, Clients::MayShow);
+        let tls = Tls::load(files, ClientAuth::Optional);
         tls.map(Some).map_err(|error| {
             let flag = match error.part {
-                Part::Cert => "--tls-cert",
-                Part::Key => "--tls-key",
-                Part::Ca => "--tls-ca",
+                FileKind::Cert => "--tls-cert",
+                FileKind::Key => "--tls-key",
+                FileKind::Ca => "--tls-ca",
             };
             Failure::Usage(format!("{flag} {error}"))
         })
@@ -96,7 +97,7 @@ impl Target {
 }
 
 /// Returns whether a flag was given on the command line.
-pub(crate) fn is_typed(matches: &ArgMatches, name: &str) -> bool {
+pub(crate) fn is_on_command_line(matches: &ArgMatches, name: &str) -> bool {
     matches.value_source(&id(name)) == Some(ValueSource::CommandLine)
 }
 

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use crate::cli::client::Client;
-use crate::cli::listing::{Listing, View};
+use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::output::{Output, print_data, print_line, text};
 use crate::exit::Failure;
 
@@ -31,7 +31,7 @@ pub(crate) struct List {
     #[arg(long, value_name = "INDEX")]
     after: Option<u64>,
     #[command(flatten)]
-    view: View,
+    view: ListFlags,
 }
 
 /// Flags of `audit verify`.
@@ -52,16 +52,16 @@ pub(crate) async fn run(
         Command::List(List { limit, after, view }) => {
             let after = after.map(|after| format!("&after={after}")).unwrap_or_default();
             let path = format!("/api/v1/audit?limit={limit}{after}");
-            let look = async |client: &mut Client| {
+            let fetch = async |client: &mut Client| {
                 let answer = client.get(&path).await?;
                 Ok(list(answer.as_array().map_or(&[], Vec::as_slice)))
             };
-            view.show(client, output, look).await
+            view.show(client, output, fetch).await
         }
         Command::Verify(Verify { work_dir: Some(dir) }) => {
-            let stretches = master::offline::dump::trail(&dir)
+            let ranges = master::offline::dump::audit_log(&dir)
                 .map_err(|error| Failure::Refused(format!("{}: {error}", dir.display())))?;
-            report(output, &[(dir.display().to_string(), Ok(Value::Array(stretches)))], None)
+            report(output, &[(dir.display().to_string(), Ok(Value::Array(ranges)))], None)
         }
         Command::Verify(Verify { work_dir: None }) => verify(client, output).await,
     }
@@ -134,26 +134,28 @@ fn report(
     answers: &[(String, Result<Value, String>)],
     common: Option<(u64, bool)>,
 ) -> Result<(), Failure> {
-    let is_sound = |answer: &Result<Value, String>| {
+    let is_intact = |answer: &Result<Value, String>| {
         answer.as_ref().is_ok_and(|found| found.as_array().is_some_and(|all| all.len() <= 1))
     };
     if output.is_data() {
-        let of = |(place, answer): &(String, Result<Value, String>)| match answer {
-            Ok(found) => json!({"at": place, "unbroken": found}),
-            Err(error) => json!({"at": place, "error": error}),
+        let of = |(location, answer): &(String, Result<Value, String>)| match answer {
+            Ok(found) => json!({"at": location, "unbroken": found}),
+            Err(error) => json!({"at": location, "error": error}),
         };
         let each: Vec<Value> = answers.iter().map(of).collect();
         let equal = common.map(|(_, is_equal)| is_equal);
         print_data(output, &json!({"records": each, "equal": equal}))?;
     } else {
-        for (place, answer) in answers {
+        for (location, answer) in answers {
             match answer {
-                Err(error) => print_line(&format!("{place}: {error}"))?,
+                Err(error) => print_line(&format!("{location}: {error}"))?,
                 Ok(found) => {
                     for part in found.as_array().into_iter().flatten() {
                         let (first, last) = (&part["first"], &part["last"]);
                         let digest = text(&part["sha256"]);
-                        print_line(&format!("{place}: unbroken from {first} to {last}, {digest}"))?;
+                        print_line(&format!(
+                            "{location}: unbroken from {first} to {last}, {digest}"
+                        ))?;
                     }
                 }
             }
@@ -165,10 +167,10 @@ fn report(
     if let Some((at, false)) = common {
         return Err(Failure::Refused(format!("the masters disagree at entry {at}")));
     }
-    match answers.iter().find(|(_, answer)| !is_sound(answer)) {
+    match answers.iter().find(|(_, answer)| !is_intact(answer)) {
         None => Ok(()),
-        Some((place, _)) => Err(Failure::Refused(format!(
-            "{place}: the audit log has gaps, was modified or could not be read"
+        Some((location, _)) => Err(Failure::Refused(format!(
+            "{location}: the audit log has gaps, was modified or could not be read"
         ))),
     }
 }

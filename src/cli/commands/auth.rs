@@ -66,28 +66,28 @@ pub(crate) async fn run(
     command: Command,
 ) -> Result<(), Failure> {
     match command {
-        Command::CanI(asked) => can_i(client, output, &asked).await,
-        Command::Acls(asked) => acls(client, output, asked).await,
+        Command::CanI(args) => can_i(client, output, &args).await,
+        Command::Acls(args) => acls(client, output, args).await,
         Command::Hash => hash(),
     }
 }
 
-async fn can_i(client: &mut Client, output: Output, asked: &CanI) -> Result<(), Failure> {
-    let answer = client.get(&question(asked)).await?;
-    let may = answer["allowed"] == true;
+async fn can_i(client: &mut Client, output: Output, args: &CanI) -> Result<(), Failure> {
+    let answer = client.get(&can_i_path(args)).await?;
+    let is_allowed = answer["allowed"] == true;
     match output.is_data() {
         true => print_data(output, &answer)?,
-        false => print(if may { "yes\n" } else { "no\n" })?,
+        false => print(if is_allowed { "yes\n" } else { "no\n" })?,
     }
-    match may {
+    match is_allowed {
         true => Ok(()),
         false => Err(Failure::Refused("not allowed".to_owned())),
     }
 }
 
 /// Builds the path and query of the permission check.
-fn question(asked: &CanI) -> String {
-    let action = match asked.action.as_str() {
+fn can_i_path(args: &CanI) -> String {
+    let action = match args.action.as_str() {
         "reserve" => "reserve_resources",
         "unreserve" => "unreserve_resources",
         "create" => "create_volumes",
@@ -95,14 +95,14 @@ fn question(asked: &CanI) -> String {
         "resize" => "resize_volumes",
         key => key,
     };
-    let given = [("object", &asked.object), ("principal", &asked.other)];
+    let given = [("object", &args.object), ("principal", &args.other)];
     let given = given.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?)));
     query("/api/v1/acls/may", [("action", action)].into_iter().chain(given))
 }
 
-async fn acls(client: &mut Client, output: Output, asked: Acls) -> Result<(), Failure> {
-    let lists: Value = match &asked.set {
-        None if !asked.reset => {
+async fn acls(client: &mut Client, output: Output, args: Acls) -> Result<(), Failure> {
+    let lists: Value = match &args.set {
+        None if !args.reset => {
             return print_data(output, &client.get("/api/v1/acls").await?);
         }
         None => json!(null),
@@ -114,7 +114,7 @@ async fn acls(client: &mut Client, output: Output, asked: Acls) -> Result<(), Fa
             serde_json::from_str(&text).map_err(|error| usage(&error))?
         }
     };
-    let mutation = asked.mutation.forced(asked.force);
+    let mutation = args.mutation.forced(args.force);
     let accepted = client.execute(&mutation.call("/api/v1/acls", &lists)).await?;
     match mutation.is_dry_run() {
         true => show_dry_run(&accepted.body.unwrap_or_default(), output),
@@ -143,7 +143,7 @@ mod tests {
     fn questions() {
         let ask = |action: &str, object: Option<&str>, other: Option<&str>| {
             let [object, other] = [object, other].map(|text| text.map(str::to_owned));
-            question(&CanI { action: action.to_owned(), object, other })
+            can_i_path(&CanI { action: action.to_owned(), object, other })
         };
         assert_eq!(
             ask("reserve", Some("a/b c"), None),

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 use toml_edit::{Array, DocumentMut, Item, Table, value};
 
 use crate::cli::client::context::{CONTEXTS, CURRENT, FLAGS, File};
-use crate::cli::client::target::{id, is_typed};
+use crate::cli::client::target::{id, is_on_command_line};
 use crate::cli::listing::Listing;
 use crate::cli::output::{Output, print, print_data, print_line, table, text};
 use crate::exit::Failure;
@@ -55,7 +55,7 @@ pub(crate) fn run(output: Output, command: Command, matches: &ArgMatches) -> Res
             let name = name.as_deref().or(file.current()).ok_or_else(|| {
                 Failure::Refused("there is no current context; see: holdfast context list".into())
             })?;
-            show(output, &kept(&file, name)?)
+            show(output, &context_json(&file, name)?)
         }
         Command::Use { name } => {
             let flags = file.context(&name, "context use")?;
@@ -74,7 +74,7 @@ pub(crate) fn run(output: Output, command: Command, matches: &ArgMatches) -> Res
                 contexts.set_implicit(true);
                 Item::Table(contexts)
             });
-            contexts[name.as_str()] = Item::Table(typed(matches)?);
+            contexts[name.as_str()] = Item::Table(flags_table(matches)?);
             write(&file.path, &document)?;
             print_line(&format!("{}: saved {name}; see: holdfast context use", file.path.display()))
         }
@@ -94,7 +94,7 @@ pub(crate) fn run(output: Output, command: Command, matches: &ArgMatches) -> Res
 }
 
 /// Returns a context as JSON.
-fn kept(file: &File, name: &str) -> Result<Value, Failure> {
+fn context_json(file: &File, name: &str) -> Result<Value, Failure> {
     let flags = file.context(name, "context")?.into_iter();
     let flags = flags.map(|(flag, values)| (flag.to_owned(), json!(values.join(","))));
     let is_current = file.current() == Some(name);
@@ -103,7 +103,7 @@ fn kept(file: &File, name: &str) -> Result<Value, Failure> {
 }
 
 fn list(file: &File) -> Result<Listing, Failure> {
-    let contexts = file.names().into_iter().map(|name| kept(file, name));
+    let contexts = file.names().into_iter().map(|name| context_json(file, name));
     let contexts: Vec<Value> = contexts.collect::<Result<_, _>>()?;
     let cells = |context: &Value| {
         let mark = if context["current"] == true { "*" } else { "" };
@@ -127,17 +127,17 @@ fn show(output: Output, context: &Value) -> Result<(), Failure> {
 }
 
 /// Collects the connection flags on the command line into a TOML table.
-fn typed(matches: &ArgMatches) -> Result<Table, Failure> {
-    if is_typed(matches, "secret") {
+fn flags_table(matches: &ArgMatches) -> Result<Table, Failure> {
+    if is_on_command_line(matches, "secret") {
         let text = "a context cannot store a secret: put it in a file and use --credential";
         return Err(Failure::Usage(text.to_owned()));
     }
-    if !is_typed(matches, "master") {
+    if !is_on_command_line(matches, "master") {
         let text = "context set: --master is missing: expected the addresses of the masters";
         return Err(Failure::Usage(text.to_owned()));
     }
     let mut context = Table::new();
-    for flag in FLAGS.into_iter().filter(|flag| is_typed(matches, flag)) {
+    for flag in FLAGS.into_iter().filter(|flag| is_on_command_line(matches, flag)) {
         let values = matches.get_raw(&id(flag)).into_iter().flatten();
         let mut values: Vec<String> =
             values.map(|value| value.to_string_lossy().into_owned()).collect();

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::{agent, framework, reservation, volume};
 use crate::cli::client::Client;
 use crate::cli::client::error::detail;
-use crate::cli::listing::{Listing, View};
+use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::output::{Output, text};
 use crate::cli::resource;
 use crate::exit::Failure;
@@ -30,18 +30,18 @@ pub(crate) enum Command {
 #[derive(Debug, Args)]
 pub(crate) struct Reservation {
     #[command(flatten)]
-    wanted: reservation::Wanted,
+    wanted: reservation::ReservationSpec,
     #[command(flatten)]
-    place: Place,
+    place: Scope,
 }
 
 /// Flags of `explain volume`.
 #[derive(Debug, Args)]
 pub(crate) struct Volume {
     #[command(flatten)]
-    wanted: volume::Wanted,
+    wanted: volume::VolumeSpec,
     #[command(flatten)]
-    place: Place,
+    place: Scope,
 }
 
 /// Flags of `explain offer`.
@@ -53,17 +53,17 @@ pub(crate) struct Offer {
     #[arg(long)]
     role: Option<String>,
     #[command(flatten)]
-    place: Place,
+    place: Scope,
 }
 
 /// The agent filter and list flags.
 #[derive(Debug, Args)]
-struct Place {
+struct Scope {
     /// Check only this agent (id, id suffix or hostname)
     #[arg(long)]
     agent: Option<String>,
     #[command(flatten)]
-    view: View,
+    view: ListFlags,
 }
 
 /// Runs the subcommand.
@@ -73,14 +73,14 @@ pub(crate) async fn run(
     principal: Option<&str>,
     command: Command,
 ) -> Result<(), Failure> {
-    let (mut asked, place) = match command {
+    let (mut request, place) = match command {
         Command::Reservation(Reservation { wanted, place }) => {
             let resources = resource::wire(&wanted.reserved(principal)?)?;
             let reserve = json!({"type": "RESERVE", "reserve": {"resources": resources}});
             (json!({"operations": [reserve]}), place)
         }
         Command::Volume(Volume { wanted, place }) => {
-            let agents = agent::on_record(client).await?;
+            let agents = agent::all_detailed(client).await?;
             // The disk may be reserved on any agent.
             let held: Result<Vec<_>, _> = agents.iter().map(resource::reserved).collect();
             let volume = volume::volume(&held?.concat(), principal, &wanted)?;
@@ -91,25 +91,25 @@ pub(crate) async fn run(
         Command::Offer(Offer { framework: name, role, place }) => {
             let frameworks = framework::all(client).await?;
             let id = &framework::find(&frameworks, &name)?["id"];
-            let mut asked = json!({"framework_id": {"value": id}});
+            let mut request = json!({"framework_id": {"value": id}});
             if let Some(role) = role {
-                asked["role"] = json!(role);
+                request["role"] = json!(role);
             }
-            (asked, place)
+            (request, place)
         }
     };
     if let Some(name) = &place.agent {
-        let agents = agent::on_record(client).await?;
-        asked["agent_id"] = json!({"value": agent::id(agent::find(&agents, name)?)?});
+        let agents = agent::all_detailed(client).await?;
+        request["agent_id"] = json!({"value": agent::id(agent::find(&agents, name)?)?});
     }
     let subject =
-        if asked["framework_id"].is_null() { Subject::Operations } else { Subject::Offers };
-    let call = json!({"type": "EXPLAIN", "explain": asked});
-    let look = async |client: &mut Client| {
-        let answer = client.ask(&call).await?;
+        if request["framework_id"].is_null() { Subject::Operations } else { Subject::Offers };
+    let call = json!({"type": "EXPLAIN", "explain": request});
+    let fetch = async |client: &mut Client| {
+        let answer = client.read_call(&call).await?;
         Ok(list(&answer["explain"]["findings"], subject))
     };
-    place.view.show(client, output, look).await
+    place.view.show(client, output, fetch).await
 }
 
 /// The subject of an explanation.

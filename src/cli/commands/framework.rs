@@ -4,7 +4,7 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use crate::cli::client::Client;
-use crate::cli::listing::{Listing, View};
+use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::mutation::{Mutation, confirm};
 use crate::cli::output::{Output, print, print_data, print_line, table, text};
 use crate::cli::{resolve, resource};
@@ -20,7 +20,7 @@ pub(crate) enum Command {
         #[arg(long)]
         all: bool,
         #[command(flatten)]
-        view: View,
+        view: ListFlags,
     },
     /// Show one framework with its offers and executors
     #[command(after_help = "Example: holdfast framework inspect 0001")]
@@ -53,12 +53,12 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     match command {
         Command::List { all: removed, view } => {
-            let look = async |client: &mut Client| {
+            let fetch = async |client: &mut Client| {
                 let mut frameworks = all(client).await?;
                 frameworks.retain(|framework| removed || framework["state"] != COMPLETED);
                 Ok(list(&frameworks))
             };
-            view.show(client, output, look).await
+            view.show(client, output, fetch).await
         }
         Command::Inspect { framework } => {
             let frameworks = all(client).await?;
@@ -68,7 +68,7 @@ pub(crate) async fn run(
             let mut frameworks = all(client).await?;
             frameworks.retain(|framework| framework["state"] != COMPLETED);
             let framework = find(&frameworks, &teardown.framework)?;
-            end(client, output, framework, &teardown).await
+            tear_down(client, output, framework, &teardown).await
         }
     }
 }
@@ -95,13 +95,13 @@ pub(crate) async fn all(client: &mut Client) -> Result<Vec<Value>, Failure> {
 
 /// Finds a framework by id, unique id suffix or unique name.
 pub(crate) fn find<'a>(frameworks: &'a [Value], name: &str) -> Result<&'a Value, Failure> {
-    resolve::one("framework", frameworks, "id", name, |id, framework| {
-        resolve::is_end(id, name) || framework["name"] == name
+    resolve::unique("framework", frameworks, "id", name, |id, framework| {
+        resolve::is_suffix(id, name) || framework["name"] == name
     })
 }
 
 /// Tears down a framework, after confirmation.
-async fn end(
+async fn tear_down(
     client: &mut Client,
     output: Output,
     framework: &Value,

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use crate::cli::client::Client;
-use crate::cli::listing::{Listing, View};
+use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::mutation::{Mutation, confirm};
 use crate::cli::output::Output;
 use crate::exit::Failure;
@@ -16,13 +16,13 @@ use crate::exit::Failure;
 pub(crate) enum Command {
     /// List the scheduled maintenance windows
     #[command(after_help = "Example: holdfast maintenance schedule")]
-    Schedule(View),
+    Schedule(ListFlags),
     /// Replace the whole schedule
     #[command(after_help = "Example: holdfast maintenance set -f schedule.json")]
     Set(Set),
     /// List draining and down machines, with the frameworks' inverse offer responses
     #[command(after_help = "Example: holdfast maintenance status --watch")]
-    Status(View),
+    Status(ListFlags),
     /// Take scheduled machines down; their tasks are lost, their reservations remain
     #[command(after_help = "Example: holdfast maintenance start web1.example.org")]
     Start(Machines),
@@ -84,31 +84,31 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     let (call, mutation) = match command {
         Command::Schedule(view) => {
-            let look = async |client: &mut Client| {
+            let fetch = async |client: &mut Client| {
                 Ok(windows(&client.get("/maintenance/schedule").await?))
             };
-            return view.show(client, output, look).await;
+            return view.show(client, output, fetch).await;
         }
         Command::Status(view) => {
-            let look =
+            let fetch =
                 async |client: &mut Client| Ok(machines(&client.get("/maintenance/status").await?));
-            return view.show(client, output, look).await;
+            return view.show(client, output, fetch).await;
         }
         Command::Set(set) => (update(&set)?, set.mutation),
-        Command::Start(asked) => {
-            if !(asked.yes || asked.mutation.is_dry_run()) {
-                confirm(&format!("Take {} machines down?", asked.machines.len()))?;
+        Command::Start(args) => {
+            if !(args.yes || args.mutation.is_dry_run()) {
+                confirm(&format!("Take {} machines down?", args.machines.len()))?;
             }
             let known = scheduled(client).await?;
-            let machines = asked.machines.iter().map(|text| machine(&known, text));
+            let machines = args.machines.iter().map(|text| machine(&known, text));
             let body = json!({"machines": machines.collect::<Vec<_>>()});
-            (json!({"type": "START_MAINTENANCE", "start_maintenance": body}), asked.mutation)
+            (json!({"type": "START_MAINTENANCE", "start_maintenance": body}), args.mutation)
         }
-        Command::Stop(asked) => {
+        Command::Stop(args) => {
             let known = scheduled(client).await?;
-            let machines = asked.machines.iter().map(|text| machine(&known, text));
+            let machines = args.machines.iter().map(|text| machine(&known, text));
             let body = json!({"machines": machines.collect::<Vec<_>>()});
-            (json!({"type": "STOP_MAINTENANCE", "stop_maintenance": body}), asked.mutation)
+            (json!({"type": "STOP_MAINTENANCE", "stop_maintenance": body}), args.mutation)
         }
     };
     mutation.send(client, output, "/api/v1", &call, None).await
@@ -156,12 +156,12 @@ fn machines(status: &Value) -> Listing {
     let mut rows = Vec::new();
     for draining in list("draining_machines") {
         let statuses = draining["statuses"].as_array().into_iter().flatten();
-        let said = statuses.map(|status| {
+        let responses = statuses.map(|status| {
             let framework = status["framework_id"]["value"].as_str().unwrap_or_default();
             format!("{framework} {}", status["status"].as_str().unwrap_or_default())
         });
-        let said = said.collect::<Vec<_>>().join(", ");
-        rows.push(vec![name(&draining["id"]), "draining".to_owned(), said]);
+        let responses = responses.collect::<Vec<_>>().join(", ");
+        rows.push(vec![name(&draining["id"]), "draining".to_owned(), responses]);
     }
     for down in list("down_machines") {
         rows.push(vec![name(&down), "down".to_owned(), String::new()]);

@@ -55,8 +55,8 @@ fn write(command: &Command, dir: &Path) -> io::Result<usize> {
     }
     fs::write(dir.join(man.get_filename()), page)?;
     let mut count = 1;
-    for below in command.get_subcommands() {
-        count += write(below, dir)?;
+    for subcommand in command.get_subcommands() {
+        count += write(subcommand, dir)?;
     }
     Ok(count)
 }
@@ -89,22 +89,22 @@ mod tests {
             assert!(example.starts_with(words), "{words} has the example: {example}");
             let typed = example.split([' ', '\'']).filter(|word| !word.is_empty());
             let typed: Vec<&str> = typed.take_while(|word| !["<", ">"].contains(word)).collect();
-            let taken = all().try_get_matches_from(&typed).map_err(|error| error.kind());
+            let parsed = all().try_get_matches_from(&typed).map_err(|error| error.kind());
             // Required flags may come from the config file.
             let is_in_file = typed.contains(&"--config");
-            let is_taken = match taken {
+            let is_valid = match parsed {
                 Ok(_) => true,
                 Err(kind) => is_in_file && kind == ErrorKind::MissingRequiredArgument,
             };
-            assert!(is_taken, "{example}");
+            assert!(is_valid, "{example}");
         }
-        for below in command.get_subcommands() {
-            check(below, &format!("{words} {}", below.get_name()));
+        for subcommand in command.get_subcommands() {
+            check(subcommand, &format!("{words} {}", subcommand.get_name()));
         }
     }
 
     #[test]
-    fn every_command_has_an_example_that_is_taken() {
+    fn every_command_has_a_valid_example() {
         check(&all(), "holdfast");
     }
 

@@ -6,7 +6,7 @@ use clap::Subcommand;
 use serde_json::{Value, json};
 
 use crate::cli::client::Client;
-use crate::cli::listing::{Listing, View};
+use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::mutation;
 use crate::cli::output::{Output, escape, print_data, table, text};
 use crate::cli::selection::Fields;
@@ -17,7 +17,7 @@ pub(crate) const PATH: &str = "/api/v1/operations";
 const TRANSACTIONS: &str = "/api/v1/transactions";
 
 /// Polling interval of `operation wait`.
-const PAUSE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The subcommands.
 #[derive(Debug, Subcommand)]
@@ -28,7 +28,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         fields: Fields,
         #[command(flatten)]
-        view: View,
+        view: ListFlags,
     },
     /// Show one operation or transaction
     #[command(after_help = "Example: holdfast operation inspect 7-1")]
@@ -57,8 +57,8 @@ pub(crate) async fn run(
     match command {
         Command::List { fields, view } => {
             let path = fields.path(client, PATH).await?;
-            let look = async |client: &mut Client| Ok(list(&client.list(&path).await?));
-            view.show(client, output, look).await
+            let fetch = async |client: &mut Client| Ok(list(&client.list(&path).await?));
+            view.show(client, output, fetch).await
         }
         Command::Inspect { id } => show(&find(client, &id).await?, output),
         Command::Wait { id, timeout } => {
@@ -68,7 +68,7 @@ pub(crate) async fn run(
                 let operation = find(client, &id).await?;
                 match state(&operation) {
                     "PENDING" | "COMMITTED" if begin.elapsed() < timeout => {
-                        tokio::time::sleep(PAUSE).await;
+                        tokio::time::sleep(POLL_INTERVAL).await;
                     }
                     "PENDING" | "COMMITTED" => {
                         return Err(Failure::Unknown(format!(

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::framework;
 use crate::cli::client::{Client, call};
-use crate::cli::listing::{Listing, View};
+use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::mutation::Mutation;
 use crate::cli::output::{Output, print, print_data, print_line, text};
 use crate::cli::{mutation, resource};
@@ -18,7 +18,7 @@ use crate::progress::Progress;
 
 const PATH: &str = "/api/v1/purges";
 /// Polling interval while waiting for a purge.
-const PAUSE: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The subcommands.
 #[derive(Debug, Subcommand)]
@@ -51,7 +51,7 @@ pub(crate) enum Command {
     },
     /// List running and recently completed purges
     #[command(after_help = "Example: holdfast purge list")]
-    List(View),
+    List(ListFlags),
     /// Show the remaining work of a purge and what blocks it
     #[command(after_help = "Example: holdfast purge inspect 1")]
     Inspect {
@@ -94,8 +94,8 @@ pub(crate) async fn run(
             start.run(client, output, &json!({"labels": labels})).await
         }
         Command::List(view) => {
-            let look = async |client: &mut Client| Ok(list(client.get(PATH).await?));
-            view.show(client, output, look).await
+            let fetch = async |client: &mut Client| Ok(list(client.get(PATH).await?));
+            view.show(client, output, fetch).await
         }
         Command::Inspect { number } => {
             show(&client.get(&format!("{PATH}/{number}")).await?, output)
@@ -111,8 +111,8 @@ pub(crate) async fn run(
 impl Start {
     async fn run(&self, client: &mut Client, output: Output, scope: &Value) -> Result<(), Failure> {
         if self.mutation.is_dry_run() || !self.yes {
-            let trial = mutation::trial(PATH, scope);
-            let plan = client.execute(&trial).await?.body.unwrap_or_default();
+            let dry_run = mutation::dry_run_call(PATH, scope);
+            let plan = client.execute(&dry_run).await?.body.unwrap_or_default();
             objects(&plan)?.print(output)?;
             if self.mutation.is_dry_run() {
                 return if output.is_data() {
@@ -122,17 +122,17 @@ impl Start {
                 };
             }
             mutation::confirm("Purge these objects? Volume data is deleted permanently.")?;
-            if client.execute(&trial).await?.body != Some(plan) {
+            if client.execute(&dry_run).await?.body != Some(plan) {
                 let text = "nothing was purged: the list has changed since it was shown";
                 return Err(Failure::Conflict(text.to_owned()));
             }
         }
-        let begun = client.execute(&self.mutation.call(PATH, scope)).await?;
-        let number = &begun.body.unwrap_or_default()["purge_id"];
-        let patience = self.mutation.patience();
-        let purge = follow(client, number, patience.unwrap_or_default()).await?;
+        let started = client.execute(&self.mutation.call(PATH, scope)).await?;
+        let number = &started.body.unwrap_or_default()["purge_id"];
+        let timeout = self.mutation.wait_timeout();
+        let purge = follow(client, number, timeout.unwrap_or_default()).await?;
         show(&purge, output)?;
-        match purge["state"].as_str().filter(|_| patience.is_some()) {
+        match purge["state"].as_str().filter(|_| timeout.is_some()) {
             Some("RUNNING") => Err(Failure::Unknown(format!(
                 "purge {number} is still running; see: holdfast purge inspect {number}"
             ))),
@@ -151,7 +151,7 @@ async fn follow(client: &mut Client, number: &Value, time: Duration) -> Result<V
         if purge["state"] != "RUNNING" || begin.elapsed() >= time {
             return Ok(purge);
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

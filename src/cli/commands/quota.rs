@@ -7,7 +7,7 @@ use resources::types::role::Role;
 use serde_json::{Map, Value, json};
 
 use crate::cli::client::Client;
-use crate::cli::listing::{Listing, View};
+use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::mutation::{Mutation, confirm};
 use crate::cli::output::{Output, escape, text};
 use crate::cli::resource;
@@ -18,7 +18,7 @@ use crate::exit::Failure;
 pub(crate) enum Command {
     /// List the quotas, with what each role consumes
     #[command(after_help = "Example: holdfast quota list")]
-    List(View),
+    List(ListFlags),
     /// Set the quota of a role, replacing any existing quota
     #[command(after_help = "Example: holdfast quota set ads --guarantee 'cpus:4;mem:1024' \
                             --limit cpus:8")]
@@ -73,12 +73,12 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     match command {
         Command::List(view) => {
-            let look = async |client: &mut Client| {
+            let fetch = async |client: &mut Client| {
                 let quotas = client.get("/quota").await?;
                 let roles = client.get("/roles").await?;
                 Ok(list(&quotas, &roles))
             };
-            view.show(client, output, look).await
+            view.show(client, output, fetch).await
         }
         Command::Set(set) => {
             let call = update(&set)?;

@@ -16,7 +16,7 @@ use crate::cli::output::{Output, escape, print, print_data};
 use crate::exit::{self, Failure};
 
 /// Connect timeout when checking that the other members are down.
-const PATIENCE: Duration = Duration::from_millis(500);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Flags of `recover`.
 #[derive(Debug, Args)]
@@ -45,7 +45,7 @@ pub(crate) struct Recover {
 pub(crate) async fn run(output: Output, recover: Recover) -> Result<(), Failure> {
     let skip: BTreeSet<LogIndex> = recover.skip_entry.iter().copied().map(LogIndex).collect();
     let survivor = match recover.cut_journal {
-        true => Survivor::cut(&recover.work_dir, &skip).await,
+        true => Survivor::open_truncated(&recover.work_dir, &skip).await,
         false => Survivor::open(&recover.work_dir, &skip).await,
     };
     let survivor = survivor.map_err(refused)?;
@@ -53,19 +53,19 @@ pub(crate) async fn run(output: Output, recover: Recover) -> Result<(), Failure>
     if !output.is_data() {
         print(&text(&report))?;
     }
-    if let Err(failure) = may_go_on(&recover, &report) {
-        survivor.leave().await.map_err(refused)?;
+    if let Err(failure) = check_preconditions(&recover, &report) {
+        survivor.close().await.map_err(refused)?;
         return Err(failure);
     }
     if recover.dry_run {
-        survivor.leave().await.map_err(refused)?;
+        survivor.close().await.map_err(refused)?;
     } else {
         survivor.recover(&recover.work_dir).await.map_err(refused)?;
     }
     match (output.is_data(), recover.dry_run) {
         (true, is_dry) => print_data(output, &json!({"recovered": !is_dry, "report": report})),
         (false, true) => print("nothing was changed\n"),
-        (false, false) => print(&next(&report, &recover)),
+        (false, false) => print(&next_steps(&report, &recover)),
     }
 }
 
@@ -73,12 +73,12 @@ fn refused(error: impl std::error::Error) -> Failure {
     Failure::Refused(exit::chain(error))
 }
 
-fn may_go_on(recover: &Recover, report: &Report) -> Result<(), Failure> {
+fn check_preconditions(recover: &Recover, report: &Report) -> Result<(), Failure> {
     if recover.dry_run {
         return Ok(());
     }
     if !recover.ignore_members
-        && let Some(left) = report.left_behind.iter().find(|left| answers(&left.peer))
+        && let Some(left) = report.left_behind.iter().find(|left| is_listening(&left.peer))
     {
         return Err(Failure::Refused(format!(
             "master {} answers at {}: stop it, or wipe it and let it join, before recovering \
@@ -92,9 +92,9 @@ fn may_go_on(recover: &Recover, report: &Report) -> Result<(), Failure> {
     confirm(&format!("Make master {} the only member of its cluster?", report.id))
 }
 
-fn answers(address: &str) -> bool {
+fn is_listening(address: &str) -> bool {
     let addresses = address.to_socket_addrs().into_iter().flatten();
-    addresses.into_iter().any(|at| TcpStream::connect_timeout(&at, PATIENCE).is_ok())
+    addresses.into_iter().any(|at| TcpStream::connect_timeout(&at, CONNECT_TIMEOUT).is_ok())
 }
 
 fn text(report: &Report) -> String {
@@ -124,7 +124,7 @@ fn text(report: &Report) -> String {
     text
 }
 
-fn next(report: &Report, recover: &Recover) -> String {
+fn next_steps(report: &Report, recover: &Recover) -> String {
     let dir = recover.work_dir.display();
     format!(
         "recovered; the report is in {dir}/recovery.json\n\

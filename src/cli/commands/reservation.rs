@@ -11,10 +11,10 @@ use serde_json::Value;
 
 use super::{agent, quota};
 use crate::cli::client::Client;
-use crate::cli::listing::{Listing, View};
+use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::mutation::{IfVersion, Mutation};
 use crate::cli::output::{Output, text};
-use crate::cli::resource::Held;
+use crate::cli::resource::ReservedResource;
 use crate::cli::selection::{Fields, Labels};
 use crate::cli::{mutation, resolve, resource};
 use crate::exit::Failure;
@@ -32,7 +32,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         labels: Labels,
         #[command(flatten)]
-        view: View,
+        view: ListFlags,
     },
     /// Reserve unreserved resources of an agent for a role
     #[command(after_help = "Example: holdfast reservation create --agent S0 --role ads \
@@ -61,7 +61,7 @@ pub(crate) struct Create {
     #[arg(long)]
     agent: String,
     #[command(flatten)]
-    wanted: Wanted,
+    wanted: ReservationSpec,
     #[command(flatten)]
     version: IfVersion,
     #[command(flatten)]
@@ -70,7 +70,7 @@ pub(crate) struct Create {
 
 /// The resources and role of a new reservation.
 #[derive(Debug, Args)]
-pub(crate) struct Wanted {
+pub(crate) struct ReservationSpec {
     /// Role to reserve for
     #[arg(long, value_parser = resource::role)]
     role: Role,
@@ -93,7 +93,7 @@ fn ttl(text: &str) -> Result<Label, String> {
     Ok(Label { key: TTL_LABEL.into(), value: Some(text.into()) })
 }
 
-impl Wanted {
+impl ReservationSpec {
     /// The resources as they are once the caller has reserved them.
     pub(crate) fn reserved(&self, principal: Option<&str>) -> Result<Vec<Resource>, Failure> {
         let reservation = Reservation {
@@ -142,8 +142,8 @@ pub(crate) async fn run(
     match command {
         Command::List { fields, labels, view } => {
             let path = fields.path_with(client, PATH, &labels).await?;
-            let look = async |client: &mut Client| list(client.list(&path).await?);
-            view.show(client, output, look).await
+            let fetch = async |client: &mut Client| list(client.list(&path).await?);
+            view.show(client, output, fetch).await
         }
         Command::Create(create) => {
             let agents = agent::all(client).await?;
@@ -158,14 +158,16 @@ pub(crate) async fn run(
             Ok(())
         }
         Command::Renew { id, version, mutation } => {
-            let (agent, held) = by_id(client, &id).await?;
-            let any: Vec<Value> = held.into_iter().take(1).map(|held| held.json).collect();
+            let (agent, reserved) = by_id(client, &id).await?;
+            let any: Vec<Value> =
+                reserved.into_iter().take(1).map(|reserved| reserved.json).collect();
             let body = resource::body(&agent, "resources", &any);
             mutation.execute(client, output, &version, "RENEW_RESERVATIONS", body).await
         }
         Command::Delete(delete) => {
-            let (agent, held) = of_reservation(client, &delete).await?;
-            let body = resource::body(&agent, "resources", &unwanted(&held, principal, &delete)?);
+            let (agent, reserved) = of_reservation(client, &delete).await?;
+            let body =
+                resource::body(&agent, "resources", &to_unreserve(&reserved, principal, &delete)?);
             let (version, kind) = (&delete.version, "UNRESERVE_RESOURCES");
             delete.mutation.execute(client, output, version, kind, body).await
         }
@@ -177,7 +179,7 @@ pub(crate) async fn run(
 async fn of_reservation(
     client: &mut Client,
     delete: &Delete,
-) -> Result<(String, Vec<Held>), Failure> {
+) -> Result<(String, Vec<ReservedResource>), Failure> {
     let Some(id) = &delete.id else {
         let agents = agent::all(client).await?;
         let agent = agent::find(&agents, delete.agent.as_deref().unwrap_or_default())?;
@@ -187,36 +189,38 @@ async fn of_reservation(
 }
 
 /// The agent of a reservation, and what the reservation holds.
-async fn by_id(client: &mut Client, id: &str) -> Result<(String, Vec<Held>), Failure> {
+async fn by_id(client: &mut Client, id: &str) -> Result<(String, Vec<ReservedResource>), Failure> {
     let all = client.list(PATH).await?;
     let fits = |long: &str, _: &Value| resolve::is_reservation(long, id);
-    let entry = resolve::one("reservation", &all, "reservation_id", id, fits)?;
+    let entry = resolve::unique("reservation", &all, "reservation_id", id, fits)?;
     let agent = entry["agent_id"].as_str().unwrap_or_default().to_owned();
     let resources = entry["resources"].as_array().into_iter().flatten();
-    Ok((agent, resources.map(resource::held).collect::<Result<_, _>>()?))
+    Ok((agent, resources.map(resource::parse_reserved).collect::<Result<_, _>>()?))
 }
 
 /// Returns the resources to unreserve. Without an id, the role, principal and labels must select
 /// exactly one reservation stack on the agent.
-fn unwanted(
-    held: &[Held],
+fn to_unreserve(
+    reserved: &[ReservedResource],
     principal: Option<&str>,
     delete: &Delete,
 ) -> Result<Vec<Value>, Failure> {
     let (labels, is_named) = (resource::labels(&delete.label), delete.id.is_some());
-    let fitting: Vec<&Held> = held
+    let matching: Vec<&ReservedResource> = reserved
         .iter()
-        .filter(|held| held.volume_id.is_none())
-        .filter(|held| delete.role.as_ref().is_none_or(|role| held.role == role.as_str()))
-        .filter(|held| held.resource.is_dynamically_reserved())
-        .filter(|held| is_named || principal.is_none_or(|name| held.principal() == name))
-        .filter(|held| labels.is_empty() || held.top().is_some_and(|top| top.labels == labels))
+        .filter(|reserved| reserved.volume_id.is_none())
+        .filter(|reserved| delete.role.as_ref().is_none_or(|role| reserved.role == role.as_str()))
+        .filter(|reserved| reserved.resource.is_dynamically_reserved())
+        .filter(|reserved| is_named || principal.is_none_or(|name| reserved.principal() == name))
+        .filter(|reserved| {
+            labels.is_empty() || reserved.top().is_some_and(|top| top.labels == labels)
+        })
         .collect();
     let stacks: BTreeSet<&[Reservation]> =
-        fitting.iter().map(|held| &*held.resource.reservations).collect();
+        matching.iter().map(|reserved| &*reserved.resource.reservations).collect();
     let mut stacks = stacks.into_iter();
     let (Some(stack), None) = (stacks.next(), stacks.next()) else {
-        return Err(match fitting.is_empty() {
+        return Err(match matching.is_empty() {
             true => Failure::Refused(
                 "no matching dynamic reservation has resources outside volumes".to_owned(),
             ),
@@ -228,7 +232,7 @@ fn unwanted(
         });
     };
     let Some(text) = &delete.resources else {
-        return Ok(fitting.iter().map(|held| held.json.clone()).collect());
+        return Ok(matching.iter().map(|reserved| reserved.json.clone()).collect());
     };
     let mut unwanted = resource::parse("--resources", text)?;
     for resource in &mut unwanted {
@@ -265,7 +269,7 @@ fn list(all: Vec<Value>) -> Result<Listing, Failure> {
             resource::summary(&entry["quantities"]),
             resource::listed_labels(&entry["labels"]),
             volumes.collect::<Vec<_>>().join(" "),
-            below(&entry["resources"][0])?,
+            refined_roles(&entry["resources"][0])?,
             if entry["confirmed"] == true { "yes" } else { "no" }.to_owned(),
             text(&entry["framework_id"]),
             entry["expires_in"].as_f64().map(|left| format!("{left:.0}s")).unwrap_or_default(),
@@ -275,7 +279,7 @@ fn list(all: Vec<Value>) -> Result<Listing, Failure> {
 }
 
 /// The roles that the reservation of this resource refines.
-fn below(resource: &Value) -> Result<String, Failure> {
+fn refined_roles(resource: &Value) -> Result<String, Failure> {
     let stack = resource::read(resource)?.reservations;
     let below = stack.iter().rev().skip(1).map(|below| below.role.to_string());
     Ok(below.collect::<Vec<_>>().join(" < "))

@@ -5,7 +5,7 @@ use resources::types::role::Role;
 use serde_json::{Value, json};
 
 use crate::cli::client::Client;
-use crate::cli::listing::{Listing, View};
+use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::mutation::Mutation;
 use crate::cli::output::Output;
 use crate::cli::resource;
@@ -16,7 +16,7 @@ use crate::exit::Failure;
 pub(crate) enum Command {
     /// List roles that have a framework, reservation or allocation, and their ancestors
     #[command(after_help = "Example: holdfast role list")]
-    List(View),
+    List(ListFlags),
     /// Offer a role's reservations and volumes only to frameworks of the principal that made them
     #[command(after_help = "Example: holdfast role guard ads")]
     Guard(Guard),
@@ -43,16 +43,16 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     match &command {
         Command::List(view) => {
-            let look = async |client: &mut Client| {
+            let fetch = async |client: &mut Client| {
                 let answer = client.get("/roles").await?;
                 Ok(list(answer["roles"].as_array().map_or(&[], Vec::as_slice)))
             };
-            view.show(client, output, look).await
+            view.show(client, output, fetch).await
         }
         Command::Guard(guard) | Command::Unguard(guard) => {
             let is_guarded = matches!(command, Command::Guard(_));
-            let asked = json!({"role": guard.role.as_str(), "guarded": is_guarded});
-            let call = json!({"type": "GUARD_ROLE", "guard_role": asked});
+            let request = json!({"role": guard.role.as_str(), "guarded": is_guarded});
+            let call = json!({"type": "GUARD_ROLE", "guard_role": request});
             guard.mutation.send(client, output, "/api/v1", &call, None).await
         }
     }

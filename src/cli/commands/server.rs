@@ -8,15 +8,15 @@ use serde_json::{Value, json};
 
 use super::status;
 use crate::cli::client::Client;
-use crate::cli::client::call::Mutating;
-use crate::cli::listing::{Listing, View};
+use crate::cli::client::call::MutatingCall;
+use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::mutation::{Mutation, confirm};
 use crate::cli::output::{Output, text};
 use crate::exit::Failure;
 use crate::progress::Progress;
 
 /// Timeout of a membership change, which includes the catch-up of a replacement.
-const PATIENCE: Duration = Duration::from_secs(30);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum attempts for a change whose response is lost.
 const ATTEMPTS_MAX: u32 = 3;
 
@@ -25,10 +25,10 @@ const ATTEMPTS_MAX: u32 = 3;
 pub(crate) enum Command {
     /// List voters and learners with their replication lag
     #[command(after_help = "Example: holdfast server list --watch")]
-    List(View),
+    List(ListFlags),
     /// Show each master's own view of its role, term and digest
     #[command(after_help = "Example: holdfast server status")]
-    Status(View),
+    Status(ListFlags),
     /// Add a master as a learner; it must be running with --join or an empty --work-dir
     #[command(after_help = "Example: holdfast server add 4 10.0.0.4:6050")]
     Add {
@@ -95,8 +95,8 @@ pub(crate) async fn run(
     let (verb, body, mutation) = match command {
         Command::List(view) => return members(client, output, &view).await,
         Command::Status(view) => {
-            let look = async |client: &mut Client| Ok(status::list(&status::all(client).await));
-            return view.show(client, output, look).await;
+            let fetch = async |client: &mut Client| Ok(status::list(&status::all(client).await));
+            return view.show(client, output, fetch).await;
         }
         Command::Add { id, peer, mutation } => ("add", json!({"id": id, "peer": peer}), mutation),
         Command::Promote { id, mutation } => ("promote", json!({"id": id}), mutation),
@@ -121,20 +121,20 @@ pub(crate) async fn run(
         return mutation.send(client, output, &path, &body, None).await;
     }
     let progress = Progress::begin(format!("server {verb}: waiting for the masters"));
-    let wait = mutation.patience().unwrap_or_default().max(PATIENCE);
-    change(client, &Mutating { wait, ..mutation.call(&path, &body) }).await?;
+    let wait = mutation.wait_timeout().unwrap_or_default().max(CHANGE_TIMEOUT);
+    change(client, &MutatingCall { wait, ..mutation.call(&path, &body) }).await?;
     drop(progress);
     // Ask the current leader, since only it knows the state of the other members.
-    members(client, output, &View::default()).await
+    members(client, output, &ListFlags::default()).await
 }
 
-async fn members(client: &mut Client, output: Output, view: &View) -> Result<(), Failure> {
-    let look = async |client: &mut Client| Ok(list(&client.get("/api/v1/servers").await?));
-    view.show(client, output, look).await
+async fn members(client: &mut Client, output: Output, view: &ListFlags) -> Result<(), Failure> {
+    let fetch = async |client: &mut Client| Ok(list(&client.get("/api/v1/servers").await?));
+    view.show(client, output, fetch).await
 }
 
 /// Requests a change, retrying if the response is lost. Changes are idempotent.
-async fn change(client: &mut Client, call: &Mutating<'_>) -> Result<(), Failure> {
+async fn change(client: &mut Client, call: &MutatingCall<'_>) -> Result<(), Failure> {
     let mut attempt = 1;
     loop {
         match client.execute(call).await {

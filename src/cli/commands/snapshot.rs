@@ -83,7 +83,7 @@ pub(crate) async fn run(
         Command::Save { file } => {
             let progress = Progress::begin("waiting for the leader's snapshot");
             let bytes = client.download("/api/v1/snapshot", &progress).await?;
-            progress.say(|| format!("writing and verifying {}", file.display()));
+            progress.set_text(|| format!("writing and verifying {}", file.display()));
             let summary = save(&file, &bytes)?;
             done(output, "saved to", &file, &summary)
         }
@@ -104,7 +104,7 @@ pub(crate) async fn run(
             let progress = Progress::begin(format!("verifying {}", restore.file.display()));
             let backup = read(&restore.file)?;
             let summary = backup.summary();
-            progress.say(|| format!("creating {}", restore.work_dir.display()));
+            progress.set_text(|| format!("creating {}", restore.work_dir.display()));
             let restored = backup.restore(MasterId(restore.id), peers, restore.work_dir.clone());
             restored.await.map_err(refused)?;
             done(output, "restored to", &restore.work_dir, &summary)
@@ -136,18 +136,18 @@ fn distinct(given: Vec<(MasterId, String)>) -> Result<BTreeMap<MasterId, String>
 /// Writes to a temporary file, syncs and verifies it, then renames it into place.
 fn save(file: &Path, bytes: &[u8]) -> Result<Summary, Failure> {
     let failed = |error: std::io::Error| Failure::Refused(format!("{}: {error}", file.display()));
-    let mut unfinished = file.as_os_str().to_owned();
-    unfinished.push(".part");
-    let unfinished = PathBuf::from(unfinished);
+    let mut temporary = file.as_os_str().to_owned();
+    temporary.push(".part");
+    let temporary = PathBuf::from(temporary);
     // A snapshot holds data that ACLs restrict, so only the owner may read it.
     let mut options = File::options();
     options.write(true).create(true).truncate(true).mode(0o600);
-    let mut part = options.open(&unfinished).map_err(failed)?;
+    let mut part = options.open(&temporary).map_err(failed)?;
     // A leftover file would keep its old mode.
     part.set_permissions(fs::Permissions::from_mode(0o600)).map_err(failed)?;
     part.write_all(bytes).and_then(|()| part.sync_all()).map_err(failed)?;
-    let summary = read(&unfinished)?.summary();
-    fs::rename(&unfinished, file).map_err(failed)?;
+    let summary = read(&temporary)?.summary();
+    fs::rename(&temporary, file).map_err(failed)?;
     let folder = file.parent().filter(|folder| *folder != Path::new(""));
     let folder = File::open(folder.unwrap_or(Path::new("."))).map_err(failed)?;
     folder.sync_all().map_err(failed)?;
@@ -168,13 +168,13 @@ fn done(output: Output, what: &str, at: &Path, summary: &Summary) -> Result<(), 
 }
 
 /// An agent's live state next to its state in the snapshot.
-struct Compared {
+struct AgentComparison {
     agent: AgentSummary,
     /// The last order that the agent applied, or the error of the query.
     applied: Result<u64, String>,
 }
 
-impl Compared {
+impl AgentComparison {
     /// Describes how the agent differs from the snapshot.
     fn verdict(&self) -> String {
         let known = self.agent.last_seq.0;
@@ -187,7 +187,7 @@ impl Compared {
     }
 }
 
-async fn compare(client: &Client, agents: &[AgentSummary]) -> Vec<Compared> {
+async fn compare(client: &Client, agents: &[AgentSummary]) -> Vec<AgentComparison> {
     let mut compared = Vec::new();
     for agent in agents {
         let state = client.get_at(&agent.address, "/state").await;
@@ -196,12 +196,16 @@ async fn compare(client: &Client, agents: &[AgentSummary]) -> Vec<Compared> {
             let applied = state["applied_seq"].as_u64().filter(|_| is_it);
             applied.ok_or_else(|| "a different agent is at this address".to_owned())
         });
-        compared.push(Compared { agent: agent.clone(), applied });
+        compared.push(AgentComparison { agent: agent.clone(), applied });
     }
     compared
 }
 
-fn inspect(output: Output, summary: &Summary, found: Option<&[Compared]>) -> Result<(), Failure> {
+fn inspect(
+    output: Output,
+    summary: &Summary,
+    found: Option<&[AgentComparison]>,
+) -> Result<(), Failure> {
     if output.is_data() {
         let mut shown = json!(summary);
         if let Some(found) = found {
@@ -244,7 +248,7 @@ fn cells(agent: &AgentSummary) -> Vec<String> {
     ]
 }
 
-fn comparison(compared: &Compared) -> Value {
+fn comparison(compared: &AgentComparison) -> Value {
     let applied = compared.applied.as_ref();
     json!({
         "agent_id": compared.agent.id.as_str(),

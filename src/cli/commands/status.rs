@@ -11,11 +11,11 @@ use crate::cli::watch::Watch;
 use crate::exit::Failure;
 
 /// A master's address, and its status or the error of the query.
-type Seen = (String, Result<Value, String>);
+type ServerStatus = (String, Result<Value, String>);
 
 /// Runs the command.
 pub(crate) async fn run(client: &mut Client, output: Output, watch: &Watch) -> Result<(), Failure> {
-    let look = async |client: &mut Client| {
+    let fetch = async |client: &mut Client| {
         let servers = all(client).await;
         let agents = match is_leaderless(&servers) {
             true => Err(Failure::NoLeader("no master knows a leader".to_owned())),
@@ -27,19 +27,23 @@ pub(crate) async fn run(client: &mut Client, output: Output, watch: &Watch) -> R
             Err(failure) => print(&text(output, &servers, None)?).and(Err(failure)),
         }
     };
-    watch.show(client, look).await
+    watch.show(client, fetch).await
 }
 
 /// Whether some masters answer, and none of them knows a leader.
-fn is_leaderless(servers: &[Seen]) -> bool {
+fn is_leaderless(servers: &[ServerStatus]) -> bool {
     answers(servers).next().is_some() && answers(servers).all(|server| server["leader"].is_null())
 }
 
-fn answers(servers: &[Seen]) -> impl Iterator<Item = &Value> {
-    servers.iter().filter_map(|(_, seen)| seen.as_ref().ok())
+fn answers(servers: &[ServerStatus]) -> impl Iterator<Item = &Value> {
+    servers.iter().filter_map(|(_, status)| status.as_ref().ok())
 }
 
-fn text(output: Output, servers: &[Seen], counts: Option<Value>) -> Result<String, Failure> {
+fn text(
+    output: Output,
+    servers: &[ServerStatus],
+    counts: Option<Value>,
+) -> Result<String, Failure> {
     if output.is_data() {
         return output.data(&json!({"servers": json(servers), "agents": counts}));
     }
@@ -54,44 +58,44 @@ fn text(output: Output, servers: &[Seen], counts: Option<Value>) -> Result<Strin
 const HEADERS: [&str; 6] = ["ID", "ROLE", "ADDRESS", "TERM", "APPLIED", "DIGEST"];
 
 /// The masters alone: `holdfast server status`.
-pub(crate) fn list(servers: &[Seen]) -> Listing {
+pub(crate) fn list(servers: &[ServerStatus]) -> Listing {
     let (headers, json) = (HEADERS.to_vec(), json(servers));
     Listing { headers, narrow: HEADERS.len(), rows: rows(servers), json }
 }
 
 /// Queries the configured masters and the members that they report.
-pub(crate) async fn all(client: &mut Client) -> Vec<Seen> {
+pub(crate) async fn all(client: &mut Client) -> Vec<ServerStatus> {
     let mut servers = Vec::new();
-    for place in 0.. {
-        let Some(address) = client.masters().get(place).cloned() else { break };
+    for index in 0.. {
+        let Some(address) = client.masters().get(index).cloned() else { break };
         // A master may be configured under a name other than its advertised address.
         if answers(&servers).any(|server| server["advertise"] == *address) {
             continue;
         }
-        let seen = client.get_at(&address, "/api/v1/server").await;
-        if let Ok(server) = &seen {
-            client.learn(&server["members"]);
-            client.learn(&json!([server["leader"]]));
+        let status = client.get_at(&address, "/api/v1/server").await;
+        if let Ok(server) = &status {
+            client.add_members(&server["members"]);
+            client.add_members(&json!([server["leader"]]));
         }
-        servers.push((address, seen));
+        servers.push((address, status));
     }
     servers
 }
 
-fn json(servers: &[Seen]) -> Value {
-    let servers = servers.iter().map(|(address, seen)| match seen {
+fn json(servers: &[ServerStatus]) -> Value {
+    let servers = servers.iter().map(|(address, status)| match status {
         Ok(server) => json!({"address": address, "server": server}),
         Err(error) => json!({"address": address, "error": error}),
     });
     servers.collect()
 }
 
-fn rows(servers: &[Seen]) -> Vec<Vec<String>> {
-    servers.iter().map(|(at, seen)| row(at, seen)).collect()
+fn rows(servers: &[ServerStatus]) -> Vec<Vec<String>> {
+    servers.iter().map(|(at, status)| row(at, status)).collect()
 }
 
-fn row(address: &str, seen: &Result<Value, String>) -> Vec<String> {
-    match seen {
+fn row(address: &str, status: &Result<Value, String>) -> Vec<String> {
+    match status {
         Ok(server) => {
             let digest = server["digest"]["sha256"].as_str().unwrap_or_default();
             vec![

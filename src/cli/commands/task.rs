@@ -5,13 +5,13 @@ use serde_json::{Value, json};
 
 use super::framework;
 use crate::cli::client::Client;
-use crate::cli::listing::{Listing, View};
+use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::output::{Output, text};
 use crate::cli::resource;
 use crate::exit::Failure;
 
 /// The terminal task states.
-const ENDED: [&str; 8] = [
+const TERMINAL_STATES: [&str; 8] = [
     "TASK_FINISHED",
     "TASK_FAILED",
     "TASK_KILLED",
@@ -35,7 +35,7 @@ pub(crate) enum Command {
         #[arg(long)]
         all: bool,
         #[command(flatten)]
-        view: View,
+        view: ListFlags,
     },
 }
 
@@ -46,7 +46,7 @@ pub(crate) async fn run(
     command: Command,
 ) -> Result<(), Failure> {
     let Command::List { framework, all, view } = command;
-    let look = async |client: &mut Client| {
+    let fetch = async |client: &mut Client| {
         let owner = match &framework {
             Some(name) => {
                 let frameworks = framework::all(client).await?;
@@ -59,11 +59,12 @@ pub(crate) async fn run(
             answer["tasks"].as_array_mut().map(std::mem::take).unwrap_or_default();
         tasks.retain(|task| {
             let is_wanted = owner.as_ref().is_none_or(|owner| task["framework_id"] == *owner);
-            is_wanted && (all || !ENDED.contains(&task["state"].as_str().unwrap_or_default()))
+            is_wanted
+                && (all || !TERMINAL_STATES.contains(&task["state"].as_str().unwrap_or_default()))
         });
         Ok(list(&tasks))
     };
-    view.show(client, output, look).await
+    view.show(client, output, fetch).await
 }
 
 /// `TASK_RUNNING` as `RUNNING`.

@@ -8,7 +8,7 @@ use resources::types::role::Role;
 use serde_json::{Value, json};
 
 use crate::cli::client::Client;
-use crate::cli::listing::{Listing, View};
+use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::mutation::Mutation;
 use crate::cli::output::{Output, text};
 use crate::exit::Failure;
@@ -18,7 +18,7 @@ use crate::exit::Failure;
 pub(crate) enum Command {
     /// List the configured weights; other roles have weight 1
     #[command(after_help = "Example: holdfast weight list")]
-    List(View),
+    List(ListFlags),
     /// Set role weights, which scale each role's fair share relative to its siblings
     #[command(after_help = "Example: holdfast weight set ads=2 web=1.5")]
     Set(Set),
@@ -49,11 +49,11 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     match command {
         Command::List(view) => {
-            let look = async |client: &mut Client| {
+            let fetch = async |client: &mut Client| {
                 let answer = client.get("/weights").await?;
                 Ok(list(answer.as_array().map_or(&[], Vec::as_slice)))
             };
-            view.show(client, output, look).await
+            view.show(client, output, fetch).await
         }
         Command::Set(set) => {
             let call = update(set.weights)?;
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_and_calls() {
+    fn arguments_become_a_call() {
         for bad in ["ads", "ads=", "ads=0", "ads=-1", "a//b=1", "=1"] {
             assert!(weighted(bad).is_err(), "{bad}");
         }

@@ -8,17 +8,17 @@ const COLUMN: &str = "STATE";
 
 /// The health of a state, from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Tone {
-    Well,
+enum Health {
+    Good,
     Waiting,
-    Wrong,
+    Bad,
 }
 
 /// The states that have a colour. Intended endings, such as a killed task, have none.
-const WORDS: [(Tone, &[&str]); 3] = [
-    (Tone::Well, &["active", "answering", "finished", "leader", "ready", "running"]),
+const WORDS: [(Health, &[&str]); 3] = [
+    (Health::Good, &["active", "answering", "finished", "leader", "ready", "running"]),
     (
-        Tone::Waiting,
+        Health::Waiting,
         &[
             "away",
             "committed",
@@ -34,7 +34,7 @@ const WORDS: [(Tone, &[&str]); 3] = [
         ],
     ),
     (
-        Tone::Wrong,
+        Health::Bad,
         &[
             "dropped",
             "error",
@@ -52,20 +52,20 @@ const WORDS: [(Tone, &[&str]); 3] = [
 /// The colour of a cell, if it has one.
 pub(super) fn colour(header: &str, cell: &str) -> Option<Color> {
     // A cell in parentheses holds an error in place of a value.
-    let is_excuse = cell.starts_with('(') && cell.ends_with(')');
+    let is_error = cell.starts_with('(') && cell.ends_with(')');
     let tone = match header == COLUMN {
-        _ if is_excuse => Tone::Wrong,
-        true => cell.split(|c: char| !c.is_ascii_alphabetic()).filter_map(tone).max()?,
+        _ if is_error => Health::Bad,
+        true => cell.split(|c: char| !c.is_ascii_alphabetic()).filter_map(health).max()?,
         false => return None,
     };
     Some(match tone {
-        Tone::Well => Color::DarkGreen,
-        Tone::Waiting => Color::DarkYellow,
-        Tone::Wrong => Color::DarkRed,
+        Health::Good => Color::DarkGreen,
+        Health::Waiting => Color::DarkYellow,
+        Health::Bad => Color::DarkRed,
     })
 }
 
-fn tone(word: &str) -> Option<Tone> {
+fn health(word: &str) -> Option<Health> {
     let is_it = |known: &&str| known.eq_ignore_ascii_case(word);
     WORDS.iter().find(|(_, words)| words.iter().any(is_it)).map(|(tone, _)| *tone)
 }

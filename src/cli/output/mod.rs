@@ -81,7 +81,7 @@ pub(crate) fn printable(text: &str) -> Cow<'_, str> {
 
 /// Prints to standard output. A closed pipe is not an error.
 pub(crate) fn print(text: &str) -> Result<(), Failure> {
-    print_for(text).map(drop)
+    print_checked(text).map(drop)
 }
 
 /// Prints exactly one line, whatever the values in it hold.
@@ -91,25 +91,25 @@ pub(crate) fn print_line(text: &str) -> Result<(), Failure> {
 
 /// Whether standard output is still open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Reader {
-    There,
-    Gone,
+pub(crate) enum Pipe {
+    Open,
+    Closed,
 }
 
 /// Prints, and reports a closed pipe so that streaming commands can stop.
-pub(crate) fn print_for(text: &str) -> Result<Reader, Failure> {
+pub(crate) fn print_checked(text: &str) -> Result<Pipe, Failure> {
     print_raw(&printable(text))
 }
 
 /// Prints text that is already escaped and may contain our own terminal commands.
-pub(super) fn print_raw(text: &str) -> Result<Reader, Failure> {
+pub(super) fn print_raw(text: &str) -> Result<Pipe, Failure> {
     let write = || {
         let mut out = io::stdout().lock();
         out.write_all(text.as_bytes()).and_then(|()| out.flush())
     };
     match progress::above(write) {
-        Ok(()) => Ok(Reader::There),
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(Reader::Gone),
+        Ok(()) => Ok(Pipe::Open),
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(Pipe::Closed),
         Err(error) => Err(Failure::Refused(format!("standard output: {error}"))),
     }
 }
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn yaml_says_the_same_as_json() {
+    fn yaml_matches_json() {
         let value = json!([{"role": "no", "mb": 1.0, "labels": [], "id": "0001", "path": null,
             "text": "a: b\n  c", "empty": ""}]);
         let text = Output::Yaml.data(&value).unwrap();

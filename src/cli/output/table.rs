@@ -71,8 +71,8 @@ pub(crate) fn fit(headers: &[&str], rows: &mut [Vec<String>], columns_max: usize
     let needed = widths(headers, rows, |cell| cell.parse::<f64>().is_ok());
     let mut widths = widths(headers, rows, |_| true);
     while columns(&widths) > columns_max {
-        let cut = (0..widths.len()).filter(|place| widths[*place] > needed[*place]);
-        let Some(widest) = cut.max_by_key(|place| (*place > 0, widths[*place])) else { break };
+        let cut = (0..widths.len()).filter(|index| widths[*index] > needed[*index]);
+        let Some(widest) = cut.max_by_key(|index| (*index > 0, widths[*index])) else { break };
         widths[widest] -= 1;
     }
     for row in rows {
@@ -86,8 +86,8 @@ pub(crate) fn fit(headers: &[&str], rows: &mut [Vec<String>], columns_max: usize
 
 /// Returns each column's width, counting only the cells that `counts` accepts.
 fn widths(headers: &[&str], rows: &[Vec<String>], counts: impl Fn(&str) -> bool) -> Vec<usize> {
-    let width = |(place, header): (usize, &&str)| {
-        let cells = rows.iter().filter_map(|row| row.get(place)).filter(|cell| counts(cell));
+    let width = |(index, header): (usize, &&str)| {
+        let cells = rows.iter().filter_map(|row| row.get(index)).filter(|cell| counts(cell));
         cells.map(|cell| length(cell)).max().unwrap_or_default().max(length(header))
     };
     headers.iter().enumerate().map(width).collect()
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn colours_take_no_room() {
+    fn colours_add_no_width() {
         let rows = [["active", "a"], ["lost", "b"], ["x", "c"]];
         let text = render(&["STATE", "ID"], &rows);
         assert_ne!(text.lines().nth(1), Some("active  a"));

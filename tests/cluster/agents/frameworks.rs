@@ -9,12 +9,12 @@ use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
 use serde_json::{Value, json};
 
-use crate::support::harness::{DEADLINE, Dev};
+use crate::support::harness::{DEADLINE, DevCluster};
 use crate::support::scheduler::{
-    Framework, amount, create, launch, plain, reserve, reserved_for, volume_for,
+    Framework, amount, create, launch, reserve, reserved_for, unreserved, volume_for,
 };
 
-const QUICK: [&str; 4] =
+const FLAGS: [&str; 4] =
     ["--master-flag", "allocation-interval=50ms", "--agent-resources", "cpus:4;mem:1024;disk:1024"];
 
 /// Reserves disk, creates a 64 MB volume and starts a task on it, all in one ACCEPT.
@@ -22,25 +22,25 @@ async fn task_on_volume(framework: &mut Framework, task_id: &str, command: &str)
     let offer = framework.offers().await.remove(0);
     let disk = reserved_for("a", "disk", 64.0);
     let volume = volume_for("a", "v1", 64.0);
-    let resources = [plain("cpus", 0.1), plain("mem", 32.0), volume.clone()];
+    let resources = [unreserved("cpus", 0.1), unreserved("mem", 32.0), volume.clone()];
     let operations = [
         reserve("reserve", &[disk]),
         create("create", &[volume]),
         launch(task_id, &offer, &resources, command),
     ];
     framework.accept(&[&offer], &operations).await;
-    framework.reaches(task_id, "TASK_RUNNING").await;
+    framework.wait_for_state(task_id, "TASK_RUNNING").await;
     offer
 }
 
-fn volume_folder(dev: &Dev) -> PathBuf {
+fn volume_folder(dev: &DevCluster) -> PathBuf {
     dev.work_dir(0).join("volumes/roles/a/v1")
 }
 
 /// With all agents stopped, a new leader lists every reservation, volume, task, quota and weight.
 #[tokio::test]
-async fn new_leader_knows_everything_without_an_agent() {
-    let mut dev = Dev::start_with(3, 1, &QUICK);
+async fn new_leader_has_full_state_without_agents() {
+    let mut dev = DevCluster::start_with(3, 1, &FLAGS);
     let mut framework = Framework::subscribe(&dev, "a").await;
     task_on_volume(&mut framework, "t1", "sleep 1000").await;
     let config = json!({"role": "a", "guarantees": {"cpus": {"value": 1.0}},
@@ -55,10 +55,10 @@ async fn new_leader_knows_everything_without_an_agent() {
     let rules = [dev.read("/quota").await, dev.read("/weights").await];
     let before = dev.slave(0).await;
     dev.cluster.signal(Member::Agent(0), Signal::KILL).unwrap();
-    dev.cluster.ended(&[Member::Agent(0)], DEADLINE).await.unwrap();
+    dev.cluster.wait_for_exit(&[Member::Agent(0)], DEADLINE).await.unwrap();
     let leader = Member::Master(dev.leader().await);
     dev.cluster.signal(leader, Signal::KILL).unwrap();
-    dev.cluster.ended(&[leader], DEADLINE).await.unwrap();
+    dev.cluster.wait_for_exit(&[leader], DEADLINE).await.unwrap();
 
     let after = dev.slave(0).await;
     for key in ["reserved_resources_full", "resources", "used_resources", "id"] {
@@ -82,8 +82,8 @@ async fn new_leader_knows_everything_without_an_agent() {
 
 /// Disk that SHRINK_VOLUME frees in an ACCEPT is offered again. Mesos loses it.
 #[tokio::test]
-async fn observed_3_what_a_shrink_frees_is_offered_again() {
-    let dev = Dev::start_with(1, 1, &QUICK);
+async fn disk_freed_by_shrink_is_offered_again() {
+    let dev = DevCluster::start_with(1, 1, &FLAGS);
     let mut framework = Framework::subscribe(&dev, "a").await;
     let offer = framework.offers().await.remove(0);
     // Leave non-volume disk of the same reservation in the offer. This triggers the Mesos bug.
@@ -106,16 +106,18 @@ async fn observed_3_what_a_shrink_frees_is_offered_again() {
         "shrink_volume": {"volume": volume_for("a", "v1", 100.0), "subtract": {"value": 60.0}},
     });
     framework.accept(&[&offer], &[shrink]).await;
-    assert_eq!(framework.feedback("shrink").await["state"], "OPERATION_FINISHED");
+    assert_eq!(framework.operation_status("shrink").await["state"], "OPERATION_FINISHED");
     loop {
         let offer = framework.offers().await.remove(0);
         let reserved: f64 = offer["resources"]
             .as_array()
             .unwrap()
             .iter()
-            .filter(|held| held["name"] == "disk" && held["disk"].is_null())
-            .filter(|held| held["reservations"].as_array().is_some_and(|stack| !stack.is_empty()))
-            .filter_map(|held| held["scalar"]["value"].as_f64())
+            .filter(|resource| resource["name"] == "disk" && resource["disk"].is_null())
+            .filter(|resource| {
+                resource["reservations"].as_array().is_some_and(|stack| !stack.is_empty())
+            })
+            .filter_map(|resource| resource["scalar"]["value"].as_f64())
             .sum();
         if reserved == 160.0 {
             break;
@@ -126,28 +128,28 @@ async fn observed_3_what_a_shrink_frees_is_offered_again() {
 
 /// An ACCEPT or DECLINE that names another framework's offer does not affect that offer.
 #[tokio::test]
-async fn observed_11_foreign_offers_are_left_alone() {
-    let dev = Dev::start_with(1, 1, &QUICK);
+async fn offers_of_other_frameworks_cannot_be_used() {
+    let dev = DevCluster::start_with(1, 1, &FLAGS);
     let mut owner = Framework::subscribe(&dev, "a").await;
     let offer = owner.offers().await.remove(0);
-    let mut thief = Framework::subscribe(&dev, "b").await;
-    thief.decline(0.0, std::slice::from_ref(&offer)).await;
+    let mut other = Framework::subscribe(&dev, "b").await;
+    other.decline(0.0, std::slice::from_ref(&offer)).await;
     let stolen = [reserve("stolen", &[reserved_for("b", "cpus", 1.0)])];
-    thief.accept(&[&offer], &stolen).await;
-    assert_eq!(thief.feedback("stolen").await["state"], "OPERATION_ERROR");
+    other.accept(&[&offer], &stolen).await;
+    assert_eq!(other.operation_status("stolen").await["state"], "OPERATION_ERROR");
 
     let own = [reserve("own", &[reserved_for("a", "cpus", 1.0)])];
     owner.accept(&[&offer], &own).await;
-    assert_eq!(owner.feedback("own").await["state"], "OPERATION_FINISHED");
-    let rescinded = owner.told.iter().find(|event| event["type"] == "RESCIND");
+    assert_eq!(owner.operation_status("own").await["state"], "OPERATION_FINISHED");
+    let rescinded = owner.received.iter().find(|event| event["type"] == "RESCIND");
     assert_eq!(rescinded, None);
 }
 
 /// V05: sandbox garbage collection never follows a symlink into a volume.
 #[tokio::test]
 async fn v05_cleaning_a_sandbox_leaves_the_volume() {
-    let flags = [&QUICK[..], &["--agent-flag", "gc-delay=10ms"]].concat();
-    let mut dev = Dev::start_with(1, 1, &flags);
+    let flags = [&FLAGS[..], &["--agent-flag", "gc-delay=10ms"]].concat();
+    let mut dev = DevCluster::start_with(1, 1, &flags);
     let mut framework = Framework::subscribe(&dev, "a").await;
     let command = "echo kept > data/marker; ln -s \"$PWD/data\" second; sleep 1000";
     let offer = task_on_volume(&mut framework, "t1", command).await;
@@ -169,10 +171,10 @@ async fn v05_cleaning_a_sandbox_leaves_the_volume() {
     assert!(sandbox.is_dir(), "{}", sandbox.display());
 
     dev.cluster.signal(Member::Agent(0), Signal::KILL).unwrap();
-    dev.cluster.ended(&[Member::Agent(0)], DEADLINE).await.unwrap();
+    dev.cluster.wait_for_exit(&[Member::Agent(0)], DEADLINE).await.unwrap();
     crate::support::harness::assert_success(&dev.resume());
     framework.call("KILL", "kill", json!({"task_id": {"value": "t1"}})).await;
-    framework.reaches("t1", "TASK_KILLED").await;
+    framework.wait_for_state("t1", "TASK_KILLED").await;
     wait::until("the sandbox is gone", DEADLINE, async || match sandbox.exists() {
         true => Err(format!("{} is there", sandbox.display())),
         false => Ok(()),

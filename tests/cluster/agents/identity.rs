@@ -11,7 +11,7 @@ use chaos::cluster::{Member, disk};
 use serde_json::{Value, json};
 
 use crate::support::harness::{
-    DEADLINE, Dev, ROLE, assert_success, command, errors, holdfast, reserved, volume,
+    DEADLINE, DevCluster, ROLE, assert_success, command, holdfast, reserved, stderr_of, volume,
 };
 
 const AGENT: Member = Member::Agent(0);
@@ -24,17 +24,17 @@ struct Process {
 }
 
 impl Process {
-    fn start(dev: &Dev, name: &str, arguments: &[&str]) -> Self {
+    fn start(dev: &DevCluster, name: &str, arguments: &[&str]) -> Self {
         let log = dev.dir().join(format!("{name}.out"));
         let child = command(arguments).stderr(File::create(&log).unwrap()).spawn().unwrap();
         Self { child, log }
     }
 
     /// Runs the agent's command line on `work_dir`, with another port and extra flags.
-    fn agent_on(dev: &Dev, work_dir: &Path, further: &[&str]) -> Self {
+    fn agent_on(dev: &DevCluster, work_dir: &Path, extra_flags: &[&str]) -> Self {
         let work_dir = format!("--work-dir={}", work_dir.display());
         let listen = format!("--listen=127.0.0.1:{}", dev.port + 15);
-        let own = [&[work_dir.as_str(), listen.as_str()], further].concat();
+        let own = [&[work_dir.as_str(), listen.as_str()], extra_flags].concat();
         let name = |flag: &str| flag.split('=').next().unwrap().to_owned();
         let kept = dev.cluster.argv(AGENT)[1..].iter().map(String::as_str);
         let kept = kept.filter(|flag| own.iter().all(|it| name(it) != name(flag)));
@@ -58,7 +58,7 @@ impl Drop for Process {
 }
 
 /// Waits until a log contains `text`, and returns that line.
-async fn logged(log: &Path, text: &str) -> String {
+async fn wait_for_log_line(log: &Path, text: &str) -> String {
     wait::until(text, DEADLINE, async || {
         let log = fs::read_to_string(log).unwrap();
         log.lines().find(|line| line.contains(text)).map(str::to_owned).ok_or(log)
@@ -67,21 +67,21 @@ async fn logged(log: &Path, text: &str) -> String {
     .unwrap()
 }
 
-async fn kill(dev: &Dev, member: Member) {
+async fn kill(dev: &DevCluster, member: Member) {
     dev.cluster.signal(member, Signal::KILL).unwrap();
-    dev.cluster.ended(&[member], DEADLINE).await.unwrap();
+    dev.cluster.wait_for_exit(&[member], DEADLINE).await.unwrap();
 }
 
-fn cli(dev: &Dev, arguments: &[&str]) -> Output {
+fn cli(dev: &DevCluster, arguments: &[&str]) -> Output {
     holdfast(&[&["--master", &dev.cluster.masters().join(",")], arguments].concat())
 }
 
-fn printed(output: &Output) -> String {
+fn stdout_of(output: &Output) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
 /// Waits until the only agent's entry satisfies `is_wanted`.
-async fn agent_entry(dev: &Dev, what: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
+async fn agent_entry(dev: &DevCluster, what: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
     wait::until(what, DEADLINE, async || {
         let entry = dev.read("/api/v1/agents").await[0].clone();
         if is_wanted(&entry) { Ok(entry) } else { Err(entry.to_string()) }
@@ -91,7 +91,7 @@ async fn agent_entry(dev: &Dev, what: &str, is_wanted: impl Fn(&Value) -> bool) 
 }
 
 /// Creates the volume `id` and writes a file into it. Returns the file.
-async fn volume_with_data(dev: &Dev, id: &str) -> PathBuf {
+async fn volume_with_data(dev: &DevCluster, id: &str) -> PathBuf {
     dev.call(0, "RESERVE_RESOURCES", &[reserved("disk", 100.0)]).await.expect("reserve", 202, "");
     dev.call(0, "CREATE_VOLUMES", &[volume(id, 64.0)]).await.expect("create", 202, "");
     let file = dev.work_dir(0).join("volumes/roles").join(ROLE).join(id).join("rows");
@@ -101,11 +101,11 @@ async fn volume_with_data(dev: &Dev, id: &str) -> PathBuf {
 
 /// Runs the command that `agent reconcile` suggests, and checks that the volume is intact
 /// afterwards.
-async fn follow_the_advice(dev: &Dev, file: &Path) {
+async fn run_suggested_reconcile(dev: &DevCluster, file: &Path) {
     let is_compared = |entry: &Value| entry["discrepancy"]["digest"].is_string();
     let entry = agent_entry(dev, "the differences", is_compared).await;
     assert!(!cli(dev, &["doctor"]).status.success(), "doctor did not report the agent");
-    let shown = printed(&cli(dev, &["agent", "reconcile", entry["id"].as_str().unwrap()]));
+    let shown = stdout_of(&cli(dev, &["agent", "reconcile", entry["id"].as_str().unwrap()]));
     let (_, advice) = shown.rsplit_once("holdfast ").unwrap();
     let advice: Vec<&str> = advice.split_whitespace().chain(["--yes", "--wait"]).collect();
     assert_success(&cli(dev, &advice));
@@ -118,13 +118,13 @@ async fn follow_the_advice(dev: &Dev, file: &Path) {
     dev.call(0, "CREATE_VOLUMES", &[volume("v2", 8.0)]).await.expect("a later volume", 202, "");
 }
 
-fn master_dir(dev: &Dev) -> PathBuf {
+fn master_dir(dev: &DevCluster) -> PathBuf {
     PathBuf::from(&dev.cluster.layout().masters[0].work_dir)
 }
 
 #[tokio::test]
 async fn volume_that_a_rolled_back_master_lost_can_be_adopted() {
-    let mut dev = Dev::start(1, 1);
+    let mut dev = DevCluster::start(1, 1);
     dev.last_log().await;
     let (dir, copy) = (master_dir(&dev), dev.dir().join("old-copy"));
     kill(&dev, MASTER).await;
@@ -140,17 +140,17 @@ async fn volume_that_a_rolled_back_master_lost_can_be_adopted() {
     disk::remove(&dir).unwrap();
     fs::rename(&copy, &dir).unwrap();
     dev.cluster.start(MASTER).unwrap();
-    logged(dev.cluster.log(MASTER), "restart the leader until the term is").await;
+    wait_for_log_line(dev.cluster.log(MASTER), "restart the leader until the term is").await;
     while dev.read("/api/v1/server").await["term"].as_u64() < term {
         kill(&dev, MASTER).await;
         dev.cluster.start(MASTER).unwrap();
     }
-    follow_the_advice(&dev, &file).await;
+    run_suggested_reconcile(&dev, &file).await;
 }
 
 #[tokio::test]
-async fn advice_for_an_agent_on_an_old_checkpoint_keeps_its_volume() {
-    let mut dev = Dev::start(1, 1);
+async fn suggested_reconcile_of_an_old_checkpoint_keeps_the_volume() {
+    let mut dev = DevCluster::start(1, 1);
     let (checkpoint, copy) = (dev.work_dir(0).join("meta/agent.redb"), dev.dir().join("old.redb"));
     kill(&dev, AGENT).await;
     fs::copy(&checkpoint, &copy).unwrap();
@@ -159,13 +159,13 @@ async fn advice_for_an_agent_on_an_old_checkpoint_keeps_its_volume() {
     kill(&dev, AGENT).await;
     fs::copy(&copy, &checkpoint).unwrap();
     dev.cluster.start(AGENT).unwrap();
-    follow_the_advice(&dev, &file).await;
+    run_suggested_reconcile(&dev, &file).await;
 }
 
 /// Returns a cluster whose agent was rolled back to a checkpoint from before `count` reservations,
 /// each with a label of `label_bytes` bytes.
-async fn regressed_by(count: usize, label_bytes: usize) -> Dev {
-    let mut dev = Dev::start(1, 1);
+async fn cluster_with_rolled_back_agent(count: usize, label_bytes: usize) -> DevCluster {
+    let mut dev = DevCluster::start(1, 1);
     let (checkpoint, copy) = (dev.work_dir(0).join("meta/agent.redb"), dev.dir().join("old.redb"));
     kill(&dev, AGENT).await;
     fs::copy(&checkpoint, &copy).unwrap();
@@ -186,30 +186,30 @@ async fn regressed_by(count: usize, label_bytes: usize) -> Dev {
 }
 
 #[tokio::test]
-async fn keep_recreates_hundreds_of_objects_or_refuses_and_forgets_none() {
+async fn reconcile_keep_recreates_all_objects_or_fails_without_loss() {
     for (count, label_bytes, is_kept) in [(300, 1, true), (120, 4_000, false)] {
-        let dev = regressed_by(count, label_bytes).await;
+        let dev = cluster_with_rolled_back_agent(count, label_bytes).await;
         let output = cli(&dev, &["agent", "reconcile", "S0", "--keep", "--wait"]);
-        assert_eq!(output.status.success(), is_kept, "{}", errors(&output));
-        assert_eq!(errors(&output).contains("too many objects differ"), !is_kept);
+        assert_eq!(output.status.success(), is_kept, "{}", stderr_of(&output));
+        assert_eq!(stderr_of(&output).contains("too many objects differ"), !is_kept);
         let reservations = dev.read("/api/v1/reservations").await;
         assert_eq!(reservations.as_array().unwrap().len(), count);
     }
 }
 
 #[tokio::test]
-async fn rebuilt_masters_adopt_an_agent_by_the_command_that_it_names() {
-    let mut dev = Dev::start(1, 1);
+async fn rebuilt_masters_adopt_an_agent_with_join_cluster() {
+    let mut dev = DevCluster::start(1, 1);
     let file = volume_with_data(&dev, "v1").await;
     kill(&dev, MASTER).await;
     disk::remove(&master_dir(&dev)).unwrap();
     dev.cluster.start(MASTER).unwrap();
-    dev.cluster.ended(&[AGENT], DEADLINE).await.unwrap();
-    let message = logged(dev.cluster.log(AGENT), "holdfast: agent: ").await;
+    dev.cluster.wait_for_exit(&[AGENT], DEADLINE).await.unwrap();
+    let message = wait_for_log_line(dev.cluster.log(AGENT), "holdfast: agent: ").await;
     let (_, rest) = message.split_once("--join-cluster=").unwrap();
     dev.cluster.set_flag(AGENT, "join-cluster", rest.split(',').next().unwrap());
     dev.cluster.start(AGENT).unwrap();
-    follow_the_advice(&dev, &file).await;
+    run_suggested_reconcile(&dev, &file).await;
 
     // The flag may stay in the agent's configuration.
     kill(&dev, AGENT).await;
@@ -218,15 +218,15 @@ async fn rebuilt_masters_adopt_an_agent_by_the_command_that_it_names() {
 }
 
 #[tokio::test]
-async fn agent_that_meets_another_cluster_finds_its_own() {
-    let (mut dev, other) = (Dev::start(1, 1), Dev::start(1, 0));
+async fn agent_skips_masters_of_another_cluster() {
+    let (mut dev, other) = (DevCluster::start(1, 1), DevCluster::start(1, 0));
     volume_with_data(&dev, "v1").await;
     kill(&dev, AGENT).await;
     kill(&dev, MASTER).await;
     let masters = [other.cluster.masters(), dev.cluster.masters()].concat().join(",");
     dev.cluster.set_flag(AGENT, "master", &masters);
     dev.cluster.start(AGENT).unwrap();
-    logged(dev.cluster.log(AGENT), "belongs to cluster").await;
+    wait_for_log_line(dev.cluster.log(AGENT), "belongs to cluster").await;
     dev.cluster.start(MASTER).unwrap();
     dev.call(0, "CREATE_VOLUMES", &[volume("v2", 8.0)]).await.expect("its own cluster", 202, "");
     assert_eq!(other.read("/api/v1/agents").await, json!([]));
@@ -234,7 +234,7 @@ async fn agent_that_meets_another_cluster_finds_its_own() {
 
 #[tokio::test]
 async fn agent_follows_a_replacement_of_all_masters_also_after_a_restart() {
-    let mut dev = Dev::start(1, 1);
+    let mut dev = DevCluster::start(1, 1);
     dev.last_log().await;
     let old = dev.cluster.masters()[0].clone();
     let new = format!("127.0.0.1:{}", dev.port + 1);
@@ -245,12 +245,12 @@ async fn agent_follows_a_replacement_of_all_masters_also_after_a_restart() {
     let change = async |arguments: &[&str]| {
         let done = wait::until("a change of the members", DEADLINE, async || {
             let output = holdfast(&[&["--master", &both, "server"], arguments].concat());
-            if output.status.success() { Ok(()) } else { Err(errors(&output)) }
+            if output.status.success() { Ok(()) } else { Err(stderr_of(&output)) }
         });
         done.await.unwrap();
     };
     change(&["promote", "2"]).await;
-    logged(dev.cluster.log(AGENT), &new).await;
+    wait_for_log_line(dev.cluster.log(AGENT), &new).await;
     change(&["remove", "1", "--yes"]).await;
     dev.cluster.stop_members(&[MASTER, AGENT]).await.unwrap();
 
@@ -263,7 +263,7 @@ async fn agent_follows_a_replacement_of_all_masters_also_after_a_restart() {
 
 #[tokio::test]
 async fn copy_of_a_work_directory_stays_down_and_raises_one_alarm() {
-    let mut dev = Dev::start(1, 1);
+    let mut dev = DevCluster::start(1, 1);
     volume_with_data(&dev, "v1").await;
     let copy = dev.dir().join("copy");
     kill(&dev, AGENT).await;
@@ -277,7 +277,7 @@ async fn copy_of_a_work_directory_stays_down_and_raises_one_alarm() {
     for _ in 0..3 {
         let mut second = Process::agent_on(&dev, &copy, &[&advertise]);
         assert_eq!(second.exit_code().await, Some(2));
-        logged(&second.log, "meta/duplicate").await;
+        wait_for_log_line(&second.log, "meta/duplicate").await;
     }
     dev.call(0, "CREATE_VOLUMES", &[volume("v3", 8.0)]).await.expect("still served", 202, "");
     assert!(dev.work_dir(0).join("volumes/roles").join(ROLE).join("v3").is_dir());
@@ -299,22 +299,22 @@ async fn agent_stays_with_its_principal_until_an_operator_moves_it() {
         format!("--agent-flag=credential={}", write("alice", of("alice", "a"))),
         "--master-flag=audit-trail-mb=8".to_owned(),
     ];
-    let dev = Dev::start_with(1, 1, &flags.each_ref().map(String::as_str));
+    let dev = DevCluster::start_with(1, 1, &flags.each_ref().map(String::as_str));
     agent_entry(&dev, "the binding", |entry| entry["principal"] == "alice").await;
     kill(&dev, AGENT).await;
 
     let wrong = format!("--credential={}", write("wrong", of("alice", "x")));
     assert_eq!(Process::agent_on(&dev, dev.work_dir(0), &[&wrong]).exit_code().await, Some(1));
-    logged(dev.cluster.log(MASTER), "missing or wrong credential").await;
+    wait_for_log_line(dev.cluster.log(MASTER), "missing or wrong credential").await;
     // Omitting the credential must not bypass the binding.
     let anonymous = Process::agent_on(&dev, dev.work_dir(0), &["--credential="]);
-    logged(&anonymous.log, "belongs to another principal").await;
+    wait_for_log_line(&anonymous.log, "belongs to another principal").await;
     drop(anonymous);
     let bob = format!("--credential={}", write("bob", of("bob", "b")));
     let other = Process::agent_on(&dev, dev.work_dir(0), &[&bob]);
-    logged(&other.log, "set-principal").await;
+    wait_for_log_line(&other.log, "set-principal").await;
     wait::until("both kinds of refusal in the audit log", DEADLINE, async || {
-        let audit = printed(&cli(&dev, &["-o", "json", "audit", "list"]));
+        let audit = stdout_of(&cli(&dev, &["-o", "json", "audit", "list"]));
         let parts = ["REGISTER_AGENT", "wrong credential", "belongs to another principal"];
         if parts.iter().all(|part| audit.contains(part)) { Ok(()) } else { Err(audit) }
     })

@@ -10,12 +10,13 @@ use chaos::cluster::process::Signal;
 use serde_json::{Value, json};
 
 use crate::support::harness::{
-    DEADLINE, Dev, ROLE, assert_success, errors, holdfast, operator_call, reserved, volume,
+    DEADLINE, DevCluster, ROLE, assert_success, holdfast, operator_call, reserved, stderr_of,
+    volume,
 };
 
-const WAITED: &str = "/api/v1?wait=checkpointed&timeout=30s";
+const CHECKPOINTED: &str = "/api/v1?wait=checkpointed&timeout=30s";
 
-impl Dev {
+impl DevCluster {
     fn reconcile(&self, arguments: &[&str]) -> Output {
         let masters = self.cluster.masters().join(",");
         let own = ["agent", "reconcile", "S0", "--master", masters.as_str()];
@@ -24,7 +25,7 @@ impl Dev {
 
     async fn kill_agent(&self) {
         self.cluster.signal(Member::Agent(0), Signal::KILL).unwrap();
-        self.cluster.ended(&[Member::Agent(0)], DEADLINE).await.unwrap();
+        self.cluster.wait_for_exit(&[Member::Agent(0)], DEADLINE).await.unwrap();
     }
 
     /// Waits until the masters have the agent's objects, and returns its discrepancy.
@@ -41,18 +42,18 @@ impl Dev {
 
     async fn create(&self, id: &str, status: u16, part: &str) {
         let call = operator_call(&self.agent_id(0).await, "CREATE_VOLUMES", &[volume(id, 64.0)]);
-        self.post(WAITED, &[], &call).await.expect(id, status, part);
+        self.post(CHECKPOINTED, &[], &call).await.expect(id, status, part);
     }
 }
 
-fn text(output: &Output) -> String {
+fn stdout_of(output: &Output) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
 /// Returns a cluster whose agent was rolled back to before it created `v1`. The volume's directory
 /// still contains a file.
-async fn restored() -> Dev {
-    let mut dev = Dev::start(1, 1);
+async fn cluster_with_restored_agent() -> DevCluster {
+    let mut dev = DevCluster::start(1, 1);
     dev.call(0, "RESERVE_RESOURCES", &[reserved("disk", 512.0)]).await.expect("disk", 202, "");
     let checkpoint = dev.work_dir(0).join("meta/agent.redb");
     let copy = dev.dir().join("copy.redb");
@@ -70,7 +71,7 @@ async fn restored() -> Dev {
 
 #[tokio::test]
 async fn restored_disk_is_accepted_and_works_again() {
-    let dev = restored().await;
+    let dev = cluster_with_restored_agent().await;
     let found = dev.discrepancy().await;
     assert_eq!(found["standing"], "REGRESSED", "{found:#}");
     assert_eq!(found["missing"][0]["resource"]["disk"]["persistence"]["id"], "v1", "{found:#}");
@@ -78,22 +79,27 @@ async fn restored_disk_is_accepted_and_works_again() {
     dev.create("v2", 409, "is at order 1 and had confirmed 2").await;
     let masters = dev.cluster.masters().join(",");
     let shown = holdfast(&["agent", "inspect", "S0", "--master", &masters]);
-    assert!(text(&shown).contains("missing-1: ") && text(&shown).contains("next: "), "{shown:?}");
-    assert!(text(&dev.reconcile(&[])).contains("--recreate"));
+    assert!(
+        stdout_of(&shown).contains("missing-1: ") && stdout_of(&shown).contains("next: "),
+        "{shown:?}"
+    );
+    assert!(stdout_of(&dev.reconcile(&[])).contains("--recreate"));
 
     let partly = dev.reconcile(&["--adopt", "foreign-1", "--yes"]);
-    assert!(!partly.status.success() && errors(&partly).contains("no choice"), "{partly:?}");
-    let unasked = dev.reconcile(&["--accept"]);
-    assert!(errors(&unasked).contains("--yes"), "{unasked:?}");
+    assert!(!partly.status.success() && stderr_of(&partly).contains("no choice"), "{partly:?}");
+    let unconfirmed = dev.reconcile(&["--accept"]);
+    assert!(stderr_of(&unconfirmed).contains("--yes"), "{unconfirmed:?}");
     let dry = dev.reconcile(&["--accept", "--dry-run"]);
-    assert!(text(&dry).contains("forgotten: ") && text(&dry).contains("nothing was changed"));
+    assert!(
+        stdout_of(&dry).contains("forgotten: ") && stdout_of(&dry).contains("nothing was changed")
+    );
     assert_eq!(dev.discrepancy().await, found, "nothing was done");
 
     assert_success(&dev.reconcile(&["--accept", "--yes"]));
     dev.create("v2", 202, "").await;
-    assert!(text(&dev.reconcile(&[])).contains("nothing differs"));
+    assert!(stdout_of(&dev.reconcile(&[])).contains("nothing differs"));
     let again = dev.reconcile(&["--accept", "--yes"]);
-    assert!(errors(&again).contains("already match the log"), "{again:?}");
+    assert!(stderr_of(&again).contains("already match the log"), "{again:?}");
     let directory = dev.work_dir(0).join("volumes/roles").join(ROLE).join("v1");
     assert!(directory.join("precious").exists(), "the data was removed");
 
@@ -105,8 +111,8 @@ async fn restored_disk_is_accepted_and_works_again() {
 }
 
 #[tokio::test]
-async fn missing_volume_is_made_again_when_an_operator_says_so() {
-    let mut dev = restored().await;
+async fn missing_volume_is_recreated_on_request() {
+    let mut dev = cluster_with_restored_agent().await;
     let found = dev.discrepancy().await;
     let id = dev.agent_id(0).await;
     let path = format!("/api/v1/agents/{id}/reconcile");
@@ -129,14 +135,14 @@ async fn missing_volume_is_made_again_when_an_operator_says_so() {
     dev.kill_agent().await;
     assert_success(&dev.resume());
     dev.create("v2", 202, "").await;
-    assert!(text(&dev.reconcile(&[])).contains("nothing differs"));
+    assert!(stdout_of(&dev.reconcile(&[])).contains("nothing differs"));
 }
 
 /// The master derives the quick digest from its log and the agent from its checkpoint. They must
 /// match.
 #[tokio::test]
-async fn agent_with_a_large_total_is_in_step_after_a_restart() {
-    let mut dev = Dev::start(1, 1);
+async fn agent_with_a_large_total_is_in_sync_after_a_restart() {
+    let mut dev = DevCluster::start(1, 1);
     let labelled = |number: u32| {
         let mut resource = reserved("mem", 1.0);
         let label = json!({"key": "large", "value": format!("{number:04000}")});
@@ -149,5 +155,5 @@ async fn agent_with_a_large_total_is_in_step_after_a_restart() {
     dev.kill_agent().await;
     assert_success(&dev.resume());
     dev.create("v2", 202, "").await;
-    assert!(text(&dev.reconcile(&[])).contains("nothing differs"));
+    assert!(stdout_of(&dev.reconcile(&[])).contains("nothing differs"));
 }

@@ -8,16 +8,16 @@ use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
 use serde_json::{Value, json};
 
-use crate::support::harness::{DEADLINE, Dev, assert_success, errors, holdfast};
+use crate::support::harness::{DEADLINE, DevCluster, assert_success, holdfast, stderr_of};
 use crate::support::scheduler::{
-    Framework, create, launch, plain, reserve, reserved_for, volume_for,
+    Framework, create, launch, reserve, reserved_for, unreserved, volume_for,
 };
 
 const FLAGS: [&str; 4] =
     ["--master-flag", "allocation-interval=50ms", "--agent-resources", "cpus:4;mem:1024;disk:1024"];
 
 /// Ignores SIGTERM, and runs until the test puts a file `release` into its volume.
-const STUBBORN: &str =
+const IGNORES_SIGTERM: &str =
     "trap '' TERM; touch data/ready; until [ -e data/release ]; do sleep 0.05; done";
 
 fn has_volume(offer: &Value) -> bool {
@@ -25,17 +25,17 @@ fn has_volume(offer: &Value) -> bool {
 }
 
 /// Starts [`STUBBORN`] on a new volume, with a grace period that outlasts the test.
-async fn start_stubborn_task(dev: &Dev, framework: &mut Framework) {
+async fn start_task_ignoring_sigterm(dev: &DevCluster, framework: &mut Framework) {
     let offer = framework.offers().await.remove(0);
     let volume = volume_for("a", "v1", 64.0);
-    let resources = [plain("cpus", 0.1), plain("mem", 32.0), volume.clone()];
-    let mut task = launch("t1", &offer, &resources, STUBBORN);
+    let resources = [unreserved("cpus", 0.1), unreserved("mem", 32.0), volume.clone()];
+    let mut task = launch("t1", &offer, &resources, IGNORES_SIGTERM);
     let grace = json!({"grace_period": {"nanoseconds": 600_000_000_000_u64}});
     task["launch"]["task_infos"][0]["kill_policy"] = grace;
     let disk = reserved_for("a", "disk", 64.0);
     framework.accept(&[&offer], &[reserve("r", &[disk]), create("c", &[volume]), task]).await;
     // TASK_RUNNING stays unacknowledged, and must not hold up the terminal status.
-    framework.reaches("t1", "TASK_STARTING").await;
+    framework.wait_for_state("t1", "TASK_STARTING").await;
     let ready = dev.work_dir(0).join("volumes/roles/a/v1/ready");
     wait::until("the task's start", DEADLINE, async || match ready.exists() {
         true => Ok(()),
@@ -45,8 +45,8 @@ async fn start_stubborn_task(dev: &Dev, framework: &mut Framework) {
     .unwrap();
 }
 
-async fn assert_volume_is_withheld(dev: &Dev, heir: &mut Framework) {
-    let offers = heir.offers().await;
+async fn assert_volume_is_withheld(dev: &DevCluster, successor: &mut Framework) {
+    let offers = successor.offers().await;
     assert!(!offers.iter().any(has_volume), "{offers:#?}");
     let destroyed = dev.call(0, "DESTROY_VOLUMES", &[volume_for("a", "v1", 64.0)]).await;
     destroyed.expect("DESTROY", 400, "Persistent volumes in use");
@@ -54,59 +54,59 @@ async fn assert_volume_is_withheld(dev: &Dev, heir: &mut Framework) {
 
 #[tokio::test]
 async fn torn_down_task_keeps_its_volume_over_a_failover_and_an_agent_restart() {
-    let mut dev = Dev::start_with(3, 1, &FLAGS);
+    let mut dev = DevCluster::start_with(3, 1, &FLAGS);
     // Also waits for the highest feature level.
     dev.last_log().await;
     let mut owner = Framework::subscribe(&dev, "a").await;
-    start_stubborn_task(&dev, &mut owner).await;
+    start_task_ignoring_sigterm(&dev, &mut owner).await;
     owner.call("TEARDOWN", "teardown", Value::Null).await;
-    let mut heir = Framework::subscribe(&dev, "a").await;
-    assert_volume_is_withheld(&dev, &mut heir).await;
+    let mut successor = Framework::subscribe(&dev, "a").await;
+    assert_volume_is_withheld(&dev, &mut successor).await;
 
     let killed = [Member::Master(dev.leader().await), Member::Agent(0)];
     killed.iter().for_each(|member| dev.cluster.signal(*member, Signal::KILL).unwrap());
-    dev.cluster.ended(&killed, DEADLINE).await.unwrap();
+    dev.cluster.wait_for_exit(&killed, DEADLINE).await.unwrap();
     assert_success(&dev.resume());
-    heir.resubscribe().await;
-    assert_volume_is_withheld(&dev, &mut heir).await;
+    successor.resubscribe().await;
+    assert_volume_is_withheld(&dev, &mut successor).await;
 
     fs::write(dev.work_dir(0).join("volumes/roles/a/v1/release"), "").unwrap();
     // A volume alone is below the minimum offer size, so resubscribe to release the outstanding
     // offer.
-    heir.resubscribe().await;
+    successor.resubscribe().await;
     loop {
-        let offers = heir.offers().await;
+        let offers = successor.offers().await;
         if offers.iter().any(has_volume) {
             break;
         }
-        heir.decline(0.0, &offers).await;
+        successor.decline(0.0, &offers).await;
     }
     dev.assert_no_errors();
 }
 
 #[tokio::test]
 async fn reservations_of_an_agent_that_left_count_and_the_cli_warns_above_the_limit() {
-    let dev = Dev::start_with(1, 2, &FLAGS);
+    let dev = DevCluster::start_with(1, 2, &FLAGS);
     let master = dev.leader_address().await;
     let run = |arguments: &[&str]| {
         let output = holdfast(&[arguments, &["--master", &master]].concat());
         assert_success(&output);
-        errors(&output)
+        stderr_of(&output)
     };
     let (first, second) = (dev.agent_id(0).await, dev.agent_id(1).await);
     let create = ["reservation", "create", "--role", "a/b", "--resources", "cpus:2", "--agent"];
     run(&["quota", "set", "a", "--limit", "cpus:2"]);
     assert_eq!(run(&[&create[..], &[&first, "--wait"]].concat()), "");
     dev.cluster.signal(Member::Agent(0), Signal::USR1).unwrap();
-    dev.cluster.ended(&[Member::Agent(0)], DEADLINE).await.unwrap();
+    dev.cluster.wait_for_exit(&[Member::Agent(0)], DEADLINE).await.unwrap();
     let warning = "role a now consumes cpus:4, above its limit of cpus:2";
-    let said = run(&[&create[..], &[&second]].concat());
-    assert!(said.contains(warning), "{said}");
+    let stderr = run(&[&create[..], &[&second]].concat());
+    assert!(stderr.contains(warning), "{stderr}");
 
     let mut operation = json!({"type": "RESERVE", "agent_id": second});
     operation["reserve"] = json!({"resources": [reserved_for("a", "cpus", 1.0)]});
     let file = dev.dir().join("plan.json");
     fs::write(&file, json!({"operations": [operation]}).to_string()).unwrap();
-    let said = run(&["apply", "-f", file.to_str().unwrap()]);
-    assert!(said.contains("consumes cpus:5"), "{said}");
+    let stderr = run(&["apply", "-f", file.to_str().unwrap()]);
+    assert!(stderr.contains("consumes cpus:5"), "{stderr}");
 }

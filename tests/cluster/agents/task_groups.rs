@@ -8,8 +8,8 @@ use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
 use serde_json::{Value, json};
 
-use crate::support::harness::{DEADLINE, Dev, assert_success};
-use crate::support::scheduler::{Framework, plain};
+use crate::support::harness::{DEADLINE, DevCluster, assert_success};
+use crate::support::scheduler::{Framework, unreserved};
 
 const TASKS: [&str; 2] = ["t1", "t2"];
 
@@ -21,25 +21,25 @@ fn group(offer: &Value, stop: &str) -> Value {
             "name": id,
             "task_id": {"value": id},
             "agent_id": offer["agent_id"],
-            "resources": [plain("cpus", 0.1), plain("mem", 32.0)],
+            "resources": [unreserved("cpus", 0.1), unreserved("mem", 32.0)],
             "command": {"value": line},
         })
     });
     let executor = json!({
         "type": "DEFAULT",
         "executor_id": {"value": "pod"},
-        "resources": [plain("cpus", 0.1), plain("mem", 32.0), plain("disk", 32.0)],
+        "resources": [unreserved("cpus", 0.1), unreserved("mem", 32.0), unreserved("disk", 32.0)],
     });
     let group = json!({"executor": executor, "task_group": {"tasks": tasks}});
     json!({"type": "LAUNCH_GROUP", "launch_group": group})
 }
 
 /// Acknowledges status updates until every task has reported `state`.
-async fn all_reach(framework: &mut Framework, state: &str) {
-    let mut waited = BTreeSet::from(TASKS.map(str::to_owned));
-    while !waited.is_empty() {
+async fn wait_for_all(framework: &mut Framework, state: &str) {
+    let mut pending = BTreeSet::from(TASKS.map(str::to_owned));
+    while !pending.is_empty() {
         let status = framework
-            .next(&format!("{state} of {waited:?}"), |event| {
+            .next(&format!("{state} of {pending:?}"), |event| {
                 let status = &event["update"]["status"];
                 status.is_object().then(|| status.clone())
             })
@@ -51,28 +51,28 @@ async fn all_reach(framework: &mut Framework, state: &str) {
         }
         assert_eq!(status["executor_id"]["value"], "pod", "{status}");
         if status["state"] == state {
-            waited.remove(status["task_id"]["value"].as_str().unwrap());
+            pending.remove(status["task_id"]["value"].as_str().unwrap());
         }
     }
 }
 
 #[tokio::test]
-async fn a_group_outlives_its_agents_process() {
-    let mut dev = Dev::start(1, 1);
+async fn task_group_survives_an_agent_restart() {
+    let mut dev = DevCluster::start(1, 1);
     let stop = dev.dir().join("stop");
     let mut framework = Framework::subscribe(&dev, "pods").await;
     let offer = framework.offers().await[0].clone();
     framework.accept(&[&offer], &[group(&offer, stop.to_str().unwrap())]).await;
-    all_reach(&mut framework, "TASK_RUNNING").await;
+    wait_for_all(&mut framework, "TASK_RUNNING").await;
 
     let agent = Member::Agent(0);
     dev.cluster.signal(agent, Signal::KILL).unwrap();
-    dev.cluster.ended(&[agent], DEADLINE).await.unwrap();
+    dev.cluster.wait_for_exit(&[agent], DEADLINE).await.unwrap();
     assert_success(&dev.resume());
     fs::write(stop, "").unwrap();
-    all_reach(&mut framework, "TASK_FINISHED").await;
+    wait_for_all(&mut framework, "TASK_FINISHED").await;
     let states =
-        framework.told.iter().filter_map(|event| event["update"]["status"]["state"].as_str());
+        framework.received.iter().filter_map(|event| event["update"]["status"]["state"].as_str());
     let known = ["TASK_STARTING", "TASK_RUNNING", "TASK_FINISHED"];
     assert!(states.clone().all(|state| known.contains(&state)), "{:?}", states.collect::<Vec<_>>());
 }

@@ -13,33 +13,38 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::authority::{Age, Authority};
-use crate::support::harness::{DEADLINE, Dev, assert_success, without_flags};
-use crate::support::request::once;
-use crate::support::scheduler::{Framework, info, launch, plain};
+use crate::support::harness::{DEADLINE, DevCluster, assert_success, without_holdfast_env};
+use crate::support::request::send_once;
+use crate::support::scheduler::{Framework, info, launch, unreserved};
 
 /// Sends the operation that `make` builds from a LAUNCH of the task `id`, on the next offer.
 async fn send(framework: &mut Framework, id: &str, line: &str, make: impl Fn(Value) -> Value) {
     let offer = framework.offers().await.remove(0);
-    let mut operation = launch(id, &offer, &[plain("cpus", 0.1)], line);
+    let mut operation = launch(id, &offer, &[unreserved("cpus", 0.1)], line);
     framework.accept(&[&offer], &[make(operation["launch"]["task_infos"][0].take())]).await;
 }
 
 /// Returns a function that builds a LAUNCH with these task fields replaced.
-fn with(members: &Value) -> impl Fn(Value) -> Value {
+fn launch_with(members: &Value) -> impl Fn(Value) -> Value {
     move |mut task| {
         task.as_object_mut().unwrap().extend(members.as_object().unwrap().clone());
         json!({"type": "LAUNCH", "launch": {"task_infos": [task]}})
     }
 }
 
-async fn framework_of(dev: &Dev, user: &str) -> Framework {
+async fn framework_of(dev: &DevCluster, user: &str) -> Framework {
     let mut info = info("a");
     info["user"] = json!(user);
     Framework::subscribe_as(dev, info).await
 }
 
 /// Waits for a file in an executor's latest sandbox and returns its contents.
-async fn sandbox_file(dev: &Dev, framework: &Framework, executor: &str, name: &str) -> String {
+async fn sandbox_file(
+    dev: &DevCluster,
+    framework: &Framework,
+    executor: &str,
+    name: &str,
+) -> String {
     let (agent, framework) = (dev.agent_id(0).await, &framework.id);
     let runs = format!("slaves/{agent}/frameworks/{framework}/executors/{executor}/runs");
     let path = dev.work_dir(0).join(runs).join("latest").join(name);
@@ -64,23 +69,24 @@ async fn a_user_that_only_nss_knows_gets_its_ids_and_groups() {
         ("NSS_WRAPPER_PASSWD", passwd.to_str().unwrap()),
         ("NSS_WRAPPER_GROUP", group.to_str().unwrap()),
     ];
-    let dev = Dev::start_under(&environment, (1, 1), &[]);
+    let dev = DevCluster::start_with_env(&environment, (1, 1), &[]);
     let mut framework = framework_of(&dev, "remote").await;
     let line = "id -u; id -G; echo ${NSS_WRAPPER_GROUP-unset} ${HOME-unset}";
-    send(&mut framework, "t", line, with(&json!({}))).await;
-    framework.reaches("t", "TASK_FINISHED").await;
+    send(&mut framework, "t", line, launch_with(&json!({}))).await;
+    framework.wait_for_state("t", "TASK_FINISHED").await;
     let output = sandbox_file(&dev, &framework, "t", "stdout").await;
     assert_eq!(output, "41001\n41002 41003\nunset unset\n");
 }
 
 #[tokio::test]
 async fn the_master_refuses_images_and_root() {
-    let dev = Dev::start_with(1, 1, &["--master-flag=root-submissions=false"]);
+    let dev = DevCluster::start_with(1, 1, &["--master-flag=root-submissions=false"]);
     let as_root = json!({"value": "true", "user": "root"});
     let image = json!({"type": "MESOS", "mesos": {"image": {"type": "DOCKER"}}});
     let root_executor = |mut task: Value| {
         task["command"]["user"] = json!("nobody");
-        let resources = [plain("cpus", 0.1), plain("mem", 32.0), plain("disk", 32.0)];
+        let resources =
+            [unreserved("cpus", 0.1), unreserved("mem", 32.0), unreserved("disk", 32.0)];
         let executor = json!({"type": "CUSTOM", "executor_id": {"value": "e"},
             "resources": resources, "command": as_root});
         let group = json!({"executor": executor, "task_group": {"tasks": [task]}});
@@ -88,8 +94,8 @@ async fn the_master_refuses_images_and_root() {
     };
     let (of_image, of_root) = (json!({"container": image}), json!({"command": as_root}));
     let cases: [(&dyn Fn(Value) -> Value, &str); 3] = [
-        (&with(&of_image), "'container.mesos.image' is not supported"),
-        (&with(&of_root), "--root-submissions=false"),
+        (&launch_with(&of_image), "'container.mesos.image' is not supported"),
+        (&launch_with(&of_root), "--root-submissions=false"),
         (&root_executor, "--root-submissions=false"),
     ];
     for (make, text) in cases {
@@ -108,11 +114,12 @@ async fn an_executor_needs_its_token_and_keeps_it_over_a_restart_of_the_agent() 
         "--agent-flag=authenticate-http-executors",
         "--agent-flag=executor-reregistration-timeout=15secs",
     ];
-    let mut dev = Dev::start_with(1, 1, &flags);
+    let mut dev = DevCluster::start_with(1, 1, &flags);
     let mut framework = Framework::subscribe(&dev, "a").await;
     let line = "printf %s $MESOS_EXECUTOR_AUTHENTICATION_TOKEN > new; mv new token; sleep 1000";
     let executor = json!({"executor_id": {"value": "e"}, "command": {"value": line}});
-    send(&mut framework, "t", "", with(&json!({"command": null, "executor": executor}))).await;
+    send(&mut framework, "t", "", launch_with(&json!({"command": null, "executor": executor})))
+        .await;
     let token = format!("Bearer {}", sandbox_file(&dev, &framework, "e", "token").await);
     let address = dev.cluster.layout().agents[0].http.clone();
     let call = |executor: &str| {
@@ -125,9 +132,9 @@ async fn an_executor_needs_its_token_and_keeps_it_over_a_restart_of_the_agent() 
         [("", "e", 401), ("Bearer a.b.c", "e", 401), (&token, "other", 403)]
     {
         let headers = [json, ("authorization", authorization)];
-        let answer =
-            once(Method::POST, &address, "/api/v1/executor", &headers, &call(executor)).await;
-        answer.unwrap().expect(authorization, status, "token");
+        let response =
+            send_once(Method::POST, &address, "/api/v1/executor", &headers, &call(executor)).await;
+        response.unwrap().expect(authorization, status, "token");
     }
     let subscribe = async || {
         let http = reqwest::Client::builder().no_proxy().build().unwrap();
@@ -140,7 +147,7 @@ async fn an_executor_needs_its_token_and_keeps_it_over_a_restart_of_the_agent() 
     };
     subscribe().await;
     dev.cluster.signal(Member::Agent(0), Signal::KILL).unwrap();
-    dev.cluster.ended(&[Member::Agent(0)], DEADLINE).await.unwrap();
+    dev.cluster.wait_for_exit(&[Member::Agent(0)], DEADLINE).await.unwrap();
     assert_success(&dev.resume());
     subscribe().await;
 }
@@ -183,8 +190,11 @@ async fn the_packaged_settings_close_every_port() {
         let flags = packaged_flags(process, folder.path());
         flags.iter().map(|flag| format!("--{process}-flag={flag}")).collect::<Vec<_>>()
     });
-    let dev =
-        Dev::start_with(1, 1, &flags.iter().flatten().map(String::as_str).collect::<Vec<_>>());
+    let dev = DevCluster::start_with(
+        1,
+        1,
+        &flags.iter().flatten().map(String::as_str).collect::<Vec<_>>(),
+    );
     let ca = reqwest::Certificate::from_pem(&fs::read(folder.path().join("ca.pem")).unwrap());
     let http = reqwest::Client::builder().no_proxy().add_root_certificate(ca.unwrap());
     let http = http.build().unwrap();
@@ -195,8 +205,8 @@ async fn the_packaged_settings_close_every_port() {
     for (address, posted) in [of_master, (agent, &["/api/v1", "/api/v1/executor"])] {
         let requests = both.iter().map(|path| (Method::GET, path));
         for (method, path) in requests.chain(posted.iter().map(|path| (Method::POST, path))) {
-            let answer = http.request(method, format!("https://{address}{path}")).send().await;
-            assert_eq!(answer.unwrap().status(), 401, "{address}{path}");
+            let response = http.request(method, format!("https://{address}{path}")).send().await;
+            assert_eq!(response.unwrap().status(), 401, "{address}{path}");
         }
     }
 }
@@ -210,7 +220,9 @@ fn warnings(process: &str, host: &str, more: &[String]) -> Vec<String> {
         _ => (&["--master=127.0.0.1:5051"], "checkpoint read"),
     };
     let mut command = Command::new("unshare");
-    without_flags(&mut command).args(["--net", env!("CARGO_BIN_EXE_holdfast"), process]).args(own);
+    without_holdfast_env(&mut command)
+        .args(["--net", env!("CARGO_BIN_EXE_holdfast"), process])
+        .args(own);
     command.args([&format!("--listen={host}:5050"), "--advertise=127.0.0.1:5050", "--work-dir"]);
     let mut child = command.arg(folder.path()).args(more).stderr(Stdio::piped()).spawn().unwrap();
     let lines = BufReader::new(child.stderr.take().unwrap()).lines().map(Result::unwrap);
@@ -229,7 +241,7 @@ fn warnings(process: &str, host: &str, more: &[String]) -> Vec<String> {
 }
 
 #[test]
-fn a_process_on_a_public_address_warns_about_what_is_open() {
+fn process_on_a_public_address_warns_about_open_endpoints() {
     if !Command::new("unshare").args(["--net", "true"]).status().is_ok_and(|it| it.success()) {
         test_support::skip("needs unshare and the right to make a network namespace");
         return;

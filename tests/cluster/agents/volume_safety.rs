@@ -8,14 +8,14 @@ use chaos::cluster::namespace::Namespace;
 use chaos::cluster::{Member, disk};
 use rustix::fs::{Mode, OFlags};
 
-use crate::support::harness::{DEADLINE, Dev, ROLE, assert_success, reserved, volume};
-use crate::support::scheduler::{Framework, launch, plain};
+use crate::support::harness::{DEADLINE, DevCluster, ROLE, assert_success, reserved, volume};
+use crate::support::scheduler::{Framework, launch, unreserved};
 
 const AGENT: Member = Member::Agent(0);
 
 /// Returns a cluster whose agent has the volume `v1`, and that volume's directory.
-async fn with_volume() -> (Dev, PathBuf) {
-    let dev = Dev::start(1, 1);
+async fn with_volume() -> (DevCluster, PathBuf) {
+    let dev = DevCluster::start(1, 1);
     dev.call(0, "RESERVE_RESOURCES", &[reserved("disk", 512.0)]).await.expect("disk", 202, "");
     dev.call(0, "CREATE_VOLUMES", &[volume("v1", 64.0)]).await.expect("v1", 202, "");
     let directory = dev.work_dir(0).join("volumes/roles").join(ROLE).join("v1");
@@ -23,12 +23,12 @@ async fn with_volume() -> (Dev, PathBuf) {
 }
 
 /// Waits until the agent's metrics contain `line`.
-async fn shows_metric(dev: &Dev, line: &str) {
+async fn wait_for_metric(dev: &DevCluster, line: &str) {
     let url = format!("http://{}/metrics", dev.cluster.layout().agents[0].http);
     let http = reqwest::Client::builder().no_proxy().build().unwrap();
     wait::until(line, DEADLINE, async || {
-        let answer = http.get(&url).send().await.map_err(|error| error.to_string())?;
-        let text = answer.text().await.map_err(|error| error.to_string())?;
+        let response = http.get(&url).send().await.map_err(|error| error.to_string())?;
+        let text = response.text().await.map_err(|error| error.to_string())?;
         if text.lines().any(|found| found == line) { Ok(()) } else { Err("not yet".to_owned()) }
     })
     .await
@@ -71,7 +71,7 @@ async fn very_deep_volume_is_destroyed() {
 }
 
 #[tokio::test]
-async fn agent_whose_disk_a_task_has_filled_refuses_new_work_and_destroys() {
+async fn agent_with_a_full_disk_rejects_create_but_allows_destroy() {
     let (mut dev, directory) = with_volume().await;
     let work_dir = dev.work_dir(0).to_owned();
     let namespace = match Namespace::with_small_disk(&work_dir, 16 << 10) {
@@ -81,20 +81,20 @@ async fn agent_whose_disk_a_task_has_filled_refuses_new_work_and_destroys() {
     dev.cluster.stop_members(&[AGENT]).await.unwrap();
     disk::copy(&work_dir, &namespace.path(&work_dir)).unwrap();
     dev.cluster.start_under(AGENT, &namespace.wrapper()).unwrap();
-    shows_metric(&dev, "agent_registered 1").await;
+    wait_for_metric(&dev, "agent_registered 1").await;
 
     let mut framework = Framework::subscribe(&dev, ROLE).await;
     let offers = framework.offers().await;
-    let resources = [plain("cpus", 0.1), plain("mem", 32.0), volume("v1", 64.0)];
+    let resources = [unreserved("cpus", 0.1), unreserved("mem", 32.0), volume("v1", 64.0)];
     let filler = launch("filler", &offers[0], &resources, "cat /dev/zero > data/all");
     framework.accept(&[&offers[0]], &[filler]).await;
-    framework.reaches("filler", "TASK_FAILED").await;
-    shows_metric(&dev, "agent_disk_full 1").await;
+    framework.wait_for_state("filler", "TASK_FAILED").await;
+    wait_for_metric(&dev, "agent_disk_full 1").await;
 
     let refused = dev.call(0, "CREATE_VOLUMES", &[volume("v2", 64.0)]).await;
     refused.expect("on a full disk", 409, "work directory is full");
     dev.call(0, "DESTROY_VOLUMES", &[volume("v1", 64.0)]).await.expect("destroy", 202, "");
     assert!(!namespace.path(&directory).exists());
     dev.call(0, "CREATE_VOLUMES", &[volume("v2", 64.0)]).await.expect("with space", 202, "");
-    shows_metric(&dev, "agent_disk_full 0").await;
+    wait_for_metric(&dev, "agent_disk_full 0").await;
 }

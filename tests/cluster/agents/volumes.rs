@@ -7,10 +7,10 @@ use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
 
 use crate::support::harness::{
-    DEADLINE, Dev, ROLE, assert_success, operator_call, reserved, volume,
+    DEADLINE, DevCluster, ROLE, assert_success, operator_call, reserved, volume,
 };
 
-fn assert_refused(outcome: Outcome, expected: u16, part: &str) {
+fn assert_rejected(outcome: Outcome, expected: u16, part: &str) {
     match outcome {
         Outcome::Refused { status, text } => {
             assert_eq!(status, expected, "{text}");
@@ -22,7 +22,7 @@ fn assert_refused(outcome: Outcome, expected: u16, part: &str) {
 
 #[tokio::test]
 async fn reserve_create_destroy_unreserve() {
-    let dev = Dev::start(1, 1);
+    let dev = DevCluster::start(1, 1);
     let reservation = [reserved("cpus", 1.0), reserved("disk", 512.0)];
     assert_eq!(dev.operate(0, "RESERVE_RESOURCES", &reservation).await, Outcome::Accepted);
     let slave = dev.slave(0).await;
@@ -36,11 +36,11 @@ async fn reserve_create_destroy_unreserve() {
     fs::write(folder.join("marker"), "kept").unwrap();
 
     let whole = dev.operate(0, "UNRESERVE_RESOURCES", &[reserved("disk", 512.0)]).await;
-    assert_refused(whole, 409, "");
+    assert_rejected(whole, 409, "");
     let of_volume = dev.operate(0, "UNRESERVE_RESOURCES", &created).await;
-    assert_refused(of_volume, 400, "Invalid UNRESERVE operation");
+    assert_rejected(of_volume, 400, "Invalid UNRESERVE operation");
     let again = dev.operate(0, "CREATE_VOLUMES", &created).await;
-    assert_refused(again, 400, "Invalid CREATE operation");
+    assert_rejected(again, 400, "Invalid CREATE operation");
     assert_eq!(fs::read_to_string(folder.join("marker")).unwrap(), "kept");
 
     // The agent and the master list the same resources, and the listed JSON is valid in a call.
@@ -61,7 +61,7 @@ async fn reserve_create_destroy_unreserve() {
 
 #[tokio::test]
 async fn agent_killed_and_started_again_keeps_its_volume() {
-    let mut dev = Dev::start(1, 1);
+    let mut dev = DevCluster::start(1, 1);
     let id = dev.agent_id(0).await;
     dev.operate(0, "RESERVE_RESOURCES", &[reserved("disk", 64.0)]).await;
     assert_eq!(dev.operate(0, "CREATE_VOLUMES", &[volume("v", 64.0)]).await, Outcome::Accepted);
@@ -70,7 +70,7 @@ async fn agent_killed_and_started_again_keeps_its_volume() {
 
     let agent = Member::Agent(0);
     dev.cluster.signal(agent, Signal::KILL).unwrap();
-    dev.cluster.ended(&[agent], DEADLINE).await.unwrap();
+    dev.cluster.wait_for_exit(&[agent], DEADLINE).await.unwrap();
     // A call for a disconnected agent is accepted, and executed when the agent returns.
     let leader = dev.leader_address().await;
     let call = operator_call(&id, "RESERVE_RESOURCES", &[reserved("mem", 7.0)]);

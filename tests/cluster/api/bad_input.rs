@@ -4,7 +4,7 @@
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::support::harness::{DEADLINE, Dev, operator_call, reserved, volume};
+use crate::support::harness::{DEADLINE, DevCluster, operator_call, reserved, volume};
 
 const JSON: &str = "application/json";
 const FORM: &str = "application/x-www-form-urlencoded";
@@ -46,7 +46,7 @@ fn cases(agent: &str) -> Vec<Case> {
     };
     let mut nameless = reserved("cpus", 1.0);
     nameless.as_object_mut().unwrap().remove("name");
-    let stranger = operator_call("nobody-S9", "RESERVE_RESOURCES", &[reserved("cpus", 1.0)]);
+    let unknown_agent = operator_call("nobody-S9", "RESERVE_RESOURCES", &[reserved("cpus", 1.0)]);
     let unreserved = json!({"name": "cpus", "type": "SCALAR", "scalar": {"value": 1}});
     let mut bare = volume("v9", 1.0);
     bare.as_object_mut().unwrap().remove("reservations");
@@ -63,7 +63,7 @@ fn cases(agent: &str) -> Vec<Case> {
         v1("unknown type", json!({"type": "MAKE_COFFEE"}), 400, "Expecting 'type'"),
         v1("no member", json!({"type": "RESERVE_RESOURCES"}), 400, "reserve_resources"),
         v1("missing field", reserve(nameless), 400, "name"),
-        v1("unknown agent", stranger, 400, "No agent found with specified ID"),
+        v1("unknown agent", unknown_agent, 400, "No agent found with specified ID"),
         v1("reserve what is no reservation", reserve(unreserved), 400, "Invalid RESERVE operation"),
         v1("empty list", call("RESERVE_RESOURCES", &[]), 400, ""),
         v1("role *", reserve(with(&["role"], json!("*"))), 400, ""),
@@ -81,12 +81,15 @@ fn cases(agent: &str) -> Vec<Case> {
         form("no JSON", "/unreserve", format!("slaveId={agent}&resources=%7B"), ""),
         form("no volumes", "/create-volumes", format!("slaveId={agent}"), "volumes"),
     ];
-    let fine = call("RESERVE_RESOURCES", &[reserved("cpus", 1.0)]);
+    let valid = call("RESERVE_RESOURCES", &[reserved("cpus", 1.0)]);
     cases.extend([
-        Case { content_type: Some("text/plain"), ..v1("content type", &fine, 415, "Content-Type") },
-        Case { content_type: None, ..v1("no content type", &fine, 400, "Content-Type") },
-        Case { method: Method::PUT, ..v1("method", &fine, 405, "405 Method Not Allowed") },
-        Case { path: "/no/such/path", ..v1("path", &fine, 404, "") },
+        Case {
+            content_type: Some("text/plain"),
+            ..v1("content type", &valid, 415, "Content-Type")
+        },
+        Case { content_type: None, ..v1("no content type", &valid, 400, "Content-Type") },
+        Case { method: Method::PUT, ..v1("method", &valid, 405, "405 Method Not Allowed") },
+        Case { path: "/no/such/path", ..v1("path", &valid, 404, "") },
         Case { body: vec![b' '; (8 << 20) + 1], ..v1("8 MiB and a byte", "", 413, "") },
         Case {
             content_type: Some("application/x-protobuf"),
@@ -98,7 +101,7 @@ fn cases(agent: &str) -> Vec<Case> {
 
 /// Sends the request and returns its status and body. Retries on 503, which is unrelated to the
 /// input.
-async fn answer(request: &reqwest::RequestBuilder) -> (u16, String) {
+async fn send(request: &reqwest::RequestBuilder) -> (u16, String) {
     chaos::client::wait::until("an answer", DEADLINE, async || {
         let request = request.try_clone().expect("the body is in memory");
         let response = request.send().await.map_err(|error| error.to_string())?;
@@ -111,22 +114,22 @@ async fn answer(request: &reqwest::RequestBuilder) -> (u16, String) {
 }
 
 #[tokio::test]
-async fn bad_input_is_refused_and_changes_nothing() {
-    let dev = Dev::start(1, 1);
+async fn bad_input_is_rejected_and_changes_nothing() {
+    let dev = DevCluster::start(1, 1);
     let address = dev.leader_address().await;
     let agent = dev.agent_id(0).await;
     let http = reqwest::Client::builder().no_proxy().timeout(DEADLINE).build().unwrap();
     let before = dev.slave(0).await;
-    let mut wrong = Vec::new();
+    let mut failures = Vec::new();
     for case in cases(&agent) {
         let mut request =
             http.request(case.method, format!("http://{address}{}", case.path)).body(case.body);
         if let Some(content_type) = case.content_type {
             request = request.header("content-type", content_type);
         }
-        let (status, text) = answer(&request).await;
+        let (status, text) = send(&request).await;
         if status != case.status || !text.contains(case.part) {
-            wrong.push(format!(
+            failures.push(format!(
                 "{}: {status} '{text}', expected {} with '{}'",
                 case.what, case.status, case.part
             ));
@@ -134,10 +137,10 @@ async fn bad_input_is_refused_and_changes_nothing() {
     }
     let request = http.post(format!("http://{address}/api/v1"));
     let request = request.header("content-type", JSON).header("accept", "text/html");
-    let (status, text) = answer(&request.body(r#"{"type":"GET_HEALTH"}"#)).await;
+    let (status, text) = send(&request.body(r#"{"type":"GET_HEALTH"}"#)).await;
     assert_eq!(status, 406, "{text}");
 
-    assert!(wrong.is_empty(), "{wrong:#?}");
+    assert!(failures.is_empty(), "{failures:#?}");
     let after = dev.slave(0).await;
     assert_eq!(after["resources"], before["resources"]);
     assert_eq!(after["reserved_resources_full"], before["reserved_resources_full"]);

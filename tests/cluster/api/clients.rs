@@ -5,16 +5,16 @@ use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
 use serde_json::json;
 
-use crate::support::harness::Dev;
-use crate::support::scheduler::{Framework, info, launch, plain};
+use crate::support::harness::DevCluster;
+use crate::support::scheduler::{Framework, info, launch, unreserved};
 
 /// Clients read these fields without checking that they are present.
 #[tokio::test]
-async fn updates_say_where_a_task_runs() {
-    let dev = Dev::start_with(1, 1, &["--master-flag", "allocation-interval=50ms"]);
+async fn status_updates_carry_agent_executor_and_address() {
+    let dev = DevCluster::start_with(1, 1, &["--master-flag", "allocation-interval=50ms"]);
     let mut framework = Framework::subscribe(&dev, "a").await;
     let offer = framework.offers().await.remove(0);
-    let resources = [plain("cpus", 0.1), plain("mem", 32.0)];
+    let resources = [unreserved("cpus", 0.1), unreserved("mem", 32.0)];
     framework.accept(&[&offer], &[launch("t1", &offer, &resources, "sleep 1000")]).await;
     for state in ["TASK_STARTING", "TASK_RUNNING"] {
         // Take the very next update, to check that no state is skipped.
@@ -41,7 +41,7 @@ async fn updates_say_where_a_task_runs() {
 /// Clients that do not monitor heartbeats resubscribe only after a clean end of the stream.
 #[tokio::test]
 async fn a_master_that_stops_ends_its_streams() {
-    let dev = Dev::start(1, 0);
+    let dev = DevCluster::start(1, 0);
     let address = dev.leader_address().await;
     let framework = json!({"type": "SUBSCRIBE", "subscribe": {"framework_info": info("a")}});
     let http = reqwest::Client::builder().no_proxy().build().unwrap();

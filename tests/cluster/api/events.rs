@@ -11,7 +11,7 @@ use chaos::cluster::process::Signal;
 use proto::recordio::Decoder;
 use serde_json::{Value, json};
 
-use crate::support::harness::{DEADLINE, Dev, operator_call, reserved};
+use crate::support::harness::{DEADLINE, DevCluster, operator_call, reserved};
 use crate::support::load::load;
 
 const SUBSCRIBERS: usize = 100;
@@ -25,14 +25,14 @@ struct Reader {
     masters: Vec<String>,
     after: String,
     /// All events received so far.
-    heard: Vec<Value>,
+    received: Vec<Value>,
 }
 
 impl Reader {
     fn new(masters: Vec<String>, after: &str) -> Self {
         let redirects = reqwest::redirect::Policy::limited(3);
         let http = reqwest::Client::builder().no_proxy().redirect(redirects).build().unwrap();
-        Self { http, masters, after: after.to_owned(), heard: Vec::new() }
+        Self { http, masters, after: after.to_owned(), received: Vec::new() }
     }
 
     /// Reads events until the final reservation.
@@ -44,7 +44,7 @@ impl Reader {
             match stream.status().as_u16() {
                 200 => {
                     if self.follow(stream).await {
-                        return self.heard;
+                        return self.received;
                     }
                 }
                 503 => {}
@@ -67,7 +67,7 @@ impl Reader {
                 }
                 let is_last = event["type"] == "RESERVATION_UPDATED"
                     && event.to_string().contains(&format!("\"role\":\"{LAST}\""));
-                self.heard.push(event);
+                self.received.push(event);
                 if is_last {
                     return true;
                 }
@@ -86,30 +86,30 @@ fn accepted(events: &[Value]) -> Vec<&str> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_subscriber_hears_each_event_once_over_killed_leaders() {
-    let mut dev = Dev::start(3, 1);
+async fn subscribers_receive_each_event_once_across_failovers() {
+    let mut dev = DevCluster::start(3, 1);
     let (masters, agent) = (dev.cluster.masters(), dev.agent_id(0).await);
     // Cursor 0 replays all events since the cluster was created.
     let readers: Vec<_> =
         (0..SUBSCRIBERS).map(|_| tokio::spawn(Reader::new(masters.clone(), "0").read())).collect();
-    let end = Arc::new(AtomicBool::new(false));
-    let calls = load(dev.client.clone(), masters.clone(), agent.clone(), Arc::clone(&end));
+    let stop = Arc::new(AtomicBool::new(false));
+    let calls = load(dev.client.clone(), masters.clone(), agent.clone(), Arc::clone(&stop));
     let calls = tokio::spawn(calls);
     for _ in 0..ROUNDS {
-        let held = crate::support::load::loaded(&dev.slave(0).await);
+        let before = crate::support::load::applied_load_calls(&dev.slave(0).await);
         wait::until("calls are acknowledged", DEADLINE, async || {
-            let now = crate::support::load::loaded(&dev.slave(0).await);
-            if now > held + 20 { Ok(()) } else { Err(format!("{now}")) }
+            let now = crate::support::load::applied_load_calls(&dev.slave(0).await);
+            if now > before + 20 { Ok(()) } else { Err(format!("{now}")) }
         })
         .await
         .unwrap();
         let leader = Member::Master(dev.leader().await);
         dev.cluster.signal(leader, Signal::KILL).unwrap();
-        dev.cluster.ended(&[leader], DEADLINE).await.unwrap();
+        dev.cluster.wait_for_exit(&[leader], DEADLINE).await.unwrap();
         dev.leader().await;
         dev.cluster.start(leader).unwrap();
     }
-    end.store(true, Ordering::Release);
+    stop.store(true, Ordering::Release);
     let acknowledged = calls.await.unwrap();
     let mut last = reserved("cpus", 0.001);
     last["reservations"][0]["role"] = json!(LAST);
@@ -123,12 +123,12 @@ async fn every_subscriber_hears_each_event_once_over_killed_leaders() {
     .await
     .unwrap();
 
-    let mut heard = Vec::new();
+    let mut received = Vec::new();
     for reader in readers {
-        heard.push(tokio::time::timeout(DEADLINE, reader).await.unwrap().unwrap());
+        received.push(tokio::time::timeout(DEADLINE, reader).await.unwrap().unwrap());
     }
     let reference = Reader::new(masters, "0").read().await;
-    for events in &heard {
+    for events in &received {
         assert!(*events == reference, "a subscriber missed an event or received one twice");
     }
     let accepted = accepted(&reference);

@@ -6,7 +6,7 @@ use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
 use serde_json::json;
 
-use crate::support::harness::{DEADLINE, Dev, ROLE, operator_call, reserved, volume};
+use crate::support::harness::{DEADLINE, DevCluster, ROLE, operator_call, reserved, volume};
 
 const KEY: &str = "idempotency-key";
 
@@ -14,7 +14,7 @@ const KEY: &str = "idempotency-key";
 /// operation.
 #[tokio::test]
 async fn r07_same_key_is_one_operation_across_a_killed_leader() {
-    let dev = Dev::start(3, 1);
+    let dev = DevCluster::start(3, 1);
     let agent = dev.agent_id(0).await;
     let call = operator_call(&agent, "RESERVE_RESOURCES", &[reserved("mem", 64.0)]);
     let headers = [(KEY, "r07")];
@@ -24,7 +24,7 @@ async fn r07_same_key_is_one_operation_across_a_killed_leader() {
 
     let leader = Member::Master(dev.leader().await);
     dev.cluster.signal(leader, Signal::KILL).unwrap();
-    dev.cluster.ended(&[leader], DEADLINE).await.unwrap();
+    dev.cluster.wait_for_exit(&[leader], DEADLINE).await.unwrap();
     for _ in 0..5 {
         assert_eq!(dev.post("/api/v1", &headers, &call).await.operation_id(), operation);
     }
@@ -46,8 +46,8 @@ async fn r07_same_key_is_one_operation_across_a_killed_leader() {
 /// A rejection by the state machine is stored under the key, and is returned even if the call would
 /// now succeed. Validation errors are not stored.
 #[tokio::test]
-async fn refusals_by_the_state_are_kept_and_those_of_form_are_not() {
-    let dev = Dev::start(1, 1);
+async fn key_stores_conflicts_but_not_validation_errors() {
+    let dev = DevCluster::start(1, 1);
     let agent = dev.agent_id(0).await;
     let create = operator_call(&agent, "CREATE_VOLUMES", &[volume("v1", 32.0)]);
     let early = [(KEY, "early")];
@@ -64,16 +64,16 @@ async fn refusals_by_the_state_are_kept_and_those_of_form_are_not() {
 
 /// `If-Match` carries the resource version that the caller has seen.
 #[tokio::test]
-async fn if_match_refuses_what_was_decided_on_another_version() {
-    let dev = Dev::start(1, 1);
+async fn if_match_rejects_a_stale_version() {
+    let dev = DevCluster::start(1, 1);
     let call = operator_call(&dev.agent_id(0).await, "RESERVE_RESOURCES", &[reserved("mem", 1.0)]);
     let version = dev.slave(0).await["resource_version"].as_u64().unwrap();
     let matching = json!(version).to_string();
     let first = dev.post("/api/v1", &[("if-match", &format!("\"{matching}\""))], &call).await;
     first.expect("the version", 202, "");
-    let moved = first.header("etag").to_owned();
-    assert_ne!(moved, format!("\"{matching}\""));
+    let new_version = first.header("etag").to_owned();
+    assert_ne!(new_version, format!("\"{matching}\""));
     dev.post("/api/v1", &[("if-match", &matching)], &call).await.expect("moved", 412, "");
-    dev.post("/api/v1", &[("if-match", &moved)], &call).await.expect("the new one", 202, "");
+    dev.post("/api/v1", &[("if-match", &new_version)], &call).await.expect("the new one", 202, "");
     assert_eq!(dev.slave(0).await["reserved_resources"][ROLE]["mem"], 2.0);
 }

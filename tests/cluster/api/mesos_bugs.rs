@@ -7,14 +7,14 @@ use reqwest::Method;
 use serde_json::json;
 
 use crate::support::harness::{
-    DEADLINE, Dev, ROLE, assert_success, operator_call, reserved, volume,
+    DEADLINE, DevCluster, ROLE, assert_success, operator_call, reserved, volume,
 };
-use crate::support::request::once;
+use crate::support::request::send_once;
 
 /// In Mesos, an operator CREATE of an existing shared volume crashes the master.
 #[tokio::test]
-async fn create_of_a_shared_volume_that_exists_is_refused() {
-    let dev = Dev::start(1, 1);
+async fn create_of_an_existing_shared_volume_is_rejected() {
+    let dev = DevCluster::start(1, 1);
     let mut shared = volume("s1", 32.0);
     shared["shared"] = json!({});
     dev.call(0, "RESERVE_RESOURCES", &[reserved("disk", 128.0)]).await.expect("disk", 202, "");
@@ -30,18 +30,18 @@ async fn create_of_a_shared_volume_that_exists_is_refused() {
 
 /// Mesos loses an accepted reservation if the agent dies within milliseconds of the 202.
 #[tokio::test]
-async fn reservation_of_an_agent_killed_right_after_the_202_is_there() {
-    let mut dev = Dev::start(1, 1);
+async fn reservation_survives_an_agent_kill_right_after_the_202() {
+    let mut dev = DevCluster::start(1, 1);
     let member = Member::Agent(0);
     for round in 1..=5_u32 {
         let id = dev.agent_id(0).await;
         let leader = dev.leader_address().await;
         let call = operator_call(&id, "RESERVE_RESOURCES", &[reserved("mem", 1.0)]).to_string();
         let headers = [("content-type", "application/json")];
-        let answer = once(Method::POST, &leader, "/api/v1", &headers, &call).await.unwrap();
+        let response = send_once(Method::POST, &leader, "/api/v1", &headers, &call).await.unwrap();
         dev.cluster.signal(member, Signal::KILL).unwrap();
-        answer.expect("reserve", 202, "");
-        dev.cluster.ended(&[member], DEADLINE).await.unwrap();
+        response.expect("reserve", 202, "");
+        dev.cluster.wait_for_exit(&[member], DEADLINE).await.unwrap();
         assert_success(&dev.resume());
         let http = dev.cluster.layout().agents[0].http.clone();
         wait::until("the agent has it", DEADLINE, async || {
@@ -59,13 +59,13 @@ async fn reservation_of_an_agent_killed_right_after_the_202_is_there() {
 /// In Mesos, one master of three still serves the unversioned endpoints without a quorum.
 #[tokio::test]
 async fn one_master_of_three_answers_503_on_both_apis() {
-    let dev = Dev::start(3, 1);
+    let dev = DevCluster::start(3, 1);
     let agent = dev.agent_id(0).await;
-    let left = (dev.leader().await + 1) % 3;
-    for killed in (0..3).filter(|place| *place != left) {
+    let survivor = (dev.leader().await + 1) % 3;
+    for killed in (0..3).filter(|index| *index != survivor) {
         dev.cluster.signal(Member::Master(killed), Signal::KILL).unwrap();
     }
-    let address = dev.cluster.masters()[left].clone();
+    let address = dev.cluster.masters()[survivor].clone();
     let call = operator_call(&agent, "RESERVE_RESOURCES", &[reserved("mem", 1.0)]).to_string();
     let form = format!("slaveId={agent}&resources=[]");
     let urlencoded = "application/x-www-form-urlencoded";
@@ -76,11 +76,11 @@ async fn one_master_of_three_answers_503_on_both_apis() {
     ] {
         wait::until(path, DEADLINE, async || {
             let headers = [("content-type", content_type)];
-            let answer = once(Method::POST, &address, path, &headers, body).await;
-            let answer = answer.map_err(|error| error.to_string())?;
-            match answer.status == 503 && !answer.header("retry-after").is_empty() {
+            let response = send_once(Method::POST, &address, path, &headers, body).await;
+            let response = response.map_err(|error| error.to_string())?;
+            match response.status == 503 && !response.header("retry-after").is_empty() {
                 true => Ok(()),
-                false => Err(format!("{} {}", answer.status, answer.text)),
+                false => Err(format!("{} {}", response.status, response.text)),
             }
         })
         .await

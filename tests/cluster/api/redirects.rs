@@ -6,11 +6,11 @@ use chaos::cluster::process::Signal;
 use reqwest::StatusCode;
 use serde_json::json;
 
-use crate::support::harness::{DEADLINE, Dev};
+use crate::support::harness::{DEADLINE, DevCluster};
 
 #[tokio::test]
 async fn followers_redirect_and_a_lone_master_serves_nothing() {
-    let dev = Dev::start(3, 1);
+    let dev = DevCluster::start(3, 1);
     let http = reqwest::Client::builder()
         .redirect(reqwest::redirect::Policy::none())
         .no_proxy()
@@ -20,7 +20,7 @@ async fn followers_redirect_and_a_lone_master_serves_nothing() {
     let masters = dev.cluster.masters();
     let location =
         |response: &reqwest::Response| response.headers()["location"].to_str().unwrap().to_owned();
-    for follower in (0..3).filter(|place| *place != leader) {
+    for follower in (0..3).filter(|index| *index != leader) {
         for (path, target) in [
             ("/slaves?x=1", "/master/slaves?x=1"),
             ("/master/state", "/master/state"),
@@ -45,12 +45,12 @@ async fn followers_redirect_and_a_lone_master_serves_nothing() {
     }
 
     // Without a quorum there is no leader, and the remaining master returns 503.
-    let left = (leader + 1) % 3;
-    for killed in (0..3).filter(|place| *place != left) {
+    let survivor = (leader + 1) % 3;
+    for killed in (0..3).filter(|index| *index != survivor) {
         dev.cluster.signal(Member::Master(killed), Signal::KILL).unwrap();
     }
     chaos::client::wait::until("503", DEADLINE, async || {
-        let response = http.get(format!("http://{}/slaves", masters[left])).send().await;
+        let response = http.get(format!("http://{}/slaves", masters[survivor])).send().await;
         let response = response.map_err(|error| error.to_string())?;
         let (status, headers) = (response.status(), response.headers().clone());
         let text = response.text().await.unwrap_or_default();
@@ -62,6 +62,6 @@ async fn followers_redirect_and_a_lone_master_serves_nothing() {
     .await
     .unwrap();
     let call = json!({"type": "GET_AGENTS"});
-    let outcome = dev.client.call(&masters[left], &call).await;
+    let outcome = dev.client.call(&masters[survivor], &call).await;
     assert_eq!(outcome, Outcome::NotExecuted { leader: None });
 }

@@ -12,8 +12,8 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use tonic::Code;
 
-use crate::support::harness::{DEADLINE, Dev, ROLE, operator_call};
-use crate::support::scheduler::{Framework, info, launch, plain};
+use crate::support::harness::{DEADLINE, DevCluster, ROLE, operator_call};
+use crate::support::scheduler::{Framework, info, launch, unreserved};
 
 /// Returns `count` non-adjacent ports, each as a separate resource.
 fn ports(count: u64) -> Vec<Value> {
@@ -33,7 +33,7 @@ fn quota(role: &str, names: std::ops::Range<usize>) -> Value {
 
 #[tokio::test]
 async fn every_route_names_the_limit_that_a_request_exceeds() {
-    let dev = Dev::start(1, 1);
+    let dev = DevCluster::start(1, 1);
     let agent = dev.agent_id(0).await;
     let last_log = dev.last_log().await;
 
@@ -75,7 +75,7 @@ async fn every_route_names_the_limit_that_a_request_exceeds() {
         (Method::PUT, "/api/v1/acls", empties(200_000), 413, "the limit is 524288"),
         (Method::GET, &labels, String::new(), 400, "65 labels"),
     ] {
-        dev.ask(method, path, &[], &body).await.expect(path, status, text);
+        dev.request(method, path, &[], &body).await.expect(path, status, text);
     }
 
     assert_eq!(dev.last_log().await, last_log, "a refused request reached the log");
@@ -84,7 +84,7 @@ async fn every_route_names_the_limit_that_a_request_exceeds() {
 
 #[tokio::test]
 async fn masters_and_agents_refuse_protobuf_that_would_expand() {
-    let dev = Dev::start(1, 1);
+    let dev = DevCluster::start(1, 1);
     let (leader, agent) = (dev.leader_address().await, &dev.cluster.layout().agents[0].http);
     let http = reqwest::Client::builder().no_proxy().timeout(DEADLINE).build().unwrap();
     let post = async |url: String, body: Vec<u8>| {
@@ -106,8 +106,8 @@ async fn masters_and_agents_refuse_protobuf_that_would_expand() {
 
     let calls = ExecuteRequest { calls: vec![Call::default(); 500_000] };
     let mut bulk = OperatorServiceClient::connect(format!("http://{leader}")).await.unwrap();
-    let mut answers = bulk.execute(tokio_stream::iter([calls])).await.unwrap().into_inner();
-    let status = answers.message().await.unwrap_err();
+    let mut responses = bulk.execute(tokio_stream::iter([calls])).await.unwrap().into_inner();
+    let status = responses.message().await.unwrap_err();
     assert_eq!(status.code(), Code::ResourceExhausted, "{status}");
 
     let register = Register { tasks: vec![TaskReport::default(); 2_000_000], ..Default::default() };
@@ -122,22 +122,23 @@ async fn masters_and_agents_refuse_protobuf_that_would_expand() {
 
 #[tokio::test]
 async fn large_requests_below_the_limits_are_served() {
-    let dev = Dev::start_with(1, 1, &["--agent-resources", "cpus:4;mem:1024;ports:[1-20000]"]);
+    let dev =
+        DevCluster::start_with(1, 1, &["--agent-resources", "cpus:4;mem:1024;ports:[1-20000]"]);
     let before = dev.slave(0).await["unreserved_resources_full"].clone();
     dev.call(0, "RESERVE_RESOURCES", &ports(5_000)).await.expect("reserve", 202, "");
-    let held = dev.reserved_on(0).await;
+    let reservations = dev.reserved_on(0).await;
     let expected: Vec<Value> =
         ports(5_000).iter().map(|it| it["ranges"]["range"][0].clone()).collect();
-    assert_eq!(held[ROLE][0]["ranges"]["range"], json!(expected));
+    assert_eq!(reservations[ROLE][0]["ranges"]["range"], json!(expected));
 
     // Each of these fails, and its error lists the 5,000 free ranges.
     let again = json!({"agent_id": dev.agent_id(0).await, "type": "RESERVE",
         "reserve": {"resources": ports(1)}});
     let transaction = json!({"operations": vec![again; 1_000]});
-    let tried = dev.post("/api/v1/transaction?dry_run=true", &[], &transaction).await;
-    assert!(tried.text.len() < 5 << 20, "an answer of {} bytes", tried.text.len());
-    let tried = tried.json();
-    assert_eq!(tried["failing_omitted"], 1_000 - tried["failing"].as_array().unwrap().len());
+    let dry_run = dev.post("/api/v1/transaction?dry_run=true", &[], &transaction).await;
+    assert!(dry_run.text.len() < 5 << 20, "an answer of {} bytes", dry_run.text.len());
+    let dry_run = dry_run.json();
+    assert_eq!(dry_run["failing_omitted"], 1_000 - dry_run["failing"].as_array().unwrap().len());
 
     dev.call(0, "UNRESERVE_RESOURCES", &ports(5_000)).await.expect("unreserve", 202, "");
     assert_eq!(dev.slave(0).await["unreserved_resources_full"], before);
@@ -158,27 +159,28 @@ async fn large_requests_below_the_limits_are_served() {
 
 #[tokio::test]
 async fn patterns_that_are_slow_to_compile_are_refused() {
-    let dev = Dev::start(1, 1);
+    let dev = DevCluster::start(1, 1);
     let constraint = json!({"selector": {"attribute_name": "rack"},
         "predicate": {"text_matches": {"regex": r"(?i)\p{Any}"}}});
     let groups = json!([{"attribute_constraints": vec![constraint; 33]}]);
     let call = json!({"type": "SUBSCRIBE", "subscribe": {"framework_info": info(ROLE),
         "offer_constraints": {"role_constraints": {ROLE: {"groups": groups}}}}});
     // The stream ends after its ERROR event.
-    let answer = dev.post("/api/v1/scheduler", &[], &call).await;
-    answer.expect("subscribe", 200, "33 Unicode classes in case-insensitive regular expressions");
+    let response = dev.post("/api/v1/scheduler", &[], &call).await;
+    response.expect("subscribe", 200, "33 Unicode classes in case-insensitive regular expressions");
 }
 
 /// The message must stay short, because every rejected task of an ACCEPT gets its own copy.
 #[tokio::test]
-async fn a_refused_task_does_not_quote_the_whole_offer() {
-    let dev = Dev::start_with(1, 1, &["--agent-resources", "cpus:4;mem:1024;ports:[1-20000]"]);
+async fn task_error_does_not_quote_the_whole_offer() {
+    let dev =
+        DevCluster::start_with(1, 1, &["--agent-resources", "cpus:4;mem:1024;ports:[1-20000]"]);
     // Waits for the newest feature level.
     dev.last_log().await;
     dev.call(0, "RESERVE_RESOURCES", &ports(2_000)).await.expect("reserve", 202, "");
     let mut framework = Framework::subscribe(&dev, ROLE).await;
     let offer = framework.offers().await.remove(0);
-    framework.accept(&[&offer], &[launch("t", &offer, &[plain("cpus", 5.0)], "true")]).await;
+    framework.accept(&[&offer], &[launch("t", &offer, &[unreserved("cpus", 5.0)], "true")]).await;
     let status = framework.status("t").await;
     let message = status["message"].as_str().unwrap();
     assert!(message.contains("wants more resources (cpus:5) than available (cpus:4;"), "{message}");

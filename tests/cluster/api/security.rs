@@ -12,7 +12,9 @@ use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::authority::{Age, Authority, Pair};
-use crate::support::harness::{DEADLINE, Dev, assert_success, errors, holdfast, reserved, volume};
+use crate::support::harness::{
+    DEADLINE, DevCluster, assert_success, holdfast, reserved, stderr_of, volume,
+};
 
 /// Only `ops` may change anything. `other` may only view roles.
 const ACLS: &str = r#"{
@@ -30,7 +32,7 @@ const ACLS: &str = r#"{
     "manage_acls": [{"principals": {"values": ["ops"]}, "acls": {"type": "ANY"}}]}"#;
 
 /// The certificates, credentials and ACL files of a secured cluster.
-struct Keys {
+struct SecurityFiles {
     dir: TempDir,
     authority: Authority,
     server: Pair,
@@ -38,7 +40,7 @@ struct Keys {
     agent: Pair,
 }
 
-impl Keys {
+impl SecurityFiles {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let authority = Authority::new(dir.path(), "ca");
@@ -91,36 +93,41 @@ impl Keys {
         ]
     }
 
-    fn start(&self) -> Dev {
+    fn start(&self) -> DevCluster {
         let flags = self.flags();
-        Dev::start_with(3, 2, &flags.iter().map(String::as_str).collect::<Vec<_>>())
+        DevCluster::start_with(3, 2, &flags.iter().map(String::as_str).collect::<Vec<_>>())
     }
 }
 
 /// Runs a CLI command as `principal`, trusting `ca`. Returns the exit code and all output.
-fn by(dev: &Dev, ca: &Path, (principal, secret): (&str, &str), words: &[&str]) -> (i32, String) {
+fn run_as(
+    dev: &DevCluster,
+    ca: &Path,
+    (principal, secret): (&str, &str),
+    args: &[&str],
+) -> (i32, String) {
     let (masters, ca) = (dev.cluster.masters().join(","), ca.display().to_string());
     let who = ["--master", &masters, "--tls-ca", &ca, "--principal", principal, "--secret", secret];
-    let output = holdfast(&[&who[..], words].concat());
-    let text = String::from_utf8_lossy(&output.stdout).into_owned() + &errors(&output);
+    let output = holdfast(&[&who[..], args].concat());
+    let text = String::from_utf8_lossy(&output.stdout).into_owned() + &stderr_of(&output);
     (output.status.code().unwrap(), text)
 }
 
 /// Sends `ruok` to the `zk://` listener over TLS and returns the reply.
-async fn zk_health(dev: &Dev, ca: &Path) -> String {
+async fn zk_health(dev: &DevCluster, ca: &Path) -> String {
     let argv = dev.cluster.argv(Member::Master(0));
     let address = argv.iter().find_map(|word| word.strip_prefix("--zk-listen=")).unwrap();
     let files = tls::Files { cert: None, key: None, ca: Some(ca.to_owned()) };
-    let trust = tls::Tls::load(files, tls::Clients::MayShow).unwrap();
+    let trust = tls::Tls::load(files, tls::ClientAuth::Optional).unwrap();
     let stream = tokio::net::TcpStream::connect(address).await.unwrap();
     let mut stream = trust.connect(stream, tls::host(address)).await.unwrap();
     stream.write_all(b"ruok").await.unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.unwrap();
-    answer
+    let mut reply = String::new();
+    stream.read_to_string(&mut reply).await.unwrap();
+    reply
 }
 
-async fn until_renewed(dev: &Dev) {
+async fn wait_for_renewal(dev: &DevCluster) {
     for member in dev.cluster.members() {
         // A master has one certificate for clients and one for its peers.
         let expected = if matches!(member, Member::Master(_)) { 2 } else { 1 };
@@ -134,8 +141,8 @@ async fn until_renewed(dev: &Dev) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn life_of_a_volume_where_nobody_gets_in_unknown() {
-    let keys = Keys::new();
+async fn volume_lifecycle_on_a_secured_cluster() {
+    let keys = SecurityFiles::new();
     let dev = keys.start();
     let ca = &keys.authority.ca;
     assert!(holdfast_json(&dev, ca, &["-o", "json", "auth", "acls"])["acls"].is_object());
@@ -153,20 +160,20 @@ async fn life_of_a_volume_where_nobody_gets_in_unknown() {
         (("other", "o"), 1, "may not reserve resources for role 'ads' (403)"),
         (("ops", "s3cret"), 0, ""),
     ] {
-        let (found, told) = by(&dev, ca, (who, secret), &create);
-        assert!(found == code && told.contains(text), "{who}: {found} {told}");
+        let (found, printed) = run_as(&dev, ca, (who, secret), &create);
+        assert!(found == code && printed.contains(text), "{who}: {found} {printed}");
     }
     let foreign = Authority::new(keys.dir.path(), "foreign");
-    let (code, told) = by(&dev, &foreign.ca, ("ops", "s3cret"), &["status"]);
-    assert!(code == 1 && told.contains("issued by an untrusted CA"), "{code} {told}");
+    let (code, printed) = run_as(&dev, &foreign.ca, ("ops", "s3cret"), &["status"]);
+    assert!(code == 1 && printed.contains("issued by an untrusted CA"), "{code} {printed}");
     let plain = holdfast(&["--master", &dev.cluster.masters()[0], "status"]);
-    assert!(errors(&plain).contains("This port speaks TLS"), "{}", errors(&plain));
+    assert!(stderr_of(&plain).contains("This port speaks TLS"), "{}", stderr_of(&plain));
 
     // Renew all certificates while the cluster is running.
     for name in ["server", "peer", "agent"] {
         keys.authority.issue(keys.dir.path(), name, Age::Fresh);
     }
-    until_renewed(&dev).await;
+    wait_for_renewal(&dev).await;
     let leader = dev.leader().await;
     dev.cluster.signal(Member::Master(leader), Signal::KILL).unwrap();
     assert_eq!(operate(1, "RESERVE_RESOURCES", reserved("cpus", 1.0)).await, Outcome::Accepted);
@@ -177,34 +184,34 @@ async fn life_of_a_volume_where_nobody_gets_in_unknown() {
     assert!(others.contains("a probe found it dead"), "no probe detected the crash: {others}");
 
     let listed = holdfast_json(&dev, ca, &["-o", "json", "audit", "list", "--limit", "500"]);
-    let is_there = |call: &str, outcome: &str| {
+    let has_entry = |call: &str, outcome: &str| {
         let mut entries = listed.as_array().unwrap().iter();
         entries.any(|entry| entry["call"] == call && entry["outcome"] == outcome)
     };
-    assert!(is_there("DESTROY", "accepted") && is_there("CREATE", "accepted"), "{listed}");
+    assert!(has_entry("DESTROY", "accepted") && has_entry("CREATE", "accepted"), "{listed}");
     dev.assert_no_errors();
 }
 
-fn holdfast_json(dev: &Dev, ca: &Path, words: &[&str]) -> Value {
-    let (code, text) = by(dev, ca, ("ops", "s3cret"), words);
+fn holdfast_json(dev: &DevCluster, ca: &Path, args: &[&str]) -> Value {
+    let (code, text) = run_as(dev, ca, ("ops", "s3cret"), args);
     assert_eq!(code, 0, "{text}");
     serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}"))
 }
 
 /// ACLs that were set at runtime survive a restart of all masters.
 #[tokio::test(flavor = "multi_thread")]
-async fn replaced_lists_survive_a_restart_of_all_masters() {
-    let keys = Keys::new();
+async fn replaced_acls_survive_a_restart_of_all_masters() {
+    let keys = SecurityFiles::new();
     let mut dev = keys.start();
     let ca = &keys.authority.ca;
-    let may = |dev: &Dev| {
-        by(dev, ca, ("other", "o"), &["auth", "can-i", "reserve", "ads"]).1.starts_with("yes")
+    let may = |dev: &DevCluster| {
+        run_as(dev, ca, ("other", "o"), &["auth", "can-i", "reserve", "ads"]).1.starts_with("yes")
     };
     assert!(!may(&dev));
     keys.write("wider.json", &ACLS.replace("[\"ops\"]", "[\"ops\", \"other\"]"));
-    let (code, told) =
-        by(&dev, ca, ("ops", "s3cret"), &["auth", "acls", "--set", &keys.path("wider.json")]);
-    assert_eq!(code, 0, "{told}");
+    let (code, printed) =
+        run_as(&dev, ca, ("ops", "s3cret"), &["auth", "acls", "--set", &keys.path("wider.json")]);
+    assert_eq!(code, 0, "{printed}");
     assert!(may(&dev));
     for master in 0..3 {
         dev.cluster.signal(Member::Master(master), Signal::KILL).unwrap();
@@ -213,8 +220,8 @@ async fn replaced_lists_survive_a_restart_of_all_masters() {
     assert!(may(&dev));
     // Two masters are enough to serve, so the third may still be catching up.
     let verified = wait::until("all records", DEADLINE, async || {
-        let (code, told) = by(&dev, ca, ("ops", "s3cret"), &["audit", "verify"]);
-        (code == 0 && told.contains("all that answered agree")).then_some(()).ok_or(told)
+        let (code, printed) = run_as(&dev, ca, ("ops", "s3cret"), &["audit", "verify"]);
+        (code == 0 && printed.contains("all that answered agree")).then_some(()).ok_or(printed)
     });
     verified.await.unwrap();
 }

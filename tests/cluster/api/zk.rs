@@ -9,7 +9,7 @@ use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::support::harness::{DEADLINE, Dev};
+use crate::support::harness::{DEADLINE, DevCluster};
 
 const GROUP: &str = "/mesos";
 
@@ -46,7 +46,7 @@ impl Client {
         Ok(reply)
     }
 
-    async fn ask(&mut self, request: Request) -> std::io::Result<Body> {
+    async fn call(&mut self, request: Request) -> std::io::Result<Body> {
         let call = Call { xid: 1, request };
         write(&mut self.stream, &call.encode()).await?;
         loop {
@@ -62,23 +62,23 @@ impl Client {
     async fn leader(&mut self) -> std::io::Result<Option<String>> {
         let path = GROUP.to_owned();
         let children = Request::GetChildren { path, watch: true, with_stat: false };
-        let Body::Children(names, _) = self.ask(children).await? else { panic!("no children") };
+        let Body::Children(names, _) = self.call(children).await? else { panic!("no children") };
         let Some(name) = names.first() else { return Ok(None) };
         let data = Request::GetData { path: format!("{GROUP}/{name}"), watch: false };
-        let Body::Data(data, _) = self.ask(data).await? else { panic!("no data") };
+        let Body::Data(data, _) = self.call(data).await? else { panic!("no data") };
         let info: Value = serde_json::from_slice(&data).unwrap();
         Ok(Some(format!("{}:{}", info["address"]["ip"].as_str().unwrap(), info["port"])))
     }
 
     /// Follows watch events until `address` is the leader.
-    async fn hears_of(&mut self, address: &str) {
-        let hearing = async {
+    async fn wait_for_leader(&mut self, address: &str) {
+        let watching = async {
             while self.leader().await.unwrap().as_deref() != Some(address) {
                 let event = self.next(&Request::Ping).await.unwrap();
                 assert_eq!(event.xid, xid::EVENT);
             }
         };
-        tokio::time::timeout(DEADLINE, hearing).await.unwrap();
+        tokio::time::timeout(DEADLINE, watching).await.unwrap();
     }
 }
 
@@ -93,19 +93,19 @@ async fn read(stream: &mut TcpStream) -> std::io::Result<Vec<u8>> {
     Ok(record)
 }
 
-fn zk(dev: &Dev, master: usize) -> String {
+fn zk(dev: &DevCluster, master: usize) -> String {
     dev.cluster.listens(Member::Master(master)).last().unwrap().to_string()
 }
 
 #[tokio::test]
 async fn clients_of_zk_learn_of_the_next_leader() {
-    let dev = Dev::start(3, 0);
+    let dev = DevCluster::start(3, 0);
     let leader = dev.leader().await;
     let masters = dev.cluster.masters();
     let mut clients = Vec::new();
     for master in 0..3 {
         let mut client = Client::connect(&zk(&dev, master), None).await.unwrap();
-        client.hears_of(&masters[leader]).await;
+        client.wait_for_leader(&masters[leader]).await;
         clients.push(client);
     }
     dev.cluster.signal(Member::Master(leader), Signal::KILL).unwrap();
@@ -115,7 +115,7 @@ async fn clients_of_zk_learn_of_the_next_leader() {
     });
     let next = next.await.unwrap();
     for master in (0..3).filter(|master| *master != leader) {
-        clients[master].hears_of(&masters[next]).await;
+        clients[master].wait_for_leader(&masters[next]).await;
     }
     // The dead leader's client resumes its session on another master, which sends the missed event.
     let before = &clients[leader];
@@ -128,24 +128,24 @@ async fn clients_of_zk_learn_of_the_next_leader() {
     write(&mut client.stream, &call.encode()).await.unwrap();
     assert_eq!(client.next(&call.request).await.unwrap().xid, xid::EVENT);
     assert_eq!(client.next(&call.request).await.unwrap().xid, xid::SET_WATCHES);
-    client.hears_of(&masters[next]).await;
+    client.wait_for_leader(&masters[next]).await;
 
     // Without a quorum there is no leader.
-    let left = 3 - leader - next;
+    let survivor = 3 - leader - next;
     dev.cluster.signal(Member::Master(next), Signal::KILL).unwrap();
-    let client = &mut clients[left];
-    let hearing = async {
+    let client = &mut clients[survivor];
+    let watching = async {
         while client.leader().await.unwrap().is_some() {
             client.next(&Request::Ping).await.unwrap();
         }
     };
-    tokio::time::timeout(DEADLINE, hearing).await.unwrap();
+    tokio::time::timeout(DEADLINE, watching).await.unwrap();
     dev.assert_no_errors();
 }
 
 #[tokio::test]
-async fn garbage_on_the_port_of_zk_harms_nobody() {
-    let dev = Dev::start(1, 0);
+async fn malformed_zk_input_affects_no_other_client() {
+    let dev = DevCluster::start(1, 0);
     let address = zk(&dev, 0);
     let mut idle = Vec::new();
     for _ in 0..100 {
@@ -167,7 +167,7 @@ async fn garbage_on_the_port_of_zk_harms_nobody() {
         client.stream.write_all(garbage).await.unwrap();
         let _ = client.stream.read_to_end(&mut Vec::new()).await;
     }
-    known.hears_of(&dev.cluster.masters()[0]).await;
+    known.wait_for_leader(&dev.cluster.masters()[0]).await;
     for mut stream in idle {
         assert_eq!(
             stream.read_to_end(&mut Vec::new()).await.unwrap(),

@@ -11,10 +11,10 @@ use chaos::cluster::process::Signal;
 use flate2::read::GzDecoder;
 use serde_json::Value;
 
-use crate::support::harness::{DEADLINE, Dev, ROLE, assert_success, holdfast};
+use crate::support::harness::{DEADLINE, DevCluster, ROLE, assert_success, holdfast};
 
 /// Returns the files of an archive, by name.
-fn unpacked(archive: &Path) -> BTreeMap<String, String> {
+fn read_archive(archive: &Path) -> BTreeMap<String, String> {
     let mut archive = tar::Archive::new(GzDecoder::new(File::open(archive).unwrap()));
     let entries = archive.entries().unwrap().map(|entry| {
         let mut entry = entry.unwrap();
@@ -26,17 +26,18 @@ fn unpacked(archive: &Path) -> BTreeMap<String, String> {
 }
 
 #[tokio::test]
-async fn a_bundle_has_what_helps_and_no_secret() {
+async fn bundle_has_diagnostics_and_no_secrets() {
     let folder = tempfile::tempdir().unwrap();
     let credentials = folder.path().join("credentials.json");
     let list = r#"{"credentials": [{"principal": "ops", "secret": "s3cret"}]}"#;
     fs::write(&credentials, list).unwrap();
     let flag = format!("credentials={}", credentials.display());
-    let dev = Dev::start_with(3, 1, &["--master-flag", &flag, "--master-flag=authenticate-http"]);
+    let dev =
+        DevCluster::start_with(3, 1, &["--master-flag", &flag, "--master-flag=authenticate-http"]);
     let masters = dev.cluster.masters();
-    let run = |words: &[&str]| {
+    let run = |args: &[&str]| {
         let caller = ["--master", &masters.join(","), "--principal", "ops", "--secret", "s3cret"];
-        let output = holdfast(&[&caller[..], words].concat());
+        let output = holdfast(&[&caller[..], args].concat());
         assert_success(&output);
         String::from_utf8(output.stdout).unwrap()
     };
@@ -46,21 +47,26 @@ async fn a_bundle_has_what_helps_and_no_secret() {
     // Bundles are typically collected while a master is down.
     let follower = (dev.leader().await + 1) % 3;
     dev.cluster.signal(Member::Master(follower), Signal::KILL).unwrap();
-    dev.cluster.ended(&[Member::Master(follower)], DEADLINE).await.unwrap();
+    dev.cluster.wait_for_exit(&[Member::Master(follower)], DEADLINE).await.unwrap();
 
     let out = folder.path().join("bundle.tar.gz");
-    let asked = ["debug", "bundle", "--out", out.to_str().unwrap(), "--agent", "S0"];
-    let said: Value = serde_json::from_str(&run(&[&["-o", "json"][..], &asked].concat())).unwrap();
-    let files = unpacked(&out);
-    assert_eq!(said["files"], files.len());
+    let bundle_args = ["debug", "bundle", "--out", out.to_str().unwrap(), "--agent", "S0"];
+    let summary: Value =
+        serde_json::from_str(&run(&[&["-o", "json"][..], &bundle_args].concat())).unwrap();
+    let files = read_archive(&out);
+    assert_eq!(summary["files"], files.len());
     assert_eq!(fs::metadata(&out).unwrap().permissions().mode() & 0o777, 0o600);
-    for (place, address) in masters.iter().enumerate() {
+    for (index, address) in masters.iter().enumerate() {
         let folder = format!("masters/{}", address.replace(':', "-"));
         for name in ["server.json", "version.json", "flags.json", "metrics.txt", "log.txt"] {
             let name = format!("{folder}/{name}");
-            let is_there = files.contains_key(&format!("holdfast-bundle/{name}"));
-            assert_eq!(is_there, place != follower, "{name}: {said:#}");
-            assert_eq!(said["missing"][&name].is_string(), place == follower, "{name}: {said:#}");
+            let is_present = files.contains_key(&format!("holdfast-bundle/{name}"));
+            assert_eq!(is_present, index != follower, "{name}: {summary:#}");
+            assert_eq!(
+                summary["missing"][&name].is_string(),
+                index == follower,
+                "{name}: {summary:#}"
+            );
         }
     }
     let reservations = &files["holdfast-bundle/cluster/reservations.json"];

@@ -4,12 +4,12 @@ use std::fs;
 use std::path::Path;
 use std::process::Output;
 
-use crate::support::harness::{Dev, assert_success, command, errors};
+use crate::support::harness::{DevCluster, assert_success, command, stderr_of};
 
 /// Runs a command with `home` as the configuration directory.
 fn run(home: &Path, line: &str) -> Output {
-    let words: Vec<&str> = line.split_whitespace().collect();
-    command(&words).env("XDG_CONFIG_HOME", home).output().unwrap()
+    let args: Vec<&str> = line.split_whitespace().collect();
+    command(&args).env("XDG_CONFIG_HOME", home).output().unwrap()
 }
 
 fn text(home: &Path, line: &str) -> String {
@@ -19,16 +19,16 @@ fn text(home: &Path, line: &str) -> String {
 }
 
 /// Runs a command that must fail with a one-line usage error, and returns that line.
-fn mistake(home: &Path, line: &str) -> String {
+fn usage_error(home: &Path, line: &str) -> String {
     let output = run(home, line);
-    assert_eq!(output.status.code(), Some(2), "{line}: {}", errors(&output));
-    assert_eq!(errors(&output).lines().count(), 1, "{}", errors(&output));
-    errors(&output)
+    assert_eq!(output.status.code(), Some(2), "{line}: {}", stderr_of(&output));
+    assert_eq!(stderr_of(&output).lines().count(), 1, "{}", stderr_of(&output));
+    stderr_of(&output)
 }
 
 #[tokio::test]
-async fn a_cluster_has_a_name() {
-    let dev = Dev::start(1, 1);
+async fn contexts_store_connection_settings() {
+    let dev = DevCluster::start(1, 1);
     let masters = dev.cluster.masters().join(",");
     let folder = tempfile::tempdir().unwrap();
     let home = folder.path();
@@ -55,15 +55,17 @@ async fn a_cluster_has_a_name() {
     assert!(text(home, "--context gone server status").contains("refused"));
     assert!(text(home, &format!("--context gone --master {masters} status")).contains("leader"));
 
-    let line = mistake(home, "--context nowhere status");
+    let line = usage_error(home, "--context nowhere status");
     assert!(line.contains("'nowhere'") && line.contains("has gone, here"), "{line}");
     text(home, "context remove here");
     assert_eq!(run(home, "context show").status.code(), Some(1));
     fs::write(&file, "current = 'a'\n[context.a]\nmaster = 'b'\n").unwrap();
-    let line = mistake(home, "status");
-    let place = format!("(from {}, key 'context.a.master')", file.display());
-    assert!(line.contains(&place), "{line}");
+    let line = usage_error(home, "status");
+    let location = format!("(from {}, key 'context.a.master')", file.display());
+    assert!(line.contains(&location), "{line}");
     fs::write(&file, "[context.a]\nmastr = 'b:1'\n").unwrap();
-    assert!(mistake(home, "--context a status").contains("key 'context.a.mastr'"));
-    assert!(mistake(home, "context set b --master a:1 --principal p --secret s").contains("file"));
+    assert!(usage_error(home, "--context a status").contains("key 'context.a.mastr'"));
+    assert!(
+        usage_error(home, "context set b --master a:1 --principal p --secret s").contains("file")
+    );
 }

@@ -6,21 +6,21 @@ use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
 use serde_json::Value;
 
-use crate::support::harness::{DEADLINE, Dev, holdfast, reserved};
+use crate::support::harness::{DEADLINE, DevCluster, holdfast, reserved};
 
 /// Returns the exit code and findings, without findings about this machine's disk speed.
 fn doctor(masters: &str) -> (Option<i32>, Vec<String>) {
     let output = holdfast(&["--master", masters, "-o", "json", "doctor"]);
-    let said: Value = serde_json::from_slice(&output.stdout).unwrap();
-    assert_eq!(said["masters"].as_array().unwrap().len(), 3, "{said:#}");
-    let findings = said["findings"].as_array().unwrap().iter();
+    let printed: Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(printed["masters"].as_array().unwrap().len(), 3, "{printed:#}");
+    let findings = printed["findings"].as_array().unwrap().iter();
     let findings = findings.map(|finding| finding["what"].as_str().unwrap().to_owned());
     (output.status.code(), findings.filter(|what| !what.contains("writes of master")).collect())
 }
 
 #[tokio::test]
-async fn what_is_wrong_is_named() {
-    let dev = Dev::start(3, 1);
+async fn doctor_reports_a_dead_master() {
+    let dev = DevCluster::start(3, 1);
     let leader = dev.leader().await;
     let follower = (leader + 1) % 3;
     // Doctor discovers the other masters from the given one. The feature level is raised shortly
@@ -34,7 +34,7 @@ async fn what_is_wrong_is_named() {
 
     let member = Member::Master(follower);
     dev.cluster.signal(member, Signal::KILL).unwrap();
-    dev.cluster.ended(&[member], DEADLINE).await.unwrap();
+    dev.cluster.wait_for_exit(&[member], DEADLINE).await.unwrap();
     let (code, findings) = doctor(&dev.cluster.masters()[leader]);
     let silent = format!("{} does not answer", dev.cluster.masters()[follower]);
     assert!(findings.iter().any(|what| what.starts_with(&silent)), "{findings:#?}");
@@ -42,30 +42,31 @@ async fn what_is_wrong_is_named() {
 }
 
 #[tokio::test]
-async fn status_shows_the_dead_that_nobody_named() {
-    let dev = Dev::start(3, 0);
+async fn status_shows_dead_masters_that_were_not_listed() {
+    let dev = DevCluster::start(3, 0);
     let leader = dev.leader().await;
-    let becomes = async |code: i32, answering: [bool; 3]| {
-        let look = async || {
+    let wait_for_status = async |code: i32, answering: [bool; 3]| {
+        let probe = async || {
             let output =
                 holdfast(&["--master", &dev.cluster.masters()[leader], "-o", "json", "status"]);
-            let said: Value = serde_json::from_slice(&output.stdout).unwrap();
-            let found = said["servers"].as_array().unwrap().iter().map(|it| it["error"].is_null());
-            let is_so = output.status.code() == Some(code) && found.eq(answering);
-            is_so.then_some(()).ok_or_else(|| format!("{}: {said}", output.status))
+            let printed: Value = serde_json::from_slice(&output.stdout).unwrap();
+            let found =
+                printed["servers"].as_array().unwrap().iter().map(|it| it["error"].is_null());
+            let is_expected = output.status.code() == Some(code) && found.eq(answering);
+            is_expected.then_some(()).ok_or_else(|| format!("{}: {printed}", output.status))
         };
-        wait::until("the status", DEADLINE, look).await.unwrap();
+        wait::until("the status", DEADLINE, probe).await.unwrap();
     };
-    becomes(0, [true; 3]).await;
+    wait_for_status(0, [true; 3]).await;
     for other in [1, 2] {
         dev.cluster.signal(Member::Master((leader + other) % 3), Signal::KILL).unwrap();
     }
-    becomes(3, [true, false, false]).await;
+    wait_for_status(3, [true, false, false]).await;
 }
 
 #[tokio::test]
-async fn metrics_tell_who_holds_what() {
-    let dev = Dev::start(1, 1);
+async fn metrics_report_reservations_by_role() {
+    let dev = DevCluster::start(1, 1);
     let outcome = dev.operate(0, "RESERVE_RESOURCES", &[reserved("disk", 64.0)]).await;
     let text = dev.client.text(&dev.leader_address().await, "/metrics").await.unwrap();
     for line in [
@@ -73,7 +74,7 @@ async fn metrics_tell_who_holds_what() {
         r#"master_resources_reserved{resource="disk"} 64"#,
         "master_raft_disk_stalled_seconds 0",
     ] {
-        assert!(text.lines().any(|said| said == line), "{outcome:?}\n{text}");
+        assert!(text.lines().any(|printed| printed == line), "{outcome:?}\n{text}");
     }
     assert!(text.contains("\nprocess_resident_memory_bytes "), "{text}");
 }

@@ -10,7 +10,7 @@ use chaos::cluster::process::Signal;
 use serde_json::Value;
 
 use crate::support::harness::{
-    DEADLINE, Dev, assert_success, command, errors, holdfast, operator_call,
+    DEADLINE, DevCluster, assert_success, command, holdfast, operator_call, stderr_of,
 };
 
 #[tokio::test]
@@ -20,35 +20,36 @@ async fn leader_kill_finds_nothing() {
     let list = r#"{"credentials": [{"principal": "ops", "secret": "s3cret"}]}"#;
     fs::write(&credentials, list).unwrap();
     let flag = format!("credentials={}", credentials.display());
-    let dev = Dev::start_with(3, 2, &["--master-flag", &flag, "--master-flag=authenticate-http"]);
+    let dev =
+        DevCluster::start_with(3, 2, &["--master-flag", &flag, "--master-flag=authenticate-http"]);
     let dir = dev.dir();
     let output = holdfast(&["drill", "leader-kill", "--rounds=1", "--dir", dir.to_str().unwrap()]);
     let table = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "{table}{}", errors(&output));
+    assert!(output.status.success(), "{table}{}", stderr_of(&output));
     assert!(table.contains(" 0 violations"), "{table}");
 }
 
 #[tokio::test]
 async fn framework_failover_finds_nothing() {
-    let dev = Dev::start_with(3, 2, &["--master-flag", "allocation-interval=100ms"]);
+    let dev = DevCluster::start_with(3, 2, &["--master-flag", "allocation-interval=100ms"]);
     let dir = dev.dir();
     let dir = dir.to_str().unwrap();
     let output =
         holdfast(&["drill", "framework-failover", "--rounds=1", "--tasks=4", "--dir", dir]);
     let table = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "{table}{}", errors(&output));
+    assert!(output.status.success(), "{table}{}", stderr_of(&output));
     assert!(table.contains(" 0 violations"), "{table}");
 }
 
 /// Grows three masters to five, shrinks to three new ones, and checks that those can be restarted.
 #[tokio::test]
 async fn replace_members_finds_nothing() {
-    let mut dev = Dev::start(3, 1);
+    let mut dev = DevCluster::start(3, 1);
     let dir = dev.dir();
     let dir = dir.to_str().unwrap();
     let output = holdfast(&["drill", "replace-members", "--dir", dir]);
     let table = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "{table}{}", errors(&output));
+    assert!(output.status.success(), "{table}{}", stderr_of(&output));
     assert!(table.contains(" 0 violations"), "{table}");
     assert_success(&holdfast(&["dev", "stop", "--dir", dir]));
     assert_success(&dev.resume());
@@ -61,14 +62,14 @@ async fn replace_members_finds_nothing() {
 /// this test checks that the drill reports the count.
 #[tokio::test]
 async fn quiet_leader_counts_elections() {
-    let dev = Dev::start(3, 1);
+    let dev = DevCluster::start(3, 1);
     let dir = dev.dir();
     let dir = dir.to_str().unwrap();
     let output = holdfast(&["drill", "quiet-leader", "--for=2secs", "--hogs=1", "--dir", dir]);
-    let said = String::from_utf8_lossy(&output.stdout);
-    assert!(said.contains(" elections after term "), "{said}{}", errors(&output));
-    assert_eq!(output.status.success(), said.contains(" 0 elections after"), "{said}");
-    assert!(!said.contains(" 0 acknowledged"), "{said}");
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    assert!(stdout.contains(" elections after term "), "{stdout}{}", stderr_of(&output));
+    assert_eq!(output.status.success(), stdout.contains(" 0 elections after"), "{stdout}");
+    assert!(!stdout.contains(" 0 acknowledged"), "{stdout}");
 }
 
 /// Runs two rounds of each agent drill in sequence on one cluster.
@@ -77,7 +78,7 @@ async fn drills_on_agents_find_nothing() {
     let flags =
         ["allocation-interval=100ms", "agent-ping-timeout=1secs", "max-agent-ping-timeouts=2"];
     let flags: Vec<&str> = flags.iter().flat_map(|flag| ["--master-flag", flag]).collect();
-    let dev = Dev::start_with(3, 2, &flags);
+    let dev = DevCluster::start_with(3, 2, &flags);
     let dir = dev.dir();
     let dir = dir.to_str().unwrap();
     for drill in [
@@ -90,7 +91,7 @@ async fn drills_on_agents_find_nothing() {
     ] {
         let output = holdfast(&["drill", drill, "--rounds=2", "--dir", dir]);
         let table = String::from_utf8_lossy(&output.stdout);
-        assert!(output.status.success(), "{drill}: {table}{}", errors(&output));
+        assert!(output.status.success(), "{drill}: {table}{}", stderr_of(&output));
         assert!(table.contains(" 0 violations"), "{drill}: {table}");
     }
 }
@@ -98,35 +99,35 @@ async fn drills_on_agents_find_nothing() {
 /// Runs the storm drill for a few seconds and checks its report.
 #[tokio::test]
 async fn storm_finds_nothing() {
-    let dev = Dev::start_with(3, 3, &["--master-flag", "allocation-interval=100ms"]);
+    let dev = DevCluster::start_with(3, 3, &["--master-flag", "allocation-interval=100ms"]);
     let report = dev.dir().join("report.html");
     let output = storm(&dev, &report);
-    let said = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "{said}{}", errors(&output));
-    assert!(said.contains(" operations checked, 0 violations"), "{said}");
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{stdout}{}", stderr_of(&output));
+    assert!(stdout.contains(" operations checked, 0 violations"), "{stdout}");
     let page = fs::read_to_string(&report).unwrap();
     assert!(page.contains("Nothing was lost") && page.contains("<svg"), "{page}");
 }
 
 /// Ctrl-C stops a run, which must heal its faults and remove its reservations.
 #[tokio::test]
-async fn interrupted_run_leaves_the_cluster_in_order() {
-    let dev = Dev::start(3, 1);
+async fn interrupted_run_cleans_up() {
+    let dev = DevCluster::start(3, 1);
     let dir = dev.dir();
     let mut run = command(&["drill", "run", "leader-hunt", "storm", "--minutes=60", "--dir"]);
     let run = run.arg(&dir).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     wait::until("the first kill", DEADLINE, async || {
-        let is_whole = dev.cluster.members().all(|member| dev.cluster.is_alive(member));
-        if is_whole { Err("all live".to_owned()) } else { Ok(()) }
+        let are_all_alive = dev.cluster.members().all(|member| dev.cluster.is_alive(member));
+        if are_all_alive { Err("all live".to_owned()) } else { Ok(()) }
     })
     .await
     .unwrap();
     process::signal(run.id(), Signal::INT).unwrap();
     let output = run.wait_with_output().unwrap();
-    let said = String::from_utf8_lossy(&output.stdout);
-    assert!(said.contains(" checked, 0 violations") && !said.contains("storm:"), "{said}");
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    assert!(stdout.contains(" checked, 0 violations") && !stdout.contains("storm:"), "{stdout}");
     assert_eq!(output.status.code(), Some(1));
-    assert!(errors(&output).contains("drill run: interrupted"), "{}", errors(&output));
+    assert!(stderr_of(&output).contains("drill run: interrupted"), "{}", stderr_of(&output));
     assert_eq!(dev.read("/api/v1/reservations").await, Value::Array(Vec::new()));
 }
 
@@ -134,30 +135,30 @@ async fn interrupted_run_leaves_the_cluster_in_order() {
 /// must report it.
 #[tokio::test(flavor = "multi_thread")]
 async fn planted_loss_is_reported() {
-    let dev = Dev::start_with(3, 2, &["--master-flag", "allocation-interval=100ms"]);
+    let dev = DevCluster::start_with(3, 2, &["--master-flag", "allocation-interval=100ms"]);
     let report = dev.dir().join("report.html");
     let output = std::thread::scope(|scope| {
         let drill = scope.spawn(|| storm(&dev, &report));
         tokio::task::block_in_place(|| {
-            tokio::runtime::Handle::current().block_on(take_away(&dev));
+            tokio::runtime::Handle::current().block_on(unreserve_drill_disk(&dev));
         });
         drill.join().unwrap()
     });
-    let said = String::from_utf8_lossy(&output.stdout);
-    assert_eq!(output.status.code(), Some(1), "{said}{}", errors(&output));
-    assert!(said.contains("violation: "), "{said}");
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    assert_eq!(output.status.code(), Some(1), "{stdout}{}", stderr_of(&output));
+    assert!(stdout.contains("violation: "), "{stdout}");
     let page = fs::read_to_string(&report).unwrap();
     assert!(page.contains("<h2>Violations</h2>"), "{page}");
 }
 
-fn storm(dev: &Dev, report: &Path) -> Output {
+fn storm(dev: &DevCluster, report: &Path) -> Output {
     let (dir, report) = (dev.dir(), report.to_str().unwrap());
     let dir = dir.to_str().unwrap();
     holdfast(&["drill", "run", "storm", "--minutes=0.1", "--dir", dir, "--report", report])
 }
 
 /// Unreserves part of a drill's reservation as soon as one exists.
-async fn take_away(dev: &Dev) {
+async fn unreserve_drill_disk(dev: &DevCluster) {
     wait::until("disk of a drill", DEADLINE, async || {
         for address in dev.cluster.masters() {
             let Ok(slaves) = dev.client.get(&address, "/slaves").await else { continue };
@@ -184,15 +185,15 @@ async fn take_away(dev: &Dev) {
 
 /// Each benchmark completes operations without errors and cleans up after itself.
 #[tokio::test]
-async fn benches_of_calls_leave_everything_as_it_was() {
-    let dev = Dev::start(3, 2);
+async fn benchmarks_succeed_and_clean_up() {
+    let dev = DevCluster::start(3, 2);
     let dir = dev.dir();
     let measured = |arguments: &str| {
         let arguments: Vec<&str> = arguments.split(' ').collect();
         let own = ["bench", arguments[0], "-o", "json", "--dir", dir.to_str().unwrap()];
         let output = holdfast(&[&own[..], &arguments[1..]].concat());
         serde_json::from_slice::<Value>(&output.stdout)
-            .unwrap_or_else(|_| panic!("{arguments:?}: {}", errors(&output)))
+            .unwrap_or_else(|_| panic!("{arguments:?}: {}", stderr_of(&output)))
     };
     for arguments in [
         "reserve --seconds 1 --clients 1,4 --agents 2 --distinct --reservations 10",
@@ -211,14 +212,14 @@ async fn benches_of_calls_leave_everything_as_it_was() {
         assert_eq!(runs.as_array().unwrap().len(), 1 + usize::from(arguments.contains("1,4")));
     }
     for batch in [1, 5] {
-        let heard =
+        let result =
             measured(&format!("events --seconds 1 --subscribers 9 --rate 120 --batch {batch}"));
-        assert!(heard["events"] == 120 && heard["lost"] == 0, "{heard}");
-        assert!(heard["p99_ms"].as_f64() > Some(0.0), "no event had a time: {heard}");
+        assert!(result["events"] == 120 && result["lost"] == 0, "{result}");
+        assert!(result["p99_ms"].as_f64() > Some(0.0), "no event had a time: {result}");
     }
     let runs = measured("failover --rounds 1");
-    let ways: Vec<&Value> = runs.as_array().unwrap().iter().map(|run| &run["leader_is"]).collect();
-    assert_eq!(ways, ["killed", "frozen", "stopped", "transferred"]);
+    let modes: Vec<&Value> = runs.as_array().unwrap().iter().map(|run| &run["leader_is"]).collect();
+    assert_eq!(modes, ["killed", "frozen", "stopped", "transferred"]);
     for run in runs.as_array().unwrap() {
         assert_eq!(run["gaps_ms"].as_array().unwrap().len(), 1, "{run}");
         // Masters hold a call for one second during a failover. A busy machine may need longer.
@@ -232,14 +233,14 @@ async fn benches_of_calls_leave_everything_as_it_was() {
 
 /// Emulated agents get their offers and tasks, and reregister with a new leader.
 #[tokio::test]
-async fn s02_a_herd_of_agents_comes_back_without_a_log_entry() {
-    let dev = Dev::start_with(3, 0, &["--master-flag", "allocation-interval=100ms"]);
+async fn s02_many_agents_reregister_without_a_log_entry() {
+    let dev = DevCluster::start_with(3, 0, &["--master-flag", "allocation-interval=100ms"]);
     let dir = dev.dir();
     let counts = ["--count=20", "--reservations=2", "--tasks=2", "--frameworks=3"];
     let output =
         holdfast(&[&["bench", "agents", "--dir", dir.to_str().unwrap()][..], &counts].concat());
     let numbers = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "{numbers}{}", errors(&output));
+    assert!(output.status.success(), "{numbers}{}", stderr_of(&output));
     // On a busy machine an agent may reregister more than once, but none may count as changed.
     for line in [
         "offers to 3 frameworks",
@@ -253,7 +254,7 @@ async fn s02_a_herd_of_agents_comes_back_without_a_log_entry() {
 
 #[tokio::test]
 async fn the_framework_of_the_bench_follows_the_leader() {
-    let dev = Dev::start_with(3, 0, &["--master-flag", "allocation-interval=100ms"]);
+    let dev = DevCluster::start_with(3, 0, &["--master-flag", "allocation-interval=100ms"]);
     let (dir, masters) = (dev.dir(), dev.cluster.masters().join(","));
     let mut bench = command(&["bench", "agents", "--count=20", "--reservations=0", "--tasks=20"]);
     bench.arg("--dir").arg(dir).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -267,6 +268,6 @@ async fn the_framework_of_the_bench_follows_the_leader() {
     assert_success(&holdfast(&["--master", &masters, "server", "transfer-leader"]));
     let output = bench.wait_with_output().unwrap();
     let numbers = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "{numbers}{}", errors(&output));
+    assert!(output.status.success(), "{numbers}{}", stderr_of(&output));
     assert!(numbers.contains("400 tasks run"), "{numbers}");
 }

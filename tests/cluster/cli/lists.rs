@@ -9,20 +9,20 @@ use chaos::cluster::process::Signal;
 use serde_json::{Value, json};
 
 use crate::cli::operator::Operator;
-use crate::support::harness::{Dev, ROLE, command};
+use crate::support::harness::{DevCluster, ROLE, command};
 
 /// An agent with one reservation and one volume.
-struct Holder {
+struct PopulatedAgent {
     /// The last component of the agent's id.
     agent: String,
     reservation: String,
 }
 
 /// Creates a reservation and a volume on both agents. The first agent's are larger.
-fn furnish(operator: &Operator) -> Vec<Holder> {
+fn populate(operator: &Operator) -> Vec<PopulatedAgent> {
     let agents = operator.json("agent list");
     let agents = agents.as_array().unwrap().iter().zip([("prod", 512), ("test", 64)]);
-    let furnished = agents.map(|(agent, (label, mb))| {
+    let populated = agents.map(|(agent, (label, mb))| {
         let agent = agent["id"].as_str().unwrap().rsplit('-').next().unwrap().to_owned();
         operator.text(&format!(
             "--principal ops reservation create --agent {agent} --role {ROLE} \
@@ -33,25 +33,28 @@ fn furnish(operator: &Operator) -> Vec<Holder> {
             "volume create --agent {agent} --role {ROLE} --id {label} --size {size} --path data \
              --wait"
         ));
-        let held = operator.json(&format!("reservation list --field agent_id={agent}"));
-        assert_eq!(held.as_array().unwrap().len(), 1, "{held:#}");
-        Holder { agent, reservation: held[0]["reservation_id"].as_str().unwrap().to_owned() }
+        let reservations = operator.json(&format!("reservation list --field agent_id={agent}"));
+        assert_eq!(reservations.as_array().unwrap().len(), 1, "{reservations:#}");
+        PopulatedAgent {
+            agent,
+            reservation: reservations[0]["reservation_id"].as_str().unwrap().to_owned(),
+        }
     });
-    furnished.collect()
+    populated.collect()
 }
 
 #[tokio::test]
 async fn lists_are_selected_and_sorted() {
-    let dev = Dev::start(1, 2);
+    let dev = DevCluster::start(1, 2);
     let operator = Operator::of(&dev);
-    let holders = furnish(&operator);
+    let populated = populate(&operator);
     let ids = |line: &str| -> Vec<Value> {
         let list = operator.json(line);
         list.as_array().unwrap().iter().map(|entry| entry["id"].clone()).collect()
     };
     assert_eq!(ids("volume list --sort-by mb"), [json!("test"), json!("prod")]);
     assert_eq!(ids("volume list --label env=prod"), [json!("prod")]);
-    let agent = &holders[1].agent;
+    let agent = &populated[1].agent;
     assert_eq!(ids(&format!("volume list --field agent_id={agent}")), [json!("test")]);
     assert_eq!(ids("volume list --field role=nobody"), [] as [Value; 0]);
     assert_eq!(operator.code("volume list --field rol=ads"), 1);
@@ -64,14 +67,14 @@ async fn lists_are_selected_and_sorted() {
     assert!(yaml.starts_with("---\n- ") && yaml.contains("\n  id: prod\n"), "{yaml}");
 
     // A prefix of a reservation id is enough.
-    let short = &holders[0].reservation[..12];
-    let said = operator.text(&format!("reservation delete {short} --dry-run"));
-    assert!(said.contains(&holders[0].agent) && said.contains("- disk"), "{said}");
+    let short = &populated[0].reservation[..12];
+    let stdout = operator.text(&format!("reservation delete {short} --dry-run"));
+    assert!(stdout.contains(&populated[0].agent) && stdout.contains("- disk"), "{stdout}");
 }
 
 #[tokio::test]
 async fn a_list_is_watched_until_ctrl_c() {
-    let dev = Dev::start(1, 1);
+    let dev = DevCluster::start(1, 1);
     let masters = dev.cluster.masters().join(",");
     let arguments = ["--master", &masters, "agent", "list", "--watch", "100ms"];
     let mut watching = command(&arguments).stdout(Stdio::piped()).spawn().unwrap();

@@ -8,19 +8,19 @@ use chaos::cluster::process::Signal;
 use serde_json::{Value, json};
 
 use crate::support::harness::{
-    DEADLINE, Dev, assert_success, command, errors, holdfast, reserved, volume,
+    DEADLINE, DevCluster, assert_success, command, holdfast, reserved, stderr_of, volume,
 };
 
 #[tokio::test]
 async fn lines_are_json_on_request_and_name_their_term() {
-    let mut dev = Dev::start(1, 1);
+    let mut dev = DevCluster::start(1, 1);
     let dir = format!("--dir={}", dev.dir().display());
     assert_success(&holdfast(&["dev", "stop", &dir]));
     dev.cluster.members().for_each(|member| fs::remove_file(dev.cluster.log(member)).unwrap());
     let start =
         |form| command(&["dev", "--detach", &dir]).env("HOLDFAST_LOG_FORMAT", form).output();
     let refused = start("xml").unwrap();
-    assert_eq!(refused.status.code(), Some(2), "{}", errors(&refused));
+    assert_eq!(refused.status.code(), Some(2), "{}", stderr_of(&refused));
     assert_success(&start("json").unwrap());
 
     assert_success(&dev.resume());
@@ -39,8 +39,8 @@ async fn lines_are_json_on_request_and_name_their_term() {
 }
 
 #[tokio::test]
-async fn agents_that_leave_in_order_do_not_warn() {
-    let dev = Dev::start(1, 3);
+async fn graceful_agent_shutdown_logs_no_warning() {
+    let dev = DevCluster::start(1, 3);
     assert_success(&holdfast(&["dev", "stop", &format!("--dir={}", dev.dir().display())]));
     for agent in 0..3 {
         let log = fs::read_to_string(dev.cluster.log(Member::Agent(agent))).unwrap();
@@ -50,17 +50,17 @@ async fn agents_that_leave_in_order_do_not_warn() {
 }
 
 /// Waits until a process's log contains `words`, and returns the log.
-async fn log_with(dev: &Dev, member: Member, words: &str) -> String {
-    let look = async || {
+async fn log_with(dev: &DevCluster, member: Member, words: &str) -> String {
+    let probe = async || {
         let log = fs::read_to_string(dev.cluster.log(member)).unwrap();
         if log.contains(words) { Ok(log) } else { Err("not yet".to_owned()) }
     };
-    wait::until(words, DEADLINE, look).await.unwrap()
+    wait::until(words, DEADLINE, probe).await.unwrap()
 }
 
 #[tokio::test]
-async fn a_leader_says_that_it_has_lost_its_majority() {
-    let dev = Dev::start(3, 0);
+async fn leader_logs_the_loss_of_its_quorum() {
+    let dev = DevCluster::start(3, 0);
     let leader = Member::Master(dev.leader().await);
     for other in dev.cluster.members().filter(|member| *member != leader) {
         dev.cluster.signal(other, Signal::KILL).unwrap();
@@ -69,8 +69,8 @@ async fn a_leader_says_that_it_has_lost_its_majority() {
 }
 
 #[tokio::test]
-async fn a_label_begins_no_line() {
-    let dev = Dev::start(1, 1);
+async fn newline_in_a_label_is_escaped_in_the_log() {
+    let dev = DevCluster::start(1, 1);
     for (kind, mut resource) in
         [("RESERVE_RESOURCES", reserved("disk", 64.0)), ("CREATE_VOLUMES", volume("v1", 64.0))]
     {

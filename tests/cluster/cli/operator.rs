@@ -4,7 +4,7 @@ use std::process::Output;
 
 use serde_json::Value;
 
-use crate::support::harness::{Dev, ROLE, errors, holdfast};
+use crate::support::harness::{DevCluster, ROLE, holdfast, stderr_of};
 
 /// Runs CLI commands against a cluster.
 pub(crate) struct Operator {
@@ -12,7 +12,7 @@ pub(crate) struct Operator {
 }
 
 impl Operator {
-    pub(crate) fn of(dev: &Dev) -> Self {
+    pub(crate) fn of(dev: &DevCluster) -> Self {
         Self { masters: dev.cluster.masters().join(",") }
     }
 
@@ -25,7 +25,7 @@ impl Operator {
     /// Runs a command that must succeed, and returns its stdout.
     pub(crate) fn text(&self, line: &str) -> String {
         let output = self.run(line);
-        assert!(output.status.success(), "{line}: {}", errors(&output));
+        assert!(output.status.success(), "{line}: {}", stderr_of(&output));
         String::from_utf8(output.stdout).unwrap()
     }
 
@@ -37,15 +37,15 @@ impl Operator {
     pub(crate) fn code(&self, line: &str) -> i32 {
         let output = self.run(line);
         // An error is one line, followed only by indented details from the master.
-        let text = errors(&output);
+        let text = stderr_of(&output);
         assert!(text.lines().skip(1).all(|line| line.starts_with("  ")), "{line}: {text}");
         output.status.code().unwrap()
     }
 }
 
 #[tokio::test]
-async fn a_volume_by_command_line() {
-    let dev = Dev::start(3, 2);
+async fn volume_lifecycle_by_command_line() {
+    let dev = DevCluster::start(3, 2);
     // List a follower first, to check that commands find the leader.
     let mut masters = dev.cluster.masters();
     let leader = dev.leader().await;
@@ -77,7 +77,8 @@ async fn a_volume_by_command_line() {
 
     let volume = format!("--agent {agent} --role {ROLE} --id v1");
     operator.text(&format!("volume create {volume} --size 128 --path data --wait"));
-    let folder = dev.work_dir(place(&dev, id).await).join("volumes/roles").join(ROLE).join("v1");
+    let folder =
+        dev.work_dir(agent_index(&dev, id).await).join("volumes/roles").join(ROLE).join("v1");
     assert!(folder.is_dir());
     assert_eq!(operator.json("volume list")[0]["id"], "v1");
     assert!(operator.text("-o wide volume list").contains("ROOT"));
@@ -137,10 +138,10 @@ fn resize(operator: &Operator, volume: &str) {
 }
 
 /// Returns the index of the agent with `id` in the cluster layout.
-async fn place(dev: &Dev, id: &str) -> usize {
-    for place in 0..dev.cluster.layout().agents.len() {
-        if dev.agent_id(place).await == id {
-            return place;
+async fn agent_index(dev: &DevCluster, id: &str) -> usize {
+    for index in 0..dev.cluster.layout().agents.len() {
+        if dev.agent_id(index).await == id {
+            return index;
         }
     }
     panic!("no agent {id}");
@@ -149,7 +150,7 @@ async fn place(dev: &Dev, id: &str) -> usize {
 #[test]
 fn no_leader_is_exit_3() {
     let output = holdfast(&["--master", "127.0.0.1:1", "agent", "list"]);
-    assert_eq!(output.status.code(), Some(3), "{}", errors(&output));
+    assert_eq!(output.status.code(), Some(3), "{}", stderr_of(&output));
 }
 
 /// Protects, unprotects, trashes and restores a volume.

@@ -7,21 +7,25 @@ use serde_json::{Value, json};
 
 use crate::cli::operator::Operator;
 use crate::support::harness::{
-    DEADLINE, Dev, ROLE, assert_success, operator_call, reserved, volume,
+    DEADLINE, DevCluster, ROLE, assert_success, operator_call, reserved, volume,
 };
 use crate::support::scheduler::Framework;
 
-async fn until(dev: &Dev, path: &str, holds: impl Fn(&Value) -> bool) -> Value {
-    let look = async || {
+async fn wait_for_json(
+    dev: &DevCluster,
+    path: &str,
+    is_expected: impl Fn(&Value) -> bool,
+) -> Value {
+    let probe = async || {
         let found = dev.read(path).await;
-        if holds(&found) { Ok(found) } else { Err(found.to_string()) }
+        if is_expected(&found) { Ok(found) } else { Err(found.to_string()) }
     };
-    wait::until(path, DEADLINE, look).await.unwrap()
+    wait::until(path, DEADLINE, probe).await.unwrap()
 }
 
 #[tokio::test]
 async fn a_purge_waits_for_an_agent_and_outlives_its_leader() {
-    let mut dev = Dev::start_with(3, 2, &["--master-flag=audit-trail-mb=1"]);
+    let mut dev = DevCluster::start_with(3, 2, &["--master-flag=audit-trail-mb=1"]);
     let operator = Operator::of(&dev);
     for agent in 0..2 {
         let wanted = [reserved("disk", 128.0), reserved("cpus", 1.0)];
@@ -30,7 +34,7 @@ async fn a_purge_waits_for_an_agent_and_outlives_its_leader() {
         dev.call(agent, "CREATE_VOLUMES", &volumes).await.expect("volumes", 202, "");
     }
     let roots = [0, 1].map(|agent| dev.work_dir(agent).join("volumes/roles").join(ROLE));
-    let there = || roots.each_ref().map(|root| ["v1", "v2"].map(|id| root.join(id).exists()));
+    let existing = || roots.each_ref().map(|root| ["v1", "v2"].map(|id| root.join(id).exists()));
     let first = dev.agent_id(0).await;
     operator.text(&format!("volume protect --agent {first} --role {ROLE} --id v2"));
     dev.cluster.end(&[Member::Agent(1)], &[Signal::USR1]).await.unwrap();
@@ -41,18 +45,22 @@ async fn a_purge_waits_for_an_agent_and_outlives_its_leader() {
     assert_eq!(dev.read("/api/v1/purges").await.to_string(), "[]");
 
     assert_eq!(operator.code("purge role ads --yes --key once --wait --timeout 1ms"), 4);
-    until(&dev, "/api/v1/purges/1", |purge| purge["agents"][1].is_null()).await;
-    assert_eq!(there(), [[false, true], [true, true]]);
+    wait_for_json(&dev, "/api/v1/purges/1", |purge| purge["agents"][1].is_null()).await;
+    assert_eq!(existing(), [[false, true], [true, true]]);
 
     let leader = Member::Master(dev.leader().await);
     dev.cluster.end(&[leader], &[Signal::KILL]).await.unwrap();
     dev.cluster.start(Member::Agent(1)).unwrap();
     let purge = operator.json("purge role ads --yes --key once --wait --timeout 60s");
     assert_eq!((purge["purge_id"].as_u64(), purge["destroyed"].as_u64()), (Some(1), Some(3)));
-    assert_eq!(there(), [[false, true], [false, false]]);
-    let trail = dev.read("/api/v1/audit").await;
+    assert_eq!(existing(), [[false, true], [false, false]]);
+    let audit_log = dev.read("/api/v1/audit").await;
     let is_of_purge = |entry: &&Value| entry["call"] == "DESTROY" && entry["detail"] == "purge 1";
-    assert_eq!(trail.as_array().unwrap().iter().filter(is_of_purge).count(), 3, "{trail:#}");
+    assert_eq!(
+        audit_log.as_array().unwrap().iter().filter(is_of_purge).count(),
+        3,
+        "{audit_log:#}"
+    );
     let left = dev.read("/api/v1/reservations").await;
     assert_eq!(left.as_array().unwrap().len(), 1);
     assert_eq!(left[0]["quantities"].to_string(), r#"{"disk":64.0}"#);
@@ -60,14 +68,14 @@ async fn a_purge_waits_for_an_agent_and_outlives_its_leader() {
 }
 
 #[tokio::test]
-async fn a_reservation_lives_for_its_time() {
-    let dev = Dev::start(1, 1);
+async fn reservation_expires_after_its_ttl() {
+    let dev = DevCluster::start(1, 1);
     let operator = Operator::of(&dev);
     let create = "reservation create --agent S0 --role ci --resources cpus:1 --ttl";
     assert_eq!(operator.code(&format!("{create} 10ms")), 2);
     operator.text(&format!("{create} 1h"));
     operator.text(&format!("{create} 1s"));
-    let left = until(&dev, "/api/v1/reservations", |all| all[1].is_null()).await;
+    let left = wait_for_json(&dev, "/api/v1/reservations", |all| all[1].is_null()).await;
     assert_eq!(left[0]["labels"][0]["value"], "1h");
     assert!(left[0]["expires_in"].is_f64());
     operator.text(&format!("reservation renew {}", left[0]["reservation_id"].as_str().unwrap()));
@@ -77,8 +85,8 @@ async fn a_reservation_lives_for_its_time() {
 /// processes are killed, and releases them in a purge. `--bench apply` measures the cost per
 /// operation at this size.
 #[tokio::test]
-async fn s01_thousands_of_things_on_one_agent_come_and_go() {
-    let mut dev = Dev::start_with(1, 1, &["--agent-resources=cpus:1;disk:5000"]);
+async fn s01_one_agent_holds_thousands_of_reservations_and_volumes() {
+    let mut dev = DevCluster::start_with(1, 1, &["--agent-resources=cpus:1;disk:5000"]);
     let labelled = |mut disk: Value, number: usize| {
         let label = json!({"key": "app", "value": number.to_string()});
         disk["reservations"][0]["labels"] = json!({"labels": [label]});

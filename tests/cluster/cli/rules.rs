@@ -6,23 +6,23 @@ use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
 use serde_json::{Value, json};
 
-use crate::support::harness::{DEADLINE, Dev, assert_success, errors, holdfast};
+use crate::support::harness::{DEADLINE, DevCluster, assert_success, holdfast, stderr_of};
 
-fn by_command(dev: &Dev, line: &str) -> Result<String, i32> {
+fn run_cli(dev: &DevCluster, line: &str) -> Result<String, i32> {
     let masters = dev.cluster.masters().join(",");
     let words = line.split_whitespace();
     let arguments: Vec<&str> = ["--master", masters.as_str()].into_iter().chain(words).collect();
     let output = holdfast(&arguments);
     match output.status.success() {
         true => Ok(String::from_utf8(output.stdout).unwrap()),
-        false => Err(output.status.code().unwrap_or_else(|| panic!("{}", errors(&output)))),
+        false => Err(output.status.code().unwrap_or_else(|| panic!("{}", stderr_of(&output)))),
     }
 }
 
 #[tokio::test]
 async fn quota_and_weights_by_command_line() {
-    let dev = Dev::start_with(1, 1, &["--agent-resources", "cpus:4;mem:1024;disk(ads):100"]);
-    let run = |line: &str| by_command(&dev, line);
+    let dev = DevCluster::start_with(1, 1, &["--agent-resources", "cpus:4;mem:1024;disk(ads):100"]);
+    let run = |line: &str| run_cli(&dev, line);
     let set = "quota set ads --guarantee cpus:1 --limit cpus:2;mem:0";
     assert!(run(&format!("{set} --dry-run")).unwrap().contains("would be accepted"));
     assert_eq!(run("-o json quota list").unwrap().trim(), "[]");
@@ -52,16 +52,17 @@ async fn quota_and_weights_by_command_line() {
 /// F02: after every process is killed, the masters alone restore quota, weights and reservations.
 /// Nothing changes when the agent returns.
 #[tokio::test]
-async fn f02_rules_outlive_every_process() {
-    let mut dev = Dev::start_with(3, 1, &["--agent-resources", "cpus:4;mem:1024;disk(ads):100"]);
-    by_command(&dev, "quota set ads --guarantee cpus:1 --limit cpus:2").unwrap();
-    by_command(&dev, "weight set ads=2.5").unwrap();
+async fn f02_quota_and_weights_survive_a_full_restart() {
+    let mut dev =
+        DevCluster::start_with(3, 1, &["--agent-resources", "cpus:4;mem:1024;disk(ads):100"]);
+    run_cli(&dev, "quota set ads --guarantee cpus:1 --limit cpus:2").unwrap();
+    run_cli(&dev, "weight set ads=2.5").unwrap();
     let before = [dev.read("/roles").await, dev.read("/quota").await, dev.read("/weights").await];
     let members: Vec<Member> = dev.cluster.members().collect();
     for member in &members {
         dev.cluster.signal(*member, Signal::KILL).unwrap();
     }
-    dev.cluster.ended(&members, DEADLINE).await.unwrap();
+    dev.cluster.wait_for_exit(&members, DEADLINE).await.unwrap();
     for master in 0..3 {
         dev.cluster.start(Member::Master(master)).unwrap();
     }
@@ -79,8 +80,8 @@ async fn f02_rules_outlive_every_process() {
 /// `maintenance start` removes a machine's agent, and the agent returns after `maintenance stop`.
 #[tokio::test]
 async fn maintenance_by_command_line() {
-    let dev = Dev::start_with(1, 1, &["--agent-resources", "cpus:4;mem:1024;disk(ads):100"]);
-    let run = |line: &str| by_command(&dev, line);
+    let dev = DevCluster::start_with(1, 1, &["--agent-resources", "cpus:4;mem:1024;disk(ads):100"]);
+    let run = |line: &str| run_cli(&dev, line);
     let host = dev.slave(0).await["hostname"].as_str().unwrap().to_owned();
     let file = dev.dir().join("schedule.json");
     let schedule = json!({"windows": [{"machine_ids": [{"hostname": host}],

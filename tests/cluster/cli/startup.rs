@@ -10,10 +10,12 @@ use chaos::client::{Client, observe, wait};
 use chaos::cluster::process::Signal;
 use chaos::cluster::{Cluster, Member, process};
 
-use crate::support::harness::{DEADLINE, Dev, assert_success, errors, free_port, holdfast};
+use crate::support::harness::{
+    DEADLINE, DevCluster, assert_success, free_port, holdfast, stderr_of,
+};
 
 fn assert_fails(output: &Output, code: i32, part: &str) {
-    let text = errors(output);
+    let text = stderr_of(output);
     assert_eq!(output.status.code(), Some(code), "{text}");
     assert!(text.contains(part), "'{text}' lacks '{part}'");
     assert_eq!(text.trim().lines().count(), 1, "one clear line: {text}");
@@ -44,7 +46,7 @@ fn wrong_flags_are_one_line_and_exit_2() {
 fn help_and_version_are_no_failures() {
     for arguments in [vec!["--help"], vec!["--version"], vec!["master", "--help"]] {
         let output = holdfast(&arguments);
-        assert!(output.status.success(), "{}", errors(&output));
+        assert!(output.status.success(), "{}", stderr_of(&output));
         assert!(!output.stdout.is_empty());
     }
 }
@@ -66,11 +68,11 @@ fn master(port: u16, dir: &Path, id: &str) -> Output {
 
 /// Returns the last line of stderr, for a process that logs before it fails.
 fn last_line(output: &Output) -> String {
-    errors(output).trim().lines().last().unwrap_or_default().to_owned()
+    stderr_of(output).trim().lines().last().unwrap_or_default().to_owned()
 }
 
 #[test]
-fn taken_port_is_said_before_anything_starts() {
+fn port_in_use_is_reported_before_startup() {
     let port = free_port();
     let _taken = TcpListener::bind(("127.0.0.1", port)).unwrap();
     let folder = tempfile::tempdir().unwrap();
@@ -83,21 +85,21 @@ fn taken_port_is_said_before_anything_starts() {
 
     let output = master(port, &folder.path().join("master"), "1");
     assert_eq!(output.status.code(), Some(1));
-    assert!(last_line(&output).contains(&port_text), "{}", errors(&output));
+    assert!(last_line(&output).contains(&port_text), "{}", stderr_of(&output));
 }
 
 #[tokio::test]
 async fn directory_of_another_master_and_a_corrupt_store_are_refused() {
-    let dev = Dev::start(1, 1);
+    let dev = DevCluster::start(1, 1);
     let member = Member::Master(0);
     dev.cluster.signal(member, Signal::TERM).unwrap();
-    dev.cluster.ended(&[member], DEADLINE).await.unwrap();
+    dev.cluster.wait_for_exit(&[member], DEADLINE).await.unwrap();
     let work_dir = dev.cluster.layout().masters[0].work_dir.clone();
     let work_dir = Path::new(&work_dir);
 
     let output = master(dev.port, work_dir, "7");
-    assert_eq!(output.status.code(), Some(1), "{}", errors(&output));
-    assert!(last_line(&output).contains('7'), "{}", errors(&output));
+    assert_eq!(output.status.code(), Some(1), "{}", stderr_of(&output));
+    assert!(last_line(&output).contains('7'), "{}", stderr_of(&output));
 
     let stores: Vec<_> = fs::read_dir(work_dir)
         .unwrap()
@@ -106,18 +108,18 @@ async fn directory_of_another_master_and_a_corrupt_store_are_refused() {
         .collect();
     assert!(!stores.is_empty());
     for store in &stores {
-        let whole = fs::read(store).unwrap();
+        let original = fs::read(store).unwrap();
         fs::write(store, b"this is no database").unwrap();
         let output = master(dev.port, work_dir, "1");
-        assert_eq!(output.status.code(), Some(1), "{}: {}", store.display(), errors(&output));
-        assert!(!errors(&output).contains("panicked"), "{}", errors(&output));
-        fs::write(store, whole).unwrap();
+        assert_eq!(output.status.code(), Some(1), "{}: {}", store.display(), stderr_of(&output));
+        assert!(!stderr_of(&output).contains("panicked"), "{}", stderr_of(&output));
+        fs::write(store, original).unwrap();
     }
 }
 
 #[tokio::test]
-async fn dev_leaves_what_runs_alone_and_starts_what_does_not() {
-    let mut dev = Dev::start(3, 1);
+async fn dev_restarts_only_stopped_processes() {
+    let mut dev = DevCluster::start(3, 1);
     let pids = |cluster: &Cluster| cluster.members().map(|m| cluster.pid(m)).collect::<Vec<_>>();
     let before = pids(&dev.cluster);
     assert_success(&dev.resume());
@@ -125,7 +127,7 @@ async fn dev_leaves_what_runs_alone_and_starts_what_does_not() {
 
     let killed = Member::Master(1);
     dev.cluster.signal(killed, Signal::KILL).unwrap();
-    dev.cluster.ended(&[killed], DEADLINE).await.unwrap();
+    dev.cluster.wait_for_exit(&[killed], DEADLINE).await.unwrap();
     let argv = dev.cluster.argv(killed).to_vec();
     assert_success(&dev.resume());
     let after = pids(&dev.cluster);
@@ -165,6 +167,6 @@ async fn interrupt_ends_a_cluster_in_the_foreground() {
     }
 }
 
-fn dir(dev: &Dev) -> String {
+fn dir(dev: &DevCluster) -> String {
     dev.dir().to_str().unwrap().to_owned()
 }

@@ -10,7 +10,8 @@ use serde_json::{Value, json};
 
 use crate::cli::operator::Operator;
 use crate::support::harness::{
-    Dev, ROLE, assert_success, command, errors, holdfast, reserved, volume, without_flags,
+    DevCluster, ROLE, assert_success, command, holdfast, reserved, stderr_of, volume,
+    without_holdfast_env,
 };
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_holdfast");
@@ -25,7 +26,7 @@ fn path() -> String {
 struct Terminal {
     child: Child,
     /// The output so far.
-    shown: String,
+    output: String,
 }
 
 impl Terminal {
@@ -35,11 +36,11 @@ impl Terminal {
         let mut command = Command::new("script");
         // Limit the wait for output that never appears.
         let line = format!("timeout --foreground 120 {line}");
-        without_flags(&mut command).args(["-qec", &line, "/dev/null"]);
+        without_holdfast_env(&mut command).args(["-qec", &line, "/dev/null"]);
         command.env("TERM", "xterm").env_remove("NO_COLOR");
         command.env("PATH", path());
         match command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn() {
-            Ok(child) => Some(Self { child, shown: String::new() }),
+            Ok(child) => Some(Self { child, output: String::new() }),
             Err(error) => {
                 test_support::skip(format!("needs script: {error}"));
                 None
@@ -52,15 +53,15 @@ impl Terminal {
     }
 
     /// Reads until new output contains `text`. Returns false if the command exits first.
-    fn shows(&mut self, text: &str) -> bool {
-        let begun = self.shown.len();
+    fn wait_for(&mut self, text: &str) -> bool {
+        let begun = self.output.len();
         let mut bytes = [0; 4096];
-        while !self.shown[begun..].contains(text) {
+        while !self.output[begun..].contains(text) {
             let count = self.child.stdout.as_mut().unwrap().read(&mut bytes).unwrap();
             if count == 0 {
                 return false;
             }
-            self.shown.push_str(&String::from_utf8_lossy(&bytes[..count]));
+            self.output.push_str(&String::from_utf8_lossy(&bytes[..count]));
         }
         true
     }
@@ -76,7 +77,7 @@ impl Drop for Terminal {
 
 #[tokio::test]
 async fn colours_are_for_terminals() {
-    let dev = Dev::start(1, 1);
+    let dev = DevCluster::start(1, 1);
     let masters = dev.cluster.masters().join(",");
     let list = ["--master", &masters, "agent", "list"];
     let piped = |variable: &str| {
@@ -90,15 +91,15 @@ async fn colours_are_for_terminals() {
     assert!(piped("CLICOLOR_FORCE").contains('\x1b'));
     let line = format!("holdfast {}", list.join(" "));
     let Some(mut terminal) = Terminal::open(&line) else { return };
-    assert!(terminal.shows("active\x1b"), "{}", terminal.shown);
+    assert!(terminal.wait_for("active\x1b"), "{}", terminal.output);
     let Some(mut terminal) = Terminal::open(&format!("env NO_COLOR=1 {line}")) else { return };
-    assert!(!terminal.shows("active\x1b"), "{}", terminal.shown);
-    assert!(terminal.shown.contains("active"), "{}", terminal.shown);
+    assert!(!terminal.wait_for("active\x1b"), "{}", terminal.output);
+    assert!(terminal.output.contains("active"), "{}", terminal.output);
 }
 
 #[tokio::test]
 async fn tables_fit_80_columns() {
-    let dev = Dev::start_with(1, 1, &["--master-flag=audit-trail-mb=1"]);
+    let dev = DevCluster::start_with(1, 1, &["--master-flag=audit-trail-mb=1"]);
     let (operator, long) = (Operator::of(&dev), "long".repeat(25));
     let wanted = format!("--role {long} --resources cpus:1;mem:64;disk:64");
     let volume = format!("--agent S0 --role {long} --id {long}");
@@ -118,15 +119,15 @@ async fn tables_fit_80_columns() {
         let master = &dev.cluster.masters()[0];
         let typed = format!("stty cols 80 && NO_COLOR=1 holdfast --master {master} {line}");
         let Some(mut terminal) = Terminal::open(&format!("{typed} && echo DONE")) else { return };
-        assert!(terminal.shows("DONE"), "{line}: {}", terminal.shown);
-        let widest = terminal.shown.lines().map(|shown| shown.chars().count()).max();
-        assert!(widest <= Some(80), "{line}:\n{}", terminal.shown);
+        assert!(terminal.wait_for("DONE"), "{line}: {}", terminal.output);
+        let widest = terminal.output.lines().map(|shown| shown.chars().count()).max();
+        assert!(widest <= Some(80), "{line}:\n{}", terminal.output);
     }
 }
 
 #[tokio::test]
-async fn what_takes_long_is_told() {
-    let dev = Dev::start(1, 1);
+async fn slow_commands_show_progress_on_a_terminal() {
+    let dev = DevCluster::start(1, 1);
     let agent = dev.agent_id(0).await;
     let operator = Operator::of(&dev);
     // Pause the agent so that the reservation stays pending.
@@ -136,43 +137,44 @@ async fn what_takes_long_is_told() {
     let masters = dev.cluster.masters().join(",");
     let wait = ["--master", &masters, "operation", "wait", &id, "--timeout"];
     let terminal = Terminal::open(&format!("holdfast {} 10mins", wait.join(" ")));
-    let told = terminal.is_none_or(|mut terminal| terminal.shows(&format!("{id} is pending (")));
+    let has_progress =
+        terminal.is_none_or(|mut terminal| terminal.wait_for(&format!("{id} is pending (")));
     let piped = holdfast(&[&wait[..], &["1s"]].concat());
     dev.cluster.signal(Member::Agent(0), Signal::CONT).unwrap();
-    assert!(told);
+    assert!(has_progress);
     assert_eq!(piped.status.code(), Some(4));
-    assert_eq!(errors(&piped).lines().count(), 1, "{}", errors(&piped));
+    assert_eq!(stderr_of(&piped).lines().count(), 1, "{}", stderr_of(&piped));
 }
 
 #[tokio::test]
-async fn a_shell_completes_what_the_cluster_has() {
-    let dev = Dev::start(1, 1);
+async fn shell_completes_ids_from_the_cluster() {
+    let dev = DevCluster::start(1, 1);
     let operator = Operator::of(&dev);
     operator.text(&format!("reservation create --agent S0 --role {ROLE} --resources disk:64"));
     operator.text(&format!(
         "volume create --agent S0 --role {ROLE} --id v1 --size 32 --path data --wait"
     ));
     let masters = dev.cluster.masters().join(",");
-    let offered = |line: &str| -> Vec<String> {
-        let asked = ["__complete", "holdfast", "--master", &masters].into_iter();
-        let output = holdfast(&asked.chain(line.split(' ')).collect::<Vec<_>>());
+    let completions = |line: &str| -> Vec<String> {
+        let prefix = ["__complete", "holdfast", "--master", &masters].into_iter();
+        let output = holdfast(&prefix.chain(line.split(' ')).collect::<Vec<_>>());
         assert_success(&output);
         let text = String::from_utf8(output.stdout).unwrap();
         text.lines().map(|line| line.split('\t').next().unwrap().to_owned()).collect()
     };
     let agent = dev.agent_id(0).await;
-    assert_eq!(offered("agent inspect "), ["S0"]);
-    assert_eq!(offered(&format!("agent drain {}", &agent[..4])), [agent]);
-    assert_eq!(offered("volume inspect v"), ["v1"]);
-    assert_eq!(offered("volume create --id "), [] as [&str; 0]);
-    assert_eq!(offered("quota set "), [ROLE]);
-    assert_eq!(offered("server promote "), ["1"]);
+    assert_eq!(completions("agent inspect "), ["S0"]);
+    assert_eq!(completions(&format!("agent drain {}", &agent[..4])), [agent]);
+    assert_eq!(completions("volume inspect v"), ["v1"]);
+    assert_eq!(completions("volume create --id "), [] as [&str; 0]);
+    assert_eq!(completions("quota set "), [ROLE]);
+    assert_eq!(completions("server promote "), ["1"]);
     let operations = operator.json("operation list");
     let operations = operations.as_array().unwrap().iter().map(|entry| &entry["operation_id"]);
-    let offered_operations = offered("operation wait ");
+    let offered_operations = completions("operation wait ");
     assert_eq!(offered_operations.iter().collect::<Vec<_>>(), operations.collect::<Vec<&Value>>());
-    assert_eq!(offered("reservation delete rsv-").len(), 1);
-    assert_eq!(offered("statu"), ["status"]);
+    assert_eq!(completions("reservation delete rsv-").len(), 1);
+    assert_eq!(completions("statu"), ["status"]);
     // If no master responds, completion prints nothing.
     let output =
         holdfast(&["__complete", "holdfast", "--master=127.0.0.1:1", "volume", "inspect", "v"]);
@@ -182,18 +184,18 @@ async fn a_shell_completes_what_the_cluster_has() {
     let Some(mut shell) = Terminal::open("env 'PS1=ready> ' bash --norc --noprofile -i") else {
         return;
     };
-    assert!(shell.shows("ready> "));
+    assert!(shell.wait_for("ready> "));
     shell.press("source <(holdfast completion bash)\n");
-    assert!(shell.shows("ready> "));
+    assert!(shell.wait_for("ready> "));
     shell.press(&format!("holdfast --master {masters} ag\tinsp\t\t\n"));
-    assert!(shell.shows("unreserved"), "{}", shell.shown);
+    assert!(shell.wait_for("unreserved"), "{}", shell.output);
 }
 
 #[tokio::test]
 async fn control_characters_of_a_label_are_escaped_everywhere() {
     const LABEL: &str = "x\x1b[31mRED\x1b]0;T\x07\u{9b}\u{202e}\r\nFORGED 1";
     const ESCAPED: &str = r"x\u001b[31mRED\u001b]0;T\u0007\u009b\u202e\r\nFORGED 1";
-    let dev = Dev::start(1, 1);
+    let dev = DevCluster::start(1, 1);
     let mut resources = [reserved("disk", 64.0), volume("v1", 64.0)];
     for (kind, resource) in ["RESERVE_RESOURCES", "CREATE_VOLUMES"].iter().zip(&mut resources) {
         resource["reservations"][0]["labels"] = json!({"labels": [{"key": "k", "value": LABEL}]});
@@ -222,9 +224,9 @@ async fn control_characters_of_a_label_are_escaped_everywhere() {
     }
     for line in ["events --after 1", "events --after 1 -o json", "reservation list -o wide --watch"]
     {
-        let mut endless = Terminal { child: run(line).spawn().unwrap(), shown: String::new() };
-        assert!(endless.shows("FORGED 1"), "{line}");
-        check(line, &endless.shown);
+        let mut endless = Terminal { child: run(line).spawn().unwrap(), output: String::new() };
+        assert!(endless.wait_for("FORGED 1"), "{line}");
+        check(line, &endless.output);
     }
     let listed = Operator::of(&dev).json("reservation list");
     assert!(listed.to_string().contains(&json!(LABEL).to_string()), "{listed}");

@@ -12,7 +12,7 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
 use regex::{Captures, Regex};
 
-use crate::support::harness::{Dev, free_port, without_flags};
+use crate::support::harness::{DevCluster, free_port, without_holdfast_env};
 
 /// The master, agent and peer ports that the page uses.
 const PORTS: [u16; 10] = [5050, 5051, 5052, 5053, 5061, 5062, 6050, 6051, 6052, 6053];
@@ -22,7 +22,7 @@ const ELECTION_TIMEOUT: &str = "2s";
 const SHELL_SECONDS_MAX: &str = "300";
 
 /// Patterns for output that varies between runs, and their replacements.
-const PASSING: [(&str, &str); 8] = [
+const VOLATILE: [(&str, &str); 8] = [
     (r"entry \d+", "entry INDEX"),
     (r"date: .*", "date: DATE"),
     (r#"etag: "\d+""#, "etag: VERSION"),
@@ -46,7 +46,7 @@ const END: &str = "--- the command has ended";
 #[derive(Debug, PartialEq, Eq)]
 struct Step {
     command: String,
-    promised: String,
+    expected: String,
 }
 
 /// Extracts the commands of a page. A command continues on the next line while a quote is open.
@@ -57,9 +57,9 @@ fn steps(page: &str) -> Vec<Step> {
     for line in blocks.flat_map(|block| block.lines().skip(1)) {
         let is_open = steps.last().is_some_and(|step| step.command.matches('\'').count() % 2 == 1);
         if let Some(command) = line.strip_prefix("$ ").filter(|_| !is_open) {
-            steps.push(Step { command: command.to_owned(), promised: String::new() });
+            steps.push(Step { command: command.to_owned(), expected: String::new() });
         } else if let Some(step) = steps.last_mut() {
-            let text = if is_open { &mut step.command } else { &mut step.promised };
+            let text = if is_open { &mut step.command } else { &mut step.expected };
             text.push('\n');
             text.push_str(line);
         }
@@ -70,7 +70,7 @@ fn steps(page: &str) -> Vec<Step> {
 /// Compares the output on the page with the cluster's.
 struct Comparison {
     port: u16,
-    passing: Vec<(Regex, &'static str)>,
+    volatile: Vec<(Regex, &'static str)>,
     ids: Regex,
     /// Maps ids on the page to ids in the cluster.
     known: BTreeMap<String, String>,
@@ -78,9 +78,9 @@ struct Comparison {
 
 impl Comparison {
     fn new(port: u16) -> Self {
-        let passing = PASSING.map(|(form, word)| (Regex::new(form).unwrap(), word));
+        let volatile = VOLATILE.map(|(form, word)| (Regex::new(form).unwrap(), word));
         let ids = Regex::new(IDS).unwrap();
-        Self { port, passing: passing.into(), ids, known: BTreeMap::new() }
+        Self { port, volatile: volatile.into(), ids, known: BTreeMap::new() }
     }
 
     /// Returns pairs of an address on the page and the matching address in the cluster.
@@ -93,34 +93,35 @@ impl Comparison {
     }
 
     /// Rewrites a command from the page with this cluster's ids and addresses.
-    fn here(&self, command: &str) -> String {
+    fn localize(&self, command: &str) -> String {
         let command = self.with_known_ids(command);
-        self.addresses().fold(command, |command, (page, here)| command.replace(&page, &here))
+        self.addresses().fold(command, |command, (page, local)| command.replace(&page, &local))
     }
 
     /// Asserts that a command's output matches the page, and records new id mappings.
-    fn check(&mut self, step: &Step, said: &str) {
-        let said =
-            self.addresses().fold(said.to_owned(), |said, (page, here)| said.replace(&here, &page));
-        let (promised, said) = (self.lasting(&step.promised), self.lasting(&said));
-        for (page, here) in self.ids.find_iter(&promised).zip(self.ids.find_iter(&said)) {
-            self.known.entry(page.as_str().to_owned()).or_insert(here.as_str().to_owned());
+    fn check(&mut self, step: &Step, actual: &str) {
+        let actual = self
+            .addresses()
+            .fold(actual.to_owned(), |actual, (page, local)| actual.replace(&local, &page));
+        let (expected, actual) = (self.normalize(&step.expected), self.normalize(&actual));
+        for (page, local) in self.ids.find_iter(&expected).zip(self.ids.find_iter(&actual)) {
+            self.known.entry(page.as_str().to_owned()).or_insert(local.as_str().to_owned());
         }
-        assert_eq!(said, self.with_known_ids(&promised), "$ {}", step.command);
+        assert_eq!(actual, self.with_known_ids(&expected), "$ {}", step.command);
     }
 
-    fn lasting(&self, text: &str) -> String {
+    fn normalize(&self, text: &str) -> String {
         let text = text.replace('\r', "");
-        let passing = self.passing.iter();
-        passing.fold(text.trim().to_owned(), |text, (form, word)| {
+        let volatile = self.volatile.iter();
+        volatile.fold(text.trim().to_owned(), |text, (form, word)| {
             form.replace_all(&text, *word).into_owned()
         })
     }
 
     fn with_known_ids(&self, text: &str) -> String {
-        let here =
+        let local =
             |id: &Captures<'_>| self.known.get(&id[0]).map_or(&id[0], String::as_str).to_owned();
-        self.ids.replace_all(text, here).into_owned()
+        self.ids.replace_all(text, local).into_owned()
     }
 }
 
@@ -139,7 +140,7 @@ impl Shell {
         symlink(env!("CARGO_BIN_EXE_holdfast"), programs.join("holdfast")).unwrap();
         let path = env::var("PATH").unwrap();
         let mut command = Command::new("timeout");
-        without_flags(&mut command)
+        without_holdfast_env(&mut command)
             .args([SHELL_SECONDS_MAX, "bash"])
             .env("HOLDFAST_ELECTION_TIMEOUT", ELECTION_TIMEOUT)
             .env("PATH", format!("{}:{path}", programs.display()))
@@ -158,12 +159,12 @@ impl Shell {
     /// Runs a command and returns its output.
     fn run(&mut self, command: &str) -> String {
         writeln!(self.input, "{command}\nprintf '\\n%s\\n' '{END}'").unwrap();
-        let mut said = String::new();
-        while !said.ends_with(&format!("\n{END}\n")) {
-            let count = self.output.read_line(&mut said).unwrap();
-            assert!(count > 0, "the shell has ended: $ {command}\n{said}");
+        let mut actual = String::new();
+        while !actual.ends_with(&format!("\n{END}\n")) {
+            let count = self.output.read_line(&mut actual).unwrap();
+            assert!(count > 0, "the shell has ended: $ {command}\n{actual}");
         }
-        said.replace(END, "")
+        actual.replace(END, "")
     }
 
     fn end(self) {
@@ -188,23 +189,26 @@ fn replay(heading: &str, folder: &Path, port: u16) {
     let mut shell = Shell::start(folder, port);
     let mut comparison = Comparison::new(port);
     for step in &steps {
-        let said = shell.run(&comparison.here(&step.command));
-        comparison.check(step, &said);
+        let actual = shell.run(&comparison.localize(&step.command));
+        comparison.check(step, &actual);
     }
     shell.end();
 }
 
 #[tokio::test]
-async fn the_tour_with_curl_is_true() {
-    let dev =
-        Dev::start_with(3, 2, &[&format!("--master-flag=election-timeout={ELECTION_TIMEOUT}")]);
+async fn tour_with_curl_matches_the_page() {
+    let dev = DevCluster::start_with(
+        3,
+        2,
+        &[&format!("--master-flag=election-timeout={ELECTION_TIMEOUT}")],
+    );
     let folder = tempfile::tempdir().unwrap();
     symlink(dev.dir(), folder.path().join("holdfast-dev")).unwrap();
     replay("Reservations and volumes", folder.path(), dev.port);
 }
 
 #[test]
-fn the_tour_of_a_secured_cluster_is_true() {
+fn tour_of_a_secured_cluster_matches_the_page() {
     replay("A secured cluster", tempfile::tempdir().unwrap().path(), free_port());
 }
 
@@ -212,9 +216,9 @@ fn the_tour_of_a_secured_cluster_is_true() {
 fn commands_end_with_their_quotes() {
     let page =
         "Text `$ no`\n```text\n$ echo 'a\nb'\na\nb\n\n$ true\n```\nand\n```text\n$ x\ny\n```\n";
-    let step = |command: &str, promised: &str| Step {
+    let step = |command: &str, expected: &str| Step {
         command: command.to_owned(),
-        promised: promised.to_owned(),
+        expected: expected.to_owned(),
     };
     assert_eq!(steps(page), [step("echo 'a\nb'", "\na\nb\n"), step("true", ""), step("x", "\ny")]);
 }

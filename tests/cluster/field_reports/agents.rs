@@ -8,10 +8,12 @@ use chaos::cluster::process::Signal;
 use chaos::cluster::{Cluster, Member};
 use serde_json::{Value, json};
 
-use crate::support::harness::{DEADLINE, Dev, assert_success, errors, holdfast, reserved, volume};
+use crate::support::harness::{
+    DEADLINE, DevCluster, assert_success, holdfast, reserved, stderr_of, volume,
+};
 use crate::support::request::CHECKPOINTED;
 use crate::support::scheduler::{
-    Framework, amount, create, launch, plain, reserve, reserved_for, volume_for,
+    Framework, amount, create, launch, reserve, reserved_for, unreserved, volume_for,
 };
 
 /// Short timeouts: a silent agent is disconnected after two seconds, and marked unreachable soon
@@ -30,12 +32,16 @@ pub(crate) const FLAGS: [&str; 8] = [
 const UNKNOWN: &str = "No agent found with specified ID";
 
 /// Builds an operator call whose only argument is an agent id.
-fn about(kind: &str, agent_id: &str) -> Value {
+fn agent_call(kind: &str, agent_id: &str) -> Value {
     json!({"type": kind, kind.to_lowercase(): {"agent_id": {"value": agent_id}}})
 }
 
 /// Polls `/slaves` until `wanted` returns `Some`.
-async fn shown<T>(dev: &Dev, what: &str, wanted: impl Fn(&Value) -> Option<T>) -> T {
+async fn wait_for_slaves<T>(
+    dev: &DevCluster,
+    what: &str,
+    wanted: impl Fn(&Value) -> Option<T>,
+) -> T {
     wait::until(what, DEADLINE, async || {
         let slaves = dev.read("/slaves").await;
         wanted(&slaves).ok_or_else(|| slaves.to_string())
@@ -45,24 +51,26 @@ async fn shown<T>(dev: &Dev, what: &str, wanted: impl Fn(&Value) -> Option<T>) -
 }
 
 /// Returns an agent's entry in one of the lists of `/slaves`.
-fn listed(slaves: &Value, list: &str, agent_id: &str) -> Option<Value> {
+fn find_agent(slaves: &Value, list: &str, agent_id: &str) -> Option<Value> {
     let entries = slaves[list].as_array()?;
     entries.iter().find(|entry| entry["id"] == agent_id).cloned()
 }
 
-pub(crate) async fn unreachable(dev: &Dev, agent_id: &str) -> Value {
-    shown(dev, "the agent is unreachable", |slaves| listed(slaves, "unreachable_slaves", agent_id))
-        .await
-}
-
-pub(crate) async fn active(dev: &Dev, agent_id: &str) -> Value {
-    shown(dev, "the agent is active", |slaves| {
-        listed(slaves, "slaves", agent_id).filter(|entry| entry["active"] == true)
+pub(crate) async fn wait_until_unreachable(dev: &DevCluster, agent_id: &str) -> Value {
+    wait_for_slaves(dev, "the agent is unreachable", |slaves| {
+        find_agent(slaves, "unreachable_slaves", agent_id)
     })
     .await
 }
 
-fn volume_folder(dev: &Dev) -> PathBuf {
+pub(crate) async fn wait_until_active(dev: &DevCluster, agent_id: &str) -> Value {
+    wait_for_slaves(dev, "the agent is active", |slaves| {
+        find_agent(slaves, "slaves", agent_id).filter(|entry| entry["active"] == true)
+    })
+    .await
+}
+
+fn volume_folder(dev: &DevCluster) -> PathBuf {
     dev.work_dir(0).join("volumes/roles/ads/v1")
 }
 
@@ -70,18 +78,18 @@ fn volume_folder(dev: &Dev) -> PathBuf {
 async fn task_on_volume(framework: &mut Framework, task_id: &str, command: &str) {
     let offer = framework.offers().await.remove(0);
     let volume = volume_for("ads", "v1", 64.0);
-    let resources = [plain("cpus", 0.1), plain("mem", 32.0), volume.clone()];
+    let resources = [unreserved("cpus", 0.1), unreserved("mem", 32.0), volume.clone()];
     let operations = [
         reserve("reserve", &[reserved_for("ads", "disk", 64.0)]),
         create("create", &[volume]),
         launch(task_id, &offer, &resources, command),
     ];
     framework.accept(&[&offer], &operations).await;
-    framework.reaches(task_id, "TASK_RUNNING").await;
+    framework.wait_for_state(task_id, "TASK_RUNNING").await;
 }
 
 /// Waits for an offer with the volume `v1`, and asserts that it appears only once.
-async fn offered_volume(framework: &mut Framework) {
+async fn wait_for_volume_offer(framework: &mut Framework) {
     loop {
         let offers = framework.offers().await;
         let holding = |offer: &Value| offer["resources"].to_string().matches("\"v1\"").count();
@@ -93,7 +101,7 @@ async fn offered_volume(framework: &mut Framework) {
 }
 
 /// Returns the `/proc` path of the pid that a task wrote into its volume.
-async fn process_of_task(dev: &Dev) -> PathBuf {
+async fn process_of_task(dev: &DevCluster) -> PathBuf {
     let file = volume_folder(dev).join("pid");
     wait::until("the task's process", DEADLINE, async || {
         let text = fs::read_to_string(&file).map_err(|error| error.to_string())?;
@@ -108,14 +116,14 @@ async fn process_of_task(dev: &Dev) -> PathBuf {
 /// offered once when it returns.
 #[tokio::test]
 async fn v06_volumes_of_an_unreachable_agent_come_back_with_it() {
-    let dev = Dev::start_with(1, 1, &FLAGS);
+    let dev = DevCluster::start_with(1, 1, &FLAGS);
     let id = dev.agent_id(0).await;
     dev.call(0, "RESERVE_RESOURCES", &[reserved("disk", 64.0)]).await.operation_id();
     dev.call(0, "CREATE_VOLUMES", &[volume("v1", 64.0)]).await.operation_id();
     fs::write(volume_folder(&dev).join("marker"), "kept").unwrap();
 
     dev.cluster.signal(Member::Agent(0), Signal::STOP).unwrap();
-    let away = unreachable(&dev, &id).await;
+    let away = wait_until_unreachable(&dev, &id).await;
     assert!(away["reserved_resources_full"].to_string().contains("\"v1\""), "{away}");
     let volumes = dev.read("/api/v1/volumes").await;
     assert_eq!(
@@ -132,10 +140,10 @@ async fn v06_volumes_of_an_unreachable_agent_come_back_with_it() {
     assert_eq!(dev.read("/api/v1/volumes").await, volumes, "nothing changed");
 
     dev.cluster.signal(Member::Agent(0), Signal::CONT).unwrap();
-    let back = active(&dev, &id).await;
+    let back = wait_until_active(&dev, &id).await;
     assert_eq!(back["reserved_resources_full"], away["reserved_resources_full"]);
     let mut framework = Framework::subscribe(&dev, "ads").await;
-    offered_volume(&mut framework).await;
+    wait_for_volume_offer(&mut framework).await;
     assert_eq!(fs::read_to_string(volume_folder(&dev).join("marker")).unwrap(), "kept");
     dev.assert_no_errors();
 }
@@ -143,8 +151,8 @@ async fn v06_volumes_of_an_unreachable_agent_come_back_with_it() {
 /// V08: a gone agent's volumes are listed only in its tombstone. The agent cannot return, and its
 /// data stays on disk.
 #[tokio::test]
-async fn v08_a_gone_agent_takes_its_volumes_along() {
-    let mut dev = Dev::start_with(1, 2, &FLAGS);
+async fn v08_volumes_of_a_gone_agent_are_unlisted() {
+    let mut dev = DevCluster::start_with(1, 2, &FLAGS);
     let id = dev.agent_id(1).await;
     let operations: Vec<Value> = [json!({"type": "RESERVE", "agent_id": id,
         "reserve": {"resources": [reserved("disk", 100.0)]}})]
@@ -155,19 +163,26 @@ async fn v08_a_gone_agent_takes_its_volumes_along() {
     }))
     .collect();
     let path = CHECKPOINTED.replace("/api/v1?", "/api/v1/transaction?");
-    let made = dev.post(&path, &[], &json!({"operations": operations})).await;
-    assert_eq!(made.status, 202, "{}", made.text);
+    let created = dev.post(&path, &[], &json!({"operations": operations})).await;
+    assert_eq!(created.status, 202, "{}", created.text);
     let data = dev.work_dir(1).join("volumes/roles/ads/v7/precious");
     fs::write(&data, "kept").unwrap();
 
     dev.cluster.signal(Member::Agent(1), Signal::KILL).unwrap();
-    dev.cluster.ended(&[Member::Agent(1)], DEADLINE).await.unwrap();
+    dev.cluster.wait_for_exit(&[Member::Agent(1)], DEADLINE).await.unwrap();
     let address = dev.leader_address().await;
-    let gone = |further: &[&str]| {
-        holdfast(&[&["--master", address.as_str(), "agent", "gone", id.as_str()], further].concat())
+    let gone = |extra_flags: &[&str]| {
+        holdfast(
+            &[&["--master", address.as_str(), "agent", "gone", id.as_str()], extra_flags].concat(),
+        )
     };
-    let unsure = gone(&[]);
-    assert_eq!(unsure.status.code(), Some(2), "must require --yes: {}", errors(&unsure));
+    let unconfirmed = gone(&[]);
+    assert_eq!(
+        unconfirmed.status.code(),
+        Some(2),
+        "must require --yes: {}",
+        stderr_of(&unconfirmed)
+    );
     assert_success(&gone(&["--dry-run"]));
     assert_eq!(dev.read("/api/v1/volumes").await.as_array().unwrap().len(), 100);
     assert_success(&gone(&["--yes"]));
@@ -176,11 +191,11 @@ async fn v08_a_gone_agent_takes_its_volumes_along() {
     assert_eq!(kept[0]["id"], id.as_str());
     let volumes = kept[0]["held"].as_array().unwrap();
     assert_eq!(volumes.iter().filter(|held| held["disk"].is_object()).count(), 100);
-    dev.post("/api/v1", &[], &about("MARK_AGENT_GONE", &id)).await.expect("again", 200, "");
+    dev.post("/api/v1", &[], &agent_call("MARK_AGENT_GONE", &id)).await.expect("again", 200, "");
     dev.call(0, "RESERVE_RESOURCES", &[reserved("cpus", 1.0)]).await.operation_id();
 
     dev.cluster.start(Member::Agent(1)).unwrap();
-    dev.cluster.ended(&[Member::Agent(1)], DEADLINE).await.unwrap();
+    dev.cluster.wait_for_exit(&[Member::Agent(1)], DEADLINE).await.unwrap();
     let log = fs::read_to_string(dev.cluster.log(Member::Agent(1))).unwrap();
     assert!(log.contains("gone"), "{log}");
     assert_eq!(fs::read_to_string(&data).unwrap(), "kept");
@@ -191,14 +206,14 @@ async fn v08_a_gone_agent_takes_its_volumes_along() {
 /// V08: a gone agent's reservations no longer count against the role's quota.
 #[tokio::test]
 async fn v08_quota_of_a_gone_agent_is_free_again() {
-    let dev = Dev::start_with(1, 2, &FLAGS);
+    let dev = DevCluster::start_with(1, 2, &FLAGS);
     let id = dev.agent_id(1).await;
     let quota = json!({"type": "UPDATE_QUOTA", "update_quota": {"quota_configs": [
         {"role": "ads", "limits": {"disk": {"value": 100.0}}}]}});
     dev.post("/api/v1", &[], &quota).await.expect("quota", 200, "");
     dev.call(1, "RESERVE_RESOURCES", &[reserved("disk", 100.0)]).await.operation_id();
     dev.call(1, "CREATE_VOLUMES", &[volume("v1", 60.0)]).await.operation_id();
-    let shown = async |wanted: f64| {
+    let wait_for_consumed = async |wanted: f64| {
         wait::until("what the quota consumes", DEADLINE, async || {
             let roles = dev.read("/roles").await;
             let roles = roles["roles"].as_array().cloned().unwrap_or_default();
@@ -210,9 +225,9 @@ async fn v08_quota_of_a_gone_agent_is_free_again() {
         .await
         .unwrap();
     };
-    shown(100.0).await;
-    dev.post("/api/v1", &[], &about("MARK_AGENT_GONE", &id)).await.expect("gone", 200, "");
-    shown(0.0).await;
+    wait_for_consumed(100.0).await;
+    dev.post("/api/v1", &[], &agent_call("MARK_AGENT_GONE", &id)).await.expect("gone", 200, "");
+    wait_for_consumed(0.0).await;
     // The role can be offered the same amount on another agent.
     let mut framework = Framework::subscribe(&dev, "ads").await;
     let offers = framework.offers().await;
@@ -224,39 +239,39 @@ async fn v08_quota_of_a_gone_agent_is_free_again() {
 /// back and its tasks have ended. Nothing is offered until the agent is reactivated.
 #[tokio::test]
 async fn a11_a_drain_outlives_absence_and_leader() {
-    let dev = Dev::start_with(3, 1, &FLAGS);
+    let dev = DevCluster::start_with(3, 1, &FLAGS);
     let id = dev.agent_id(0).await;
     let mut framework = Framework::subscribe(&dev, "ads").await;
     task_on_volume(&mut framework, "t1", "sleep 1000").await;
     dev.cluster.signal(Member::Agent(0), Signal::STOP).unwrap();
-    unreachable(&dev, &id).await;
-    let mut drain = about("DRAIN_AGENT", &id);
+    wait_until_unreachable(&dev, &id).await;
+    let mut drain = agent_call("DRAIN_AGENT", &id);
     drain["drain_agent"]["max_grace_period"] = json!({"seconds": 1});
     dev.post("/api/v1", &[], &drain).await.expect("DRAIN_AGENT", 200, "");
 
     let leader = Member::Master(dev.leader().await);
     dev.cluster.signal(leader, Signal::KILL).unwrap();
-    dev.cluster.ended(&[leader], DEADLINE).await.unwrap();
-    let away = unreachable(&dev, &id).await;
+    dev.cluster.wait_for_exit(&[leader], DEADLINE).await.unwrap();
+    let away = wait_until_unreachable(&dev, &id).await;
     assert_eq!(away["drain_info"]["state"], "DRAINING", "{away}");
     assert_eq!((&away["active"], &away["deactivated"]), (&json!(false), &json!(true)));
-    let early = dev.post("/api/v1", &[], &about("REACTIVATE_AGENT", &id)).await;
+    let early = dev.post("/api/v1", &[], &agent_call("REACTIVATE_AGENT", &id)).await;
     assert_eq!(early.status, 400, "{}", early.text);
 
     framework.resubscribe().await;
     dev.cluster.signal(Member::Agent(0), Signal::CONT).unwrap();
-    framework.reaches("t1", "TASK_KILLED").await;
-    let drained = shown(&dev, "the agent is drained", |slaves| {
-        listed(slaves, "slaves", &id).filter(|entry| entry["drain_info"]["state"] == "DRAINED")
+    framework.wait_for_state("t1", "TASK_KILLED").await;
+    let drained = wait_for_slaves(&dev, "the agent is drained", |slaves| {
+        find_agent(slaves, "slaves", &id).filter(|entry| entry["drain_info"]["state"] == "DRAINED")
     })
     .await;
     assert!(drained["reserved_resources_full"].to_string().contains("\"v1\""), "{drained}");
-    let offers = framework.told.iter().find(|event| event["type"] == "OFFERS");
+    let offers = framework.received.iter().find(|event| event["type"] == "OFFERS");
     assert_eq!(offers, None, "nothing of a draining agent is offered");
     let address = dev.leader_address().await;
     assert_success(&holdfast(&["--master", &address, "agent", "reactivate", &id]));
-    offered_volume(&mut framework).await;
-    active(&dev, &id).await;
+    wait_for_volume_offer(&mut framework).await;
+    wait_until_active(&dev, &id).await;
 }
 
 /// A14: a dead agent is marked unreachable even if the leader fails during the timeout. It becomes
@@ -264,11 +279,11 @@ async fn a11_a_drain_outlives_absence_and_leader() {
 #[tokio::test]
 async fn a14_absence_and_return_converge_under_another_leader() {
     let flags = FLAGS.map(|flag| flag.replace("timeouts=1", "timeouts=4"));
-    let mut dev = Dev::start_with(3, 1, &flags.each_ref().map(String::as_str));
+    let mut dev = DevCluster::start_with(3, 1, &flags.each_ref().map(String::as_str));
     let id = dev.agent_id(0).await;
     let agent = Member::Agent(0);
     dev.cluster.signal(agent, Signal::KILL).unwrap();
-    dev.cluster.ended(&[agent], DEADLINE).await.unwrap();
+    dev.cluster.wait_for_exit(&[agent], DEADLINE).await.unwrap();
     wait::until("the agent is away", DEADLINE, async || {
         let agents = dev.read("/api/v1/agents").await;
         let in_seconds = agents[0]["unreachable_in"].as_f64();
@@ -278,8 +293,8 @@ async fn a14_absence_and_return_converge_under_another_leader() {
     .unwrap();
     let leader = Member::Master(dev.leader().await);
     dev.cluster.signal(leader, Signal::KILL).unwrap();
-    dev.cluster.ended(&[leader], DEADLINE).await.unwrap();
-    unreachable(&dev, &id).await;
+    dev.cluster.wait_for_exit(&[leader], DEADLINE).await.unwrap();
+    wait_until_unreachable(&dev, &id).await;
 
     let mut layout = dev.cluster.layout().clone();
     let (old, new) = (layout.agents[0].http.clone(), format!("127.0.0.2:{}", dev.port + 30));
@@ -291,7 +306,7 @@ async fn a14_absence_and_return_converge_under_another_leader() {
     layout.agents[0].http.clone_from(&new);
     dev.cluster = Cluster::new(dev.dir(), layout);
     dev.cluster.start(agent).unwrap();
-    let back = active(&dev, &id).await;
+    let back = wait_until_active(&dev, &id).await;
     assert_eq!(back["pid"], format!("slave(1)@{new}"));
     let slaves = dev.read("/slaves").await;
     assert_eq!(slaves["slaves"].as_array().unwrap().len(), 1, "{slaves}");
@@ -302,15 +317,15 @@ async fn a14_absence_and_return_converge_under_another_leader() {
 /// agent returns. The volume is then offered once, with its data.
 #[tokio::test]
 async fn a15_tasks_of_removed_frameworks_end_when_their_agent_returns() {
-    let dev = Dev::start_with(1, 1, &FLAGS);
+    let dev = DevCluster::start_with(1, 1, &FLAGS);
     let id = dev.agent_id(0).await;
     let mut framework = Framework::subscribe(&dev, "ads").await;
     let command = "echo kept > data/marker; echo $$ > data/pid; exec sleep 1000";
     task_on_volume(&mut framework, "t1", command).await;
     let process = process_of_task(&dev).await;
     dev.cluster.signal(Member::Agent(0), Signal::STOP).unwrap();
-    framework.reaches("t1", "TASK_UNREACHABLE").await;
-    unreachable(&dev, &id).await;
+    framework.wait_for_state("t1", "TASK_UNREACHABLE").await;
+    wait_until_unreachable(&dev, &id).await;
     assert!(process.exists(), "the task goes on");
     framework.call("TEARDOWN", "teardown", json!({})).await;
 
@@ -322,7 +337,7 @@ async fn a15_tasks_of_removed_frameworks_end_when_their_agent_returns() {
     .await
     .unwrap();
     let mut next = Framework::subscribe(&dev, "ads").await;
-    offered_volume(&mut next).await;
+    wait_for_volume_offer(&mut next).await;
     assert_eq!(fs::read_to_string(volume_folder(&dev).join("marker")).unwrap(), "kept\n");
 }
 
@@ -330,13 +345,13 @@ async fn a15_tasks_of_removed_frameworks_end_when_their_agent_returns() {
 /// gets an update.
 #[tokio::test]
 async fn a15_tasks_run_on_when_their_agent_returns() {
-    let dev = Dev::start_with(1, 1, &FLAGS);
+    let dev = DevCluster::start_with(1, 1, &FLAGS);
     let id = dev.agent_id(0).await;
     let mut framework = Framework::subscribe(&dev, "ads").await;
     task_on_volume(&mut framework, "t1", "echo $$ > data/pid; exec sleep 1000").await;
     let process = process_of_task(&dev).await;
     dev.cluster.signal(Member::Agent(0), Signal::STOP).unwrap();
-    let lost = framework.reaches("t1", "TASK_UNREACHABLE").await;
+    let lost = framework.wait_for_state("t1", "TASK_UNREACHABLE").await;
     assert_eq!(lost["reason"], "REASON_AGENT_REMOVED", "{lost}");
     assert!(lost["unreachable_time"].is_object(), "{lost}");
     let tasks = dev.read("/tasks").await;
@@ -345,9 +360,9 @@ async fn a15_tasks_run_on_when_their_agent_returns() {
     assert_eq!(frameworks["frameworks"][0]["unreachable_tasks"][0]["id"], "t1", "{frameworks}");
 
     dev.cluster.signal(Member::Agent(0), Signal::CONT).unwrap();
-    let back = framework.reaches("t1", "TASK_RUNNING").await;
+    let back = framework.wait_for_state("t1", "TASK_RUNNING").await;
     assert_eq!(back["agent_id"]["value"], id.as_str());
-    active(&dev, &id).await;
+    wait_until_active(&dev, &id).await;
     assert!(process.exists(), "it is the same task");
     let frameworks = dev.read("/frameworks").await;
     assert_eq!(frameworks["frameworks"][0]["unreachable_tasks"], json!([]));

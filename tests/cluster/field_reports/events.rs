@@ -14,8 +14,8 @@ use resources::resource::Resource;
 use resources::set::Resources;
 use serde_json::{Value, json};
 
-use crate::support::harness::{DEADLINE, Dev};
-use crate::support::scheduler::{Framework, launch, plain, reserved_for, volume_for};
+use crate::support::harness::{DEADLINE, DevCluster};
+use crate::support::scheduler::{Framework, launch, reserved_for, unreserved, volume_for};
 
 /// The state that a subscriber builds from the initial snapshot and all later events.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -42,47 +42,47 @@ impl Mirror {
     fn of(state: &Value) -> Self {
         let mut mirror = Self::default();
         for agent in state["get_agents"]["agents"].as_array().unwrap() {
-            mirror.take_agent(agent);
+            mirror.upsert_agent(agent);
         }
         for framework in state["get_frameworks"]["frameworks"].as_array().unwrap() {
-            mirror.take_framework(framework);
+            mirror.upsert_framework(framework);
         }
         for list in ["tasks", "unreachable_tasks", "completed_tasks"] {
             for task in state["get_tasks"][list].as_array().unwrap() {
-                mirror.take_task(task);
+                mirror.upsert_task(task);
             }
         }
         mirror
     }
 
-    fn take_agent(&mut self, agent: &Value) {
+    fn upsert_agent(&mut self, agent: &Value) {
         let id = text(&agent["agent_info"]["id"]["value"]);
         self.agents.insert(id, set(&agent["total_resources"]));
     }
 
-    fn take_framework(&mut self, framework: &Value) {
+    fn upsert_framework(&mut self, framework: &Value) {
         let id = text(&framework["framework_info"]["id"]["value"]);
         self.frameworks.insert(id, framework["connected"] == true);
     }
 
-    fn take_task(&mut self, task: &Value) {
+    fn upsert_task(&mut self, task: &Value) {
         let name = (text(&task["framework_id"]["value"]), text(&task["task_id"]["value"]));
         self.tasks.insert(name, text(&task["state"]));
     }
 
-    fn hear(&mut self, event: &Value) {
+    fn apply(&mut self, event: &Value) {
         let kind = text(&event["type"]);
         let body = &event[kind.to_lowercase()];
         match kind.as_str() {
-            "AGENT_ADDED" | "AGENT_UPDATED" => self.take_agent(&body["agent"]),
+            "AGENT_ADDED" | "AGENT_UPDATED" => self.upsert_agent(&body["agent"]),
             "AGENT_REMOVED" => {
                 self.agents.remove(&text(&body["agent_id"]["value"]));
             }
-            "FRAMEWORK_ADDED" | "FRAMEWORK_UPDATED" => self.take_framework(&body["framework"]),
+            "FRAMEWORK_ADDED" | "FRAMEWORK_UPDATED" => self.upsert_framework(&body["framework"]),
             "FRAMEWORK_REMOVED" => {
                 self.frameworks.remove(&text(&body["framework_info"]["id"]["value"]));
             }
-            "TASK_ADDED" => self.take_task(&body["task"]),
+            "TASK_ADDED" => self.upsert_task(&body["task"]),
             "TASK_UPDATED" => {
                 let task_id = text(&body["status"]["task_id"]["value"]);
                 let name = (text(&body["framework_id"]["value"]), task_id);
@@ -101,20 +101,20 @@ impl Mirror {
 }
 
 /// A mirror and its event stream, which resumes on the next leader after a failover.
-struct Follower {
+struct MirrorSubscriber {
     mirror: Mirror,
     after: Option<String>,
     stream: Option<(reqwest::Response, Decoder)>,
 }
 
-impl Follower {
+impl MirrorSubscriber {
     /// Applies events until the mirror equals the response to GET_STATE.
-    async fn agrees(&mut self, dev: &Dev, what: &str) {
+    async fn wait_until_in_sync(&mut self, dev: &DevCluster, what: &str) {
         let agreed = wait::until(what, DEADLINE, async || {
             let state = dev.post("/api/v1", &[], &json!({"type": "GET_STATE"})).await.json();
             let expected = Mirror::of(&state["get_state"]);
             while self.mirror != expected {
-                let next = tokio::time::timeout(wait_for_more(), self.hear(dev)).await;
+                let next = tokio::time::timeout(event_timeout(), self.receive(dev)).await;
                 if next.is_err() {
                     return Err(format!("{:#?}\nis not\n{expected:#?}", self.mirror));
                 }
@@ -124,7 +124,7 @@ impl Follower {
         agreed.await.unwrap();
     }
 
-    async fn hear(&mut self, dev: &Dev) {
+    async fn receive(&mut self, dev: &DevCluster) {
         let Some((stream, decoder)) = &mut self.stream else {
             let after = self.after.as_ref().map(|after| format!("&after={after}"));
             let address = dev.leader_address().await;
@@ -147,7 +147,7 @@ impl Follower {
             let event: Value = serde_json::from_slice(&record).unwrap();
             self.after = Some(text(&event["place"]));
             match &event["subscribed"]["get_state"] {
-                Value::Null => self.mirror.hear(&event),
+                Value::Null => self.mirror.apply(&event),
                 state => self.mirror = Mirror::of(state),
             }
         }
@@ -155,22 +155,22 @@ impl Follower {
 }
 
 /// Returns how long to wait for an event before fetching the state again.
-fn wait_for_more() -> std::time::Duration {
+fn event_timeout() -> std::time::Duration {
     std::time::Duration::from_millis(300)
 }
 
 /// H07: the state that a subscriber builds from events equals the masters' state after every kind
 /// of change.
 #[tokio::test(flavor = "multi_thread")]
-async fn h07_a_mirror_of_the_events_is_the_state() {
+async fn h07_events_reconstruct_the_state() {
     let mut flags = vec!["--agent-resources", "cpus:4;mem:1024;disk:1024"];
     for flag in ["allocation-interval=50ms", "agent-ping-timeout=1secs"] {
         flags.extend(["--master-flag", flag]);
     }
     flags.extend(["--master-flag", "max-agent-ping-timeouts=2"]);
-    let mut dev = Dev::start_with(3, 2, &flags);
-    let mut follower = Follower { mirror: Mirror::default(), after: None, stream: None };
-    follower.agrees(&dev, "the first state").await;
+    let mut dev = DevCluster::start_with(3, 2, &flags);
+    let mut subscriber = MirrorSubscriber { mirror: Mirror::default(), after: None, stream: None };
+    subscriber.wait_until_in_sync(&dev, "the first state").await;
 
     let disk = reserved_for("r", "disk", 100.0);
     let (volume, larger) = (volume_for("r", "v1", 60.0), volume_for("r", "v1", 80.0));
@@ -180,21 +180,21 @@ async fn h07_a_mirror_of_the_events_is_the_state() {
         "agent_id": {"value": dev.agent_id(0).await}, "volume": volume,
         "addition": reserved_for("r", "disk", 20.0)}});
     dev.post("/api/v1?wait=checkpointed", &[], &grow).await.expect("grow", 202, "");
-    follower.agrees(&dev, "after reservations").await;
+    subscriber.wait_until_in_sync(&dev, "after reservations").await;
     dev.call(0, "DESTROY_VOLUMES", std::slice::from_ref(&larger)).await.expect("", 202, "");
-    follower.agrees(&dev, "after a volume is destroyed").await;
+    subscriber.wait_until_in_sync(&dev, "after a volume is destroyed").await;
 
     let mut framework = Framework::subscribe(&dev, "r").await;
     let offer = framework.offers().await[0].clone();
-    let used = [plain("cpus", 0.5), plain("mem", 32.0)];
+    let used = [unreserved("cpus", 0.5), unreserved("mem", 32.0)];
     framework.accept(&[&offer], &[launch("t1", &offer, &used, "sleep 1000")]).await;
-    framework.reaches("t1", "TASK_RUNNING").await;
-    follower.agrees(&dev, "with a task").await;
+    framework.wait_for_state("t1", "TASK_RUNNING").await;
+    subscriber.wait_until_in_sync(&dev, "with a task").await;
 
     let leader = Member::Master(dev.leader().await);
     dev.cluster.signal(leader, Signal::KILL).unwrap();
-    dev.cluster.ended(&[leader], DEADLINE).await.unwrap();
-    follower.agrees(&dev, "under another leader").await;
+    dev.cluster.wait_for_exit(&[leader], DEADLINE).await.unwrap();
+    subscriber.wait_until_in_sync(&dev, "under another leader").await;
     dev.cluster.start(leader).unwrap();
 
     let agent = Member::Agent(1);
@@ -206,27 +206,27 @@ async fn h07_a_mirror_of_the_events_is_the_state() {
     })
     .await
     .unwrap();
-    follower.agrees(&dev, "without an agent").await;
+    subscriber.wait_until_in_sync(&dev, "without an agent").await;
     dev.cluster.signal(agent, Signal::CONT).unwrap();
     wait::until("the agent is back", DEADLINE, async || {
         let slaves = dev.read("/slaves").await;
-        let there = slaves["slaves"].as_array().unwrap().len();
-        if there == 2 { Ok(()) } else { Err(format!("{there}")) }
+        let count = slaves["slaves"].as_array().unwrap().len();
+        if count == 2 { Ok(()) } else { Err(format!("{count}")) }
     })
     .await
     .unwrap();
-    follower.agrees(&dev, "with the agent again").await;
+    subscriber.wait_until_in_sync(&dev, "with the agent again").await;
     let teardown =
         json!({"type": "TEARDOWN", "teardown": {"framework_id": {"value": framework.id}}});
     for what in ["teardown", "its repeat"] {
         dev.post("/api/v1", &[("Idempotency-Key", "end")], &teardown).await.expect(what, 200, "");
     }
-    follower.agrees(&dev, "without the framework").await;
+    subscriber.wait_until_in_sync(&dev, "without the framework").await;
 }
 
 /// Number of subscribers that never read. Per-subscriber queues would be visible in memory at this
 /// count.
-const DEAF: usize = 30;
+const STALLED: usize = 30;
 /// Number of operations, with three events each. They overflow the socket buffers of an unread
 /// connection.
 const OPERATIONS: usize = 2_500;
@@ -244,14 +244,14 @@ fn open_files(pid: u32) -> usize {
     std::fs::read_dir(format!("/proc/{pid}/fd")).unwrap().count()
 }
 
-async fn make_events(dev: &Dev, leader: &str) {
+async fn make_events(dev: &DevCluster, leader: &str) {
     let agent = dev.agent_id(0).await;
     let mut labelled = reserved_for("r", "cpus", 0.01);
     // Large events fill the socket buffers sooner.
     labelled["reservations"][0]["labels"] =
         json!({"labels": [{"key": "k", "value": "x".repeat(1000)}]});
-    for place in 0..OPERATIONS {
-        let kind = if place % 2 == 0 { "RESERVE_RESOURCES" } else { "UNRESERVE_RESOURCES" };
+    for index in 0..OPERATIONS {
+        let kind = if index % 2 == 0 { "RESERVE_RESOURCES" } else { "UNRESERVE_RESOURCES" };
         let call =
             crate::support::harness::operator_call(&agent, kind, std::slice::from_ref(&labelled));
         let outcome = dev.client.call(leader, &call).await;
@@ -261,10 +261,14 @@ async fn make_events(dev: &Dev, leader: &str) {
 
 /// H05: subscribers that do not read are disconnected, use no memory and block no calls.
 #[tokio::test(flavor = "multi_thread")]
-async fn h05_deaf_subscribers_are_cut_off_and_cost_nothing() {
+async fn h05_stalled_subscribers_are_dropped_and_use_no_memory() {
     // Transparent huge pages would add tens of megabytes at unpredictable times.
     let small_pages = [("MIMALLOC_ALLOW_THP", "0")];
-    let dev = Dev::start_under(&small_pages, (1, 1), &["--agent-resources", "cpus:100;mem:1024"]);
+    let dev = DevCluster::start_with_env(
+        &small_pages,
+        (1, 1),
+        &["--agent-resources", "cpus:100;mem:1024"],
+    );
     let (leader, pid) = (dev.leader_address().await, dev.cluster.pid(Member::Master(0)));
     let call = r#"{"type":"SUBSCRIBE"}"#;
     let head = format!(
@@ -275,7 +279,7 @@ async fn h05_deaf_subscribers_are_cut_off_and_cost_nothing() {
     // Warm up first, so that one-time allocations are not attributed to the subscribers.
     make_events(&dev, &leader).await;
     let (files, resident) = (open_files(pid), resident_kb(pid));
-    let deaf: Vec<TcpStream> = (0..DEAF)
+    let stalled: Vec<TcpStream> = (0..STALLED)
         .map(|_| {
             let mut stream = TcpStream::connect(&leader).unwrap();
             stream.write_all(head.as_bytes()).unwrap();
@@ -286,15 +290,19 @@ async fn h05_deaf_subscribers_are_cut_off_and_cost_nothing() {
             stream
         })
         .collect();
-    assert!(open_files(pid) >= files + DEAF);
+    assert!(open_files(pid) >= files + STALLED);
     make_events(&dev, &leader).await;
     let grown = resident_kb(pid).saturating_sub(resident);
-    assert!(grown < GROWTH_MAX_KB, "{grown} kB for {DEAF} subscribers that do not read");
+    assert!(grown < GROWTH_MAX_KB, "{grown} kB for {STALLED} subscribers that do not read");
     wait::until("their connections are closed", DEADLINE, async || {
         let now = open_files(pid);
-        if now < files + DEAF / 2 { Ok(()) } else { Err(format!("{now} of {files} + {DEAF}")) }
+        if now < files + STALLED / 2 {
+            Ok(())
+        } else {
+            Err(format!("{now} of {files} + {STALLED}"))
+        }
     })
     .await
     .unwrap();
-    drop(deaf);
+    drop(stalled);
 }

@@ -5,21 +5,27 @@ use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
 use serde_json::{Value, json};
 
-use crate::support::harness::{DEADLINE, Dev, operator_call};
-use crate::support::request::{Answer, CHECKPOINTED};
-use crate::support::scheduler::{Framework, amount, info, launch, plain, reserved_for, volume_for};
+use crate::support::harness::{DEADLINE, DevCluster, operator_call};
+use crate::support::request::{CHECKPOINTED, HttpResponse};
+use crate::support::scheduler::{
+    Framework, amount, info, launch, reserved_for, unreserved, volume_for,
+};
 
-const QUICK: [&str; 2] = ["--master-flag", "allocation-interval=50ms"];
+const FAST_ALLOCATION: [&str; 2] = ["--master-flag", "allocation-interval=50ms"];
 
 /// Starts a cluster with a short allocation interval and one agent with the `declared` resources.
-fn start(masters: u16, declared: &str) -> Dev {
-    Dev::start_with(masters, 1, &[&QUICK[..], &["--agent-resources", declared]].concat())
+fn start(masters: u16, declared: &str) -> DevCluster {
+    DevCluster::start_with(
+        masters,
+        1,
+        &[&FAST_ALLOCATION[..], &["--agent-resources", declared]].concat(),
+    )
 }
 
 /// Builds a CPU resource with this reservation stack, bottom first.
 fn layered(amount: f64, layers: &[(&str, &str)]) -> Value {
     let layer = |(kind, role): &(&str, &str)| json!({"type": kind, "role": role});
-    let mut resource = plain("cpus", amount);
+    let mut resource = unreserved("cpus", amount);
     resource["reservations"] = layers.iter().map(layer).collect();
     resource
 }
@@ -57,43 +63,45 @@ async fn offer_of(framework: &mut Framework, wanted: &[(&str, f64)]) -> Value {
 /// Returns the offers received after the first OFFERS event, or else waits for the next ones.
 async fn later_offers(framework: &mut Framework) -> Vec<Value> {
     let offers = |event: &Value| event["offers"]["offers"].as_array().cloned();
-    let later: Vec<Value> = framework.told.iter().filter_map(offers).skip(1).flatten().collect();
+    let later: Vec<Value> =
+        framework.received.iter().filter_map(offers).skip(1).flatten().collect();
     if later.is_empty() { framework.offers().await } else { later }
 }
 
 /// R08: resources that a task uses or a volume occupies cannot be unreserved, and the error names
 /// the blocker. Unreserving offered resources rescinds the offer.
 #[tokio::test]
-async fn r08_unreserve_spares_tasks_and_takes_offers_back() {
+async fn r08_unreserve_spares_tasks_and_rescinds_offers() {
     let dev = start(1, "cpus:4;mem:1024;disk:1024");
     let (cpus, disk) = (reserved_for("r", "cpus", 2.0), reserved_for("r", "disk", 100.0));
     let (one, volume) = (reserved_for("r", "cpus", 1.0), volume_for("r", "v1", 100.0));
-    let held = [cpus.clone(), disk.clone()];
-    dev.call(0, "RESERVE_RESOURCES", &held).await.expect("reserve", 202, "");
+    let reservations = [cpus.clone(), disk.clone()];
+    dev.call(0, "RESERVE_RESOURCES", &reservations).await.expect("reserve", 202, "");
     dev.call(0, "CREATE_VOLUMES", std::slice::from_ref(&volume)).await.expect("create", 202, "");
     let total = dev.slave(0).await["resources"].clone();
     let mut framework = Framework::subscribe(&dev, "r").await;
     let offer = framework.offers().await[0].clone();
-    let used = [one.clone(), volume.clone(), plain("mem", 32.0)];
+    let used = [one.clone(), volume.clone(), unreserved("mem", 32.0)];
     framework.accept(&[&offer], &[launch("t1", &offer, &used, "sleep 1000")]).await;
-    framework.reaches("t1", "TASK_RUNNING").await;
+    framework.wait_for_state("t1", "TASK_RUNNING").await;
     let offered = later_offers(&mut framework).await;
     assert_eq!(offered.len(), 1, "{offered:?}");
 
     let agent_id = dev.agent_id(0).await;
-    let refused = async |kind: &str, resource: &Value, (status, blocker): (u16, &str)| {
+    let assert_rejected = async |kind: &str, resource: &Value, (status, blocker): (u16, &str)| {
         let call = operator_call(&agent_id, kind, std::slice::from_ref(resource));
-        let answer: Answer = dev.post("/api/v1", &[("holdfast-errors", "json")], &call).await;
-        answer.expect(kind, status, "");
-        let blocked_by = answer.json()["blocked_by"].to_string();
-        assert!(blocked_by.contains(blocker), "{kind}: {}", answer.text);
+        let response: HttpResponse =
+            dev.post("/api/v1", &[("holdfast-errors", "json")], &call).await;
+        response.expect(kind, status, "");
+        let blocked_by = response.json()["blocked_by"].to_string();
+        assert!(blocked_by.contains(blocker), "{kind}: {}", response.text);
         assert_eq!(dev.slave(0).await["resources"], total, "{kind}");
     };
-    refused("UNRESERVE_RESOURCES", &cpus, (409, "t1")).await;
-    refused("UNRESERVE_RESOURCES", &disk, (409, "v1")).await;
-    refused("DESTROY_VOLUMES", &volume, (400, "t1")).await;
+    assert_rejected("UNRESERVE_RESOURCES", &cpus, (409, "t1")).await;
+    assert_rejected("UNRESERVE_RESOURCES", &disk, (409, "v1")).await;
+    assert_rejected("DESTROY_VOLUMES", &volume, (400, "t1")).await;
     let is_rescinded = |event: &Value| event["rescind"]["offer_id"] == offered[0]["id"];
-    assert!(!framework.told.iter().any(is_rescinded), "a rejected call rescinded an offer");
+    assert!(!framework.received.iter().any(is_rescinded), "a rejected call rescinded an offer");
 
     dev.call(0, "UNRESERVE_RESOURCES", std::slice::from_ref(&one)).await.expect(
         "what is free",
@@ -105,7 +113,7 @@ async fn r08_unreserve_spares_tasks_and_takes_offers_back() {
 
     let task = json!({"task_id": {"value": "t1"}, "agent_id": {"value": agent_id}});
     framework.call("KILL", "kill", task).await;
-    framework.reaches("t1", "TASK_KILLED").await;
+    framework.wait_for_state("t1", "TASK_KILLED").await;
     dev.call(0, "DESTROY_VOLUMES", &[volume]).await.expect("destroy", 202, "");
     dev.call(0, "UNRESERVE_RESOURCES", &[one, disk]).await.expect("the rest", 202, "");
     assert_eq!(dev.slave(0).await["resources"], total, "the total changed");
@@ -115,7 +123,7 @@ async fn r08_unreserve_spares_tasks_and_takes_offers_back() {
 /// R09: each reservation is offered to its role and that role's descendants. Popping one returns
 /// the resources to the previous role in the stack.
 #[tokio::test]
-async fn r09_layers_are_offered_to_their_owners() {
+async fn r09_refined_reservations_are_offered_to_their_roles() {
     let dev = start(1, "cpus:1;cpus(eng):3;mem:64;disk:64");
     let eng = ("STATIC", "eng");
     let (db, pg) = (("DYNAMIC", "eng/db"), ("DYNAMIC", "eng/db/pg"));
@@ -128,7 +136,7 @@ async fn r09_layers_are_offered_to_their_owners() {
         let offers = framework.offers().await;
         assert_eq!(cpus(&offers[0]), owned(&all[..seen]), "{role}");
         framework.call("TEARDOWN", "teardown", json!({})).await;
-        framework.ended().await;
+        framework.wait_for_end().await;
     }
     // A framework without RESERVATION_REFINEMENT is offered no refined reservations.
     let mut plain_info = info("eng/db/pg");
@@ -138,7 +146,7 @@ async fn r09_layers_are_offered_to_their_owners() {
     let offers = framework.offers().await;
     assert_eq!(amount(&offers[0]["resources"], "cpus"), 3.0, "{offers:?}");
     framework.call("TEARDOWN", "teardown", json!({})).await;
-    framework.ended().await;
+    framework.wait_for_end().await;
 
     let mut owner = Framework::subscribe(&dev, "eng/db").await;
     assert_eq!(cpus(&owner.offers().await[0]), owned(&all[..3]));
@@ -149,7 +157,7 @@ async fn r09_layers_are_offered_to_their_owners() {
 /// R11: resources that move between two roles are never offered to a third, even across a leader
 /// failover.
 #[tokio::test]
-async fn r11_what_moves_is_nobody_elses() {
+async fn r11_moved_resources_are_never_offered_to_other_roles() {
     let dev = start(3, "cpus:4;mem:1024;disk:1024");
     let agent_id = dev.agent_id(0).await;
     let moved = |from: &str, to: &str| {
@@ -158,22 +166,22 @@ async fn r11_what_moves_is_nobody_elses() {
         call["reserve_resources"]["source"] = json!([reserved_for(from, "cpus", 1.0)]);
         call
     };
-    let held = [reserved_for("a", "cpus", 1.0)];
-    dev.call(0, "RESERVE_RESOURCES", &held).await.expect("a", 202, "");
+    let reservations = [reserved_for("a", "cpus", 1.0)];
+    dev.call(0, "RESERVE_RESOURCES", &reservations).await.expect("a", 202, "");
     let mut watcher = Framework::subscribe(&dev, "c").await;
     for _ in 0..10 {
         for (from, to) in [("a", "b"), ("b", "a")] {
             dev.post(CHECKPOINTED, &[], &moved(from, to)).await.expect("move", 202, "");
-            offer_of_all_but_one(&mut watcher).await;
+            assert_offers_exclude_moved_cpu(&mut watcher).await;
         }
     }
     let leader = Member::Master(dev.leader().await);
     dev.post("/api/v1", &[], &moved("a", "b")).await.expect("the last move", 202, "");
     dev.cluster.signal(leader, Signal::KILL).unwrap();
-    dev.cluster.ended(&[leader], DEADLINE).await.unwrap();
+    dev.cluster.wait_for_exit(&[leader], DEADLINE).await.unwrap();
     watcher.resubscribe().await;
     for _ in 0..3 {
-        offer_of_all_but_one(&mut watcher).await;
+        assert_offers_exclude_moved_cpu(&mut watcher).await;
     }
     watcher.call("TEARDOWN", "teardown", json!({})).await;
     let mut owner = Framework::subscribe(&dev, "b").await;
@@ -181,7 +189,7 @@ async fn r11_what_moves_is_nobody_elses() {
 }
 
 /// Checks that the next offers exclude the CPU that is being moved, and declines them.
-async fn offer_of_all_but_one(watcher: &mut Framework) {
+async fn assert_offers_exclude_moved_cpu(watcher: &mut Framework) {
     let offers = watcher.offers().await;
     for offer in &offers {
         assert_eq!(cpus(offer), owned(&[("*", 3.0)]));

@@ -6,18 +6,18 @@ use chaos::cluster::process::Signal;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::support::harness::{DEADLINE, Dev, reserved};
-use crate::support::request::once;
+use crate::support::harness::{DEADLINE, DevCluster, reserved};
+use crate::support::request::send_once;
 use crate::support::scheduler::{Framework, amount, info, reserve, reserved_for};
 
 /// A short allocation interval, so that a test can run many offer cycles.
-const QUICK: [&str; 2] = ["--master-flag", "allocation-interval=50ms"];
+const FAST_ALLOCATION: [&str; 2] = ["--master-flag", "allocation-interval=50ms"];
 
 /// The resources of each agent.
-const WHOLE: [&str; 2] = ["--agent-resources", "cpus:4;mem:1024;disk:1024"];
+const AGENT_RESOURCES: [&str; 2] = ["--agent-resources", "cpus:4;mem:1024;disk:1024"];
 
 fn flags() -> Vec<&'static str> {
-    [QUICK, WHOLE].concat()
+    [FAST_ALLOCATION, AGENT_RESOURCES].concat()
 }
 
 fn is_whole(resources: &Value) -> bool {
@@ -47,20 +47,20 @@ async fn whole_offers(framework: &mut Framework, count: usize) -> Vec<Value> {
 /// resources are offered again.
 #[tokio::test]
 async fn r02_reserve_is_for_the_role_of_the_offer() {
-    let dev = Dev::start_with(1, 1, &flags());
+    let dev = DevCluster::start_with(1, 1, &flags());
     let mut framework = Framework::subscribe(&dev, "a").await;
     for role in ["b", "*", "", "a/b", "aa"] {
         let offer = whole_offer(&mut framework).await;
         let id = format!("for '{}'", role.replace('/', " below "));
         let operation = reserve(&id, &[reserved_for(role, "cpus", 1.0)]);
         framework.accept(&[&offer], &[operation]).await;
-        let status = framework.feedback(&id).await;
+        let status = framework.operation_status(&id).await;
         assert_eq!(status["state"], "OPERATION_ERROR", "{status}");
         assert_eq!(status["uuid"], Value::Null, "the status needs no acknowledgement");
     }
     let offer = whole_offer(&mut framework).await;
     framework.accept(&[&offer], &[reserve("for 'a'", &[reserved_for("a", "cpus", 1.0)])]).await;
-    assert_eq!(framework.feedback("for 'a'").await["state"], "OPERATION_FINISHED");
+    assert_eq!(framework.operation_status("for 'a'").await["state"], "OPERATION_FINISHED");
     let roles = dev.read("/roles").await;
     let named = roles["roles"].as_array().unwrap().iter().map(|role| role["name"].clone());
     assert!(!named.collect::<Vec<_>>().contains(&json!("b")), "{roles}");
@@ -68,8 +68,8 @@ async fn r02_reserve_is_for_the_role_of_the_offer() {
 
 /// O01: an ACCEPT that fails for any reason releases all its resources.
 #[tokio::test]
-async fn o01_failed_accepts_give_everything_back() {
-    let dev = Dev::start_with(1, 2, &flags());
+async fn o01_failed_accepts_release_all_resources() {
+    let dev = DevCluster::start_with(1, 2, &flags());
     let mut framework = Framework::subscribe(&dev, "a").await;
     let operation = |n: usize| reserve(&format!("op{n}"), &[reserved_for("a", "cpus", 1.0)]);
     let unknown = json!({"id": {"value": "nobody-O1-1"}});
@@ -94,7 +94,7 @@ async fn o01_failed_accepts_give_everything_back() {
                 break;
             }
         }
-        let status = framework.feedback(&format!("op{round}")).await;
+        let status = framework.operation_status(&format!("op{round}")).await;
         assert_eq!(status["state"], "OPERATION_ERROR", "{status}");
     }
     for offer in whole_offers(&mut framework, 2).await {
@@ -109,8 +109,8 @@ async fn o01_failed_accepts_give_everything_back() {
 
     // Send TEARDOWN while other calls are in flight.
     for _ in 0..5 {
-        let mut doomed = Framework::subscribe(&dev, "b").await;
-        let offers = doomed.offers().await;
+        let mut short_lived = Framework::subscribe(&dev, "b").await;
+        let offers = short_lived.offers().await;
         let accepts = (0..20).map(|n| {
             let operation = reserve(&format!("op{n}"), &[reserved_for("b", "cpus", 0.1)]);
             let body = json!({
@@ -118,12 +118,13 @@ async fn o01_failed_accepts_give_everything_back() {
                 "operations": [operation],
                 "filters": {"refuse_seconds": 0.0},
             });
-            doomed.try_call("ACCEPT", "accept", body)
+            short_lived.try_call("ACCEPT", "accept", body)
         });
         let accepts = futures::future::join_all(accepts);
-        let (_, torn) = tokio::join!(accepts, doomed.try_call("TEARDOWN", "teardown", json!({})));
-        assert_eq!(torn, Outcome::Accepted);
-        doomed.ended().await;
+        let (_, teardown) =
+            tokio::join!(accepts, short_lived.try_call("TEARDOWN", "teardown", json!({})));
+        assert_eq!(teardown, Outcome::Accepted);
+        short_lived.wait_for_end().await;
     }
     // Anything reserved before the teardown is offered to the role, and no resources are lost.
     let mut last = Framework::subscribe(&dev, "b").await;
@@ -138,25 +139,27 @@ fn amount_of(scalars: &Value, name: &str) -> f64 {
 /// O02: a disconnected scheduler's offers go to others at once. A dead agent's offers are
 /// rescinded, and accepting one yields an error status.
 #[tokio::test]
-async fn o02_offers_do_not_outlive_their_ends() {
-    let dev = Dev::start_with(1, 1, &flags());
-    let mut hoarder = Framework::subscribe(&dev, "a").await;
-    whole_offer(&mut hoarder).await;
-    let mut heir = Framework::subscribe(&dev, "b").await;
-    drop(hoarder);
-    let offer = whole_offer(&mut heir).await;
+async fn o02_offers_end_with_their_scheduler_or_agent() {
+    let dev = DevCluster::start_with(1, 1, &flags());
+    let mut holder = Framework::subscribe(&dev, "a").await;
+    whole_offer(&mut holder).await;
+    let mut successor = Framework::subscribe(&dev, "b").await;
+    drop(holder);
+    let offer = whole_offer(&mut successor).await;
 
     dev.cluster.signal(Member::Agent(0), Signal::KILL).unwrap();
-    heir.next("RESCIND", |event| (event["rescind"]["offer_id"] == offer["id"]).then_some(())).await;
-    heir.accept(&[&offer], &[reserve("late", &[reserved_for("b", "cpus", 1.0)])]).await;
-    let status = heir.feedback("late").await;
+    successor
+        .next("RESCIND", |event| (event["rescind"]["offer_id"] == offer["id"]).then_some(()))
+        .await;
+    successor.accept(&[&offer], &[reserve("late", &[reserved_for("b", "cpus", 1.0)])]).await;
+    let status = successor.operation_status("late").await;
     assert!(status["state"] == "OPERATION_ERROR" || status["state"] == "OPERATION_DROPPED");
 }
 
 /// O03: the inputs of an unconfirmed operation stay unavailable to others, also after a failover.
 #[tokio::test]
 async fn o03_pending_operations_hold_their_inputs() {
-    let dev = Dev::start_with(3, 1, &flags());
+    let dev = DevCluster::start_with(3, 1, &flags());
     let mut framework = Framework::subscribe(&dev, "a").await;
     let offer = whole_offer(&mut framework).await;
     dev.cluster.signal(Member::Agent(0), Signal::STOP).unwrap();
@@ -164,24 +167,24 @@ async fn o03_pending_operations_hold_their_inputs() {
 
     let leader = Member::Master(dev.leader().await);
     dev.cluster.signal(leader, Signal::KILL).unwrap();
-    dev.cluster.ended(&[leader], DEADLINE).await.unwrap();
+    dev.cluster.wait_for_exit(&[leader], DEADLINE).await.unwrap();
     framework.resubscribe().await;
     let body = json!({"operations": [{"operation_id": {"value": "all"},
         "agent_id": offer["agent_id"]}]});
     framework.call("RECONCILE_OPERATIONS", "reconcile_operations", body).await;
-    assert_eq!(framework.feedback("all").await["state"], "OPERATION_PENDING");
+    assert_eq!(framework.operation_status("all").await["state"], "OPERATION_PENDING");
 
     let agent_id = offer["agent_id"]["value"].as_str().unwrap();
     let wanted = [reserved("disk", 1.0)];
     let call = crate::support::harness::operator_call(agent_id, "RESERVE_RESOURCES", &wanted);
-    let answer = dev.post("/api/v1", &[("holdfast-errors", "json")], &call).await;
-    answer.expect("disk that is pending", 409, "");
+    let response = dev.post("/api/v1", &[("holdfast-errors", "json")], &call).await;
+    response.expect("disk that is pending", 409, "");
     let pending = dev.read("/api/v1/operations").await;
     let pending = pending[0]["operation_id"].as_str().unwrap().to_owned();
-    assert!(answer.json()["blocked_by"].to_string().contains(&pending), "{}", answer.text);
+    assert!(response.json()["blocked_by"].to_string().contains(&pending), "{}", response.text);
 
     dev.cluster.signal(Member::Agent(0), Signal::CONT).unwrap();
-    assert_eq!(framework.feedback("all").await["state"], "OPERATION_FINISHED");
+    assert_eq!(framework.operation_status("all").await["state"], "OPERATION_FINISHED");
     framework.call("TEARDOWN", "teardown", json!({})).await;
     let mut other = Framework::subscribe(&dev, "b").await;
     loop {
@@ -199,7 +202,7 @@ async fn o03_pending_operations_hold_their_inputs() {
 /// O05: reserved resources are offered only to their role and its descendants.
 #[tokio::test]
 async fn o05_reserved_resources_go_to_their_role() {
-    let dev = Dev::start_with(1, 1, &flags());
+    let dev = DevCluster::start_with(1, 1, &flags());
     for role in ["a", "a/b", "c"] {
         let mut resource = reserved("disk", 100.0);
         resource["reservations"][0]["role"] = json!(role);
@@ -207,13 +210,13 @@ async fn o05_reserved_resources_go_to_their_role() {
         dev.call(0, "RESERVE_RESOURCES", &wanted).await.expect("reserve", 202, "");
     }
     let roles = [("a", &["a"][..]), ("a/b", &["a", "a/b"]), ("c", &["c"]), ("d", &[])];
-    let frameworks = roles.map(|(role, may_see)| asks_for_its_own(&dev, role, may_see));
+    let frameworks = roles.map(|(role, may_see)| check_offers_of_role(&dev, role, may_see));
     futures::future::join_all(frameworks).await;
 }
 
 /// Declines offers until the reservation of `role` was offered five times. Asserts that all offered
 /// reservations belong to `may_see`.
-async fn asks_for_its_own(dev: &Dev, role: &str, may_see: &[&str]) {
+async fn check_offers_of_role(dev: &DevCluster, role: &str, may_see: &[&str]) {
     let mut framework = Framework::subscribe(dev, role).await;
     let mut own = 0;
     while own < 5 {
@@ -239,34 +242,34 @@ fn owners(offer: &Value) -> Vec<&str> {
 /// O06: a decline filter lasts for the requested time, at most a year, and covers only the declined
 /// resources.
 #[tokio::test]
-async fn o06_refusals_cover_what_was_declined() {
-    let dev = Dev::start_with(1, 1, &flags());
+async fn o06_filters_cover_only_declined_resources() {
+    let dev = DevCluster::start_with(1, 1, &flags());
     for seconds in [1e12, 1e300] {
         let mut framework = Framework::subscribe(&dev, "a").await;
         let offer = whole_offer(&mut framework).await;
         framework.decline(seconds, std::slice::from_ref(&offer)).await;
         // Count allocation cycles with a second framework, which is offered the same resources.
-        let mut witness = Framework::subscribe(&dev, "b").await;
+        let mut observer = Framework::subscribe(&dev, "b").await;
         for _ in 0..5 {
-            let offers = witness.offers().await;
-            witness.decline(0.0, &offers).await;
+            let offers = observer.offers().await;
+            observer.decline(0.0, &offers).await;
         }
-        witness.call("TEARDOWN", "teardown", json!({})).await;
+        observer.call("TEARDOWN", "teardown", json!({})).await;
         framework.call("REVIVE", "revive", json!({})).await;
         framework.offers().await;
-        let offers = framework.told.iter().filter(|event| event["type"] == "OFFERS");
+        let offers = framework.received.iter().filter(|event| event["type"] == "OFFERS");
         assert_eq!(offers.count(), 2, "one before DECLINE, one after REVIVE");
         framework.call("TEARDOWN", "teardown", json!({})).await;
-        framework.ended().await;
+        framework.wait_for_end().await;
     }
     // The filter does not apply once more is available than was declined.
-    let held = [reserved_as("a", 1000.0)];
-    dev.call(0, "RESERVE_RESOURCES", &held).await.expect("reserve", 202, "");
+    let reservations = [reserved_as("a", 1000.0)];
+    dev.call(0, "RESERVE_RESOURCES", &reservations).await.expect("reserve", 202, "");
     let mut framework = Framework::subscribe(&dev, "b").await;
     let offers = framework.offers().await;
     assert_eq!(amount(&offers[0]["resources"], "disk"), 24.0);
     framework.decline(1e12, &offers).await;
-    dev.call(0, "UNRESERVE_RESOURCES", &held).await.expect("unreserve", 202, "");
+    dev.call(0, "UNRESERVE_RESOURCES", &reservations).await.expect("unreserve", 202, "");
     assert_eq!(amount(&framework.offers().await[0]["resources"], "disk"), 1024.0);
 }
 
@@ -279,7 +282,7 @@ fn reserved_as(role: &str, amount: f64) -> Value {
 /// O08: calls of a subscription take effect in the order in which they are sent.
 #[tokio::test]
 async fn o08_calls_take_effect_in_order() {
-    let dev = Dev::start_with(1, 1, &flags());
+    let dev = DevCluster::start_with(1, 1, &flags());
     let mut framework = Framework::subscribe(&dev, "a").await;
     for _ in 0..20 {
         let offer = whole_offer(&mut framework).await;
@@ -296,14 +299,14 @@ async fn o08_calls_take_effect_in_order() {
 
 /// H03: followers redirect a scheduler to the leader with 307, which preserves method and body.
 #[tokio::test]
-async fn h03_every_master_shows_the_way() {
-    let mut dev = Dev::start(3, 1);
+async fn h03_followers_redirect_schedulers() {
+    let mut dev = DevCluster::start(3, 1);
     let call = json!({"type": "SUBSCRIBE", "subscribe": {"framework_info": info("a")}});
     for is_after in [false, true] {
         let leader = dev.leader().await;
         let masters = dev.cluster.masters();
-        for (place, address) in masters.iter().enumerate() {
-            if place == leader || !dev.cluster.is_alive(Member::Master(place)) {
+        for (index, address) in masters.iter().enumerate() {
+            if index == leader || !dev.cluster.is_alive(Member::Master(index)) {
                 continue;
             }
             for (method, path) in [
@@ -311,25 +314,25 @@ async fn h03_every_master_shows_the_way() {
                 (Method::POST, "/master/api/v1/scheduler?x=1"),
                 (Method::GET, "/api/v1/scheduler"),
             ] {
-                let answer = wait::until("a known leader", DEADLINE, async || {
+                let response = wait::until("a known leader", DEADLINE, async || {
                     let headers = [("content-type", "application/json")];
                     let body = call.to_string();
-                    let answer = once(method.clone(), address, path, &headers, &body).await;
-                    let answer = answer.map_err(|error| error.to_string())?;
-                    if answer.status == 503 { Err(answer.text) } else { Ok(answer) }
+                    let response = send_once(method.clone(), address, path, &headers, &body).await;
+                    let response = response.map_err(|error| error.to_string())?;
+                    if response.status == 503 { Err(response.text) } else { Ok(response) }
                 })
                 .await
                 .unwrap();
-                answer.expect(path, 307, "");
+                response.expect(path, 307, "");
                 let tail = path.strip_prefix("/master").unwrap_or(path);
                 let wanted = format!("//{}/master{tail}", masters[leader]);
-                assert_eq!(answer.header("location"), wanted);
+                assert_eq!(response.header("location"), wanted);
             }
         }
         if !is_after {
             let killed = Member::Master(leader);
             dev.cluster.signal(killed, Signal::KILL).unwrap();
-            dev.cluster.ended(&[killed], DEADLINE).await.unwrap();
+            dev.cluster.wait_for_exit(&[killed], DEADLINE).await.unwrap();
             let mut framework = Framework::subscribe(&dev, "a").await;
             let offers = framework.offers().await;
             assert!(amount(&offers[0]["resources"], "cpus") > 0.0, "{offers:?}");

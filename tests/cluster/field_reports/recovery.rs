@@ -8,11 +8,11 @@ use chaos::client::wait;
 use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
 
-use crate::field_reports::agents::{FLAGS, active, unreachable};
-use crate::support::harness::{DEADLINE, Dev};
+use crate::field_reports::agents::{FLAGS, wait_until_active, wait_until_unreachable};
+use crate::support::harness::{DEADLINE, DevCluster};
 
 /// Waits until the agent's response for `path` contains `part`.
-async fn says(dev: &Dev, path: &str, part: &str) {
+async fn wait_for_text(dev: &DevCluster, path: &str, part: &str) {
     let http = dev.cluster.layout().agents[0].http.clone();
     wait::until(path, DEADLINE, async || {
         let text = dev.client.text(&http, path).await?;
@@ -24,8 +24,8 @@ async fn says(dev: &Dev, path: &str, part: &str) {
 
 /// Replaces `meta/checkpoint_id` with a FIFO, so that startup blocks when it opens the file.
 #[tokio::test]
-async fn a10_a_start_that_hangs_is_seen_and_given_up() {
-    let mut dev = Dev::start_with(1, 1, &FLAGS);
+async fn a10_hung_recovery_is_visible_and_times_out() {
+    let mut dev = DevCluster::start_with(1, 1, &FLAGS);
     let (id, member) = (dev.agent_id(0).await, Member::Agent(0));
     dev.cluster.stop_members(&[member]).await.unwrap();
     let file = dev.work_dir(0).join("meta/checkpoint_id");
@@ -33,17 +33,17 @@ async fn a10_a_start_that_hangs_is_seen_and_given_up() {
     fs::rename(&file, &kept).unwrap();
     assert!(Command::new("mkfifo").arg(&file).status().unwrap().success());
     dev.cluster.start(member).unwrap();
-    says(&dev, "/health", "recovering 0/3").await;
-    says(&dev, "/metrics", "\nagent_recovering 1\n").await;
-    says(&dev, "/metrics", "\nagent_recovery_steps_done 0\n").await;
-    unreachable(&dev, &id).await;
+    wait_for_text(&dev, "/health", "recovering 0/3").await;
+    wait_for_text(&dev, "/metrics", "\nagent_recovering 1\n").await;
+    wait_for_text(&dev, "/metrics", "\nagent_recovery_steps_done 0\n").await;
+    wait_until_unreachable(&dev, &id).await;
 
     dev.cluster.signal(member, Signal::KILL).unwrap();
-    dev.cluster.ended(&[member], DEADLINE).await.unwrap();
+    dev.cluster.wait_for_exit(&[member], DEADLINE).await.unwrap();
     fs::remove_file(&file).unwrap();
     fs::rename(&kept, &file).unwrap();
     dev.cluster.start(member).unwrap();
-    active(&dev, &id).await;
-    says(&dev, "/metrics", "\nagent_recovering 0\n").await;
-    says(&dev, "/metrics", "\nagent_recovery_steps_done 3\n").await;
+    wait_until_active(&dev, &id).await;
+    wait_for_text(&dev, "/metrics", "\nagent_recovering 0\n").await;
+    wait_for_text(&dev, "/metrics", "\nagent_recovery_steps_done 3\n").await;
 }

@@ -8,7 +8,7 @@ use chaos::cluster::process::Signal;
 use serde_json::{Value, json};
 
 use crate::support::harness::{
-    DEADLINE, Dev, ROLE, assert_success, operator_call, reserved, volume,
+    DEADLINE, DevCluster, ROLE, assert_success, operator_call, reserved, volume,
 };
 use crate::support::request::CHECKPOINTED;
 
@@ -32,7 +32,7 @@ fn scalar(name: &str, amount: f64, reservations: Value) -> Value {
 }
 
 /// Returns the reserved amounts of `name` on the agent, sorted by serialized reservation stack.
-async fn amounts(dev: &Dev, name: &str) -> Vec<(String, f64)> {
+async fn amounts(dev: &DevCluster, name: &str) -> Vec<(String, f64)> {
     let full = dev.reserved_on(0).await;
     let mut amounts: Vec<(String, f64)> = full
         .as_object()
@@ -52,7 +52,7 @@ async fn amounts(dev: &Dev, name: &str) -> Vec<(String, f64)> {
 /// and others stay separate, also after a failover.
 #[tokio::test]
 async fn r06_reservations_differ_by_principal_and_labels() {
-    let dev = Dev::start(3, 1);
+    let dev = DevCluster::start(3, 1);
     let of = |principal: &str, label: Option<&str>, amount: f64| {
         let mut resource = reserved("cpus", amount);
         let top = &mut resource["reservations"][0];
@@ -86,7 +86,7 @@ async fn r06_reservations_differ_by_principal_and_labels() {
 
     let leader = Member::Master(dev.leader().await);
     dev.cluster.signal(leader, Signal::KILL).unwrap();
-    dev.cluster.ended(&[leader], DEADLINE).await.unwrap();
+    dev.cluster.wait_for_exit(&[leader], DEADLINE).await.unwrap();
     assert_eq!(amounts(&dev, "cpus").await, before);
     assert_eq!(reservation_ids(&dev).await, ids);
     let again = of("p1", Some("1"), 0.2);
@@ -95,7 +95,7 @@ async fn r06_reservations_differ_by_principal_and_labels() {
     assert_eq!(reservation_ids(&dev).await, ids, "an id names the identity, whatever its amount");
 }
 
-async fn reservation_ids(dev: &Dev) -> Vec<String> {
+async fn reservation_ids(dev: &DevCluster) -> Vec<String> {
     let list = dev.read("/api/v1/reservations").await;
     let ids = list.as_array().unwrap().iter().map(|entry| entry["reservation_id"].to_string());
     let mut ids: Vec<String> = ids.collect();
@@ -105,16 +105,16 @@ async fn reservation_ids(dev: &Dev) -> Vec<String> {
 
 /// R08: disk that a volume occupies cannot be unreserved, and the error names the volume.
 #[tokio::test]
-async fn r08_unreserve_of_what_carries_a_volume_names_it() {
-    let dev = Dev::start(1, 1);
+async fn r08_unreserve_under_a_volume_names_the_volume() {
+    let dev = DevCluster::start(1, 1);
     let whole = [reserved("cpus", 2.0), reserved("disk", 100.0)];
     dev.call(0, "RESERVE_RESOURCES", &whole).await.expect("reserve", 202, "");
     dev.call(0, "CREATE_VOLUMES", &[volume("v1", 100.0)]).await.expect("create", 202, "");
     let total = dev.slave(0).await["resources"].clone();
     let call = operator_call(&dev.agent_id(0).await, "UNRESERVE_RESOURCES", &[whole[1].clone()]);
-    let answer = dev.post("/api/v1", &[("holdfast-errors", "json")], &call).await;
-    answer.expect("disk under the volume", 409, "");
-    assert!(answer.json()["blocked_by"].to_string().contains("v1"), "{}", answer.text);
+    let response = dev.post("/api/v1", &[("holdfast-errors", "json")], &call).await;
+    response.expect("disk under the volume", 409, "");
+    assert!(response.json()["blocked_by"].to_string().contains("v1"), "{}", response.text);
     dev.call(0, "UNRESERVE_RESOURCES", &[reserved("cpus", 1.0)]).await.expect("free", 202, "");
     dev.call(0, "DESTROY_VOLUMES", &[volume("v1", 100.0)]).await.expect("destroy", 202, "");
     let rest = [reserved("cpus", 1.0), whole[1].clone()];
@@ -126,7 +126,7 @@ async fn r08_unreserve_of_what_carries_a_volume_names_it() {
 /// R09: UNRESERVE pops only the top of the reservation stack.
 #[tokio::test]
 async fn r09_unreserve_pops_the_top_and_a_restart_keeps_the_stack() {
-    let mut dev = Dev::start_with(1, 1, &["--agent-resources=cpus:2;cpus(eng):2;mem:64"]);
+    let mut dev = DevCluster::start_with(1, 1, &["--agent-resources=cpus:2;cpus(eng):2;mem:64"]);
     let eng = ("STATIC", "eng");
     let (db, pg) = (("DYNAMIC", "eng/db"), ("DYNAMIC", "eng/db/pg"));
     let of = |layers: &[(&str, &str)]| [scalar("cpus", 1.0, stack(layers))];
@@ -138,7 +138,7 @@ async fn r09_unreserve_pops_the_top_and_a_restart_keeps_the_stack() {
     let before = amounts(&dev, "cpus").await;
     let member = Member::Agent(0);
     dev.cluster.signal(member, Signal::KILL).unwrap();
-    dev.cluster.ended(&[member], DEADLINE).await.unwrap();
+    dev.cluster.wait_for_exit(&[member], DEADLINE).await.unwrap();
     assert_success(&dev.resume());
     assert_eq!(amounts(&dev, "cpus").await, before);
 
@@ -156,8 +156,8 @@ async fn r09_unreserve_pops_the_top_and_a_restart_keeps_the_stack() {
 
 /// R11: a reservation moves to another role atomically, and a rejected move changes nothing.
 #[tokio::test]
-async fn r11_moving_a_reservation_is_one_step() {
-    let dev = Dev::start(3, 1);
+async fn r11_moving_a_reservation_is_atomic() {
+    let dev = DevCluster::start(3, 1);
     let agent = dev.agent_id(0).await;
     let of =
         |role: &str, name: &str, amount: f64| scalar(name, amount, stack(&[("DYNAMIC", role)]));
@@ -166,8 +166,8 @@ async fn r11_moving_a_reservation_is_one_step() {
         call["reserve_resources"]["source"] = json!([of("a", name, amount)]);
         call
     };
-    let held = [of("a", "cpus", 1.0), of("a", "disk", 100.0)];
-    dev.call(0, "RESERVE_RESOURCES", &held).await.expect("a", 202, "");
+    let reservations = [of("a", "cpus", 1.0), of("a", "disk", 100.0)];
+    dev.call(0, "RESERVE_RESOURCES", &reservations).await.expect("a", 202, "");
     let mut data = of("a", "disk", 100.0);
     data["disk"] = volume("v1", 100.0)["disk"].clone();
     dev.call(0, "CREATE_VOLUMES", &[data]).await.expect("volume", 202, "");
@@ -180,7 +180,7 @@ async fn r11_moving_a_reservation_is_one_step() {
     dev.post("/api/v1", &[], &moved("cpus", 1.0)).await.expect("legal", 202, "");
     let leader = Member::Master(dev.leader().await);
     dev.cluster.signal(leader, Signal::KILL).unwrap();
-    dev.cluster.ended(&[leader], DEADLINE).await.unwrap();
+    dev.cluster.wait_for_exit(&[leader], DEADLINE).await.unwrap();
     let slave = dev.slave(0).await;
     assert_eq!(slave["reserved_resources"]["b"]["cpus"], 1.0, "{slave}");
     assert_eq!(slave["reserved_resources"]["a"]["cpus"], 0.0, "{slave}");
@@ -190,7 +190,7 @@ async fn r11_moving_a_reservation_is_one_step() {
 /// R12: every combination of caller and reservation principal is accepted or rejected
 /// synchronously.
 #[tokio::test]
-async fn r12_every_pair_of_principals_has_an_answer() {
+async fn r12_principal_mismatch_is_rejected_synchronously() {
     let folder = tempfile::tempdir().unwrap();
     let credentials = folder.path().join("credentials.json");
     let list = r#"{"credentials": [{"principal": "p", "secret": "s"}]}"#;
@@ -200,8 +200,8 @@ async fn r12_every_pair_of_principals_has_an_answer() {
         &format!("credentials={}", credentials.display()),
         "--master-flag=authenticate-http-readwrite",
     ];
-    let open = Dev::start(1, 1);
-    let strict = Dev::start_with(1, 1, &flags);
+    let open = DevCluster::start(1, 1);
+    let strict = DevCluster::start_with(1, 1, &flags);
     for (dev, caller, expected) in [
         (&open, None, [202, 202, 202]),
         (&strict, None, [401, 401, 401]),
@@ -220,9 +220,9 @@ async fn r12_every_pair_of_principals_has_an_answer() {
             let call = operator_call(&agent, "RESERVE_RESOURCES", &[resource]);
             let headers: Vec<(&str, &str)> =
                 caller.map(|caller| ("authorization", caller)).into_iter().collect();
-            let answer = dev.post("/api/v1", &headers, &call).await;
+            let response = dev.post("/api/v1", &headers, &call).await;
             let cell = format!("{caller:?}, {principal:?}");
-            answer.expect(&cell, expected, if expected == 400 { "principal" } else { "" });
+            response.expect(&cell, expected, if expected == 400 { "principal" } else { "" });
         }
     }
     assert!(open.reserved_on(0).await[ROLE].is_array());

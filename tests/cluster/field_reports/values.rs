@@ -7,10 +7,10 @@ use chaos::client::wait;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::support::harness::{DEADLINE, Dev, free_port, operator_call, reserved, volume};
+use crate::support::harness::{DEADLINE, DevCluster, free_port, operator_call, reserved, volume};
 
 /// Percent-encodes a form value.
-fn encoded(text: &str) -> String {
+fn percent_encode(text: &str) -> String {
     text.bytes()
         .map(|byte| match byte {
             b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' => char::from(byte).to_string(),
@@ -21,8 +21,8 @@ fn encoded(text: &str) -> String {
 
 /// R01: sends three resources, of which the second is invalid, to every endpoint.
 #[tokio::test]
-async fn r01_one_bad_element_refuses_the_request_and_is_named() {
-    let dev = Dev::start(1, 1);
+async fn r01_one_bad_element_rejects_the_request_and_is_named() {
+    let dev = DevCluster::start(1, 1);
     let agent = dev.agent_id(0).await;
     dev.call(0, "RESERVE_RESOURCES", &[reserved("disk", 64.0)]).await.expect("disk", 202, "");
     let before = dev.slave(0).await;
@@ -57,18 +57,18 @@ async fn r01_one_bad_element_refuses_the_request_and_is_named() {
             let all = [good[0].clone(), bad, good[2].clone()];
             for (kind, endpoint) in kinds {
                 let call = operator_call(&agent, kind, &all);
-                let answer = dev.post("/api/v1", &[("holdfast-errors", "json")], &call).await;
-                answer.expect(&format!("{kind}: {what}"), 400, "");
-                assert_eq!(answer.json()["index"], 1, "{kind}: {what}: {}", answer.text);
+                let response = dev.post("/api/v1", &[("holdfast-errors", "json")], &call).await;
+                response.expect(&format!("{kind}: {what}"), 400, "");
+                assert_eq!(response.json()["index"], 1, "{kind}: {what}: {}", response.text);
                 let form = format!(
                     "slaveId={}&{list}={}",
-                    encoded(&agent),
-                    encoded(&json!(all).to_string())
+                    percent_encode(&agent),
+                    percent_encode(&json!(all).to_string())
                 );
                 let headers = [("content-type", "application/x-www-form-urlencoded")];
                 let path = format!("/master/{endpoint}");
-                let answer = dev.ask(Method::POST, &path, &headers, &form).await;
-                answer.expect(&format!("{endpoint}: {what}"), 400, "[1]");
+                let response = dev.request(Method::POST, &path, &headers, &form).await;
+                response.expect(&format!("{endpoint}: {what}"), 400, "[1]");
             }
         }
     }
@@ -86,29 +86,29 @@ fn reserve(agent: &str, amount: &str) -> String {
         .replace("77.25", amount)
 }
 
-async fn check_refused(dev: &Dev, body: &str) {
-    let answer =
-        dev.ask(Method::POST, "/api/v1", &[("content-type", "application/json")], body).await;
-    let begin: String = answer.text.chars().take(300).collect();
-    assert!([400, 409].contains(&answer.status), "{}: {begin}\n{body}", answer.status);
-    assert!(answer.text.len() < 2_000, "an answer of {} bytes", answer.text.len());
+async fn check_rejected(dev: &DevCluster, body: &str) {
+    let response =
+        dev.request(Method::POST, "/api/v1", &[("content-type", "application/json")], body).await;
+    let begin: String = response.text.chars().take(300).collect();
+    assert!([400, 409].contains(&response.status), "{}: {begin}\n{body}", response.status);
+    assert!(response.text.len() < 2_000, "an answer of {} bytes", response.text.len());
 }
 
 /// R04: an amount that rounds to zero is rejected.
 #[tokio::test]
-async fn r04_amounts_that_round_to_nothing_are_refused() {
-    let dev = Dev::start(1, 1);
+async fn r04_amounts_that_round_to_zero_are_rejected() {
+    let dev = DevCluster::start(1, 1);
     let agent = dev.agent_id(0).await;
     let (index, server) = (dev.last_log().await, dev.read("/api/v1/server").await);
     for amount in ["0.0001", "0.0004", "0.00049", "1e-30", "5e-324", "-0.0", "0", "0.0"] {
         let body = reserve(&agent, amount);
         let headers = [("content-type", "application/json")];
-        dev.ask(Method::POST, "/api/v1", &headers, &body).await.expect(amount, 400, "");
+        dev.request(Method::POST, "/api/v1", &headers, &body).await.expect(amount, 400, "");
     }
     assert_eq!(dev.last_log().await, index);
     let headers = [("content-type", "application/json")];
     let least = reserve(&agent, "0.001");
-    dev.ask(Method::POST, "/api/v1", &headers, &least).await.expect("0.001", 202, "");
+    dev.request(Method::POST, "/api/v1", &headers, &least).await.expect("0.001", 202, "");
     assert_eq!(dev.read("/api/v1/server").await["term"], server["term"]);
     dev.assert_no_errors();
 }
@@ -116,8 +116,8 @@ async fn r04_amounts_that_round_to_nothing_are_refused() {
 /// R05: an amount outside the fixed-point range is rejected in every call, and responses stay valid
 /// JSON.
 #[tokio::test]
-async fn r05_amounts_beyond_every_bound_are_refused() {
-    let dev = Dev::start(1, 1);
+async fn r05_out_of_range_amounts_are_rejected() {
+    let dev = DevCluster::start(1, 1);
     let agent = dev.agent_id(0).await;
     dev.call(0, "RESERVE_RESOURCES", &[reserved("disk", 64.0)]).await.expect("disk", 202, "");
     dev.call(0, "CREATE_VOLUMES", &[volume("v1", 8.0)]).await.expect("volume", 202, "");
@@ -137,7 +137,7 @@ async fn r05_amounts_beyond_every_bound_are_refused() {
         &digits,
     ];
     for amount in amounts {
-        check_refused(&dev, &reserve(&agent, amount)).await;
+        check_rejected(&dev, &reserve(&agent, amount)).await;
         for (kind, part) in [("GROW_VOLUME", "addition"), ("SHRINK_VOLUME", "subtract")] {
             let member = kind.to_lowercase();
             let mut body = json!({"type": kind, member.as_str(): {
@@ -146,7 +146,7 @@ async fn r05_amounts_beyond_every_bound_are_refused() {
                 "addition" => reserved("disk", 77.25),
                 _ => json!({"value": 77.25}),
             };
-            check_refused(&dev, &body.to_string().replace("77.25", amount)).await;
+            check_rejected(&dev, &body.to_string().replace("77.25", amount)).await;
         }
     }
     assert_eq!(dev.reserved_on(0).await, before);
@@ -156,7 +156,7 @@ async fn r05_amounts_beyond_every_bound_are_refused() {
 }
 
 #[tokio::test]
-async fn r05_an_agent_does_not_start_with_such_amounts() {
+async fn r05_agent_does_not_start_with_invalid_amounts() {
     let folder = tempfile::tempdir().unwrap();
     let port = free_port();
     for amount in ["9e15", "1e18", "1.8e308", "inf", "Infinity", "nan", "-1", "0.0001"] {

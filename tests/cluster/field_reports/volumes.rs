@@ -10,18 +10,18 @@ use chaos::cluster::process::Signal;
 use serde_json::{Value, json};
 
 use crate::support::harness::{
-    DEADLINE, Dev, ROLE, assert_success, operator_call, reserved, volume,
+    DEADLINE, DevCluster, ROLE, assert_success, operator_call, reserved, volume,
 };
-use crate::support::request::{Answer, CHECKPOINTED};
+use crate::support::request::{CHECKPOINTED, HttpResponse};
 
-async fn grow(dev: &Dev, volume: &Value, addition: &Value) -> Answer {
+async fn grow(dev: &DevCluster, volume: &Value, addition: &Value) -> HttpResponse {
     let agent = dev.agent_id(0).await;
     let body = json!({"type": "GROW_VOLUME", "grow_volume": {
         "agent_id": {"value": agent}, "volume": volume, "addition": addition}});
     dev.post(CHECKPOINTED, &[], &body).await
 }
 
-async fn shrink(dev: &Dev, volume: &Value, by: f64) -> Answer {
+async fn shrink(dev: &DevCluster, volume: &Value, by: f64) -> HttpResponse {
     let agent = dev.agent_id(0).await;
     let body = json!({"type": "SHRINK_VOLUME", "shrink_volume": {
         "agent_id": {"value": agent}, "volume": volume, "subtract": {"value": by}}});
@@ -32,7 +32,7 @@ async fn shrink(dev: &Dev, volume: &Value, by: f64) -> Answer {
 /// are killed.
 #[tokio::test]
 async fn v04_resizing_keeps_the_data() {
-    let mut dev = Dev::start(3, 1);
+    let mut dev = DevCluster::start(3, 1);
     dev.call(0, "RESERVE_RESOURCES", &[reserved("disk", 512.0)]).await.expect("disk", 202, "");
     dev.call(0, "CREATE_VOLUMES", &[volume("v1", 100.0)]).await.expect("create", 202, "");
     let folder = dev.work_dir(0).join("volumes/roles").join(ROLE).join("v1");
@@ -43,11 +43,11 @@ async fn v04_resizing_keeps_the_data() {
         [(100.0, true, false), (-50.0, false, true), (100.0, true, true)]
     {
         let before = volume("v1", size);
-        let answer = match by > 0.0 {
+        let response = match by > 0.0 {
             true => grow(&dev, &before, &reserved("disk", by)).await,
             false => shrink(&dev, &before, -by).await,
         };
-        answer.expect("resize", 202, "");
+        response.expect("resize", 202, "");
         size += by;
         let leader = Member::Master(dev.leader().await);
         let killed: Vec<Member> = [(kills_agent, Member::Agent(0)), (kills_leader, leader)]
@@ -57,7 +57,7 @@ async fn v04_resizing_keeps_the_data() {
         for member in &killed {
             dev.cluster.signal(*member, Signal::KILL).unwrap();
         }
-        dev.cluster.ended(&killed, DEADLINE).await.unwrap();
+        dev.cluster.wait_for_exit(&killed, DEADLINE).await.unwrap();
         assert_success(&dev.resume());
         assert_size(&dev, size).await;
         assert_eq!(fs::read_to_string(folder.join("marker")).unwrap(), "kept");
@@ -66,7 +66,7 @@ async fn v04_resizing_keeps_the_data() {
 
     // Resizing also works while the agent is down.
     dev.cluster.signal(Member::Agent(0), Signal::KILL).unwrap();
-    dev.cluster.ended(&[Member::Agent(0)], DEADLINE).await.unwrap();
+    dev.cluster.wait_for_exit(&[Member::Agent(0)], DEADLINE).await.unwrap();
     let body = json!({"type": "SHRINK_VOLUME", "shrink_volume": {"volume": volume("v1", size),
         "agent_id": {"value": dev.agent_id(0).await}, "subtract": {"value": 10.0}}});
     dev.post("/api/v1", &[], &body).await.expect("an agent that is away", 202, "");
@@ -77,7 +77,7 @@ async fn v04_resizing_keeps_the_data() {
 }
 
 /// Waits until master and agent both report the volume with `size`.
-async fn assert_size(dev: &Dev, size: f64) {
+async fn assert_size(dev: &DevCluster, size: f64) {
     let http = dev.cluster.layout().agents[0].http.clone();
     chaos::client::wait::until("the size on both sides", DEADLINE, async || {
         let state = dev.client.get(&http, "/state").await?;
@@ -98,7 +98,7 @@ async fn assert_size(dev: &Dev, size: f64) {
 /// V13: a volume id is unique per role and agent.
 #[tokio::test]
 async fn v13_a_volume_id_is_unique_by_role_and_agent() {
-    let dev = Dev::start(1, 2);
+    let dev = DevCluster::start(1, 2);
     let of_role = |mut resource: Value, role: &str| {
         resource["reservations"][0]["role"] = json!(role);
         resource
@@ -110,9 +110,9 @@ async fn v13_a_volume_id_is_unique_by_role_and_agent() {
     let roles = |agent: usize| dev.work_dir(agent).join("volumes/roles");
     dev.call(0, "CREATE_VOLUMES", &[volume("v1", 8.0)]).await.expect("first", 202, "");
     let call = operator_call(&dev.agent_id(0).await, "CREATE_VOLUMES", &[volume("v1", 9.0)]);
-    let answer = dev.post("/api/v1", &[("holdfast-errors", "json")], &call).await;
-    answer.expect("same role and agent", 400, "v1");
-    assert!(answer.text.contains(":8"), "it names the volume that is there: {}", answer.text);
+    let response = dev.post("/api/v1", &[("holdfast-errors", "json")], &call).await;
+    response.expect("same role and agent", 400, "v1");
+    assert!(response.text.contains(":8"), "it names the volume that is there: {}", response.text);
     let other = of_role(volume("v1", 8.0), "other");
     dev.call(0, "CREATE_VOLUMES", &[other]).await.expect("another role", 202, "");
     dev.call(1, "CREATE_VOLUMES", &[volume("v1", 8.0)]).await.expect("another agent", 202, "");
@@ -134,8 +134,8 @@ fn names(folder: &Path) -> Vec<String> {
 /// V14: ids and paths that could escape their directory are rejected. Other ids round-trip
 /// unchanged.
 #[tokio::test]
-async fn v14_ids_and_paths_stay_in_their_place() {
-    let mut dev = Dev::start(1, 1);
+async fn v14_ids_and_paths_cannot_escape_their_directory() {
+    let mut dev = DevCluster::start(1, 1);
     dev.call(0, "RESERVE_RESOURCES", &[reserved("disk", 512.0)]).await.expect("disk", 202, "");
     let work_dir = dev.work_dir(0).to_owned();
     let around = names(work_dir.parent().unwrap());
@@ -162,22 +162,22 @@ async fn v14_ids_and_paths_stay_in_their_place() {
     dev.call(0, "CREATE_VOLUMES", &[volume(id, 1.0)]).await.expect(id, 202, "");
     let member = Member::Agent(0);
     dev.cluster.signal(member, Signal::KILL).unwrap();
-    dev.cluster.ended(&[member], DEADLINE).await.unwrap();
+    dev.cluster.wait_for_exit(&[member], DEADLINE).await.unwrap();
     assert_success(&dev.resume());
     assert_eq!(names(&roles.join(ROLE)), [id]);
     let full = dev.reserved_on(0).await;
     let listed = full[ROLE].as_array().unwrap();
     let volumes: Vec<&Value> =
-        listed.iter().filter(|held| held["disk"]["persistence"]["id"] == id).collect();
+        listed.iter().filter(|resource| resource["disk"]["persistence"]["id"] == id).collect();
     assert_eq!(volumes.len(), 1, "{full}");
     dev.call(0, "DESTROY_VOLUMES", &[volumes[0].clone()]).await.expect("destroy", 202, "");
     assert_eq!(names(&roles.join(ROLE)), Vec::<String>::new());
 }
 
 /// A tmpfs on a folder, unmounted when dropped.
-struct Mounted<'a>(&'a Path);
+struct TmpfsMount<'a>(&'a Path);
 
-impl<'a> Mounted<'a> {
+impl<'a> TmpfsMount<'a> {
     /// Returns `None` if the test is not allowed to mount.
     fn new(folder: &'a Path) -> Option<Self> {
         let mut mount = Command::new("mount");
@@ -186,7 +186,7 @@ impl<'a> Mounted<'a> {
     }
 }
 
-impl Drop for Mounted<'_> {
+impl Drop for TmpfsMount<'_> {
     fn drop(&mut self) {
         let is_done = Command::new("umount").arg("-l").arg(self.0).status();
         assert!(is_done.is_ok_and(|status| status.success()) || std::thread::panicking());
@@ -208,20 +208,21 @@ fn with_disk(kind: &str, root: &Path) -> String {
     json!([scalar("cpus", 1.0), scalar("mem", 64.0), disk]).to_string()
 }
 
-fn on(mut resource: Value, kind: &str, root: &Path) -> Value {
+fn with_source(mut resource: Value, kind: &str, root: &Path) -> Value {
     resource["disk"]["source"] = source(kind, root);
     resource
 }
 
 /// V15: a MOUNT disk cannot be split.
 #[tokio::test]
-async fn v15_a_mount_disk_is_one_piece() {
+async fn v15_mount_disk_is_indivisible() {
     let folder = tempfile::tempdir().unwrap();
-    let Some(_mounted) = Mounted::new(folder.path()) else {
+    let Some(_mounted) = TmpfsMount::new(folder.path()) else {
         return test_support::skip("needs the right to mount a tmpfs");
     };
-    let dev = Dev::start_with(1, 1, &["--agent-resources", &with_disk("MOUNT", folder.path())]);
-    let on = |resource: Value| on(resource, "MOUNT", folder.path());
+    let dev =
+        DevCluster::start_with(1, 1, &["--agent-resources", &with_disk("MOUNT", folder.path())]);
+    let on = |resource: Value| with_source(resource, "MOUNT", folder.path());
     let half = [on(reserved("disk", 1024.0))];
     dev.call(0, "RESERVE_RESOURCES", &half).await.expect("half of it", 409, "");
     let whole = [on(reserved("disk", 2048.0))];
@@ -240,8 +241,9 @@ async fn v15_a_mount_disk_is_one_piece() {
 #[tokio::test]
 async fn v15_a_path_disk_takes_several_volumes() {
     let folder = tempfile::tempdir().unwrap();
-    let dev = Dev::start_with(1, 1, &["--agent-resources", &with_disk("PATH", folder.path())]);
-    let on = |resource: Value| on(resource, "PATH", folder.path());
+    let dev =
+        DevCluster::start_with(1, 1, &["--agent-resources", &with_disk("PATH", folder.path())]);
+    let on = |resource: Value| with_source(resource, "PATH", folder.path());
     let half = [on(reserved("disk", 1024.0))];
     for time in ["first half", "second half"] {
         dev.call(0, "RESERVE_RESOURCES", &half).await.expect(time, 202, "");

@@ -11,11 +11,11 @@ use chaos::cluster::Member;
 use serde_json::{Value, json};
 
 use crate::support::harness::{
-    DEADLINE, Dev, ROLE, assert_success, errors, holdfast, reserved, volume,
+    DEADLINE, DevCluster, ROLE, assert_success, holdfast, reserved, stderr_of, volume,
 };
-use crate::support::load::{load, loaded};
+use crate::support::load::{applied_load_calls, load};
 
-fn snapshot(dev: &Dev, arguments: &[&str]) -> std::process::Output {
+fn snapshot(dev: &DevCluster, arguments: &[&str]) -> std::process::Output {
     let masters = dev.cluster.masters().join(",");
     holdfast(&[&["--master", &masters, "-o", "json", "snapshot"], arguments].concat())
 }
@@ -25,14 +25,14 @@ fn json_of(output: &std::process::Output) -> Value {
     serde_json::from_slice(&output.stdout).unwrap()
 }
 
-fn saved(dev: &Dev) -> PathBuf {
+fn save_backup(dev: &DevCluster) -> PathBuf {
     let file = dev.dir().join("backup");
     assert_success(&snapshot(dev, &["save", file.to_str().unwrap()]));
     file
 }
 
 /// Stops all masters, replaces their work directories with restores of `file`, and restarts them.
-async fn restore(dev: &mut Dev, file: &Path) {
+async fn restore(dev: &mut DevCluster, file: &Path) {
     let masters: Vec<Member> = (0..3).map(Member::Master).collect();
     dev.cluster.stop_members(&masters).await.unwrap();
     let layout = dev.cluster.layout().clone();
@@ -48,7 +48,7 @@ async fn restore(dev: &mut Dev, file: &Path) {
     assert_success(&dev.resume());
 }
 
-async fn make_volume(dev: &Dev, id: &str) -> PathBuf {
+async fn make_volume(dev: &DevCluster, id: &str) -> PathBuf {
     dev.operate(0, "RESERVE_RESOURCES", &[reserved("disk", 16.0)]).await;
     dev.operate(0, "CREATE_VOLUMES", &[volume(id, 16.0)]).await;
     let directory = dev.work_dir(0).join("volumes/roles").join(ROLE).join(id);
@@ -57,11 +57,11 @@ async fn make_volume(dev: &Dev, id: &str) -> PathBuf {
 }
 
 #[tokio::test]
-async fn lost_masters_begin_again_from_a_file() {
-    let mut dev = Dev::start(3, 1);
+async fn lost_masters_are_restored_from_a_backup() {
+    let mut dev = DevCluster::start(3, 1);
     let directory = make_volume(&dev, "v1").await;
     let before = dev.slave(0).await;
-    let file = saved(&dev);
+    let file = save_backup(&dev);
     let summary = json_of(&snapshot(&dev, &["verify", file.to_str().unwrap()]));
     assert_eq!(summary["agents"][0]["volumes"], 1);
     let shown = snapshot(&dev, &["inspect", file.to_str().unwrap(), "--agents"]);
@@ -78,10 +78,10 @@ async fn lost_masters_begin_again_from_a_file() {
 }
 
 #[tokio::test]
-async fn agents_that_did_more_than_a_backup_knows_keep_their_data() {
-    let mut dev = Dev::start(3, 1);
+async fn agents_ahead_of_a_backup_keep_their_data() {
+    let mut dev = DevCluster::start(3, 1);
     let old = make_volume(&dev, "old").await;
-    let file = saved(&dev);
+    let file = save_backup(&dev);
     let new = make_volume(&dev, "new").await;
     let shown = snapshot(&dev, &["inspect", file.to_str().unwrap(), "--agents"]);
     assert_eq!(json_of(&shown)["compared"][0]["found"], "2 orders newer");
@@ -105,7 +105,7 @@ async fn agents_that_did_more_than_a_backup_knows_keep_their_data() {
     let accept = ["--master", &masters, "agent", "reconcile", &id, "--accept", "--yes"];
     wait::until("the operator's choice", DEADLINE, async || {
         let output = holdfast(&accept);
-        if output.status.success() { Ok(()) } else { Err(errors(&output)) }
+        if output.status.success() { Ok(()) } else { Err(stderr_of(&output)) }
     })
     .await
     .unwrap();
@@ -124,15 +124,15 @@ async fn agents_that_did_more_than_a_backup_knows_keep_their_data() {
 /// is reported as diverged, and no volume loses data.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_under_load_restores_and_agents_are_newer() {
-    let mut dev = Dev::start(3, 1);
+    let mut dev = DevCluster::start(3, 1);
     let volume = make_volume(&dev, "v1").await;
     let agent = dev.agent_id(0).await;
-    let end = Arc::new(AtomicBool::new(false));
+    let stop = Arc::new(AtomicBool::new(false));
     let masters = dev.cluster.masters();
-    let loading = tokio::spawn(load(dev.client.clone(), masters, agent.clone(), end.clone()));
-    let held = async |dev: &Dev, more_than: u64| {
+    let loading = tokio::spawn(load(dev.client.clone(), masters, agent.clone(), stop.clone()));
+    let held = async |dev: &DevCluster, more_than: u64| {
         wait::until("more load", DEADLINE, async || {
-            let held = loaded(&dev.slave(0).await);
+            let held = applied_load_calls(&dev.slave(0).await);
             if held > more_than { Ok(held) } else { Err(held.to_string()) }
         })
         .await
@@ -148,7 +148,7 @@ async fn a_backup_under_load_restores_and_agents_are_newer() {
     let after = held(&dev, before).await;
     // Continue the load, so that the agent gets ahead of the backup.
     held(&dev, after + 20).await;
-    end.store(true, Ordering::Release);
+    stop.store(true, Ordering::Release);
     let acknowledged = loading.await.unwrap();
     let shown = snapshot(&dev, &["inspect", file.to_str().unwrap(), "--agents"]);
     let found = json_of(&shown)["compared"][0]["found"].as_str().unwrap().to_owned();
@@ -163,7 +163,11 @@ async fn a_backup_under_load_restores_and_agents_are_newer() {
         let entry = agents.into_iter().find(|entry| entry["id"] == *agent);
         let entry = entry.ok_or_else(|| "no such agent".to_owned())?;
         let is_diverged = entry["status"].as_str().is_some_and(|s| s.starts_with("DIVERGED"));
-        if is_diverged { Ok(loaded(&dev.slave(0).await)) } else { Err(entry.to_string()) }
+        if is_diverged {
+            Ok(applied_load_calls(&dev.slave(0).await))
+        } else {
+            Err(entry.to_string())
+        }
     })
     .await
     .unwrap();
@@ -174,7 +178,7 @@ async fn a_backup_under_load_restores_and_agents_are_newer() {
     let accept = ["--master", &masters, "agent", "reconcile", &agent, "--accept", "--yes"];
     wait::until("the operator's choice", DEADLINE, async || {
         let output = holdfast(&accept);
-        if output.status.success() { Ok(()) } else { Err(errors(&output)) }
+        if output.status.success() { Ok(()) } else { Err(stderr_of(&output)) }
     })
     .await
     .unwrap();
@@ -187,9 +191,9 @@ fn id_of(resource: &Value) -> &Value {
 }
 
 #[tokio::test]
-async fn files_that_are_no_backup_and_directories_that_are_in_use_are_refused() {
-    let dev = Dev::start(1, 1);
-    let file = saved(&dev);
+async fn restore_rejects_invalid_files_and_used_directories() {
+    let dev = DevCluster::start(1, 1);
+    let file = save_backup(&dev);
     let bytes = fs::read(&file).unwrap();
     let bad = dev.dir().join("bad");
     let peers = "1=127.0.0.1:6050";
@@ -197,7 +201,7 @@ async fn files_that_are_no_backup_and_directories_that_are_in_use_are_refused() 
     let target = |file: &Path, dir: &Path| {
         let (file, dir) = (file.to_str().unwrap(), dir.to_str().unwrap());
         let arguments = ["restore", file, "--id", "1", "--peers", peers, "--work-dir", dir];
-        errors(&snapshot(&dev, &arguments))
+        stderr_of(&snapshot(&dev, &arguments))
     };
     let flipped = {
         let mut bytes = bytes.clone();
@@ -212,13 +216,13 @@ async fn files_that_are_no_backup_and_directories_that_are_in_use_are_refused() 
         (b"{\"json\": true, \"and\": 7}".to_vec(), "not a Holdfast snapshot"),
     ] {
         fs::write(&bad, content).unwrap();
-        let said = target(&bad, &empty);
-        assert!(said.contains(text) && said.contains("bad"), "{said}");
+        let stderr = target(&bad, &empty);
+        assert!(stderr.contains(text) && stderr.contains("bad"), "{stderr}");
         assert!(!empty.exists());
     }
     let used = dev.cluster.layout().masters[0].work_dir.clone();
-    let said = target(&file, Path::new(&used));
-    assert!(said.contains("holds data already"), "{said}");
+    let stderr = target(&file, Path::new(&used));
+    assert!(stderr.contains("holds data already"), "{stderr}");
     let output = snapshot(&dev, &["verify", "/nowhere/at/all"]);
     assert_eq!(output.status.code(), Some(1));
     let output = snapshot(&dev, &["restore", "x", "--id", "1", "--peers", "1", "--work-dir", "y"]);

@@ -8,16 +8,18 @@ use chaos::client::{Outcome, wait};
 use chaos::cluster::process::Signal;
 use chaos::cluster::{MasterEntry, Member};
 use serde_json::Value;
-use tls::{Clients, Files, Tls};
+use tls::{ClientAuth, Files, Tls};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 
 use crate::authority::{Age, Authority, Pair};
-use crate::support::harness::{DEADLINE, Dev, assert_success, errors, holdfast, reserved};
+use crate::support::harness::{
+    DEADLINE, DevCluster, assert_success, holdfast, reserved, stderr_of,
+};
 
 const FIRST: Member = Member::Master(0);
 
-fn work_dir(dev: &Dev) -> PathBuf {
+fn work_dir(dev: &DevCluster) -> PathBuf {
     PathBuf::from(&dev.cluster.layout().masters[0].work_dir)
 }
 
@@ -28,7 +30,7 @@ fn files(dir: &Path) -> Vec<PathBuf> {
 }
 
 /// Waits until a master that this test has started exits. Returns its status and its last line.
-async fn exit_of(dev: &mut Dev, member: Member) -> (i32, String) {
+async fn exit_of(dev: &mut DevCluster, member: Member) -> (i32, String) {
     let exited = async || dev.cluster.exit_code(member).ok_or_else(|| "it runs".to_owned());
     let code = wait::until("the master's exit", DEADLINE, exited).await.unwrap();
     let log = fs::read_to_string(dev.cluster.log(member)).unwrap();
@@ -36,8 +38,8 @@ async fn exit_of(dev: &mut Dev, member: Member) -> (i32, String) {
 }
 
 #[tokio::test]
-async fn cut_journal_stops_the_master_until_it_is_recovered() {
-    let mut dev = Dev::start(1, 1);
+async fn truncated_journal_stops_the_master_until_it_is_recovered() {
+    let mut dev = DevCluster::start(1, 1);
     assert_eq!(
         dev.operate(0, "RESERVE_RESOURCES", &[reserved("cpus", 1.0)]).await,
         Outcome::Accepted
@@ -45,16 +47,18 @@ async fn cut_journal_stops_the_master_until_it_is_recovered() {
     dev.cluster.end(&[FIRST], &[Signal::KILL]).await.unwrap();
     let dir = work_dir(&dev);
     let journal = dir.join("raft-log-0.journal");
-    let whole = fs::read(&journal).unwrap();
-    let cut = &whole[..whole.iter().rposition(|byte| *byte != 0).unwrap() - 100];
+    let original = fs::read(&journal).unwrap();
+    let cut = &original[..original.iter().rposition(|byte| *byte != 0).unwrap() - 100];
     fs::write(&journal, cut).unwrap();
     let before = files(&dir);
 
     dev.cluster.start(FIRST).unwrap();
-    let (code, said) = exit_of(&mut dev, FIRST).await;
-    assert_eq!(code, 1, "{said}");
-    for part in ["raft-log-0.journal is corrupt: it is truncated", "server replace", "--cut-journal"] {
-        assert!(said.contains(part), "{said}");
+    let (code, printed) = exit_of(&mut dev, FIRST).await;
+    assert_eq!(code, 1, "{printed}");
+    for part in
+        ["raft-log-0.journal is corrupt: it is truncated", "server replace", "--cut-journal"]
+    {
+        assert!(printed.contains(part), "{printed}");
     }
     assert_eq!((files(&dir), fs::read(&journal).unwrap()), (before, cut.to_vec()));
 
@@ -65,46 +69,46 @@ async fn cut_journal_stops_the_master_until_it_is_recovered() {
 }
 
 #[tokio::test]
-async fn removed_master_says_so_and_exits() {
-    let mut dev = Dev::start(3, 0);
-    let place = (dev.leader().await + 1) % 3;
-    let (member, id) = (Member::Master(place), (place + 1).to_string());
+async fn removed_master_logs_its_removal_and_exits() {
+    let mut dev = DevCluster::start(3, 0);
+    let index = (dev.leader().await + 1) % 3;
+    let (member, id) = (Member::Master(index), (index + 1).to_string());
     // Restart it as a child of this test, so that its exit status can be read.
     dev.cluster.stop_members(&[member]).await.unwrap();
     dev.cluster.start(member).unwrap();
     let masters = dev.cluster.masters().join(",");
     assert_success(&holdfast(&["--master", &masters, "server", "remove", &id, "--yes"]));
     let removed = format!("master {id} was removed from the cluster");
-    let (code, said) = exit_of(&mut dev, member).await;
-    assert!(code == 0 && said.contains(&removed), "{code}: {said}");
+    let (code, printed) = exit_of(&mut dev, member).await;
+    assert!(code == 0 && printed.contains(&removed), "{code}: {printed}");
 
     dev.cluster.start(member).unwrap();
-    let (code, said) = exit_of(&mut dev, member).await;
-    assert!(code == 1 && said.contains(&removed), "{code}: {said}");
+    let (code, printed) = exit_of(&mut dev, member).await;
+    assert!(code == 1 && printed.contains(&removed), "{code}: {printed}");
 }
 
 #[tokio::test]
 async fn doctor_learns_the_round_trips_between_masters() {
-    let dev = Dev::start(3, 0);
+    let dev = DevCluster::start(3, 0);
     let leader = dev.leader_address().await;
     wait::until("two measured links", DEADLINE, async || {
         let output = holdfast(&["--master", &leader, "-o", "json", "doctor"]);
-        let said: Value = serde_json::from_slice(&output.stdout).map_err(|it| it.to_string())?;
+        let printed: Value = serde_json::from_slice(&output.stdout).map_err(|it| it.to_string())?;
         let is_measuring = |master: &Value| {
             let members = master["server"]["members"].as_array().into_iter().flatten();
             members.filter(|member| member["round_trip_seconds"].is_f64()).count() == 2
                 && master["server"]["election_timeout_seconds"].is_f64()
         };
-        let is_measured = said["masters"].as_array().unwrap().iter().any(is_measuring);
-        is_measured.then_some(()).ok_or_else(|| said.to_string())
+        let is_measured = printed["masters"].as_array().unwrap().iter().any(is_measuring);
+        is_measured.then_some(()).ok_or_else(|| printed.to_string())
     })
     .await
     .unwrap();
 }
 
 #[tokio::test]
-async fn stores_are_closed_to_other_users() {
-    let mut dev = Dev::start_with(1, 1, &["--master-flag=audit-trail-mb=8"]);
+async fn stores_are_private_to_their_owner() {
+    let mut dev = DevCluster::start_with(1, 1, &["--master-flag=audit-trail-mb=8"]);
     assert_eq!(
         dev.operate(0, "RESERVE_RESOURCES", &[reserved("cpus", 1.0)]).await,
         Outcome::Accepted
@@ -138,7 +142,8 @@ async fn stores_are_closed_to_other_users() {
 /// Returns whether the Raft port starts HTTP/2 with a client that presents this certificate.
 async fn is_admitted(address: &str, authority: &Authority, pair: Option<&Pair>) -> bool {
     let (cert, key) = pair.map(|pair| (pair.cert.clone(), pair.key.clone())).unzip();
-    let client = Tls::load(Files { cert, key, ca: Some(authority.ca.clone()) }, Clients::MayShow);
+    let client =
+        Tls::load(Files { cert, key, ca: Some(authority.ca.clone()) }, ClientAuth::Optional);
     let socket = TcpStream::connect(address).await.unwrap();
     // In TLS 1.3, a client only sees that its certificate was rejected when it reads.
     let mut stream = client.unwrap().connect(socket, tls::host(address)).await.unwrap();
@@ -156,11 +161,11 @@ async fn raft_port_admits_only_masters_and_one_that_joins() {
         files.map(|(name, path)| format!("{prefix}peer-tls-{name}={}", path.display()))
     };
     let mut dev =
-        Dev::start_with(1, 0, &flags(&first, "--master-flag=").each_ref().map(|it| &**it));
+        DevCluster::start_with(1, 0, &flags(&first, "--master-flag=").each_ref().map(|it| &**it));
     let port = dev.cluster.layout().masters[0].peer.clone();
     assert!(is_admitted(&port, &authority, Some(&first)).await);
-    for stranger in [None, Some(&agent), Some(&second)] {
-        assert!(!is_admitted(&port, &authority, stranger).await, "{stranger:?}");
+    for non_member in [None, Some(&agent), Some(&second)] {
+        assert!(!is_admitted(&port, &authority, non_member).await, "{non_member:?}");
     }
 
     // Join through a name that is not in the leader's certificate. The new master must discover the
@@ -181,7 +186,7 @@ async fn raft_port_admits_only_masters_and_one_that_joins() {
 }
 
 /// Adds master `id` at `127.0.0.<id>` to the cluster layout without starting it.
-fn add_master(dev: &mut Dev, id: u16, flags: Vec<String>) -> Member {
+fn add_master(dev: &mut DevCluster, id: u16, flags: Vec<String>) -> Member {
     let [http, peer] = [id, id + 1000].map(|offset| format!("127.0.0.{id}:{}", dev.port + offset));
     let path = |name: String| dev.dir().join(name).display().to_string();
     let (work_dir, log) = (path(format!("master{id}")), path(format!("master{id}.log")));
@@ -210,7 +215,8 @@ async fn wiped_and_removed_masters_exit_although_their_peers_do_not_know_their_n
         both.concat()
     };
     let first = flags(1, "--master-flag=");
-    let mut dev = Dev::start_with(1, 0, &first.iter().map(String::as_str).collect::<Vec<_>>());
+    let mut dev =
+        DevCluster::start_with(1, 0, &first.iter().map(String::as_str).collect::<Vec<_>>());
     let join = format!("--join={}", dev.cluster.masters()[0]);
     let [second, third, fourth] = [2, 3, 4].map(|id| {
         let member = add_master(&mut dev, id, [flags(id, "--"), vec![join.clone()]].concat());
@@ -218,11 +224,11 @@ async fn wiped_and_removed_masters_exit_although_their_peers_do_not_know_their_n
         member
     });
     let (masters, ca) = (dev.cluster.masters().join(","), public.ca.display().to_string());
-    let server = async |words: &[&str]| {
+    let server = async |args: &[&str]| {
         let attempt = async || {
             let output =
-                holdfast(&[&["--master", &masters, "--tls-ca", &ca, "server"], words].concat());
-            output.status.success().then_some(()).ok_or_else(|| errors(&output))
+                holdfast(&[&["--master", &masters, "--tls-ca", &ca, "server"], args].concat());
+            output.status.success().then_some(()).ok_or_else(|| stderr_of(&output))
         };
         wait::until("a change of the members", DEADLINE, attempt).await.unwrap();
     };
@@ -237,8 +243,8 @@ async fn wiped_and_removed_masters_exit_although_their_peers_do_not_know_their_n
     for member in [second, third, fourth, FIRST] {
         dev.cluster.start(member).unwrap();
     }
-    let (code, said) = exit_of(&mut dev, FIRST).await;
-    assert!(code == 1 && said.contains("with another data directory"), "{code}: {said}");
-    let (code, said) = exit_of(&mut dev, fourth).await;
-    assert!(code == 0 && said.contains("master 4 was removed"), "{code}: {said}");
+    let (code, printed) = exit_of(&mut dev, FIRST).await;
+    assert!(code == 1 && printed.contains("with another data directory"), "{code}: {printed}");
+    let (code, printed) = exit_of(&mut dev, fourth).await;
+    assert!(code == 0 && printed.contains("master 4 was removed"), "{code}: {printed}");
 }

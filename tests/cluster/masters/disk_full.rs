@@ -9,13 +9,13 @@ use chaos::cluster::Member;
 use chaos::cluster::namespace::{Namespace, Space, fill, free};
 use serde_json::Value;
 
-use crate::support::harness::{DEADLINE, Dev, operator_call, reserved};
+use crate::support::harness::{DEADLINE, DevCluster, operator_call, reserved};
 
 const DISK_KILOBYTES: u64 = 24 << 10;
 
 /// Moves a master's work directory to a small file system. Returns `None` if mount namespaces are
 /// unavailable.
-async fn on_small_disk(dev: &mut Dev, master: usize) -> Option<Namespace> {
+async fn on_small_disk(dev: &mut DevCluster, master: usize) -> Option<Namespace> {
     let dir = dev.cluster.layout().masters[master].work_dir.clone();
     let dir = Path::new(&dir);
     let namespace = match Namespace::with_small_disk(dir, DISK_KILOBYTES) {
@@ -35,12 +35,12 @@ async fn on_small_disk(dev: &mut Dev, master: usize) -> Option<Namespace> {
     Some(namespace)
 }
 
-async fn is_full(dev: &Dev, master: usize, expected: bool) {
+async fn wait_for_disk_full(dev: &DevCluster, master: usize, expected: bool) {
     wait::until("the state of the disk", DEADLINE, async || {
         let server: Value =
             dev.client.get(&dev.cluster.masters()[master], "/api/v1/server").await?;
-        let is_so = server["disk_full"] == expected;
-        if is_so { Ok(()) } else { Err(server.to_string()) }
+        let is_expected = server["disk_full"] == expected;
+        if is_expected { Ok(()) } else { Err(server.to_string()) }
     })
     .await
     .unwrap();
@@ -48,7 +48,7 @@ async fn is_full(dev: &Dev, master: usize, expected: bool) {
 
 /// Sends a call to the current leader. A master with a full disk transfers leadership to one with
 /// space.
-async fn answer(dev: &Dev, call: &Value) -> Outcome {
+async fn call_leader(dev: &DevCluster, call: &Value) -> Outcome {
     let answered = wait::until("a leader's answer", DEADLINE, async || {
         match dev.client.call(&dev.cluster.masters()[dev.leader().await], call).await {
             Outcome::NotExecuted { .. } => Err("no longer the leader".to_owned()),
@@ -58,7 +58,7 @@ async fn answer(dev: &Dev, call: &Value) -> Outcome {
     answered.await.unwrap()
 }
 
-async fn only_what_frees_something_is_taken(mut dev: Dev) {
+async fn check_full_disks(mut dev: DevCluster) {
     dev.operate(0, "RESERVE_RESOURCES", &[reserved("cpus", 0.5)]).await;
     let mut disks = Vec::new();
     for master in 0..dev.cluster.masters().len() {
@@ -77,31 +77,31 @@ async fn only_what_frees_something_is_taken(mut dev: Dev) {
     disks.sort_by_key(|(master, ..)| *master == leader);
     for (master, dir, _) in &disks {
         fill(&dir.join("ballast"), Space::Bytes).unwrap();
-        is_full(&dev, *master, true).await;
+        wait_for_disk_full(&dev, *master, true).await;
         assert!(!dir.join("headroom").exists());
     }
     let call = |kind: &str| operator_call(&agent, kind, &[reserved("cpus", 0.5)]);
-    let refused = answer(&dev, &call("RESERVE_RESOURCES")).await;
+    let refused = call_leader(&dev, &call("RESERVE_RESOURCES")).await;
     assert!(matches!(refused, Outcome::Refused { status: 507, .. }), "{refused:?}");
     for path in ["/slaves", "/slaves?consistency=stale"] {
         let at = &dev.cluster.masters()[dev.leader().await];
         assert_eq!(dev.client.get(at, path).await.unwrap()["slaves"][0]["id"], *agent);
     }
-    assert_eq!(answer(&dev, &call("UNRESERVE_RESOURCES")).await, Outcome::Accepted);
+    assert_eq!(call_leader(&dev, &call("UNRESERVE_RESOURCES")).await, Outcome::Accepted);
     for (master, dir, _) in disks.iter().rev() {
         free(&dir.join("ballast")).unwrap();
-        is_full(&dev, *master, false).await;
+        wait_for_disk_full(&dev, *master, false).await;
         assert!(dir.join("headroom").exists());
     }
-    assert_eq!(answer(&dev, &call("RESERVE_RESOURCES")).await, Outcome::Accepted);
+    assert_eq!(call_leader(&dev, &call("RESERVE_RESOURCES")).await, Outcome::Accepted);
 }
 
 #[tokio::test]
-async fn l14_full_disk_takes_only_what_frees_something() {
-    only_what_frees_something_is_taken(Dev::start(1, 1)).await;
+async fn l14_full_disk_accepts_only_releasing_calls() {
+    check_full_disks(DevCluster::start(1, 1)).await;
 }
 
 #[tokio::test]
-async fn l14_three_full_disks_do_the_same() {
-    only_what_frees_something_is_taken(Dev::start(3, 1)).await;
+async fn l14_three_full_disks_accept_only_releasing_calls() {
+    check_full_disks(DevCluster::start(3, 1)).await;
 }

@@ -11,14 +11,14 @@ use master::machine::Replica;
 use raft::{Chunk, Machine as _, Offline};
 use serde_json::Value;
 
-use crate::support::harness::{DEADLINE, Dev, reserved};
+use crate::support::harness::{DEADLINE, DevCluster, reserved};
 
-async fn server(dev: &Dev, master: usize) -> Result<Value, String> {
+async fn server(dev: &DevCluster, master: usize) -> Result<Value, String> {
     dev.client.get(&dev.cluster.masters()[master], "/api/v1/server").await
 }
 
 /// Waits until a master's digest has been compared at an index above `after`.
-async fn compared(dev: &Dev, master: usize, after: u64) -> Value {
+async fn wait_for_comparison(dev: &DevCluster, master: usize, after: u64) -> Value {
     wait::until("a comparison", DEADLINE, async || {
         let server = server(dev, master).await?;
         let is_compared = server["compared"].as_u64().is_some_and(|index| index > after);
@@ -29,17 +29,17 @@ async fn compared(dev: &Dev, master: usize, after: u64) -> Value {
 }
 
 /// Stops a master and replaces its state with a snapshot whose chunks were passed through `change`.
-async fn rewrite(dev: &Dev, master: usize, change: impl FnOnce(&mut Vec<Vec<u8>>)) {
+async fn rewrite(dev: &DevCluster, master: usize, change: impl FnOnce(&mut Vec<Vec<u8>>)) {
     dev.cluster.stop_members(&[Member::Master(master)]).await.unwrap();
     let work_dir = dev.cluster.layout().masters[master].work_dir.clone();
     let offline = Offline::<Replica>::open(Path::new(&work_dir)).await.unwrap();
-    let committed = offline.facts().committed.unwrap();
+    let committed = offline.summary().committed.unwrap();
     offline.replay(committed, &BTreeSet::new()).await.unwrap();
-    let frozen = offline.read(|_, replica| replica.freeze());
-    let mut chunks: Vec<Vec<u8>> = Replica::chunks(&frozen).map(|chunk| chunk.0).collect();
+    let snapshot = offline.read(|_, replica| replica.snapshot());
+    let mut chunks: Vec<Vec<u8>> = Replica::chunks(&snapshot).map(|chunk| chunk.0).collect();
     change(&mut chunks);
-    let replica = Replica::thaw(chunks.into_iter().map(Chunk)).unwrap();
-    offline.falsify(&replica.freeze()).await.unwrap();
+    let replica = Replica::from_chunks(chunks.into_iter().map(Chunk)).unwrap();
+    offline.overwrite_snapshot(&replica.snapshot()).await.unwrap();
 }
 
 fn flip(chunks: &mut [Vec<u8>]) {
@@ -54,20 +54,20 @@ fn flip(chunks: &mut [Vec<u8>]) {
 }
 
 #[tokio::test]
-async fn l13_flipped_byte_of_a_follower_is_found_and_mended() {
-    let mut dev = Dev::start(3, 1);
+async fn l13_corrupted_follower_is_detected_and_rebuilt() {
+    let mut dev = DevCluster::start(3, 1);
     dev.operate(0, "RESERVE_RESOURCES", &[reserved("disk", 16.0)]).await;
     let leader = dev.leader().await;
     let followers: Vec<usize> = (0..3).filter(|master| *master != leader).collect();
     let mut index = 0;
     for master in 0..3 {
-        let server = compared(&dev, master, 0).await;
+        let server = wait_for_comparison(&dev, master, 0).await;
         index = index.max(server["compared"].as_u64().unwrap());
     }
     // Control: an unmodified snapshot has the same digest as the applied state.
     rewrite(&dev, followers[0], |_| {}).await;
     dev.cluster.start(Member::Master(followers[0])).unwrap();
-    compared(&dev, followers[0], 0).await;
+    wait_for_comparison(&dev, followers[0], 0).await;
     rewrite(&dev, followers[1], |chunks| flip(chunks)).await;
     dev.cluster.start(Member::Master(followers[1])).unwrap();
     wait::until("a follower that was rebuilt", DEADLINE, async || {
@@ -85,7 +85,7 @@ async fn l13_flipped_byte_of_a_follower_is_found_and_mended() {
     }
     dev.operate(0, "RESERVE_RESOURCES", &[reserved("cpus", 0.1)]).await;
     for master in 0..3 {
-        let server = compared(&dev, master, index).await;
+        let server = wait_for_comparison(&dev, master, index).await;
         let expected = u64::from(master == followers[1]);
         assert_eq!(server["divergences"], expected, "master {master}: {server}");
     }

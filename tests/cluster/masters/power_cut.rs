@@ -12,7 +12,7 @@ use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
 use chaos::drills::workload::Workload;
 
-use crate::support::harness::{DEADLINE, Dev, assert_success};
+use crate::support::harness::{DEADLINE, DevCluster, assert_success};
 
 const RUN: &str = "cut-";
 const CALLERS: usize = 4;
@@ -20,7 +20,7 @@ const ACKNOWLEDGED_BEFORE: usize = 40;
 
 #[tokio::test]
 async fn all_five_killed_at_once_lose_no_acknowledged_call() {
-    let mut dev = Dev::start(3, 2);
+    let mut dev = DevCluster::start(3, 2);
     let leader = dev.leader_address().await;
     let workload = Arc::new(Workload {
         client: Client::new(None).unwrap(),
@@ -69,7 +69,7 @@ async fn all_five_killed_at_once_lose_no_acknowledged_call() {
         }
     }
     assert!(history.refused.is_empty(), "{:?}", history.refused);
-    dev.cluster.ended(&members, DEADLINE).await.unwrap();
+    dev.cluster.wait_for_exit(&members, DEADLINE).await.unwrap();
 
     assert_success(&dev.resume());
     let masters = dev.cluster.masters();

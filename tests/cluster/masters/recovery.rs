@@ -12,7 +12,8 @@ use chaos::cluster::process::Signal;
 use serde_json::Value;
 
 use crate::support::harness::{
-    DEADLINE, Dev, ROLE, assert_success, errors, holdfast, operator_call, reserved, volume,
+    DEADLINE, DevCluster, ROLE, assert_success, holdfast, operator_call, reserved, stderr_of,
+    volume,
 };
 
 /// A child process that is killed on drop.
@@ -26,11 +27,11 @@ impl Drop for Process {
     }
 }
 
-fn address(dev: &Dev, id: u16) -> String {
+fn address(dev: &DevCluster, id: u16) -> String {
     format!("127.0.0.1:{}", dev.port + id - 1)
 }
 
-fn join(dev: &Dev, id: u16, cluster: &str) -> Process {
+fn join(dev: &DevCluster, id: u16, cluster: &str) -> Process {
     let dir = dev.dir().join(format!("m{id}"));
     fs::create_dir_all(&dir).unwrap();
     let log = File::create(dir.join("log")).unwrap();
@@ -41,11 +42,11 @@ fn join(dev: &Dev, id: u16, cluster: &str) -> Process {
     Process(command.spawn().unwrap())
 }
 
-async fn done(dev: &Dev, at: &str, arguments: &[&str]) {
+async fn retry_until_success(dev: &DevCluster, at: &str, arguments: &[&str]) {
     wait::until("a change of the members", DEADLINE, async || {
         let command = [&["--master", at, "server"], arguments].concat();
         let output = holdfast(&command);
-        if output.status.success() { Ok(()) } else { Err(errors(&output)) }
+        if output.status.success() { Ok(()) } else { Err(stderr_of(&output)) }
     })
     .await
     .unwrap_or_else(|error| panic!("{error}: {}", dev.dir().display()));
@@ -75,12 +76,12 @@ fn check_dumps(work_dir: &str) {
     assert!(!state.iter().any(|row| row.to_string().contains("\"v1\"")), "{state:#?}");
     let output = holdfast(&["debug", "log", "--work-dir", "/nowhere"]);
     assert_eq!(output.status.code(), Some(1));
-    assert!(errors(&output).contains("holds no data of a master"), "{}", errors(&output));
+    assert!(stderr_of(&output).contains("holds no data of a master"), "{}", stderr_of(&output));
 }
 
 #[tokio::test]
 async fn survivor_of_three_masters_becomes_the_cluster() {
-    let mut dev = Dev::start(3, 1);
+    let mut dev = DevCluster::start(3, 1);
     dev.operate(0, "RESERVE_RESOURCES", &[reserved("disk", 16.0)]).await;
     dev.operate(0, "CREATE_VOLUMES", &[volume("v1", 16.0)]).await;
     let data = dev.work_dir(0).join("volumes/roles").join(ROLE).join("v1/data");
@@ -103,13 +104,17 @@ async fn survivor_of_three_masters_becomes_the_cluster() {
     };
     let running = recover(&["--yes"]);
     assert_eq!(running.status.code(), Some(1));
-    assert!(errors(&running).contains("in use by another process"), "{}", errors(&running));
+    assert!(stderr_of(&running).contains("in use by another process"), "{}", stderr_of(&running));
 
     dev.cluster.stop_members(&[Member::Master(survivor)]).await.unwrap();
     check_dumps(&work_dir);
     assert_eq!(recover(&[]).status.code(), Some(2), "there is no terminal to ask on");
     let unknown = recover(&["--yes", "--skip-entry", "1000000"]);
-    assert!(errors(&unknown).contains("no commands at entry 1000000"), "{}", errors(&unknown));
+    assert!(
+        stderr_of(&unknown).contains("no commands at entry 1000000"),
+        "{}",
+        stderr_of(&unknown)
+    );
     let report = |more: &[&str]| {
         let output = recover(more);
         assert_success(&output);
@@ -117,10 +122,13 @@ async fn survivor_of_three_masters_becomes_the_cluster() {
     };
     let dry = report(&["--dry-run"]);
     assert_eq!(dry["recovered"], false);
-    let made = report(&["--yes"]);
-    assert_eq!((&made["recovered"], &made["report"]), (&Value::Bool(true), &dry["report"]));
-    assert_eq!(made["report"]["left_behind"].as_array().unwrap().len(), 2);
-    assert!(!made["report"]["may_be_lost"].as_array().unwrap().is_empty());
+    let recovered = report(&["--yes"]);
+    assert_eq!(
+        (&recovered["recovered"], &recovered["report"]),
+        (&Value::Bool(true), &dry["report"])
+    );
+    assert_eq!(recovered["report"]["left_behind"].as_array().unwrap().len(), 2);
+    assert!(!recovered["report"]["may_be_lost"].as_array().unwrap().is_empty());
     assert!(std::path::Path::new(&work_dir).join("recovery.json").exists());
 
     dev.cluster.start(Member::Master(survivor)).unwrap();
@@ -131,15 +139,15 @@ async fn survivor_of_three_masters_becomes_the_cluster() {
     }
     let _newcomers = [4, 5].map(|id| join(&dev, id, &at));
     for id in ["4", "5"] {
-        done(&dev, &at, &["promote", id]).await;
+        retry_until_success(&dev, &at, &["promote", id]).await;
     }
     // Restart the lost masters one at a time. Each must be rejected.
     for member in &lost {
         dev.cluster.start(*member).unwrap();
         wait::until("a refusal", DEADLINE, async || {
             let log = fs::read_to_string(dev.cluster.log(*member)).unwrap_or_default();
-            let is_told = log.contains("the cluster was restored or recovered without");
-            is_told.then_some(()).ok_or_else(|| "not told".to_owned())
+            let is_rejected = log.contains("the cluster was restored or recovered without");
+            is_rejected.then_some(()).ok_or_else(|| "not told".to_owned())
         })
         .await
         .unwrap();
@@ -154,8 +162,8 @@ async fn survivor_of_three_masters_becomes_the_cluster() {
 }
 
 #[tokio::test]
-async fn a_flipped_bit_in_the_last_journal_costs_only_what_is_behind_it() {
-    let mut dev = Dev::start(1, 1);
+async fn flipped_bit_in_the_journal_loses_only_later_entries() {
+    let mut dev = DevCluster::start(1, 1);
     // Storing the cluster id flushes the whole journal to the database, so wait for that first.
     wait::until("the cluster's name is stored", DEADLINE, async || {
         let server = dev.read("/api/v1/server").await;
@@ -172,14 +180,14 @@ async fn a_flipped_bit_in_the_last_journal_costs_only_what_is_behind_it() {
     let dir = dev.cluster.layout().masters[0].work_dir.clone();
     for path in [0, 1].map(|slot| format!("{dir}/raft-log-{slot}.journal")) {
         let mut bytes = fs::read(&path).unwrap();
-        if let Some(place) = bytes.windows(7).position(|word| word == b"damaged") {
-            bytes[place] ^= 1;
+        if let Some(offset) = bytes.windows(7).position(|word| word == b"damaged") {
+            bytes[offset] ^= 1;
             fs::write(path, bytes).unwrap();
         }
     }
     let is_cut = |text: &str| text.contains("\"before\"") && !text.contains("\"behind\"");
     let dumped = holdfast(&["debug", "log", "--work-dir", &dir]);
-    assert!(is_cut(&String::from_utf8_lossy(&dumped.stdout)), "{}", errors(&dumped));
+    assert!(is_cut(&String::from_utf8_lossy(&dumped.stdout)), "{}", stderr_of(&dumped));
     assert_eq!(holdfast(&["recover", "--work-dir", &dir, "--yes"]).status.code(), Some(1));
 
     let recovered = holdfast(&["recover", "--work-dir", &dir, "--yes", "--cut-journal"]);

@@ -10,7 +10,7 @@ use flate2::read::GzDecoder;
 use rustix::fs::XattrFlags;
 use serde_json::Value;
 
-use crate::support::harness::{DEADLINE, Dev, assert_success, holdfast, reserved, volume};
+use crate::support::harness::{DEADLINE, DevCluster, assert_success, holdfast, reserved, volume};
 
 const ARCHIVE: &[u8] = include_bytes!("../../data/release-28d7c57/cluster.tar.gz");
 /// The masters' peer addresses, which are part of the stored log.
@@ -22,8 +22,8 @@ const VOLATILE: [&str; 5] = ["pid", "port", "reregistered_time", "active", "reco
 const COUNTDOWNS: [&str; 2] = ["expires_in", "restorable_for"];
 
 /// Returns a stopped cluster with the release's work directories, and the recorded responses.
-async fn unpacked() -> (Dev, Value) {
-    let mut dev = Dev::start_with(
+async fn unpack_release() -> (DevCluster, Value) {
+    let mut dev = DevCluster::start_with(
         3,
         1,
         &["--agent-flag=hostname=release-agent", "--master-flag=audit-trail-mb=64"],
@@ -34,17 +34,17 @@ async fn unpacked() -> (Dev, Value) {
         fs::remove_dir_all(dev.dir().join(name)).unwrap();
     }
     tar::Archive::new(GzDecoder::new(ARCHIVE)).unpack(dev.dir()).unwrap();
-    let answers = fs::read(dev.dir().join("answers.json")).unwrap();
-    let answers: Value = serde_json::from_slice(&answers).unwrap();
+    let responses = fs::read(dev.dir().join("answers.json")).unwrap();
+    let responses: Value = serde_json::from_slice(&responses).unwrap();
     // Unpacked directories have new inodes; as after any restore, their stamps identify them.
     let namespace = if rustix::process::geteuid().is_root() { "trusted" } else { "user" };
-    for (path, stamp) in answers["stamps"].as_object().unwrap() {
+    for (path, stamp) in responses["stamps"].as_object().unwrap() {
         let (name, stamp) = (format!("{namespace}.holdfast.made"), stamp.as_str().unwrap());
         rustix::fs::setxattr(dev.dir().join(path), name, stamp.as_bytes(), XattrFlags::empty())
             .unwrap();
     }
     dev.cluster.save().unwrap();
-    (dev, answers)
+    (dev, responses)
 }
 
 /// Lists the differences between `recorded` and `found`. Objects may have gained keys.
@@ -72,13 +72,14 @@ fn differences(path: &str, recorded: &Value, found: &Value) -> Vec<String> {
 }
 
 /// Waits until every master returns the recorded responses from its local state.
-async fn assert_answers(dev: &Dev, answers: &Value) {
+async fn assert_recorded_responses(dev: &DevCluster, responses: &Value) {
     wait::until("the release's answers", DEADLINE, async || {
         let mut found = Vec::new();
         for master in dev.cluster.masters() {
-            for (path, recorded) in answers["reads"].as_object().unwrap() {
-                let answer = dev.client.get(&master, &format!("{path}?consistency=stale")).await?;
-                found.extend(differences(path, recorded, &answer));
+            for (path, recorded) in responses["reads"].as_object().unwrap() {
+                let response =
+                    dev.client.get(&master, &format!("{path}?consistency=stale")).await?;
+                found.extend(differences(path, recorded, &response));
             }
         }
         if found.is_empty() { Ok(()) } else { Err(found.join("\n")) }
@@ -87,16 +88,16 @@ async fn assert_answers(dev: &Dev, answers: &Value) {
     .unwrap();
 }
 
-fn directory(dev: &Dev, role: &str, id: &str) -> PathBuf {
+fn directory(dev: &DevCluster, role: &str, id: &str) -> PathBuf {
     dev.work_dir(0).join("volumes/roles").join(role).join(id)
 }
 
 /// Asserts that the cluster has all state and volume data, also after a restart, and accepts new
 /// operations.
-async fn assert_whole(dev: &mut Dev, answers: &Value) {
-    assert_answers(dev, answers).await;
+async fn assert_intact(dev: &mut DevCluster, responses: &Value) {
+    assert_recorded_responses(dev, responses).await;
     // If an idempotency key were lost, its call would be rejected or would change the responses.
-    for keyed in answers["keyed"].as_array().unwrap() {
+    for keyed in responses["keyed"].as_array().unwrap() {
         let key = keyed["key"].as_str().unwrap();
         let outcome = wait::until("an outcome", DEADLINE, async || {
             match dev.client.call_keyed(&dev.leader_address().await, key, &keyed["call"]).await {
@@ -110,13 +111,13 @@ async fn assert_whole(dev: &mut Dev, answers: &Value) {
     dev.cluster.stop_members(&members).await.unwrap();
     dev.cluster.save().unwrap();
     assert_success(&dev.resume());
-    assert_answers(dev, answers).await;
+    assert_recorded_responses(dev, responses).await;
     for role in ROLES {
         let data = fs::read_to_string(directory(dev, role, "written").join("file")).unwrap();
         assert_eq!(data, "writer\nloser\n", "{role}");
     }
 
-    let volumes = answers["reads"]["/api/v1/volumes"].as_array().unwrap();
+    let volumes = responses["reads"]["/api/v1/volumes"].as_array().unwrap();
     let old = volumes.iter().find(|it| it["role"] == "in-log" && it["id"] == "written").unwrap();
     for (kind, resource) in [
         ("DESTROY_VOLUMES", old["resource"].clone()),
@@ -131,11 +132,11 @@ async fn assert_whole(dev: &mut Dev, answers: &Value) {
 }
 
 #[tokio::test]
-async fn stopped_cluster_of_the_release_opens_whole() {
+async fn opens_work_directories_of_the_release() {
     // Other test runs on this machine need the same peer ports.
     let ports = File::create(std::env::temp_dir().join("holdfast-test-ports-release")).unwrap();
     ports.lock().unwrap();
-    let (mut dev, answers) = unpacked().await;
+    let (mut dev, responses) = unpack_release().await;
     let peers: Vec<String> = (1..).zip(PEERS).map(|(id, peer)| format!("{id}={peer}")).collect();
     for (place, peer) in PEERS.into_iter().enumerate() {
         dev.cluster.set_flag(Member::Master(place), "peer-listen", peer);
@@ -143,12 +144,12 @@ async fn stopped_cluster_of_the_release_opens_whole() {
     }
     dev.cluster.save().unwrap();
     assert_success(&dev.resume());
-    assert_whole(&mut dev, &answers).await;
+    assert_intact(&mut dev, &responses).await;
 }
 
 #[tokio::test]
-async fn backup_of_the_release_restores_whole() {
-    let (mut dev, answers) = unpacked().await;
+async fn restores_backup_of_the_release() {
+    let (mut dev, responses) = unpack_release().await;
     let backup = dev.dir().join("backup");
     let backup = backup.to_str().unwrap();
     assert_success(&holdfast(&["snapshot", "verify", backup]));
@@ -161,5 +162,5 @@ async fn backup_of_the_release_restores_whole() {
         assert_success(&holdfast(&[&["snapshot", "restore", backup], &place[..]].concat()));
     }
     assert_success(&dev.resume());
-    assert_whole(&mut dev, &answers).await;
+    assert_intact(&mut dev, &responses).await;
 }

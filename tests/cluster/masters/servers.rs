@@ -11,8 +11,8 @@ use chaos::cluster::Member;
 use reqwest::redirect::Policy;
 use serde_json::{Value, json};
 
-use crate::support::harness::{DEADLINE, Dev, assert_success, errors, holdfast};
-use crate::support::load::{load, loaded};
+use crate::support::harness::{DEADLINE, DevCluster, assert_success, holdfast, stderr_of};
+use crate::support::load::{applied_load_calls, load};
 
 /// A child process that is killed on drop.
 struct Process(Child);
@@ -25,7 +25,7 @@ impl Drop for Process {
     }
 }
 
-fn start(dev: &Dev, name: &str, arguments: &[&str]) -> Process {
+fn start(dev: &DevCluster, name: &str, arguments: &[&str]) -> Process {
     let dir = dev.dir().join(name);
     std::fs::create_dir_all(&dir).unwrap();
     let log = File::create(dir.join("log")).unwrap();
@@ -36,13 +36,13 @@ fn start(dev: &Dev, name: &str, arguments: &[&str]) -> Process {
 }
 
 /// Returns the public and peer addresses that `holdfast dev` would give master `id`.
-fn addresses(dev: &Dev, id: u16) -> [String; 2] {
+fn addresses(dev: &DevCluster, id: u16) -> [String; 2] {
     let port = dev.port + id - 1;
     [format!("127.0.0.1:{port}"), format!("127.0.0.1:{}", port + 1000)]
 }
 
 /// Starts master `id` with `--join`.
-fn join(dev: &Dev, id: u16) -> Process {
+fn join(dev: &DevCluster, id: u16) -> Process {
     let [http, _] = addresses(dev, id);
     let cluster = &dev.cluster.masters()[0];
     let id = id.to_string();
@@ -50,13 +50,13 @@ fn join(dev: &Dev, id: u16) -> Process {
 }
 
 /// Runs `holdfast server …` with the addresses of all six possible masters.
-fn server(dev: &Dev, arguments: &[&str]) -> std::process::Output {
+fn server(dev: &DevCluster, arguments: &[&str]) -> std::process::Output {
     let masters: Vec<String> = (1..=6).map(|id| addresses(dev, id)[0].clone()).collect();
     let masters = masters.join(",");
     holdfast(&[&["--master", &masters, "-o", "json", "server"], arguments].concat())
 }
 
-fn members(dev: &Dev) -> Vec<Value> {
+fn members(dev: &DevCluster) -> Vec<Value> {
     let output = server(dev, &["list"]);
     assert_success(&output);
     serde_json::from_slice::<Vec<Value>>(&output.stdout).unwrap()
@@ -75,16 +75,16 @@ fn leader(members: &[Value]) -> u64 {
 
 /// Retries a command until it succeeds. It fails while a learner catches up or another change is in
 /// progress.
-async fn done(dev: &Dev, arguments: &[&str]) {
+async fn retry_until_success(dev: &DevCluster, arguments: &[&str]) {
     wait::until("a change of the members", DEADLINE, async || {
         let output = server(dev, arguments);
-        if output.status.success() { Ok(()) } else { Err(errors(&output)) }
+        if output.status.success() { Ok(()) } else { Err(stderr_of(&output)) }
     })
     .await
     .unwrap();
 }
 
-async fn added(dev: &Dev, id: u16) {
+async fn wait_for_member(dev: &DevCluster, id: u16) {
     wait::until("a new member", DEADLINE, async || {
         let found = members(dev).iter().any(|member| member["id"] == id);
         found.then_some(()).ok_or_else(|| "not there".to_owned())
@@ -95,7 +95,7 @@ async fn added(dev: &Dev, id: u16) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn l23_every_master_is_replaced_under_load_and_the_leader_last() {
-    let dev = Dev::start(3, 0);
+    let dev = DevCluster::start(3, 0);
     let masters: Vec<String> = (1..=6).map(|id| addresses(&dev, id)[0].clone()).collect();
     let listen = format!("127.0.0.1:{}", dev.port + 11);
     let all = masters.join(",");
@@ -118,13 +118,13 @@ async fn l23_every_master_is_replaced_under_load_and_the_leader_last() {
     let mut newcomers = Vec::new();
     for id in [4, 5] {
         newcomers.push(join(&dev, id));
-        added(&dev, id).await;
-        done(&dev, &["promote", &id.to_string()]).await;
+        wait_for_member(&dev, id).await;
+        retry_until_success(&dev, &["promote", &id.to_string()]).await;
     }
     assert_eq!(ids(&members(&dev), "voter"), [1, 2, 3, 4, 5]);
     // Shrink to three: remove the old followers, then replace the leader in one step.
     for id in &others {
-        done(&dev, &["remove", &id.to_string(), "--yes"]).await;
+        retry_until_success(&dev, &["remove", &id.to_string(), "--yes"]).await;
         dev.cluster
             .stop_members(&[Member::Master(usize::try_from(*id - 1).unwrap())])
             .await
@@ -135,7 +135,7 @@ async fn l23_every_master_is_replaced_under_load_and_the_leader_last() {
     let last = dev.cluster.masters()[usize::try_from(first - 1).unwrap()].clone();
     let arguments = ["master", "--id", "6", "--listen", &http, "--join", &last];
     newcomers.push(start(&dev, "m6", &arguments));
-    done(&dev, &["replace", &first.to_string(), "6", &peer, "--yes"]).await;
+    retry_until_success(&dev, &["replace", &first.to_string(), "6", &peer, "--yes"]).await;
     let voters = members(&dev);
     assert_eq!(ids(&voters, "voter"), [4, 5, 6]);
     assert!([4, 5, 6].contains(&leader(&voters)), "{voters:?}");
@@ -146,13 +146,13 @@ async fn l23_every_master_is_replaced_under_load_and_the_leader_last() {
     let [at, _] = addresses(&dev, u16::try_from(leader(&members(&dev))).unwrap());
     let slaves = dev.client.get(&at, "/slaves").await.unwrap();
     assert!(acknowledged > 0);
-    let held = loaded(&slaves["slaves"][0]);
-    assert_eq!(held, acknowledged, "each acknowledged call counts once");
+    let applied = applied_load_calls(&slaves["slaves"][0]);
+    assert_eq!(applied, acknowledged, "each acknowledged call counts once");
 }
 
 #[tokio::test]
-async fn leadership_is_given_to_whom_it_is_asked_for() {
-    let dev = Dev::start_with(3, 0, &["--master-flag=audit-trail-mb=8"]);
+async fn leadership_transfers_to_the_requested_master() {
+    let dev = DevCluster::start_with(3, 0, &["--master-flag=audit-trail-mb=8"]);
     // Wait for the highest feature level. The audit log records these changes only from then on.
     dev.last_log().await;
     let first = leader(&members(&dev));
@@ -164,66 +164,66 @@ async fn leadership_is_given_to_whom_it_is_asked_for() {
     }
     assert_success(&server(&dev, &["transfer-leader"]));
     assert_ne!(leader(&members(&dev)), to);
-    let trail = holdfast(&["--master", &addresses(&dev, 2)[0], "-o", "json", "audit", "list"]);
-    let trail = String::from_utf8_lossy(&trail.stdout);
-    assert!(trail.contains(&format!("transfer leadership to master {to}")), "{trail}");
+    let audit_log = holdfast(&["--master", &addresses(&dev, 2)[0], "-o", "json", "audit", "list"]);
+    let audit_log = String::from_utf8_lossy(&audit_log.stdout);
+    assert!(audit_log.contains(&format!("transfer leadership to master {to}")), "{audit_log}");
     dev.assert_no_errors();
 }
 
 #[tokio::test]
-async fn changes_that_cannot_be_are_refused_and_change_nothing() {
-    let dev = Dev::start(3, 0);
+async fn invalid_membership_changes_are_rejected() {
+    let dev = DevCluster::start(3, 0);
     let before = ids(&members(&dev), "voter");
     let [_, second] = addresses(&dev, 2);
-    let [_, nobody] = addresses(&dev, 9);
+    let [_, unused] = addresses(&dev, 9);
     for (arguments, code, text) in [
         (vec!["promote", "9"], 1, "Master 9 is not a member (404)"),
         (vec!["remove", "9", "--yes"], 1, "not a member"),
         (vec!["replace", "9", "2", &second, "--yes"], 1, "Master 9 is not a member (404)"),
-        (vec!["add", "2", &nobody], 5, "is a member at"),
+        (vec!["add", "2", &unused], 5, "is a member at"),
         (vec!["add", "9", &second], 5, "is the peer address of master 2"),
-        (vec!["add", "9", &nobody], 5, "does not answer at"),
+        (vec!["add", "9", &unused], 5, "does not answer at"),
         (vec!["add", "9", "here"], 1, "host:port"),
-        (vec!["add", "0", &nobody], 2, "0 is not in 1.."),
+        (vec!["add", "0", &unused], 2, "0 is not in 1.."),
         (vec!["transfer-leader", "9"], 1, "not a member"),
     ] {
         let output = server(&dev, &arguments);
-        assert_eq!(output.status.code(), Some(code), "{arguments:?}: {}", errors(&output));
-        assert!(errors(&output).contains(text), "{arguments:?}: {}", errors(&output));
-        let tried = server(&dev, &[&arguments[..], &["--dry-run"]].concat());
-        assert_eq!(tried.status.code(), Some(code), "{arguments:?}: {}", errors(&tried));
-        assert!(errors(&tried).contains(text), "{arguments:?}: {}", errors(&tried));
+        assert_eq!(output.status.code(), Some(code), "{arguments:?}: {}", stderr_of(&output));
+        assert!(stderr_of(&output).contains(text), "{arguments:?}: {}", stderr_of(&output));
+        let dry_run = server(&dev, &[&arguments[..], &["--dry-run"]].concat());
+        assert_eq!(dry_run.status.code(), Some(code), "{arguments:?}: {}", stderr_of(&dry_run));
+        assert!(stderr_of(&dry_run).contains(text), "{arguments:?}: {}", stderr_of(&dry_run));
     }
     for id in ["1", "2", "3"] {
         assert_success(&server(&dev, &["remove", id, "--dry-run"]));
     }
     // A change that would lose the quorum is rejected.
-    let silent = (1..=3).find(|id| *id != leader(&members(&dev))).unwrap();
+    let stopped = (1..=3).find(|id| *id != leader(&members(&dev))).unwrap();
     dev.cluster
-        .stop_members(&[Member::Master(usize::try_from(silent - 1).unwrap())])
+        .stop_members(&[Member::Master(usize::try_from(stopped - 1).unwrap())])
         .await
         .unwrap();
-    let healthy = (1..=3).find(|id| ![silent, leader(&members(&dev))].contains(id)).unwrap();
+    let healthy = (1..=3).find(|id| ![stopped, leader(&members(&dev))].contains(id)).unwrap();
     for flag in ["--dry-run", "--yes"] {
         let output = server(&dev, &["remove", &healthy.to_string(), flag]);
-        assert_eq!(output.status.code(), Some(5), "{}", errors(&output));
-        assert!(errors(&output).contains("would lose the quorum"), "{}", errors(&output));
+        assert_eq!(output.status.code(), Some(5), "{}", stderr_of(&output));
+        assert!(stderr_of(&output).contains("would lose the quorum"), "{}", stderr_of(&output));
     }
     assert_eq!(ids(&members(&dev), "voter"), before);
 }
 
 /// Returns the id, type and state of every operation.
-async fn operations(dev: &Dev) -> Vec<String> {
+async fn operations(dev: &DevCluster) -> Vec<String> {
     let listed = dev.read("/api/v1/operations").await;
-    let words = |it: &Value| {
+    let summary = |it: &Value| {
         ["operation_id", "type", "state"].map(|key| it[key].as_str().unwrap()).join(" ")
     };
-    listed.as_array().unwrap().iter().map(words).collect()
+    listed.as_array().unwrap().iter().map(summary).collect()
 }
 
 #[tokio::test]
-async fn changes_are_operations_that_a_key_repeats() {
-    let dev = Dev::start(3, 0);
+async fn membership_changes_are_idempotent_operations() {
+    let dev = DevCluster::start(3, 0);
     dev.last_log().await;
     let successors = [(); 2].map(|()| {
         assert_success(&server(&dev, &["transfer-leader", "--key", "once"]));
@@ -239,12 +239,12 @@ async fn changes_are_operations_that_a_key_repeats() {
         ]
     );
     let waited = holdfast(&["--master", &addresses(&dev, 1)[0], "operation", "wait", "members-2"]);
-    assert!(errors(&waited).contains("master 9 is not a member"), "{}", errors(&waited));
+    assert!(stderr_of(&waited).contains("master 9 is not a member"), "{}", stderr_of(&waited));
 }
 
 #[tokio::test]
 async fn the_next_leader_finishes_a_change_whose_caller_is_gone() {
-    let dev = Dev::start(3, 0);
+    let dev = DevCluster::start(3, 0);
     dev.last_log().await;
     let first = leader(&members(&dev));
     let [at, _] = addresses(&dev, u16::try_from(first).unwrap());
@@ -263,9 +263,9 @@ async fn the_next_leader_finishes_a_change_whose_caller_is_gone() {
 
 #[tokio::test]
 async fn a_dead_master_is_not_replaced_by_itself() {
-    let dev = Dev::start(3, 0);
+    let dev = DevCluster::start(3, 0);
     dev.cluster.stop_members(&[chaos::cluster::Member::Master(2)]).await.unwrap();
     let output = server(&dev, &["replace", "3", "3", &addresses(&dev, 3)[1], "--yes"]);
-    assert_eq!(output.status.code(), Some(5), "{}", errors(&output));
-    assert!(errors(&output).contains("answer"), "{}", errors(&output));
+    assert_eq!(output.status.code(), Some(5), "{}", stderr_of(&output));
+    assert!(stderr_of(&output).contains("answer"), "{}", stderr_of(&output));
 }

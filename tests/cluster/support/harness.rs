@@ -21,7 +21,7 @@ pub(crate) const ROLE: &str = "ads";
 
 static BLOCKS: AtomicU32 = AtomicU32::new(0);
 /// Lock files of the port blocks that this process uses. They are held until it exits.
-static TAKEN: Mutex<Vec<File>> = Mutex::new(Vec::new());
+static PORT_LOCKS: Mutex<Vec<File>> = Mutex::new(Vec::new());
 
 /// Reserves a free block of 40 ports and returns the first. The peer ports (+1,000) and `zk://`
 /// ports (+2,000) are free too. Blocks are disjoint and below the ephemeral range. A lock file
@@ -36,7 +36,7 @@ pub(crate) fn free_port() -> u16 {
         let mut ports =
             (port..port + 20).chain(port + 1000..port + 1009).chain(port + 2000..port + 2009);
         if lock.try_lock().is_ok() && ports.all(is_free) {
-            TAKEN.lock().unwrap().push(lock);
+            PORT_LOCKS.lock().unwrap().push(lock);
             return port;
         }
     }
@@ -46,12 +46,12 @@ pub(crate) fn free_port() -> u16 {
 /// Builds a `holdfast` command that inherits no `HOLDFAST_*` variables.
 pub(crate) fn command(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_holdfast"));
-    without_flags(&mut command).args(arguments);
+    without_holdfast_env(&mut command).args(arguments);
     command
 }
 
 /// Removes all `HOLDFAST_*` variables from a command's environment.
-pub(crate) fn without_flags(command: &mut Command) -> &mut Command {
+pub(crate) fn without_holdfast_env(command: &mut Command) -> &mut Command {
     for (name, _) in std::env::vars_os() {
         if name.to_str().is_some_and(|name| name.starts_with("HOLDFAST_")) {
             command.env_remove(name);
@@ -67,44 +67,44 @@ pub(crate) fn holdfast(arguments: &[&str]) -> Output {
 
 /// Panics with the program's stderr unless it succeeded.
 pub(crate) fn assert_success(output: &Output) {
-    assert!(output.status.success(), "{}", errors(output));
+    assert!(output.status.success(), "{}", stderr_of(output));
 }
 
 /// Returns stderr as a string.
-pub(crate) fn errors(output: &Output) -> String {
+pub(crate) fn stderr_of(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
 /// A running cluster.
-pub(crate) struct Dev {
+pub(crate) struct DevCluster {
     folder: TempDir,
     pub(crate) port: u16,
     pub(crate) cluster: Cluster,
     pub(crate) client: Client,
 }
 
-impl Dev {
+impl DevCluster {
     /// Starts a cluster and waits until it serves requests.
     pub(crate) fn start(masters: u16, agents: u16) -> Self {
         Self::start_with(masters, agents, &[])
     }
 
     /// Like `start`, with extra flags for `holdfast dev`.
-    pub(crate) fn start_with(masters: u16, agents: u16, further: &[&str]) -> Self {
-        Self::start_under(&[], (masters, agents), further)
+    pub(crate) fn start_with(masters: u16, agents: u16, extra_flags: &[&str]) -> Self {
+        Self::start_with_env(&[], (masters, agents), extra_flags)
     }
 
     /// Like `start_with`, with extra environment variables for all processes.
-    pub(crate) fn start_under(
+    pub(crate) fn start_with_env(
         environment: &[(&str, &str)],
         (masters, agents): (u16, u16),
-        further: &[&str],
+        extra_flags: &[&str],
     ) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let port = free_port();
         let dir = folder.path().join("cluster");
         let numbers = [masters, agents, port].map(|number| number.to_string());
-        let own = [
+        let base_flags = [
             "dev",
             "--detach",
             "--dir",
@@ -118,13 +118,14 @@ impl Dev {
         ];
         // Tests use the log length to check that nothing was proposed. The audit log would add
         // entries for rejected requests, so it is off unless a test enables it.
-        let says = further.iter().any(|flag| flag.contains("audit-trail-mb"));
-        let quiet: &[&str] = if says { &[] } else { &["--master-flag=audit-trail-mb=0"] };
-        let mut dev = command(&[&own[..], quiet, further].concat());
+        let sets_audit_log = extra_flags.iter().any(|flag| flag.contains("audit-trail-mb"));
+        let audit_off: &[&str] =
+            if sets_audit_log { &[] } else { &["--master-flag=audit-trail-mb=0"] };
+        let mut dev = command(&[&base_flags[..], audit_off, extra_flags].concat());
         let output = dev.envs(environment.iter().copied()).output().unwrap();
         let cluster = Cluster::open(&dir);
         if !output.status.success() {
-            panic!("dev: {}{}", errors(&output), cluster.map(|c| logs(&c)).unwrap_or_default());
+            panic!("dev: {}{}", stderr_of(&output), cluster.map(|c| logs(&c)).unwrap_or_default());
         }
         let cluster = cluster.unwrap();
         let client = Client::of_master(cluster.argv(Member::Master(0))).unwrap();
@@ -196,14 +197,14 @@ impl Dev {
     }
 }
 
-impl Drop for Dev {
+impl Drop for DevCluster {
     fn drop(&mut self) {
         if std::thread::panicking() {
             eprintln!("{}", logs(&self.cluster));
         }
         let output = holdfast(&["dev", "stop", "--dir", self.dir().to_str().unwrap()]);
         if !output.status.success() && !std::thread::panicking() {
-            panic!("dev stop: {}", errors(&output));
+            panic!("dev stop: {}", stderr_of(&output));
         }
     }
 }

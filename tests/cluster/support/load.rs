@@ -16,36 +16,36 @@ pub(crate) async fn load(
     client: Client,
     masters: Vec<String>,
     agent: String,
-    end: Arc<AtomicBool>,
+    stop: Arc<AtomicBool>,
 ) -> u64 {
     let mut acknowledged = 0;
     let mut others = masters.iter().cycle();
-    let mut at = masters[0].clone();
-    let mut begun = Instant::now();
-    while !end.load(Ordering::Acquire) {
+    let mut target = masters[0].clone();
+    let mut last_ack = Instant::now();
+    while !stop.load(Ordering::Acquire) {
         let mut resource = reserved("cpus", 0.001);
         resource["reservations"][0]["role"] = json!("load");
         let call = operator_call(&agent, "RESERVE_RESOURCES", &[resource]);
-        match client.call_keyed(&at, &format!("load-{acknowledged}"), &call).await {
+        match client.call_keyed(&target, &format!("load-{acknowledged}"), &call).await {
             Outcome::Accepted => {
                 acknowledged += 1;
-                begun = Instant::now();
+                last_ack = Instant::now();
                 continue;
             }
-            Outcome::NotExecuted { leader: Some(leader) } => at = leader,
+            Outcome::NotExecuted { leader: Some(leader) } => target = leader,
             Outcome::NotExecuted { leader: None } | Outcome::Unknown { .. } => {
-                others.next().unwrap().clone_into(&mut at);
+                others.next().unwrap().clone_into(&mut target);
             }
             Outcome::Refused { status, text } => panic!("a call failed: {status} {text}"),
         }
-        assert!(begun.elapsed() < DEADLINE, "no acknowledgement after {acknowledged}");
+        assert!(last_ack.elapsed() < DEADLINE, "no acknowledgement after {acknowledged}");
         wait::pause().await;
     }
     acknowledged
 }
 
 /// Returns how many load calls are reflected in an agent's `/slaves` entry.
-pub(crate) fn loaded(agent: &Value) -> u64 {
-    let held = agent["reserved_resources"]["load"]["cpus"].as_f64().unwrap_or_default();
-    format!("{:.0}", held * 1000.0).parse().unwrap()
+pub(crate) fn applied_load_calls(agent: &Value) -> u64 {
+    let cpus = agent["reserved_resources"]["load"]["cpus"].as_f64().unwrap_or_default();
+    format!("{:.0}", cpus * 1000.0).parse().unwrap()
 }

@@ -5,20 +5,20 @@ use reqwest::Method;
 use reqwest::header::HeaderMap;
 use serde_json::Value;
 
-use crate::support::harness::{DEADLINE, Dev, operator_call};
+use crate::support::harness::{DEADLINE, DevCluster, operator_call};
 
 /// Path and query for a call that returns once the agent has checkpointed the operation.
 pub(crate) const CHECKPOINTED: &str = "/api/v1?wait=checkpointed&timeout=30s";
 
 /// A complete HTTP response.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct HttpResponse {
     pub(crate) status: u16,
     headers: HeaderMap,
     pub(crate) text: String,
 }
 
-impl Answer {
+impl HttpResponse {
     /// Parses the body as JSON.
     pub(crate) fn json(&self) -> Value {
         serde_json::from_str(&self.text)
@@ -45,13 +45,13 @@ impl Answer {
 }
 
 /// Sends one request without retries or redirects.
-pub(crate) async fn once(
+pub(crate) async fn send_once(
     method: Method,
     address: &str,
     path: &str,
     headers: &[(&str, &str)],
     body: &str,
-) -> Result<Answer, reqwest::Error> {
+) -> Result<HttpResponse, reqwest::Error> {
     let http = reqwest::Client::builder()
         .redirect(reqwest::redirect::Policy::none())
         .no_proxy()
@@ -63,26 +63,26 @@ pub(crate) async fn once(
     }
     let response = request.send().await?;
     let (status, headers) = (response.status().as_u16(), response.headers().clone());
-    Ok(Answer { status, headers, text: response.text().await? })
+    Ok(HttpResponse { status, headers, text: response.text().await? })
 }
 
-impl Dev {
+impl DevCluster {
     /// Sends a request to the leader, and retries on 307, 503 and connection errors. The request
     /// must be safe to repeat.
-    pub(crate) async fn ask(
+    pub(crate) async fn request(
         &self,
         method: Method,
         path: &str,
         headers: &[(&str, &str)],
         body: &str,
-    ) -> Answer {
+    ) -> HttpResponse {
         wait::until("a response from the leader", DEADLINE, async || {
             let address = self.leader_address().await;
-            let answer = once(method.clone(), &address, path, headers, body).await;
-            let answer = answer.map_err(|error| error.to_string())?;
-            match answer.status {
-                307 | 503 => Err(format!("{} {}", answer.status, answer.text)),
-                _ => Ok(answer),
+            let reply = send_once(method.clone(), &address, path, headers, body).await;
+            let reply = reply.map_err(|error| error.to_string())?;
+            match reply.status {
+                307 | 503 => Err(format!("{} {}", reply.status, reply.text)),
+                _ => Ok(reply),
             }
         })
         .await
@@ -90,21 +90,26 @@ impl Dev {
     }
 
     /// Posts JSON to the leader.
-    pub(crate) async fn post(&self, path: &str, headers: &[(&str, &str)], body: &Value) -> Answer {
+    pub(crate) async fn post(
+        &self,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: &Value,
+    ) -> HttpResponse {
         let headers = [&[("content-type", "application/json")], headers].concat();
-        self.ask(Method::POST, path, &headers, &body.to_string()).await
+        self.request(Method::POST, path, &headers, &body.to_string()).await
     }
 
     /// Gets JSON from the leader.
     pub(crate) async fn read(&self, path: &str) -> Value {
-        let answer = self.ask(Method::GET, path, &[], "").await;
-        assert_eq!(answer.status, 200, "{path}: {}", answer.text);
-        answer.json()
+        let reply = self.request(Method::GET, path, &[], "").await;
+        assert_eq!(reply.status, 200, "{path}: {}", reply.text);
+        reply.json()
     }
 
     /// Sends an operator call on an agent's resources or volumes, and waits until the agent has
     /// checkpointed it.
-    pub(crate) async fn call(&self, agent: usize, kind: &str, resources: &[Value]) -> Answer {
+    pub(crate) async fn call(&self, agent: usize, kind: &str, resources: &[Value]) -> HttpResponse {
         let call = operator_call(&self.agent_id(agent).await, kind, resources);
         self.post(CHECKPOINTED, &[], &call).await
     }

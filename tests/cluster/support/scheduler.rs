@@ -4,7 +4,7 @@ use chaos::client::scheduler::{Subscribed, Subscription};
 use chaos::client::{Client, Outcome, wait};
 use serde_json::{Value, json};
 
-use crate::support::harness::{DEADLINE, Dev};
+use crate::support::harness::{DEADLINE, DevCluster};
 
 /// A subscribed framework.
 pub(crate) struct Framework {
@@ -14,7 +14,7 @@ pub(crate) struct Framework {
     masters: Vec<String>,
     stream: Box<Subscription>,
     /// Every event since the subscription, in order.
-    pub(crate) told: Vec<Value>,
+    pub(crate) received: Vec<Value>,
 }
 
 /// Builds a `FrameworkInfo` for `role` with all capabilities that tests need and a failover timeout
@@ -37,23 +37,23 @@ pub(crate) fn info(role: &str) -> Value {
 
 impl Framework {
     /// Subscribes to the leader in `role`.
-    pub(crate) async fn subscribe(dev: &Dev, role: &str) -> Self {
+    pub(crate) async fn subscribe(dev: &DevCluster, role: &str) -> Self {
         Self::subscribe_as(dev, info(role)).await
     }
 
     /// Subscribes with the given `FrameworkInfo`.
-    pub(crate) async fn subscribe_as(dev: &Dev, info: Value) -> Self {
+    pub(crate) async fn subscribe_as(dev: &DevCluster, info: Value) -> Self {
         let (client, masters) = (dev.client.clone(), dev.cluster.masters());
-        let (id, stream, told) = open(&client, &masters, &info).await;
-        Self { id, info, client, masters, stream, told }
+        let (id, stream, received) = open(&client, &masters, &info).await;
+        Self { id, info, client, masters, stream, received }
     }
 
     /// Resubscribes with the same framework id and drops the old stream.
     pub(crate) async fn resubscribe(&mut self) {
         self.info["id"] = json!({"value": self.id});
-        let (id, stream, told) = open(&self.client, &self.masters, &self.info).await;
+        let (id, stream, received) = open(&self.client, &self.masters, &self.info).await;
         assert_eq!(id, self.id);
-        (self.stream, self.told) = (stream, told);
+        (self.stream, self.received) = (stream, received);
     }
 
     /// Waits for the next event for which `wanted` returns `Some`. Events that were already read
@@ -64,25 +64,27 @@ impl Framework {
                 let event = self.stream.next().await.unwrap();
                 let event = event.unwrap_or_else(|| panic!("{what}: the stream has ended"));
                 let found = wanted(&event);
-                self.told.push(event);
+                self.received.push(event);
                 if let Some(found) = found {
                     return found;
                 }
             }
         };
         let found = tokio::time::timeout(DEADLINE, next).await;
-        found.unwrap_or_else(|_| panic!("timed out waiting for {what}; received {:#?}", self.told))
+        found.unwrap_or_else(|_| {
+            panic!("timed out waiting for {what}; received {:#?}", self.received)
+        })
     }
 
     /// Waits for the stream to end and returns its last event.
-    pub(crate) async fn ended(&mut self) -> Value {
+    pub(crate) async fn wait_for_end(&mut self) -> Value {
         let end = async {
             while let Some(event) = self.stream.next().await.unwrap() {
-                self.told.push(event);
+                self.received.push(event);
             }
         };
         tokio::time::timeout(DEADLINE, end).await.unwrap();
-        self.told.last().cloned().unwrap_or_default()
+        self.received.last().cloned().unwrap_or_default()
     }
 
     /// Waits for the next OFFERS event and returns its offers.
@@ -104,7 +106,7 @@ impl Framework {
     }
 
     /// Acknowledges a task's status updates until one has `state`, and returns that one.
-    pub(crate) async fn reaches(&mut self, task_id: &str, state: &str) -> Value {
+    pub(crate) async fn wait_for_state(&mut self, task_id: &str, state: &str) -> Value {
         loop {
             let status = self.status(task_id).await;
             if status["uuid"].is_string() {
@@ -122,7 +124,7 @@ impl Framework {
     }
 
     /// Waits for the next status update of an operation, by framework-assigned id.
-    pub(crate) async fn feedback(&mut self, operation_id: &str) -> Value {
+    pub(crate) async fn operation_status(&mut self, operation_id: &str) -> Value {
         self.next(&format!("a status of operation {operation_id}"), |event| {
             let status = &event["update_operation_status"]["status"];
             (status["operation_id"]["value"] == operation_id).then(|| status.clone())
@@ -185,7 +187,7 @@ async fn open(
         for address in masters {
             match client.subscribe(address, &call).await {
                 Subscribed::Open(stream) => return Ok(stream),
-                Subscribed::Elsewhere(leader) => last = format!("leader is {leader:?}"),
+                Subscribed::NotLeader(leader) => last = format!("leader is {leader:?}"),
                 Subscribed::Refused(reason) => panic!("SUBSCRIBE: {reason}"),
             }
         }
@@ -206,13 +208,13 @@ pub(crate) fn amount(resources: &Value, name: &str) -> f64 {
 }
 
 /// Builds an unreserved scalar resource.
-pub(crate) fn plain(name: &str, amount: f64) -> Value {
+pub(crate) fn unreserved(name: &str, amount: f64) -> Value {
     json!({"name": name, "type": "SCALAR", "scalar": {"value": amount}})
 }
 
 /// Builds a scalar resource that is dynamically reserved for `role` without a principal.
 pub(crate) fn reserved_for(role: &str, name: &str, amount: f64) -> Value {
-    let mut resource = plain(name, amount);
+    let mut resource = unreserved(name, amount);
     resource["reservations"] = json!([{"type": "DYNAMIC", "role": role}]);
     resource
 }

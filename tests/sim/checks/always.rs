@@ -9,53 +9,53 @@ use raft::{Leadership, Status};
 use resources::types::id::{LogIndex, OperationId};
 use resources::types::time::Timestamp;
 
-use super::Broken;
-use crate::nodes::master::{Masters, Running};
-use crate::observations::Notes;
+use super::Violation;
+use crate::nodes::master::{Masters, RunningMaster};
+use crate::observations::Observations;
 
 /// Checks the invariants, and keeps the history that they compare against.
 #[derive(Default)]
-pub(crate) struct Watch {
+pub(crate) struct InvariantChecker {
     terms: BTreeMap<u64, u64>,
     leaders: BTreeMap<u64, u64>,
     digests: BTreeMap<LogIndex, [u8; 32]>,
-    looked_at: BTreeMap<u64, LogIndex>,
-    ends: BTreeMap<OperationId, OperationState>,
+    last_checked: BTreeMap<u64, LogIndex>,
+    terminal_states: BTreeMap<OperationId, OperationState>,
     clocks: BTreeMap<LogIndex, Timestamp>,
     /// Whether agents may start with old disk copies, which legitimately raises alarms.
     disks_are_restored: bool,
 }
 
-impl Watch {
+impl InvariantChecker {
     pub(crate) fn new(disks_are_restored: bool) -> Self {
         Self { disks_are_restored, ..Self::default() }
     }
 
     /// Checks all running masters at simulated time `elapsed`.
-    pub(crate) fn look(
+    pub(crate) fn check(
         &mut self,
         masters: &Masters,
-        notes: &Notes,
+        observations: &Observations,
         elapsed: Duration,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Violation> {
         for (id, running) in masters {
             let leadership = *running.master.node().leadership().borrow();
-            self.terms_never_fall(*id, leadership)?;
+            self.terms_never_decrease(*id, leadership)?;
             self.a_term_has_one_leader(*id, leadership)?;
             let applied = running.master.node().read_at(|index, _| index);
-            if self.looked_at.insert(*id, applied) != Some(applied) {
-                self.look_at_state((*id, running), notes, elapsed)?;
+            if self.last_checked.insert(*id, applied) != Some(applied) {
+                self.check_state((*id, running), observations, elapsed)?;
             }
         }
         Ok(())
     }
 
-    fn look_at_state(
+    fn check_state(
         &mut self,
-        (id, running): (u64, &Running),
-        notes: &Notes,
+        (id, running): (u64, &RunningMaster),
+        observations: &Observations,
         elapsed: Duration,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Violation> {
         let status = running.master.node().status();
         no_follower_loses_entries(&status)?;
         let (index, digest) = status.digest;
@@ -63,20 +63,20 @@ impl Watch {
         running.master.node().read_at(|index, replica| {
             let state = replica.state();
             self.cluster_time_agrees(id, index, state.clock())?;
-            cluster_time_is_nobodys_wall_time(state, elapsed)?;
-            disks_come_first(state, notes)?;
+            cluster_time_ignores_wall_clocks(state, elapsed)?;
+            confirmed_orders_are_stored(state, observations)?;
             self.volumes_are_available(state)?;
             totals_are_conserved(state)?;
             totals_are_folds(state)?;
-            orders_are_dense(state)?;
+            orders_have_no_gaps(state)?;
             self.no_alarm_is_raised(state)?;
-            state.operations().try_for_each(|record| self.an_end_is_final(record))
+            state.operations().try_for_each(|record| self.terminal_state_is_final(record))
         })
     }
 
     /// Checks that a master's term never decreases. A master that forgot its vote could vote twice
     /// and elect two leaders (Raft paper, section 5.2).
-    fn terms_never_fall(&mut self, id: u64, leadership: Leadership) -> Result<(), Broken> {
+    fn terms_never_decrease(&mut self, id: u64, leadership: Leadership) -> Result<(), Violation> {
         let term = leadership.term().0;
         let seen = self.terms.entry(id).or_default();
         // A node that has just started reports term 0.
@@ -89,7 +89,7 @@ impl Watch {
 
     /// Checks election safety: two leaders of one term could write different entries at one index
     /// (Raft paper, section 5.2).
-    fn a_term_has_one_leader(&mut self, id: u64, leadership: Leadership) -> Result<(), Broken> {
+    fn a_term_has_one_leader(&mut self, id: u64, leadership: Leadership) -> Result<(), Violation> {
         let Leadership::Leading { term } = leadership else { return Ok(()) };
         let leader = *self.leaders.entry(term.0).or_insert(id);
         if leader != id {
@@ -105,7 +105,7 @@ impl Watch {
         id: u64,
         index: LogIndex,
         digest: [u8; 32],
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Violation> {
         if *self.digests.entry(index).or_insert(digest) != digest {
             return Err(format!("master {id} has a different digest at index {index}"));
         }
@@ -119,7 +119,7 @@ impl Watch {
         id: u64,
         index: LogIndex,
         clock: Timestamp,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Violation> {
         let known = *self.clocks.entry(index).or_insert(clock);
         let before = self.clocks.range(..index).next_back().map(|(_, clock)| *clock);
         if known != clock || before.is_some_and(|before| before > clock) {
@@ -130,12 +130,12 @@ impl Watch {
 
     /// Checks that an operation's terminal state never changes. A client that saw a failure may
     /// already have retried.
-    fn an_end_is_final(&mut self, record: &OperationRecord) -> Result<(), Broken> {
+    fn terminal_state_is_final(&mut self, record: &OperationRecord) -> Result<(), Violation> {
         if !record.is_settled() {
             // A lagging master may not have applied the outcome yet.
             return Ok(());
         }
-        let end = *self.ends.entry(record.operation_id.clone()).or_insert(record.state);
+        let end = *self.terminal_states.entry(record.operation_id.clone()).or_insert(record.state);
         if end != record.state {
             return Err(format!("{record} was already terminal with state {end}"));
         }
@@ -143,7 +143,7 @@ impl Watch {
     }
 
     /// Checks that the state machine has raised no alarm, except those that old disk copies cause.
-    fn no_alarm_is_raised(&self, state: &State) -> Result<(), Broken> {
+    fn no_alarm_is_raised(&self, state: &State) -> Result<(), Violation> {
         let of_old_disks = ["had confirmed", ": foreign "];
         let is_expected = |text: &str| {
             self.disks_are_restored && of_old_disks.iter().any(|part| text.contains(part))
@@ -156,9 +156,9 @@ impl Watch {
 
     /// Checks that no volume is unavailable. Only agents touch the directories, so only an old disk
     /// copy can cause that.
-    fn volumes_are_available(&self, state: &State) -> Result<(), Broken> {
-        let mut missed = state.agents().flat_map(|agent| &agent.unavailable);
-        match missed.next().filter(|_| !self.disks_are_restored) {
+    fn volumes_are_available(&self, state: &State) -> Result<(), Violation> {
+        let mut unavailable = state.agents().flat_map(|agent| &agent.unavailable);
+        match unavailable.next().filter(|_| !self.disks_are_restored) {
             Some(volume) => Err(format!("{volume} is unavailable")),
             None => Ok(()),
         }
@@ -172,7 +172,7 @@ impl Watch {
 
 /// Checks that no follower has lost an entry that it acknowledged. One more failure could then lose
 /// a committed entry.
-fn no_follower_loses_entries(status: &Status) -> Result<(), Broken> {
+fn no_follower_loses_entries(status: &Status) -> Result<(), Violation> {
     match status.follower_losses {
         0 => Ok(()),
         _ => Err(format!("a follower of master {} lost acknowledged entries", status.id)),
@@ -181,7 +181,7 @@ fn no_follower_loses_entries(status: &Status) -> Result<(), Broken> {
 
 /// Checks that cluster time never exceeds elapsed time. It must count only the time that leaders
 /// measured, and must not follow wall clocks, which jump.
-fn cluster_time_is_nobodys_wall_time(state: &State, elapsed: Duration) -> Result<(), Broken> {
+fn cluster_time_ignores_wall_clocks(state: &State, elapsed: Duration) -> Result<(), Violation> {
     let clock = state.clock().since(Timestamp::default());
     // The clocks of two machines may differ by one step.
     if clock > elapsed + Duration::from_millis(5) {
@@ -192,10 +192,13 @@ fn cluster_time_is_nobodys_wall_time(state: &State, elapsed: Duration) -> Result
 
 /// Checks that every order that the log marks as confirmed is on the agent's disk. A client that
 /// sees a confirmed volume will use it.
-fn disks_come_first(state: &State, notes: &Notes) -> Result<(), Broken> {
+fn confirmed_orders_are_stored(
+    state: &State,
+    observations: &Observations,
+) -> Result<(), Violation> {
     for agent in state.agents() {
         let machine = agent.info.hostname.trim_start_matches('a').parse().unwrap_or_default();
-        let stored = notes.last_ended(machine);
+        let stored = observations.last_completed(machine);
         if agent.confirmed_seq > stored {
             let confirmed = agent.confirmed_seq;
             return Err(format!(
@@ -208,7 +211,7 @@ fn disks_come_first(state: &State, notes: &Notes) -> Result<(), Broken> {
 
 /// Checks that operations neither create nor lose resources: each agent's total quantity equals
 /// what it declared.
-fn totals_are_conserved(state: &State) -> Result<(), Broken> {
+fn totals_are_conserved(state: &State) -> Result<(), Violation> {
     for agent in state.agents() {
         for name in ["cpus", "mem", "disk"] {
             let sum = |resources: &resources::set::Resources| -> i64 {
@@ -226,12 +229,12 @@ fn totals_are_conserved(state: &State) -> Result<(), Broken> {
 
 /// Checks that an agent's total equals its confirmed resources with the pending orders applied in
 /// sequence.
-fn totals_are_folds(state: &State) -> Result<(), Broken> {
+fn totals_are_folds(state: &State) -> Result<(), Violation> {
     for agent in state.agents() {
         let mut folded = agent.confirmed();
         for record in agent.pending.values().filter(|record| !record.is_settled()) {
-            if let Err(why) = folded.apply(&record.operation) {
-                return Err(format!("{record} cannot be applied on agent {}: {why}", agent.id));
+            if let Err(error) = folded.apply(&record.operation) {
+                return Err(format!("{record} cannot be applied on agent {}: {error}", agent.id));
             }
         }
         if folded != agent.total {
@@ -243,7 +246,7 @@ fn totals_are_folds(state: &State) -> Result<(), Broken> {
 
 /// Checks that an agent's pending orders follow the confirmed one without a gap. The agent would
 /// wait for a missing order forever.
-fn orders_are_dense(state: &State) -> Result<(), Broken> {
+fn orders_have_no_gaps(state: &State) -> Result<(), Violation> {
     for agent in state.agents() {
         let mut next = agent.confirmed_seq.next();
         for seq in agent.pending.keys() {

@@ -9,8 +9,10 @@
 mod always;
 mod quiescent;
 
-pub(crate) use always::Watch;
-pub(crate) use quiescent::{Rest, hold, is_all_free, is_quiet, masters_are_equal};
+pub(crate) use always::InvariantChecker;
+pub(crate) use quiescent::{
+    FinalState, check_final_state, is_all_free, is_quiescent, masters_are_equal,
+};
 
 /// The description of an invariant violation.
-pub(crate) type Broken = String;
+pub(crate) type Violation = String;

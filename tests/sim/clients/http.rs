@@ -21,7 +21,7 @@ const STREAM_ID: &str = "mesos-stream-id";
 
 /// A complete HTTP response.
 #[derive(Debug, Clone)]
-pub(crate) struct Answer {
+pub(crate) struct HttpResponse {
     pub(crate) status: StatusCode,
     /// The leader's `host:port`, from a redirect.
     pub(crate) leader: Option<String>,
@@ -30,7 +30,7 @@ pub(crate) struct Answer {
     pub(crate) body: Bytes,
 }
 
-impl Answer {
+impl HttpResponse {
     /// Returns the ids of the accepted operations, for a single call or a transaction.
     pub(crate) fn operation_ids(&self) -> Vec<String> {
         let body = self.json().unwrap_or_default();
@@ -52,14 +52,14 @@ impl Answer {
 
 /// A request that can be sent more than once.
 #[derive(Debug, Clone)]
-pub(crate) struct Ask {
+pub(crate) struct HttpRequest {
     pub(crate) method: Method,
     pub(crate) path: String,
     pub(crate) key: Option<String>,
     pub(crate) body: String,
 }
 
-impl Ask {
+impl HttpRequest {
     /// Builds a POST without an idempotency key.
     pub(crate) fn post(path: &str, body: &Value) -> Self {
         Self { method: Method::POST, path: path.to_owned(), key: None, body: body.to_string() }
@@ -72,34 +72,39 @@ impl Ask {
 }
 
 /// The result of sending a request. `NotSent` had no effect; `NoResponse` may have had one.
-pub(crate) enum Sent {
-    Answered(Answer),
-    Withheld,
-    Unanswered,
+pub(crate) enum SendResult {
+    Response(HttpResponse),
+    NotSent,
+    NoResponse,
 }
 
 /// Sends a request to a master and waits for the complete response.
-pub(crate) async fn send(target: &str, ask: &Ask, patience: Duration) -> Sent {
-    send_with(target, ask, None, patience).await
+pub(crate) async fn send(
+    target: &str,
+    http_request: &HttpRequest,
+    time_limit: Duration,
+) -> SendResult {
+    send_with(target, http_request, None, time_limit).await
 }
 
 /// Like `send`, with an optional scheduler stream id.
 pub(crate) async fn send_with(
     target: &str,
-    ask: &Ask,
+    http_request: &HttpRequest,
     stream_id: Option<&str>,
-    patience: Duration,
-) -> Sent {
-    let Ok(Ok(stream)) = timeout(patience, TcpStream::connect(target)).await else {
-        return Sent::Withheld;
+    time_limit: Duration,
+) -> SendResult {
+    let Ok(Ok(stream)) = timeout(time_limit, TcpStream::connect(target)).await else {
+        return SendResult::NotSent;
     };
     let exchange = async {
-        let (response, _connection) = request(stream, target, ask, stream_id).await?;
-        answer(response).await
+        let (response, _connection) =
+            start_request(stream, target, http_request, stream_id).await?;
+        read_response(response).await
     };
-    match timeout(patience, exchange).await {
-        Ok(Ok(answer)) => Sent::Answered(answer),
-        Ok(Err(_)) | Err(_) => Sent::Unanswered,
+    match timeout(time_limit, exchange).await {
+        Ok(Ok(answer)) => SendResult::Response(answer),
+        Ok(Err(_)) | Err(_) => SendResult::NoResponse,
     }
 }
 
@@ -114,11 +119,15 @@ pub(crate) struct Events {
 
 impl Events {
     /// Sends a SUBSCRIBE. On failure, returns the master's response if there was one.
-    pub(crate) async fn open(target: &str, ask: &Ask) -> Result<Self, Option<Answer>> {
+    pub(crate) async fn open(
+        target: &str,
+        http_request: &HttpRequest,
+    ) -> Result<Self, Option<HttpResponse>> {
         let stream = TcpStream::connect(target).await.map_err(|_| None)?;
-        let (response, connection) = request(stream, target, ask, None).await.map_err(|_| None)?;
+        let (response, connection) =
+            start_request(stream, target, http_request, None).await.map_err(|_| None)?;
         let Some(stream_id) = response.headers().get(STREAM_ID) else {
-            return Err(answer(response).await.ok());
+            return Err(read_response(response).await.ok());
         };
         Ok(Self {
             stream_id: stream_id.to_str().unwrap().to_owned(),
@@ -142,10 +151,10 @@ impl Events {
 /// The task that drives a connection; dropping it closes the connection.
 type Connection = JoinSet<hyper::Result<()>>;
 
-async fn request(
+async fn start_request(
     stream: TcpStream,
     target: &str,
-    ask: &Ask,
+    http_request: &HttpRequest,
     stream_id: Option<&str>,
 ) -> io::Result<(Response<Incoming>, Connection)> {
     let (mut sender, driver) =
@@ -153,23 +162,23 @@ async fn request(
     let mut connection = Connection::new();
     connection.spawn(driver);
     let mut request = Request::builder()
-        .method(ask.method.clone())
-        .uri(&ask.path)
+        .method(http_request.method.clone())
+        .uri(&http_request.path)
         .header(header::HOST, target)
         .header(header::CONTENT_TYPE, "application/json")
         .header(header::ACCEPT, "application/json");
-    if let Some(key) = &ask.key {
+    if let Some(key) = &http_request.key {
         request = request.header("idempotency-key", key);
     }
     if let Some(stream_id) = stream_id {
         request = request.header(STREAM_ID, stream_id);
     }
-    let request = request.body(Full::new(Bytes::from(ask.body.clone())));
+    let request = request.body(Full::new(Bytes::from(http_request.body.clone())));
     let request = request.map_err(io::Error::other)?;
     Ok((sender.send_request(request).await.map_err(io::Error::other)?, connection))
 }
 
-async fn answer(response: Response<Incoming>) -> io::Result<Answer> {
+async fn read_response(response: Response<Incoming>) -> io::Result<HttpResponse> {
     let (head, body) = response.into_parts();
     let body = body.collect().await.map_err(io::Error::other)?.to_bytes();
     let text = |name: &str| head.headers.get(name)?.to_str().ok().map(str::to_owned);
@@ -177,5 +186,5 @@ async fn answer(response: Response<Incoming>) -> io::Result<Answer> {
         let rest = location.strip_prefix("//")?;
         Some(rest.split('/').next()?.to_owned())
     });
-    Ok(Answer { status: head.status, leader, operation_id: text(OPERATION_ID), body })
+    Ok(HttpResponse { status: head.status, leader, operation_id: text(OPERATION_ID), body })
 }

@@ -8,9 +8,9 @@ use hyper::{Method, StatusCode};
 use resources::types::id::Term;
 use serde_json::json;
 
-use crate::checks::Broken;
-use crate::clients::http::{Answer, Ask, Sent, send};
-use crate::clients::operator::Shared;
+use crate::checks::Violation;
+use crate::clients::http::{HttpRequest, HttpResponse, SendResult, send};
+use crate::clients::operator::ClientContext;
 use crate::clients::operator_model;
 use crate::nodes::master::public_address;
 
@@ -18,11 +18,11 @@ pub(crate) const MACHINE: &str = "leadership-probe";
 /// Time before each attempt.
 const PAUSE: Duration = Duration::from_millis(20);
 /// Long enough for late acknowledgements to reach the deposed leader while a read waits.
-const PATIENCE: Duration = Duration::from_millis(600);
+const TIMEOUT: Duration = Duration::from_millis(600);
 
 /// Two masters that both act as leader.
 #[derive(Debug, Clone)]
-pub(crate) struct Rivals {
+pub(crate) struct DualLeaders {
     pub(crate) deposed: u64,
     pub(crate) leader: u64,
     /// The new leader's term.
@@ -32,54 +32,55 @@ pub(crate) struct Rivals {
 }
 
 /// Probes for as long as there are two leaders.
-pub(crate) async fn run(shared: Shared) -> turmoil::Result {
+pub(crate) async fn run(shared: ClientContext) -> turmoil::Result {
     while !shared.is_over.load(Ordering::Relaxed) {
         tokio::time::sleep(PAUSE).await;
-        let Some(rivals) = shared.notes.lock().rivals.clone() else { break };
+        let Some(leaders) = shared.observations.lock().dual_leaders.clone() else { break };
         let now = turmoil::sim_elapsed().unwrap_or_default();
-        the_deposed_deny_nothing(&shared, &rivals, &format!("w{}", now.as_millis())).await?;
+        check_deposed_leader(&shared, &leaders, &format!("w{}", now.as_millis())).await?;
     }
     Ok(())
 }
 
 /// Checks that a deposed leader neither serves a stale read nor rejects a call based on its stale
 /// state.
-async fn the_deposed_deny_nothing(
-    shared: &Shared,
-    rivals: &Rivals,
+async fn check_deposed_leader(
+    shared: &ClientContext,
+    leaders: &DualLeaders,
     role: &str,
-) -> Result<(), Broken> {
+) -> Result<(), Violation> {
     let call = |kind| {
         let resources = json!({"resources": [operator_model::reserved(role, "mem", 1)]});
-        let body = operator_model::call(&rivals.agent_id, (kind, resources)).to_string();
-        Ask { method: Method::POST, path: "/api/v1".to_owned(), key: None, body }
+        let body = operator_model::call(&leaders.agent_id, (kind, resources)).to_string();
+        HttpRequest { method: Method::POST, path: "/api/v1".to_owned(), key: None, body }
     };
-    let promised = ask(rivals.leader, call("RESERVE")).await.filter(|it| it.status.is_success());
-    let Some(id) = promised.and_then(|answer| answer.operation_id) else { return Ok(()) };
+    let accepted =
+        send_to(leaders.leader, call("RESERVE")).await.filter(|it| it.status.is_success());
+    let Some(id) = accepted.and_then(|response| response.operation_id) else { return Ok(()) };
     let path = format!("/api/v1/operations/{id}");
-    let read = Ask { method: Method::GET, path, key: None, body: String::new() };
-    shared.notes.lock().is_deposed_asked = true;
+    let read = HttpRequest { method: Method::GET, path, key: None, body: String::new() };
+    shared.observations.lock().is_deposed_queried = true;
     // The first request starts a leadership confirmation round, and the second waits for the next
     // one.
-    let refusal = async {
+    let unreserve = async {
         tokio::time::sleep(PAUSE).await;
-        ask(rivals.deposed, call("UNRESERVE")).await
+        send_to(leaders.deposed, call("UNRESERVE")).await
     };
-    let answers = tokio::join!(ask(rivals.deposed, read), refusal);
-    let denies = |answer: &Answer| {
-        answer.status == StatusCode::NOT_FOUND || answer.text().contains("no such resources")
+    let responses = tokio::join!(send_to(leaders.deposed, read), unreserve);
+    let is_stale = |response: &HttpResponse| {
+        response.status == StatusCode::NOT_FOUND || response.text().contains("no such resources")
     };
-    match [answers.0, answers.1].into_iter().flatten().find(denies) {
-        Some(answer) => {
-            Err(format!("{id} was accepted, but a deposed leader returned {}", answer.text()))
+    match [responses.0, responses.1].into_iter().flatten().find(is_stale) {
+        Some(response) => {
+            Err(format!("{id} was accepted, but a deposed leader returned {}", response.text()))
         }
         None => Ok(()),
     }
 }
 
-async fn ask(master: u64, ask: Ask) -> Option<Answer> {
-    match send(&public_address(master), &ask, PATIENCE).await {
-        Sent::Answered(answer) => Some(answer),
-        Sent::Withheld | Sent::Unanswered => None,
+async fn send_to(master: u64, request: HttpRequest) -> Option<HttpResponse> {
+    match send(&public_address(master), &request, TIMEOUT).await {
+        SendResult::Response(response) => Some(response),
+        SendResult::NotSent | SendResult::NoResponse => None,
     }
 }

@@ -14,26 +14,26 @@ use rand::{Rng, SeedableRng};
 use resources::types::id::OperationId;
 use serde_json::json;
 
-use crate::checks::Broken;
-use crate::clients::http::{Answer, Ask, Sent, send};
+use crate::checks::Violation;
+use crate::clients::http::{HttpRequest, HttpResponse, SendResult, send};
 use crate::clients::operator_model;
-use crate::clients::operator_model::{Change, Holding, Plot};
+use crate::clients::operator_model::{Change, RoleModel, RoleResources};
 use crate::nodes::master::public_address;
-use crate::observations::Notes;
+use crate::observations::Observations;
 
 /// The host that runs all operators and schedulers.
 pub(crate) const MACHINE: &str = "clients";
 
 /// State shared between the clients and the simulation.
 #[derive(Clone)]
-pub(crate) struct Shared {
-    pub(crate) notes: Arc<Mutex<Notes>>,
+pub(crate) struct ClientContext {
+    pub(crate) observations: Arc<Mutex<Observations>>,
     /// Tells clients to start no new calls.
     pub(crate) is_over: Arc<AtomicBool>,
     /// Whether operators and schedulers must still wait before they start.
     pub(crate) is_idle: Arc<AtomicBool>,
     /// Models that are no longer in use. They are checked at the end of the run.
-    pub(crate) plots: Arc<Mutex<Vec<Plot>>>,
+    pub(crate) models: Arc<Mutex<Vec<RoleModel>>>,
     /// The initial number of masters.
     pub(crate) masters: u64,
     /// Whether the spare machine has been started as a master.
@@ -44,7 +44,7 @@ pub(crate) struct Shared {
     pub(crate) disks_are_restored: bool,
 }
 
-impl Shared {
+impl ClientContext {
     /// Waits until the liveness scenario on the idle cluster has ended.
     pub(crate) async fn until_load_begins(&self) {
         while self.is_idle.load(Ordering::Relaxed) {
@@ -61,25 +61,25 @@ impl Shared {
 
 /// The outcome of a call.
 enum Outcome {
-    Accepted(Answer),
-    Refused(Answer),
+    Accepted(HttpResponse),
+    Rejected(HttpResponse),
     Unknown,
 }
 
 /// The probabilities of an operator's rare actions. They differ between operators, because
 /// otherwise a rare call would almost never coincide with a rare fault.
-struct Habits {
+struct Probabilities {
     purges: f64,
     without_key: f64,
     /// Probability of a client timeout that is longer than the master's quorum timeout.
-    patient: f64,
+    long_timeout: f64,
 }
 
-impl Habits {
+impl Probabilities {
     fn new(random: &mut StdRng) -> Self {
         match random.random_ratio(1, 4) {
-            true => Self { purges: 0.5, without_key: 0.9, patient: 1.0 },
-            false => Self { purges: 0.04, without_key: 0.4, patient: 0.2 },
+            true => Self { purges: 0.5, without_key: 0.9, long_timeout: 1.0 },
+            false => Self { purges: 0.04, without_key: 0.4, long_timeout: 0.2 },
         }
     }
 }
@@ -87,89 +87,98 @@ impl Habits {
 pub(crate) struct Operator {
     id: u64,
     random: StdRng,
-    habits: Habits,
-    shared: Shared,
+    probabilities: Probabilities,
+    shared: ClientContext,
     /// The master to try first.
     target: String,
     /// Agent ids by machine number.
     agents: BTreeMap<u64, String>,
-    plots: Vec<Plot>,
+    models: Vec<RoleModel>,
     keys: u64,
 }
 
 impl Operator {
-    pub(crate) fn new(id: u64, seed: u64, shared: Shared) -> Self {
+    pub(crate) fn new(id: u64, seed: u64, shared: ClientContext) -> Self {
         let mut random = StdRng::seed_from_u64(seed);
         let target = public_address(random.random_range(1..=shared.masters));
-        let plots = (0..3).map(|number| {
+        let models = (0..3).map(|number| {
             let agent = random.random_range(1..=shared.agents);
-            Plot::new(agent, format!("o{id}-{number}"))
+            RoleModel::new(agent, format!("o{id}-{number}"))
         });
-        let plots = plots.collect();
-        let habits = Habits::new(&mut random);
-        Self { id, random, habits, shared, target, agents: BTreeMap::new(), plots, keys: 0 }
+        let models = models.collect();
+        let probabilities = Probabilities::new(&mut random);
+        Self { id, random, probabilities, shared, target, agents: BTreeMap::new(), models, keys: 0 }
     }
 
     /// Makes calls until the fault phase ends, then retires all models.
     pub(crate) async fn run(mut self) -> turmoil::Result {
         self.shared.until_load_begins().await;
-        while self.agents.len() < self.agents_wanted()
-            && !self.shared.is_over.load(Ordering::Relaxed)
+        while self.agents.len() < self.agent_count() && !self.shared.is_over.load(Ordering::Relaxed)
         {
             self.pause().await;
-            self.look_for_agents().await;
+            self.discover_agents().await;
         }
         while !self.shared.is_over.load(Ordering::Relaxed) {
             self.pause().await;
-            if !self.shared.disks_are_restored && self.random.random_bool(self.habits.purges) {
+            if !self.shared.disks_are_restored && self.random.random_bool(self.probabilities.purges)
+            {
                 self.purge().await?;
             } else {
-                self.work().await?;
+                self.make_change().await?;
             }
-            while let Some(place) = self.plots.iter().position(|plot| plot.certain().is_none()) {
-                self.hand_in(place);
+            while let Some(index) =
+                self.models.iter().position(|model| model.known_state().is_none())
+            {
+                self.retire_model(index);
             }
         }
-        (0..self.plots.len()).for_each(|place| self.hand_in(place));
+        (0..self.models.len()).for_each(|index| self.retire_model(index));
         Ok(())
     }
 
     /// Retires a model for the final check, and replaces it with one for a new role.
-    fn hand_in(&mut self, place: usize) {
-        let mut plots = self.shared.plots.lock();
-        let fresh = Plot::new(self.plots[place].agent, format!("after-{}", plots.len()));
-        let mut plot = std::mem::replace(&mut self.plots[place], fresh);
-        if plot.is_doubtful {
-            let without: Vec<_> = plot.holdings.iter().map(|h| h.after(Change::Destroy)).collect();
-            plot.holdings.extend(without);
+    fn retire_model(&mut self, index: usize) {
+        let mut models = self.shared.models.lock();
+        let fresh = RoleModel::new(self.models[index].agent, format!("after-{}", models.len()));
+        let mut model = std::mem::replace(&mut self.models[index], fresh);
+        if model.is_volume_uncertain {
+            let without: Vec<_> =
+                model.possible_states.iter().map(|h| h.after(Change::Destroy)).collect();
+            model.possible_states.extend(without);
         }
-        plots.push(plot);
+        models.push(model);
     }
 
     /// Starts a purge of a random role without waiting for it to finish.
-    async fn purge(&mut self) -> Result<(), Broken> {
-        let place = self.random.random_range(0..self.plots.len());
-        let body = json!({"role": self.plots[place].role}).to_string();
+    async fn purge(&mut self) -> Result<(), Violation> {
+        let index = self.random.random_range(0..self.models.len());
+        let body = json!({"role": self.models[index].role}).to_string();
         let path = "/api/v1/purges".to_owned();
-        let ask = Ask { method: Method::POST, path, key: self.key(), body };
-        match self.ask(&ask).await {
+        let request = HttpRequest { method: Method::POST, path, key: self.key(), body };
+        match self.send_with_retry(&request).await {
             None => return Ok(()),
-            Some(Outcome::Accepted(_)) => self.plots[place].holdings = vec![Holding::default()],
-            Some(Outcome::Unknown) => self.plots[place].holdings.push(Holding::default()),
-            Some(Outcome::Refused(answer)) => return Err(format!("a purge got {}", answer.text())),
+            Some(Outcome::Accepted(_)) => {
+                self.models[index].possible_states = vec![RoleResources::default()]
+            }
+            Some(Outcome::Unknown) => {
+                self.models[index].possible_states.push(RoleResources::default())
+            }
+            Some(Outcome::Rejected(response)) => {
+                return Err(format!("a purge got {}", response.text()));
+            }
         }
-        self.hand_in(place);
+        self.retire_model(index);
         Ok(())
     }
 
     /// Returns a new idempotency key, or randomly `None`.
     fn key(&mut self) -> Option<String> {
         self.keys += 1;
-        let has_key = !self.random.random_bool(self.habits.without_key);
+        let has_key = !self.random.random_bool(self.probabilities.without_key);
         has_key.then(|| format!("o{}-{}", self.id, self.keys))
     }
 
-    fn agents_wanted(&self) -> usize {
+    fn agent_count(&self) -> usize {
         usize::try_from(self.shared.agents).unwrap_or_default()
     }
 
@@ -178,11 +187,13 @@ impl Operator {
         tokio::time::sleep(pause).await;
     }
 
-    async fn look_for_agents(&mut self) {
+    async fn discover_agents(&mut self) {
         let path = "/api/v1/agents".to_owned();
-        let ask = Ask { method: Method::GET, path, key: None, body: String::new() };
-        let Some(Outcome::Accepted(answer)) = self.ask(&ask).await else { return };
-        let list = answer.json().unwrap_or_default();
+        let request = HttpRequest { method: Method::GET, path, key: None, body: String::new() };
+        let Some(Outcome::Accepted(response)) = self.send_with_retry(&request).await else {
+            return;
+        };
+        let list = response.json().unwrap_or_default();
         for agent in list.as_array().into_iter().flatten() {
             let (id, hostname) = (agent["id"].as_str(), agent["hostname"].as_str());
             let number = hostname.and_then(|name| name.strip_prefix('a')?.parse().ok());
@@ -193,46 +204,48 @@ impl Operator {
     }
 
     /// Makes one change to one role, or to two roles in a transaction.
-    async fn work(&mut self) -> Result<(), Broken> {
+    async fn make_change(&mut self) -> Result<(), Violation> {
         let count = if self.random.random_bool(0.15) { 2 } else { 1 };
-        let first = self.random.random_range(0..self.plots.len());
+        let first = self.random.random_range(0..self.models.len());
         let mut changes: Vec<(usize, Change)> = Vec::new();
-        for place in (0..count).map(|n| (first + n) % self.plots.len()) {
-            if let Some(change) = self.plots[place].choose(&mut self.random) {
-                changes.push((place, change));
+        for index in (0..count).map(|n| (first + n) % self.models.len()) {
+            if let Some(change) = self.models[index].choose(&mut self.random) {
+                changes.push((index, change));
             }
         }
-        let Some(ask) = self.request(&changes) else { return Ok(()) };
-        let outcome = match self.ask(&ask).await {
+        let Some(request) = self.request(&changes) else { return Ok(()) };
+        let outcome = match self.send_with_retry(&request).await {
             Some(outcome) => outcome,
             // No leader was found, so nothing was executed.
             None => return Ok(()),
         };
         match outcome {
-            Outcome::Accepted(answer) => {
-                for (place, change) in &changes {
-                    let plot = &mut self.plots[*place];
-                    plot.holdings = plot.holdings.iter().map(|h| h.after(*change)).collect();
-                    plot.is_doubtful = false;
+            Outcome::Accepted(response) => {
+                for (index, change) in &changes {
+                    let model = &mut self.models[*index];
+                    model.possible_states =
+                        model.possible_states.iter().map(|h| h.after(*change)).collect();
+                    model.is_volume_uncertain = false;
                 }
-                self.accepted(&answer, &changes).await
+                self.check_accepted(&response, &changes).await
             }
-            Outcome::Refused(answer) => self.refused(&ask, &changes, &answer),
+            Outcome::Rejected(response) => self.check_rejection(&request, &changes, &response),
             Outcome::Unknown => {
-                for (place, change) in &changes {
-                    let plot = &mut self.plots[*place];
-                    let after: Vec<_> = plot.holdings.iter().map(|h| h.after(*change)).collect();
-                    plot.holdings.extend(after);
+                for (index, change) in &changes {
+                    let model = &mut self.models[*index];
+                    let after: Vec<_> =
+                        model.possible_states.iter().map(|h| h.after(*change)).collect();
+                    model.possible_states.extend(after);
                 }
                 Ok(())
             }
         }
     }
 
-    fn request(&mut self, changes: &[(usize, Change)]) -> Option<Ask> {
-        let operation = |(place, change): &(usize, Change)| {
-            let plot = &self.plots[*place];
-            (self.agents[&plot.agent].as_str(), plot.operation(*change))
+    fn request(&mut self, changes: &[(usize, Change)]) -> Option<HttpRequest> {
+        let operation = |(index, change): &(usize, Change)| {
+            let model = &self.models[*index];
+            (self.agents[&model.agent].as_str(), model.operation(*change))
         };
         let (path, body) = match changes {
             [] => return None,
@@ -246,27 +259,27 @@ impl Operator {
             }
         };
         let (path, body) = (path.to_owned(), body.to_string());
-        Some(Ask { method: Method::POST, path, key: self.key(), body })
+        Some(HttpRequest { method: Method::POST, path, key: self.key(), body })
     }
 
     /// Records accepted operations and checks that a later read on any master finds them. A stale
     /// read would make a client believe that a volume is lost.
-    async fn accepted(
+    async fn check_accepted(
         &mut self,
-        answer: &Answer,
+        response: &HttpResponse,
         changes: &[(usize, Change)],
-    ) -> Result<(), Broken> {
-        let ids = answer.operation_ids();
+    ) -> Result<(), Violation> {
+        let ids = response.operation_ids();
         for id in &ids {
             let id = OperationId::parse(id).map_err(|error| error.to_string())?;
-            self.shared.notes.lock().accepted.insert(id);
+            self.shared.observations.lock().accepted.insert(id);
         }
-        for (id, (place, change)) in ids.iter().zip(changes) {
+        for (id, (index, change)) in ids.iter().zip(changes) {
             if let Change::Create { size } = change {
-                self.volume_asked(id, *place, *size).await?;
+                self.await_create(id, *index, *size).await?;
             } else if self.random.random_bool(0.3) {
-                self.target = self.another();
-                self.look_at(id).await?;
+                self.target = self.random_master();
+                self.operation_state(id).await?;
             }
         }
         Ok(())
@@ -275,27 +288,27 @@ impl Operator {
     /// Usually waits for the outcome of a CREATE, which fails if the agent is out of space.
     /// Otherwise marks the volume as uncertain, so that it is destroyed next whether or not it
     /// exists.
-    async fn volume_asked(&mut self, id: &str, place: usize, size: u64) -> Result<(), Broken> {
+    async fn await_create(&mut self, id: &str, index: usize, size: u64) -> Result<(), Violation> {
         if self.random.random_bool(0.3) {
-            self.plots[place].is_doubtful = true;
+            self.models[index].is_volume_uncertain = true;
             return Ok(());
         }
         loop {
-            match self.look_at(id).await? {
+            match self.operation_state(id).await? {
                 Some(state) if state == "OPERATION_FAILED" => {
-                    let undo = |holding: &Holding| Holding {
-                        disk: holding.disk + size,
+                    let undo = |resources: &RoleResources| RoleResources {
+                        disk: resources.disk + size,
                         volume: None,
-                        ..*holding
+                        ..*resources
                     };
-                    let plot = &mut self.plots[place];
-                    plot.holdings = plot.holdings.iter().map(undo).collect();
+                    let model = &mut self.models[index];
+                    model.possible_states = model.possible_states.iter().map(undo).collect();
                     return Ok(());
                 }
                 Some(state) if state == "OPERATION_FINISHED" => return Ok(()),
                 Some(_) => self.pause().await,
                 None => {
-                    self.plots[place].is_doubtful = true;
+                    self.models[index].is_volume_uncertain = true;
                     return Ok(());
                 }
             }
@@ -303,16 +316,17 @@ impl Operator {
     }
 
     /// Reads the state of an accepted operation. Returns `None` if the run ended first.
-    async fn look_at(&mut self, id: &str) -> Result<Option<String>, Broken> {
+    async fn operation_state(&mut self, id: &str) -> Result<Option<String>, Violation> {
         let path = format!("/api/v1/operations/{id}");
-        let ask = Ask { method: Method::GET, path, key: None, body: String::new() };
-        match self.ask(&ask).await {
-            Some(Outcome::Accepted(answer)) => {
-                let state = answer.json().and_then(|body| Some(body["state"].as_str()?.to_owned()));
+        let request = HttpRequest { method: Method::GET, path, key: None, body: String::new() };
+        match self.send_with_retry(&request).await {
+            Some(Outcome::Accepted(response)) => {
+                let state =
+                    response.json().and_then(|body| Some(body["state"].as_str()?.to_owned()));
                 state.map(Some).ok_or_else(|| format!("operation {id} is shown without a state"))
             }
-            Some(Outcome::Refused(answer)) => {
-                Err(format!("{id} was accepted, but a read returned {}", answer.text()))
+            Some(Outcome::Rejected(response)) => {
+                Err(format!("{id} was accepted, but a read returned {}", response.text()))
             }
             Some(Outcome::Unknown) | None => Ok(None),
         }
@@ -320,73 +334,78 @@ impl Operator {
 
     /// Checks that a rejection is legitimate. An acknowledged result is usable at once and belongs
     /// to this operator, so only unreserved resources can be missing.
-    fn refused(
+    fn check_rejection(
         &mut self,
-        ask: &Ask,
+        request: &HttpRequest,
         changes: &[(usize, Change)],
-        answer: &Answer,
-    ) -> Result<(), Broken> {
-        let text = answer.text();
+        response: &HttpResponse,
+    ) -> Result<(), Violation> {
+        let text = response.text();
         // The agent is unreachable, or is running on an old disk copy.
-        let is_away = ["No agent found", "is at order"].iter().any(|part| text.contains(part));
+        let is_agent_absent =
+            ["No agent found", "is at order"].iter().any(|part| text.contains(part));
         // An old disk copy records a different directory for a volume that was recreated since.
-        let is_mislaid = self.shared.disks_are_restored && text.contains("is unavailable");
+        let is_unavailable = self.shared.disks_are_restored && text.contains("is unavailable");
         let is_contended = changes.iter().any(|(_, change)| change.is_contended());
-        if is_away || is_mislaid || (answer.status == StatusCode::CONFLICT && is_contended) {
-            return Ok(());
-        }
-        if let [(place, Change::Destroy)] = changes
-            && self.plots[*place].is_doubtful
+        if is_agent_absent
+            || is_unavailable
+            || (response.status == StatusCode::CONFLICT && is_contended)
         {
-            let plot = &mut self.plots[*place];
-            plot.holdings = plot.holdings.iter().map(|h| h.after(Change::Destroy)).collect();
-            plot.is_doubtful = false;
             return Ok(());
         }
-        if changes.iter().any(|(place, _)| self.plots[*place].is_doubtful) {
+        if let [(index, Change::Destroy)] = changes
+            && self.models[*index].is_volume_uncertain
+        {
+            let model = &mut self.models[*index];
+            model.possible_states =
+                model.possible_states.iter().map(|h| h.after(Change::Destroy)).collect();
+            model.is_volume_uncertain = false;
             return Ok(());
         }
-        Err(format!("{} {} was rejected: {text}", ask.path, ask.body))
+        if changes.iter().any(|(index, _)| self.models[*index].is_volume_uncertain) {
+            return Ok(());
+        }
+        Err(format!("{} {} was rejected: {text}", request.path, request.body))
     }
 
     /// Sends the request to one master after another until the leader responds. Returns `None` if
     /// the run ends before anything was executed. Reads and calls with a key are retried while
     /// their outcome is unknown.
-    async fn ask(&mut self, ask: &Ask) -> Option<Outcome> {
-        let is_repeatable = ask.key.is_some() || ask.method == Method::GET;
-        let mut is_open = false;
+    async fn send_with_retry(&mut self, request: &HttpRequest) -> Option<Outcome> {
+        let is_repeatable = request.key.is_some() || request.method == Method::GET;
+        let mut is_in_doubt = false;
         loop {
-            if !is_open && self.shared.is_over.load(Ordering::Relaxed) {
+            if !is_in_doubt && self.shared.is_over.load(Ordering::Relaxed) {
                 return None;
             }
-            let is_patient = self.random.random_bool(self.habits.patient);
-            let patience = if is_patient { 8_000 } else { self.random.random_range(200..2_000) };
-            let patience = Duration::from_millis(patience);
-            match send(&self.target, ask, patience).await {
-                Sent::Answered(answer) if answer.status.is_success() => {
-                    return Some(Outcome::Accepted(answer));
+            let is_long = self.random.random_bool(self.probabilities.long_timeout);
+            let timeout = if is_long { 8_000 } else { self.random.random_range(200..2_000) };
+            let timeout = Duration::from_millis(timeout);
+            match send(&self.target, request, timeout).await {
+                SendResult::Response(response) if response.status.is_success() => {
+                    return Some(Outcome::Accepted(response));
                 }
-                Sent::Answered(answer) => match answer.status {
+                SendResult::Response(response) => match response.status {
                     StatusCode::TEMPORARY_REDIRECT => {
-                        self.target = answer.leader.unwrap_or_else(|| self.another());
+                        self.target = response.leader.unwrap_or_else(|| self.random_master());
                     }
-                    StatusCode::SERVICE_UNAVAILABLE => self.target = self.another(),
-                    StatusCode::GATEWAY_TIMEOUT if is_repeatable => is_open = true,
+                    StatusCode::SERVICE_UNAVAILABLE => self.target = self.random_master(),
+                    StatusCode::GATEWAY_TIMEOUT if is_repeatable => is_in_doubt = true,
                     StatusCode::GATEWAY_TIMEOUT => return Some(Outcome::Unknown),
-                    _ => return Some(Outcome::Refused(answer)),
+                    _ => return Some(Outcome::Rejected(response)),
                 },
-                Sent::Withheld => self.target = self.another(),
-                Sent::Unanswered if is_repeatable => {
-                    is_open = true;
-                    self.target = self.another();
+                SendResult::NotSent => self.target = self.random_master(),
+                SendResult::NoResponse if is_repeatable => {
+                    is_in_doubt = true;
+                    self.target = self.random_master();
                 }
-                Sent::Unanswered => return Some(Outcome::Unknown),
+                SendResult::NoResponse => return Some(Outcome::Unknown),
             }
             self.pause().await;
         }
     }
 
-    fn another(&mut self) -> String {
+    fn random_master(&mut self) -> String {
         self.shared.any_master(&mut self.random)
     }
 }

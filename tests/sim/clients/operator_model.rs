@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 
 /// The resources that are reserved for the role.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Holding {
+pub(crate) struct RoleResources {
     pub(crate) cpus: u64,
     /// Reserved disk outside the volume, in MB.
     pub(crate) disk: u64,
@@ -33,17 +33,17 @@ impl Change {
     }
 }
 
-impl Holding {
+impl RoleResources {
     /// Returns the resources after `change` has been applied.
     pub(crate) fn after(self, change: Change) -> Self {
         let Self { cpus, disk, volume } = self;
         let size = volume.unwrap_or_default();
         match change {
-            Change::Reserve { cpus: more, disk: room } => {
-                Self { cpus: cpus + more, disk: disk + room, volume }
+            Change::Reserve { cpus: more, disk: disk_mb } => {
+                Self { cpus: cpus + more, disk: disk + disk_mb, volume }
             }
-            Change::Unreserve { cpus: less, disk: room } => {
-                Self { cpus: cpus - less, disk: disk - room, volume }
+            Change::Unreserve { cpus: less, disk: disk_mb } => {
+                Self { cpus: cpus - less, disk: disk - disk_mb, volume }
             }
             Change::Create { size } => Self { cpus, disk: disk - size, volume: Some(size) },
             Change::Destroy => Self { cpus, disk: disk + size, volume: None },
@@ -55,35 +55,40 @@ impl Holding {
 
 /// The expected state of one role on one agent.
 #[derive(Debug, Clone)]
-pub(crate) struct Plot {
+pub(crate) struct RoleModel {
     /// Number of the agent's machine.
     pub(crate) agent: u64,
     pub(crate) role: String,
     /// The possible states. There is more than one after a call without a key whose outcome is
     /// unknown; the role then gets no further calls.
-    pub(crate) holdings: Vec<Holding>,
+    pub(crate) possible_states: Vec<RoleResources>,
     /// Whether the agent may have failed to create the volume. The next call destroys it, so it is
     /// gone in either case.
-    pub(crate) is_doubtful: bool,
+    pub(crate) is_volume_uncertain: bool,
 }
 
-impl Plot {
+impl RoleModel {
     pub(crate) fn new(agent: u64, role: String) -> Self {
-        Self { agent, role, holdings: vec![Holding::default()], is_doubtful: false }
+        Self {
+            agent,
+            role,
+            possible_states: vec![RoleResources::default()],
+            is_volume_uncertain: false,
+        }
     }
 
     /// Returns the state if only one is possible.
-    pub(crate) fn certain(&self) -> Option<Holding> {
-        match self.holdings[..] {
-            [holding] => Some(holding),
+    pub(crate) fn known_state(&self) -> Option<RoleResources> {
+        match self.possible_states[..] {
+            [state] => Some(state),
             _ => None,
         }
     }
 
     /// Picks a random change that is valid in the current state.
     pub(crate) fn choose(&self, random: &mut StdRng) -> Option<Change> {
-        let Holding { cpus, disk, volume } = self.certain()?;
-        if self.is_doubtful {
+        let RoleResources { cpus, disk, volume } = self.known_state()?;
+        if self.is_volume_uncertain {
             return Some(Change::Destroy);
         }
         let part = |random: &mut StdRng, of: u64| random.random_range(1..=of);
@@ -121,7 +126,7 @@ impl Plot {
             let some = all.into_iter().filter(|(_, amount)| *amount > 0);
             some.map(|(name, amount)| reserved(&self.role, name, amount)).collect::<Vec<_>>()
         };
-        let size = self.certain().and_then(|there| there.volume).unwrap_or_default();
+        let size = self.known_state().and_then(|state| state.volume).unwrap_or_default();
         let volume = self.volume(size);
         match change {
             Change::Reserve { cpus, disk } => {

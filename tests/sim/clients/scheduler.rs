@@ -13,21 +13,21 @@ use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::checks::Broken;
-use crate::clients::http::{Ask, Events, Sent, send, send_with};
-use crate::clients::operator::Shared;
+use crate::checks::Violation;
+use crate::clients::http::{Events, HttpRequest, SendResult, send, send_with};
+use crate::clients::operator::ClientContext;
 use crate::clients::operator_model;
 
 const PATH: &str = "/api/v1/scheduler";
 const ROLE: &str = "db";
 const VOLUME_MB: u64 = 16;
-const PATIENCE: Duration = Duration::from_millis(700);
+const TIMEOUT: Duration = Duration::from_millis(700);
 const PAUSE: Duration = Duration::from_millis(40);
 
 pub(crate) struct Scheduler {
     id: u64,
     random: StdRng,
-    shared: Shared,
+    shared: ClientContext,
     /// The master to try first.
     target: String,
     /// The current framework's info, with its id once it has one.
@@ -35,14 +35,22 @@ pub(crate) struct Scheduler {
     /// The agents on which this scheduler has asked for a reservation.
     reserved: BTreeSet<String>,
     /// Counter for task and volume names.
-    named: u64,
+    name_counter: u64,
 }
 
 impl Scheduler {
-    pub(crate) fn new(id: u64, seed: u64, shared: Shared) -> Self {
+    pub(crate) fn new(id: u64, seed: u64, shared: ClientContext) -> Self {
         let mut random = StdRng::seed_from_u64(seed);
         let target = shared.any_master(&mut random);
-        Self { id, random, shared, target, info: Value::Null, reserved: BTreeSet::new(), named: 0 }
+        Self {
+            id,
+            random,
+            shared,
+            target,
+            info: Value::Null,
+            reserved: BTreeSet::new(),
+            name_counter: 0,
+        }
     }
 
     /// Runs frameworks until the faults are over.
@@ -61,17 +69,17 @@ impl Scheduler {
 
     /// Tears down all frameworks. Returns true if there were none.
     async fn tear_down_all(&mut self) -> bool {
-        let leader = match send(&self.target, &Ask::get("/frameworks"), PATIENCE).await {
-            Sent::Answered(answer) if answer.status.is_success() => {
-                let body = answer.json().unwrap();
+        let leader = match send(&self.target, &HttpRequest::get("/frameworks"), TIMEOUT).await {
+            SendResult::Response(response) if response.status.is_success() => {
+                let body = response.json().unwrap();
                 let left = body["frameworks"].as_array().unwrap();
                 for framework in left {
                     self.tear_down(json!({"value": framework["id"]})).await;
                 }
                 return left.is_empty();
             }
-            Sent::Answered(answer) => answer.leader,
-            Sent::Withheld | Sent::Unanswered => None,
+            SendResult::Response(response) => response.leader,
+            SendResult::NotSent | SendResult::NoResponse => None,
         };
         self.target = leader.unwrap_or_else(|| self.shared.any_master(&mut self.random));
         false
@@ -81,7 +89,7 @@ impl Scheduler {
         self.shared.is_over.load(Ordering::Relaxed)
     }
 
-    async fn run_framework(&mut self) -> Result<(), Broken> {
+    async fn run_framework(&mut self) -> Result<(), Violation> {
         let mut capabilities = vec!["MULTI_ROLE", "RESERVATION_REFINEMENT"];
         capabilities.extend(self.random.random_bool(0.5).then_some("PARTITION_AWARE"));
         self.info = json!({
@@ -102,7 +110,7 @@ impl Scheduler {
                     Ok(Some(event)) if event["type"] == "ERROR" => return Ok(()),
                     Ok(Some(event)) => self.handle(&events, &event).await?,
                     Ok(None) => break,
-                    Err(_) if Instant::now() >= end => return self.leave(events).await,
+                    Err(_) if Instant::now() >= end => return self.end_framework(events).await,
                     Err(_) => {}
                 }
             }
@@ -111,7 +119,7 @@ impl Scheduler {
     }
 
     /// Ends the framework by its own TEARDOWN, by an operator's, or by its failover timeout.
-    async fn leave(&mut self, events: Events) -> Result<(), Broken> {
+    async fn end_framework(&mut self, events: Events) -> Result<(), Violation> {
         match self.random.random_range(0..3) {
             _ if self.info["id"].is_null() => {}
             0 => self.call(&events, "TEARDOWN", None).await?,
@@ -124,28 +132,28 @@ impl Scheduler {
     /// One attempt at an operator's TEARDOWN.
     async fn tear_down(&self, framework_id: Value) {
         let call = json!({"type": "TEARDOWN", "teardown": {"framework_id": framework_id}});
-        send(&self.target, &Ask::post("/api/v1", &call), PATIENCE).await;
+        send(&self.target, &HttpRequest::post("/api/v1", &call), TIMEOUT).await;
     }
 
-    async fn subscribe(&mut self) -> Result<Option<Events>, Broken> {
+    async fn subscribe(&mut self) -> Result<Option<Events>, Violation> {
         let mut call = json!({"type": "SUBSCRIBE", "subscribe": {"framework_info": self.info}});
         if !self.info["id"].is_null() {
             call["framework_id"] = self.info["id"].clone();
         }
-        let ask = Ask::post(PATH, &call);
-        let leader = match timeout(PATIENCE, Events::open(&self.target, &ask)).await {
+        let request = HttpRequest::post(PATH, &call);
+        let leader = match timeout(TIMEOUT, Events::open(&self.target, &request)).await {
             Ok(Ok(events)) => return Ok(Some(events)),
-            Ok(Err(Some(answer))) if answer.status.is_client_error() => {
-                return Err(format!("{call} was rejected: {}", answer.text()));
+            Ok(Err(Some(response))) if response.status.is_client_error() => {
+                return Err(format!("{call} was rejected: {}", response.text()));
             }
-            Ok(Err(Some(answer))) => answer.leader,
+            Ok(Err(Some(response))) => response.leader,
             Ok(Err(None)) | Err(_) => None,
         };
         self.target = leader.unwrap_or_else(|| self.shared.any_master(&mut self.random));
         Ok(None)
     }
 
-    async fn handle(&mut self, events: &Events, event: &Value) -> Result<(), Broken> {
+    async fn handle(&mut self, events: &Events, event: &Value) -> Result<(), Violation> {
         match event["type"].as_str() {
             Some("SUBSCRIBED") => self.info["id"] = event["subscribed"]["framework_id"].clone(),
             Some("OFFERS") => {
@@ -164,7 +172,7 @@ impl Scheduler {
         Ok(())
     }
 
-    async fn handle_status(&mut self, events: &Events, status: &Value) -> Result<(), Broken> {
+    async fn handle_status(&mut self, events: &Events, status: &Value) -> Result<(), Violation> {
         let (agent_id, task_id) = (&status["agent_id"], &status["task_id"]);
         if status["state"] == "TASK_ERROR" {
             return Err(format!("a valid launch was rejected: {}", status["message"]));
@@ -189,26 +197,31 @@ impl Scheduler {
     }
 
     /// Sends a call once. It may be lost, but the master must not reject it as malformed.
-    async fn call(&self, events: &Events, kind: &str, body: Option<Value>) -> Result<(), Broken> {
+    async fn call(
+        &self,
+        events: &Events,
+        kind: &str,
+        body: Option<Value>,
+    ) -> Result<(), Violation> {
         let mut call = json!({"type": kind, "framework_id": self.info["id"]});
         if let Some(body) = body {
             call[kind.to_lowercase()] = body;
         }
-        let ask = Ask::post(PATH, &call);
-        match send_with(&self.target, &ask, Some(&events.stream_id), PATIENCE).await {
-            Sent::Answered(answer)
-                if answer.status == StatusCode::BAD_REQUEST && !is_outdated(&answer.text()) =>
+        let request = HttpRequest::post(PATH, &call);
+        match send_with(&self.target, &request, Some(&events.stream_id), TIMEOUT).await {
+            SendResult::Response(response)
+                if response.status == StatusCode::BAD_REQUEST && !is_outdated(&response.text()) =>
             {
-                Err(format!("{call} was rejected: {}", answer.text()))
+                Err(format!("{call} was rejected: {}", response.text()))
             }
-            Sent::Answered(_) | Sent::Withheld | Sent::Unanswered => Ok(()),
+            SendResult::Response(_) | SendResult::NotSent | SendResult::NoResponse => Ok(()),
         }
     }
 
     /// Uses or destroys an offered volume. If there is none, reserves disk and creates one.
     fn operations(&mut self, offer: &Value) -> Vec<Value> {
-        self.named += 1;
-        let name = format!("s{}-{}", self.id, self.named);
+        self.name_counter += 1;
+        let name = format!("s{}-{}", self.id, self.name_counter);
         let offered = offer["resources"].as_array().map(Vec::as_slice).unwrap_or_default();
         let is_reserved_disk =
             |it: &&Value| it["name"] == "disk" && it["reservations"][0].is_object();
@@ -258,8 +271,8 @@ impl Scheduler {
 }
 
 /// Returns whether a rejection only means that the framework or its stream is gone.
-fn is_outdated(refusal: &str) -> bool {
-    ["Framework cannot be found", "stream ID"].iter().any(|part| refusal.contains(part))
+fn is_outdated(rejection: &str) -> bool {
+    ["Framework cannot be found", "stream ID"].iter().any(|part| rejection.contains(part))
 }
 
 fn scalar(name: &str, amount: f64) -> Value {

@@ -8,7 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use agent::config::Address;
-use agent::{Attempt, Directories, Held, Home, Lines, Place, Storage, Told, Wire};
+use agent::{
+    CheckpointSummary, ConnectionPool, CreateSource, Directories, EmulatedAgent, EmulatedEvent,
+    SimulatedMachine, Storage, Transport,
+};
 use clap::Parser;
 use parking_lot::Mutex;
 use raft::adapter::env::{Disk, File, Network};
@@ -19,10 +22,10 @@ use resources::types::id::Seq;
 use tokio::sync::watch;
 
 use crate::disk::SimDisk;
-use crate::network::{Refusing, SimNetwork};
+use crate::network::{RefusedAddresses, SimNetwork};
 use crate::nodes::master::public_address;
 use crate::nodes::processes::ProcessTable;
-use crate::observations::{Notes, Removal};
+use crate::observations::{Observations, Removal};
 
 /// The resources of every agent.
 const RESOURCES: &str = "cpus:16;mem:4096;disk:8192";
@@ -37,21 +40,21 @@ pub(crate) fn name(id: u64) -> String {
 pub(crate) struct Machine {
     pub(crate) id: u64,
     pub(crate) disk: SimDisk,
-    pub(crate) rooms: Arc<Rooms>,
+    pub(crate) volume_dirs: Arc<VolumeDirs>,
     pub(crate) processes: Arc<ProcessTable>,
-    pub(crate) refusing: Refusing,
-    pub(crate) notes: Arc<Mutex<Notes>>,
+    pub(crate) refusing: RefusedAddresses,
+    pub(crate) observations: Arc<Mutex<Observations>>,
 }
 
 #[derive(Parser)]
-struct Line {
+struct CommandLine {
     #[command(flatten)]
     flags: agent::Flags,
 }
 
 fn config(id: u64, masters: u64) -> agent::Config {
     let masters: Vec<String> = (1..=masters).map(public_address).collect();
-    let line = Line::parse_from([
+    let line = CommandLine::parse_from([
         "agent",
         &format!("--master={}", masters.join(",")),
         &format!("--listen={}:5051", name(id)),
@@ -63,10 +66,11 @@ fn config(id: u64, masters: u64) -> agent::Config {
 
 impl Machine {
     /// Runs the agent process. After a power cut it hangs until the simulation crashes the host.
-    pub(crate) async fn live(self, masters: u64) -> turmoil::Result {
-        self.note_survivors();
-        let (rooms, processes) = (self.rooms.clone(), self.processes.clone());
-        let opened = Home::open(self.rooms.seed(), self.file(), rooms, processes);
+    pub(crate) async fn run(self, masters: u64) -> turmoil::Result {
+        self.record_recovered_commits();
+        let (volume_dirs, processes) = (self.volume_dirs.clone(), self.processes.clone());
+        let opened =
+            SimulatedMachine::open(self.volume_dirs.seed(), self.file(), volume_dirs, processes);
         let home = match opened {
             Ok(home) => home,
             Err(_) if self.disk.is_off() => return std::future::pending().await,
@@ -75,19 +79,20 @@ impl Machine {
         let network = SimNetwork { refusing: self.refusing.clone() };
         let connect = move |address: String| {
             let connecting = network.connect(address);
-            let connected = async { Ok(Box::new(connecting.await?) as Box<dyn Wire>) };
+            let connected = async { Ok(Box::new(connecting.await?) as Box<dyn Transport>) };
             Box::pin(connected) as futures::future::BoxFuture<'static, _>
         };
-        let place = Place {
+        let setup = EmulatedAgent {
             hostname: name(self.id),
             advertise: Address { host: name(self.id), port: 5051 },
-            lines: Arc::new(Lines::over(connect)),
-            home: Some(home),
+            pool: Arc::new(ConnectionPool::with_connector(connect)),
+            machine: Some(home),
         };
-        let (id, notes) = (self.id, self.notes.clone());
-        let tell = move |told: Told| notes.lock().agent_told(id, told);
+        let (id, observations) = (self.id, self.observations.clone());
+        let on_event =
+            move |event: EmulatedEvent| observations.lock().record_agent_event(id, event);
         let (_stop, stopped) = watch::channel(false);
-        let end = agent::emulate(Arc::new(config(id, masters)), place, tell, stopped).await;
+        let end = agent::emulate(Arc::new(config(id, masters)), setup, on_event, stopped).await;
         if self.disk.is_off() {
             return std::future::pending().await;
         }
@@ -95,19 +100,19 @@ impl Machine {
     }
 
     /// Records commits that survived a power cut by chance, although they were never reported.
-    fn note_survivors(&self) {
+    fn record_recovered_commits(&self) {
         // If the checkpoint is unreadable, the agent reports that at startup.
-        if let Ok(held) = self.held_by_a_copy() {
-            self.notes.lock().found(self.id, held.unacknowledged);
+        if let Ok(checkpoint) = self.read_checkpoint_copy() {
+            self.observations.lock().record_recovered(self.id, checkpoint.unacknowledged);
         }
     }
 
     /// Reads the checkpoint from a copy of the disk, so that the agent finds the original
     /// unchanged.
-    pub(crate) fn held_by_a_copy(&self) -> Result<Held, String> {
+    pub(crate) fn read_checkpoint_copy(&self) -> Result<CheckpointSummary, String> {
         let copy = Self { disk: SimDisk::default(), ..self.clone() };
-        copy.disk.put_back(self.disk.image());
-        copy.held()
+        copy.disk.restore_image(self.disk.image());
+        copy.read_checkpoint()
     }
 
     fn file(&self) -> Checkpoint {
@@ -115,8 +120,8 @@ impl Machine {
     }
 
     /// Reads the checkpoint. The agent must not be running.
-    pub(crate) fn held(&self) -> Result<Held, String> {
-        Held::read(self.file())
+    pub(crate) fn read_checkpoint(&self) -> Result<CheckpointSummary, String> {
+        CheckpointSummary::read(self.file())
     }
 }
 
@@ -143,42 +148,42 @@ impl Storage for Checkpoint {
 }
 
 /// The volume directories of one machine. Changes are durable immediately.
-pub(crate) struct Rooms {
+pub(crate) struct VolumeDirs {
     id: u64,
     disk: SimDisk,
     processes: Arc<ProcessTable>,
-    notes: Arc<Mutex<Notes>>,
+    observations: Arc<Mutex<Observations>>,
     /// Whether some creations fail for lack of space.
-    is_short: bool,
-    state: Mutex<Directory>,
+    is_low_on_disk: bool,
+    state: Mutex<VolumeDirsState>,
 }
 
-struct Directory {
+struct VolumeDirsState {
     random: StdRng,
     /// The existing directories, by volume name.
-    there: BTreeMap<String, Room>,
-    made: u64,
+    dirs: BTreeMap<String, VolumeDir>,
+    created_count: u64,
 }
 
-struct Room {
+struct VolumeDir {
     number: u64,
     /// The order in the directory's stamp.
-    made_by: Seq,
+    created_by: Seq,
     /// Whether the directory was created by an old disk copy that replayed its CREATE. Such a
     /// directory is empty.
     is_stray: bool,
 }
 
-impl Rooms {
+impl VolumeDirs {
     pub(crate) fn new(
         (id, disk, processes): (u64, SimDisk, Arc<ProcessTable>),
-        notes: Arc<Mutex<Notes>>,
-        is_short: bool,
+        observations: Arc<Mutex<Observations>>,
+        is_low_on_disk: bool,
         seed: u64,
     ) -> Self {
         let random = StdRng::seed_from_u64(seed);
-        let state = Mutex::new(Directory { random, there: BTreeMap::new(), made: 0 });
-        Self { id, disk, processes, notes, is_short, state }
+        let state = Mutex::new(VolumeDirsState { random, dirs: BTreeMap::new(), created_count: 0 });
+        Self { id, disk, processes, observations, is_low_on_disk, state }
     }
 
     /// Returns a seed for the next agent process.
@@ -187,9 +192,9 @@ impl Rooms {
     }
 
     /// Returns the names of the volumes that have a directory, excluding strays.
-    pub(crate) fn there(&self) -> Vec<String> {
+    pub(crate) fn list(&self) -> Vec<String> {
         let state = self.state.lock();
-        let known = state.there.iter().filter(|(_, room)| !room.is_stray);
+        let known = state.dirs.iter().filter(|(_, dir)| !dir.is_stray);
         known.map(|(volume, _)| volume.clone()).collect()
     }
 }
@@ -201,25 +206,26 @@ pub(crate) fn volume_name(volume: &Resource) -> String {
     format!("{role}/{id}")
 }
 
-impl Directories for Rooms {
+impl Directories for VolumeDirs {
     fn latency(&self) -> Duration {
         Duration::from_millis(self.state.lock().random.random_range(0..40))
     }
 
-    fn make(&self, (seq, attempt): (Seq, Attempt), volume: &Resource) -> Result<u64, String> {
+    fn make(&self, (seq, attempt): (Seq, CreateSource), volume: &Resource) -> Result<u64, String> {
         let mut state = self.state.lock();
-        let needs_room = !state.there.contains_key(&volume_name(volume));
-        if self.is_short && state.random.random_bool(0.2) && needs_room {
-            self.notes.lock().failures += 1;
+        let needs_space = !state.dirs.contains_key(&volume_name(volume));
+        if self.is_low_on_disk && state.random.random_bool(0.2) && needs_space {
+            self.observations.lock().failures += 1;
             return Err("no space left on device".to_owned());
         }
-        state.made += 1;
-        let is_stray = self.notes.lock().is_restored(self.id);
-        let fresh = Room { number: state.made, made_by: seq, is_stray };
-        let room = state.there.entry(volume_name(volume)).or_insert(fresh);
-        room.is_stray &= is_stray;
-        room.made_by = if attempt == Attempt::Replayed { room.made_by.max(seq) } else { seq };
-        Ok(room.number)
+        state.created_count += 1;
+        let is_stray = self.observations.lock().is_restored(self.id);
+        let fresh = VolumeDir { number: state.created_count, created_by: seq, is_stray };
+        let dir = state.dirs.entry(volume_name(volume)).or_insert(fresh);
+        dir.is_stray &= is_stray;
+        dir.created_by =
+            if attempt == CreateSource::Replayed { dir.created_by.max(seq) } else { seq };
+        Ok(dir.number)
     }
 
     fn remove(&self, volume: &Resource, number: Option<u64>) -> Result<(), String> {
@@ -227,22 +233,22 @@ impl Directories for Rooms {
             return Err("the power is off".to_owned());
         }
         let (name, mut state) = (volume_name(volume), self.state.lock());
-        if state.there.get(&name).is_some_and(|room| Some(room.number) == number)
-            && state.there.remove(&name).is_some_and(|room| !room.is_stray)
+        if state.dirs.get(&name).is_some_and(|dir| Some(dir.number) == number)
+            && state.dirs.remove(&name).is_some_and(|dir| !dir.is_stray)
         {
             self.processes.expect_unused(&name, "its removal");
-            let mut notes = self.notes.lock();
-            let after = notes.last_ended(self.id);
-            notes.removals.push(Removal { agent: self.id, volume: name, after });
+            let mut observations = self.observations.lock();
+            let after = observations.last_completed(self.id);
+            observations.removals.push(Removal { agent: self.id, volume: name, after });
         }
         Ok(())
     }
 
-    fn is_made_since(&self, volume: &Resource, seq: Seq) -> bool {
-        self.state.lock().there.get(&volume_name(volume)).is_some_and(|room| room.made_by > seq)
+    fn is_created_after(&self, volume: &Resource, seq: Seq) -> bool {
+        self.state.lock().dirs.get(&volume_name(volume)).is_some_and(|dir| dir.created_by > seq)
     }
 
     fn find(&self, volume: &Resource) -> Option<u64> {
-        self.state.lock().there.get(&volume_name(volume)).map(|room| room.number)
+        self.state.lock().dirs.get(&volume_name(volume)).map(|dir| dir.number)
     }
 }

@@ -17,8 +17,8 @@ use tokio::runtime::Handle;
 
 use crate::disk::SimDisk;
 use crate::faulty::{Faults, Faulty};
-use crate::network::{Refusing, SimNetwork};
-use crate::nodes::threads::BusyThreads;
+use crate::network::{RefusedAddresses, SimNetwork};
+use crate::nodes::threads::DelayedThreadPool;
 use crate::recorder::Recorder;
 use crate::world::delayed_acks::{Gate, Gated};
 
@@ -30,29 +30,29 @@ const EPOCH: Duration = Duration::from_secs(1_800_000_000);
 
 /// A running master and the runtime of its machine.
 #[derive(Clone)]
-pub(crate) struct Running {
+pub(crate) struct RunningMaster {
     pub(crate) master: Arc<Master>,
     pub(crate) runtime: Handle,
 }
 
 /// The running masters, by id.
-pub(crate) type Masters = BTreeMap<u64, Running>;
+pub(crate) type Masters = BTreeMap<u64, RunningMaster>;
 
 /// The state of a machine, which survives master restarts.
 #[derive(Clone)]
 pub(crate) struct Machine {
     pub(crate) id: u64,
     pub(crate) disk: SimDisk,
-    pub(crate) threads: Arc<BusyThreads>,
+    pub(crate) threads: Arc<DelayedThreadPool>,
     pub(crate) faults: Arc<Faults>,
     pub(crate) acks: Arc<Gate>,
     pub(crate) fatal: Recorder,
-    /// Skew of the wall clock, in seconds.
+    /// Wall-clock skew, in seconds.
     pub(crate) skew: Arc<AtomicI64>,
-    pub(crate) refusing: Refusing,
+    pub(crate) refusing: RefusedAddresses,
     pub(crate) masters: Arc<Mutex<Masters>>,
     /// Whether the machine runs a master. False for the spare machine until it is needed.
-    pub(crate) is_wanted: Arc<AtomicBool>,
+    pub(crate) is_enabled: Arc<AtomicBool>,
 }
 
 pub(crate) fn name(id: u64) -> String {
@@ -75,7 +75,7 @@ pub(crate) fn is_removal(reason: &str) -> bool {
 }
 
 #[derive(Parser)]
-struct Line {
+struct CommandLine {
     #[command(flatten)]
     flags: master::Flags,
 }
@@ -87,7 +87,7 @@ fn config(id: u64, size: u64) -> master::Config {
         true => format!("--peers={}", peers.join(",")),
         false => format!("--join={}", public_address(1)),
     };
-    let line = Line::parse_from([
+    let line = CommandLine::parse_from([
         "master",
         &format!("--id={id}"),
         &format!("--listen={}", public_address(id)),
@@ -107,21 +107,21 @@ fn limits() -> Limits {
         kept_entries: 10,
         // Small enough that a few seconds of load fill a segment.
         journal_bytes: 24 << 10,
-        trail_bytes: 256 << 10,
-        audit_interval: Duration::from_secs(1),
+        audit_log_bytes: 256 << 10,
+        divergence_check_interval: Duration::from_secs(1),
         ..Limits::default()
     }
 }
 
 impl Machine {
     /// Enables the master on this machine. Returns whether it was already enabled.
-    pub(crate) fn want(&self) -> bool {
-        self.is_wanted.swap(true, Ordering::Relaxed)
+    pub(crate) fn enable(&self) -> bool {
+        self.is_enabled.swap(true, Ordering::Relaxed)
     }
 
     /// Runs the master process. Returns at once on a spare machine.
-    pub(crate) async fn live(self, size: u64) -> turmoil::Result {
-        if !self.is_wanted.load(Ordering::Relaxed) {
+    pub(crate) async fn run(self, size: u64) -> turmoil::Result {
+        if !self.is_enabled.load(Ordering::Relaxed) {
             self.refusing.lock().insert(public_address(self.id));
             return Ok(());
         }
@@ -141,18 +141,18 @@ impl Machine {
             Ok(master) => self.serve(Arc::new(master), network).await,
             // The power failed during startup.
             Err(_) if self.disk.is_off() => std::future::pending().await,
-            Err(refusal)
-                if matches!(refusal, StartError::Wiped(_)) || is_removal(&refusal.to_string()) =>
+            Err(error)
+                if matches!(error, StartError::Wiped(_)) || is_removal(&error.to_string()) =>
             {
-                self.fatal.note(refusal.to_string());
+                self.fatal.note(error.to_string());
                 std::future::pending().await
             }
-            Err(refusal) => Err(refusal.into()),
+            Err(error) => Err(error.into()),
         }
     }
 
     async fn serve(self, master: Arc<Master>, network: Arc<dyn Network>) -> turmoil::Result {
-        let running = Running { master: master.clone(), runtime: Handle::current() };
+        let running = RunningMaster { master: master.clone(), runtime: Handle::current() };
         self.masters.lock().insert(self.id, running);
         let listener = network.listen(&format!("0.0.0.0:{PORT}")).await?;
         let peer = SocketAddr::from(([10, 0, 0, 1], 1));

@@ -16,12 +16,12 @@ use resources::types::time::Timestamp;
 
 use crate::nodes::agent::volume_name;
 use crate::nodes::master::wall_time;
-use crate::observations::Notes;
+use crate::observations::Observations;
 
 /// The processes of one machine. They survive an agent restart, but not a reboot.
 pub(crate) struct ProcessTable {
     machine: u64,
-    notes: Arc<Mutex<Notes>>,
+    observations: Arc<Mutex<Observations>>,
     random: Mutex<StdRng>,
     executors: Mutex<BTreeMap<ExecutorName, Executor>>,
     started: Mutex<u64>,
@@ -33,7 +33,7 @@ struct Executor {
     /// The live tasks.
     tasks: BTreeMap<TaskId, Task>,
     /// How long the executor keeps running after its last task.
-    lingers: Duration,
+    exit_delay: Duration,
     ends_at: Option<Timestamp>,
     history: Vec<ProcessEvent>,
 }
@@ -66,7 +66,7 @@ impl Executor {
         }
         if self.is_alive()
             && self.tasks.is_empty()
-            && *self.ends_at.get_or_insert(now + self.lingers) <= now
+            && *self.ends_at.get_or_insert(now + self.exit_delay) <= now
         {
             self.history.push(ProcessEvent::Ended);
         }
@@ -74,9 +74,15 @@ impl Executor {
 }
 
 impl ProcessTable {
-    pub(crate) fn new(machine: u64, seed: u64, notes: Arc<Mutex<Notes>>) -> Self {
+    pub(crate) fn new(machine: u64, seed: u64, observations: Arc<Mutex<Observations>>) -> Self {
         let random = Mutex::new(StdRng::seed_from_u64(seed));
-        Self { machine, notes, random, executors: Mutex::default(), started: Mutex::default() }
+        Self {
+            machine,
+            observations,
+            random,
+            executors: Mutex::default(),
+            started: Mutex::default(),
+        }
     }
 
     /// Removes all processes without reporting their exit.
@@ -102,13 +108,13 @@ impl ProcessTable {
         executors.values_mut().for_each(|executor| executor.advance(self.now()));
         if let Some((user, _)) = executors.iter().find(|(_, executor)| executor.uses(volume)) {
             let machine = self.machine;
-            let broken = format!("volume {volume} of a{machine} is in use by {user} at {next}");
-            self.notes.lock().broken.get_or_insert(broken);
+            let violation = format!("volume {volume} of a{machine} is in use by {user} at {next}");
+            self.observations.lock().violation.get_or_insert(violation);
         }
     }
 
     /// Returns zero one time in five, and otherwise a random delay below `max_ms`.
-    fn some_time(&self, max_ms: u64) -> Duration {
+    fn random_delay(&self, max_ms: u64) -> Duration {
         let mut random = self.random.lock();
         let is_prompt = random.random_ratio(1, 5);
         Duration::from_millis(if is_prompt { 0 } else { random.random_range(1..max_ms) })
@@ -121,7 +127,7 @@ impl ProcessTable {
             1 => TaskState::Failed,
             _ => return None,
         };
-        Some((self.now() + self.some_time(600), state))
+        Some((self.now() + self.random_delay(600), state))
     }
 }
 
@@ -139,7 +145,7 @@ impl Processes for ProcessTable {
         // Schedulers use each executor id for one launch.
         let mut executor = Executor { volumes: volumes(resources), ..Executor::default() };
         if !resources.is_empty() {
-            executor.lingers = self.some_time(500);
+            executor.exit_delay = self.random_delay(500);
         }
         let ids = tasks.iter().map(|task| task.task_id.clone());
         executor.history.push(ProcessEvent::Accepted(ids.collect()));
@@ -155,7 +161,7 @@ impl Processes for ProcessTable {
         let mut executors = self.executors.lock();
         let tasks = executors.get_mut(name).into_iter().flat_map(|executor| &mut executor.tasks);
         for (_, task) in tasks.filter(|(id, _)| only.is_none_or(|only| only == *id)) {
-            task.end.get_or_insert((self.now() + self.some_time(1_000), TaskState::Killed));
+            task.end.get_or_insert((self.now() + self.random_delay(1_000), TaskState::Killed));
         }
     }
 

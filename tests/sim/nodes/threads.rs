@@ -6,24 +6,24 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use raft::adapter::env::{Executor, InTasks};
+use raft::adapter::env::{Executor, TaskExecutor};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
 /// Longest delay before a job, and after it.
 const WAIT_MAX_MS: u64 = 15;
 
-pub(crate) struct BusyThreads(Mutex<StdRng>);
+pub(crate) struct DelayedThreadPool(Mutex<StdRng>);
 
-impl BusyThreads {
+impl DelayedThreadPool {
     pub(crate) fn new(seed: u64) -> Self {
         Self(Mutex::new(StdRng::seed_from_u64(seed)))
     }
 }
 
-impl Executor for BusyThreads {
+impl Executor for DelayedThreadPool {
     fn spawn_writer(&self, name: &str, writer: BoxFuture<'static, ()>) -> io::Result<()> {
-        InTasks.spawn_writer(name, writer)
+        TaskExecutor.spawn_writer(name, writer)
     }
 
     fn blocking(&self, job: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()> {

@@ -11,17 +11,17 @@ use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use super::{LATENCY_MS, World};
 use crate::clients::operator;
 use crate::fault_profile::Fault;
-use crate::nodes::master::Running;
+use crate::nodes::master::RunningMaster;
 use crate::nodes::{agent, master};
 
 /// Maximum latency of the `MasterHighLatency` fault.
-const LATE: Duration = Duration::from_millis(600);
+const HIGH_LATENCY: Duration = Duration::from_millis(600);
 /// Largest clock jump, in seconds.
 const JUMP_MAX: i64 = 10 * 24 * 3_600;
 
 /// A partition between two machines.
 #[derive(Debug, Clone)]
-pub(super) struct Apart {
+pub(super) struct Partition {
     from: String,
     to: String,
     /// Whether messages still pass from `to` to `from`.
@@ -37,8 +37,8 @@ impl World {
     }
 
     /// Injects one random fault of the profile, preferably at the leader.
-    pub(super) fn strike(&mut self) {
-        let until = self.elapsed() + self.some_time(self.climate.each_ms.clone());
+    pub(super) fn inject_fault(&mut self) {
+        let until = self.elapsed() + self.random_duration(self.profile.fault_duration_ms.clone());
         let id = match self.leader() {
             Some(leader) if self.random.random_bool(0.6) => leader,
             _ => {
@@ -46,65 +46,73 @@ impl World {
                 up.choose(&mut self.random).copied().unwrap_or(1)
             }
         };
-        let agent = self.random.random_range(1..=self.climate.size.agents);
+        let agent = self.random.random_range(1..=self.profile.size.agents);
         let (machine, agent_machine) = (master::name(id), agent::name(agent));
         let fault =
-            *self.climate.faults.choose(&mut self.random).expect("every profile has faults");
-        self.note(&format!("{fault:?} {machine} {agent_machine}"));
+            *self.profile.faults.choose(&mut self.random).expect("every profile has faults");
+        self.trace_event(&format!("{fault:?} {machine} {agent_machine}"));
         match fault {
-            Fault::MasterDark => self.power_off(&machine, until),
-            Fault::MasterTrips => {
+            Fault::MasterPowerCut => self.power_off(&machine, until),
+            Fault::MasterPowerCutInWrite => {
                 // The power fails during one of the next dozen or so commits.
-                self.masters[&id].disk.trip_in(self.random.random_range(0..100));
+                self.masters[&id].disk.fail_power_after(self.random.random_range(0..100));
             }
             Fault::MasterKilled => self.kill(&machine, until),
-            Fault::AllMastersDark => {
+            Fault::AllMastersPowerCut => {
                 let all: Vec<String> = self.masters.keys().map(|id| master::name(*id)).collect();
                 all.iter().for_each(|machine| self.power_off(machine, until));
             }
-            Fault::FollowersDark => self.peers(id).iter().for_each(|it| self.power_off(it, until)),
-            Fault::MasterAlone => self.part_from(&machine, &self.peers(id), (true, true), until),
-            Fault::MasterMute => self.part_from(&machine, &self.peers(id), (true, false), until),
-            Fault::MasterDeaf => self.part_from(&machine, &self.peers(id), (false, true), until),
-            Fault::MasterGone => {
+            Fault::FollowersPowerCut => {
+                self.peers(id).iter().for_each(|it| self.power_off(it, until))
+            }
+            Fault::MasterPartitioned => {
+                self.partition(&machine, &self.peers(id), (true, true), until)
+            }
+            Fault::MasterOutboundDropped => {
+                self.partition(&machine, &self.peers(id), (true, false), until)
+            }
+            Fault::MasterInboundDropped => {
+                self.partition(&machine, &self.peers(id), (false, true), until)
+            }
+            Fault::MasterIsolated => {
                 let mut all = self.peers(id);
                 all.extend(self.agents.keys().map(|id| agent::name(*id)));
                 all.push(operator::MACHINE.to_owned());
-                self.part_from(&machine, &all, (true, true), until);
+                self.partition(&machine, &all, (true, true), until);
             }
-            Fault::MasterStopped => {
-                self.masters[&id].faults.fall_silent();
-                self.stopped.insert(id, until);
+            Fault::MasterPaused => {
+                self.masters[&id].faults.pause();
+                self.paused.insert(id, until);
             }
-            Fault::MasterLate => self.delay(&machine, &self.peers(id), LATE),
+            Fault::MasterHighLatency => self.delay(&machine, &self.peers(id), HIGH_LATENCY),
             Fault::LateAcks => self.delay_acks(),
             Fault::Bridge => self.bridge(id, until),
             Fault::ClockJumps => {
                 let skew = self.random.random_range(-JUMP_MAX..JUMP_MAX);
                 self.masters[&id].skew.store(skew, Ordering::Relaxed);
             }
-            Fault::Rumours => {
+            Fault::FalseLivenessProbes => {
                 for other in self.masters.values() {
-                    other.faults.lie_at_random(self.random.random());
+                    other.faults.randomize_probes(self.random.random());
                     other.faults.cut();
                 }
                 // The master that is presumed dead must not learn of its successor.
-                self.part_from(&machine, &self.peers(id), (true, true), until);
+                self.partition(&machine, &self.peers(id), (true, true), until);
             }
-            Fault::Handover => self.hand_over(),
+            Fault::Handover => self.transfer_leadership(),
             Fault::MasterReplaced => self.replace(id),
             Fault::AgentRestored => self.restore(agent, until),
-            Fault::AgentDark => self.power_off(&agent_machine, until),
-            Fault::AgentTrips => {
-                self.agents[&agent].disk.trip_in(self.random.random_range(0..60));
+            Fault::AgentPowerCut => self.power_off(&agent_machine, until),
+            Fault::AgentPowerCutInWrite => {
+                self.agents[&agent].disk.fail_power_after(self.random.random_range(0..60));
             }
             Fault::AgentKilled => self.kill(&agent_machine, until),
-            Fault::AgentApart => {
-                self.part_from(&agent_machine, &[machine], (true, true), until);
+            Fault::AgentPartitioned => {
+                self.partition(&agent_machine, &[machine], (true, true), until);
             }
-            Fault::AgentGone => {
+            Fault::AgentIsolated => {
                 let all: Vec<String> = self.masters.keys().map(|id| master::name(*id)).collect();
-                self.part_from(&agent_machine, &all, (true, true), until);
+                self.partition(&agent_machine, &all, (true, true), until);
             }
         }
     }
@@ -115,23 +123,23 @@ impl World {
     }
 
     /// Drops the outbound messages of `machine`, its inbound messages, or both.
-    pub(super) fn part_from(
+    pub(super) fn partition(
         &mut self,
         machine: &str,
         others: &[String],
-        (out, back): (bool, bool),
+        (outbound, inbound): (bool, bool),
         until: Duration,
     ) {
         for other in others {
             let (from, to) =
-                if out { (machine, other.as_str()) } else { (other.as_str(), machine) };
+                if outbound { (machine, other.as_str()) } else { (other.as_str(), machine) };
             let (from, to) = (from.to_owned(), to.to_owned());
-            let is_one_way = !(out && back);
+            let is_one_way = !(outbound && inbound);
             match is_one_way {
                 true => self.sim.partition_oneway(from.as_str(), to.as_str()),
                 false => self.sim.partition(from.as_str(), to.as_str()),
             }
-            self.apart.push((Apart { from, to, is_one_way }, until));
+            self.partitions.push((Partition { from, to, is_one_way }, until));
         }
     }
 
@@ -167,51 +175,53 @@ impl World {
             1 => vec![one.clone(), two.clone()],
             _ => vec![outsider.clone(), bridge.clone(), one.clone(), two.clone()],
         };
-        self.note(&format!("{bridge} is the bridge; {fifth} is cut from {cut_from_fifth:?}"));
-        self.part_from(&fifth, &cut_from_fifth, (true, true), until);
-        self.part_from(&outsider, &[one, two], (true, true), until);
+        self.trace_event(&format!(
+            "{bridge} is the bridge; {fifth} is cut from {cut_from_fifth:?}"
+        ));
+        self.partition(&fifth, &cut_from_fifth, (true, true), until);
+        self.partition(&outsider, &[one, two], (true, true), until);
     }
 
-    fn hand_over(&self) {
+    fn transfer_leadership(&self) {
         let Some(leader) = self.leader() else { return };
-        let Running { master, runtime } = self.running.lock()[&leader].clone();
+        let RunningMaster { master, runtime } = self.running.lock()[&leader].clone();
         // The transfer may fail under other faults, so its result is ignored.
         runtime.spawn(async move {
-            let _handed = master.node().transfer_leadership(None).await;
+            let _result = master.node().transfer_leadership(None).await;
         });
     }
 
     /// Heals the partitions and resumes the paused masters that are due at `now`.
-    pub(super) fn reunite(&mut self, now: Duration) {
+    pub(super) fn heal_partitions(&mut self, now: Duration) {
         let due = |until: &Duration| *until <= now;
-        for (Apart { from, to, is_one_way }, _) in
-            self.apart.extract_if(.., |(_, until)| due(until))
+        for (Partition { from, to, is_one_way }, _) in
+            self.partitions.extract_if(.., |(_, until)| due(until))
         {
             match is_one_way {
                 true => self.sim.repair_oneway(from, to),
                 false => self.sim.repair(from, to),
             }
         }
-        for (id, _) in self.stopped.extract_if(.., |_, until| due(until)) {
-            self.masters[&id].faults.speak();
+        for (id, _) in self.paused.extract_if(.., |_, until| due(until)) {
+            self.masters[&id].faults.resume();
         }
     }
 
     /// Ends all faults.
-    pub(super) fn clear_up(&mut self) {
+    pub(super) fn heal_all(&mut self) {
         for machine in self.masters.values() {
-            machine.disk.mend();
-            machine.faults.be_honest();
+            machine.disk.cancel_power_failure();
+            machine.faults.restore_probes();
         }
-        self.agents.values().for_each(|machine| machine.disk.mend());
+        self.agents.values().for_each(|machine| machine.disk.cancel_power_failure());
         self.set_latency(LATENCY_MS);
         self.stop_delaying_acks();
         // Two passes: a power cut that fires while a machine is down is only noticed after its
         // restart.
         for _ in 0..2 {
-            self.black_out();
+            self.crash_unpowered();
             self.recover(Duration::MAX);
         }
-        self.note("all faults healed");
+        self.trace_event("all faults healed");
     }
 }

@@ -40,7 +40,7 @@ impl World {
     }
 
     /// Moves on to the next phase when it is due.
-    pub(super) fn go_on_delaying_acks(&mut self) {
+    pub(super) fn advance_late_acks(&mut self) {
         let Some(LateAcks { leader, phase }) = self.late_acks else { return };
         let Some(running) = self.running.lock().get(&leader).cloned() else {
             return self.stop_delaying_acks();
@@ -53,27 +53,29 @@ impl World {
                     return;
                 }
                 gate.close();
-                Phase::Holding { until: now + self.some_time(10..200) }
+                Phase::Holding { until: now + self.random_duration(10..200) }
             }
             Phase::Holding { until } if now >= until => {
                 let (machine, until) = (master::name(leader), now + PARTITION);
-                self.note(&format!("{machine} is cut off with acknowledgements pending"));
-                self.part_from(&machine, &self.peers(leader), (true, true), until);
+                self.trace_event(&format!("{machine} is cut off with acknowledgements pending"));
+                self.partition(&machine, &self.peers(leader), (true, true), until);
                 if self.random.random_bool(0.75) {
-                    self.fake_death_of(leader);
+                    self.simulate_crash_of(leader);
                 }
-                self.notes.lock().is_deposed_asked = false;
+                self.observations.lock().is_deposed_queried = false;
                 Phase::CutOff { until }
             }
-            Phase::CutOff { until } if now >= until || self.notes.lock().is_deposed_asked => {
-                self.note(&format!("acknowledgements reach m{leader}"));
-                Phase::Releasing { next: now + self.some_time(10..100) }
+            Phase::CutOff { until }
+                if now >= until || self.observations.lock().is_deposed_queried =>
+            {
+                self.trace_event(&format!("acknowledgements reach m{leader}"));
+                Phase::Releasing { next: now + self.random_duration(10..100) }
             }
             Phase::Releasing { next } if now >= next => {
                 if !gate.release_one(&mut self.random) {
                     return self.stop_delaying_acks();
                 }
-                Phase::Releasing { next: now + self.some_time(1..40) }
+                Phase::Releasing { next: now + self.random_duration(1..40) }
             }
             Phase::Holding { .. } | Phase::CutOff { .. } | Phase::Releasing { .. } => return,
         };
@@ -83,9 +85,9 @@ impl World {
     /// Makes the followers see the leader's connections reset and refused, as behind a firewall
     /// that rejects packets. They hold an election at once, while the leader still assumes that it
     /// has a quorum.
-    fn fake_death_of(&self, leader: u64) {
+    fn simulate_crash_of(&self, leader: u64) {
         for follower in self.masters.values().filter(|machine| machine.id != leader) {
-            follower.faults.refuse_knocks();
+            follower.faults.refuse_probes();
             follower.faults.cut();
         }
     }
@@ -94,7 +96,7 @@ impl World {
     pub(super) fn stop_delaying_acks(&mut self) {
         if let Some(LateAcks { leader, .. }) = self.late_acks.take() {
             self.masters[&leader].acks.open();
-            self.masters.values().for_each(|machine| machine.faults.be_honest());
+            self.masters.values().for_each(|machine| machine.faults.restore_probes());
         }
     }
 }

@@ -5,9 +5,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::World;
-use crate::checks::Broken;
+use crate::checks::Violation;
 use crate::clients::probe;
-use crate::fault_profile::Trial;
+use crate::fault_profile::LivenessScenario;
 use crate::nodes::master;
 
 /// Longer than any lease or election timeout, so that only heartbeats keep the leader in place.
@@ -15,20 +15,20 @@ const IDLE: Duration = Duration::from_millis(1_200);
 
 impl World {
     /// Runs the profile's liveness scenario, if it has one, and then starts the load.
-    pub(super) fn run_trial(&mut self) -> Result<(), Broken> {
-        let Some(trial) = self.climate.trial else { return Ok(()) };
+    pub(super) fn run_liveness_scenario(&mut self) -> Result<(), Violation> {
+        let Some(scenario) = self.profile.scenario else { return Ok(()) };
         let leader = self.leader().expect("the cluster has just formed");
-        match trial {
-            Trial::Bridge { .. } => {
+        match scenario {
+            LivenessScenario::Bridge { .. } => {
                 self.bridge(leader, Duration::MAX);
                 self.expect_service("behind a bridge")?;
                 // The old leader keeps trying, and must not disrupt its successor for good.
-                self.pass(IDLE)?;
+                self.run_for(IDLE)?;
                 self.expect_service("once the bridge has lasted")?;
             }
-            Trial::SlowLinks { round_trip_ms } => {
+            LivenessScenario::SlowLinks { round_trip_ms } => {
                 self.set_latency(round_trip_ms / 2 - 4..=round_trip_ms / 2);
-                self.pass(IDLE)?;
+                self.run_for(IDLE)?;
                 self.expect_service(&format!("at {round_trip_ms} ms round trip"))?;
                 let leader = master::name(self.leader().unwrap_or(leader));
                 self.power_off(&leader, Duration::MAX);
@@ -40,7 +40,7 @@ impl World {
         Ok(())
     }
 
-    fn pass(&mut self, time: Duration) -> Result<(), Broken> {
+    fn run_for(&mut self, time: Duration) -> Result<(), Violation> {
         let end = self.elapsed() + time;
         while self.elapsed() < end {
             self.tick()?;
@@ -49,25 +49,25 @@ impl World {
     }
 
     /// Runs until some master has served a write and a linearizable read.
-    fn expect_service(&mut self, condition: &str) -> Result<(), Broken> {
+    fn expect_service(&mut self, condition: &str) -> Result<(), Violation> {
         let agent_id = self.running.lock().values().find_map(|running| {
             let node = running.master.node();
             node.read(|replica| Some(replica.state().agents().next()?.id.to_string()))
         });
         let (agent_id, masters) = (agent_id.expect("agents have registered"), self.shared.masters);
-        let (machine, begun) = (format!("probe{}", self.elapsed().as_millis()), self.elapsed());
+        let (machine, started) = (format!("probe{}", self.elapsed().as_millis()), self.elapsed());
         self.sim.host(machine.as_str(), move || probe::run(masters, agent_id.clone()));
         while self.sim.is_host_running(machine.as_str()) {
             self.tick()?;
-            if self.elapsed() > begun + probe::LIMIT {
-                self.note_masters();
+            if self.elapsed() > started + probe::LIMIT {
+                self.trace_status();
                 let limit = probe::LIMIT;
                 return Err(format!(
                     "a connected majority served no request for {limit:?} {condition}"
                 ));
             }
         }
-        self.note(&format!("served {condition} after {:?}", self.elapsed() - begun));
+        self.trace_event(&format!("served {condition} after {:?}", self.elapsed() - started));
         Ok(())
     }
 }

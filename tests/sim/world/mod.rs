@@ -26,103 +26,104 @@ use std::time::Duration;
 
 use futures::future::{try_join, try_join_all};
 use parking_lot::Mutex;
-use raft::adapter::runtime::Seeded;
+use raft::adapter::runtime::SeedGuard;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use turmoil::Sim;
 
-use self::faults::Apart;
+use self::faults::Partition;
 use self::late_acks::LateAcks;
-use self::members::Replacing;
-use self::restored::Restored;
-use self::triggered_faults::Before;
-use crate::checks::{self, Broken, Rest, Watch};
-use crate::clients::operator::{Operator, Shared};
+use self::members::Replacement;
+use self::restored::DiskSwaps;
+use self::triggered_faults::PreviousStep;
+use crate::checks::{self, FinalState, InvariantChecker, Violation};
+use crate::clients::operator::{ClientContext, Operator};
 use crate::clients::scheduler::Scheduler;
 use crate::clients::{leadership_probe, operator};
 use crate::disk::SimDisk;
-use crate::fault_profile::{Climate, Fault, Size, Trial};
-use crate::network::Refusing;
-use crate::nodes::agent::Rooms;
+use crate::fault_profile::{ClusterSize, Fault, FaultProfile, LivenessScenario};
+use crate::network::RefusedAddresses;
+use crate::nodes::agent::VolumeDirs;
 use crate::nodes::master::Masters;
 use crate::nodes::processes::ProcessTable;
-use crate::nodes::threads::BusyThreads;
+use crate::nodes::threads::DelayedThreadPool;
 use crate::nodes::{agent, master};
-use crate::observations::Notes;
+use crate::observations::Observations;
 use crate::recorder::Recorder;
 
 /// Simulated time within which the cluster must become quiescent after the last fault.
-const CALM: Duration = Duration::from_secs(60);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Number of consecutive idle steps that count as quiescence.
-const STILL: u32 = 300;
+const QUIESCENT_STEPS: u32 = 300;
 /// Message latency without faults, in milliseconds.
 const LATENCY_MS: std::ops::RangeInclusive<u64> = 1..=5;
 
 pub(crate) struct World {
     sim: Sim<'static>,
     random: StdRng,
-    climate: Climate,
+    profile: FaultProfile,
     masters: BTreeMap<u64, master::Machine>,
     agents: BTreeMap<u64, agent::Machine>,
     running: Arc<Mutex<Masters>>,
-    notes: Arc<Mutex<Notes>>,
-    refusing: Refusing,
-    shared: Shared,
-    watch: Watch,
+    observations: Arc<Mutex<Observations>>,
+    refusing: RefusedAddresses,
+    shared: ClientContext,
+    checker: InvariantChecker,
     trace: Vec<String>,
     /// Machines that are down, with their restart times.
     down: BTreeMap<String, Duration>,
     /// Active partitions, with their end times.
-    apart: Vec<(Apart, Duration)>,
+    partitions: Vec<(Partition, Duration)>,
     /// Paused masters, with their resume times.
-    stopped: BTreeMap<u64, Duration>,
-    restored: Restored,
-    before: Before,
+    paused: BTreeMap<u64, Duration>,
+    restored: DiskSwaps,
+    previous: PreviousStep,
     late_acks: Option<LateAcks>,
-    replacing: Option<Replacing>,
+    replacement: Option<Replacement>,
     /// Machines that have been replaced.
     retired: BTreeSet<String>,
-    _seeded: Seeded,
+    _seeded: SeedGuard,
 }
 
 impl World {
-    pub(crate) fn new(seed: u64, climate: Climate) -> Self {
-        let seeded = Seeded::new(seed);
+    pub(crate) fn new(seed: u64, profile: FaultProfile) -> Self {
+        let seeded = SeedGuard::new(seed);
         let mut random = StdRng::seed_from_u64(seed);
         let mut sim = simulator(seed);
-        let (running, notes) = (Arc::<Mutex<Masters>>::default(), Arc::<Mutex<Notes>>::default());
-        let (refusing, size) = (Refusing::default(), climate.size);
+        let (running, observations) =
+            (Arc::<Mutex<Masters>>::default(), Arc::<Mutex<Observations>>::default());
+        let (refusing, size) = (RefusedAddresses::default(), profile.size);
         let mut masters = BTreeMap::new();
         for id in 1..=size.masters + 1 {
             let machine = master::Machine {
                 id,
                 disk: SimDisk::default().slow(random.random()),
-                threads: Arc::new(BusyThreads::new(random.random())),
+                threads: Arc::new(DelayedThreadPool::new(random.random())),
                 faults: Arc::default(),
                 acks: Arc::default(),
                 fatal: Recorder::default(),
                 skew: Arc::default(),
                 refusing: refusing.clone(),
                 masters: running.clone(),
-                is_wanted: Arc::new((id <= size.masters).into()),
+                is_enabled: Arc::new((id <= size.masters).into()),
             };
             masters.insert(id, machine.clone());
-            sim.host(master::name(id), move || machine.clone().live(size.masters));
+            sim.host(master::name(id), move || machine.clone().run(size.masters));
         }
-        let agents = agents(&mut sim, &mut random, &climate, (&refusing, &notes));
+        let agents = agents(&mut sim, &mut random, &profile, (&refusing, &observations));
         let is_idle = matches!(
-            climate.trial,
-            Some(Trial::SlowLinks { .. } | Trial::Bridge { is_idle: true })
+            profile.scenario,
+            Some(LivenessScenario::SlowLinks { .. } | LivenessScenario::Bridge { is_idle: true })
         );
-        let shared = Shared {
-            notes: notes.clone(),
+        let shared = ClientContext {
+            observations: observations.clone(),
             is_over: Arc::new(AtomicBool::new(false)),
             is_idle: Arc::new(is_idle.into()),
-            plots: Arc::default(),
+            models: Arc::default(),
             masters: size.masters,
-            has_spare: masters[&(size.masters + 1)].is_wanted.clone(),
+            has_spare: masters[&(size.masters + 1)].is_enabled.clone(),
             agents: size.agents,
-            disks_are_restored: climate.faults.contains(&Fault::AgentRestored),
+            disks_are_restored: profile.faults.contains(&Fault::AgentRestored),
         };
         clients(&mut sim, &mut random, size, &shared);
         Self {
@@ -131,20 +132,20 @@ impl World {
             masters,
             agents,
             running,
-            notes,
+            observations,
             refusing,
             shared,
-            watch: Watch::new(climate.faults.contains(&Fault::AgentRestored)),
+            checker: InvariantChecker::new(profile.faults.contains(&Fault::AgentRestored)),
             trace: Vec::new(),
             down: BTreeMap::new(),
-            apart: Vec::new(),
-            stopped: BTreeMap::new(),
-            restored: Restored::default(),
-            before: Before::default(),
+            partitions: Vec::new(),
+            paused: BTreeMap::new(),
+            restored: DiskSwaps::default(),
+            previous: PreviousStep::default(),
             late_acks: None,
-            replacing: None,
+            replacement: None,
             retired: BTreeSet::new(),
-            climate,
+            profile,
             _seeded: seeded,
         }
     }
@@ -160,39 +161,39 @@ impl World {
     }
 
     /// Runs the fault phase, heals all faults, and checks that the cluster recovers.
-    pub(crate) fn run(&mut self) -> Result<(), Broken> {
+    pub(crate) fn run(&mut self) -> Result<(), Violation> {
         self.until_formed()?;
-        self.run_trial()?;
-        let end = self.elapsed() + self.climate.lasts;
+        self.run_liveness_scenario()?;
+        let end = self.elapsed() + self.profile.duration;
         let mut next = self.elapsed();
         while self.elapsed() < end {
             self.tick()?;
             if self.elapsed() >= next {
-                next += self.some_time(self.climate.every_ms.clone());
-                self.strike();
+                next += self.random_duration(self.profile.fault_interval_ms.clone());
+                self.inject_fault();
             }
-            self.lie_in_wait();
-            self.go_on_delaying_acks();
-            self.black_out();
+            self.inject_triggered_fault();
+            self.advance_late_acks();
+            self.crash_unpowered();
             self.recover(self.elapsed());
-            self.go_on_replacing();
+            self.advance_replacement();
         }
-        self.clear_up();
+        self.heal_all();
         self.shared.is_over.store(true, Ordering::Relaxed);
         self.settle()?;
-        self.compare()
+        self.check_final_state()
     }
 
-    fn some_time(&mut self, range_ms: std::ops::Range<u64>) -> Duration {
+    fn random_duration(&mut self, range_ms: std::ops::Range<u64>) -> Duration {
         Duration::from_millis(self.random.random_range(range_ms))
     }
 
     /// Forms the cluster without faults. Power cuts during file creation are covered by the storage
     /// tests.
-    fn until_formed(&mut self) -> Result<(), Broken> {
-        while !self.is_quiet() {
+    fn until_formed(&mut self) -> Result<(), Violation> {
+        while !self.is_quiescent() {
             self.tick()?;
-            if self.elapsed() > CALM {
+            if self.elapsed() > SETTLE_TIMEOUT {
                 return Err("no cluster was formed".to_owned());
             }
         }
@@ -200,20 +201,20 @@ impl World {
     }
 
     /// Advances one step and checks the invariants. Returns whether all clients have finished.
-    fn tick(&mut self) -> Result<bool, Broken> {
+    fn tick(&mut self) -> Result<bool, Violation> {
         let have_ended = self.sim.step().map_err(|error| error.to_string())?;
-        if let Some(broken) = self.notes.lock().broken.take() {
-            return Err(broken);
+        if let Some(violation) = self.observations.lock().violation.take() {
+            return Err(violation);
         }
-        self.no_master_gives_up()?;
-        let (running, notes) = (self.running.lock(), self.notes.lock());
-        self.watch.look(&running, &notes, self.sim.elapsed())?;
+        self.no_master_exits()?;
+        let (running, observations) = (self.running.lock(), self.observations.lock());
+        self.checker.check(&running, &observations, self.sim.elapsed())?;
         Ok(have_ended)
     }
 
     /// Checks that a master exits only after a disk failure or its removal. Any other fatal error
     /// would hit its peers too, and take down the cluster.
-    fn no_master_gives_up(&self) -> Result<(), Broken> {
+    fn no_master_exits(&self) -> Result<(), Violation> {
         for (id, machine) in self.masters.iter().filter(|(_, machine)| !machine.disk.is_off()) {
             let is_expected = |reason: &String| self.is_replaced(*id) && master::is_removal(reason);
             if let Some(reason) = machine.fatal.seen().iter().find(|it| !is_expected(it)) {
@@ -223,8 +224,8 @@ impl World {
         Ok(())
     }
 
-    fn is_quiet(&self) -> bool {
-        self.is_settled() && checks::is_quiet(&self.running.lock(), self.climate.size)
+    fn is_quiescent(&self) -> bool {
+        self.is_membership_stable() && checks::is_quiescent(&self.running.lock(), self.profile.size)
     }
 
     /// Once the schedulers are gone, every task must end and the masters must free what it used.
@@ -234,42 +235,54 @@ impl World {
     }
 
     /// Runs until the cluster is quiescent.
-    fn settle(&mut self) -> Result<(), Broken> {
-        let deadline = self.elapsed() + CALM;
-        let mut still = 0;
-        while still < STILL {
+    fn settle(&mut self) -> Result<(), Violation> {
+        let deadline = self.elapsed() + SETTLE_TIMEOUT;
+        let mut idle_steps = 0;
+        while idle_steps < QUIESCENT_STEPS {
             let have_ended = self.tick()?;
-            self.go_on_replacing();
-            let is_still = have_ended && self.is_quiet() && self.have_tasks_ended();
-            still = if is_still { still + 1 } else { 0 };
+            self.advance_replacement();
+            let is_idle = have_ended && self.is_quiescent() && self.have_tasks_ended();
+            idle_steps = if is_idle { idle_steps + 1 } else { 0 };
             if self.elapsed() > deadline {
-                self.note_masters();
-                return Err(format!("the cluster is not quiescent {CALM:?} after the last fault"));
+                self.trace_status();
+                return Err(format!(
+                    "the cluster is not quiescent {SETTLE_TIMEOUT:?} after the last fault"
+                ));
             }
         }
         Ok(())
     }
 
     /// Compares the masters' state, the agents' disks and the operators' models.
-    fn compare(&mut self) -> Result<(), Broken> {
+    fn check_final_state(&mut self) -> Result<(), Violation> {
         let running = self.running.lock().clone();
         checks::masters_are_equal(&running)?;
-        let (index, state) =
-            running.values().next().expect("all masters are running").master.node().freeze();
+        let (index, state) = running
+            .values()
+            .next()
+            .expect("all masters are running")
+            .master
+            .node()
+            .state_snapshot();
         let mut disks = BTreeMap::new();
         for (id, machine) in &self.agents {
             // Cut the power first, so that only durable state counts.
-            machine.disk.cut(self.random.random());
+            machine.disk.cut_power(self.random.random());
             self.sim.crash(agent::name(*id));
-            disks.insert(*id, (machine.held()?, machine.rooms.there()));
+            disks.insert(*id, (machine.read_checkpoint()?, machine.volume_dirs.list()));
         }
-        let (notes, plots) = (self.notes.lock(), self.shared.plots.lock());
-        checks::hold(&Rest { state: &state, notes: &notes, plots: &plots, disks: &disks })?;
+        let (observations, models) = (self.observations.lock(), self.shared.models.lock());
+        checks::check_final_state(&FinalState {
+            state: &state,
+            observations: &observations,
+            models: &models,
+            disks: &disks,
+        })?;
         let end = &mut self.trace;
         end.push(format!("index {index}, {} operations", state.operations().count()));
-        end.push(format!("leaders {:?}", self.watch.leaders()));
-        for (id, (held, _)) in &disks {
-            end.push(format!("a{id} at {}: {}", held.applied_seq, held.total));
+        end.push(format!("leaders {:?}", self.checker.leaders()));
+        for (id, (checkpoint, _)) in &disks {
+            end.push(format!("a{id} at {}: {}", checkpoint.applied_seq, checkpoint.total));
             end.push(format!("a{id} ran {} executors", self.agents[id].processes.started()));
         }
         for (id, machine) in &self.masters {
@@ -280,13 +293,13 @@ impl World {
     }
 
     /// Adds the status of each master and agent to the trace, for debugging.
-    fn note_masters(&mut self) {
+    fn trace_status(&mut self) {
         for (id, running) in self.running.lock().iter() {
             let node = running.master.node();
-            let change = node.freeze().1.member_operations().next_back().cloned();
+            let change = node.state_snapshot().1.member_operations().next_back().cloned();
             let (status, members) = (node.status(), node.membership());
             self.trace.push(format!("m{id} {status:?} {members:?} {change:?}"));
-            let state = node.freeze().1;
+            let state = node.state_snapshot().1;
             let frameworks: Vec<_> =
                 state.frameworks().map(|it| (&it.id, &it.connection)).collect();
             let used: Vec<String> = state.agents().map(|it| it.used.to_string()).collect();
@@ -297,14 +310,14 @@ impl World {
         }
     }
 
-    fn note(&mut self, event: &str) {
-        let accepted = self.notes.lock().accepted.len();
+    fn trace_event(&mut self, event: &str) {
+        let accepted = self.observations.lock().accepted.len();
         self.trace.push(format!("{:?} {event}, {accepted} accepted", self.sim.elapsed()));
     }
 }
 
 /// Adds the hosts for the operators, the schedulers and the leadership probe.
-fn clients(sim: &mut Sim<'static>, random: &mut StdRng, size: Size, shared: &Shared) {
+fn clients(sim: &mut Sim<'static>, random: &mut StdRng, size: ClusterSize, shared: &ClientContext) {
     let operators =
         (1..=size.operators).map(|id| Operator::new(id, random.random(), shared.clone()).run());
     let operators = try_join_all(operators);
@@ -312,27 +325,28 @@ fn clients(sim: &mut Sim<'static>, random: &mut StdRng, size: Size, shared: &Sha
         (1..=size.schedulers).map(|id| Scheduler::new(id, random.random(), shared.clone()).run());
     let all = try_join(operators, try_join_all(schedulers));
     sim.client(operator::MACHINE, async { all.await.map(drop) });
-    let witnessed = shared.clone();
-    sim.host(leadership_probe::MACHINE, move || leadership_probe::run(witnessed.clone()));
+    let probe_context = shared.clone();
+    sim.host(leadership_probe::MACHINE, move || leadership_probe::run(probe_context.clone()));
 }
 
 /// Adds the agent hosts.
 fn agents(
     sim: &mut Sim<'static>,
     random: &mut StdRng,
-    climate: &Climate,
-    (refusing, notes): (&Refusing, &Arc<Mutex<Notes>>),
+    profile: &FaultProfile,
+    (refusing, observations): (&RefusedAddresses, &Arc<Mutex<Observations>>),
 ) -> BTreeMap<u64, agent::Machine> {
-    let (masters, is_short) = (climate.size.masters + 1, climate.is_short_of_room);
-    let machines = (1..=climate.size.agents).map(|id| {
+    let (masters, is_low_on_disk) = (profile.size.masters + 1, profile.is_low_on_disk);
+    let machines = (1..=profile.size.agents).map(|id| {
         let disk = SimDisk::default();
-        let processes = Arc::new(ProcessTable::new(id, random.random(), notes.clone()));
-        let place = (id, disk.clone(), processes.clone());
-        let rooms = Arc::new(Rooms::new(place, notes.clone(), is_short, random.random()));
-        let (refusing, notes) = (refusing.clone(), notes.clone());
-        let machine = agent::Machine { id, disk, rooms, processes, refusing, notes };
-        let living = machine.clone();
-        sim.host(agent::name(id), move || living.clone().live(masters));
+        let processes = Arc::new(ProcessTable::new(id, random.random(), observations.clone()));
+        let parts = (id, disk.clone(), processes.clone());
+        let volume_dirs =
+            Arc::new(VolumeDirs::new(parts, observations.clone(), is_low_on_disk, random.random()));
+        let (refusing, observations) = (refusing.clone(), observations.clone());
+        let machine = agent::Machine { id, disk, volume_dirs, processes, refusing, observations };
+        let host = machine.clone();
+        sim.host(agent::name(id), move || host.clone().run(masters));
         (id, machine)
     });
     machines.collect()

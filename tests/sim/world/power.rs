@@ -29,11 +29,11 @@ impl World {
         }
         // Cut the disk first, because the process could still write while it is dropped.
         let seed = self.random.random();
-        self.disk(machine).cut(seed);
+        self.disk(machine).cut_power(seed);
         if let Some(agent) = self.agents.values().find(|it| agent::name(it.id) == machine) {
             agent.processes.reboot();
         }
-        self.end(machine, until);
+        self.crash(machine, until);
         if self.random.random_bool(0.7) {
             self.refuse(machine);
         }
@@ -42,7 +42,7 @@ impl World {
     /// Kills the process. The disk keeps its contents, and the host refuses connections.
     pub(super) fn kill(&mut self, machine: &str, until: Duration) {
         if self.is_up(machine) {
-            self.end(machine, until);
+            self.crash(machine, until);
             self.refuse(machine);
         }
     }
@@ -56,14 +56,14 @@ impl World {
 
     /// Shuts the machine down permanently.
     pub(super) fn retire(&mut self, machine: &str) {
-        self.end(machine, Duration::MAX);
+        self.crash(machine, Duration::MAX);
         self.refuse(machine);
         self.down.remove(machine);
         self.retired.insert(machine.to_owned());
     }
 
-    fn end(&mut self, machine: &str, until: Duration) {
-        self.note(&format!("{machine} ends"));
+    fn crash(&mut self, machine: &str, until: Duration) {
+        self.trace_event(&format!("{machine} ends"));
         self.sim.crash(machine);
         if let Some(id) = master_of(machine) {
             self.masters[&id].fatal.forget();
@@ -80,19 +80,20 @@ impl World {
     }
 
     /// Takes down the machines whose disk lost power in the middle of a write.
-    pub(super) fn black_out(&mut self) {
+    pub(super) fn crash_unpowered(&mut self) {
         let masters = self.masters.iter().map(|(id, m)| (master::name(*id), &m.disk));
         let agents = self.agents.iter().map(|(id, m)| (agent::name(*id), &m.disk));
         let off = masters.chain(agents).filter(|(_, disk)| disk.is_off()).map(|(name, _)| name);
         for machine in off.collect::<Vec<_>>() {
-            let until = self.elapsed() + self.some_time(self.climate.each_ms.clone());
+            let until =
+                self.elapsed() + self.random_duration(self.profile.fault_duration_ms.clone());
             self.power_off(&machine, until);
         }
     }
 
     /// Starts the machine's process and accepts connections again.
     pub(super) fn start(&mut self, machine: &str) {
-        self.note(&format!("{machine} starts"));
+        self.trace_event(&format!("{machine} starts"));
         if let Some(id) = master_of(machine) {
             let mut refusing = self.refusing.lock();
             refusing.remove(&master::peer_address(id));
@@ -105,7 +106,7 @@ impl World {
     pub(super) fn recover(&mut self, now: Duration) {
         let due: Vec<String> = self.down.extract_if(.., |_, at| *at <= now).map(|m| m.0).collect();
         due.iter().for_each(|machine| self.start(machine));
-        self.put_back(now);
-        self.reunite(now);
+        self.swap_disks_back(now);
+        self.heal_partitions(now);
     }
 }

@@ -14,17 +14,17 @@ type Image = BTreeMap<PathBuf, Vec<u8>>;
 
 /// Old copies of agent disks, and the current disks that are swapped out.
 #[derive(Default)]
-pub(super) struct Restored {
+pub(super) struct DiskSwaps {
     /// By agent, with the last order that the copy holds or will replay.
     copies: BTreeMap<u64, (Seq, Image)>,
     /// By agent: the current disk, and the time at which it is swapped back in.
-    right: BTreeMap<u64, (Image, Duration)>,
+    originals: BTreeMap<u64, (Image, Duration)>,
 }
 
 impl World {
     /// Returns whether the agent is running on an old disk copy.
     pub(super) fn is_restored(&self, machine: &str) -> bool {
-        self.restored.right.keys().any(|id| agent::name(*id) == machine)
+        self.restored.originals.keys().any(|id| agent::name(*id) == machine)
     }
 
     /// Copies the agent's disk on the first call. The next call swaps the copy in, if later orders
@@ -34,22 +34,23 @@ impl World {
         if self.down.contains_key(&machine) || self.is_restored(&machine) || disk.is_off() {
             return;
         }
-        let Some((held, copy)) = self.restored.copies.remove(&id) else {
-            let held = self.agents[&id].held_by_a_copy().expect("a synced checkpoint is readable");
-            self.restored.copies.insert(id, (held.begun_seq, disk.image()));
+        let Some((saved, copy)) = self.restored.copies.remove(&id) else {
+            let saved =
+                self.agents[&id].read_checkpoint_copy().expect("a synced checkpoint is readable");
+            self.restored.copies.insert(id, (saved.begun_seq, disk.image()));
             return;
         };
-        if self.confirmed(id) <= held {
+        if self.confirmed(id) <= saved {
             return;
         }
         // The current disk loses its unsynced writes, as in any power cut.
-        disk.mend();
-        disk.cut(0);
+        disk.cancel_power_failure();
+        disk.cut_power(0);
         self.sim.crash(machine.as_str());
-        self.restored.right.insert(id, (disk.image(), until));
-        disk.put_back(copy);
+        self.restored.originals.insert(id, (disk.image(), until));
+        disk.restore_image(copy);
         self.agents[&id].processes.reboot();
-        self.notes.lock().set_restored(id, true);
+        self.observations.lock().set_restored(id, true);
         self.sim.bounce(machine);
     }
 
@@ -67,19 +68,19 @@ impl World {
     }
 
     /// Swaps back the current disks that are due at `now`.
-    pub(super) fn put_back(&mut self, now: Duration) {
+    pub(super) fn swap_disks_back(&mut self, now: Duration) {
         let due: Vec<(u64, Image)> = self
             .restored
-            .right
+            .originals
             .extract_if(.., |_, (_, until)| *until <= now)
             .map(|(id, (image, _))| (id, image))
             .collect();
         for (id, image) in due {
-            self.note(&format!("a{id} has its own disk again"));
+            self.trace_event(&format!("a{id} has its own disk again"));
             self.sim.crash(agent::name(id));
-            self.agents[&id].disk.put_back(image);
+            self.agents[&id].disk.restore_image(image);
             self.agents[&id].processes.reboot();
-            self.notes.lock().set_restored(id, false);
+            self.observations.lock().set_restored(id, false);
             self.sim.bounce(agent::name(id));
         }
     }

@@ -6,10 +6,12 @@ use std::time::Duration;
 use resources::resource::Resource;
 use resources::task::{ExecutorName, TaskInfo, TaskState, TaskStatus};
 use resources::types::id::{ExecutorId, FrameworkId, Seq, TaskId, UpdateId};
-use resources::types::raw_message::Opaque;
+use resources::types::raw_message::RawMessage;
 use resources::types::time::Timestamp;
 
-use super::row::{ExecutorKind, ExecutorRow, FrameworkRow, StatusRow, TaskName, TaskRow, Traits};
+use super::row::{
+    ExecutorKind, ExecutorRow, FrameworkRow, FrameworkTraits, StatusRow, TaskName, TaskRow,
+};
 
 /// The current time, supplied by the driver.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -38,9 +40,9 @@ pub(crate) struct Settings {
 /// The fields that the core needs from a launch. The core does not decode protobuf, so the driver
 /// sends these before the order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Facts {
+pub(crate) struct LaunchFacts {
     /// The framework's traits.
-    pub(crate) traits: Traits,
+    pub(crate) traits: FrameworkTraits,
     /// The executor's kind.
     pub(crate) kind: ExecutorKind,
     /// The executor's shutdown grace period.
@@ -53,15 +55,15 @@ pub(crate) enum TaskEvent {
     /// Advances the clock.
     Tick(Clock),
     /// The decoded facts of the launch with this sequence number.
-    LaunchDescribed(Seq, Facts),
+    LaunchDescribed(Seq, LaunchFacts),
     /// The decoded traits of this framework's next update.
-    FrameworkDescribed(FrameworkId, Traits),
+    FrameworkDescribed(FrameworkId, FrameworkTraits),
     /// The executor could not be started; nothing of it runs.
     LaunchFailed(ExecutorName, String),
     /// Events from a supervisor's log, in order.
-    Heard(ExecutorName, Vec<Word>),
+    SupervisorEvents(ExecutorName, Vec<SupervisorEvent>),
     /// The result of recovering an executor. Its logged events were delivered first.
-    Found(ExecutorName, Found),
+    ExecutorRecovery(ExecutorName, ExecutorRecovery),
     /// A supervisor exited without logging a final event.
     Vanished(ExecutorName),
     /// A custom executor opened its stream.
@@ -76,16 +78,16 @@ pub(crate) enum TaskEvent {
     /// A custom executor sent a status update.
     Updated(ExecutorName, Box<TaskStatus>),
     /// A custom executor sent a message for its scheduler.
-    Spoke(ExecutorName, Opaque),
+    FrameworkMessage(ExecutorName, RawMessage),
     /// Shut down all executors, because the agent is leaving the cluster.
     Retire,
     /// Store deferred writes now, because the process is about to exit.
-    Rest,
+    FlushAll,
 }
 
 /// The state of an executor after an agent restart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Found {
+pub(crate) enum ExecutorRecovery {
     /// Its supervisor accepts connections.
     Alive,
     /// It was never started, and never will be.
@@ -96,16 +98,16 @@ pub(crate) enum Found {
 
 /// One entry of a supervisor's event log.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Word {
+pub(crate) struct SupervisorEvent {
     /// The position in the log, starting at 1.
     pub(crate) number: u64,
     /// The content.
-    pub(crate) said: Said,
+    pub(crate) kind: SupervisorEventKind,
 }
 
 /// The content of a supervisor event.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Said {
+pub(crate) enum SupervisorEventKind {
     /// The supervisor took over these tasks.
     Accepted(Vec<TaskId>),
     /// A task's status changed.
@@ -116,13 +118,13 @@ pub(crate) enum Said {
 
 /// An executor to be started.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Start {
+pub(crate) struct ExecutorLaunch {
     /// The framework and executor id.
     pub(crate) name: ExecutorName,
     /// The checkpointed row.
     pub(crate) row: ExecutorRow,
     /// The encoded `FrameworkInfo`.
-    pub(crate) framework: Opaque,
+    pub(crate) framework: RawMessage,
     /// The initial tasks. Empty for a custom executor, which receives them when it subscribes.
     pub(crate) tasks: Vec<TaskInfo>,
     /// Volumes that no other task uses, so their directories may change owner.
@@ -131,9 +133,9 @@ pub(crate) struct Start {
 
 /// An event to send on a custom executor's stream.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Tell {
+pub(crate) enum ExecutorCommand {
     /// Confirms the subscription.
-    Subscribed(Box<ExecutorRow>, Opaque),
+    Subscribed(Box<ExecutorRow>, RawMessage),
     /// Launch a task.
     Launch(Box<TaskInfo>),
     /// Launch a task group.
@@ -143,18 +145,18 @@ pub(crate) enum Tell {
     /// The status is stored.
     Acknowledged(TaskId, UpdateId),
     /// A message from its scheduler.
-    Message(Opaque),
+    Message(RawMessage),
     /// Shut down.
     ShutDown,
 }
 
 /// An action for the executor runner.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Run {
+pub(crate) enum RunnerAction {
     /// Start an executor.
-    Launch(Box<Start>),
+    Launch(Box<ExecutorLaunch>),
     /// Recover an executor. Its events up to this number are already processed.
-    Find(ExecutorName, Box<ExecutorRow>, u64),
+    Recover(ExecutorName, Box<ExecutorRow>, u64),
     /// Add a task group to a running executor.
     Add {
         /// The executor.
@@ -162,7 +164,7 @@ pub(crate) enum Run {
         /// The tasks of the group.
         tasks: Vec<TaskInfo>,
         /// The encoded `FrameworkInfo`.
-        framework: Opaque,
+        framework: RawMessage,
         /// Volumes that no other task uses.
         unshared: Vec<Resource>,
     },
@@ -173,7 +175,7 @@ pub(crate) enum Run {
     /// Kill the executor and its tasks immediately.
     Destroy(ExecutorName),
     /// Send an event to a custom executor.
-    Tell(ExecutorName, Tell),
+    ExecutorCommand(ExecutorName, ExecutorCommand),
     /// All executors have exited after a shutdown or cleanup request.
     Retired,
 }
@@ -186,7 +188,7 @@ pub(crate) enum TaskWrite {
     /// An executor.
     Executor(ExecutorName, Option<Box<ExecutorRow>>),
     /// The number of an executor's last processed supervisor event.
-    Heard(ExecutorName, u64),
+    LastEvent(ExecutorName, u64),
     /// A task.
     Task(TaskName, Option<Box<TaskRow>>),
     /// A task's status row, which is deleted with the task.
@@ -202,16 +204,16 @@ fn grace(f: &mut fmt::Formatter<'_>, grace: Option<&Duration>) -> fmt::Result {
     grace.map_or(Ok(()), |grace| write!(f, " within {grace:?}"))
 }
 
-impl fmt::Display for Run {
+impl fmt::Display for RunnerAction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Launch(start) => {
-                let Start { name, row, tasks, unshared, .. } = start.as_ref();
+                let ExecutorLaunch { name, row, tasks, unshared, .. } = start.as_ref();
                 write!(f, "launch {} {name} as {} [{}]", row.kind, row.container, ids(tasks))?;
                 if unshared.is_empty() { Ok(()) } else { write!(f, " own {}", unshared.len()) }
             }
-            Self::Find(name, row, heard) => {
-                write!(f, "find {name} {} after {heard}", row.container)
+            Self::Recover(name, row, last_event) => {
+                write!(f, "find {name} {} after {last_event}", row.container)
             }
             Self::Add { executor, tasks, .. } => write!(f, "add [{}] to {executor}", ids(tasks)),
             Self::Kill(name, task_id, time) => {
@@ -220,13 +222,13 @@ impl fmt::Display for Run {
             }
             Self::ShutDown(name) => write!(f, "shut down {name}"),
             Self::Destroy(name) => write!(f, "destroy {name}"),
-            Self::Tell(name, tell) => write!(f, "tell {name}: {tell}"),
+            Self::ExecutorCommand(name, command) => write!(f, "tell {name}: {command}"),
             Self::Retired => f.write_str("retired"),
         }
     }
 }
 
-impl fmt::Display for Tell {
+impl fmt::Display for ExecutorCommand {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Subscribed(..) => f.write_str("subscribed"),
@@ -253,7 +255,7 @@ impl fmt::Display for TaskWrite {
                 write!(f, "{} executor {name} {}", row.kind, row.container)
             }
             Self::Executor(name, None) => write!(f, "executor {name} removed"),
-            Self::Heard(name, number) => write!(f, "heard {name} up to {number}"),
+            Self::LastEvent(name, number) => write!(f, "heard {name} up to {number}"),
             Self::Task(name, Some(row)) => write!(f, "task {name} of {}", row.executor_id),
             Self::Task(name, None) => write!(f, "task {name} removed"),
             Self::Status(name, row) => {
@@ -275,7 +277,7 @@ pub(super) fn executor_name(framework_id: &FrameworkId, executor_id: &ExecutorId
 
 /// The status given to an executor's live tasks when it exits.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Doom {
+pub(super) struct TerminationReason {
     pub(super) state: TaskState,
     pub(super) reason: resources::task::StatusReason,
     pub(super) message: String,

@@ -7,25 +7,25 @@ use resources::resource::Resource;
 use resources::task::{ExecutorName, Launch, StatusReason, TaskInfo, TaskState};
 use resources::types::id::{Seq, TaskId};
 
-use super::event::{Facts, Run, Start, Tell, executor_name};
+use super::event::{ExecutorCommand, ExecutorLaunch, LaunchFacts, RunnerAction, executor_name};
 use super::lifecycle::STATUS_UNKNOWN;
 use super::row::{ExecutorKind, ExecutorRow, FrameworkRow, StatusRow, TaskName, TaskRow};
 use super::{Executor, Phase, Task, Tasks};
 use crate::core::event::VolumeKey;
 
 impl Tasks {
-    pub(in crate::core) fn describe(&mut self, seq: Seq, facts: Facts) {
-        self.described.insert(seq, facts);
+    pub(in crate::core) fn set_launch_facts(&mut self, seq: Seq, facts: LaunchFacts) {
+        self.launch_facts.insert(seq, facts);
     }
 
     /// Drops the facts of launches after `upto`. The driver supplies them again when the orders are
     /// resent.
-    pub(in crate::core) fn forget_described(&mut self, upto: Seq) {
-        let _gone = self.described.split_off(&upto.next());
+    pub(in crate::core) fn drop_launch_facts_after(&mut self, upto: Seq) {
+        let _gone = self.launch_facts.split_off(&upto.next());
     }
 
     /// Returns the reason why the launch order must fail without any effect, if there is one.
-    pub(in crate::core) fn refusal(&self, launch: &Launch) -> Option<String> {
+    pub(in crate::core) fn rejection_reason(&self, launch: &Launch) -> Option<String> {
         let known = launch.tasks.iter().find(|task| {
             let framework_id = launch.framework_id.clone();
             self.tasks.contains_key(&TaskName { framework_id, task_id: task.task_id.clone() })
@@ -46,37 +46,37 @@ impl Tasks {
         let overlaps = |used: &Resource| {
             used.name == needed.name && needed.value.subtract(&used.value) != needed.value
         };
-        Some(format!("{needed} is in use by {}", self.user_where(overlaps)?))
+        Some(format!("{needed} is in use by {}", self.find_user(overlaps)?))
     }
 
     /// Executes a launch. If a task is in `killed`, all tasks are reported killed instead of
     /// started.
     pub(in crate::core) fn launch(&mut self, seq: Seq, launch: &Launch, killed: &BTreeSet<TaskId>) {
-        let Some(facts) = self.described.remove(&seq) else {
+        let Some(facts) = self.launch_facts.remove(&seq) else {
             unreachable!("the shell describes each launch before its order")
         };
         if self.is_gone(&launch.framework_id) {
             return;
         }
         let name = executor_name(&launch.framework_id, &launch.executor_id());
-        let unshared = self.unshared(launch);
-        self.note_framework(launch, facts);
+        let unshared = self.unshared_volumes(launch);
+        self.record_framework(launch, facts);
         for info in &launch.tasks {
-            self.note_task(seq, launch, &name, info);
+            self.record_task(seq, launch, &name, info);
         }
         let names = launch.tasks.iter().map(|task| TaskName {
             framework_id: launch.framework_id.clone(),
             task_id: task.task_id.clone(),
         });
         let names: Vec<TaskName> = names.collect();
-        if let Some((state, reason, message)) = self.obstacle(&name, launch, killed) {
+        if let Some((state, reason, message)) = self.abort_status(&name, launch, killed) {
             for name in &names {
                 let state = if state == TaskState::Killed {
                     state
                 } else {
                     self.traits_of(&name.framework_id).or_lost(state)
                 };
-                self.say_as_agent(name, state, reason, message);
+                self.queue_agent_status(name, state, reason, message);
             }
             // The master counts the executor's resources as used until it hears of an exit.
             if launch.is_executor_new && !self.executors.contains_key(&name) {
@@ -92,17 +92,17 @@ impl Tasks {
                         task.status.is_delivered = true;
                     }
                 }
-                let tell = if launch.is_group {
-                    Tell::LaunchGroup(launch.tasks.clone())
+                let command = if launch.is_group {
+                    ExecutorCommand::LaunchGroup(launch.tasks.clone())
                 } else {
-                    Tell::Launch(Box::new(launch.tasks[0].clone()))
+                    ExecutorCommand::Launch(Box::new(launch.tasks[0].clone()))
                 };
-                self.held_runs.push(Run::Tell(name, tell));
+                self.held_runs.push(RunnerAction::ExecutorCommand(name, command));
             }
             // It receives its tasks when it subscribes.
             Some((ExecutorKind::Custom, _)) => {}
             Some((ExecutorKind::Command | ExecutorKind::Default, _)) => {
-                self.held_runs.push(Run::Add {
+                self.held_runs.push(RunnerAction::Add {
                     executor: name,
                     tasks: launch.tasks.clone(),
                     framework: launch.framework.clone(),
@@ -113,7 +113,7 @@ impl Tasks {
     }
 
     /// Returns the terminal status for the tasks if they cannot start. The order still succeeds.
-    fn obstacle(
+    fn abort_status(
         &self,
         name: &ExecutorName,
         launch: &Launch,
@@ -133,7 +133,11 @@ impl Tasks {
             "its executor has ended, or is about to",
         ));
         match self.executors.get(name) {
-            Some(executor) if executor.phase == Phase::Ending || executor.doom.is_some() => ended,
+            Some(executor)
+                if executor.phase == Phase::Terminating || executor.termination.is_some() =>
+            {
+                ended
+            }
             Some(_) => None,
             // The master would not account for the resources of a restarted executor.
             None if launch.executor.is_some() && !launch.is_executor_new => ended,
@@ -146,7 +150,7 @@ impl Tasks {
         seq: Seq,
         name: &ExecutorName,
         launch: &Launch,
-        facts: Facts,
+        facts: LaunchFacts,
         unshared: Vec<Resource>,
     ) {
         let row = ExecutorRow {
@@ -161,7 +165,8 @@ impl Tasks {
             ExecutorKind::Custom => Phase::Starting,
             ExecutorKind::Command | ExecutorKind::Default => Phase::Running,
         };
-        let executor = Executor { row: row.clone(), heard: 0, phase, deadline: None, doom: None };
+        let executor =
+            Executor { row: row.clone(), last_event: 0, phase, deadline: None, termination: None };
         self.executors.insert(name.clone(), executor);
         self.held.executors.insert(name.clone());
         if phase == Phase::Starting {
@@ -172,10 +177,16 @@ impl Tasks {
             ExecutorKind::Command | ExecutorKind::Default => launch.tasks.clone(),
         };
         let (name, framework) = (name.clone(), launch.framework.clone());
-        self.held_runs.push(Run::Launch(Box::new(Start { name, row, framework, tasks, unshared })));
+        self.held_runs.push(RunnerAction::Launch(Box::new(ExecutorLaunch {
+            name,
+            row,
+            framework,
+            tasks,
+            unshared,
+        })));
     }
 
-    fn note_framework(&mut self, launch: &Launch, facts: Facts) {
+    fn record_framework(&mut self, launch: &Launch, facts: LaunchFacts) {
         let row =
             FrameworkRow { info: launch.framework.clone(), traits: facts.traits, is_gone: false };
         if self.frameworks.get(&launch.framework_id) != Some(&row) {
@@ -184,7 +195,7 @@ impl Tasks {
         }
     }
 
-    fn note_task(&mut self, seq: Seq, launch: &Launch, executor: &ExecutorName, info: &TaskInfo) {
+    fn record_task(&mut self, seq: Seq, launch: &Launch, executor: &ExecutorName, info: &TaskInfo) {
         let name =
             TaskName { framework_id: launch.framework_id.clone(), task_id: info.task_id.clone() };
         let row = TaskRow {
@@ -200,7 +211,7 @@ impl Tasks {
     }
 
     /// Returns the launch's volumes that no other task or executor uses.
-    fn unshared(&self, launch: &Launch) -> Vec<Resource> {
+    fn unshared_volumes(&self, launch: &Launch) -> Vec<Resource> {
         let own = launch.executor.iter().filter(|_| launch.is_executor_new);
         let own = own.flat_map(|executor| &executor.resources);
         let all = own.chain(launch.tasks.iter().flat_map(|task| &task.resources));

@@ -7,9 +7,12 @@ use resources::cluster::message::ExecutorExit;
 use resources::resource::Resource;
 use resources::task::{ExecutorName, StatusReason, TaskState, TaskStatus};
 use resources::types::id::{FrameworkId, TaskId};
-use resources::types::raw_message::Opaque;
+use resources::types::raw_message::RawMessage;
 
-use super::event::{Doom, Found, Run, Said, TaskEvent, Tell, Word, executor_name};
+use super::event::{
+    ExecutorCommand, ExecutorRecovery, RunnerAction, SupervisorEvent, SupervisorEventKind,
+    TaskEvent, TerminationReason, executor_name,
+};
 use super::row::{ExecutorKind, TaskName};
 use super::{COMPLETED_EXECUTORS_MAX, Phase, Tasks, is_live, is_queued, is_staging};
 
@@ -25,23 +28,27 @@ impl Tasks {
                 if self.lazy_at.is_some_and(|at| at <= self.clock.elapsed) {
                     self.store_lazy();
                 }
-                self.end_late();
+                self.expire_deadlines();
             }
-            TaskEvent::LaunchDescribed(seq, facts) => self.describe(seq, facts),
+            TaskEvent::LaunchDescribed(seq, facts) => self.set_launch_facts(seq, facts),
             TaskEvent::FrameworkDescribed(id, traits) => {
-                self.redescribed.insert(id, traits);
+                self.updated_traits.insert(id, traits);
             }
             TaskEvent::LaunchFailed(name, reason) => self.launch_failed(&name, reason),
-            TaskEvent::Heard(name, words) => self.hear(&name, words),
-            TaskEvent::Found(name, found) => self.found(&name, found),
-            TaskEvent::Vanished(name) => self.vanished(&name),
-            TaskEvent::Subscribed { executor, tasks, updates } => {
-                self.subscribed(&executor, &tasks, updates);
+            TaskEvent::SupervisorEvents(name, events) => {
+                self.apply_supervisor_events(&name, events)
             }
-            TaskEvent::Updated(name, status) => self.take_update(&name, *status),
-            TaskEvent::Spoke(name, data) => self.out.words.push((name, data)),
+            TaskEvent::ExecutorRecovery(name, found) => self.on_recovered(&name, found),
+            TaskEvent::Vanished(name) => self.on_supervisor_lost(&name),
+            TaskEvent::Subscribed { executor, tasks, updates } => {
+                self.on_subscribed(&executor, &tasks, updates);
+            }
+            TaskEvent::Updated(name, status) => self.on_executor_update(&name, *status),
+            TaskEvent::FrameworkMessage(name, data) => {
+                self.out.framework_messages.push((name, data))
+            }
             TaskEvent::Retire => self.retire(),
-            TaskEvent::Rest => self.store_lazy(),
+            TaskEvent::FlushAll => self.store_lazy(),
         }
     }
 
@@ -57,52 +64,54 @@ impl Tasks {
         let Some(executor) = self.executors.get(&executor_name) else { return };
         match (executor.row.kind, executor.phase) {
             (ExecutorKind::Command | ExecutorKind::Default, _) => {
-                let run = Run::Kill(executor_name, name.task_id.clone(), grace);
+                let run = RunnerAction::Kill(executor_name, name.task_id.clone(), grace);
                 self.out.runs.push(run);
             }
             (ExecutorKind::Custom, _) if is_queued => {
-                let is_its = |task: &super::Task| Some(task.row.launch) == launch;
-                let mut names = self.tasks_of(&executor_name, is_its);
+                let in_group = |task: &super::Task| Some(task.row.launch) == launch;
+                let mut names = self.tasks_of(&executor_name, in_group);
                 if launch.is_none() {
                     names = vec![name.clone()];
                 }
                 for name in names {
                     let reason = StatusReason::TaskKilledDuringLaunch;
                     let message = "killed before delivery to its executor";
-                    self.say_as_agent(&name, TaskState::Killed, reason, message);
+                    self.queue_agent_status(&name, TaskState::Killed, reason, message);
                 }
                 if self.tasks_of(&executor_name, is_live).is_empty() {
                     self.shut_down(&executor_name);
                 }
             }
-            (ExecutorKind::Custom, Phase::Running | Phase::Ending) => {
-                let tell = Tell::Kill(name.task_id.clone(), grace);
-                self.out.runs.push(Run::Tell(executor_name, tell));
+            (ExecutorKind::Custom, Phase::Running | Phase::Terminating) => {
+                let command = ExecutorCommand::Kill(name.task_id.clone(), grace);
+                self.out.runs.push(RunnerAction::ExecutorCommand(executor_name, command));
             }
             // The kill is delivered when the executor resubscribes.
-            (ExecutorKind::Custom, Phase::Sought | Phase::Returning | Phase::Starting) => {}
+            (ExecutorKind::Custom, Phase::Recovering | Phase::Reregistering | Phase::Starting) => {}
         }
     }
 
     pub(in crate::core) fn shut_down(&mut self, name: &ExecutorName) {
         let Some(executor) = self.executors.get_mut(name) else { return };
-        if executor.phase == Phase::Ending {
+        if executor.phase == Phase::Terminating {
             return;
         }
-        let was = std::mem::replace(&mut executor.phase, Phase::Ending);
+        let previous = std::mem::replace(&mut executor.phase, Phase::Terminating);
         match executor.row.kind {
             ExecutorKind::Command | ExecutorKind::Default => {
-                self.out.runs.push(Run::ShutDown(name.clone()));
+                self.out.runs.push(RunnerAction::ShutDown(name.clone()));
                 self.set_deadline(name, None);
             }
-            ExecutorKind::Custom if was == Phase::Running => {
+            ExecutorKind::Custom if previous == Phase::Running => {
                 let grace = executor.row.shutdown_grace.unwrap_or(self.settings.shutdown_grace);
-                self.out.runs.push(Run::Tell(name.clone(), Tell::ShutDown));
+                self.out
+                    .runs
+                    .push(RunnerAction::ExecutorCommand(name.clone(), ExecutorCommand::ShutDown));
                 self.set_deadline(name, Some(grace));
             }
             // It is not subscribed, so it cannot be asked to shut down.
             ExecutorKind::Custom => {
-                self.out.runs.push(Run::Destroy(name.clone()));
+                self.out.runs.push(RunnerAction::Destroy(name.clone()));
                 self.set_deadline(name, None);
             }
         }
@@ -114,9 +123,9 @@ impl Tasks {
             row.is_gone = true;
             self.dirty.frameworks.insert(id.clone());
         }
-        let its: Vec<TaskName> =
+        let owned: Vec<TaskName> =
             self.tasks.keys().filter(|name| name.framework_id == *id).cloned().collect();
-        for name in its {
+        for name in owned {
             let Some(task) = self.tasks.get_mut(&name) else { continue };
             if is_live(task) {
                 task.status.queue.clear();
@@ -130,8 +139,8 @@ impl Tasks {
         executors.iter().for_each(|name| self.shut_down(name));
     }
 
-    pub(in crate::core) fn update_framework(&mut self, id: &FrameworkId, info: &Opaque) {
-        let traits = self.redescribed.remove(id);
+    pub(in crate::core) fn update_framework(&mut self, id: &FrameworkId, info: &RawMessage) {
+        let traits = self.updated_traits.remove(id);
         let Some(row) = self.frameworks.get_mut(id) else { return };
         if row.info != *info {
             row.info = info.clone();
@@ -140,35 +149,39 @@ impl Tasks {
         }
     }
 
-    pub(in crate::core) fn message(&mut self, name: &ExecutorName, data: Opaque) {
+    pub(in crate::core) fn message(&mut self, name: &ExecutorName, data: RawMessage) {
         let executor = self.executors.get(name);
         if executor.is_some_and(|executor| executor.row.kind == ExecutorKind::Custom) {
-            self.out.runs.push(Run::Tell(name.clone(), Tell::Message(data)));
+            self.out
+                .runs
+                .push(RunnerAction::ExecutorCommand(name.clone(), ExecutorCommand::Message(data)));
         }
     }
 
-    fn hear(&mut self, name: &ExecutorName, words: Vec<Word>) {
-        for Word { number, said } in words {
+    fn apply_supervisor_events(&mut self, name: &ExecutorName, events: Vec<SupervisorEvent>) {
+        for SupervisorEvent { number, kind } in events {
             let Some(executor) = self.executors.get_mut(name) else { return };
             // Events may be delivered again after a restart.
-            if number <= executor.heard {
+            if number <= executor.last_event {
                 continue;
             }
-            executor.heard = number;
-            self.dirty.heard.insert(name.clone());
-            match said {
-                Said::Accepted(tasks) => self.delivered(name, &tasks),
-                Said::Status(status) => {
+            executor.last_event = number;
+            self.dirty.last_events.insert(name.clone());
+            match kind {
+                SupervisorEventKind::Accepted(tasks) => self.mark_delivered(name, &tasks),
+                SupervisorEventKind::Status(status) => {
                     let framework_id = name.framework_id.clone();
                     let task = TaskName { framework_id, task_id: status.task_id.clone() };
-                    self.say(&task, *status);
+                    self.queue_status(&task, *status);
                 }
-                Said::Ended(status) => self.executor_ended(name, status, "the executor ended"),
+                SupervisorEventKind::Ended(status) => {
+                    self.executor_ended(name, status, "the executor ended")
+                }
             }
         }
     }
 
-    fn delivered(&mut self, executor: &ExecutorName, tasks: &[TaskId]) {
+    fn mark_delivered(&mut self, executor: &ExecutorName, tasks: &[TaskId]) {
         for task_id in tasks {
             let (framework_id, task_id) = (executor.framework_id.clone(), task_id.clone());
             let name = TaskName { framework_id, task_id };
@@ -184,7 +197,7 @@ impl Tasks {
         self.set_deadline(name, None);
         let Some(executor) = self.executors.remove(name) else { return };
         self.dirty.executors.insert(name.clone());
-        let doom = executor.doom.unwrap_or_else(|| Doom {
+        let termination = executor.termination.unwrap_or_else(|| TerminationReason {
             state: TaskState::Failed,
             reason: match executor.row.kind {
                 ExecutorKind::Command => StatusReason::CommandExecutorFailed,
@@ -193,7 +206,12 @@ impl Tasks {
             message: message.to_owned(),
         });
         for task in self.tasks_of(name, is_live) {
-            self.say_as_agent(&task, doom.state, doom.reason, &doom.message);
+            self.queue_agent_status(
+                &task,
+                termination.state,
+                termination.reason,
+                &termination.message,
+            );
         }
         if executor.row.kind != ExecutorKind::Command {
             self.out.exits.push(ExecutorExit { executor: name.clone(), status });
@@ -203,12 +221,12 @@ impl Tasks {
             self.completed_executors.pop_front();
         }
         self.forget_framework(&name.framework_id);
-        self.tell_retired();
+        self.signal_if_retired();
     }
 
     fn launch_failed(&mut self, name: &ExecutorName, reason: String) {
         if let Some(executor) = self.executors.get_mut(name) {
-            executor.doom = Some(Doom {
+            executor.termination = Some(TerminationReason {
                 state: TaskState::Failed,
                 reason: StatusReason::ContainerLaunchFailed,
                 message: reason,
@@ -217,41 +235,41 @@ impl Tasks {
         }
     }
 
-    fn vanished(&mut self, name: &ExecutorName) {
+    fn on_supervisor_lost(&mut self, name: &ExecutorName) {
         let message = "the executor's supervisor is gone: it was killed, or the machine rebooted";
         self.executor_ended(name, STATUS_UNKNOWN, message);
     }
 
-    fn found(&mut self, name: &ExecutorName, found: Found) {
+    fn on_recovered(&mut self, name: &ExecutorName, found: ExecutorRecovery) {
         let traits = self.traits_of(&name.framework_id);
         let is_gone = self.is_gone(&name.framework_id);
         let Some(executor) = self.executors.get_mut(name) else { return };
         match found {
-            Found::Vanished => self.vanished(name),
-            Found::NeverStarted => {
-                executor.doom = Some(Doom {
+            ExecutorRecovery::Vanished => self.on_supervisor_lost(name),
+            ExecutorRecovery::NeverStarted => {
+                executor.termination = Some(TerminationReason {
                     state: traits.or_lost(TaskState::Dropped),
                     reason: StatusReason::AgentRestarted,
                     message: "the agent was restarted before the task was started".to_owned(),
                 });
                 self.executor_ended(name, STATUS_UNKNOWN, "");
             }
-            Found::Alive if !traits.is_checkpointing || self.settings.is_cleanup => {
-                executor.phase = Phase::Ending;
-                executor.doom = Some(Doom {
+            ExecutorRecovery::Alive if !traits.is_checkpointing || self.settings.is_cleanup => {
+                executor.phase = Phase::Terminating;
+                executor.termination = Some(TerminationReason {
                     state: traits.or_lost(TaskState::Gone),
                     reason: StatusReason::AgentRestarted,
                     message: "the agent was restarted".to_owned(),
                 });
-                self.out.runs.push(Run::Destroy(name.clone()));
+                self.out.runs.push(RunnerAction::Destroy(name.clone()));
             }
             // It resubscribed or was shut down before its recovery finished.
-            Found::Alive if executor.phase != Phase::Sought => {}
-            Found::Alive if executor.row.kind == ExecutorKind::Custom => {
-                executor.phase = Phase::Returning;
+            ExecutorRecovery::Alive if executor.phase != Phase::Recovering => {}
+            ExecutorRecovery::Alive if executor.row.kind == ExecutorKind::Custom => {
+                executor.phase = Phase::Reregistering;
                 self.set_deadline(name, Some(self.settings.reregistration_timeout));
             }
-            Found::Alive => {
+            ExecutorRecovery::Alive => {
                 executor.phase = Phase::Running;
                 // A command is passed with its supervisor's first message, so only a later group
                 // can be missed.
@@ -279,15 +297,21 @@ impl Tasks {
         }
         for task in self.tasks_of(name, is_missed) {
             let message = "the agent was restarted before the task was started";
-            self.say_as_agent(&task, state, StatusReason::AgentRestarted, message);
-            self.out.runs.push(Run::Kill(name.clone(), task.task_id, Some(Duration::ZERO)));
+            self.queue_agent_status(&task, state, StatusReason::AgentRestarted, message);
+            self.out.runs.push(RunnerAction::Kill(
+                name.clone(),
+                task.task_id,
+                Some(Duration::ZERO),
+            ));
         }
     }
 
-    fn subscribed(&mut self, name: &ExecutorName, known: &[TaskId], updates: Vec<TaskStatus>) {
+    fn on_subscribed(&mut self, name: &ExecutorName, known: &[TaskId], updates: Vec<TaskStatus>) {
         let Some(executor) = self.executors.get_mut(name) else { return };
-        if executor.phase == Phase::Ending || executor.doom.is_some() {
-            self.out.runs.push(Run::Tell(name.clone(), Tell::ShutDown));
+        if executor.phase == Phase::Terminating || executor.termination.is_some() {
+            self.out
+                .runs
+                .push(RunnerAction::ExecutorCommand(name.clone(), ExecutorCommand::ShutDown));
             return;
         }
         executor.phase = Phase::Running;
@@ -295,9 +319,12 @@ impl Tasks {
         self.set_deadline(name, None);
         let framework = self.frameworks.get(&name.framework_id);
         let info = framework.map(|row| row.info.clone()).unwrap_or_default();
-        self.out.runs.push(Run::Tell(name.clone(), Tell::Subscribed(row, info)));
-        updates.into_iter().for_each(|update| self.take_update(name, update));
-        self.take_back(name, known);
+        self.out.runs.push(RunnerAction::ExecutorCommand(
+            name.clone(),
+            ExecutorCommand::Subscribed(row, info),
+        ));
+        updates.into_iter().for_each(|update| self.on_executor_update(name, update));
+        self.requeue_lost_tasks(name, known);
         if self.is_gone(&name.framework_id) || self.is_retiring {
             self.shut_down(name);
             return;
@@ -308,7 +335,7 @@ impl Tasks {
     /// Marks tasks for redelivery if they were lost with an earlier stream or agent process. An
     /// executor lists every task without an acknowledged status, so a staging task that it omits
     /// never arrived. Mesos reports such a task as lost instead.
-    fn take_back(&mut self, name: &ExecutorName, known: &[TaskId]) {
+    fn requeue_lost_tasks(&mut self, name: &ExecutorName, known: &[TaskId]) {
         for task in self.tasks_of(name, |task| task.status.is_delivered && is_staging(task)) {
             // A task whose batch is not durable has not been sent on any stream.
             let is_lost = !known.contains(&task.task_id) && !self.held.tasks.contains(&task);
@@ -334,21 +361,24 @@ impl Tasks {
         }
         for ((_, is_group), mut tasks) in launches {
             if is_group {
-                self.out.runs.push(Run::Tell(executor.clone(), Tell::LaunchGroup(tasks)));
+                self.out.runs.push(RunnerAction::ExecutorCommand(
+                    executor.clone(),
+                    ExecutorCommand::LaunchGroup(tasks),
+                ));
             } else if let Some(task) = tasks.pop() {
-                let tell = Tell::Launch(Box::new(task));
-                self.out.runs.push(Run::Tell(executor.clone(), tell));
+                let command = ExecutorCommand::Launch(Box::new(task));
+                self.out.runs.push(RunnerAction::ExecutorCommand(executor.clone(), command));
             }
         }
         for name in self.tasks_of(executor, |task| is_live(task) && task.kill.is_some()) {
             let grace = self.tasks.get(&name).and_then(|task| task.kill).flatten();
-            let tell = Tell::Kill(name.task_id, grace);
-            self.out.runs.push(Run::Tell(executor.clone(), tell));
+            let command = ExecutorCommand::Kill(name.task_id, grace);
+            self.out.runs.push(RunnerAction::ExecutorCommand(executor.clone(), command));
         }
     }
 
     /// Kills the executors whose deadline has passed.
-    fn end_late(&mut self) {
+    fn expire_deadlines(&mut self) {
         while let Some((at, name)) = self.deadlines.first().cloned() {
             if at > self.clock.elapsed {
                 return;
@@ -356,22 +386,28 @@ impl Tasks {
             self.deadlines.remove(&(at, name.clone()));
             let Some(executor) = self.executors.get_mut(&name) else { continue };
             executor.deadline = None;
-            let doom = |reason, message: &str| {
-                Some(Doom { state: TaskState::Failed, reason, message: message.to_owned() })
+            let termination = |reason, message: &str| {
+                Some(TerminationReason {
+                    state: TaskState::Failed,
+                    reason,
+                    message: message.to_owned(),
+                })
             };
             match executor.phase {
                 Phase::Starting => {
                     let reason = StatusReason::ExecutorRegistrationTimeout;
-                    executor.doom = doom(reason, "the executor did not subscribe in time");
+                    executor.termination =
+                        termination(reason, "the executor did not subscribe in time");
                 }
-                Phase::Returning => {
+                Phase::Reregistering => {
                     let reason = StatusReason::ExecutorReregistrationTimeout;
-                    executor.doom = doom(reason, "the executor did not resubscribe in time");
+                    executor.termination =
+                        termination(reason, "the executor did not resubscribe in time");
                 }
-                Phase::Sought | Phase::Running | Phase::Ending => {}
+                Phase::Recovering | Phase::Running | Phase::Terminating => {}
             }
-            executor.phase = Phase::Ending;
-            self.out.runs.push(Run::Destroy(name));
+            executor.phase = Phase::Terminating;
+            self.out.runs.push(RunnerAction::Destroy(name));
         }
     }
 
@@ -379,7 +415,7 @@ impl Tasks {
         self.is_retiring = true;
         let names: Vec<ExecutorName> = self.executors.keys().cloned().collect();
         names.iter().for_each(|name| self.shut_down(name));
-        self.tell_retired();
+        self.signal_if_retired();
     }
 
     /// Returns whether the agent is shutting down and no executor is left.
@@ -392,10 +428,10 @@ impl Tasks {
         self.tasks.is_empty()
     }
 
-    pub(super) fn tell_retired(&mut self) {
+    pub(super) fn signal_if_retired(&mut self) {
         let is_over = self.is_retiring || self.settings.is_cleanup;
         if is_over && self.executors.is_empty() {
-            self.out.runs.push(Run::Retired);
+            self.out.runs.push(RunnerAction::Retired);
         }
     }
 }

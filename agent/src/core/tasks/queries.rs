@@ -31,12 +31,12 @@ impl Tasks {
 
     /// Names the task or executor that uses a volume, if any.
     pub(in crate::core) fn user_of(&self, volume: &VolumeKey) -> Option<String> {
-        self.user_where(|resource| VolumeKey::of(resource).as_ref() == Some(volume))
+        self.find_user(|resource| VolumeKey::of(resource).as_ref() == Some(volume))
     }
 
     /// Names a live task or an executor that holds a resource matching `predicate`.
-    pub(super) fn user_where(&self, is_meant: impl Fn(&Resource) -> bool) -> Option<String> {
-        let holds = |list: &[Resource]| list.iter().any(&is_meant);
+    pub(super) fn find_user(&self, predicate: impl Fn(&Resource) -> bool) -> Option<String> {
+        let holds = |list: &[Resource]| list.iter().any(&predicate);
         let tasks = self
             .tasks
             .iter()

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use resources::task::{ExecutorInfo, TaskInfo, TaskState, TaskStatus};
 use resources::types::id::{FrameworkId, Seq, TaskId, UpdateId};
-use resources::types::raw_message::Opaque;
+use resources::types::raw_message::RawMessage;
 use resources::types::role::Role;
 use resources::types::time::Timestamp;
 
@@ -30,14 +30,14 @@ impl fmt::Display for TaskName {
 
 /// The fields of `FrameworkInfo` that affect the agent's decisions.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Traits {
+pub(crate) struct FrameworkTraits {
     /// Whether the framework has the `PARTITION_AWARE` capability.
     pub(crate) is_partition_aware: bool,
     /// Whether its executors outlive the agent's process.
     pub(crate) is_checkpointing: bool,
 }
 
-impl Traits {
+impl FrameworkTraits {
     /// Returns `state` for a partition-aware framework, and `TASK_LOST` for any other.
     pub(crate) fn or_lost(self, state: TaskState) -> TaskState {
         if self.is_partition_aware { state } else { TaskState::Lost }
@@ -48,9 +48,9 @@ impl Traits {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FrameworkRow {
     /// `mesos.v1.FrameworkInfo` with its id.
-    pub(crate) info: Opaque,
+    pub(crate) info: RawMessage,
     /// The decoded fields of `info`.
-    pub(crate) traits: Traits,
+    pub(crate) traits: FrameworkTraits,
     /// Whether the framework was removed, so that its statuses are never acknowledged.
     #[serde(default)]
     pub(crate) is_gone: bool,

@@ -8,9 +8,9 @@ use resources::task::{
 };
 use resources::types::id::UpdateId;
 
-use super::event::{Run, Tell};
+use super::event::{ExecutorCommand, RunnerAction};
 use super::row::TaskName;
-use super::{LAZY, Tasks, is_live};
+use super::{ACK_WRITE_DELAY, Tasks, is_live};
 
 /// The first retry interval. It doubles up to `RETRY_MAX`.
 const RETRY_MIN: Duration = Duration::from_secs(10);
@@ -23,7 +23,7 @@ const SEEN_MAX: usize = 32;
 
 impl Tasks {
     /// Queues a status that the agent itself generates.
-    pub(super) fn say_as_agent(
+    pub(super) fn queue_agent_status(
         &mut self,
         name: &TaskName,
         state: TaskState,
@@ -42,14 +42,14 @@ impl Tasks {
             at: self.clock.wall,
             unreachable_at: None,
             healthy: None,
-            data: resources::types::raw_message::Opaque::default(),
-            wire: resources::types::raw_message::Opaque::default(),
+            data: resources::types::raw_message::RawMessage::default(),
+            wire: resources::types::raw_message::RawMessage::default(),
         };
-        self.say(name, status);
+        self.queue_status(name, status);
     }
 
     /// Queues a status, unless the task is already terminal.
-    pub(super) fn say(&mut self, name: &TaskName, mut status: TaskStatus) {
+    pub(super) fn queue_status(&mut self, name: &TaskName, mut status: TaskStatus) {
         let is_gone = self.is_gone(&name.framework_id);
         let Some(task) = self.tasks.get_mut(name) else { return };
         if task.status.state.is_terminal() {
@@ -58,8 +58,8 @@ impl Tasks {
         status.agent_id.clone_from(&self.agent_id);
         status.executor_id = Some(task.row.executor_id.clone());
         let uuid = *status.uuid.get_or_insert_with(|| {
-            self.named += 1;
-            uuid(self.settings.nonce, self.named)
+            self.uuid_counter += 1;
+            uuid(self.settings.nonce, self.uuid_counter)
         });
         let row = &mut task.status;
         row.state = status.state;
@@ -85,7 +85,7 @@ impl Tasks {
     }
 
     /// Handles a custom executor's status update, and acknowledges it once it is stored.
-    pub(super) fn take_update(&mut self, executor: &ExecutorName, status: TaskStatus) {
+    pub(super) fn on_executor_update(&mut self, executor: &ExecutorName, status: TaskStatus) {
         let framework_id = executor.framework_id.clone();
         let name = TaskName { framework_id, task_id: status.task_id.clone() };
         let Some(uuid) = status.uuid else { return };
@@ -94,11 +94,11 @@ impl Tasks {
             task.row.executor_id == executor.executor_id && !task.status.seen.contains(&uuid)
         });
         if is_new {
-            self.say(&name, status);
+            self.queue_status(&name, status);
         }
         // Acknowledge duplicates and updates for unknown tasks too, to stop their retries.
-        let told = Tell::Acknowledged(task_id, uuid);
-        self.out.runs.push(Run::Tell(executor.clone(), told));
+        let ack = ExecutorCommand::Acknowledged(task_id, uuid);
+        self.out.runs.push(RunnerAction::ExecutorCommand(executor.clone(), ack));
     }
 
     /// Handles the framework's acknowledgement and releases the next status.
@@ -110,7 +110,7 @@ impl Tasks {
         }
         task.status.queue.pop_front();
         self.dirty.lazy.insert(name.clone());
-        self.lazy_at.get_or_insert(self.clock.elapsed.saturating_add(LAZY));
+        self.lazy_at.get_or_insert(self.clock.elapsed.saturating_add(ACK_WRITE_DELAY));
         if let Some((at, _)) = task.retry.take() {
             self.retries.remove(&(at, name.clone()));
         }
@@ -122,7 +122,7 @@ impl Tasks {
     }
 
     /// Marks the first queued status of every task for sending.
-    pub(in crate::core) fn say_everything(&mut self) {
+    pub(in crate::core) fn resend_all(&mut self) {
         for (name, task) in &mut self.tasks {
             if task.status.queue.is_empty() {
                 continue;
@@ -169,7 +169,7 @@ impl Tasks {
     }
 
     /// Stops all retries when the session ends. The next registration resends everything.
-    pub(in crate::core) fn hush(&mut self) {
+    pub(in crate::core) fn cancel_retries(&mut self) {
         self.out.exits.clear();
         self.retries.clear();
         for task in self.tasks.values_mut() {

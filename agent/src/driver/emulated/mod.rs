@@ -17,24 +17,26 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 
-use resources::cluster::message::{AgentInfo, AgentMessage, Fence, MasterMessage, Settled};
+use resources::cluster::message::{AgentInfo, AgentMessage, Fence, MasterMessage, OrderResult};
 use resources::task::{ExecutorName, StatusSource, TaskState, TaskStatus};
 use resources::types::id::{CheckpointId, Seq, TaskId};
-use resources::types::raw_message::Opaque;
+use resources::types::raw_message::RawMessage;
 use resources::types::time::Timestamp;
 
 use self::processes::Runner;
 pub use self::processes::{ProcessEvent, Processes};
-use self::storage::Ground;
-pub use self::storage::{Directories, Held, Home};
-use super::event_loop::described;
+use self::storage::EmulatedStorage;
+pub use self::storage::{CheckpointSummary, Directories, SimulatedMachine};
+use super::event_loop::decode_facts;
 use super::handle::Input;
 use super::{Handle, Signal, State, Stream, StreamId};
 use crate::config::{Address, Config};
 use crate::core::Core;
-use crate::core::event::{Action, Event, Identity, Marker, Memory, VolumeStep, Write};
-use crate::core::tasks::event::{Clock, Run, Said, Start, TaskEvent, Word};
-use crate::session::Lines;
+use crate::core::event::{Action, DurableState, Event, Identity, Marker, VolumeStep, Write};
+use crate::core::tasks::event::{
+    Clock, ExecutorLaunch, RunnerAction, SupervisorEvent, SupervisorEventKind, TaskEvent,
+};
+use crate::session::ConnectionPool;
 use crate::startup::recovery;
 
 /// Capacity of the input queue. It is small because one process runs many agents.
@@ -42,7 +44,7 @@ const INPUTS_MAX: usize = 16;
 
 /// An event that an emulated agent reports to its observer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Told {
+pub enum EmulatedEvent {
     /// The agent registered with the leader.
     Registered,
     /// The agent lost its session.
@@ -50,21 +52,21 @@ pub enum Told {
     /// This fence was checkpointed.
     Fenced(Fence),
     /// This outcome was checkpointed.
-    Ended(Settled),
+    Ended(OrderResult),
     /// The agent reported all orders up to this one to a master.
     Reported(Seq),
 }
 
 /// The settings that differ between emulated agents.
-pub struct Place {
+pub struct EmulatedAgent {
     /// Name shown to users.
     pub hostname: String,
     /// The advertised address. Nothing needs to listen on it.
     pub advertise: Address,
     /// The connection pool, which several agents may share.
-    pub lines: Arc<Lines>,
+    pub pool: Arc<ConnectionPool>,
     /// The simulated machine. With `None`, nothing is stored.
-    pub home: Option<Home>,
+    pub machine: Option<SimulatedMachine>,
 }
 
 /// Runs an emulated agent until `stop` becomes true, passing its events to `observer`.
@@ -74,16 +76,16 @@ pub struct Place {
 /// Returns the reason if a master rejects the agent permanently or its disk fails.
 pub async fn emulate(
     config: Arc<Config>,
-    place: Place,
-    tell: impl Fn(Told) + Send + 'static,
+    agent: EmulatedAgent,
+    observer: impl Fn(EmulatedEvent) + Send + 'static,
     stop: watch::Receiver<bool>,
 ) -> Result<(), String> {
     let (inputs, inbox) = mpsc::channel(INPUTS_MAX);
     let (state_tx, state) = watch::channel(State::Recovering);
     let (masters_tx, masters) = watch::channel(Vec::new());
     let handle = Handle { inputs, state, masters };
-    let Place { hostname, advertise, lines, home } = place;
-    let seed = home.as_ref().map_or_else(rand::random, |home| home.seed);
+    let EmulatedAgent { hostname, advertise, pool, machine } = agent;
+    let seed = machine.as_ref().map_or_else(rand::random, |machine| machine.seed);
     let info = AgentInfo {
         hostname,
         host: advertise.host,
@@ -92,19 +94,20 @@ pub async fn emulate(
         attributes: config.attributes.clone(),
         resources: config.resources.iter().cloned().collect(),
     };
-    let runner = home.as_ref().map(|home| Runner::new(home.processes.clone()));
-    let (core, ground) = match home {
+    let runner = machine.as_ref().map(|machine| Runner::new(machine.processes.clone()));
+    let (core, storage) = match machine {
         None => (fresh(&config, info), None),
-        Some(home) => {
-            let (ground, core) = Ground::open(home, info, &config)?;
-            (core, Some(ground))
+        Some(machine) => {
+            let (storage, core) = EmulatedStorage::open(machine, info, &config)?;
+            (core, Some(storage))
         }
     };
-    let desk = Desk { runner, ..Desk::new(core, ground, tell, (state_tx, masters_tx)) };
+    let event_loop =
+        EventLoop { runner, ..EventLoop::new(core, storage, observer, (state_tx, masters_tx)) };
     let mut over = handle.state();
     let session = async {
         tokio::select! {
-            result = crate::sessions(&config, &lines, seed, handle, stop) => {
+            result = crate::run_sessions(&config, &pool, seed, handle, stop) => {
                 result.map_err(|stop| stop.to_string())
             }
             reason = crate::exit_reason(&mut over) => Err(reason),
@@ -112,7 +115,7 @@ pub async fn emulate(
     };
     // The loop ends when the session drops the last handle. Both share one task because there are
     // many agents.
-    let (result, ()) = tokio::join!(Box::pin(session), desk.run(inbox));
+    let (result, ()) = tokio::join!(Box::pin(session), event_loop.run(inbox));
     result
 }
 
@@ -123,12 +126,12 @@ fn fresh(config: &Config, info: AgentInfo) -> Core {
     let identity = Identity { checkpoint_id, boot_counter: 1, info };
     let settings = recovery::settings(config, rand::random());
     let total = config.resources.clone();
-    Core::new(identity, settings, Memory::default(), total, BTreeMap::new())
+    Core::new(identity, settings, DurableState::default(), total, BTreeMap::new())
 }
 
-struct Desk<T> {
+struct EventLoop<T> {
     core: Core,
-    ground: Option<Ground>,
+    storage: Option<EmulatedStorage>,
     /// Only in a simulation; without it tasks start and end at once.
     runner: Option<Runner>,
     /// Whether the disk has failed, after which nothing may be sent.
@@ -137,51 +140,51 @@ struct Desk<T> {
     is_registered: bool,
     state: watch::Sender<State>,
     masters: watch::Sender<Vec<String>>,
-    begun: Instant,
+    started_at: Instant,
     /// Follow-up events produced by the current step.
     next: VecDeque<Event>,
     /// The number of each executor's last event.
-    words: BTreeMap<ExecutorName, u64>,
-    tell: T,
+    event_numbers: BTreeMap<ExecutorName, u64>,
+    observer: T,
 }
 
-impl<T: Fn(Told) + Send> Desk<T> {
+impl<T: Fn(EmulatedEvent) + Send> EventLoop<T> {
     fn new(
         core: Core,
-        ground: Option<Ground>,
-        tell: T,
+        storage: Option<EmulatedStorage>,
+        observer: T,
         (state, masters): (watch::Sender<State>, watch::Sender<Vec<String>>),
     ) -> Self {
         Self {
             core,
-            ground,
+            storage,
             runner: None,
             is_dead: false,
             stream: None,
             is_registered: false,
             state,
             masters,
-            begun: Instant::now(),
+            started_at: Instant::now(),
             next: VecDeque::new(),
-            words: BTreeMap::new(),
-            tell,
+            event_numbers: BTreeMap::new(),
+            observer,
         }
     }
 
     async fn run(mut self, mut inbox: mpsc::Receiver<Input>) {
         self.step(Event::Started);
         loop {
-            let tick = self.core.next_tick().and_then(|at| self.begun.checked_add(at));
+            let tick = self.core.next_tick().and_then(|at| self.started_at.checked_add(at));
             let end = self.runner.as_ref().and_then(|runner| runner.processes.next_end());
             let tick = tick.into_iter().chain(end.map(|wait| Instant::now() + wait)).min();
             // All arms are cancel-safe: a directory change takes effect only when its arm
             // completes.
             let input = tokio::select! {
                 input = inbox.recv() => input,
-                done = changed(&mut self.ground) => match done {
+                done = next_volume_change(&mut self.storage) => match done {
                     Ok(event) => Some(Input::Event(event)),
                     Err(reason) => {
-                        self.die(reason);
+                        self.abort(reason);
                         continue;
                     }
                 },
@@ -190,32 +193,32 @@ impl<T: Fn(Told) + Send> Desk<T> {
                 }
             };
             match input {
-                Some(input) => self.take(input),
+                Some(input) => self.handle(input),
                 None => return,
             }
         }
     }
 
-    fn take(&mut self, input: Input) {
+    fn handle(&mut self, input: Input) {
         match input {
             Input::Event(event) => self.step(event),
             Input::Tasks(event) => self.step(Event::Tasks(vec![event])),
             Input::Opened(stream) => {
-                self.leave();
+                self.drop_stream();
                 self.stream = Some(stream);
                 self.step(Event::Opened);
             }
             Input::Received(id, fence, message) if self.is_current(id) => {
-                self.describe(&message);
+                self.decode_for_core(&message);
                 self.step(Event::Received(fence, message));
             }
             Input::Closed(id) if self.is_current(id) => {
-                self.leave();
+                self.drop_stream();
                 self.step(Event::Closed);
             }
             Input::Tick => {
-                let news = self.runner.as_mut().map(Runner::news).unwrap_or_default();
-                self.step(Event::Tasks(news));
+                let events = self.runner.as_mut().map(Runner::poll_events).unwrap_or_default();
+                self.step(Event::Tasks(events));
             }
             // These are stale, or come only from the real agent's HTTP server and driver.
             Input::Received(..)
@@ -227,9 +230,9 @@ impl<T: Fn(Told) + Send> Desk<T> {
         }
     }
 
-    fn leave(&mut self) {
+    fn drop_stream(&mut self) {
         if self.stream.take().is_some() && std::mem::take(&mut self.is_registered) {
-            (self.tell)(Told::Lost);
+            (self.observer)(EmulatedEvent::Lost);
         }
     }
 
@@ -237,8 +240,8 @@ impl<T: Fn(Told) + Send> Desk<T> {
         self.stream.as_ref().is_some_and(|stream| stream.id == id)
     }
 
-    fn describe(&mut self, message: &MasterMessage) {
-        let events = described(message);
+    fn decode_for_core(&mut self, message: &MasterMessage) {
+        let events = decode_facts(message);
         if !events.is_empty() {
             self.step(Event::Tasks(events));
         }
@@ -246,72 +249,72 @@ impl<T: Fn(Told) + Send> Desk<T> {
 
     fn step(&mut self, event: Event) {
         let wall = self.runner.as_ref().map_or_else(wall_time, |runner| runner.processes.now());
-        let clock = Clock { elapsed: self.begun.elapsed(), wall };
+        let clock = Clock { elapsed: self.started_at.elapsed(), wall };
         self.next.push_back(Event::Tasks(vec![TaskEvent::Tick(clock)]));
         self.next.push_back(event);
         while let Some(event) = self.next.pop_front() {
             for action in self.core.step(event) {
                 if !self.is_dead {
-                    self.act(action);
+                    self.execute(action);
                 }
             }
         }
     }
 
     /// Emulates an abort. Messages that were already sent may still arrive.
-    fn die(&mut self, reason: String) {
+    fn abort(&mut self, reason: String) {
         self.is_dead = true;
-        self.ground = None;
+        self.storage = None;
         self.state.send_replace(State::Exit(reason));
     }
 
     fn store(&mut self, writes: &[Write]) {
-        let Some(ground) = &self.ground else { return };
-        match ground.store(writes) {
-            Ok(told) => told.into_iter().for_each(&self.tell),
-            Err(reason) => self.die(reason),
+        let Some(storage) = &self.storage else { return };
+        match storage.store(writes) {
+            Ok(events) => events.into_iter().for_each(&self.observer),
+            Err(reason) => self.abort(reason),
         }
     }
 
-    fn act(&mut self, action: Action) {
+    fn execute(&mut self, action: Action) {
         match action {
             Action::Checkpoint(writes) => self.store(&writes),
             Action::Volumes(step) => self.change_volumes(step),
             Action::Send(message) => {
                 let Some(stream) = &self.stream else { return };
                 if let AgentMessage::Report { upto, .. } = message {
-                    (self.tell)(Told::Reported(upto));
+                    (self.observer)(EmulatedEvent::Reported(upto));
                 }
                 if stream.outbox.try_send(message).is_err() {
                     warn!(
                         "the outbox of an emulated agent is full or closed; dropping the session"
                     );
-                    self.leave();
+                    self.drop_stream();
                     self.next.push_back(Event::Closed);
                 }
             }
             Action::Registered { agent_id, ping_interval, .. } => {
                 self.is_registered = true;
                 self.signal(Signal::Registered { agent_id, ping_interval });
-                (self.tell)(Told::Registered);
+                (self.observer)(EmulatedEvent::Registered);
             }
             Action::Masters(masters) => drop(self.masters.send_replace(masters)),
             Action::Close { reason, pause } => {
                 self.signal(Signal::Close { reason, pause });
-                self.leave();
+                self.drop_stream();
             }
             Action::Exit(reason) => {
                 self.state.send_replace(State::Exit(reason));
             }
-            Action::Doomed(reason) => {
-                self.state.send_replace(State::Doomed(reason));
+            Action::Removed(reason) => {
+                self.state.send_replace(State::Removed(reason));
             }
-            Action::Left => {
-                self.state.send_replace(State::Left);
+            Action::Unregistered => {
+                self.state.send_replace(State::Unregistered);
             }
             Action::Run(run) => match &mut self.runner {
                 Some(runner) => self.next.push_back(Event::Tasks(runner.run(run))),
-                None => self.pretend(run),
+                None => self.fake_supervisor(run),
             },
             Action::Recovered => {
                 self.state.send_replace(State::Ready);
@@ -321,13 +324,13 @@ impl<T: Fn(Told) + Send> Desk<T> {
     }
 
     fn change_volumes(&mut self, step: VolumeStep) {
-        if let Some(ground) = &mut self.ground {
-            return ground.begin(step);
+        if let Some(storage) = &mut self.storage {
+            return storage.begin(step);
         }
         self.next.push_back(match step {
             VolumeStep::Create { seq, volumes, .. } => {
                 let marker = Marker::new(0, 0);
-                Event::VolumesMade(seq, Ok(volumes.iter().map(|_| marker).collect()))
+                Event::VolumesCreated(seq, Ok(volumes.iter().map(|_| marker).collect()))
             }
             VolumeStep::Destroy { seq, .. } => Event::VolumesRemoved(seq),
         });
@@ -341,49 +344,54 @@ impl<T: Fn(Told) + Send> Desk<T> {
     }
 
     /// Generates the events of a supervisor that always succeeds immediately.
-    fn pretend(&mut self, run: Run) {
+    fn fake_supervisor(&mut self, run: RunnerAction) {
         match run {
-            Run::Launch(start) => {
-                let Start { name, tasks, .. } = *start;
+            RunnerAction::Launch(start) => {
+                let ExecutorLaunch { name, tasks, .. } = *start;
                 self.accept(&name, tasks.into_iter().map(|task| task.task_id).collect());
             }
-            Run::Add { executor, tasks, .. } => {
+            RunnerAction::Add { executor, tasks, .. } => {
                 self.accept(&executor, tasks.into_iter().map(|task| task.task_id).collect());
             }
-            Run::Kill(name, task_id, _) => {
+            RunnerAction::Kill(name, task_id, _) => {
                 let killed = status(task_id, TaskState::Killed, wall_time());
-                self.say(&name, Said::Status(Box::new(killed)));
-                self.say(&name, Said::Ended(0));
+                self.emit(&name, SupervisorEventKind::Status(Box::new(killed)));
+                self.emit(&name, SupervisorEventKind::Ended(0));
             }
-            Run::ShutDown(name) | Run::Destroy(name) => self.say(&name, Said::Ended(0)),
+            RunnerAction::ShutDown(name) | RunnerAction::Destroy(name) => {
+                self.emit(&name, SupervisorEventKind::Ended(0))
+            }
             // No custom executors, and nothing survives the process.
-            Run::Tell(..) | Run::Find(..) | Run::Retired => {}
+            RunnerAction::ExecutorCommand(..)
+            | RunnerAction::Recover(..)
+            | RunnerAction::Retired => {}
         }
     }
 
     fn accept(&mut self, name: &ExecutorName, task_ids: Vec<TaskId>) {
-        self.say(name, Said::Accepted(task_ids.clone()));
+        self.emit(name, SupervisorEventKind::Accepted(task_ids.clone()));
         for task_id in task_ids {
             let running = status(task_id, TaskState::Running, wall_time());
-            self.say(name, Said::Status(Box::new(running)));
+            self.emit(name, SupervisorEventKind::Status(Box::new(running)));
         }
     }
 
-    fn say(&mut self, name: &ExecutorName, said: Said) {
-        let number = self.words.entry(name.clone()).or_default();
+    fn emit(&mut self, name: &ExecutorName, kind: SupervisorEventKind) {
+        let number = self.event_numbers.entry(name.clone()).or_default();
         *number += 1;
-        let word = Word { number: *number, said };
-        if matches!(word.said, Said::Ended(_)) {
-            self.words.remove(name);
+        let event = SupervisorEvent { number: *number, kind };
+        if matches!(event.kind, SupervisorEventKind::Ended(_)) {
+            self.event_numbers.remove(name);
         }
-        self.next.push_back(Event::Tasks(vec![TaskEvent::Heard(name.clone(), vec![word])]));
+        self.next
+            .push_back(Event::Tasks(vec![TaskEvent::SupervisorEvents(name.clone(), vec![event])]));
     }
 }
 
 /// Waits for the next directory change to complete; never returns without storage.
-async fn changed(ground: &mut Option<Ground>) -> Result<Event, String> {
-    match ground {
-        Some(ground) => ground.done().await,
+async fn next_volume_change(storage: &mut Option<EmulatedStorage>) -> Result<Event, String> {
+    match storage {
+        Some(storage) => storage.next_completion().await,
         None => std::future::pending().await,
     }
 }
@@ -405,7 +413,7 @@ fn status(task_id: TaskId, state: TaskState, at: Timestamp) -> TaskStatus {
         at,
         unreachable_at: None,
         healthy: None,
-        data: Opaque::default(),
-        wire: Opaque::default(),
+        data: RawMessage::default(),
+        wire: RawMessage::default(),
     }
 }

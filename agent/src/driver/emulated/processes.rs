@@ -11,7 +11,9 @@ use resources::types::id::TaskId;
 use resources::types::time::Timestamp;
 
 use super::status;
-use crate::core::tasks::event::{Found, Run, Said, TaskEvent, Word};
+use crate::core::tasks::event::{
+    ExecutorRecovery, RunnerAction, SupervisorEvent, SupervisorEventKind, TaskEvent,
+};
 
 /// The simulated executors and tasks of one machine.
 pub trait Processes: Send + Sync + 'static {
@@ -53,42 +55,45 @@ impl Runner {
     }
 
     /// Executes a request of the core, and returns its immediate results.
-    pub(super) fn run(&mut self, run: Run) -> Vec<TaskEvent> {
+    pub(super) fn run(&mut self, run: RunnerAction) -> Vec<TaskEvent> {
         let mut found = None;
         match run {
-            Run::Launch(start) => {
+            RunnerAction::Launch(start) => {
                 let resources = start.row.info.as_ref().map(|info| &info.resources[..]);
                 self.processes.start(&start.name, resources.unwrap_or_default(), &start.tasks);
                 self.seen.insert(start.name, 0);
             }
-            Run::Find(name, _, seen) => {
+            RunnerAction::Recover(name, _, seen) => {
                 let exists = self.processes.history(&name).is_some();
                 self.seen.insert(name.clone(), seen);
-                let how = if exists { Found::Alive } else { Found::Vanished };
-                found = Some(TaskEvent::Found(name, how));
+                let how = if exists { ExecutorRecovery::Alive } else { ExecutorRecovery::Vanished };
+                found = Some(TaskEvent::ExecutorRecovery(name, how));
             }
-            Run::Add { executor, tasks, .. } => self.processes.start(&executor, &[], &tasks),
-            Run::Kill(name, task_id, _) => self.processes.terminate(&name, Some(&task_id)),
-            Run::ShutDown(name) => self.processes.terminate(&name, None),
-            Run::Destroy(name) => self.processes.destroy(&name),
+            RunnerAction::Add { executor, tasks, .. } => {
+                self.processes.start(&executor, &[], &tasks)
+            }
+            RunnerAction::Kill(name, task_id, _) => self.processes.terminate(&name, Some(&task_id)),
+            RunnerAction::ShutDown(name) => self.processes.terminate(&name, None),
+            RunnerAction::Destroy(name) => self.processes.destroy(&name),
             // There are no custom executors.
-            Run::Tell(..) | Run::Retired => {}
+            RunnerAction::ExecutorCommand(..) | RunnerAction::Retired => {}
         }
-        self.news().into_iter().chain(found).collect()
+        self.poll_events().into_iter().chain(found).collect()
     }
 
     /// Returns the events that the core has not seen yet.
-    pub(super) fn news(&mut self) -> Vec<TaskEvent> {
+    pub(super) fn poll_events(&mut self) -> Vec<TaskEvent> {
         let (mut events, now) = (Vec::new(), self.processes.now());
         self.seen.retain(|name, seen| {
             let Some(history) = self.processes.history(name) else { return false };
             let has_ended = history.last() == Some(&ProcessEvent::Ended);
             let unseen = (1..).zip(history).filter(|(number, _)| number > seen);
-            let words: Vec<Word> =
-                unseen.map(|(number, event)| Word { number, said: said(event, now) }).collect();
-            if let Some(last) = words.last() {
+            let new_events: Vec<SupervisorEvent> = unseen
+                .map(|(number, event)| SupervisorEvent { number, kind: event_kind(event, now) })
+                .collect();
+            if let Some(last) = new_events.last() {
                 *seen = last.number;
-                events.push(TaskEvent::Heard(name.clone(), words));
+                events.push(TaskEvent::SupervisorEvents(name.clone(), new_events));
             }
             !has_ended
         });
@@ -96,10 +101,12 @@ impl Runner {
     }
 }
 
-fn said(event: ProcessEvent, now: Timestamp) -> Said {
+fn event_kind(event: ProcessEvent, now: Timestamp) -> SupervisorEventKind {
     match event {
-        ProcessEvent::Accepted(task_ids) => Said::Accepted(task_ids),
-        ProcessEvent::Task(task_id, state) => Said::Status(Box::new(status(task_id, state, now))),
-        ProcessEvent::Ended => Said::Ended(0),
+        ProcessEvent::Accepted(task_ids) => SupervisorEventKind::Accepted(task_ids),
+        ProcessEvent::Task(task_id, state) => {
+            SupervisorEventKind::Status(Box::new(status(task_id, state, now)))
+        }
+        ProcessEvent::Ended => SupervisorEventKind::Ended(0),
     }
 }

@@ -14,16 +14,16 @@ use resources::resource::Resource;
 use resources::set::Resources;
 use resources::types::id::{CheckpointId, OperationId, Seq};
 
-use super::{Processes, Told};
+use super::{EmulatedEvent, Processes};
 use crate::config::Config;
 use crate::core::Core;
-use crate::core::event::{Attempt, Event, Identity, Marker, VolumeRecord, VolumeStep, Write};
+use crate::core::event::{CreateSource, Event, Identity, Marker, VolumeRecord, VolumeStep, Write};
 use crate::startup::progress::Progress;
 use crate::startup::recovery;
-use crate::storage::checkpoint::{Checkpoint, Start, Storage, Stored};
+use crate::storage::checkpoint::{Checkpoint, StartRecord, Storage, Stored};
 
 /// The simulated machine of an agent. All its behaviour is determined by a seed.
-pub struct Home {
+pub struct SimulatedMachine {
     pub(super) seed: u64,
     pub(super) processes: Arc<dyn Processes>,
     checkpoint: Checkpoint,
@@ -31,7 +31,7 @@ pub struct Home {
     directories: Arc<dyn Directories>,
 }
 
-impl Home {
+impl SimulatedMachine {
     /// Opens or creates the checkpoint in `file`. All randomness derives from `seed`.
     ///
     /// # Errors
@@ -47,7 +47,8 @@ impl Home {
             let name = format!("{:032x}", StdRng::seed_from_u64(seed).random::<u128>());
             CheckpointId::parse(name).expect("hexadecimal digits are an id")
         };
-        let opened = Checkpoint::open_on(file, fresh).map_err(|failure| failure.to_string())?;
+        let opened =
+            Checkpoint::open_backend(file, fresh).map_err(|failure| failure.to_string())?;
         let (checkpoint, stored) = opened;
         Ok(Self { seed, processes, checkpoint, stored, directories })
     }
@@ -62,7 +63,7 @@ pub trait Directories: Send + Sync + 'static {
     /// # Errors
     ///
     /// Returns the reason for the user. Nothing has changed in that case.
-    fn make(&self, order: (Seq, Attempt), volume: &Resource) -> Result<u64, String>;
+    fn make(&self, order: (Seq, CreateSource), volume: &Resource) -> Result<u64, String>;
     /// Durably removes a volume's directory if it has this inode number.
     ///
     /// # Errors
@@ -70,14 +71,14 @@ pub trait Directories: Send + Sync + 'static {
     /// Fails if the machine has lost power, which ends the agent.
     fn remove(&self, volume: &Resource, number: Option<u64>) -> Result<(), String>;
     /// Returns whether the volume's directory was created by an order after `seq`.
-    fn is_made_since(&self, volume: &Resource, seq: Seq) -> bool;
+    fn is_created_after(&self, volume: &Resource, seq: Seq) -> bool;
     /// Returns the inode number of the volume's directory, if it exists.
     fn find(&self, volume: &Resource) -> Option<u64>;
 }
 
 /// A summary of a checkpoint, for a simulation's invariant checks.
 #[derive(Debug, Clone)]
-pub struct Held {
+pub struct CheckpointSummary {
     /// The id of the work directory.
     pub checkpoint_id: CheckpointId,
     /// The last executed order.
@@ -92,7 +93,7 @@ pub struct Held {
     pub unacknowledged: Vec<(Seq, OperationId)>,
 }
 
-impl Held {
+impl CheckpointSummary {
     /// Reads a checkpoint that no agent has open.
     ///
     /// # Errors
@@ -100,7 +101,8 @@ impl Held {
     /// Fails if the file is not a readable checkpoint.
     pub fn read(file: impl Storage) -> Result<Self, String> {
         let nobody = || CheckpointId::parse("nobody").expect("letters are an id");
-        let opened = Checkpoint::open_on(file, nobody).map_err(|failure| failure.to_string())?;
+        let opened =
+            Checkpoint::open_backend(file, nobody).map_err(|failure| failure.to_string())?;
         let stored = opened.1;
         let begun = stored.memory.intents.last().map(|order| order.seq);
         let settled = stored.memory.settled.into_values().map(|ended| ended.settled);
@@ -116,25 +118,25 @@ impl Held {
 }
 
 /// The open checkpoint and the directory changes in progress.
-pub(super) struct Ground {
+pub(super) struct EmulatedStorage {
     checkpoint: Checkpoint,
     directories: Arc<dyn Directories>,
     /// Pending changes with their completion times. They run concurrently.
     steps: Vec<(Instant, VolumeStep)>,
 }
 
-impl Ground {
+impl EmulatedStorage {
     /// Recovers a core from the simulated machine.
     pub(super) fn open(
-        home: Home,
+        machine: SimulatedMachine,
         info: AgentInfo,
         config: &Config,
     ) -> Result<(Self, Core), String> {
-        let Home { seed, checkpoint, stored, directories, .. } = home;
-        let total = recovery::lay_over(&stored, &info, Path::new("checkpoint"));
+        let SimulatedMachine { seed, checkpoint, stored, directories, .. } = machine;
+        let total = recovery::apply_to_declared(&stored, &info, Path::new("checkpoint"));
         let total = total.map_err(|error| error.to_string())?;
         let boot_counter = stored.boot_counter + 1;
-        let start = Start {
+        let start = StartRecord {
             stored: &stored,
             boot_counter,
             boot_id: "simulated",
@@ -144,17 +146,17 @@ impl Ground {
         };
         checkpoint.start(&start).map_err(|failure| failure.to_string())?;
         let (checkpoint_id, mut memory) = (stored.checkpoint_id, stored.memory);
-        let is_made_since = |volume: &Resource, seq| directories.is_made_since(volume, seq);
-        recovery::forget_old_intents(is_made_since, &mut memory, &checkpoint)
+        let is_created_after = |volume: &Resource, seq| directories.is_created_after(volume, seq);
+        recovery::drop_stale_intents(is_created_after, &mut memory, &checkpoint)
             .map_err(|error| error.to_string())?;
-        let look = |volume: &Resource, record: &VolumeRecord| match directories.find(volume) {
+        let check = |volume: &Resource, record: &VolumeRecord| match directories.find(volume) {
             Some(number) if number == record.marker.inode => Ok(()),
             Some(_) => Err("another directory than the one made".to_owned()),
             None => Err("missing".to_owned()),
         };
         let progress = Progress::default();
-        let unavailable = recovery::find_unavailable(look, &memory, &total, &progress);
-        recovery::describe_launches(&mut memory);
+        let unavailable = recovery::find_unavailable(check, &memory, &total, &progress);
+        recovery::decode_launch_facts(&mut memory);
         let identity = Identity { checkpoint_id, boot_counter, info };
         let settings = recovery::settings(config, seed);
         let core = Core::new(identity, settings, memory, total, unavailable);
@@ -162,14 +164,14 @@ impl Ground {
     }
 
     /// Commits the writes and returns the events to report to the simulation.
-    pub(super) fn store(&self, writes: &[Write]) -> Result<Vec<Told>, String> {
+    pub(super) fn store(&self, writes: &[Write]) -> Result<Vec<EmulatedEvent>, String> {
         self.checkpoint.commit(writes).map_err(|failure| failure.to_string())?;
-        let told = writes.iter().filter_map(|row| match row {
-            Write::Fence(fence) => Some(Told::Fenced(fence.clone())),
-            Write::Settle(ended) => Some(Told::Ended(ended.settled.clone())),
+        let events = writes.iter().filter_map(|row| match row {
+            Write::Fence(fence) => Some(EmulatedEvent::Fenced(fence.clone())),
+            Write::Settle(ended) => Some(EmulatedEvent::Ended(ended.settled.clone())),
             _ => None,
         });
-        Ok(told.collect())
+        Ok(events.collect())
     }
 
     /// Starts a directory change.
@@ -178,25 +180,25 @@ impl Ground {
     }
 
     /// Waits for the next change to complete. An error ends the agent. Cancel-safe.
-    pub(super) async fn done(&mut self) -> Result<Event, String> {
+    pub(super) async fn next_completion(&mut self) -> Result<Event, String> {
         let first = self.steps.iter().enumerate().min_by_key(|(_, (at, _))| *at);
-        let Some((place, at)) = first.map(|(place, (at, _))| (place, *at)) else {
+        let Some((index, at)) = first.map(|(index, (at, _))| (index, *at)) else {
             return std::future::pending().await;
         };
         sleep_until(at).await;
-        let (_, step) = self.steps.remove(place);
+        let (_, step) = self.steps.remove(index);
         match step {
             VolumeStep::Create { seq, volumes, attempt } => {
                 let made = volumes.iter().map(|volume| {
                     let inode = self.directories.make((seq, attempt), volume)?;
                     Ok(Marker::new(1, inode))
                 });
-                Ok(Event::VolumesMade(seq, made.collect()))
+                Ok(Event::VolumesCreated(seq, made.collect()))
             }
             VolumeStep::Destroy { seq, volumes } => {
                 for (volume, record) in &volumes {
-                    let record =
-                        record.filter(|it| !self.directories.is_made_since(volume, it.create_seq));
+                    let record = record
+                        .filter(|it| !self.directories.is_created_after(volume, it.create_seq));
                     self.directories.remove(volume, record.map(|record| record.marker.inode))?;
                 }
                 Ok(Event::VolumesRemoved(seq))

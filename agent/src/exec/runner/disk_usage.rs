@@ -30,11 +30,11 @@ const BLOCK_BYTES: u64 = 512;
 const MEGABYTE: u64 = 1 << 20;
 
 /// The disk usage of all volumes.
-pub(crate) type Usage = BTreeMap<VolumeKey, Used>;
+pub(crate) type Usage = BTreeMap<VolumeKey, VolumeUsage>;
 
 /// The disk usage of one volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Used {
+pub(crate) struct VolumeUsage {
     /// The allocated bytes.
     pub(crate) bytes: u64,
     /// The declared size of the volume.
@@ -43,7 +43,7 @@ pub(crate) struct Used {
     pub(crate) is_partial: bool,
 }
 
-impl Used {
+impl VolumeUsage {
     /// Returns whether the volume exceeds its declared size.
     pub(crate) fn is_over(self) -> bool {
         self.bytes > self.limit_bytes
@@ -52,9 +52,9 @@ impl Used {
 
 /// A handle to the measuring thread.
 #[derive(Debug)]
-pub(crate) struct Measured(mpsc::Sender<Vec<Resource>>);
+pub(crate) struct UsageMonitor(mpsc::Sender<Vec<Resource>>);
 
-impl Measured {
+impl UsageMonitor {
     /// Replaces the list of volumes to measure.
     pub(crate) fn set(&self, volumes: Vec<Resource>) {
         if self.0.send(volumes).is_err() {
@@ -64,8 +64,8 @@ impl Measured {
 }
 
 /// Starts the measuring thread, which exits when the handle is dropped.
-pub(crate) fn start(volumes: Volumes) -> std::io::Result<(Measured, watch::Receiver<Usage>)> {
-    let (measured, wanted) = mpsc::channel();
+pub(crate) fn start(volumes: Volumes) -> std::io::Result<(UsageMonitor, watch::Receiver<Usage>)> {
+    let (sender, wanted) = mpsc::channel();
     let (usage_tx, usage) = watch::channel(Usage::new());
     let run = move || {
         let mut list: Vec<Resource> = Vec::new();
@@ -86,7 +86,7 @@ pub(crate) fn start(volumes: Volumes) -> std::io::Result<(Measured, watch::Recei
         }
     };
     thread::Builder::new().name("agent-disk".to_owned()).spawn(run)?;
-    Ok((Measured(measured), usage))
+    Ok((UsageMonitor(sender), usage))
 }
 
 fn measure(volumes: &Volumes, list: &[Resource], before: &Usage) -> Usage {
@@ -99,8 +99,11 @@ fn measure(volumes: &Volumes, list: &[Resource], before: &Usage) -> Usage {
         let limit_bytes = megabytes.saturating_mul(MEGABYTE) / 1_000;
         let mut counter = Counter::default();
         counter.add(&path);
-        let used =
-            Used { bytes: counter.bytes, limit_bytes, is_partial: counter.entries >= ENTRIES_MAX };
+        let used = VolumeUsage {
+            bytes: counter.bytes,
+            limit_bytes,
+            is_partial: counter.entries >= ENTRIES_MAX,
+        };
         let was_over = before.get(&key).is_some_and(|used| used.is_over());
         if used.is_over() && !was_over {
             warn!(volume = %key, bytes = used.bytes, limit_bytes, "a volume is over its size");
@@ -153,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn counts_what_is_there_and_follows_nothing() {
+    fn counts_files_without_following_links() {
         let folder = tempfile::tempdir().unwrap();
         let volume = folder.path().join("v");
         fs::create_dir_all(volume.join("a/b")).unwrap();

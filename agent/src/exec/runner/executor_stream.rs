@@ -10,10 +10,10 @@ use proto::mesos::v1::executor::{Event, event};
 use resources::format::wire::Format;
 use resources::resource::Resource;
 use resources::task::TaskInfo;
-use resources::types::raw_message::Opaque;
+use resources::types::raw_message::RawMessage;
 
-use super::plan::{Site, decode};
-use crate::core::tasks::event::Tell;
+use super::plan::{LaunchContext, decode};
+use crate::core::tasks::event::ExecutorCommand;
 use crate::core::tasks::row::ExecutorRow;
 
 /// Maximum number of unread events per executor.
@@ -46,8 +46,8 @@ impl Stream {
     }
 
     /// Sends an event. If the queue is full or closed, the event is dropped with a warning.
-    pub(super) fn tell(&self, tell: Tell, site: &Site) {
-        match self.event(tell, site) {
+    pub(super) fn send(&self, command: ExecutorCommand, site: &LaunchContext) {
+        match self.event(command, site) {
             Ok(event) => {
                 if self.events.try_send(event).is_err() {
                     warn!(executor = self.executor, "executor is not reading; event dropped");
@@ -59,11 +59,11 @@ impl Stream {
         }
     }
 
-    fn event(&self, tell: Tell, site: &Site) -> Result<Event, String> {
+    fn event(&self, command: ExecutorCommand, site: &LaunchContext) -> Result<Event, String> {
         let of = |kind: event::Type| Event { r#type: Some(kind.into()), ..Event::default() };
         let task_id = |id: resources::types::id::TaskId| v1::TaskId { value: id.to_string() };
-        Ok(match tell {
-            Tell::Subscribed(row, framework) => Event {
+        Ok(match command {
+            ExecutorCommand::Subscribed(row, framework) => Event {
                 subscribed: Some(event::Subscribed {
                     executor_info: self.executor_info(&row)?,
                     framework_info: self.framework_info(&framework)?,
@@ -75,11 +75,11 @@ impl Stream {
                 }),
                 ..of(event::Type::Subscribed)
             },
-            Tell::Launch(task) => Event {
+            ExecutorCommand::Launch(task) => Event {
                 launch: Some(event::Launch { task: task_info(&task, site)? }),
                 ..of(event::Type::Launch)
             },
-            Tell::LaunchGroup(tasks) => {
+            ExecutorCommand::LaunchGroup(tasks) => {
                 let tasks = tasks.iter().map(|task| task_info(task, site));
                 let tasks = tasks.collect::<Result<_, _>>()?;
                 let task_group = v1::TaskGroupInfo { tasks };
@@ -88,7 +88,7 @@ impl Stream {
                     ..of(event::Type::LaunchGroup)
                 }
             }
-            Tell::Kill(id, grace) => {
+            ExecutorCommand::Kill(id, grace) => {
                 let nanoseconds = |grace: std::time::Duration| {
                     i64::try_from(grace.as_nanos()).unwrap_or(i64::MAX)
                 };
@@ -100,18 +100,18 @@ impl Stream {
                     ..of(event::Type::Kill)
                 }
             }
-            Tell::Acknowledged(id, uuid) => Event {
+            ExecutorCommand::Acknowledged(id, uuid) => Event {
                 acknowledged: Some(event::Acknowledged {
                     task_id: task_id(id),
                     uuid: uuid.0.to_vec().into(),
                 }),
                 ..of(event::Type::Acknowledged)
             },
-            Tell::Message(data) => Event {
+            ExecutorCommand::Message(data) => Event {
                 message: Some(event::Message { data: data.as_bytes().to_vec().into() }),
                 ..of(event::Type::Message)
             },
-            Tell::ShutDown => of(event::Type::Shutdown),
+            ExecutorCommand::ShutDown => of(event::Type::Shutdown),
         })
     }
 
@@ -125,7 +125,7 @@ impl Stream {
         })
     }
 
-    fn framework_info(&self, framework: &Opaque) -> Result<v1::FrameworkInfo, String> {
+    fn framework_info(&self, framework: &RawMessage) -> Result<v1::FrameworkInfo, String> {
         let id = Some(v1::FrameworkId { value: self.framework.clone() });
         Ok(v1::FrameworkInfo { id, ..decode(framework)? })
     }
@@ -136,7 +136,7 @@ fn wire_of(resources: &[Resource]) -> Vec<v1::Resource> {
 }
 
 /// Builds the `TaskInfo` that an executor receives.
-pub(crate) fn task_info(task: &TaskInfo, site: &Site) -> Result<v1::TaskInfo, String> {
+pub(crate) fn task_info(task: &TaskInfo, site: &LaunchContext) -> Result<v1::TaskInfo, String> {
     let wire = v1::TaskInfo::decode(task.wire.as_bytes());
     let wire = wire.map_err(|error| format!("task {}: {error}", task.task_id))?;
     Ok(v1::TaskInfo {

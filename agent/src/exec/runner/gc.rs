@@ -15,7 +15,7 @@ use rustix::mount::UnmountFlags;
 use tracing::{debug, info, warn};
 
 use super::plan::run_directory;
-use super::protocol::WORDS;
+use super::protocol::EVENT_LOG_FILE;
 use super::volume::PRIVATE;
 use crate::storage::volumes::directory::{open_root, remove};
 
@@ -26,9 +26,9 @@ const INTERVAL_MIN: Duration = Duration::from_millis(200);
 
 /// A handle to the garbage collection thread.
 #[derive(Debug)]
-pub(crate) struct Sweep(mpsc::Sender<BTreeSet<String>>);
+pub(crate) struct SandboxGc(mpsc::Sender<BTreeSet<String>>);
 
-impl Sweep {
+impl SandboxGc {
     /// Replaces the set of live container ids.
     pub(crate) fn set(&self, live: BTreeSet<String>) {
         if self.0.send(live).is_err() {
@@ -38,7 +38,7 @@ impl Sweep {
 }
 
 /// Starts the garbage collection thread, which exits when the handle is dropped.
-pub(crate) fn start(work_dir: &Path, delay: Duration) -> std::io::Result<Sweep> {
+pub(crate) fn start(work_dir: &Path, delay: Duration) -> std::io::Result<SandboxGc> {
     let (sweep, known) = mpsc::channel();
     let work_dir = work_dir.to_owned();
     let run = move || {
@@ -57,7 +57,7 @@ pub(crate) fn start(work_dir: &Path, delay: Duration) -> std::io::Result<Sweep> 
         }
     };
     thread::Builder::new().name("agent-gc".to_owned()).spawn(run)?;
-    Ok(Sweep(sweep))
+    Ok(SandboxGc(sweep))
 }
 
 /// Removes expired sandboxes and returns the time until the next one expires.
@@ -69,16 +69,17 @@ fn sweep_once(work_dir: &Path, delay: Duration, live: &BTreeSet<String>) -> Dura
             continue;
         }
         let run = run_directory(work_dir, container);
-        let age = age_of(&run.join(WORDS)).or_else(|| age_of(&sandbox)).unwrap_or_default();
+        let age =
+            age_of(&run.join(EVENT_LOG_FILE)).or_else(|| age_of(&sandbox)).unwrap_or_default();
         if age < delay {
-            close(&sandbox);
+            make_private(&sandbox);
             next = next.min(delay - age);
             continue;
         }
-        match clear(&sandbox).and_then(|()| clear(&run)) {
+        match remove_tree(&sandbox).and_then(|()| remove_tree(&run)) {
             Ok(()) => {
                 info!(path = %sandbox.display(), "old sandbox removed");
-                forget_parents(&sandbox);
+                remove_empty_parents(&sandbox);
             }
             Err(error) => warn!(path = %sandbox.display(), %error, "a sandbox cannot be removed"),
         }
@@ -88,7 +89,7 @@ fn sweep_once(work_dir: &Path, delay: Duration, live: &BTreeSet<String>) -> Dura
 
 /// Closes the sandbox of an ended run to other users; older agents left them open. Running ones
 /// stay as they are, because their processes may depend on that.
-fn close(sandbox: &Path) {
+fn make_private(sandbox: &Path) {
     let is_open = fs::metadata(sandbox).is_ok_and(|found| found.permissions().mode() & 0o066 != 0);
     if is_open && let Err(error) = fs::set_permissions(sandbox, fs::Permissions::from_mode(PRIVATE))
     {
@@ -101,14 +102,14 @@ fn sandboxes(work_dir: &Path) -> Vec<PathBuf> {
     let mut level = vec![work_dir.join("slaves")];
     for below in ["", "frameworks", "", "executors", "", "runs", ""] {
         let next = level.iter().flat_map(|folder| {
-            if below.is_empty() { folders(folder) } else { vec![folder.join(below)] }
+            if below.is_empty() { subdirectories(folder) } else { vec![folder.join(below)] }
         });
         level = next.collect();
     }
     level
 }
 
-fn folders(folder: &Path) -> Vec<PathBuf> {
+fn subdirectories(folder: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     let entries = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
     entries.map(|entry| entry.path()).collect()
@@ -120,14 +121,14 @@ fn age_of(path: &Path) -> Option<Duration> {
 }
 
 /// Unmounts everything below a directory and removes it recursively.
-fn clear(path: &Path) -> std::io::Result<()> {
+fn remove_tree(path: &Path) -> std::io::Result<()> {
     let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else { return Ok(()) };
     if fs::symlink_metadata(path).is_err() {
         return Ok(());
     }
     let mounts = crate::startup::disks::mount_points().map_err(std::io::Error::other)?;
     // Innermost first.
-    for mounted in mounts.iter().rev().filter(|place| place.starts_with(path)) {
+    for mounted in mounts.iter().rev().filter(|mount_point| mount_point.starts_with(path)) {
         rustix::mount::unmount(mounted, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW)?;
     }
     let parent = open_root(parent)?;
@@ -135,7 +136,7 @@ fn clear(path: &Path) -> std::io::Result<()> {
 }
 
 /// Removes the `latest` link and the parent directories that have become empty.
-fn forget_parents(sandbox: &Path) {
+fn remove_empty_parents(sandbox: &Path) {
     let Some(runs) = sandbox.parent() else { return };
     if fs::read_link(runs.join("latest")).is_ok_and(|newest| newest == sandbox) {
         let _gone = fs::remove_file(runs.join("latest"));
@@ -180,7 +181,7 @@ mod tests {
         fs::create_dir(runs.join("old/mounted")).unwrap();
         let elsewhere = work_dir.join(std::ffi::OsStr::from_bytes(b"not-utf8-\xff"));
         fs::create_dir(&elsewhere).unwrap();
-        let mount = |place: &Path| rustix::mount::mount_bind(&volume, place).is_ok();
+        let mount = |mount_point: &Path| rustix::mount::mount_bind(&volume, mount_point).is_ok();
         let is_mounted = mount(&runs.join("old/mounted")) && mount(&elsewhere);
         if !is_mounted {
             test_support::skip("needs the right to mount");

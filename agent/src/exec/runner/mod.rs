@@ -35,30 +35,30 @@ use tracing::{debug, warn};
 use resources::resource::Resource;
 use resources::task::{ExecutorName, StatusReason, StatusSource, TaskInfo, TaskState, TaskStatus};
 use resources::types::id::{TaskId, UpdateId};
-use resources::types::raw_message::Opaque;
+use resources::types::raw_message::RawMessage;
 use resources::types::time::Timestamp;
 
-use self::monitor::Attendant;
-use self::plan::Site;
+use self::monitor::ExecutorMonitor;
+use self::plan::LaunchContext;
 use self::protocol::JobOrder;
 use crate::core::Core;
 use crate::core::event::VolumeKey;
-use crate::core::tasks::event::{Run, Start, TaskEvent, Tell};
+use crate::core::tasks::event::{ExecutorCommand, ExecutorLaunch, RunnerAction, TaskEvent};
 use crate::core::tasks::row::{ExecutorKind, ExecutorRow};
-use crate::driver::Events;
+use crate::driver::EventSender;
 
 /// The command that starts a supervisor.
 #[derive(Debug, Clone)]
-pub(crate) struct Program {
+pub(crate) struct SupervisorCommand {
     /// The executable.
     pub(crate) path: PathBuf,
     /// Its arguments.
     pub(crate) arguments: Vec<String>,
 }
 
-impl Program {
+impl SupervisorCommand {
     /// Returns the running executable, even if its file has since been replaced.
-    pub(crate) fn own() -> Self {
+    pub(crate) fn current_exe() -> Self {
         Self { path: PathBuf::from("/proc/self/exe"), arguments: vec!["supervise".to_owned()] }
     }
 }
@@ -67,15 +67,20 @@ impl Program {
 #[derive(Debug)]
 pub(crate) struct Runner {
     runtime: Runtime,
-    events: Events,
-    program: Program,
-    site: Site,
+    events: EventSender,
+    program: SupervisorCommand,
+    site: LaunchContext,
     executors: BTreeMap<ExecutorName, mpsc::UnboundedSender<JobOrder>>,
     streams: BTreeMap<ExecutorName, executor_stream::Stream>,
 }
 
 impl Runner {
-    pub(crate) fn new(runtime: Runtime, events: Events, program: Program, site: Site) -> Self {
+    pub(crate) fn new(
+        runtime: Runtime,
+        events: EventSender,
+        program: SupervisorCommand,
+        site: LaunchContext,
+    ) -> Self {
         let (executors, streams) = (BTreeMap::new(), BTreeMap::new());
         Self { runtime, events, program, site, executors, streams }
     }
@@ -86,40 +91,40 @@ impl Runner {
     }
 
     /// Executes an action of the core.
-    pub(crate) fn run(&mut self, run: Run, core: &Core) {
+    pub(crate) fn run(&mut self, run: RunnerAction, core: &Core) {
         match run {
-            Run::Launch(start) => self.launch(*start),
-            Run::Find(name, row, heard) => {
-                let attendant = self.attendant(name, *row, heard);
-                self.runtime.spawn(attendant.find());
+            RunnerAction::Launch(start) => self.launch(*start),
+            RunnerAction::Recover(name, row, last_event) => {
+                let monitor = self.new_monitor(name, *row, last_event);
+                self.runtime.spawn(monitor.recover());
             }
-            Run::Add { executor, tasks, framework, unshared } => {
+            RunnerAction::Add { executor, tasks, framework, unshared } => {
                 let Some(row) = find(core, &executor).cloned() else { return };
-                let start = Start { name: executor, row, framework, tasks, unshared };
-                match plan::more_tasks(&self.site, &start) {
-                    Ok(plans) => self.order(&start.name, JobOrder::Add(plans)),
+                let start = ExecutorLaunch { name: executor, row, framework, tasks, unshared };
+                match plan::group_plans(&self.site, &start) {
+                    Ok(plans) => self.send_order(&start.name, JobOrder::Add(plans)),
                     Err(reason) => self.fail(&start.name, &start.tasks, &reason),
                 }
             }
-            Run::Kill(name, task_id, grace) => {
-                self.order(&name, JobOrder::Kill { task_id: task_id.to_string(), grace });
+            RunnerAction::Kill(name, task_id, grace) => {
+                self.send_order(&name, JobOrder::Kill { task_id: task_id.to_string(), grace });
             }
-            Run::ShutDown(name) => self.order(&name, JobOrder::ShutDown),
-            Run::Destroy(name) => self.order(&name, JobOrder::Destroy),
-            Run::Tell(name, tell) => {
-                let tasks = match &tell {
-                    Tell::Launch(task) => std::slice::from_ref(&**task),
-                    Tell::LaunchGroup(tasks) => tasks.as_slice(),
+            RunnerAction::ShutDown(name) => self.send_order(&name, JobOrder::ShutDown),
+            RunnerAction::Destroy(name) => self.send_order(&name, JobOrder::Destroy),
+            RunnerAction::ExecutorCommand(name, command) => {
+                let tasks = match &command {
+                    ExecutorCommand::Launch(task) => std::slice::from_ref(&**task),
+                    ExecutorCommand::LaunchGroup(tasks) => tasks.as_slice(),
                     _ => &[],
                 };
                 if let Err(reason) = tasks.iter().try_for_each(|it| self.prepare(&name, it, core)) {
                     self.fail(&name, tasks, &reason);
                 } else if let Some(stream) = self.streams.get(&name) {
-                    stream.tell(tell, &self.site);
+                    stream.send(command, &self.site);
                 }
             }
             // The driver handles this one.
-            Run::Retired => {}
+            RunnerAction::Retired => {}
         }
     }
 
@@ -131,7 +136,7 @@ impl Runner {
             let sandbox = self.sandbox(name, row);
             let is_free = !resource.shared || !is_in_use(core, resource);
             if let Some(plan) = plan::volume(&self.site, resource, &sandbox, is_free)? {
-                volume::place_in(&sandbox, &plan)?;
+                volume::attach_to_sandbox(&sandbox, &plan)?;
             }
         }
         Ok(())
@@ -149,15 +154,15 @@ impl Runner {
         });
     }
 
-    fn launch(&mut self, start: Start) {
+    fn launch(&mut self, start: ExecutorLaunch) {
         if let Some(tokens) = &self.site.tokens {
             tokens.admit(&start.name, &start.row.container);
         }
         self.executors.retain(|_, orders| !orders.is_closed());
         match plan::job(&self.site, &start) {
             Ok(job) => {
-                let attendant = self.attendant(start.name, start.row, 0);
-                self.runtime.spawn(attendant.launch(job));
+                let monitor = self.new_monitor(start.name, start.row, 0);
+                self.runtime.spawn(monitor.launch(job));
             }
             Err(reason) => {
                 let (events, name) = (self.events.clone(), start.name);
@@ -168,10 +173,15 @@ impl Runner {
         }
     }
 
-    fn attendant(&mut self, name: ExecutorName, row: ExecutorRow, heard: u64) -> Attendant {
+    fn new_monitor(
+        &mut self,
+        name: ExecutorName,
+        row: ExecutorRow,
+        last_event: u64,
+    ) -> ExecutorMonitor {
         let (orders_tx, orders) = mpsc::unbounded_channel();
         self.executors.insert(name.clone(), orders_tx);
-        Attendant {
+        ExecutorMonitor {
             run: plan::run_directory(&self.site.work_dir, &row.container),
             boot_id: self.site.boot_id.clone(),
             program: self.program.clone(),
@@ -179,12 +189,12 @@ impl Runner {
             events: self.events.clone(),
             name,
             row,
-            heard,
+            last_event,
             orders,
         }
     }
 
-    fn order(&self, name: &ExecutorName, order: JobOrder) {
+    fn send_order(&self, name: &ExecutorName, order: JobOrder) {
         match self.executors.get(name) {
             Some(orders) if orders.send(order).is_ok() => {}
             _ => debug!(executor = %name, "the executor has ended already"),
@@ -202,10 +212,10 @@ impl Runner {
     }
 
     /// Closes the streams and revokes the tokens of executors that have ended.
-    pub(crate) fn keep_streams(&mut self, is_there: impl Fn(&ExecutorName) -> bool) {
-        self.streams.retain(|name, _| is_there(name));
+    pub(crate) fn retain_streams(&mut self, is_live: impl Fn(&ExecutorName) -> bool) {
+        self.streams.retain(|name, _| is_live(name));
         if let Some(tokens) = &self.site.tokens {
-            tokens.retain(is_there);
+            tokens.retain(is_live);
         }
     }
 
@@ -247,8 +257,8 @@ fn launch_failure(executor: &ExecutorName, task_id: TaskId, reason: &str) -> Tas
         at: Timestamp::default() + now,
         unreachable_at: None,
         healthy: None,
-        data: Opaque::default(),
-        wire: Opaque::default(),
+        data: RawMessage::default(),
+        wire: RawMessage::default(),
     };
     TaskEvent::Updated(executor.clone(), Box::new(status))
 }

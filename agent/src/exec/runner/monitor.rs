@@ -18,48 +18,50 @@ use tracing::{debug, error, info, warn};
 use proto::mesos::v1;
 use resources::task::{ExecutorName, StatusSource, TaskStatus};
 use resources::types::id::TaskId;
-use resources::types::raw_message::Opaque;
+use resources::types::raw_message::RawMessage;
 use resources::types::time::Timestamp;
 
 use super::protocol::{
-    Claim, Finding, Job, JobOrder, PROOF_VERSION, Proof, Record, SOCKET, TaskPlan, framed,
-    words_after,
+    Claim, Job, JobOrder, ProbeResult, Record, SOCKET, SUPERVISOR_VERSION, SupervisorIdentity,
+    TaskPlan, encode_frame, events_after,
 };
-use super::{Program, launch_failure, process, protocol};
-use crate::core::tasks::event::{Found, Said, TaskEvent, Word};
+use super::{SupervisorCommand, launch_failure, process, protocol};
+use crate::core::tasks::event::{
+    ExecutorRecovery, SupervisorEvent, SupervisorEventKind, TaskEvent,
+};
 use crate::core::tasks::row::ExecutorRow;
-use crate::driver::Events;
+use crate::driver::EventSender;
 use crate::storage::failpoint;
 
 /// Pause after a thread could not be started.
 const THREAD_RETRY: Duration = Duration::from_secs(1);
 
 /// The async task that monitors one executor.
-pub(super) struct Attendant {
+pub(super) struct ExecutorMonitor {
     pub(super) name: ExecutorName,
     pub(super) row: ExecutorRow,
     /// The run directory.
     pub(super) run: PathBuf,
     pub(super) boot_id: String,
-    pub(super) program: Program,
+    pub(super) program: SupervisorCommand,
     /// `host:port` of the agent.
     pub(super) endpoint: String,
     /// The number of the last event forwarded to the core.
-    pub(super) heard: u64,
+    pub(super) last_event: u64,
     pub(super) orders: mpsc::UnboundedReceiver<JobOrder>,
-    pub(super) events: Events,
+    pub(super) events: EventSender,
 }
 
-impl Attendant {
+impl ExecutorMonitor {
     /// Starts the supervisor and monitors it until it exits.
     pub(super) async fn launch(mut self, job: Job) {
         let (run, program) = (self.run.clone(), self.program.clone());
-        let begun = spawn_blocking(move || begin(&run, &program, job)).await;
-        let begun = begun.unwrap_or_else(|error| Err(io::Error::other(error)));
-        match begun {
+        let spawned = spawn_blocking(move || spawn_supervisor(&run, &program, job)).await;
+        let spawned = spawned.unwrap_or_else(|error| Err(io::Error::other(error)));
+        match spawned {
             Ok((child, stream)) => {
                 debug!(executor = %self.name, container = self.row.container, "executor started");
-                self.stay(stream, Some(child), PROOF_VERSION).await;
+                self.monitor(stream, Some(child), SUPERVISOR_VERSION).await;
             }
             Err(error) => {
                 let reason = format!("cannot start the supervisor: {error}");
@@ -70,21 +72,23 @@ impl Attendant {
     }
 
     /// Recovers an executor of an earlier run of the agent.
-    pub(super) async fn find(mut self) {
+    pub(super) async fn recover(mut self) {
         let (run, boot_id) = (self.run.clone(), self.boot_id.clone());
         let claim = spawn_blocking(move || {
-            let claim = Claim::settle(&run)?;
+            let claim = Claim::read_or_void(&run)?;
             Ok::<_, io::Error>(match claim {
                 Claim::Supervisor(proof) if proof.boot_id == boot_id => {
-                    (claim_stands(&proof).then(|| open(&run)).transpose()?, Some(proof))
+                    (is_claimant_running(&proof).then(|| connect(&run)).transpose()?, Some(proof))
                 }
-                Claim::Supervisor(_) => (None, Some(proof_of_another_boot())),
+                Claim::Supervisor(_) => (None, Some(claim_of_another_boot())),
                 Claim::Void => (None, None),
             })
         });
         let found = match claim.await.unwrap_or_else(|error| Err(io::Error::other(error))) {
             Ok((_, None)) => {
-                self.events.send(TaskEvent::Found(self.name, Found::NeverStarted)).await;
+                self.events
+                    .send(TaskEvent::ExecutorRecovery(self.name, ExecutorRecovery::NeverStarted))
+                    .await;
                 return;
             }
             Ok((stream, Some(proof))) => {
@@ -98,23 +102,29 @@ impl Attendant {
                 error!(executor = %self.name, %error, "cannot read the executor's run directory");
                 // Kill first: reporting the loss frees the executor's volumes for other tasks.
                 self.kill_leftovers(None).await;
-                self.events.send(TaskEvent::Found(self.name, Found::Vanished)).await;
+                self.events
+                    .send(TaskEvent::ExecutorRecovery(self.name, ExecutorRecovery::Vanished))
+                    .await;
                 return;
             }
         };
         match found {
             (Some(stream), proof) => {
-                self.pass_on().await;
-                self.events.send(TaskEvent::Found(self.name.clone(), Found::Alive)).await;
+                self.forward_events().await;
+                self.events
+                    .send(TaskEvent::ExecutorRecovery(self.name.clone(), ExecutorRecovery::Alive))
+                    .await;
                 info!(executor = %self.name, "executor recovered");
-                self.stay(stream, None, proof.version).await;
+                self.monitor(stream, None, proof.version).await;
             }
             (None, proof) => {
-                if !self.pass_on().await {
+                if !self.forward_events().await {
                     if proof.boot_id == self.boot_id {
                         self.kill_leftovers(Some((proof.pid, Some(proof.started)))).await;
                     }
-                    self.events.send(TaskEvent::Found(self.name, Found::Vanished)).await;
+                    self.events
+                        .send(TaskEvent::ExecutorRecovery(self.name, ExecutorRecovery::Vanished))
+                        .await;
                 }
             }
         }
@@ -122,7 +132,7 @@ impl Attendant {
 
     /// Forwards orders and events until the supervisor exits. Cancel-safe: a byte on the socket
     /// only signals new events, and each order is written whole.
-    async fn stay(&mut self, stream: UnixStream, child: Option<Child>, version: u32) {
+    async fn monitor(&mut self, stream: UnixStream, child: Option<Child>, version: u32) {
         let session = child.as_ref().and_then(Child::id);
         let (mut reader, mut writer) = stream.into_split();
         let mut bytes = [0; 64];
@@ -130,7 +140,7 @@ impl Attendant {
         while !has_ended {
             tokio::select! {
                 read = reader.read(&mut bytes) => {
-                    has_ended = self.pass_on().await;
+                    has_ended = self.forward_events().await;
                     if !matches!(read, Ok(1..)) {
                         break;
                     }
@@ -139,12 +149,12 @@ impl Attendant {
                     // The agent is stopping; the executor keeps running.
                     let Some(order) = order else { return };
                     if let JobOrder::Add(plans) = &order
-                        && version < PROOF_VERSION
+                        && version < SUPERVISOR_VERSION
                         && self.refuses_as_root(plans).await
                     {
                         continue;
                     }
-                    let Ok(frame) = framed(&order) else { continue };
+                    let Ok(frame) = encode_frame(&order) else { continue };
                     if writer.write_all(&frame).await.is_err() {
                         debug!(executor = %self.name, "cannot send an order to the supervisor");
                     }
@@ -158,9 +168,9 @@ impl Attendant {
             debug!(%error, "cannot wait for the supervisor");
         }
         // An event may have been logged between the last read and the exit.
-        if !has_ended && !self.pass_on().await {
+        if !has_ended && !self.forward_events().await {
             let run = self.run.clone();
-            let supervisor = match spawn_blocking(move || Claim::settle(&run)).await {
+            let supervisor = match spawn_blocking(move || Claim::read_or_void(&run)).await {
                 Ok(Ok(Claim::Supervisor(proof))) => Some((proof.pid, Some(proof.started))),
                 _ => session.map(|session| (session, None)),
             };
@@ -188,7 +198,7 @@ impl Attendant {
     async fn kill_leftovers(&self, supervisor: Option<(u32, Option<u64>)>) {
         loop {
             let container = self.row.container.clone();
-            if apart(move || kill_leftovers(supervisor, &container)).await {
+            if run_detached(move || kill_leftovers(supervisor, &container)).await {
                 return;
             }
             warn!(executor = %self.name, "cannot start a thread to kill its processes; retrying");
@@ -197,9 +207,9 @@ impl Attendant {
     }
 
     /// Forwards new events to the core. Returns true after the final event.
-    async fn pass_on(&mut self) -> bool {
-        let (run, heard) = (self.run.clone(), self.heard);
-        let records = match words_after(&run, heard) {
+    async fn forward_events(&mut self) -> bool {
+        let (run, last_event) = (self.run.clone(), self.last_event);
+        let records = match events_after(&run, last_event) {
             Ok(records) => records,
             Err(error) => {
                 error!(executor = %self.name, %error, "cannot read the supervisor's event log");
@@ -207,32 +217,32 @@ impl Attendant {
             }
         };
         let Some(last) = records.last() else { return false };
-        self.heard = last.number;
-        let (mut words, mut failure, mut is_last) = (Vec::new(), None, false);
-        for Record { number, at, said } in records {
-            let said = match said {
-                protocol::Said::Failed(reason) => {
+        self.last_event = last.number;
+        let (mut events, mut failure, mut is_last) = (Vec::new(), None, false);
+        for Record { number, at, kind } in records {
+            let kind = match kind {
+                protocol::EventKind::Failed(reason) => {
                     failure = Some(reason);
                     continue;
                 }
-                protocol::Said::Ended(status) => {
+                protocol::EventKind::Ended(status) => {
                     is_last = true;
-                    Said::Ended(status)
+                    SupervisorEventKind::Ended(status)
                 }
-                protocol::Said::Accepted(tasks) => {
+                protocol::EventKind::Accepted(tasks) => {
                     let ids = tasks.into_iter().filter_map(|id| TaskId::parse(id).ok());
-                    Said::Accepted(ids.collect())
+                    SupervisorEventKind::Accepted(ids.collect())
                 }
-                said @ protocol::Said::Status { .. } => match self.status(at, said) {
-                    Some(status) => Said::Status(Box::new(status)),
+                kind @ protocol::EventKind::Status { .. } => match self.status(at, kind) {
+                    Some(status) => SupervisorEventKind::Status(Box::new(status)),
                     None => continue,
                 },
             };
-            words.push(Word { number, said });
+            events.push(SupervisorEvent { number, kind });
         }
         failpoint::pass("words are read");
-        if !words.is_empty() {
-            self.events.send(TaskEvent::Heard(self.name.clone(), words)).await;
+        if !events.is_empty() {
+            self.events.send(TaskEvent::SupervisorEvents(self.name.clone(), events)).await;
         }
         let is_over = is_last || failure.is_some();
         if let Some(reason) = failure {
@@ -241,9 +251,9 @@ impl Attendant {
         is_over
     }
 
-    fn status(&self, at: u64, said: protocol::Said) -> Option<TaskStatus> {
-        let protocol::Said::Status { task_id, state, reason, message, pid, healthy, finding } =
-            said
+    fn status(&self, at: u64, kind: protocol::EventKind) -> Option<TaskStatus> {
+        let protocol::EventKind::Status { task_id, state, reason, message, pid, healthy, finding } =
+            kind
         else {
             return None;
         };
@@ -264,8 +274,8 @@ impl Attendant {
             at: Timestamp::from_nanos(at),
             unreachable_at: None,
             healthy,
-            data: Opaque::default(),
-            wire: Opaque::from(wire.encode_to_vec()),
+            data: RawMessage::default(),
+            wire: RawMessage::from(wire.encode_to_vec()),
         })
     }
 }
@@ -287,22 +297,22 @@ pub(super) fn container_status(
     }
 }
 
-fn check_status(finding: &Finding) -> v1::CheckStatusInfo {
+fn check_status(finding: &ProbeResult) -> v1::CheckStatusInfo {
     use v1::check_status_info::{Command, Http, Tcp};
     let of = |kind: v1::check_info::Type| v1::CheckStatusInfo {
         r#type: Some(kind.into()),
         ..Default::default()
     };
     match finding {
-        Finding::Command(exit_code) => v1::CheckStatusInfo {
+        ProbeResult::Command(exit_code) => v1::CheckStatusInfo {
             command: Some(Command { exit_code: *exit_code }),
             ..of(v1::check_info::Type::Command)
         },
-        Finding::Tcp(is_open) => v1::CheckStatusInfo {
+        ProbeResult::Tcp(is_open) => v1::CheckStatusInfo {
             tcp: Some(Tcp { succeeded: Some(*is_open) }),
             ..of(v1::check_info::Type::Tcp)
         },
-        Finding::Http(status_code) => v1::CheckStatusInfo {
+        ProbeResult::Http(status_code) => v1::CheckStatusInfo {
             http: Some(Http { status_code: *status_code }),
             ..of(v1::check_info::Type::Http)
         },
@@ -310,7 +320,11 @@ fn check_status(finding: &Finding) -> v1::CheckStatusInfo {
 }
 
 /// Creates the run directory, starts the supervisor and sends it the job.
-fn begin(run: &Path, program: &Program, job: Job) -> io::Result<(Child, UnixStream)> {
+fn spawn_supervisor(
+    run: &Path,
+    program: &SupervisorCommand,
+    job: Job,
+) -> io::Result<(Child, UnixStream)> {
     use std::io::Write as _;
     protocol::make_run_directory(run)?;
     failpoint::pass("the directory of a run is made");
@@ -323,24 +337,24 @@ fn begin(run: &Path, program: &Program, job: Job) -> io::Result<(Child, UnixStre
     close_fds::set_fds_cloexec_threadsafe(3, &[]);
     let child = command.spawn()?;
     failpoint::pass("a supervisor is started");
-    ours.write_all(&framed(&JobOrder::Begin(Box::new(job)))?)?;
+    ours.write_all(&encode_frame(&JobOrder::Begin(Box::new(job)))?)?;
     ours.set_nonblocking(true)?;
     Ok((child, UnixStream::from_std(ours)?))
 }
 
 /// Returns whether the claiming process is still running and its pid was not reused.
-fn claim_stands(proof: &Proof) -> bool {
-    process::started(proof.pid) == Some(proof.started)
+fn is_claimant_running(proof: &SupervisorIdentity) -> bool {
+    process::start_time(proof.pid) == Some(proof.started)
 }
 
 /// Returns a placeholder claim that matches no process of this boot.
-fn proof_of_another_boot() -> Proof {
-    Proof { version: 0, pid: 0, started: 0, boot_id: String::new() }
+fn claim_of_another_boot() -> SupervisorIdentity {
+    SupervisorIdentity { version: 0, pid: 0, started: 0, boot_id: String::new() }
 }
 
 /// Connects to a supervisor's socket; `None` if it has exited. The path may exceed the length limit
 /// of a socket address, so it goes through the directory's descriptor.
-fn open(run: &Path) -> io::Result<Option<std::os::unix::net::UnixStream>> {
+fn connect(run: &Path) -> io::Result<Option<std::os::unix::net::UnixStream>> {
     let directory = std::fs::File::open(run)?;
     let path = format!("/proc/self/fd/{}/{SOCKET}", directory.as_raw_fd());
     match std::os::unix::net::UnixStream::connect(path) {
@@ -365,7 +379,7 @@ fn is_safe_in_version_1(process: &protocol::ProcessPlan, passwd: &str) -> bool {
 fn kill_leftovers(supervisor: Option<(u32, Option<u64>)>, container: &str) {
     // The pid may belong to another process by now, which then leads a session of its own.
     let is_ours = |(pid, started): &(u32, Option<u64>)| {
-        process::started(*pid).is_none_or(|found| Some(found) == *started)
+        process::start_time(*pid).is_none_or(|found| Some(found) == *started)
     };
     let session = supervisor.filter(is_ours).map(|(pid, _)| pid);
     let variable = format!("MESOS_CONTAINER_ID={container}");
@@ -380,12 +394,12 @@ fn kill_leftovers(supervisor: Option<(u32, Option<u64>)>, container: &str) {
 
 /// Runs blocking work on a detached thread, which runtime shutdown does not wait for. Returns false
 /// if the thread could not start or panicked.
-async fn apart(work: impl FnOnce() + Send + 'static) -> bool {
+async fn run_detached(work: impl FnOnce() + Send + 'static) -> bool {
     let (done_tx, done) = oneshot::channel();
     let spawned = std::thread::Builder::new().spawn(move || {
         work();
         // An error means that the agent is stopping.
-        let _unheard = done_tx.send(());
+        let _ignored = done_tx.send(());
     });
     spawned.is_ok() && done.await.is_ok()
 }
@@ -396,7 +410,7 @@ mod tests {
     use crate::exec::runner::protocol::{FilePlan, ProcessPlan};
 
     #[test]
-    fn an_old_supervisor_gets_nothing_that_it_would_do_as_root() {
+    fn version_1_supervisor_gets_no_plan_that_would_run_as_root() {
         let passwd = "root:x:0:0::/root:/bin/sh\nann:x:1000:1000::/:/bin/sh\n";
         let file = FilePlan {
             source: "/x".into(),

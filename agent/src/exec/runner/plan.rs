@@ -12,7 +12,7 @@ use proto::mesos::v1::environment::variable;
 use proto::mesos::v1::framework_info::capability::Type as Capability;
 use resources::resource::{Resource, VolumeMode};
 use resources::task::{Launch, TaskInfo};
-use resources::types::raw_message::Opaque;
+use resources::types::raw_message::RawMessage;
 use resources::types::role::Role;
 
 use super::check;
@@ -21,8 +21,8 @@ use super::protocol::{
 };
 use super::token::Tokens;
 use super::volume::group_of;
-use crate::core::tasks::event::{Facts, Start};
-use crate::core::tasks::row::{ExecutorKind, Traits};
+use crate::core::tasks::event::{ExecutorLaunch, LaunchFacts};
+use crate::core::tasks::row::{ExecutorKind, FrameworkTraits};
 use crate::storage::volumes::Volumes;
 
 /// Mesos' default grace period for a task without a kill policy.
@@ -32,7 +32,7 @@ const RECOVERY_TIMEOUT: &str = "15mins";
 
 /// The agent-wide inputs of all plans.
 #[derive(Debug, Clone)]
-pub(crate) struct Site {
+pub(crate) struct LaunchContext {
     /// The work directory.
     pub(crate) work_dir: PathBuf,
     /// The host's boot id.
@@ -44,7 +44,7 @@ pub(crate) struct Site {
     /// The default shutdown grace period of executors.
     pub(crate) shutdown_grace: Duration,
     /// Time for executors to resubscribe after an agent restart.
-    pub(crate) return_time: Duration,
+    pub(crate) reregistration_timeout: Duration,
     /// The volume directories.
     pub(crate) volumes: Volumes,
     /// Variables that every process starts with.
@@ -70,7 +70,7 @@ pub(crate) fn runs_directory(
 }
 
 /// Decodes the fields of a launch that the core needs.
-pub(crate) fn facts(launch: &Launch) -> Facts {
+pub(crate) fn facts(launch: &Launch) -> LaunchFacts {
     let executor = launch.executor.as_ref();
     let executor = executor.map(|info| decode::<v1::ExecutorInfo>(&info.wire).unwrap_or_default());
     let kind = match &executor {
@@ -79,23 +79,27 @@ pub(crate) fn facts(launch: &Launch) -> Facts {
         Some(_) => ExecutorKind::Custom,
     };
     let grace = executor.and_then(|info| info.shutdown_grace_period);
-    Facts { traits: traits(&launch.framework), kind, shutdown_grace: grace.map(|g| duration(&g)) }
+    LaunchFacts {
+        traits: traits(&launch.framework),
+        kind,
+        shutdown_grace: grace.map(|g| duration(&g)),
+    }
 }
 
 /// Decodes the fields of a `FrameworkInfo` that the core needs.
-pub(crate) fn traits(framework: &Opaque) -> Traits {
+pub(crate) fn traits(framework: &RawMessage) -> FrameworkTraits {
     let info = decode::<v1::FrameworkInfo>(framework).unwrap_or_default();
-    Traits {
-        is_partition_aware: has(&info, Capability::PartitionAware),
+    FrameworkTraits {
+        is_partition_aware: has_capability(&info, Capability::PartitionAware),
         is_checkpointing: info.checkpoint(),
     }
 }
 
-fn has(info: &v1::FrameworkInfo, capability: Capability) -> bool {
+fn has_capability(info: &v1::FrameworkInfo, capability: Capability) -> bool {
     info.capabilities.iter().any(|has| has.r#type() == capability)
 }
 
-pub(super) fn decode<T: prost::Message + Default>(bytes: &Opaque) -> Result<T, String> {
+pub(super) fn decode<T: prost::Message + Default>(bytes: &RawMessage) -> Result<T, String> {
     T::decode(bytes.as_bytes()).map_err(|error| format!("undecodable: {error}"))
 }
 
@@ -104,8 +108,8 @@ pub(super) fn duration(info: &v1::DurationInfo) -> Duration {
 }
 
 /// Builds the plan of an executor and its initial tasks.
-pub(crate) fn job(site: &Site, start: &Start) -> Result<Job, String> {
-    let Start { name, row, framework, tasks, unshared } = start;
+pub(crate) fn job(site: &LaunchContext, start: &ExecutorLaunch) -> Result<Job, String> {
+    let ExecutorLaunch { name, row, framework, tasks, unshared } = start;
     let framework: v1::FrameworkInfo = decode(framework)?;
     let runs = runs_directory(
         &site.work_dir,
@@ -146,7 +150,7 @@ pub(crate) fn job(site: &Site, start: &Start) -> Result<Job, String> {
 
 /// Makes plans for one executor.
 struct Planner<'a> {
-    site: &'a Site,
+    site: &'a LaunchContext,
     framework: &'a v1::FrameworkInfo,
     framework_id: &'a str,
     executor_id: &'a str,
@@ -169,12 +173,15 @@ impl Planner<'_> {
         let mut add = |name: &str, value: String| {
             plan.environment.entry(name.to_owned()).or_insert(value);
         };
-        add("MESOS_EXECUTOR_SHUTDOWN_GRACE_PERIOD", text_of(grace));
+        add("MESOS_EXECUTOR_SHUTDOWN_GRACE_PERIOD", format_duration(grace));
         add("MESOS_CHECKPOINT", u8::from(is_checkpointing).to_string());
         if is_checkpointing {
             add("MESOS_RECOVERY_TIMEOUT", RECOVERY_TIMEOUT.to_owned());
             // An executor with a longer backoff would miss the reregistration timeout.
-            add("MESOS_SUBSCRIPTION_BACKOFF_MAX", text_of(self.site.return_time));
+            add(
+                "MESOS_SUBSCRIPTION_BACKOFF_MAX",
+                format_duration(self.site.reregistration_timeout),
+            );
         }
         if let Some(tokens) = &self.site.tokens {
             let token = tokens.issue(self.framework_id, self.executor_id, self.container);
@@ -216,7 +223,7 @@ impl Planner<'_> {
             process,
             kill_grace: grace.as_ref().map_or(KILL_GRACE, duration),
             time_max: wire.max_completion_time.as_ref().map(duration),
-            says_killing: has(self.framework, Capability::TaskKillingState),
+            reports_killing: has_capability(self.framework, Capability::TaskKillingState),
             checks,
         })
     }
@@ -274,7 +281,7 @@ impl Planner<'_> {
             })?;
             plans.push(VolumePlan {
                 source: PathBuf::from(source),
-                target: below(directory, &volume.container_path)?,
+                target: join_name(directory, &volume.container_path)?,
                 is_read_only: volume.mode() == v1::volume::Mode::Ro,
                 changes_owner: false,
                 group: None,
@@ -286,7 +293,7 @@ impl Planner<'_> {
 
 /// The plan of a persistent volume; none if it has no container path.
 pub(super) fn volume(
-    site: &Site,
+    site: &LaunchContext,
     resource: &Resource,
     directory: &Path,
     changes_owner: bool,
@@ -296,7 +303,7 @@ pub(super) fn volume(
     };
     let source = site.volumes.path_of(resource)?;
     Ok(Some(VolumePlan {
-        target: below(directory, &mount.container_path)?,
+        target: join_name(directory, &mount.container_path)?,
         is_read_only: mount.mode == VolumeMode::Ro,
         changes_owner,
         group: resource.shared.then(|| group_of(&source)),
@@ -310,7 +317,7 @@ pub(super) fn check_forwarded(task: &TaskInfo) -> Result<(), String> {
 }
 
 /// Joins `path` to the directory. It must be a single name, so that it cannot escape.
-fn below(directory: &Path, path: &str) -> Result<PathBuf, String> {
+fn join_name(directory: &Path, path: &str) -> Result<PathBuf, String> {
     let is_plain = !path.is_empty() && !path.contains('/') && path != "." && path != "..";
     if is_plain {
         Ok(directory.join(path))
@@ -369,13 +376,13 @@ fn file(uri: &v1::command_info::Uri) -> Result<FilePlan, String> {
     let own = source.file_name().and_then(|name| name.to_str()).map(str::to_owned);
     let name = uri.output_file.clone().or(own).filter(|name| !name.is_empty());
     let name = name.ok_or_else(|| format!("cannot fetch {}: it names no file", uri.value))?;
-    below(Path::new(""), &name).map_err(|why| format!("cannot fetch {}: {why}", uri.value))?;
+    join_name(Path::new(""), &name).map_err(|why| format!("cannot fetch {}: {why}", uri.value))?;
     let is_executable = uri.executable();
     Ok(FilePlan { source, name, is_executable, is_extracted: uri.extract() && !is_executable })
 }
 
 /// Formats a duration as Mesos does.
-fn text_of(duration: Duration) -> String {
+fn format_duration(duration: Duration) -> String {
     let nanos = duration.as_nanos();
     for (unit, nanos_each) in [("secs", 1_000_000_000), ("ms", 1_000_000), ("us", 1_000)] {
         if nanos.is_multiple_of(nanos_each) {
@@ -386,7 +393,10 @@ fn text_of(duration: Duration) -> String {
 }
 
 /// Builds the plans of an additional task group.
-pub(crate) fn more_tasks(site: &Site, start: &Start) -> Result<Vec<TaskPlan>, String> {
+pub(crate) fn group_plans(
+    site: &LaunchContext,
+    start: &ExecutorLaunch,
+) -> Result<Vec<TaskPlan>, String> {
     job(site, start).map(|job| job.tasks)
 }
 
@@ -397,16 +407,16 @@ mod tests {
     #[test]
     fn durations_are_written_as_mesos_does() {
         for (millis, expected) in [(5_000, "5secs"), (90_000, "90secs"), (1_500, "1500ms")] {
-            assert_eq!(text_of(Duration::from_millis(millis)), expected);
+            assert_eq!(format_duration(Duration::from_millis(millis)), expected);
         }
     }
 
     #[test]
     fn container_paths_stay_in_the_sandbox() {
         for bad in ["", ".", "..", "/abs", "a/b"] {
-            assert!(below(Path::new("/s"), bad).is_err(), "{bad}");
+            assert!(join_name(Path::new("/s"), bad).is_err(), "{bad}");
         }
-        assert_eq!(below(Path::new("/s"), "data"), Ok(PathBuf::from("/s/data")));
+        assert_eq!(join_name(Path::new("/s"), "data"), Ok(PathBuf::from("/s/data")));
     }
 
     #[test]

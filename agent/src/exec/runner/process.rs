@@ -13,7 +13,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Returns a process's start time in clock ticks since boot, or `None` if it does not exist.
-pub(crate) fn started(pid: u32) -> Option<u64> {
+pub(crate) fn start_time(pid: u32) -> Option<u64> {
     stat(pid)?.get(19)?.parse().ok()
 }
 
@@ -98,8 +98,8 @@ pub(crate) fn kill_until_gone(find: impl Fn() -> Vec<u32>) {
     // A dying process may no longer be found: it loses its parent and its environment first.
     let mut killed: BTreeMap<u32, Option<u64>> = BTreeMap::new();
     loop {
-        killed.extend(find().into_iter().map(|pid| (pid, started(pid))));
-        killed.retain(|pid, since| is_alive(*pid) && started(*pid) == *since);
+        killed.extend(find().into_iter().map(|pid| (pid, start_time(pid))));
+        killed.retain(|pid, since| is_alive(*pid) && start_time(*pid) == *since);
         if killed.is_empty() {
             return;
         }
@@ -110,7 +110,7 @@ pub(crate) fn kill_until_gone(find: impl Fn() -> Vec<u32>) {
 
 /// The resource usage of one or more processes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Taken {
+pub(crate) struct ProcessUsage {
     /// The number of processes.
     pub(crate) processes: u64,
     /// CPU time in user mode.
@@ -121,7 +121,7 @@ pub(crate) struct Taken {
     pub(crate) resident_bytes: u64,
 }
 
-impl Taken {
+impl ProcessUsage {
     /// Adds the usage of other processes.
     pub(crate) fn add(&mut self, other: Self) {
         self.processes += other.processes;
@@ -132,18 +132,18 @@ impl Taken {
 }
 
 /// Returns the session id and resource usage of a process.
-pub(crate) fn taken(pid: u32) -> Option<(u32, Taken)> {
+pub(crate) fn usage(pid: u32) -> Option<(u32, ProcessUsage)> {
     let fields = stat(pid)?;
     let number = |at: usize| -> Option<u64> { fields.get(at)?.parse().ok() };
     let ticks = rustix::param::clock_ticks_per_second().max(1);
     let time = |at: usize| Some(Duration::from_millis(number(at)? * 1000 / ticks));
-    let taken = Taken {
+    let usage = ProcessUsage {
         processes: 1,
         user: time(11)?,
         system: time(12)?,
         resident_bytes: number(21)? * rustix::param::page_size() as u64,
     };
-    Some((fields.get(3)?.parse().ok()?, taken))
+    Some((fields.get(3)?.parse().ok()?, usage))
 }
 
 /// Returns the fields of `/proc/PID/stat` after the name, which may contain any bytes.
@@ -167,11 +167,11 @@ mod tests {
 
     /// A zombie still has a pid, but counts as gone.
     #[test]
-    fn killed_until_gone_and_no_longer() {
+    fn kill_until_gone_does_not_wait_for_zombies() {
         let mut child = Command::new("sleep").arg("1000").spawn().unwrap();
         let pid = child.id();
         kill_until_gone(|| vec![pid]);
-        assert!(!is_alive(pid) && started(pid).is_some());
+        assert!(!is_alive(pid) && start_time(pid).is_some());
         kill_until_gone(|| vec![pid]);
         child.wait().unwrap();
     }
@@ -196,12 +196,12 @@ mod tests {
     }
 
     #[test]
-    fn processes_tell_of_themselves() {
+    fn reads_own_process_from_proc() {
         let own = std::process::id();
-        assert!(started(own).is_some() && session(own).is_some() && is_alive(own));
+        assert!(start_time(own).is_some() && session(own).is_some() && is_alive(own));
         let entry = table().into_iter().find(|entry| entry.pid == own).unwrap();
         assert_eq!(entry.parent, std::os::unix::process::parent_id());
-        assert_eq!(started(u32::MAX), None);
+        assert_eq!(start_time(u32::MAX), None);
         assert!(!is_alive(u32::MAX));
     }
 }

@@ -25,14 +25,14 @@ use serde::{Deserialize, Serialize};
 use resources::task::{StatusReason, TaskState};
 
 /// File names in a run directory.
-pub(crate) const PROOF: &str = "proof";
-pub(crate) const WORDS: &str = "words";
+pub(crate) const CLAIM_FILE: &str = "proof";
+pub(crate) const EVENT_LOG_FILE: &str = "words";
 pub(crate) const SOCKET: &str = "s";
 /// Directory in the sandbox of a DEFAULT executor that holds those of its tasks.
 pub(crate) const TASKS: &str = "tasks";
 /// The version in the supervisor's proof file. Version 1 knows only the users in `/etc/passwd`,
 /// runs the tasks of others as root, and fetches as root.
-pub(crate) const PROOF_VERSION: u32 = 2;
+pub(crate) const SUPERVISOR_VERSION: u32 = 2;
 /// The content of a claim written by the agent.
 const VOID: &str = "void";
 /// Maximum frame size in both directions. The largest frame holds the plans of one task group.
@@ -158,7 +158,8 @@ pub(crate) struct TaskPlan {
     /// The task's `max_completion_time`.
     pub(crate) time_max: Option<Duration>,
     /// Whether the framework has the `TASK_KILLING_STATE` capability.
-    pub(crate) says_killing: bool,
+    #[serde(rename = "says_killing")]
+    pub(crate) reports_killing: bool,
     /// The task's check and health check.
     #[serde(default)]
     pub(crate) checks: Vec<CheckPlan>,
@@ -208,7 +209,7 @@ pub(crate) enum Probe {
 
 /// The result of a probe.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Finding {
+pub(crate) enum ProbeResult {
     /// Exit status of a command.
     Command(Option<i32>),
     /// Whether the port accepted a connection.
@@ -225,12 +226,13 @@ pub(crate) struct Record {
     /// Wall time, nanoseconds since 1970.
     pub(crate) at: u64,
     /// The content.
-    pub(crate) said: Said,
+    #[serde(rename = "said")]
+    pub(crate) kind: EventKind,
 }
 
 /// The content of a supervisor event.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) enum Said {
+pub(crate) enum EventKind {
     /// The supervisor took over these tasks.
     Accepted(Vec<String>),
     /// A task's status changed.
@@ -248,7 +250,7 @@ pub(crate) enum Said {
         /// Whether its health check passes.
         healthy: Option<bool>,
         /// The result of its check.
-        finding: Option<Finding>,
+        finding: Option<ProbeResult>,
     },
     /// Nothing could be started, for this reason. Always the last event.
     Failed(String),
@@ -258,7 +260,7 @@ pub(crate) enum Said {
 
 /// The identity of the supervisor that claimed a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Proof {
+pub(crate) struct SupervisorIdentity {
     /// The supervisor's protocol version.
     pub(crate) version: u32,
     /// The supervisor's pid, which is also the session id of its tasks.
@@ -273,27 +275,27 @@ pub(crate) struct Proof {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Claim {
     /// A supervisor was first.
-    Supervisor(Proof),
+    Supervisor(SupervisorIdentity),
     /// An agent was first: nothing was started.
     Void,
 }
 
 impl Claim {
     /// Durably claims the run for this supervisor. Returns false if an agent has voided it.
-    pub(crate) fn stake(run: &Path, proof: &Proof) -> io::Result<bool> {
+    pub(crate) fn acquire(run: &Path, proof: &SupervisorIdentity) -> io::Result<bool> {
         let text = serde_json::to_string(proof).map_err(io::Error::other)?;
-        place(run, &text)
+        write_claim(run, &text)
     }
 
     /// Reads the claim of a run. If there is none, voids the run so that it can never start.
-    pub(crate) fn settle(run: &Path) -> io::Result<Self> {
+    pub(crate) fn read_or_void(run: &Path) -> io::Result<Self> {
         make_run_directory(run)?;
-        match fs::read_to_string(run.join(PROOF)) {
+        match fs::read_to_string(run.join(CLAIM_FILE)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                if place(run, VOID)? {
+                if write_claim(run, VOID)? {
                     return Ok(Self::Void);
                 }
-                Self::parse(&fs::read_to_string(run.join(PROOF))?)
+                Self::parse(&fs::read_to_string(run.join(CLAIM_FILE))?)
             }
             text => Self::parse(&text?),
         }
@@ -313,12 +315,12 @@ pub(crate) fn make_run_directory(run: &Path) -> io::Result<()> {
 }
 
 /// Syncs a temporary file and links it as the claim. Returns false if a claim already exists.
-fn place(run: &Path, text: &str) -> io::Result<bool> {
-    let draft = run.join(format!("{PROOF}.{}", std::process::id()));
+fn write_claim(run: &Path, text: &str) -> io::Result<bool> {
+    let draft = run.join(format!("{CLAIM_FILE}.{}", std::process::id()));
     let mut file = File::create(&draft)?;
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
-    let linked = fs::hard_link(&draft, run.join(PROOF));
+    let linked = fs::hard_link(&draft, run.join(CLAIM_FILE));
     fs::remove_file(&draft)?;
     match linked {
         Ok(()) => {
@@ -331,7 +333,7 @@ fn place(run: &Path, text: &str) -> io::Result<bool> {
 }
 
 /// Serializes a value with a length prefix.
-pub(crate) fn framed<T: Serialize>(value: &T) -> io::Result<Vec<u8>> {
+pub(crate) fn encode_frame<T: Serialize>(value: &T) -> io::Result<Vec<u8>> {
     let body = rmp_serde::to_vec_named(value).map_err(io::Error::other)?;
     let length = u32::try_from(body.len()).map_err(io::Error::other)?;
     let mut frame = length.to_be_bytes().to_vec();
@@ -360,14 +362,14 @@ pub(crate) fn read_frame<T: DeserializeOwned>(stream: &mut impl Read) -> io::Res
 }
 
 /// Returns the complete records with a number above `last_event`.
-pub(crate) fn words_after(run: &Path, heard: u64) -> io::Result<Vec<Record>> {
-    let mut file = match File::open(run.join(WORDS)) {
+pub(crate) fn events_after(run: &Path, last_event: u64) -> io::Result<Vec<Record>> {
+    let mut file = match File::open(run.join(EVENT_LOG_FILE)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         file => io::BufReader::new(file?),
     };
     let mut records = Vec::new();
     while let Some(record) = read_frame::<Record>(&mut file)? {
-        if record.number > heard {
+        if record.number > last_event {
             records.push(record);
         }
     }
@@ -379,29 +381,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_claim_counts() {
-        let proof = Proof { version: 1, pid: 7, started: 8, boot_id: "b".to_owned() };
+    fn first_claim_wins() {
+        let proof = SupervisorIdentity { version: 1, pid: 7, started: 8, boot_id: "b".to_owned() };
         let run = tempfile::tempdir().unwrap();
-        assert!(Claim::stake(run.path(), &proof).unwrap());
-        assert_eq!(Claim::settle(run.path()).unwrap(), Claim::Supervisor(proof.clone()));
+        assert!(Claim::acquire(run.path(), &proof).unwrap());
+        assert_eq!(Claim::read_or_void(run.path()).unwrap(), Claim::Supervisor(proof.clone()));
         let run = tempfile::tempdir().unwrap();
-        assert_eq!(Claim::settle(run.path()).unwrap(), Claim::Void);
-        assert!(!Claim::stake(run.path(), &proof).unwrap());
-        assert_eq!(Claim::settle(run.path()).unwrap(), Claim::Void);
+        assert_eq!(Claim::read_or_void(run.path()).unwrap(), Claim::Void);
+        assert!(!Claim::acquire(run.path(), &proof).unwrap());
+        assert_eq!(Claim::read_or_void(run.path()).unwrap(), Claim::Void);
         assert_eq!(fs::read_dir(run.path()).unwrap().count(), 1, "no draft stays");
     }
 
     #[test]
-    fn half_a_record_is_none_yet() {
+    fn partial_record_is_ignored() {
         let run = tempfile::tempdir().unwrap();
-        let record = |number| Record { number, at: 5, said: Said::Ended(256) };
-        let mut bytes = framed(&record(1)).unwrap();
-        bytes.extend(framed(&record(2)).unwrap());
+        let record = |number| Record { number, at: 5, kind: EventKind::Ended(256) };
+        let mut bytes = encode_frame(&record(1)).unwrap();
+        bytes.extend(encode_frame(&record(2)).unwrap());
         for length in 0..=bytes.len() {
-            fs::write(run.path().join(WORDS), &bytes[..length]).unwrap();
-            let whole = words_after(run.path(), 0).unwrap();
+            fs::write(run.path().join(EVENT_LOG_FILE), &bytes[..length]).unwrap();
+            let whole = events_after(run.path(), 0).unwrap();
             assert_eq!(whole.len(), 2 * length / bytes.len(), "{length}");
         }
-        assert_eq!(words_after(run.path(), 1).unwrap(), [record(2)]);
+        assert_eq!(events_after(run.path(), 1).unwrap(), [record(2)]);
     }
 }

@@ -71,7 +71,7 @@ pub(crate) fn set_access(directory: &Path, owner: Owner, mode: u32) -> io::Resul
 }
 
 /// Gives `user` access to a volume. The error is for the framework.
-pub(crate) fn hand_over(plan: &VolumePlan, user: Owner) -> Result<(), String> {
+pub(crate) fn grant_access(plan: &VolumePlan, user: Owner) -> Result<(), String> {
     let source = &plan.source;
     let found = fs::metadata(source).map_err(|error| failure(plan, "find it", &error))?;
     let changed = match (plan.changes_owner, plan.group) {
@@ -110,24 +110,24 @@ pub(crate) fn link(plan: &VolumePlan) -> Result<(), String> {
 }
 
 /// Places a volume for a task of a running custom executor, whose user owns the sandbox.
-pub(super) fn place_in(sandbox: &Path, plan: &VolumePlan) -> Result<(), String> {
+pub(super) fn attach_to_sandbox(sandbox: &Path, plan: &VolumePlan) -> Result<(), String> {
     let owner = |path: &Path| {
         let found = fs::metadata(path).map_err(|error| failure(plan, "find its owner", &error))?;
         Ok::<_, String>(Owner { uid: found.uid(), gid: found.gid() })
     };
     let user = owner(sandbox)?;
     // A running process cannot be given the volume's group, nor a read-only mount.
-    let refusal = if plan.is_read_only {
+    let problem = if plan.is_read_only {
         "it cannot be made read-only"
     } else if !plan.changes_owner
         && ![Owner::agent().uid, owner(&plan.source)?.uid].contains(&user.uid)
     {
         "it cannot be shared with the task of another user that is using it"
     } else {
-        return hand_over(plan, user).and_then(|()| link(plan));
+        return grant_access(plan, user).and_then(|()| link(plan));
     };
     let volume = plan.source.display();
-    Err(format!("volume {volume}: for a custom executor's task {refusal}; use a command task"))
+    Err(format!("volume {volume}: for a custom executor's task {problem}; use a command task"))
 }
 
 fn failure(plan: &VolumePlan, act: &str, error: &io::Error) -> String {

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use rustix::fs::FallocateFlags;
 
-use crate::exec::runner::protocol::{Record, Said, WORDS, framed};
+use crate::exec::runner::protocol::{EVENT_LOG_FILE, EventKind, Record, encode_frame};
 
 /// Delay before retrying a failed write.
 const RETRY: Duration = Duration::from_secs(1);
@@ -17,7 +17,7 @@ const RETRY: Duration = Duration::from_secs(1);
 const RESERVED_BYTES: u64 = 16 << 10;
 
 /// The writer of a supervisor's event log.
-pub(super) struct Voice {
+pub(super) struct EventLog {
     file: File,
     /// Bytes of whole records in the file.
     length: u64,
@@ -28,16 +28,19 @@ pub(super) struct Voice {
     listeners: Vec<UnixStream>,
 }
 
-impl Voice {
+impl EventLog {
     pub(super) fn open(run: &Path) -> io::Result<Self> {
-        let file =
-            File::options().create_new(true).append(true).mode(0o600).open(run.join(WORDS))?;
+        let file = File::options()
+            .create_new(true)
+            .append(true)
+            .mode(0o600)
+            .open(run.join(EVENT_LOG_FILE))?;
         let (pending, listeners) = (Vec::new(), Vec::new());
         Ok(Self { file, length: 0, number: 0, pending, retry_at: None, listeners })
     }
 
     /// Adds an agent connection to notify of new events.
-    pub(super) fn listen(&mut self, stream: UnixStream) {
+    pub(super) fn add_listener(&mut self, stream: UnixStream) {
         // Use a short timeout, so that an agent that does not read cannot block the supervisor.
         if stream.set_nonblocking(false).is_ok()
             && stream.set_write_timeout(Some(Duration::from_millis(10))).is_ok()
@@ -51,17 +54,17 @@ impl Voice {
     }
 
     /// Appends the events with one write, and syncs if any of them is terminal.
-    pub(super) fn say(&mut self, words: Vec<Said>) {
-        if words.is_empty() {
+    pub(super) fn append(&mut self, events: Vec<EventKind>) {
+        if events.is_empty() {
             return;
         }
         let at = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let at = u64::try_from(at.as_nanos()).unwrap_or(u64::MAX);
-        let is_final = words.iter().any(super::is_final);
-        for said in words {
+        let is_final = events.iter().any(super::is_final);
+        for kind in events {
             self.number += 1;
-            let record = Record { number: self.number, at, said };
-            self.pending.extend(framed(&record).unwrap_or_default());
+            let record = Record { number: self.number, at, kind };
+            self.pending.extend(encode_frame(&record).unwrap_or_default());
         }
         self.write(is_final);
     }

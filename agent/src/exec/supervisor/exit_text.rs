@@ -1,7 +1,7 @@
 //! Formats the exit status of a command.
 
 /// Describes a wait status with Mesos' wording.
-pub(super) fn text_of(status: i32) -> String {
+pub(super) fn describe_exit(status: i32) -> String {
     let signal = status & 0x7f;
     if signal == 0 {
         return format!("Command exited with status {}", (status >> 8) & 0xff);
@@ -23,7 +23,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ends_are_told_as_mesos_does() {
+    fn exit_messages_match_mesos() {
         for (status, expected) in [
             (0, "Command exited with status 0"),
             (3 << 8, "Command exited with status 3"),
@@ -31,7 +31,7 @@ mod tests {
             (9 | 0x80, "Command terminated with signal Killed"),
             (31, "Command terminated with signal 31"),
         ] {
-            assert_eq!(text_of(status), expected);
+            assert_eq!(describe_exit(status), expected);
         }
     }
 }

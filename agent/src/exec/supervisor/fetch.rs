@@ -14,13 +14,13 @@ const TAR_ENDINGS: [&str; 7] = [".tar", ".tar.gz", ".tgz", ".tar.bz2", ".tbz2", 
 
 /// Fetches one file. The error is for the framework.
 pub(super) fn fetch(plan: &FilePlan, directory: &Path, user: &User) -> Result<(), String> {
-    steps(plan, directory, user)
+    copy_and_extract(plan, directory, user)
         .map_err(|error| format!("cannot fetch {}: {error}", plan.source.display()))
 }
 
-fn steps(plan: &FilePlan, directory: &Path, user: &User) -> io::Result<()> {
+fn copy_and_extract(plan: &FilePlan, directory: &Path, user: &User) -> io::Result<()> {
     // Copying a pipe or a device might never end.
-    if !user.act(|| fs::metadata(&plan.source))?.is_file() {
+    if !user.run_as(|| fs::metadata(&plan.source))?.is_file() {
         return Err(io::Error::other("it is not a regular file"));
     }
     let target = directory.join(&plan.name);
@@ -49,7 +49,7 @@ fn run(mut command: Command, user: &User) -> io::Result<()> {
     command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
     let program = command.get_program().display().to_string();
-    let child = user.act(|| command.spawn());
+    let child = user.run_as(|| command.spawn());
     let child =
         child.map_err(|error| io::Error::other(format!("cannot run {program}: {error}")))?;
     let output = child.wait_with_output()?;

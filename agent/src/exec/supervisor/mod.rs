@@ -33,11 +33,12 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use self::event_log::Voice;
+use self::event_log::EventLog;
 use self::process::{Exit, reap_orphans};
-use self::tasks::Troop;
+use self::tasks::ProcessSet;
 use crate::exec::runner::protocol::{
-    Claim, Finding, Job, JobOrder, PROOF_VERSION, Proof, SOCKET, Said, read_frame,
+    Claim, EventKind, Job, JobOrder, ProbeResult, SOCKET, SUPERVISOR_VERSION, SupervisorIdentity,
+    read_frame,
 };
 
 /// Time between attempts to reap orphaned processes.
@@ -54,7 +55,7 @@ enum Input {
     /// A process ended.
     Exited(Exit),
     /// A probe finished.
-    Found { task: usize, check: usize, finding: Finding },
+    Probed { task: usize, check: usize, finding: ProbeResult },
 }
 
 /// Runs a supervisor. This implements the hidden `supervise` subcommand.
@@ -78,17 +79,17 @@ fn run() -> io::Result<()> {
     rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
     let job = match first {
         Some(JobOrder::Begin(job)) => job,
-        Some(JobOrder::Keep) => return subreaper::keep(&mut orders, agent),
+        Some(JobOrder::Keep) => return subreaper::run_keeper(&mut orders, agent),
         _ => return Err(io::Error::other("no job came")),
     };
     std::env::set_current_dir(&job.run)?;
     // Do this before spawning threads: only the calling thread enters the new namespace.
-    let may_mount = sandbox::separate(&job);
+    let may_mount = sandbox::enter_mount_namespace(&job);
     let listener = UnixListener::bind(SOCKET)?;
 
     let (inputs, inbox) = mpsc::channel();
-    let mut voice = Voice::open(Path::new("."))?;
-    voice.listen(agent.try_clone()?);
+    let mut log = EventLog::open(Path::new("."))?;
+    log.add_listener(agent.try_clone()?);
     spawn(read_orders(orders, inputs.clone()))?;
     let more = inputs.clone();
     spawn(move || {
@@ -98,7 +99,7 @@ fn run() -> io::Result<()> {
             }
         }
     })?;
-    attend(&job, may_mount, &mut voice, &inputs, &inbox)
+    run_job(&job, may_mount, &mut log, &inputs, &inbox)
 }
 
 fn spawn(run: impl FnOnce() + Send + 'static) -> io::Result<()> {
@@ -116,32 +117,32 @@ fn read_orders(mut orders: BufReader<UnixStream>, inputs: Sender<Input>) -> impl
 }
 
 /// Claims the run, starts the job and supervises it until it ends.
-fn attend(
+fn run_job(
     job: &Job,
     may_mount: bool,
-    voice: &mut Voice,
+    log: &mut EventLog,
     inputs: &Sender<Input>,
     inbox: &Receiver<Input>,
 ) -> io::Result<()> {
     let pid = std::process::id();
-    let proof = Proof {
-        version: PROOF_VERSION,
+    let proof = SupervisorIdentity {
+        version: SUPERVISOR_VERSION,
         pid,
-        started: crate::exec::runner::process::started(pid).unwrap_or_default(),
+        started: crate::exec::runner::process::start_time(pid).unwrap_or_default(),
         boot_id: job.boot_id.clone(),
     };
     let run = std::env::current_dir()?;
-    let mut troop = Troop::new(job, may_mount, inputs.clone());
-    voice.say(troop.accept(&job.tasks));
+    let mut processes = ProcessSet::new(job, may_mount, inputs.clone());
+    log.append(processes.accept(&job.tasks));
     // If a restarted agent voided the run first, it has reported the tasks as never started.
-    if !Claim::stake(&run, &proof)? {
+    if !Claim::acquire(&run, &proof)? {
         return Ok(());
     }
-    let words = troop.begin(job);
-    troop.speak(voice, words);
+    let events = processes.begin(job);
+    processes.log_events(log, events);
     let mut orphans_at = Instant::now() + ORPHANS_INTERVAL;
-    while !troop.is_over() {
-        let deadline = troop.deadline().into_iter().chain(voice.retry_at()).chain([orphans_at]);
+    while !processes.is_over() {
+        let deadline = processes.deadline().into_iter().chain(log.retry_at()).chain([orphans_at]);
         let wait = deadline
             .min()
             .map_or(ORPHANS_INTERVAL, |at| at.saturating_duration_since(Instant::now()));
@@ -150,47 +151,47 @@ fn attend(
                 // Fetching may take long, and an agent that restarts meanwhile reports tasks as
                 // dropped unless they are recorded as accepted.
                 if let JobOrder::Add(plans) = &order {
-                    voice.say(troop.accept(plans));
+                    log.append(processes.accept(plans));
                 }
-                let words = troop.obey(order);
-                troop.speak(voice, words);
+                let events = processes.execute(order);
+                processes.log_events(log, events);
             }
             Ok(Input::Connected(stream)) => {
                 let orders = BufReader::new(stream.try_clone()?);
-                voice.listen(stream);
+                log.add_listener(stream);
                 spawn(read_orders(orders, inputs.clone()))?;
             }
             Ok(Input::Exited(exit)) => {
-                let words = troop.exited(&exit);
-                troop.speak(voice, words);
+                let events = processes.exited(&exit);
+                processes.log_events(log, events);
             }
-            Ok(Input::Found { task, check, finding }) => {
-                let words = troop.checked(task, check, finding);
-                troop.speak(voice, words);
+            Ok(Input::Probed { task, check, finding }) => {
+                let events = processes.on_probe_result(task, check, finding);
+                processes.log_events(log, events);
             }
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return Ok(()),
         }
-        if troop.is_over() {
+        if processes.is_over() {
             break;
         }
-        let words = troop.tick(Instant::now());
-        troop.speak(voice, words);
-        voice.retry();
+        let events = processes.tick(Instant::now());
+        processes.log_events(log, events);
+        log.retry();
         if Instant::now() >= orphans_at {
-            reap_orphans(&troop.pids());
+            reap_orphans(&processes.pids());
             orphans_at = Instant::now() + ORPHANS_INTERVAL;
         }
     }
-    voice.finish();
+    log.finish();
     Ok(())
 }
 
 /// Returns whether an event is terminal, and so must be synced before the agent is notified.
-fn is_final(said: &Said) -> bool {
-    match said {
-        Said::Status { state, .. } => state.is_terminal(),
-        Said::Failed(_) | Said::Ended(_) => true,
-        Said::Accepted(_) => false,
+fn is_final(event: &EventKind) -> bool {
+    match event {
+        EventKind::Status { state, .. } => state.is_terminal(),
+        EventKind::Failed(_) | EventKind::Ended(_) => true,
+        EventKind::Accepted(_) => false,
     }
 }

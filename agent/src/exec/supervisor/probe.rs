@@ -12,10 +12,10 @@ use rustix::process::Signal;
 use super::Input;
 use super::process::{Exit, signal_group, start_probe};
 use super::user::User;
-use crate::exec::runner::protocol::{CheckPlan, Finding, Probe, TaskPlan};
+use crate::exec::runner::protocol::{CheckPlan, Probe, ProbeResult, TaskPlan};
 
 /// The HTTP status codes that count as healthy by default.
-const WELL: std::ops::Range<u32> = 200..400;
+const HEALTHY_STATUSES: std::ops::Range<u32> = 200..400;
 
 /// The checks of one task.
 pub(super) struct Probes {
@@ -28,10 +28,10 @@ struct Check {
     due: Option<Instant>,
     /// The pid of the running command probe.
     pid: Option<u32>,
-    is_looking: bool,
+    is_running: bool,
     since: Option<Instant>,
     failures: u32,
-    last: Option<Finding>,
+    last: Option<ProbeResult>,
     is_healthy: Option<bool>,
 }
 
@@ -39,11 +39,11 @@ struct Check {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Verdict {
     /// The result of a check changed.
-    Found(Finding),
+    Changed(ProbeResult),
     /// The health changed, or failed once more.
     Healthy(bool),
     /// The health check failed too often; the task must be killed.
-    Unfit,
+    FailedTooOften,
 }
 
 impl Probes {
@@ -52,7 +52,7 @@ impl Probes {
             plan: plan.clone(),
             due: None,
             pid: None,
-            is_looking: false,
+            is_running: false,
             since: None,
             failures: 0,
             last: None,
@@ -91,7 +91,7 @@ impl Probes {
     }
 
     /// Starts the probes that are due and kills those that have timed out.
-    pub(super) fn look(
+    pub(super) fn run_due(
         &mut self,
         task: usize,
         plan: &TaskPlan,
@@ -103,7 +103,7 @@ impl Probes {
             if check.due.is_none_or(|due| due > now) {
                 continue;
             }
-            if check.is_looking {
+            if check.is_running {
                 // Kill a command, whose exit becomes the result. A thread times out by itself.
                 check.due = None;
                 if let Some(pid) = check.pid {
@@ -111,7 +111,7 @@ impl Probes {
                 }
                 continue;
             }
-            check.is_looking = true;
+            check.is_running = true;
             check.due = now.checked_add(check.plan.timeout);
             match &check.plan.probe {
                 Probe::Command(program, environment) => {
@@ -119,14 +119,14 @@ impl Probes {
                     let begun = start_probe(program, environment, directory, user, inputs);
                     check.pid = begun.ok();
                     if check.pid.is_none() {
-                        found(inputs, task, number, Finding::Command(None));
+                        send_result(inputs, task, number, ProbeResult::Command(None));
                     }
                 }
                 Probe::Tcp(_) | Probe::Http { .. } => {
                     let (probe, timeout) = (check.plan.probe.clone(), check.plan.timeout);
                     let inputs = inputs.clone();
                     thread::spawn(move || {
-                        found(&inputs, task, number, of_port(&probe, timeout));
+                        send_result(&inputs, task, number, probe_port(&probe, timeout));
                     });
                 }
             }
@@ -134,30 +134,30 @@ impl Probes {
     }
 
     /// Returns the check and its result if the process was a command probe.
-    pub(super) fn exited(&mut self, exit: &Exit) -> Option<(usize, Finding)> {
+    pub(super) fn exited(&mut self, exit: &Exit) -> Option<(usize, ProbeResult)> {
         let number = self.checks.iter().position(|check| check.pid == Some(exit.pid))?;
         self.checks[number].pid = None;
         let code = (exit.status & 0x7f == 0).then_some((exit.status >> 8) & 0xff);
-        Some((number, Finding::Command(code)))
+        Some((number, ProbeResult::Command(code)))
     }
 
     /// Evaluates a result and schedules the next probe. Returns `None` if there is nothing to
     /// report.
-    pub(super) fn judge(
+    pub(super) fn evaluate(
         &mut self,
         number: usize,
-        finding: Finding,
+        result: ProbeResult,
         now: Instant,
     ) -> Option<Verdict> {
         let check = &mut self.checks[number];
-        check.is_looking = false;
+        check.is_running = false;
         check.due = now.checked_add(check.plan.interval);
         let Some(health) = &check.plan.health else {
-            let is_new = check.last.as_ref() != Some(&finding);
-            check.last = Some(finding.clone());
-            return is_new.then_some(Verdict::Found(finding));
+            let is_new = check.last.as_ref() != Some(&result);
+            check.last = Some(result.clone());
+            return is_new.then_some(Verdict::Changed(result));
         };
-        if is_well(&check.plan.probe, &finding) {
+        if is_success(&check.plan.probe, &result) {
             check.failures = 0;
             let was = check.is_healthy.replace(true);
             return (was != Some(true)).then_some(Verdict::Healthy(true));
@@ -169,34 +169,34 @@ impl Probes {
         check.failures += 1;
         check.is_healthy = Some(false);
         if health.failures_max > 0 && check.failures >= health.failures_max {
-            return Some(Verdict::Unfit);
+            return Some(Verdict::FailedTooOften);
         }
         Some(Verdict::Healthy(false))
     }
 }
 
-fn found(inputs: &Sender<Input>, task: usize, check: usize, finding: Finding) {
+fn send_result(inputs: &Sender<Input>, task: usize, check: usize, result: ProbeResult) {
     // An error means that the supervisor is exiting.
-    let _ended = inputs.send(Input::Found { task, check, finding });
+    let _ended = inputs.send(Input::Probed { task, check, finding: result });
 }
 
-fn is_well(probe: &Probe, finding: &Finding) -> bool {
-    match finding {
-        Finding::Command(code) => *code == Some(0),
-        Finding::Tcp(is_open) => *is_open,
-        Finding::Http(None) => false,
-        Finding::Http(Some(status)) => match probe {
+fn is_success(probe: &Probe, result: &ProbeResult) -> bool {
+    match result {
+        ProbeResult::Command(code) => *code == Some(0),
+        ProbeResult::Tcp(is_open) => *is_open,
+        ProbeResult::Http(None) => false,
+        ProbeResult::Http(Some(status)) => match probe {
             Probe::Http { statuses, .. } if !statuses.is_empty() => statuses.contains(status),
-            _ => WELL.contains(status),
+            _ => HEALTHY_STATUSES.contains(status),
         },
     }
 }
 
-fn of_port(probe: &Probe, timeout: Duration) -> Finding {
+fn probe_port(probe: &Probe, timeout: Duration) -> ProbeResult {
     match probe {
-        Probe::Command(..) => Finding::Command(None),
-        Probe::Tcp(port) => Finding::Tcp(connect(*port, timeout).is_ok()),
-        Probe::Http { port, path, .. } => Finding::Http(status_of(*port, path, timeout).ok()),
+        Probe::Command(..) => ProbeResult::Command(None),
+        Probe::Tcp(port) => ProbeResult::Tcp(connect(*port, timeout).is_ok()),
+        Probe::Http { port, path, .. } => ProbeResult::Http(http_status(*port, path, timeout).ok()),
     }
 }
 
@@ -207,7 +207,7 @@ fn connect(port: u16, timeout: Duration) -> io::Result<TcpStream> {
 }
 
 /// Sends a GET and returns the status code. Only the status line is read.
-fn status_of(port: u16, path: &str, timeout: Duration) -> io::Result<u32> {
+fn http_status(port: u16, path: &str, timeout: Duration) -> io::Result<u32> {
     let mut stream = connect(port, timeout)?;
     stream.set_read_timeout(Some(timeout.max(Duration::from_millis(1))))?;
     let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };

@@ -36,7 +36,7 @@ pub(super) fn spawn(plan: &ProcessPlan, user: &User) -> io::Result<Child> {
     let mut command = command(&plan.program, &plan.environment, &plan.directory);
     command.stdout(open_log(&plan.directory, "stdout", user)?);
     command.stderr(open_log(&plan.directory, "stderr", user)?);
-    user.act(|| command.spawn())
+    user.run_as(|| command.spawn())
 }
 
 /// Starts the command of a check; its output is discarded.
@@ -49,7 +49,7 @@ pub(super) fn start_probe(
 ) -> io::Result<u32> {
     let mut command = command(program, environment, directory);
     command.stdout(Stdio::null()).stderr(Stdio::null());
-    watch(user.act(|| command.spawn())?, inputs)
+    watch(user.run_as(|| command.spawn())?, inputs)
 }
 
 fn command(program: &Program, environment: &BTreeMap<String, String>, directory: &Path) -> Command {
@@ -96,7 +96,7 @@ pub(super) fn signal_group(group: u32, signal: Signal) {
 /// This process is a subreaper, so every descendant hangs below one of its children, and a child
 /// stays in `/proc` until it is reaped here. A process that forks and exits faster than `/proc`
 /// is read therefore still leaves a child to be found.
-pub(super) fn clear_except(spared: &[u32]) {
+pub(super) fn kill_descendants_except(spared: &[u32]) {
     let own = std::process::id();
     let mut backoff = Backoff::default();
     while has_children() {

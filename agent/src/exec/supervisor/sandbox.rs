@@ -27,7 +27,7 @@ use crate::exec::runner::volume::{Owner, PRIVATE, set_access};
 const SEARCH_ONLY: u32 = 0o711;
 
 /// Enters a private mount namespace if the job may need one. Returns whether it did.
-pub(super) fn separate(job: &Job) -> bool {
+pub(super) fn enter_mount_namespace(job: &Job) -> bool {
     let processes = job.executor.iter().chain(job.tasks.iter().map(|task| &task.process));
     let is_needed = processes.flat_map(|process| &process.volumes).any(|v| v.is_read_only);
     // More groups of tasks may come to a DEFAULT executor.
@@ -43,29 +43,29 @@ pub(super) fn separate(job: &Job) -> bool {
 
 /// Creates sandboxes and tracks the volume mounts of one supervisor.
 #[derive(Debug)]
-pub(super) struct Workshop {
+pub(super) struct SandboxBuilder {
     may_mount: bool,
     /// Volumes that are read-only here.
     read_only: BTreeSet<PathBuf>,
     /// Volumes that a task of this supervisor uses read-write.
     written: BTreeSet<PathBuf>,
     /// The number of task directories renamed because their task id was reused.
-    set_aside: usize,
+    renamed_count: usize,
     /// The volumes of a DEFAULT executor, which stay for its lifetime.
-    of_executor: Vec<VolumePlan>,
+    executor_volumes: Vec<VolumePlan>,
 }
 
-impl Workshop {
+impl SandboxBuilder {
     pub(super) fn new(may_mount: bool) -> Self {
         let (read_only, written) = (BTreeSet::new(), BTreeSet::new());
-        Self { may_mount, read_only, written, set_aside: 0, of_executor: Vec::new() }
+        Self { may_mount, read_only, written, renamed_count: 0, executor_volumes: Vec::new() }
     }
 
     /// Forgets the volumes that no running task uses, and takes their read-only mounts off: a later
     /// task may get them under another user or mode.
-    pub(super) fn keep_only<'p>(&mut self, used: impl Iterator<Item = &'p VolumePlan>) {
+    pub(super) fn retain_volumes<'p>(&mut self, used: impl Iterator<Item = &'p VolumePlan>) {
         let mut used: BTreeSet<&PathBuf> = used.map(|plan| &plan.source).collect();
-        used.extend(self.of_executor.iter().map(|plan| &plan.source));
+        used.extend(self.executor_volumes.iter().map(|plan| &plan.source));
         self.written.retain(|source| used.contains(source));
         self.read_only.retain(|source| {
             used.contains(source) || rustix::mount::unmount(source, UnmountFlags::DETACH).is_err()
@@ -89,9 +89,9 @@ impl Workshop {
             return Ok(());
         }
         let user = User::resolve(group.user.as_deref())?;
-        self.of_executor.clone_from(&group.volumes);
+        self.executor_volumes.clone_from(&group.volumes);
         for plan in &group.volumes {
-            volume::hand_over(plan, user.owner())?;
+            volume::grant_access(plan, user.owner())?;
             self.link(plan, sandbox, &User::Agent)?;
         }
         Ok(())
@@ -105,8 +105,8 @@ impl Workshop {
         directory: &Path,
     ) -> Result<(), String> {
         if directory.exists() {
-            self.set_aside += 1;
-            let aside = sandbox.join(format!("ended-task-{}", self.set_aside));
+            self.renamed_count += 1;
+            let aside = sandbox.join(format!("ended-task-{}", self.renamed_count));
             fs::rename(directory, aside).map_err(failure("rename", directory))?;
         }
         DirBuilder::new().mode(PRIVATE).create(directory).map_err(failure("make", directory))
@@ -116,7 +116,7 @@ impl Workshop {
     pub(super) fn prepare(&mut self, plan: &ProcessPlan) -> Result<User, String> {
         let directory = &plan.directory;
         let mut user = User::resolve(plan.user.as_deref())?;
-        user.join(plan.volumes.iter().filter_map(|volume| volume.group));
+        user.add_groups(plan.volumes.iter().filter_map(|volume| volume.group));
         let owner = user.owner();
         let close = || {
             set_access(directory, owner, PRIVATE).map_err(failure("change the owner of", directory))
@@ -127,7 +127,7 @@ impl Workshop {
         }
         // The same volume may be mounted read-only already, for another task.
         for plan in plan.volumes.iter().filter(|plan| !self.read_only.contains(&plan.source)) {
-            volume::hand_over(plan, owner)?;
+            volume::grant_access(plan, owner)?;
         }
         let fetched = plan.files.iter().try_for_each(|file| fetch(file, directory, &user));
         // An archive's entry for "." changes the mode of the directory.
@@ -149,7 +149,7 @@ impl Workshop {
             // Read-only mode is best effort: warn, and run the task anyway.
             let note = format!("holdfast: nothing keeps this task from writing to {name}\n");
             let stderr = open_log(directory, "stderr", user);
-            let _told = stderr.and_then(|mut file| file.write_all(note.as_bytes()));
+            let _written = stderr.and_then(|mut file| file.write_all(note.as_bytes()));
         }
         Ok(())
     }
@@ -187,7 +187,7 @@ fn make_with_link(sandbox: &Path, latest: &Path) -> io::Result<()> {
 /// there, so a link is not followed and a pipe is not waited for.
 pub(super) fn open_log(directory: &Path, name: &str, user: &User) -> io::Result<File> {
     let path = directory.join(name);
-    let opened = user.act(|| {
+    let opened = user.run_as(|| {
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::CLOEXEC;
         let flags = flags | OFlags::NOFOLLOW | OFlags::NONBLOCK;
         let file = match rustix::fs::open(&path, flags, Mode::from_raw_mode(0o644)) {

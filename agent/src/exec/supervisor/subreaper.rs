@@ -16,9 +16,9 @@ use rustix::io::Errno;
 use rustix::process::{Signal, WaitOptions};
 
 use super::Input;
-use super::process::{Exit, clear_except, signal_group, spawn};
+use super::process::{Exit, kill_descendants_except, signal_group, spawn};
 use super::user::User;
-use crate::exec::runner::protocol::{JobOrder, ProcessPlan, framed, read_frame};
+use crate::exec::runner::protocol::{JobOrder, ProcessPlan, encode_frame, read_frame};
 
 /// The keeper's first message: the task's pid, or why it did not start. The second and last one
 /// is the wait status.
@@ -39,8 +39,8 @@ pub(super) fn start(
         .stdin(Stdio::from(OwnedFd::from(theirs)))
         .process_group(0)
         .spawn()?;
-    ours.write_all(&framed(&JobOrder::Keep)?)?;
-    ours.write_all(&framed(&(plan, user))?)?;
+    ours.write_all(&encode_frame(&JobOrder::Keep)?)?;
+    ours.write_all(&encode_frame(&(plan, user))?)?;
     let mut messages = BufReader::new(ours);
     let started: Option<Started> = read_frame(&mut messages)?;
     let started = started.ok_or_else(|| io::Error::other("its keeper process was killed"))?;
@@ -57,12 +57,12 @@ pub(super) fn start(
 }
 
 /// Runs the keeper process.
-pub(super) fn keep(orders: &mut impl Read, mut supervisor: UnixStream) -> io::Result<()> {
+pub(super) fn run_keeper(orders: &mut impl Read, mut supervisor: UnixStream) -> io::Result<()> {
     let (plan, user): (ProcessPlan, User) =
         read_frame(orders)?.ok_or_else(|| io::Error::other("the supervisor sent no plan"))?;
     let started: Started =
         spawn(&plan, &user).map(|child| child.id()).map_err(|error| error.to_string());
-    supervisor.write_all(&framed(&started)?)?;
+    supervisor.write_all(&encode_frame(&started)?)?;
     let Ok(pid) = started else { return Ok(()) };
     let status = loop {
         match rustix::process::wait(WaitOptions::empty()) {
@@ -73,6 +73,6 @@ pub(super) fn keep(orders: &mut impl Read, mut supervisor: UnixStream) -> io::Re
         }
     };
     signal_group(pid, Signal::KILL);
-    clear_except(&[]);
-    supervisor.write_all(&framed(&status.as_raw())?)
+    kill_descendants_except(&[]);
+    supervisor.write_all(&encode_frame(&status.as_raw())?)
 }

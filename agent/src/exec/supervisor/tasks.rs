@@ -8,22 +8,22 @@ use std::time::{Duration, Instant};
 use resources::task::{StatusReason, TaskState};
 use rustix::process::Signal;
 
-use super::event_log::Voice;
-use super::exit_text::text_of;
+use super::event_log::EventLog;
+use super::exit_text::describe_exit;
 use super::probe::{Probes, Verdict};
-use super::process::{Exit, clear_except, signal_group, start};
-use super::sandbox::Workshop;
+use super::process::{Exit, kill_descendants_except, signal_group, start};
+use super::sandbox::SandboxBuilder;
 use super::user::User;
 use super::{Input, subreaper};
-use crate::exec::runner::protocol::{Finding, Job, JobOrder, ProcessPlan, Said, TaskPlan};
+use crate::exec::runner::protocol::{EventKind, Job, JobOrder, ProbeResult, ProcessPlan, TaskPlan};
 
 /// Time between SIGTERM and SIGKILL for a custom executor.
 const EXECUTOR_GRACE: Duration = Duration::from_secs(5);
 
 /// All processes that one supervisor runs.
-pub(super) struct Troop {
+pub(super) struct ProcessSet {
     inputs: Sender<Input>,
-    workshop: Workshop,
+    sandbox_builder: SandboxBuilder,
     sandbox: PathBuf,
     /// Whether this is a DEFAULT executor, whose tasks have directories and keepers of their own.
     runs_groups: bool,
@@ -33,7 +33,7 @@ pub(super) struct Troop {
     groups: usize,
     executor: Option<Executor>,
     /// The final event, once the executor has ended.
-    end: Option<Said>,
+    end: Option<EventKind>,
 }
 
 struct Task {
@@ -51,7 +51,7 @@ struct Running {
     keeper: Option<u32>,
     user: User,
     /// The time at which `max_completion_time` expires.
-    late_at: Option<Instant>,
+    timeout_at: Option<Instant>,
     /// The time at which SIGKILL is sent.
     kill_at: Option<Instant>,
     /// The reason for killing it.
@@ -65,18 +65,18 @@ struct Executor {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Cause {
-    Asked,
-    TooLong,
+    Requested,
+    TimedOut,
     Unhealthy,
     /// Another task of its group failed or was killed.
     Group,
 }
 
-impl Troop {
+impl ProcessSet {
     pub(super) fn new(job: &Job, may_mount: bool, inputs: Sender<Input>) -> Self {
         Self {
             inputs,
-            workshop: Workshop::new(may_mount),
+            sandbox_builder: SandboxBuilder::new(may_mount),
             sandbox: job.sandbox.clone(),
             runs_groups: job.group.is_some(),
             shutdown_grace: job.group.as_ref().and_then(|group| group.shutdown_grace),
@@ -88,13 +88,13 @@ impl Troop {
     }
 
     /// Registers a task group without starting it.
-    pub(super) fn accept(&mut self, plans: &[TaskPlan]) -> Vec<Said> {
+    pub(super) fn accept(&mut self, plans: &[TaskPlan]) -> Vec<EventKind> {
         if plans.is_empty() {
             return Vec::new();
         }
         let ids = plans.iter().map(|plan| plan.task_id.clone()).collect();
         let starting = plans.iter().map(|plan| status(plan, TaskState::Starting));
-        let words = [Said::Accepted(ids)].into_iter().chain(starting).collect();
+        let events = [EventKind::Accepted(ids)].into_iter().chain(starting).collect();
         for plan in plans {
             let task = Task {
                 plan: plan.clone(),
@@ -106,19 +106,19 @@ impl Troop {
             self.tasks.push(task);
         }
         self.groups += 1;
-        words
+        events
     }
 
     /// Starts the job, whose tasks must already be accepted.
-    pub(super) fn begin(&mut self, job: &Job) -> Vec<Said> {
-        if let Err(reason) = self.workshop.make_sandbox(job) {
-            self.end = Some(Said::Failed(reason));
+    pub(super) fn begin(&mut self, job: &Job) -> Vec<EventKind> {
+        if let Err(reason) = self.sandbox_builder.make_sandbox(job) {
+            self.end = Some(EventKind::Failed(reason));
             return Vec::new();
         }
         if let Some(plan) = &job.executor {
             match self.start(plan) {
                 Ok(Running { pid, .. }) => self.executor = Some(Executor { pid, kill_at: None }),
-                Err(reason) => self.end = Some(Said::Failed(reason)),
+                Err(reason) => self.end = Some(EventKind::Failed(reason)),
             }
         }
         self.start_group(0)
@@ -131,16 +131,16 @@ impl Troop {
 
     /// Kills the processes and undoes the mounts that belong to no running task.
     fn clean_up(&mut self) {
-        clear_except(&self.pids());
+        kill_descendants_except(&self.pids());
         let running = self.tasks.iter().filter(|task| task.process.is_some());
-        self.workshop.keep_only(running.flat_map(|task| &task.plan.process.volumes));
+        self.sandbox_builder.retain_volumes(running.flat_map(|task| &task.plan.process.volumes));
     }
 
     fn try_start(&mut self, plan: &ProcessPlan) -> Result<Running, String> {
         if self.runs_groups {
-            self.workshop.make_task_directory(&self.sandbox, &plan.directory)?;
+            self.sandbox_builder.make_task_directory(&self.sandbox, &plan.directory)?;
         }
-        let user = self.workshop.prepare(plan)?;
+        let user = self.sandbox_builder.prepare(plan)?;
         let started = if self.runs_groups {
             subreaper::start(plan, &user, &self.inputs).map(|(pid, keeper)| (pid, Some(keeper)))
         } else {
@@ -148,11 +148,11 @@ impl Troop {
         };
         let (pid, keeper) =
             started.map_err(|error| format!("cannot start the command: {error}"))?;
-        Ok(Running { pid, keeper, user, late_at: None, kill_at: None, cause: None })
+        Ok(Running { pid, keeper, user, timeout_at: None, kill_at: None, cause: None })
     }
 
-    fn start_group(&mut self, group: usize) -> Vec<Said> {
-        let mut words = Vec::new();
+    fn start_group(&mut self, group: usize) -> Vec<EventKind> {
+        let mut events = Vec::new();
         let mut has_failed = false;
         for index in 0..self.tasks.len() {
             if self.tasks[index].group != group || self.tasks[index].has_ended {
@@ -160,7 +160,7 @@ impl Troop {
             }
             if has_failed {
                 let message = Some("another task of the group could not be started".to_owned());
-                words.push(self.tasks[index].status(TaskState::Killed, None, message));
+                events.push(self.tasks[index].status(TaskState::Killed, None, message));
                 self.tasks[index].has_ended = true;
                 continue;
             }
@@ -169,27 +169,27 @@ impl Troop {
                 Ok(running) => {
                     let task = &mut self.tasks[index];
                     let now = Instant::now();
-                    let late_at = task.plan.time_max.and_then(|max| now.checked_add(max));
-                    task.process = Some(Running { late_at, ..running });
+                    let timeout_at = task.plan.time_max.and_then(|max| now.checked_add(max));
+                    task.process = Some(Running { timeout_at, ..running });
                     task.probes.start(now);
-                    words.push(task.status(TaskState::Running, None, None));
+                    events.push(task.status(TaskState::Running, None, None));
                 }
                 Err(reason) => {
                     let state = TaskState::Failed;
                     let why = Some(StatusReason::ContainerLaunchFailed);
-                    words.push(self.tasks[index].status(state, why, Some(reason)));
+                    events.push(self.tasks[index].status(state, why, Some(reason)));
                     self.tasks[index].has_ended = true;
                     has_failed = true;
-                    words.extend(self.end_group(group));
+                    events.extend(self.kill_group(group));
                 }
             }
         }
         self.end_if_done();
-        words
+        events
     }
 
     /// Executes an order. The tasks of an `Add` must already be accepted.
-    pub(super) fn obey(&mut self, order: JobOrder) -> Vec<Said> {
+    pub(super) fn execute(&mut self, order: JobOrder) -> Vec<EventKind> {
         match order {
             JobOrder::Begin(_) | JobOrder::Keep => Vec::new(),
             JobOrder::Add(_) => self.start_group(self.groups.saturating_sub(1)),
@@ -197,7 +197,7 @@ impl Troop {
                 // An ended task may have had the same id.
                 let position = self.tasks.iter().rposition(|task| task.plan.task_id == task_id);
                 let Some(index) = position else { return Vec::new() };
-                self.stop(index, grace, Cause::Asked)
+                self.stop(index, grace, Cause::Requested)
             }
             JobOrder::ShutDown => {
                 if let Some(Executor { pid, kill_at }) = &mut self.executor {
@@ -207,21 +207,21 @@ impl Troop {
                 let all = 0..self.tasks.len();
                 all.flat_map(|index| {
                     let own = self.tasks[index].plan.kill_grace;
-                    self.stop(index, self.shutdown_grace.map(|max| max.min(own)), Cause::Asked)
+                    self.stop(index, self.shutdown_grace.map(|max| max.min(own)), Cause::Requested)
                 })
                 .collect()
             }
             JobOrder::Destroy => {
                 self.pids().into_iter().for_each(|pid| signal_group(pid, Signal::KILL));
-                clear_except(&[]);
-                self.end = Some(Said::Ended(Signal::KILL.as_raw()));
+                kill_descendants_except(&[]);
+                self.end = Some(EventKind::Ended(Signal::KILL.as_raw()));
                 Vec::new()
             }
         }
     }
 
     /// Sends SIGTERM to a task and schedules SIGKILL.
-    fn stop(&mut self, index: usize, grace: Option<Duration>, cause: Cause) -> Vec<Said> {
+    fn stop(&mut self, index: usize, grace: Option<Duration>, cause: Cause) -> Vec<EventKind> {
         let task = &mut self.tasks[index];
         let grace = grace.unwrap_or(task.plan.kill_grace);
         let Some(running) = &mut task.process else { return Vec::new() };
@@ -235,41 +235,42 @@ impl Troop {
         running.kill_at = kill_at;
         task.probes.stop();
         signal_group(running.pid, Signal::TERM);
-        if !task.plan.says_killing {
+        if !task.plan.reports_killing {
             return Vec::new();
         }
         vec![task.status(TaskState::Killing, None, None)]
     }
 
     /// Kills the remaining tasks of a group.
-    fn end_group(&mut self, group: usize) -> Vec<Said> {
+    fn kill_group(&mut self, group: usize) -> Vec<EventKind> {
         let all = 0..self.tasks.len();
-        let words = all.flat_map(|index| {
+        let events = all.flat_map(|index| {
             if self.tasks[index].group == group {
                 self.stop(index, None, Cause::Group)
             } else {
                 Vec::new()
             }
         });
-        words.collect()
+        events.collect()
     }
 
-    pub(super) fn exited(&mut self, exit: &Exit) -> Vec<Said> {
+    pub(super) fn exited(&mut self, exit: &Exit) -> Vec<EventKind> {
         if self.executor.as_ref().is_some_and(|executor| executor.pid == exit.pid) {
             signal_group(exit.pid, Signal::KILL);
-            clear_except(&[]);
-            self.end = Some(Said::Ended(exit.status));
+            kill_descendants_except(&[]);
+            self.end = Some(EventKind::Ended(exit.status));
             return Vec::new();
         }
-        let is_it = |task: &Task| task.process.as_ref().is_some_and(|p| p.pid == exit.pid);
-        let Some(index) = self.tasks.iter().position(is_it) else {
+        let is_match = |task: &Task| task.process.as_ref().is_some_and(|p| p.pid == exit.pid);
+        let Some(index) = self.tasks.iter().position(is_match) else {
             let found = self.tasks.iter_mut().enumerate().find_map(|(index, task)| {
                 task.probes.exited(exit).map(|(check, finding)| (index, check, finding))
             });
-            return found.map_or_else(Vec::new, |(i, check, found)| self.checked(i, check, found));
+            return found
+                .map_or_else(Vec::new, |(i, check, found)| self.on_probe_result(i, check, found));
         };
         signal_group(exit.pid, Signal::KILL);
-        let mut words = Vec::new();
+        let mut events = Vec::new();
         let task = &mut self.tasks[index];
         let cause = task.process.take().and_then(|running| running.cause);
         task.has_ended = true;
@@ -277,43 +278,50 @@ impl Troop {
         let (state, reason) = match cause {
             None if exit.status == 0 => (TaskState::Finished, None),
             None => (TaskState::Failed, None),
-            Some(Cause::TooLong) => {
+            Some(Cause::TimedOut) => {
                 (TaskState::Failed, Some(StatusReason::MaxCompletionTimeReached))
             }
-            Some(Cause::Asked | Cause::Group | Cause::Unhealthy) => (TaskState::Killed, None),
+            Some(Cause::Requested | Cause::Group | Cause::Unhealthy) => (TaskState::Killed, None),
         };
         // The volumes and ports of a task are free once its end is reported, so everything that
         // belongs to no running task goes first: its daemons, its checks and what they left.
         self.clean_up();
         let task = &self.tasks[index];
-        words.push(task.status(state, reason, Some(text_of(exit.status))));
+        events.push(task.status(state, reason, Some(describe_exit(exit.status))));
         if state != TaskState::Finished {
-            words.extend(self.end_group(self.tasks[index].group));
+            events.extend(self.kill_group(self.tasks[index].group));
         }
         self.end_if_done();
-        words
+        events
     }
 
     /// Handles a probe result and reports any change.
-    pub(super) fn checked(&mut self, index: usize, check: usize, finding: Finding) -> Vec<Said> {
+    pub(super) fn on_probe_result(
+        &mut self,
+        index: usize,
+        check: usize,
+        finding: ProbeResult,
+    ) -> Vec<EventKind> {
         let task = &mut self.tasks[index];
         let Some(running) = task.process.as_ref().filter(|running| running.cause.is_none()) else {
             return Vec::new();
         };
-        let Some(verdict) = task.probes.judge(check, finding, Instant::now()) else {
+        let Some(verdict) = task.probes.evaluate(check, finding, Instant::now()) else {
             return Vec::new();
         };
         let pid = Some(running.pid);
         let (reason, healthy, finding) = match &verdict {
-            Verdict::Found(finding) => {
+            Verdict::Changed(finding) => {
                 (StatusReason::TaskCheckStatusUpdated, None, Some(finding.clone()))
             }
             Verdict::Healthy(is_healthy) => {
                 (StatusReason::TaskHealthCheckStatusUpdated, Some(*is_healthy), None)
             }
-            Verdict::Unfit => (StatusReason::TaskHealthCheckStatusUpdated, Some(false), None),
+            Verdict::FailedTooOften => {
+                (StatusReason::TaskHealthCheckStatusUpdated, Some(false), None)
+            }
         };
-        let mut words = vec![Said::Status {
+        let mut events = vec![EventKind::Status {
             task_id: task.plan.task_id.clone(),
             state: TaskState::Running,
             reason: Some(reason),
@@ -322,14 +330,14 @@ impl Troop {
             healthy,
             finding,
         }];
-        if verdict == Verdict::Unfit {
-            words.extend(self.stop(index, None, Cause::Unhealthy));
+        if verdict == Verdict::FailedTooOften {
+            events.extend(self.stop(index, None, Cause::Unhealthy));
         }
-        words
+        events
     }
 
     /// Enforces deadlines and starts the probes that are due.
-    pub(super) fn tick(&mut self, now: Instant) -> Vec<Said> {
+    pub(super) fn tick(&mut self, now: Instant) -> Vec<EventKind> {
         let is_due = |at: Option<Instant>| at.is_some_and(|at| at <= now);
         if let Some(Executor { pid, kill_at }) = &mut self.executor
             && is_due(*kill_at)
@@ -337,7 +345,7 @@ impl Troop {
             *kill_at = None;
             signal_group(*pid, Signal::KILL);
         }
-        let mut words = Vec::new();
+        let mut events = Vec::new();
         for index in 0..self.tasks.len() {
             let task = &mut self.tasks[index];
             let Some(running) = &mut task.process else { continue };
@@ -345,20 +353,20 @@ impl Troop {
                 running.kill_at = None;
                 signal_group(running.pid, Signal::KILL);
             }
-            let is_late = is_due(running.late_at) && running.cause.is_none();
-            task.probes.look(index, &task.plan, &running.user, now, &self.inputs);
+            let is_late = is_due(running.timeout_at) && running.cause.is_none();
+            task.probes.run_due(index, &task.plan, &running.user, now, &self.inputs);
             if is_late {
-                words.extend(self.stop(index, None, Cause::TooLong));
+                events.extend(self.stop(index, None, Cause::TimedOut));
             }
         }
-        words
+        events
     }
 
     /// Returns the next time at which [`Self::tick`] has work.
     pub(super) fn deadline(&self) -> Option<Instant> {
         let tasks = self.tasks.iter().filter_map(|task| {
             let running = task.process.as_ref()?;
-            let late_at = running.late_at.filter(|_| running.cause.is_none());
+            let late_at = running.timeout_at.filter(|_| running.cause.is_none());
             [late_at, running.kill_at, task.probes.due()].into_iter().flatten().min()
         });
         let executor = self.executor.as_ref().and_then(|executor| executor.kill_at);
@@ -377,7 +385,7 @@ impl Troop {
 
     fn end_if_done(&mut self) {
         if self.executor.is_none() && self.tasks.iter().all(|task| task.has_ended) {
-            self.end.get_or_insert(Said::Ended(0));
+            self.end.get_or_insert(EventKind::Ended(0));
         }
     }
 
@@ -386,9 +394,9 @@ impl Troop {
     }
 
     /// Logs the events, and the final event if there is one, in a single write.
-    pub(super) fn speak(&self, voice: &mut Voice, mut words: Vec<Said>) {
-        words.extend(self.end.clone());
-        voice.say(words);
+    pub(super) fn log_events(&self, log: &mut EventLog, mut events: Vec<EventKind>) {
+        events.extend(self.end.clone());
+        log.append(events);
     }
 }
 
@@ -398,8 +406,8 @@ impl Task {
         state: TaskState,
         reason: Option<StatusReason>,
         message: Option<String>,
-    ) -> Said {
-        Said::Status {
+    ) -> EventKind {
+        EventKind::Status {
             task_id: self.plan.task_id.clone(),
             state,
             reason,
@@ -411,8 +419,8 @@ impl Task {
     }
 }
 
-fn status(plan: &TaskPlan, state: TaskState) -> Said {
-    Said::Status {
+fn status(plan: &TaskPlan, state: TaskState) -> EventKind {
+    EventKind::Status {
         task_id: plan.task_id.clone(),
         state,
         reason: None,

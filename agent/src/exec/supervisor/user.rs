@@ -42,7 +42,7 @@ impl User {
     }
 
     /// Adds supplementary groups.
-    pub(super) fn join(&mut self, more: impl Iterator<Item = u32>) {
+    pub(super) fn add_groups(&mut self, more: impl Iterator<Item = u32>) {
         if let Self::Other { groups, .. } = self {
             groups.extend(more);
         }
@@ -60,7 +60,7 @@ impl User {
     ///
     /// Linux keeps credentials per thread, so a short-lived thread drops its privileges for good.
     /// `Command::uid` would lose the supplementary groups, and `pre_exec` needs `unsafe`.
-    pub(super) fn act<T: Send>(
+    pub(super) fn run_as<T: Send>(
         &self,
         work: impl FnOnce() -> io::Result<T> + Send,
     ) -> io::Result<T> {

@@ -7,8 +7,8 @@ use resources::cluster::message::MasterMessage;
 use resources::task::TaskState;
 
 use super::*;
-use crate::tests::harness::{Kind, Rig};
-use crate::tests::live_agent::{Pilot, Task, launch, sandbox, wait_for};
+use crate::tests::harness::{DiskKind, Fixture};
+use crate::tests::live_agent::{LiveAgent, Task, launch, sandbox, wait_for};
 
 /// `ops` administers the agent, `eve` sees what runs as `nobody`, and others see nothing.
 const ACLS: &str = r#"{"permissive": false,
@@ -24,58 +24,60 @@ const ACLS: &str = r#"{"permissive": false,
 const CREDENTIALS: &str = r#"{"credentials": [{"principal": "ops", "secret": "s"},
     {"principal": "eve", "secret": "s"}]}"#;
 
-struct Guarded(Server);
+struct SecuredServer(Server);
 
-impl Guarded {
-    fn new(rig: &Rig, pilot: &Pilot) -> Self {
-        let [credentials, log] = ["credentials", "log"].map(|name| rig.folder.path().join(name));
+impl SecuredServer {
+    fn new(fixture: &Fixture, live: &LiveAgent) -> Self {
+        let [credentials, log] =
+            ["credentials", "log"].map(|name| fixture.folder.path().join(name));
         std::fs::write(&credentials, CREDENTIALS).unwrap();
         std::fs::write(&log, "a line").unwrap();
         let flags = ["--acls", ACLS, "--http-credentials", credentials.to_str().unwrap()];
         let on = ["--authenticate-http-readonly", "--authenticate-http-readwrite"];
         Self(Server {
-            access: rig.config(&[&flags[..], &on].concat()).access,
-            work_dir: rig.work_dir().to_owned(),
+            access: fixture.config(&[&flags[..], &on].concat()).access,
+            work_dir: fixture.work_dir().to_owned(),
             log_file: Some(log),
-            ..server(Some(pilot.handle.clone()))
+            ..server(Some(live.handle.clone()))
         })
     }
 
-    async fn ask(&self, who: &str, request: axum::http::request::Builder, body: Body) -> Response {
+    async fn send(&self, who: &str, request: axum::http::request::Builder, body: Body) -> Response {
         let header = format!("Basic {}", BASE64_STANDARD.encode(format!("{who}:s")));
         answer(&self.0, request.header(AUTHORIZATION, header).body(body).unwrap()).await
     }
 
     async fn get(&self, who: &str, path: &str) -> (u16, String) {
-        text(self.ask(who, Request::get(path), Body::empty()).await).await
+        text(self.send(who, Request::get(path), Body::empty()).await).await
     }
 
     async fn call(&self, who: &str, call: &Value) -> (u16, String) {
         let request = Request::post("/api/v1").header(CONTENT_TYPE, "application/json");
-        text(self.ask(who, request, Body::from(call.to_string())).await).await
+        text(self.send(who, request, Body::from(call.to_string())).await).await
     }
 }
 
 #[tokio::test]
-async fn everybody_sees_what_is_theirs() {
-    let mut rig = Rig::new(Kind::Root);
-    let mut pilot = Pilot::start(&rig, &[]).await;
+async fn acls_limit_what_each_principal_sees() {
+    let mut fixture = Fixture::new(DiskKind::Root);
+    let mut live = LiveAgent::start(&fixture, &[]).await;
     let task = Task::shell("t1", "echo secret; echo kept > data/file; while sleep 1; do :; done");
-    let task = task.by("nobody");
-    let task = task.with(rig.volume("v1", 64));
-    let orders = vec![rig.reserve(64), rig.create(&[("v1", 64)]), launch(3, &[task], None, true)];
-    pilot.say(MasterMessage::Orders(orders)).await;
-    pilot.until_state("t1", TaskState::Running).await;
-    wait_for(&rig.directory("v1").join("file")).await;
+    let task = task.run_as("nobody");
+    let task = task.with(fixture.volume("v1", 64));
+    let orders =
+        vec![fixture.reserve(64), fixture.create(&[("v1", 64)]), launch(3, &[task], None, true)];
+    live.send(MasterMessage::Orders(orders)).await;
+    live.until_state("t1", TaskState::Running).await;
+    wait_for(&fixture.directory("v1").join("file")).await;
 
-    let agent = Guarded::new(&rig, &pilot);
-    let unknown = agent.ask("mia", Request::get("/state"), Body::empty()).await;
+    let agent = SecuredServer::new(&fixture, &live);
+    let unknown = agent.send("mia", Request::get("/state"), Body::empty()).await;
     assert_eq!(unknown.status(), 401);
     let realm = "Basic realm=\"mesos-agent-readonly\"";
     assert_eq!(unknown.headers()[WWW_AUTHENTICATE], realm);
     assert_eq!(agent.get("mia", "/health").await.0, 200);
 
-    let directory = sandbox(&rig, "t1").display().to_string();
+    let directory = sandbox(&fixture, "t1").display().to_string();
     let read = |path: &str| format!("/files/read?offset=0&path={path}");
     for (path, of_ops, of_eve) in [
         (read(&format!("{directory}/stdout")), 403, 200),
@@ -116,14 +118,14 @@ async fn everybody_sees_what_is_theirs() {
         assert_eq!(agent.call("ops", &call).await.0, of_ops, "{call}");
         assert_eq!(agent.call("eve", &call).await.0, of_eve, "{call}");
     }
-    for (who, is_hers) in [("ops", false), ("eve", true)] {
+    for (who, is_eve) in [("ops", false), ("eve", true)] {
         let state: Value = serde_json::from_str(&agent.get(who, "/state").await.1).unwrap();
-        assert_eq!(state["frameworks"][0]["executors"][0]["id"] == "t1", is_hers, "{state}");
-        assert_eq!(state["flags"].is_null(), is_hers, "{state}");
+        assert_eq!(state["frameworks"][0]["executors"][0]["id"] == "t1", is_eve, "{state}");
+        assert_eq!(state["flags"].is_null(), is_eve, "{state}");
         assert_eq!(state["reserved_resources"], json!({}), "nobody sees a role");
         assert!(state["resources"]["disk"].as_f64().unwrap() > 0.0, "totals are not filtered");
         let tasks = agent.call(who, &json!({"type": "GET_TASKS"})).await.1;
-        assert_eq!(tasks.contains("t1"), is_hers, "{tasks}");
+        assert_eq!(tasks.contains("t1"), is_eve, "{tasks}");
     }
-    pilot.stop().await;
+    live.stop().await;
 }

@@ -66,7 +66,7 @@ async fn post(server: &Server, call: &str) -> (u16, String) {
 }
 
 #[tokio::test]
-async fn a_dry_run_leaves_the_level_of_logging() {
+async fn dry_run_does_not_change_the_log_level() {
     let server = server(None);
     for (more, status, level) in [("&dry_run=true", 200, 0), ("&dryrun", 400, 0), ("", 200, 3)] {
         let path = format!("/logging/toggle?level=3&duration=1days{more}");
@@ -163,9 +163,10 @@ async fn state_and_calls() {
 /// Runs a batch with two successful operations and a failed one, all unacknowledged.
 #[tokio::test]
 async fn operations_and_metrics() {
-    let mut rig = harness::Rig::new(harness::Kind::Root);
-    let batch = vec![rig.reserve(100), rig.create(&[("v1", 64)]), rig.create(&[("v2", 64)])];
-    let mut agent = rig.start();
+    let mut fixture = harness::Fixture::new(harness::DiskKind::Root);
+    let batch =
+        vec![fixture.reserve(100), fixture.create(&[("v1", 64)]), fixture.create(&[("v2", 64)])];
+    let mut agent = fixture.start();
     agent.serve(&[batch]);
     let driver = Driver::start(agent.recovered, harness::program()).unwrap();
     let mut progress = driver.handle().state();
@@ -175,7 +176,7 @@ async fn operations_and_metrics() {
     assert_eq!(status, 200);
     let answer: Value = serde_json::from_str(&text).unwrap();
     let operations = answer["get_operations"]["operations"].as_array().unwrap();
-    let told: Vec<_> = operations
+    let outcomes: Vec<_> = operations
         .iter()
         .map(|operation| {
             let status = &operation["latest_status"];
@@ -185,7 +186,7 @@ async fn operations_and_metrics() {
         .collect();
     let expected = [("o1", "FINISHED"), ("o2", "FINISHED"), ("o3", "FAILED")]
         .map(|(id, state)| (id.to_owned(), format!("OPERATION_{state}")));
-    assert_eq!(told, expected);
+    assert_eq!(outcomes, expected);
     assert_eq!(operations[1]["info"]["type"], json!("CREATE"));
     assert_eq!(operations[1]["agent_id"]["value"], json!("S0"));
     let volume = &operations[1]["info"]["create"]["volumes"][0];

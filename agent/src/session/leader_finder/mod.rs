@@ -49,11 +49,11 @@ const ANSWER_MIN: Duration = Duration::from_secs(1);
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 /// Minimum response timeout for a leader reached by redirect. It is known to be alive, and if it is
 /// slow, that is from load, which a retry would only increase.
-const ANSWER_NAMED_MIN: Duration = Duration::from_secs(4);
+const ANSWER_REDIRECTED_MIN: Duration = Duration::from_secs(4);
 
 /// The outcome of a connection attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum End {
+pub(super) enum AttemptOutcome {
     /// This master is a follower and redirected to the given leader.
     NotLeading(Address),
     /// The connection failed.
@@ -65,7 +65,7 @@ pub(super) enum End {
     /// The master rejected the agent.
     Refused(String),
     /// The master is busy and asked for a retry after this delay.
-    TurnedAway(String, Duration),
+    RetryLater(String, Duration),
     /// The credential is wrong, so no master will accept it.
     WrongSecret(String),
     /// This master belongs to another cluster.
@@ -76,7 +76,7 @@ pub(super) enum End {
 
 /// The timeouts of one attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Patience {
+pub(super) struct Timeouts {
     /// Time to establish the connection.
     pub(super) connect: Duration,
     /// Time from connecting until the master responds.
@@ -85,7 +85,7 @@ pub(super) struct Patience {
 
 /// The state of the search for the leader.
 #[derive(Debug)]
-pub(super) struct Seeker {
+pub(super) struct LeaderFinder {
     /// The masters from `--master`. They are always kept, because one may be a proxy or a DNS name
     /// that moves.
     configured: Vec<Address>,
@@ -95,11 +95,11 @@ pub(super) struct Seeker {
     order: VecDeque<usize>,
     hint: Option<Address>,
     /// The current target, if it came from a redirect.
-    named: Option<Address>,
+    redirect_target: Option<Address>,
     /// The master of the last session.
     last: Option<Address>,
     /// The delay before reconnecting after that session is lost.
-    turn: Duration,
+    reconnect_delay: Duration,
     hints_followed: usize,
     /// The start of the search; `None` during a session.
     since: Option<Instant>,
@@ -110,16 +110,16 @@ pub(super) struct Seeker {
     unreachable: BTreeMap<Address, Instant>,
     foreign: ForeignMasters,
     /// Consecutive unreachable masters since the last pause or response.
-    refused_in_row: u32,
+    unreachable_in_row: u32,
     /// Whether the outage has been logged.
-    is_told: bool,
+    is_outage_logged: bool,
     /// A master of another cluster was logged during this search.
     has_met_foreign: bool,
     is_first: bool,
     random: StdRng,
 }
 
-impl Seeker {
+impl LeaderFinder {
     /// Starts a search at a random master. All randomness derives from `seed`.
     pub(super) fn new(masters: Vec<Address>, seed: u64) -> Self {
         let mut random = StdRng::seed_from_u64(seed);
@@ -130,9 +130,9 @@ impl Seeker {
             masters,
             order,
             hint: None,
-            named: None,
+            redirect_target: None,
             last: None,
-            turn: Duration::ZERO,
+            reconnect_delay: Duration::ZERO,
             hints_followed: 0,
             since: None,
             failures: 0,
@@ -141,8 +141,8 @@ impl Seeker {
             unanswered: 0,
             unreachable: BTreeMap::new(),
             foreign: ForeignMasters::default(),
-            refused_in_row: 0,
-            is_told: false,
+            unreachable_in_row: 0,
+            is_outage_logged: false,
             has_met_foreign: false,
             is_first: true,
             random,
@@ -150,21 +150,21 @@ impl Seeker {
     }
 
     /// Replaces the masters that the cluster listed before.
-    pub(super) fn learn(&mut self, listed: &[String]) {
+    pub(super) fn update_masters(&mut self, listed: &[String]) {
         let mut masters: Vec<Address> = listed.iter().filter_map(|it| it.parse().ok()).collect();
         let others = self.configured.iter().filter(|master| !masters.contains(master));
         masters.extend(others.cloned().collect::<Vec<_>>());
         if masters != self.masters {
             self.order = (0..masters.len()).collect();
             self.masters = masters;
-            self.ask_last_master_last();
+            self.deprioritize_last_master();
         }
     }
 
     /// Returns the master to try now.
     pub(super) fn target(&mut self) -> Address {
-        self.named = self.hint.take();
-        self.named.clone().unwrap_or_else(|| {
+        self.redirect_target = self.hint.take();
+        self.redirect_target.clone().unwrap_or_else(|| {
             let target = self.masters[self.order[0]].clone();
             self.order.rotate_left(1);
             target
@@ -172,18 +172,18 @@ impl Seeker {
     }
 
     /// Returns the timeouts for the current attempt.
-    pub(super) fn patience(&self) -> Patience {
+    pub(super) fn timeouts(&self) -> Timeouts {
         let rounds = self.failures / self.round();
-        let grown = |least: Duration, most| doubled(least, rounds, most);
+        let grown = |min: Duration, max| doubled(min, rounds, max);
         // Followers that have not noticed the failure still redirect to the lost leader.
-        let is_new_leader = self.named.is_some() && self.named != self.last;
-        let answer_min = if is_new_leader { ANSWER_NAMED_MIN } else { ANSWER_MIN };
-        Patience { connect: grown(CONNECT_MIN, CONNECT_MAX), answer: grown(answer_min, ANSWER_MAX) }
+        let is_new_leader = self.redirect_target.is_some() && self.redirect_target != self.last;
+        let answer_min = if is_new_leader { ANSWER_REDIRECTED_MIN } else { ANSWER_MIN };
+        Timeouts { connect: grown(CONNECT_MIN, CONNECT_MAX), answer: grown(answer_min, ANSWER_MAX) }
     }
 
     /// Stores the reconnect delay that the master sent when it opened the session.
-    pub(super) const fn offered(&mut self, turn: Duration) {
-        self.turn = turn;
+    pub(super) const fn set_reconnect_delay(&mut self, delay: Duration) {
+        self.reconnect_delay = delay;
     }
 
     /// Ends the search after a successful registration.
@@ -192,7 +192,7 @@ impl Seeker {
         info!(agent_id, term = term.0, master = %target, ?after, "registered");
         self.last = Some(target.clone());
         self.is_first = false;
-        self.is_told = false;
+        self.is_outage_logged = false;
         self.has_met_foreign = false;
         self.since = None;
         self.hints_followed = 0;
@@ -202,13 +202,13 @@ impl Seeker {
         self.unanswered = 0;
         self.unreachable.clear();
         self.foreign = ForeignMasters::default();
-        self.ask_last_master_last();
+        self.deprioritize_last_master();
     }
 
     /// Orders the next search: the other masters as listed, then the current one. The list is
     /// usually sorted by id, and the lowest id campaigns first. Each wrong guess costs a
     /// connection.
-    fn ask_last_master_last(&mut self) {
+    fn deprioritize_last_master(&mut self) {
         if let Some(lost) = self.masters.iter().position(|it| Some(it) == self.last.as_ref()) {
             let others = (0..self.masters.len()).filter(|position| *position != lost);
             self.order = others.chain([lost]).collect();
@@ -219,14 +219,14 @@ impl Seeker {
     pub(super) fn next(
         &mut self,
         target: &Address,
-        end: End,
+        end: AttemptOutcome,
         now: Instant,
     ) -> Result<Duration, Stop> {
         debug!(master = %target, ?end, "session ended");
-        if !matches!(end, End::Unreachable(_)) {
-            self.refused_in_row = 0;
+        if !matches!(end, AttemptOutcome::Unreachable(_)) {
+            self.unreachable_in_row = 0;
         }
-        if let End::NotLeading(leader) = &end
+        if let AttemptOutcome::NotLeading(leader) = &end
             && self.may_follow(leader, target, now)
         {
             self.since.get_or_insert(now);
@@ -235,13 +235,13 @@ impl Seeker {
             self.foreign.redirected_by(target);
             return Ok(Duration::ZERO);
         }
-        self.foreign.record(target, matches!(end, End::Foreign(_)), now);
+        self.foreign.record(target, matches!(end, AttemptOutcome::Foreign(_)), now);
         match end {
-            End::NotLeading(_) => Ok(self.search(target, "does not lead", now)),
-            End::Foreign(reason) if self.foreign.covers(&self.masters) => {
+            AttemptOutcome::NotLeading(_) => Ok(self.search(target, "does not lead", now)),
+            AttemptOutcome::Foreign(reason) if self.foreign.covers(&self.masters) => {
                 Err(Stop::Refused(reason))
             }
-            End::Foreign(reason) => {
+            AttemptOutcome::Foreign(reason) => {
                 if !std::mem::replace(&mut self.has_met_foreign, true) {
                     warn!(master = %target, reason, "foreign cluster; trying the other masters");
                 }
@@ -249,37 +249,37 @@ impl Seeker {
                 self.hints_followed = 0;
                 Ok(self.search(target, &reason, now).max(PAUSE_FOREIGN_MIN))
             }
-            End::Duplicate(reason) => Err(Stop::Duplicate(reason)),
-            End::Unreachable(reason) => {
+            AttemptOutcome::Duplicate(reason) => Err(Stop::Duplicate(reason)),
+            AttemptOutcome::Unreachable(reason) => {
                 self.unreachable.insert(target.clone(), now);
-                self.refused_in_row += 1;
+                self.unreachable_in_row += 1;
                 let pause = self.search(target, &reason, now);
-                if self.refused_in_row < self.round() {
+                if self.unreachable_in_row < self.round() {
                     return Ok(Duration::ZERO);
                 }
-                self.refused_in_row = 0;
+                self.unreachable_in_row = 0;
                 Ok(pause)
             }
-            End::Unanswered => {
+            AttemptOutcome::Unanswered => {
                 let pause = self.search(target, "no answer", now);
                 self.unanswered = self.unanswered.saturating_add(1);
-                let turn = doubled(self.turn, self.unanswered, PAUSE_UNANSWERED_MAX);
-                Ok(pause.max(self.jitter(turn)))
+                let delay = doubled(self.reconnect_delay, self.unanswered, PAUSE_UNANSWERED_MAX);
+                Ok(pause.max(self.jitter(delay)))
             }
-            End::Lost(reason) => Ok(self.search(target, &reason, now)),
-            End::Refused(reason) => {
-                self.tell(target, &reason);
+            AttemptOutcome::Lost(reason) => Ok(self.search(target, &reason, now)),
+            AttemptOutcome::Refused(reason) => {
+                self.log_outage(target, &reason);
                 self.refusals += 1;
                 let pause = doubled(PAUSE_REFUSED_MIN, self.refusals - 1, PAUSE_REFUSED_MAX);
                 Ok(self.jitter(pause))
             }
-            End::TurnedAway(reason, wait) => {
-                self.tell(target, &reason);
+            AttemptOutcome::RetryLater(reason, wait) => {
+                self.log_outage(target, &reason);
                 // Return to the same master, which has reserved a slot for this agent.
                 self.hint = Some(target.clone());
                 Ok(wait.mul_f64(self.random.random_range(1.0..=1.5)))
             }
-            End::WrongSecret(reason) => {
+            AttemptOutcome::WrongSecret(reason) => {
                 Err(Stop::Refused(format!("master {target} refused the credential: {reason}")))
             }
         }
@@ -302,10 +302,10 @@ impl Seeker {
         }
         // A short election or leadership transfer needs no warning.
         if self.failures >= self.round() && now.duration_since(since) >= FAST_FOR {
-            self.tell(target, reason);
+            self.log_outage(target, reason);
         }
-        if was_registered && !self.turn.is_zero() {
-            return self.turn;
+        if was_registered && !self.reconnect_delay.is_zero() {
+            return self.reconnect_delay;
         }
         if self.failures < self.round() {
             return Duration::ZERO;
@@ -315,7 +315,11 @@ impl Seeker {
             return self.random.random_range(PAUSE_FAST_MIN..=PAUSE_FAST_MAX);
         }
         self.slow_pauses = self.slow_pauses.saturating_add(1);
-        self.jitter(doubled(PAUSE_SLOW_MIN, self.slow_pauses - 1, PAUSE_SLOW_MAX.max(self.turn)))
+        self.jitter(doubled(
+            PAUSE_SLOW_MIN,
+            self.slow_pauses - 1,
+            PAUSE_SLOW_MAX.max(self.reconnect_delay),
+        ))
     }
 
     /// Returns a random duration between half of `pause` and all of it.
@@ -327,16 +331,16 @@ impl Seeker {
         u32::try_from(self.masters.len()).unwrap_or(u32::MAX)
     }
 
-    fn tell(&mut self, target: &Address, reason: &str) {
-        if !self.is_told {
-            self.is_told = true;
+    fn log_outage(&mut self, target: &Address, reason: &str) {
+        if !self.is_outage_logged {
+            self.is_outage_logged = true;
             warn!(master = %target, reason, "no session with a leading master");
         }
     }
 }
 
-fn doubled(least: Duration, times: u32, most: Duration) -> Duration {
-    least.saturating_mul(2_u32.saturating_pow(times.min(16))).min(most)
+fn doubled(min: Duration, times: u32, max: Duration) -> Duration {
+    min.saturating_mul(2_u32.saturating_pow(times.min(16))).min(max)
 }
 
 #[cfg(test)]

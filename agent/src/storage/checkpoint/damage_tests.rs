@@ -1,7 +1,7 @@
 //! Checks that decoding corrupted checkpoint rows never panics.
 
 use proptest::prelude::*;
-use resources::cluster::message::{Fence, Order, Outcome, Settled};
+use resources::cluster::message::{Fence, Order, OrderResult, Outcome};
 use resources::format::parse;
 use resources::operation::Operation;
 use resources::types::id::{ClusterId, Incarnation, OperationId, Seq, Term};
@@ -10,7 +10,7 @@ use resources::types::role::Role;
 use self::damage::{bounded, config, damaged};
 use super::load::decode;
 use super::row::{SettledRow, VolumeRow, encode};
-use crate::core::event::{Ended, Marker, VolumeRecord};
+use crate::core::event::{CompletedOrder, Marker, VolumeRecord};
 
 #[path = "../../../../proto/tests/wire/damage.rs"]
 mod damage;
@@ -30,13 +30,16 @@ fn order() -> Order {
 
 fn rows() -> Vec<Vec<u8>> {
     let Order { seq, operation_id, operation } = order();
-    let settled =
-        Settled { seq, operation_id, outcome: Outcome::Failed { reason: "no space".to_owned() } };
+    let settled = OrderResult {
+        seq,
+        operation_id,
+        outcome: Outcome::Failed { reason: "no space".to_owned() },
+    };
     let marker = Marker { device: 3, inode: 9, birth: Some(7) };
     vec![
         encode(&fence()),
         encode(&order()),
-        encode(&SettledRow::from(&Ended { settled, operation: Some(operation) })),
+        encode(&SettledRow::from(&CompletedOrder { settled, operation: Some(operation) })),
         encode(&VolumeRow::from(&VolumeRecord { create_seq: seq, marker })),
     ]
 }

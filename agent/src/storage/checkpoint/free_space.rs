@@ -15,20 +15,21 @@ use tracing::{debug, error, info};
 /// Size of the reserve file.
 const HEADROOM_BYTES: u64 = 2 << 20;
 /// The disk is full if bytes or inodes fall below this.
-const FULL: Free = Free { bytes: 1 << 20, inodes: 16 };
+const FULL: FreeSpace = FreeSpace { bytes: 1 << 20, inodes: 16 };
 /// A full disk accepts new work again once it has this much free.
-const RECOVERED: Free = Free { bytes: 2 << 20, inodes: 32 };
+const RECOVERED: FreeSpace = FreeSpace { bytes: 2 << 20, inodes: 32 };
 /// Enough free space for the reserve file as well.
-const AMPLE: Free = Free { bytes: RECOVERED.bytes + HEADROOM_BYTES, inodes: RECOVERED.inodes };
+const AMPLE: FreeSpace =
+    FreeSpace { bytes: RECOVERED.bytes + HEADROOM_BYTES, inodes: RECOVERED.inodes };
 
 /// The free space of a disk for users other than root.
 #[derive(Debug, Clone, Copy)]
-struct Free {
+struct FreeSpace {
     bytes: u64,
     inodes: u64,
 }
 
-impl Free {
+impl FreeSpace {
     fn of(directory: impl AsFd) -> io::Result<Self> {
         let disk = rustix::fs::fstatvfs(directory)?;
         // A total of zero means that the file system has no such limit.
@@ -46,7 +47,7 @@ impl Free {
 
 /// Returns whether the directory's disk is full or nearly full.
 pub(crate) fn is_short_of_space(directory: impl AsFd) -> bool {
-    Free::of(directory).is_ok_and(|free| !free.covers(AMPLE))
+    FreeSpace::of(directory).is_ok_and(|free| !free.covers(AMPLE))
 }
 
 /// Deletes the reserve file. Returns whether it existed.
@@ -63,36 +64,36 @@ fn path_of(work_dir: &Path) -> PathBuf {
 pub(crate) struct Headroom {
     work_dir: PathBuf,
     /// While the disk is full, the free space needed to leave that state.
-    awaited: Option<Free>,
+    required_free: Option<FreeSpace>,
 }
 
 impl Headroom {
     pub(crate) fn new(work_dir: &Path) -> Self {
-        Self { work_dir: work_dir.to_owned(), awaited: None }
+        Self { work_dir: work_dir.to_owned(), required_free: None }
     }
 
     /// Returns the result of the last check.
     pub(crate) fn is_full(&self) -> bool {
-        self.awaited.is_some()
+        self.required_free.is_some()
     }
 
     /// Measures the disk, and releases or reserves the headroom.
     pub(crate) fn check(&mut self) {
-        let free = match File::open(&self.work_dir).and_then(Free::of) {
+        let free = match File::open(&self.work_dir).and_then(FreeSpace::of) {
             Ok(free) => free,
             Err(error) => return debug!(%error, "cannot measure the work directory's disk"),
         };
-        match self.awaited {
+        match self.required_free {
             None if !free.covers(FULL) => {
                 // Freeing the reserve must not by itself end the full state.
-                self.awaited = Some(if release(&self.work_dir) { AMPLE } else { RECOVERED });
+                self.required_free = Some(if release(&self.work_dir) { AMPLE } else { RECOVERED });
                 error!(
                     work_dir = %self.work_dir.display(), free.bytes, free.inodes,
                     "the disk is full: new tasks and volumes are refused until space is freed"
                 );
             }
             Some(awaited) if free.covers(awaited) => {
-                self.awaited = None;
+                self.required_free = None;
                 info!(free.bytes, "the disk has space again: new tasks and volumes are accepted");
             }
             Some(_) | None => {}

@@ -13,11 +13,11 @@ use resources::types::role::Role;
 
 use super::row::{SettledRow, VolumeRow};
 use super::{
-    EXECUTORS, FORMAT_VERSION, FRAMEWORKS, HEARD, INTENTS, JOURNAL, META, RESOURCES, SETTLED,
+    EXECUTORS, FORMAT_VERSION, FRAMEWORKS, INTENTS, JOURNAL, LAST_EVENTS, META, RESOURCES, SETTLED,
     STATUSES, Stored, TASKS, VOLUMES,
 };
-use crate::core::event::{Ended, Memory, VolumeKey};
-use crate::core::tasks::TaskMemory;
+use crate::core::event::{CompletedOrder, DurableState, VolumeKey};
+use crate::core::tasks::DurableTasks;
 use crate::core::tasks::row::{StatusRow, TaskName};
 
 /// The last version without a table of resources.
@@ -46,21 +46,21 @@ pub(super) fn load(database: &Database) -> Result<Stored, LoadError> {
     let row = |key: &str| -> Result<Option<Vec<u8>>, LoadError> {
         Ok(meta.get(key)?.map(|value| value.value().to_vec()))
     };
-    let version: u64 = need("version", row("version")?)?;
+    let version: u64 = required("version", row("version")?)?;
     if version > FORMAT_VERSION {
         return Err(LoadError::Newer(version));
     }
-    let mut memory = Memory {
+    let mut memory = DurableState {
         agent_id: optional("agent_id", row("agent_id")?)?,
         fence: optional("fence", row("fence")?)?,
         masters: optional("masters", row("masters")?)?.unwrap_or_default(),
         applied_seq: optional("applied", row("applied")?)?.unwrap_or_default(),
         failed_seq: optional("failed", row("failed")?)?.unwrap_or_default(),
-        ..Memory::default()
+        ..DurableState::default()
     };
     for entry in transaction.open_table(SETTLED)?.iter()? {
         let row: SettledRow = decode("settled", entry?.1.value())?;
-        let ended = Ended::from(row);
+        let ended = CompletedOrder::from(row);
         memory.settled.insert(ended.settled.seq, ended);
     }
     for entry in transaction.open_table(INTENTS)?.iter()? {
@@ -87,7 +87,7 @@ pub(super) fn load(database: &Database) -> Result<Stored, LoadError> {
     let boot_id = optional("boot_id", row("boot_id")?)?;
     let info = optional("info", row("info")?)?;
     Ok(Stored {
-        checkpoint_id: need("checkpoint_id", row("checkpoint_id")?)?,
+        checkpoint_id: required("checkpoint_id", row("checkpoint_id")?)?,
         boot_counter: optional("boot_counter", row("boot_counter")?)?.unwrap_or_default(),
         last_start: boot_id.zip(info),
         memory,
@@ -110,8 +110,8 @@ fn resources(transaction: &ReadTransaction) -> Result<Resources, LoadError> {
 }
 
 /// Loads frameworks, executors and tasks. Their tables do not exist before the first start.
-fn tasks(transaction: &ReadTransaction) -> Result<TaskMemory, LoadError> {
-    let mut memory = TaskMemory::default();
+fn tasks(transaction: &ReadTransaction) -> Result<DurableTasks, LoadError> {
+    let mut memory = DurableTasks::default();
     let table = match transaction.open_table(FRAMEWORKS) {
         Ok(table) => table,
         Err(TableError::TableDoesNotExist(_)) => return Ok(memory),
@@ -122,15 +122,16 @@ fn tasks(transaction: &ReadTransaction) -> Result<TaskMemory, LoadError> {
         let id = framework_id("frameworks", key.value())?;
         memory.frameworks.insert(id, decode("frameworks", value.value())?);
     }
-    let heard = transaction.open_table(HEARD)?;
+    let last_events = transaction.open_table(LAST_EVENTS)?;
     for entry in transaction.open_table(EXECUTORS)?.iter()? {
         let (key, value) = entry?;
         let (framework, executor) = key.value();
         let name = ExecutorName {
             framework_id: framework_id("executors", framework)?,
-            executor_id: ExecutorId::parse(executor).map_err(|error| bad("executors", &error))?,
+            executor_id: ExecutorId::parse(executor)
+                .map_err(|error| corrupt("executors", &error))?,
         };
-        let upto = heard.get((framework, executor))?.map_or(0, |number| number.value());
+        let upto = last_events.get((framework, executor))?.map_or(0, |number| number.value());
         memory.executors.insert(name, (decode("executors", value.value())?, upto));
     }
     let statuses = transaction.open_table(STATUSES)?;
@@ -139,7 +140,7 @@ fn tasks(transaction: &ReadTransaction) -> Result<TaskMemory, LoadError> {
         let (framework, task) = key.value();
         let name = TaskName {
             framework_id: framework_id("tasks", framework)?,
-            task_id: TaskId::parse(task).map_err(|error| bad("tasks", &error))?,
+            task_id: TaskId::parse(task).map_err(|error| corrupt("tasks", &error))?,
         };
         let status = statuses.get((framework, task))?;
         let status = status.map(|row| decode("statuses", row.value())).transpose()?;
@@ -150,10 +151,10 @@ fn tasks(transaction: &ReadTransaction) -> Result<TaskMemory, LoadError> {
 }
 
 fn framework_id(table: &str, text: &str) -> Result<FrameworkId, LoadError> {
-    FrameworkId::parse(text).map_err(|error| bad(table, &error))
+    FrameworkId::parse(text).map_err(|error| corrupt(table, &error))
 }
 
-fn bad(table: &str, error: &dyn std::fmt::Display) -> LoadError {
+fn corrupt(table: &str, error: &dyn std::fmt::Display) -> LoadError {
     LoadError::Corrupt(format!("{table}: {error}"))
 }
 
@@ -187,6 +188,6 @@ fn optional<T: DeserializeOwned>(
     bytes.map(|bytes| decode(what, &bytes)).transpose()
 }
 
-fn need<T: DeserializeOwned>(what: &str, bytes: Option<Vec<u8>>) -> Result<T, LoadError> {
+fn required<T: DeserializeOwned>(what: &str, bytes: Option<Vec<u8>>) -> Result<T, LoadError> {
     optional(what, bytes)?.ok_or_else(|| LoadError::Corrupt(format!("row '{what}' is missing")))
 }

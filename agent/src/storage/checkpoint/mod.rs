@@ -57,7 +57,7 @@ use self::load::LoadError;
 use self::overlay::Overlay;
 use self::preallocated::Preallocated;
 use self::row::{encode, write};
-use crate::core::event::{Memory, Write};
+use crate::core::event::{DurableState, Write};
 use crate::storage::failpoint;
 
 /// The format this program writes, and the highest that it reads.
@@ -75,7 +75,7 @@ const SETTLED: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("settled")
 const VOLUMES: TableDefinition<'_, (&str, &str), &[u8]> = TableDefinition::new("volumes");
 const FRAMEWORKS: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("frameworks");
 const EXECUTORS: TableDefinition<'_, (&str, &str), &[u8]> = TableDefinition::new("executors");
-const HEARD: TableDefinition<'_, (&str, &str), u64> = TableDefinition::new("heard");
+const LAST_EVENTS: TableDefinition<'_, (&str, &str), u64> = TableDefinition::new("heard");
 const TASKS: TableDefinition<'_, (&str, &str), &[u8]> = TableDefinition::new("tasks");
 const STATUSES: TableDefinition<'_, (&str, &str), &[u8]> = TableDefinition::new("statuses");
 
@@ -89,7 +89,7 @@ pub(crate) struct Stored {
     /// The host's boot id and the agent's info at the last start.
     pub(crate) last_start: Option<(String, AgentInfo)>,
     /// The core's durable state.
-    pub(crate) memory: Memory,
+    pub(crate) memory: DurableState,
     /// All resources at `memory.applied_seq`.
     pub(crate) total: Resources,
     /// The format version of the rows.
@@ -103,7 +103,7 @@ impl Stored {
             checkpoint_id,
             boot_counter: 0,
             last_start: None,
-            memory: Memory::default(),
+            memory: DurableState::default(),
             total: Resources::new(),
             version: FORMAT_VERSION,
         }
@@ -112,7 +112,7 @@ impl Stored {
 
 /// The values that are written once at each start.
 #[derive(Debug)]
-pub(crate) struct Start<'a> {
+pub(crate) struct StartRecord<'a> {
     /// The current content of the checkpoint.
     pub(crate) stored: &'a Stored,
     /// This start's number.
@@ -141,11 +141,11 @@ pub(crate) fn path_of(work_dir: &Path) -> PathBuf {
 impl Checkpoint {
     /// Verifies and reads the checkpoint without modifying it. Returns `None` for a new work
     /// directory.
-    pub(crate) fn look(work_dir: &Path) -> Result<Option<Stored>, OpenError> {
+    pub(crate) fn inspect(work_dir: &Path) -> Result<Option<Stored>, OpenError> {
         let path = path_of(work_dir);
-        let named = named_id(work_dir)?;
+        let named = read_id_file(work_dir)?;
         if is_absent(&path)? {
-            return match trace(work_dir, named.as_deref()) {
+            return match evidence_of_use(work_dir, named.as_deref()) {
                 Some(because) => Err(OpenError::Missing { path: text(&path), because }),
                 None => Ok(None),
             };
@@ -155,7 +155,7 @@ impl Checkpoint {
         let mut builder = Builder::new();
         builder.set_cache_size(CACHE_BYTES).set_check_integrity_on_open(true);
         let database = builder.create_with_backend(overlay);
-        let database = database.map_err(|error| opening(&path, error))?;
+        let database = database.map_err(|error| open_error(&path, error))?;
         let stored = load::load(&database).map_err(|error| match error {
             LoadError::Newer(found) => OpenError::Newer { path: text(&path), found },
             LoadError::Corrupt(what) => OpenError::Corrupt { path: text(&path), what },
@@ -176,7 +176,7 @@ impl Checkpoint {
             create(work_dir, &path, checkpoint_id)?;
         }
         let database = open_database(work_dir, &path)?;
-        let name = work_dir.join(NAME);
+        let name = work_dir.join(ID_FILE);
         if is_absent(&name)? {
             // Rename into place: a crash must not leave an empty file, which would look like an id
             // mismatch.
@@ -184,7 +184,7 @@ impl Checkpoint {
             fs::write(&draft, format!("{checkpoint_id}\n")).map_err(|source| io(&draft, source))?;
             sync(&draft)?;
             fs::rename(&draft, &name).map_err(|source| io(&name, source))?;
-            failpoint::pass("the id stands beside the checkpoint");
+            failpoint::pass("the id file is written");
             sync(&work_dir.join("meta"))?;
         }
         // Older agents left both files world-readable.
@@ -196,7 +196,7 @@ impl Checkpoint {
     }
 
     /// Opens or creates a checkpoint on a custom storage backend.
-    pub(crate) fn open_on(
+    pub(crate) fn open_backend(
         file: impl Storage,
         fresh: impl FnOnce() -> CheckpointId,
     ) -> Result<(Self, Stored), StorageFailure> {
@@ -204,14 +204,14 @@ impl Checkpoint {
         builder.set_cache_size(CACHE_BYTES).set_check_integrity_on_open(true);
         let database = builder.create_with_backend(file)?;
         if database.begin_read()?.list_tables()?.next().is_none() {
-            fill(&database, &fresh())?;
+            initialize(&database, &fresh())?;
         }
         let stored = load::load(&database).map_err(StorageFailure::unreadable)?;
         Ok((Self { database }, stored))
     }
 
     /// Records a start, updates the changed rows of the total and upgrades the format.
-    pub(crate) fn start(&self, start: &Start<'_>) -> Result<(), StorageFailure> {
+    pub(crate) fn start(&self, start: &StartRecord<'_>) -> Result<(), StorageFailure> {
         let transaction = self.database.begin_write()?;
         let old = &start.stored.total;
         {
@@ -224,9 +224,9 @@ impl Checkpoint {
             }
         }
         if start.stored.version > load::VERSION_WITH_JOURNAL {
-            write(&transaction, &changed(old, start.total))?;
+            write(&transaction, &diff_totals(old, start.total))?;
         } else {
-            write(&transaction, &changed(&Resources::new(), start.total))?;
+            write(&transaction, &diff_totals(&Resources::new(), start.total))?;
             transaction.open_table(META)?.remove("total")?;
             transaction.delete_table(JOURNAL)?;
         }
@@ -238,7 +238,7 @@ impl Checkpoint {
             transaction.open_table(table)?;
         }
         transaction.open_table(FRAMEWORKS)?;
-        transaction.open_table(HEARD)?;
+        transaction.open_table(LAST_EVENTS)?;
         transaction.commit()?;
         Ok(())
     }
@@ -255,7 +255,7 @@ impl Checkpoint {
 }
 
 /// Returns the write that turns one total into the other.
-fn changed(old: &Resources, new: &Resources) -> Write {
+fn diff_totals(old: &Resources, new: &Resources) -> Write {
     let missing = |from: &Resources, set: &Resources| -> Vec<_> {
         let entries = from.entries().filter(|(resource, count)| {
             set.counterpart(resource) != Some(*resource) || set.count(resource) != *count
@@ -267,11 +267,11 @@ fn changed(old: &Resources, new: &Resources) -> Write {
 }
 
 /// The file that holds the checkpoint id as text.
-const NAME: &str = "meta/checkpoint_id";
+const ID_FILE: &str = "meta/checkpoint_id";
 
 /// Reads the id in `meta/checkpoint_id`, if the file exists.
-pub(crate) fn named_id(work_dir: &Path) -> Result<Option<String>, OpenError> {
-    let path = work_dir.join(NAME);
+pub(crate) fn read_id_file(work_dir: &Path) -> Result<Option<String>, OpenError> {
+    let path = work_dir.join(ID_FILE);
     match fs::read(&path) {
         Ok(name) => Ok(Some(String::from_utf8_lossy(&name).trim().to_owned())),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
@@ -280,9 +280,9 @@ pub(crate) fn named_id(work_dir: &Path) -> Result<Option<String>, OpenError> {
 }
 
 /// Returns evidence that the work directory once had a checkpoint, if there is any.
-fn trace(work_dir: &Path, named: Option<&str>) -> Option<String> {
+fn evidence_of_use(work_dir: &Path, named: Option<&str>) -> Option<String> {
     if let Some(id) = named {
-        return Some(format!("{NAME} names {id}"));
+        return Some(format!("{ID_FILE} names {id}"));
     }
     let volumes = work_dir.join("volumes/roles");
     let mut entries = fs::read_dir(&volumes).ok()?;
@@ -302,10 +302,10 @@ fn create(work_dir: &Path, path: &Path, checkpoint_id: &CheckpointId) -> Result<
     }
     let file = File::options().write(true).create_new(true).mode(PRIVATE).open(&draft);
     file.map_err(|source| io(&draft, source))?;
-    let database = Database::create(&draft).map_err(|error| opening(&draft, error))?;
-    fill(&database, checkpoint_id)
+    let database = Database::create(&draft).map_err(|error| open_error(&draft, error))?;
+    initialize(&database, checkpoint_id)
         .map_err(|failure| io(&draft, std::io::Error::other(failure.to_string())))?;
-    database.close().map_err(|error| opening(&draft, error))?;
+    database.close().map_err(|error| open_error(&draft, error))?;
     sync(&draft)?;
     failpoint::pass("the checkpoint is made under another name");
     fs::rename(&draft, path).map_err(|source| io(path, source))?;
@@ -315,7 +315,7 @@ fn create(work_dir: &Path, path: &Path, checkpoint_id: &CheckpointId) -> Result<
 }
 
 /// Writes the initial rows of a new checkpoint.
-fn fill(database: &Database, checkpoint_id: &CheckpointId) -> Result<(), StorageFailure> {
+fn initialize(database: &Database, checkpoint_id: &CheckpointId) -> Result<(), StorageFailure> {
     let transaction = database.begin_write()?;
     {
         let mut meta = transaction.open_table(META)?;
@@ -365,10 +365,10 @@ fn open_database(work_dir: &Path, path: &Path) -> Result<Database, OpenError> {
     let file = Preallocated::new(open_file(path)?, work_dir).map_err(|source| io(path, source))?;
     let mut builder = Builder::new();
     builder.set_cache_size(CACHE_BYTES);
-    builder.create_with_backend(file).map_err(|error| opening(path, error))
+    builder.create_with_backend(file).map_err(|error| open_error(path, error))
 }
 
-fn opening(path: &Path, error: DatabaseError) -> OpenError {
+fn open_error(path: &Path, error: DatabaseError) -> OpenError {
     let path = text(path);
     match error {
         DatabaseError::DatabaseAlreadyOpen | DatabaseError::LockProtocolMismatch => {

@@ -67,7 +67,7 @@ impl Overlay {
 }
 
 /// Splits a byte range into (page number, offset in the page, length).
-fn stretches(offset: u64, len: usize) -> impl Iterator<Item = (u64, usize, usize)> {
+fn page_spans(offset: u64, len: usize) -> impl Iterator<Item = (u64, usize, usize)> {
     let mut done = 0;
     std::iter::from_fn(move || {
         if done >= len {
@@ -92,7 +92,7 @@ impl StorageBackend for Overlay {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         let mut rest = out;
-        for (number, start, count) in stretches(offset, rest.len()) {
+        for (number, start, count) in page_spans(offset, rest.len()) {
             let (head, tail) = rest.split_at_mut(count);
             rest = tail;
             match changes.pages.get(&number) {
@@ -127,7 +127,7 @@ impl StorageBackend for Overlay {
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         let mut changes = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
         let mut rest = data;
-        for (number, start, count) in stretches(offset, data.len()) {
+        for (number, start, count) in page_spans(offset, data.len()) {
             let (head, tail) = rest.split_at(count);
             rest = tail;
             if !changes.pages.contains_key(&number) {
@@ -153,14 +153,14 @@ impl StorageBackend for Overlay {
 mod tests {
     use super::*;
 
-    fn seen(overlay: &Overlay, offset: u64, len: usize) -> Vec<u8> {
+    fn read_bytes(overlay: &Overlay, offset: u64, len: usize) -> Vec<u8> {
         let mut bytes = vec![9; len];
         overlay.read(offset, &mut bytes).unwrap();
         bytes
     }
 
     #[test]
-    fn file_stays_as_it_is() {
+    fn writes_do_not_modify_the_file() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("f");
         let before = vec![7; PAGE_BYTES + 10];
@@ -169,13 +169,17 @@ mod tests {
         let overlay = Overlay::new(file).unwrap();
         overlay.set_len(3 * PAGE_BYTES as u64).unwrap();
         overlay.write(PAGE_BYTES as u64 - 1, &[1, 2, 3]).unwrap();
-        assert_eq!(seen(&overlay, PAGE_BYTES as u64 - 2, 5), [7, 1, 2, 3, 7]);
-        assert_eq!(seen(&overlay, PAGE_BYTES as u64 + 9, 3), [7, 0, 0]);
+        assert_eq!(read_bytes(&overlay, PAGE_BYTES as u64 - 2, 5), [7, 1, 2, 3, 7]);
+        assert_eq!(read_bytes(&overlay, PAGE_BYTES as u64 + 9, 3), [7, 0, 0]);
         assert!(overlay.read(3 * PAGE_BYTES as u64, &mut [0]).is_err());
 
         overlay.set_len(PAGE_BYTES as u64 + 1).unwrap();
         overlay.set_len(PAGE_BYTES as u64 + 4).unwrap();
-        assert_eq!(seen(&overlay, PAGE_BYTES as u64, 4), [2, 0, 0, 0], "what was cut off is gone");
+        assert_eq!(
+            read_bytes(&overlay, PAGE_BYTES as u64, 4),
+            [2, 0, 0, 0],
+            "what was cut off is gone"
+        );
         assert_eq!(std::fs::read(&path).unwrap(), before);
     }
 }

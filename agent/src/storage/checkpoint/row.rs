@@ -5,17 +5,17 @@ use std::sync::Arc;
 use redb::WriteTransaction;
 use serde::{Deserialize, Serialize};
 
-use resources::cluster::message::{Outcome, Settled};
+use resources::cluster::message::{OrderResult, Outcome};
 use resources::operation::Operation;
 use resources::resource::Resource;
 use resources::resource::value::{ItemSet, Ranges, Scalar, Value};
 use resources::types::id::{OperationId, Seq};
 
 use super::{
-    EXECUTORS, FRAMEWORKS, HEARD, INTENTS, META, RESOURCES, SETTLED, STATUSES, StorageFailure,
-    TASKS, VOLUMES,
+    EXECUTORS, FRAMEWORKS, INTENTS, LAST_EVENTS, META, RESOURCES, SETTLED, STATUSES,
+    StorageFailure, TASKS, VOLUMES,
 };
-use crate::core::event::{Ended, Marker, VolumeRecord, Write};
+use crate::core::event::{CompletedOrder, Marker, VolumeRecord, Write};
 use crate::core::tasks::event::TaskWrite;
 
 /// Value of the table `volumes`.
@@ -53,17 +53,17 @@ pub(super) struct SettledRow {
     operation: Option<Operation>,
 }
 
-impl From<&Ended> for SettledRow {
-    fn from(ended: &Ended) -> Self {
-        let Settled { seq, operation_id, outcome } = ended.settled.clone();
+impl From<&CompletedOrder> for SettledRow {
+    fn from(ended: &CompletedOrder) -> Self {
+        let OrderResult { seq, operation_id, outcome } = ended.settled.clone();
         Self { seq, operation_id, outcome, operation: ended.operation.clone() }
     }
 }
 
-impl From<SettledRow> for Ended {
+impl From<SettledRow> for CompletedOrder {
     fn from(row: SettledRow) -> Self {
         let SettledRow { seq, operation_id, outcome, operation } = row;
-        Self { settled: Settled { seq, operation_id, outcome }, operation }
+        Self { settled: OrderResult { seq, operation_id, outcome }, operation }
     }
 }
 
@@ -157,13 +157,13 @@ fn write_task(transaction: &WriteTransaction, row: &TaskWrite) -> Result<(), Sto
                 }
                 None => {
                     table.remove(key)?;
-                    transaction.open_table(HEARD)?.remove(key)?;
+                    transaction.open_table(LAST_EVENTS)?.remove(key)?;
                 }
             }
         }
-        TaskWrite::Heard(name, number) => {
+        TaskWrite::LastEvent(name, number) => {
             let key = (name.framework_id.as_str(), name.executor_id.as_str());
-            transaction.open_table(HEARD)?.insert(key, *number)?;
+            transaction.open_table(LAST_EVENTS)?.insert(key, *number)?;
         }
         TaskWrite::Task(name, row) => {
             let key = (name.framework_id.as_str(), name.task_id.as_str());

@@ -1,6 +1,6 @@
 //! Tests reopening, locking, upgrading and corrupting the checkpoint file.
 
-use resources::cluster::message::{Fence, Order, Outcome, Settled};
+use resources::cluster::message::{Fence, Order, OrderResult, Outcome};
 use resources::format::parse;
 use resources::operation::Operation;
 use resources::resource::{Labels, Reservation, ReservationKind, Resource};
@@ -11,7 +11,7 @@ use super::*;
 
 fn open(work_dir: &Path, id: &str) -> Result<(Checkpoint, Stored), OpenError> {
     let fresh = || Stored::fresh(CheckpointId::parse(id).unwrap());
-    let stored = Checkpoint::look(work_dir)?.unwrap_or_else(fresh);
+    let stored = Checkpoint::inspect(work_dir)?.unwrap_or_else(fresh);
     Ok((Checkpoint::open(work_dir, &stored.checkpoint_id)?, stored))
 }
 
@@ -21,7 +21,7 @@ fn fence(term: u64) -> Fence {
 }
 
 #[test]
-fn rows_come_back() {
+fn rows_survive_reopening() {
     let folder = tempfile::tempdir().unwrap();
     let (checkpoint, stored) = open(folder.path(), "k1").unwrap();
     assert_eq!(stored.checkpoint_id.as_str(), "k1");
@@ -36,7 +36,7 @@ fn rows_come_back() {
 }
 
 #[test]
-fn half_made_file_is_made_again() {
+fn partial_file_is_recreated() {
     let folder = tempfile::tempdir().unwrap();
     fs::create_dir_all(folder.path().join("meta")).unwrap();
     fs::write(folder.path().join("meta/agent.redb.new"), "torn").unwrap();
@@ -63,7 +63,7 @@ fn newer_format_is_refused() {
 }
 
 #[test]
-fn damage_is_refused_and_nothing_is_made_anew() {
+fn damaged_file_is_rejected_and_kept() {
     type Damage = fn(&mut Vec<u8>);
     let damages: [(&str, Damage); 4] = [
         ("empty", Vec::clear),
@@ -123,7 +123,7 @@ fn version_1_is_read_and_the_next_start_writes_version_3() {
         operation_id: OperationId::parse("o1").unwrap(),
         operation: Operation::Reserve { resources: vec![reservation(3)], source: Vec::new() },
     };
-    let settled = Settled {
+    let settled = OrderResult {
         seq: Seq(1),
         operation_id: OperationId::parse("o1").unwrap(),
         outcome: Outcome::Finished,
@@ -159,7 +159,7 @@ fn version_1_is_read_and_the_next_start_writes_version_3() {
         assert_eq!(stored.total, expected);
         assert_eq!(stored.version == FORMAT_VERSION, is_rewritten);
         assert_eq!(stored.memory.settled[&Seq(1)].settled, settled);
-        let start = Start {
+        let start = StartRecord {
             stored: &stored,
             boot_counter: 8,
             boot_id: "b1",
@@ -198,7 +198,7 @@ fn total_of_a_start_replaces_the_one_before() {
     let set = |text: &str| parse::resources_text(text, &Role::star()).unwrap();
     for text in ["cpus:4;mem:64;ports:[1-9]", "cpus:5;ports:[1-9];disk:7", "cpus:5;disk:7"] {
         let (checkpoint, stored) = open(folder.path(), "k1").unwrap();
-        let start = Start {
+        let start = StartRecord {
             stored: &stored,
             boot_counter: 1,
             boot_id: "b1",
@@ -208,12 +208,12 @@ fn total_of_a_start_replaces_the_one_before() {
         };
         checkpoint.start(&start).unwrap();
         drop(checkpoint);
-        assert_eq!(Checkpoint::look(folder.path()).unwrap().unwrap().total, set(text));
+        assert_eq!(Checkpoint::inspect(folder.path()).unwrap().unwrap().total, set(text));
     }
 }
 
 #[test]
-fn looking_changes_nothing() {
+fn inspect_does_not_modify_the_file() {
     let folder = tempfile::tempdir().unwrap();
     let (checkpoint, _) = open(folder.path(), "k1").unwrap();
     checkpoint.commit(&[Write::Fence(fence(7))]).unwrap();
@@ -221,7 +221,7 @@ fn looking_changes_nothing() {
     let killed = fs::read(path_of(folder.path())).unwrap();
     drop(checkpoint);
     fs::write(path_of(folder.path()), &killed).unwrap();
-    let stored = Checkpoint::look(folder.path()).unwrap().unwrap();
+    let stored = Checkpoint::inspect(folder.path()).unwrap().unwrap();
     assert_eq!(stored.memory.fence, Some(fence(7)));
     assert_eq!(fs::read(path_of(folder.path())).unwrap(), killed);
 }
@@ -254,7 +254,7 @@ fn flipped_bits_are_found() {
         let mut bytes = good.clone();
         bytes[at] ^= 1 << (at % 8);
         fs::write(&path, &bytes).unwrap();
-        match Checkpoint::look(folder.path()) {
+        match Checkpoint::inspect(folder.path()) {
             Err(OpenError::Corrupt { .. }) => found += 1,
             Err(other) => panic!("byte {at}: {other}"),
             Ok(stored) => {
@@ -351,7 +351,7 @@ fn full_disk_leaves_the_last_checkpoint() {
         let left_behind = bytes.lock().clone();
         drop(checkpoint);
         fs::write(path_of(folder.path()), &left_behind).unwrap();
-        let stored = Checkpoint::look(folder.path()).unwrap().unwrap();
+        let stored = Checkpoint::inspect(folder.path()).unwrap().unwrap();
         let is_new = stored.memory.fence == Some(fence(2));
         assert_eq!(stored.memory.applied_seq, Seq(if is_new { 5 } else { 0 }), "call {n}");
         assert_eq!(stored.total.len(), usize::from(is_new), "call {n}");
@@ -380,7 +380,7 @@ fn lost_and_exchanged_files_are_refused() {
     fs::remove_file(path_of(folder.path())).unwrap();
     let error = open(folder.path(), "k3").unwrap_err();
     assert!(error.to_string().contains("meta/checkpoint_id names k1"), "{error}");
-    fs::remove_file(folder.path().join(NAME)).unwrap();
+    fs::remove_file(folder.path().join(ID_FILE)).unwrap();
     fs::create_dir_all(folder.path().join("volumes/roles/ads")).unwrap();
     let error = open(folder.path(), "k3").unwrap_err();
     assert!(error.to_string().contains("holds volumes"), "{error}");

@@ -19,22 +19,22 @@ use resources::resource::Resource;
 use resources::types::id::Seq;
 
 use super::directory::{
-    Missing, close_to_others, free_name, make_below, make_private, marker_of, open_below,
-    open_parent, open_root, reclaim, some_entries,
+    IfMissing, free_name, list_entries, make_below, make_private, marker_of, open_below,
+    open_parent, open_root, reclaim, restrict_to_owner,
 };
-use super::stamp::{self, Found, Stamp};
-use super::{LEFTOVERS, Place, Root, Volumes, name_of};
-use crate::core::event::{Attempt, Marker};
+use super::stamp::{self, Stamp, StampedDirectory};
+use super::{LEFTOVERS, Root, VolumeLocation, Volumes, name_of};
+use crate::core::event::{CreateSource, Marker};
 use crate::storage::failpoint;
 
 /// One volume of a CREATE order.
-struct Wanted {
+struct NewVolume {
     seq: Seq,
-    attempt: Attempt,
+    attempt: CreateSource,
     /// Its position in the order.
     position: usize,
     name: String,
-    place: Place,
+    location: VolumeLocation,
 }
 
 /// The action that a CREATE takes on an existing directory.
@@ -56,12 +56,12 @@ impl Volumes {
         &self,
         seq: Seq,
         volumes: &[Resource],
-        attempt: Attempt,
+        attempt: CreateSource,
     ) -> Result<Vec<Marker>, String> {
-        let mut made = Vec::new();
-        let markers = self.create_all(seq, volumes, attempt, &mut made);
+        let mut created = Vec::new();
+        let markers = self.create_all(seq, volumes, attempt, &mut created);
         if markers.is_err() {
-            for (parent, name) in made.iter().rev() {
+            for (parent, name) in created.iter().rev() {
                 // Roll back only the directories that this call created, and only if they are
                 // empty.
                 if let Err(errno) = rustix::fs::unlinkat(parent, name, AtFlags::REMOVEDIR) {
@@ -88,76 +88,78 @@ impl Volumes {
         &self,
         seq: Seq,
         volumes: &[Resource],
-        attempt: Attempt,
-        made: &mut Vec<(OwnedFd, OsString)>,
+        attempt: CreateSource,
+        created: &mut Vec<(OwnedFd, OsString)>,
     ) -> Result<Vec<Marker>, String> {
         let mut prepared = Vec::new();
         for (position, volume) in volumes.iter().enumerate() {
-            let (name, place) = (name_of(volume), self.place(volume)?);
-            let wanted = Wanted { seq, attempt, position, name, place };
-            let existing = match &wanted.place {
-                Place::Mount(root) => self.prepare_mount(&wanted, root)?,
-                Place::Directory { root, below } => {
-                    self.check_unclaimed(&wanted.place)?;
-                    self.prepare_directory(&wanted, root, below, made).map_err(wanted.failure())?
+            let (name, location) = (name_of(volume), self.locate(volume)?);
+            let new_volume = NewVolume { seq, attempt, position, name, location };
+            let existing = match &new_volume.location {
+                VolumeLocation::Mount(root) => self.prepare_mount(&new_volume, root)?,
+                VolumeLocation::Directory { root, below } => {
+                    self.check_unclaimed(&new_volume.location)?;
+                    self.prepare_directory(&new_volume, root, below, created)
+                        .map_err(new_volume.failure())?
                 }
             };
-            prepared.push((wanted, existing));
+            prepared.push((new_volume, existing));
         }
         // Stamp last: a failed CREATE must not turn an operator's files into leftovers.
-        let finish = |(wanted, existing): &(Wanted, Existing)| {
-            self.finish(wanted, *existing).map_err(wanted.failure())
+        let finish = |(new_volume, existing): &(NewVolume, Existing)| {
+            self.finish(new_volume, *existing).map_err(new_volume.failure())
         };
         prepared.iter().map(finish).collect()
     }
 
     /// Fails if the directory is a volume of another agent that shares this PATH disk and may still
     /// use it.
-    fn check_unclaimed(&self, place: &Place) -> Result<(), String> {
-        let found = place.open().and_then(|directory| Found::read(place, &directory)).ok();
-        let stamp = found.as_ref().and_then(Found::original);
+    fn check_unclaimed(&self, location: &VolumeLocation) -> Result<(), String> {
+        let found =
+            location.open().and_then(|directory| StampedDirectory::read(location, &directory)).ok();
+        let stamp = found.as_ref().and_then(StampedDirectory::original);
         let Some(stamp) = stamp.filter(|it| it.owner != self.owner && !it.is_orphaned()) else {
             return Ok(());
         };
         Err(format!(
             "cannot make {}: it is a volume of another agent (work directory {}); use another \
              volume id, or move the directory away if that agent is gone",
-            place.path().display(),
+            location.path().display(),
             stamp.work_dir.as_deref().unwrap_or(stamp.owner.as_str())
         ))
     }
 
     fn prepare_directory(
         &self,
-        wanted: &Wanted,
+        new_volume: &NewVolume,
         root: &Path,
         below: &Path,
-        made: &mut Vec<(OwnedFd, OsString)>,
+        created: &mut Vec<(OwnedFd, OsString)>,
     ) -> rustix::io::Result<Existing> {
         let name = below.file_name().ok_or(Errno::INVAL)?;
-        let parent = open_parent(root, below, Missing::Make)?;
+        let parent = open_parent(root, below, IfMissing::Make)?;
         if !make_below(&parent, name, Mode::RWXU)? {
-            let existing = self.examine(wanted, &open_below(&parent, name)?)?;
+            let existing = self.examine(new_volume, &open_below(&parent, name)?)?;
             if existing != Existing::Leftover {
                 return Ok(existing);
             }
-            self.move_aside(wanted, root, below, &parent)?;
+            self.move_aside(new_volume, root, below, &parent)?;
             make_below(&parent, name, Mode::RWXU)?;
         }
-        made.push((parent, name.to_owned()));
+        created.push((parent, name.to_owned()));
         Ok(Existing::Adopted)
     }
 
-    fn prepare_mount(&self, wanted: &Wanted, root: &Path) -> Result<Existing, String> {
-        let directory = open_root(root).map_err(wanted.failure())?;
-        let device = marker_of(&directory).map_err(wanted.failure())?.device;
+    fn prepare_mount(&self, new_volume: &NewVolume, root: &Path) -> Result<Existing, String> {
+        let directory = open_root(root).map_err(new_volume.failure())?;
+        let device = marker_of(&directory).map_err(new_volume.failure())?.device;
         if self.roots.get(root) != Some(&Root::Mount(Some(device))) {
             return Err(format!(
                 "cannot use {}: not the file system that was mounted there at the agent's start",
                 root.display()
             ));
         }
-        match self.examine(wanted, &directory).map_err(wanted.failure())? {
+        match self.examine(new_volume, &directory).map_err(new_volume.failure())? {
             Existing::Leftover => Err(format!(
                 "cannot use {}: it holds files that may be the data of an earlier volume; move \
                  them off this disk, then create the volume again",
@@ -167,24 +169,24 @@ impl Volumes {
         }
     }
 
-    fn examine(&self, wanted: &Wanted, directory: &OwnedFd) -> rustix::io::Result<Existing> {
-        let found = Found::read(&wanted.place, directory)?;
+    fn examine(&self, new_volume: &NewVolume, directory: &OwnedFd) -> rustix::io::Result<Existing> {
+        let found = StampedDirectory::read(&new_volume.location, directory)?;
         let own = found.original().filter(|stamp| stamp.owner == self.owner);
         // Masters send a CREATE only once, so only a replay or recreation can find it already done.
-        match own.filter(|_| wanted.attempt != Attempt::Ordered) {
-            Some(stamp) if stamp.seq > wanted.seq => return Ok(Existing::Later),
-            Some(stamp) if stamp.seq == wanted.seq => return Ok(Existing::Adopted),
+        match own.filter(|_| new_volume.attempt != CreateSource::Ordered) {
+            Some(stamp) if stamp.seq > new_volume.seq => return Ok(Existing::Later),
+            Some(stamp) if stamp.seq == new_volume.seq => return Ok(Existing::Adopted),
             Some(_) | None => {}
         }
-        let is_mount = matches!(wanted.place, Place::Mount(_));
-        let entries = some_entries(directory, 2)?;
+        let is_mount = matches!(new_volume.location, VolumeLocation::Mount(_));
+        let entries = list_entries(directory, 2)?;
         if entries.iter().all(|name| is_mount && name.as_bytes() == b"lost+found") {
             return Ok(if found.is_stamped { Existing::Vacant } else { Existing::Adopted });
         }
         // A directory's path identifies its volume. For a mount, only the stamp does.
         let is_this_volume =
-            |stamp: &Stamp| stamp.volume.as_ref().is_none_or(|v| *v == wanted.name);
-        let is_recreated = wanted.attempt == Attempt::Recreated
+            |stamp: &Stamp| stamp.volume.as_ref().is_none_or(|v| *v == new_volume.name);
+        let is_recreated = new_volume.attempt == CreateSource::Recreated
             && (!is_mount || found.stamps().all(is_this_volume));
         let was_emptied = found.original().is_some_and(|stamp| stamp.is_destroyed);
         // On a mount that cannot be stamped, an earlier volume's files are indistinguishable from
@@ -193,29 +195,29 @@ impl Volumes {
         if may_be_used && !is_recreated && !was_emptied {
             return Ok(Existing::Leftover);
         }
-        let path = wanted.place.path();
+        let path = new_volume.location.path();
         info!(path = %path.display(), "the new volume keeps the files found in its directory");
         Ok(Existing::Adopted)
     }
 
     fn move_aside(
         &self,
-        wanted: &Wanted,
+        new_volume: &NewVolume,
         root: &Path,
         below: &Path,
         parent: &OwnedFd,
     ) -> rustix::io::Result<()> {
         let leftovers = make_private(&open_root(root)?, OsStr::new(LEFTOVERS))?;
-        let entry = free_name(&leftovers, &format!("{}-{}", wanted.seq, wanted.position))?;
+        let entry = free_name(&leftovers, &format!("{}-{}", new_volume.seq, new_volume.position))?;
         let mut aside = Path::new(LEFTOVERS).join(entry);
         aside.extend(below.iter().skip(2));
         let name = below.file_name().ok_or(Errno::INVAL)?;
-        let target = open_parent(root, &aside, Missing::MakePrivate)?;
+        let target = open_parent(root, &aside, IfMissing::MakePrivate)?;
         rustix::fs::renameat(parent, name, &target, name)?;
         failpoint::pass("leftovers are moved aside");
         rustix::fs::fsync(&target)?;
         warn!(
-            volume = wanted.name, moved_to = %root.join(aside).display(),
+            volume = new_volume.name, moved_to = %root.join(aside).display(),
             "the directory of a new volume held the data of an earlier one; it is kept until an \
              operator removes it"
         );
@@ -224,16 +226,17 @@ impl Volumes {
     }
 
     /// Restricts the directory's permissions, stamps it, and syncs it.
-    fn finish(&self, wanted: &Wanted, existing: Existing) -> rustix::io::Result<Marker> {
-        let directory = wanted.place.open()?;
+    fn finish(&self, new_volume: &NewVolume, existing: Existing) -> rustix::io::Result<Marker> {
+        let directory = new_volume.location.open()?;
         let marker = marker_of(&directory)?;
         if existing != Existing::Later {
             if existing == Existing::Vacant {
                 reclaim(&directory);
             } else {
-                close_to_others(&directory);
+                restrict_to_owner(&directory);
             }
-            self.stamp(&wanted.name, wanted.seq, marker).put_on(&wanted.place, &directory);
+            self.stamp(&new_volume.name, new_volume.seq, marker)
+                .write_to(&new_volume.location, &directory);
         }
         rustix::fs::fsync(&directory)?;
         failpoint::pass("a volume's directory is synced");
@@ -241,11 +244,11 @@ impl Volumes {
     }
 }
 
-impl Wanted {
+impl NewVolume {
     fn failure(&self) -> impl Fn(Errno) -> String {
-        let verb = if matches!(self.place, Place::Mount(_)) { "use" } else { "make" };
+        let verb = if matches!(self.location, VolumeLocation::Mount(_)) { "use" } else { "make" };
         move |errno| {
-            format!("cannot {verb} {}: {}", self.place.path().display(), io::Error::from(errno))
+            format!("cannot {verb} {}: {}", self.location.path().display(), io::Error::from(errno))
         }
     }
 }

@@ -21,12 +21,12 @@ const TRAVERSABLE: Mode = Mode::from_raw_mode(0o755);
 
 /// The handling of a missing directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Missing {
+pub(super) enum IfMissing {
     /// Create it with mode 0755.
     Make,
     /// Create it with mode 0700.
     MakePrivate,
-    Report,
+    Fail,
 }
 
 pub(crate) fn open_root(root: &Path) -> rustix::io::Result<OwnedFd> {
@@ -76,16 +76,16 @@ pub(super) fn is_unmounted(directory: &OwnedFd) -> bool {
 pub(super) fn open_parent(
     root: &Path,
     below: &Path,
-    missing: Missing,
+    missing: IfMissing,
 ) -> rustix::io::Result<OwnedFd> {
     let mut directory = open_root(root)?;
     let parents = below.parent().unwrap_or(Path::new("")).components();
     for (depth, component) in parents.enumerate() {
         let Component::Normal(name) = component else { return Err(Errno::INVAL) };
         directory = match open_below(&directory, name) {
-            Err(Errno::NOENT) if missing != Missing::Report => {
+            Err(Errno::NOENT) if missing != IfMissing::Fail => {
                 // The first step may be `volumes`, which tasks pass through.
-                let is_private = missing == Missing::MakePrivate && depth > 0;
+                let is_private = missing == IfMissing::MakePrivate && depth > 0;
                 make_below(&directory, name, if is_private { Mode::RWXU } else { TRAVERSABLE })?;
                 open_below(&directory, name)?
             }
@@ -98,7 +98,7 @@ pub(super) fn open_parent(
 /// Opens `below`. A symbolic link gives `LOOP` on every kernel.
 pub(super) fn open_path(root: &Path, below: &Path) -> rustix::io::Result<OwnedFd> {
     let name = below.file_name().ok_or(Errno::INVAL)?;
-    let parent = open_parent(root, below, Missing::Report)?;
+    let parent = open_parent(root, below, IfMissing::Fail)?;
     match kind_of(&parent, name)? {
         FileType::Directory => open_below(&parent, name),
         FileType::Symlink => Err(Errno::LOOP),
@@ -126,12 +126,12 @@ pub(super) fn make_below(parent: &OwnedFd, name: &OsStr, mode: Mode) -> rustix::
 pub(super) fn make_private(parent: &OwnedFd, name: &OsStr) -> rustix::io::Result<OwnedFd> {
     make_below(parent, name, Mode::RWXU)?;
     let directory = open_below(parent, name)?;
-    close_to_others(&directory);
+    restrict_to_owner(&directory);
     Ok(directory)
 }
 
 /// Sets the mode to 0700. A failure is only logged, because the directory remains usable.
-pub(super) fn close_to_others(directory: &OwnedFd) {
+pub(super) fn restrict_to_owner(directory: &OwnedFd) {
     if let Err(errno) = rustix::fs::fchmod(directory, Mode::RWXU) {
         tracing::warn!(%errno, "cannot close a directory to other users");
     }
@@ -143,7 +143,7 @@ pub(super) fn reclaim(directory: &OwnedFd) {
     if let Err(errno) = rustix::fs::fchown(directory, Some(uid), Some(gid)) {
         tracing::warn!(%errno, "cannot take a directory back from its last user");
     }
-    close_to_others(directory);
+    restrict_to_owner(directory);
 }
 
 /// Returns `name`, or `name.<n>` if that is taken.
@@ -173,13 +173,13 @@ fn kind_of(directory: &OwnedFd, name: impl rustix::path::Arg) -> rustix::io::Res
 }
 
 /// Returns the names of at most `limit` entries.
-pub(super) fn some_entries(directory: &OwnedFd, most: usize) -> rustix::io::Result<Vec<CString>> {
+pub(super) fn list_entries(directory: &OwnedFd, limit: usize) -> rustix::io::Result<Vec<CString>> {
     let mut names = Vec::new();
     for entry in Dir::read_from(directory)? {
         let entry = entry?;
         if !matches!(entry.file_name().to_bytes(), b"." | b"..") {
             names.push(entry.file_name().to_owned());
-            if names.len() == most {
+            if names.len() == limit {
                 break;
             }
         }

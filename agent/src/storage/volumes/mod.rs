@@ -34,9 +34,9 @@ use resources::resource::volume_path::volume_path;
 use resources::resource::{DiskSourceKind, Resource};
 use resources::types::id::{CheckpointId, Seq};
 
-use self::directory::{close_to_others, is_unmounted, marker_of, open_path, open_root, reclaim};
+use self::directory::{is_unmounted, marker_of, open_path, open_root, reclaim, restrict_to_owner};
 use self::removal::empty;
-use self::stamp::{Found, Stamp, Verdict};
+use self::stamp::{Stamp, StampedDirectory, Verdict};
 use crate::core::event::{Marker, VolumeKey, VolumeRecord};
 use crate::startup::disks::root_of;
 use crate::storage::failpoint;
@@ -48,10 +48,10 @@ pub(crate) const LEFTOVERS: &str = ".leftovers";
 
 /// A failure to remove a volume. The process aborts and retries at its next start.
 #[derive(Debug, Error)]
-#[error("{path}: cannot {act}: {source}")]
+#[error("{path}: cannot {action}: {source}")]
 pub(crate) struct VolumeFailure {
     path: String,
-    act: &'static str,
+    action: &'static str,
     source: io::Error,
 }
 
@@ -78,14 +78,14 @@ enum Root {
 
 /// The location of a volume.
 #[derive(Debug)]
-enum Place {
+enum VolumeLocation {
     /// A directory below the disk's root.
     Directory { root: PathBuf, below: PathBuf },
     /// The root of a mount.
     Mount(PathBuf),
 }
 
-impl Place {
+impl VolumeLocation {
     fn path(&self) -> PathBuf {
         match self {
             Self::Mount(root) => root.clone(),
@@ -133,14 +133,15 @@ impl Volumes {
 
     /// Returns the path of a volume's directory.
     pub(crate) fn path_of(&self, volume: &Resource) -> Result<PathBuf, String> {
-        self.place(volume).map(|place| place.path())
+        self.locate(volume).map(|location| location.path())
     }
 
     /// Returns whether this volume's directory was created by an order after `seq` or by another
     /// agent. Always false on a MOUNT disk without extended attributes.
-    pub(crate) fn is_made_since(&self, volume: &Resource, seq: Seq) -> bool {
-        let Ok(place) = self.place(volume) else { return false };
-        let found = place.open().and_then(|directory| Found::read(&place, &directory));
+    pub(crate) fn is_created_after(&self, volume: &Resource, seq: Seq) -> bool {
+        let Ok(location) = self.locate(volume) else { return false };
+        let found =
+            location.open().and_then(|directory| StampedDirectory::read(&location, &directory));
         let is_since = |stamp: &Stamp| stamp.owner != self.owner || stamp.seq > seq;
         found.is_ok_and(|found| found.original().is_some_and(is_since))
     }
@@ -152,26 +153,26 @@ impl Volumes {
         volumes: &[(Resource, Option<VolumeRecord>)],
     ) -> Result<(), VolumeFailure> {
         for (n, (volume, record)) in volumes.iter().enumerate() {
-            let place = match self.place(volume) {
-                Ok(place) => place,
+            let location = match self.locate(volume) {
+                Ok(location) => location,
                 Err(reason) => {
                     warn!(%volume, reason, "destroyed volume has no directory");
                     continue;
                 }
             };
             let verdict = |directory: &OwnedFd| match record {
-                Some(record) => Ok(self.identify(volume, record, &place, directory)?.1),
+                Some(record) => Ok(self.identify(volume, record, &location, directory)?.1),
                 None => Ok(Verdict::Different),
             };
-            if place.open().and_then(|directory| verdict(&directory)) == Ok(Verdict::Later) {
+            if location.open().and_then(|directory| verdict(&directory)) == Ok(Verdict::Later) {
                 info!(%volume, "not removed: a later order has created a volume at this path");
                 continue;
             }
-            let is_it = |directory: &OwnedFd| verdict(directory).map(|it| it == Verdict::Same);
-            match &place {
-                Place::Mount(root) => clear_mount(root, is_it)?,
-                Place::Directory { root, below } => {
-                    self.discard((root, below), &format!("{seq}-{n}"), is_it)?;
+            let is_volume = |directory: &OwnedFd| verdict(directory).map(|it| it == Verdict::Same);
+            match &location {
+                VolumeLocation::Mount(root) => clear_mount(root, is_volume)?,
+                VolumeLocation::Directory { root, below } => {
+                    self.discard((root, below), &format!("{seq}-{n}"), is_volume)?;
                 }
             }
         }
@@ -179,15 +180,17 @@ impl Volumes {
     }
 
     /// Checks that the volume's directory exists and matches its record. The error is the reason.
-    pub(crate) fn look(&self, volume: &Resource, record: &VolumeRecord) -> Result<(), String> {
-        let place = self.place(volume)?;
-        let found = place.open().and_then(|there| self.identify(volume, record, &place, &there));
-        let wrong = match found {
+    pub(crate) fn verify(&self, volume: &Resource, record: &VolumeRecord) -> Result<(), String> {
+        let location = self.locate(volume)?;
+        let found = location
+            .open()
+            .and_then(|directory| self.identify(volume, record, &location, &directory));
+        let problem = match found {
             Ok((_, Verdict::Same)) => return Ok(()),
             Ok((_, Verdict::Later)) => "a later volume was made there".to_owned(),
             Ok((_, Verdict::Foreign)) => "another agent has made a volume there".to_owned(),
             Ok((found, Verdict::Different))
-                if matches!(place, Place::Mount(_))
+                if matches!(location, VolumeLocation::Mount(_))
                     || found.marker.device != record.marker.device =>
             {
                 "another file system is mounted there, or none".to_owned()
@@ -199,7 +202,7 @@ impl Volumes {
             Err(Errno::XDEV) => "another file system is mounted there".to_owned(),
             Err(errno) => io::Error::from(errno).to_string(),
         };
-        Err(format!("{}: {wrong}", place.path().display()))
+        Err(format!("{}: {problem}", location.path().display()))
     }
 
     /// Renews outdated stamps of an available volume and returns its current marker. Also restricts
@@ -210,17 +213,18 @@ impl Volumes {
         record: &VolumeRecord,
         is_used: bool,
     ) -> Option<Marker> {
-        let place = self.place(volume).ok()?;
-        let directory = place.open().ok()?;
-        let (found, Verdict::Same) = self.identify(volume, record, &place, &directory).ok()? else {
+        let location = self.locate(volume).ok()?;
+        let directory = location.open().ok()?;
+        let (found, Verdict::Same) = self.identify(volume, record, &location, &directory).ok()?
+        else {
             return None;
         };
         let stamp = self.stamp(&name_of(volume), record.create_seq, found.marker);
-        if !found.is_current(&place, &stamp) {
+        if !found.is_current(&location, &stamp) {
             if !is_used && found.stamps().all(|stamp| stamp.volume.is_none()) {
-                close_to_others(&directory);
+                restrict_to_owner(&directory);
             }
-            stamp.put_on(&place, &directory);
+            stamp.write_to(&location, &directory);
             rustix::fs::fsync(&directory).ok()?;
         }
         Some(found.marker)
@@ -230,12 +234,12 @@ impl Volumes {
         &self,
         volume: &Resource,
         record: &VolumeRecord,
-        place: &Place,
+        location: &VolumeLocation,
         directory: &OwnedFd,
-    ) -> rustix::io::Result<(Found, Verdict)> {
-        let found = Found::read(place, directory)?;
+    ) -> rustix::io::Result<(StampedDirectory, Verdict)> {
+        let found = StampedDirectory::read(location, directory)?;
         // A backup restored onto the bare mount point is not on the volume's disk.
-        let is_beneath = matches!(place, Place::Mount(_))
+        let is_beneath = matches!(location, VolumeLocation::Mount(_))
             && !found.marker.is_same(record.marker)
             && is_unmounted(directory);
         let verdict = match is_beneath {
@@ -251,18 +255,18 @@ impl Volumes {
         Stamp { owner, work_dir, seq, volume, directory, is_destroyed: false }
     }
 
-    fn place(&self, volume: &Resource) -> Result<Place, String> {
+    fn locate(&self, volume: &Resource) -> Result<VolumeLocation, String> {
         let none = || format!("volumes on this kind of disk are not supported: {volume}");
         let work_dir = self.work_dir.to_str().ok_or("the work directory is no UTF-8 path")?;
         let path = PathBuf::from(volume_path(work_dir, volume).ok_or_else(none)?);
         let root = match root_of(&self.work_dir, volume) {
             None => self.work_dir.clone(),
             Some((DiskSourceKind::Path, root)) => root,
-            Some((DiskSourceKind::Mount, root)) => return Ok(Place::Mount(root)),
+            Some((DiskSourceKind::Mount, root)) => return Ok(VolumeLocation::Mount(root)),
             Some((DiskSourceKind::Block | DiskSourceKind::Raw, _)) => return Err(none()),
         };
         let below = path.strip_prefix(&root).map_err(|_| none())?.to_owned();
-        Ok(Place::Directory { root, below })
+        Ok(VolumeLocation::Directory { root, below })
     }
 }
 
@@ -274,11 +278,11 @@ fn name_of(volume: &Resource) -> String {
 /// Removes everything inside a mount's root, durably; the root stays.
 fn clear_mount(
     root: &Path,
-    is_it: impl Fn(&OwnedFd) -> rustix::io::Result<bool>,
+    is_volume: impl Fn(&OwnedFd) -> rustix::io::Result<bool>,
 ) -> Result<(), VolumeFailure> {
-    let fail = |act| {
+    let fail = |action| {
         let path = root.display().to_string();
-        move |source: io::Error| VolumeFailure { path, act, source }
+        move |source: io::Error| VolumeFailure { path, action, source }
     };
     let directory = match open_root(root) {
         Ok(directory) => directory,
@@ -288,7 +292,7 @@ fn clear_mount(
         }
         Err(errno) => return Err(fail("open the mount")(errno.into())),
     };
-    if !is_it(&directory).map_err(|e| fail("inspect the mount")(e.into()))? {
+    if !is_volume(&directory).map_err(|e| fail("inspect the mount")(e.into()))? {
         error!(path = %root.display(), "not emptied: this is not the destroyed volume's mount");
         return Ok(());
     }
@@ -297,12 +301,12 @@ fn clear_mount(
     empty(&directory).map_err(fail("empty the mount"))?;
     // Keep the stamp, in case a stale checkpoint is restored. `is_destroyed` marks files added
     // later as not being leftovers.
-    let place = Place::Mount(root.to_owned());
-    if let Ok(found) = Found::read(&place, &directory)
+    let location = VolumeLocation::Mount(root.to_owned());
+    if let Ok(found) = StampedDirectory::read(&location, &directory)
         && let Some(stamp) = found.stamps().next()
     {
         let stamp = Stamp { directory: found.marker, is_destroyed: true, ..stamp.clone() };
-        stamp.put_on(&place, &directory);
+        stamp.write_to(&location, &directory);
     }
     rustix::fs::fsync(&directory).map_err(|e| fail("sync the mount")(e.into()))?;
     failpoint::pass("an emptied mount is synced");

@@ -10,7 +10,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use rustix::fs::{AtFlags, Mode};
 use rustix::io::Errno;
 
-use super::directory::{DIRECTORY, inode_of, open_below, some_entries};
+use super::directory::{DIRECTORY, inode_of, list_entries, open_below};
 use crate::storage::failpoint;
 
 /// Entries of one directory that are listed at once.
@@ -40,10 +40,10 @@ pub(super) fn empty(top: &OwnedFd) -> io::Result<()> {
     let mut ancestors: Vec<Ancestor> = Vec::new();
     loop {
         if pending.is_empty() {
-            pending = with_access(&current, || some_entries(&current, LISTED_MAX))?;
+            pending = with_access(&current, || list_entries(&current, LISTED_MAX))?;
         }
         if let Some(name) = pending.pop() {
-            if let Some(child) = unlink_or_open(&current, &name).map_err(named(&name))? {
+            if let Some(child) = unlink_or_open(&current, &name).map_err(with_name(&name))? {
                 let pending = std::mem::take(&mut pending);
                 ancestors.push(Ancestor { inode: inode_of(&current)?, entered: name, pending });
                 current = child;
@@ -52,8 +52,8 @@ pub(super) fn empty(top: &OwnedFd) -> io::Result<()> {
         } else {
             let Some(ancestor) = ancestors.pop() else { return Ok(()) };
             let name = &ancestor.entered;
-            current = ascend(&current, ancestor.inode).map_err(named(name))?;
-            remove_empty(&current, name).map_err(named(name))?;
+            current = ascend(&current, ancestor.inode).map_err(with_name(name))?;
+            remove_empty(&current, name).map_err(with_name(name))?;
             pending = ancestor.pending;
         }
         failpoint::pass("an entry is removed");
@@ -96,18 +96,18 @@ fn remove_empty(parent: &OwnedFd, name: &CStr) -> io::Result<()> {
 /// Runs `operation`, and retries with mode 0700 if the directory denies access to its owner.
 fn with_access<T>(
     directory: &OwnedFd,
-    act: impl Fn() -> rustix::io::Result<T>,
+    operation: impl Fn() -> rustix::io::Result<T>,
 ) -> rustix::io::Result<T> {
-    match act() {
+    match operation() {
         Err(Errno::ACCESS) => {
             rustix::fs::fchmod(directory, Mode::RWXU)?;
-            act()
+            operation()
         }
         end => end,
     }
 }
 
-fn named(name: &CStr) -> impl Fn(io::Error) -> io::Error {
+fn with_name(name: &CStr) -> impl Fn(io::Error) -> io::Error {
     move |error| io::Error::new(error.kind(), format!("{}: {error}", name.to_string_lossy()))
 }
 

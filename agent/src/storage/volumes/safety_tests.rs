@@ -16,7 +16,7 @@ use super::stamp;
 use crate::core::event::{Marker, VolumeRecord, Write};
 use crate::storage::checkpoint::Checkpoint;
 use crate::storage::checkpoint::free_space::Headroom;
-use crate::tests::harness::{Agent, Kind, Mounted, Rig, folder};
+use crate::tests::harness::{Agent, DiskKind, Fixture, Mounted, folder};
 
 const V1: &[(&str, i64)] = &[("v1", 64)];
 const NONE: [String; 0] = [];
@@ -41,28 +41,28 @@ fn mode(path: &Path) -> u32 {
 }
 
 /// Creates `v1` with the file `secret` in it.
-fn with_secret(mut rig: Rig) -> Rig {
-    let batch = vec![rig.reserve(64), rig.create(V1)];
-    rig.start().serve(&[batch]);
-    fs::write(rig.directory("v1").join("secret"), "x").unwrap();
-    rig
+fn with_secret(mut fixture: Fixture) -> Fixture {
+    let batch = vec![fixture.reserve(64), fixture.create(V1)];
+    fixture.start().serve(&[batch]);
+    fs::write(fixture.directory("v1").join("secret"), "x").unwrap();
+    fixture
 }
 
 /// Asserts that the volume is available across restarts and that a DESTROY removes its data.
-fn assert_recognised(rig: &mut Rig) {
-    let secret = rig.directory("v1").join("secret");
+fn assert_recognised(fixture: &mut Fixture) {
+    let secret = fixture.directory("v1").join("secret");
     for _ in 0..2 {
-        assert_eq!(rig.start().unavailable(), NONE);
+        assert_eq!(fixture.start().unavailable(), NONE);
     }
     assert!(secret.exists());
-    let destroy = vec![rig.destroy(V1)];
-    rig.start().serve(&[destroy]);
+    let destroy = vec![fixture.destroy(V1)];
+    fixture.start().serve(&[destroy]);
     assert!(!secret.exists());
 }
 
 #[track_caller]
-fn assert_unavailable(rig: &Rig, reason: &str) {
-    let reasons = rig.start().unavailable();
+fn assert_unavailable(fixture: &Fixture, reason: &str) {
+    let reasons = fixture.start().unavailable();
     assert!(reasons.len() == 1 && reasons[0].ends_with(reason), "{reasons:?}");
 }
 
@@ -87,7 +87,7 @@ impl Drop for LoopDevice {
 
 #[test]
 fn disk_comes_back_with_another_device_number() {
-    for kind in [Kind::Path, Kind::Mount] {
+    for kind in [DiskKind::Path, DiskKind::Mount] {
         let image = tempfile::NamedTempFile::new().unwrap();
         image.as_file().set_len(16 << 20).unwrap();
         let devices = run(Command::new("mkfs.ext4").arg("-q").arg(image.path()))
@@ -97,88 +97,93 @@ fn disk_comes_back_with_another_device_number() {
         };
         let disk = Mounted(folder());
         first.mount(disk.path());
-        let mut rig = with_secret(Rig::new(kind(disk.path().to_owned())));
+        let mut fixture = with_secret(Fixture::new(kind(disk.path().to_owned())));
         let device = fs::metadata(disk.path()).unwrap().dev();
         disk.unmount();
-        assert_eq!(rig.start().unavailable().len(), 1, "while it is not mounted");
+        assert_eq!(fixture.start().unavailable().len(), 1, "while it is not mounted");
         second.mount(disk.path());
         assert_ne!(fs::metadata(disk.path()).unwrap().dev(), device);
-        assert_recognised(&mut rig);
+        assert_recognised(&mut fixture);
     }
 }
 
 #[test]
 fn restored_work_directory_keeps_its_volumes() {
     for flag in ["-a", "-r"] {
-        let mut rig = with_secret(Rig::new(Kind::Root));
+        let mut fixture = with_secret(Fixture::new(DiskKind::Root));
         let restored = tempfile::tempdir().unwrap();
-        copy(flag, rig.work_dir(), restored.path());
-        rig.folder = restored;
-        assert_eq!(rig.start().unavailable(), NONE, "cp {flag}");
+        copy(flag, fixture.work_dir(), restored.path());
+        fixture.folder = restored;
+        assert_eq!(fixture.start().unavailable(), NONE, "cp {flag}");
 
         // The restore does not make the agent accept any directory from then on.
-        let (directory, away) = (rig.directory("v1"), rig.work_dir().join("away"));
+        let (directory, away) = (fixture.directory("v1"), fixture.work_dir().join("away"));
         fs::rename(&directory, &away).unwrap();
         fs::create_dir(&directory).unwrap();
-        assert_unavailable(&rig, "another directory than the one made");
+        assert_unavailable(&fixture, "another directory than the one made");
         fs::rename(&away, &directory).unwrap();
-        assert_recognised(&mut rig);
+        assert_recognised(&mut fixture);
     }
 }
 
 #[test]
 fn restored_mount_disk_keeps_its_volume_and_a_blank_one_does_not() {
     let Some(disk) = Mounted::try_new("size=1m") else { return };
-    let mut rig = with_secret(Rig::new(Kind::Mount(disk.path().to_owned())));
+    let mut fixture = with_secret(Fixture::new(DiskKind::Mount(disk.path().to_owned())));
     let backup = folder();
     copy("-a", disk.path(), backup.path());
     disk.unmount();
     copy("-a", backup.path(), disk.path());
-    assert_unavailable(&rig, "another file system is mounted there, or none");
+    assert_unavailable(&fixture, "another file system is mounted there, or none");
     assert!(disk.mount("size=1m"));
-    assert_unavailable(&rig, "another file system is mounted there, or none");
+    assert_unavailable(&fixture, "another file system is mounted there, or none");
     copy("-a", backup.path(), disk.path());
-    assert_recognised(&mut rig);
+    assert_recognised(&mut fixture);
 }
 
 /// ext4 gives a new directory the inode number that was just freed.
 #[test]
 fn new_directory_with_the_same_inode_is_not_the_volume() {
-    let rig = with_secret(Rig::new(Kind::Root));
-    let directory = rig.directory("v1");
+    let fixture = with_secret(Fixture::new(DiskKind::Root));
+    let directory = fixture.directory("v1");
     fs::remove_dir_all(&directory).unwrap();
     fs::create_dir(&directory).unwrap();
     let inode = fs::metadata(&directory).unwrap().ino();
-    rewrite_record(&rig, |marker| Marker { inode, birth: marker.birth.map(|b| b ^ 1), ..marker });
-    assert_unavailable(&rig, "another directory than the one made");
+    rewrite_record(&fixture, |marker| Marker {
+        inode,
+        birth: marker.birth.map(|b| b ^ 1),
+        ..marker
+    });
+    assert_unavailable(&fixture, "another directory than the one made");
 }
 
 /// Changes the marker of the only volume in the checkpoint.
-fn rewrite_record(rig: &Rig, change: impl Fn(Marker) -> Marker) -> VolumeRecord {
-    let stored = Checkpoint::look(rig.work_dir()).unwrap().unwrap();
+fn rewrite_record(fixture: &Fixture, change: impl Fn(Marker) -> Marker) -> VolumeRecord {
+    let stored = Checkpoint::inspect(fixture.work_dir()).unwrap().unwrap();
     let (key, record) = stored.memory.volumes.into_iter().next().unwrap();
     let record = VolumeRecord { marker: change(record.marker), ..record };
-    let checkpoint = Checkpoint::open(rig.work_dir(), &stored.checkpoint_id).unwrap();
+    let checkpoint = Checkpoint::open(fixture.work_dir(), &stored.checkpoint_id).unwrap();
     checkpoint.commit(&[Write::Volume(key, record)]).unwrap();
     record
 }
 
 /// Rewrites `v1` in the format of version 0.1.0, with the recorded device number off by `shift`.
-fn downgrade(rig: &Rig, shift: u64, has_attribute: bool) -> bool {
-    let record = rewrite_record(rig, |marker| Marker::new(marker.device + shift, marker.inode));
+fn downgrade(fixture: &Fixture, shift: u64, has_attribute: bool) -> bool {
+    let record = rewrite_record(fixture, |marker| Marker::new(marker.device + shift, marker.inode));
     let Marker { device, inode, .. } = record.marker;
-    let owner = fs::read_to_string(rig.work_dir().join("meta/checkpoint_id")).unwrap();
+    let owner = fs::read_to_string(fixture.work_dir().join("meta/checkpoint_id")).unwrap();
     let value = format!("{device}:{inode}/{}/{}", owner.trim(), record.create_seq);
-    let directory = rig.directory("v1");
-    if setxattr(&directory, stamp::name(), value.as_bytes(), XattrFlags::empty()).is_err() {
+    let directory = fixture.directory("v1");
+    if setxattr(&directory, stamp::attribute_name(), value.as_bytes(), XattrFlags::empty()).is_err()
+    {
         skip("needs a file system with extended attributes");
         return false;
     }
     if !has_attribute {
-        removexattr(&directory, stamp::name()).unwrap();
+        removexattr(&directory, stamp::attribute_name()).unwrap();
     }
-    fs::remove_dir_all(rig.work_dir().join("volumes/stamps")).unwrap();
-    for path in [directory, rig.checkpoint(), rig.work_dir().join("meta/checkpoint_id")] {
+    fs::remove_dir_all(fixture.work_dir().join("volumes/stamps")).unwrap();
+    for path in [directory, fixture.checkpoint(), fixture.work_dir().join("meta/checkpoint_id")] {
         let mode = if path.is_dir() { 0o755 } else { 0o644 };
         fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
     }
@@ -189,76 +194,76 @@ fn downgrade(rig: &Rig, shift: u64, has_attribute: bool) -> bool {
 fn volumes_of_the_previous_version_migrate() {
     // With a reboot at the time of the upgrade; without; without extended attributes.
     for (shift, has_attribute) in [(1, true), (0, true), (0, false)] {
-        let mut rig = with_secret(Rig::new(Kind::Root));
-        if !downgrade(&rig, shift, has_attribute) {
+        let mut fixture = with_secret(Fixture::new(DiskKind::Root));
+        if !downgrade(&fixture, shift, has_attribute) {
             return;
         }
-        assert_eq!(rig.start().unavailable(), NONE);
-        assert_eq!(mode(&rig.checkpoint()), 0o600);
-        assert_eq!(mode(&rig.work_dir().join("meta/checkpoint_id")), 0o600);
-        assert_eq!(mode(&rig.directory("v1")), 0o700);
+        assert_eq!(fixture.start().unavailable(), NONE);
+        assert_eq!(mode(&fixture.checkpoint()), 0o600);
+        assert_eq!(mode(&fixture.work_dir().join("meta/checkpoint_id")), 0o600);
+        assert_eq!(mode(&fixture.directory("v1")), 0o700);
         let restored = folder();
-        copy("-r", rig.work_dir(), restored.path());
-        rig.folder = restored;
-        assert_recognised(&mut rig);
+        copy("-r", fixture.work_dir(), restored.path());
+        fixture.folder = restored;
+        assert_recognised(&mut fixture);
     }
 }
 
 /// Returns an agent whose checkpoint was rolled back to before `v1`, and a new CREATE of `v1`.
-fn with_forgotten_volume(kind: Kind, change: impl Fn(&Rig)) -> (Rig, Order) {
-    let mut rig = Rig::new(kind);
-    let (reserve, create) = (rig.reserve(64), rig.create(V1));
-    rig.start().serve(&[vec![reserve]]);
-    let old = fs::read(rig.checkpoint()).unwrap();
-    rig.start().serve(&[vec![create.clone()]]);
-    fs::write(rig.directory("v1").join("secret"), "x").unwrap();
-    change(&rig);
-    fs::write(rig.checkpoint(), old).unwrap();
-    (rig, Order { operation_id: OperationId::parse("another").unwrap(), ..create })
+fn with_forgotten_volume(kind: DiskKind, change: impl Fn(&Fixture)) -> (Fixture, Order) {
+    let mut fixture = Fixture::new(kind);
+    let (reserve, create) = (fixture.reserve(64), fixture.create(V1));
+    fixture.start().serve(&[vec![reserve]]);
+    let old = fs::read(fixture.checkpoint()).unwrap();
+    fixture.start().serve(&[vec![create.clone()]]);
+    fs::write(fixture.directory("v1").join("secret"), "x").unwrap();
+    change(&fixture);
+    fs::write(fixture.checkpoint(), old).unwrap();
+    (fixture, Order { operation_id: OperationId::parse("another").unwrap(), ..create })
 }
 
-fn served(rig: &Rig, order: &Order) -> Agent {
-    let mut agent = rig.start();
+fn served(fixture: &Fixture, order: &Order) -> Agent {
+    let mut agent = fixture.start();
     agent.serve(&[vec![order.clone()]]);
     agent
 }
 
-fn leftover(rig: &Rig) -> PathBuf {
-    rig.work_dir().join(".leftovers/2-0/ads/v1/secret")
+fn leftover(fixture: &Fixture) -> PathBuf {
+    fixture.work_dir().join(".leftovers/2-0/ads/v1/secret")
 }
 
 #[test]
 fn data_of_a_forgotten_volume_is_moved_aside_and_kept() {
-    let changes: [fn(&Rig); 3] = [
+    let changes: [fn(&Fixture); 3] = [
         |_| (),
-        |rig| removexattr(rig.directory("v1"), stamp::name()).unwrap_or_default(),
-        |rig| assert!(downgrade(rig, 1, true)),
+        |fixture| removexattr(fixture.directory("v1"), stamp::attribute_name()).unwrap_or_default(),
+        |fixture| assert!(downgrade(fixture, 1, true)),
     ];
     for change in changes {
-        let (mut rig, create) = with_forgotten_volume(Kind::Root, change);
-        let mut agent = served(&rig, &create);
-        assert_eq!((agent.failures(), names(&rig.directory("v1"))), (vec![], vec![]));
+        let (mut fixture, create) = with_forgotten_volume(DiskKind::Root, change);
+        let mut agent = served(&fixture, &create);
+        assert_eq!((agent.failures(), names(&fixture.directory("v1"))), (vec![], vec![]));
         assert_eq!(agent.recovered.volumes.leftovers(), 1);
-        agent.serve(&[vec![rig.destroy(V1)]]);
+        agent.serve(&[vec![fixture.destroy(V1)]]);
         drop(agent);
-        assert_eq!(rig.start().recovered.volumes.leftovers(), 1);
-        assert!(leftover(&rig).exists());
-        assert_eq!(mode(&rig.work_dir().join(".leftovers")), 0o700);
+        assert_eq!(fixture.start().recovered.volumes.leftovers(), 1);
+        assert!(leftover(&fixture).exists());
+        assert_eq!(mode(&fixture.work_dir().join(".leftovers")), 0o700);
     }
 }
 
 #[test]
 fn killed_anywhere_while_leftovers_are_moved_aside() {
-    let mut places = std::collections::BTreeSet::new();
+    let mut failpoints = std::collections::BTreeSet::new();
     for fuel in 1.. {
         // The earlier volume is another agent's, so no order number of this one can match it.
         let disk = folder();
-        with_secret(Rig::new(Kind::Path(disk.path().to_owned())));
-        let mut rig = Rig::new(Kind::Path(disk.path().to_owned()));
-        let batches = [vec![rig.reserve(64), rig.create(V1)]];
-        let end = rig.live(fuel, &mut places, |agent| agent.serve(&batches));
-        rig.start().serve(&batches);
-        assert_eq!(names(&rig.directory("v1")), NONE, "killed at {fuel}");
+        with_secret(Fixture::new(DiskKind::Path(disk.path().to_owned())));
+        let mut fixture = Fixture::new(DiskKind::Path(disk.path().to_owned()));
+        let batches = [vec![fixture.reserve(64), fixture.create(V1)]];
+        let end = fixture.run_until_killed(fuel, &mut failpoints, |agent| agent.serve(&batches));
+        fixture.start().serve(&batches);
+        assert_eq!(names(&fixture.directory("v1")), NONE, "killed at {fuel}");
         let kept = fs::read_dir(disk.path().join(".leftovers")).unwrap().flatten();
         let kept = kept.filter(|entry| entry.path().join("ads/v1/secret").exists());
         assert_eq!(kept.count(), 1, "killed at {fuel}");
@@ -266,26 +271,27 @@ fn killed_anywhere_while_leftovers_are_moved_aside() {
             break;
         }
     }
-    assert!(places.contains("leftovers are moved aside"), "{places:?}");
+    assert!(failpoints.contains("leftovers are moved aside"), "{failpoints:?}");
 }
 
 #[test]
 fn mount_disk_with_data_of_a_forgotten_volume_is_refused() {
     let Some(disk) = Mounted::try_new("size=1m") else { return };
-    let (mut rig, create) = with_forgotten_volume(Kind::Mount(disk.path().to_owned()), |_| ());
-    let failures = served(&rig, &create).failures();
+    let (mut fixture, create) =
+        with_forgotten_volume(DiskKind::Mount(disk.path().to_owned()), |_| ());
+    let failures = served(&fixture, &create).failures();
     assert!(failures[0].contains("the data of an earlier volume"), "{failures:?}");
     fs::remove_file(disk.path().join("secret")).unwrap();
-    let (create, destroy, again) = (rig.create(V1), rig.destroy(V1), rig.create(V1));
-    assert_eq!(served(&rig, &create).total().volumes().count(), 1);
+    let (create, destroy, again) = (fixture.create(V1), fixture.destroy(V1), fixture.create(V1));
+    assert_eq!(served(&fixture, &create).total().volumes().count(), 1);
 
     // The last user loses access to the emptied disk. An operator's files go to the next volume.
     std::os::unix::fs::chown(disk.path(), Some(65_534), Some(65_534)).unwrap();
     fs::set_permissions(disk.path(), Permissions::from_mode(0o2770)).unwrap();
-    served(&rig, &destroy);
+    served(&fixture, &destroy);
     assert_eq!((fs::metadata(disk.path()).unwrap().uid(), mode(disk.path())), (0, 0o700));
     fs::write(disk.path().join("seed"), "x").unwrap();
-    assert_eq!(served(&rig, &again).total().volumes().count(), 1);
+    assert_eq!(served(&fixture, &again).total().volumes().count(), 1);
     assert_eq!(names(disk.path()), ["seed"]);
 }
 
@@ -295,8 +301,8 @@ fn mount_disk_that_takes_no_stamp_must_be_empty() {
     if run(Command::new("mount").args(["-t", "ramfs", "none"]).arg(disk.path())).is_none() {
         return skip("needs the right to mount a ramfs");
     }
-    let (rig, create) = with_forgotten_volume(Kind::Mount(disk.path().to_owned()), |_| ());
-    let failures = served(&rig, &create).failures();
+    let (fixture, create) = with_forgotten_volume(DiskKind::Mount(disk.path().to_owned()), |_| ());
+    let failures = served(&fixture, &create).failures();
     assert!(failures[0].contains("the data of an earlier volume"), "{failures:?}");
     assert_eq!(names(disk.path()), ["secret"]);
 }
@@ -304,8 +310,8 @@ fn mount_disk_that_takes_no_stamp_must_be_empty() {
 #[test]
 fn volume_of_another_agent_on_a_shared_disk_stays_in_its_place() {
     let disk = folder();
-    let mut first = with_secret(Rig::new(Kind::Path(disk.path().to_owned())));
-    let mut second = Rig::new(first.kind.clone());
+    let mut first = with_secret(Fixture::new(DiskKind::Path(disk.path().to_owned())));
+    let mut second = Fixture::new(first.kind.clone());
     let mut batch = vec![second.reserve(64), second.create(V1), second.create(V1)];
     batch[2].operation_id = OperationId::parse("S0.3").unwrap();
     let mut agent = second.start();
@@ -317,39 +323,39 @@ fn volume_of_another_agent_on_a_shared_disk_stays_in_its_place() {
 
 #[test]
 fn restored_volume_survives_a_crash_between_its_stamp_and_its_record() {
-    let mut rig = with_secret(Rig::new(Kind::Root));
+    let mut fixture = with_secret(Fixture::new(DiskKind::Root));
     let restored = folder();
-    copy("-r", rig.work_dir(), restored.path());
-    rig.folder = restored;
-    let before = fs::read(rig.checkpoint()).unwrap();
-    drop(rig.start());
-    fs::write(rig.checkpoint(), before).unwrap();
+    copy("-r", fixture.work_dir(), restored.path());
+    fixture.folder = restored;
+    let before = fs::read(fixture.checkpoint()).unwrap();
+    drop(fixture.start());
+    fs::write(fixture.checkpoint(), before).unwrap();
     // As on a file system without extended attributes.
-    removexattr(rig.directory("v1"), stamp::name()).unwrap_or_default();
-    assert_recognised(&mut rig);
+    removexattr(fixture.directory("v1"), stamp::attribute_name()).unwrap_or_default();
+    assert_recognised(&mut fixture);
 }
 
 #[test]
 fn recreated_volume_gets_its_data_back() {
     let disk = Mounted::try_new("size=1m");
-    let mount = disk.as_ref().map(|disk| Kind::Mount(disk.path().to_owned()));
-    for kind in [Kind::Root].into_iter().chain(mount) {
-        let (mut rig, _) = with_forgotten_volume(kind, |_| ());
+    let mount = disk.as_ref().map(|disk| DiskKind::Mount(disk.path().to_owned()));
+    for kind in [DiskKind::Root].into_iter().chain(mount) {
+        let (mut fixture, _) = with_forgotten_volume(kind, |_| ());
         // As after a reconciliation, the CREATE has a later number than the lost one.
-        let mut filler = Rig::new(rig.kind.clone());
+        let mut filler = Fixture::new(fixture.kind.clone());
         filler.reserve(64);
-        let mut orders = vec![filler.create(&[("too-large", 128)]), rig.create(V1)];
+        let mut orders = vec![filler.create(&[("too-large", 128)]), fixture.create(V1)];
         orders[1].operation_id = OperationId::parse("S0.3").unwrap();
-        rig.start().serve(&[orders]);
-        assert_recognised(&mut rig);
+        fixture.start().serve(&[orders]);
+        assert_recognised(&mut fixture);
     }
 }
 
 #[test]
 fn only_the_directories_above_a_volume_are_open_to_other_users() {
-    let mut rig = Rig::new(Kind::Root);
-    let batch = vec![rig.reserve(128), rig.create(&[("v1", 64), ("v2", 64)])];
-    rig.start().serve(&[batch, vec![rig.destroy(&[("v2", 64)])]]);
+    let mut fixture = Fixture::new(DiskKind::Root);
+    let batch = vec![fixture.reserve(128), fixture.create(&[("v1", 64), ("v2", 64)])];
+    fixture.start().serve(&[batch, vec![fixture.destroy(&[("v2", 64)])]]);
     for (path, expected) in [
         ("meta/agent.redb", 0o600),
         ("meta/checkpoint_id", 0o600),
@@ -360,7 +366,7 @@ fn only_the_directories_above_a_volume_are_open_to_other_users() {
         ("volumes/stamps", 0o700),
         (".trash", 0o700),
     ] {
-        assert_eq!(mode(&rig.work_dir().join(path)), expected, "{path}");
+        assert_eq!(mode(&fixture.work_dir().join(path)), expected, "{path}");
     }
 }
 
@@ -376,42 +382,42 @@ fn fill(directory: &Path, takes_inodes: bool) {
 fn destroy_is_executed_on_a_full_disk() {
     for takes_inodes in [false, true] {
         let Some(disk) = Mounted::try_new("size=16m,nr_inodes=256") else { return };
-        let mut rig = Rig::new(Kind::Root);
-        rig.folder = tempfile::tempdir_in(disk.path()).unwrap();
-        let mut rig = with_secret(rig);
-        let mut headroom = Headroom::new(rig.work_dir());
+        let mut fixture = Fixture::new(DiskKind::Root);
+        fixture.folder = tempfile::tempdir_in(disk.path()).unwrap();
+        let mut fixture = with_secret(fixture);
+        let mut headroom = Headroom::new(fixture.work_dir());
         headroom.check();
-        assert!(!headroom.is_full() && rig.work_dir().join("headroom").exists());
+        assert!(!headroom.is_full() && fixture.work_dir().join("headroom").exists());
 
-        let mut agent = rig.start();
-        fill(&rig.directory("v1"), takes_inodes);
+        let mut agent = fixture.start();
+        fill(&fixture.directory("v1"), takes_inodes);
         for _ in 0..2 {
             headroom.check();
-            assert!(headroom.is_full() && !rig.work_dir().join("headroom").exists());
+            assert!(headroom.is_full() && !fixture.work_dir().join("headroom").exists());
         }
         for _ in 0..100 {
-            fill(&rig.directory("v1"), takes_inodes);
-            agent.serve(&[vec![rig.reserve(1)]]);
+            fill(&fixture.directory("v1"), takes_inodes);
+            agent.serve(&[vec![fixture.reserve(1)]]);
         }
         drop(agent);
-        fill(&rig.directory("v1"), takes_inodes);
-        let mut agent = rig.start();
-        agent.serve(&[vec![rig.destroy(V1)]]);
+        fill(&fixture.directory("v1"), takes_inodes);
+        let mut agent = fixture.start();
+        agent.serve(&[vec![fixture.destroy(V1)]]);
         assert_eq!(agent.failures(), NONE);
-        assert!(!rig.directory("v1").exists());
+        assert!(!fixture.directory("v1").exists());
         headroom.check();
-        assert!(!headroom.is_full() && rig.work_dir().join("headroom").exists());
+        assert!(!headroom.is_full() && fixture.work_dir().join("headroom").exists());
     }
 }
 
 #[test]
 fn empty_volume_is_destroyed_when_no_inode_is_left_for_the_trash() {
     let Some(disk) = Mounted::try_new("size=1m,nr_inodes=32") else { return };
-    let mut rig = Rig::new(Kind::Path(disk.path().to_owned()));
-    let batch = vec![rig.reserve(64), rig.create(V1)];
-    rig.start().serve(&[batch]);
+    let mut fixture = Fixture::new(DiskKind::Path(disk.path().to_owned()));
+    let batch = vec![fixture.reserve(64), fixture.create(V1)];
+    fixture.start().serve(&[batch]);
     fill(disk.path(), true);
-    let destroy = rig.destroy(V1);
-    served(&rig, &destroy);
-    assert!(!rig.directory("v1").exists());
+    let destroy = fixture.destroy(V1);
+    served(&fixture, &destroy);
+    assert!(!fixture.directory("v1").exists());
 }

@@ -23,8 +23,8 @@ use tracing::warn;
 
 use resources::types::id::{CheckpointId, Seq};
 
-use super::Place;
-use super::directory::{Missing, marker_of, open_parent};
+use super::VolumeLocation;
+use super::directory::{IfMissing, marker_of, open_parent};
 use crate::core::event::{Marker, VolumeRecord};
 use crate::storage::checkpoint;
 
@@ -71,7 +71,7 @@ pub(super) enum Verdict {
 
 /// A directory at a volume's path, with its stamps.
 #[derive(Debug)]
-pub(super) struct Found {
+pub(super) struct StampedDirectory {
     pub(super) marker: Marker,
     attribute: Option<Stamp>,
     /// The stamp in the stamp file, and whether that file is a copy of the original.
@@ -80,11 +80,11 @@ pub(super) struct Found {
     pub(super) is_stamped: bool,
 }
 
-impl Found {
-    pub(super) fn read(place: &Place, directory: &OwnedFd) -> rustix::io::Result<Self> {
+impl StampedDirectory {
+    pub(super) fn read(location: &VolumeLocation, directory: &OwnedFd) -> rustix::io::Result<Self> {
         let mut value = [0; BYTES_MAX];
-        let length = rustix::fs::fgetxattr(directory, name(), &mut value[..]).ok();
-        let file = open_file(place, OFlags::RDONLY, Missing::Report).ok();
+        let length = rustix::fs::fgetxattr(directory, attribute_name(), &mut value[..]).ok();
+        let file = open_file(location, OFlags::RDONLY, IfMissing::Fail).ok();
         Ok(Self {
             marker: marker_of(directory)?,
             is_stamped: length.is_some() || file.is_some(),
@@ -120,22 +120,26 @@ impl Found {
         let restored = self.file.iter().filter(|(_, is_copy)| *is_copy).map(|(stamp, _)| stamp);
         // The original counts too: a start renews the stamp before it updates the record.
         let mut stamps = self.attribute.iter().chain(restored).chain(self.original());
-        let is_stamped_so = stamps.any(names_record);
+        let has_matching_stamp = stamps.any(names_record);
         match self.original() {
             Some(stamp) if stamp.owner != *owner => Verdict::Foreign,
             Some(stamp) if stamp.seq > record.create_seq => Verdict::Later,
-            _ if is_stamped_so || self.marker.is_same(record.marker) => Verdict::Same,
+            _ if has_matching_stamp || self.marker.is_same(record.marker) => Verdict::Same,
             _ => Verdict::Different,
         }
     }
 
     /// Returns whether writing `stamp` would change nothing.
-    pub(super) fn is_current(&self, place: &Place, stamp: &Stamp) -> bool {
-        let is_it = |found: &Stamp| Stamp { is_destroyed: false, ..found.clone() } == *stamp;
-        let is_filed = self.file.as_ref().is_some_and(|(found, is_copy)| is_it(found) && !is_copy);
-        match place {
-            Place::Mount(_) => self.attribute.as_ref().is_some_and(is_it),
-            Place::Directory { .. } => is_filed && self.attribute.as_ref().is_none_or(is_it),
+    pub(super) fn is_current(&self, location: &VolumeLocation, stamp: &Stamp) -> bool {
+        let matches_stamp =
+            |found: &Stamp| Stamp { is_destroyed: false, ..found.clone() } == *stamp;
+        let is_filed =
+            self.file.as_ref().is_some_and(|(found, is_copy)| matches_stamp(found) && !is_copy);
+        match location {
+            VolumeLocation::Mount(_) => self.attribute.as_ref().is_some_and(matches_stamp),
+            VolumeLocation::Directory { .. } => {
+                is_filed && self.attribute.as_ref().is_none_or(matches_stamp)
+            }
         }
     }
 }
@@ -144,41 +148,41 @@ impl Stamp {
     /// Returns whether the work directory that wrote the stamp is known to have been wiped.
     pub(super) fn is_orphaned(&self) -> bool {
         let Some(work_dir) = &self.work_dir else { return false };
-        let id = checkpoint::named_id(Path::new(work_dir));
+        let id = checkpoint::read_id_file(Path::new(work_dir));
         id.is_ok_and(|id| id.as_deref() != Some(self.owner.as_str()))
     }
 
     /// Stamps a directory, as far as its file system allows. The attribute is durable with the
     /// directory's next sync. The file is not synced: each start rewrites one that was lost.
-    pub(super) fn put_on(&self, place: &Place, directory: &OwnedFd) {
+    pub(super) fn write_to(&self, location: &VolumeLocation, directory: &OwnedFd) {
         let value = serde_json::to_vec(self).expect("a stamp is plain data");
-        let attribute = match rustix::fs::fsetxattr(directory, name(), &value, XattrFlags::empty())
-        {
-            Ok(()) | Err(Errno::NOTSUP | Errno::PERM) => Ok(()),
-            Err(errno) => Err(errno.into()),
-        };
-        if let Err(error) = attribute.and(self.write_file(place)) {
-            let path = place.path();
+        let attribute =
+            match rustix::fs::fsetxattr(directory, attribute_name(), &value, XattrFlags::empty()) {
+                Ok(()) | Err(Errno::NOTSUP | Errno::PERM) => Ok(()),
+                Err(errno) => Err(errno.into()),
+            };
+        if let Err(error) = attribute.and(self.write_file(location)) {
+            let path = location.path();
             warn!(path = %path.display(), %error, "cannot stamp the volume's directory");
         }
     }
 
-    fn write_file(&self, place: &Place) -> io::Result<()> {
-        if matches!(place, Place::Mount(_)) {
+    fn write_file(&self, location: &VolumeLocation) -> io::Result<()> {
+        if matches!(location, VolumeLocation::Mount(_)) {
             return Ok(());
         }
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::TRUNC;
-        let file = open_file(place, flags, Missing::MakePrivate)?;
+        let file = open_file(location, flags, IfMissing::MakePrivate)?;
         let contents = StampFile { stamp: self.clone(), file: marker_of(&file)? };
         File::from(file).write_all(&serde_json::to_vec(&contents)?)
     }
 }
 
 /// Removes the stamp file of a volume whose directory is gone.
-pub(super) fn forget(root: &Path, below: &Path) {
+pub(super) fn remove_file(root: &Path, below: &Path) {
     let path = file_path(below);
     let name = path.file_name().unwrap_or_default();
-    let parent = open_parent(root, &path, Missing::Report);
+    let parent = open_parent(root, &path, IfMissing::Fail);
     match parent.and_then(|parent| rustix::fs::unlinkat(parent, name, AtFlags::empty())) {
         Ok(()) | Err(Errno::NOENT) => {}
         Err(errno) => warn!(path = %root.join(&path).display(), %errno, "cannot remove the stamp"),
@@ -187,12 +191,13 @@ pub(super) fn forget(root: &Path, below: &Path) {
 
 /// Returns whether an unstamped directory supports the extended attribute.
 pub(super) fn is_supported(directory: &OwnedFd) -> bool {
-    rustix::fs::fsetxattr(directory, name(), b"", XattrFlags::REPLACE) == Err(Errno::NODATA)
+    rustix::fs::fsetxattr(directory, attribute_name(), b"", XattrFlags::REPLACE)
+        == Err(Errno::NODATA)
 }
 
 /// Returns the attribute name. Root uses the `trusted` namespace, so that the task's user, who owns
 /// the volume, cannot forge the stamp.
-pub(crate) fn name() -> &'static str {
+pub(crate) fn attribute_name() -> &'static str {
     if rustix::process::geteuid().is_root() {
         "trusted.holdfast.made"
     } else {
@@ -205,8 +210,12 @@ fn file_path(below: &Path) -> PathBuf {
     Path::new("volumes/stamps").join(below.iter().skip(2).collect::<PathBuf>())
 }
 
-fn open_file(place: &Place, flags: OFlags, missing: Missing) -> rustix::io::Result<OwnedFd> {
-    let Place::Directory { root, below } = place else { return Err(Errno::NOENT) };
+fn open_file(
+    location: &VolumeLocation,
+    flags: OFlags,
+    missing: IfMissing,
+) -> rustix::io::Result<OwnedFd> {
+    let VolumeLocation::Directory { root, below } = location else { return Err(Errno::NOENT) };
     let path = file_path(below);
     let parent = open_parent(root, &path, missing)?;
     let flags = flags | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;

@@ -10,7 +10,7 @@ use resources::types::id::Principal;
 use resources::types::role::Role;
 
 use super::*;
-use crate::core::event::Attempt::Ordered;
+use crate::core::event::CreateSource::Ordered;
 
 /// A volume `v1` of role `eng/web` on the given disk.
 fn volume(source: Option<(DiskSourceKind, &Path)>) -> Resource {
@@ -41,7 +41,7 @@ fn volume(source: Option<(DiskSourceKind, &Path)>) -> Resource {
 /// The checkpoint id of the agent under test.
 const OWNER: &str = "k1";
 
-struct Bench {
+struct VolumeFixture {
     folder: tempfile::TempDir,
     volumes: Volumes,
 }
@@ -52,7 +52,7 @@ fn volumes_of(owner: &str, work_dir: &Path, declared: &[&Resource]) -> Volumes {
     Volumes::new(work_dir, &owner, declared.iter().copied(), |_| false)
 }
 
-impl Bench {
+impl VolumeFixture {
     fn new() -> Self {
         let folder = tempfile::tempdir().unwrap();
         let volumes = volumes_of(OWNER, folder.path(), &[]);
@@ -82,38 +82,38 @@ impl Bench {
 }
 
 #[test]
-fn life_of_a_directory() {
-    let bench = Bench::new();
+fn create_destroy_and_empty_trash() {
+    let fixture = VolumeFixture::new();
     let volume = volume(None);
-    let record = bench.create(&volume);
-    assert_eq!(bench.volumes.look(&volume, &record), Ok(()));
-    fs::write(bench.directory().join("marker"), "x").unwrap();
+    let record = fixture.create(&volume);
+    assert_eq!(fixture.volumes.verify(&volume, &record), Ok(()));
+    fs::write(fixture.directory().join("marker"), "x").unwrap();
 
-    bench.destroy(2, &volume, Some(record));
-    assert!(!bench.directory().exists());
-    let wrong = bench.volumes.look(&volume, &record).unwrap_err();
+    fixture.destroy(2, &volume, Some(record));
+    assert!(!fixture.directory().exists());
+    let wrong = fixture.volumes.verify(&volume, &record).unwrap_err();
     assert!(wrong.ends_with("eng web/v1: missing"), "{wrong}");
-    assert_eq!(bench.trash(), ["2-0"]);
+    assert_eq!(fixture.trash(), ["2-0"]);
 
-    bench.volumes.empty_trash(Seq(1));
-    assert_eq!(bench.trash(), ["2-0"], "a later order's trash stays");
-    bench.volumes.empty_trash(Seq(2));
-    assert!(bench.trash().is_empty());
+    fixture.volumes.empty_trash(Seq(1));
+    assert_eq!(fixture.trash(), ["2-0"], "a later order's trash stays");
+    fixture.volumes.empty_trash(Seq(2));
+    assert!(fixture.trash().is_empty());
 }
 
 #[test]
 fn directory_on_a_path_disk() {
-    let mut bench = Bench::new();
+    let mut fixture = VolumeFixture::new();
     let root = tempfile::tempdir().unwrap();
     let volume = volume(Some((DiskSourceKind::Path, root.path())));
-    bench.declare(&volume);
-    let record = bench.create(&volume);
+    fixture.declare(&volume);
+    let record = fixture.create(&volume);
     let directory = root.path().join("volumes/roles/eng web/v1");
     assert!(directory.is_dir());
-    bench.destroy(2, &volume, Some(record));
+    fixture.destroy(2, &volume, Some(record));
     assert!(!directory.exists());
     assert!(root.path().join(".trash/k1/2-0").is_dir());
-    volumes_of(OWNER, bench.folder.path(), &[&volume]).empty_trash(Seq(2));
+    volumes_of(OWNER, fixture.folder.path(), &[&volume]).empty_trash(Seq(2));
     assert!(!root.path().join(".trash/k1/2-0").exists());
 }
 
@@ -139,94 +139,94 @@ fn agents_that_share_a_root_empty_their_own_trash() {
 
 #[test]
 fn create_keeps_what_an_operator_put_into_its_directory() {
-    let bench = Bench::new();
-    fs::create_dir_all(bench.directory()).unwrap();
-    fs::write(bench.directory().join("old"), "x").unwrap();
-    bench.create(&volume(None));
-    assert_eq!(fs::read_to_string(bench.directory().join("old")).unwrap(), "x");
+    let fixture = VolumeFixture::new();
+    fs::create_dir_all(fixture.directory()).unwrap();
+    fs::write(fixture.directory().join("old"), "x").unwrap();
+    fixture.create(&volume(None));
+    assert_eq!(fs::read_to_string(fixture.directory().join("old")).unwrap(), "x");
 }
 
 #[test]
-fn create_fails_without_a_trace() {
-    let bench = Bench::new();
+fn failed_create_is_rolled_back() {
+    let fixture = VolumeFixture::new();
     let good = volume(None);
     let mut bad = volume(None);
     let disk = Arc::make_mut(bad.disk.as_mut().unwrap());
     disk.persistence.as_mut().unwrap().id = "v2".parse().unwrap();
-    let parent = bench.directory().parent().unwrap().to_owned();
+    let parent = fixture.directory().parent().unwrap().to_owned();
     fs::create_dir_all(&parent).unwrap();
     fs::write(parent.join("v2"), "a file").unwrap();
-    let reason = bench.volumes.create(Seq(1), &[good, bad], Ordered).unwrap_err();
+    let reason = fixture.volumes.create(Seq(1), &[good, bad], Ordered).unwrap_err();
     assert!(reason.contains("v2"), "{reason}");
-    assert!(!bench.directory().exists(), "the first one is taken back");
+    assert!(!fixture.directory().exists(), "the first one is taken back");
 }
 
 #[test]
 fn destroy_runs_again_after_the_move() {
-    let bench = Bench::new();
+    let fixture = VolumeFixture::new();
     let volume = volume(None);
-    let record = bench.create(&volume);
-    bench.destroy(2, &volume, Some(record));
+    let record = fixture.create(&volume);
+    fixture.destroy(2, &volume, Some(record));
     // Order 3 of the same batch recreates the directory. The process then crashes, and order 2 is
     // replayed.
-    bench.volumes.create(Seq(3), std::slice::from_ref(&volume), Ordered).unwrap();
-    fs::write(bench.directory().join("new"), "x").unwrap();
-    bench.destroy(2, &volume, Some(record));
-    assert!(bench.directory().join("new").exists(), "the new volume is not the old one");
+    fixture.volumes.create(Seq(3), std::slice::from_ref(&volume), Ordered).unwrap();
+    fs::write(fixture.directory().join("new"), "x").unwrap();
+    fixture.destroy(2, &volume, Some(record));
+    assert!(fixture.directory().join("new").exists(), "the new volume is not the old one");
 }
 
 #[test]
 fn destroy_leaves_a_foreign_directory_alone() {
-    let bench = Bench::new();
+    let fixture = VolumeFixture::new();
     let volume = volume(None);
-    let record = bench.create(&volume);
-    fs::rename(bench.directory(), bench.folder.path().join("elsewhere")).unwrap();
-    fs::create_dir(bench.directory()).unwrap();
-    fs::write(bench.directory().join("precious"), "x").unwrap();
-    let wrong = bench.volumes.look(&volume, &record).unwrap_err();
+    let record = fixture.create(&volume);
+    fs::rename(fixture.directory(), fixture.folder.path().join("elsewhere")).unwrap();
+    fs::create_dir(fixture.directory()).unwrap();
+    fs::write(fixture.directory().join("precious"), "x").unwrap();
+    let wrong = fixture.volumes.verify(&volume, &record).unwrap_err();
     assert!(wrong.ends_with("another directory than the one made"), "{wrong}");
-    bench.destroy(2, &volume, Some(record));
-    bench.destroy(3, &volume, None);
-    assert!(bench.directory().join("precious").exists());
+    fixture.destroy(2, &volume, Some(record));
+    fixture.destroy(3, &volume, None);
+    assert!(fixture.directory().join("precious").exists());
 }
 
 #[test]
 fn links_are_not_followed() {
-    let bench = Bench::new();
+    let fixture = VolumeFixture::new();
     let outside = tempfile::tempdir().unwrap();
     fs::write(outside.path().join("precious"), "x").unwrap();
-    fs::create_dir_all(bench.directory().parent().unwrap()).unwrap();
-    std::os::unix::fs::symlink(outside.path(), bench.directory()).unwrap();
+    fs::create_dir_all(fixture.directory().parent().unwrap()).unwrap();
+    std::os::unix::fs::symlink(outside.path(), fixture.directory()).unwrap();
     let volume = volume(None);
-    assert!(bench.volumes.create(Seq(1), std::slice::from_ref(&volume), Ordered).is_err());
+    assert!(fixture.volumes.create(Seq(1), std::slice::from_ref(&volume), Ordered).is_err());
     let marker = marker_of(&open_root(outside.path()).unwrap()).unwrap();
-    bench.destroy(2, &volume, Some(VolumeRecord { create_seq: Seq(1), marker }));
+    fixture.destroy(2, &volume, Some(VolumeRecord { create_seq: Seq(1), marker }));
     assert!(outside.path().join("precious").exists());
 }
 
 /// A plain directory substitutes for the MOUNT disk, because mounting needs privileges.
 #[test]
 fn mount_is_emptied_in_place() {
-    let mut bench = Bench::new();
+    let mut fixture = VolumeFixture::new();
     let root = tempfile::tempdir().unwrap();
     let outside = tempfile::tempdir().unwrap();
     fs::write(outside.path().join("precious"), "x").unwrap();
     let volume = volume(Some((DiskSourceKind::Mount, root.path())));
-    bench.declare(&volume);
+    fixture.declare(&volume);
     fs::write(root.path().join("old"), "x").unwrap();
-    let record = bench.create(&volume);
+    let record = fixture.create(&volume);
     assert!(root.path().join("old").exists(), "never wiped at CREATE");
 
     fs::create_dir_all(root.path().join("a/b")).unwrap();
     fs::write(root.path().join("a/b/file"), "x").unwrap();
     std::os::unix::fs::symlink(outside.path(), root.path().join("link")).unwrap();
-    bench.destroy(2, &volume, Some(record));
+    fixture.destroy(2, &volume, Some(record));
     assert_eq!(fs::read_dir(root.path()).unwrap().count(), 0);
     assert!(outside.path().join("precious").exists());
-    bench.destroy(2, &volume, Some(record));
+    fixture.destroy(2, &volume, Some(record));
 
     fs::write(root.path().join("precious"), "x").unwrap();
     let other = Marker { inode: record.marker.inode + 1, ..record.marker };
-    bench.destroy(3, &volume, Some(VolumeRecord { marker: other, ..record }));
+    fixture.destroy(3, &volume, Some(VolumeRecord { marker: other, ..record }));
     assert!(root.path().join("precious").exists(), "another file system is mounted there");
 }

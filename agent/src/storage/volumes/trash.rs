@@ -13,8 +13,8 @@ use tracing::{error, warn};
 use resources::types::id::Seq;
 
 use super::directory::{
-    Missing, close_to_others, exists, free_name, make_private, open_below, open_parent, open_path,
-    open_root,
+    IfMissing, exists, free_name, make_private, open_below, open_parent, open_path, open_root,
+    restrict_to_owner,
 };
 use super::removal::{empty, remove};
 use super::{Root, TRASH, VolumeFailure, Volumes, stamp};
@@ -39,7 +39,7 @@ impl Volumes {
             trash => trash?,
         };
         // Older agents left it accessible to other users.
-        close_to_others(&trash);
+        restrict_to_owner(&trash);
         let mut names = Vec::new();
         for entry in Dir::read_from(&trash)? {
             let name = entry?.file_name().to_owned();
@@ -55,7 +55,7 @@ impl Volumes {
         end
     }
 
-    fn own(&self) -> &OsStr {
+    fn trash_name(&self) -> &OsStr {
         OsStr::new(self.owner.as_str())
     }
 
@@ -64,16 +64,16 @@ impl Volumes {
         &self,
         (root, below): (&Path, &Path),
         entry: &str,
-        is_it: impl Fn(&OwnedFd) -> rustix::io::Result<bool>,
+        is_volume: impl Fn(&OwnedFd) -> rustix::io::Result<bool>,
     ) -> Result<(), VolumeFailure> {
         let path = root.join(below);
-        let fail = |act| {
+        let fail = |action| {
             let path = path.display().to_string();
-            move |errno: Errno| VolumeFailure { path, act, source: errno.into() }
+            move |errno: Errno| VolumeFailure { path, action, source: errno.into() }
         };
         let found = find(root, below).map_err(fail("inspect the volume"))?;
         if let Some(directory) = &found
-            && is_it(directory).map_err(fail("inspect the volume"))?
+            && is_volume(directory).map_err(fail("inspect the volume"))?
         {
             // On a full disk, delete the data in place first: the trash and the next order both
             // need space.
@@ -83,7 +83,7 @@ impl Volumes {
                 warn!(path = %path.display(), %error, "cannot empty the volume in place");
             }
             let parent =
-                open_parent(root, below, Missing::Report).map_err(fail("open the parent"))?;
+                open_parent(root, below, IfMissing::Fail).map_err(fail("open the parent"))?;
             let name = below.file_name().unwrap_or_default();
             match self.move_to_trash(root, (&parent, name), entry) {
                 Err(Errno::NOSPC | Errno::DQUOT) => {
@@ -97,7 +97,7 @@ impl Volumes {
             }
             rustix::fs::fsync(&parent).map_err(fail("sync the parent"))?;
             failpoint::pass("the volume's parent is synced");
-            stamp::forget(root, below);
+            stamp::remove_file(root, below);
             return Ok(());
         }
         let trash = self.open_trash(root).ok();
@@ -105,12 +105,12 @@ impl Volumes {
             // An earlier attempt moved it but may not have synced.
             Some(trash) => {
                 rustix::fs::fsync(&trash).map_err(fail("sync the trash"))?;
-                if let Ok(parent) = open_parent(root, below, Missing::Report) {
+                if let Ok(parent) = open_parent(root, below, IfMissing::Fail) {
                     rustix::fs::fsync(&parent).map_err(fail("sync the parent"))?;
                 }
                 failpoint::pass("an earlier move is synced");
                 if found.is_none() {
-                    stamp::forget(root, below);
+                    stamp::remove_file(root, below);
                 }
             }
             // Keep the stamp file in both cases, so that the data is recognised as a leftover if it
@@ -133,7 +133,8 @@ impl Volumes {
         (parent, name): (&OwnedFd, &OsStr),
         entry: &str,
     ) -> rustix::io::Result<()> {
-        let trash = make_private(&make_private(&open_root(root)?, OsStr::new(TRASH))?, self.own())?;
+        let trash =
+            make_private(&make_private(&open_root(root)?, OsStr::new(TRASH))?, self.trash_name())?;
         rustix::fs::renameat(parent, name, &trash, free_name(&trash, entry)?)?;
         failpoint::pass("a volume is moved to the trash");
         rustix::fs::fsync(&trash)?;
@@ -143,7 +144,7 @@ impl Volumes {
 
     /// Opens this agent's trash directory at this root.
     fn open_trash(&self, root: &Path) -> rustix::io::Result<OwnedFd> {
-        open_below(&open_below(&open_root(root)?, OsStr::new(TRASH))?, self.own())
+        open_below(&open_below(&open_root(root)?, OsStr::new(TRASH))?, self.trash_name())
     }
 }
 

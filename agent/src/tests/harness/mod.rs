@@ -23,10 +23,10 @@ pub(crate) use self::mounted::{Mounted, mount_at, unmount};
 use crate::RunError;
 use crate::config::{Config, Flags};
 use crate::core::event::{Action, Event, VolumeStep};
-use crate::core::tasks::event::{Found, Run, Start, TaskEvent};
+use crate::core::tasks::event::{ExecutorLaunch, ExecutorRecovery, RunnerAction, TaskEvent};
 use crate::driver::volume_monitor;
-use crate::exec::runner::Program;
-use crate::exec::runner::protocol::{Claim, Proof};
+use crate::exec::runner::SupervisorCommand;
+use crate::exec::runner::protocol::{Claim, SupervisorIdentity};
 use crate::startup::progress::Progress;
 use crate::startup::recovery::{Recovered, recover};
 use crate::storage::failpoint;
@@ -51,11 +51,11 @@ pub(crate) fn config(work_dir: &Path, more: &[&str]) -> Config {
 }
 
 /// Returns the command that runs this test binary as a supervisor; see `tests/supervised.rs`.
-pub(crate) fn program() -> Program {
+pub(crate) fn program() -> SupervisorCommand {
     let path = std::env::current_exe().unwrap();
     let arguments = ["tests::supervised::supervisor_process", "--exact", "--nocapture"];
     let arguments = arguments.into_iter().chain(["--test-threads", "1"]).map(str::to_owned);
-    Program { path, arguments: arguments.collect() }
+    SupervisorCommand { path, arguments: arguments.collect() }
 }
 
 /// Creates a temporary directory, in memory if possible: these tests check ordering, not the disk.
@@ -66,23 +66,23 @@ pub(crate) fn folder() -> TempDir {
 
 /// A kind of disk to put volumes on.
 #[derive(Debug, Clone)]
-pub(crate) enum Kind {
+pub(crate) enum DiskKind {
     Root,
     Path(PathBuf),
     Mount(PathBuf),
 }
 
 /// A work directory with the flags that agents on it start with.
-pub(crate) struct Rig {
+pub(crate) struct Fixture {
     pub(crate) folder: TempDir,
-    pub(crate) kind: Kind,
+    pub(crate) kind: DiskKind,
     pub(crate) flags: Vec<String>,
     next_seq: u64,
 }
 
-impl Rig {
+impl Fixture {
     /// Creates a fixture with 1,000 MB of this kind of disk, or 64 MB for a MOUNT disk.
-    pub(crate) fn new(kind: Kind) -> Self {
+    pub(crate) fn new(kind: DiskKind) -> Self {
         let disk = |mb: u32, source: String| {
             format!(
                 r#"[{{"name":"cpus","type":"SCALAR","scalar":{{"value":4}}}},
@@ -91,12 +91,12 @@ impl Rig {
             )
         };
         let resources = match &kind {
-            Kind::Root => disk(1_000, String::new()),
-            Kind::Path(root) => {
+            DiskKind::Root => disk(1_000, String::new()),
+            DiskKind::Path(root) => {
                 let source = r#","disk":{"source":{"type":"PATH","path":{"root":"ROOT"}}}"#;
                 disk(1_000, source.replace("ROOT", root.to_str().unwrap()))
             }
-            Kind::Mount(root) => {
+            DiskKind::Mount(root) => {
                 let source = r#","disk":{"source":{"type":"MOUNT","mount":{"root":"ROOT"}}}"#;
                 disk(64, source.replace("ROOT", root.to_str().unwrap()))
             }
@@ -119,22 +119,22 @@ impl Rig {
         Agent::try_start(&self.config(&[])).unwrap()
     }
     /// Returns the one-line error of a start that must fail.
-    pub(crate) fn refusal(&self, more: &[&str]) -> String {
+    pub(crate) fn start_error(&self, more: &[&str]) -> String {
         one_line(&Agent::try_start(&self.config(more)).expect_err("the start is refused"))
     }
     /// Returns the directory of a volume.
     pub(crate) fn directory(&self, id: &str) -> PathBuf {
         match &self.kind {
-            Kind::Root => self.work_dir().join("volumes/roles/ads").join(id),
-            Kind::Path(root) => root.join("volumes/roles/ads").join(id),
-            Kind::Mount(root) => root.clone(),
+            DiskKind::Root => self.work_dir().join("volumes/roles/ads").join(id),
+            DiskKind::Path(root) => root.join("volumes/roles/ads").join(id),
+            DiskKind::Mount(root) => root.clone(),
         }
     }
     /// Entries of the trash of every agent at the disk's root.
     pub(crate) fn trash(&self) -> usize {
         let root = match &self.kind {
-            Kind::Root => self.work_dir(),
-            Kind::Path(root) | Kind::Mount(root) => root,
+            DiskKind::Root => self.work_dir(),
+            DiskKind::Path(root) | DiskKind::Mount(root) => root,
         };
         let entries = |path: PathBuf| std::fs::read_dir(path).into_iter().flatten().flatten();
         entries(root.join(".trash")).map(|own| entries(own.path()).count()).sum()
@@ -142,11 +142,11 @@ impl Rig {
 
     /// Starts the agent and runs `body`. Returns `None` if it was killed at failpoint number
     /// `fuel`.
-    pub(crate) fn live<T>(
+    pub(crate) fn run_until_killed<T>(
         &self,
         fuel: usize,
-        places: &mut BTreeSet<&'static str>,
-        life: impl FnOnce(&mut Agent) -> T,
+        failpoints: &mut BTreeSet<&'static str>,
+        body: impl FnOnce(&mut Agent) -> T,
     ) -> Option<T> {
         let (file, image) = (self.checkpoint(), self.work_dir().join("killed"));
         let on_death = {
@@ -158,8 +158,8 @@ impl Rig {
             }
         };
         let config = self.config(&[]);
-        let end = failpoint::run(fuel, places, on_death, || {
-            life(&mut Agent::try_start(&config).unwrap())
+        let end = failpoint::run(fuel, failpoints, on_death, || {
+            body(&mut Agent::try_start(&config).unwrap())
         });
         // Dropping the database closed it cleanly. Restore the file as a killed process would leave
         // it.
@@ -212,7 +212,7 @@ impl Agent {
                     Action::Volumes(VolumeStep::Create { seq, volumes, attempt }) => {
                         let made = self.recovered.volumes.create(seq, &volumes, attempt);
                         failpoint::pass("the volumes are made");
-                        events.push(Event::VolumesMade(seq, made));
+                        events.push(Event::VolumesCreated(seq, made));
                     }
                     Action::Volumes(VolumeStep::Destroy { seq, volumes }) => {
                         self.recovered.volumes.destroy(seq, &volumes).unwrap();
@@ -222,17 +222,17 @@ impl Agent {
                     Action::EmptyTrash(upto) => self.recovered.volumes.empty_trash(upto),
                     Action::Send(message) => self.sent.push(message),
                     Action::Exit(reason) => self.exit = Some(reason),
-                    Action::Run(Run::Launch(start)) => self.pretend_to_start(&start),
-                    Action::Run(Run::Find(name, row, _)) => {
-                        let work_dir = &self.recovered.site.work_dir;
+                    Action::Run(RunnerAction::Launch(start)) => self.fake_launch(&start),
+                    Action::Run(RunnerAction::Recover(name, row, _)) => {
+                        let work_dir = &self.recovered.launch_context.work_dir;
                         let run =
                             crate::exec::runner::plan::run_directory(work_dir, &row.container);
-                        let found = match Claim::settle(&run).unwrap() {
-                            Claim::Supervisor(_) => Found::Alive,
-                            Claim::Void => Found::NeverStarted,
+                        let found = match Claim::read_or_void(&run).unwrap() {
+                            Claim::Supervisor(_) => ExecutorRecovery::Alive,
+                            Claim::Void => ExecutorRecovery::NeverStarted,
                         };
                         failpoint::pass("an executor is looked for");
-                        events.push(Event::Tasks(vec![TaskEvent::Found(name, found)]));
+                        events.push(Event::Tasks(vec![TaskEvent::ExecutorRecovery(name, found)]));
                     }
                     _ => {}
                 }
@@ -241,16 +241,16 @@ impl Agent {
     }
 
     /// Claims the run as a supervisor would, and appends the task ids to a file.
-    fn pretend_to_start(&mut self, start: &Start) {
+    fn fake_launch(&mut self, start: &ExecutorLaunch) {
         if self.starts_nothing {
             return;
         }
-        let work_dir = &self.recovered.site.work_dir;
+        let work_dir = &self.recovered.launch_context.work_dir;
         let run = crate::exec::runner::plan::run_directory(work_dir, &start.row.container);
         std::fs::create_dir_all(&run).unwrap();
         failpoint::pass("the directory of a run is made");
-        let proof = Proof { version: 1, pid: 1, started: 1, boot_id: "b1".to_owned() };
-        if !Claim::stake(&run, &proof).unwrap() {
+        let proof = SupervisorIdentity { version: 1, pid: 1, started: 1, boot_id: "b1".to_owned() };
+        if !Claim::acquire(&run, &proof).unwrap() {
             return;
         }
         failpoint::pass("the proof is there");
@@ -313,11 +313,12 @@ impl Agent {
     }
 
     /// Runs a volume check.
-    pub(crate) fn look_again(&mut self) {
+    pub(crate) fn check_volumes(&mut self) {
         let volumes = self.recovered.volumes.clone();
-        let made = self.recovered.core.made_volumes();
-        let looks = made.iter().filter_map(|made| volume_monitor::look(&volumes, made)).collect();
-        self.step(Event::Looked(looks));
+        let made = self.recovered.core.recorded_volumes();
+        let checks =
+            made.iter().filter_map(|made| volume_monitor::check_volume(&volumes, made)).collect();
+        self.step(Event::VolumesChecked(checks));
     }
     pub(crate) fn total(&self) -> &Resources {
         self.recovered.core.total()
@@ -349,7 +350,7 @@ impl Agent {
 }
 
 /// Returns all directories and file contents below a directory.
-pub(crate) fn image(folder: &Path) -> Vec<(PathBuf, Option<Vec<u8>>)> {
+pub(crate) fn snapshot_tree(folder: &Path) -> Vec<(PathBuf, Option<Vec<u8>>)> {
     let mut image = Vec::new();
     let mut folders = vec![folder.to_owned()];
     while let Some(folder) = folders.pop() {

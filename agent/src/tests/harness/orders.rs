@@ -9,9 +9,9 @@ use resources::resource::{
 use resources::types::id::{OperationId, Principal, Seq};
 use resources::types::role::Role;
 
-use super::Rig;
+use super::Fixture;
 
-impl Rig {
+impl Fixture {
     fn disk(&self, mb: i64) -> Resource {
         let config = self.config(&[]);
         let mut disk = config.resources.iter().find(|r| r.name == "disk").unwrap().clone();

@@ -29,14 +29,14 @@ use resources::types::id::{
 use resources::types::role::Role;
 
 use crate::core::Core;
-use crate::core::event::{Action, Event, Identity, Marker, Memory, VolumeStep, Write};
-use crate::core::tasks::event::{Clock, Facts, Settings, TaskEvent};
+use crate::core::event::{Action, DurableState, Event, Identity, Marker, VolumeStep, Write};
+use crate::core::tasks::event::{Clock, LaunchFacts, Settings, TaskEvent};
 use crate::core::tasks::row::TaskName;
 
 /// The model of the checkpoint.
 #[derive(Default)]
 struct Model {
-    memory: Memory,
+    memory: DurableState,
     total: Resources,
 }
 
@@ -98,7 +98,7 @@ impl Model {
     }
 }
 
-struct Player {
+struct ScriptRunner {
     core: Core,
     model: Model,
     boots: u64,
@@ -108,7 +108,7 @@ struct Player {
     sent: BTreeMap<TaskName, UpdateId>,
 }
 
-impl Player {
+impl ScriptRunner {
     fn new() -> Self {
         let model = Model::default();
         let (clock, sent) = (Clock::default(), BTreeMap::new());
@@ -125,7 +125,7 @@ impl Player {
             "restart" => self.boot(),
             "open" => self.step(Event::Opened),
             "close" => self.step(Event::Closed),
-            "leave" => self.step(Event::Leave),
+            "leave" => self.step(Event::Unregister),
             "disk" => self.step(Event::DiskFull(rest == "full")),
             "volumes" => self.volumes(rest),
             "total" => format!("{}\n", self.core.total()),
@@ -156,7 +156,7 @@ impl Player {
         if word != "orders" {
             return self.step(Event::Received(fence, message(text)));
         }
-        let orders: Vec<(Order, Option<Facts>)> = rest.split(" | ").map(order).collect();
+        let orders: Vec<(Order, Option<LaunchFacts>)> = rest.split(" | ").map(order).collect();
         let described = orders
             .iter()
             .filter_map(|(order, facts)| Some(TaskEvent::LaunchDescribed(order.seq, (*facts)?)));
@@ -182,9 +182,9 @@ impl Player {
                     let (device, inode) = text.split_once(':').unwrap();
                     Marker::new(device.parse().unwrap(), inode.parse().unwrap())
                 };
-                Event::VolumesMade(self.waiting, Ok(rest.split(' ').map(marker).collect()))
+                Event::VolumesCreated(self.waiting, Ok(rest.split(' ').map(marker).collect()))
             }
-            "failed" => Event::VolumesMade(self.waiting, Err(rest.to_owned())),
+            "failed" => Event::VolumesCreated(self.waiting, Err(rest.to_owned())),
             "removed" => Event::VolumesRemoved(self.waiting),
             other => panic!("unknown result {other}"),
         };
@@ -255,7 +255,7 @@ fn message(text: &str) -> MasterMessage {
     }
 }
 
-fn order(text: &str) -> (Order, Option<Facts>) {
+fn order(text: &str) -> (Order, Option<LaunchFacts>) {
     let words: Vec<&str> = text.split(' ').collect();
     let (number, id) = words[0].split_once('=').unwrap_or((words[0], ""));
     let seq = Seq(number.parse().unwrap());
@@ -303,14 +303,14 @@ fn volume_of(mut disk: Resource, id: &str) -> Resource {
     disk
 }
 
-fn play(script: &str) -> String {
-    let mut player = Player::new();
+fn run_script(script: &str) -> String {
+    let mut runner = ScriptRunner::new();
     let mut blocks = Vec::new();
     for block in script.split("\n\n").map(str::trim).filter(|block| !block.is_empty()) {
         let head = block.split("\n---").next().unwrap();
         let mut output = String::new();
         for command in head.lines().filter(|line| !line.starts_with('#')) {
-            output.push_str(&player.command(command));
+            output.push_str(&runner.command(command));
         }
         blocks.push(format!("{head}\n---\n{output}"));
     }
@@ -328,7 +328,7 @@ fn golden_scripts() {
     assert!(!scripts.is_empty(), "no script was found");
     for path in scripts {
         let script = std::fs::read_to_string(&path).unwrap();
-        let played = play(&script);
+        let played = run_script(&script);
         if is_recording {
             std::fs::File::create(&path)
                 .and_then(|mut file| std::io::Write::write_all(&mut file, played.as_bytes()))

@@ -9,15 +9,17 @@ use resources::task::{
     ExecutorInfo, ExecutorName, Launch, StatusSource, TaskInfo, TaskState, TaskStatus,
 };
 use resources::types::id::{ExecutorId, FrameworkId, TaskId, UpdateId};
-use resources::types::raw_message::Opaque;
+use resources::types::raw_message::RawMessage;
 use resources::types::role::Role;
 use resources::types::time::Timestamp;
 
-use crate::core::tasks::TaskMemory;
-use crate::core::tasks::event::{Facts, Found, Said, TaskEvent, TaskWrite, Word};
-use crate::core::tasks::row::{ExecutorKind, StatusRow, TaskName, Traits};
+use crate::core::tasks::DurableTasks;
+use crate::core::tasks::event::{
+    ExecutorRecovery, LaunchFacts, SupervisorEvent, SupervisorEventKind, TaskEvent, TaskWrite,
+};
+use crate::core::tasks::row::{ExecutorKind, FrameworkTraits, StatusRow, TaskName};
 
-pub(crate) fn write(memory: &mut TaskMemory, row: TaskWrite) {
+pub(crate) fn write(memory: &mut DurableTasks, row: TaskWrite) {
     match row {
         TaskWrite::Framework(id, Some(row)) => {
             memory.frameworks.insert(id, row);
@@ -31,9 +33,9 @@ pub(crate) fn write(memory: &mut TaskMemory, row: TaskWrite) {
         TaskWrite::Executor(name, None) => {
             memory.executors.remove(&name);
         }
-        TaskWrite::Heard(name, number) => {
-            if let Some((_, heard)) = memory.executors.get_mut(&name) {
-                *heard = number;
+        TaskWrite::LastEvent(name, number) => {
+            if let Some((_, last_event)) = memory.executors.get_mut(&name) {
+                *last_event = number;
             }
         }
         TaskWrite::Task(name, Some(row)) => {
@@ -70,7 +72,7 @@ fn list(text: &str) -> Vec<TaskId> {
 
 /// Parses a launch and its facts: `FRAMEWORK TASK[,TASK] RESOURCES [custom|default=EXECUTOR] [new]
 /// [together] [aware] [kept] [volume=ID]`.
-pub(crate) fn launch(words: &[&str]) -> (Operation, Facts) {
+pub(crate) fn launch(words: &[&str]) -> (Operation, LaunchFacts) {
     let has = |word: &str| words.contains(&word);
     let named =
         |kind: &str| words.iter().find_map(|word| word.strip_prefix(kind)?.strip_prefix('='));
@@ -81,7 +83,7 @@ pub(crate) fn launch(words: &[&str]) -> (Operation, Facts) {
         name: task_id.to_string(),
         task_id,
         resources: resources.clone(),
-        wire: Opaque::default(),
+        wire: RawMessage::default(),
     });
     let (kind, name) = match (named("custom"), named("default")) {
         (Some(name), _) => (ExecutorKind::Custom, Some(name)),
@@ -90,19 +92,20 @@ pub(crate) fn launch(words: &[&str]) -> (Operation, Facts) {
     };
     let launch = Launch {
         framework_id: framework(words[0]),
-        framework: Opaque::default(),
+        framework: RawMessage::default(),
         role: Role::parse("ads").unwrap(),
         executor: name.map(|name| ExecutorInfo {
             executor_id: ExecutorId::parse(name).unwrap(),
             resources: Vec::new(),
-            wire: Opaque::default(),
+            wire: RawMessage::default(),
         }),
         is_executor_new: has("new"),
         tasks: tasks.collect(),
         is_group: has("together"),
     };
-    let traits = Traits { is_partition_aware: has("aware"), is_checkpointing: has("kept") };
-    (Operation::Launch(Box::new(launch)), Facts { traits, kind, shutdown_grace: None })
+    let traits =
+        FrameworkTraits { is_partition_aware: has("aware"), is_checkpointing: has("kept") };
+    (Operation::Launch(Box::new(launch)), LaunchFacts { traits, kind, shutdown_grace: None })
 }
 
 fn status(task_id: &str, state: &str, uuid: Option<UpdateId>) -> TaskStatus {
@@ -120,8 +123,8 @@ fn status(task_id: &str, state: &str, uuid: Option<UpdateId>) -> TaskStatus {
         at: Timestamp::default(),
         unreachable_at: None,
         healthy: None,
-        data: Opaque::default(),
-        wire: Opaque::default(),
+        data: RawMessage::default(),
+        wire: RawMessage::default(),
     }
 }
 
@@ -134,15 +137,18 @@ pub(crate) fn seconds(text: &str) -> Duration {
 pub(crate) fn event(word: &str, rest: &str) -> Option<TaskEvent> {
     let (name, rest) = rest.split_once(' ').unwrap_or((rest, ""));
     Some(match word {
-        "heard" => TaskEvent::Heard(executor(name), rest.split(" | ").map(said).collect()),
+        "heard" => TaskEvent::SupervisorEvents(
+            executor(name),
+            rest.split(" | ").map(supervisor_event).collect(),
+        ),
         "found" => {
             let found = match rest {
-                "alive" => Found::Alive,
-                "never-started" => Found::NeverStarted,
-                "vanished" => Found::Vanished,
+                "alive" => ExecutorRecovery::Alive,
+                "never-started" => ExecutorRecovery::NeverStarted,
+                "vanished" => ExecutorRecovery::Vanished,
                 other => panic!("unknown find {other}"),
             };
-            TaskEvent::Found(executor(name), found)
+            TaskEvent::ExecutorRecovery(executor(name), found)
         }
         "failed" => TaskEvent::LaunchFailed(executor(name), rest.to_owned()),
         "vanished" => TaskEvent::Vanished(executor(name)),
@@ -156,20 +162,20 @@ pub(crate) fn event(word: &str, rest: &str) -> Option<TaskEvent> {
             let uuid = UpdateId([words[2].parse().unwrap(); 16]);
             TaskEvent::Updated(executor(name), Box::new(status(words[0], words[1], Some(uuid))))
         }
-        "spoke" => TaskEvent::Spoke(executor(name), rest.as_bytes().to_vec().into()),
+        "spoke" => TaskEvent::FrameworkMessage(executor(name), rest.as_bytes().to_vec().into()),
         "retire" => TaskEvent::Retire,
         _ => return None,
     })
 }
 
-fn said(text: &str) -> Word {
+fn supervisor_event(text: &str) -> SupervisorEvent {
     let words: Vec<&str> = text.split(' ').collect();
-    let said = match words[1] {
-        "accepted" => Said::Accepted(list(words[2])),
-        "ended" => Said::Ended(words[2].parse().unwrap()),
-        task_id => Said::Status(Box::new(status(task_id, words[2], None))),
+    let kind = match words[1] {
+        "accepted" => SupervisorEventKind::Accepted(list(words[2])),
+        "ended" => SupervisorEventKind::Ended(words[2].parse().unwrap()),
+        task_id => SupervisorEventKind::Status(Box::new(status(task_id, words[2], None))),
     };
-    Word { number: words[0].parse().unwrap(), said }
+    SupervisorEvent { number: words[0].parse().unwrap(), kind }
 }
 
 /// Parses an instruction: `kill TASK [TIME]`, `acked TASK` (for the last status sent), `shut-down

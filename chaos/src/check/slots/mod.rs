@@ -17,7 +17,7 @@ const STEP_MILLI: i64 = 1_500;
 
 /// The resources under a slot's label.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Holding {
+pub enum SlotState {
     /// Nothing.
     Nothing,
     /// A pool without a volume.
@@ -50,13 +50,13 @@ pub enum Step {
 
 /// A planned or sent step.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Asked {
+pub struct PlannedStep {
     /// The step.
     pub step: Step,
     /// The state before the step, if all earlier steps succeeded.
-    pub before: Holding,
+    pub before: SlotState,
     /// The state after the step, if it succeeds too.
-    pub after: Holding,
+    pub after: SlotState,
     /// The call's outcome; `None` until it has completed.
     pub outcome: Option<Outcome>,
     /// The operation id, if the call was accepted.
@@ -71,9 +71,9 @@ pub struct Slot {
     /// The label; no two slots share one.
     pub label: String,
     /// The last confirmed state.
-    pub holding: Holding,
+    pub state: SlotState,
     /// Unresolved steps, in order.
-    pub asked: Vec<Asked>,
+    pub pending: Vec<PlannedStep>,
     /// Number of volumes created, for unique ids.
     made: usize,
 }
@@ -82,32 +82,32 @@ impl Slot {
     /// A slot that holds nothing.
     #[must_use]
     pub fn new(agent: usize, label: String) -> Self {
-        Self { agent, label, holding: Holding::Nothing, asked: Vec::new(), made: 0 }
+        Self { agent, label, state: SlotState::Nothing, pending: Vec::new(), made: 0 }
     }
 
     /// Returns the state after all unresolved steps succeed.
     #[must_use]
-    pub fn ahead(&self) -> &Holding {
-        self.asked.last().map_or(&self.holding, |asked| &asked.after)
+    pub fn planned_state(&self) -> &SlotState {
+        self.pending.last().map_or(&self.state, |planned| &planned.after)
     }
 
     /// Id of its volume, if it has one.
     #[must_use]
     pub fn volume(&self) -> Option<&str> {
-        match &self.holding {
-            Holding::Volume { id, .. } => Some(id),
-            Holding::Nothing | Holding::Pool => None,
+        match &self.state {
+            SlotState::Volume { id, .. } => Some(id),
+            SlotState::Nothing | SlotState::Pool => None,
         }
     }
 
     /// Plans one random step that is valid after the earlier ones.
     pub fn plan(&mut self, rng: &mut impl Rng) {
-        let before = self.ahead().clone();
+        let before = self.planned_state().clone();
         let step = match &before {
-            Holding::Nothing => Step::Reserve,
-            Holding::Pool if rng.random_ratio(1, 4) => Step::Unreserve,
-            Holding::Pool => Step::Create,
-            Holding::Volume { milli, .. } => match rng.random_range(0..4) {
+            SlotState::Nothing => Step::Reserve,
+            SlotState::Pool if rng.random_ratio(1, 4) => Step::Unreserve,
+            SlotState::Pool => Step::Create,
+            SlotState::Volume { milli, .. } => match rng.random_range(0..4) {
                 0 => Step::Destroy,
                 1 | 2 if milli + STEP_MILLI <= POOL_MILLI => Step::Grow,
                 _ if *milli > STEP_MILLI => Step::Shrink,
@@ -118,66 +118,66 @@ impl Slot {
     }
 
     /// Plans the steps that empty the slot.
-    pub fn plan_end(&mut self) {
-        if matches!(self.ahead(), Holding::Volume { .. }) {
-            self.add(Step::Destroy, self.ahead().clone());
+    pub fn plan_cleanup(&mut self) {
+        if matches!(self.planned_state(), SlotState::Volume { .. }) {
+            self.add(Step::Destroy, self.planned_state().clone());
         }
-        if *self.ahead() == Holding::Pool {
-            self.add(Step::Unreserve, Holding::Pool);
+        if *self.planned_state() == SlotState::Pool {
+            self.add(Step::Unreserve, SlotState::Pool);
         }
     }
 
     /// Plans the steps that leave the slot with a volume.
     pub fn plan_volume(&mut self) {
-        if *self.ahead() == Holding::Nothing {
-            self.add(Step::Reserve, Holding::Nothing);
+        if *self.planned_state() == SlotState::Nothing {
+            self.add(Step::Reserve, SlotState::Nothing);
         }
-        if *self.ahead() == Holding::Pool {
-            self.add(Step::Create, Holding::Pool);
+        if *self.planned_state() == SlotState::Pool {
+            self.add(Step::Create, SlotState::Pool);
         }
     }
 
     /// Plans the destruction of the volume, if there is one.
     pub fn plan_destroy(&mut self) {
-        if matches!(self.ahead(), Holding::Volume { .. }) {
-            self.add(Step::Destroy, self.ahead().clone());
+        if matches!(self.planned_state(), SlotState::Volume { .. }) {
+            self.add(Step::Destroy, self.planned_state().clone());
         }
     }
 
-    fn add(&mut self, step: Step, before: Holding) {
+    fn add(&mut self, step: Step, before: SlotState) {
         let after = match (step, &before) {
-            (Step::Reserve | Step::Destroy, _) => Holding::Pool,
-            (Step::Unreserve, _) => Holding::Nothing,
+            (Step::Reserve | Step::Destroy, _) => SlotState::Pool,
+            (Step::Unreserve, _) => SlotState::Nothing,
             (Step::Create, _) => {
                 self.made += 1;
                 let id = format!("{}-v{}", self.label, self.made);
-                Holding::Volume { id, milli: VOLUME_MILLI }
+                SlotState::Volume { id, milli: VOLUME_MILLI }
             }
-            (Step::Grow, Holding::Volume { id, milli }) => {
-                Holding::Volume { id: id.clone(), milli: milli + STEP_MILLI }
+            (Step::Grow, SlotState::Volume { id, milli }) => {
+                SlotState::Volume { id: id.clone(), milli: milli + STEP_MILLI }
             }
-            (Step::Shrink, Holding::Volume { id, milli }) => {
-                Holding::Volume { id: id.clone(), milli: milli - STEP_MILLI }
+            (Step::Shrink, SlotState::Volume { id, milli }) => {
+                SlotState::Volume { id: id.clone(), milli: milli - STEP_MILLI }
             }
-            (Step::Grow | Step::Shrink, Holding::Nothing | Holding::Pool) => before.clone(),
+            (Step::Grow | Step::Shrink, SlotState::Nothing | SlotState::Pool) => before.clone(),
         };
-        self.asked.push(Asked { step, before, after, outcome: None, operation_id: None });
+        self.pending.push(PlannedStep { step, before, after, outcome: None, operation_id: None });
     }
 
     /// Returns the object that a step names: the new volume for CREATE, else the state before.
     #[must_use]
-    pub fn subject(&self, asked: &Asked) -> Subject {
-        let volume = match asked.step {
-            Step::Create => &asked.after,
+    pub fn subject(&self, planned: &PlannedStep) -> Subject {
+        let volume = match planned.step {
+            Step::Create => &planned.after,
             Step::Reserve | Step::Unreserve | Step::Destroy | Step::Grow | Step::Shrink => {
-                &asked.before
+                &planned.before
             }
         };
         let object = match volume {
-            Holding::Volume { id, milli } => {
+            SlotState::Volume { id, milli } => {
                 Object::Volume { pool: self.label.clone(), id: id.clone(), milli: *milli }
             }
-            Holding::Nothing | Holding::Pool => Object::Pool { label: self.label.clone() },
+            SlotState::Nothing | SlotState::Pool => Object::Pool { label: self.label.clone() },
         };
         (self.agent, object)
     }
@@ -203,30 +203,30 @@ mod tests {
         for _ in 0..500 {
             slot.plan(&mut rng);
         }
-        let mut held = Holding::Nothing;
+        let mut held = SlotState::Nothing;
         let mut seen = Vec::new();
-        for asked in &slot.asked {
-            assert_eq!(asked.before, held);
-            if let Holding::Volume { milli, .. } = asked.after {
-                assert!((1..=POOL_MILLI).contains(&milli), "{asked:?}");
+        for planned in &slot.pending {
+            assert_eq!(planned.before, held);
+            if let SlotState::Volume { milli, .. } = planned.after {
+                assert!((1..=POOL_MILLI).contains(&milli), "{planned:?}");
             }
-            held = asked.after.clone();
-            if !seen.contains(&asked.step) {
-                seen.push(asked.step);
+            held = planned.after.clone();
+            if !seen.contains(&planned.step) {
+                seen.push(planned.step);
             }
         }
         assert_eq!(seen.len(), 6, "{seen:?}");
     }
 
     #[test]
-    fn an_end_leaves_nothing() {
+    fn cleanup_empties_the_slot() {
         let mut slot = Slot::new(0, "s".into());
-        slot.plan_end();
-        assert!(slot.asked.is_empty());
+        slot.plan_cleanup();
+        assert!(slot.pending.is_empty());
         slot.plan_volume();
-        slot.plan_end();
-        assert_eq!(*slot.ahead(), Holding::Nothing);
-        let steps: Vec<Step> = slot.asked.iter().map(|asked| asked.step).collect();
+        slot.plan_cleanup();
+        assert_eq!(*slot.planned_state(), SlotState::Nothing);
+        let steps: Vec<Step> = slot.pending.iter().map(|planned| planned.step).collect();
         assert_eq!(steps, [Step::Reserve, Step::Create, Step::Destroy, Step::Unreserve]);
     }
 }

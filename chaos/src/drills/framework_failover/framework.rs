@@ -21,7 +21,7 @@ const JOBS_PER_ACCEPT: usize = 5;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::drills) enum Stage {
     /// Waiting for an offer.
-    Wanted,
+    Waiting,
     /// An ACCEPT was sent and no status has arrived yet.
     Sent,
     /// The task is running.
@@ -67,7 +67,7 @@ pub(in crate::drills) struct Framework {
     /// Whether tasks are being ended on purpose.
     pub(in crate::drills) is_ending: bool,
     /// Tasks that die with their agent and may end in any terminal state.
-    pub(in crate::drills) doomed: BTreeSet<String>,
+    pub(in crate::drills) expected_to_end: BTreeSet<String>,
 }
 
 impl Framework {
@@ -85,7 +85,7 @@ impl Framework {
             masters,
             stream: None,
             is_ending: false,
-            doomed: BTreeSet::new(),
+            expected_to_end: BTreeSet::new(),
         }
     }
 
@@ -95,8 +95,8 @@ impl Framework {
     }
 
     /// Adds a job.
-    pub(in crate::drills) fn want(&mut self, task_id: String) {
-        self.jobs.insert(task_id, Job { stage: Stage::Wanted, agent_id: None, attempt: 0 });
+    pub(in crate::drills) fn add_job(&mut self, task_id: String) {
+        self.jobs.insert(task_id, Job { stage: Stage::Waiting, agent_id: None, attempt: 0 });
     }
 
     /// Counts the jobs in `stage`.
@@ -117,8 +117,8 @@ impl Framework {
             }
             match self.client.subscribe(&target, &self.identity.subscribe()).await {
                 Subscribed::Refused(reason) => bail!("SUBSCRIBE: {reason}"),
-                Subscribed::Elsewhere(Some(leader)) if leader != target => target = leader,
-                Subscribed::Elsewhere(_) => {
+                Subscribed::NotLeader(Some(leader)) if leader != target => target = leader,
+                Subscribed::NotLeader(_) => {
                     next = (next + 1) % self.masters.len();
                     target.clone_from(&self.masters[next]);
                     wait::pause().await;
@@ -212,11 +212,11 @@ impl Framework {
     async fn post(&mut self, prepared: Prepared) -> anyhow::Result<()> {
         let Prepared { address, stream_id, call, task_ids } = prepared;
         let outcome = self.client.schedule(&address, &stream_id, &call).await;
-        self.posted(&task_ids, &outcome)
+        self.handle_accept_outcome(&task_ids, &outcome)
     }
 
     /// Updates the jobs from the outcome of their ACCEPT.
-    pub(in crate::drills) fn posted(
+    pub(in crate::drills) fn handle_accept_outcome(
         &mut self,
         task_ids: &[String],
         outcome: &Outcome,
@@ -226,7 +226,7 @@ impl Framework {
             Outcome::Accepted | Outcome::Unknown { .. } => {}
             Outcome::NotExecuted { .. } | Outcome::Refused { status: 403, .. } => {
                 for (_, job) in self.jobs.iter_mut().filter(|(id, _)| task_ids.contains(id)) {
-                    job.stage = Stage::Wanted;
+                    job.stage = Stage::Waiting;
                 }
             }
             Outcome::Refused { status, text } => bail!("ACCEPT: {status} {text}"),
@@ -251,7 +251,7 @@ impl Framework {
                 self.operation(&event["update_operation_status"]["status"]).await?;
             }
             "ERROR" => self.violations.push(format!("received {}", event["error"])),
-            "FAILURE" if !self.is_ending && self.doomed.is_empty() => {
+            "FAILURE" if !self.is_ending && self.expected_to_end.is_empty() => {
                 self.violations.push(format!("received {event}"))
             }
             _ => {}
@@ -276,7 +276,7 @@ impl Framework {
         }
         if !unwanted.is_empty() {
             // A filter would also cover the remainder of a used offer, so set none while jobs wait.
-            let seconds = if self.count(&Stage::Wanted) == 0 { 3600.0 } else { 0.0 };
+            let seconds = if self.count(&Stage::Waiting) == 0 { 3600.0 } else { 0.0 };
             let call = self.identity.decline(&unwanted, seconds);
             self.send(&call).await?;
         }
@@ -286,7 +286,7 @@ impl Framework {
     fn prepare(&mut self, id: &str, offer: &Value) -> anyhow::Result<Option<Prepared>> {
         let agent_id = offer["agent_id"]["value"].as_str().context("an offer without agent")?;
         let Some(stream) = &self.stream else { return Ok(None) };
-        let wanted = self.jobs.iter_mut().filter(|(_, job)| job.stage == Stage::Wanted);
+        let wanted = self.jobs.iter_mut().filter(|(_, job)| job.stage == Stage::Waiting);
         let (mut operations, mut task_ids) = (Vec::new(), Vec::new());
         for (task_id, job) in wanted.take(fitting(offer).min(JOBS_PER_ACCEPT)) {
             job.stage = Stage::Sent;
@@ -319,12 +319,12 @@ impl Framework {
             ("TASK_RUNNING", Stage::Sent | Stage::Running) => job.stage = Stage::Running,
             // The task never launched: the ACCEPT or its offer was lost in the failover.
             ("TASK_UNKNOWN" | "TASK_DROPPED" | "TASK_GONE", Stage::Sent) => {
-                job.stage = Stage::Wanted;
+                job.stage = Stage::Waiting;
                 job.agent_id = None;
                 self.send(&self.identity.revive()).await?;
             }
             (state, stage) => {
-                let is_doomed = self.doomed.contains(task_id) && *stage == Stage::Running;
+                let is_doomed = self.expected_to_end.contains(task_id) && *stage == Stage::Running;
                 if !(is_doomed || self.is_ending && state == "TASK_KILLED") {
                     let text = format!("task {task_id} is {state} after {stage:?}: {status}");
                     self.violations.push(text);
@@ -352,7 +352,7 @@ impl Framework {
     }
 
     /// Reports operations with several final statuses, and those of running tasks without one.
-    pub(in crate::drills) fn feedback(&self) -> Vec<String> {
+    pub(in crate::drills) fn check_operation_statuses(&self) -> Vec<String> {
         let mut wrong = Vec::new();
         for (id, told) in self.operations.iter().filter(|(_, told)| told.len() > 1) {
             wrong.push(format!("operation {id} received several final statuses: {told:?}"));

@@ -25,7 +25,7 @@ pub use self::report::{Report, Round};
 use crate::client::{Client, observe, wait};
 use crate::cluster::process::Signal;
 use crate::cluster::{Cluster, Member, process};
-use crate::drills::cleanup::sweep;
+use crate::drills::cleanup::remove_all;
 use crate::drills::workload::ROLE;
 use crate::report::record::Record;
 
@@ -101,7 +101,8 @@ impl Drill {
         if let Some(dead) = cluster.members().find(|member| !cluster.is_alive(*member)) {
             bail!("{} is not running; start it with: holdfast dev", cluster.name(dead));
         }
-        let client = Client::of_master(cluster.argv(Member::Master(0)))?.noted(&options.record);
+        let client =
+            Client::of_master(cluster.argv(Member::Master(0)))?.with_record(&options.record);
         let leader = observe::leader(&client, &cluster, DEADLINE).await?;
         let slaves = client.get(&cluster.masters()[leader], "/slaves").await;
         let slaves = slaves.map_err(|error| anyhow::anyhow!("{error}"))?;
@@ -119,15 +120,15 @@ impl Drill {
         Ok(Self { cluster, framework, agents, rng: StdRng::seed_from_u64(seed), run, made: 0 })
     }
 
-    fn want(&mut self, jobs: usize) {
+    fn add_jobs(&mut self, jobs: usize) {
         for _ in 0..jobs {
             self.made += 1;
-            self.framework.want(format!("{}{}", self.run, self.made));
+            self.framework.add_job(format!("{}{}", self.run, self.made));
         }
     }
 
     async fn launch(&mut self, jobs: usize) -> anyhow::Result<()> {
-        self.want(jobs);
+        self.add_jobs(jobs);
         let revive = self.framework.identity.revive();
         self.framework.send(&revive).await?;
         self.all_run().await
@@ -136,28 +137,28 @@ impl Drill {
     async fn all_run(&mut self) -> anyhow::Result<()> {
         self.framework
             .until("all tasks run", DEADLINE, |framework| {
-                let open = framework.count(&Stage::Wanted) + framework.count(&Stage::Sent);
+                let open = framework.count(&Stage::Waiting) + framework.count(&Stage::Sent);
                 if open == 0 { Ok(()) } else { Err(format!("{open} do not")) }
             })
             .await
     }
 
     async fn round(&mut self, round: usize, jobs: usize) -> anyhow::Result<Round> {
-        self.want(jobs);
+        self.add_jobs(jobs);
         let revive = self.framework.identity.revive();
         self.framework.send(&revive).await?;
         let prepared = self.framework.next_accept(DEADLINE).await?;
-        let leader = self.place_of(&prepared.address)?;
+        let leader = self.master_index(&prepared.address)?;
         let pause = Duration::from_micros(self.rng.random_range(0..KILL_AFTER_MAX_US));
         let post =
             self.framework.client.schedule(&prepared.address, &prepared.stream_id, &prepared.call);
         let kill = async {
-            wait::some(pause).await;
+            wait::sleep(pause).await;
             self.cluster.signal(Member::Master(leader), Signal::KILL).map(|()| Instant::now())
         };
         let (outcome, killed_at) = tokio::join!(post, kill);
         let killed_at = killed_at?;
-        self.framework.posted(&prepared.task_ids, &outcome)?;
+        self.framework.handle_accept_outcome(&prepared.task_ids, &outcome)?;
         self.framework
             .until("a new leader", DEADLINE, |framework| {
                 let is_new = framework.subscribed_at > killed_at;
@@ -173,18 +174,18 @@ impl Drill {
             .await?;
         let offered_at = self.framework.offered_at.context("an offer just came")?;
         self.all_run().await?;
-        self.cluster.ended(&[Member::Master(leader)], DEADLINE).await?;
-        let next = self.place_of(self.framework.address()?)?;
+        self.cluster.wait_for_exit(&[Member::Master(leader)], DEADLINE).await?;
+        let next = self.master_index(self.framework.address()?)?;
         self.cluster.start(Member::Master(leader))?;
 
-        self.told_finished().await?;
+        self.wait_for_operation_statuses().await?;
         let mut violations = std::mem::take(&mut self.framework.violations);
-        violations.extend(self.framework.feedback());
+        violations.extend(self.framework.check_operation_statuses());
         violations.extend(self.check_reconciliation().await?);
         violations.extend(self.check_master().await?);
         violations.extend(self.check_starts());
         observe::digests_agree(&self.framework.client, &self.cluster.masters(), DEADLINE).await?;
-        let number = |place: usize| self.cluster.layout().masters[place].id;
+        let number = |index: usize| self.cluster.layout().masters[index].id;
         Ok(Round {
             round,
             killed: number(leader),
@@ -196,16 +197,20 @@ impl Drill {
         })
     }
 
-    fn place_of(&self, address: &str) -> anyhow::Result<usize> {
+    fn master_index(&self, address: &str) -> anyhow::Result<usize> {
         let masters = self.cluster.masters();
         masters.iter().position(|master| master == address).context("a master of the cluster")
     }
 
     /// Waits for the final status of every running task's operations, which may follow the task's.
-    async fn told_finished(&mut self) -> anyhow::Result<()> {
+    async fn wait_for_operation_statuses(&mut self) -> anyhow::Result<()> {
         self.framework
             .until("statuses of all operations", DEADLINE, |framework| {
-                match framework.feedback().into_iter().find(|wrong| wrong.ends_with("None")) {
+                match framework
+                    .check_operation_statuses()
+                    .into_iter()
+                    .find(|wrong| wrong.ends_with("None"))
+                {
                     Some(missing) => Err(missing),
                     None => Ok(()),
                 }
@@ -223,8 +228,8 @@ impl Drill {
                 silent.map_or(Ok(()), |id| Err(format!("{id} is not named")))
             })
             .await?;
-        let told = &self.framework.reconciled;
-        let wrong = told.iter().filter(|(_, state)| *state != "TASK_RUNNING");
+        let reconciled = &self.framework.reconciled;
+        let wrong = reconciled.iter().filter(|(_, state)| *state != "TASK_RUNNING");
         Ok(wrong.map(|(id, state)| format!("task {id} is {state} by reconciliation")).collect())
     }
 
@@ -312,7 +317,7 @@ impl Drill {
             alive.map_or(Ok(()), |pid| Err(format!("process {pid} runs")))
         })
         .await?;
-        sweep(&self.framework.client, &self.cluster, &self.run).await?;
+        remove_all(&self.framework.client, &self.cluster, &self.run).await?;
         wait::until("directories of volumes are gone", DEADLINE, async || {
             for id in &running {
                 let folder = self.folder(id).map_err(|error| error.to_string())?;

@@ -99,14 +99,14 @@ impl Members {
         let alive = cluster
             .members()
             .find(|member| matches!(member, Member::Master(_)) && cluster.is_alive(*member));
-        let Some(Member::Master(place)) = alive else { bail!("no master runs") };
+        let Some(Member::Master(index)) = alive else { bail!("no master runs") };
         let credential = workload.client.login().map(|login| format!("{login}@"));
-        let join = &cluster.layout().masters[place].http;
+        let join = &cluster.layout().masters[index].http;
         entry.argv.retain(|argument| !argument.starts_with("--join="));
         entry.argv.push(format!("--join={}{join}", credential.unwrap_or_default()));
         std::fs::create_dir_all(Path::new(&entry.work_dir))?;
-        let place = cluster.add_master(entry)?;
-        cluster.start(Member::Master(place))
+        let index = cluster.add_master(entry)?;
+        cluster.start(Member::Master(index))
     }
 
     /// Starts a master and waits until it is a member.
@@ -135,25 +135,25 @@ impl Members {
     ) -> anyhow::Result<()> {
         let path = format!("/api/v1/servers/{call}");
         wait::until(&format!("{call} {body}"), DEADLINE, async || {
-            let mut said = Vec::new();
+            let mut errors = Vec::new();
             for address in &workload.masters {
                 match workload.client.send(address, &path, body).await {
                     Outcome::Accepted => return Ok(()),
                     Outcome::NotExecuted { .. } => {}
-                    other => said.push(format!("{address}: {other:?}")),
+                    other => errors.push(format!("{address}: {other:?}")),
                 }
             }
-            Err(said.join("; "))
+            Err(errors.join("; "))
         })
         .await
     }
 
     /// Stops a removed master and deletes it from `cluster.json`.
     pub(super) async fn end(&self, cluster: &mut Cluster, id: u64) -> anyhow::Result<()> {
-        let place = cluster.layout().masters.iter().position(|master| master.id == id);
-        let place = place.with_context(|| format!("master {id} is not in the cluster's list"))?;
-        cluster.stop_members(&[Member::Master(place)]).await?;
-        cluster.remove_master(place)
+        let index = cluster.layout().masters.iter().position(|master| master.id == id);
+        let index = index.with_context(|| format!("master {id} is not in the cluster's list"))?;
+        cluster.stop_members(&[Member::Master(index)]).await?;
+        cluster.remove_master(index)
     }
 
     /// Returns the voters' ids in ascending order.

@@ -17,7 +17,7 @@ use super::leader_kill::{Drill, Options};
 use crate::client::{Outcome, observe};
 use crate::cluster::Member;
 use crate::cluster::process::Signal;
-use crate::drills::workload::{Ended, Progress, Workload};
+use crate::drills::workload::{CompletedCall, Progress, Workload};
 
 /// Timeout of each wait.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -74,8 +74,8 @@ impl fmt::Display for Report {
                 step.gap_ms.to_string(),
             ]);
         }
-        for (place, column) in table.column_iter_mut().enumerate() {
-            if place != 1 {
+        for (index, column) in table.column_iter_mut().enumerate() {
+            if index != 1 {
                 column.set_cell_alignment(CellAlignment::Right);
             }
         }
@@ -141,14 +141,14 @@ async fn replace_all(drill: &mut Drill, round: usize, report: &mut Report) -> an
     let workload =
         Workload { client: client.clone(), masters: all.clone(), agents: agents.clone() };
     drill.workload = Arc::new(workload);
-    tell_agents(drill, &all).await?;
+    update_agent_masters(drill, &all).await?;
     let pool = drill.make_volume(round, leader).await?;
     let progress = Arc::new(Progress::default());
     let mut callers = drill.callers(round, leader, pool, &progress);
 
     let mut steps = Vec::new();
     let mut entries = entries.into_iter();
-    let mut of = async |drill: &mut Drill, what: String, begun: Instant| {
+    let mut record_step = async |drill: &mut Drill, what: String, begun: Instant| {
         let leader = observe::leader(&drill.workload.client, &drill.cluster, DEADLINE).await?;
         let leader = drill.cluster.layout().masters[leader].id;
         let took_ms = begun.elapsed().as_millis();
@@ -159,13 +159,13 @@ async fn replace_all(drill: &mut Drill, round: usize, report: &mut Report) -> an
         let (begun, id) = (Instant::now(), entry.id);
         members.join(&mut drill.cluster, &drill.workload, entry).await?;
         members.change(&drill.workload, "promote", &members::promote(id)).await?;
-        of(drill, format!("master {id} joins and is promoted"), begun).await?;
+        record_step(drill, format!("master {id} joins and is promoted"), begun).await?;
     }
     for id in old.iter().copied().filter(|id| *id != first) {
         let begun = Instant::now();
         members.change(&drill.workload, "remove", &members::remove(id)).await?;
         members.end(&mut drill.cluster, id).await?;
-        of(drill, format!("master {id} is removed"), begun).await?;
+        record_step(drill, format!("master {id} is removed"), begun).await?;
     }
     for entry in entries {
         let (begun, id) = (Instant::now(), entry.id);
@@ -173,7 +173,12 @@ async fn replace_all(drill: &mut Drill, round: usize, report: &mut Report) -> an
         members.start(&mut drill.cluster, &drill.workload, entry)?;
         members.change(&drill.workload, "replace", &body).await?;
         members.end(&mut drill.cluster, first).await?;
-        of(drill, format!("master {first}, the leader, is replaced by master {id}"), begun).await?;
+        record_step(
+            drill,
+            format!("master {first}, the leader, is replaced by master {id}"),
+            begun,
+        )
+        .await?;
     }
 
     progress.killed.send_replace(Some(Instant::now()));
@@ -201,9 +206,9 @@ async fn replace_all(drill: &mut Drill, round: usize, report: &mut Report) -> an
 }
 
 /// Restarts the agents with the new masters' addresses, before the old masters are removed.
-async fn tell_agents(drill: &mut Drill, masters: &[String]) -> anyhow::Result<()> {
-    for place in 0..drill.cluster.layout().agents.len() {
-        let member = Member::Agent(place);
+async fn update_agent_masters(drill: &mut Drill, masters: &[String]) -> anyhow::Result<()> {
+    for index in 0..drill.cluster.layout().agents.len() {
+        let member = Member::Agent(index);
         // Stop before changing the flag, because a process is identified by its arguments.
         drill.cluster.end(&[member], &[Signal::TERM, Signal::KILL]).await?;
         drill.cluster.set_flag(member, "master", &masters.join(","));
@@ -213,7 +218,7 @@ async fn tell_agents(drill: &mut Drill, masters: &[String]) -> anyhow::Result<()
 }
 
 /// Adds to each step the calls acknowledged during it and their longest gap.
-fn with_calls(steps: Vec<(Instant, Step)>, calls: &[Ended]) -> Vec<Step> {
+fn with_calls(steps: Vec<(Instant, Step)>, calls: &[CompletedCall]) -> Vec<Step> {
     let accepted = calls.iter().filter(|call| call.answer.outcome == Outcome::Accepted);
     let mut accepted: Vec<Instant> = accepted.map(|call| call.answer.at).collect();
     accepted.sort_unstable();
@@ -233,12 +238,12 @@ fn with_calls(steps: Vec<(Instant, Step)>, calls: &[Ended]) -> Vec<Step> {
 mod tests {
     use super::*;
     use crate::check::history::{Change, Object};
-    use crate::drills::workload::Answer;
+    use crate::drills::workload::CallResult;
 
-    fn call(at: Instant, outcome: Outcome) -> Ended {
+    fn call(at: Instant, outcome: Outcome) -> CompletedCall {
         let object = Object::Mark { label: "m".to_owned() };
-        let answer = Answer { outcome, operation_id: None, by: "a:1".to_owned(), at };
-        Ended { subject: (0, object), change: Change::Make, answer }
+        let answer = CallResult { outcome, operation_id: None, by: "a:1".to_owned(), at };
+        CompletedCall { subject: (0, object), change: Change::Make, answer }
     }
 
     #[test]

@@ -5,12 +5,12 @@ use std::time::Duration;
 use rand::Rng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 
-use super::Weather;
+use super::FaultMix;
 use crate::cluster::Member;
-use crate::cluster::network::{End, Web};
+use crate::cluster::network::{End, Network};
 use crate::cluster::process::Signal;
-use crate::cluster::proxy::Line;
-use crate::drills::fixture::Ground;
+use crate::cluster::proxy::LinkState;
+use crate::drills::fixture::Fixture;
 
 /// Delay of a slow link, in milliseconds.
 const SLOW_MS: std::ops::Range<u64> = 10..120;
@@ -23,45 +23,45 @@ pub(super) enum Fault {
     /// These processes are paused.
     Stopped(Vec<Member>),
     /// These links are impaired.
-    Lines {
+    Links {
         /// The fault's name in the report.
         what: &'static str,
         /// The isolated ends.
         on: Vec<End>,
         /// The links, each with its state as seen from its first end.
-        lines: Vec<(End, End, Line)>,
+        lines: Vec<(End, End, LinkState)>,
     },
     /// All packets to this address of a process are dropped.
-    Deaf(Member, String),
+    PortBlocked(Member, String),
 }
 
 /// The possible targets of a fault.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct View {
+pub(super) struct Targets {
     /// The master that leads, or any.
     leader: Member,
     masters: Vec<Member>,
     agents: Vec<Member>,
     /// Public and peer addresses of the masters.
     addresses: Vec<(Member, String)>,
-    has_lines: bool,
+    has_network: bool,
 }
 
-impl View {
-    pub(super) async fn new(ground: &Ground, web: Option<&Web>) -> Self {
-        let members = || ground.cluster.members();
+impl Targets {
+    pub(super) async fn new(fixture: &Fixture, network: Option<&Network>) -> Self {
+        let members = || fixture.cluster.members();
         let masters: Vec<Member> = members().filter(|m| matches!(m, Member::Master(_))).collect();
         let listens = |member: &Member| {
-            let listens = ground.cluster.listens(*member);
+            let listens = fixture.cluster.listens(*member);
             listens.into_iter().map(|address| (*member, address.to_owned())).collect::<Vec<_>>()
         };
-        let deaf = masters.iter().filter(|_| web.is_some_and(Web::has_filter));
+        let blockable = masters.iter().filter(|_| network.is_some_and(Network::has_filter));
         Self {
-            leader: Member::Master(ground.leader().await.unwrap_or_default()),
-            addresses: deaf.flat_map(listens).collect(),
+            leader: Member::Master(fixture.leader().await.unwrap_or_default()),
+            addresses: blockable.flat_map(listens).collect(),
             agents: members().filter(|member| matches!(member, Member::Agent(_))).collect(),
             masters,
-            has_lines: web.is_some(),
+            has_network: network.is_some(),
         }
     }
 
@@ -71,9 +71,9 @@ impl View {
     }
 }
 
-impl Weather {
+impl FaultMix {
     /// Time between two faults.
-    pub(super) fn calm(self, rng: &mut impl Rng) -> Duration {
+    pub(super) fn quiet_period(self, rng: &mut impl Rng) -> Duration {
         Duration::from_millis(match self {
             Self::Storm => rng.random_range(200..1_500),
             Self::Partitions => rng.random_range(1_000..4_000),
@@ -83,19 +83,20 @@ impl Weather {
     }
 
     /// Chooses the next fault and its duration.
-    pub(super) fn draw(self, rng: &mut impl Rng, view: &View) -> (Fault, Duration) {
+    pub(super) fn choose_fault(self, rng: &mut impl Rng, view: &Targets) -> (Fault, Duration) {
         let fault = match self {
             Self::Kills => Fault::Killed(one_of(&view.masters, rng)),
             Self::Hunt => Fault::Killed(vec![view.leader]),
-            Self::Partitions if view.has_lines => lines(rng, view),
-            Self::Storm if view.has_lines && rng.random_ratio(1, 2) => match rng.random_range(0..4)
-            {
-                0 => match view.addresses.choose(rng) {
-                    Some((member, address)) => Fault::Deaf(*member, address.clone()),
-                    None => lines(rng, view),
-                },
-                _ => lines(rng, view),
-            },
+            Self::Partitions if view.has_network => lines(rng, view),
+            Self::Storm if view.has_network && rng.random_ratio(1, 2) => {
+                match rng.random_range(0..4) {
+                    0 => match view.addresses.choose(rng) {
+                        Some((member, address)) => Fault::PortBlocked(*member, address.clone()),
+                        None => lines(rng, view),
+                    },
+                    _ => lines(rng, view),
+                }
+            }
             Self::Storm | Self::Partitions => processes(rng, view),
         };
         let time = match (self, &fault) {
@@ -113,7 +114,7 @@ fn one_of(members: &[Member], rng: &mut impl Rng) -> Vec<Member> {
     members.choose(rng).copied().into_iter().collect()
 }
 
-fn processes(rng: &mut impl Rng, view: &View) -> Fault {
+fn processes(rng: &mut impl Rng, view: &Targets) -> Fault {
     match rng.random_range(0..12) {
         0..4 => Fault::Killed(vec![view.leader]),
         4 => Fault::Killed(one_of(&view.masters, rng)),
@@ -128,7 +129,7 @@ fn processes(rng: &mut impl Rng, view: &View) -> Fault {
 
 /// Chooses a network fault: one isolated end, two halves, two halves bridged by the leader, or a
 /// slow end.
-fn lines(rng: &mut impl Rng, view: &View) -> Fault {
+fn lines(rng: &mut impl Rng, view: &Targets) -> Fault {
     let mut ends = view.everyone();
     ends.shuffle(rng);
     let shape = rng.random_range(0..6);
@@ -139,15 +140,15 @@ fn lines(rng: &mut impl Rng, view: &View) -> Fault {
     };
     let between = (shape == 3).then_some(End::Process(view.leader));
     let (what, line) = match shape {
-        4 => ("slow", Line::Slow(Duration::from_millis(rng.random_range(SLOW_MS)))),
+        4 => ("slow", LinkState::Slow(Duration::from_millis(rng.random_range(SLOW_MS)))),
         _ => *[
-            ("partitioned", Line::Cut),
-            ("cut off", Line::Broken),
-            ("outbound blocked", Line::CalledOnly),
-            ("inbound blocked", Line::CallerOnly),
+            ("partitioned", LinkState::Cut),
+            ("cut off", LinkState::Broken),
+            ("outbound blocked", LinkState::CalledOnly),
+            ("inbound blocked", LinkState::CallerOnly),
         ]
         .choose(rng)
-        .unwrap_or(&("partitioned", Line::Cut)),
+        .unwrap_or(&("partitioned", LinkState::Cut)),
     };
     let others: Vec<End> = ends.into_iter().filter(|end| !few.contains(end)).collect();
     let is_between = |end: &End| Some(*end) == between;
@@ -156,62 +157,70 @@ fn lines(rng: &mut impl Rng, view: &View) -> Fault {
         .flat_map(|one| others.iter().map(move |other| (*one, *other, line)))
         .filter(|(one, other, _)| !is_between(one) && !is_between(other))
         .collect();
-    Fault::Lines { what, on: few, lines }
+    Fault::Links { what, on: few, lines }
 }
 
 impl Fault {
     /// Injects the fault.
-    pub(super) fn strike(&self, ground: &Ground, web: Option<&Web>) -> anyhow::Result<()> {
+    pub(super) fn inject(
+        &self,
+        fixture: &Fixture,
+        network: Option<&Network>,
+    ) -> anyhow::Result<()> {
         let signal = |members: &[Member], signal: Signal| {
-            members.iter().try_for_each(|member| ground.cluster.signal(*member, signal))
+            members.iter().try_for_each(|member| fixture.cluster.signal(*member, signal))
         };
         match self {
             Self::Killed(members) => signal(members, Signal::KILL),
             Self::Stopped(members) => signal(members, Signal::STOP),
-            Self::Lines { what, on, lines } => {
+            Self::Links { what, on, lines } => {
                 for end in on {
-                    ground.record.breaks(&name(ground, *end), what);
+                    fixture.record.fault_started(&name(fixture, *end), what);
                 }
                 for (from, to, line) in lines {
-                    web.into_iter().for_each(|web| web.set(*from, *to, *line));
+                    network.into_iter().for_each(|network| network.set(*from, *to, *line));
                 }
                 Ok(())
             }
-            Self::Deaf(member, address) => {
-                ground.record.breaks(&ground.cluster.name(*member), "port dropped");
-                web.map_or(Ok(()), |web| web.drop_packets_to(address))
+            Self::PortBlocked(member, address) => {
+                fixture.record.fault_started(&fixture.cluster.name(*member), "port dropped");
+                network.map_or(Ok(()), |network| network.drop_packets_to(address))
             }
         }
     }
 
     /// Heals the fault. Killed processes are returned for the caller to restart.
-    pub(super) fn mend(&self, ground: &Ground, web: Option<&Web>) -> anyhow::Result<Vec<Member>> {
+    pub(super) fn heal(
+        &self,
+        fixture: &Fixture,
+        network: Option<&Network>,
+    ) -> anyhow::Result<Vec<Member>> {
         match self {
             Self::Killed(members) => return Ok(members.clone()),
             Self::Stopped(members) => {
                 for member in members {
-                    ground.cluster.signal(*member, Signal::CONT)?;
+                    fixture.cluster.signal(*member, Signal::CONT)?;
                 }
             }
-            Self::Lines { what, on, .. } => {
-                web.map_or(Ok(()), Web::heal)?;
+            Self::Links { what, on, .. } => {
+                network.map_or(Ok(()), Network::heal)?;
                 for end in on {
-                    ground.record.mends(&name(ground, *end), what);
+                    fixture.record.fault_ended(&name(fixture, *end), what);
                 }
             }
-            Self::Deaf(member, _) => {
-                web.map_or(Ok(()), Web::heal)?;
-                ground.record.mends(&ground.cluster.name(*member), "port dropped");
+            Self::PortBlocked(member, _) => {
+                network.map_or(Ok(()), Network::heal)?;
+                fixture.record.fault_ended(&fixture.cluster.name(*member), "port dropped");
             }
         }
         Ok(Vec::new())
     }
 }
 
-fn name(ground: &Ground, end: End) -> String {
+fn name(fixture: &Fixture, end: End) -> String {
     match end {
         End::Outside => "clients".to_owned(),
-        End::Process(member) => ground.cluster.name(member),
+        End::Process(member) => fixture.cluster.name(member),
     }
 }
 
@@ -222,45 +231,47 @@ mod tests {
 
     use super::*;
 
-    fn view() -> View {
+    fn view() -> Targets {
         let masters: Vec<Member> = (0..3).map(Member::Master).collect();
-        View {
+        Targets {
             leader: masters[1],
             addresses: masters.iter().map(|member| (*member, "a:1".to_owned())).collect(),
             masters,
             agents: (0..3).map(Member::Agent).collect(),
-            has_lines: true,
+            has_network: true,
         }
     }
 
     #[test]
-    fn a_seed_draws_the_same_and_every_kind_comes() {
+    fn faults_are_deterministic_and_cover_all_kinds() {
         let draw = |seed| {
             let mut rng = StdRng::seed_from_u64(seed);
-            (0..300).map(|_| Weather::Storm.draw(&mut rng, &view()).0).collect::<Vec<_>>()
+            (0..300).map(|_| FaultMix::Storm.choose_fault(&mut rng, &view()).0).collect::<Vec<_>>()
         };
         let faults = draw(3);
         assert_eq!(faults, draw(3));
         assert_ne!(faults, draw(4));
-        for line in [Line::Cut, Line::Broken, Line::CalledOnly, Line::CallerOnly] {
+        for line in
+            [LinkState::Cut, LinkState::Broken, LinkState::CalledOnly, LinkState::CallerOnly]
+        {
             assert!(faults.iter().any(|fault| match fault {
-                Fault::Lines { lines, .. } => lines.iter().any(|(_, _, found)| *found == line),
+                Fault::Links { lines, .. } => lines.iter().any(|(_, _, found)| *found == line),
                 _ => false,
             }));
         }
-        assert!(faults.iter().any(|fault| matches!(fault, Fault::Deaf(..))));
+        assert!(faults.iter().any(|fault| matches!(fault, Fault::PortBlocked(..))));
         assert!(faults.iter().any(|fault| matches!(fault, Fault::Stopped(_))));
         assert!(faults.iter().any(|fault| matches!(fault, Fault::Killed(all) if all.len() == 3)));
     }
 
     #[test]
-    fn only_kills_where_nothing_else_is_wanted() {
+    fn restricted_mixes_choose_only_their_kind() {
         let mut rng = StdRng::seed_from_u64(1);
         for _ in 0..50 {
-            let (fault, _) = Weather::Kills.draw(&mut rng, &view());
+            let (fault, _) = FaultMix::Kills.choose_fault(&mut rng, &view());
             assert!(matches!(fault, Fault::Killed(dead) if dead.len() == 1));
-            let (fault, _) = Weather::Partitions.draw(&mut rng, &view());
-            assert!(matches!(fault, Fault::Lines { .. }), "{fault:?}");
+            let (fault, _) = FaultMix::Partitions.choose_fault(&mut rng, &view());
+            assert!(matches!(fault, Fault::Links { .. }), "{fault:?}");
         }
     }
 }

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::client::{Client, observe};
 use crate::cluster::{Cluster, Member};
-use crate::drills::fixture::Ground;
+use crate::drills::fixture::Fixture;
 use crate::report::record::invariant::Invariant;
 
 /// Reserved amounts in thousandths, by agent and reservation identity.
@@ -18,7 +18,7 @@ type Holdings = BTreeMap<(String, String), i64>;
 
 /// Log offsets and counter values from earlier rounds.
 #[derive(Debug, Default)]
-pub(super) struct Memory {
+pub(super) struct Baseline {
     /// Bytes of each log that were read.
     read: BTreeMap<String, u64>,
     /// Counters of each master, by its process id.
@@ -26,15 +26,15 @@ pub(super) struct Memory {
 }
 
 /// Compares every list of reservations, and the metrics, with `/slaves`.
-pub(super) async fn compare(ground: &Ground) -> anyhow::Result<Vec<String>> {
-    let client = &ground.workload.client;
-    let leader = ground.leader_address().await?;
+pub(super) async fn compare(fixture: &Fixture) -> anyhow::Result<Vec<String>> {
+    let client = &fixture.workload.client;
+    let leader = fixture.leader_address().await?;
     let slaves = get(client, &leader, "/slaves").await?;
     let wanted = of_agents(&slaves["slaves"], "reserved_resources_full")?;
     let agents = get(client, &leader, "/api/v1/agents").await?;
     let reservations = get(client, &leader, "/api/v1/reservations").await?;
     let volumes = get(client, &leader, "/api/v1/volumes").await?;
-    let answer = client.answer(&leader, &json!({"type": "GET_AGENTS"})).await;
+    let answer = client.read_call(&leader, &json!({"type": "GET_AGENTS"})).await;
     let answer = answer.map_err(|error| anyhow::anyhow!("{error}"))?;
     let v1 = &answer["get_agents"]["agents"];
 
@@ -55,7 +55,7 @@ pub(super) async fn compare(ground: &Ground) -> anyhow::Result<Vec<String>> {
     let listed = of_agents(&volumes, "resource")?;
     count += of_volumes.len();
     violations.extend(difference("/slaves", &of_volumes, "/api/v1/volumes", &listed));
-    ground.record.checked(Invariant::ListsAgree, count, &violations);
+    fixture.record.checked(Invariant::ListsAgree, count, &violations);
 
     let metrics = client.text(&leader, "/metrics").await;
     let metrics = samples(&metrics.map_err(|error| anyhow::anyhow!("{error}"))?);
@@ -77,7 +77,7 @@ pub(super) async fn compare(ground: &Ground) -> anyhow::Result<Vec<String>> {
             wrong.push(format!("{name} is {found:?}, but the lists give {wanted} (thousandths)"));
         }
     }
-    ground.record.checked(Invariant::MetricsAgree, 4, &wrong);
+    fixture.record.checked(Invariant::MetricsAgree, 4, &wrong);
     violations.extend(wrong);
     Ok(violations)
 }
@@ -114,11 +114,11 @@ fn of_agents(entries: &Value, name: &str) -> anyhow::Result<Holdings> {
 fn difference(left: &str, wanted: &Holdings, right: &str, found: &Holdings) -> Vec<String> {
     let keys = wanted.keys().chain(found.keys().filter(|key| !wanted.contains_key(*key)));
     let differing = keys.filter(|key| wanted.get(*key) != found.get(*key));
-    let say = |key: &(String, String)| {
+    let describe = |key: &(String, String)| {
         let (wanted, found) = (wanted.get(key), found.get(key));
         format!("{left} has {wanted:?} of {key:?}, and {right} has {found:?}")
     };
-    differing.map(say).collect()
+    differing.map(describe).collect()
 }
 
 /// Samples of Prometheus' text format by name and labels.
@@ -137,7 +137,7 @@ fn counters(text: &str) -> BTreeSet<&str> {
     types.filter_map(|declared| declared.strip_suffix(" counter")).collect()
 }
 
-impl Memory {
+impl Baseline {
     /// Starts at the current end of each log.
     pub(super) fn begin(cluster: &Cluster) -> Self {
         let mut memory = Self::default();
@@ -150,18 +150,18 @@ impl Memory {
     }
 
     /// Reports counters that decreased within one process, and newly logged errors.
-    pub(super) async fn look(&mut self, ground: &Ground) -> anyhow::Result<Vec<String>> {
-        let mut violations = self.fallen(ground).await?;
-        violations.extend(self.errors(ground)?);
+    pub(super) async fn check(&mut self, fixture: &Fixture) -> anyhow::Result<Vec<String>> {
+        let mut violations = self.decreased_counters(fixture).await?;
+        violations.extend(self.errors(fixture)?);
         Ok(violations)
     }
 
-    async fn fallen(&mut self, ground: &Ground) -> anyhow::Result<Vec<String>> {
+    async fn decreased_counters(&mut self, fixture: &Fixture) -> anyhow::Result<Vec<String>> {
         let mut fallen = Vec::new();
         let mut count = 0;
-        for (place, master) in ground.cluster.layout().masters.iter().enumerate() {
-            let pid = ground.cluster.pid(Member::Master(place));
-            let text = ground.workload.client.text(&master.http, "/metrics").await;
+        for (index, master) in fixture.cluster.layout().masters.iter().enumerate() {
+            let pid = fixture.cluster.pid(Member::Master(index));
+            let text = fixture.workload.client.text(&master.http, "/metrics").await;
             let text = text.map_err(|error| anyhow::anyhow!("{error}"))?;
             let counters = counters(&text);
             let is_counter = |name: &str| counters.contains(name.split('{').next().unwrap_or(""));
@@ -174,15 +174,15 @@ impl Memory {
                 }
             }
         }
-        ground.record.checked(Invariant::CountersRise, count, &fallen);
+        fixture.record.checked(Invariant::CountersMonotonic, count, &fallen);
         Ok(fallen)
     }
 
-    fn errors(&mut self, ground: &Ground) -> anyhow::Result<Vec<String>> {
+    fn errors(&mut self, fixture: &Fixture) -> anyhow::Result<Vec<String>> {
         let mut errors = Vec::new();
         let mut count = 0;
-        for member in ground.cluster.members() {
-            let path = ground.cluster.log(member);
+        for member in fixture.cluster.members() {
+            let path = fixture.cluster.log(member);
             let read = self.read.entry(path.display().to_string()).or_default();
             let mut file = File::open(path).with_context(|| path.display().to_string())?;
             file.seek(SeekFrom::Start(*read))?;
@@ -191,10 +191,10 @@ impl Memory {
             let text = String::from_utf8_lossy(&bytes);
             count += text.lines().count();
             let is_error = |line: &&str| line.contains("ERROR") || line.contains("panicked at");
-            let name = ground.cluster.name(member);
+            let name = fixture.cluster.name(member);
             errors.extend(text.lines().filter(is_error).map(|line| format!("{name}: {line}")));
         }
-        ground.record.checked(Invariant::NoErrors, count, &errors);
+        fixture.record.checked(Invariant::NoErrors, count, &errors);
         Ok(errors)
     }
 }

@@ -14,15 +14,15 @@ use serde_json::Value;
 use tokio::sync::watch;
 
 use super::requests;
-use super::worker::{Done, Hours, Keys, Place, Town};
-use crate::check::account::{Account, Call, Move};
+use super::worker::{AccountAddress, Keys, Phase, RecordedCall, StormState};
+use crate::check::account::{Account, AccountOp, Call};
 use crate::check::linearizability;
 use crate::check::linearizability::{Entry, Verdict};
 use crate::client::{Client, Outcome, observe};
 use crate::cluster::disk;
 use crate::cluster::disk::Contents;
-use crate::drills::cleanup::sweep;
-use crate::drills::fixture::Ground;
+use crate::drills::cleanup::remove_all;
+use crate::drills::fixture::Fixture;
 use crate::report::record::invariant::Invariant;
 
 /// Accounts per agent and shift, in addition to the bank account.
@@ -32,14 +32,14 @@ const ACCOUNTS: usize = 4;
 const BANK_MILLI: i64 = 400_000;
 
 /// Timeout of a worker's call.
-const CALL_TIME: Duration = Duration::from_secs(3);
+const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 
-struct Kept {
-    place: Place,
+struct TrackedAccount {
+    address: AccountAddress,
     /// Accounts of one shift are used in every other round.
     shift: usize,
     /// The state at the start of its active round.
-    held: Account,
+    initial: Account,
     /// The state observed after the last recovery.
     seen: Account,
     /// The calls since the start of its active round.
@@ -47,117 +47,128 @@ struct Kept {
 }
 
 /// All accounts of a drill.
-pub(super) struct Books {
-    kept: Vec<Kept>,
+pub(super) struct Ledger {
+    accounts: Vec<TrackedAccount>,
     prefix: String,
     keys: Arc<Keys>,
     epoch: Instant,
 }
 
-impl Books {
+impl Ledger {
     /// Creates empty accounts on every agent, for a run of duration `time`.
-    pub(super) fn open(ground: &Ground, time: Duration) -> Self {
-        let prefix = format!("x{}", ground.run);
-        let mut kept = Vec::new();
+    pub(super) fn open(fixture: &Fixture, time: Duration) -> Self {
+        let prefix = format!("x{}", fixture.run);
+        let mut tracked = Vec::new();
         for shift in 0..2 {
-            for agent in 0..ground.workload.agents.len() {
+            for agent in 0..fixture.workload.agents.len() {
                 for number in 0..=ACCOUNTS {
                     let label = format!("{prefix}{shift}{agent}{number}");
-                    let place = Place { agent, label, is_bank: number == 0 };
-                    let (held, seen) = (Account::default(), Account::default());
-                    kept.push(Kept { place, shift, held, seen, calls: Vec::new() });
+                    let address = AccountAddress { agent, label, is_bank: number == 0 };
+                    let (initial, seen) = (Account::default(), Account::default());
+                    tracked.push(TrackedAccount {
+                        address,
+                        shift,
+                        initial,
+                        seen,
+                        calls: Vec::new(),
+                    });
                 }
             }
         }
         let keys = Arc::new(Keys::for_run(time));
-        Self { kept, prefix, keys, epoch: Instant::now() }
+        Self { accounts: tracked, prefix, keys, epoch: Instant::now() }
     }
 
     /// Reserves the initial balance of each bank account.
-    pub(super) async fn fill_bank(&mut self, ground: &Ground) -> anyhow::Result<()> {
-        let mut target = ground.leader_address().await?;
-        for kept in self.kept.iter_mut().filter(|kept| kept.place.is_bank) {
-            let moves = [(0, vec![Move::Reserve(BANK_MILLI)])];
-            let places = std::slice::from_ref(&kept.place);
-            let (_, body) = requests::call(&ground.workload, places, &moves);
-            let answer = ground.workload.attempt(&mut target, &body).await?;
+    pub(super) async fn fill_bank(&mut self, fixture: &Fixture) -> anyhow::Result<()> {
+        let mut target = fixture.leader_address().await?;
+        for tracked in self.accounts.iter_mut().filter(|tracked| tracked.address.is_bank) {
+            let moves = [(0, vec![AccountOp::Reserve(BANK_MILLI)])];
+            let places = std::slice::from_ref(&tracked.address);
+            let (_, body) = requests::call(&fixture.workload, places, &moves);
+            let answer = fixture.workload.attempt(&mut target, &body).await?;
             if answer.outcome != Outcome::Accepted {
                 bail!("disk for the bank: {:?}", answer.outcome);
             }
-            kept.held.plain = BANK_MILLI;
-            kept.seen.plain = BANK_MILLI;
+            tracked.initial.plain = BANK_MILLI;
+            tracked.seen.plain = BANK_MILLI;
         }
         Ok(())
     }
 
     /// Builds the state that a round's workers share.
-    pub(super) fn town(&self, ground: &Ground, round: usize) -> anyhow::Result<Arc<Town>> {
-        let of_shift = || self.kept.iter().filter(|kept| kept.shift == round % 2);
-        let agents = ground.cluster.layout().agents.iter().map(|agent| agent.http.clone());
-        Ok(Arc::new(Town {
-            client: ground.workload.client.within(CALL_TIME)?,
-            workload: Arc::clone(&ground.workload),
+    pub(super) fn shared_state(
+        &self,
+        fixture: &Fixture,
+        round: usize,
+    ) -> anyhow::Result<Arc<StormState>> {
+        let of_shift = || self.accounts.iter().filter(|tracked| tracked.shift == round % 2);
+        let agents = fixture.cluster.layout().agents.iter().map(|agent| agent.http.clone());
+        Ok(Arc::new(StormState {
+            client: fixture.workload.client.with_timeout(CALL_TIMEOUT)?,
+            workload: Arc::clone(&fixture.workload),
             agents: agents.collect(),
-            accounts: of_shift().map(|kept| kept.place.clone()).collect(),
+            accounts: of_shift().map(|tracked| tracked.address.clone()).collect(),
             prefix: self.prefix.clone(),
-            rumours: Mutex::new(of_shift().map(|kept| kept.held.clone()).collect()),
+            estimates: Mutex::new(of_shift().map(|tracked| tracked.initial.clone()).collect()),
             keys: Arc::clone(&self.keys),
-            record: ground.record.clone(),
+            record: fixture.record.clone(),
             epoch: self.epoch,
-            hours: watch::Sender::new(Hours::Break),
-            complaints: Mutex::new(Vec::new()),
+            phase: watch::Sender::new(Phase::Paused),
+            violations: Mutex::new(Vec::new()),
         }))
     }
 
     /// Checks all of a round's responses, after the cluster has recovered.
-    pub(super) async fn judge(
+    pub(super) async fn check(
         &mut self,
-        ground: &Ground,
+        fixture: &Fixture,
         round: usize,
-        done: Vec<Done>,
+        done: Vec<RecordedCall>,
     ) -> anyhow::Result<Vec<String>> {
         let count = done.len();
-        let mut violations = self.check_bank(ground, round, &done);
-        let used: Vec<usize> =
-            (0..self.kept.len()).filter(|place| self.kept[*place].shift == round % 2).collect();
-        for Done { calls, begun, ended } in done {
+        let mut violations = self.check_bank(fixture, round, &done);
+        let used: Vec<usize> = (0..self.accounts.len())
+            .filter(|place| self.accounts[*place].shift == round % 2)
+            .collect();
+        for RecordedCall { calls, begun, ended } in done {
             for (account, call) in calls {
-                self.kept[used[account]].calls.push(Entry { call, begun, ended });
+                self.accounts[used[account]].calls.push(Entry { call, begun, ended });
             }
         }
-        let (found, wrong) = self.look(ground).await?;
+        let (found, wrong) = self.observe_accounts(fixture).await?;
         violations.extend(wrong);
         let now = self.epoch.elapsed();
         let mut searches = Vec::new();
-        for (kept, found) in self.kept.iter_mut().zip(found) {
-            kept.calls.push(Entry {
-                call: Call::Seen(found.clone()),
+        for (tracked, found) in self.accounts.iter_mut().zip(found) {
+            tracked.calls.push(Entry {
+                call: Call::Read(found.clone()),
                 begun: now,
                 ended: Some(now),
             });
-            let has_rested = kept.shift != round % 2;
+            let has_rested = tracked.shift != round % 2;
             // An idle account that has not changed was already checked.
-            if !has_rested || found != kept.seen {
-                let (held, calls) = (kept.held.clone(), kept.calls.clone());
-                let search = move || (linearizability::explain(&held, &calls), calls);
-                searches.push((kept.place.label.clone(), tokio::task::spawn_blocking(search)));
+            if !has_rested || found != tracked.seen {
+                let (held, calls) = (tracked.initial.clone(), tracked.calls.clone());
+                let search = move || (linearizability::linearize(&held, &calls), calls);
+                searches.push((tracked.address.label.clone(), tokio::task::spawn_blocking(search)));
             }
             if has_rested {
-                kept.held = found.clone();
-                kept.calls.clear();
+                tracked.initial = found.clone();
+                tracked.calls.clear();
             }
-            kept.seen = found;
+            tracked.seen = found;
         }
         let mut impossible = Vec::new();
         let mut undecided = 0;
         for (label, search) in searches {
             let (verdict, calls) = search.await.context("a search panicked")?;
-            if verdict == Verdict::Explained {
+            if verdict == Verdict::Linearizable {
                 continue;
             }
-            let path = ground.cluster.dir().join(format!("calls-{label}.txt"));
+            let path = fixture.cluster.dir().join(format!("calls-{label}.txt"));
             fs::write(&path, listing(&calls))?;
-            if let Verdict::Impossible(text) = verdict {
+            if let Verdict::NotLinearizable(text) = verdict {
                 impossible.push(format!("{label}: {text}; all calls: {}", path.display()));
             } else {
                 tracing::warn!("the linearizability search hit its limit: {}", path.display());
@@ -165,51 +176,55 @@ impl Books {
             }
         }
         let is_judged = usize::from(undecided == 0);
-        ground.record.checked(Invariant::Linearizable, count * is_judged, &impossible);
+        fixture.record.checked(Invariant::Linearizable, count * is_judged, &impossible);
         violations.extend(impossible);
         Ok(violations)
     }
 
     /// Checks that every read shows the same total across the bank accounts.
-    fn check_bank(&self, ground: &Ground, round: usize, done: &[Done]) -> Vec<String> {
-        let of_shift = self.kept.iter().filter(|kept| kept.shift == round % 2);
-        let is_bank: Vec<bool> = of_shift.map(|kept| kept.place.is_bank).collect();
+    fn check_bank(&self, fixture: &Fixture, round: usize, done: &[RecordedCall]) -> Vec<String> {
+        let of_shift = self.accounts.iter().filter(|tracked| tracked.shift == round % 2);
+        let is_bank: Vec<bool> = of_shift.map(|tracked| tracked.address.is_bank).collect();
         let banks = is_bank.iter().filter(|is_bank| **is_bank).count();
         let wanted = BANK_MILLI * i64::try_from(banks).unwrap_or(i64::MAX);
-        let mut looks = 0;
+        let mut reads = 0;
         let mut violations = Vec::new();
-        for Done { calls, .. } in done {
+        for RecordedCall { calls, .. } in done {
             let seen = calls.iter().filter_map(|(account, call)| match call {
-                Call::Seen(held) if is_bank[*account] => Some(held.plain),
-                Call::Seen(_) | Call::Asked { .. } => None,
+                Call::Read(held) if is_bank[*account] => Some(held.plain),
+                Call::Read(_) | Call::Write { .. } => None,
             });
             let seen: Vec<i64> = seen.collect();
             if seen.is_empty() {
                 continue;
             }
-            looks += 1;
+            reads += 1;
             if seen.iter().sum::<i64>() != wanted {
                 violations.push(format!("a read shows {seen:?} in the bank, not {wanted} in all"));
             }
         }
-        ground.record.checked(Invariant::TransfersWhole, looks, &violations);
+        fixture.record.checked(Invariant::TransfersAtomic, reads, &violations);
         violations
     }
 
     /// Reads every account from the leader, and compares it with the agents and their disks.
-    async fn look(&self, ground: &Ground) -> anyhow::Result<(Vec<Account>, Vec<String>)> {
-        let client = &ground.workload.client;
-        let leader = ground.leader_address().await?;
+    async fn observe_accounts(
+        &self,
+        fixture: &Fixture,
+    ) -> anyhow::Result<(Vec<Account>, Vec<String>)> {
+        let client = &fixture.workload.client;
+        let leader = fixture.leader_address().await?;
         let slaves = read(client, &leader).await?;
         let agents: Vec<String> =
-            ground.cluster.layout().agents.iter().map(|agent| agent.http.clone()).collect();
-        let places: Vec<Place> = self.kept.iter().map(|kept| kept.place.clone()).collect();
+            fixture.cluster.layout().agents.iter().map(|agent| agent.http.clone()).collect();
+        let places: Vec<AccountAddress> =
+            self.accounts.iter().map(|tracked| tracked.address.clone()).collect();
         let found = requests::read(&slaves, &agents, &places, &self.prefix)?;
         let mut differing = Vec::new();
-        let mut astray = Vec::new();
+        let mut mismatched = Vec::new();
         let mut volumes = 0;
         for (agent, http) in agents.iter().enumerate() {
-            let name = &ground.cluster.layout().agents[agent].name;
+            let name = &fixture.cluster.layout().agents[agent].name;
             let there = observe::agent(client, http, &self.prefix).await?;
             let mut wanted = BTreeSet::new();
             for (place, held) in places.iter().zip(&found).filter(|(p, _)| p.agent == agent) {
@@ -221,22 +236,23 @@ impl Books {
                 wanted
                     .extend(held.volumes.keys().map(|number| format!("{}-{number}", place.label)));
             }
-            let on_disk = disk::volumes(&ground.work_dir(agent), &self.prefix)?;
+            let on_disk = disk::volumes(&fixture.work_dir(agent), &self.prefix)?;
             volumes += wanted.len();
-            let kept = on_disk.iter().filter(|(_, held)| **held == Contents::Empty);
-            let kept: BTreeSet<String> = kept.map(|(id, _)| id.clone()).collect();
-            let wrong = wanted.symmetric_difference(&kept);
-            astray.extend(wrong.map(|id| format!("{name}: volume {id}: {:?}", on_disk.get(id))));
+            let tracked = on_disk.iter().filter(|(_, held)| **held == Contents::Empty);
+            let tracked: BTreeSet<String> = tracked.map(|(id, _)| id.clone()).collect();
+            let wrong = wanted.symmetric_difference(&tracked);
+            mismatched
+                .extend(wrong.map(|id| format!("{name}: volume {id}: {:?}", on_disk.get(id))));
         }
-        ground.record.checked(Invariant::AgentsAgree, places.len(), &differing);
-        ground.record.checked(Invariant::VolumesKeepData, volumes, &astray);
-        differing.extend(astray);
+        fixture.record.checked(Invariant::AgentsAgree, places.len(), &differing);
+        fixture.record.checked(Invariant::VolumesKeepData, volumes, &mismatched);
+        differing.extend(mismatched);
         Ok((found, differing))
     }
 
     /// Removes everything.
-    pub(super) async fn close(&self, ground: &Ground) -> anyhow::Result<()> {
-        sweep(&ground.workload.client, &ground.cluster, &self.prefix).await
+    pub(super) async fn close(&self, fixture: &Fixture) -> anyhow::Result<()> {
+        remove_all(&fixture.workload.client, &fixture.cluster, &self.prefix).await
     }
 }
 

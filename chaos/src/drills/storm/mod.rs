@@ -23,17 +23,17 @@ use anyhow::Context as _;
 use rand::Rng as _;
 use tokio::task::JoinSet;
 
-use self::fault::{Fault, View};
-use self::final_checks::Memory;
-use self::ledger::Books;
-use self::worker::{Customer, Done, Hours, Town};
-use super::fixture::{DEADLINE, Ground};
+use self::fault::{Fault, Targets};
+use self::final_checks::Baseline;
+use self::ledger::Ledger;
+use self::worker::{Phase, RecordedCall, StormState, Worker};
+use super::fixture::{DEADLINE, Fixture};
 use super::outcome::{Report, Round};
 use super::{fixture, links};
 use crate::check::slots::verdict::Failures;
 use crate::client::wait;
 use crate::cluster::Member;
-use crate::cluster::network::Web;
+use crate::cluster::network::Network;
 use crate::report::record::Record;
 use crate::report::record::invariant::Invariant;
 
@@ -44,14 +44,14 @@ const SLOTS: usize = 3;
 const STEPS_MAX: usize = 2;
 
 /// Number of workers, each with its own connection.
-const CUSTOMERS: usize = 24;
+const WORKERS: usize = 24;
 
 /// Maximum duration of a round's fault phase.
 const ROUND_TIME: Duration = Duration::from_secs(15);
 
 /// The kinds of faults to inject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Weather {
+pub enum FaultMix {
     /// All kinds.
     Storm,
     /// Long network partitions.
@@ -72,20 +72,20 @@ pub struct Options {
     /// Random seed; chosen randomly if `None`.
     pub seed: Option<u64>,
     /// The kinds of faults to inject.
-    pub weather: Weather,
+    pub fault_mix: FaultMix,
     /// Receives responses, faults and check results.
     pub record: Record,
 }
 
 /// The drill's state in addition to the fixture.
 struct Storm {
-    weather: Weather,
+    fault_mix: FaultMix,
     /// Duration of a round's fault phase.
     round_time: Duration,
     /// `None` if the drill runs without a virtual network.
-    web: Option<Web>,
-    books: Books,
-    memory: Memory,
+    network: Option<Network>,
+    ledger: Ledger,
+    baseline: Baseline,
 }
 
 /// Runs the drill, cleans up, and returns a report with any violations.
@@ -100,67 +100,75 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
         seed: options.seed,
         record: options.record,
     };
-    let mut ground = Ground::prepare(&own).await?;
-    ground.until = Some(until);
-    ground.is_crowded = true;
-    ground.add_slots_everywhere(SLOTS);
+    let mut fixture = Fixture::prepare(&own).await?;
+    fixture.until = Some(until);
+    fixture.has_many_operations = true;
+    fixture.add_slots_everywhere(SLOTS);
     let mut storm = Storm {
-        weather: options.weather,
+        fault_mix: options.fault_mix,
         round_time: options.time.min(ROUND_TIME),
-        web: None,
-        books: Books::open(&ground, options.time),
-        memory: Memory::begin(&ground.cluster),
+        network: None,
+        ledger: Ledger::open(&fixture, options.time),
+        baseline: Baseline::begin(&fixture.cluster),
     };
     // A proxy would hide the immediate connection failure that follows a kill.
-    if options.weather != Weather::Hunt {
-        storm.web = links::lay(&mut ground).await?;
+    if options.fault_mix != FaultMix::Hunt {
+        storm.network = links::set_up(&mut fixture).await?;
     }
-    storm.books.fill_bank(&ground).await?;
-    Ok(ground.drill(own.rounds, storm, one, async |ground, storm| storm.end(ground).await).await)
+    storm.ledger.fill_bank(&fixture).await?;
+    Ok(fixture
+        .drill(own.rounds, storm, run_round, async |fixture, storm| storm.end(fixture).await)
+        .await)
 }
 
-async fn one(ground: &mut Ground, storm: &mut Storm, round: usize) -> anyhow::Result<Round> {
-    for agent in 0..ground.workload.agents.len() {
-        ground.plan(agent, STEPS_MAX);
+async fn run_round(
+    fixture: &mut Fixture,
+    storm: &mut Storm,
+    round: usize,
+) -> anyhow::Result<Round> {
+    for agent in 0..fixture.workload.agents.len() {
+        fixture.plan(agent, STEPS_MAX);
     }
-    let burst = ground.send().await?;
-    ground.take(burst).await?;
+    let burst = fixture.send().await?;
+    fixture.collect(burst).await?;
 
-    let town = storm.books.town(ground, round)?;
-    let customers = settle_in(ground, &town);
-    town.announce(Hours::Open);
-    let faults = storm.break_things(ground, &town).await;
+    let state = storm.ledger.shared_state(fixture, round)?;
+    let workers = spawn_workers(fixture, &state);
+    state.set_phase(Phase::Running);
+    let faults = storm.inject_faults(fixture, &state).await;
     // Heal even after an error, because the cleanup needs a working network.
-    storm.web.as_ref().map_or(Ok(()), Web::heal)?;
-    town.announce(Hours::Closed);
-    let done = leave(customers).await?;
+    storm.network.as_ref().map_or(Ok(()), Network::heal)?;
+    state.set_phase(Phase::Stopped);
+    let done = join_workers(workers).await?;
     let faults = faults?;
 
     let calm_at = Instant::now();
-    let healed = ground.settle(Failures::Forbidden).await;
+    let healed = fixture.settle(Failures::Forbidden).await;
     let missing = healed.as_ref().err().map(|error| format!("{error:#}"));
-    ground.record.checked(Invariant::Heals, 1, missing.as_slice());
+    fixture.record.checked(Invariant::Heals, 1, missing.as_slice());
     let mut settled = healed?;
     settled.healed_ms = calm_at.elapsed().as_millis();
     settled.calls = done.len();
-    settled.violations.append(&mut town.complaints.lock());
-    settled.violations.extend(storm.books.judge(ground, round, done).await?);
-    settled.violations.extend(final_checks::compare(ground).await?);
-    settled.violations.extend(storm.memory.look(ground).await?);
+    settled.violations.append(&mut state.violations.lock());
+    settled.violations.extend(storm.ledger.check(fixture, round, done).await?);
+    settled.violations.extend(final_checks::compare(fixture).await?);
+    settled.violations.extend(storm.baseline.check(fixture).await?);
     Ok(Round { round, on: "all".to_owned(), what: format!("{faults} faults"), ..settled })
 }
 
-fn settle_in(ground: &mut Ground, town: &Arc<Town>) -> JoinSet<Vec<Done>> {
-    let mut customers = JoinSet::new();
-    for _ in 0..CUSTOMERS {
-        customers.spawn(Customer::new(Arc::clone(town), ground.rng.random()).run());
+fn spawn_workers(fixture: &mut Fixture, state: &Arc<StormState>) -> JoinSet<Vec<RecordedCall>> {
+    let mut workers = JoinSet::new();
+    for _ in 0..WORKERS {
+        workers.spawn(Worker::new(Arc::clone(state), fixture.rng.random()).run());
     }
-    customers
+    workers
 }
 
-async fn leave(mut customers: JoinSet<Vec<Done>>) -> anyhow::Result<Vec<Done>> {
+async fn join_workers(
+    mut workers: JoinSet<Vec<RecordedCall>>,
+) -> anyhow::Result<Vec<RecordedCall>> {
     let mut done = Vec::new();
-    while let Some(left) = customers.join_next().await {
+    while let Some(left) = workers.join_next().await {
         done.extend(left.context("a worker panicked")?);
     }
     Ok(done)
@@ -168,66 +176,74 @@ async fn leave(mut customers: JoinSet<Vec<Done>>) -> anyhow::Result<Vec<Done>> {
 
 impl Storm {
     /// Injects and heals faults for the duration of a round; returns their number.
-    async fn break_things(&self, ground: &mut Ground, town: &Town) -> anyhow::Result<usize> {
+    async fn inject_faults(
+        &self,
+        fixture: &mut Fixture,
+        state: &StormState,
+    ) -> anyhow::Result<usize> {
         let end = Instant::now() + self.round_time;
         let mut count = 0;
-        while Instant::now() < end && ground.record.goes_on() {
+        while Instant::now() < end && fixture.record.is_running() {
             // Start the quiet period only once there is a leader.
-            ground.leader().await?;
-            if self.weather == Weather::Hunt {
+            fixture.leader().await?;
+            if self.fault_mix == FaultMix::Hunt {
                 // Pause the load, since calls between kills only lengthen the next restart.
-                town.announce(Hours::Break);
-                ground.masters_ready().await?;
-                town.announce(Hours::Open);
+                state.set_phase(Phase::Paused);
+                fixture.masters_ready().await?;
+                state.set_phase(Phase::Running);
             }
-            let calm = self.weather.calm(&mut ground.rng);
-            wait::some(calm).await;
-            let view = View::new(ground, self.web.as_ref()).await;
-            let mut faults = vec![self.weather.draw(&mut ground.rng, &view)];
-            if self.weather == Weather::Storm && ground.rng.random_ratio(1, 4) {
-                faults.push(self.weather.draw(&mut ground.rng, &view));
+            let calm = self.fault_mix.quiet_period(&mut fixture.rng);
+            wait::sleep(calm).await;
+            let view = Targets::new(fixture, self.network.as_ref()).await;
+            let mut faults = vec![self.fault_mix.choose_fault(&mut fixture.rng, &view)];
+            if self.fault_mix == FaultMix::Storm && fixture.rng.random_ratio(1, 4) {
+                faults.push(self.fault_mix.choose_fault(&mut fixture.rng, &view));
             }
             for (fault, _) in &faults {
-                fault.strike(ground, self.web.as_ref())?;
+                fault.inject(fixture, self.network.as_ref())?;
                 count += 1;
             }
             let longest = faults.iter().map(|(_, time)| *time).max().unwrap_or_default();
-            wait::some(longest).await;
-            self.mend(ground, &faults).await?;
+            wait::sleep(longest).await;
+            self.heal(fixture, &faults).await?;
         }
         Ok(count)
     }
 
-    async fn mend(&self, ground: &mut Ground, faults: &[(Fault, Duration)]) -> anyhow::Result<()> {
+    async fn heal(
+        &self,
+        fixture: &mut Fixture,
+        faults: &[(Fault, Duration)],
+    ) -> anyhow::Result<()> {
         let mut killed = Vec::new();
         for (fault, _) in faults {
-            killed.extend(fault.mend(ground, self.web.as_ref())?);
+            killed.extend(fault.heal(fixture, self.network.as_ref())?);
         }
-        ground.cluster.ended(&killed, DEADLINE).await?;
-        let dead = ground.cluster.members().filter(|member| !ground.cluster.is_alive(*member));
+        fixture.cluster.wait_for_exit(&killed, DEADLINE).await?;
+        let dead = fixture.cluster.members().filter(|member| !fixture.cluster.is_alive(*member));
         let dead: Vec<Member> = dead.collect();
-        let strange: Vec<String> = dead
+        let crashed: Vec<String> = dead
             .iter()
             .filter(|member| !killed.contains(member))
-            .map(|member| format!("{} exited unexpectedly", ground.cluster.name(*member)))
+            .map(|member| format!("{} exited unexpectedly", fixture.cluster.name(*member)))
             .collect();
-        let all = ground.cluster.members().count();
-        ground.record.checked(Invariant::NobodyEnds, all, &strange);
-        anyhow::ensure!(strange.is_empty(), "{}", strange.join("; "));
+        let all = fixture.cluster.members().count();
+        fixture.record.checked(Invariant::NoCrashes, all, &crashed);
+        anyhow::ensure!(crashed.is_empty(), "{}", crashed.join("; "));
         let lost = killed.iter().filter(|member| matches!(member, Member::Master(_))).count();
-        if lost * 2 < ground.workload.masters.len() {
+        if lost * 2 < fixture.workload.masters.len() {
             // A majority is alive, so it must elect a leader before the others restart.
-            let led = ground.leader().await;
+            let led = fixture.leader().await;
             let missing = led.as_ref().err().map(|error| format!("{error:#}"));
-            ground.record.checked(Invariant::Heals, 1, missing.as_slice());
+            fixture.record.checked(Invariant::Heals, 1, missing.as_slice());
             led.context("no leader although a majority is running")?;
         }
-        ground.start_dead()
+        fixture.start_dead()
     }
 
     /// Removes the accounts and restarts every process in the host's network.
-    async fn end(&mut self, ground: &mut Ground) -> anyhow::Result<()> {
-        self.books.close(ground).await?;
-        links::take_up(ground, self.web.take()).await
+    async fn end(&mut self, fixture: &mut Fixture) -> anyhow::Result<()> {
+        self.ledger.close(fixture).await?;
+        links::tear_down(fixture, self.network.take()).await
     }
 }

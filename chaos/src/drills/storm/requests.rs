@@ -5,62 +5,66 @@ use std::collections::BTreeMap;
 use anyhow::Context as _;
 use serde_json::{Value, json};
 
-use super::worker::Place;
-use crate::check::account::{Account, Move};
+use super::worker::AccountAddress;
+use crate::check::account::{Account, AccountOp};
 use crate::client::observe;
 use crate::drills::workload::{Workload, decimal};
 
 /// Paths of a single operator call and of a transaction.
-const ONE: &str = "/api/v1";
-const MANY: &str = "/api/v1/transaction";
+const CALL_PATH: &str = "/api/v1";
+const TRANSACTION_PATH: &str = "/api/v1/transaction";
 
 /// Builds the call for `moves`: a Mesos call for one operation, a transaction for several.
 pub(super) fn call(
     workload: &Workload,
-    accounts: &[Place],
-    moves: &[(usize, Vec<Move>)],
+    accounts: &[AccountAddress],
+    moves: &[(usize, Vec<AccountOp>)],
 ) -> (&'static str, Value) {
     if let [(account, only)] = moves
         && let [by] = only.as_slice()
     {
-        let place = &accounts[*account];
-        let (kind, _, mut what) = operation(workload, &place.label, *by);
-        what["agent_id"] = json!({"value": workload.agents[place.agent]});
-        return (ONE, json!({"type": kind, kind.to_lowercase(): what}));
+        let address = &accounts[*account];
+        let (kind, _, mut what) = operation(workload, &address.label, *by);
+        what["agent_id"] = json!({"value": workload.agents[address.agent]});
+        return (CALL_PATH, json!({"type": kind, kind.to_lowercase(): what}));
     }
     let each = moves.iter().flat_map(|(account, moves)| {
-        let place = &accounts[*account];
+        let address = &accounts[*account];
         moves.iter().map(|by| {
-            let (_, kind, what) = operation(workload, &place.label, *by);
-            let agent_id = &workload.agents[place.agent];
+            let (_, kind, what) = operation(workload, &address.label, *by);
+            let agent_id = &workload.agents[address.agent];
             json!({"agent_id": agent_id, "type": kind, kind.to_lowercase(): what})
         })
     });
-    (MANY, json!({"operations": each.collect::<Vec<Value>>()}))
+    (TRANSACTION_PATH, json!({"operations": each.collect::<Vec<Value>>()}))
 }
 
 /// Returns the operator call type, the operation type and their shared body.
-fn operation(workload: &Workload, label: &str, by: Move) -> (&'static str, &'static str, Value) {
+fn operation(
+    workload: &Workload,
+    label: &str,
+    by: AccountOp,
+) -> (&'static str, &'static str, Value) {
     let plain = |milli| workload.reserved("disk", milli, label);
     let volume = |number: u8, milli| workload.volume(label, &volume_id(label, number), milli);
     match by {
-        Move::Reserve(milli) => {
+        AccountOp::Reserve(milli) => {
             ("RESERVE_RESOURCES", "RESERVE", json!({"resources": [plain(milli)]}))
         }
-        Move::Unreserve(milli) => {
+        AccountOp::Unreserve(milli) => {
             ("UNRESERVE_RESOURCES", "UNRESERVE", json!({"resources": [plain(milli)]}))
         }
-        Move::Create { volume: number, milli } => {
+        AccountOp::Create { volume: number, milli } => {
             ("CREATE_VOLUMES", "CREATE", json!({"volumes": [volume(number, milli)]}))
         }
-        Move::Destroy { volume: number, milli } => {
+        AccountOp::Destroy { volume: number, milli } => {
             ("DESTROY_VOLUMES", "DESTROY", json!({"volumes": [volume(number, milli)]}))
         }
-        Move::Grow { volume: number, milli, by } => {
+        AccountOp::Grow { volume: number, milli, by } => {
             let what = json!({"volume": volume(number, milli), "addition": plain(by)});
             ("GROW_VOLUME", "GROW_VOLUME", what)
         }
-        Move::Shrink { volume: number, milli, by } => {
+        AccountOp::Shrink { volume: number, milli, by } => {
             let subtract = json!({"value": decimal(by)});
             let what = json!({"volume": volume(number, milli), "subtract": subtract});
             ("SHRINK_VOLUME", "SHRINK_VOLUME", what)
@@ -76,7 +80,7 @@ fn volume_id(label: &str, number: u8) -> String {
 pub(super) fn read(
     slaves: &Value,
     agents: &[String],
-    accounts: &[Place],
+    accounts: &[AccountAddress],
     prefix: &str,
 ) -> anyhow::Result<Vec<Account>> {
     let mut by_agent = Vec::new();
@@ -85,7 +89,9 @@ pub(super) fn read(
         let entry = entry.with_context(|| format!("{http} is on no list"))?;
         by_agent.push(observe::groups(&entry["reserved_resources_full"], prefix)?);
     }
-    let held = |place: &Place| account(by_agent[place.agent].get(&place.label), &place.label);
+    let held = |address: &AccountAddress| {
+        account(by_agent[address.agent].get(&address.label), &address.label)
+    };
     accounts.iter().map(held).collect()
 }
 
@@ -114,19 +120,19 @@ mod tests {
             masters: vec!["a:1".into()],
             agents: vec!["c-S0".into(), "c-S1".into()],
         };
-        let place = |agent| Place { agent, label: format!("l{agent}"), is_bank: false };
-        let accounts = [place(0), place(1)];
-        let grow = Move::Grow { volume: 2, milli: 1_500, by: 250 };
+        let address = |agent| AccountAddress { agent, label: format!("l{agent}"), is_bank: false };
+        let accounts = [address(0), address(1)];
+        let grow = AccountOp::Grow { volume: 2, milli: 1_500, by: 250 };
         let (path, body) = call(&workload, &accounts, &[(0, vec![grow])]);
-        assert_eq!((path, &body["type"]), (ONE, &json!("GROW_VOLUME")));
+        assert_eq!((path, &body["type"]), (CALL_PATH, &json!("GROW_VOLUME")));
         let grown = &body["grow_volume"];
         assert_eq!(grown["agent_id"]["value"], "c-S0");
         assert_eq!(grown["volume"]["disk"]["persistence"]["id"], "l0-2");
         assert_eq!(grown["volume"]["scalar"]["value"].to_string(), "1.5");
 
-        let moves = [(0, vec![Move::Unreserve(1)]), (1, vec![Move::Reserve(1)])];
+        let moves = [(0, vec![AccountOp::Unreserve(1)]), (1, vec![AccountOp::Reserve(1)])];
         let (path, body) = call(&workload, &accounts, &moves);
-        assert_eq!(path, MANY);
+        assert_eq!(path, TRANSACTION_PATH);
         assert_eq!(body["operations"][0]["type"], "UNRESERVE");
         assert_eq!(body["operations"][1]["agent_id"], "c-S1");
         assert_eq!(body["operations"][1]["reserve"]["resources"][0]["name"], "disk");

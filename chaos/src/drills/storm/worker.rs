@@ -12,7 +12,7 @@ use serde_json::Value;
 use tokio::sync::watch;
 
 use super::requests;
-use crate::check::account::{Account, Call, Move, Told};
+use crate::check::account::{Account, AccountOp, Call, WriteResult};
 use crate::client::{Client, Outcome, Reply, wait};
 use crate::drills::workload::Workload;
 use crate::report::record::Record;
@@ -22,13 +22,13 @@ use crate::report::record::invariant::Invariant;
 const UNIT_MILLI: i64 = 250;
 
 /// Balance above which a worker stops adding to an account.
-const RICH_MILLI: i64 = 24_000;
+const BALANCE_MAX_MILLI: i64 = 24_000;
 
 /// Volumes of an account.
 const VOLUMES: u8 = 2;
 
 /// Delay before trying the next master.
-const PAUSE: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// Rejections that are independent of an account's state: the agent is unreachable, or the key
 /// table or a disk is full.
@@ -64,7 +64,7 @@ impl Keys {
 
 /// The location of an account.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct AccountAddress {
     /// Index of the agent.
     pub(super) agent: usize,
     /// Label of its reservations.
@@ -75,60 +75,60 @@ pub(super) struct Place {
 
 /// The instruction that workers follow after their current call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Hours {
+pub(super) enum Phase {
     /// Continue.
-    Open,
+    Running,
     /// Wait.
-    Break,
+    Paused,
     /// Exit.
-    Closed,
+    Stopped,
 }
 
 /// The state that a round's workers share.
 #[derive(Debug)]
-pub(super) struct Town {
+pub(super) struct StormState {
     pub(super) client: Client,
     pub(super) workload: Arc<Workload>,
     /// The agents' addresses.
     pub(super) agents: Vec<String>,
-    pub(super) accounts: Vec<Place>,
+    pub(super) accounts: Vec<AccountAddress>,
     /// Prefix of the accounts' labels.
     pub(super) prefix: String,
     /// The last known account states; used only to choose operations that are likely to be valid.
-    pub(super) rumours: Mutex<Vec<Account>>,
+    pub(super) estimates: Mutex<Vec<Account>>,
     pub(super) keys: Arc<Keys>,
     pub(super) record: Record,
     pub(super) epoch: Instant,
-    pub(super) hours: watch::Sender<Hours>,
+    pub(super) phase: watch::Sender<Phase>,
     /// Violations that workers detected directly.
-    pub(super) complaints: Mutex<Vec<String>>,
+    pub(super) violations: Mutex<Vec<String>>,
 }
 
 /// One call, with its result on each account that it touched.
 #[derive(Debug, Clone)]
-pub(super) struct Done {
+pub(super) struct RecordedCall {
     pub(super) calls: Vec<(usize, Call)>,
     pub(super) begun: Duration,
     pub(super) ended: Option<Duration>,
 }
 
-impl Town {
-    pub(super) fn announce(&self, hours: Hours) {
-        self.hours.send_replace(hours);
-        match hours {
-            Hours::Open => self.record.load_begins(),
-            Hours::Break | Hours::Closed => self.record.load_ends(),
+impl StormState {
+    pub(super) fn set_phase(&self, phase: Phase) {
+        self.phase.send_replace(phase);
+        match phase {
+            Phase::Running => self.record.load_begins(),
+            Phase::Paused | Phase::Stopped => self.record.load_ends(),
         }
     }
 
-    fn is_closed(&self) -> bool {
-        *self.hours.borrow() == Hours::Closed
+    fn is_stopped(&self) -> bool {
+        *self.phase.borrow() == Phase::Stopped
     }
 
     /// Waits while the workers are paused; returns whether to continue.
-    async fn is_open(&self) -> bool {
-        let mut hours = self.hours.subscribe();
-        hours.wait_for(|it| *it != Hours::Break).await.is_ok_and(|it| *it == Hours::Open)
+    async fn should_continue(&self) -> bool {
+        let mut phase = self.phase.subscribe();
+        phase.wait_for(|it| *it != Phase::Paused).await.is_ok_and(|it| *it == Phase::Running)
     }
 
     fn now(&self) -> Duration {
@@ -136,7 +136,7 @@ impl Town {
     }
 
     /// Checks that a master responds, since a call to a dead one only adds an unknown outcome.
-    async fn answers(&self, master: &str) -> bool {
+    async fn is_up(&self, master: &str) -> bool {
         self.client.text(master, "/health").await.is_ok()
     }
 
@@ -147,11 +147,11 @@ impl Town {
     }
 }
 
-pub(super) struct Customer {
-    town: Arc<Town>,
+pub(super) struct Worker {
+    state: Arc<StormState>,
     rng: StdRng,
     target: String,
-    done: Vec<Done>,
+    done: Vec<RecordedCall>,
     receipt: Option<Receipt>,
 }
 
@@ -165,53 +165,53 @@ struct Receipt {
 }
 
 /// Operations on accounts, to be executed atomically.
-type Wish = Vec<(usize, Vec<Move>)>;
+type WriteBatch = Vec<(usize, Vec<AccountOp>)>;
 
-impl Customer {
-    pub(super) fn new(town: Arc<Town>, seed: u64) -> Self {
+impl Worker {
+    pub(super) fn new(state: Arc<StormState>, seed: u64) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
-        let masters = &town.workload.masters;
+        let masters = &state.workload.masters;
         let target = masters[rng.random_range(0..masters.len())].clone();
-        Self { town, rng, target, done: Vec::new(), receipt: None }
+        Self { state, rng, target, done: Vec::new(), receipt: None }
     }
 
-    pub(super) async fn run(mut self) -> Vec<Done> {
-        while self.town.is_open().await {
+    pub(super) async fn run(mut self) -> Vec<RecordedCall> {
+        while self.state.should_continue().await {
             if self.rng.random_ratio(1, 16) {
-                self.look().await;
+                self.read_all().await;
             } else {
-                let wish = self.wish();
-                self.ask(wish).await;
+                let batch = self.choose_write();
+                self.write(batch).await;
             }
         }
         self.done
     }
 
     /// Reads all accounts in one call.
-    async fn look(&mut self) {
-        let begun = self.town.now();
-        let found = self.town.client.get(&self.target, "/slaves").await;
-        let ended = Some(self.town.now());
+    async fn read_all(&mut self) {
+        let begun = self.state.now();
+        let found = self.state.client.get(&self.target, "/slaves").await;
+        let ended = Some(self.state.now());
         let Ok(slaves) = found else {
             // This master is down or not the leader.
-            return self.go_elsewhere(None).await;
+            return self.switch_master(None).await;
         };
-        let Town { accounts, agents, prefix, .. } = self.town.as_ref();
+        let StormState { accounts, agents, prefix, .. } = self.state.as_ref();
         match requests::read(&slaves, agents, accounts, prefix) {
             Ok(found) => {
-                self.town.record.read();
-                self.town.rumours.lock().clone_from(&found);
-                let calls = found.into_iter().map(Call::Seen).enumerate().collect();
-                self.done.push(Done { calls, begun, ended });
+                self.state.record.read();
+                self.state.estimates.lock().clone_from(&found);
+                let calls = found.into_iter().map(Call::Read).enumerate().collect();
+                self.done.push(RecordedCall { calls, begun, ended });
             }
-            Err(error) => self.town.complaints.lock().push(format!("/slaves: {error:#}")),
+            Err(error) => self.state.violations.lock().push(format!("/slaves: {error:#}")),
         }
     }
 
-    fn wish(&mut self) -> Wish {
-        let rumours = self.town.rumours.lock().clone();
+    fn choose_write(&mut self) -> WriteBatch {
+        let estimates = self.state.estimates.lock().clone();
         let of_kind = |is_bank: bool| {
-            let accounts = self.town.accounts.iter().enumerate();
+            let accounts = self.state.accounts.iter().enumerate();
             let places = accounts.filter(|(_, place)| place.is_bank == is_bank);
             places.map(|(place, _)| place).collect::<Vec<usize>>()
         };
@@ -220,62 +220,62 @@ impl Customer {
             let from = self.rng.random_range(0..bank.len());
             let to = (from + self.rng.random_range(1..bank.len())) % bank.len();
             let milli = UNIT_MILLI * self.rng.random_range(1..=16);
-            let out = vec![Move::Unreserve(milli)];
-            return vec![(bank[from], out), (bank[to], vec![Move::Reserve(milli)])];
+            let out = vec![AccountOp::Unreserve(milli)];
+            return vec![(bank[from], out), (bank[to], vec![AccountOp::Reserve(milli)])];
         }
         let others = of_kind(false);
         let account = others[self.rng.random_range(0..others.len())];
         let count = if self.rng.random_ratio(1, 8) { self.rng.random_range(2..=4) } else { 1 };
-        let mut held = rumours[account].clone();
+        let mut held = estimates[account].clone();
         let mut moves = Vec::new();
         for _ in 0..count {
-            let by = likely(&held, &mut self.rng);
-            held = held.moved(by).unwrap_or(held);
+            let by = choose_op(&held, &mut self.rng);
+            held = held.apply(by).unwrap_or(held);
             moves.push(by);
         }
         vec![(account, moves)]
     }
 
     /// Sends a write, retrying while that is safe, and records its result.
-    async fn ask(&mut self, wish: Wish) {
-        let (path, body) = requests::call(&self.town.workload, &self.town.accounts, &wish);
-        let key = self.town.key(&mut self.rng);
+    async fn write(&mut self, batch: WriteBatch) {
+        let (path, body) = requests::call(&self.state.workload, &self.state.accounts, &batch);
+        let key = self.state.key(&mut self.rng);
         let mut unsure_since = None;
         loop {
-            let sent = self.town.now();
-            let client = self.town.client.clone();
-            let reply = client.ask(&self.target, path, key.as_deref(), &body).await;
-            let ended = self.town.now();
+            let sent = self.state.now();
+            let client = self.state.client.clone();
+            let reply = client.send_with_reply(&self.target, path, key.as_deref(), &body).await;
+            let ended = self.state.now();
             let begun = unsure_since.unwrap_or(sent);
-            let told = match &reply.outcome {
-                Outcome::Accepted => Told::Done,
-                Outcome::Refused { status, text } if says_nothing(*status, text) => {
-                    return self.give_up(&wish, unsure_since);
+            let result = match &reply.outcome {
+                Outcome::Accepted => WriteResult::Done,
+                Outcome::Refused { status, text } if is_inconclusive(*status, text) => {
+                    return self.give_up(&batch, unsure_since);
                 }
                 Outcome::Refused { text, .. } => {
-                    if !wish.iter().any(|(_, moves)| can_hinder(moves)) {
-                        let text = format!("{wish:?} was refused: {text}");
-                        self.town.complaints.lock().push(text);
+                    if !batch.iter().any(|(_, moves)| depends_on_state(moves)) {
+                        let text = format!("{batch:?} was refused: {text}");
+                        self.state.violations.lock().push(text);
                     }
-                    Told::Refused
+                    WriteResult::Refused
                 }
                 Outcome::NotExecuted { leader } => {
-                    if self.town.is_closed() {
-                        return self.give_up(&wish, unsure_since);
+                    if self.state.is_stopped() {
+                        return self.give_up(&batch, unsure_since);
                     }
-                    self.go_elsewhere(leader.clone()).await;
+                    self.switch_master(leader.clone()).await;
                     continue;
                 }
                 Outcome::Unknown { .. } => {
                     unsure_since = Some(begun);
-                    self.go_elsewhere(None).await;
-                    if key.is_some() && !self.town.is_closed() {
+                    self.switch_master(None).await;
+                    if key.is_some() && !self.state.is_stopped() {
                         continue;
                     }
-                    return self.give_up(&wish, unsure_since);
+                    return self.give_up(&batch, unsure_since);
                 }
             };
-            self.remember(&wish, told, begun, Some(ended));
+            self.remember(&batch, result, begun, Some(ended));
             let receipt = |key| Receipt { master: self.target.clone(), path, key, body, reply };
             return self.compare_receipts(key.map(receipt)).await;
         }
@@ -284,64 +284,70 @@ impl Customer {
     /// Replays the last keyed call if the master has changed, and sometimes the new one.
     async fn compare_receipts(&mut self, new: Option<Receipt>) {
         if let Some(old) = self.receipt.take_if(|old| old.master != self.target) {
-            self.ask_again(&old).await;
+            self.replay(&old).await;
         }
         if let Some(new) = new {
             if self.rng.random_ratio(1, 4) {
-                self.ask_again(&new).await;
+                self.replay(&new).await;
             }
             self.receipt = Some(new);
         }
     }
 
     /// Checks that a replayed call gets the same response.
-    async fn ask_again(&self, receipt: &Receipt) {
+    async fn replay(&self, receipt: &Receipt) {
         let Receipt { path, key, body, reply: first, .. } = receipt;
-        let again = self.town.client.ask(&self.target, path, Some(key), body).await;
+        let again = self.state.client.send_with_reply(&self.target, path, Some(key), body).await;
         if let Outcome::NotExecuted { .. } | Outcome::Unknown { .. } = again.outcome {
             return;
         }
         let differs = (again != *first).then(|| format!("key {key}: {first:?}, then {again:?}"));
-        self.town.record.checked(Invariant::KeysAnswerOnce, 1, differs.as_slice());
-        self.town.complaints.lock().extend(differs);
+        self.state.record.checked(Invariant::IdempotentKeys, 1, differs.as_slice());
+        self.state.violations.lock().extend(differs);
     }
 
-    fn give_up(&mut self, wish: &Wish, unsure_since: Option<Duration>) {
+    fn give_up(&mut self, batch: &WriteBatch, unsure_since: Option<Duration>) {
         if let Some(begun) = unsure_since {
-            self.remember(wish, Told::Unknown, begun, None);
+            self.remember(batch, WriteResult::Unknown, begun, None);
         }
     }
 
-    fn remember(&mut self, wish: &Wish, told: Told, begun: Duration, ended: Option<Duration>) {
-        if told == Told::Done {
-            let mut rumours = self.town.rumours.lock();
-            for (account, moves) in wish {
-                if let Some(held) = rumours[*account].moved_by(moves) {
-                    rumours[*account] = held;
+    fn remember(
+        &mut self,
+        batch: &WriteBatch,
+        result: WriteResult,
+        begun: Duration,
+        ended: Option<Duration>,
+    ) {
+        if result == WriteResult::Done {
+            let mut estimates = self.state.estimates.lock();
+            for (account, moves) in batch {
+                if let Some(held) = estimates[*account].apply_all(moves) {
+                    estimates[*account] = held;
                 }
             }
         }
         // Record a rejection only for the account whose state can have caused it.
-        let calls = wish
+        let calls = batch
             .iter()
-            .filter(|(_, moves)| told != Told::Refused || can_hinder(moves))
-            .map(|(account, moves)| (*account, Call::Asked { moves: moves.clone(), told }))
+            .filter(|(_, moves)| result != WriteResult::Refused || depends_on_state(moves))
+            .map(|(account, moves)| (*account, Call::Write { ops: moves.clone(), result }))
             .collect();
-        self.done.push(Done { calls, begun, ended });
+        self.done.push(RecordedCall { calls, begun, ended });
     }
 
     /// Switches to the leader, or to the next master that responds.
-    async fn go_elsewhere(&mut self, leader: Option<String>) {
+    async fn switch_master(&mut self, leader: Option<String>) {
         if let Some(leader) = leader
-            && self.town.answers(&leader).await
+            && self.state.is_up(&leader).await
         {
             self.target = leader;
             return;
         }
-        while !self.town.is_closed() {
-            self.target = self.town.workload.after(&self.target);
-            wait::some(PAUSE).await;
-            if self.town.answers(&self.target).await {
+        while !self.state.is_stopped() {
+            self.target = self.state.workload.next_master(&self.target);
+            wait::sleep(RETRY_DELAY).await;
+            if self.state.is_up(&self.target).await {
                 return;
             }
         }
@@ -349,28 +355,30 @@ impl Customer {
 }
 
 /// Returns whether an account's state can invalidate these operations; RESERVE always fits.
-fn can_hinder(moves: &[Move]) -> bool {
-    moves.iter().any(|by| !matches!(by, Move::Reserve(_)))
+fn depends_on_state(moves: &[AccountOp]) -> bool {
+    moves.iter().any(|by| !matches!(by, AccountOp::Reserve(_)))
 }
 
-fn says_nothing(status: u16, text: &str) -> bool {
+fn is_inconclusive(status: u16, text: &str) -> bool {
     matches!(status, TOO_MANY_KEYS | DISK_FULL) || text.contains(NO_AGENT)
 }
 
 /// Chooses an operation that is valid in the state `held`.
-fn likely(held: &Account, rng: &mut StdRng) -> Move {
+fn choose_op(held: &Account, rng: &mut StdRng) -> AccountOp {
     let amount = |rng: &mut StdRng, most: i64| {
         UNIT_MILLI * rng.random_range(1..=(most / UNIT_MILLI).clamp(1, 16))
     };
     let volume = rng.random_range(1..=VOLUMES);
     match (held.volumes.get(&volume), rng.random_range(0..6)) {
-        (_, 0 | 1) if held.plain < RICH_MILLI => Move::Reserve(amount(rng, RICH_MILLI)),
-        (_, 0..=2) => Move::Unreserve(amount(rng, held.plain)),
-        (None, _) => Move::Create { volume, milli: amount(rng, held.plain) },
-        (Some(milli), 3) => Move::Destroy { volume, milli: *milli },
-        (Some(milli), 4) if *milli > UNIT_MILLI => {
-            Move::Shrink { volume, milli: *milli, by: amount(rng, milli - UNIT_MILLI) }
+        (_, 0 | 1) if held.plain < BALANCE_MAX_MILLI => {
+            AccountOp::Reserve(amount(rng, BALANCE_MAX_MILLI))
         }
-        (Some(milli), _) => Move::Grow { volume, milli: *milli, by: amount(rng, held.plain) },
+        (_, 0..=2) => AccountOp::Unreserve(amount(rng, held.plain)),
+        (None, _) => AccountOp::Create { volume, milli: amount(rng, held.plain) },
+        (Some(milli), 3) => AccountOp::Destroy { volume, milli: *milli },
+        (Some(milli), 4) if *milli > UNIT_MILLI => {
+            AccountOp::Shrink { volume, milli: *milli, by: amount(rng, milli - UNIT_MILLI) }
+        }
+        (Some(milli), _) => AccountOp::Grow { volume, milli: *milli, by: amount(rng, held.plain) },
     }
 }

@@ -11,7 +11,7 @@ mod timeline;
 use std::fmt::{self, Write as _};
 use std::time::{Duration, SystemTime};
 
-use crate::report::record::{Notes, Span};
+use crate::report::record::{Recording, Span};
 
 /// The data of a report.
 #[derive(Debug, Clone)]
@@ -25,18 +25,18 @@ pub struct Run {
     /// Names of all processes, masters first.
     pub members: Vec<String>,
     /// The drills that ran, in their order.
-    pub parts: Vec<Part>,
+    pub drills: Vec<DrillRun>,
     /// The recorded responses, faults and checks.
-    pub notes: Notes,
+    pub notes: Recording,
 }
 
 /// One drill of a run.
 #[derive(Debug, Clone)]
-pub struct Part {
+pub struct DrillRun {
     /// The drill's name.
     pub name: &'static str,
     /// Description of the injected fault.
-    pub breaks: &'static str,
+    pub description: &'static str,
     /// Start and end within the run.
     pub span: Span,
     /// Number of completed rounds.
@@ -48,7 +48,7 @@ pub struct Part {
     /// Parts that were skipped, with the reasons.
     pub skipped: Vec<String>,
     /// The command that repeats the drill with the same seed.
-    pub again: String,
+    pub rerun_command: String,
 }
 
 impl Run {
@@ -56,25 +56,25 @@ impl Run {
     #[must_use]
     pub fn violations(&self) -> Vec<String> {
         let mut all: Vec<String> = Vec::new();
-        for part in &self.parts {
+        for part in &self.drills {
             all.extend(part.violations.iter().map(|text| format!("{}: {text}", part.name)));
         }
-        let told = |text: &String| all.iter().any(|known| known.contains(text.as_str()));
-        let beside = self.notes.checks.values().flat_map(|checks| &checks.texts);
-        let beside: Vec<String> = beside.filter(|text| !told(text)).cloned().collect();
-        all.extend(beside);
+        let is_reported = |text: &String| all.iter().any(|known| known.contains(text.as_str()));
+        let others = self.notes.checks.values().flat_map(|checks| &checks.texts);
+        let others: Vec<String> = others.filter(|text| !is_reported(text)).cloned().collect();
+        all.extend(others);
         all
     }
 
     /// Returns the number of operations whose responses were checked.
     #[must_use]
     pub fn operations(&self) -> usize {
-        self.parts.iter().map(|part| part.operations).sum()
+        self.drills.iter().map(|part| part.operations).sum()
     }
 
     /// Renders the HTML page.
     #[must_use]
-    pub fn page(&self) -> String {
+    pub fn to_html(&self) -> String {
         let mut page = String::new();
         self.write(&mut page).expect("writing to a string cannot fail");
         page
@@ -95,38 +95,38 @@ impl Run {
              <header class=\"{class}\"><p class=\"kind\">Holdfast drills</p><h1>{verdict}</h1>\
              <p>{} operations were checked in {} with {} injected faults.</p></header>\n<main>\n",
             include_str!("style.css"),
-            grouped(self.operations()),
-            spoken(self.took),
-            grouped(self.notes.faults.len()),
+            format_count(self.operations()),
+            format_duration(self.took),
+            format_count(self.notes.faults.len()),
         )?;
         if !violations.is_empty() {
             page.push_str("<section class=\"wrong\"><h2>Violations</h2><ol>\n");
             for violation in &violations {
-                writeln!(page, "<li>{}</li>", Text(violation))?;
+                writeln!(page, "<li>{}</li>", Escaped(violation))?;
             }
             page.push_str("</ol></section>\n");
         }
-        tables::figures(page, self)?;
+        tables::totals(page, self)?;
         timeline::draw(page, self)?;
         tables::invariants(page, &self.notes)?;
         tables::faults(page, &self.notes)?;
-        tables::parts(page, &self.parts)?;
+        tables::drills(page, &self.drills)?;
         write!(
             page,
             "<footer><p><code>{}</code></p><p>Began {}.</p></footer>\n</main>\n</html>\n",
-            Text(&self.command),
+            Escaped(&self.command),
             httpdate::fmt_http_date(self.begun),
         )
     }
 }
 
 /// Displays text with HTML escaping.
-struct Text<'a>(&'a str);
+struct Escaped<'a>(&'a str);
 
-impl fmt::Display for Text<'_> {
+impl fmt::Display for Escaped<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for letter in self.0.chars() {
-            match letter {
+        for character in self.0.chars() {
+            match character {
                 '&' => f.write_str("&amp;")?,
                 '<' => f.write_str("&lt;")?,
                 '>' => f.write_str("&gt;")?,
@@ -139,11 +139,11 @@ impl fmt::Display for Text<'_> {
 }
 
 /// Formats `1234567` as `1,234,567`.
-pub(crate) fn grouped(count: usize) -> String {
+pub(crate) fn format_count(count: usize) -> String {
     let digits = count.to_string();
     let mut text = String::new();
-    for (place, digit) in digits.char_indices() {
-        if place > 0 && (digits.len() - place).is_multiple_of(3) {
+    for (index, digit) in digits.char_indices() {
+        if index > 0 && (digits.len() - index).is_multiple_of(3) {
             text.push(',');
         }
         text.push(digit);
@@ -152,7 +152,7 @@ pub(crate) fn grouped(count: usize) -> String {
 }
 
 /// Formats a duration as `38 ms`, `4.2 s` or `12 min 5 s`.
-pub(crate) fn spoken(time: Duration) -> String {
+pub(crate) fn format_duration(time: Duration) -> String {
     match time.as_secs() {
         0 => format!("{} ms", time.as_millis()),
         1..=99 => format!("{:.1} s", time.as_secs_f64()),

@@ -5,22 +5,25 @@ use std::fmt::{self, Write as _};
 use std::time::Duration;
 
 use super::timeline::class;
-use super::{Part, Run, Text, grouped, spoken};
+use super::{DrillRun, Escaped, Run, format_count, format_duration};
 use crate::report::record::invariant::Invariant;
-use crate::report::record::{Fault, Notes, Span};
+use crate::report::record::{Fault, Recording, Span};
 
-pub(super) fn figures(page: &mut String, run: &Run) -> fmt::Result {
+pub(super) fn totals(page: &mut String, run: &Run) -> fmt::Result {
     let answers = run.notes.answers();
     let mut gaps: Vec<Duration> = run.notes.gaps.iter().map(Span::length).collect();
     gaps.sort_unstable();
-    let number = |count: u32| grouped(usize::try_from(count).unwrap_or(usize::MAX));
+    let number = |count: u32| format_count(usize::try_from(count).unwrap_or(usize::MAX));
     let all = [
         ("acknowledged", number(answers.accepted)),
         ("read", number(answers.read)),
         ("refused", number(answers.refused)),
         ("unknown outcome", number(answers.unknown)),
-        ("terms", grouped(run.notes.leads.len())),
-        ("median outage", gaps.get(gaps.len() / 2).map_or("none".to_owned(), |gap| spoken(*gap))),
+        ("terms", format_count(run.notes.leaderships.len())),
+        (
+            "median outage",
+            gaps.get(gaps.len() / 2).map_or("none".to_owned(), |gap| format_duration(*gap)),
+        ),
     ];
     page.push_str("<section class=\"figures\">");
     for (name, value) in all {
@@ -30,14 +33,14 @@ pub(super) fn figures(page: &mut String, run: &Run) -> fmt::Result {
     Ok(())
 }
 
-pub(super) fn invariants(page: &mut String, notes: &Notes) -> fmt::Result {
+pub(super) fn invariants(page: &mut String, notes: &Recording) -> fmt::Result {
     page.push_str(
         "<section><h2>Invariants</h2><table>\n<tr><th>Invariant</th>\
          <th class=\"number\">Checked</th><th></th></tr>\n",
     );
     for invariant in Invariant::ALL {
         let checks = notes.checks.get(&invariant).cloned().unwrap_or_default();
-        let count = grouped(usize::try_from(checks.count).unwrap_or(usize::MAX));
+        let count = format_count(usize::try_from(checks.count).unwrap_or(usize::MAX));
         let (class, verdict) = match (checks.count, checks.violated) {
             (0, 0) => ("idle", "not exercised".to_owned()),
             (_, 0) => ("held", "held".to_owned()),
@@ -56,15 +59,15 @@ pub(super) fn invariants(page: &mut String, notes: &Notes) -> fmt::Result {
 }
 
 /// Writes the faults by kind, with the outages that overlapped them.
-pub(super) fn faults(page: &mut String, notes: &Notes) -> fmt::Result {
+pub(super) fn faults(page: &mut String, notes: &Recording) -> fmt::Result {
     let mut kinds: BTreeMap<(&str, &str), Vec<&Fault>> = BTreeMap::new();
     for fault in &notes.faults {
-        let who = match fault.on.split_once(' ') {
+        let target = match fault.target.split_once(' ') {
             Some(("master", _)) => "master",
-            _ if fault.on.starts_with("agent") => "agent",
-            _ => fault.on.as_str(),
+            _ if fault.target.starts_with("agent") => "agent",
+            _ => fault.target.as_str(),
         };
-        kinds.entry((who, fault.what.as_str())).or_default().push(fault);
+        kinds.entry((target, fault.kind.as_str())).or_default().push(fault);
     }
     if kinds.is_empty() {
         return Ok(());
@@ -75,16 +78,18 @@ pub(super) fn faults(page: &mut String, notes: &Notes) -> fmt::Result {
          <th class=\"number\">Count</th><th class=\"number\">Median length</th>\
          <th class=\"number\">Median outage</th><th class=\"number\">Longest outage</th></tr>\n",
     );
-    for ((who, what), faults) in kinds {
+    for ((target, what), faults) in kinds {
         let mut lengths: Vec<Duration> = faults.iter().map(|fault| fault.span.length()).collect();
         lengths.sort_unstable();
-        let is_felt = |gap: &&Span| {
+        let overlaps = |gap: &&Span| {
             let began_in = |span: Span| span.from <= gap.until && gap.from <= span.until;
             faults.iter().any(|fault| began_in(fault.span))
         };
-        let mut gaps: Vec<Duration> = notes.gaps.iter().filter(is_felt).map(Span::length).collect();
+        let mut gaps: Vec<Duration> =
+            notes.gaps.iter().filter(overlaps).map(Span::length).collect();
         gaps.sort_unstable();
-        let say = |time: Option<&Duration>| time.map_or("–".to_owned(), |time| spoken(*time));
+        let format =
+            |time: Option<&Duration>| time.map_or("–".to_owned(), |time| format_duration(*time));
         writeln!(
             page,
             "<tr><td><i class=\"{}\" style=\"display:inline-block;width:.8rem;height:.8rem;\
@@ -92,19 +97,19 @@ pub(super) fn faults(page: &mut String, notes: &Notes) -> fmt::Result {
              <td class=\"number\">{}</td><td class=\"number\">{}</td><td class=\"number\">{}</td>\
              </tr>",
             class(what),
-            Text(who),
-            Text(what),
+            Escaped(target),
+            Escaped(what),
             faults.len(),
-            say(lengths.get(lengths.len() / 2)),
-            say(gaps.get(gaps.len() / 2)),
-            say(gaps.last()),
+            format(lengths.get(lengths.len() / 2)),
+            format(gaps.get(gaps.len() / 2)),
+            format(gaps.last()),
         )?;
     }
     page.push_str("</table></section>\n");
     Ok(())
 }
 
-pub(super) fn parts(page: &mut String, parts: &[Part]) -> fmt::Result {
+pub(super) fn drills(page: &mut String, parts: &[DrillRun]) -> fmt::Result {
     page.push_str(
         "<section><h2>Drills</h2><p class=\"about\">The command below each one repeats it with \
          the same seed.</p><table>\n<tr><th></th><th class=\"number\">Rounds</th>\
@@ -120,19 +125,19 @@ pub(super) fn parts(page: &mut String, parts: &[Part]) -> fmt::Result {
             page,
             "<tr><td>{}<small>{}</small><small><code>{}</code></small>",
             part.name,
-            Text(part.breaks),
-            Text(&part.again)
+            Escaped(part.description),
+            Escaped(&part.rerun_command)
         )?;
         for skipped in &part.skipped {
-            write!(page, "<small>Skipped: {}</small>", Text(skipped))?;
+            write!(page, "<small>Skipped: {}</small>", Escaped(skipped))?;
         }
         writeln!(
             page,
             "</td><td class=\"number\">{}</td><td class=\"number\">{}</td>\
              <td class=\"number\">{}</td><td class=\"{class}\">{verdict}</td></tr>",
             part.rounds,
-            grouped(part.operations),
-            spoken(part.span.length()),
+            format_count(part.operations),
+            format_duration(part.span.length()),
         )?;
     }
     page.push_str("</table></section>\n");

@@ -12,36 +12,36 @@ fn run(violations: &[&str]) -> Run {
     record.load_begins();
     record.answered(&Outcome::Accepted);
     record.answered(&Outcome::Unknown { reason: "reset".to_owned() });
-    record.breaks("master 1", "killed");
-    record.breaks("clients", "cut off");
-    record.mends("clients", "cut off");
-    record.leads(2, 7);
+    record.fault_started("master 1", "killed");
+    record.fault_started("clients", "cut off");
+    record.fault_ended("clients", "cut off");
+    record.observe_leader(2, 7);
     record.checked(Invariant::MastersAgree, 12, &[]);
-    let part = Part {
+    let part = DrillRun {
         name: "storm",
-        breaks: "Everything",
+        description: "Everything",
         span: Span { from: Duration::ZERO, until: Duration::from_secs(90) },
         rounds: 4,
         operations: 12_345,
         violations: violations.iter().map(|text| (*text).to_owned()).collect(),
         skipped: vec!["lines: no <namespace>".to_owned()],
-        again: "holdfast drill run storm --seed 7".to_owned(),
+        rerun_command: "holdfast drill run storm --seed 7".to_owned(),
     };
     let second = Span { from: Duration::from_secs(90), until: Duration::from_secs(700) };
-    let parts = vec![part.clone(), Part { name: "leader-kill", span: second, ..part }];
+    let drills = vec![part.clone(), DrillRun { name: "leader-kill", span: second, ..part }];
     Run {
         command: "holdfast drill run all --seed 7".to_owned(),
         begun: UNIX_EPOCH,
         took: Duration::from_secs(700),
         members: vec!["master 1".to_owned(), "master 2".to_owned(), "agent1".to_owned()],
-        parts,
-        notes: record.notes(),
+        drills,
+        notes: record.snapshot(),
     }
 }
 
 #[test]
-fn a_page_stands_alone() {
-    let page = run(&[]).page();
+fn page_is_self_contained() {
+    let page = run(&[]).to_html();
     assert!(page.contains("Nothing was lost"), "{page}");
     assert!(page.contains("24,690 operations"), "{page}");
     assert_eq!(page.matches("<svg").count(), 3, "700 s in strips of 234");
@@ -57,18 +57,18 @@ fn a_page_stands_alone() {
 
 #[test]
 fn a_violation_is_the_headline() {
-    let page = run(&["lost <v1>"]).page();
+    let page = run(&["lost <v1>"]).to_html();
     assert!(page.contains("<h1>2 violations</h1>"), "{page}");
     assert!(page.contains("lost &lt;v1&gt;"));
     assert!(!page.contains("Nothing was lost"));
 }
 
 #[test]
-fn numbers_are_for_readers() {
+fn numbers_are_formatted() {
     for (count, expected) in [(0, "0"), (999, "999"), (1_000, "1,000"), (1_234_567, "1,234,567")] {
-        assert_eq!(grouped(count), expected);
+        assert_eq!(format_count(count), expected);
     }
-    assert_eq!(spoken(Duration::from_millis(38)), "38 ms");
-    assert_eq!(spoken(Duration::from_millis(4_210)), "4.2 s");
-    assert_eq!(spoken(Duration::from_secs(1_201)), "20 min 1 s");
+    assert_eq!(format_duration(Duration::from_millis(38)), "38 ms");
+    assert_eq!(format_duration(Duration::from_millis(4_210)), "4.2 s");
+    assert_eq!(format_duration(Duration::from_secs(1_201)), "20 min 1 s");
 }

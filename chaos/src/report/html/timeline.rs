@@ -3,8 +3,8 @@
 use std::fmt::{self, Write as _};
 use std::time::Duration;
 
-use super::{Run, Text, spoken};
-use crate::report::record::{Second, Span};
+use super::{Escaped, Run, format_duration};
+use crate::report::record::{Counts, Span};
 
 /// Dimensions of a strip, in SVG user units.
 const WIDTH: f64 = 1120.0;
@@ -34,7 +34,7 @@ struct Strip<'a> {
     /// Fault lanes: the processes, then other targets such as the clients.
     lanes: &'a [String],
     /// Peak operations per second of the whole run.
-    most: u32,
+    peak: u32,
     begin: u64,
     length: u64,
 }
@@ -45,11 +45,11 @@ pub(super) fn draw(page: &mut String, run: &Run) -> fmt::Result {
     let length = total.div_ceil(strips);
     let mut lanes = run.members.clone();
     for fault in &run.notes.faults {
-        if !lanes.contains(&fault.on) {
-            lanes.push(fault.on.clone());
+        if !lanes.contains(&fault.target) {
+            lanes.push(fault.target.clone());
         }
     }
-    let most = run.notes.seconds.iter().map(served).max().unwrap_or_default().max(1);
+    let peak = run.notes.seconds.iter().map(served).max().unwrap_or_default().max(1);
     page.push_str(
         "<section><h2>Timeline</h2><p class=\"about\">The curve counts \
          operations that were acknowledged or read each second. Below it are the leader and the \
@@ -57,7 +57,7 @@ pub(super) fn draw(page: &mut String, run: &Run) -> fmt::Result {
          <div class=\"picture\">\n",
     );
     for begin in (0..total).step_by(usize::try_from(length).unwrap_or(usize::MAX)) {
-        Strip { run, lanes: &lanes, most, begin, length }.draw(page)?;
+        Strip { run, lanes: &lanes, peak, begin, length }.draw(page)?;
     }
     page.push_str("<ul class=\"legend\">");
     for (class, name) in [
@@ -76,7 +76,7 @@ pub(super) fn draw(page: &mut String, run: &Run) -> fmt::Result {
     Ok(())
 }
 
-fn served(second: &Second) -> u32 {
+fn served(second: &Counts) -> u32 {
     second.accepted + second.read
 }
 
@@ -131,10 +131,10 @@ impl Strip<'_> {
             writeln!(page, "<text x=\"{x:.1}\" y=\"{y}\" text-anchor=\"{anchor}\">{at}</text>")?;
         }
         let x = LEFT - 8.0;
-        for (share, y) in [(self.most, HEAD + 9.0), (0, floor)] {
+        for (share, y) in [(self.peak, HEAD + 9.0), (0, floor)] {
             writeln!(page, "<text class=\"name\" x=\"{x}\" y=\"{y}\">{share}/s</text>")?;
         }
-        for part in &self.run.parts {
+        for part in &self.run.drills {
             let Some((left, width)) = self.bar(part.span) else { continue };
             writeln!(
                 page,
@@ -142,8 +142,9 @@ impl Strip<'_> {
                  y2=\"{bottom}\"/>"
             )?;
             // About 6.6 units per character; a name that does not fit is only shown in the table.
-            let room = f64::from(u32::try_from(part.name.len()).unwrap_or(u32::MAX)) * 6.6 + 8.0;
-            if room < width {
+            let label_width =
+                f64::from(u32::try_from(part.name.len()).unwrap_or(u32::MAX)) * 6.6 + 8.0;
+            if label_width < width {
                 let x = left + 5.0;
                 writeln!(page, "<text class=\"drill\" x=\"{x:.1}\" y=\"11\">{}</text>", part.name)?;
             }
@@ -159,7 +160,7 @@ impl Strip<'_> {
                     page,
                     "<rect class=\"gap\" x=\"{left:.1}\" y=\"{HEAD}\" width=\"{width:.1}\" \
                      height=\"{CURVE}\"><title>outage of {}</title></rect>",
-                    spoken(gap.length())
+                    format_duration(gap.length())
                 )?;
             }
         }
@@ -171,7 +172,7 @@ impl Strip<'_> {
         let mut unknown = String::new();
         for (second, number) in all {
             let (left, right) = (Duration::from_secs(number), Duration::from_secs(number + 1));
-            let y = floor - f64::from(served(second)) / f64::from(self.most) * (CURVE - 12.0);
+            let y = floor - f64::from(served(second)) / f64::from(self.peak) * (CURVE - 12.0);
             write!(path, "L{:.1} {y:.1}L{:.1} {y:.1}", self.x(left), self.x(right))?;
             if second.unknown > 0 {
                 let tall = f64::from(second.unknown).min(10.0);
@@ -193,12 +194,13 @@ impl Strip<'_> {
     fn leaders(&self, page: &mut String) -> fmt::Result {
         let top = HEAD + CURVE + 8.0;
         lane(page, top, "leader")?;
-        for lead in &self.run.notes.leads {
+        for lead in &self.run.notes.leaderships {
             let Some((left, width)) = self.bar(lead.span) else { continue };
             let name = format!("master {}", lead.master);
-            let place = self.run.members.iter().position(|member| *member == name);
-            let class = LEADERS[place.unwrap_or(LEADERS.len() - 1).min(LEADERS.len() - 1)];
-            let title = format!("{name} led term {}, {}", lead.term, spoken(lead.span.length()));
+            let index = self.run.members.iter().position(|member| *member == name);
+            let class = LEADERS[index.unwrap_or(LEADERS.len() - 1).min(LEADERS.len() - 1)];
+            let title =
+                format!("{name} led term {}, {}", lead.term, format_duration(lead.span.length()));
             rect(page, class, (left, width), top, &title)?;
             let text = lead.master.to_string();
             if width > 12.0 {
@@ -213,12 +215,12 @@ impl Strip<'_> {
         let mut top = HEAD + CURVE + 8.0 + LANE;
         for name in self.lanes {
             lane(page, top, name)?;
-            for fault in self.run.notes.faults.iter().filter(|fault| fault.on == *name) {
-                let until = if fault.is_open { self.run.took } else { fault.span.until };
+            for fault in self.run.notes.faults.iter().filter(|fault| fault.target == *name) {
+                let until = if fault.is_active { self.run.took } else { fault.span.until };
                 let span = Span { until, ..fault.span };
                 let Some(bar) = self.bar(span) else { continue };
-                let title = format!("{name} {}, {}", fault.what, spoken(span.length()));
-                rect(page, class(&fault.what), bar, top, &title)?;
+                let title = format!("{name} {}, {}", fault.kind, format_duration(span.length()));
+                rect(page, class(&fault.kind), bar, top, &title)?;
             }
             top += LANE;
         }
@@ -244,7 +246,7 @@ fn lane(page: &mut String, top: f64, name: &str) -> fmt::Result {
         page,
         "<text class=\"name\" x=\"{x}\" y=\"{y}\">{}</text><rect class=\"lane\" x=\"{LEFT}\" \
          y=\"{top}\" width=\"{width}\" height=\"{height}\"/>",
-        Text(name)
+        Escaped(name)
     )
 }
 
@@ -256,7 +258,7 @@ fn rect(page: &mut String, class: &str, bar: (f64, f64), top: f64, title: &str) 
          rx=\"1.5\"><title>{}</title></rect>",
         bar.0,
         bar.1,
-        Text(title)
+        Escaped(title)
     )
 }
 

@@ -6,11 +6,11 @@ pub enum Invariant {
     /// Responses are linearizable.
     Linearizable,
     /// Transfers between agents are atomic.
-    TransfersWhole,
+    TransfersAtomic,
     /// An idempotency key always gets the same response.
-    KeysAnswerOnce,
+    IdempotentKeys,
     /// Nothing acknowledged is lost.
-    RecordsStand,
+    NoLostWrites,
     /// Each operation has exactly one final status.
     OneFinalStatus,
     /// Each term has at most one leader.
@@ -26,11 +26,11 @@ pub enum Invariant {
     /// Metrics agree with the lists.
     MetricsAgree,
     /// Counters never decrease.
-    CountersRise,
+    CountersMonotonic,
     /// The cluster recovers without intervention.
     Heals,
     /// No process exits unexpectedly.
-    NobodyEnds,
+    NoCrashes,
     /// No process logs an error.
     NoErrors,
 }
@@ -39,9 +39,9 @@ impl Invariant {
     /// All invariants.
     pub const ALL: [Self; 15] = [
         Self::Linearizable,
-        Self::TransfersWhole,
-        Self::KeysAnswerOnce,
-        Self::RecordsStand,
+        Self::TransfersAtomic,
+        Self::IdempotentKeys,
+        Self::NoLostWrites,
         Self::OneFinalStatus,
         Self::OneLeader,
         Self::MastersAgree,
@@ -49,9 +49,9 @@ impl Invariant {
         Self::VolumesKeepData,
         Self::ListsAgree,
         Self::MetricsAgree,
-        Self::CountersRise,
+        Self::CountersMonotonic,
         Self::Heals,
-        Self::NobodyEnds,
+        Self::NoCrashes,
         Self::NoErrors,
     ];
 
@@ -60,9 +60,9 @@ impl Invariant {
     pub const fn claim(self) -> &'static str {
         match self {
             Self::Linearizable => "The responses for each account are linearizable",
-            Self::TransfersWhole => "A transfer between agents is atomic",
-            Self::KeysAnswerOnce => "A call repeated with the same key gets the same response",
-            Self::RecordsStand => "The state has every acknowledged write and nothing unrequested",
+            Self::TransfersAtomic => "A transfer between agents is atomic",
+            Self::IdempotentKeys => "A call repeated with the same key gets the same response",
+            Self::NoLostWrites => "The state has every acknowledged write and nothing unrequested",
             Self::OneFinalStatus => {
                 "Each accepted operation gets one final status, which never changes"
             }
@@ -74,9 +74,9 @@ impl Invariant {
             }
             Self::ListsAgree => "All list endpoints agree",
             Self::MetricsAgree => "Metrics agree with the lists",
-            Self::CountersRise => "No counter decreases while its process runs",
+            Self::CountersMonotonic => "No counter decreases while its process runs",
             Self::Heals => "The cluster recovers by itself once the faults end",
-            Self::NobodyEnds => "No process exits unexpectedly",
+            Self::NoCrashes => "No process exits unexpectedly",
             Self::NoErrors => "No process logs an error",
         }
     }
@@ -90,12 +90,12 @@ impl Invariant {
                  the same disk; one check is one call. Lost, duplicated or stale results violate \
                  it."
             }
-            Self::TransfersWhole => {
+            Self::TransfersAtomic => {
                 "Disk moves from agent to agent in one transaction; the sum in every read of all \
                  agents stays the same."
             }
-            Self::KeysAnswerOnce => "A retry after a failover must not execute the call twice.",
-            Self::RecordsStand => "One check is one reservation or volume, at the leader.",
+            Self::IdempotentKeys => "A retry after a failover must not execute the call twice.",
+            Self::NoLostWrites => "One check is one reservation or volume, at the leader.",
             Self::OneFinalStatus => "Clients wait for the status and rely on it.",
             Self::OneLeader => "Two leaders could acknowledge conflicting writes.",
             Self::MastersAgree => {
@@ -109,12 +109,12 @@ impl Invariant {
                  /api/v1/reservations and /api/v1/volumes."
             }
             Self::MetricsAgree => "Alerts depend on them.",
-            Self::CountersRise => "A decreasing counter yields wrong rates.",
+            Self::CountersMonotonic => "A decreasing counter yields wrong rates.",
             Self::Heals => {
                 "A leader serves, all agents are back under their ids, and nothing is pending, \
                  without manual intervention."
             }
-            Self::NobodyEnds => "A service manager's restart would hide such a crash.",
+            Self::NoCrashes => "A service manager's restart would hide such a crash.",
             Self::NoErrors => "An ERROR line means that an operator must act.",
         }
     }

@@ -21,29 +21,29 @@ const TEXTS_MAX: usize = 20;
 
 /// A shared handle to a run's recording.
 #[derive(Debug, Clone)]
-pub struct Record(Arc<Mutex<Notes>>);
+pub struct Record(Arc<Mutex<Recording>>);
 
 /// The recorded data. Times are relative to the start of the run.
 #[derive(Debug, Clone)]
-pub struct Notes {
+pub struct Recording {
     /// Start of the run.
     pub begun: Instant,
     /// Response counts for each second.
-    pub seconds: Vec<Second>,
+    pub seconds: Vec<Counts>,
     /// Outages: periods under load without an accepted call.
     pub gaps: Vec<Span>,
     /// The injected faults.
     pub faults: Vec<Fault>,
     /// The observed leaderships.
-    pub leads: Vec<Lead>,
+    pub leaderships: Vec<Leadership>,
     /// Check results by invariant.
     pub checks: BTreeMap<Invariant, Checks>,
     /// Whether the run was cancelled.
-    pub is_called_off: bool,
+    pub is_cancelled: bool,
     /// Time of the last accepted call; `None` without load.
     accepted_at: Option<Duration>,
     /// Number of leading entries in `leads` from before the masters' directories were replaced.
-    forgotten_leads: usize,
+    obsolete_leaderships: usize,
 }
 
 /// A time interval within a run.
@@ -65,7 +65,7 @@ impl Span {
 
 /// Response counts of one second.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Second {
+pub struct Counts {
     /// Calls that were accepted.
     pub accepted: u32,
     /// Calls that were refused.
@@ -80,18 +80,18 @@ pub struct Second {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fault {
     /// Name of the affected process, or `clients`.
-    pub on: String,
+    pub target: String,
     /// Short name of the fault, such as `killed`.
-    pub what: String,
+    pub kind: String,
     /// The fault's interval; its end is valid once the fault is healed.
     pub span: Span,
     /// Whether the fault is still active.
-    pub is_open: bool,
+    pub is_active: bool,
 }
 
 /// One master's leadership in one term.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Lead {
+pub struct Leadership {
     /// The master's id.
     pub master: u64,
     /// The term.
@@ -113,16 +113,16 @@ pub struct Checks {
 
 impl Default for Record {
     fn default() -> Self {
-        Self(Arc::new(Mutex::new(Notes {
+        Self(Arc::new(Mutex::new(Recording {
             begun: Instant::now(),
             seconds: Vec::new(),
             gaps: Vec::new(),
             faults: Vec::new(),
-            leads: Vec::new(),
+            leaderships: Vec::new(),
             checks: BTreeMap::new(),
-            is_called_off: false,
+            is_cancelled: false,
             accepted_at: None,
-            forgotten_leads: 0,
+            obsolete_leaderships: 0,
         })))
     }
 }
@@ -130,7 +130,7 @@ impl Default for Record {
 impl Record {
     /// Returns a copy of the data recorded so far.
     #[must_use]
-    pub fn notes(&self) -> Notes {
+    pub fn snapshot(&self) -> Recording {
         self.0.lock().clone()
     }
 
@@ -141,20 +141,20 @@ impl Record {
     }
 
     /// Cancels the run: drills stop injecting faults, run their checks and clean up.
-    pub fn call_off(&self) {
-        self.0.lock().is_called_off = true;
+    pub fn cancel(&self) {
+        self.0.lock().is_cancelled = true;
     }
 
     /// Returns whether the run has not been cancelled.
     #[must_use]
-    pub fn goes_on(&self) -> bool {
-        !self.0.lock().is_called_off
+    pub fn is_running(&self) -> bool {
+        !self.0.lock().is_cancelled
     }
 
     /// Yields the round numbers from 1 to `count`, stopping if the run is cancelled.
     pub fn rounds(&self, count: usize) -> impl Iterator<Item = usize> + use<> {
         let record = self.clone();
-        (1..=count).take_while(move |_| record.goes_on())
+        (1..=count).take_while(move |_| record.is_running())
     }
 
     /// Records the outcome of a mutating call.
@@ -194,41 +194,42 @@ impl Record {
     }
 
     /// Records the start of a fault.
-    pub fn breaks(&self, on: &str, what: &str) {
+    pub fn fault_started(&self, target: &str, kind: &str) {
         let mut notes = self.0.lock();
         let now = notes.begun.elapsed();
-        let (on, what) = (on.to_owned(), what.to_owned());
+        let (target, kind) = (target.to_owned(), kind.to_owned());
         let span = Span { from: now, until: now };
-        notes.faults.push(Fault { on, what, span, is_open: true });
+        notes.faults.push(Fault { target, kind, span, is_active: true });
     }
 
     /// Records the end of the matching fault.
-    pub fn mends(&self, on: &str, what: &str) {
+    pub fn fault_ended(&self, on: &str, what: &str) {
         let mut notes = self.0.lock();
         let now = notes.begun.elapsed();
-        let lasting = |fault: &&mut Fault| fault.is_open && fault.on == on && fault.what == what;
-        if let Some(fault) = notes.faults.iter_mut().rfind(lasting) {
+        let is_match =
+            |fault: &&mut Fault| fault.is_active && fault.target == on && fault.kind == what;
+        if let Some(fault) = notes.faults.iter_mut().rfind(is_match) {
             fault.span.until = now;
-            fault.is_open = false;
+            fault.is_active = false;
         }
     }
 
     /// Records that the masters' directories were replaced, so that terms may repeat.
-    pub fn history_ends(&self) {
+    pub fn reset_history(&self) {
         let mut notes = self.0.lock();
-        notes.forgotten_leads = notes.leads.len();
+        notes.obsolete_leaderships = notes.leaderships.len();
     }
 
     /// Records that `master` leads `term`. Returns any other master seen leading the same term.
-    pub fn leads(&self, master: u64, term: u64) -> Option<u64> {
+    pub fn observe_leader(&self, master: u64, term: u64) -> Option<u64> {
         let mut notes = self.0.lock();
         let now = notes.begun.elapsed();
-        let first = notes.forgotten_leads;
-        if let Some(lead) = notes.leads[first..].iter_mut().rfind(|lead| lead.term == term) {
+        let first = notes.obsolete_leaderships;
+        if let Some(lead) = notes.leaderships[first..].iter_mut().rfind(|lead| lead.term == term) {
             lead.span.until = now;
             return (lead.master != master).then_some(lead.master);
         }
-        notes.leads.push(Lead { master, term, span: Span { from: now, until: now } });
+        notes.leaderships.push(Leadership { master, term, span: Span { from: now, until: now } });
         None
     }
 
@@ -238,18 +239,18 @@ impl Record {
         let checks = notes.checks.entry(invariant).or_default();
         checks.count += count as u64;
         checks.violated += violations.len() as u64;
-        let room = TEXTS_MAX.saturating_sub(checks.texts.len());
-        checks.texts.extend(violations.iter().take(room).cloned());
+        let capacity = TEXTS_MAX.saturating_sub(checks.texts.len());
+        checks.texts.extend(violations.iter().take(capacity).cloned());
     }
 }
 
-impl Notes {
-    fn second(&mut self, now: Duration) -> &mut Second {
-        let place = usize::try_from(now.as_secs()).unwrap_or(usize::MAX - 1);
-        if self.seconds.len() <= place {
-            self.seconds.resize(place + 1, Second::default());
+impl Recording {
+    fn second(&mut self, now: Duration) -> &mut Counts {
+        let index = usize::try_from(now.as_secs()).unwrap_or(usize::MAX - 1);
+        if self.seconds.len() <= index {
+            self.seconds.resize(index + 1, Counts::default());
         }
-        &mut self.seconds[place]
+        &mut self.seconds[index]
     }
 
     fn accepted(&mut self, now: Duration) {
@@ -264,8 +265,8 @@ impl Notes {
 
     /// Returns the response counts of the whole run.
     #[must_use]
-    pub fn answers(&self) -> Second {
-        self.seconds.iter().fold(Second::default(), |sum, second| Second {
+    pub fn answers(&self) -> Counts {
+        self.seconds.iter().fold(Counts::default(), |sum, second| Counts {
             accepted: sum.accepted + second.accepted,
             refused: sum.refused + second.refused,
             unknown: sum.unknown + second.unknown,
@@ -279,20 +280,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn faults_end_where_they_began_and_one_leads_a_term() {
+    fn faults_are_matched_and_duplicate_leaders_detected() {
         let record = Record::default();
-        record.breaks("master 1", "killed");
-        record.breaks("master 2", "killed");
-        record.mends("master 1", "killed");
-        record.mends("master 1", "stopped");
-        assert_eq!(record.leads(1, 5), None);
-        assert_eq!(record.leads(1, 5), None);
-        assert_eq!(record.leads(2, 5), Some(1));
-        assert_eq!(record.leads(2, 6), None);
-        let notes = record.notes();
-        let open: Vec<bool> = notes.faults.iter().map(|fault| fault.is_open).collect();
+        record.fault_started("master 1", "killed");
+        record.fault_started("master 2", "killed");
+        record.fault_ended("master 1", "killed");
+        record.fault_ended("master 1", "stopped");
+        assert_eq!(record.observe_leader(1, 5), None);
+        assert_eq!(record.observe_leader(1, 5), None);
+        assert_eq!(record.observe_leader(2, 5), Some(1));
+        assert_eq!(record.observe_leader(2, 6), None);
+        let notes = record.snapshot();
+        let open: Vec<bool> = notes.faults.iter().map(|fault| fault.is_active).collect();
         assert_eq!(open, [false, true]);
-        assert_eq!(notes.leads.len(), 2);
+        assert_eq!(notes.leaderships.len(), 2);
     }
 
     #[test]
@@ -301,11 +302,11 @@ mod tests {
         record.answered(&Outcome::Accepted);
         record.answered(&Outcome::NotExecuted { leader: None });
         record.read();
-        let answers = record.notes().answers();
+        let answers = record.snapshot().answers();
         assert_eq!((answers.accepted, answers.read, answers.unknown), (1, 1, 0));
         record.checked(Invariant::MastersAgree, 3, &["no".to_owned()]);
         record.checked(Invariant::MastersAgree, 1, &[]);
-        let checks = &record.notes().checks[&Invariant::MastersAgree];
+        let checks = &record.snapshot().checks[&Invariant::MastersAgree];
         assert_eq!((checks.count, checks.violated, checks.texts.len()), (4, 1, 1));
     }
 }

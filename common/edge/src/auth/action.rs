@@ -123,7 +123,7 @@ actions! {
 }
 
 /// Mesos ACL keys for calls that Holdfast does not implement. Their rules are ignored.
-pub(super) const WITHOUT_CALLS: &[&str] = &[
+pub(super) const IGNORED_KEYS: &[&str] = &[
     "create_block_disks",
     "destroy_block_disks",
     "create_mount_disks",
@@ -150,7 +150,7 @@ pub(super) const WITHOUT_CALLS: &[&str] = &[
 ];
 
 /// Obsolete Mesos ACL keys and their replacements.
-pub(super) const REPLACED: &[(&str, &str)] = &[
+pub(super) const OBSOLETE_KEYS: &[(&str, &str)] = &[
     ("set_quotas", "update_quotas"),
     ("remove_quotas", "update_quotas"),
     ("shutdown_frameworks", "teardown_frameworks"),

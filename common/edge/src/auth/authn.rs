@@ -8,8 +8,8 @@ use base64::prelude::BASE64_STANDARD;
 use resources::types::id::Principal;
 use thiserror::Error;
 
-use super::credentials::{Checked, Credentials, digest};
-use super::hashes::Comparisons;
+use super::credentials::{Credentials, SecretCheck, digest};
+use super::hashes::HashVerifier;
 
 /// The authentication realm of an endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,7 +37,7 @@ impl Realm {
 
 /// The interfaces that require authentication.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Required {
+pub struct AuthRequirements {
     /// On read-only endpoints.
     pub readonly: bool,
     /// On mutating endpoints.
@@ -48,7 +48,7 @@ pub struct Required {
     pub agents: bool,
 }
 
-impl Required {
+impl AuthRequirements {
     /// Returns the first flag that enables authentication. `all` is the value of
     /// `--authenticate-http`.
     #[must_use]
@@ -74,16 +74,16 @@ pub struct Unauthenticated;
 #[derive(Debug, Clone, Default)]
 pub struct Authenticator {
     credentials: Arc<Credentials>,
-    comparisons: Comparisons,
-    required: Required,
+    verifier: HashVerifier,
+    required: AuthRequirements,
 }
 
 impl Authenticator {
     /// Creates an authenticator for the given credentials.
     #[must_use]
-    pub fn new(credentials: Credentials, required: Required) -> Self {
-        let (credentials, comparisons) = (Arc::new(credentials), Comparisons::default());
-        Self { credentials, comparisons, required }
+    pub fn new(credentials: Credentials, required: AuthRequirements) -> Self {
+        let (credentials, verifier) = (Arc::new(credentials), HashVerifier::default());
+        Self { credentials, verifier, required }
     }
 
     /// Returns the principal of an HTTP request, or `None` if the realm needs no authentication.
@@ -127,21 +127,21 @@ impl Authenticator {
     async fn check(&self, authorization: Option<&str>) -> Result<Principal, Unauthenticated> {
         let (principal, secret) = authorization.and_then(basic).ok_or(Unauthenticated)?;
         let (principal, presented) = (Principal::new(principal), digest(&secret));
-        let is_right = match self.credentials.check(&principal, &presented) {
-            Checked::Right => true,
-            Checked::Wrong => false,
-            Checked::Hashed { hash, is_own } => {
-                match self.comparisons.recall(&principal, &presented) {
+        let is_valid = match self.credentials.check(&principal, &presented) {
+            SecretCheck::Valid => true,
+            SecretCheck::Invalid => false,
+            SecretCheck::Hashed { hash, is_own } => {
+                match self.verifier.cached(&principal, &presented) {
                     Some(known) => known,
                     // Runs once per secret, so the future is boxed to keep the caller's small.
                     None => {
-                        let asker = (&principal, &presented);
-                        Box::pin(self.comparisons.compare(asker, secret, (hash, is_own))).await
+                        let credential = (&principal, &presented);
+                        Box::pin(self.verifier.verify(credential, secret, (hash, is_own))).await
                     }
                 }
             }
         };
-        is_right.then_some(principal).ok_or(Unauthenticated)
+        is_valid.then_some(principal).ok_or(Unauthenticated)
     }
 }
 
@@ -170,7 +170,7 @@ mod tests {
     }
 
     fn authenticator(required: bool) -> Authenticator {
-        let required = Required {
+        let required = AuthRequirements {
             readonly: false,
             readwrite: required,
             frameworks: required,
@@ -182,23 +182,23 @@ mod tests {
     #[tokio::test]
     async fn basic_credentials() {
         let strict = authenticator(true);
-        let ask = async |header: Option<&str>| strict.http(Realm::Readwrite, header).await;
+        let authenticate = async |header: Option<&str>| strict.http(Realm::Readwrite, header).await;
         let ops = Some(Principal::new("ops"));
-        assert_eq!(ask(Some(&header("ops:a:b"))).await, Ok(ops.clone()));
-        assert_eq!(ask(Some(&header("ops:a:b").replace("Basic", "basic"))).await, Ok(ops));
-        assert_eq!(ask(Some(&header("svc:"))).await, Ok(Some(Principal::new("svc"))));
+        assert_eq!(authenticate(Some(&header("ops:a:b"))).await, Ok(ops.clone()));
+        assert_eq!(authenticate(Some(&header("ops:a:b").replace("Basic", "basic"))).await, Ok(ops));
+        assert_eq!(authenticate(Some(&header("svc:"))).await, Ok(Some(Principal::new("svc"))));
         for wrong in ["ops:a", "ops:", "ops", ":a:b", "", "nobody:a:b", "ops:a:b "] {
-            assert_eq!(ask(Some(&header(wrong))).await, Err(Unauthenticated), "{wrong}");
+            assert_eq!(authenticate(Some(&header(wrong))).await, Err(Unauthenticated), "{wrong}");
         }
         for wrong in ["", "Basic", "Basic %%%", "Bearer b3BzOmE6Yg=="] {
-            assert_eq!(ask(Some(wrong)).await, Err(Unauthenticated), "{wrong}");
+            assert_eq!(authenticate(Some(wrong)).await, Err(Unauthenticated), "{wrong}");
         }
-        assert_eq!(ask(None).await, Err(Unauthenticated));
+        assert_eq!(authenticate(None).await, Err(Unauthenticated));
         assert_eq!(strict.http(Realm::Readonly, Some("Basic nonsense")).await, Ok(None));
     }
 
     #[tokio::test]
-    async fn agents_present_credentials_or_not() {
+    async fn agent_credentials_are_optional_unless_required() {
         let right = header("svc:");
         let svc = Ok(Some(Principal::new("svc")));
         assert_eq!(authenticator(false).agent(None).await, Ok(None));
@@ -222,15 +222,17 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn hashed_secrets_beside_plain_ones() {
+    async fn hashed_and_plain_secrets_can_be_mixed() {
         let hashed = hash("s3:c");
         let text = format!(
             r#"{{"credentials":[{{"principal":"ops","secret":"{hashed}"}},
                 {{"principal":"svc","secret":"plain"}}]}}"#
         );
         let credentials = Credentials::parse(&text).unwrap();
-        let strict =
-            Authenticator::new(credentials, Required { readwrite: true, ..Required::default() });
+        let strict = Authenticator::new(
+            credentials,
+            AuthRequirements { readwrite: true, ..AuthRequirements::default() },
+        );
         // The second round hits the cache.
         for _ in 0..2 {
             for (given, principal) in [

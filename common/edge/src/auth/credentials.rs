@@ -13,7 +13,7 @@ use subtle::ConstantTimeEq;
 use thiserror::Error;
 
 /// Prefix of a PHC hash. A plain secret must not start with it.
-const HASHED: &str = "$argon2";
+const HASH_PREFIX: &str = "$argon2";
 
 /// The known principals and their stored secrets.
 #[derive(Clone, Default)]
@@ -30,9 +30,9 @@ enum Secret {
 pub(super) type Digest = [u8; 32];
 
 /// The result of the cheap part of a credential check.
-pub(super) enum Checked<'a> {
-    Right,
-    Wrong,
+pub(super) enum SecretCheck<'a> {
+    Valid,
+    Invalid,
     /// The secret must be verified against `hash`. For an unknown principal, `is_own` is false and
     /// another principal's hash is used, so the check fails but takes just as long.
     Hashed {
@@ -83,7 +83,7 @@ impl Credentials {
             if entry.principal.is_empty() {
                 return Err(InvalidCredentials::EmptyPrincipal(at));
             }
-            let secret = match entry.secret.starts_with(HASHED) {
+            let secret = match entry.secret.starts_with(HASH_PREFIX) {
                 false => Secret::Digest(digest(&entry.secret)),
                 true if is_hash(&entry.secret) => Secret::Hash(entry.secret),
                 true => return Err(InvalidCredentials::Hash(at)),
@@ -101,17 +101,16 @@ impl Credentials {
 
     /// Compares a secret in constant time if it is stored as a digest. Otherwise returns the hash
     /// to verify, if any.
-    pub(super) fn check(&self, principal: &Principal, presented: &Digest) -> Checked<'_> {
+    pub(super) fn check(&self, principal: &Principal, presented: &Digest) -> SecretCheck<'_> {
         let is_equal = |stored: &Digest| bool::from(presented.ct_eq(stored));
         let any_hash = || self.0.values().find_map(Secret::hash);
         match self.0.get(principal) {
-            Some(Secret::Digest(stored)) if is_equal(stored) => Checked::Right,
-            Some(Secret::Hash(hash)) => Checked::Hashed { hash, is_own: true },
-            Some(Secret::Digest(_)) => Checked::Wrong,
-            None if is_equal(&[0; 32]) => Checked::Wrong,
-            None => {
-                any_hash().map_or(Checked::Wrong, |hash| Checked::Hashed { hash, is_own: false })
-            }
+            Some(Secret::Digest(stored)) if is_equal(stored) => SecretCheck::Valid,
+            Some(Secret::Hash(hash)) => SecretCheck::Hashed { hash, is_own: true },
+            Some(Secret::Digest(_)) => SecretCheck::Invalid,
+            None if is_equal(&[0; 32]) => SecretCheck::Invalid,
+            None => any_hash()
+                .map_or(SecretCheck::Invalid, |hash| SecretCheck::Hashed { hash, is_own: false }),
         }
     }
 }

@@ -14,9 +14,9 @@ use tokio::sync::Semaphore;
 use super::credentials::Digest;
 
 /// Maximum number of concurrent verifications. Each takes 19 MiB and one CPU.
-const COMPARISONS_MAX: usize = 2;
+const VERIFICATIONS_MAX: usize = 2;
 /// Maximum number of cached failures. The cache makes retries with a wrong secret cheap.
-const WRONG_MAX: usize = 1_024;
+const CACHED_FAILURES_MAX: usize = 1_024;
 
 /// Hashes a secret in the format of the credentials file.
 #[must_use]
@@ -29,44 +29,44 @@ pub fn hash(secret: &str) -> String {
 
 /// Verifies secrets against hashes and caches the results.
 #[derive(Debug, Clone)]
-pub(super) struct Comparisons(Arc<Known>);
+pub(super) struct HashVerifier(Arc<VerifierState>);
 
 #[derive(Debug)]
-struct Known {
-    right: Mutex<BTreeMap<Principal, Digest>>,
-    wrong: Mutex<BTreeSet<(Principal, Digest)>>,
-    turns: Semaphore,
+struct VerifierState {
+    valid: Mutex<BTreeMap<Principal, Digest>>,
+    invalid: Mutex<BTreeSet<(Principal, Digest)>>,
+    permits: Semaphore,
 }
 
-impl Default for Comparisons {
+impl Default for HashVerifier {
     fn default() -> Self {
-        let (right, wrong) = (Mutex::default(), Mutex::default());
-        Self(Arc::new(Known { right, wrong, turns: Semaphore::new(COMPARISONS_MAX) }))
+        let (valid, invalid) = (Mutex::default(), Mutex::default());
+        Self(Arc::new(VerifierState { valid, invalid, permits: Semaphore::new(VERIFICATIONS_MAX) }))
     }
 }
 
-impl Comparisons {
+impl HashVerifier {
     /// Returns the cached result for this principal and secret.
-    pub(super) fn recall(&self, principal: &Principal, presented: &Digest) -> Option<bool> {
-        let right = self.0.right.lock().get(principal).copied();
+    pub(super) fn cached(&self, principal: &Principal, presented: &Digest) -> Option<bool> {
+        let right = self.0.valid.lock().get(principal).copied();
         if right.is_some_and(|right| right.ct_eq(presented).into()) {
             return Some(true);
         }
-        self.0.wrong.lock().contains(&(principal.clone(), *presented)).then_some(false)
+        self.0.invalid.lock().contains(&(principal.clone(), *presented)).then_some(false)
     }
 
     /// Verifies a secret against a hash. Also runs for unknown principals, so that timing does not
     /// reveal which principals exist.
-    pub(super) async fn compare(
+    pub(super) async fn verify(
         &self,
         (principal, presented): (&Principal, &Digest),
         secret: String,
         (hash, is_own): (&str, bool),
     ) -> bool {
         // The semaphore is never closed.
-        let _turn = self.0.turns.acquire().await;
+        let _permit = self.0.permits.acquire().await;
         // Another request may have verified the same secret while this one waited.
-        if let Some(known) = self.recall(principal, presented) {
+        if let Some(known) = self.cached(principal, presented) {
             return known;
         }
         let hash = hash.to_owned();
@@ -76,16 +76,16 @@ impl Comparisons {
                 Argon2::default().verify_password(secret.as_bytes(), &hash).is_ok()
             })
         });
-        let is_right = comparing.await.unwrap_or(false) && is_own;
-        if is_right {
-            self.0.right.lock().insert(principal.clone(), *presented);
+        let is_valid = comparing.await.unwrap_or(false) && is_own;
+        if is_valid {
+            self.0.valid.lock().insert(principal.clone(), *presented);
         } else {
-            let mut wrong = self.0.wrong.lock();
-            if wrong.len() >= WRONG_MAX {
+            let mut wrong = self.0.invalid.lock();
+            if wrong.len() >= CACHED_FAILURES_MAX {
                 wrong.clear();
             }
             wrong.insert((principal.clone(), *presented));
         }
-        is_right
+        is_valid
     }
 }

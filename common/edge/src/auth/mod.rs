@@ -20,8 +20,8 @@ mod viewer;
 
 pub use acls::{Acls, InvalidAcls};
 pub use action::{Action, ObjectKind};
-pub use authn::{Authenticator, Realm, Required, Unauthenticated};
-pub use authz::{Authorizer, Forbidden, InForce};
+pub use authn::{AuthRequirements, Authenticator, Realm, Unauthenticated};
+pub use authz::{AclSnapshot, Authorizer, Forbidden};
 pub use credentials::{Credentials, InvalidCredentials};
 pub use hashes::hash;
 pub use viewer::Viewer;

@@ -15,14 +15,14 @@ use super::authz::Authorizer;
 pub struct Viewer<'a> {
     authorizer: &'a Authorizer,
     principal: Option<&'a Principal>,
-    sees_every_role: bool,
+    can_view_all_roles: bool,
 }
 
 impl<'a> Viewer<'a> {
     /// Creates a viewer for `principal`.
     #[must_use]
     pub fn new(authorizer: &'a Authorizer, principal: Option<&'a Principal>) -> Self {
-        Self { authorizer, principal, sees_every_role: authorizer.is_open(Action::ViewRole) }
+        Self { authorizer, principal, can_view_all_roles: authorizer.is_open(Action::ViewRole) }
     }
 
     /// Returns the authenticated principal, if any.
@@ -34,113 +34,113 @@ impl<'a> Viewer<'a> {
     /// Returns whether there are no ACLs, so that filtering can be skipped.
     #[must_use]
     pub fn is_unlimited(&self) -> bool {
-        self.authorizer.is_absent()
+        self.authorizer.has_no_acls()
     }
 
     /// Returns whether the role is visible.
     #[must_use]
-    pub fn sees_role(&self, role: &str) -> bool {
-        self.sees_every_role || self.may(Action::ViewRole, Some(role))
+    pub fn can_view_role(&self, role: &str) -> bool {
+        self.can_view_all_roles || self.may(Action::ViewRole, Some(role))
     }
 
     /// Returns whether the role's quota is visible.
     #[must_use]
-    pub fn sees_quota(&self, role: &str) -> bool {
+    pub fn can_view_quota(&self, role: &str) -> bool {
         self.may(Action::GetQuota, Some(role))
     }
 
     /// Returns whether the maintenance schedule is visible.
     #[must_use]
-    pub fn sees_schedule(&self) -> bool {
+    pub fn can_view_schedule(&self) -> bool {
         self.may(Action::GetMaintenanceSchedule, None)
     }
 
     /// Returns whether the lists of draining and down machines are visible.
     #[must_use]
-    pub fn sees_maintenance(&self) -> bool {
+    pub fn can_view_maintenance(&self) -> bool {
         self.may(Action::GetMaintenanceStatus, None)
     }
 
     /// Returns whether a resource is visible: all its reservation roles and its allocation role
     /// must be.
     #[must_use]
-    pub fn sees(&self, resource: &Resource) -> bool {
+    pub fn can_view(&self, resource: &Resource) -> bool {
         let reserved = resource.reservations.iter().map(|level| &level.role);
-        self.sees_every_role
+        self.can_view_all_roles
             || reserved
                 .chain(resource.allocation_role.as_deref())
-                .all(|role| self.sees_role(role.as_str()))
+                .all(|role| self.can_view_role(role.as_str()))
     }
 
     /// Returns the visible subset of `resources`.
     #[must_use]
     pub fn visible(&self, resources: &Resources) -> Resources {
-        match self.sees_every_role {
+        match self.can_view_all_roles {
             true => resources.clone(),
-            false => resources.filter(|resource| self.sees(resource)),
+            false => resources.filter(|resource| self.can_view(resource)),
         }
     }
 
     /// Returns whether an operation is visible: all resources that it consumes and produces must
     /// be.
     #[must_use]
-    pub fn sees_operation(&self, operation: &Operation) -> bool {
-        self.sees_every_role
-            || operation.consumed().iter().chain(&operation.converted()).all(|r| self.sees(r))
+    pub fn can_view_operation(&self, operation: &Operation) -> bool {
+        self.can_view_all_roles
+            || operation.consumed().iter().chain(&operation.converted()).all(|r| self.can_view(r))
     }
 
     /// Returns whether a framework is visible, based on its user.
     #[must_use]
-    pub fn sees_framework(&self, framework: &FrameworkInfo) -> bool {
+    pub fn can_view_framework(&self, framework: &FrameworkInfo) -> bool {
         self.may(Action::ViewFramework, Some(&framework.user))
     }
 
     /// Returns whether all tasks are visible, so that per-task checks can be skipped.
     #[must_use]
-    pub fn sees_every_task(&self) -> bool {
+    pub fn can_view_all_tasks(&self) -> bool {
         self.authorizer.is_open(Action::ViewTask)
     }
 
     /// Returns whether a task that runs as `user` (by default the framework's user) is visible.
     #[must_use]
-    pub fn sees_task(&self, framework: &FrameworkInfo, user: Option<&str>) -> bool {
+    pub fn can_view_task(&self, framework: &FrameworkInfo, user: Option<&str>) -> bool {
         self.may(Action::ViewTask, Some(user.unwrap_or(&framework.user)))
     }
 
     /// Returns whether all executors are visible, so that per-executor checks can be skipped.
     #[must_use]
-    pub fn sees_every_executor(&self) -> bool {
+    pub fn can_view_all_executors(&self) -> bool {
         self.authorizer.is_open(Action::ViewExecutor)
     }
 
     /// Returns whether an executor that runs as `user` (by default the framework's user) is
     /// visible.
     #[must_use]
-    pub fn sees_executor(&self, framework: &FrameworkInfo, user: Option<&str>) -> bool {
+    pub fn can_view_executor(&self, framework: &FrameworkInfo, user: Option<&str>) -> bool {
         self.may(Action::ViewExecutor, Some(user.unwrap_or(&framework.user)))
     }
 
     /// Returns whether the flags of the process are visible.
     #[must_use]
-    pub fn sees_flags(&self) -> bool {
+    pub fn can_view_flags(&self) -> bool {
         self.may(Action::ViewFlags, None)
     }
 
     /// Returns whether the principal may read the process log.
     #[must_use]
-    pub fn reads_log(&self) -> bool {
+    pub fn can_read_log(&self) -> bool {
         self.may(Action::AccessMesosLog, None)
     }
 
     /// Returns whether the principal may change the log level.
     #[must_use]
-    pub fn sets_log_level(&self) -> bool {
+    pub fn can_set_log_level(&self) -> bool {
         self.may(Action::SetLogLevel, None)
     }
 
     /// Returns whether the principal may read the endpoint at `path`.
     #[must_use]
-    pub fn reads(&self, path: &str) -> bool {
+    pub fn can_read_endpoint(&self, path: &str) -> bool {
         self.may(Action::GetEndpoint, Some(path))
     }
 

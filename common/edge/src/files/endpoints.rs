@@ -15,7 +15,7 @@ use tokio_util::io::ReaderStream;
 use super::{FileError, Files};
 
 /// Chunk size of a download.
-const PIECE_BYTES: usize = 64 << 10;
+const CHUNK_BYTES: usize = 64 << 10;
 
 /// A `/files/*` endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,7 +32,7 @@ pub enum Endpoint {
 
 /// The response of a `/files/*` endpoint.
 #[derive(Debug)]
-pub enum Found {
+pub enum FileResponse {
     /// A JSON body.
     Value(Value),
     /// A streamed download.
@@ -43,18 +43,19 @@ pub enum Found {
 ///
 /// # Errors
 /// Fails if the file is missing, access is denied or the query is malformed.
-pub fn look(
+pub fn serve_query(
     files: &Files,
     endpoint: Endpoint,
     query: &BTreeMap<String, String>,
-) -> Result<Found, FileError> {
+) -> Result<FileResponse, FileError> {
     let path = query.get("path").filter(|path| !path.is_empty());
     let path = path.ok_or(FileError::Invalid("Expecting 'path=value' in query"));
-    Ok(Found::Value(match endpoint {
+    Ok(FileResponse::Value(match endpoint {
         Endpoint::Debug => {
-            let shown = files.shown.iter().filter(|shown| shown.is_permitted);
-            let places = shown.map(|shown| (&shown.name, shown.place.display().to_string()));
-            json!(places.collect::<BTreeMap<_, _>>())
+            let attachment = files.attachments.iter().filter(|attachment| attachment.is_permitted);
+            let paths = attachment
+                .map(|attachment| (&attachment.name, attachment.path.display().to_string()));
+            json!(paths.collect::<BTreeMap<_, _>>())
         }
         Endpoint::Browse => files.list(path?)?.iter().map(entry).collect(),
         Endpoint::Read => {
@@ -67,7 +68,7 @@ pub fn look(
         Endpoint::Download => {
             let path = path?;
             let (file, size) = files.open(path)?;
-            return Ok(Found::File(download(path, file, size)));
+            return Ok(FileResponse::File(download(path, file, size)));
         }
     }))
 }
@@ -117,7 +118,7 @@ fn mode(bits: u32) -> String {
 fn download(path: &str, file: File, size: u64) -> Response {
     let file = tokio::fs::File::from_std(file).take(size);
     let mut response =
-        Response::new(Body::from_stream(ReaderStream::with_capacity(file, PIECE_BYTES)));
+        Response::new(Body::from_stream(ReaderStream::with_capacity(file, CHUNK_BYTES)));
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
     headers.insert(CONTENT_LENGTH, size.into());

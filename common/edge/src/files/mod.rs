@@ -17,7 +17,7 @@ use proto::mesos::v1::{FileInfo, TimeInfo};
 use rustix::fs::{Mode, OFlags};
 use thiserror::Error;
 
-pub use self::endpoints::{Endpoint, Found, look};
+pub use self::endpoints::{Endpoint, FileResponse, serve_query};
 
 /// Maximum size of one read: 16 pages, as in Mesos.
 pub const READ_BYTES_MAX: u64 = 16 * 4096;
@@ -26,13 +26,13 @@ const ENTRIES_MAX: usize = 10_000;
 
 /// A file or directory attached under a virtual path.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Shown {
+pub struct Attachment {
     /// The virtual path.
     pub name: String,
     /// The path on disk.
-    pub place: PathBuf,
+    pub path: PathBuf,
     /// Further allowed symlink targets. A volume is stored outside the sandbox that links to it.
-    pub linked: Vec<PathBuf>,
+    pub link_targets: Vec<PathBuf>,
     /// Whether the caller is authorized to read it.
     pub is_permitted: bool,
 }
@@ -41,7 +41,7 @@ pub struct Shown {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Files {
     /// The attached files and directories.
-    pub shown: Vec<Shown>,
+    pub attachments: Vec<Attachment>,
 }
 
 /// A failed file request.
@@ -60,7 +60,7 @@ pub enum FileError {
 
 /// The result of a ranged read.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Part {
+pub struct FileChunk {
     /// Size of the whole file.
     pub size: u64,
     /// The bytes that were read.
@@ -69,7 +69,7 @@ pub struct Part {
 
 /// An `O_PATH` handle to an allowed file. Really opening it could trigger a device or unblock a
 /// process at the other end of a FIFO.
-struct Place {
+struct PathHandle {
     file: File,
     metadata: Metadata,
 }
@@ -80,11 +80,11 @@ impl Files {
     /// # Errors
     /// Fails if the path is not an accessible directory.
     pub fn list(&self, path: &str) -> Result<Vec<FileInfo>, FileError> {
-        let place = self.resolve(path)?;
-        if !place.metadata.is_dir() {
+        let target = self.resolve(path)?;
+        if !target.metadata.is_dir() {
             return Err(FileError::Invalid("Not a directory"));
         }
-        let entries = fs::read_dir(own_path(&place.file)).map_err(|_| FileError::NotFound)?;
+        let entries = fs::read_dir(fd_path(&target.file)).map_err(|_| FileError::NotFound)?;
         let base = path.trim_end_matches('/');
         let entries = entries.take(ENTRIES_MAX).filter_map(|entry| {
             let entry = entry.ok()?;
@@ -101,7 +101,12 @@ impl Files {
     ///
     /// # Errors
     /// Fails if the path is not an accessible regular file.
-    pub fn read(&self, path: &str, offset: u64, length: Option<u64>) -> Result<Part, FileError> {
+    pub fn read(
+        &self,
+        path: &str,
+        offset: u64,
+        length: Option<u64>,
+    ) -> Result<FileChunk, FileError> {
         let (file, size) = self.open(path)?;
         let length = length.unwrap_or(READ_BYTES_MAX).min(READ_BYTES_MAX);
         let length = length.min(size.saturating_sub(offset));
@@ -116,7 +121,7 @@ impl Files {
             }
         }
         data.truncate(filled);
-        Ok(Part { size, data })
+        Ok(FileChunk { size, data })
     }
 
     /// Opens a file and returns it with its size.
@@ -124,50 +129,51 @@ impl Files {
     /// # Errors
     /// Fails if the path is not an accessible regular file.
     pub fn open(&self, path: &str) -> Result<(File, u64), FileError> {
-        let place = self.resolve(path)?;
-        if place.metadata.is_dir() {
+        let target = self.resolve(path)?;
+        if target.metadata.is_dir() {
             return Err(FileError::Invalid("Cannot read from a directory"));
         }
-        if !place.metadata.is_file() {
+        if !target.metadata.is_file() {
             return Err(FileError::Invalid("Not a regular file"));
         }
-        let file = File::open(own_path(&place.file)).map_err(|_| FileError::NotFound)?;
-        Ok((file, place.metadata.len()))
+        let file = File::open(fd_path(&target.file)).map_err(|_| FileError::NotFound)?;
+        Ok((file, target.metadata.len()))
     }
 
-    fn resolve(&self, path: &str) -> Result<Place, FileError> {
-        let (shown, rest) = self.find(path).ok_or(FileError::NotFound)?;
-        if !shown.is_permitted {
+    fn resolve(&self, path: &str) -> Result<PathHandle, FileError> {
+        let (attachment, rest) = self.find(path).ok_or(FileError::NotFound)?;
+        if !attachment.is_permitted {
             return Err(FileError::Forbidden);
         }
-        let root = fs::canonicalize(&shown.place).map_err(|_| FileError::NotFound)?;
+        let root = fs::canonicalize(&attachment.path).map_err(|_| FileError::NotFound)?;
         let full = if rest.is_empty() { root.clone() } else { root.join(rest) };
         let file = rustix::fs::open(&full, OFlags::PATH | OFlags::CLOEXEC, Mode::empty());
         let file = File::from(file.map_err(|_| FileError::NotFound)?);
-        let real = fs::read_link(own_path(&file)).map_err(|_| FileError::NotFound)?;
-        let linked = shown.linked.iter().filter_map(|place| fs::canonicalize(place).ok());
+        let real = fs::read_link(fd_path(&file)).map_err(|_| FileError::NotFound)?;
+        let linked =
+            attachment.link_targets.iter().filter_map(|target| fs::canonicalize(target).ok());
         if !std::iter::once(root).chain(linked).any(|allowed| real.starts_with(allowed)) {
             return Err(FileError::NotFound);
         }
         let metadata = file.metadata().map_err(|_| FileError::NotFound)?;
-        Ok(Place { file, metadata })
+        Ok(PathHandle { file, metadata })
     }
 
     /// Returns the attachment with the longest prefix of `path` in whole segments, and the
     /// remainder.
-    fn find<'p>(&self, path: &'p str) -> Option<(&Shown, &'p str)> {
+    fn find<'p>(&self, path: &'p str) -> Option<(&Attachment, &'p str)> {
         let path = path.trim_end_matches('/');
-        let begins = self.shown.iter().filter_map(|shown| {
-            let rest = path.strip_prefix(shown.name.trim_end_matches('/'))?;
+        let candidates = self.attachments.iter().filter_map(|attachment| {
+            let rest = path.strip_prefix(attachment.name.trim_end_matches('/'))?;
             let is_whole = rest.is_empty() || rest.starts_with('/');
-            is_whole.then(|| (shown, rest.trim_start_matches('/')))
+            is_whole.then(|| (attachment, rest.trim_start_matches('/')))
         });
-        begins.max_by_key(|(shown, _)| shown.name.len())
+        candidates.max_by_key(|(attachment, _)| attachment.name.len())
     }
 }
 
 /// Returns a path to this exact open file, even if it has since been renamed or replaced.
-fn own_path(file: &File) -> PathBuf {
+fn fd_path(file: &File) -> PathBuf {
     PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()))
 }
 

@@ -25,10 +25,15 @@ fn sandbox() -> (TempDir, Files) {
     symlink(at("volumes/v1"), at("box/data")).unwrap();
     symlink(at("secret"), at("box/out")).unwrap();
     symlink("..", at("box/up")).unwrap();
-    let linked = vec![at("volumes/v1")];
-    let shown = Shown { name: "/sandbox".to_owned(), place: at("box"), linked, is_permitted: true };
-    let other = Shown { name: "/other".to_owned(), is_permitted: false, ..shown.clone() };
-    (folder, Files { shown: vec![shown, other] })
+    let link_targets = vec![at("volumes/v1")];
+    let attachment = Attachment {
+        name: "/sandbox".to_owned(),
+        path: at("box"),
+        link_targets,
+        is_permitted: true,
+    };
+    let other = Attachment { name: "/other".to_owned(), is_permitted: false, ..attachment.clone() };
+    (folder, Files { attachments: vec![attachment, other] })
 }
 
 fn text(files: &Files, path: &str) -> Result<String, FileError> {
@@ -36,10 +41,10 @@ fn text(files: &Files, path: &str) -> Result<String, FileError> {
 }
 
 #[test]
-fn parts_of_files() {
+fn ranged_reads() {
     let (_folder, files) = sandbox();
     let read = |offset, length| files.read("/sandbox/stdout", offset, length).unwrap();
-    let part = |data: &str| Part { size: 11, data: data.into() };
+    let part = |data: &str| FileChunk { size: 11, data: data.into() };
     assert_eq!(read(0, None), part("hello world"));
     assert_eq!(read(6, Some(3)), part("wor"));
     assert_eq!(read(11, None), part(""));
@@ -49,7 +54,7 @@ fn parts_of_files() {
 }
 
 #[test]
-fn folders() {
+fn directory_listings() {
     let (_folder, files) = sandbox();
     let names = |path: &str| -> Vec<String> {
         files.list(path).unwrap().into_iter().map(|info| info.path).collect()
@@ -61,7 +66,7 @@ fn folders() {
 }
 
 #[test]
-fn nothing_leads_out() {
+fn paths_cannot_escape() {
     let (folder, files) = sandbox();
     for path in [
         "/sandbox/../secret",
@@ -85,19 +90,20 @@ fn nothing_leads_out() {
 }
 
 #[test]
-fn what_is_not_for_the_asker() {
+fn unauthorized_paths_are_forbidden() {
     let (_folder, files) = sandbox();
     for path in ["/other", "/other/stdout", "/other/nothing"] {
         assert_eq!(text(&files, path), Err(FileError::Forbidden), "{path}");
         assert_eq!(files.list(path), Err(FileError::Forbidden), "{path}");
     }
-    let look = |endpoint, query| look(&files, endpoint, &crate::form::parse(query).unwrap());
-    let Ok(Found::Value(places)) = look(Endpoint::Debug, "") else {
+    let query_files =
+        |endpoint, query| serve_query(&files, endpoint, &crate::form::parse(query).unwrap());
+    let Ok(FileResponse::Value(places)) = query_files(Endpoint::Debug, "") else {
         panic!("expected a JSON response")
     };
     let names: Vec<&String> = places.as_object().unwrap().keys().collect();
     assert_eq!(names, ["/sandbox"]);
-    let refused = look(Endpoint::Download, "path=/other/stdout");
+    let refused = query_files(Endpoint::Download, "path=/other/stdout");
     assert_eq!(refused.err(), Some(FileError::Forbidden));
 }
 

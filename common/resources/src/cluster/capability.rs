@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_read_back() {
+    fn names_round_trip() {
         for capability in AgentCapability::ALL {
             assert_eq!(capability.to_string().parse(), Ok(*capability));
         }

@@ -55,7 +55,7 @@ pub enum InvalidSchedule {
     Empty,
     /// A machine is listed twice.
     #[error("machine {0} stands there twice")]
-    Twice(MachineId),
+    Duplicate(MachineId),
     /// The duration is negative.
     #[error("a duration of {0} ns is negative")]
     Negative(i64),
@@ -69,7 +69,9 @@ impl MachineId {
     pub fn parse(hostname: Option<&str>, ip: Option<&str>) -> Result<Self, InvalidSchedule> {
         let hostname = hostname.filter(|name| !name.is_empty());
         let ip = ip.filter(|ip| !ip.is_empty());
-        if let Some(name) = hostname.filter(|name| name.len() > 255 || name.contains(is_foreign)) {
+        if let Some(name) =
+            hostname.filter(|name| name.len() > 255 || name.contains(is_invalid_in_hostname))
+        {
             return Err(InvalidSchedule::Hostname(name.to_owned()));
         }
         let parsed = ip.map(|ip| ip.parse().map_err(|_| InvalidSchedule::Ip(ip.to_owned())));
@@ -92,10 +94,10 @@ impl MachineId {
     /// Returns whether an agent with this host name and address runs on the machine. Every field
     /// that is set must match.
     #[must_use]
-    pub fn has(&self, hostname: &str, host: &str) -> bool {
-        let is_named = |name: &String| *name == hostname.to_lowercase();
-        let is_there = |ip: Ipv4Addr| host.parse().is_ok_and(|host: Ipv4Addr| host == ip);
-        self.hostname.as_ref().is_none_or(is_named) && self.ip.is_none_or(is_there)
+    pub fn matches_agent(&self, hostname: &str, host: &str) -> bool {
+        let name_matches = |name: &String| *name == hostname.to_lowercase();
+        let ip_matches = |ip: Ipv4Addr| host.parse().is_ok_and(|host: Ipv4Addr| host == ip);
+        self.hostname.as_ref().is_none_or(name_matches) && self.ip.is_none_or(ip_matches)
     }
 
     /// Returns the ids for which [`Self::matches_agent`] is true, in ascending order. Looking these
@@ -108,8 +110,8 @@ impl MachineId {
     }
 }
 
-fn is_foreign(letter: char) -> bool {
-    letter.is_control() || letter.is_whitespace()
+fn is_invalid_in_hostname(character: char) -> bool {
+    character.is_control() || character.is_whitespace()
 }
 
 impl fmt::Display for MachineId {
@@ -133,7 +135,7 @@ pub fn check_machines(machines: &[MachineId]) -> Result<(), InvalidSchedule> {
         return Err(InvalidSchedule::Empty);
     }
     match machines.iter().find(|machine| !seen.insert(*machine)) {
-        Some(machine) => Err(InvalidSchedule::Twice(machine.clone())),
+        Some(machine) => Err(InvalidSchedule::Duplicate(machine.clone())),
         None => Ok(()),
     }
 }
@@ -149,7 +151,7 @@ pub fn check_schedule(windows: &[Window]) -> Result<(), InvalidSchedule> {
             return Err(InvalidSchedule::Empty);
         }
         if let Some(machine) = window.machines.iter().find(|machine| !seen.insert(*machine)) {
-            return Err(InvalidSchedule::Twice(machine.clone()));
+            return Err(InvalidSchedule::Duplicate(machine.clone()));
         }
         if let Some(duration) = window.unavailability.duration_ns.filter(|duration| *duration < 0) {
             return Err(InvalidSchedule::Negative(duration));
@@ -165,9 +167,9 @@ mod tests {
     #[test]
     fn machines_and_agents() {
         let machine = |hostname, ip| MachineId::parse(hostname, ip).unwrap();
-        assert!(machine(Some("Web1"), None).has("wEB1", "10.0.0.1"));
-        assert!(machine(None, Some("10.0.0.1")).has("x", "10.0.0.1"));
-        assert!(!machine(Some("web1"), Some("10.0.0.2")).has("web1", "10.0.0.1"));
+        assert!(machine(Some("Web1"), None).matches_agent("wEB1", "10.0.0.1"));
+        assert!(machine(None, Some("10.0.0.1")).matches_agent("x", "10.0.0.1"));
+        assert!(!machine(Some("web1"), Some("10.0.0.2")).matches_agent("web1", "10.0.0.1"));
         assert_eq!(machine(Some("Web1"), Some("10.0.0.2")).to_string(), "web1 (10.0.0.2)");
         for (hostname, ip) in
             [(None, None), (Some(""), Some("")), (None, Some("::1")), (Some("a b"), None)]
@@ -184,7 +186,8 @@ mod tests {
         let all: BTreeSet<_> =
             pairs.filter_map(|(name, ip)| MachineId::parse(name, ip).ok()).collect();
         for host in ["10.0.0.1", "web1.example"] {
-            let matching: Vec<_> = all.iter().filter(|id| id.has("WEB1", host)).cloned().collect();
+            let matching: Vec<_> =
+                all.iter().filter(|id| id.matches_agent("WEB1", host)).cloned().collect();
             assert_eq!(MachineId::of_agent("WEB1", host).collect::<Vec<_>>(), matching);
         }
     }
@@ -200,7 +203,7 @@ mod tests {
         assert_eq!(check_schedule(&[window(&["a", "b"], Some(0)), window(&["c"], None)]), Ok(()));
         assert_eq!(check_schedule(&[window(&[], None)]), Err(InvalidSchedule::Empty));
         let twice = check_schedule(&[window(&["a"], None), window(&["A"], None)]);
-        assert_eq!(twice, Err(InvalidSchedule::Twice(machine("a"))));
+        assert_eq!(twice, Err(InvalidSchedule::Duplicate(machine("a"))));
         let negative = check_schedule(&[window(&["a"], Some(-1))]);
         assert_eq!(negative, Err(InvalidSchedule::Negative(-1)));
         assert_eq!(check_machines(&[]), Err(InvalidSchedule::Empty));

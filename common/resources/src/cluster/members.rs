@@ -63,7 +63,7 @@ impl fmt::Display for MemberChange {
 
 impl MemberChange {
     /// Returns the member that is removed or moved to another address.
-    pub const fn leaver(&self) -> Option<MasterId> {
+    pub const fn removed_member(&self) -> Option<MasterId> {
         match self {
             Self::Remove { id } | Self::Replace { old: id, .. } => Some(*id),
             Self::Add { .. } | Self::Promote { .. } | Self::TransferLeader { .. } => None,

@@ -16,7 +16,7 @@ use crate::types::id::{
     AgentId, CheckpointId, ClusterId, FrameworkId, Incarnation, OperationId, Seq, TaskId, Term,
     UpdateId,
 };
-use crate::types::raw_message::Opaque;
+use crate::types::raw_message::RawMessage;
 
 /// A fencing token that identifies a leader, compared field by field. An agent rejects a lower
 /// fence, and persists a higher one before it acts on the session's first message.
@@ -47,7 +47,7 @@ pub struct Order {
     pub operation: Operation,
 }
 
-/// The result of an order. Only CREATE can fail on the agent.
+/// The result of an order. An order can fail on the agent, for example a CREATE or a launch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
     /// Executed and checkpointed.
@@ -61,7 +61,7 @@ pub enum Outcome {
 
 /// An order that the agent has executed and the master has not yet acknowledged.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Settled {
+pub struct OrderResult {
     /// The order's sequence number.
     pub seq: Seq,
     /// The id of its operation.
@@ -126,7 +126,7 @@ pub struct Registration {
     /// `Resources::reported_digest` of the agent's total at `applied_seq`.
     pub resources_digest: u128,
     /// Unacknowledged results, in ascending order.
-    pub settled: Vec<Settled>,
+    pub settled: Vec<OrderResult>,
     /// Volumes whose directory is missing or has been replaced.
     pub unavailable: Vec<Resource>,
     /// Running tasks and unacknowledged terminal tasks, sorted by framework and task id.
@@ -176,7 +176,7 @@ pub enum AgentMessage {
         /// The sender.
         executor: ExecutorName,
         /// The payload.
-        data: Opaque,
+        data: RawMessage,
     },
     /// The agent is leaving, and has reported all its tasks as terminal. Retried until confirmed.
     Unregister,
@@ -213,7 +213,7 @@ pub enum Instruction {
         /// The framework that changed.
         framework_id: FrameworkId,
         /// The new `mesos.v1.FrameworkInfo`, including its id.
-        info: Opaque,
+        info: RawMessage,
     },
     /// Acknowledges a status update, so that the agent can send the next.
     AcknowledgeStatus {
@@ -229,7 +229,7 @@ pub enum Instruction {
         /// The recipient.
         executor: ExecutorName,
         /// The payload.
-        data: Opaque,
+        data: RawMessage,
     },
 }
 

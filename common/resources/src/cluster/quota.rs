@@ -157,7 +157,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rules_of_form() {
+    fn validation_rules() {
         #[track_caller]
         fn check(role: &str, guarantees: &str, limits: &str, expected: Option<&str>) {
             let quota = Quota {
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn as_text() {
+    fn display_format() {
         let quota = |guarantees, limits| Quota {
             guarantees: Quantities::parse(guarantees).unwrap(),
             limits: Limits::parse(limits).unwrap(),

@@ -18,7 +18,7 @@ const MILLIONTHS_MAX: u64 = 1 << 53;
 pub struct Weight {
     millionths: u64,
     /// The original value, as its shortest decimal.
-    given: String,
+    original: String,
 }
 
 /// An invalid weight.
@@ -47,7 +47,7 @@ impl Weight {
     pub fn from_f64(value: f64) -> Result<Self, InvalidWeight> {
         let millionths = (value * 1_000_000.0).round();
         if (1.0..=MILLIONTHS_MAX as f64).contains(&millionths) {
-            return Ok(Self { millionths: millionths as u64, given: value.to_string() });
+            return Ok(Self { millionths: millionths as u64, original: value.to_string() });
         }
         Err(InvalidWeight::OutOfRange(truncate::number(value).to_string()))
     }
@@ -59,13 +59,13 @@ impl Weight {
     /// Returns the original value.
     #[must_use]
     pub fn to_f64(&self) -> f64 {
-        self.given.parse().unwrap_or_default()
+        self.original.parse().unwrap_or_default()
     }
 }
 
 impl fmt::Display for Weight {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.given)
+        f.write_str(&self.original)
     }
 }
 
@@ -86,7 +86,7 @@ impl TryFrom<String> for Weight {
 
 impl From<Weight> for String {
     fn from(weight: Weight) -> Self {
-        weight.given
+        weight.original
     }
 }
 
@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn millionths_and_what_was_given() {
+    fn rounds_to_millionths_and_keeps_the_original() {
         #[track_caller]
         fn check(text: &str, expected: Option<(u64, &str)>) {
             let weight = text.parse::<Weight>().ok();

@@ -9,19 +9,19 @@ use std::slice;
 
 /// An immutable list.
 #[derive(Clone)]
-pub(crate) enum Short<T> {
+pub(crate) enum SmallList<T> {
     One(T),
     /// Zero or several elements.
     Other(Box<[T]>),
 }
 
-impl<T> Default for Short<T> {
+impl<T> Default for SmallList<T> {
     fn default() -> Self {
         Self::Other(Box::default())
     }
 }
 
-impl<T> Deref for Short<T> {
+impl<T> Deref for SmallList<T> {
     type Target = [T];
     fn deref(&self) -> &[T] {
         match self {
@@ -31,7 +31,7 @@ impl<T> Deref for Short<T> {
     }
 }
 
-impl<T> FromIterator<T> for Short<T> {
+impl<T> FromIterator<T> for SmallList<T> {
     fn from_iter<I: IntoIterator<Item = T>>(all: I) -> Self {
         let mut all = all.into_iter().fuse();
         match (all.next(), all.next()) {
@@ -41,33 +41,33 @@ impl<T> FromIterator<T> for Short<T> {
     }
 }
 
-impl<T: PartialEq> PartialEq for Short<T> {
+impl<T: PartialEq> PartialEq for SmallList<T> {
     fn eq(&self, other: &Self) -> bool {
         **self == **other
     }
 }
 
-impl<T: Eq> Eq for Short<T> {}
+impl<T: Eq> Eq for SmallList<T> {}
 
-impl<T: Ord> PartialOrd for Short<T> {
+impl<T: Ord> PartialOrd for SmallList<T> {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl<T: Ord> Ord for Short<T> {
+impl<T: Ord> Ord for SmallList<T> {
     fn cmp(&self, other: &Self) -> Ordering {
         (**self).cmp(other)
     }
 }
 
-impl<T: Hash> Hash for Short<T> {
+impl<T: Hash> Hash for SmallList<T> {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         (**self).hash(hasher);
     }
 }
 
-impl<T: fmt::Debug> fmt::Debug for Short<T> {
+impl<T: fmt::Debug> fmt::Debug for SmallList<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         (**self).fmt(f)
     }
@@ -82,8 +82,8 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_is_its_slice(left in vec(0..3_u8, 0..4), right in vec(0..3_u8, 0..4)) {
-            let [own, other] = [&left, &right].map(|list| Short::from_iter(list.clone()));
+        fn behaves_like_a_slice(left in vec(0..3_u8, 0..4), right in vec(0..3_u8, 0..4)) {
+            let [own, other] = [&left, &right].map(|list| SmallList::from_iter(list.clone()));
             prop_assert_eq!(&*own, &*left);
             prop_assert_eq!(own.cmp(&other), left.cmp(&right));
             prop_assert_eq!(own == other, left == right);

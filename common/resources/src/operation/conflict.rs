@@ -58,7 +58,7 @@ impl Operation {
         used: &Resources,
     ) -> Result<(), VolumeConflict> {
         match self {
-            Self::Create { volumes } => numbered(volumes, |index, volume| {
+            Self::Create { volumes } => check_each(volumes, |index, volume| {
                 match volume.reservation_role().zip(volume.volume_id()) {
                     Some((role, id)) if total.find_volume(role, id).is_some() => {
                         Err(VolumeConflict::Exists { index, role: role.clone(), id: id.clone() })
@@ -67,13 +67,13 @@ impl Operation {
                 }
             }),
             Self::Destroy { volumes } => {
-                numbered(volumes, |index, volume| {
+                check_each(volumes, |index, volume| {
                     if total.contains_one(volume) {
                         return Ok(());
                     }
                     Err(VolumeConflict::NotFound { index, volume: Box::new(volume.clone()) })
                 })?;
-                numbered(volumes, |index, volume| {
+                check_each(volumes, |index, volume| {
                     if !used.contains_one(volume) {
                         return Ok(());
                     }
@@ -89,7 +89,7 @@ impl Operation {
     }
 }
 
-fn numbered(
+fn check_each(
     volumes: &[Resource],
     check: impl Fn(usize, &Resource) -> Result<(), VolumeConflict>,
 ) -> Result<(), VolumeConflict> {

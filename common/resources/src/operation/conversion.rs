@@ -5,12 +5,12 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::operation::Operation;
-use crate::resource::identity::{Held, Key};
+use crate::resource::identity::{Key, SetEntry};
 use crate::resource::value::Value;
 use crate::resource::{Reservation, ReservationKind, Resource};
 use crate::set::Resources;
-use crate::set::delta::{Exchange, Lacking, Step};
-use crate::set::reverse_diff::{Earlier, Trace};
+use crate::set::delta::{Delta, Step, StepError};
+use crate::set::reverse_diff::{CachedDelta, ReverseDiff};
 use crate::types::truncate;
 
 /// One step of an operation: the set must contain `consumed`, which becomes `converted`.
@@ -24,7 +24,7 @@ pub struct Conversion {
 
 /// An operation that cannot be applied to a set.
 #[derive(Debug, Clone, PartialEq, Eq, Error, Serialize, Deserialize)]
-pub enum Unconvertible {
+pub enum ConversionError {
     /// The set lacks a consumed resource.
     #[error(
         "insufficient resources: wanted {}, available {}",
@@ -70,7 +70,7 @@ fn text(available: Option<&Resource>) -> String {
 
 /// Checkpointed resources that do not fit the declared resources.
 #[derive(Debug, Clone, PartialEq, Eq, Error, Serialize, Deserialize)]
-pub enum Incompatible {
+pub enum CheckpointMismatch {
     /// The resource is of a kind that is never checkpointed.
     #[error("unexpected checkpointed resource {resource}")]
     NotCheckpointable {
@@ -156,24 +156,24 @@ impl Resources {
     ///
     /// # Errors
     /// Reports the missing resource or violated rule.
-    pub fn check(&self, operation: &Operation) -> Result<(), Unconvertible> {
-        if self.surely_applies(operation) {
+    pub fn check(&self, operation: &Operation) -> Result<(), ConversionError> {
+        if self.applies_trivially(operation) {
             return Ok(());
         }
-        self.exchanged(operation).map(|_| ())
+        self.delta_for(operation).map(|_| ())
     }
 
     /// A fast path for the most common operations, which reserve or unreserve one scalar. Ranges
     /// and sets are excluded because they could overlap at the target and change the total.
-    fn surely_applies(&self, operation: &Operation) -> bool {
-        let adds_up = |one: &Resource| matches!(one.value, Value::Scalar(_));
+    fn applies_trivially(&self, operation: &Operation) -> bool {
+        let is_scalar = |one: &Resource| matches!(one.value, Value::Scalar(_));
         match operation {
             Operation::Reserve { resources, source } if source.is_empty() => {
-                matches!(&resources[..], [one] if adds_up(one)
+                matches!(&resources[..], [one] if is_scalar(one)
                     && self.contains_one(&one.clone().pop_reservation()))
             }
             Operation::Unreserve { resources } => {
-                matches!(&resources[..], [one] if adds_up(one) && self.contains_one(one))
+                matches!(&resources[..], [one] if is_scalar(one) && self.contains_one(one))
             }
             Operation::Reserve { .. }
             | Operation::Create { .. }
@@ -188,9 +188,9 @@ impl Resources {
     ///
     /// # Errors
     /// Fails like `check`, leaving the set unchanged.
-    pub fn apply(&mut self, operation: &Operation) -> Result<(), Unconvertible> {
-        let exchange = self.exchanged(operation)?;
-        self.exchange(&exchange);
+    pub fn apply(&mut self, operation: &Operation) -> Result<(), ConversionError> {
+        let delta = self.delta_for(operation)?;
+        self.apply_delta(&delta);
         Ok(())
     }
 
@@ -199,71 +199,71 @@ impl Resources {
     ///
     /// # Errors
     /// Fails like `check`, leaving the set unchanged.
-    pub fn apply_ahead_of(
+    pub fn apply_with_diff(
         &mut self,
-        earlier: &mut Earlier,
+        diff: &mut ReverseDiff,
         operation: &Operation,
-    ) -> Result<Trace, Unconvertible> {
-        let exchange = self.exchanged(operation)?;
-        self.exchange(&exchange);
-        earlier.stay(&exchange);
-        Ok(Trace::of(exchange))
+    ) -> Result<CachedDelta, ConversionError> {
+        let delta = self.delta_for(operation)?;
+        self.apply_delta(&delta);
+        diff.record(&delta);
+        Ok(CachedDelta::of(delta))
     }
 
     /// Computes the before and after of each entry that the operation touches.
-    fn exchanged(&self, operation: &Operation) -> Result<Exchange, Unconvertible> {
+    fn delta_for(&self, operation: &Operation) -> Result<Delta, ConversionError> {
         if let Operation::Grow { volume, .. } | Operation::Shrink { volume, .. } = operation
             && volume.provider_id.is_some()
         {
-            return Err(Unconvertible::ProviderUnsupported { volume: volume.clone() });
+            return Err(ConversionError::ProviderUnsupported { volume: volume.clone() });
         }
         // A launch changes nothing: the stored mount of a volume stays, however tasks mount it.
         if let Operation::Launch(launch) = operation {
             let needed = launch.needed();
             return match needed.missing_in(self) {
-                None => Ok(Exchange::default()),
+                None => Ok(Delta::default()),
                 Some(missing) => Err(self.insufficient(Box::new(missing.clone()))),
             };
         }
-        let exchange = exchange(operation, |key| self.at(key.as_bytes()));
-        exchange.map_err(|lacking| match lacking {
-            Lacking::Missing(wanted) => self.insufficient(wanted),
-            Lacking::Other(why) => why,
+        let delta = compute_delta(operation, |key| self.at(key.as_bytes()));
+        delta.map_err(|error| match error {
+            StepError::Missing(wanted) => self.insufficient(wanted),
+            StepError::Other(why) => why,
         })
     }
-    fn insufficient(&self, wanted: Box<Resource>) -> Unconvertible {
+    fn insufficient(&self, wanted: Box<Resource>) -> ConversionError {
         let volume = wanted.reservation_role().zip(wanted.volume_id());
         let available = match volume {
             Some((role, id)) => self.find_volume(role, id),
             None => self.counterpart(&wanted),
         };
         let available = available.cloned().map(Box::new);
-        Unconvertible::Insufficient { wanted, available }
+        ConversionError::Insufficient { wanted, available }
     }
 }
 
 /// Computes the delta of any operation but a launch. `lookup` finds the current entries.
-pub(crate) fn exchange<'a>(
+pub(crate) fn compute_delta<'a>(
     operation: &Operation,
-    held: impl Fn(&Key) -> Option<&'a Held>,
-) -> Result<Exchange, Lacking> {
+    lookup: impl Fn(&Key) -> Option<&'a SetEntry>,
+) -> Result<Delta, StepError> {
     let mut conversions = operation.conversions();
     if let Operation::Grow { volume, .. } | Operation::Shrink { volume, .. } = operation
-        && let Some(stored) = held(&Key::of(volume))
+        && let Some(stored) = lookup(&Key::of(volume))
     {
         // Keep the stored mount and creator, which may differ from those in the request.
         conversions[0].converted[0].disk.clone_from(&stored.resource.disk);
     }
     let steps = Step::all_of(&conversions);
-    let mut exchange = Exchange::of(&steps, held);
+    let mut delta = Delta::of(&steps, lookup);
     for step in &steps {
-        exchange.convert(step)?;
+        delta.convert(step)?;
         if matches!(operation, Operation::Destroy { .. }) {
-            exchange.destroyed(step)?;
+            delta.check_destroyed(step)?;
         }
     }
-    exchange.conserved()?;
-    Ok(exchange)
+    delta.check_conserved()?;
+    Ok(delta)
 }
 
 /// The result of applying pending operations to the confirmed resources.
@@ -272,7 +272,7 @@ pub struct Fold {
     /// The resources after all operations.
     pub total: Resources,
     /// The confirmed resources, as a reverse diff from `total`.
-    pub confirmed: Earlier,
+    pub confirmed: ReverseDiff,
     /// The indices of the operations that did not apply.
     pub failed: Vec<usize>,
 }
@@ -282,7 +282,7 @@ pub struct Fold {
 pub fn fold<'a>(confirmed: Resources, operations: impl Iterator<Item = &'a Operation>) -> Fold {
     let mut fold = Fold { total: confirmed, ..Fold::default() };
     for (position, operation) in operations.enumerate() {
-        if fold.total.apply_ahead_of(&mut fold.confirmed, operation).is_err() {
+        if fold.total.apply_with_diff(&mut fold.confirmed, operation).is_err() {
             fold.failed.push(position);
         }
     }
@@ -296,16 +296,18 @@ pub fn fold<'a>(confirmed: Resources, operations: impl Iterator<Item = &'a Opera
 pub fn apply_checkpointed(
     declared: &Resources,
     checkpointed: &Resources,
-) -> Result<Resources, Incompatible> {
+) -> Result<Resources, CheckpointMismatch> {
     let mut total = declared.clone();
     for resource in checkpointed.iter_with_shares() {
         if !resource.needs_checkpoint() {
-            return Err(Incompatible::NotCheckpointable { resource: Box::new(resource.clone()) });
+            return Err(CheckpointMismatch::NotCheckpointable {
+                resource: Box::new(resource.clone()),
+            });
         }
         let stripped = declared_form(resource);
         if !total.contains_one(&stripped) {
             let resource = Box::new(resource.clone());
-            return Err(Incompatible::Missing { resource, stripped: Box::new(stripped) });
+            return Err(CheckpointMismatch::Missing { resource, stripped: Box::new(stripped) });
         }
         total.subtract(&stripped);
         total.add(resource);

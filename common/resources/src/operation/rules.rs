@@ -303,8 +303,8 @@ pub(crate) fn resource(resource: &Resource) -> Result<(), InvalidOperation> {
     {
         return Err(InvalidOperation::FractionalGpus(gpus));
     }
-    if let Some(held) = &resource.disk {
-        disk(resource, held)?;
+    if let Some(info) = &resource.disk {
+        disk(resource, info)?;
     }
     if resource.revocable && resource.is_dynamically_reserved() {
         return Err(InvalidOperation::RevocableReservation(boxed(resource)));

@@ -297,7 +297,7 @@ fn named(principal: Option<&Principal>) -> String {
 impl InvalidOperation {
     /// Returns the list and index of the invalid element, if the error concerns one.
     #[must_use]
-    pub fn place(&self) -> Option<(ListField, usize)> {
+    pub fn location(&self) -> Option<(ListField, usize)> {
         if let Self::Element { list, index, .. } = self {
             return Some((*list, *index));
         }

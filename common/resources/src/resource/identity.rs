@@ -47,10 +47,10 @@ impl Key {
     pub(crate) const VOLUMES: &'static [u8] = &[1];
 
     pub(crate) fn of(resource: &Resource) -> Self {
-        Self::made_by(&mut Encoder::new(), resource)
+        Self::with_encoder(&mut Encoder::new(), resource)
     }
     /// Like `of`, reusing the encoder's buffer.
-    pub(crate) fn made_by(encoder: &mut Encoder, resource: &Resource) -> Self {
+    pub(crate) fn with_encoder(encoder: &mut Encoder, resource: &Resource) -> Self {
         Self(encoder.identity(resource).into())
     }
     pub(crate) fn as_bytes(&self) -> &[u8] {
@@ -98,21 +98,21 @@ fn volume_name(encoder: &mut Encoder, (role, id): (Option<&Role>, &VolumeId)) {
 
 /// An entry of a set: a resource, shared between sets, and its count.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Held {
+pub(crate) struct SetEntry {
     pub(crate) resource: Arc<Resource>,
     /// Shares of a shared volume, or copies of an indivisible resource. Otherwise 1.
     pub(crate) count: u64,
 }
 
 /// The key is computed on demand. Storing it would take a quarter of a reservation's memory.
-impl TrieKey for Held {
+impl TrieKey for SetEntry {
     type Bytes<'a> = Vec<u8>;
     fn bytes(&self) -> Vec<u8> {
         identity(&self.resource)
     }
 }
 
-impl Held {
+impl SetEntry {
     pub(crate) fn new(resource: &Resource, count: u64) -> Self {
         Self { resource: Arc::new(resource.clone()), count }
     }

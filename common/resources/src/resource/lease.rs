@@ -26,7 +26,7 @@ pub enum InvalidTtl {
     Value(String),
     /// The label occurs more than once.
     #[error("label {TTL_LABEL} is given twice")]
-    Twice,
+    Duplicate,
 }
 
 /// Returns the TTL of the top reservation, or `None` if it never expires.
@@ -38,7 +38,7 @@ pub fn ttl(stack: &[Reservation]) -> Result<Option<Duration>, InvalidTtl> {
     let mut labels = labels.filter(|label| label.key == TTL_LABEL);
     let Some(label) = labels.next() else { return Ok(None) };
     if labels.next().is_some() {
-        return Err(InvalidTtl::Twice);
+        return Err(InvalidTtl::Duplicate);
     }
     let text = label.value.as_deref().unwrap_or_default();
     match parse::duration(text) {
@@ -51,10 +51,10 @@ pub fn ttl(stack: &[Reservation]) -> Result<Option<Duration>, InvalidTtl> {
 ///
 /// # Errors
 /// Fails like [`ttl`] on the first invalid resource.
-pub fn is_asked_by(operation: &Operation) -> Result<bool, InvalidTtl> {
+pub fn is_requested_by(operation: &Operation) -> Result<bool, InvalidTtl> {
     let Operation::Reserve { resources, .. } = operation else { return Ok(false) };
     // A move can push several reservations at once.
     let stacks = resources.iter().map(|resource| &resource.reservations);
     let mut stacks = stacks.flat_map(|stack| (1..=stack.len()).map(|depth| &stack[..depth]));
-    stacks.try_fold(false, |is_so, stack| Ok(ttl(stack)?.is_some() || is_so))
+    stacks.try_fold(false, |has_ttl, stack| Ok(ttl(stack)?.is_some() || has_ttl))
 }

@@ -26,16 +26,16 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use self::stack::Stack;
 use self::value::Value;
-use crate::containers::small_list::Short;
+use crate::containers::small_list::SmallList;
 use crate::types::id::{Principal, ProviderId, VolumeId};
 use crate::types::role::Role;
-use crate::types::shared_str::Text;
+use crate::types::shared_str::SharedStr;
 
 /// A resource in the post-refinement format, which Holdfast uses internally.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Resource {
     /// `cpus`, `mem` (MB), `disk` (MB), `gpus`, `ports`, or any other name.
-    pub name: Text,
+    pub name: SharedStr,
     /// The amount.
     pub value: Value,
     /// Reservation stack, bottom first; empty means unreserved.
@@ -62,7 +62,7 @@ pub struct Resource {
 impl Resource {
     /// Creates an unreserved resource with no disk info or flags.
     #[must_use]
-    pub fn plain(name: impl Into<Text>, value: Value) -> Self {
+    pub fn plain(name: impl Into<SharedStr>, value: Value) -> Self {
         Self {
             name: name.into(),
             value,
@@ -165,7 +165,7 @@ impl Resource {
         self.shared || self.is_indivisible()
     }
     /// Returns whether its name or value is empty. Sets ignore such resources.
-    pub(crate) fn is_nothing(&self) -> bool {
+    pub(crate) fn is_void(&self) -> bool {
         self.name.is_empty() || self.value.is_empty()
     }
     /// Whether `role` may be offered it: it is unreserved, reserved for `role`, or for an
@@ -220,16 +220,16 @@ pub enum ReservationKind {
 /// A multiset of labels, kept sorted.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
 #[serde(from = "Vec<Label>")]
-pub struct Labels(Short<Label>);
+pub struct Labels(SmallList<Label>);
 
 /// One label.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Label {
     /// The label key.
-    pub key: Text,
+    pub key: SharedStr,
     /// The optional label value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub value: Option<Text>,
+    pub value: Option<SharedStr>,
 }
 
 impl Labels {

@@ -133,7 +133,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn texts_compare_as_their_bytes(
+        fn encoding_preserves_string_order(
             left in "[\0\u{1}\u{2}aé]{0,4}",
             right in "[\0\u{1}\u{2}aé]{0,4}",
         ) {
@@ -146,7 +146,7 @@ mod tests {
         }
 
         #[test]
-        fn amounts_and_items_compare_as_they_do(left in any::<i64>(), right in any::<i64>()) {
+        fn encoding_preserves_value_order(left in any::<i64>(), right in any::<i64>()) {
             let amount = |milli| Value::Scalar(Scalar::from_milli(milli));
             let bytes = |value: &Value| encoded(|e| e.value(value));
             let [left, right] = [left, right].map(amount);

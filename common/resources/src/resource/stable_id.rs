@@ -180,7 +180,7 @@ mod tests {
 
     /// Users store these ids, so they must never change.
     #[test]
-    fn names_of_reservations_are_for_ever() {
+    fn reservation_ids_never_change() {
         #[track_caller]
         fn check(agent: &str, stack: &[Reservation], expected: &str) {
             let id = reservation_id(&AgentId::parse(agent).unwrap(), stack);
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_volumes_read_back() {
+    fn volume_keys_round_trip() {
         for text in ["c-S1/ads/v1", "c-S1/eng/db/eu/v 1", "c-S0/*/v"] {
             let key: VolumeKey = text.parse().unwrap();
             assert_eq!(key.to_string(), text);

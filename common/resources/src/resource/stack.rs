@@ -7,14 +7,14 @@ use std::slice;
 use serde::{Deserialize, Serialize, Serializer};
 use triomphe::Arc;
 
-use crate::containers::small_list::Short;
+use crate::containers::small_list::SmallList;
 use crate::resource::Reservation;
 
 /// A reservation stack, bottom first; empty means unreserved. It is one word, and needs a single
 /// allocation for one reservation with one label.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
 #[serde(from = "Vec<Reservation>")]
-pub struct Stack(Option<Arc<Short<Reservation>>>);
+pub struct Stack(Option<Arc<SmallList<Reservation>>>);
 
 impl Stack {
     /// Returns whether there are no reservations.
@@ -37,7 +37,7 @@ impl Stack {
 impl Deref for Stack {
     type Target = [Reservation];
     fn deref(&self) -> &[Reservation] {
-        self.0.as_deref().map_or(&[], Short::deref)
+        self.0.as_deref().map_or(&[], SmallList::deref)
     }
 }
 
@@ -49,7 +49,7 @@ impl From<Vec<Reservation>> for Stack {
 
 impl FromIterator<Reservation> for Stack {
     fn from_iter<I: IntoIterator<Item = Reservation>>(stack: I) -> Self {
-        let levels = Short::from_iter(stack);
+        let levels = SmallList::from_iter(stack);
         Self((!levels.is_empty()).then(|| Arc::new(levels)))
     }
 }

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::operation::conversion::{Conversion, Unconvertible};
-use crate::resource::identity::{Held, Key};
+use crate::operation::conversion::{Conversion, ConversionError};
+use crate::resource::identity::{Key, SetEntry};
 use crate::resource::sort_key::Encoder;
 use crate::resource::value::Scalar;
 use crate::resource::{DiskSource, Resource};
@@ -12,15 +12,15 @@ use crate::set::Resources;
 
 /// The touched entries, sorted by key and without duplicates.
 #[derive(Default)]
-pub(crate) struct Exchange {
+pub(crate) struct Delta {
     entries: Vec<Entry>,
 }
 
 /// One touched entry. `None` means absent.
 pub(crate) struct Entry {
     pub(crate) key: Key,
-    pub(crate) before: Option<Held>,
-    pub(crate) after: Option<Held>,
+    pub(crate) before: Option<SetEntry>,
+    pub(crate) after: Option<SetEntry>,
 }
 
 impl Entry {
@@ -34,15 +34,15 @@ impl Entry {
 }
 
 /// A failed conversion step.
-pub(crate) enum Lacking {
+pub(crate) enum StepError {
     /// The first consumed resource that is missing.
     Missing(Box<Resource>),
     /// Any other error.
-    Other(Unconvertible),
+    Other(ConversionError),
 }
 
-impl From<Unconvertible> for Lacking {
-    fn from(why: Unconvertible) -> Self {
+impl From<ConversionError> for StepError {
+    fn from(why: ConversionError) -> Self {
         Self::Other(why)
     }
 }
@@ -57,7 +57,9 @@ impl<'a> Step<'a> {
     pub(crate) fn all_of(conversions: &'a [Conversion]) -> Vec<Self> {
         let mut encoder = Encoder::new();
         let mut keyed = |list: &'a [Resource]| -> Vec<(Key, &'a Resource)> {
-            list.iter().map(|resource| (Key::made_by(&mut encoder, resource), resource)).collect()
+            list.iter()
+                .map(|resource| (Key::with_encoder(&mut encoder, resource), resource))
+                .collect()
         };
         let steps = conversions.iter().map(|conversion| Self {
             consumed: keyed(&conversion.consumed),
@@ -70,14 +72,17 @@ impl<'a> Step<'a> {
     }
 }
 
-impl Exchange {
+impl Delta {
     /// Creates an empty delta over the entries that the steps touch, reading them with `stored`.
-    pub(crate) fn of<'a>(steps: &[Step<'_>], held: impl Fn(&Key) -> Option<&'a Held>) -> Self {
+    pub(crate) fn of<'a>(
+        steps: &[Step<'_>],
+        stored: impl Fn(&Key) -> Option<&'a SetEntry>,
+    ) -> Self {
         let mut keys: Vec<&Key> = steps.iter().flat_map(Step::keys).collect();
         keys.sort_unstable_by_key(|key| key.as_bytes());
         keys.dedup();
         let entries = keys.into_iter().map(|key| {
-            let before = held(key).cloned();
+            let before = stored(key).cloned();
             Entry { key: key.clone(), after: before.clone(), before }
         });
         Self { entries: entries.collect() }
@@ -87,7 +92,7 @@ impl Exchange {
     }
 
     /// Subtracts the resources that a step consumes and adds those it produces.
-    pub(crate) fn convert(&mut self, step: &Step<'_>) -> Result<(), Lacking> {
+    pub(crate) fn convert(&mut self, step: &Step<'_>) -> Result<(), StepError> {
         // Merge the consumed resources first, so that duplicates add up. Empty ones are skipped.
         let merged: Option<Resources> = (step.consumed.len() > 1)
             .then(|| step.consumed.iter().map(|(_, resource)| *resource).collect());
@@ -97,15 +102,15 @@ impl Exchange {
                 let missing =
                     keyed.iter().find(|(key, (it, count))| !self.contains(key, it, *count));
                 if let Some((_, (missing, _))) = missing {
-                    return Err(Lacking::Missing(Box::new((*missing).clone())));
+                    return Err(StepError::Missing(Box::new((*missing).clone())));
                 }
                 for (key, (resource, count)) in &keyed {
                     self.subtract(key, resource, *count);
                 }
             }
-            (None, [(key, resource)]) if !resource.is_nothing() => {
+            (None, [(key, resource)]) if !resource.is_void() => {
                 if !self.contains(key, resource, 1) {
-                    return Err(Lacking::Missing(Box::new((*resource).clone())));
+                    return Err(StepError::Missing(Box::new((*resource).clone())));
                 }
                 self.subtract(key, resource, 1);
             }
@@ -116,16 +121,16 @@ impl Exchange {
     }
 
     /// Checks that no share or copy of a destroyed volume remains.
-    pub(crate) fn destroyed(&self, step: &Step<'_>) -> Result<(), Unconvertible> {
+    pub(crate) fn check_destroyed(&self, step: &Step<'_>) -> Result<(), ConversionError> {
         let left = |(key, volume): &(Key, &Resource)| {
-            let held = self.at(key).filter(|held| held.resource.value == volume.value);
-            held.map_or(0, |held| held.count)
+            let stored = self.at(key).filter(|stored| stored.resource.value == volume.value);
+            stored.map_or(0, |stored| stored.count)
         };
         let mut shares = step.consumed.iter().map(|one| (one.1, left(one)));
         match shares.find(|(_, shares)| *shares > 0) {
             Some((volume, shares)) => {
                 let volume = Box::new(volume.clone());
-                Err(Unconvertible::SharesRemain { volume, shares })
+                Err(ConversionError::SharesRemain { volume, shares })
             }
             None => Ok(()),
         }
@@ -133,12 +138,12 @@ impl Exchange {
 
     /// Checks that the quantity per name and disk source is unchanged. This is the last check
     /// before a delta is applied.
-    pub(crate) fn conserved(&self) -> Result<(), Unconvertible> {
+    pub(crate) fn check_conserved(&self) -> Result<(), ConversionError> {
         // Each value is the sum before and the sum after.
         let mut sums: BTreeMap<(&str, Option<&DiskSource>), [Option<Scalar>; 2]> = BTreeMap::new();
         for entry in &self.entries {
-            for (side, held) in [&entry.before, &entry.after].into_iter().enumerate() {
-                for resource in held.iter().flat_map(|held| held.objects()) {
+            for (side, stored) in [&entry.before, &entry.after].into_iter().enumerate() {
+                for resource in stored.iter().flat_map(|stored| stored.objects()) {
                     let of = (resource.name.as_str(), resource.disk_source());
                     let sum = &mut sums.entry(of).or_default()[side];
                     *sum = Some(sum.unwrap_or_default().saturating_add(resource.value.quantity()));
@@ -148,12 +153,12 @@ impl Exchange {
         let changed = sums.iter().filter(|(_, [before, after])| before != after);
         // Prefer to report a resource that existed before.
         match changed.min_by_key(|(of, [before, _])| (before.is_none(), **of)) {
-            Some(((name, _), _)) => Err(Unconvertible::NotConserved { name: (*name).to_owned() }),
+            Some(((name, _), _)) => Err(ConversionError::NotConserved { name: (*name).to_owned() }),
             None => Ok(()),
         }
     }
 
-    fn at(&self, key: &Key) -> Option<&Held> {
+    fn at(&self, key: &Key) -> Option<&SetEntry> {
         self.entries[self.position(key)?].after.as_ref()
     }
     fn position(&self, key: &Key) -> Option<usize> {
@@ -161,22 +166,22 @@ impl Exchange {
     }
     fn contains(&self, key: &Key, resource: &Resource, count: u64) -> bool {
         resource.value.is_empty()
-            || self.at(key).is_some_and(|held| held.contains(&resource.value, count))
+            || self.at(key).is_some_and(|stored| stored.contains(&resource.value, count))
     }
     fn subtract(&mut self, key: &Key, resource: &Resource, count: u64) {
         if let Some(position) = self.position(key) {
             let after = &mut self.entries[position].after;
-            *after = after.as_ref().and_then(|held| held.without(resource, count));
+            *after = after.as_ref().and_then(|stored| stored.without(resource, count));
         }
     }
     fn add(&mut self, key: &Key, resource: &Resource) {
-        if resource.is_nothing() {
+        if resource.is_void() {
             return;
         }
         if let Some(position) = self.position(key) {
             match &mut self.entries[position].after {
-                Some(held) => held.add(resource, 1),
-                after @ None => *after = Some(Held::new(resource, 1)),
+                Some(stored) => stored.add(resource, 1),
+                after @ None => *after = Some(SetEntry::new(resource, 1)),
             }
         }
     }

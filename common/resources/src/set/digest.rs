@@ -35,21 +35,21 @@ impl Resources {
     #[must_use]
     pub fn quick_digest(&self) -> u128 {
         let (mut hasher, mut encoder) = (XxHash64::with_seed(0), Encoder::new());
-        for held in self.held() {
-            encoder.identity(&held.resource);
-            beside_identity(&mut encoder, &held.resource);
+        for entry in self.set_entries() {
+            encoder.identity(&entry.resource);
+            encode_remaining_fields(&mut encoder, &entry.resource);
             hasher.write(encoder.as_bytes());
-            hasher.write(&held.count.to_be_bytes());
+            hasher.write(&entry.count.to_be_bytes());
         }
         hasher.finish().into()
     }
 
     /// Returns the digest that an agent reports: the quick one if the set is large.
     #[must_use]
-    pub fn told_digest(&self) -> u128 {
+    pub fn reported_digest(&self) -> u128 {
         let (mut encoder, mut bytes) = (Encoder::new(), 0);
-        let is_large = self.held().any(|held| {
-            bytes += encoder.identity(&held.resource).len();
+        let is_large = self.set_entries().any(|entry| {
+            bytes += encoder.identity(&entry.resource).len();
             bytes >= LARGE_BYTES
         });
         if is_large { self.quick_digest() } else { self.digest() }
@@ -70,7 +70,7 @@ pub const fn is_quick(digest: u128) -> bool {
 }
 
 /// Encodes the fields that the identity key omits.
-fn beside_identity(encoder: &mut Encoder, resource: &Resource) {
+fn encode_remaining_fields(encoder: &mut Encoder, resource: &Resource) {
     encoder.value(&resource.value);
     encoder.optional_text(resource.creator().map(Principal::as_str));
     let mount = resource.disk.as_ref().and_then(|disk| disk.volume.as_ref());

@@ -15,10 +15,10 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use self::delta::Exchange;
+use self::delta::Delta;
 use crate::containers::trie::{Trie, TrieKey as _};
 use crate::resource::Resource;
-use crate::resource::identity::{Held, Key, identity};
+use crate::resource::identity::{Key, SetEntry, identity};
 use crate::resource::stack::Stack;
 use crate::types::id::VolumeId;
 use crate::types::role::Role;
@@ -28,7 +28,8 @@ use crate::types::role::Role;
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(from = "Vec<(Resource, u64)>", into = "Vec<(Resource, u64)>")]
 pub struct Resources {
-    held: Trie<Held, ()>,
+    #[serde(rename = "held")]
+    set_entries: Trie<SetEntry, ()>,
 }
 
 impl Resources {
@@ -40,7 +41,7 @@ impl Resources {
     /// Returns whether the set is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.held.is_empty()
+        self.set_entries.is_empty()
     }
     /// Returns the number of resources, counting a shared volume once.
     #[must_use]
@@ -49,41 +50,41 @@ impl Resources {
     }
     /// Iterates over the resources: a shared volume once, and each copy of an indivisible resource.
     pub fn iter(&self) -> impl Iterator<Item = &Resource> {
-        self.held().flat_map(|held| held.objects())
+        self.set_entries().flat_map(|item| item.objects())
     }
     /// Like `iter`, but yields a shared volume once per share. Collecting the result gives an equal
     /// set.
     pub fn iter_with_shares(&self) -> impl Iterator<Item = &Resource> {
-        self.held().flat_map(|held| (0..held.count).map(|_| &*held.resource))
+        self.set_entries().flat_map(|item| (0..item.count).map(|_| &*item.resource))
     }
     /// Iterates over the distinct resources with their share or copy counts.
     pub fn entries(&self) -> impl Iterator<Item = (&Resource, u64)> {
-        self.held().map(|held| (&*held.resource, held.count))
+        self.set_entries().map(|item| (&*item.resource, item.count))
     }
 
     /// Adds a resource, ignoring empty ones. If an equal volume exists, its mount and creator are
     /// kept.
     pub fn add(&mut self, resource: &Resource) {
-        self.add_counted(resource, 1, || Held::new(resource, 1));
+        self.add_counted(resource, 1, || SetEntry::new(resource, 1));
     }
     /// Adds every element of another set.
     pub fn add_all(&mut self, other: &Self) {
         if self.is_empty() {
             return self.clone_from(other);
         }
-        for held in other.held() {
-            self.add_counted(&held.resource, held.count, || held.clone());
+        for item in other.set_entries() {
+            self.add_counted(&item.resource, item.count, || item.clone());
         }
     }
     /// Adds `count` copies. Calls `entry` only if the set has no matching entry yet.
-    fn add_counted(&mut self, resource: &Resource, count: u64, entry: impl FnOnce() -> Held) {
-        if resource.is_nothing() || count == 0 {
+    fn add_counted(&mut self, resource: &Resource, count: u64, entry: impl FnOnce() -> SetEntry) {
+        if resource.is_void() || count == 0 {
             return;
         }
         let key = identity(resource);
-        match self.held.entry_mut(&key) {
-            Some((held, ())) => held.add(resource, count),
-            None => self.held.insert_at(&key, entry(), ()),
+        match self.set_entries.entry_mut(&key) {
+            Some((item, ())) => item.add(resource, count),
+            None => self.set_entries.insert_at(&key, entry(), ()),
         }
     }
 
@@ -94,12 +95,12 @@ impl Resources {
     }
     /// Subtracts every element of another set.
     pub fn subtract_all(&mut self, other: &Self) {
-        if self.held.is_clone_of(&other.held) {
+        if self.set_entries.is_clone_of(&other.set_entries) {
             *self = Self::new();
             return;
         }
-        for held in other.held() {
-            self.subtract_counted(&held.resource, held.count);
+        for item in other.set_entries() {
+            self.subtract_counted(&item.resource, item.count);
         }
     }
     fn subtract_counted(&mut self, resource: &Resource, count: u64) {
@@ -107,8 +108,8 @@ impl Resources {
             return;
         }
         let key = identity(resource);
-        if let Some(held) = self.at(&key) {
-            self.put(&key, held.without(resource, count));
+        if let Some(item) = self.at(&key) {
+            self.put(&key, item.without(resource, count));
         }
     }
 
@@ -127,7 +128,7 @@ impl Resources {
     }
     /// Returns the first entry that `available` does not fully contain.
     pub(crate) fn missing_in(&self, available: &Self) -> Option<&Resource> {
-        if self.held.is_clone_of(&available.held) {
+        if self.set_entries.is_clone_of(&available.set_entries) {
             return None;
         }
         let missing = self.entries().find(|(it, count)| !available.contains_counted(it, *count));
@@ -135,19 +136,19 @@ impl Resources {
     }
     fn contains_counted(&self, resource: &Resource, count: u64) -> bool {
         resource.value.is_empty()
-            || self.entry_of(resource).is_some_and(|held| held.contains(&resource.value, count))
+            || self.entry_of(resource).is_some_and(|item| item.contains(&resource.value, count))
     }
     /// Returns the shares or copies of exactly this resource, or 0 if it is only part of a larger
     /// one.
     #[must_use]
     pub fn count(&self, resource: &Resource) -> u64 {
-        let equal = self.entry_of(resource).filter(|held| held.resource.value == resource.value);
-        equal.map_or(0, |held| held.count)
+        let equal = self.entry_of(resource).filter(|item| item.resource.value == resource.value);
+        equal.map_or(0, |item| item.count)
     }
     /// The entry that this resource would merge into or be subtracted from.
     #[must_use]
     pub fn counterpart(&self, resource: &Resource) -> Option<&Resource> {
-        self.entry_of(resource).map(|held| &*held.resource)
+        self.entry_of(resource).map(|item| &*item.resource)
     }
 
     /// The entries that `touched` would merge into, with ranges and sets cut down to the numbers
@@ -155,13 +156,13 @@ impl Resources {
     #[must_use]
     pub fn overlap(&self, touched: &[Resource]) -> Self {
         let mut overlap = Self::new();
-        for part in Self::from_iter(touched).held().map(|held| &*held.resource) {
-            let Some(held) = self.entry_of(part) else { continue };
-            let mut resource = Resource::clone(&held.resource);
+        for part in Self::from_iter(touched).set_entries().map(|item| &*item.resource) {
+            let Some(item) = self.entry_of(part) else { continue };
+            let mut resource = Resource::clone(&item.resource);
             if part.value.as_scalar().is_none() {
                 resource.value = part.value.subtract(&part.value.subtract(&resource.value));
             }
-            overlap.add_counted(&resource, held.count, || Held::new(&resource, held.count));
+            overlap.add_counted(&resource, item.count, || SetEntry::new(&resource, item.count));
         }
         overlap
     }
@@ -170,17 +171,17 @@ impl Resources {
     #[must_use]
     pub fn find_volume(&self, role: &Role, id: &VolumeId) -> Option<&Resource> {
         let name = Key::of_volume(role, id);
-        self.held.starting_with(&name).next().map(|(held, ())| &*held.resource)
+        self.set_entries.starting_with(&name).next().map(|(item, ())| &*item.resource)
     }
     /// Iterates over the persistent volumes by role and id, without scanning other resources.
     pub fn volumes(&self) -> impl Iterator<Item = &Resource> {
-        self.held.starting_with(Key::VOLUMES).flat_map(|(held, ())| held.objects())
+        self.set_entries.starting_with(Key::VOLUMES).flat_map(|(item, ())| item.objects())
     }
     /// Returns the non-volume resources of the same name and type as `like` that are reserved by
     /// `stack` or a refinement of it. Does not scan other resources.
     pub fn under(&self, stack: &Stack, like: &Resource) -> Vec<&Resource> {
-        let under = self.held.starting_with(&Key::of_stack(like, stack));
-        under.map(|(held, ())| &*held.resource).collect()
+        let under = self.set_entries.starting_with(&Key::of_stack(like, stack));
+        under.map(|(item, ())| &*item.resource).collect()
     }
     /// Returns the resources whose top reservation is for `role`.
     #[must_use]
@@ -212,9 +213,9 @@ impl Resources {
     }
     fn grouped<G: Ord>(&self, group: impl Fn(&Resource) -> Option<G>) -> BTreeMap<G, Self> {
         let mut groups: BTreeMap<G, Self> = BTreeMap::new();
-        for held in self.held() {
-            if let Some(group) = group(&held.resource) {
-                groups.entry(group).or_default().held.insert(held.clone(), ());
+        for item in self.set_entries() {
+            if let Some(group) = group(&item.resource) {
+                groups.entry(group).or_default().set_entries.insert(item.clone(), ());
             }
         }
         groups
@@ -228,13 +229,14 @@ impl Resources {
     /// whichever needs fewer updates.
     #[must_use]
     pub fn filter(&self, wanted: impl Fn(&Resource) -> bool) -> Self {
-        let (kept, left): (Vec<_>, Vec<_>) = self.held().partition(|held| wanted(&held.resource));
+        let (kept, left): (Vec<_>, Vec<_>) =
+            self.set_entries().partition(|item| wanted(&item.resource));
         let mut filtered = Self::new();
         if left.len() < kept.len() {
             filtered = self.clone();
-            left.into_iter().for_each(|held| filtered.held.remove(held));
+            left.into_iter().for_each(|item| filtered.set_entries.remove(item));
         } else {
-            kept.into_iter().for_each(|held| filtered.held.insert(held.clone(), ()));
+            kept.into_iter().for_each(|item| filtered.set_entries.insert(item.clone(), ()));
         }
         filtered
     }
@@ -242,7 +244,7 @@ impl Resources {
     #[must_use]
     pub fn shared_with(&self, other: &Self) -> Self {
         let mut shared = other.clone();
-        for key in other.held().chain(self.held()).map(Held::bytes) {
+        for key in other.set_entries().chain(self.set_entries()).map(SetEntry::bytes) {
             let own = self.at(&key);
             if shared.at(&key) != own {
                 shared.put(&key, own.cloned());
@@ -252,7 +254,7 @@ impl Resources {
     }
     /// Shares the allocations of entries that `other` also has. Linear in the size of `self`.
     pub fn share_entries(&mut self, other: &Self) {
-        for own in self.clone().held() {
+        for own in self.clone().set_entries() {
             let key = own.bytes();
             if let Some(same) = other.at(&key).filter(|same| *same == own && !same.is_clone_of(own))
             {
@@ -266,32 +268,32 @@ impl Resources {
         let mut changed = Self::new();
         for (resource, count) in self.entries() {
             let resource = change(resource);
-            changed.add_counted(&resource, count, || Held::new(&resource, count));
+            changed.add_counted(&resource, count, || SetEntry::new(&resource, count));
         }
         changed
     }
 
-    fn entry_of(&self, resource: &Resource) -> Option<&Held> {
+    fn entry_of(&self, resource: &Resource) -> Option<&SetEntry> {
         if self.is_empty() { None } else { self.at(&identity(resource)) }
     }
     /// Returns the entry for an identity key.
-    pub(crate) fn at(&self, key: &[u8]) -> Option<&Held> {
-        self.held.entry(key).map(|(held, ())| held)
+    pub(crate) fn at(&self, key: &[u8]) -> Option<&SetEntry> {
+        self.set_entries.entry(key).map(|(item, ())| item)
     }
     /// Iterates over the entries in key order.
-    pub(crate) fn held(&self) -> impl Iterator<Item = &Held> {
-        self.held.keys()
+    pub(crate) fn set_entries(&self) -> impl Iterator<Item = &SetEntry> {
+        self.set_entries.keys()
     }
     /// Sets or removes the entry for an identity key.
-    pub(crate) fn put(&mut self, key: &[u8], held: Option<Held>) {
-        match held {
-            Some(held) => self.held.insert_at(key, held, ()),
-            None => self.held.remove_at(key),
+    pub(crate) fn put(&mut self, key: &[u8], item: Option<SetEntry>) {
+        match item {
+            Some(item) => self.set_entries.insert_at(key, item, ()),
+            None => self.set_entries.remove_at(key),
         }
     }
     /// Applies the changed entries of a delta.
-    pub(crate) fn exchange(&mut self, exchange: &Exchange) {
-        for entry in exchange.entries().iter().filter(|entry| !entry.is_unchanged()) {
+    pub(crate) fn apply_delta(&mut self, delta: &Delta) {
+        for entry in delta.entries().iter().filter(|entry| !entry.is_unchanged()) {
             self.put(entry.key.as_bytes(), entry.after.clone());
         }
     }
@@ -300,13 +302,14 @@ impl Resources {
 /// Compares identities, values and counts, ignoring volume mounts and creators.
 impl PartialEq for Resources {
     fn eq(&self, other: &Self) -> bool {
-        let is_same = |(left, right): (&Held, &Held)| {
+        let is_same = |(left, right): (&SetEntry, &SetEntry)| {
             left == right
                 || left.count == right.count
                     && left.resource.value == right.resource.value
                     && left.bytes() == right.bytes()
         };
-        self.held.len() == other.held.len() && self.held().zip(other.held()).all(is_same)
+        self.set_entries.len() == other.set_entries.len()
+            && self.set_entries().zip(other.set_entries()).all(is_same)
     }
 }
 
@@ -332,7 +335,7 @@ impl From<Vec<(Resource, u64)>> for Resources {
     fn from(entries: Vec<(Resource, u64)>) -> Self {
         let mut set = Self::new();
         for (resource, count) in &entries {
-            set.add_counted(resource, *count, || Held::new(resource, *count));
+            set.add_counted(resource, *count, || SetEntry::new(resource, *count));
         }
         set
     }
@@ -346,7 +349,7 @@ impl From<Resources> for Vec<(Resource, u64)> {
 
 impl fmt::Debug for Resources {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_list().entries(self.held()).finish()
+        f.debug_list().entries(self.set_entries()).finish()
     }
 }
 

@@ -8,40 +8,40 @@ use std::sync::Arc;
 
 use crate::containers::trie::Trie;
 use crate::operation::Operation;
-use crate::operation::conversion::{Unconvertible, exchange};
+use crate::operation::conversion::{ConversionError, compute_delta};
 use crate::resource::Resource;
-use crate::resource::identity::{Held, Key};
+use crate::resource::identity::{Key, SetEntry};
 use crate::resource::sort_key::Encoder;
 use crate::set::Resources;
-use crate::set::delta::{Entry, Exchange};
+use crate::set::delta::{Delta, Entry};
 
 /// The cached delta of a pending operation, reused when the operation is confirmed. It is only a
 /// cache, so all values compare equal.
 #[derive(Clone, Default)]
-pub struct Trace(Option<Arc<Exchange>>);
+pub struct CachedDelta(Option<Arc<Delta>>);
 
-impl Trace {
-    pub(crate) fn of(exchange: Exchange) -> Self {
+impl CachedDelta {
+    pub(crate) fn of(delta: Delta) -> Self {
         // A launch has an empty delta and must be checked again.
-        Self((!exchange.entries().is_empty()).then(|| Arc::new(exchange)))
+        Self((!delta.entries().is_empty()).then(|| Arc::new(delta)))
     }
     /// Returns the cached delta if its `before` entries still match, so recomputing would give the
     /// same.
-    fn on<'a>(&self, held: impl Fn(&Key) -> Option<&'a Held>) -> Option<Arc<Exchange>> {
-        let is_here = |entry: &Entry| entry.before.as_ref() == held(&entry.key);
-        self.0.clone().filter(|exchange| exchange.entries().iter().all(is_here))
+    fn if_valid<'a>(&self, stored: impl Fn(&Key) -> Option<&'a SetEntry>) -> Option<Arc<Delta>> {
+        let is_current = |entry: &Entry| entry.before.as_ref() == stored(&entry.key);
+        self.0.clone().filter(|delta| delta.entries().iter().all(is_current))
     }
 }
 
-impl PartialEq for Trace {
+impl PartialEq for CachedDelta {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl Eq for Trace {}
+impl Eq for CachedDelta {}
 
-impl fmt::Debug for Trace {
+impl fmt::Debug for CachedDelta {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Trace")
     }
@@ -49,44 +49,44 @@ impl fmt::Debug for Trace {
 
 /// The earlier state of a set. It is only meaningful together with that set.
 #[derive(Clone, Default)]
-pub struct Earlier {
+pub struct ReverseDiff {
     /// The old values of the entries that differ. `None` means that the entry did not exist.
-    entries: Trie<Key, Option<Held>>,
+    entries: Trie<Key, Option<SetEntry>>,
 }
 
-impl Earlier {
+impl ReverseDiff {
     /// Reconstructs the earlier set, in time proportional to the diff.
     #[must_use]
-    pub fn of(&self, set: &Resources) -> Resources {
+    pub fn reconstruct(&self, set: &Resources) -> Resources {
         let mut earlier = set.clone();
-        for (key, held) in self.entries.iter() {
-            earlier.put(key.as_bytes(), held.clone());
+        for (key, stored) in self.entries.iter() {
+            earlier.put(key.as_bytes(), stored.clone());
         }
         earlier
     }
     /// Iterates over the earlier entries in order, without building the set.
     pub fn entries<'a>(&'a self, set: &'a Resources) -> impl Iterator<Item = (&'a Resource, u64)> {
         let mut differing = self.entries.iter().peekable();
-        let mut now = set.held().peekable();
+        let mut now = set.set_entries().peekable();
         let mut encoder = Encoder::new();
         let entries = iter::from_fn(move || {
             let order = match (now.peek(), differing.peek()) {
-                (Some(held), Some((differs, _))) => {
-                    encoder.identity(&held.resource).cmp(differs.as_bytes())
+                (Some(stored), Some((differs, _))) => {
+                    encoder.identity(&stored.resource).cmp(differs.as_bytes())
                 }
                 (Some(_), None) => Ordering::Less,
                 (None, Some(_)) => Ordering::Greater,
                 (None, None) => return None,
             };
             if order.is_le() {
-                let held = now.next()?;
+                let stored = now.next()?;
                 if order.is_lt() {
-                    return Some(Some(held));
+                    return Some(Some(stored));
                 }
             }
-            differing.next().map(|(_, held)| held.as_ref())
+            differing.next().map(|(_, stored)| stored.as_ref())
         });
-        entries.flatten().map(|held| (&*held.resource, held.count))
+        entries.flatten().map(|stored| (&*stored.resource, stored.count))
     }
     /// Returns the earlier entries that have the same identities as `touched`.
     #[must_use]
@@ -106,17 +106,17 @@ impl Earlier {
     ///
     /// # Errors
     /// Fails without changes if the operation does not apply to the earlier state.
-    pub fn follow(
+    pub fn advance(
         &mut self,
         set: &Resources,
         operation: &Operation,
-        trace: &Trace,
-    ) -> Result<(), Unconvertible> {
-        if let Some(exchange) = trace.on(|key| self.at(set, key)) {
-            self.go_through(set, &exchange);
+        cached: &CachedDelta,
+    ) -> Result<(), ConversionError> {
+        if let Some(delta) = cached.if_valid(|key| self.at(set, key)) {
+            self.advance_by(set, &delta);
             return Ok(());
         }
-        let exchange = match operation {
+        let delta = match operation {
             Operation::Launch(_) => Err(()),
             Operation::Reserve { .. }
             | Operation::Unreserve { .. }
@@ -124,19 +124,19 @@ impl Earlier {
             | Operation::Destroy { .. }
             | Operation::Grow { .. }
             | Operation::Shrink { .. } => {
-                exchange(operation, |key| self.at(set, key)).map_err(|_| ())
+                compute_delta(operation, |key| self.at(set, key)).map_err(|_| ())
             }
         };
-        let Ok(exchange) = exchange else {
+        let Ok(delta) = delta else {
             // A launch only needs a check. For a failure, the check builds the detailed error.
             let (consumed, converted) = (operation.consumed(), operation.converted());
             return self.part(set, consumed.iter().chain(&converted)).check(operation);
         };
-        self.go_through(set, &exchange);
+        self.advance_by(set, &delta);
         Ok(())
     }
-    fn go_through(&mut self, set: &Resources, exchange: &Exchange) {
-        for entry in exchange.entries().iter().filter(|entry| !entry.is_unchanged()) {
+    fn advance_by(&mut self, set: &Resources, delta: &Delta) {
+        for entry in delta.entries().iter().filter(|entry| !entry.is_unchanged()) {
             if entry.after.as_ref() == set.at(entry.key.as_bytes()) {
                 self.entries.remove(&entry.key);
             } else {
@@ -145,10 +145,10 @@ impl Earlier {
         }
     }
     /// Records a delta applied to the set, so that the earlier state stays the same.
-    pub(crate) fn stay(&mut self, exchange: &Exchange) {
-        for Entry { key, before, after } in exchange.entries() {
+    pub(crate) fn record(&mut self, delta: &Delta) {
+        for Entry { key, before, after } in delta.entries() {
             match self.entries.get(key) {
-                Some(held) if held == after => self.entries.remove(key),
+                Some(stored) if stored == after => self.entries.remove(key),
                 None if before != after => {
                     self.entries.insert(key.clone(), before.clone());
                 }
@@ -157,21 +157,21 @@ impl Earlier {
         }
     }
     /// Returns the earlier entry for a key.
-    fn at<'a>(&'a self, set: &'a Resources, key: &Key) -> Option<&'a Held> {
+    fn at<'a>(&'a self, set: &'a Resources, key: &Key) -> Option<&'a SetEntry> {
         self.entries.get(key).map_or_else(|| set.at(key.as_bytes()), Option::as_ref)
     }
 }
 
 /// Compares the differences.
-impl PartialEq for Earlier {
+impl PartialEq for ReverseDiff {
     fn eq(&self, other: &Self) -> bool {
         self.entries.len() == other.entries.len() && self.entries.iter().eq(other.entries.iter())
     }
 }
 
-impl Eq for Earlier {}
+impl Eq for ReverseDiff {}
 
-impl fmt::Debug for Earlier {
+impl fmt::Debug for ReverseDiff {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_list().entries(self.entries.values()).finish()
     }

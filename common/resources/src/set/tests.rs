@@ -63,7 +63,7 @@ fn volumes_are_found_by_role_and_id() {
 }
 
 #[test]
-fn digests_tell_sets_apart() {
+fn digests_distinguish_sets() {
     let changed = |change: fn(&mut Disk)| {
         let mut volume = volume("ads", "v1", "a");
         change(Arc::make_mut(volume.disk.as_mut().unwrap()));
@@ -101,12 +101,12 @@ fn digests_never_change() {
 }
 
 #[test]
-fn only_large_sets_are_told_by_the_quick_digest() {
+fn only_large_sets_report_the_quick_digest() {
     let of = |count| -> Resources {
         (0..count).map(|number| volume("ads", &format!("{number:0200}"), "a")).collect()
     };
-    assert_eq!(of(1_000).told_digest(), of(1_000).digest());
-    assert_eq!(of(1_200).told_digest(), of(1_200).quick_digest());
+    assert_eq!(of(1_000).reported_digest(), of(1_000).digest());
+    assert_eq!(of(1_200).reported_digest(), of(1_200).quick_digest());
 }
 
 #[test]

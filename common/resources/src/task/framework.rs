@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::capability::FrameworkCapability;
 use crate::resource::quantity::Quantities;
 use crate::types::id::{FrameworkId, Principal};
-use crate::types::raw_message::Opaque;
+use crate::types::raw_message::RawMessage;
 use crate::types::role::Role;
 
 /// A framework as it subscribed.
@@ -36,7 +36,7 @@ pub struct FrameworkInfo {
     pub min_allocatable: BTreeMap<Role, Vec<Quantities>>,
     /// The original `mesos.v1.FrameworkInfo`, without an id.
     #[serde(default)]
-    pub wire: Opaque,
+    pub wire: RawMessage,
 }
 
 impl FrameworkInfo {
@@ -49,7 +49,7 @@ impl FrameworkInfo {
     /// flag and principal. These are appended, because in protobuf the last occurrence of a field
     /// wins.
     #[must_use]
-    pub fn named(&self, id: &FrameworkId) -> Opaque {
+    pub fn encode_with_id(&self, id: &FrameworkId) -> RawMessage {
         const USER: u8 = 1 << 3 | LENGTH;
         const ID: u8 = 3 << 3 | LENGTH;
         const CHECKPOINT: u8 = 5 << 3;
@@ -88,7 +88,7 @@ mod tests {
     /// The expected bytes use Mesos' field numbers: user 1, id 3 (value 1), checkpoint 5, principal
     /// 8.
     #[test]
-    fn what_counts_follows_what_was_given() {
+    fn effective_fields_are_appended() {
         let info = FrameworkInfo {
             name: "f".to_owned(),
             user: "root".to_owned(),
@@ -102,7 +102,7 @@ mod tests {
             wire: vec![0x12, 1, b'f'].into(),
         };
         let id = FrameworkId::parse("x".repeat(200)).unwrap();
-        let named = info.named(&id);
+        let named = info.encode_with_id(&id);
         let (given, rest) = named.as_bytes().split_at(3);
         assert_eq!(given, info.wire.as_bytes());
         let (overlay, id_field) = rest.split_at(13);

@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn own_minimum_of_an_offer() {
+    fn offer_filters_become_minimum_offer_sizes() {
         let roles = roles(None, &["a".to_owned()], true).unwrap();
         let read = |role: &str, alternatives: &[&[(&str, f64)]]| {
             let map =

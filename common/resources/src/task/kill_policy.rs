@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::types::raw_message::Opaque;
+use crate::types::raw_message::RawMessage;
 
 /// `TaskInfo.kill_policy.grace_period.nanoseconds`.
 const PATH: [u64; 3] = [12, 1, 1];
@@ -11,7 +11,7 @@ const PATH: [u64; 3] = [12, 1, 1];
 /// Returns the grace period of a task's kill policy, or `None` if it is unset or the message is
 /// malformed.
 #[must_use]
-pub fn grace_period(info: &Opaque) -> Option<Duration> {
+pub fn grace_period(info: &RawMessage) -> Option<Duration> {
     let [policy, grace, nanoseconds] = PATH;
     let policy = last(info.as_bytes(), policy)?.message()?;
     let grace = last(policy, grace)?.message()?;
@@ -22,7 +22,7 @@ pub fn grace_period(info: &Opaque) -> Option<Duration> {
 
 /// Whether a `mesos.v1.ExecutorInfo` has the type `DEFAULT`.
 #[must_use]
-pub fn is_default_executor(info: &Opaque) -> bool {
+pub fn is_default_executor(info: &RawMessage) -> bool {
     const TYPE: u64 = 15;
     const DEFAULT: u64 = 1;
     last(info.as_bytes(), TYPE).and_then(Field::number) == Some(DEFAULT)
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn a_negative_one_is_none_left() {
+    fn negative_grace_period_is_zero() {
         let minus_one = [0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01];
         let mut bytes = vec![0x62, 13, 0x0a, 11, 0x08];
         bytes.extend(minus_one);
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_such_message_has_none() {
+    fn malformed_message_has_no_grace_period() {
         for bytes in [
             &b""[..],
             b"wire",

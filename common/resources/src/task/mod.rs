@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use crate::resource::Resource;
 use crate::set::Resources;
 use crate::types::id::{AgentId, ExecutorId, FrameworkId, TaskId, UpdateId};
-use crate::types::raw_message::Opaque;
+use crate::types::raw_message::RawMessage;
 use crate::types::role::Role;
 use crate::types::time::Timestamp;
 
@@ -241,11 +241,11 @@ pub struct TaskStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub healthy: Option<bool>,
     /// Executor-defined data, at most 64 KiB.
-    #[serde(default, skip_serializing_if = "Opaque::is_empty")]
-    pub data: Opaque,
+    #[serde(default, skip_serializing_if = "RawMessage::is_empty")]
+    pub data: RawMessage,
     /// The remaining fields, as an encoded `mesos.v1.TaskStatus`. The fields above override it.
-    #[serde(default, skip_serializing_if = "Opaque::is_empty")]
-    pub wire: Opaque,
+    #[serde(default, skip_serializing_if = "RawMessage::is_empty")]
+    pub wire: RawMessage,
 }
 
 impl fmt::Display for TaskStatus {
@@ -282,7 +282,7 @@ pub struct TaskInfo {
     /// The task's resources, unallocated. The volume mounts given here apply to the task.
     pub resources: Vec<Resource>,
     /// The original `mesos.v1.TaskInfo`. Its resources are ignored.
-    pub wire: Opaque,
+    pub wire: RawMessage,
 }
 
 /// A process that runs tasks.
@@ -293,7 +293,7 @@ pub struct ExecutorInfo {
     /// The executor's own resources, unallocated and never shared.
     pub resources: Vec<Resource>,
     /// The original `mesos.v1.ExecutorInfo`. Its resources are ignored.
-    pub wire: Opaque,
+    pub wire: RawMessage,
 }
 
 /// Tasks that are launched by one order: a task, or a whole group.
@@ -302,7 +302,7 @@ pub struct Launch {
     /// The owning framework.
     pub framework_id: FrameworkId,
     /// The encoded `mesos.v1.FrameworkInfo` with its id, for the executor.
-    pub framework: Opaque,
+    pub framework: RawMessage,
     /// The role that their resources are allocated to.
     pub role: Role,
     /// The executor. `None` means a command task, whose executor has the task's id.

@@ -21,7 +21,7 @@ const GROUP_MEM_MIN: Scalar = Scalar::from_milli(32_000);
 /// Invalid resources of a task or executor.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[expect(missing_docs, reason = "the error messages document the variants")]
-pub enum InvalidUse {
+pub enum InvalidTaskResources {
     #[error("Task uses no resources")]
     Nothing,
     #[error("Task uses invalid resources: {0}")]
@@ -64,9 +64,9 @@ pub enum InvalidUse {
 ///
 /// # Errors
 /// Returns the first violation.
-pub fn task(resources: &[Resource], offered: &Role) -> Result<(), InvalidUse> {
+pub fn task(resources: &[Resource], offered: &Role) -> Result<(), InvalidTaskResources> {
     if resources.is_empty() {
-        return Err(InvalidUse::Nothing);
+        return Err(InvalidTaskResources::Nothing);
     }
     list(resources, offered)
 }
@@ -75,10 +75,10 @@ pub fn task(resources: &[Resource], offered: &Role) -> Result<(), InvalidUse> {
 ///
 /// # Errors
 /// Returns the first violation.
-pub fn executor(resources: &[Resource], offered: &Role) -> Result<(), InvalidUse> {
+pub fn executor(resources: &[Resource], offered: &Role) -> Result<(), InvalidTaskResources> {
     list(resources, offered)?;
     match resources.iter().find(|resource| resource.shared) {
-        Some(shared) => Err(InvalidUse::SharedByExecutor(Box::new(shared.clone()))),
+        Some(shared) => Err(InvalidTaskResources::SharedByExecutor(Box::new(shared.clone()))),
         None => Ok(()),
     }
 }
@@ -87,7 +87,7 @@ pub fn executor(resources: &[Resource], offered: &Role) -> Result<(), InvalidUse
 ///
 /// # Errors
 /// Names the insufficient resource.
-pub fn group_executor(resources: &[Resource]) -> Result<(), InvalidUse> {
+pub fn group_executor(resources: &[Resource]) -> Result<(), InvalidTaskResources> {
     let sum = |name: &str| {
         let amounts = resources.iter().filter(|resource| resource.name == name);
         amounts.filter_map(|resource| resource.value.as_scalar()).reduce(Scalar::saturating_add)
@@ -95,10 +95,10 @@ pub fn group_executor(resources: &[Resource]) -> Result<(), InvalidUse> {
     for (name, least) in [("cpus", GROUP_CPUS_MIN), ("mem", GROUP_MEM_MIN)] {
         let found = sum(name).unwrap_or_default();
         if found < least {
-            return Err(InvalidUse::SmallExecutor { name, found, least });
+            return Err(InvalidTaskResources::SmallExecutor { name, found, least });
         }
     }
-    sum("disk").map(|_| ()).ok_or(InvalidUse::ExecutorWithoutDisk)
+    sum("disk").map(|_| ()).ok_or(InvalidTaskResources::ExecutorWithoutDisk)
 }
 
 /// Validates the combined resources of tasks and their new executor: no overlapping ports,
@@ -108,17 +108,17 @@ pub fn group_executor(resources: &[Resource]) -> Result<(), InvalidUse> {
 /// Returns the first violation.
 pub fn together<'a>(
     resources: impl IntoIterator<Item = &'a Resource> + Clone,
-) -> Result<(), InvalidUse> {
+) -> Result<(), InvalidTaskResources> {
     unique_volumes(resources.clone())?;
     not_mixed(resources.clone())?;
     disjoint(resources)
 }
 
-fn list(resources: &[Resource], offered: &Role) -> Result<(), InvalidUse> {
+fn list(resources: &[Resource], offered: &Role) -> Result<(), InvalidTaskResources> {
     for resource in resources {
-        rules::resource(resource).map_err(InvalidUse::Resource)?;
+        rules::resource(resource).map_err(InvalidTaskResources::Resource)?;
         if resource.is_persistent_volume() {
-            rules::container_path(resource).map_err(InvalidUse::Resource)?;
+            rules::container_path(resource).map_err(InvalidTaskResources::Resource)?;
         }
     }
     unique_volumes(resources)?;
@@ -127,54 +127,64 @@ fn list(resources: &[Resource], offered: &Role) -> Result<(), InvalidUse> {
 }
 
 /// Checks that volume ids are unique, except for shares of the same shared volume.
-fn unique_volumes<'a>(resources: impl IntoIterator<Item = &'a Resource>) -> Result<(), InvalidUse> {
+fn unique_volumes<'a>(
+    resources: impl IntoIterator<Item = &'a Resource>,
+) -> Result<(), InvalidTaskResources> {
     let mut known: BTreeMap<(&Role, &VolumeId), &Resource> = BTreeMap::new();
     for volume in resources {
         let Some((role, id)) = volume.reservation_role().zip(volume.volume_id()) else { continue };
         let Some(first) = known.insert((role, id), volume) else { continue };
         let is_share = first.shared && volume.shared && first.value == volume.value;
         if !is_share {
-            return Err(InvalidUse::DuplicateVolume { role: role.clone(), id: id.clone() });
+            return Err(InvalidTaskResources::DuplicateVolume {
+                role: role.clone(),
+                id: id.clone(),
+            });
         }
     }
     Ok(())
 }
 
-fn single_role(resources: &[Resource], offered: &Role) -> Result<(), InvalidUse> {
+fn single_role(resources: &[Resource], offered: &Role) -> Result<(), InvalidTaskResources> {
     let mut known: Option<&Role> = None;
     for resource in resources {
         let Some(role) = resource.allocation_role.as_deref() else {
-            return Err(InvalidUse::NotAllocated(Box::new(resource.clone())));
+            return Err(InvalidTaskResources::NotAllocated(Box::new(resource.clone())));
         };
         let first = *known.get_or_insert(role);
         if first != role {
             let (first, second) = (first.clone(), role.clone());
-            return Err(InvalidUse::SeveralRoles { first, second });
+            return Err(InvalidTaskResources::SeveralRoles { first, second });
         }
     }
     match known.filter(|role| *role != offered) {
-        Some(other) => Err(InvalidUse::OtherRole(other.clone())),
+        Some(other) => Err(InvalidTaskResources::OtherRole(other.clone())),
         None => Ok(()),
     }
 }
 
-fn not_mixed<'a>(resources: impl IntoIterator<Item = &'a Resource>) -> Result<(), InvalidUse> {
+fn not_mixed<'a>(
+    resources: impl IntoIterator<Item = &'a Resource>,
+) -> Result<(), InvalidTaskResources> {
     let mut known: BTreeMap<&str, bool> = BTreeMap::new();
     for resource in resources {
         let first = *known.entry(resource.name.as_str()).or_insert(resource.revocable);
         if first != resource.revocable {
-            return Err(InvalidUse::RevocableMixed(resource.name.to_string()));
+            return Err(InvalidTaskResources::RevocableMixed(resource.name.to_string()));
         }
     }
     Ok(())
 }
 
 /// Checks that no range element or set item is used twice, even under different reservations.
-fn disjoint<'a>(resources: impl IntoIterator<Item = &'a Resource>) -> Result<(), InvalidUse> {
+fn disjoint<'a>(
+    resources: impl IntoIterator<Item = &'a Resource>,
+) -> Result<(), InvalidTaskResources> {
     let mut numbers: BTreeMap<&str, Ranges> = BTreeMap::new();
     let mut items: BTreeMap<&str, BTreeSet<&String>> = BTreeMap::new();
     for resource in resources {
-        let twice = |what: String| InvalidUse::Overlap { name: resource.name.to_string(), what };
+        let twice =
+            |what: String| InvalidTaskResources::Overlap { name: resource.name.to_string(), what };
         match &resource.value {
             Value::Scalar(_) => {}
             Value::Ranges(ranges) => {
@@ -211,21 +221,21 @@ mod tests {
     #[test]
     fn roles_and_markers() {
         let ads = Role::parse("ads").unwrap();
-        assert_eq!(task(&[], &ads), Err(InvalidUse::Nothing));
+        assert_eq!(task(&[], &ads), Err(InvalidTaskResources::Nothing));
         assert_eq!(executor(&[], &ads), Ok(()));
         let mut mixed = allocated("cpus:1", "ads");
         assert_eq!(task(&mixed, &ads), Ok(()));
         mixed.extend(allocated("mem:1", "web"));
-        assert!(matches!(task(&mixed, &ads), Err(InvalidUse::SeveralRoles { .. })));
+        assert!(matches!(task(&mixed, &ads), Err(InvalidTaskResources::SeveralRoles { .. })));
         let other = allocated("mem:1", "web");
-        assert!(matches!(task(&other, &ads), Err(InvalidUse::OtherRole(_))));
+        assert!(matches!(task(&other, &ads), Err(InvalidTaskResources::OtherRole(_))));
         let mut revocable = allocated("cpus:1", "ads");
         revocable.extend(allocated("cpus:1", "ads"));
         revocable[1].revocable = true;
-        assert!(matches!(task(&revocable, &ads), Err(InvalidUse::RevocableMixed(_))));
+        assert!(matches!(task(&revocable, &ads), Err(InvalidTaskResources::RevocableMixed(_))));
         assert!(matches!(
             task(&allocated("gpus:0.5", "ads"), &ads),
-            Err(InvalidUse::Resource(InvalidOperation::FractionalGpus(_)))
+            Err(InvalidTaskResources::Resource(InvalidOperation::FractionalGpus(_)))
         ));
     }
 

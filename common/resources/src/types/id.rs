@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::containers::trie::TrieKey;
-use crate::types::shared_str::Text;
+use crate::types::shared_str::SharedStr;
 use crate::types::truncate;
 
 /// Maximum length of an id: `NAME_MAX` of common file systems.
@@ -58,8 +58,8 @@ macro_rules! ids {
     ($($(#[$doc:meta])* $name:ident;)*) => { $(
         $(#[$doc])*
         #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-        #[serde(try_from = "Text", into = "Text")]
-        pub struct $name(Text);
+        #[serde(try_from = "SharedStr", into = "SharedStr")]
+        pub struct $name(SharedStr);
 
         impl $name {
             /// Parses and validates an id.
@@ -69,7 +69,7 @@ macro_rules! ids {
             /// character.
             pub fn parse(text: impl AsRef<str>) -> Result<Self, InvalidId> {
                 check(text.as_ref())?;
-                Ok(Self(Text::new(text)))
+                Ok(Self(SharedStr::new(text)))
             }
             /// The text of the id.
             #[must_use]
@@ -100,14 +100,14 @@ macro_rules! ids {
                 Self::parse(text)
             }
         }
-        impl TryFrom<Text> for $name {
+        impl TryFrom<SharedStr> for $name {
             type Error = InvalidId;
-            fn try_from(text: Text) -> Result<Self, InvalidId> {
+            fn try_from(text: SharedStr) -> Result<Self, InvalidId> {
                 check(&text)?;
                 Ok(Self(text))
             }
         }
-        impl From<$name> for Text {
+        impl From<$name> for SharedStr {
             fn from(id: $name) -> Self {
                 id.0
             }
@@ -166,11 +166,11 @@ impl fmt::Display for UpdateId {
 
 /// An authenticated identity. Free text, never empty.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Principal(Text);
+pub struct Principal(SharedStr);
 
 impl Principal {
     /// Creates a principal. Mesos places no restrictions on the name.
-    pub fn new(text: impl Into<Text>) -> Self {
+    pub fn new(text: impl Into<SharedStr>) -> Self {
         Self(text.into())
     }
     /// The text of the principal.
@@ -236,7 +236,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn form_of_ids() {
+    fn id_validation() {
         for good in ["a", "with space", "ümlaut", "-", "a.b", &"x".repeat(255)] {
             assert!(VolumeId::parse(good).is_ok(), "{good}");
         }

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::types::shared_str::Text;
+use crate::types::shared_str::SharedStr;
 use crate::types::truncate;
 
 /// Maximum length of a role, so that its volume directory name fits `NAME_MAX`.
@@ -14,8 +14,8 @@ pub const ROLE_BYTES_MAX: usize = 200;
 
 /// A valid role: `*`, or a path of components such as `eng/web`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "Text", into = "Text")]
-pub struct Role(Text);
+#[serde(try_from = "SharedStr", into = "SharedStr")]
+pub struct Role(SharedStr);
 
 /// A malformed role.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -52,7 +52,7 @@ impl Role {
     /// # Errors
     /// Reports the violated rule.
     pub fn parse(text: impl AsRef<str>) -> Result<Self, InvalidRole> {
-        let text = Text::new(text);
+        let text = SharedStr::new(text);
         if text.is_empty() {
             return Err(InvalidRole::Empty);
         }
@@ -133,14 +133,14 @@ impl TryFrom<String> for Role {
     }
 }
 
-impl TryFrom<Text> for Role {
+impl TryFrom<SharedStr> for Role {
     type Error = InvalidRole;
-    fn try_from(text: Text) -> Result<Self, InvalidRole> {
+    fn try_from(text: SharedStr) -> Result<Self, InvalidRole> {
         Self::parse(text)
     }
 }
 
-impl From<Role> for Text {
+impl From<Role> for SharedStr {
     fn from(role: Role) -> Self {
         role.0
     }

@@ -13,12 +13,12 @@ const RESOURCE_CHARS_MAX: usize = 400;
 /// Quotes an untrusted string, such as an id, role or path.
 pub fn text(text: &str) -> impl fmt::Display {
     let bytes = (text.chars().count() > TEXT_CHARS_MAX).then_some(text.len());
-    Brief { what: text, chars_max: TEXT_CHARS_MAX, bytes }
+    Truncated { value: text, chars_max: TEXT_CHARS_MAX, bytes }
 }
 
 /// Quotes a resource, whose labels alone can take 256 KiB.
 pub fn resource(resource: &Resource) -> impl fmt::Display {
-    Brief { what: resource, chars_max: RESOURCE_CHARS_MAX, bytes: None }
+    Truncated { value: resource, chars_max: RESOURCE_CHARS_MAX, bytes: None }
 }
 
 /// Formats a float compactly: `1e300` instead of 301 digits.
@@ -26,18 +26,18 @@ pub fn number(number: f64) -> impl fmt::Display {
     Number(number)
 }
 
-struct Brief<T> {
-    what: T,
+struct Truncated<T> {
+    value: T,
     chars_max: usize,
     /// The full length, if it is known to exceed the limit.
     bytes: Option<usize>,
 }
 
-impl<T: fmt::Display> fmt::Display for Brief<T> {
+impl<T: fmt::Display> fmt::Display for Truncated<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut cutter = Cutter { inner: f, left: self.chars_max, is_cut: false };
-        write!(cutter, "{}", self.what)?;
-        if cutter.is_cut {
+        let mut writer = TruncatingWriter { inner: f, left: self.chars_max, is_truncated: false };
+        write!(writer, "{}", self.value)?;
+        if writer.is_truncated {
             f.write_str("…")?;
         }
         self.bytes.map_or(Ok(()), |bytes| write!(f, " ({bytes} bytes)"))
@@ -45,17 +45,17 @@ impl<T: fmt::Display> fmt::Display for Brief<T> {
 }
 
 /// A writer that escapes control characters and drops everything past a limit.
-struct Cutter<'a, 'b> {
+struct TruncatingWriter<'a, 'b> {
     inner: &'a mut fmt::Formatter<'b>,
     left: usize,
-    is_cut: bool,
+    is_truncated: bool,
 }
 
-impl fmt::Write for Cutter<'_, '_> {
+impl fmt::Write for TruncatingWriter<'_, '_> {
     fn write_str(&mut self, text: &str) -> fmt::Result {
         for character in text.chars() {
             if self.left == 0 {
-                self.is_cut = true;
+                self.is_truncated = true;
                 return Ok(());
             }
             self.left -= 1;

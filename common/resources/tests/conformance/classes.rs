@@ -3,12 +3,12 @@
 use resources::cluster::capability::AgentCapability;
 use resources::format::parse::{InvalidAttributes, InvalidResources, InvalidValue};
 use resources::operation::conflict::VolumeConflict;
-use resources::operation::conversion::{Incompatible, Unconvertible};
+use resources::operation::conversion::{CheckpointMismatch, ConversionError};
 use resources::operation::validate::{InvalidOperation, InvalidResource};
 use resources::resource::Resource;
 use resources::resource::quantity::InvalidQuantities;
 use resources::task::framework_rules::InvalidFramework;
-use resources::task::rules::InvalidUse;
+use resources::task::rules::InvalidTaskResources;
 use resources::types::role::InvalidRole;
 
 /// An error with a class.
@@ -121,7 +121,7 @@ impl Classed for InvalidRole {
     }
 }
 
-impl Classed for Unconvertible {
+impl Classed for ConversionError {
     fn class(&self) -> &'static str {
         match self {
             Self::Insufficient { .. } => "INSUFFICIENT_RESOURCES",
@@ -132,7 +132,7 @@ impl Classed for Unconvertible {
     }
 }
 
-impl Classed for Incompatible {
+impl Classed for CheckpointMismatch {
     fn class(&self) -> &'static str {
         match self {
             Self::NotCheckpointable { .. } => "NOT_CHECKPOINTABLE",
@@ -244,7 +244,7 @@ impl Classed for InvalidFramework {
     }
 }
 
-impl Classed for InvalidUse {
+impl Classed for InvalidTaskResources {
     fn class(&self) -> &'static str {
         match self {
             Self::Nothing => "TASK_NO_RESOURCES",

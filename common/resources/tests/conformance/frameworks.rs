@@ -54,7 +54,7 @@ struct FrameworkExpect {
 }
 
 /// Runs a case of one of these groups. Returns `None` for other groups.
-pub(crate) fn judge(group: &str, case: &Value) -> Option<Result<(), String>> {
+pub(crate) fn run_case(group: &str, case: &Value) -> Option<Result<(), String>> {
     match group {
         "task" => Some(task(serde_json::from_value(case.clone()).expect("a case of a task"))),
         "framework-info" => {

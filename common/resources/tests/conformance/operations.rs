@@ -194,10 +194,14 @@ fn one(operation: &str, input: &Value, expect: &Value) -> Outcome {
         "equal_resource" => {
             same(&(resource(&input["left"])? == resource(&input["right"])?), &flag(expect)?)
         }
-        "validate" => judged(Resource::try_from(form(&input["resource"])?), expect, |_| Ok(())),
-        "upgrade" => judged(Resource::try_from(form(&input["resource"])?), expect, |upgraded| {
-            same(&upgraded.to_form(Format::Post), &Ok(form(&expect["resource"])?))
-        }),
+        "validate" => {
+            compare_outcome(Resource::try_from(form(&input["resource"])?), expect, |_| Ok(()))
+        }
+        "upgrade" => {
+            compare_outcome(Resource::try_from(form(&input["resource"])?), expect, |upgraded| {
+                same(&upgraded.to_form(Format::Post), &Ok(form(&expect["resource"])?))
+            })
+        }
         "endpoint_form" => {
             let shown = resource(&input["resource"])?.to_form(Format::Endpoint);
             same(&shown, &Ok(form(&expect["resource"])?))
@@ -216,18 +220,20 @@ fn one(operation: &str, input: &Value, expect: &Value) -> Outcome {
 fn texts(operation: &str, input: &Value, expect: &Value) -> Outcome {
     match operation {
         "parse" => declared(input, expect),
-        "value_parse" => judged(parse::value(text(&input["text"])?), expect, |parsed| {
+        "value_parse" => compare_outcome(parse::value(text(&input["text"])?), expect, |parsed| {
             same(&plain(&value_form(&parsed)), &plain(&expect["value"]))
         }),
-        "attributes_parse" => judged(parse::attributes(text(&input["text"])?), expect, |list| {
-            let list: Vec<Value> = list.iter().map(attribute_form).map(|v| plain(&v)).collect();
-            same(&json!(list), &plain(&expect["attributes"]))
-        }),
+        "attributes_parse" => {
+            compare_outcome(parse::attributes(text(&input["text"])?), expect, |list| {
+                let list: Vec<Value> = list.iter().map(attribute_form).map(|v| plain(&v)).collect();
+                same(&json!(list), &plain(&expect["attributes"]))
+            })
+        }
         "attributes_equal" => {
             let [left, right] = ["left", "right"].map(|side| attributes(&input[side]));
             same(&compatibility::equal_attributes(&left?, &right?), &flag(expect)?)
         }
-        "role_validate" => judged(Role::parse(text(&input["role"])?), expect, |_| Ok(())),
+        "role_validate" => compare_outcome(Role::parse(text(&input["role"])?), expect, |_| Ok(())),
         "role_is_strict_subrole" => {
             let below = role(&input["role"])?.is_strict_subrole_of(&role(&input["of"])?);
             same(&below, &flag(expect)?)
@@ -249,11 +255,11 @@ fn declared(input: &Value, expect: &Value) -> Outcome {
     };
     let read = |set: Resources| same_set(&set, expect);
     let Ok(Value::Array(objects)) = serde_json::from_str(source) else {
-        return judged(parse::resources_text(source, &default_role), expect, read);
+        return compare_outcome(parse::resources_text(source, &default_role), expect, read);
     };
     match serde_json::from_value::<Vec<ResourceForm>>(Value::Array(objects.clone())) {
         Ok(forms) if objects.iter().all(Value::is_object) => {
-            judged(parse::resources_forms(forms, &default_role), expect, read)
+            compare_outcome(parse::resources_forms(forms, &default_role), expect, read)
         }
         _ if expect["error"] == "ANY_PARSE" => Ok(()),
         _ => same(&"JSON_FORMAT", &expect["error"].as_str().unwrap_or("success")),
@@ -277,13 +283,13 @@ fn agents(operation: &str, input: &Value, expect: &Value) -> Outcome {
                     break;
                 }
             }
-            judged(outcome, expect, |()| same_set(&total, expect))
+            compare_outcome(outcome, expect, |()| same_set(&total, expect))
         }
         "apply_checkpointed" => {
             let (declared, checkpointed) =
                 (set(&input["resources"])?, set(&input["checkpointed"])?);
             let total = apply_checkpointed(&declared, &checkpointed);
-            judged(total, expect, |total| same_set(&total, expect))
+            compare_outcome(total, expect, |total| same_set(&total, expect))
         }
         _ => {
             let (old, new) = (&input["old"], &input["new"]);
@@ -303,10 +309,12 @@ fn quantities(operation: &str, input: &Value, expect: &Value) -> Outcome {
     let quantities_of = |key: &str| amounts(&input[key]).map(Quantities::from);
     let expected = |key: &str| amounts(&expect[key]);
     match operation {
-        "quantities_parse" => judged(Quantities::parse(text(&input["text"])?), expect, |parsed| {
-            same(&parsed.into(), &expected("quantities")?)
-        }),
-        "limits_parse" => judged(Limits::parse(text(&input["text"])?), expect, |parsed| {
+        "quantities_parse" => {
+            compare_outcome(Quantities::parse(text(&input["text"])?), expect, |parsed| {
+                same(&parsed.into(), &expected("quantities")?)
+            })
+        }
+        "limits_parse" => compare_outcome(Limits::parse(text(&input["text"])?), expect, |parsed| {
             same(&parsed.0, &expected("limits")?)
         }),
         "quantities_from" => {
@@ -346,7 +354,7 @@ fn quantities(operation: &str, input: &Value, expect: &Value) -> Outcome {
 }
 
 /// Compares success with success, and an error by its class.
-fn judged<T, E: Classed + std::fmt::Debug>(
+fn compare_outcome<T, E: Classed + std::fmt::Debug>(
     result: Result<T, E>,
     expect: &Value,
     success: impl FnOnce(T) -> Outcome,

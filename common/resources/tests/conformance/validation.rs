@@ -136,7 +136,7 @@ fn set(forms: &[ResourceForm], allocation: Option<&Role>) -> Resources {
 
 impl Case {
     /// Runs the checks common to both paths: agent capabilities and volumes.
-    fn of_the_agent(&self, operation: &Operation) -> Result<(), Refused> {
+    fn check_agent(&self, operation: &Operation) -> Result<(), Refused> {
         validate::agent_capabilities(operation, &self.agent.capabilities).map_err(class)?;
         let total = set(&self.agent.total, None);
         operation.clone().unallocated().volume_conflict(&total, &self.used()).map_err(class)
@@ -151,7 +151,7 @@ impl Case {
     fn operator(&self, block: &Block) -> Answer {
         let valid = operation(&self.operation).and_then(|operation| {
             validate::operation(&operation, block.principal.as_ref()).map_err(class)?;
-            self.of_the_agent(&operation)?;
+            self.check_agent(&operation)?;
             Ok(operation)
         });
         let total = set(&self.agent.total, None);
@@ -168,7 +168,7 @@ impl Case {
         let valid = operation(&self.operation).and_then(|operation| {
             let operation = operation.allocated_to(offered);
             validate::framework_operation(&operation, &caller).map_err(class)?;
-            self.of_the_agent(&operation)?;
+            self.check_agent(&operation)?;
             Ok(operation)
         });
         finish(valid, &mut set(&block.offer, Some(offered)))
@@ -195,7 +195,7 @@ fn finish(valid: Result<Operation, Refused>, available: &mut Resources) -> Answe
 }
 
 /// Runs a case. Returns `None` if its result depends on authorization.
-fn judge(case: &Case, path: &str, block: &Block) -> Option<Result<(), String>> {
+fn run_case(case: &Case, path: &str, block: &Block) -> Option<Result<(), String>> {
     let is_operator = path == "operator";
     let answer = if is_operator { case.operator(block) } else { case.scheduler(block) };
     let (status, state, class) = match answer {
@@ -245,7 +245,7 @@ fn validation() {
     for wire in suite.cases {
         let group = wire["group"].as_str().expect("a group").to_owned();
         if !GROUPS.contains(&group.as_str()) {
-            match frameworks::judge(&group, &wire) {
+            match frameworks::run_case(&group, &wire) {
                 Some(judged) => {
                     let tally = tallies.entry((group, "alone")).or_default();
                     count(tally, &mut report, &wire["id"], judged);
@@ -258,7 +258,7 @@ fn validation() {
         for (path, block) in [("operator", &case.operator), ("scheduler", &case.scheduler)] {
             let Some(block) = block else { continue };
             let tally = tallies.entry((case.group.clone(), path)).or_default();
-            match judge(&case, path, block) {
+            match run_case(&case, path, block) {
                 Some(Ok(())) => tally.0 += 1,
                 Some(Err(reason)) => {
                     tally.1 += 1;

@@ -48,7 +48,7 @@ fn allocated() -> impl Strategy<Value = Resource> {
     })
 }
 
-fn reads_back<T: FromStr + ToString + PartialEq>(value: &T) -> bool {
+fn round_trips<T: FromStr + ToString + PartialEq>(value: &T) -> bool {
     T::from_str(&value.to_string()).is_ok_and(|again| again == *value)
 }
 
@@ -63,7 +63,7 @@ proptest! {
     }
 
     #[test]
-    fn two_resources_meet_when_their_identities_are_equal(
+    fn resources_merge_if_their_identities_are_equal(
         left in allocated(),
         right in allocated(),
     ) {
@@ -73,7 +73,7 @@ proptest! {
     }
 
     #[test]
-    fn what_happens_to_a_set_does_not_happen_to_its_clones(
+    fn changes_do_not_affect_clones(
         set in set(),
         operations in vec(operation(), 1..6),
     ) {
@@ -107,28 +107,28 @@ proptest! {
     }
 
     #[test]
-    fn names_tell_reservations_apart(left in stack(), right in stack()) {
+    fn ids_distinguish_reservations(left in stack(), right in stack()) {
         let agent_id = AgentId::parse("c-S1").unwrap();
         let [left_id, right_id] = [&left, &right].map(|stack| reservation_id(&agent_id, stack));
-        prop_assert!(reads_back::<ReservationId>(&left_id));
+        prop_assert!(round_trips::<ReservationId>(&left_id));
         prop_assert_eq!(left_id == right_id, left == right);
     }
 
     #[test]
-    fn names_read_back(
+    fn ids_round_trip(
         agent in "[a-z0-9 .-]{1,8}",
         path in "[a-z.]{1,3}(/[a-z]{1,3}){0,3}",
         id in "[a-zé ]{1,8}",
     ) {
         let parts = (AgentId::parse(agent), Role::parse(path), VolumeId::parse(id));
         let (Ok(agent_id), Ok(role), Ok(volume_id)) = parts else { return Ok(()) };
-        prop_assert!(reads_back(&agent_id) && reads_back(&role) && reads_back(&volume_id));
+        prop_assert!(round_trips(&agent_id) && round_trips(&role) && round_trips(&volume_id));
         let key = VolumeKey { agent_id, role, volume_id };
-        prop_assert!(reads_back(&key));
+        prop_assert!(round_trips(&key));
     }
 
     #[test]
-    fn allocation_comes_and_goes(operation in operation()) {
+    fn allocation_can_be_added_and_removed(operation in operation()) {
         let role = Role::parse("ads/eu").unwrap();
         let allocated = operation.clone().allocated_to(&role);
         let all = |operation: &Operation| operation.consumed();

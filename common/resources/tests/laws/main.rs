@@ -18,7 +18,7 @@ use resources::resource::Resource;
 use resources::resource::value::{Ranges, Scalar};
 use resources::resource::{DiskSource, ReservationKind};
 use resources::set::Resources;
-use resources::set::reverse_diff::{Earlier, Trace};
+use resources::set::reverse_diff::{CachedDelta, ReverseDiff};
 use resources::types::id::VolumeId;
 use resources::types::role::Role;
 
@@ -59,7 +59,7 @@ proptest! {
     }
 
     #[test]
-    fn addition_has_no_order(mut list in vec(resource(), 0..8), swap in 0_usize..8) {
+    fn addition_is_commutative(mut list in vec(resource(), 0..8), swap in 0_usize..8) {
         let forward: Resources = list.iter().collect();
         list.reverse();
         if !list.is_empty() {
@@ -117,59 +117,60 @@ proptest! {
     }
 
     #[test]
-    fn what_was_confirmed_stays_beside_the_total_and_follows_it(
+    fn reverse_diff_tracks_the_confirmed_state(
         set in set(),
         operations in vec(operation(), 1..6),
     ) {
         let mut apart = rich(&set, &operations);
         let Fold { total, mut confirmed, failed } = fold(apart.clone(), operations.iter());
-        let is_alike = |confirmed: &Earlier, apart: &Resources| {
+        let is_alike = |confirmed: &ReverseDiff, apart: &Resources| {
             let entries: Vec<_> = apart.entries().collect();
-            confirmed.of(&total).digest() == apart.digest()
+            confirmed.reconstruct(&total).digest() == apart.digest()
                 && confirmed.entries(&total).collect::<Vec<_>>() == entries
                 && confirmed.part(&total, apart.iter()) == *apart
         };
         prop_assert!(is_alike(&confirmed, &apart));
         for (position, operation) in operations.iter().enumerate() {
             if !failed.contains(&position) {
-                let followed = confirmed.follow(&total, operation, &Trace::default());
+                let followed = confirmed.advance(&total, operation, &CachedDelta::default());
                 prop_assert_eq!(followed, apart.apply(operation));
                 prop_assert!(is_alike(&confirmed, &apart));
             }
         }
         // The diff must now be empty.
-        prop_assert_eq!((confirmed, apart), (Earlier::default(), total));
+        prop_assert_eq!((confirmed, apart), (ReverseDiff::default(), total));
     }
 
     /// This also holds if an operation is skipped, so that later ones start from a different state.
     #[test]
-    fn a_trace_saves_work_and_changes_nothing(
+    fn cached_delta_does_not_change_the_result(
         set in set(),
         operations in vec(operation(), 1..6),
         left_out in 0_usize..8,
     ) {
         let start = rich(&set, &operations);
-        let (mut total, mut earlier) = (start.clone(), Earlier::default());
+        let (mut total, mut earlier) = (start.clone(), ReverseDiff::default());
         let mut trace = |operation: &Operation| {
-            total.apply_ahead_of(&mut earlier, operation).unwrap_or_default()
+            total.apply_with_diff(&mut earlier, operation).unwrap_or_default()
         };
         let traced = operations.iter().map(|operation| (operation, trace(operation)));
         let traced = traced.enumerate().filter(|(position, _)| *position != left_out);
-        let traced: Vec<(&Operation, Trace)> = traced.map(|(_, traced)| traced).collect();
+        let traced: Vec<(&Operation, CachedDelta)> = traced.map(|(_, traced)| traced).collect();
         let Fold { total, confirmed, failed } =
             fold(start, traced.iter().map(|(operation, _)| *operation));
         let (mut quick, mut plain) = (confirmed.clone(), confirmed);
         for (position, (operation, trace)) in traced.iter().enumerate() {
             if !failed.contains(&position) {
-                let followed = quick.follow(&total, operation, trace);
-                prop_assert_eq!(followed, plain.follow(&total, operation, &Trace::default()));
+                let followed = quick.advance(&total, operation, trace);
+                let uncached = plain.advance(&total, operation, &CachedDelta::default());
+                prop_assert_eq!(followed, uncached);
                 prop_assert_eq!(&quick, &plain);
             }
         }
     }
 
     #[test]
-    fn what_is_checkpointed_lies_on_what_was_declared(
+    fn checkpointed_resources_apply_to_declared_ones(
         set in set(),
         operations in vec(operation(), 1..6),
     ) {
@@ -193,7 +194,7 @@ proptest! {
     }
 
     #[test]
-    fn serialized_sets_read_back(set in set()) {
+    fn serialized_sets_round_trip(set in set()) {
         let bytes = serde_json::to_vec(&set).unwrap();
         let again: Resources = serde_json::from_slice(&bytes).unwrap();
         prop_assert_eq!(serde_json::to_vec(&again).unwrap(), bytes);
@@ -201,7 +202,7 @@ proptest! {
     }
 
     #[test]
-    fn wire_forms_read_back(resource in resource()) {
+    fn wire_forms_round_trip(resource in resource()) {
         // Beside a static reservation the pre-refinement format has no place for these two.
         let says_all = resource.reservations.iter().all(|entry| {
             let bare = entry.principal.is_none() && entry.labels.is_empty();
@@ -222,7 +223,7 @@ proptest! {
     }
 
     #[test]
-    fn values_read_back(scalar in any::<i32>(), ranges in ranges(), items in items()) {
+    fn values_round_trip(scalar in any::<i32>(), ranges in ranges(), items in items()) {
         let scalar = Scalar::from_milli(i64::from(scalar).abs());
         prop_assert_eq!(Scalar::from_f64(scalar.to_f64()), Some(scalar));
         match parse::value(&scalar.to_string()) {

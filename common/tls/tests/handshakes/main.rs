@@ -7,7 +7,7 @@ use std::io;
 use std::time::Duration;
 
 use tempfile::TempDir;
-use tls::{Clients, Files, Stream, Tls, reason};
+use tls::{ClientAuth, Files, Stream, Tls, reason};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -23,12 +23,12 @@ fn files(pair: Option<&Pair>, ca: Option<&Authority>) -> Files {
     }
 }
 
-fn load(pair: Option<&Pair>, ca: Option<&Authority>, clients: Clients) -> Tls {
+fn load(pair: Option<&Pair>, ca: Option<&Authority>, clients: ClientAuth) -> Tls {
     Tls::load(files(pair, ca), clients).unwrap()
 }
 
 /// Connects and reads the greeting that the server sends after a successful handshake.
-async fn word(server: &Tls, client: &Tls, host: &str) -> io::Result<String> {
+async fn read_greeting(server: &Tls, client: &Tls, host: &str) -> io::Result<String> {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let serving = async {
@@ -49,12 +49,12 @@ async fn word(server: &Tls, client: &Tls, host: &str) -> io::Result<String> {
 }
 
 async fn outcome(server: &Tls, client: &Tls) -> String {
-    let outcome = word(server, client, "127.0.0.1").await;
+    let outcome = read_greeting(server, client, "127.0.0.1").await;
     outcome.unwrap_or_else(|error| reason(&error).unwrap_or_else(|| format!("{error:?}")))
 }
 
 #[tokio::test]
-async fn who_gets_in_and_who_is_told_why_not() {
+async fn handshakes_succeed_or_report_a_reason() {
     let dir = TempDir::new().unwrap();
     let (ours, foreign) = (Authority::new(dir.path(), "ours"), Authority::new(dir.path(), "alien"));
     let pair = |authority: &Authority, name, age| authority.issue(dir.path(), name, age);
@@ -62,9 +62,9 @@ async fn who_gets_in_and_who_is_told_why_not() {
     let right = pair(&ours, "right", Age::Fresh);
     let expired = pair(&ours, "expired", Age::Expired);
     let strange = pair(&foreign, "strange", Age::Fresh);
-    let strict = load(Some(&server), Some(&ours), Clients::MustShow);
-    let lenient = load(Some(&server), Some(&ours), Clients::MayShow);
-    let client = |pair| load(pair, Some(&ours), Clients::MayShow);
+    let strict = load(Some(&server), Some(&ours), ClientAuth::Required);
+    let lenient = load(Some(&server), Some(&ours), ClientAuth::Optional);
+    let client = |pair| load(pair, Some(&ours), ClientAuth::Optional);
 
     for (server, pair, expected) in [
         (&strict, Some(&right), "known"),
@@ -78,40 +78,43 @@ async fn who_gets_in_and_who_is_told_why_not() {
         assert_eq!(outcome(server, &client(pair)).await, expected, "{pair:?}");
     }
 
-    let of_strangers = load(None, Some(&foreign), Clients::MayShow);
+    let of_strangers = load(None, Some(&foreign), ClientAuth::Optional);
     let refused = outcome(&lenient, &of_strangers).await;
     assert_eq!(refused, "its certificate was issued by an untrusted CA");
-    let old = load(Some(&expired), Some(&ours), Clients::MayShow);
+    let old = load(Some(&expired), Some(&ours), ClientAuth::Optional);
     assert_eq!(outcome(&old, &client(None)).await, "its certificate has expired");
-    let error = word(&lenient, &client(None), "master.example").await.unwrap_err();
+    let error = read_greeting(&lenient, &client(None), "master.example").await.unwrap_err();
     assert_eq!(reason(&error).unwrap(), "its certificate is for 127.0.0.1, not for master.example");
 }
 
 #[tokio::test]
-async fn without_an_authority_the_own_certificate_file_decides_who_gets_in() {
+async fn own_certificate_is_the_trust_root_without_a_ca() {
     let dir = TempDir::new().unwrap();
     let (ours, foreign) = (Authority::new(dir.path(), "ours"), Authority::new(dir.path(), "alien"));
     let pair = ours.issue(dir.path(), "master", Age::Fresh);
     let chain = [&pair.cert, &ours.ca].map(|path| std::fs::read(path).unwrap());
     std::fs::write(&pair.cert, chain.concat()).unwrap();
-    let master = load(Some(&pair), None, Clients::MustShow);
+    let master = load(Some(&pair), None, ClientAuth::Required);
     assert_eq!(outcome(&master, &master).await, "known");
     let strange = foreign.issue(dir.path(), "strange", Age::Fresh);
     for (pair, expected) in [
         (None, "the peer requires a client certificate"),
         (Some(&strange), "the peer does not trust the CA of our certificate"),
     ] {
-        assert_eq!(outcome(&master, &load(pair, Some(&ours), Clients::MayShow)).await, expected);
+        assert_eq!(
+            outcome(&master, &load(pair, Some(&ours), ClientAuth::Optional)).await,
+            expected
+        );
     }
 }
 
 #[tokio::test]
-async fn renewed_files_count_for_new_connections_and_old_ones_live_on() {
+async fn reload_affects_only_new_connections() {
     let dir = TempDir::new().unwrap();
     let ours = Authority::new(dir.path(), "ours");
     let expired = ours.issue(dir.path(), "server", Age::Expired);
-    let server = load(Some(&expired), None, Clients::MayShow);
-    let client = load(None, Some(&ours), Clients::MayShow);
+    let server = load(Some(&expired), None, ClientAuth::Optional);
+    let client = load(None, Some(&ours), ClientAuth::Optional);
     assert_eq!(outcome(&server, &client).await, "its certificate has expired");
     let renewing = tokio::spawn(server.clone().renew());
 
@@ -145,10 +148,10 @@ async fn renewed_files_count_for_new_connections_and_old_ones_live_on() {
 }
 
 #[tokio::test]
-async fn whoever_speaks_http_is_told_to_use_tls() {
+async fn plain_http_gets_an_error_response() {
     let dir = TempDir::new().unwrap();
     let ours = Authority::new(dir.path(), "ours");
-    let server = load(Some(&ours.issue(dir.path(), "s", Age::Fresh)), None, Clients::MayShow);
+    let server = load(Some(&ours.issue(dir.path(), "s", Age::Fresh)), None, ClientAuth::Optional);
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let asking = async {
@@ -171,8 +174,8 @@ async fn whoever_speaks_http_is_told_to_use_tls() {
 async fn connections_move_between_runtimes() {
     let dir = TempDir::new().unwrap();
     let ours = Authority::new(dir.path(), "ours");
-    let server = load(Some(&ours.issue(dir.path(), "s", Age::Fresh)), None, Clients::MayShow);
-    let client = load(None, Some(&ours), Clients::MayShow);
+    let server = load(Some(&ours.issue(dir.path(), "s", Age::Fresh)), None, ClientAuth::Optional);
+    let client = load(None, Some(&ours), ClientAuth::Optional);
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let asking = async {
@@ -206,14 +209,14 @@ async fn connections_move_between_runtimes() {
 }
 
 #[test]
-fn files_that_make_no_identity() {
+fn unusable_files_are_rejected() {
     let dir = TempDir::new().unwrap();
     let ours = Authority::new(dir.path(), "ours");
     let (one, other) =
         (ours.issue(dir.path(), "one", Age::Fresh), ours.issue(dir.path(), "two", Age::Fresh));
     let absent = dir.path().join("absent.pem");
     let check = |files: Files, expected: &str| {
-        let error = Tls::load(files, Clients::MustShow).unwrap_err().to_string();
+        let error = Tls::load(files, ClientAuth::Required).unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
     };
     let whole = files(Some(&one), Some(&ours));

@@ -11,8 +11,8 @@ use super::free::Free;
 use super::ledger::Ledger;
 use crate::allocator::amounts::Kinds;
 use crate::allocator::fairness::drf::NodeId;
-use crate::allocator::types::{AgentProfile, AgentResources, Standing};
-use crate::allocator::vec_map::Few;
+use crate::allocator::types::{Activity, AgentProfile, AgentResources};
+use crate::allocator::vec_map::VecMap;
 
 /// An agent's slot in the allocator. Reused after the agent is removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,10 +35,10 @@ pub(crate) enum Work {
 pub(crate) struct Agent {
     pub(crate) agent_id: AgentId,
     pub(crate) profile: AgentProfile,
-    pub(crate) standing: Standing,
+    pub(crate) activity: Activity,
     pub(crate) resources: AgentResources,
     /// Resources that are offered, or accepted but not yet applied.
-    pub(crate) held: Few<NodeId, Resources>,
+    pub(crate) held: VecMap<NodeId, Resources>,
     pub(crate) free: Free,
     pub(crate) ledger: Ledger,
     pub(crate) work: Work,
@@ -57,9 +57,9 @@ impl Agent {
         Self {
             agent_id,
             profile: AgentProfile::default(),
-            standing: Standing::Inactive,
+            activity: Activity::Inactive,
             resources: AgentResources::default(),
-            held: Few::default(),
+            held: VecMap::default(),
             free: Free::default(),
             ledger: Ledger::default(),
             work: Work::Nothing,
@@ -72,7 +72,7 @@ impl Agent {
 
     /// Recomputes `free` as the total minus used, held and unconfirmed resources. Usage is taken
     /// from the unconfirmed part first. Returns whether `free` changed.
-    pub(crate) fn recount(&mut self, kinds: &mut Kinds) -> bool {
+    pub(crate) fn recompute_free(&mut self, kinds: &mut Kinds) -> bool {
         let AgentResources { total, unconfirmed, used } = &self.resources;
         let mut taken = Resources::new();
         for part in used.values() {
@@ -110,11 +110,11 @@ impl Agent {
     }
 
     /// Marks the agent for all clients. Returns whether it was not queued before.
-    pub(crate) fn ask_everything(&mut self) -> bool {
+    pub(crate) fn queue_for_all(&mut self) -> bool {
         std::mem::replace(&mut self.work, Work::Everything) == Work::Nothing
     }
     /// Marks the agent for one client. Returns whether it was not queued before.
-    pub(crate) fn ask_client(&mut self, client: NodeId) -> bool {
+    pub(crate) fn queue_for_client(&mut self, client: NodeId) -> bool {
         match &mut self.work {
             Work::Nothing => {
                 self.work = Work::Clients(BTreeSet::from([client]));

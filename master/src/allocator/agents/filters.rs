@@ -8,7 +8,7 @@ use resources::types::time::Timestamp;
 
 use super::entry::AgentIndex;
 use crate::allocator::fairness::drf::NodeId;
-use crate::allocator::vec_map::Few;
+use crate::allocator::vec_map::VecMap;
 
 /// Maximum number of filters per client and agent. Beyond it, the one that expires first is
 /// dropped.
@@ -17,16 +17,16 @@ pub(super) const FILTERS_PER_PAIR_MAX: usize = 16;
 #[derive(Debug)]
 struct Filter {
     refused: Resources,
-    ends: Timestamp,
+    expires_at: Timestamp,
     serial: u64,
 }
 
 /// All active filters.
 #[derive(Debug, Default)]
 pub(crate) struct Filters {
-    by_agent: Vec<Few<NodeId, Vec<Filter>>>,
+    by_agent: Vec<VecMap<NodeId, Vec<Filter>>>,
     by_client: BTreeSet<(NodeId, AgentIndex)>,
-    ends: BTreeMap<(Timestamp, u64), (AgentIndex, NodeId)>,
+    by_expiry: BTreeMap<(Timestamp, u64), (AgentIndex, NodeId)>,
     serial: u64,
 }
 
@@ -37,40 +37,42 @@ impl Filters {
         agent: AgentIndex,
         client: NodeId,
         refused: Resources,
-        ends: Timestamp,
+        expires_at: Timestamp,
     ) {
         if self.by_agent.len() <= agent.0 {
-            self.by_agent.resize_with(agent.0 + 1, Few::default);
+            self.by_agent.resize_with(agent.0 + 1, VecMap::default);
         }
         let (filters, _) = self.by_agent[agent.0].get_or_insert(client, Vec::new());
-        if filters.iter().any(|old| old.ends >= ends && old.refused.contains(&refused)) {
+        if filters.iter().any(|old| old.expires_at >= expires_at && old.refused.contains(&refused))
+        {
             return;
         }
-        let ended = &mut self.ends;
+        let expired = &mut self.by_expiry;
         filters.retain(|old| {
-            let is_covered = old.ends <= ends && refused.contains(&old.refused);
+            let is_covered = old.expires_at <= expires_at && refused.contains(&old.refused);
             if is_covered {
-                ended.remove(&(old.ends, old.serial));
+                expired.remove(&(old.expires_at, old.serial));
             }
             !is_covered
         });
         if filters.len() >= FILTERS_PER_PAIR_MAX {
-            let first = filters.iter().enumerate().min_by_key(|(_, old)| (old.ends, old.serial));
+            let first =
+                filters.iter().enumerate().min_by_key(|(_, old)| (old.expires_at, old.serial));
             if let Some(at) = first.map(|(at, _)| at) {
                 let old = filters.swap_remove(at);
-                self.ends.remove(&(old.ends, old.serial));
+                self.by_expiry.remove(&(old.expires_at, old.serial));
             }
         }
         let serial = self.serial;
         self.serial += 1;
         filters.reserve_exact(1);
-        filters.push(Filter { refused, ends, serial });
-        self.ends.insert((ends, serial), (agent, client));
+        filters.push(Filter { refused, expires_at, serial });
+        self.by_expiry.insert((expires_at, serial), (agent, client));
         self.by_client.insert((client, agent));
     }
 
     /// Returns whether a single filter covers each of these parts.
-    pub(crate) fn refuse<'a>(
+    pub(crate) fn is_filtered<'a>(
         &self,
         agent: AgentIndex,
         client: NodeId,
@@ -79,13 +81,13 @@ impl Filters {
         self.covering(agent, client, parts).next().is_some()
     }
     /// Returns the time until which these resources are filtered, if they are.
-    pub(crate) fn refused_until(
+    pub(crate) fn filtered_until(
         &self,
         agent: AgentIndex,
         client: NodeId,
         part: &Resources,
     ) -> Option<Timestamp> {
-        self.covering(agent, client, std::iter::once(part)).map(|filter| filter.ends).max()
+        self.covering(agent, client, std::iter::once(part)).map(|filter| filter.expires_at).max()
     }
     /// Returns the filters that cover each of these parts.
     fn covering<'a>(
@@ -111,10 +113,10 @@ impl Filters {
 
     /// Removes the filters that expired by `now` and returns their agents and clients.
     pub(crate) fn expire(&mut self, now: Timestamp) -> Vec<(AgentIndex, NodeId)> {
-        let mut ended = Vec::new();
-        while let Some(entry) = self.ends.first_entry() {
-            let (ends, serial) = *entry.key();
-            if ends > now {
+        let mut expired = Vec::new();
+        while let Some(entry) = self.by_expiry.first_entry() {
+            let (expires_at, serial) = *entry.key();
+            if expires_at > now {
                 break;
             }
             let (agent, client) = entry.remove();
@@ -125,9 +127,9 @@ impl Filters {
                     self.by_client.remove(&(client, agent));
                 }
             }
-            ended.push((agent, client));
+            expired.push((agent, client));
         }
-        ended
+        expired
     }
     /// Removes all filters of a client.
     pub(crate) fn clear_client(&mut self, client: NodeId) {
@@ -148,7 +150,7 @@ impl Filters {
     fn clear_pair(&mut self, agent: AgentIndex, client: NodeId) {
         self.by_client.remove(&(client, agent));
         for filter in self.by_agent[agent.0].remove(&client).unwrap_or_default() {
-            self.ends.remove(&(filter.ends, filter.serial));
+            self.by_expiry.remove(&(filter.expires_at, filter.serial));
         }
     }
     /// Returns the number of agents on which a client has a filter.
@@ -177,11 +179,11 @@ mod tests {
         Timestamp::default() + Duration::from_secs(seconds)
     }
     fn refuses(filters: &Filters, number: i64) -> bool {
-        filters.refuse(AGENT, CLIENT, [cpus(number)].iter())
+        filters.is_filtered(AGENT, CLIENT, [cpus(number)].iter())
     }
 
     #[test]
-    fn a_refusal_covers_no_more_than_it_names() {
+    fn filter_covers_only_subsets() {
         let mut filters = Filters::default();
         filters.install(AGENT, CLIENT, cpus(2), at(5));
         assert!(refuses(&filters, 1) && refuses(&filters, 2) && !refuses(&filters, 3));
@@ -191,28 +193,28 @@ mod tests {
     }
 
     #[test]
-    fn covered_refusals_are_not_kept() {
+    fn redundant_filters_are_dropped() {
         let mut filters = Filters::default();
         filters.install(AGENT, CLIENT, cpus(2), at(5));
         filters.install(AGENT, CLIENT, cpus(1), at(4));
-        assert_eq!(filters.ends.len(), 1);
+        assert_eq!(filters.by_expiry.len(), 1);
         filters.install(AGENT, CLIENT, cpus(3), at(6));
-        assert_eq!(filters.ends.len(), 1);
+        assert_eq!(filters.by_expiry.len(), 1);
         filters.install(AGENT, CLIENT, cpus(1), at(9));
-        assert_eq!(filters.ends.len(), 2);
+        assert_eq!(filters.by_expiry.len(), 2);
         assert_eq!(filters.expire(at(6)).len(), 1);
         assert!(refuses(&filters, 1) && !refuses(&filters, 2));
     }
 
     #[test]
-    fn refusals_per_pair_are_bounded() {
+    fn filters_per_pair_are_bounded() {
         let mut filters = Filters::default();
         for step in 0..40 {
             filters.install(AGENT, CLIENT, cpus(40 - step), at(step.unsigned_abs() + 1));
         }
-        assert_eq!(filters.ends.len(), FILTERS_PER_PAIR_MAX);
+        assert_eq!(filters.by_expiry.len(), FILTERS_PER_PAIR_MAX);
         assert!(!refuses(&filters, 40) && refuses(&filters, 1));
         filters.clear_client(CLIENT);
-        assert!(filters.ends.is_empty() && filters.by_client.is_empty());
+        assert!(filters.by_expiry.is_empty() && filters.by_client.is_empty());
     }
 }

@@ -10,13 +10,13 @@ use resources::types::role::Role;
 use crate::allocator::amounts::{Amounts, Kinds};
 use crate::allocator::fairness::drf::NodeId;
 use crate::allocator::types::Capabilities;
-use crate::allocator::vec_map::Few;
+use crate::allocator::vec_map::VecMap;
 
 /// Free resources. Shared volumes are stored separately and stay free when they are offered.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Free {
     pub(crate) unreserved: Resources,
-    reserved: Few<Role, Resources>,
+    reserved: VecMap<Role, Resources>,
     shared: Box<[Resource]>,
     /// The scalars of `reserved` and `shared`.
     owned: Amounts,
@@ -29,7 +29,7 @@ impl Free {
     pub(crate) fn new(free: &Resources, shared: Vec<Resource>, kinds: &mut Kinds) -> Self {
         let has_reserved = free.iter().any(Resource::is_reserved);
         let unreserved = if has_reserved { free.unreserved() } else { free.clone() };
-        let (mut reserved, mut owned) = (Few::default(), Amounts::default());
+        let (mut reserved, mut owned) = (VecMap::default(), Amounts::default());
         if has_reserved {
             add_reserved(&mut reserved, free);
             owned.add(&kinds.amounts_where(free, Resource::is_reserved));
@@ -68,13 +68,13 @@ impl Free {
     }
     /// Returns the tree nodes of the topmost roles with a reservation here, skipping roles without
     /// a node. Reserved resources can go only to their subtrees.
-    pub(crate) fn topmost_owners(&self, place: impl Fn(&Role) -> Option<NodeId>) -> Vec<NodeId> {
+    pub(crate) fn topmost_owners(&self, node: impl Fn(&Role) -> Option<NodeId>) -> Vec<NodeId> {
         let shared = self.shared.iter().filter_map(Resource::reservation_role);
         let owners = self.reserved.iter().map(|(owner, _)| owner).chain(shared);
         let owners: BTreeMap<&Role, NodeId> =
-            owners.filter_map(|role| Some((role, place(role)?))).collect();
+            owners.filter_map(|role| Some((role, node(role)?))).collect();
         let is_topmost = |role: &Role| !role.ancestors().any(|above| owners.contains_key(&above));
-        owners.iter().filter(|(role, _)| is_topmost(role)).map(|(_, place)| *place).collect()
+        owners.iter().filter(|(role, _)| is_topmost(role)).map(|(_, node)| *node).collect()
     }
 
     /// Returns the unshared groups that `role` may be offered, without merging them.
@@ -92,7 +92,7 @@ impl Free {
         &self,
         role: &Role,
         capabilities: Capabilities,
-        given: &Resources,
+        allocated: &Resources,
     ) -> Resources {
         let mut candidate = if self.has_revocable && !capabilities.revocable_resources {
             self.unreserved.filter(|resource| !resource.revocable)
@@ -102,11 +102,11 @@ impl Free {
         if self.reserved.is_empty() && self.shared.is_empty() {
             return candidate;
         }
-        let is_understood =
+        let is_supported =
             |resource: &Resource| capabilities.reservation_refinement || !resource.is_refined();
         for group in self.groups_for(role).into_iter().skip(1) {
             let stripped = (self.has_refined && !capabilities.reservation_refinement)
-                .then(|| group.filter(is_understood));
+                .then(|| group.filter(is_supported));
             let group = stripped.as_ref().unwrap_or(group);
             // Add the smaller set to the larger, since cloning a set is cheap.
             if group.len() > candidate.len() {
@@ -119,8 +119,8 @@ impl Free {
         if capabilities.shared_resources {
             for volume in &self.shared {
                 if volume.is_allocatable_to(role)
-                    && is_understood(volume)
-                    && !given.contains_one(volume)
+                    && is_supported(volume)
+                    && !allocated.contains_one(volume)
                 {
                     candidate.add(volume);
                 }
@@ -134,7 +134,7 @@ impl Free {
         self.reserved.is_empty() && self.shared.is_empty()
     }
     /// Returns whether these capabilities support all of the free resources.
-    pub(crate) fn is_understood(&self, capabilities: Capabilities) -> bool {
+    pub(crate) fn is_supported_by(&self, capabilities: Capabilities) -> bool {
         (!self.has_revocable || capabilities.revocable_resources)
             && (!self.has_refined || capabilities.reservation_refinement)
     }
@@ -180,7 +180,7 @@ impl Free {
 }
 
 /// Adds the reserved part of `resources` to the groups of its roles.
-fn add_reserved(groups: &mut Few<Role, Resources>, resources: &Resources) {
+fn add_reserved(groups: &mut VecMap<Role, Resources>, resources: &Resources) {
     for (owner, part) in resources.reservations() {
         if let (known, false) = groups.get_or_insert(owner, part.clone()) {
             known.add_all(&part);

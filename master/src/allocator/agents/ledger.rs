@@ -13,7 +13,7 @@ use crate::allocator::amounts::{Amounts, Kinds, is_countable};
 use crate::allocator::fairness::drf::{NodeId, Tree};
 use crate::allocator::fairness::quota::Quotas;
 use crate::allocator::frameworks::clients::Clients;
-use crate::allocator::vec_map::Few;
+use crate::allocator::vec_map::VecMap;
 use crate::state::reservations::owner_guard::GuardedRoles;
 
 /// One agent's contribution to the totals.
@@ -21,18 +21,18 @@ use crate::state::reservations::owner_guard::GuardedRoles;
 pub(crate) struct Ledger {
     total: Amounts,
     /// Used and held, per framework and role.
-    clients: Few<NodeId, Amounts>,
+    clients: VecMap<NodeId, Amounts>,
     /// Corrections that make a shared volume count once at a node with several holders below it.
     duplicates: Vec<(NodeId, Amounts)>,
     /// Consumption per role with quota.
     consumed: BTreeMap<Role, Amounts>,
     /// Free unreserved scalars, which are available to meet guarantees.
-    open: Amounts,
+    headroom: Amounts,
 }
 
 /// The cluster-wide totals.
 #[derive(Debug)]
-pub(crate) struct Books {
+pub(crate) struct Totals {
     pub(crate) kinds: Kinds,
     pub(crate) tree: Tree,
     pub(crate) quotas: Quotas,
@@ -40,22 +40,22 @@ pub(crate) struct Books {
     pub(crate) guarded_roles: GuardedRoles,
 }
 
-impl Books {
+impl Totals {
     /// Recomputes an agent's ledger and updates the totals.
-    pub(crate) fn restate(&mut self, agent: &mut Agent) {
+    pub(crate) fn update_agent(&mut self, agent: &mut Agent) {
         let ledger = self.ledger_of(agent);
         if ledger != agent.ledger {
             // Add before subtracting, so that a remaining client's reference count never reaches
             // zero.
-            self.deposit(&ledger);
+            self.add_ledger(&ledger);
             let before = std::mem::replace(&mut agent.ledger, ledger);
-            self.withdraw(&before);
+            self.subtract_ledger(&before);
         }
     }
     /// Subtracts the ledger of a removed agent.
-    pub(crate) fn close(&mut self, agent: &mut Agent) {
+    pub(crate) fn remove_agent(&mut self, agent: &mut Agent) {
         let before = std::mem::take(&mut agent.ledger);
-        self.withdraw(&before);
+        self.subtract_ledger(&before);
     }
 
     fn ledger_of(&mut self, agent: &Agent) -> Ledger {
@@ -75,7 +75,7 @@ impl Books {
         for (client, part) in &by_client {
             ledger.clients.get_or_insert(*client, self.kinds.amounts(part));
             for volume in part.iter().filter(|resource| resource.shared) {
-                for node in self.tree.above(*client) {
+                for node in self.tree.ancestors(*client) {
                     if !seen.insert((node, volume)) {
                         let amounts = self.kinds.amounts(&std::iter::once(volume).collect());
                         ledger.duplicates.push((node, amounts));
@@ -97,7 +97,7 @@ impl Books {
         for resource in agent.resources.total.iter() {
             let Some(role) = resource.reservation_role() else { continue };
             if let (Some(top), Some(scalar)) =
-                (self.quotas.role_over(role), resource.value.as_scalar())
+                (self.quotas.quota_role(role), resource.value.as_scalar())
             {
                 let kind = self.kinds.number(&resource.name);
                 let consumed = ledger.consumed.entry(top.clone()).or_default();
@@ -105,14 +105,15 @@ impl Books {
             }
         }
         for (client, part) in by_client {
-            let Some(top) = self.clients.role(*client).and_then(|role| self.quotas.role_over(role))
+            let Some(top) =
+                self.clients.role(*client).and_then(|role| self.quotas.quota_role(role))
             else {
                 continue;
             };
             let amounts = self.kinds.amounts_where(part, is_countable);
             ledger.consumed.entry(top.clone()).or_default().add(&amounts);
         }
-        ledger.open = self.kinds.amounts_where(&agent.free.unreserved, is_countable);
+        ledger.headroom = self.kinds.amounts_where(&agent.free.unreserved, is_countable);
     }
 
     /// Returns the node of a framework in a role, creating it if needed.
@@ -121,10 +122,10 @@ impl Books {
         self.clients.ensure(client, role, framework_id);
         client
     }
-    fn deposit(&mut self, ledger: &Ledger) {
+    fn add_ledger(&mut self, ledger: &Ledger) {
         self.tree.change_total(|total| total.add(&ledger.total));
         for (&client, amounts) in ledger.clients.iter() {
-            self.clients.refer(client);
+            self.clients.add_reference(client);
             self.tree.charge(client, amounts, &self.kinds);
         }
         for (node, amounts) in &ledger.duplicates {
@@ -133,9 +134,9 @@ impl Books {
         for (role, amounts) in &ledger.consumed {
             self.quotas.consume(role, amounts);
         }
-        self.quotas.open(&ledger.open);
+        self.quotas.open(&ledger.headroom);
     }
-    fn withdraw(&mut self, ledger: &Ledger) {
+    fn subtract_ledger(&mut self, ledger: &Ledger) {
         self.tree.change_total(|total| total.subtract(&ledger.total));
         for (node, amounts) in &ledger.duplicates {
             self.tree.correct(*node, &self.kinds, |allocated| allocated.add(amounts));
@@ -143,10 +144,10 @@ impl Books {
         for (role, amounts) in &ledger.consumed {
             self.quotas.release(role, amounts);
         }
-        self.quotas.close(&ledger.open);
+        self.quotas.close(&ledger.headroom);
         for (&client, amounts) in ledger.clients.iter() {
             self.tree.discharge(client, amounts, &self.kinds);
-            self.clients.unrefer(client);
+            self.clients.remove_reference(client);
         }
     }
 
@@ -156,23 +157,23 @@ impl Books {
         let (own, is_new) = agent.ledger.clients.get_or_insert(client, Amounts::default());
         own.add(amounts);
         if is_new {
-            self.clients.refer(client);
+            self.clients.add_reference(client);
         }
     }
     /// Charges an allocation against quota. This happens at once, whereas [`Self::grant`] waits
     /// until the agent is fully allocated.
-    pub(crate) fn consume(&mut self, agent: &mut Agent, client: NodeId, given: &Resources) {
-        let amounts = self.kinds.amounts_where(given, is_countable);
+    pub(crate) fn consume(&mut self, agent: &mut Agent, client: NodeId, allocated: &Resources) {
+        let amounts = self.kinds.amounts_where(allocated, is_countable);
         self.quotas.close(&amounts);
-        agent.ledger.open.subtract(&amounts);
+        agent.ledger.headroom.subtract(&amounts);
         let role = self.clients.role(client);
-        if let Some(top) = role.and_then(|role| self.quotas.role_over(role)).cloned() {
+        if let Some(top) = role.and_then(|role| self.quotas.quota_role(role)).cloned() {
             self.quotas.consume(&top, &amounts);
             agent.ledger.consumed.entry(top).or_default().add(&amounts);
         }
     }
     /// Subtracts released resources from the shares and from quota consumption.
-    pub(super) fn give_back(
+    pub(super) fn release(
         &mut self,
         agent: &mut Agent,
         client: NodeId,
@@ -187,22 +188,22 @@ impl Books {
         if !self.quotas.is_empty() {
             let amounts = self.kinds.amounts_where(returned, is_countable);
             self.quotas.open(&amounts);
-            agent.ledger.open.add(&amounts);
-            if let Some(top) = self.quotas.role_over(role).cloned() {
+            agent.ledger.headroom.add(&amounts);
+            if let Some(top) = self.quotas.quota_role(role).cloned() {
                 self.quotas.release(&top, &amounts);
                 agent.ledger.consumed.entry(top).or_default().subtract(&amounts);
             }
         }
     }
     /// Drops a client's ledger entry once it holds nothing on the agent.
-    pub(super) fn leave(&mut self, agent: &mut Agent, client: NodeId) {
+    pub(super) fn prune_client(&mut self, agent: &mut Agent, client: NodeId) {
         if agent.ledger.clients.get(&client).is_some_and(Amounts::is_zero)
             && agent.held.get(&client).is_none()
             && (agent.resources.used.is_empty()
                 || !agent.resources.used.contains_key(&self.clients.key(client)))
         {
             agent.ledger.clients.remove(&client);
-            self.clients.unrefer(client);
+            self.clients.remove_reference(client);
         }
     }
 }

@@ -24,12 +24,12 @@ use resources::types::time::Timestamp;
 use self::entry::{Agent, AgentIndex};
 use super::Allocator;
 use super::amounts::is_countable;
-use super::types::{AgentProfile, AgentResources, REFUSE_MAX, Standing};
+use super::types::{Activity, AgentProfile, AgentResources, REFUSE_MAX};
 use crate::state::reservations::owner_guard::GuardedRoles;
 
 /// Resources of one agent that were allocated to a framework in a role: an offer without its id.
 #[derive(Debug, Clone, Copy)]
-pub struct Given<'a> {
+pub struct Offered<'a> {
     /// The receiving framework.
     pub framework_id: &'a FrameworkId,
     /// The role that the resources are allocated to.
@@ -51,7 +51,7 @@ impl Allocator {
             if !attributes {
                 self.filters.clear_agent(index);
             }
-            self.ask_everything(index);
+            self.queue_for_all(index);
         }
     }
     /// Replaces an agent's total and used resources. This is cheap: the next cycle does the
@@ -65,18 +65,18 @@ impl Allocator {
         }
     }
     /// Activates or deactivates an agent. A new agent is inactive.
-    pub fn agent_standing(&mut self, agent_id: &AgentId, standing: Standing) {
+    pub fn set_agent_activity(&mut self, agent_id: &AgentId, activity: Activity) {
         let index = self.index_of(agent_id);
         let Some(agent) = &mut self.agents[index.0] else { return };
-        if std::mem::replace(&mut agent.standing, standing) == standing {
+        if std::mem::replace(&mut agent.activity, activity) == activity {
             return;
         }
-        match standing {
-            Standing::Active => {
+        match activity {
+            Activity::Active => {
                 self.active_agents += 1;
-                self.ask_everything(index);
+                self.queue_for_all(index);
             }
-            Standing::Inactive => self.active_agents -= 1,
+            Activity::Inactive => self.active_agents -= 1,
         }
     }
     /// Removes an agent and its allocations.
@@ -85,8 +85,8 @@ impl Allocator {
         self.filters.clear_agent(index);
         self.withheld.remove(&index);
         if let Some(mut agent) = self.agents[index.0].take() {
-            self.active_agents -= usize::from(agent.standing == Standing::Active);
-            self.books.close(&mut agent);
+            self.active_agents -= usize::from(agent.activity == Activity::Active);
+            self.totals.remove_agent(&mut agent);
             self.vacating.push(index);
         }
     }
@@ -126,52 +126,52 @@ impl Allocator {
     /// Releases an offer that was declined, rescinded, expired or accepted. For an ACCEPT, call
     /// [`Self::agent_resources`] with the new usage first. Resources that are not held, and removed
     /// agents, are ignored.
-    pub fn give_back(&mut self, given: Given<'_>) {
-        let Some(index) = self.by_agent_id.get(given.agent_id).copied() else { return };
-        let Some(client) = self.books.tree.find_client(given.role, given.framework_id) else {
+    pub fn release(&mut self, offered: Offered<'_>) {
+        let Some(index) = self.by_agent_id.get(offered.agent_id).copied() else { return };
+        let Some(client) = self.totals.tree.find_client(offered.role, offered.framework_id) else {
             return;
         };
         let Some(agent) = &mut self.agents[index.0] else { return };
         let Some(held) = agent.held.get_mut(&client) else { return };
-        let is_held = held.contains(given.resources);
-        held.subtract_all(given.resources);
+        let is_held = held.contains(offered.resources);
+        held.subtract_all(offered.resources);
         if held.is_empty() {
             agent.held.remove(&client);
         }
         if agent.is_stale || !agent.is_exact || !is_held || agent.free.has_shared() {
             self.mark_stale(index);
             // Releasing a shared volume frees nothing, but this client may be offered it again.
-            self.ask_everything(index);
+            self.queue_for_all(index);
             return;
         }
-        agent.free.put(given.resources, &mut self.books.kinds);
-        self.books.give_back(agent, client, given.role, given.resources);
-        self.books.leave(agent, client);
-        self.ask_everything(index);
+        agent.free.put(offered.resources, &mut self.totals.kinds);
+        self.totals.release(agent, client, offered.role, offered.resources);
+        self.totals.prune_client(agent, client);
+        self.queue_for_all(index);
     }
     /// Installs a decline filter for these resources and their subsets. A zero duration installs
     /// none; others are clamped between one allocation interval and one year.
-    pub fn refuse(&mut self, given: Given<'_>, refuse: Duration, now: Timestamp) {
+    pub fn add_filter(&mut self, offered: Offered<'_>, refuse: Duration, now: Timestamp) {
         let (Some(index), Some(client)) = (
-            self.by_agent_id.get(given.agent_id).copied(),
-            self.books.tree.find_client(given.role, given.framework_id),
+            self.by_agent_id.get(offered.agent_id).copied(),
+            self.totals.tree.find_client(offered.role, offered.framework_id),
         ) else {
             return;
         };
-        if !refuse.is_zero() && !given.resources.is_empty() {
+        if !refuse.is_zero() && !offered.resources.is_empty() {
             let refuse = refuse.min(REFUSE_MAX).max(self.settings.allocation_interval);
-            self.filters.install(index, client, given.resources.clone(), now + refuse);
+            self.filters.install(index, client, offered.resources.clone(), now + refuse);
         }
     }
     /// Releases the resources and installs a filter for them.
-    pub fn decline(&mut self, given: Given<'_>, refuse: Duration, now: Timestamp) {
-        self.give_back(given);
-        self.refuse(given, refuse, now);
+    pub fn decline(&mut self, offered: Offered<'_>, refuse: Duration, now: Timestamp) {
+        self.release(offered);
+        self.add_filter(offered, refuse, now);
     }
 
     /// Sets the quota of a top-level role. An empty quota removes it.
     pub fn set_quota(&mut self, role: &Role, quota: &Quota) {
-        let is_new = self.books.quotas.set(role, quota, &mut self.books.kinds);
+        let is_new = self.totals.quotas.set(role, quota, &mut self.totals.kinds);
         if is_new {
             for at in 0..self.agents.len() {
                 self.mark_stale(AgentIndex(at));
@@ -180,14 +180,14 @@ impl Allocator {
     }
     /// Sets the roles in which frameworks are not offered resources owned by another principal.
     pub fn set_guarded_roles(&mut self, roles: GuardedRoles) {
-        self.books.guarded_roles = roles;
+        self.totals.guarded_roles = roles;
         for at in 0..self.agents.len() {
-            self.ask_everything(AgentIndex(at));
+            self.queue_for_all(AgentIndex(at));
         }
     }
     /// Sets a role's weight in millionths; `None` means a weight of one.
     pub fn set_weight(&mut self, role: &Role, millionths: Option<u64>) {
-        self.books.tree.set_weight(role, millionths);
+        self.totals.tree.set_weight(role, millionths);
     }
 }
 
@@ -197,17 +197,17 @@ impl Allocator {
     /// Returns the resource names for which a role exceeds its limits.
     pub fn above_limits(&mut self, role: &Role) -> BTreeSet<String> {
         self.rebuild(usize::MAX);
-        self.names(&self.books.quotas.excess(role))
+        self.names(&self.totals.quotas.excess(role))
     }
     /// Returns the resource names for which the free amount cannot cover the unmet guarantees.
-    pub fn short_of(&mut self) -> BTreeSet<String> {
+    pub fn headroom_shortages(&mut self) -> BTreeSet<String> {
         self.rebuild(usize::MAX);
-        self.names(&self.books.quotas.shortage())
+        self.names(&self.totals.quotas.shortage())
     }
     /// Returns whether the guarantee over this role is still met without these resources.
     pub fn can_spare(&mut self, role: &Role, resources: &Resources) -> bool {
-        let amounts = self.books.kinds.amounts_where(resources, is_countable);
-        self.books.quotas.can_spare(role, &amounts)
+        let amounts = self.totals.kinds.amounts_where(resources, is_countable);
+        self.totals.quotas.can_spare(role, &amounts)
     }
     /// Returns whether `resources` has an unreserved, non-revocable scalar with one of these names.
     #[must_use]
@@ -217,6 +217,6 @@ impl Allocator {
             .any(|resource| is_countable(resource) && kinds.contains(resource.name.as_str()))
     }
     fn names(&self, kinds: &[usize]) -> BTreeSet<String> {
-        kinds.iter().map(|kind| self.books.kinds.name(*kind).to_owned()).collect()
+        kinds.iter().map(|kind| self.totals.kinds.name(*kind).to_owned()).collect()
     }
 }

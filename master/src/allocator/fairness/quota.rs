@@ -44,7 +44,7 @@ pub(crate) struct Quotas {
     required: Amounts,
     /// The available headroom: free unreserved scalars on all agents.
     open: Amounts,
-    has_moved: bool,
+    has_loosened: bool,
 }
 
 impl Quotas {
@@ -53,7 +53,7 @@ impl Quotas {
         self.roles.is_empty()
     }
     /// Returns the top-level role with a quota that is `role` or its ancestor.
-    pub(crate) fn role_over(&self, role: &Role) -> Option<&Role> {
+    pub(crate) fn quota_role(&self, role: &Role) -> Option<&Role> {
         if self.roles.is_empty() {
             return None;
         }
@@ -63,8 +63,8 @@ impl Quotas {
         };
         found.map(|(role, _)| role)
     }
-    fn entry_over(&self, role: &Role) -> Option<&Entry> {
-        self.role_over(role).and_then(|role| self.roles.get(role))
+    fn quota_entry(&self, role: &Role) -> Option<&Entry> {
+        self.quota_role(role).and_then(|role| self.roles.get(role))
     }
     /// Sets a role's quota. Returns whether the role was untracked, in which case all ledgers must
     /// be recomputed.
@@ -78,7 +78,7 @@ impl Quotas {
             entry.guarantees = guarantees;
             entry.limits = limits;
         });
-        self.has_moved = true;
+        self.has_loosened = true;
         is_new
     }
     fn change(&mut self, role: Role, change: impl FnOnce(&mut Entry)) {
@@ -99,13 +99,13 @@ impl Quotas {
     pub(crate) fn release(&mut self, role: &Role, amounts: &Amounts) {
         if self.roles.contains_key(role) {
             self.change(role.clone(), |entry| entry.consumed.subtract(amounts));
-            self.has_moved |= !amounts.is_zero();
+            self.has_loosened |= !amounts.is_zero();
         }
     }
     /// Adds freed resources to the available headroom.
     pub(crate) fn open(&mut self, amounts: &Amounts) {
         self.open.add(amounts);
-        self.has_moved |= !amounts.is_zero();
+        self.has_loosened |= !amounts.is_zero();
     }
     /// Subtracts resources from the available headroom.
     pub(crate) fn close(&mut self, amounts: &Amounts) {
@@ -113,8 +113,8 @@ impl Quotas {
     }
     /// Returns whether quota may have loosened since the last call, so that withheld resources can
     /// be offered.
-    pub(crate) fn take_moved(&mut self) -> bool {
-        std::mem::take(&mut self.has_moved)
+    pub(crate) fn take_loosened(&mut self) -> bool {
+        std::mem::take(&mut self.has_loosened)
     }
     /// Returns the roles with unmet guarantees.
     pub(crate) fn unsatisfied(&self) -> impl Iterator<Item = &Role> {
@@ -141,7 +141,7 @@ impl Quotas {
     }
     /// Returns whether a role's guarantee is still met without these amounts.
     pub(crate) fn can_spare(&self, role: &Role, amounts: &Amounts) -> bool {
-        self.entry_over(role).is_none_or(|entry| {
+        self.quota_entry(role).is_none_or(|entry| {
             let mut guarantees = entry.guarantees.iter().filter(|(_, amount)| *amount > 0);
             guarantees.all(|(kind, amount)| {
                 amounts.get(kind) == 0 || entry.consumed.get(kind) - amounts.get(kind) >= amount
@@ -158,7 +158,7 @@ impl Quotas {
         candidate: &Resources,
         role: &Role,
     ) -> Option<Trimmed> {
-        let entry = self.entry_over(role)?;
+        let entry = self.quota_entry(role)?;
         let missing: BTreeMap<String, Scalar> = entry
             .missing()
             .map(|(kind, amount)| (kinds.name(kind).to_owned(), scalar(amount)))
@@ -169,8 +169,8 @@ impl Quotas {
             return None;
         }
         rest.subtract_all(&guaranteed);
-        let given = kinds.amounts(&guaranteed);
-        let trimmed = self.within_bounds(kinds, rest, Some(entry), &given);
+        let promised = kinds.amounts(&guaranteed);
+        let trimmed = self.within_bounds(kinds, rest, Some(entry), &promised);
         let mut resources = candidate.filter(|resource| !is_countable(resource));
         resources.add_all(&guaranteed);
         resources.add_all(&trimmed.resources);
@@ -180,7 +180,7 @@ impl Quotas {
     /// in Mesos, headroom shrinks an offer like a limit does.
     pub(crate) fn trim(&self, kinds: &mut Kinds, candidate: Resources, role: &Role) -> Trimmed {
         let wanted = kinds.amounts_where(&candidate, is_countable);
-        let entry = self.entry_over(role);
+        let entry = self.quota_entry(role);
         if self.bounds(&wanted, entry, &Amounts::default()).is_empty() {
             return Trimmed { resources: candidate, is_trimmed: false };
         }
@@ -195,10 +195,10 @@ impl Quotas {
         kinds: &mut Kinds,
         countable: Resources,
         entry: Option<&Entry>,
-        given: &Amounts,
+        promised: &Amounts,
     ) -> Trimmed {
         let wanted = kinds.amounts(&countable);
-        let bounds = self.bounds(&wanted, entry, given);
+        let bounds = self.bounds(&wanted, entry, promised);
         if bounds.is_empty() {
             return Trimmed { resources: countable, is_trimmed: false };
         }
@@ -215,7 +215,7 @@ impl Quotas {
         role: &Role,
     ) -> Vec<Bound> {
         let wanted = kinds.amounts_where(candidate, is_countable);
-        let entry = self.entry_over(role);
+        let entry = self.quota_entry(role);
         let limit = |kind: usize| entry.and_then(|entry| entry.limits.get(&kind).copied());
         let bounds = self.bounds(&wanted, entry, &Amounts::default()).into_iter();
         let bounds = bounds.map(|(kind, left)| Bound {
@@ -234,7 +234,7 @@ impl Quotas {
         &self,
         wanted: &Amounts,
         entry: Option<&Entry>,
-        given: &Amounts,
+        promised: &Amounts,
     ) -> Vec<(usize, i128)> {
         let mut bounds = Vec::new();
         for (kind, amount) in wanted.iter().filter(|(_, amount)| *amount > 0) {
@@ -242,7 +242,7 @@ impl Quotas {
             if let Some((limit, entry)) =
                 entry.and_then(|entry| Some((entry.limits.get(&kind)?, entry)))
             {
-                bound = bound.min(limit - entry.consumed.get(kind) - given.get(kind));
+                bound = bound.min(limit - entry.consumed.get(kind) - promised.get(kind));
             }
             let required = self.required.get(kind);
             if required > 0 {

@@ -15,7 +15,7 @@ pub(crate) struct Share {
 }
 
 impl Share {
-    pub(super) const NOTHING: Self = Self { part: 0, whole: 1, weight: WEIGHT_ONE };
+    pub(super) const ZERO: Self = Self { part: 0, whole: 1, weight: WEIGHT_ONE };
 
     /// Returns the larger of two shares with the same weight.
     pub(crate) fn max(self, other: Self) -> Self {

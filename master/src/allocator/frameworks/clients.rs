@@ -36,7 +36,7 @@ impl Client {
 /// All clients, indexed by tree node.
 #[derive(Debug, Default)]
 pub(crate) struct Clients {
-    places: Vec<Option<Client>>,
+    slots: Vec<Option<Client>>,
     /// Clients with their own minimum, which may accept less than the default.
     with_own_minimum: BTreeSet<NodeId>,
     /// Clients to check in the next sweep.
@@ -45,7 +45,7 @@ pub(crate) struct Clients {
 
 impl Clients {
     pub(crate) fn get(&self, client: NodeId) -> Option<&Client> {
-        self.places.get(client.0)?.as_ref()
+        self.slots.get(client.0)?.as_ref()
     }
     pub(crate) fn role(&self, client: NodeId) -> Option<&Role> {
         self.get(client).map(|client| &client.role)
@@ -59,15 +59,15 @@ impl Clients {
         (client.framework_id.clone(), client.role.clone())
     }
     pub(crate) fn get_mut(&mut self, client: NodeId) -> Option<&mut Client> {
-        self.places.get_mut(client.0)?.as_mut()
+        self.slots.get_mut(client.0)?.as_mut()
     }
     /// Creates the client if its slot is vacant.
     pub(crate) fn ensure(&mut self, client: NodeId, role: &Role, framework_id: &FrameworkId) {
-        if self.places.len() <= client.0 {
-            self.places.resize_with(client.0 + 1, || None);
+        if self.slots.len() <= client.0 {
+            self.slots.resize_with(client.0 + 1, || None);
         }
-        if self.places[client.0].is_none() {
-            self.places[client.0] = Some(Client {
+        if self.slots[client.0].is_none() {
+            self.slots[client.0] = Some(Client {
                 framework_id: framework_id.clone(),
                 role: role.clone(),
                 principal: None,
@@ -96,36 +96,36 @@ impl Clients {
         self.with_own_minimum.iter().copied()
     }
     /// Increments the reference count.
-    pub(crate) fn refer(&mut self, client: NodeId) {
+    pub(crate) fn add_reference(&mut self, client: NodeId) {
         if let Some(client) = self.get_mut(client) {
             client.references += 1;
         }
     }
     /// Decrements the reference count.
-    pub(crate) fn unrefer(&mut self, client: NodeId) {
-        if let Some(own) = self.get_mut(client) {
-            own.references -= 1;
-            if own.references == 0 {
+    pub(crate) fn remove_reference(&mut self, client: NodeId) {
+        if let Some(entry) = self.get_mut(client) {
+            entry.references -= 1;
+            if entry.references == 0 {
                 self.idle.insert(client);
             }
         }
     }
     /// Marks a client for the next sweep.
-    pub(super) fn suspect(&mut self, client: NodeId) {
+    pub(super) fn mark_for_sweep(&mut self, client: NodeId) {
         self.idle.insert(client);
     }
     /// Removes and returns the clients that are unsubscribed and unreferenced.
     pub(crate) fn sweep(&mut self) -> Vec<(NodeId, FrameworkId, Role)> {
-        let mut gone = Vec::new();
+        let mut removed = Vec::new();
         for client in std::mem::take(&mut self.idle) {
-            let is_idle = |own: &Client| own.references == 0 && !own.is_subscribed;
+            let is_idle = |entry: &Client| entry.references == 0 && !entry.is_subscribed;
             if self.get(client).is_some_and(is_idle)
-                && let Some(own) = self.places[client.0].take()
+                && let Some(entry) = self.slots[client.0].take()
             {
                 self.with_own_minimum.remove(&client);
-                gone.push((client, own.framework_id, own.role));
+                removed.push((client, entry.framework_id, entry.role));
             }
         }
-        gone
+        removed
     }
 }

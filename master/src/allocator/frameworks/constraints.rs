@@ -265,12 +265,12 @@ mod tests {
     }
 
     #[test]
-    fn refused_forms() {
+    fn invalid_constraints_are_rejected() {
         assert_eq!(Constraints::try_new(Vec::new()), Err(InvalidConstraints::NoGroup));
         assert_eq!(Constraints::try_new(vec![Vec::new()]), Err(InvalidConstraints::EmptyGroup));
         for bad in ["(", "a)|(b", r"(a)\1", &format!("({}){{1000}}", "a{100}")] {
-            let refused = Pattern::parse(bad);
-            assert!(matches!(refused, Err(InvalidConstraints::Pattern { .. })), "{bad}");
+            let result = Pattern::parse(bad);
+            assert!(matches!(result, Err(InvalidConstraints::Pattern { .. })), "{bad}");
         }
     }
 }

@@ -12,18 +12,18 @@ use resources::types::role::Role;
 use super::Allocator;
 use super::fairness::drf::NodeId;
 use super::obstacle::Obstacle;
-use super::types::{FrameworkView, Standing, UnknownRole};
+use super::types::{Activity, FrameworkView, UnknownRole};
 
 /// The allocator's record of a framework.
 #[derive(Debug)]
 pub(super) struct Framework {
     view: FrameworkView,
-    standing: Standing,
+    activity: Activity,
 }
 
 impl Framework {
     pub(super) fn is_active(&self) -> bool {
-        self.standing == Standing::Active
+        self.activity == Activity::Active
     }
 }
 
@@ -31,9 +31,9 @@ impl Allocator {
     /// Adds or updates a framework. A new one is inactive. Filters are cleared for roles that are
     /// no longer suppressed.
     pub fn framework_changed(&mut self, framework_id: &FrameworkId, view: FrameworkView) {
-        let standing = self.frameworks.get(framework_id).map(|framework| framework.standing);
-        let standing = standing.unwrap_or(Standing::Inactive);
-        let framework = Framework { view, standing };
+        let activity = self.frameworks.get(framework_id).map(|framework| framework.activity);
+        let activity = activity.unwrap_or(Activity::Inactive);
+        let framework = Framework { view, activity };
         if let Some(before) = self.frameworks.insert(framework_id.clone(), framework) {
             for role in &before.view.roles {
                 if !self.frameworks[framework_id].view.roles.contains(role) {
@@ -47,15 +47,15 @@ impl Allocator {
         }
     }
     /// Activates or deactivates a framework. A change clears its filters.
-    pub fn framework_standing(&mut self, framework_id: &FrameworkId, standing: Standing) {
+    pub fn set_framework_activity(&mut self, framework_id: &FrameworkId, activity: Activity) {
         let Some(framework) = self.frameworks.get_mut(framework_id) else { return };
-        if std::mem::replace(&mut framework.standing, standing) == standing {
+        if std::mem::replace(&mut framework.activity, activity) == activity {
             return;
         }
         for role in framework.view.roles.clone() {
-            if let Some(client) = self.books.tree.find_client(&role, framework_id) {
+            if let Some(client) = self.totals.tree.find_client(&role, framework_id) {
                 self.filters.clear_client(client);
-                self.set_in_order(client, standing);
+                self.update_active(client, activity);
             }
         }
     }
@@ -75,14 +75,14 @@ impl Allocator {
         framework_id: &FrameworkId,
         roles: &[Role],
     ) -> Result<(), UnknownRole> {
-        for role in self.own_roles(framework_id, roles)? {
+        for role in self.resolve_roles(framework_id, roles)? {
             if let Some(framework) = self.frameworks.get_mut(framework_id) {
                 framework.view.suppressed.remove(&role);
             }
-            if let Some(client) = self.books.tree.find_client(&role, framework_id) {
+            if let Some(client) = self.totals.tree.find_client(&role, framework_id) {
                 self.filters.clear_client(client);
                 self.set_suppressed(framework_id, client, false);
-                self.fresh.insert(client);
+                self.changed_clients.insert(client);
             }
         }
         Ok(())
@@ -97,8 +97,8 @@ impl Allocator {
         framework_id: &FrameworkId,
         roles: &[Role],
     ) -> Result<(), UnknownRole> {
-        for role in self.own_roles(framework_id, roles)? {
-            if let Some(client) = self.books.tree.find_client(&role, framework_id) {
+        for role in self.resolve_roles(framework_id, roles)? {
+            if let Some(client) = self.totals.tree.find_client(&role, framework_id) {
                 self.set_suppressed(framework_id, client, true);
             }
             if let Some(framework) = self.frameworks.get_mut(framework_id) {
@@ -110,23 +110,23 @@ impl Allocator {
 
     /// Returns each role of a framework with its client node, or the obstacle that blocks all
     /// offers in it.
-    pub(super) fn interests(
+    pub(super) fn role_clients(
         &self,
         framework_id: &FrameworkId,
     ) -> Vec<(Role, Result<NodeId, Obstacle>)> {
         let Some(framework) = self.frameworks.get(framework_id) else { return Vec::new() };
-        let reason = match framework.standing {
-            Standing::Active => Obstacle::Suppressed,
-            Standing::Inactive => Obstacle::Disconnected,
+        let reason = match framework.activity {
+            Activity::Active => Obstacle::Suppressed,
+            Activity::Inactive => Obstacle::Disconnected,
         };
-        let place = |role: &Role| {
-            let client = self.books.tree.find_client(role, framework_id);
-            client.filter(|client| self.books.tree.is_active(*client)).ok_or(reason)
+        let node = |role: &Role| {
+            let client = self.totals.tree.find_client(role, framework_id);
+            client.filter(|client| self.totals.tree.is_active(*client)).ok_or(reason)
         };
-        framework.view.roles.iter().map(|role| (role.clone(), place(role))).collect()
+        framework.view.roles.iter().map(|role| (role.clone(), node(role))).collect()
     }
 
-    fn own_roles(
+    fn resolve_roles(
         &self,
         framework_id: &FrameworkId,
         roles: &[Role],
@@ -139,57 +139,57 @@ impl Allocator {
         if has_all { Ok(roles.to_vec()) } else { Err(UnknownRole) }
     }
     fn subscribe(&mut self, framework_id: &FrameworkId, role: &Role, view: &FrameworkView) {
-        let client = self.books.client(role, framework_id);
+        let client = self.totals.client(role, framework_id);
         let constraints = view.constraints.get(role);
         let minimum = view.min_allocatable.get(role);
-        let Some(own) = self.books.clients.get_mut(client) else { return };
-        let is_new = !own.is_subscribed
-            || own.capabilities != view.capabilities
-            || own.constraints.as_ref() != constraints
-            || own.min_allocatable.as_ref() != minimum;
-        own.is_subscribed = true;
-        own.principal.clone_from(&view.principal);
-        own.capabilities = view.capabilities;
-        own.constraints = constraints.cloned();
+        let Some(entry) = self.totals.clients.get_mut(client) else { return };
+        let is_new = !entry.is_subscribed
+            || entry.capabilities != view.capabilities
+            || entry.constraints.as_ref() != constraints
+            || entry.min_allocatable.as_ref() != minimum;
+        entry.is_subscribed = true;
+        entry.principal.clone_from(&view.principal);
+        entry.capabilities = view.capabilities;
+        entry.constraints = constraints.cloned();
         let is_suppressed = view.suppressed.contains(role);
-        let is_revived = own.is_suppressed && !is_suppressed;
-        self.books.clients.set_minimum(client, minimum.cloned());
+        let is_revived = entry.is_suppressed && !is_suppressed;
+        self.totals.clients.set_minimum(client, minimum.cloned());
         if is_revived {
             self.filters.clear_client(client);
         }
         if is_new {
-            self.fresh.insert(client);
+            self.changed_clients.insert(client);
         }
         self.set_suppressed(framework_id, client, is_suppressed);
     }
     fn unsubscribe(&mut self, framework_id: &FrameworkId, role: &Role) {
-        let Some(client) = self.books.tree.find_client(role, framework_id) else { return };
+        let Some(client) = self.totals.tree.find_client(role, framework_id) else { return };
         self.filters.clear_client(client);
-        self.books.tree.set_active(client, false);
-        self.books.clients.set_minimum(client, None);
-        if let Some(own) = self.books.clients.get_mut(client) {
-            own.is_subscribed = false;
+        self.totals.tree.set_active(client, false);
+        self.totals.clients.set_minimum(client, None);
+        if let Some(entry) = self.totals.clients.get_mut(client) {
+            entry.is_subscribed = false;
         }
-        self.books.clients.suspect(client);
+        self.totals.clients.mark_for_sweep(client);
     }
     fn set_suppressed(&mut self, framework_id: &FrameworkId, client: NodeId, is_suppressed: bool) {
-        if let Some(own) = self.books.clients.get_mut(client) {
-            own.is_suppressed = is_suppressed;
+        if let Some(entry) = self.totals.clients.get_mut(client) {
+            entry.is_suppressed = is_suppressed;
         }
         if let Some(framework) = self.frameworks.get(framework_id) {
-            self.set_in_order(client, framework.standing);
+            self.update_active(client, framework.activity);
         }
     }
-    fn set_in_order(&mut self, client: NodeId, standing: Standing) {
+    fn update_active(&mut self, client: NodeId, activity: Activity) {
         let is_wanted = self
-            .books
+            .totals
             .clients
             .get(client)
-            .is_some_and(|own| own.is_subscribed && !own.is_suppressed);
-        let is_active = is_wanted && standing == Standing::Active;
-        if is_active && !self.books.tree.is_active(client) {
-            self.fresh.insert(client);
+            .is_some_and(|entry| entry.is_subscribed && !entry.is_suppressed);
+        let is_active = is_wanted && activity == Activity::Active;
+        if is_active && !self.totals.tree.is_active(client) {
+            self.changed_clients.insert(client);
         }
-        self.books.tree.set_active(client, is_active);
+        self.totals.tree.set_active(client, is_active);
     }
 }

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 
 use axum::response::Response;
 use resources::types::id::Principal;
-use resources::types::shared_str::Text;
+use resources::types::shared_str::SharedStr;
 use serde::Serialize;
 use serde_json::Value;
 
 use crate::api::App;
-use crate::api::request::Incoming;
-use crate::api::request::error::Failure;
+use crate::api::request::ApiRequest;
+use crate::api::request::error::ApiError;
 use crate::api::unversioned::read;
 use crate::api::write::rules;
 use crate::auth::{Acls, Action, Forbidden};
@@ -23,84 +23,84 @@ use crate::state::command::limits::ACL_BYTES_MAX;
 
 /// The active ACLs and their origin.
 #[derive(Serialize)]
-struct InForce {
+struct ActiveAcls {
     /// `cluster`, `flags`, or `none` (everything is allowed).
     source: &'static str,
     acls: Option<Value>,
 }
 
 /// Handles `GET /api/v1/acls`. Requires the permission to view flags, since ACLs start as a flag.
-pub(crate) fn show(app: &App, view: &View, incoming: &Incoming) -> Result<Response, Failure> {
-    if !app.viewer(incoming).sees_flags() {
-        return Err(Failure::Forbidden("not authorized to view the ACLs".to_owned()));
+pub(crate) fn show(app: &App, view: &View, request: &ApiRequest) -> Result<Response, ApiError> {
+    if !app.viewer(request).can_view_flags() {
+        return Err(ApiError::Forbidden("not authorized to view the ACLs".to_owned()));
     }
-    let own = app.config.authorizer.own_text();
-    let in_force = match (view.state.acls(), own) {
-        (Some(text), _) => InForce { source: "cluster", acls: serde_json::from_str(text).ok() },
-        (None, Some(text)) => InForce { source: "flags", acls: serde_json::from_str(text).ok() },
-        (None, None) => InForce { source: "none", acls: None },
+    let own = app.config.authorizer.startup_json();
+    let active = match (view.state.acls(), own) {
+        (Some(text), _) => ActiveAcls { source: "cluster", acls: serde_json::from_str(text).ok() },
+        (None, Some(text)) => ActiveAcls { source: "flags", acls: serde_json::from_str(text).ok() },
+        (None, None) => ActiveAcls { source: "none", acls: None },
     };
-    read::json(incoming, &in_force)
+    read::json(request, &active)
 }
 
 /// Handles `PUT /api/v1/acls`. A body of `null` reverts to the ACLs in each master's flags.
-pub(crate) async fn write(app: &App, incoming: &mut Incoming) -> Result<Response, Failure> {
-    let body = incoming.bytes().await?;
+pub(crate) async fn write(app: &App, request: &mut ApiRequest) -> Result<Response, ApiError> {
+    let body = request.bytes().await?;
     // Checked before parsing, which takes many times the size of the text in memory.
     if body.len() as u64 > ACL_BYTES_MAX {
-        return Err(Failure::OverLimit(format!(
+        return Err(ApiError::OverLimit(format!(
             "The access control lists have {} bytes; the limit is {ACL_BYTES_MAX}. Merge rules \
              that name the same principals",
             body.len()
         )));
     }
     let text = std::str::from_utf8(&body)
-        .map_err(|_| Failure::bad_request("Expecting access control lists as JSON"))?;
+        .map_err(|_| ApiError::bad_request("Expecting access control lists as JSON"))?;
     let acls = match text.trim() {
         "null" => None,
         lists => Some(Acls::parse(lists).map_err(|error| {
-            Failure::bad_request(format!("Invalid access control lists: {error}"))
+            ApiError::bad_request(format!("Invalid access control lists: {error}"))
         })?),
     };
-    let principal = incoming.principal.as_ref();
+    let principal = request.principal.as_ref();
     let permitted = match app.config.authorizer.may_replace(principal) {
         true => Ok(()),
         false => Err(Forbidden::of(principal, "replace", "the access control lists")),
     };
-    let is_forced = incoming.query()?.get("force").is_some_and(|force| force == "true");
-    let keeps = acls.as_ref().is_none_or(|acls| acls.may_replace(principal));
-    if permitted.is_ok() && !keeps && !is_forced {
-        return Err(Failure::bad_request(
+    let is_forced = request.query()?.get("force").is_some_and(|force| force == "true");
+    let keeps_access = acls.as_ref().is_none_or(|acls| acls.may_replace(principal));
+    if permitted.is_ok() && !keeps_access && !is_forced {
+        return Err(ApiError::bad_request(
             "You could not change these ACLs again: grant yourself 'manage_acls', or set \
              them with ?force=true",
         ));
     }
-    let update = AclUpdate { text: acls.is_some().then(|| Text::new(text)) };
-    let response = rules::set(app, incoming, Rule::Acls(update), permitted).await?;
+    let update = AclUpdate { text: acls.is_some().then(|| SharedStr::new(text)) };
+    let response = rules::set(app, request, Rule::Acls(update), permitted).await?;
     // Apply the new ACLs here before responding. Other masters do so when they apply the entry.
-    acl_sync::adopt(&app.config.authorizer, app.handle.acls().borrow().as_ref());
+    acl_sync::apply_acls(&app.config.authorizer, app.handle.acls().borrow().as_ref());
     Ok(response)
 }
 
 /// Handles `GET /api/v1/acls/may?action=KEY&object=NAME`, where `KEY` is a key of Mesos' ACL JSON.
 /// A caller who may view the ACLs can check another `principal`.
-pub(crate) fn may(app: &App, incoming: &Incoming) -> Result<Response, Failure> {
-    let query = incoming.query()?;
+pub(crate) fn check_permission(app: &App, request: &ApiRequest) -> Result<Response, ApiError> {
+    let query = request.query()?;
     let key = query.get("action").map_or("", String::as_str);
     let action = Action::ALL.iter().find(|action| action.key() == key).ok_or_else(|| {
         let keys: Vec<&str> = Action::ALL.iter().map(|action| action.key()).collect();
         let keys = keys.join(" ");
-        Failure::bad_request(format!("Expecting 'action' to be one of {keys}, found '{key}'"))
+        ApiError::bad_request(format!("Expecting 'action' to be one of {keys}, found '{key}'"))
     })?;
     let other = query.get("principal").map(|name| Principal::new(name.clone()));
-    if other.is_some() && !app.viewer(incoming).sees_flags() {
-        return Err(Failure::Forbidden("not authorized to view the ACLs".to_owned()));
+    if other.is_some() && !app.viewer(request).can_view_flags() {
+        return Err(ApiError::Forbidden("not authorized to view the ACLs".to_owned()));
     }
-    let asker = other.as_ref().or(incoming.principal.as_ref());
+    let subject = other.as_ref().or(request.principal.as_ref());
     let authorizer = &app.config.authorizer;
     let may = match action {
-        Action::ManageAcls => authorizer.may_replace(asker),
-        _ => authorizer.may(asker, *action, query.get("object").map(String::as_str)),
+        Action::ManageAcls => authorizer.may_replace(subject),
+        _ => authorizer.may(subject, *action, query.get("object").map(String::as_str)),
     };
-    read::json(incoming, &BTreeMap::from([("allowed", may)]))
+    read::json(request, &BTreeMap::from([("allowed", may)]))
 }

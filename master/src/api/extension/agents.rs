@@ -14,16 +14,16 @@ use super::reconcile;
 use super::reconcile::Discrepancy;
 use crate::api::App;
 use crate::api::render::unversioned;
-use crate::api::request::error::Failure;
+use crate::api::request::error::ApiError;
 use crate::api::request::selection::Selection;
-use crate::api::request::{Incoming, staleness};
+use crate::api::request::{ApiRequest, staleness};
 use crate::api::unversioned::read::json;
 use crate::auth::Viewer;
 use crate::leader::{AgentView, Consistency, Leadership, View};
 use crate::state::LEVEL;
 use crate::state::agents::Agent;
 use crate::state::agents::activation::Activation;
-use crate::state::agents::gone::Gone;
+use crate::state::agents::gone::GoneAgent;
 use crate::state::agents::presence::Presence;
 
 /// The body of `/api/v1/server`.
@@ -86,14 +86,14 @@ struct Digest {
 }
 
 /// Returns this master's own status. Never redirected.
-pub(crate) fn server(app: &App, incoming: &Incoming) -> Result<Response, Failure> {
+pub(crate) fn server(app: &App, request: &ApiRequest) -> Result<Response, ApiError> {
     let status = app.handle.status();
-    let own = &app.config;
+    let config = &app.config;
     // Read role and term together: Raft's term changes slightly before the role does.
     let (role, term, leader) = match app.handle.leadership() {
         Leadership::Leading { term } => {
-            let advertise = own.advertise.to_string();
-            ("leader", term, Some(Leader { id: own.id.0, advertise }))
+            let advertise = config.advertise.to_string();
+            ("leader", term, Some(Leader { id: config.id.0, advertise }))
         }
         Leadership::Following { master_id, advertise, term } => {
             ("follower", term, Some(Leader { id: master_id.0, advertise }))
@@ -102,17 +102,17 @@ pub(crate) fn server(app: &App, incoming: &Incoming) -> Result<Response, Failure
     };
     let (index, sha256) = status.digest;
     let server = Server {
-        id: own.id.0,
+        id: config.id.0,
         role,
         term: term.0,
         leader,
         members: super::servers::entries(app),
-        last_log: number(status.last_log),
-        committed: number(status.committed),
-        applied: number(status.applied),
+        last_log: index_or_zero(status.last_log),
+        committed: index_or_zero(status.committed),
+        applied: index_or_zero(status.applied),
         digest: Digest { index: index.0, sha256: hex(&sha256) },
         cluster_id: status.cluster_id,
-        advertise: own.advertise.to_string(),
+        advertise: config.advertise.to_string(),
         disk_stalled_seconds: status.disk_stalled.map(|stalled| stalled.as_secs_f64()),
         disk_full: status.is_full,
         fsync_p99_seconds: status.commit_p99.map(|p99| p99.as_secs_f64()),
@@ -123,13 +123,13 @@ pub(crate) fn server(app: &App, incoming: &Incoming) -> Result<Response, Failure
             sha256: hex(&found.ours),
             majority_sha256: hex(&found.theirs),
         }),
-        compared: status.compared.index.map(|index| index.0),
-        divergences: status.compared.divergences,
+        compared: status.comparisons.index.map(|index| index.0),
+        divergences: status.comparisons.divergences,
         version: crate::api::render::version::HOLDFAST_VERSION,
         level: app.handle.level(),
         level_known: LEVEL,
     };
-    json(incoming, &server)
+    json(request, &server)
 }
 
 /// One entry of `/api/v1/agents`.
@@ -201,22 +201,22 @@ const GONE_FIELDS: &[&str] = &["id", "hostname", "checkpoint_id", GONE];
 const GONE: &str = "gone";
 
 /// Lists all known agents, connected or not, or with `?gone=true` those marked gone.
-pub(crate) fn agents(app: &App, view: &View, incoming: &Incoming) -> Result<Response, Failure> {
-    let viewer = app.viewer(incoming);
-    if incoming.query()?.get(GONE).is_some_and(|gone| gone == "true") {
-        let mut selection = Selection::of(incoming, GONE_FIELDS)?;
+pub(crate) fn agents(app: &App, view: &View, request: &ApiRequest) -> Result<Response, ApiError> {
+    let viewer = app.viewer(request);
+    if request.query()?.get(GONE).is_some_and(|gone| gone == "true") {
+        let mut selection = Selection::of(request, GONE_FIELDS)?;
         selection.take(GONE);
-        let place = |gone: &Gone| [format!("{:020}", gone.number), String::new()];
-        let gone = view.state.gone_agents().map(|gone| (place(gone), gone_entry(&viewer, gone)));
-        return selection.answer(incoming, gone);
+        let sort_key = |gone: &GoneAgent| [format!("{:020}", gone.number), String::new()];
+        let gone = view.state.gone_agents().map(|gone| (sort_key(gone), gone_entry(&viewer, gone)));
+        return selection.respond(request, gone);
     }
-    let mut selection = Selection::of(incoming, AGENT_FIELDS)?;
+    let mut selection = Selection::of(request, AGENT_FIELDS)?;
     selection.take(GONE);
     let entries = view.state.agents().map(|agent| {
         let entry = entry(&viewer, agent, view.is_connected(&agent.id), view.now);
         ([agent.id.to_string(), String::new()], entry)
     });
-    selection.answer(incoming, entries)
+    selection.respond(request, entries)
 }
 
 fn entry<'a>(
@@ -226,7 +226,7 @@ fn entry<'a>(
     now: Timestamp,
 ) -> AgentEntry<'a> {
     let forms = |resources: &mut dyn Iterator<Item = &Resource>| {
-        resources.filter(|resource| viewer.sees(resource)).map(unversioned::form).collect()
+        resources.filter(|resource| viewer.can_view(resource)).map(unversioned::form).collect()
     };
     AgentEntry {
         id: agent.id.as_str(),
@@ -240,7 +240,7 @@ fn entry<'a>(
         presence: presence(agent),
         unreachable_in: agent.presence.away().map(|away| away.deadline.since(now).as_secs_f64()),
         absent_since: match agent.presence {
-            Presence::Here | Presence::Away(_) => None,
+            Presence::Present | Presence::Away(_) => None,
             Presence::Unreachable { since: at } | Presence::Unregistered { at } => {
                 Some(unversioned::seconds(at))
             }
@@ -254,7 +254,7 @@ fn entry<'a>(
         tasks: agent.tasks.len(),
         resource_version: agent.resource_version,
         confirmed_seq: agent.confirmed_seq.0,
-        last_seq: agent.last_given().0,
+        last_seq: agent.last_issued().0,
         pending: agent.pending.len(),
         unavailable: forms(&mut agent.unavailable.iter()),
         total: forms(&mut agent.total.iter()),
@@ -265,7 +265,7 @@ fn entry<'a>(
 /// Returns the API name of an agent's presence.
 pub(crate) const fn presence(agent: &Agent) -> &'static str {
     match agent.presence {
-        Presence::Here => "HERE",
+        Presence::Present => "HERE",
         Presence::Away(_) => "AWAY",
         Presence::Unreachable { .. } => "UNREACHABLE",
         Presence::Unregistered { .. } => "UNREGISTERED",
@@ -285,22 +285,22 @@ pub(crate) const fn activation(agent: &Agent) -> &'static str {
 /// Returns one agent. This is the most frequent read, so it avoids a snapshot of the state.
 pub(crate) async fn agent(
     app: &App,
-    incoming: &Incoming,
+    request: &ApiRequest,
     consistency: Consistency,
     id: &str,
-) -> Result<Response, Failure> {
-    let unknown = || Failure::NotFound(format!("No agent found with ID '{id}'"));
+) -> Result<Response, ApiError> {
+    let unknown = || ApiError::NotFound(format!("No agent found with ID '{id}'"));
     let Ok(agent_id) = AgentId::parse(id) else { return Err(unknown()) };
-    let read = app.until_read(incoming, || app.handle.agent(&agent_id, consistency)).await?;
+    let read = app.read_with_retry(request, || app.handle.agent(&agent_id, consistency)).await?;
     let AgentView { agent, applied, is_connected, now } = read;
     let agent = agent.ok_or_else(unknown)?;
-    let entry = entry(&app.viewer(incoming), &agent, is_connected, now);
-    let mut response = json(incoming, &entry)?;
-    staleness::mark(app, consistency, applied, &mut response);
+    let entry = entry(&app.viewer(request), &agent, is_connected, now);
+    let mut response = json(request, &entry)?;
+    staleness::add_headers(app, consistency, applied, &mut response);
     Ok(response)
 }
 
-fn gone_entry<'a>(viewer: &Viewer<'_>, gone: &'a Gone) -> GoneEntry<'a> {
+fn gone_entry<'a>(viewer: &Viewer<'_>, gone: &'a GoneAgent) -> GoneEntry<'a> {
     GoneEntry {
         id: gone.agent_id.as_str(),
         checkpoint_id: gone.checkpoint_id.as_str(),
@@ -308,12 +308,17 @@ fn gone_entry<'a>(viewer: &Viewer<'_>, gone: &'a Gone) -> GoneEntry<'a> {
         address: unversioned::authority(&gone.info.host, gone.info.port),
         presence: "GONE",
         absent_since: unversioned::seconds(gone.at),
-        held: gone.held.iter().filter(|held| viewer.sees(held)).map(unversioned::form).collect(),
+        held: gone
+            .held
+            .iter()
+            .filter(|held| viewer.can_view(held))
+            .map(unversioned::form)
+            .collect(),
     }
 }
 
 /// Returns the index as a number, or 0 if there is none.
-fn number(index: Option<LogIndex>) -> u64 {
+fn index_or_zero(index: Option<LogIndex>) -> u64 {
     index.map_or(0, |index| index.0)
 }
 

@@ -5,23 +5,23 @@ use std::collections::VecDeque;
 use std::io;
 
 use axum::response::Response;
-use raft::Recorded;
+use raft::AuditEntry;
 use resources::operation::Operation;
 use resources::types::id::{LogIndex, OperationId};
 use serde::Serialize;
 
 use crate::api::App;
 use crate::api::render::unversioned;
-use crate::api::request::Incoming;
-use crate::api::request::error::Failure;
+use crate::api::request::ApiRequest;
+use crate::api::request::error::ApiError;
 use crate::api::unversioned::read;
 use crate::auth::Action;
 use crate::offline::dump;
 use crate::state::Response as Outcome;
-use crate::state::command::audit_diff::Amendment;
+use crate::state::command::audit_diff::AuditDiff;
 use crate::state::command::{Command, CommandKind, EdgeOutcome, EdgeRequest};
 use crate::state::operations::name;
-use crate::state::reservations::ownership::Reclaimed;
+use crate::state::reservations::ownership::ReclaimOrder;
 
 /// The default number of entries in a response.
 const LIMIT_DEFAULT: usize = 100;
@@ -61,31 +61,31 @@ struct Entry {
 
 /// Handles `GET /api/v1/audit`: the latest requests, newest last. With `?after=INDEX` it returns
 /// those after that index, for incremental export.
-pub(crate) async fn list(app: &App, incoming: &Incoming) -> Result<Response, Failure> {
-    permitted(app, incoming)?;
-    let query = incoming.query()?;
+pub(crate) async fn list(app: &App, request: &ApiRequest) -> Result<Response, ApiError> {
+    authorize(app, request)?;
+    let query = request.query()?;
     let number = |name: &str| match query.get(name).map(|text| text.parse::<u64>()) {
         None => Ok(None),
         Some(Ok(number)) => Ok(Some(number)),
         Some(Err(_)) => {
-            Err(Failure::bad_request(format!("Expecting '{name}' to be a whole number")))
+            Err(ApiError::bad_request(format!("Expecting '{name}' to be a whole number")))
         }
     };
     let limit = number("limit")?
         .map_or(LIMIT_DEFAULT, |limit| usize::try_from(limit).unwrap_or(LIMIT_MAX).min(LIMIT_MAX));
     let entries = match number("after")? {
-        Some(after) => following(app, LogIndex(after), limit.max(1)).await,
-        None => last(app, limit).await,
+        Some(after) => entries_after(app, LogIndex(after), limit.max(1)).await,
+        None => latest_entries(app, limit).await,
     };
-    read::json(incoming, &entries.map_err(|error| broken(&error))?)
+    read::json(request, &entries.map_err(|error| read_error(&error))?)
 }
 
 /// Returns the latest `limit` requests.
-async fn last(app: &App, limit: usize) -> io::Result<VecDeque<Entry>> {
+async fn latest_entries(app: &App, limit: usize) -> io::Result<VecDeque<Entry>> {
     let mut entries = VecDeque::new();
     for age in 0.. {
-        let Some(recorded) = app.handle.recorded(age).await? else { break };
-        for entry in recorded.iter().rev().flat_map(|one| of(one).into_iter().rev()) {
+        let Some(recorded) = app.handle.read_audit_file(age).await? else { break };
+        for entry in recorded.iter().rev().flat_map(|one| entries_of(one).into_iter().rev()) {
             if entries.len() == limit {
                 return Ok(entries);
             }
@@ -97,20 +97,20 @@ async fn last(app: &App, limit: usize) -> io::Result<VecDeque<Entry>> {
 
 /// Returns the first requests after a log index. A log entry is never split, so the next page can
 /// start after the last index returned.
-async fn following(app: &App, after: LogIndex, limit: usize) -> io::Result<VecDeque<Entry>> {
+async fn entries_after(app: &App, after: LogIndex, limit: usize) -> io::Result<VecDeque<Entry>> {
     let mut entries: VecDeque<Entry> = VecDeque::new();
-    let begins = app.handle.record_begins().await?;
+    let begins = app.handle.audit_file_starts().await?;
     for age in (0..begins.len()).rev() {
         let is_before = age > 0 && begins[age - 1].0 <= after.0.saturating_add(1);
         if is_before {
             continue;
         }
-        let recorded = app.handle.recorded(age).await?.unwrap_or_default();
+        let recorded = app.handle.read_audit_file(age).await?.unwrap_or_default();
         for one in recorded.iter().filter(|one| one.index > after) {
             if entries.len() >= limit {
                 return Ok(entries);
             }
-            entries.extend(of(one));
+            entries.extend(entries_of(one));
         }
     }
     Ok(entries)
@@ -118,55 +118,56 @@ async fn following(app: &App, after: LogIndex, limit: usize) -> io::Result<VecDe
 
 /// Handles `GET /api/v1/audit/verify`: verifies this master's digest chain. `?upto=INDEX` stops at
 /// an index, so that masters can be compared.
-pub(crate) async fn verify(app: &App, incoming: &Incoming) -> Result<Response, Failure> {
-    permitted(app, incoming)?;
-    let upto = match incoming.query()?.get("upto").map(|text| text.parse()) {
+pub(crate) async fn verify(app: &App, request: &ApiRequest) -> Result<Response, ApiError> {
+    authorize(app, request)?;
+    let upto = match request.query()?.get("upto").map(|text| text.parse()) {
         None => LogIndex(u64::MAX),
         Some(Ok(index)) => LogIndex(index),
         Some(Err(_)) => {
-            return Err(Failure::bad_request("Expecting 'upto' to be a whole number"));
+            return Err(ApiError::bad_request("Expecting 'upto' to be a whole number"));
         }
     };
-    let stretches = app.handle.verify_record(upto).await.map_err(|error| broken(&error))?;
-    read::json(incoming, &stretches.iter().map(dump::stretch).collect::<Vec<_>>())
+    let ranges = app.handle.verify_audit_log(upto).await.map_err(|error| read_error(&error))?;
+    read::json(request, &ranges.iter().map(dump::audit_range).collect::<Vec<_>>())
 }
 
-fn permitted(app: &App, incoming: &Incoming) -> Result<(), Failure> {
-    let principal = incoming.principal.as_ref();
+fn authorize(app: &App, request: &ApiRequest) -> Result<(), ApiError> {
+    let principal = request.principal.as_ref();
     match app.config.authorizer.may(principal, Action::AccessMesosLog, None) {
         true => Ok(()),
-        false => Err(Failure::Forbidden("not authorized to read the audit log".to_owned())),
+        false => Err(ApiError::Forbidden("not authorized to read the audit log".to_owned())),
     }
 }
 
-fn broken(error: &io::Error) -> Failure {
-    Failure::Internal(format!("cannot read the audit log: {error}"))
+fn read_error(error: &io::Error) -> ApiError {
+    ApiError::Internal(format!("cannot read the audit log: {error}"))
 }
 
-type Applied = Recorded<Command, Outcome>;
+type AppliedBatch = AuditEntry<Command, Outcome>;
 
 /// Returns the audited requests in one log entry.
-fn of(recorded: &Applied) -> Vec<Entry> {
+fn entries_of(recorded: &AppliedBatch) -> Vec<Entry> {
     let outcomes = recorded.batch.commands.iter().zip(&recorded.responses).enumerate();
     let entries = outcomes.flat_map(|(slot, (command, response))| {
         let entry = || Entry::new(recorded, slot, command, response);
         match (&command.kind, response) {
             (CommandKind::RecordRequests { requests, omitted }, _) => {
-                let place = (recorded.index.0, slot);
-                let named = requests.iter().map(|request| Entry::of_edge(place, request));
-                named.chain((*omitted > 0).then(|| entry().of_omitted(*omitted))).collect()
+                let position = (recorded.index.0, slot);
+                let named =
+                    requests.iter().map(|request| Entry::from_edge_request(position, request));
+                named.chain((*omitted > 0).then(|| entry().for_omitted(*omitted))).collect()
             }
             (_, Outcome::Reclaimed(orders)) => {
-                orders.iter().map(|it| entry().of_order(it)).collect()
+                orders.iter().map(|it| entry().for_order(it)).collect()
             }
-            (_, Outcome::Changing { change_id }) => {
+            (_, Outcome::MemberChangeAccepted { change_id }) => {
                 vec![Entry {
                     operation_ids: vec![change_id.to_string()],
                     outcome: "begun",
                     ..entry()
                 }]
             }
-            (_, Outcome::Amended(Amendment { before, after })) => {
+            (_, Outcome::Amended(AuditDiff { before, after })) => {
                 vec![Entry { before: before.clone(), after: after.clone(), ..entry() }]
             }
             (CommandKind::EmptyTrash { .. }, Outcome::Accepted { .. }) => vec![entry()],
@@ -176,14 +177,14 @@ fn of(recorded: &Applied) -> Vec<Entry> {
     entries.collect()
 }
 
-fn texts(resources: Vec<impl ToString>) -> Vec<String> {
+fn to_strings(resources: Vec<impl ToString>) -> Vec<String> {
     resources.iter().map(ToString::to_string).collect()
 }
 
 impl Entry {
-    fn new(recorded: &Applied, slot: usize, command: &Command, response: &Outcome) -> Self {
+    fn new(recorded: &AppliedBatch, slot: usize, command: &Command, response: &Outcome) -> Self {
         let is_refused = matches!(response, Outcome::Rejected(_));
-        let (call, operations) = asked(&command.kind);
+        let (call, operations) = call_and_operations(&command.kind);
         Self {
             index: recorded.index.0,
             slot,
@@ -193,8 +194,14 @@ impl Entry {
             call,
             agent_id: command.kind.agent_id().map(ToString::to_string),
             operation_ids: operations.iter().map(|(id, _)| id.to_string()).collect(),
-            before: operations.iter().flat_map(|(_, what)| texts(what.consumed())).collect(),
-            after: operations.iter().flat_map(|(_, what)| texts(what.converted())).collect(),
+            before: operations
+                .iter()
+                .flat_map(|(_, operation)| to_strings(operation.consumed()))
+                .collect(),
+            after: operations
+                .iter()
+                .flat_map(|(_, operation)| to_strings(operation.converted()))
+                .collect(),
             outcome: if is_refused { "refused" } else { "accepted" },
             detail: match (operations.is_empty(), is_refused) {
                 (false, _) => response.to_string(),
@@ -207,21 +214,21 @@ impl Entry {
 
     /// Describes one order issued by a lease expiry or purge, in place of the command that issued
     /// it.
-    fn of_order(self, order: &Reclaimed) -> Self {
+    fn for_order(self, order: &ReclaimOrder) -> Self {
         let purge = order.purge_id.map(|id| format!("purge {id}"));
         Self {
             principal: order.principal.as_ref().map(ToString::to_string),
             call: name(&order.operation).to_owned(),
             operation_ids: vec![order.operation_id.to_string()],
-            before: texts(order.operation.consumed()),
-            after: texts(order.operation.converted()),
+            before: to_strings(order.operation.consumed()),
+            after: to_strings(order.operation.converted()),
             detail: purge.unwrap_or_else(|| "the lease expired".to_owned()),
             ..self
         }
     }
 
     /// Describes requests that were only counted.
-    fn of_omitted(self, count: u64) -> Self {
+    fn for_omitted(self, count: u64) -> Self {
         Self {
             call: "OTHERS".to_owned(),
             outcome: "refused",
@@ -231,11 +238,11 @@ impl Entry {
         }
     }
 
-    fn of_edge((index, slot): (u64, usize), request: &EdgeRequest) -> Self {
+    fn from_edge_request((index, slot): (u64, usize), request: &EdgeRequest) -> Self {
         let subject = request.subject.clone().unwrap_or_default();
         let (outcome, detail) = match &request.outcome {
-            EdgeOutcome::Tried => ("tried", String::new()),
-            EdgeOutcome::Begun => ("begun", String::new()),
+            EdgeOutcome::DryRun => ("tried", String::new()),
+            EdgeOutcome::Started => ("begun", String::new()),
             EdgeOutcome::Refused { status, reason } => ("refused", format!("{status}: {reason}")),
         };
         Self {
@@ -247,8 +254,8 @@ impl Entry {
             call: request.call.to_string(),
             agent_id: subject.agent_id.as_ref().map(ToString::to_string),
             operation_ids: Vec::new(),
-            before: texts(subject.before),
-            after: texts(subject.after),
+            before: to_strings(subject.before),
+            after: to_strings(subject.after),
             outcome,
             detail,
             times: request.times,
@@ -257,7 +264,7 @@ impl Entry {
 }
 
 /// Returns a command's call name and operations.
-fn asked(kind: &CommandKind) -> (String, Vec<(&OperationId, &Operation)>) {
+fn call_and_operations(kind: &CommandKind) -> (String, Vec<(&OperationId, &Operation)>) {
     match kind {
         CommandKind::Operate { operation_id, operation, .. } => {
             (name(operation).to_owned(), vec![(operation_id, operation)])
@@ -267,12 +274,12 @@ fn asked(kind: &CommandKind) -> (String, Vec<(&OperationId, &Operation)>) {
             (TRANSACTION.to_owned(), operations.collect())
         }
         CommandKind::Accept { .. } => ("ACCEPT".to_owned(), Vec::new()),
-        other => (call_of(other), Vec::new()),
+        other => (call_name(other), Vec::new()),
     }
 }
 
 /// Returns a command's call name: the first word of its `Display` form, in upper case.
-pub(crate) fn call_of(command: &impl ToString) -> String {
+pub(crate) fn call_name(command: &impl ToString) -> String {
     let text = command.to_string();
     text.split(' ').next().unwrap_or_default().to_uppercase().replace('-', "_")
 }

@@ -15,9 +15,9 @@ use serde::Serialize;
 
 use crate::api::App;
 use crate::api::render::unversioned;
-use crate::api::request::error::Failure;
-use crate::api::request::selection::{LABEL, Place, Selection};
-use crate::api::request::{Incoming, staleness};
+use crate::api::request::error::ApiError;
+use crate::api::request::selection::{LABEL, Selection, SortKey};
+use crate::api::request::{ApiRequest, staleness};
 use crate::auth::Viewer;
 use crate::leader::Consistency;
 use crate::state::agents::Agent;
@@ -116,14 +116,14 @@ struct VolumeEntry {
 /// Lists the reservations that match the query and that the caller may view.
 pub(crate) async fn reservations(
     app: &App,
-    incoming: &Incoming,
+    request: &ApiRequest,
     consistency: Consistency,
-) -> Result<Response, Failure> {
+) -> Result<Response, ApiError> {
     let entries = |viewer: &Viewer<'_>, agent: &Agent, now: Timestamp| -> Vec<ReservationEntry> {
         let reservations = viewer.visible(&agent.total).by_reservation().into_iter();
         reservations.map(|(stack, held)| reservation(agent, &stack, &held, now)).collect()
     };
-    list(app, incoming, consistency, RESERVATION_FIELDS, entries).await
+    list(app, request, consistency, RESERVATION_FIELDS, entries).await
 }
 
 /// A reservation or volume entry.
@@ -163,53 +163,53 @@ impl Entry for VolumeEntry {
 }
 
 /// The query's filters and the caller's permissions.
-struct Wanted<'a> {
+struct EntryFilter<'a> {
     selection: Selection,
     role: Option<String>,
     viewer: Viewer<'a>,
 }
 
-impl Wanted<'_> {
+impl EntryFilter<'_> {
     /// Filters and sorts the entries of one agent. Callers visit agents in id order.
-    fn of<E: Entry>(&self, agent: &Agent, mut entries: Vec<E>) -> Vec<(Place, E)> {
+    fn apply<E: Entry>(&self, agent: &Agent, mut entries: Vec<E>) -> Vec<(SortKey, E)> {
         entries.retain(|entry| self.role.as_ref().is_none_or(|role| role == entry.role()));
-        entries.retain(|entry| self.selection.allows(entry.labels()));
+        entries.retain(|entry| self.selection.matches_labels(entry.labels()));
         entries.sort_by(|one, other| one.name().cmp(other.name()));
-        let place = |entry: &E| [agent.id.to_string(), entry.name().to_owned()];
-        entries.into_iter().map(|entry| (place(&entry), entry)).collect()
+        let sort_key = |entry: &E| [agent.id.to_string(), entry.name().to_owned()];
+        entries.into_iter().map(|entry| (sort_key(&entry), entry)).collect()
     }
 }
 
 /// Lists the entries of the requested agent, or of all agents.
 async fn list<E: Entry>(
     app: &App,
-    incoming: &Incoming,
+    request: &ApiRequest,
     consistency: Consistency,
-    known: &[&str],
+    filter_fields: &[&str],
     entries: impl Fn(&Viewer<'_>, &Agent, Timestamp) -> Vec<E>,
-) -> Result<Response, Failure> {
-    let mut selection = Selection::of(incoming, known)?;
+) -> Result<Response, ApiError> {
+    let mut selection = Selection::of(request, filter_fields)?;
     let (one, role) = (selection.take("agent_id"), selection.take("role"));
-    let wanted = Wanted { selection, role, viewer: app.viewer(incoming) };
+    let filter = EntryFilter { selection, role, viewer: app.viewer(request) };
     let (applied, mut response) = match one.as_ref().map(AgentId::parse) {
         // The single-agent read is the most frequent and needs no snapshot of the state.
         Some(Ok(id)) => {
-            let read = app.until_read(incoming, || app.handle.agent(&id, consistency)).await?;
+            let read = app.read_with_retry(request, || app.handle.agent(&id, consistency)).await?;
             let agent = read.agent.as_deref();
-            let entries = |agent| entries(&wanted.viewer, agent, read.now);
-            let found = agent.map(|agent| wanted.of(agent, entries(agent)));
+            let entries = |agent| entries(&filter.viewer, agent, read.now);
+            let found = agent.map(|agent| filter.apply(agent, entries(agent)));
             let found = found.into_iter().flatten();
-            (read.applied, wanted.selection.answer(incoming, found)?)
+            (read.applied, filter.selection.respond(request, found)?)
         }
-        asked => {
-            let view = app.view(incoming, consistency).await?;
-            let agents = view.state.agents().filter(|_| asked.is_none());
-            let entries = |agent| entries(&wanted.viewer, agent, view.now);
-            let found = agents.flat_map(|agent| wanted.of(agent, entries(agent)));
-            (view.applied, wanted.selection.answer(incoming, found)?)
+        agent_filter => {
+            let view = app.view(request, consistency).await?;
+            let agents = view.state.agents().filter(|_| agent_filter.is_none());
+            let entries = |agent| entries(&filter.viewer, agent, view.now);
+            let found = agents.flat_map(|agent| filter.apply(agent, entries(agent)));
+            (view.applied, filter.selection.respond(request, found)?)
         }
     };
-    staleness::mark(app, consistency, applied, &mut response);
+    staleness::add_headers(app, consistency, applied, &mut response);
     Ok(response)
 }
 
@@ -220,7 +220,7 @@ fn reservation(agent: &Agent, stack: &Stack, held: &Resources, now: Timestamp) -
         reservation_id: reservation_id(&agent.id, stack).to_string(),
         agent_id: agent.id.to_string(),
         hostname: agent.info.hostname.clone(),
-        agent_state: state_of(agent),
+        agent_state: agent_state(agent),
         role: top.map(|top| top.role.to_string()).unwrap_or_default(),
         kind: match top.map(|top| top.kind) {
             Some(ReservationKind::Dynamic) => "DYNAMIC",
@@ -239,9 +239,9 @@ fn reservation(agent: &Agent, stack: &Stack, held: &Resources, now: Timestamp) -
 
 /// Returns the `agent_state` value. The resources of an unreachable or unregistered agent are kept,
 /// and cannot be changed, until it returns.
-const fn state_of(agent: &Agent) -> &'static str {
+const fn agent_state(agent: &Agent) -> &'static str {
     match agent.presence {
-        Presence::Here | Presence::Away(_) => "registered",
+        Presence::Present | Presence::Away(_) => "registered",
         Presence::Unreachable { .. } => "unreachable",
         Presence::Unregistered { .. } => "unregistered",
     }
@@ -254,14 +254,14 @@ fn sums(held: &Resources) -> BTreeMap<String, f64> {
 /// Lists the volumes that match the query and that the caller may view.
 pub(crate) async fn volumes(
     app: &App,
-    incoming: &Incoming,
+    request: &ApiRequest,
     consistency: Consistency,
-) -> Result<Response, Failure> {
+) -> Result<Response, ApiError> {
     let entries = |viewer: &Viewer<'_>, agent: &Agent, now: Timestamp| -> Vec<VolumeEntry> {
-        let volumes = agent.total.volumes().filter(|volume| viewer.sees(volume));
+        let volumes = agent.total.volumes().filter(|volume| viewer.can_view(volume));
         volumes.filter_map(|held| volume(agent, held, now)).collect()
     };
-    list(app, incoming, consistency, VOLUME_FIELDS, entries).await
+    list(app, request, consistency, VOLUME_FIELDS, entries).await
 }
 
 fn volume(agent: &Agent, held: &Resource, now: Timestamp) -> Option<VolumeEntry> {
@@ -276,7 +276,7 @@ fn volume(agent: &Agent, held: &Resource, now: Timestamp) -> Option<VolumeEntry>
         id: key.volume_id.to_string(),
         agent_id: agent.id.to_string(),
         hostname: agent.info.hostname.clone(),
-        agent_state: state_of(agent),
+        agent_state: agent_state(agent),
         reservation_id: reservation_id(&agent.id, &held.reservations).to_string(),
         creator: disk.persistence.as_ref()?.principal.as_ref().map(ToString::to_string),
         labels: held
@@ -284,7 +284,7 @@ fn volume(agent: &Agent, held: &Resource, now: Timestamp) -> Option<VolumeEntry>
             .last()
             .map(|top| top.labels.as_slice().to_vec())
             .unwrap_or_default(),
-        framework_id: agent.maker(held).cloned(),
+        framework_id: agent.owner(held).cloned(),
         size: held.value.as_scalar().unwrap_or_default().to_f64(),
         shared: held.shared,
         container_path: disk.volume.as_ref().map(|mount| mount.container_path.clone()),

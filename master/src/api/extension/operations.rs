@@ -9,9 +9,9 @@ use serde::Serialize;
 
 use crate::api::App;
 use crate::api::render::unversioned;
-use crate::api::request::Incoming;
-use crate::api::request::error::Failure;
-use crate::api::request::selection::{Place, Selection};
+use crate::api::request::ApiRequest;
+use crate::api::request::error::ApiError;
+use crate::api::request::selection::{Selection, SortKey};
 use crate::api::unversioned::read::json;
 use crate::auth::Action;
 use crate::leader::View;
@@ -55,7 +55,7 @@ impl<'a> From<&'a OperationRecord> for OperationEntry<'a> {
             settled_at: record.settled_at.map(unversioned::seconds),
             transaction_id: record.transaction_id.as_ref().map(|id| id.as_str()),
             framework_id: record.framework_id.as_ref().map(|id| id.as_str()),
-            framework_operation_id: record.own_id.as_ref().map(OperationId::as_str),
+            framework_operation_id: record.framework_operation_id.as_ref().map(OperationId::as_str),
             resources: converted.iter().map(unversioned::form).collect(),
         }
     }
@@ -89,17 +89,17 @@ impl<'a> From<&'a MemberOperation> for OperationEntry<'a> {
 
 /// An operation of either kind, before it is rendered.
 #[derive(Clone, Copy)]
-enum Listed<'a> {
+enum AnyOperation<'a> {
     Order(&'a OperationRecord),
     Change(&'a MemberOperation),
 }
 
-impl<'a> Listed<'a> {
+impl<'a> AnyOperation<'a> {
     /// Returns the sort key: log index, then operation number. Zero padding makes the strings sort
     /// numerically.
-    fn place(self) -> Place {
+    fn sort_key(self) -> SortKey {
         let (index, within, last) = match self {
-            Self::Order(record) => (record.index, place(&record.operation_id), record.seq.0),
+            Self::Order(record) => (record.index, sort_key(&record.operation_id), record.seq.0),
             Self::Change(operation) => (operation.index, Vec::new(), operation.id.0),
         };
         let numbers = [index.0].into_iter().chain(within);
@@ -116,12 +116,12 @@ impl<'a> Listed<'a> {
 }
 
 /// Returns the membership changes if the caller may manage servers.
-fn changes<'a>(
+fn membership_changes<'a>(
     app: &App,
     view: &'a View,
-    incoming: &Incoming,
+    request: &ApiRequest,
 ) -> impl Iterator<Item = &'a MemberOperation> {
-    let may = app.config.authorizer.may(incoming.principal.as_ref(), Action::ManageServers, None);
+    let may = app.config.authorizer.may(request.principal.as_ref(), Action::ManageServers, None);
     view.state.member_operations().filter(move |_| may)
 }
 
@@ -130,9 +130,8 @@ const OPERATION_FIELDS: &[&str] =
     &["agent_id", "state", "type", "principal", "framework_id", "transaction_id", "operation_id"];
 
 /// Lists pending and recently finished operations that match the query, in order of acceptance.
-pub(crate) fn list(app: &App, view: &View, incoming: &Incoming) -> Result<Response, Failure> {
-    let (mut selection, viewer) =
-        (Selection::of(incoming, OPERATION_FIELDS)?, app.viewer(incoming));
+pub(crate) fn list(app: &App, view: &View, request: &ApiRequest) -> Result<Response, ApiError> {
+    let (mut selection, viewer) = (Selection::of(request, OPERATION_FIELDS)?, app.viewer(request));
     let (agent_id, state) = (selection.take("agent_id"), selection.take("state"));
     let is = |wanted: &Option<String>, text: &str| wanted.as_ref().is_none_or(|it| it == text);
     let records = view
@@ -140,36 +139,37 @@ pub(crate) fn list(app: &App, view: &View, incoming: &Incoming) -> Result<Respon
         .operations()
         .filter(|record| is(&agent_id, record.agent_id.as_str()))
         .filter(|record| is(&state, &record.state.to_string()))
-        .filter(|record| viewer.sees_operation(&record.operation));
-    let changes = changes(app, view, incoming)
+        .filter(|record| viewer.can_view_operation(&record.operation));
+    let changes = membership_changes(app, view, request)
         .filter(|change| is(&agent_id, "") && is(&state, &change.state().to_string()));
-    let listed = records.map(Listed::Order).chain(changes.map(Listed::Change));
-    let mut listed: Vec<_> = listed.map(|one| (one.place(), one)).collect();
+    let listed = records.map(AnyOperation::Order).chain(changes.map(AnyOperation::Change));
+    let mut listed: Vec<_> = listed.map(|one| (one.sort_key(), one)).collect();
     listed.sort_by(|(one, _), (other, _)| one.cmp(other));
-    selection.answer(incoming, listed.into_iter().map(|(place, one)| (place, one.entry())))
+    selection.respond(request, listed.into_iter().map(|(key, one)| (key, one.entry())))
 }
 
 /// Returns the numbers in an id of the form `<term>-<n>` or `<term>-<n>.<m>`, which order
 /// operations within a log entry. String order would put 1-10 before 1-9, and sequence numbers are
 /// per agent.
-fn place(id: &OperationId) -> Vec<u64> {
+fn sort_key(id: &OperationId) -> Vec<u64> {
     id.as_str().split(['-', '.']).map_while(|number| number.parse().ok()).collect()
 }
 
 /// Returns one operation, or 404 if it does not exist or the caller may not view it.
-pub(crate) fn one(
+pub(crate) fn get(
     app: &App,
     view: &View,
-    incoming: &Incoming,
+    request: &ApiRequest,
     id: &str,
-) -> Result<Response, Failure> {
-    let viewer = app.viewer(incoming);
+) -> Result<Response, ApiError> {
+    let viewer = app.viewer(request);
     let record = OperationId::parse(id).ok().and_then(|id| view.state.operation(&id));
-    let record = record.filter(|record| viewer.sees_operation(&record.operation));
-    let change = || changes(app, view, incoming).find(|change| change.id.to_string() == id);
-    match record.map(Listed::Order).or_else(|| change().map(Listed::Change)) {
-        Some(found) => json(incoming, &found.entry()),
-        None => Err(Failure::NotFound(format!("No operation found with ID '{id}'"))),
+    let record = record.filter(|record| viewer.can_view_operation(&record.operation));
+    let change =
+        || membership_changes(app, view, request).find(|change| change.id.to_string() == id);
+    match record.map(AnyOperation::Order).or_else(|| change().map(AnyOperation::Change)) {
+        Some(found) => json(request, &found.entry()),
+        None => Err(ApiError::NotFound(format!("No operation found with ID '{id}'"))),
     }
 }
 
@@ -178,11 +178,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn operations_stand_in_the_order_of_their_numbers() {
+    fn operation_ids_sort_numerically() {
         let ascending = ["other", "1-2", "1-9", "1-10", "1-10.1", "1-10.2", "1-10.10", "2-1"];
         let mut ids = ascending.map(|id| OperationId::parse(id).unwrap());
         ids.sort();
-        ids.sort_by_key(place);
+        ids.sort_by_key(sort_key);
         assert_eq!(ids.each_ref().map(OperationId::as_str), ascending);
     }
 }

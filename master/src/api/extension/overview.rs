@@ -12,10 +12,10 @@ use serde::Serialize;
 use super::servers;
 use crate::api::App;
 use crate::api::operator::events;
-use crate::api::operator::events::Brief;
-use crate::api::render::read_context::Picture;
-use crate::api::request::Incoming;
-use crate::api::request::error::Failure;
+use crate::api::operator::events::EventSummary;
+use crate::api::render::read_context::ReadContext;
+use crate::api::request::ApiRequest;
+use crate::api::request::error::ApiError;
 use crate::api::unversioned::read;
 use crate::state::Agent;
 use crate::state::agents::presence::Presence;
@@ -25,30 +25,30 @@ const ROLES_MAX: usize = 20;
 /// The maximum number of events listed.
 const EVENTS_MAX: usize = 20;
 /// The resources that rank roles by reservation size, most significant first.
-const WEIGHTY: [&str; 3] = ["disk", "mem", "cpus"];
+const RANKING_RESOURCES: [&str; 3] = ["disk", "mem", "cpus"];
 
 /// The body of `/api/v1/overview`.
 #[derive(Serialize)]
-struct Glance {
+struct Overview {
     term: u64,
     applied: u64,
     members: Vec<servers::Entry>,
-    agents: Agents,
+    agents: AgentCounts,
     /// Operations finished under this leader since its process started. Two samples give a rate.
     operations_ended: u64,
     /// Orders that their agents have not confirmed.
     orders_pending: usize,
     /// The roles with the largest reservations.
-    roles: Vec<Reserved>,
+    roles: Vec<RoleReservations>,
     /// The number of roles with reservations.
     roles_all: usize,
     /// Oldest first.
-    events: Vec<Brief>,
+    events: Vec<EventSummary>,
 }
 
 /// Agent counts by state. Each agent counts once.
 #[derive(Default, Serialize)]
-struct Agents {
+struct AgentCounts {
     active: usize,
     /// Connected but deactivated, draining or drained.
     deactivated: usize,
@@ -59,7 +59,7 @@ struct Agents {
 
 /// The total reserved for one role on all agents.
 #[derive(Serialize)]
-struct Reserved {
+struct RoleReservations {
     role: String,
     reserved: BTreeMap<String, f64>,
 }
@@ -70,16 +70,16 @@ type Sums<'a> = BTreeMap<&'a Role, BTreeMap<&'a str, Scalar>>;
 /// Handles `GET /api/v1/overview`.
 pub(crate) fn read(
     app: &App,
-    picture: &Picture<'_>,
-    incoming: &Incoming,
-) -> Result<Response, Failure> {
-    let (view, viewer) = (picture.view, picture.viewer);
-    let (mut agents, mut orders_pending) = (Agents::default(), 0);
+    context: &ReadContext<'_>,
+    request: &ApiRequest,
+) -> Result<Response, ApiError> {
+    let (view, viewer) = (context.view, context.viewer);
+    let (mut agents, mut orders_pending) = (AgentCounts::default(), 0);
     let mut sums = Sums::new();
     for agent in view.state.agents() {
         agents.count(agent, view.is_connected(&agent.id));
         orders_pending += agent.pending.len();
-        for resource in agent.total.iter().filter(|resource| viewer.sees(resource)) {
+        for resource in agent.total.iter().filter(|resource| viewer.can_view(resource)) {
             let reserved = resource.reservation_role().zip(resource.value.as_scalar());
             if let Some((role, amount)) = reserved {
                 let sum = sums.entry(role).or_default().entry(&resource.name).or_default();
@@ -89,7 +89,7 @@ pub(crate) fn read(
     }
     let ended = app.handle.counts().operations;
     let ended = ended.values().map(|counts| counts.finished + counts.failed + counts.gone);
-    let glance = Glance {
+    let overview = Overview {
         term: view.term.0,
         applied: view.applied.0,
         members: servers::entries(app),
@@ -98,32 +98,34 @@ pub(crate) fn read(
         orders_pending,
         roles_all: sums.len(),
         roles: largest(sums),
-        events: events::last(app, &viewer, EVENTS_MAX),
+        events: events::latest(app, &viewer, EVENTS_MAX),
     };
-    read::json(incoming, &glance)
+    read::json(request, &overview)
 }
 
-impl Agents {
+impl AgentCounts {
     fn count(&mut self, agent: &Agent, is_connected: bool) {
         let counter = match agent.presence {
             Presence::Unreachable { .. } | Presence::Unregistered { .. } => &mut self.unreachable,
-            Presence::Here | Presence::Away(_) if !is_connected => &mut self.away,
-            Presence::Here | Presence::Away(_) if agent.activation.is_active() => &mut self.active,
-            Presence::Here | Presence::Away(_) => &mut self.deactivated,
+            Presence::Present | Presence::Away(_) if !is_connected => &mut self.away,
+            Presence::Present | Presence::Away(_) if agent.activation.is_active() => {
+                &mut self.active
+            }
+            Presence::Present | Presence::Away(_) => &mut self.deactivated,
         };
         *counter += 1;
     }
 }
 
-fn largest(sums: Sums<'_>) -> Vec<Reserved> {
+fn largest(sums: Sums<'_>) -> Vec<RoleReservations> {
     let weight = |sums: &BTreeMap<&str, Scalar>| {
-        WEIGHTY.map(|name| sums.get(name).copied().unwrap_or_default())
+        RANKING_RESOURCES.map(|name| sums.get(name).copied().unwrap_or_default())
     };
     let mut roles: Vec<_> = sums.into_iter().collect();
     roles.sort_by_key(|(_, sums)| Reverse(weight(sums)));
     let reserved = roles.into_iter().take(ROLES_MAX).map(|(role, sums)| {
         let reserved = sums.into_iter().map(|(name, sum)| (name.to_owned(), sum.to_f64()));
-        Reserved { role: role.to_string(), reserved: reserved.collect() }
+        RoleReservations { role: role.to_string(), reserved: reserved.collect() }
     });
     reserved.collect()
 }

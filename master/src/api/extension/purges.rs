@@ -16,30 +16,30 @@ use serde_json::json;
 use crate::api::App;
 use crate::api::operator::agent_commands;
 use crate::api::render::unversioned;
-use crate::api::request::Incoming;
-use crate::api::request::error::Failure;
-use crate::api::request::options::{Earnest, Options};
+use crate::api::request::ApiRequest;
+use crate::api::request::error::ApiError;
+use crate::api::request::options::{Options, RunMode};
 use crate::api::request::selection::{Selection, too_many_labels};
 use crate::api::unversioned::read;
 use crate::api::write::rules;
 use crate::auth::{Action, Forbidden, Viewer};
-use crate::leader::{Consistency, Granted};
+use crate::leader::{Consistency, Reply};
 use crate::state::reservations::ownership::purges::{Purge, PurgeId, Scope};
-use crate::state::{Agent, CommandKind, Standing, State};
+use crate::state::{Agent, CommandKind, State, SyncStatus};
 
 /// The body of a purge request: exactly one scope.
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Asked {
+enum PurgeRequest {
     Role(String),
     FrameworkId(FrameworkId),
-    Labels(Vec<AskedLabel>),
+    Labels(Vec<LabelSelector>),
 }
 
 /// A label selector. Unknown fields are rejected, since a misspelt `value` would widen the scope.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct AskedLabel {
+struct LabelSelector {
     key: String,
     value: Option<String>,
 }
@@ -60,12 +60,12 @@ struct Entry<'a> {
     /// The agents on which the purge is unfinished.
     agents: Vec<&'a AgentId>,
     /// The resources for which no order has been issued yet.
-    objects: Vec<Object<'a>>,
+    objects: Vec<PurgeItem<'a>>,
 }
 
 /// A volume or a reserved resource, and what a purge does with it.
 #[derive(Serialize)]
-struct Object<'a> {
+struct PurgeItem<'a> {
     agent_id: &'a AgentId,
     /// `destroy`, `unreserve` or `keep`.
     action: &'static str,
@@ -75,80 +75,90 @@ struct Object<'a> {
 }
 
 /// Handles `POST /api/v1/purges`. Returns 202 with the purge id once it is committed and applied.
-pub(crate) async fn start(app: &App, incoming: &mut Incoming) -> Result<Response, Failure> {
-    let options = Options::of_cluster(incoming)?;
-    let scope = scope(&incoming.bytes().await?)?;
+pub(crate) async fn start(app: &App, request: &mut ApiRequest) -> Result<Response, ApiError> {
+    let options = Options::for_cluster(request)?;
+    let scope = scope(&request.bytes().await?)?;
     let kind = CommandKind::Purge { scope: scope.clone() };
-    incoming.asks_for(&kind);
-    permitted(app, incoming)?;
-    let state = app.view(incoming, Consistency::Linearizable).await?.state;
+    request.set_command(&kind);
+    authorize(app, request)?;
+    let state = app.view(request, Consistency::Linearizable).await?.state;
     let within =
-        || state.agents().flat_map(|agent| agent.within(&scope).map(move |it| (agent, it)));
-    if !within().all(|(agent, resource)| may_take(app, incoming, (agent, &scope), resource)) {
+        || state.agents().flat_map(|agent| agent.in_scope(&scope).map(move |it| (agent, it)));
+    if !within().all(|(agent, resource)| may_purge(app, request, (agent, &scope), resource)) {
         let all = format!("all resources of {scope}");
-        return Err(Forbidden::of(incoming.principal.as_ref(), "purge", &all).into());
+        return Err(Forbidden::of(request.principal.as_ref(), "purge", &all).into());
     }
-    if options.earnest == Earnest::DryRun {
-        let objects: Vec<Object<'_>> = within().map(|(agent, it)| Object::of(agent, it)).collect();
-        return read::json(incoming, &json!({"dry_run": true, "objects": objects}));
+    if options.run_mode == RunMode::DryRun {
+        let objects: Vec<PurgeItem<'_>> =
+            within().map(|(agent, it)| PurgeItem::of(agent, it)).collect();
+        return read::json(request, &json!({"dry_run": true, "objects": objects}));
     }
-    let Granted::Purge(id) = agent_commands::cluster(app, incoming, options, kind).await? else {
+    let Reply::Purge(id) = agent_commands::execute_cluster(app, request, options, kind).await?
+    else {
         unreachable!("a purge command replies with a purge id");
     };
-    let mut response = read::json(incoming, &json!({"purge_id": id}))?;
+    let mut response = read::json(request, &json!({"purge_id": id}))?;
     *response.status_mut() = StatusCode::ACCEPTED;
     Ok(response)
 }
 
 /// Handles `POST /api/v1/purges/{id}/cancel` and returns the resulting status.
-pub(crate) async fn cancel(app: &App, incoming: &Incoming, id: &str) -> Result<Response, Failure> {
-    let options = Options::of_cluster(incoming)?;
-    permitted(app, incoming)?;
-    let mut state = app.view(incoming, Consistency::Linearizable).await?.state;
+pub(crate) async fn cancel(
+    app: &App,
+    request: &ApiRequest,
+    id: &str,
+) -> Result<Response, ApiError> {
+    let options = Options::for_cluster(request)?;
+    authorize(app, request)?;
+    let mut state = app.view(request, Consistency::Linearizable).await?.state;
     let kind = CommandKind::CancelPurge { purge_id: find(&state, id)?.id };
-    incoming.asks_for(&kind);
-    if options.earnest == Earnest::Real {
-        agent_commands::cluster(app, incoming, options, kind).await?;
+    request.set_command(&kind);
+    if options.run_mode == RunMode::Real {
+        agent_commands::execute_cluster(app, request, options, kind).await?;
         // A stale read suffices: the leader applies every write before it responds.
-        state = app.view(incoming, Consistency::Stale).await?.state;
+        state = app.view(request, Consistency::Stale).await?.state;
     }
-    show(app, &state, incoming, id)
+    show(app, &state, request, id)
 }
 
 /// GET /api/v1/purges.
-pub(crate) fn list(app: &App, state: &State, incoming: &Incoming) -> Result<Response, Failure> {
-    permitted(app, incoming)?;
-    let selection = Selection::of(incoming, &["purge_id", "scope", "state", "principal"])?;
-    let entries = entries(state, state.purges(), &app.viewer(incoming)).into_iter();
+pub(crate) fn list(app: &App, state: &State, request: &ApiRequest) -> Result<Response, ApiError> {
+    authorize(app, request)?;
+    let selection = Selection::of(request, &["purge_id", "scope", "state", "principal"])?;
+    let entries = entries(state, state.purges(), &app.viewer(request)).into_iter();
     let placed = entries.map(|entry| ([format!("{:020}", entry.purge_id.0), String::new()], entry));
-    selection.answer(incoming, placed)
+    selection.respond(request, placed)
 }
 
 /// GET /api/v1/purges/{id}.
 pub(crate) fn show(
     app: &App,
     state: &State,
-    incoming: &Incoming,
+    request: &ApiRequest,
     id: &str,
-) -> Result<Response, Failure> {
-    permitted(app, incoming)?;
-    read::json(incoming, &entries(state, [find(state, id)?], &app.viewer(incoming))[0])
+) -> Result<Response, ApiError> {
+    authorize(app, request)?;
+    read::json(request, &entries(state, [find(state, id)?], &app.viewer(request))[0])
 }
 
-fn scope(body: &[u8]) -> Result<Scope, Failure> {
-    let asked = serde_json::from_slice(body).map_err(|error| {
-        Failure::bad_request(format!("Expecting one of 'role', 'framework_id', 'labels': {error}"))
+fn scope(body: &[u8]) -> Result<Scope, ApiError> {
+    let parsed = serde_json::from_slice(body).map_err(|error| {
+        ApiError::bad_request(format!("Expecting one of 'role', 'framework_id', 'labels': {error}"))
     })?;
-    match asked {
-        Asked::Role(name) => rules::owner_role(&name).map(Scope::Role),
-        Asked::FrameworkId(id) => Ok(Scope::Framework(id)),
-        Asked::Labels(labels) if labels.is_empty() => {
-            Err(Failure::bad_request("Expecting a label: without any, everything would be purged"))
+    match parsed {
+        PurgeRequest::Role(name) => rules::owner_role(&name).map(Scope::Role),
+        PurgeRequest::FrameworkId(id) => Ok(Scope::Framework(id)),
+        PurgeRequest::Labels(labels) if labels.is_empty() => {
+            Err(ApiError::bad_request("Expecting a label: without any, everything would be purged"))
         }
-        Asked::Labels(labels) if labels.len() > LABELS_MAX => Err(too_many_labels(labels.len())),
-        Asked::Labels(labels) => {
-            let label =
-                |AskedLabel { key, value }| Label { key: key.into(), value: value.map(Into::into) };
+        PurgeRequest::Labels(labels) if labels.len() > LABELS_MAX => {
+            Err(too_many_labels(labels.len()))
+        }
+        PurgeRequest::Labels(labels) => {
+            let label = |LabelSelector { key, value }| Label {
+                key: key.into(),
+                value: value.map(Into::into),
+            };
             Ok(Scope::Labels(labels.into_iter().map(label).collect()))
         }
     }
@@ -156,8 +166,8 @@ fn scope(body: &[u8]) -> Result<Scope, Failure> {
 
 /// Requires the permission to destroy and unreserve any principal's resources, because the affected
 /// set is known only at commit time.
-fn permitted(app: &App, incoming: &Incoming) -> Result<(), Forbidden> {
-    let principal = incoming.principal.as_ref();
+fn authorize(app: &App, request: &ApiRequest) -> Result<(), Forbidden> {
+    let principal = request.principal.as_ref();
     let may = |action| app.config.authorizer.may(principal, action, None);
     match may(Action::DestroyVolume) && may(Action::UnreserveResources) {
         true => Ok(()),
@@ -168,26 +178,26 @@ fn permitted(app: &App, incoming: &Incoming) -> Result<(), Forbidden> {
 }
 
 /// Returns whether the caller may view a resource and the ACLs on its owner allow releasing it.
-fn may_take(
+fn may_purge(
     app: &App,
-    incoming: &Incoming,
+    request: &ApiRequest,
     (agent, scope): (&Agent, &Scope),
     resource: &Resource,
 ) -> bool {
     let may = |operation| {
         let creator = |volume: &Resource| Some(volume.creator().cloned());
-        app.config.authorizer.operation(incoming.principal.as_ref(), &operation, creator).is_ok()
+        app.config.authorizer.operation(request.principal.as_ref(), &operation, creator).is_ok()
     };
     let is_volume = resource.is_persistent_volume();
-    let is_unreserved = !is_volume || agent.is_within(scope, &resource.to_plain_disk());
-    app.viewer(incoming).sees(resource)
+    let is_unreserved = !is_volume || agent.is_in_scope(scope, &resource.to_plain_disk());
+    app.viewer(request).can_view(resource)
         && (!is_volume || may(Operation::Destroy { volumes: vec![resource.clone()] }))
         && (!is_unreserved || may(Operation::Unreserve { resources: vec![resource.clone()] }))
 }
 
-fn find<'a>(state: &'a State, id: &str) -> Result<&'a Purge, Failure> {
+fn find<'a>(state: &'a State, id: &str) -> Result<&'a Purge, ApiError> {
     let purge = id.parse().ok().and_then(|number| state.purge(PurgeId(number)));
-    purge.ok_or_else(|| Failure::NotFound("No purge found with specified ID".to_owned()))
+    purge.ok_or_else(|| ApiError::NotFound("No purge found with specified ID".to_owned()))
 }
 
 /// Builds the status of these purges in one pass over the agents.
@@ -203,8 +213,8 @@ fn entries<'a>(
             let Some(entry) = entries.get_mut(&id) else { continue };
             entry.state = "RUNNING";
             entry.agents.push(&agent.id);
-            let seen = left.iter().filter(|resource| viewer.sees(resource));
-            entry.objects.extend(seen.map(|resource| Object::of(agent, resource)));
+            let visible = left.iter().filter(|resource| viewer.can_view(resource));
+            entry.objects.extend(visible.map(|resource| PurgeItem::of(agent, resource)));
         }
     }
     entries.into_values().collect()
@@ -215,7 +225,7 @@ impl<'a> Entry<'a> {
         Self {
             purge_id: purge.id,
             scope: match &purge.scope {
-                Scope::Role(role) if !viewer.sees_role(role.as_str()) => "role".to_owned(),
+                Scope::Role(role) if !viewer.can_view_role(role.as_str()) => "role".to_owned(),
                 scope => scope.to_string(),
             },
             state: if purge.is_cancelled { "CANCELLED" } else { "FINISHED" },
@@ -230,16 +240,16 @@ impl<'a> Entry<'a> {
     }
 }
 
-impl<'a> Object<'a> {
+impl<'a> PurgeItem<'a> {
     fn of(agent: &'a Agent, resource: &Resource) -> Self {
-        let wait = if !agent.presence.is_here() {
+        let wait = if !agent.presence.is_present() {
             Some("once the agent is back")
-        } else if agent.status.standing() != Standing::InStep {
+        } else if agent.status.sync_status() != SyncStatus::InSync {
             Some("once the agent is reconciled")
         } else {
             agent.used.counterpart(resource).map(|_| "once its tasks have ended")
         };
-        let (action, reason) = match agent.spared(resource) {
+        let (action, reason) = match agent.skip_reason(resource) {
             Some(why) => ("keep", Some(why.to_string())),
             None if resource.is_persistent_volume() => ("destroy", wait.map(str::to_owned)),
             None => ("unreserve", wait.map(str::to_owned)),

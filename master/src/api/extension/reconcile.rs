@@ -14,16 +14,16 @@ use serde::{Deserialize, Serialize};
 use crate::api::App;
 use crate::api::operator::agent_commands;
 use crate::api::render::unversioned;
-use crate::api::request::Incoming;
-use crate::api::request::error::{Failure, Refused, Report};
-use crate::api::request::options::{Earnest, Options};
+use crate::api::request::ApiRequest;
+use crate::api::request::error::{ApiError, ErrorBody, RejectionError};
+use crate::api::request::options::{Options, RunMode};
 use crate::api::unversioned::read;
 use crate::auth::Viewer;
 use crate::leader::Consistency;
 use crate::state::agents::Agent;
-use crate::state::agents::reconcile::{Choice, Difference, Held, ReconcileRefusal};
+use crate::state::agents::reconcile::{Choice, Difference, DiskState, ReconcileRefusal};
 use crate::state::command::rejection::Rejection;
-use crate::state::command::{CommandKind, Standing};
+use crate::state::command::{CommandKind, SyncStatus};
 
 /// Only the round that settles the last difference can give orders. An object that an earlier round
 /// was to recreate would be forgotten instead.
@@ -33,23 +33,25 @@ const TOO_MANY_TO_RECREATE: &str = "too many objects differ to recreate them: pu
 /// The differences between an agent and the log, as `/api/v1/agents` shows them.
 #[derive(Serialize)]
 pub(crate) struct Discrepancy {
-    standing: String,
+    #[serde(rename = "standing")]
+    sync_status: String,
     /// The last order applied on the agent's disk. `None` until the agent has reported its
     /// resources.
     applied_seq: Option<u64>,
     /// Identifies the agent's report. A call that passes it is rejected if the report has changed.
     digest: Option<String>,
     /// Resources that the agent has and the log does not.
-    foreign: Vec<Object>,
+    foreign: Vec<DifferingObject>,
     /// Resources that the log has and the agent does not.
-    missing: Vec<Object>,
+    missing: Vec<DifferingObject>,
     /// Whether the lists are truncated.
-    is_cut: bool,
+    #[serde(rename = "is_cut")]
+    is_truncated: bool,
     next_step: String,
 }
 
 #[derive(Serialize)]
-struct Object {
+struct DifferingObject {
     name: String,
     next_step: &'static str,
     resource: ResourceForm,
@@ -57,21 +59,24 @@ struct Object {
 
 /// Returns the differences on an agent that the caller may view.
 pub(super) fn discrepancy(agent: &Agent, viewer: &Viewer<'_>) -> Option<Discrepancy> {
-    let standing = agent.status.standing();
-    if standing == Standing::InStep {
+    let sync_status = agent.status.sync_status();
+    if sync_status == SyncStatus::InSync {
         return None;
     }
     let difference = agent.status.difference();
-    let is_cut = difference.as_ref().is_some_and(|found| agent.differs_beyond(found));
+    let is_truncated =
+        difference.as_ref().is_some_and(|found| agent.is_difference_truncated(found));
     let next_step = match &difference {
         None => "wait until the agent is connected and reports its resources".to_owned(),
         Some(found)
-            if is_cut && found.missing.iter().any(|it| keeps(found, standing, it, true)) =>
+            if is_truncated
+                && found.missing.iter().any(|it| keep_recreates(found, sync_status, it, true)) =>
         {
             TOO_MANY_TO_RECREATE.to_owned()
         }
         Some(found) => {
-            let drops_nothing = !found.missing.iter().any(|it| keeps(found, standing, it, true));
+            let drops_nothing =
+                !found.missing.iter().any(|it| keep_recreates(found, sync_status, it, true));
             let flag = if drops_nothing { "--accept" } else { "--keep" };
             format!(
                 "put back the newer disk of the side that was restored, or keep the volumes of \
@@ -85,22 +90,22 @@ pub(super) fn discrepancy(agent: &Agent, viewer: &Viewer<'_>) -> Option<Discrepa
     let objects = |kind: &'static str,
                    list: &[Resource],
                    next_step: fn(&Resource) -> &'static str|
-     -> Vec<Object> {
-        let named = list.iter().zip(1..).filter(|(resource, _)| viewer.sees(resource));
+     -> Vec<DifferingObject> {
+        let named = list.iter().zip(1..).filter(|(resource, _)| viewer.can_view(resource));
         let object = |(resource, number): (&Resource, usize)| {
             let next_step = next_step(resource);
             let (name, resource) = (format!("{kind}-{number}"), unversioned::form(resource));
-            Object { name, next_step, resource }
+            DifferingObject { name, next_step, resource }
         };
         named.map(object).collect()
     };
     Some(Discrepancy {
-        standing: standing.to_string(),
+        sync_status: sync_status.to_string(),
         applied_seq: difference.as_ref().map(|found| found.held.applied_seq.0),
         digest: difference.as_ref().map(|found| digest(found.held)),
         foreign: objects("foreign", foreign, |_| "--adopt: the masters record it as it is"),
         missing: objects("missing", missing, missing_options),
-        is_cut,
+        is_truncated,
         next_step,
     })
 }
@@ -121,9 +126,9 @@ fn missing_options(resource: &Resource) -> &'static str {
 /// A volume is recreated unless the agent holds it in another size, which is adopted with its
 /// data. A reservation is recreated only if the agent is the older side: otherwise the agent has
 /// since unreserved it or turned it into a volume.
-fn keeps(
+fn keep_recreates(
     difference: &Difference,
-    standing: Standing,
+    sync_status: SyncStatus,
     missing: &Resource,
     reservations: bool,
 ) -> bool {
@@ -131,17 +136,17 @@ fn keeps(
         let name = |it: &Resource| (it.reservation_role().cloned(), it.volume_id().cloned());
         return !difference.foreign.iter().any(|foreign| name(foreign) == name(missing));
     }
-    reservations && standing == Standing::Regressed && missing.is_dynamically_reserved()
+    reservations && sync_status == SyncStatus::Regressed && missing.is_dynamically_reserved()
 }
 
-fn digest(held: Held) -> String {
+fn digest(held: DiskState) -> String {
     format!("{:032x}", held.digest)
 }
 
 /// The request body. Objects are named as in the agent's entry, or as `role/id` for volumes.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-struct Body {
+struct ReconcileBody {
     digest: Option<String>,
     accept: bool,
     keep: bool,
@@ -152,58 +157,59 @@ struct Body {
 
 /// The response body, also for a dry run.
 #[derive(Serialize)]
-struct Answer {
+struct ReconcileResponse {
     agent_id: String,
     dry_run: bool,
     adopted: Vec<ResourceForm>,
     forgotten: Vec<ResourceForm>,
     recreated: Vec<ResourceForm>,
     /// Whether the differences were truncated. The agent is then asked to report again.
-    is_cut: bool,
+    #[serde(rename = "is_cut")]
+    is_truncated: bool,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    failing: Vec<Failing>,
+    failing: Vec<CheckFailure>,
 }
 
 #[derive(Serialize)]
-struct Failing {
+struct CheckFailure {
     status: u16,
     #[serde(flatten)]
-    report: Report,
+    report: ErrorBody,
 }
 
 /// Handles `POST /api/v1/agents/{id}/reconcile`.
 pub(crate) async fn call(
     app: &App,
-    incoming: &mut Incoming,
+    request: &mut ApiRequest,
     id: &str,
-) -> Result<Response, Failure> {
-    let options = Options::of(incoming)?;
-    let body = incoming.bytes().await?;
-    let body: Body = serde_json::from_slice(&body).map_err(|error| {
-        Failure::bad_request(format!("Expecting {{\"accept\":true}} or choices: {error}"))
+) -> Result<Response, ApiError> {
+    let options = Options::of(request)?;
+    let body = request.bytes().await?;
+    let body: ReconcileBody = serde_json::from_slice(&body).map_err(|error| {
+        ApiError::bad_request(format!("Expecting {{\"accept\":true}} or choices: {error}"))
     })?;
-    let view = app.view(incoming, Consistency::Linearizable).await?;
-    let unknown = || Failure::bad_request("No agent found with specified ID");
+    let view = app.view(request, Consistency::Linearizable).await?;
+    let unknown = || ApiError::bad_request("No agent found with specified ID");
     let agent_id = AgentId::parse(id).map_err(|_| unknown())?;
     let agent = view.state.agent(&agent_id).ok_or_else(unknown)?;
     let refuse = |refusal| {
         let rejection = Rejection::Reconcile { agent_id: agent_id.clone(), refusal };
-        Failure::Refused(Box::new(Refused::new(rejection, &app.viewer(incoming))))
+        ApiError::Rejected(Box::new(RejectionError::new(rejection, &app.viewer(request))))
     };
     let Some(difference) = agent.status.difference() else {
-        return Err(refuse(match agent.status.standing() {
-            Standing::InStep => ReconcileRefusal::InStep,
-            Standing::Regressed | Standing::Diverged => ReconcileRefusal::Untold,
+        return Err(refuse(match agent.status.sync_status() {
+            SyncStatus::InSync => ReconcileRefusal::InSync,
+            SyncStatus::Regressed | SyncStatus::Diverged => ReconcileRefusal::TotalUnknown,
         }));
     };
     if body.digest.as_ref().is_some_and(|seen| *seen != digest(difference.held)) {
-        return Err(refuse(ReconcileRefusal::Moved { found: difference.held }));
+        return Err(refuse(ReconcileRefusal::Stale { found: difference.held }));
     }
     let held = difference.held;
-    let standing = agent.status.standing();
+    let sync_status = agent.status.sync_status();
     let plan = |reservations| {
         choices(&body, &difference, |it| {
-            body.keep && keeps(&difference, standing, it, reservations)
+            body.keep && keep_recreates(&difference, sync_status, it, reservations)
         })
     };
     let mut choices = plan(true)?;
@@ -213,29 +219,29 @@ pub(crate) async fn call(
     }
     let kind =
         CommandKind::Reconcile { agent_id: agent_id.clone(), held, choices: choices.clone() };
-    incoming.asks_for(&kind);
-    permitted(app, incoming, &choices)?;
-    let mut answer = Answer::new(&agent_id, &choices, &app.viewer(incoming));
-    answer.is_cut = agent.differs_beyond(&difference);
-    if answer.is_cut && choices.iter().any(|choice| matches!(choice, Choice::Recreate(_))) {
-        return Err(Failure::bad_request(TOO_MANY_TO_RECREATE));
+    request.set_command(&kind);
+    authorize(app, request, &choices)?;
+    let mut response = ReconcileResponse::new(&agent_id, &choices, &app.viewer(request));
+    response.is_truncated = agent.is_difference_truncated(&difference);
+    if response.is_truncated && choices.iter().any(|choice| matches!(choice, Choice::Recreate(_))) {
+        return Err(ApiError::bad_request(TOO_MANY_TO_RECREATE));
     }
-    if options.earnest == Earnest::DryRun {
-        answer.dry_run = true;
+    if options.run_mode == RunMode::DryRun {
+        response.dry_run = true;
         if let Err(rejection) = view.state.try_reconcile(&agent_id, held, &choices) {
-            let refused = Box::new(Refused::new(rejection, &app.viewer(incoming)));
-            let failure = Failure::Refused(refused);
-            let (status, report) = (failure.status().as_u16(), failure.full_report());
-            answer.failing.push(Failing { status, report });
+            let refused = Box::new(RejectionError::new(rejection, &app.viewer(request)));
+            let failure = ApiError::Rejected(refused);
+            let (status, report) = (failure.status().as_u16(), failure.to_body());
+            response.failing.push(CheckFailure { status, report });
         }
-        return read::json(incoming, &answer);
+        return read::json(request, &response);
     }
     let if_versions = agent_commands::versions(&agent_id, &options);
-    agent_commands::decide(app, incoming, (options.key, if_versions), kind).await?;
-    read::json(incoming, &answer)
+    agent_commands::propose(app, request, (options.key, if_versions), kind).await?;
+    read::json(request, &response)
 }
 
-impl Answer {
+impl ReconcileResponse {
     fn new(agent_id: &AgentId, choices: &[Choice], viewer: &Viewer<'_>) -> Self {
         let (mut adopted, mut forgotten, mut recreated) = (Vec::new(), Vec::new(), Vec::new());
         for choice in choices {
@@ -244,24 +250,32 @@ impl Answer {
                 Choice::Forget(resource) => (&mut forgotten, resource),
                 Choice::Recreate(resource) => (&mut recreated, resource),
             };
-            if viewer.sees(resource) {
+            if viewer.can_view(resource) {
                 list.push(unversioned::form(resource));
             }
         }
         let (agent_id, failing) = (agent_id.to_string(), Vec::new());
-        Self { agent_id, dry_run: false, adopted, forgotten, recreated, is_cut: false, failing }
+        Self {
+            agent_id,
+            dry_run: false,
+            adopted,
+            forgotten,
+            recreated,
+            is_truncated: false,
+            failing,
+        }
     }
 }
 
 /// One choice for each object that the body names. `accept` and `keep` cover all the others:
 /// foreign objects are adopted, and missing ones are forgotten unless `recreates` selects them.
 fn choices(
-    body: &Body,
+    body: &ReconcileBody,
     difference: &Difference,
     recreates: impl Fn(&Resource) -> bool,
-) -> Result<Vec<Choice>, Failure> {
+) -> Result<Vec<Choice>, ApiError> {
     if body.accept && body.keep {
-        return Err(Failure::bad_request("Expecting either 'accept' or 'keep', not both"));
+        return Err(ApiError::bad_request("Expecting either 'accept' or 'keep', not both"));
     }
     let mut chosen = BTreeSet::new();
     let mut choices = Vec::new();
@@ -273,10 +287,10 @@ fn choices(
     for (kind, objects, names, choice) in lists {
         for name in names {
             let found = position(kind, objects, name).ok_or_else(|| {
-                Failure::bad_request(format!("'{name}' is not one of the {kind} objects"))
+                ApiError::bad_request(format!("'{name}' is not one of the {kind} objects"))
             })?;
             if !chosen.insert((kind, found)) {
-                return Err(Failure::bad_request(format!("'{name}' is listed twice")));
+                return Err(ApiError::bad_request(format!("'{name}' is listed twice")));
             }
             choices.push(choice(objects[found].clone()));
         }
@@ -305,17 +319,17 @@ fn position(kind: &str, objects: &[Resource], name: &str) -> Option<usize> {
         return number.checked_sub(1).filter(|at| *at < objects.len());
     }
     let (role, id) = name.rsplit_once('/')?;
-    let mut fitting = objects.iter().enumerate().filter(|(_, object)| {
+    let mut matching = objects.iter().enumerate().filter(|(_, object)| {
         object.reservation_role().is_some_and(|of| of.as_str() == role)
             && object.volume_id().is_some_and(|of| of.as_str() == id)
     });
-    let (at, _) = fitting.next()?;
-    fitting.next().is_none().then_some(at)
+    let (at, _) = matching.next()?;
+    matching.next().is_none().then_some(at)
 }
 
 /// Authorizes the equivalent operations: RESERVE and CREATE for adopted or recreated objects,
 /// UNRESERVE and DESTROY for forgotten ones.
-fn permitted(app: &App, incoming: &Incoming, choices: &[Choice]) -> Result<(), Failure> {
+fn authorize(app: &App, request: &ApiRequest, choices: &[Choice]) -> Result<(), ApiError> {
     for choice in choices {
         let operations = match choice {
             Choice::Adopt(resource) | Choice::Recreate(resource) => [
@@ -332,11 +346,11 @@ fn permitted(app: &App, incoming: &Incoming, choices: &[Choice]) -> Result<(), F
             let creator = |volume: &Resource| {
                 Some(volume.disk.as_ref()?.persistence.as_ref()?.principal.clone())
             };
-            let principal = incoming.principal.as_ref();
+            let principal = request.principal.as_ref();
             app.config
                 .authorizer
                 .operation(principal, operation, creator)
-                .map_err(Failure::from)?;
+                .map_err(ApiError::from)?;
         }
     }
     Ok(())
@@ -362,12 +376,12 @@ mod tests {
         let list = |text| -> Vec<Resource> {
             parse::resources_text(text, &Role::star()).unwrap().iter().cloned().collect()
         };
-        let held = Held { applied_seq: Seq(3), digest: 7 };
+        let held = DiskState { applied_seq: Seq(3), digest: 7 };
         Difference { held, foreign: list("cpus:1;mem:2"), missing: list("disk:3;gpus:1") }
     }
 
     fn check(body: &str, expected: Result<&[&str], &str>) {
-        let body: Body = serde_json::from_str(body).unwrap();
+        let body: ReconcileBody = serde_json::from_str(body).unwrap();
         let found =
             choices(&body, &difference(), |_| false).map_err(|failure| format!("{failure:?}"));
         match (found, expected) {

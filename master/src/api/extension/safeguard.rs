@@ -10,49 +10,49 @@ use proto::mesos::v1::master::call::{DestroyVolumes, SafeguardVolumes};
 
 use crate::api::App;
 use crate::api::operator::agent_commands;
-use crate::api::request::Incoming;
-use crate::api::request::error::Failure;
+use crate::api::request::ApiRequest;
+use crate::api::request::error::ApiError;
 use crate::api::request::options::Options;
 use crate::api::write::{admission, force_destroy};
 use crate::state::command::CommandKind;
-use crate::state::reservations::safeguards::Care;
+use crate::state::reservations::safeguards::SafeguardAction;
 
 /// Handles the call. Returns 200 once the change is committed and applied.
 pub(crate) async fn call(
     app: &App,
-    incoming: &Incoming,
-    asked: SafeguardVolumes,
-) -> Result<Response, Failure> {
-    let options = Options::of(incoming)?;
-    let care = care(&asked)?;
-    let SafeguardVolumes { agent_id, volumes, .. } = asked;
-    let asked = convert::operation::from_destroy(DestroyVolumes { agent_id, volumes })?;
-    let (agent_id, volumes) = (asked.0.clone(), asked.1.consumed());
-    let kind = CommandKind::Safeguard { agent_id: agent_id.clone(), volumes, care };
-    incoming.asks_for(&kind);
-    admission::operation(app, incoming, options.earnest, &asked).await?;
-    if matches!(care, Care::Trash { .. }) {
-        force_destroy::check(app, incoming, std::slice::from_ref(&asked)).await?;
+    request: &ApiRequest,
+    target: SafeguardVolumes,
+) -> Result<Response, ApiError> {
+    let options = Options::of(request)?;
+    let action = parse_action(&target)?;
+    let SafeguardVolumes { agent_id, volumes, .. } = target;
+    let target = convert::operation::from_destroy(DestroyVolumes { agent_id, volumes })?;
+    let (agent_id, volumes) = (target.0.clone(), target.1.consumed());
+    let kind = CommandKind::Safeguard { agent_id: agent_id.clone(), volumes, action };
+    request.set_command(&kind);
+    admission::operation(app, request, options.run_mode, &target).await?;
+    if matches!(action, SafeguardAction::Trash { .. }) {
+        force_destroy::check(app, request, std::slice::from_ref(&target)).await?;
     }
-    agent_commands::execute(app, incoming, options, (agent_id, kind)).await
+    agent_commands::execute(app, request, options, (agent_id, kind)).await
 }
 
-fn care(asked: &SafeguardVolumes) -> Result<Care, Failure> {
-    let grace = asked.grace_period.as_ref().map(|grace| u64::try_from(grace.nanoseconds));
-    match (Change::try_from(asked.change), grace) {
-        (Ok(Change::Protect), None) => Ok(Care::Protect),
-        (Ok(Change::Unprotect), None) => Ok(Care::Unprotect),
-        (Ok(Change::Restore), None) => Ok(Care::Restore),
+fn parse_action(target: &SafeguardVolumes) -> Result<SafeguardAction, ApiError> {
+    let grace = target.grace_period.as_ref().map(|grace| u64::try_from(grace.nanoseconds));
+    match (Change::try_from(target.change), grace) {
+        (Ok(Change::Protect), None) => Ok(SafeguardAction::Protect),
+        (Ok(Change::Unprotect), None) => Ok(SafeguardAction::Unprotect),
+        (Ok(Change::Restore), None) => Ok(SafeguardAction::Restore),
         (Ok(Change::Trash), Some(Ok(nanoseconds))) if nanoseconds > 0 => {
-            Ok(Care::Trash { grace: Duration::from_nanos(nanoseconds) })
+            Ok(SafeguardAction::Trash { grace: Duration::from_nanos(nanoseconds) })
         }
-        (Ok(Change::Trash), _) => Err(Failure::bad_request(
+        (Ok(Change::Trash), _) => Err(ApiError::bad_request(
             "Expecting 'safeguard_volumes.grace_period' to be how long the volumes can be restored",
         )),
-        (Ok(Change::Protect | Change::Unprotect | Change::Restore), Some(_)) => {
-            Err(Failure::bad_request("Expecting 'safeguard_volumes.grace_period' with TRASH alone"))
-        }
-        (Ok(Change::Unknown) | Err(_), _) => Err(Failure::bad_request(
+        (Ok(Change::Protect | Change::Unprotect | Change::Restore), Some(_)) => Err(
+            ApiError::bad_request("Expecting 'safeguard_volumes.grace_period' with TRASH alone"),
+        ),
+        (Ok(Change::Unknown) | Err(_), _) => Err(ApiError::bad_request(
             "Expecting 'safeguard_volumes.change' to be PROTECT, UNPROTECT, TRASH or RESTORE",
         )),
     }

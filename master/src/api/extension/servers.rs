@@ -13,15 +13,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::App;
 use crate::api::operator::agent_commands;
-use crate::api::request::error::{Failure, OPERATION_ID};
-use crate::api::request::options::{Earnest, Options};
+use crate::api::request::error::{ApiError, OPERATION_ID};
+use crate::api::request::options::{Options, RunMode};
 use crate::api::request::route::MemberCall;
-use crate::api::request::{Incoming, negotiate};
+use crate::api::request::{ApiRequest, negotiate};
 use crate::api::unversioned::read;
 use crate::api::write::{audit_buffer, dry_run, execute};
 use crate::auth::Action;
 use crate::config::Address;
-use crate::leader::{Granted, Leadership};
+use crate::leader::{Leadership, Reply};
 use crate::state::command::{CommandKind, level};
 
 /// How long a caller waits for a change, which continues after the timeout. A replacement may take
@@ -67,8 +67,8 @@ impl Entry {
 }
 
 /// Lists the members as this master sees them.
-pub(crate) fn list(app: &App, incoming: &Incoming) -> Result<Response, Failure> {
-    read::json(incoming, &entries(app))
+pub(crate) fn list(app: &App, request: &ApiRequest) -> Result<Response, ApiError> {
+    read::json(request, &entries(app))
 }
 
 pub(crate) fn entries(app: &App) -> Vec<Entry> {
@@ -83,20 +83,20 @@ pub(crate) fn entries(app: &App) -> Vec<Entry> {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct One {
+struct MemberIdBody {
     id: u64,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Newcomer {
+struct AddBody {
     id: u64,
     peer: String,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Exchange {
+struct ReplaceBody {
     old: u64,
     new: u64,
     peer: String,
@@ -104,7 +104,7 @@ struct Exchange {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Successor {
+struct TransferBody {
     #[serde(default)]
     to: Option<u64>,
 }
@@ -112,54 +112,57 @@ struct Successor {
 /// Executes a membership change, or checks it in a dry run.
 pub(crate) async fn change(
     app: &App,
-    incoming: &mut Incoming,
+    request: &mut ApiRequest,
     call: MemberCall,
-) -> Result<Response, Failure> {
-    match negotiate::of_request(incoming.headers())? {
+) -> Result<Response, ApiError> {
+    match negotiate::request_media(request.headers())? {
         Media::Json => {}
-        Media::Protobuf => return Err(Failure::UnsupportedMediaType),
+        Media::Protobuf => return Err(ApiError::UnsupportedMediaType),
     }
-    let options = Options::of_cluster(incoming)?;
-    let earnest = options.earnest;
-    let change = decode(call, &incoming.bytes().await?)?;
-    incoming.asks_for(&CommandKind::ChangeMembers(change.clone()));
-    if !app.config.authorizer.may(incoming.principal.as_ref(), Action::ManageServers, None) {
-        return Err(Failure::Forbidden("not authorized to change the members".to_owned()));
+    let options = Options::for_cluster(request)?;
+    let run_mode = options.run_mode;
+    let change = decode(call, &request.bytes().await?)?;
+    request.set_command(&CommandKind::ChangeMembers(change.clone()));
+    if !app.config.authorizer.may(request.principal.as_ref(), Action::ManageServers, None) {
+        return Err(ApiError::Forbidden("not authorized to change the members".to_owned()));
     }
-    let outcome = match earnest {
-        Earnest::DryRun => app.handle.try_members(&change).await,
-        Earnest::Real if app.handle.level() >= level::MEMBERS => {
-            return track(app, incoming, options, change).await;
+    let outcome = match run_mode {
+        RunMode::DryRun => app.handle.check_member_change(&change).await,
+        RunMode::Real if app.handle.level() >= level::MEMBERS => {
+            return change_via_log(app, request, options, change).await;
         }
         // Change membership without a log record. Raising the feature level needs every member,
         // including a lost one that this call may be removing.
-        Earnest::Real => {
-            audit_buffer::announce(app, incoming, &change.to_string()).await;
+        RunMode::Real => {
+            audit_buffer::record_begun(app, request, &change.to_string()).await;
             app.handle.change_members(&change).await
         }
     };
     let refusal = match outcome {
         Ok(()) => None,
-        Err(MembershipError::NotLeader { .. }) => return Err(app.not_here(incoming)),
-        Err(MembershipError::NoQuorum | MembershipError::Stopped) => return Err(Failure::NoLeader),
-        Err(error) => Some(Failure::Members(error)),
+        Err(MembershipError::NotLeader { .. }) => return Err(app.not_leader_error(request)),
+        Err(MembershipError::NoQuorum | MembershipError::Stopped) => {
+            return Err(ApiError::NoLeader);
+        }
+        Err(error) => Some(ApiError::Membership(error)),
     };
-    match earnest {
-        Earnest::DryRun => dry_run::verdict(incoming, refusal.as_ref()),
-        Earnest::Real => refusal.map_or_else(|| list(app, incoming), Err),
+    match run_mode {
+        RunMode::DryRun => dry_run::verdict(request, refusal.as_ref()),
+        RunMode::Real => refusal.map_or_else(|| list(app, request), Err),
     }
 }
 
 /// Records a change in the log and responds when it has finished.
-async fn track(
+async fn change_via_log(
     app: &App,
-    incoming: &Incoming,
+    request: &ApiRequest,
     options: Options,
     change: MemberChange,
-) -> Result<Response, Failure> {
-    let leaves = change.leaver() == Some(app.config.id);
+) -> Result<Response, ApiError> {
+    let removes_self = change.removed_member() == Some(app.config.id);
     let kind = CommandKind::ChangeMembers(change);
-    let Granted::Change(id) = agent_commands::cluster(app, incoming, options, kind).await? else {
+    let Reply::Change(id) = agent_commands::execute_cluster(app, request, options, kind).await?
+    else {
         unreachable!("a membership command replies with a change id")
     };
     let mut leadership = app.handle.leadership_changes();
@@ -169,56 +172,56 @@ async fn track(
         outcome = app.handle.member_outcome(id) => outcome,
         // A removed leader never learns the outcome, so redirect. The next leader treats the call
         // as a retry.
-        true = has_handed_over, if leaves => return Err(app.not_here(incoming)),
+        true = has_handed_over, if removes_self => return Err(app.not_leader_error(request)),
         () = tokio::time::sleep(WAIT_MAX) => None,
     };
-    let outcome = outcome.ok_or_else(|| Failure::OutcomeUnknown { operation_id: Some(id.into()) });
-    outcome?.map_err(Failure::Members)?;
-    let mut response = list(app, incoming)?;
-    execute::put(response.headers_mut(), OPERATION_ID, &id.to_string());
+    let outcome = outcome.ok_or_else(|| ApiError::OutcomeUnknown { operation_id: Some(id.into()) });
+    outcome?.map_err(ApiError::Membership)?;
+    let mut response = list(app, request)?;
+    execute::set_header(response.headers_mut(), OPERATION_ID, &id.to_string());
     Ok(response)
 }
 
-fn decode(call: MemberCall, body: &[u8]) -> Result<MemberChange, Failure> {
+fn decode(call: MemberCall, body: &[u8]) -> Result<MemberChange, ApiError> {
     Ok(match call {
         MemberCall::Add => {
-            let Newcomer { id, peer } = parse(body, r#"{"id":4,"peer":"host:port"}"#)?;
+            let AddBody { id, peer } = parse(body, r#"{"id":4,"peer":"host:port"}"#)?;
             MemberChange::Add { id: member(id)?, peer: address(&peer)? }
         }
-        MemberCall::Promote => MemberChange::Promote { id: one(body)? },
-        MemberCall::Remove => MemberChange::Remove { id: one(body)? },
+        MemberCall::Promote => MemberChange::Promote { id: parse_member_id(body)? },
+        MemberCall::Remove => MemberChange::Remove { id: parse_member_id(body)? },
         MemberCall::Replace => {
             let form = r#"{"old":1,"new":4,"peer":"host:port"}"#;
-            let Exchange { old, new, peer } = parse(body, form)?;
+            let ReplaceBody { old, new, peer } = parse(body, form)?;
             MemberChange::Replace { old: member(old)?, new: member(new)?, peer: address(&peer)? }
         }
         MemberCall::TransferLeader => {
-            let Successor { to } = parse(body, r#"{} or {"to":2}"#)?;
+            let TransferBody { to } = parse(body, r#"{} or {"to":2}"#)?;
             MemberChange::TransferLeader { to: to.map(member).transpose()? }
         }
     })
 }
 
-fn one(body: &[u8]) -> Result<MasterId, Failure> {
-    let One { id } = parse(body, r#"{"id":4}"#)?;
+fn parse_member_id(body: &[u8]) -> Result<MasterId, ApiError> {
+    let MemberIdBody { id } = parse(body, r#"{"id":4}"#)?;
     member(id)
 }
 
-fn parse<T: DeserializeOwned>(body: &[u8], form: &str) -> Result<T, Failure> {
+fn parse<T: DeserializeOwned>(body: &[u8], form: &str) -> Result<T, ApiError> {
     serde_json::from_slice(body)
-        .map_err(|error| Failure::bad_request(format!("Expecting {form}: {error}")))
+        .map_err(|error| ApiError::bad_request(format!("Expecting {form}: {error}")))
 }
 
-fn member(id: u64) -> Result<MasterId, Failure> {
+fn member(id: u64) -> Result<MasterId, ApiError> {
     match id {
-        0 => Err(Failure::bad_request("Invalid master id 0: ids start from 1")),
+        0 => Err(ApiError::bad_request("Invalid master id 0: ids start from 1")),
         id => Ok(MasterId(id)),
     }
 }
 
-fn address(text: &str) -> Result<String, Failure> {
+fn address(text: &str) -> Result<String, ApiError> {
     let wrong = |why: &dyn std::fmt::Display| {
-        Failure::bad_request(format!("Expecting 'peer' to be host:port, found '{text}': {why}"))
+        ApiError::bad_request(format!("Expecting 'peer' to be host:port, found '{text}': {why}"))
     };
     let address: Address = text.parse().map_err(|error| wrong(&error))?;
     if address.is_wildcard() {
@@ -234,12 +237,12 @@ mod tests {
     fn check_refused(call: MemberCall, body: &str, expected: &str) {
         let failure = decode(call, body.as_bytes()).expect_err(body);
         assert_eq!(failure.status().as_u16(), 400, "{body}");
-        let message = failure.full_report().message;
+        let message = failure.to_body().message;
         assert!(message.contains(expected), "{body}: {message}");
     }
 
     #[test]
-    fn bodies() {
+    fn decodes_valid_bodies() {
         let decoded = |call, body: &str| decode(call, body.as_bytes()).unwrap();
         let (id, peer) = (MasterId(4), "127.0.0.1:6053".to_owned());
         assert_eq!(
@@ -259,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn bodies_that_are_none() {
+    fn rejects_invalid_bodies() {
         check_refused(MemberCall::Add, "", r#"Expecting {"id":4,"peer":"host:port"}"#);
         check_refused(MemberCall::Add, r#"{"id":4}"#, "missing field `peer`");
         check_refused(MemberCall::Add, r#"{"id":0,"peer":"a:1"}"#, "from 1");

@@ -10,8 +10,8 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::api::App;
-use crate::api::request::Incoming;
-use crate::api::request::error::Failure;
+use crate::api::request::ApiRequest;
+use crate::api::request::error::ApiError;
 use crate::auth::Action;
 use crate::leader::Consistency;
 
@@ -19,14 +19,14 @@ use crate::leader::Consistency;
 const PARTS_AHEAD: usize = 4;
 
 /// Streams the snapshot file.
-pub(crate) async fn save(app: &App, incoming: &Incoming) -> Result<Response, Failure> {
-    if !app.config.authorizer.may(incoming.principal.as_ref(), Action::ManageServers, None) {
-        return Err(Failure::Forbidden("not authorized to export a snapshot".to_owned()));
+pub(crate) async fn save(app: &App, request: &ApiRequest) -> Result<Response, ApiError> {
+    if !app.config.authorizer.may(request.principal.as_ref(), Action::ManageServers, None) {
+        return Err(ApiError::Forbidden("not authorized to export a snapshot".to_owned()));
     }
     // The read barrier ensures that the snapshot includes every write acknowledged before this
     // call.
-    app.view(incoming, Consistency::Linearizable).await?;
-    let export = app.handle.export().await.map_err(|_| Failure::NoLeader)?;
+    app.view(request, Consistency::Linearizable).await?;
+    let export = app.handle.export().await.map_err(|_| ApiError::NoLeader)?;
     tracing::info!(index = export.index().0, "exporting a snapshot");
     let (parts, body) = mpsc::channel::<std::io::Result<Bytes>>(PARTS_AHEAD);
     tokio::task::spawn_blocking(move || {

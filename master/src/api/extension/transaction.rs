@@ -19,11 +19,11 @@ use serde::{Deserialize, Serialize};
 use super::operations::OperationEntry;
 use crate::api::App;
 use crate::api::render::unversioned;
-use crate::api::request::error::Failure;
+use crate::api::request::error::ApiError;
 use crate::api::request::options::Options;
-use crate::api::request::{Incoming, negotiate};
+use crate::api::request::{ApiRequest, negotiate};
 use crate::api::unversioned::read;
-use crate::api::write::admission::Asked;
+use crate::api::write::admission::AgentOperation;
 use crate::api::write::execute;
 use crate::leader::View;
 use crate::state::command::limits::TRANSACTION_OPERATIONS_MAX;
@@ -39,83 +39,87 @@ struct Body<'a> {
 }
 
 /// Handles `POST /api/v1/transaction`.
-pub(crate) async fn call(app: &App, incoming: &mut Incoming) -> Result<Response, Failure> {
-    let mut options = Options::of(incoming)?;
-    match negotiate::of_request(incoming.headers())? {
+pub(crate) async fn call(app: &App, request: &mut ApiRequest) -> Result<Response, ApiError> {
+    let mut options = Options::of(request)?;
+    match negotiate::request_media(request.headers())? {
         Media::Json => {}
-        Media::Protobuf => return Err(Failure::UnsupportedMediaType),
+        Media::Protobuf => return Err(ApiError::UnsupportedMediaType),
     }
-    let body = incoming.bytes().await?;
+    let body = request.bytes().await?;
     let (operations, mut if_versions) = decode(&body)?;
     if let Some(version) = options.if_version.take() {
         if_versions.insert(only_agent(&operations)?, version);
     }
-    execute::transaction(app, incoming, options, if_versions, operations).await
+    execute::transaction(app, request, options, if_versions, operations).await
 }
 
-type Decoded = (Vec<Asked>, BTreeMap<AgentId, u64>);
+type DecodedTransaction = (Vec<AgentOperation>, BTreeMap<AgentId, u64>);
 
-fn decode(body: &[u8]) -> Result<Decoded, Failure> {
+fn decode(body: &[u8]) -> Result<DecodedTransaction, ApiError> {
     let mut decoder = ElementDecoder::new(body.len());
-    let body: Body<'_> = json::parse(body)
-        .map_err(|error| Failure::of_json_list("Expecting {\"operations\":[…]}", (None, error)))?;
+    let body: Body<'_> = json::parse(body).map_err(|error| {
+        ApiError::from_json_list("Expecting {\"operations\":[…]}", (None, error))
+    })?;
     check_count(body.operations.len())?;
     let operations = body.operations.iter().enumerate().map(|(position, operation)| {
-        member(&mut decoder, operation)
-            .map_err(|failure| Failure::Member { position, failure: Box::new(failure) })
+        decode_operation(&mut decoder, operation)
+            .map_err(|failure| ApiError::InTransaction { position, failure: Box::new(failure) })
     });
     let versions = body.if_versions.into_iter().map(|(agent_id, version)| {
         let agent_id = AgentId::parse(agent_id).map_err(|_| no_agent())?;
         Ok((agent_id, version))
     });
-    Ok((operations.collect::<Result<_, _>>()?, versions.collect::<Result<_, Failure>>()?))
+    Ok((operations.collect::<Result<_, _>>()?, versions.collect::<Result<_, ApiError>>()?))
 }
 
 /// Checks the number of operations in a transaction.
-pub(crate) fn check_count(count: usize) -> Result<(), Failure> {
+pub(crate) fn check_count(count: usize) -> Result<(), ApiError> {
     if !(1..=TRANSACTION_OPERATIONS_MAX).contains(&count) {
-        return Err(Failure::bad_request(format!(
+        return Err(ApiError::bad_request(format!(
             "A transaction has 1 to {TRANSACTION_OPERATIONS_MAX} operations, found {count}"
         )));
     }
     Ok(())
 }
 
-fn member(decoder: &mut ElementDecoder, operation: &Node<'_>) -> Result<Asked, Failure> {
+fn decode_operation(
+    decoder: &mut ElementDecoder,
+    operation: &Node<'_>,
+) -> Result<AgentOperation, ApiError> {
     let Node::Object(members) = operation else {
-        return Err(Failure::bad_request(JsonError::NotObject.to_string()));
+        return Err(ApiError::bad_request(JsonError::NotObject.to_string()));
     };
     let agent_id = match members.iter().find(|(name, _)| name == "agent_id").map(|(_, id)| id) {
         Some(Node::String(agent_id)) => agent_id,
         Some(Node::Object(id)) => match &id[..] {
             [(name, Node::String(agent_id))] if name == "value" => agent_id,
-            _ => return Err(Failure::bad_request("Expecting 'agent_id' to be an id")),
+            _ => return Err(ApiError::bad_request("Expecting 'agent_id' to be an id")),
         },
-        Some(_) => return Err(Failure::bad_request("Expecting 'agent_id' to be an id")),
-        None => return Err(Failure::bad_request("Expecting 'agent_id' to be present")),
+        Some(_) => return Err(ApiError::bad_request("Expecting 'agent_id' to be an id")),
+        None => return Err(ApiError::bad_request("Expecting 'agent_id' to be present")),
     };
     let agent_id = AgentId::parse(&**agent_id).map_err(|_| no_agent())?;
     // `Offer.Operation` has no `agent_id`, so the decoder skips it.
     let wire =
         decoder.decode::<offer::Operation>(operation, Limit::Operations).map_err(|error| {
             match error {
-                JsonError::Limit(exceeded) => Failure::OverLimit(exceeded.to_string()),
-                error => Failure::bad_request(error.to_string()),
+                JsonError::Limit(exceeded) => ApiError::OverLimit(exceeded.to_string()),
+                error => ApiError::bad_request(error.to_string()),
             }
         })?;
     Ok((agent_id, convert::operation::from_wire(wire)?))
 }
 
-fn no_agent() -> Failure {
-    Failure::bad_request("No agent found with specified ID")
+fn no_agent() -> ApiError {
+    ApiError::bad_request("No agent found with specified ID")
 }
 
 /// Returns the one agent that all operations target. `If-Match` holds only one version.
-fn only_agent(operations: &[Asked]) -> Result<AgentId, Failure> {
+fn only_agent(operations: &[AgentOperation]) -> Result<AgentId, ApiError> {
     let agents: BTreeSet<&AgentId> = operations.iter().map(|(agent_id, _)| agent_id).collect();
     match agents.first() {
         Some(agent_id) if agents.len() == 1 => Ok((*agent_id).clone()),
-        _ => Err(Failure::bad_request(
+        _ => Err(ApiError::bad_request(
             "Expecting 'if_versions' instead of If-Match: the operations are on several agents",
         )),
     }
@@ -139,22 +143,22 @@ struct TransactionEntry<'a> {
 }
 
 /// Returns a transaction's status, or 404 if the caller may view none of its operations.
-pub(crate) fn entry(
+pub(crate) fn get(
     app: &App,
     view: &View,
-    incoming: &Incoming,
+    request: &ApiRequest,
     id: &str,
-) -> Result<Response, Failure> {
-    let unknown = || Failure::NotFound(format!("No transaction found with ID '{id}'"));
+) -> Result<Response, ApiError> {
+    let unknown = || ApiError::NotFound(format!("No transaction found with ID '{id}'"));
     let parsed = TransactionId::parse(id).map_err(|_| unknown())?;
     let transaction = view.state.transaction(&parsed).ok_or_else(unknown)?;
-    let viewer = app.viewer(incoming);
+    let viewer = app.viewer(request);
     let records = || transaction.operation_ids.iter().filter_map(|id| view.state.operation(id));
     let is_visible = |id: &&resources::types::id::OperationId| {
-        view.state.operation(id).is_none_or(|record| viewer.sees_operation(&record.operation))
+        view.state.operation(id).is_none_or(|record| viewer.can_view_operation(&record.operation))
     };
     let shown: Vec<OperationEntry<'_>> = records()
-        .filter(|record| viewer.sees_operation(&record.operation))
+        .filter(|record| viewer.can_view_operation(&record.operation))
         .map(OperationEntry::from)
         .collect();
     if shown.is_empty() {
@@ -175,7 +179,7 @@ pub(crate) fn entry(
         operation_ids: operation_ids.iter().map(String::as_str).collect(),
         operations: shown,
     };
-    read::json(incoming, &entry)
+    read::json(request, &entry)
 }
 
 #[cfg(test)]
@@ -188,7 +192,7 @@ mod tests {
     fn check_refused(body: &Value, expected: &str, index: Option<u64>) {
         let failure = decode(body.to_string().as_bytes()).expect_err(expected);
         assert_eq!(failure.status().as_u16(), 400, "{body}");
-        let report = failure.full_report();
+        let report = failure.to_body();
         assert!(report.message.contains(expected), "{body}: {}", report.message);
         assert_eq!(report.index, index, "{body}");
     }
@@ -199,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn bodies() {
+    fn decodes_valid_bodies() {
         let body = json!({"operations": [reserve(json!("c-S0")), reserve(json!({"value": "c-S1"}))],
             "if_versions": {"c-S0": 7}});
         let (operations, versions) = decode(body.to_string().as_bytes()).unwrap();
@@ -213,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn bodies_that_are_none() {
+    fn rejects_invalid_bodies() {
         check_refused(&json!([]), "Expecting {\"operations\"", None);
         check_refused(&json!({"operations": [], "x": 1}), "unknown field `x`", None);
         check_refused(&json!({"operations": []}), "1 to 1024 operations, found 0", None);

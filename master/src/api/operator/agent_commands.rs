@@ -15,35 +15,39 @@ use resources::types::id::{AgentId, Principal};
 use serde::Deserialize;
 
 use crate::api::App;
-use crate::api::request::Incoming;
-use crate::api::request::error::{Failure, Refused};
-use crate::api::request::options::{Earnest, Options};
+use crate::api::request::ApiRequest;
+use crate::api::request::error::{ApiError, RejectionError};
+use crate::api::request::options::{Options, RunMode};
 use crate::api::write::dry_run;
-use crate::api::write::execute::until_decided;
+use crate::api::write::execute::call_leader;
 use crate::auth::{Action, Forbidden};
-use crate::leader::{Administration, Consistency, Granted};
+use crate::leader::{AdminCommand, Consistency, Reply};
 use crate::state::command::CommandKind;
 use crate::state::command::rejection::Rejection;
 use crate::state::operations::idempotency::IdempotencyKey;
 
 /// Nanoseconds per second.
-const SECOND: i32 = 1_000_000_000;
+const NANOS_PER_SECOND: i32 = 1_000_000_000;
 
 /// A command for one agent, with the permissions it requires.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Asked {
+struct AgentCommand {
     agent_id: AgentId,
     kind: CommandKind,
-    needs: &'static [(Action, &'static str)],
+    permissions: &'static [(Action, &'static str)],
 }
 
 /// Handles an agent command. Returns 200 once it is committed and applied.
-pub(crate) async fn call(app: &App, incoming: &Incoming, call: Call) -> Result<Response, Failure> {
-    let options = Options::of(incoming)?;
-    let asked = Asked::of(call)?;
-    incoming.asks_for(&asked.kind);
-    permitted(app, incoming, &asked)?;
-    execute(app, incoming, options, (asked.agent_id, asked.kind)).await
+pub(crate) async fn call(
+    app: &App,
+    request: &ApiRequest,
+    call: Call,
+) -> Result<Response, ApiError> {
+    let options = Options::of(request)?;
+    let command = AgentCommand::of(call)?;
+    request.set_command(&command.kind);
+    authorize(app, request, &command)?;
+    execute(app, request, options, (command.agent_id, command.kind)).await
 }
 
 /// The body of `POST /api/v1/agents/{id}/principal`.
@@ -59,54 +63,54 @@ struct PrincipalBody {
 /// permission as MARK_AGENT_GONE.
 pub(crate) async fn set_principal(
     app: &App,
-    incoming: &mut Incoming,
+    request: &mut ApiRequest,
     id: &str,
-) -> Result<Response, Failure> {
-    let options = Options::of(incoming)?;
-    let body = incoming.bytes().await?;
+) -> Result<Response, ApiError> {
+    let options = Options::of(request)?;
+    let body = request.bytes().await?;
     let body: PrincipalBody = serde_json::from_slice(&body).map_err(|error| {
-        Failure::bad_request(format!("Expecting {{\"principal\": NAME or null}}: {error}"))
+        ApiError::bad_request(format!("Expecting {{\"principal\": NAME or null}}: {error}"))
     })?;
     if body.principal.as_ref().is_some_and(String::is_empty) {
-        return Err(Failure::bad_request("Expecting a non-empty principal, or null to remove it"));
+        return Err(ApiError::bad_request("Expecting a non-empty principal, or null to remove it"));
     }
     let agent_id = AgentId::parse(id).map_err(|_| unknown())?;
     let principal = body.principal.map(Principal::new);
     let kind = CommandKind::SetAgentPrincipal { agent_id: agent_id.clone(), principal };
-    let asked = Asked { agent_id, kind, needs: &[(Action::MarkAgentGone, "move")] };
-    incoming.asks_for(&asked.kind);
-    permitted(app, incoming, &asked)?;
-    execute(app, incoming, options, (asked.agent_id, asked.kind)).await
+    let command = AgentCommand { agent_id, kind, permissions: &[(Action::MarkAgentGone, "move")] };
+    request.set_command(&command.kind);
+    authorize(app, request, &command)?;
+    execute(app, request, options, (command.agent_id, command.kind)).await
 }
 
 /// Executes or dry-runs an agent command that is already authorized.
 pub(crate) async fn execute(
     app: &App,
-    incoming: &Incoming,
+    request: &ApiRequest,
     options: Options,
     (agent_id, kind): (AgentId, CommandKind),
-) -> Result<Response, Failure> {
-    app.check_level(kind.needs())?;
+) -> Result<Response, ApiError> {
+    app.check_level(kind.required_level())?;
     let if_versions = versions(&agent_id, &options);
-    if options.earnest == Earnest::DryRun {
-        let view = app.view(incoming, Consistency::Linearizable).await?;
-        return dry_run::command(app, incoming, &view.state, (&if_versions, &kind));
+    if options.run_mode == RunMode::DryRun {
+        let view = app.view(request, Consistency::Linearizable).await?;
+        return dry_run::command(app, request, &view.state, (&if_versions, &kind));
     }
-    let decided = decide(app, incoming, (options.key, if_versions), kind.clone());
-    decided.await.map_err(|failure| as_mesos(&kind, failure))?;
+    let decided = propose(app, request, (options.key, if_versions), kind.clone());
+    decided.await.map_err(|failure| to_mesos_error(&kind, failure))?;
     // An empty body has no content type.
     Ok(Response::new(Body::empty()))
 }
 
 /// Executes a cluster-wide command that is already authorized.
-pub(crate) async fn cluster(
+pub(crate) async fn execute_cluster(
     app: &App,
-    incoming: &Incoming,
+    request: &ApiRequest,
     options: Options,
     kind: CommandKind,
-) -> Result<Granted, Failure> {
-    app.check_level(kind.needs())?;
-    decide(app, incoming, (options.key, BTreeMap::new()), kind).await
+) -> Result<Reply, ApiError> {
+    app.check_level(kind.required_level())?;
+    propose(app, request, (options.key, BTreeMap::new()), kind).await
 }
 
 /// Returns the `If-Match` precondition as a version map for this agent.
@@ -116,76 +120,76 @@ pub(crate) fn versions(agent_id: &AgentId, options: &Options) -> BTreeMap<AgentI
 
 /// Proposes a command and waits for its result. A rejection is in the log, so it is already
 /// audited.
-pub(crate) async fn decide(
+pub(crate) async fn propose(
     app: &App,
-    incoming: &Incoming,
+    request: &ApiRequest,
     (key, if_versions): (Option<IdempotencyKey>, BTreeMap<AgentId, u64>),
     kind: CommandKind,
-) -> Result<Granted, Failure> {
-    let (principal, source) = (incoming.principal.clone(), incoming.source.clone());
-    let administration = Administration { principal, source, key, if_versions, kind };
-    let decided = until_decided(app, incoming, || app.handle.administer(administration.clone()));
+) -> Result<Reply, ApiError> {
+    let (principal, source) = (request.principal.clone(), request.source.clone());
+    let administration = AdminCommand { principal, source, key, if_versions, kind };
+    let decided = call_leader(app, request, || app.handle.administer(administration.clone()));
     decided.await.inspect_err(|failure| {
-        incoming.is_noted.store(matches!(failure, Failure::Refused(_)), Ordering::Relaxed);
+        request.is_audited.store(matches!(failure, ApiError::Rejected(_)), Ordering::Relaxed);
     })
 }
 
-impl Asked {
-    fn of(call: Call) -> Result<Self, Failure> {
+impl AgentCommand {
+    fn of(call: Call) -> Result<Self, ApiError> {
         const MARK_GONE: (Action, &str) = (Action::MarkAgentGone, "mark gone");
         const DRAIN: (Action, &str) = (Action::DrainAgent, "drain");
         // Fields that do not belong to the call type are ignored.
         match (call.r#type(), call) {
-            (Type::MarkAgentGone, Call { mark_agent_gone: Some(asked), .. }) => {
-                let agent_id = agent_id(&asked.agent_id).ok_or_else(not_found)?;
+            (Type::MarkAgentGone, Call { mark_agent_gone: Some(command), .. }) => {
+                let agent_id = agent_id(&command.agent_id).ok_or_else(not_found)?;
                 let kind = CommandKind::MarkGone { agent_id: agent_id.clone() };
-                Ok(Self { agent_id, kind, needs: &[MARK_GONE] })
+                Ok(Self { agent_id, kind, permissions: &[MARK_GONE] })
             }
-            (Type::DrainAgent, Call { drain_agent: Some(asked), .. }) => {
-                let agent_id = agent_id(&asked.agent_id).ok_or_else(unknown)?;
+            (Type::DrainAgent, Call { drain_agent: Some(command), .. }) => {
+                let agent_id = agent_id(&command.agent_id).ok_or_else(unknown)?;
                 let (max_grace, mark_gone) = (
-                    asked.max_grace_period.as_ref().map(grace).transpose()?,
-                    asked.mark_gone.unwrap_or_default(),
+                    command.max_grace_period.as_ref().map(grace).transpose()?,
+                    command.mark_gone.unwrap_or_default(),
                 );
                 let kind = CommandKind::Drain { agent_id: agent_id.clone(), max_grace, mark_gone };
-                let needs: &[_] = if mark_gone { &[DRAIN, MARK_GONE] } else { &[DRAIN] };
-                Ok(Self { agent_id, kind, needs })
+                let permissions: &[_] = if mark_gone { &[DRAIN, MARK_GONE] } else { &[DRAIN] };
+                Ok(Self { agent_id, kind, permissions })
             }
-            (Type::DeactivateAgent, Call { deactivate_agent: Some(asked), .. }) => {
-                let agent_id = agent_id(&asked.agent_id).ok_or_else(unknown)?;
+            (Type::DeactivateAgent, Call { deactivate_agent: Some(command), .. }) => {
+                let agent_id = agent_id(&command.agent_id).ok_or_else(unknown)?;
                 let kind = CommandKind::Deactivate { agent_id: agent_id.clone() };
-                let needs = &[(Action::DeactivateAgent, "deactivate")];
-                Ok(Self { agent_id, kind, needs })
+                let permissions = &[(Action::DeactivateAgent, "deactivate")];
+                Ok(Self { agent_id, kind, permissions })
             }
-            (Type::ReactivateAgent, Call { reactivate_agent: Some(asked), .. }) => {
-                let agent_id = agent_id(&asked.agent_id).ok_or_else(unknown)?;
+            (Type::ReactivateAgent, Call { reactivate_agent: Some(command), .. }) => {
+                let agent_id = agent_id(&command.agent_id).ok_or_else(unknown)?;
                 let kind = CommandKind::Reactivate { agent_id: agent_id.clone() };
-                let needs = &[(Action::ReactivateAgent, "reactivate")];
-                Ok(Self { agent_id, kind, needs })
+                let permissions = &[(Action::ReactivateAgent, "reactivate")];
+                Ok(Self { agent_id, kind, permissions })
             }
-            _ => Err(Failure::bad_request("Expecting a command about an agent")),
+            _ => Err(ApiError::bad_request("Expecting a command about an agent")),
         }
     }
 }
 
 /// Authorizes the command without reading the state, so a denied caller learns nothing about the
 /// agent.
-fn permitted(app: &App, incoming: &Incoming, asked: &Asked) -> Result<(), Failure> {
-    let principal = incoming.principal.as_ref();
-    for (action, what) in asked.needs {
+fn authorize(app: &App, request: &ApiRequest, command: &AgentCommand) -> Result<(), ApiError> {
+    let principal = request.principal.as_ref();
+    for (action, verb) in command.permissions {
         if !app.config.authorizer.may(principal, *action, None) {
-            return Err(Forbidden::of(principal, what, "agents").into());
+            return Err(Forbidden::of(principal, verb, "agents").into());
         }
     }
     Ok(())
 }
 
 /// Maps an unknown agent to 404 for MARK_AGENT_GONE, as Mesos does. Other calls return 400.
-pub(crate) fn as_mesos(kind: &CommandKind, failure: Failure) -> Failure {
+pub(crate) fn to_mesos_error(kind: &CommandKind, failure: ApiError) -> ApiError {
     let is_unknown = matches!(
         &failure,
-        Failure::Refused(refused) if matches!(
-            **refused, Refused { rejection: Rejection::UnknownAgent { .. }, .. }
+        ApiError::Rejected(refused) if matches!(
+            **refused, RejectionError { rejection: Rejection::UnknownAgent { .. }, .. }
         )
     );
     match kind {
@@ -198,22 +202,24 @@ fn agent_id(id: &v1::AgentId) -> Option<AgentId> {
     AgentId::parse(&id.value).ok()
 }
 
-fn unknown() -> Failure {
-    Failure::bad_request(UNKNOWN)
+fn unknown() -> ApiError {
+    ApiError::bad_request(UNKNOWN)
 }
 
-fn not_found() -> Failure {
-    Failure::NotFound(UNKNOWN.to_owned())
+fn not_found() -> ApiError {
+    ApiError::NotFound(UNKNOWN.to_owned())
 }
 
 const UNKNOWN: &str = "No agent found with specified ID";
 
 /// Converts a `google.protobuf.Duration`, rejecting negative values.
-fn grace(given: &drain_agent::Duration) -> Result<Duration, Failure> {
+fn grace(given: &drain_agent::Duration) -> Result<Duration, ApiError> {
     let (seconds, nanos) = (given.seconds.unwrap_or_default(), given.nanos.unwrap_or_default());
     match (u64::try_from(seconds), u32::try_from(nanos)) {
-        (Ok(seconds), Ok(nanoseconds)) if nanos < SECOND => Ok(Duration::new(seconds, nanoseconds)),
-        _ => Err(Failure::bad_request(format!(
+        (Ok(seconds), Ok(nanoseconds)) if nanos < NANOS_PER_SECOND => {
+            Ok(Duration::new(seconds, nanoseconds))
+        }
+        _ => Err(ApiError::bad_request(format!(
             "Expecting 'max_grace_period' to be a non-negative duration, found {seconds} \
              seconds and {nanos} nanoseconds"
         ))),
@@ -226,11 +232,11 @@ mod tests {
 
     use super::*;
 
-    fn asked(json: &str) -> Result<Asked, (StatusCode, String)> {
+    fn parse_command(json: &str) -> Result<AgentCommand, (StatusCode, String)> {
         let call = proto::json::decode(json.as_bytes()).unwrap();
-        Asked::of(call).map_err(|failure| match failure {
-            Failure::BadRequest { text, .. } => (StatusCode::BAD_REQUEST, text),
-            Failure::NotFound(text) => (StatusCode::NOT_FOUND, text),
+        AgentCommand::of(call).map_err(|failure| match failure {
+            ApiError::BadRequest { text, .. } => (StatusCode::BAD_REQUEST, text),
+            ApiError::NotFound(text) => (StatusCode::NOT_FOUND, text),
             other => panic!("{other:?}"),
         })
     }
@@ -239,7 +245,7 @@ mod tests {
     fn a_drain_that_ends_in_gone_needs_both_permissions() {
         let call = r#"{"type": "DRAIN_AGENT", "drain_agent": {"agent_id": {"value": "c-S0"},
             "max_grace_period": {"seconds": 10, "nanos": 5}, "mark_gone": true}}"#;
-        let found = asked(call).unwrap();
+        let found = parse_command(call).unwrap();
         assert_eq!(
             found.kind,
             CommandKind::Drain {
@@ -248,40 +254,40 @@ mod tests {
                 mark_gone: true,
             },
         );
-        let actions: Vec<Action> = found.needs.iter().map(|(action, _)| *action).collect();
+        let actions: Vec<Action> = found.permissions.iter().map(|(action, _)| *action).collect();
         assert_eq!(actions, [Action::DrainAgent, Action::MarkAgentGone]);
         let plain = r#"{"type": "DRAIN_AGENT", "drain_agent": {"agent_id": {"value": "c-S0"}}}"#;
-        assert_eq!(asked(plain).unwrap().needs.len(), 1);
+        assert_eq!(parse_command(plain).unwrap().permissions.len(), 1);
     }
 
     #[test]
-    fn the_type_says_what_is_done() {
+    fn call_type_selects_the_command() {
         let call = r#"{"type": "DEACTIVATE_AGENT",
             "deactivate_agent": {"agent_id": {"value": "c-S0"}},
             "mark_agent_gone": {"agent_id": {"value": "c-S1"}}}"#;
         let agent_id = AgentId::parse("c-S0").unwrap();
-        assert_eq!(asked(call).unwrap().kind, CommandKind::Deactivate { agent_id });
+        assert_eq!(parse_command(call).unwrap().kind, CommandKind::Deactivate { agent_id });
     }
 
     #[test]
-    fn durations_below_nothing_are_400() {
+    fn invalid_durations_are_400() {
         for period in [r#"{"seconds": -1}"#, r#"{"nanos": -1}"#, r#"{"nanos": 1000000000}"#] {
             let call = format!(
                 r#"{{"type": "DRAIN_AGENT", "drain_agent": {{"agent_id": {{"value": "c-S0"}},
                 "max_grace_period": {period}}}}}"#
             );
-            let (status, text) = asked(&call).unwrap_err();
+            let (status, text) = parse_command(&call).unwrap_err();
             assert_eq!(status, StatusCode::BAD_REQUEST, "{period}");
             assert!(text.contains("'max_grace_period'"), "{text}");
         }
     }
 
     #[test]
-    fn ids_that_name_nothing() {
+    fn invalid_ids_are_unknown_agents() {
         let refused = |name: &str| {
             let member = name.to_lowercase();
             let id = r#"{"agent_id": {"value": ""}}"#;
-            asked(&format!(r#"{{"type": "{name}", "{member}": {id}}}"#)).unwrap_err()
+            parse_command(&format!(r#"{{"type": "{name}", "{member}": {id}}}"#)).unwrap_err()
         };
         for name in ["DRAIN_AGENT", "DEACTIVATE_AGENT", "REACTIVATE_AGENT"] {
             assert_eq!(refused(name), (StatusCode::BAD_REQUEST, UNKNOWN.to_owned()), "{name}");

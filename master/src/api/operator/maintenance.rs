@@ -14,21 +14,21 @@ use proto::mesos::v1::maintenance::{ClusterStatus, Schedule};
 use resources::cluster::machine::{InvalidSchedule, MachineId};
 
 use crate::api::App;
-use crate::api::render::read_context::Picture;
-use crate::api::request::Incoming;
-use crate::api::request::error::Failure;
+use crate::api::render::read_context::ReadContext;
+use crate::api::request::ApiRequest;
+use crate::api::request::error::ApiError;
 use crate::api::write::rules;
 use crate::auth::Action;
-use crate::leader::types::scheduler::InverseAnswer;
+use crate::leader::types::scheduler::InverseOfferResponse;
 use crate::state::Rule;
 use crate::state::cluster::maintenance::MaintenanceUpdate;
 
 /// Returns the schedule, or an empty one if the caller may not view it.
-pub(crate) fn schedule(picture: &Picture<'_>) -> Schedule {
-    if !picture.viewer.sees_schedule() {
+pub(crate) fn schedule(context: &ReadContext<'_>) -> Schedule {
+    if !context.viewer.can_view_schedule() {
         return Schedule::default();
     }
-    let windows = picture.view.state.maintenance().windows.iter();
+    let windows = context.view.state.maintenance().windows.iter();
     let windows = windows.filter_map(|window| {
         convert::window_to_wire(window.machines.iter(), &window.unavailability)
     });
@@ -37,16 +37,16 @@ pub(crate) fn schedule(picture: &Picture<'_>) -> Schedule {
 
 /// Returns the draining machines, with the frameworks' inverse offer responses, and the down
 /// machines.
-pub(crate) fn status(picture: &Picture<'_>, answers: &[InverseAnswer]) -> ClusterStatus {
-    if !picture.viewer.sees_maintenance() {
+pub(crate) fn status(context: &ReadContext<'_>, answers: &[InverseOfferResponse]) -> ClusterStatus {
+    if !context.viewer.can_view_maintenance() {
         return ClusterStatus::default();
     }
-    let maintenance = picture.view.state.maintenance();
+    let maintenance = context.view.state.maintenance();
     let mut statuses: BTreeMap<MachineId, Vec<InverseOfferStatus>> = BTreeMap::new();
     for answer in answers {
-        let Some(agent) = picture.view.state.agent(&answer.agent_id) else { continue };
+        let Some(agent) = context.view.state.agent(&answer.agent_id) else { continue };
         for machine in MachineId::of_agent(&agent.info.hostname, &agent.info.host) {
-            statuses.entry(machine).or_default().push(said(answer));
+            statuses.entry(machine).or_default().push(inverse_offer_status(answer));
         }
     }
     let draining = maintenance.draining().map(|(machine, _)| DrainingMachine {
@@ -59,7 +59,7 @@ pub(crate) fn status(picture: &Picture<'_>, answers: &[InverseAnswer]) -> Cluste
     }
 }
 
-fn said(answer: &InverseAnswer) -> InverseOfferStatus {
+fn inverse_offer_status(answer: &InverseOfferResponse) -> InverseOfferStatus {
     let status = if answer.is_accepted { Status::Accept } else { Status::Decline };
     InverseOfferStatus {
         status: status.into(),
@@ -73,18 +73,18 @@ fn said(answer: &InverseAnswer) -> InverseOfferStatus {
 /// POST /maintenance/schedule.
 pub(crate) async fn write_schedule(
     app: &App,
-    incoming: &mut Incoming,
-) -> Result<Response, Failure> {
-    let body = incoming.bytes().await?;
+    request: &mut ApiRequest,
+) -> Result<Response, ApiError> {
+    let body = request.bytes().await?;
     let schedule: Schedule = proto::json::decode(&body).map_err(|error| {
-        Failure::of_json("Failed to convert JSON into Schedule protobuf", error)
+        ApiError::from_json("Failed to convert JSON into Schedule protobuf", error)
     })?;
-    update(app, incoming, &schedule).await
+    update(app, request, &schedule).await
 }
 
 /// The state that machines are moved to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Way {
+pub(crate) enum MachineMode {
     Down,
     Up,
 }
@@ -92,57 +92,57 @@ pub(crate) enum Way {
 /// POST /machine/down and /machine/up.
 pub(crate) async fn write_machines(
     app: &App,
-    incoming: &mut Incoming,
-    way: Way,
-) -> Result<Response, Failure> {
-    let body = incoming.bytes().await?;
+    request: &mut ApiRequest,
+    mode: MachineMode,
+) -> Result<Response, ApiError> {
+    let body = request.bytes().await?;
     let machines = ElementDecoder::new(body.len())
         .decode_list::<v1::MachineId>(&body, Limit::Machines)
         .map_err(|error| {
-            Failure::of_json_list("Failed to convert JSON into a list of MachineID", error)
+            ApiError::from_json_list("Failed to convert JSON into a list of MachineID", error)
         })?;
-    machine(app, incoming, &machines, way).await
+    set_machines(app, request, &machines, mode).await
 }
 
 /// UPDATE_MAINTENANCE_SCHEDULE.
 pub(crate) async fn update(
     app: &App,
-    incoming: &Incoming,
+    request: &ApiRequest,
     schedule: &Schedule,
-) -> Result<Response, Failure> {
+) -> Result<Response, ApiError> {
     let windows = convert::schedule_from_wire(schedule).map_err(|error| invalid(&error))?;
-    set(app, incoming, MaintenanceUpdate::Schedule(windows)).await
+    set(app, request, MaintenanceUpdate::Schedule(windows)).await
 }
 
 /// START_MAINTENANCE and STOP_MAINTENANCE.
-pub(super) async fn machine(
+pub(super) async fn set_machines(
     app: &App,
-    incoming: &Incoming,
+    request: &ApiRequest,
     machines: &[v1::MachineId],
-    way: Way,
-) -> Result<Response, Failure> {
+    mode: MachineMode,
+) -> Result<Response, ApiError> {
     let machines = convert::machines_from_wire(machines).map_err(|error| invalid(&error))?;
-    let update = match way {
-        Way::Down => MaintenanceUpdate::Start(machines),
-        Way::Up => MaintenanceUpdate::Stop(machines),
+    let update = match mode {
+        MachineMode::Down => MaintenanceUpdate::Start(machines),
+        MachineMode::Up => MaintenanceUpdate::Stop(machines),
     };
-    set(app, incoming, update).await
+    set(app, request, update).await
 }
 
 async fn set(
     app: &App,
-    incoming: &Incoming,
+    request: &ApiRequest,
     update: MaintenanceUpdate,
-) -> Result<Response, Failure> {
+) -> Result<Response, ApiError> {
     let action = match &update {
         MaintenanceUpdate::Schedule(_) => Action::UpdateMaintenanceSchedule,
         MaintenanceUpdate::Start(_) => Action::StartMaintenance,
         MaintenanceUpdate::Stop(_) => Action::StopMaintenance,
     };
-    let permitted = app.config.authorizer.maintenance(incoming.principal.as_ref(), action);
-    rules::set(app, incoming, Rule::Maintenance(update), permitted).await
+    let permitted = app.config.authorizer.maintenance(request.principal.as_ref(), action);
+    rules::set(app, request, Rule::Maintenance(update), permitted).await
 }
 
-fn invalid(error: &InvalidSchedule) -> Failure {
-    Failure::bad_request(crate::api::request::error::sentence(&error.to_string()))
+fn invalid(error: &InvalidSchedule) -> ApiError {
+    ApiError::bad_request(crate::api::request::error::capitalize(&error.to_string()))
 }

@@ -27,17 +27,17 @@ use proto::convert;
 use proto::mesos::v1::master::call::Type;
 use proto::mesos::v1::master::{self, Call};
 
-use self::maintenance::Way;
+use self::maintenance::MachineMode;
 use super::App;
 use super::extension::{explain, leases, safeguard};
 use super::render::offers::Offers;
-use super::render::read_context::Picture;
+use super::render::read_context::ReadContext;
 use super::render::roles::Roles;
 use super::render::{v1_messages, v1_state};
-use super::request::error::Failure;
+use super::request::error::ApiError;
 use super::request::options::Options;
-use super::request::redirect::Standing;
-use super::request::{Incoming, negotiate};
+use super::request::redirect::LeaderLocation;
+use super::request::{ApiRequest, negotiate};
 use super::unversioned::read;
 use super::write::{execute, rules};
 use crate::leader::{Consistency, View};
@@ -70,50 +70,50 @@ enum Kind {
 }
 
 /// Handles `POST /api/v1`.
-pub(crate) async fn call(app: &App, incoming: &mut Incoming) -> Result<Response, Failure> {
-    admit(app, incoming).await?;
-    if incoming.head.method != Method::POST {
-        let received = incoming.head.method.clone();
-        return Err(Failure::MethodNotAllowed { allowed: &[Method::POST], received });
+pub(crate) async fn call(app: &App, request: &mut ApiRequest) -> Result<Response, ApiError> {
+    admit(app, request).await?;
+    if request.head.method != Method::POST {
+        let received = request.head.method.clone();
+        return Err(ApiError::MethodNotAllowed { allowed: &[Method::POST], received });
     }
-    let (kind, call) = decode(incoming).await?;
+    let (kind, call) = decode(request).await?;
     if is_mutating(kind) {
-        return mutate(app, incoming, kind, call).await;
+        return mutate(app, request, kind, call).await;
     }
     check(kind, &call)?;
-    let answer_as = negotiate::of_response(incoming.headers())?;
+    let media = negotiate::response_media(request.headers())?;
     match kind_of(kind) {
-        Kind::Read => answer_read(app, incoming, kind, answer_as).await,
+        Kind::Read => serve_read(app, request, kind, media).await,
         Kind::Mutating => unreachable!("mutating calls are handled above"),
         Kind::Teardown => match &call.teardown {
-            Some(asked) => teardown::call(app, incoming, asked).await,
+            Some(args) => teardown::call(app, request, args).await,
             None => Err(invalid("Expecting 'teardown' to be present")),
         },
-        Kind::Rule => rule(app, incoming, kind, *call).await,
-        Kind::Agent => agent_commands::call(app, incoming, *call).await,
+        Kind::Rule => set_rule(app, request, kind, *call).await,
+        Kind::Agent => agent_commands::call(app, request, *call).await,
         Kind::Safeguard => match call.safeguard_volumes {
-            Some(asked) => Box::pin(safeguard::call(app, incoming, *asked)).await,
+            Some(args) => Box::pin(safeguard::call(app, request, *args)).await,
             None => Err(invalid("Expecting 'safeguard_volumes' to be present")),
         },
         Kind::Renew => match call.renew_reservations {
-            Some(asked) => Box::pin(leases::renew(app, incoming, *asked)).await,
+            Some(args) => Box::pin(leases::renew(app, request, *args)).await,
             None => Err(invalid("Expecting 'renew_reservations' to be present")),
         },
-        Kind::Subscribe => events::open(app, incoming, answer_as).await,
+        Kind::Subscribe => events::open(app, request, media).await,
         Kind::Explain => match call.explain {
-            Some(asked) => {
-                let answer = Box::pin(explain::call(app, incoming, *asked)).await?;
-                Ok(respond(&answer, answer_as))
+            Some(args) => {
+                let answer = Box::pin(explain::call(app, request, *args)).await?;
+                Ok(respond(&answer, media))
             }
             None => Err(invalid("Expecting 'explain' to be present")),
         },
-        Kind::Files => Ok(respond(&process::call(app, incoming, *call).await?, answer_as)),
+        Kind::Files => Ok(respond(&process::call(app, request, *call).await?, media)),
         Kind::Logging => match &call.set_logging_level {
-            Some(asked) => process::set_level(app, incoming, asked),
+            Some(args) => process::set_level(app, request, args),
             None => Err(invalid("Expecting 'set_logging_level' to be present")),
         },
         Kind::Unknown => {
-            Err(Failure::NotImplemented("Call type UNKNOWN is not supported".to_owned()))
+            Err(ApiError::NotImplemented("Call type UNKNOWN is not supported".to_owned()))
         }
     }
 }
@@ -131,45 +131,49 @@ pub(super) fn is_read(kind: Type) -> bool {
 /// Executes an operation on resources.
 pub(super) async fn mutate(
     app: &App,
-    incoming: &Incoming,
+    request: &ApiRequest,
     kind: Type,
     call: Box<Call>,
-) -> Result<Response, Failure> {
+) -> Result<Response, ApiError> {
     check(kind, &call)?;
-    negotiate::of_response(incoming.headers())?;
-    let options = Options::of(incoming)?;
-    let asked = convert::operation::from_call(*call)?
+    negotiate::response_media(request.headers())?;
+    let options = Options::of(request)?;
+    let args = convert::operation::from_call(*call)?
         .ok_or_else(|| invalid("Expecting an operation on resources"))?;
-    execute::operation(app, incoming, options, asked).await
+    execute::operation(app, request, options, args).await
 }
 
 /// Executes a call that sets a rule. Fields that do not belong to the call type are ignored.
-async fn rule(app: &App, incoming: &Incoming, kind: Type, call: Call) -> Result<Response, Failure> {
+async fn set_rule(
+    app: &App,
+    request: &ApiRequest,
+    kind: Type,
+    call: Call,
+) -> Result<Response, ApiError> {
     match (kind, call) {
-        (Type::UpdateQuota, Call { update_quota: Some(asked), .. }) => {
-            quota::update(app, incoming, &asked).await
+        (Type::UpdateQuota, Call { update_quota: Some(args), .. }) => {
+            quota::update(app, request, &args).await
         }
-        (Type::SetQuota, Call { set_quota: Some(asked), .. }) => {
-            quota::set(app, incoming, asked.quota_request).await
+        (Type::SetQuota, Call { set_quota: Some(args), .. }) => {
+            quota::set(app, request, args.quota_request).await
         }
-        (Type::RemoveQuota, Call { remove_quota: Some(asked), .. }) => {
-            quota::remove(app, incoming, &asked.role).await
+        (Type::RemoveQuota, Call { remove_quota: Some(args), .. }) => {
+            quota::remove(app, request, &args.role).await
         }
-        (
-            Type::UpdateMaintenanceSchedule,
-            Call { update_maintenance_schedule: Some(asked), .. },
-        ) => maintenance::update(app, incoming, &asked.schedule).await,
-        (Type::StartMaintenance, Call { start_maintenance: Some(asked), .. }) => {
-            maintenance::machine(app, incoming, &asked.machines, Way::Down).await
+        (Type::UpdateMaintenanceSchedule, Call { update_maintenance_schedule: Some(args), .. }) => {
+            maintenance::update(app, request, &args.schedule).await
         }
-        (Type::StopMaintenance, Call { stop_maintenance: Some(asked), .. }) => {
-            maintenance::machine(app, incoming, &asked.machines, Way::Up).await
+        (Type::StartMaintenance, Call { start_maintenance: Some(args), .. }) => {
+            maintenance::set_machines(app, request, &args.machines, MachineMode::Down).await
         }
-        (Type::UpdateWeights, Call { update_weights: Some(asked), .. }) => {
-            weights::update(app, incoming, &asked.weight_infos).await
+        (Type::StopMaintenance, Call { stop_maintenance: Some(args), .. }) => {
+            maintenance::set_machines(app, request, &args.machines, MachineMode::Up).await
         }
-        (Type::GuardRole, Call { guard_role: Some(asked), .. }) => {
-            rules::guard(app, incoming, &asked).await
+        (Type::UpdateWeights, Call { update_weights: Some(args), .. }) => {
+            weights::update(app, request, &args.weight_infos).await
+        }
+        (Type::GuardRole, Call { guard_role: Some(args), .. }) => {
+            rules::guard(app, request, &args).await
         }
         _ => Err(invalid("Expecting the member that 'type' names to be present")),
     }
@@ -177,15 +181,15 @@ async fn rule(app: &App, incoming: &Incoming, kind: Type, call: Call) -> Result<
 
 /// Checks leadership before the body is validated. The body is decoded early only where the call
 /// type matters: any master serves a stale read, and a mutating call may wait briefly for a leader.
-async fn admit(app: &App, incoming: &mut Incoming) -> Result<(), Failure> {
-    let is_stale = super::consistency(incoming)? == Consistency::Stale;
-    let standing = app.settled(None).await;
-    match standing {
-        Standing::Here(_) => return Ok(()),
-        Standing::Elsewhere(_) if !is_stale => return Err(app.not_here(incoming)),
-        Standing::Elsewhere(_) | Standing::Nowhere => {}
+async fn admit(app: &App, request: &mut ApiRequest) -> Result<(), ApiError> {
+    let is_stale = super::consistency(request)? == Consistency::Stale;
+    let location = app.locate_leader(None).await;
+    match location {
+        LeaderLocation::Local(_) => return Ok(()),
+        LeaderLocation::Remote(_) if !is_stale => return Err(app.not_leader_error(request)),
+        LeaderLocation::Remote(_) | LeaderLocation::Unknown => {}
     }
-    match decode(incoming).await.map(|(kind, _)| kind_of(kind)) {
+    match decode(request).await.map(|(kind, _)| kind_of(kind)) {
         Ok(Kind::Read | Kind::Files) if is_stale => Ok(()),
         Ok(
             Kind::Mutating
@@ -194,45 +198,45 @@ async fn admit(app: &App, incoming: &mut Incoming) -> Result<(), Failure> {
             | Kind::Agent
             | Kind::Safeguard
             | Kind::Renew,
-        ) if standing == Standing::Nowhere => execute::admit(app, incoming).await,
-        Ok(_) | Err(_) => Err(app.not_here(incoming)),
+        ) if location == LeaderLocation::Unknown => execute::admit(app, request).await,
+        Ok(_) | Err(_) => Err(app.not_leader_error(request)),
     }
 }
 
 /// Returns the decoded call, reading the body unless the fast path already has.
-pub(super) async fn decode(incoming: &mut Incoming) -> Result<(Type, Box<Call>), Failure> {
-    if let Some(known) = incoming.call.take() {
+pub(super) async fn decode(request: &mut ApiRequest) -> Result<(Type, Box<Call>), ApiError> {
+    if let Some(known) = request.call.take() {
         return Ok(known);
     }
-    let media = negotiate::of_request(incoming.headers())?;
-    let body = incoming.bytes().await?;
+    let media = negotiate::request_media(request.headers())?;
+    let body = request.bytes().await?;
     let call: Box<Call> = match media {
-        Media::Json => proto::json::decode(&body)
-            .map(Box::new)
-            .map_err(|error| Failure::of_json("Failed to convert JSON into Call protobuf", error)),
-        Media::Protobuf => proto::json::decode_binary(&body)
-            .map(Box::new)
-            .map_err(|error| Failure::of_binary("Failed to parse body into Call protobuf", error)),
+        Media::Json => proto::json::decode(&body).map(Box::new).map_err(|error| {
+            ApiError::from_json("Failed to convert JSON into Call protobuf", error)
+        }),
+        Media::Protobuf => proto::json::decode_binary(&body).map(Box::new).map_err(|error| {
+            ApiError::from_binary("Failed to parse body into Call protobuf", error)
+        }),
     }?;
     let kind = call.r#type.and_then(|number| Type::try_from(number).ok());
     match kind {
         Some(kind) => {
-            incoming.named = Some(kind);
+            request.call_type = Some(kind);
             Ok((kind, call))
         }
         None => Err(invalid("Expecting 'type' to be present")),
     }
 }
 
-fn invalid(reason: &str) -> Failure {
-    Failure::bad_request(format!("Failed to validate master::Call: {reason}"))
+fn invalid(reason: &str) -> ApiError {
+    ApiError::bad_request(format!("Failed to validate master::Call: {reason}"))
 }
 
 /// Checks that the field required by the call type is present.
-fn check(kind: Type, call: &Call) -> Result<(), Failure> {
-    let expect = |is_there: bool, member: &str| match is_there {
+fn check(kind: Type, call: &Call) -> Result<(), ApiError> {
+    let expect = |is_present: bool, field: &str| match is_present {
         true => Ok(()),
-        false => Err(invalid(&format!("Expecting '{member}' to be present"))),
+        false => Err(invalid(&format!("Expecting '{field}' to be present"))),
     };
     match kind {
         Type::ReserveResources => expect(call.reserve_resources.is_some(), "reserve_resources"),
@@ -320,29 +324,29 @@ fn kind_of(kind: Type) -> Kind {
     }
 }
 
-async fn answer_read(
+async fn serve_read(
     app: &App,
-    incoming: &Incoming,
+    request: &ApiRequest,
     kind: Type,
-    answer_as: Media,
-) -> Result<Response, Failure> {
-    let (consistency, viewer) = (super::consistency(incoming)?, app.viewer(incoming));
-    let mut seen = None;
+    media: Media,
+) -> Result<Response, ApiError> {
+    let (consistency, viewer) = (super::consistency(request)?, app.viewer(request));
+    let mut read_view = None;
     let answer = match kind {
         Type::GetHealth => v1_messages::health(),
         Type::GetVersion => v1_messages::version(),
         Type::GetLoggingLevel => v1_messages::logging_level(&app.config),
-        Type::GetFlags if viewer.sees_flags() => v1_messages::flags(&app.config),
+        Type::GetFlags if viewer.can_view_flags() => v1_messages::flags(&app.config),
         Type::GetFlags => {
-            return Err(Failure::Forbidden("not authorized to view the flags".to_owned()));
+            return Err(ApiError::Forbidden("not authorized to view the flags".to_owned()));
         }
-        Type::GetMetrics => v1_messages::metrics(&read::samples_for(app, incoming).await),
+        Type::GetMetrics => v1_messages::metrics(&read::samples_for(app, request).await),
         _ => {
-            let view = app.view(incoming, consistency).await?;
+            let view = app.view(request, consistency).await?;
             if let Type::GetState | Type::GetTasks | Type::GetAgents = kind {
-                return large(app, incoming, view, (kind, answer_as)).await;
+                return stream_large_read(app, request, view, (kind, media)).await;
             }
-            let view = seen.insert(view);
+            let view = read_view.insert(view);
             let offers = match kind {
                 Type::GetExecutors
                 | Type::GetOperations
@@ -351,65 +355,65 @@ async fn answer_read(
                 | Type::GetMaintenanceSchedule
                 | Type::GetMaintenanceStatus
                 | Type::GetMaster => Offers::default(),
-                _ => Offers::now(app).await,
+                _ => Offers::fetch(app).await,
             };
-            let picture = Picture { view, offers: &offers, viewer };
+            let context = ReadContext { view, offers: &offers, viewer };
             if kind == Type::GetMaintenanceStatus {
-                let answers = app.handle.inverse_answers().await;
-                v1_messages::maintenance_status(&picture, &answers)
+                let answers = app.handle.inverse_offer_responses().await;
+                v1_messages::maintenance_status(&context, &answers)
             } else {
-                of_picture(app, kind, &picture)
+                render_read(app, kind, &context)
             }
         }
     };
-    let mut response = respond(&answer, answer_as);
-    if let Some(view) = &seen {
-        super::request::staleness::mark(app, consistency, view.applied, &mut response);
+    let mut response = respond(&answer, media);
+    if let Some(view) = &read_view {
+        super::request::staleness::add_headers(app, consistency, view.applied, &mut response);
     }
     Ok(response)
 }
 
-fn respond(answer: &master::Response, answer_as: Media) -> Response {
-    let body = match answer_as {
+fn respond(answer: &master::Response, media: Media) -> Response {
+    let body = match media {
         Media::Json => proto::json::encode_response(answer),
         Media::Protobuf => answer.encode_to_vec(),
     };
     let mut response = Response::new(Body::from(body));
-    response.headers_mut().insert(CONTENT_TYPE, answer_as.header());
+    response.headers_mut().insert(CONTENT_TYPE, media.header());
     response
 }
 
 /// Streams GET_STATE, GET_TASKS or GET_AGENTS, which can be very large.
-async fn large(
+async fn stream_large_read(
     app: &App,
-    incoming: &Incoming,
+    request: &ApiRequest,
     view: View,
-    (kind, answer_as): (Type, Media),
-) -> Result<Response, Failure> {
-    let (consistency, applied) = (super::consistency(incoming)?, view.applied);
-    let offers = if kind == Type::GetTasks { Offers::default() } else { Offers::now(app).await };
-    let source = Arc::new(app.source(incoming, view, offers));
-    let document = match kind {
-        Type::GetState => v1_state::state(&source, answer_as),
-        Type::GetAgents => v1_state::agents(&source, answer_as),
-        _ => v1_state::tasks(&source, answer_as),
+    (kind, media): (Type, Media),
+) -> Result<Response, ApiError> {
+    let (consistency, applied) = (super::consistency(request)?, view.applied);
+    let offers = if kind == Type::GetTasks { Offers::default() } else { Offers::fetch(app).await };
+    let source = Arc::new(app.owned_context(request, view, offers));
+    let body = match kind {
+        Type::GetState => v1_state::state(&source, media),
+        Type::GetAgents => v1_state::agents(&source, media),
+        _ => v1_state::tasks(&source, media),
     };
-    let mut response = document.respond(answer_as.header());
-    super::request::staleness::mark(app, consistency, applied, &mut response);
+    let mut response = body.respond(media.header());
+    super::request::staleness::add_headers(app, consistency, applied, &mut response);
     Ok(response)
 }
 
 /// Renders the reads that need the state.
-fn of_picture(app: &App, kind: Type, picture: &Picture<'_>) -> master::Response {
+fn render_read(app: &App, kind: Type, context: &ReadContext<'_>) -> master::Response {
     match kind {
-        Type::GetFrameworks => v1_messages::frameworks(picture),
-        Type::GetExecutors => v1_messages::executors(picture),
-        Type::GetOperations => v1_messages::operations(picture),
-        Type::GetRoles => v1_messages::roles(&Roles::of(picture, app.config.whitelist.as_ref())),
-        Type::GetQuota => v1_messages::quota(picture),
-        Type::GetWeights => v1_messages::weights(picture),
-        Type::GetMaintenanceSchedule => v1_messages::maintenance_schedule(picture),
-        Type::GetMaster => v1_messages::master(picture.view, &app.config),
+        Type::GetFrameworks => v1_messages::frameworks(context),
+        Type::GetExecutors => v1_messages::executors(context),
+        Type::GetOperations => v1_messages::operations(context),
+        Type::GetRoles => v1_messages::roles(&Roles::of(context, app.config.whitelist.as_ref())),
+        Type::GetQuota => v1_messages::quota(context),
+        Type::GetWeights => v1_messages::weights(context),
+        Type::GetMaintenanceSchedule => v1_messages::maintenance_schedule(context),
+        Type::GetMaster => v1_messages::master(context.view, &app.config),
         other => unreachable!("kind_of() names no further reads: {other:?}"),
     }
 }

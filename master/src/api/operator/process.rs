@@ -5,26 +5,26 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::response::Response;
-use edge::files::{Endpoint, FileError, Files, Found, Part, Shown, look};
-use edge::verbosity::Raise;
+use edge::files::{Attachment, Endpoint, FileChunk, FileError, FileResponse, Files, serve_query};
+use edge::verbosity::LevelChange;
 use proto::mesos::v1::master::call::SetLoggingLevel;
 use proto::mesos::v1::master::response::{ListFiles, ReadFile, Type};
 use proto::mesos::v1::master::{self, Call};
 
 use crate::api::App;
-use crate::api::request::Incoming;
-use crate::api::request::error::Failure;
-use crate::api::request::options::{Earnest, Options};
+use crate::api::request::ApiRequest;
+use crate::api::request::error::ApiError;
+use crate::api::request::options::{Options, RunMode};
 use crate::api::unversioned::read;
 
 /// The virtual path at which Mesos clients expect the log.
 const LOG: &str = "/master/log";
 
 /// Handles `/logging/toggle`: returns the log level, or raises it temporarily.
-pub(crate) fn toggle(app: &App, incoming: &Incoming) -> Result<Response, Failure> {
-    may_read(app, incoming, "/logging/toggle")?;
-    match Raise::asked(incoming.query()?).map_err(Failure::bad_request)? {
-        Some(asked) => raise(app, incoming, asked),
+pub(crate) fn toggle(app: &App, request: &ApiRequest) -> Result<Response, ApiError> {
+    authorize_endpoint(app, request, "/logging/toggle")?;
+    match LevelChange::from_query(request.query()?).map_err(ApiError::bad_request)? {
+        Some(args) => raise(app, request, args),
         None => Ok(Response::new(Body::from(format!("{}\n", app.config.verbosity.level())))),
     }
 }
@@ -32,23 +32,23 @@ pub(crate) fn toggle(app: &App, incoming: &Incoming) -> Result<Response, Failure
 /// SET_LOGGING_LEVEL.
 pub(super) fn set_level(
     app: &App,
-    incoming: &Incoming,
-    asked: &SetLoggingLevel,
-) -> Result<Response, Failure> {
-    let nanoseconds = u64::try_from(asked.duration.nanoseconds);
-    let nanoseconds =
-        nanoseconds.map_err(|_| Failure::bad_request("Expecting 'duration' not to be negative"))?;
+    request: &ApiRequest,
+    args: &SetLoggingLevel,
+) -> Result<Response, ApiError> {
+    let nanoseconds = u64::try_from(args.duration.nanoseconds);
+    let nanoseconds = nanoseconds
+        .map_err(|_| ApiError::bad_request("Expecting 'duration' not to be negative"))?;
     let duration = Duration::from_nanos(nanoseconds);
-    raise(app, incoming, Raise { level: asked.level, duration })
+    raise(app, request, LevelChange { level: args.level, duration })
 }
 
-fn raise(app: &App, incoming: &Incoming, asked: Raise) -> Result<Response, Failure> {
-    if !app.viewer(incoming).sets_log_level() {
+fn raise(app: &App, request: &ApiRequest, args: LevelChange) -> Result<Response, ApiError> {
+    if !app.viewer(request).can_set_log_level() {
         let text = "not authorized to set the log level";
-        return Err(Failure::Forbidden(text.to_owned()));
+        return Err(ApiError::Forbidden(text.to_owned()));
     }
-    if Options::of(incoming)?.earnest == Earnest::Real {
-        app.config.verbosity.raise(asked, incoming.principal.as_ref());
+    if Options::of(request)?.run_mode == RunMode::Real {
+        app.config.verbosity.raise(args, request.principal.as_ref());
     }
     // An empty body has no content type.
     Ok(Response::new(Body::empty()))
@@ -57,69 +57,73 @@ fn raise(app: &App, incoming: &Incoming, asked: Raise) -> Result<Response, Failu
 /// `/files/browse`, `/files/read`, `/files/download` and `/files/debug`.
 pub(crate) async fn files(
     app: &App,
-    incoming: &Incoming,
+    request: &ApiRequest,
     endpoint: Endpoint,
-) -> Result<Response, Failure> {
+) -> Result<Response, ApiError> {
     if endpoint == Endpoint::Debug {
-        may_read(app, incoming, "/files/debug")?;
+        authorize_endpoint(app, request, "/files/debug")?;
     }
-    let (shown, query) = (shown(app, incoming), incoming.query()?.clone());
-    match on_disk(move || look(&shown, endpoint, &query)).await? {
-        Found::Value(value) => read::json(incoming, &value),
-        Found::File(response) => Ok(response),
+    let (exposed, query) = (exposed_files(app, request), request.query()?.clone());
+    match run_blocking(move || serve_query(&exposed, endpoint, &query)).await? {
+        FileResponse::Value(value) => read::json(request, &value),
+        FileResponse::File(response) => Ok(response),
     }
 }
 
 /// LIST_FILES and READ_FILE.
 pub(crate) async fn call(
     app: &App,
-    incoming: &Incoming,
+    request: &ApiRequest,
     call: Call,
-) -> Result<master::Response, Failure> {
+) -> Result<master::Response, ApiError> {
     let of = |kind: Type| master::Response { r#type: Some(kind.into()), ..Default::default() };
-    let shown = shown(app, incoming);
+    let exposed = exposed_files(app, request);
     match call {
-        Call { list_files: Some(asked), .. } => {
-            let file_infos = on_disk(move || shown.list(&asked.path)).await?;
+        Call { list_files: Some(args), .. } => {
+            let file_infos = run_blocking(move || exposed.list(&args.path)).await?;
             let list_files = Some(ListFiles { file_infos });
             Ok(master::Response { list_files, ..of(Type::ListFiles) })
         }
-        Call { read_file: Some(asked), .. } => {
-            let read = move || shown.read(&asked.path, asked.offset, asked.length);
-            let Part { size, data } = on_disk(read).await?;
+        Call { read_file: Some(args), .. } => {
+            let read = move || exposed.read(&args.path, args.offset, args.length);
+            let FileChunk { size, data } = run_blocking(read).await?;
             let read_file = Some(ReadFile { size, data: data.into() });
             Ok(master::Response { read_file, ..of(Type::ReadFile) })
         }
-        _ => Err(Failure::bad_request("Expecting the member that 'type' names to be present")),
+        _ => Err(ApiError::bad_request("Expecting the member that 'type' names to be present")),
     }
 }
 
 /// Checks the ACLs on an endpoint path.
-fn may_read(app: &App, incoming: &Incoming, path: &str) -> Result<(), Failure> {
-    match app.viewer(incoming).reads(path) {
+fn authorize_endpoint(app: &App, request: &ApiRequest, path: &str) -> Result<(), ApiError> {
+    match app.viewer(request).can_read_endpoint(path) {
         true => Ok(()),
-        false => Err(Failure::Forbidden(format!("not authorized to read {path}"))),
+        false => Err(ApiError::Forbidden(format!("not authorized to read {path}"))),
     }
 }
 
 /// Returns the files that this process exposes, with the caller's permission.
-fn shown(app: &App, incoming: &Incoming) -> Files {
-    let is_permitted = app.viewer(incoming).reads_log();
+fn exposed_files(app: &App, request: &ApiRequest) -> Files {
+    let is_permitted = app.viewer(request).can_read_log();
     let log = app.config.log_file.clone();
-    let log =
-        log.map(|place| Shown { name: LOG.to_owned(), place, linked: Vec::new(), is_permitted });
-    Files { shown: log.into_iter().collect() }
+    let log = log.map(|path| Attachment {
+        name: LOG.to_owned(),
+        path,
+        link_targets: Vec::new(),
+        is_permitted,
+    });
+    Files { attachments: log.into_iter().collect() }
 }
 
 /// Runs a file operation on a blocking thread.
-async fn on_disk<T: Send + 'static>(
-    look: impl FnOnce() -> Result<T, FileError> + Send + 'static,
-) -> Result<T, Failure> {
-    let found = tokio::task::spawn_blocking(look).await;
-    let found = found.map_err(|error| Failure::Internal(error.to_string()))?;
+async fn run_blocking<T: Send + 'static>(
+    job: impl FnOnce() -> Result<T, FileError> + Send + 'static,
+) -> Result<T, ApiError> {
+    let found = tokio::task::spawn_blocking(job).await;
+    let found = found.map_err(|error| ApiError::Internal(error.to_string()))?;
     found.map_err(|error| match error {
-        FileError::NotFound => Failure::NotFound(error.to_string()),
-        FileError::Forbidden => Failure::Forbidden(error.to_string()),
-        FileError::Invalid(reason) => Failure::bad_request(reason),
+        FileError::NotFound => ApiError::NotFound(error.to_string()),
+        FileError::Forbidden => ApiError::Forbidden(error.to_string()),
+        FileError::Invalid(reason) => ApiError::bad_request(reason),
     })
 }

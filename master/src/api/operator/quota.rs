@@ -13,43 +13,43 @@ use resources::cluster::quota::{Quota, QuotaConfig};
 use resources::types::role::Role;
 
 use crate::api::App;
-use crate::api::render::read_context::Picture;
-use crate::api::request::Incoming;
-use crate::api::request::error::Failure;
+use crate::api::render::read_context::ReadContext;
+use crate::api::request::ApiRequest;
+use crate::api::request::error::ApiError;
 use crate::api::write::rules;
 use crate::leader::Consistency;
 use crate::state::Rule;
-use crate::state::cluster::quota::{Prior, QuotaUpdate};
+use crate::state::cluster::quota::{QuotaPrecondition, QuotaUpdate};
 
 /// Resource names in all quotas together. The allocator keeps a sum per role and name.
 const NAMES_MAX: usize = 256;
 
 /// Returns the quotas that the caller may view.
-pub(crate) fn status(picture: &Picture<'_>) -> QuotaStatus {
-    let quotas = picture.view.state.quotas();
-    convert::quota::status(quotas.filter(|(role, _)| picture.viewer.sees_quota(role.as_str())))
+pub(crate) fn status(context: &ReadContext<'_>) -> QuotaStatus {
+    let quotas = context.view.state.quotas();
+    convert::quota::status(quotas.filter(|(role, _)| context.viewer.can_view_quota(role.as_str())))
 }
 
 /// POST /quota and DELETE /quota/<role>.
-pub(crate) async fn write(app: &App, incoming: &mut Incoming) -> Result<Response, Failure> {
+pub(crate) async fn write(app: &App, incoming: &mut ApiRequest) -> Result<Response, ApiError> {
     if incoming.head.method == Method::DELETE {
-        let role = named_in(incoming.head.uri.path())?;
+        let role = role_from_path(incoming.head.uri.path())?;
         return remove(app, incoming, &role).await;
     }
     let body = incoming.bytes().await?;
-    let request: QuotaRequest = proto::json::decode(&body)
-        .map_err(|error| Failure::of_json("Failed to parse set quota request JSON", error))?;
-    set(app, incoming, request).await
+    let quota_request: QuotaRequest = proto::json::decode(&body)
+        .map_err(|error| ApiError::from_json("Failed to parse set quota request JSON", error))?;
+    set(app, incoming, quota_request).await
 }
 
 /// Extracts the role from `/quota/<role>`.
-fn named_in(path: &str) -> Result<String, Failure> {
+fn role_from_path(path: &str) -> Result<String, ApiError> {
     let segments: Option<Vec<Cow<'_, str>>> =
         path.split('/').filter(|segment| !segment.is_empty()).map(form::decode_path).collect();
     let segments = segments.unwrap_or_default();
-    let behind = segments.iter().position(|segment| segment == "quota").map_or(0, |at| at + 1);
-    match &segments[behind..] {
-        [] => Err(Failure::bad_request("Expecting DELETE /quota/<role>")),
+    let role_start = segments.iter().position(|segment| segment == "quota").map_or(0, |at| at + 1);
+    match &segments[role_start..] {
+        [] => Err(ApiError::bad_request("Expecting DELETE /quota/<role>")),
         role => Ok(role.join("/")),
     }
 }
@@ -57,64 +57,74 @@ fn named_in(path: &str) -> Result<String, Failure> {
 /// UPDATE_QUOTA.
 pub(crate) async fn update(
     app: &App,
-    incoming: &Incoming,
+    request: &ApiRequest,
     call: &UpdateQuota,
-) -> Result<Response, Failure> {
+) -> Result<Response, ApiError> {
     let configs = call.quota_configs.iter().map(convert::quota::config_from_wire);
     let configs = configs.collect::<Result<_, _>>()?;
-    change(app, incoming, QuotaUpdate { configs, force: call.force(), prior: Prior::Any }).await
+    change(
+        app,
+        request,
+        QuotaUpdate { configs, force: call.force(), prior: QuotaPrecondition::Any },
+    )
+    .await
 }
 
 /// SET_QUOTA.
 pub(crate) async fn set(
     app: &App,
-    incoming: &Incoming,
-    request: QuotaRequest,
-) -> Result<Response, Failure> {
-    let force = request.force();
-    let configs = vec![convert::quota::request_from_wire(request)?];
-    change(app, incoming, QuotaUpdate { configs, force, prior: Prior::Without }).await
+    incoming: &ApiRequest,
+    quota_request: QuotaRequest,
+) -> Result<Response, ApiError> {
+    let force = quota_request.force();
+    let configs = vec![convert::quota::request_from_wire(quota_request)?];
+    change(app, incoming, QuotaUpdate { configs, force, prior: QuotaPrecondition::Without }).await
 }
 
 /// REMOVE_QUOTA.
 pub(crate) async fn remove(
     app: &App,
-    incoming: &Incoming,
+    request: &ApiRequest,
     role: &str,
-) -> Result<Response, Failure> {
+) -> Result<Response, ApiError> {
     let role = Role::parse(role)
-        .map_err(|error| Failure::bad_request(format!("Invalid quota remove request: {error}")))?;
+        .map_err(|error| ApiError::bad_request(format!("Invalid quota remove request: {error}")))?;
     let configs = vec![QuotaConfig { role, quota: Quota::default() }];
-    change(app, incoming, QuotaUpdate { configs, force: false, prior: Prior::With }).await
+    change(app, request, QuotaUpdate { configs, force: false, prior: QuotaPrecondition::With })
+        .await
 }
 
-async fn change(app: &App, incoming: &Incoming, update: QuotaUpdate) -> Result<Response, Failure> {
+async fn change(
+    app: &App,
+    request: &ApiRequest,
+    update: QuotaUpdate,
+) -> Result<Response, ApiError> {
     let roles = || update.configs.iter().map(|config| &config.role);
     rules::check_allowed(app, roles())?;
-    let principal = incoming.principal.as_ref();
+    let principal = request.principal.as_ref();
     let permitted = app.config.authorizer.quota(principal, roles());
     if permitted.is_ok() {
         // A stale read suffices: the leader applies every write before it responds.
-        let state = app.view(incoming, Consistency::Stale).await?.state;
+        let state = app.view(request, Consistency::Stale).await?.state;
         check_names(state.quotas().map(|(_, quota)| quota), &update)?;
     }
-    rules::set(app, incoming, Rule::Quota(update), permitted).await
+    rules::set(app, request, Rule::Quota(update), permitted).await
 }
 
 /// Refuses an update that adds resource names beyond the limit. One that adds none always passes.
 fn check_names<'a>(
-    in_force: impl Iterator<Item = &'a Quota>,
+    current: impl Iterator<Item = &'a Quota>,
     update: &'a QuotaUpdate,
-) -> Result<(), Failure> {
+) -> Result<(), ApiError> {
     let names_of = |quota: &'a Quota| {
         let limited = quota.limits.0.keys().map(String::as_str);
         quota.guarantees.iter().map(|(name, _)| name).chain(limited)
     };
-    let mut names: BTreeSet<&str> = in_force.flat_map(names_of).collect();
+    let mut names: BTreeSet<&str> = current.flat_map(names_of).collect();
     let before = names.len();
     names.extend(update.configs.iter().flat_map(|config| names_of(&config.quota)));
     if names.len() > NAMES_MAX.max(before) {
-        return Err(Failure::OverLimit(format!(
+        return Err(ApiError::OverLimit(format!(
             "Quotas would use {} resource names; the limit is {NAMES_MAX}. Remove the quotas on \
              resources that are no longer used",
             names.len()
@@ -128,8 +138,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_role_of_a_path() {
-        let named = |path: &str| named_in(path).ok();
+    fn role_is_parsed_from_the_path() {
+        let named = |path: &str| role_from_path(path).ok();
         for path in ["/quota/ads", "/master/quota/ads", "/quota/ads/", "//quota//ads"] {
             assert_eq!(named(path).as_deref(), Some("ads"), "{path}");
         }

@@ -11,9 +11,9 @@ use resources::types::id::FrameworkId;
 
 use super::agent_commands;
 use crate::api::App;
-use crate::api::request::Incoming;
-use crate::api::request::error::Failure;
-use crate::api::request::options::{Earnest, Options};
+use crate::api::request::ApiRequest;
+use crate::api::request::error::ApiError;
+use crate::api::request::options::{Options, RunMode};
 use crate::api::write::dry_run;
 use crate::auth::Action;
 use crate::leader::Consistency;
@@ -21,52 +21,52 @@ use crate::state::State;
 use crate::state::command::CommandKind;
 
 /// Handles `/teardown`, which takes `frameworkId=…` in a form body.
-pub(crate) async fn legacy(app: &App, incoming: &mut Incoming) -> Result<Response, Failure> {
-    let body = incoming.bytes().await?;
+pub(crate) async fn legacy(app: &App, request: &mut ApiRequest) -> Result<Response, ApiError> {
+    let body = request.bytes().await?;
     let malformed = |why: &dyn std::fmt::Display| format!("Unable to decode query string: {why}");
     let text = std::str::from_utf8(&body)
-        .map_err(|_| Failure::bad_request(malformed(&"the body is not UTF-8")))?;
-    let fields = form::parse(text).map_err(|error| Failure::bad_request(malformed(&error)))?;
+        .map_err(|_| ApiError::bad_request(malformed(&"the body is not UTF-8")))?;
+    let fields = form::parse(text).map_err(|error| ApiError::bad_request(malformed(&error)))?;
     let Some(id) = fields.get("frameworkId") else {
         let missing = "Missing 'frameworkId' query parameter in the request body";
-        return Err(Failure::bad_request(missing));
+        return Err(ApiError::bad_request(missing));
     };
-    remove(app, incoming, id).await
+    remove(app, request, id).await
 }
 
 /// Handles the v1 TEARDOWN call.
 pub(crate) async fn call(
     app: &App,
-    incoming: &Incoming,
+    request: &ApiRequest,
     call: &Teardown,
-) -> Result<Response, Failure> {
-    remove(app, incoming, &call.framework_id.value).await
+) -> Result<Response, ApiError> {
+    remove(app, request, &call.framework_id.value).await
 }
 
-async fn remove(app: &App, incoming: &Incoming, id: &str) -> Result<Response, Failure> {
-    let options = Options::of(incoming)?;
+async fn remove(app: &App, request: &ApiRequest, id: &str) -> Result<Response, ApiError> {
+    let options = Options::of(request)?;
     let framework_id = FrameworkId::parse(id).map_err(|_| unknown())?;
-    let kind = CommandKind::RemoveFramework { framework_id: framework_id.clone(), witness: None };
-    incoming.asks_for(&kind);
-    let state = app.view(incoming, Consistency::Linearizable).await?.state;
-    permitted(app, incoming, (&state, &framework_id), &options)?;
-    if options.earnest == Earnest::DryRun {
-        return dry_run::command(app, incoming, &state, (&BTreeMap::new(), &kind));
+    let kind = CommandKind::RemoveFramework { framework_id: framework_id.clone(), expected: None };
+    request.set_command(&kind);
+    let state = app.view(request, Consistency::Linearizable).await?.state;
+    authorize(app, request, (&state, &framework_id), &options)?;
+    if options.run_mode == RunMode::DryRun {
+        return dry_run::command(app, request, &state, (&BTreeMap::new(), &kind));
     }
     drop(state);
-    agent_commands::cluster(app, incoming, options, kind).await?;
+    agent_commands::execute_cluster(app, request, options, kind).await?;
     // An empty body has no content type.
     Ok(Response::new(Body::empty()))
 }
 
 /// Checks that the caller may remove the framework. As in Mesos, the lookup comes first, so a
 /// denied caller can learn that the framework exists.
-fn permitted(
+fn authorize(
     app: &App,
-    incoming: &Incoming,
+    request: &ApiRequest,
     (state, framework_id): (&State, &FrameworkId),
     options: &Options,
-) -> Result<(), Failure> {
+) -> Result<(), ApiError> {
     // A call with an idempotency key may be a retry of the one that removed the framework.
     let removed = || {
         options.key.as_ref()?;
@@ -75,13 +75,13 @@ fn permitted(
     let framework = state.framework(framework_id).or_else(removed).ok_or_else(unknown)?;
     let owner = framework.info.principal.as_ref().map(|owner| owner.as_str());
     let may =
-        app.config.authorizer.may(incoming.principal.as_ref(), Action::TeardownFramework, owner);
+        app.config.authorizer.may(request.principal.as_ref(), Action::TeardownFramework, owner);
     match may {
         true => Ok(()),
-        false => Err(Failure::Forbidden(format!("not authorized to tear down {framework_id}"))),
+        false => Err(ApiError::Forbidden(format!("not authorized to tear down {framework_id}"))),
     }
 }
 
-fn unknown() -> Failure {
-    Failure::bad_request("No framework found with specified ID")
+fn unknown() -> ApiError {
+    ApiError::bad_request("No framework found with specified ID")
 }

@@ -8,9 +8,9 @@ use proto::mesos::v1::WeightInfo;
 use serde::Serialize;
 
 use crate::api::App;
-use crate::api::render::read_context::Picture;
-use crate::api::request::Incoming;
-use crate::api::request::error::Failure;
+use crate::api::render::read_context::ReadContext;
+use crate::api::request::ApiRequest;
+use crate::api::request::error::ApiError;
 use crate::api::unversioned::read;
 use crate::api::write::rules;
 use crate::state::Rule;
@@ -24,41 +24,41 @@ struct Entry<'a> {
 }
 
 /// Returns the explicitly set weights that the caller may view.
-pub(crate) fn infos(picture: &Picture<'_>) -> Vec<WeightInfo> {
-    let weights = picture.view.state.weights();
+pub(crate) fn infos(context: &ReadContext<'_>) -> Vec<WeightInfo> {
+    let weights = context.view.state.weights();
     convert::quota::weights_to_wire(
-        weights.filter(|(role, _)| picture.viewer.sees_role(role.as_str())),
+        weights.filter(|(role, _)| context.viewer.can_view_role(role.as_str())),
     )
 }
 
 /// GET /weights.
-pub(crate) fn read(picture: &Picture<'_>, incoming: &Incoming) -> Result<Response, Failure> {
-    let infos = infos(picture);
+pub(crate) fn read(context: &ReadContext<'_>, request: &ApiRequest) -> Result<Response, ApiError> {
+    let infos = infos(context);
     let entries = infos.iter().map(|info| Entry { role: info.role(), weight: info.weight });
-    read::json(incoming, &entries.collect::<Vec<_>>())
+    read::json(request, &entries.collect::<Vec<_>>())
 }
 
 /// PUT /weights.
-pub(crate) async fn write(app: &App, incoming: &mut Incoming) -> Result<Response, Failure> {
-    let body = incoming.bytes().await?;
+pub(crate) async fn write(app: &App, request: &mut ApiRequest) -> Result<Response, ApiError> {
+    let body = request.bytes().await?;
     let infos =
         ElementDecoder::new(body.len()).decode_list::<WeightInfo>(&body, Limit::Roles).map_err(
-            |error| Failure::of_json_list("Failed to parse update weights request JSON", error),
+            |error| ApiError::from_json_list("Failed to parse update weights request JSON", error),
         )?;
-    update(app, incoming, &infos).await
+    update(app, request, &infos).await
 }
 
 /// UPDATE_WEIGHTS.
 pub(crate) async fn update(
     app: &App,
-    incoming: &Incoming,
+    request: &ApiRequest,
     infos: &[WeightInfo],
-) -> Result<Response, Failure> {
+) -> Result<Response, ApiError> {
     let weights = convert::quota::weights_from_wire(infos)?;
     if weights.is_empty() {
-        return Err(Failure::bad_request("Expecting at least one role with its weight"));
+        return Err(ApiError::bad_request("Expecting at least one role with its weight"));
     }
     rules::check_allowed(app, weights.keys())?;
-    let permitted = app.config.authorizer.weights(incoming.principal.as_ref(), weights.keys());
-    rules::set(app, incoming, Rule::Weights(WeightUpdate { weights }), permitted).await
+    let permitted = app.config.authorizer.weights(request.principal.as_ref(), weights.keys());
+    rules::set(app, request, Rule::Weights(WeightUpdate { weights }), permitted).await
 }

@@ -3,14 +3,14 @@
 
 use std::sync::Arc;
 
-use proto::convert::render::ShownTasks;
+use proto::convert::render::RenderedTasks;
 use resources::containers::trie::Trie;
 use resources::types::id::TaskId;
 
 use super::prefetch;
-use super::read_context::{Picture, Reach, Source};
-use super::streamed_body::{Document, Joined};
-use super::v1_messages::tasks::shown;
+use super::read_context::{OwnedReadContext, Reachability, ReadContext};
+use super::streamed_body::{Separator, StreamedBody};
+use super::v1_messages::tasks::view;
 use crate::state::{Agent, Framework, Task};
 
 /// The maximum number of agents serialized together.
@@ -54,37 +54,38 @@ impl TaskList {
 
 impl Tasks {
     /// Returns the tasks of a framework that the caller may view.
-    pub(crate) fn of(picture: &Picture<'_>, framework: &Framework) -> Self {
+    pub(crate) fn of(context: &ReadContext<'_>, framework: &Framework) -> Self {
         let mut tasks = Self::default();
-        let is_seen = |task: &&Arc<Task>| picture.sees_task(framework, task);
+        let is_visible = |task: &&Arc<Task>| context.sees_task(framework, task);
         // Skip filtering where possible: inspecting a task costs a fifth as much as serializing it.
-        let are_alike = picture.viewer.sees_every_task() && framework.unreachable_tasks == 0;
+        let needs_no_filter =
+            context.viewer.can_view_all_tasks() && framework.unreachable_tasks == 0;
         for part in framework.tasks.split(RUN_TASKS) {
-            if !are_alike {
-                let seen = part.values().filter(is_seen);
-                let (there, away): (Vec<_>, Vec<_>) =
-                    seen.partition(|task| Reach::of(task) == Reach::Reachable);
-                if there.len() < part.len() {
-                    tasks.reachable.pick(there.into_iter());
-                    tasks.unreachable.pick(away.into_iter());
+            if !needs_no_filter {
+                let visible = part.values().filter(is_visible);
+                let (reachable, unreachable): (Vec<_>, Vec<_>) =
+                    visible.partition(|task| Reachability::of(task) == Reachability::Reachable);
+                if reachable.len() < part.len() {
+                    tasks.reachable.pick(reachable.into_iter());
+                    tasks.unreachable.pick(unreachable.into_iter());
                     continue;
                 }
             }
             tasks.reachable.0.push(Run::Whole(part));
         }
-        tasks.completed.pick(framework.completed_tasks.values().filter(is_seen));
+        tasks.completed.pick(framework.completed_tasks.values().filter(is_visible));
         tasks
     }
 
     /// Returns the tasks of all frameworks. Every task of a removed framework counts as completed.
-    pub(crate) fn all(picture: &Picture<'_>) -> Self {
+    pub(crate) fn all(context: &ReadContext<'_>) -> Self {
         let mut all = Self::default();
-        for own in picture.frameworks().map(|framework| Self::of(picture, framework)) {
+        for own in context.frameworks().map(|framework| Self::of(context, framework)) {
             all.reachable.0.extend(own.reachable.0);
             all.unreachable.0.extend(own.unreachable.0);
             all.completed.0.extend(own.completed.0);
         }
-        for own in picture.completed_frameworks().map(|framework| Self::of(picture, framework)) {
+        for own in context.completed_frameworks().map(|framework| Self::of(context, framework)) {
             let lists = [own.reachable, own.unreachable, own.completed];
             all.completed.0.extend(lists.into_iter().flat_map(|list| list.0));
         }
@@ -110,30 +111,30 @@ impl Run {
     }
 }
 
-impl Document {
+impl StreamedBody {
     /// Appends content that needs a scan of the cluster. In a large cluster, scans run in parallel
     /// on blocking threads.
     pub(crate) fn gather(
         &mut self,
-        source: &Arc<Source>,
-        walk: impl FnOnce(&Arc<Source>) -> Self + Send + 'static,
+        source: &Arc<OwnedReadContext>,
+        scan: impl FnOnce(&Arc<OwnedReadContext>) -> Self + Send + 'static,
     ) {
         let source = Arc::clone(source);
         let is_large = source.view.state.agents_len() > MANY_AGENTS;
-        if is_large { self.later(move || walk(&source)) } else { self.append(walk(&source)) }
+        if is_large { self.defer(move || scan(&source)) } else { self.append(scan(&source)) }
     }
 
     /// Appends tasks. `print` receives one run at a time and writes the separators within it.
     pub(crate) fn tasks(
         &mut self,
         list: TaskList,
-        joined: Joined,
-        print: impl Fn(ShownTasks<'_, '_>, &mut Vec<u8>) + Copy + Send + 'static,
+        separator: Separator,
+        print: impl Fn(RenderedTasks<'_, '_>, &mut Vec<u8>) + Copy + Send + 'static,
     ) {
-        for (place, run) in list.0.into_iter().enumerate() {
+        for (index, run) in list.0.into_iter().enumerate() {
             self.part(run.len(), move |out| {
-                joined.before(place, out);
-                print(&mut prefetch::tasks(run.tasks()).map(|task| shown(task)), out);
+                separator.write_before(index, out);
+                print(&mut prefetch::tasks(run.tasks()).map(|task| view(task)), out);
             });
         }
     }
@@ -141,20 +142,20 @@ impl Document {
     /// Appends the given agents.
     pub(crate) fn agents<'a>(
         &mut self,
-        (source, agents): (&Arc<Source>, impl Iterator<Item = &'a Arc<Agent>>),
-        joined: Joined,
-        print: impl for<'p> Fn(&Picture<'p>, &'p Agent, &mut Vec<u8>) + Copy + Send + 'static,
+        (source, agents): (&Arc<OwnedReadContext>, impl Iterator<Item = &'a Arc<Agent>>),
+        separator: Separator,
+        print: impl for<'p> Fn(&ReadContext<'p>, &'p Agent, &mut Vec<u8>) + Copy + Send + 'static,
     ) {
         let all: Vec<_> = agents.cloned().collect();
         let mut rest = all.into_iter();
         for begin in (0..rest.len()).step_by(PART_AGENTS) {
-            let some: Vec<_> = rest.by_ref().take(PART_AGENTS).collect();
+            let chunk: Vec<_> = rest.by_ref().take(PART_AGENTS).collect();
             let source = Arc::clone(source);
-            self.part(AGENT_WEIGHT * some.len(), move |out| {
-                let picture = source.picture();
-                for (place, agent) in (begin..).zip(prefetch::agents(&some)) {
-                    joined.before(place, out);
-                    print(&picture, agent, out);
+            self.part(AGENT_WEIGHT * chunk.len(), move |out| {
+                let context = source.context();
+                for (index, agent) in (begin..).zip(prefetch::agents(&chunk)) {
+                    separator.write_before(index, out);
+                    print(&context, agent, out);
                 }
             });
         }

@@ -21,32 +21,32 @@ pub(crate) struct Offers {
 
 impl Offers {
     /// Fetches the outstanding offers. A follower has none.
-    pub(crate) async fn now(app: &App) -> Self {
+    pub(crate) async fn fetch(app: &App) -> Self {
         Self::from(app.handle.outstanding_offers().await)
     }
 
     /// Returns the offers made to a framework.
-    pub(crate) fn to(&self, framework_id: &FrameworkId) -> impl Iterator<Item = &Offer> {
-        let places = self.by_framework.get(framework_id).into_iter().flatten();
-        places.map(|place| &self.all[*place])
+    pub(crate) fn for_framework(&self, framework_id: &FrameworkId) -> impl Iterator<Item = &Offer> {
+        let indexes = self.by_framework.get(framework_id).into_iter().flatten();
+        indexes.map(|index| &self.all[*index])
     }
 
     /// Returns the offers of an agent's resources.
-    pub(crate) fn of_agent(&self, agent_id: &AgentId) -> impl Iterator<Item = &Offer> {
-        let places = self.by_agent.get(agent_id).into_iter().flatten();
-        places.map(|place| &self.all[*place])
+    pub(crate) fn for_agent(&self, agent_id: &AgentId) -> impl Iterator<Item = &Offer> {
+        let indexes = self.by_agent.get(agent_id).into_iter().flatten();
+        indexes.map(|index| &self.all[*index])
     }
 
     /// Returns the total offered on an agent. A shared volume has one share per offer.
-    pub(crate) fn on(&self, agent_id: &AgentId) -> Resources {
+    pub(crate) fn offered_on(&self, agent_id: &AgentId) -> Resources {
         let mut sum = Resources::new();
-        self.of_agent(agent_id).for_each(|offer| sum.add_all(&offer.resources));
+        self.for_agent(agent_id).for_each(|offer| sum.add_all(&offer.resources));
         sum
     }
 
     /// Returns the total offered on an agent, allocated by role.
     pub(crate) fn allocated_on(&self, agent_id: &AgentId) -> Resources {
-        allocated_sum(self.of_agent(agent_id).map(|offer| (&offer.role, &offer.resources)))
+        allocated_sum(self.for_agent(agent_id).map(|offer| (&offer.role, &offer.resources)))
     }
 
     /// Iterates over all offers.
@@ -58,12 +58,12 @@ impl Offers {
 impl From<Vec<Offer>> for Offers {
     fn from(all: Vec<Offer>) -> Self {
         let (mut by_agent, mut by_framework) = (BTreeMap::new(), BTreeMap::new());
-        for (place, offer) in all.iter().enumerate() {
+        for (index, offer) in all.iter().enumerate() {
             let of_agent: &mut Vec<usize> = by_agent.entry(offer.agent_id.clone()).or_default();
-            of_agent.push(place);
+            of_agent.push(index);
             let id = offer.framework_id.clone();
             let of_framework: &mut Vec<usize> = by_framework.entry(id).or_default();
-            of_framework.push(place);
+            of_framework.push(index);
         }
         Self { all, by_agent, by_framework }
     }

@@ -11,13 +11,13 @@ use crate::state::frameworks::tasks::TaskKind;
 use crate::state::{Agent, Task};
 
 /// The prefetch distance per stage, in records.
-const LEAD: usize = 3;
+const DISTANCE: usize = 3;
 /// The cache line size.
 const LINE_BYTES: usize = 64;
 /// The maximum bytes prefetched per value. The hardware prefetcher handles the rest.
 const PART_BYTES_MAX: usize = 16 * LINE_BYTES;
 /// The locality hint for the nearest cache.
-const NEAREST: i32 = 0;
+const NEAREST_CACHE: i32 = 0;
 
 /// Prefetches only the records, for callers that follow no pointers in them.
 pub(crate) fn records<'a, T: 'a>(
@@ -34,13 +34,13 @@ pub(crate) fn tasks<'a>(
         fetch(task.task_id.as_str());
         fetch(task.agent_id.as_str());
         fetch::<TaskKind>(task);
-        task.status_apart().into_iter().for_each(fetch);
+        task.boxed_status().into_iter().for_each(fetch);
     };
     walk(all, parts, |task| {
         fetch(task.name.as_str());
         fetch(task.info.as_bytes());
         fetch(&*task.resources);
-        if let Some(status) = task.status_apart() {
+        if let Some(status) = task.boxed_status() {
             fetch(status.wire.as_bytes());
         }
     })
@@ -67,23 +67,23 @@ pub(crate) fn agents<'a>(
 fn walk<'a, T: 'a>(
     all: impl IntoIterator<Item = &'a Arc<T>>,
     fetch_parts: impl Fn(&T),
-    fetch_theirs: impl Fn(&T),
+    fetch_nested: impl Fn(&T),
 ) -> impl ExactSizeIterator<Item = &'a Arc<T>> {
     let all: Vec<_> = all.into_iter().collect();
-    all.iter().take(3 * LEAD).for_each(|record| fetch::<T>(record));
-    all.iter().take(2 * LEAD).for_each(|record| fetch_parts(record));
-    all.iter().take(LEAD).for_each(|record| fetch_theirs(record));
-    (0..all.len()).map(move |place| {
-        if let Some(record) = all.get(place + 3 * LEAD) {
+    all.iter().take(3 * DISTANCE).for_each(|record| fetch::<T>(record));
+    all.iter().take(2 * DISTANCE).for_each(|record| fetch_parts(record));
+    all.iter().take(DISTANCE).for_each(|record| fetch_nested(record));
+    (0..all.len()).map(move |index| {
+        if let Some(record) = all.get(index + 3 * DISTANCE) {
             fetch::<T>(record);
         }
-        if let Some(record) = all.get(place + 2 * LEAD) {
+        if let Some(record) = all.get(index + 2 * DISTANCE) {
             fetch_parts(record);
         }
-        if let Some(record) = all.get(place + LEAD) {
-            fetch_theirs(record);
+        if let Some(record) = all.get(index + DISTANCE) {
+            fetch_nested(record);
         }
-        all[place]
+        all[index]
     })
 }
 
@@ -94,7 +94,7 @@ fn fetch<T: ?Sized>(value: &T) {
     let end = begin.wrapping_add(size_of_val(value).min(PART_BYTES_MAX));
     let mut line = begin.wrapping_sub(begin.addr() % LINE_BYTES);
     while line < end {
-        prefetch_read_data::<_, NEAREST>(line);
+        prefetch_read_data::<_, NEAREST_CACHE>(line);
         line = line.wrapping_add(LINE_BYTES);
     }
 }
@@ -104,8 +104,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_comes_once_and_in_its_turn() {
-        for count in 0..=4 * LEAD {
+    fn yields_each_record_once_in_order() {
+        for count in 0..=4 * DISTANCE {
             let all: Vec<_> = (0..count).map(Arc::new).collect();
             assert!(records(&all).eq(&all), "{count}");
         }

@@ -5,7 +5,7 @@ use resources::types::id::Principal;
 
 use super::offers::Offers;
 use super::unversioned::stored_info;
-use super::usage::{Running, Usage};
+use super::usage::{RunningExecutor, Usage};
 use crate::auth::{Authorizer, Viewer};
 use crate::leader::View;
 use crate::state::agents::Agent;
@@ -13,30 +13,30 @@ use crate::state::frameworks::Framework;
 use crate::state::frameworks::tasks::Task;
 
 /// The owned form of a `ReadContext`, kept alive while a response is streamed.
-pub(crate) struct Source {
+pub(crate) struct OwnedReadContext {
     pub(crate) view: View,
     pub(crate) offers: Offers,
     pub(crate) authorizer: Authorizer,
     pub(crate) principal: Option<Principal>,
 }
 
-impl Source {
+impl OwnedReadContext {
     /// Borrows the context for rendering.
-    pub(crate) fn picture(&self) -> Picture<'_> {
+    pub(crate) fn context(&self) -> ReadContext<'_> {
         let viewer = Viewer::new(&self.authorizer, self.principal.as_ref());
-        Picture { view: &self.view, offers: &self.offers, viewer }
+        ReadContext { view: &self.view, offers: &self.offers, viewer }
     }
 }
 
 /// Everything needed to render a response.
 #[derive(Clone, Copy)]
-pub(crate) struct Picture<'a> {
+pub(crate) struct ReadContext<'a> {
     pub(crate) view: &'a View,
     pub(crate) offers: &'a Offers,
     pub(crate) viewer: Viewer<'a>,
 }
 
-impl<'a> Picture<'a> {
+impl<'a> ReadContext<'a> {
     /// Returns whether an agent is connected and activated.
     pub(crate) fn is_active(&self, agent: &Agent) -> bool {
         self.view.is_connected(&agent.id) && agent.activation.is_active()
@@ -45,27 +45,30 @@ impl<'a> Picture<'a> {
     /// Returns the registered frameworks that the caller may view.
     pub(crate) fn frameworks(&self) -> impl Iterator<Item = &'a Framework> + use<'a> {
         let viewer = self.viewer;
-        self.view.state.frameworks().filter(move |framework| viewer.sees_framework(&framework.info))
+        self.view
+            .state
+            .frameworks()
+            .filter(move |framework| viewer.can_view_framework(&framework.info))
     }
 
     /// Returns the recently removed frameworks that the caller may view.
     pub(crate) fn completed_frameworks(&self) -> impl Iterator<Item = &'a Framework> + use<'a> {
         let viewer = self.viewer;
         let completed = self.view.state.completed_frameworks();
-        completed.filter(move |framework| viewer.sees_framework(&framework.info))
+        completed.filter(move |framework| viewer.can_view_framework(&framework.info))
     }
 
     /// Returns a framework's current tasks with this reachability that the caller may view.
     pub(crate) fn tasks(
         &self,
         framework: &'a Framework,
-        reach: Reach,
+        reachability: Reachability,
     ) -> impl Iterator<Item = &'a Task> + use<'a> {
-        let picture = *self;
+        let context = *self;
         let tasks = framework.tasks.values().map(AsRef::as_ref);
         tasks
-            .filter(move |task: &&Task| Reach::of(task) == reach)
-            .filter(move |task| picture.sees_task(framework, task))
+            .filter(move |task: &&Task| Reachability::of(task) == reachability)
+            .filter(move |task| context.sees_task(framework, task))
     }
 
     /// Returns a framework's visible current tasks, reachable ones first.
@@ -73,8 +76,8 @@ impl<'a> Picture<'a> {
         &self,
         framework: &'a Framework,
     ) -> impl Iterator<Item = &'a Task> + use<'a> {
-        let (there, away) = (Reach::Reachable, Reach::Unreachable);
-        self.tasks(framework, there).chain(self.tasks(framework, away))
+        let (reachable, unreachable) = (Reachability::Reachable, Reachability::Unreachable);
+        self.tasks(framework, reachable).chain(self.tasks(framework, unreachable))
     }
 
     /// Returns a framework's visible terminal and acknowledged tasks, newest last.
@@ -82,9 +85,9 @@ impl<'a> Picture<'a> {
         &self,
         framework: &'a Framework,
     ) -> impl Iterator<Item = &'a Task> + use<'a> {
-        let picture = *self;
+        let context = *self;
         let tasks = framework.completed_tasks.values().map(AsRef::as_ref);
-        tasks.filter(move |task: &&Task| picture.sees_task(framework, task))
+        tasks.filter(move |task: &&Task| context.sees_task(framework, task))
     }
 
     /// Returns a framework's executors that the caller may view.
@@ -92,32 +95,32 @@ impl<'a> Picture<'a> {
         &self,
         framework: &'u Framework,
         usage: &'u Usage<'a>,
-    ) -> impl Iterator<Item = &'u Running<'a>> + use<'u, 'a> {
+    ) -> impl Iterator<Item = &'u RunningExecutor<'a>> + use<'u, 'a> {
         let viewer = self.viewer;
         usage.executors(&framework.id).iter().filter(move |running| {
-            viewer.sees_every_executor() || {
+            viewer.can_view_all_executors() || {
                 let user =
                     stored_info::executor(running.executor).command.and_then(|given| given.user);
-                viewer.sees_executor(&framework.info, user.as_deref())
+                viewer.can_view_executor(&framework.info, user.as_deref())
             }
         })
     }
 
     /// Returns whether the caller may view a task.
     pub(crate) fn sees_task(&self, framework: &Framework, task: &Task) -> bool {
-        self.viewer.sees_every_task()
-            || self.viewer.sees_task(&framework.info, stored_info::task(task).user())
+        self.viewer.can_view_all_tasks()
+            || self.viewer.can_view_task(&framework.info, stored_info::task(task).user())
     }
 }
 
 /// Whether a task's agent is reachable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Reach {
+pub(crate) enum Reachability {
     Reachable,
     Unreachable,
 }
 
-impl Reach {
+impl Reachability {
     /// Returns a task's reachability.
     pub(crate) fn of(task: &Task) -> Self {
         if task.is_unreachable() { Self::Unreachable } else { Self::Reachable }

@@ -11,7 +11,7 @@ use resources::types::id::FrameworkId;
 use resources::types::role::Role;
 use serde::Serialize;
 
-use super::read_context::Picture;
+use super::read_context::ReadContext;
 use super::usage::allocated_to;
 use crate::state::State;
 
@@ -53,7 +53,7 @@ struct Quota {
 
 /// The frameworks and resource totals of a role.
 #[derive(Debug, Default)]
-struct Holding<'a> {
+struct RoleTotals<'a> {
     frameworks: Vec<&'a FrameworkId>,
     /// Like all sums here, includes descendant roles.
     reserved: Sums,
@@ -79,7 +79,7 @@ impl Sums {
         }
     }
 
-    fn and(&self, other: &Self) -> Self {
+    fn plus(&self, other: &Self) -> Self {
         let mut both = self.clone();
         for (name, amount) in &other.0 {
             let sum = both.0.entry(name.clone()).or_default();
@@ -97,16 +97,16 @@ impl<'a> Roles<'a> {
     /// Returns the roles that the caller may view, with their ancestors. These are the whitelisted
     /// roles if there is a whitelist, and otherwise those with a framework, allocation, offer,
     /// reservation, quota, weight or guard. Totals include descendant roles.
-    pub(crate) fn of(picture: &Picture<'a>, whitelist: Option<&BTreeSet<Role>>) -> Self {
-        let mut held = holdings(picture);
+    pub(crate) fn of(context: &ReadContext<'a>, whitelist: Option<&BTreeSet<Role>>) -> Self {
+        let mut totals = role_totals(context);
         let known: BTreeSet<Role> = match whitelist {
             Some(whitelist) => with_ancestors(whitelist),
-            None => held.keys().cloned().collect(),
+            None => totals.keys().cloned().collect(),
         };
-        let seen = known.iter().filter(|role| picture.viewer.sees_role(role.as_str()));
-        let state = &picture.view.state;
-        let entries =
-            seen.map(|role| RoleEntry::new(state, role, held.remove(role).unwrap_or_default()));
+        let visible = known.iter().filter(|role| context.viewer.can_view_role(role.as_str()));
+        let state = &context.view.state;
+        let entries = visible
+            .map(|role| RoleEntry::new(state, role, totals.remove(role).unwrap_or_default()));
         Self { roles: entries.collect() }
     }
 
@@ -116,7 +116,7 @@ impl<'a> Roles<'a> {
 }
 
 impl<'a> RoleEntry<'a> {
-    fn new(state: &State, role: &Role, held: Holding<'a>) -> Self {
+    fn new(state: &State, role: &Role, totals: RoleTotals<'a>) -> Self {
         let quota = state.quota(role).cloned().unwrap_or_default();
         let limits = quota.limits.0.iter().map(|(name, limit)| (name.clone(), limit.to_f64()));
         let guarantees = quota.guarantees.iter();
@@ -130,15 +130,15 @@ impl<'a> RoleEntry<'a> {
                     .collect(),
                 limit: limits.collect(),
                 // Reservations count as consumed even if they are unused.
-                consumed: held.reserved.and(&held.absent).and(&held.plain).amounts(),
+                consumed: totals.reserved.plus(&totals.absent).plus(&totals.plain).amounts(),
             },
-            resources: held.allocated.and(&held.offered).amounts(),
-            allocated: held.allocated.amounts(),
-            offered: held.offered.amounts(),
-            reserved: held.reserved.amounts(),
-            frameworks: held.frameworks,
+            resources: totals.allocated.plus(&totals.offered).amounts(),
+            allocated: totals.allocated.amounts(),
+            offered: totals.offered.amounts(),
+            reserved: totals.reserved.amounts(),
+            frameworks: totals.frameworks,
             guarded: state.guarded_roles().contains(role),
-            in_use: held.in_use,
+            in_use: totals.in_use,
         }
     }
 
@@ -162,59 +162,61 @@ impl<'a> RoleEntry<'a> {
 }
 
 /// Computes the totals of every role in use and of its ancestors.
-fn holdings<'a>(picture: &Picture<'a>) -> BTreeMap<Role, Holding<'a>> {
-    let mut held = Holdings::default();
-    for agent in picture.view.state.counted_agents() {
+fn role_totals<'a>(context: &ReadContext<'a>) -> BTreeMap<Role, RoleTotals<'a>> {
+    let mut totals = RoleTotalsMap::default();
+    for agent in context.view.state.counted_agents() {
         for resource in agent.total.iter() {
             if let Some(role) = resource.reservation_role() {
-                held.upwards(role, |holding| holding.reserved.add(resource));
+                totals.update_with_ancestors(role, |sums| sums.reserved.add(resource));
             }
         }
         for ((_, role), resources) in &agent.used_by {
             let is_plain = |r: &&Resource| !r.is_reserved() && !r.revocable;
-            held.upwards(role, |holding| {
-                resources.iter().for_each(|resource| holding.allocated.add(resource));
-                resources.iter().filter(is_plain).for_each(|r| holding.plain.add(r));
+            totals.update_with_ancestors(role, |sums| {
+                resources.iter().for_each(|resource| sums.allocated.add(resource));
+                resources.iter().filter(is_plain).for_each(|r| sums.plain.add(r));
             });
-            held.at(role).in_use.add_all(&allocated_to(resources, role));
+            totals.entry(role).in_use.add_all(&allocated_to(resources, role));
         }
     }
-    let absent = picture.view.state.agents().filter(|agent| !agent.is_counted());
+    let absent = context.view.state.agents().filter(|agent| !agent.is_counted());
     for resource in absent.flat_map(|agent| agent.total.iter()) {
         if let Some(role) = resource.reservation_role() {
-            held.upwards(role, |holding| holding.absent.add(resource));
+            totals.update_with_ancestors(role, |sums| sums.absent.add(resource));
         }
     }
-    for offer in picture.offers.iter() {
-        held.upwards(&offer.role, |holding| {
-            offer.resources.iter().for_each(|resource| holding.offered.add(resource));
+    for offer in context.offers.iter() {
+        totals.update_with_ancestors(&offer.role, |sums| {
+            offer.resources.iter().for_each(|resource| sums.offered.add(resource));
         });
-        held.at(&offer.role).in_use.add_all(&allocated_to(&offer.resources, &offer.role));
+        totals.entry(&offer.role).in_use.add_all(&allocated_to(&offer.resources, &offer.role));
     }
-    for framework in picture.frameworks() {
+    for framework in context.frameworks() {
         for role in &framework.info.roles {
-            held.upwards(role, |_| {});
-            held.at(role).frameworks.push(&framework.id);
+            totals.update_with_ancestors(role, |_| {});
+            totals.entry(role).frameworks.push(&framework.id);
         }
     }
-    let state = &picture.view.state;
+    let state = &context.view.state;
     let ruled = state.quotas().map(|(role, _)| role).chain(state.weights().map(|(role, _)| role));
-    ruled.chain(state.guarded_roles().iter()).for_each(|role| held.upwards(role, |_| {}));
-    held.0
+    ruled
+        .chain(state.guarded_roles().iter())
+        .for_each(|role| totals.update_with_ancestors(role, |_| {}));
+    totals.0
 }
 
 #[derive(Default)]
-struct Holdings<'a>(BTreeMap<Role, Holding<'a>>);
+struct RoleTotalsMap<'a>(BTreeMap<Role, RoleTotals<'a>>);
 
-impl<'a> Holdings<'a> {
-    fn at(&mut self, role: &Role) -> &mut Holding<'a> {
+impl<'a> RoleTotalsMap<'a> {
+    fn entry(&mut self, role: &Role) -> &mut RoleTotals<'a> {
         self.0.entry(role.clone()).or_default()
     }
 
     /// Applies a change to a role and all its ancestors.
-    fn upwards(&mut self, role: &Role, change: impl Fn(&mut Holding<'a>)) {
-        change(self.at(role));
-        role.ancestors().for_each(|ancestor| change(self.at(&ancestor)));
+    fn update_with_ancestors(&mut self, role: &Role, change: impl Fn(&mut RoleTotals<'a>)) {
+        change(self.entry(role));
+        role.ancestors().for_each(|ancestor| change(self.entry(&ancestor)));
     }
 }
 
@@ -237,8 +239,8 @@ mod tests {
         let authorizer = Authorizer::new(Acls::parse(acls).unwrap());
         let (view, offers) = (view(), Offers::default());
         let viewer = Viewer::new(&authorizer, None);
-        let picture = Picture { view: &view, offers: &offers, viewer };
-        let roles = Roles::of(&picture, whitelist.as_ref());
+        let context = ReadContext { view: &view, offers: &offers, viewer };
+        let roles = Roles::of(&context, whitelist.as_ref());
         roles.entries().map(|entry| entry.name().to_owned()).collect()
     }
 
@@ -252,11 +254,11 @@ mod tests {
     }
 
     #[test]
-    fn a_role_in_full() {
+    fn role_has_every_key() {
         let authorizer = Authorizer::default();
         let (view, offers) = (view(), Offers::default());
         let viewer = Viewer::new(&authorizer, None);
-        let roles = Roles::of(&Picture { view: &view, offers: &offers, viewer }, None);
+        let roles = Roles::of(&ReadContext { view: &view, offers: &offers, viewer }, None);
         let printed: Value = serde_json::to_value(&roles).unwrap();
         let expected = json!({"name": "ads", "weight": 1.0, "frameworks": [], "resources": {},
             "allocated": {}, "offered": {}, "reserved": {"disk": 100.0},

@@ -18,13 +18,13 @@ use crate::state::frameworks::tasks::Executor;
 /// The used resources and running executors of each framework.
 #[derive(Debug, Default)]
 pub(crate) struct Usage<'a> {
-    by_framework: BTreeMap<&'a FrameworkId, Vec<Part<'a>>>,
-    executors: BTreeMap<&'a FrameworkId, Vec<Running<'a>>>,
+    by_framework: BTreeMap<&'a FrameworkId, Vec<RoleUsage<'a>>>,
+    executors: BTreeMap<&'a FrameworkId, Vec<RunningExecutor<'a>>>,
 }
 
 /// An executor and its agent.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Running<'a> {
+pub(crate) struct RunningExecutor<'a> {
     pub(crate) agent_id: &'a AgentId,
     pub(crate) name: &'a ExecutorName,
     pub(crate) executor: &'a Executor,
@@ -32,7 +32,7 @@ pub(crate) struct Running<'a> {
 
 /// The resources that a framework uses on one agent in one role, without allocation info.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Part<'a> {
+pub(crate) struct RoleUsage<'a> {
     pub(crate) role: &'a Role,
     pub(crate) resources: &'a Resources,
 }
@@ -43,11 +43,11 @@ impl<'a> Usage<'a> {
         let mut usage = Self::default();
         for agent in prefetch::records(state.shared_agents()).filter(|agent| agent.is_counted()) {
             for ((framework_id, role), resources) in &agent.used_by {
-                let part = Part { role, resources };
+                let part = RoleUsage { role, resources };
                 usage.by_framework.entry(framework_id).or_default().push(part);
             }
             for (name, executor) in &agent.executors {
-                let running = Running { agent_id: &agent.id, name, executor };
+                let running = RunningExecutor { agent_id: &agent.id, name, executor };
                 usage.executors.entry(&name.framework_id).or_default().push(running);
             }
         }
@@ -55,7 +55,7 @@ impl<'a> Usage<'a> {
     }
 
     /// Returns a framework's usage per agent and role.
-    pub(crate) fn parts(&self, framework_id: &FrameworkId) -> &[Part<'a>] {
+    pub(crate) fn parts(&self, framework_id: &FrameworkId) -> &[RoleUsage<'a>] {
         self.by_framework.get(framework_id).map_or(&[], Vec::as_slice)
     }
 
@@ -73,7 +73,7 @@ impl<'a> Usage<'a> {
     }
 
     /// Returns the executors of a framework.
-    pub(crate) fn executors(&self, framework_id: &FrameworkId) -> &[Running<'a>] {
+    pub(crate) fn executors(&self, framework_id: &FrameworkId) -> &[RunningExecutor<'a>] {
         self.executors.get(framework_id).map_or(&[], Vec::as_slice)
     }
 }

@@ -25,7 +25,7 @@ use std::time::Duration;
 use axum::body::{Body, Bytes};
 use axum::extract::Request;
 use edge::form::{self, InvalidForm};
-use edge::timeouts::{BODY_IS_LATE, BODY_TIME_MAX};
+use edge::timeouts::{BODY_TIME_MAX, BODY_TIMEOUT_MESSAGE};
 use http::header::{CONTENT_LENGTH, EXPECT};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, Method};
@@ -35,7 +35,7 @@ use proto::mesos::v1::master::Call;
 use proto::mesos::v1::master::call::Type;
 use resources::types::id::Principal;
 
-use self::error::Failure;
+use self::error::ApiError;
 use crate::state::command::{CommandKind, SourceAddr};
 
 /// The maximum size of a request body.
@@ -47,10 +47,10 @@ const DISCARD_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// A request extension that marks a client with a trusted certificate.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Certified;
+pub(crate) struct ClientCertified;
 
 /// A request being handled.
-pub(crate) struct Incoming {
+pub(crate) struct ApiRequest {
     pub(crate) head: Parts,
     pub(crate) principal: Option<Principal>,
     /// The client address, for the audit log.
@@ -60,24 +60,24 @@ pub(crate) struct Incoming {
     /// The query parameters, parsed on first use.
     query: OnceLock<Result<BTreeMap<String, String>, InvalidForm>>,
     /// The `/api/v1` call type, once known.
-    pub(crate) named: Option<Type>,
+    pub(crate) call_type: Option<Type>,
     /// The requested command, for the audit log.
     command: OnceLock<Box<CommandKind>>,
     /// Whether a handler has already audited this request.
-    pub(crate) is_noted: AtomicBool,
-    body: Content,
+    pub(crate) is_audited: AtomicBool,
+    body: BodyState,
 }
 
-enum Content {
+enum BodyState {
     /// The mutex is never locked. It makes the body `Sync`, so that the request can be borrowed
     /// across an await.
     Unread(Mutex<Body>),
     Read(Bytes),
     /// Reading the body timed out or was cancelled.
-    Late,
+    TimedOut,
 }
 
-impl Incoming {
+impl ApiRequest {
     pub(crate) fn new(request: Request, source: SourceAddr) -> Self {
         let (head, body) = request.into_parts();
         Self {
@@ -86,15 +86,15 @@ impl Incoming {
             source,
             call: None,
             query: OnceLock::new(),
-            named: None,
+            call_type: None,
             command: OnceLock::new(),
-            is_noted: AtomicBool::new(false),
-            body: Content::Unread(Mutex::new(body)),
+            is_audited: AtomicBool::new(false),
+            body: BodyState::Unread(Mutex::new(body)),
         }
     }
 
     /// Records the requested command, so that the audit log can name it if the request fails.
-    pub(crate) fn asks_for(&self, kind: &CommandKind) {
+    pub(crate) fn set_command(&self, kind: &CommandKind) {
         self.command.get_or_init(|| Box::new(kind.clone()));
     }
 
@@ -118,43 +118,43 @@ impl Incoming {
     }
 
     /// Returns the query parameters.
-    pub(crate) fn query(&self) -> Result<&BTreeMap<String, String>, Failure> {
+    pub(crate) fn query(&self) -> Result<&BTreeMap<String, String>, ApiError> {
         let read = || form::parse(self.head.uri.query().unwrap_or_default());
         let query = self.query.get_or_init(read).as_ref();
-        query.map_err(|error| Failure::bad_request(format!("Malformed query string: {error}")))
+        query.map_err(|error| ApiError::bad_request(format!("Malformed query string: {error}")))
     }
 
     /// Reads the whole body, within the size and time limits.
-    pub(crate) async fn bytes(&mut self) -> Result<Bytes, Failure> {
-        let mut body = match std::mem::replace(&mut self.body, Content::Late) {
-            Content::Unread(body) => body.into_inner(),
-            Content::Read(bytes) => {
-                self.body = Content::Read(bytes.clone());
+    pub(crate) async fn bytes(&mut self) -> Result<Bytes, ApiError> {
+        let mut body = match std::mem::replace(&mut self.body, BodyState::TimedOut) {
+            BodyState::Unread(body) => body.into_inner(),
+            BodyState::Read(bytes) => {
+                self.body = BodyState::Read(bytes.clone());
                 return Ok(bytes);
             }
-            Content::Late => return Err(Failure::bad_request(BODY_IS_LATE)),
+            BodyState::TimedOut => return Err(ApiError::bad_request(BODY_TIMEOUT_MESSAGE)),
         };
-        if self.announced_bytes().is_some_and(|bytes| bytes > BODY_BYTES_MAX) {
-            self.body = Content::Unread(Mutex::new(body));
+        if self.content_length().is_some_and(|bytes| bytes > BODY_BYTES_MAX) {
+            self.body = BodyState::Unread(Mutex::new(body));
             return Err(too_large());
         }
         let read = tokio::time::timeout(BODY_TIME_MAX, collect(&mut body, BODY_BYTES_MAX)).await;
         match read {
             Ok(Ok(bytes)) => {
-                self.body = Content::Read(bytes.clone());
+                self.body = BodyState::Read(bytes.clone());
                 Ok(bytes)
             }
             Ok(Err(failure)) => {
-                self.body = Content::Unread(Mutex::new(body));
+                self.body = BodyState::Unread(Mutex::new(body));
                 Err(failure)
             }
-            Err(_) => Err(Failure::bad_request(BODY_IS_LATE)),
+            Err(_) => Err(ApiError::bad_request(BODY_TIMEOUT_MESSAGE)),
         }
     }
 
     /// Returns the `Content-Length`. It lets a client that waits for `100 Continue` be rejected
     /// before it sends the body.
-    fn announced_bytes(&self) -> Option<usize> {
+    fn content_length(&self) -> Option<usize> {
         self.header(CONTENT_LENGTH)?.parse().ok()
     }
 
@@ -162,7 +162,7 @@ impl Incoming {
     /// reset instead of the response. A client that waits for `100 Continue` sends nothing and is
     /// skipped.
     pub(crate) async fn discard(mut self) {
-        let Content::Unread(body) = &mut self.body else { return };
+        let BodyState::Unread(body) = &mut self.body else { return };
         let body = body.get_mut();
         if self.head.headers.contains_key(EXPECT) {
             return;
@@ -182,11 +182,11 @@ impl Incoming {
     }
 }
 
-async fn collect(body: &mut Body, bytes_max: usize) -> Result<Bytes, Failure> {
+async fn collect(body: &mut Body, bytes_max: usize) -> Result<Bytes, ApiError> {
     let mut collected: Vec<u8> = Vec::new();
     let mut only: Option<Bytes> = None;
     while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|_| Failure::bad_request("The request body is incomplete"))?;
+        let frame = frame.map_err(|_| ApiError::bad_request("The request body is incomplete"))?;
         let Ok(data) = frame.into_data() else { continue };
         if collected.len() + only.as_ref().map_or(0, Bytes::len) + data.len() > bytes_max {
             return Err(too_large());
@@ -203,44 +203,44 @@ async fn collect(body: &mut Body, bytes_max: usize) -> Result<Bytes, Failure> {
     Ok(only.unwrap_or_else(|| collected.into()))
 }
 
-const fn too_large() -> Failure {
-    Failure::TooLarge { bytes_max: BODY_BYTES_MAX }
+const fn too_large() -> ApiError {
+    ApiError::TooLarge { bytes_max: BODY_BYTES_MAX }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn incoming(chunks: Vec<Vec<u8>>) -> Incoming {
+    fn request_with_body(chunks: Vec<Vec<u8>>) -> ApiRequest {
         let chunks = chunks.into_iter().map(|chunk| Ok::<_, std::io::Error>(Bytes::from(chunk)));
         let body = Body::from_stream(futures::stream::iter(chunks));
-        Incoming::new(Request::new(body), SourceAddr("test".into()))
+        ApiRequest::new(Request::new(body), SourceAddr("test".into()))
     }
 
     #[tokio::test]
     async fn bodies_within_the_limit() {
         for chunks in [vec![], vec![vec![1; 10]], vec![vec![1; 3], vec![2; 4], vec![], vec![3]]] {
             let whole = chunks.concat();
-            let mut incoming = incoming(chunks);
-            assert_eq!(incoming.bytes().await.unwrap(), whole);
-            assert_eq!(incoming.bytes().await.unwrap(), whole, "a second time");
+            let mut api_request = request_with_body(chunks);
+            assert_eq!(api_request.bytes().await.unwrap(), whole);
+            assert_eq!(api_request.bytes().await.unwrap(), whole, "a second time");
         }
-        let mut full = incoming(vec![vec![0; BODY_BYTES_MAX - 1], vec![0; 1]]);
+        let mut full = request_with_body(vec![vec![0; BODY_BYTES_MAX - 1], vec![0; 1]]);
         assert_eq!(full.bytes().await.unwrap().len(), BODY_BYTES_MAX);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_late_body_is_late_for_everybody_who_asks() {
+    async fn body_timeout_is_reported_on_every_read() {
         let body = Body::from_stream(futures::stream::pending::<std::io::Result<Bytes>>());
-        let mut late = Incoming::new(Request::new(body), SourceAddr("test".into()));
+        let mut late = ApiRequest::new(Request::new(body), SourceAddr("test".into()));
         for _ in 0..2 {
-            assert_eq!(late.bytes().await, Err(Failure::bad_request(BODY_IS_LATE)));
+            assert_eq!(late.bytes().await, Err(ApiError::bad_request(BODY_TIMEOUT_MESSAGE)));
         }
     }
 
     #[tokio::test]
     async fn a_body_over_the_limit_is_refused() {
-        let mut over = incoming(vec![vec![0; BODY_BYTES_MAX], vec![0; 1], vec![0; 100]]);
+        let mut over = request_with_body(vec![vec![0; BODY_BYTES_MAX], vec![0; 1], vec![0; 100]]);
         assert_eq!(over.bytes().await, Err(too_large()));
         over.discard().await;
     }

@@ -1,19 +1,21 @@
 //! Maps the content negotiation failures of `edge::media` to API errors.
 
-use edge::media::{self, Media, Untyped};
+use edge::media::{self, ContentTypeError, Media};
 use http::HeaderMap;
 
-use super::error::Failure;
+use super::error::ApiError;
 
 /// Returns the media type of the request body.
-pub(crate) fn of_request(headers: &HeaderMap) -> Result<Media, Failure> {
+pub(crate) fn request_media(headers: &HeaderMap) -> Result<Media, ApiError> {
     media::of_request(headers).map_err(|untyped| match untyped {
-        Untyped::Missing => Failure::bad_request("Expecting 'Content-Type' to be present"),
-        Untyped::Unsupported => Failure::UnsupportedMediaType,
+        ContentTypeError::Missing => {
+            ApiError::bad_request("Expecting 'Content-Type' to be present")
+        }
+        ContentTypeError::Unsupported => ApiError::UnsupportedMediaType,
     })
 }
 
 /// Returns the media type for the response.
-pub(crate) fn of_response(headers: &HeaderMap) -> Result<Media, Failure> {
-    media::of_response(headers).ok_or(Failure::NotAcceptable)
+pub(crate) fn response_media(headers: &HeaderMap) -> Result<Media, ApiError> {
+    media::of_response(headers).ok_or(ApiError::NotAcceptable)
 }

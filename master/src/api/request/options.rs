@@ -7,8 +7,8 @@ use edge::form;
 use http::HeaderName;
 use http::header::IF_MATCH;
 
-use super::Incoming;
-use super::error::Failure;
+use super::ApiRequest;
+use super::error::ApiError;
 use crate::state::operations::idempotency::IdempotencyKey;
 
 /// The header with the caller's idempotency key.
@@ -36,7 +36,7 @@ impl Wait {
 
 /// Whether a call is executed or only checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Earnest {
+pub(crate) enum RunMode {
     /// Execute the call.
     Real,
     /// Report the outcome without changing anything.
@@ -47,73 +47,78 @@ pub(crate) enum Earnest {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Options {
     pub(crate) wait: Wait,
-    pub(crate) earnest: Earnest,
+    pub(crate) run_mode: RunMode,
     pub(crate) key: Option<IdempotencyKey>,
     pub(crate) if_version: Option<u64>,
 }
 
 impl Options {
     /// Parses the options of a cluster-wide call, which cannot have `If-Match`.
-    pub(crate) fn of_cluster(incoming: &Incoming) -> Result<Self, Failure> {
-        let options = Self::of(incoming)?;
+    pub(crate) fn for_cluster(request: &ApiRequest) -> Result<Self, ApiError> {
+        let options = Self::of(request)?;
         match options.if_version {
             None => Ok(options),
             Some(_) => {
-                Err(Failure::bad_request("If-Match applies only to calls on an agent; remove it"))
+                Err(ApiError::bad_request("If-Match applies only to calls on an agent; remove it"))
             }
         }
     }
 
     /// Parses the options from the headers and the query.
-    pub(crate) fn of(incoming: &Incoming) -> Result<Self, Failure> {
-        let query = incoming.query()?;
+    pub(crate) fn of(request: &ApiRequest) -> Result<Self, ApiError> {
+        let query = request.query()?;
         let timeout = match query.get("timeout") {
             None => WAIT_DEFAULT,
             Some(text) => resources::format::parse::duration(text)
-                .map_err(|error| Failure::bad_request(format!("Malformed 'timeout': {error}")))?,
+                .map_err(|error| ApiError::bad_request(format!("Malformed 'timeout': {error}")))?,
         };
         let wait = match query.get("wait").map(String::as_str) {
             None | Some("committed") => Wait::Committed,
             Some("checkpointed") => Wait::checkpointed(timeout),
-            Some(other) => return Err(neither("wait", ["committed", "checkpointed"], other)),
+            Some(other) => {
+                return Err(invalid_choice("wait", ["committed", "checkpointed"], other));
+            }
         };
-        let earnest = match form::is_dry_run(query).map_err(Failure::bad_request)? {
-            false => Earnest::Real,
-            true => Earnest::DryRun,
+        let run_mode = match form::is_dry_run(query).map_err(ApiError::bad_request)? {
+            false => RunMode::Real,
+            true => RunMode::DryRun,
         };
-        let key = single(incoming, &IDEMPOTENCY_KEY)?.map(Self::key).transpose()?;
-        let if_version = single(incoming, &IF_MATCH)?.map(version).transpose()?.flatten();
-        Ok(Self { wait, earnest, key, if_version })
+        let key = single_header(request, &IDEMPOTENCY_KEY)?.map(Self::key).transpose()?;
+        let if_version = single_header(request, &IF_MATCH)?.map(version).transpose()?.flatten();
+        Ok(Self { wait, run_mode, key, if_version })
     }
 
     /// Parses an idempotency key.
-    pub(crate) fn key(text: &str) -> Result<IdempotencyKey, Failure> {
+    pub(crate) fn key(text: &str) -> Result<IdempotencyKey, ApiError> {
         IdempotencyKey::parse(text).map_err(|error| malformed(&error))
     }
 }
 
-fn neither(name: &str, [one, other]: [&str; 2], found: &str) -> Failure {
-    Failure::bad_request(format!("Expecting '{name}' to be '{one}' or '{other}', found '{found}'"))
+fn invalid_choice(name: &str, [one, other]: [&str; 2], found: &str) -> ApiError {
+    ApiError::bad_request(format!("Expecting '{name}' to be '{one}' or '{other}', found '{found}'"))
 }
 
-fn malformed(error: &impl std::fmt::Display) -> Failure {
-    Failure::bad_request(format!("Malformed header {IDEMPOTENCY_KEY}: {error}"))
+fn malformed(error: &impl std::fmt::Display) -> ApiError {
+    ApiError::bad_request(format!("Malformed header {IDEMPOTENCY_KEY}: {error}"))
 }
 
 /// Returns the value of a header that may appear at most once.
-fn single<'a>(incoming: &'a Incoming, name: &HeaderName) -> Result<Option<&'a str>, Failure> {
-    let mut values = incoming.headers().get_all(name).iter();
+fn single_header<'a>(
+    request: &'a ApiRequest,
+    name: &HeaderName,
+) -> Result<Option<&'a str>, ApiError> {
+    let mut values = request.headers().get_all(name).iter();
     let Some(value) = values.next() else { return Ok(None) };
     if values.next().is_some() {
-        return Err(Failure::bad_request(format!("The header {name} appears more than once")));
+        return Err(ApiError::bad_request(format!("The header {name} appears more than once")));
     }
     let text = std::str::from_utf8(value.as_bytes())
-        .map_err(|_| Failure::bad_request(format!("The header {name} is not UTF-8")))?;
+        .map_err(|_| ApiError::bad_request(format!("The header {name} is not UTF-8")))?;
     Ok(Some(text))
 }
 
 /// Parses an `If-Match` value: an `ETag` or a bare number. `*` matches any version.
-fn version(text: &str) -> Result<Option<u64>, Failure> {
+fn version(text: &str) -> Result<Option<u64>, ApiError> {
     let text = text.trim();
     if text == "*" {
         return Ok(None);
@@ -122,7 +127,7 @@ fn version(text: &str) -> Result<Option<u64>, Failure> {
     let is_number = !bare.is_empty() && bare.bytes().all(|byte| byte.is_ascii_digit());
     match bare.parse() {
         Ok(version) if is_number => Ok(Some(version)),
-        _ => Err(Failure::bad_request(
+        _ => Err(ApiError::bad_request(
             "Expecting If-Match to be one resource_version of an agent, such as \"12\"",
         )),
     }
@@ -142,30 +147,30 @@ mod tests {
             request = request.header(*name, *value);
         }
         let request = request.body(Body::empty()).unwrap();
-        let incoming = Incoming::new(request, SourceAddr("test".into()));
+        let incoming = ApiRequest::new(request, SourceAddr("test".into()));
         Options::of(&incoming).map_err(|failure| failure.status().as_u16())
     }
 
     #[test]
     fn defaults() {
         let expected =
-            Options { wait: Wait::Committed, earnest: Earnest::Real, key: None, if_version: None };
+            Options { wait: Wait::Committed, run_mode: RunMode::Real, key: None, if_version: None };
         assert_eq!(options("", &[]), Ok(expected.clone()));
         assert_eq!(options("wait=committed&dry_run=false", &[("If-Match", "*")]), Ok(expected));
     }
 
     #[test]
-    fn everything_at_once() {
+    fn all_options_together() {
         let headers = [("Idempotency-Key", "k 1"), ("If-Match", "\"12\"")];
         let options = options("wait=checkpointed&timeout=1hrs&dry_run=true", &headers).unwrap();
         assert_eq!(options.wait, Wait::Checkpointed { timeout: WAIT_MAX });
-        assert_eq!(options.earnest, Earnest::DryRun);
+        assert_eq!(options.run_mode, RunMode::DryRun);
         assert_eq!(options.key, Some(IdempotencyKey::parse("k 1").unwrap()));
         assert_eq!(options.if_version, Some(12));
     }
 
     #[test]
-    fn mistakes_are_400() {
+    fn invalid_options_are_400() {
         for query in ["wait=maybe", "timeout=5", "dry_run=1", "dry_run="] {
             assert_eq!(options(query, &[]), Err(400), "{query}");
         }

@@ -11,62 +11,62 @@ use resources::types::id::Term;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
-use super::error::Failure;
+use super::error::ApiError;
 use crate::leader::Leadership;
 
 /// How long a mutating call waits for a leader.
-pub(crate) const HOLD_MAX: Duration = Duration::from_secs(1);
+pub(crate) const LEADER_WAIT_MAX: Duration = Duration::from_secs(1);
 /// The maximum number of calls waiting for a leader.
-const HELD_MAX: usize = 1024;
+const WAITERS_MAX: usize = 1024;
 
 /// The location of the leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Standing {
+pub(crate) enum LeaderLocation {
     /// This master leads, in the given term.
-    Here(Term),
+    Local(Term),
     /// The master at this address leads.
-    Elsewhere(String),
+    Remote(String),
     /// No leader is known.
-    Nowhere,
+    Unknown,
 }
 
 /// Watches leadership and limits the calls that wait for a leader.
-pub(crate) struct Gate {
+pub(crate) struct LeaderWatch {
     leadership: watch::Receiver<Leadership>,
-    held: Semaphore,
+    waiters: Semaphore,
 }
 
-impl Gate {
+impl LeaderWatch {
     pub(crate) fn new(leadership: watch::Receiver<Leadership>) -> Self {
-        Self { leadership, held: Semaphore::new(HELD_MAX) }
+        Self { leadership, waiters: Semaphore::new(WAITERS_MAX) }
     }
 
     /// Returns the current location of the leader.
-    pub(crate) fn standing(&self) -> Standing {
-        standing(&self.leadership.borrow())
+    pub(crate) fn leader_location(&self) -> LeaderLocation {
+        leader_location(&self.leadership.borrow())
     }
 
     /// Locates the leader for a read, ignoring this master's own term `failed`. If there is none,
     /// waits only during a leadership transfer, until its `handover` deadline.
-    pub(crate) async fn settled(
+    pub(crate) async fn locate_for_read(
         &self,
         failed: Option<Term>,
         handover: Option<Instant>,
-    ) -> Standing {
-        let now = match self.standing() {
-            Standing::Here(term) if failed == Some(term) => Standing::Nowhere,
+    ) -> LeaderLocation {
+        let now = match self.leader_location() {
+            LeaderLocation::Local(term) if failed == Some(term) => LeaderLocation::Unknown,
             now => now,
         };
         match (&now, handover) {
-            (Standing::Nowhere, Some(deadline)) => {
-                self.hold(failed, deadline).await.unwrap_or(Standing::Nowhere)
+            (LeaderLocation::Unknown, Some(deadline)) => {
+                self.wait_for_leader(failed, deadline).await.unwrap_or(LeaderLocation::Unknown)
             }
             _ => now,
         }
     }
 
     /// Waits until the leadership differs from the current one.
-    pub(crate) async fn lost(&self) {
+    pub(crate) async fn changed(&self) {
         let mut leadership = self.leadership.clone();
         let now = leadership.borrow_and_update().clone();
         // The sender is dropped only at shutdown.
@@ -78,40 +78,40 @@ impl Gate {
     /// # Errors
     ///
     /// Fails if too many calls are already waiting.
-    pub(crate) async fn hold(
+    pub(crate) async fn wait_for_leader(
         &self,
         failed: Option<Term>,
         deadline: Instant,
-    ) -> Result<Standing, Failure> {
-        let Ok(_permit) = self.held.try_acquire() else {
-            return Err(Failure::Overloaded {
-                what: "too many calls wait for a leader",
-                retry_after: HOLD_MAX,
+    ) -> Result<LeaderLocation, ApiError> {
+        let Ok(_permit) = self.waiters.try_acquire() else {
+            return Err(ApiError::Overloaded {
+                reason: "too many calls wait for a leader",
+                retry_after: LEADER_WAIT_MAX,
             });
         };
         let mut leadership = self.leadership.clone();
-        let settled = leadership.wait_for(|now| match standing(now) {
-            Standing::Here(term) => failed != Some(term),
-            Standing::Elsewhere(_) => true,
-            Standing::Nowhere => false,
+        let settled = leadership.wait_for(|now| match leader_location(now) {
+            LeaderLocation::Local(term) => failed != Some(term),
+            LeaderLocation::Remote(_) => true,
+            LeaderLocation::Unknown => false,
         });
         Ok(match tokio::time::timeout_at(deadline, settled).await {
-            Ok(Ok(now)) => standing(&now),
-            Err(_) => Standing::Nowhere,
+            Ok(Ok(now)) => leader_location(&now),
+            Err(_) => LeaderLocation::Unknown,
             // This master is shutting down, so leadership will not change again.
-            Ok(Err(_)) => match self.standing() {
-                Standing::Here(_) => Standing::Nowhere,
+            Ok(Err(_)) => match self.leader_location() {
+                LeaderLocation::Local(_) => LeaderLocation::Unknown,
                 last => last,
             },
         })
     }
 }
 
-fn standing(leadership: &Leadership) -> Standing {
+fn leader_location(leadership: &Leadership) -> LeaderLocation {
     match leadership {
-        Leadership::Leading { term } => Standing::Here(*term),
-        Leadership::Following { advertise, .. } => Standing::Elsewhere(advertise.clone()),
-        Leadership::Unknown => Standing::Nowhere,
+        Leadership::Leading { term } => LeaderLocation::Local(*term),
+        Leadership::Following { advertise, .. } => LeaderLocation::Remote(advertise.clone()),
+        Leadership::Unknown => LeaderLocation::Unknown,
     }
 }
 
@@ -135,7 +135,7 @@ mod tests {
 
     #[test]
     fn locations() {
-        for (asked, expected) in [
+        for (uri_text, expected) in [
             ("/api/v1", "//h:5051/master/api/v1"),
             ("/master/api/v1", "//h:5051/master/api/v1"),
             ("/api/v1/scheduler?x=1", "//h:5051/master/api/v1/scheduler?x=1"),
@@ -143,67 +143,79 @@ mod tests {
             ("/masterful", "//h:5051/master/masterful"),
             ("/state?", "//h:5051/master/state?"),
         ] {
-            assert_eq!(location("h:5051", &asked.parse().unwrap()), expected, "{asked}");
+            assert_eq!(location("h:5051", &uri_text.parse().unwrap()), expected, "{uri_text}");
         }
     }
 
     #[tokio::test]
-    async fn calls_are_held_until_somebody_leads() {
+    async fn calls_wait_for_a_leader() {
         let (tx, rx) = watch::channel(Leadership::Unknown);
-        let gate = Gate::new(rx);
-        assert_eq!(gate.standing(), Standing::Nowhere);
+        let leader_watch = LeaderWatch::new(rx);
+        assert_eq!(leader_watch.leader_location(), LeaderLocation::Unknown);
         let deadline = Instant::now() + Duration::from_millis(20);
-        assert_eq!(gate.hold(None, deadline).await, Ok(Standing::Nowhere));
+        assert_eq!(leader_watch.wait_for_leader(None, deadline).await, Ok(LeaderLocation::Unknown));
         assert!(Instant::now() >= deadline);
 
         tx.send_replace(Leadership::Leading { term: Term(4) });
-        let deadline = Instant::now() + HOLD_MAX;
-        assert_eq!(gate.hold(None, deadline).await, Ok(Standing::Here(Term(4))));
-        let (held, ()) = tokio::join!(gate.hold(Some(Term(4)), deadline), async {
-            tx.send_replace(Leadership::Unknown);
-            tx.send_replace(Leadership::Leading { term: Term(5) });
-        });
-        assert_eq!(held, Ok(Standing::Here(Term(5))));
+        let deadline = Instant::now() + LEADER_WAIT_MAX;
+        assert_eq!(
+            leader_watch.wait_for_leader(None, deadline).await,
+            Ok(LeaderLocation::Local(Term(4)))
+        );
+        let (held, ()) =
+            tokio::join!(leader_watch.wait_for_leader(Some(Term(4)), deadline), async {
+                tx.send_replace(Leadership::Unknown);
+                tx.send_replace(Leadership::Leading { term: Term(5) });
+            });
+        assert_eq!(held, Ok(LeaderLocation::Local(Term(5))));
     }
 
     #[tokio::test]
     async fn reads_wait_for_a_handover_only() {
         let (tx, rx) = watch::channel(Leadership::Unknown);
-        let gate = Gate::new(rx);
-        assert_eq!(gate.settled(None, None).await, Standing::Nowhere);
+        let leader_watch = LeaderWatch::new(rx);
+        assert_eq!(leader_watch.locate_for_read(None, None).await, LeaderLocation::Unknown);
         tx.send_replace(Leadership::Leading { term: Term(4) });
-        assert_eq!(gate.settled(Some(Term(3)), None).await, Standing::Here(Term(4)));
-        assert_eq!(gate.settled(Some(Term(4)), None).await, Standing::Nowhere);
+        assert_eq!(
+            leader_watch.locate_for_read(Some(Term(3)), None).await,
+            LeaderLocation::Local(Term(4))
+        );
+        assert_eq!(
+            leader_watch.locate_for_read(Some(Term(4)), None).await,
+            LeaderLocation::Unknown
+        );
 
-        let handover = Some(Instant::now() + HOLD_MAX);
-        let (settled, ()) = tokio::join!(gate.settled(Some(Term(4)), handover), async {
-            tx.send_replace(Leadership::Unknown);
-            let (master_id, advertise) = (MasterId(2), "h:5051".to_owned());
-            tx.send_replace(Leadership::Following { master_id, term: Term(5), advertise });
-        });
-        assert_eq!(settled, Standing::Elsewhere("h:5051".to_owned()));
+        let handover = Some(Instant::now() + LEADER_WAIT_MAX);
+        let (settled, ()) =
+            tokio::join!(leader_watch.locate_for_read(Some(Term(4)), handover), async {
+                tx.send_replace(Leadership::Unknown);
+                let (master_id, advertise) = (MasterId(2), "h:5051".to_owned());
+                tx.send_replace(Leadership::Following { master_id, term: Term(5), advertise });
+            });
+        assert_eq!(settled, LeaderLocation::Remote("h:5051".to_owned()));
         drop(tx);
-        let held = gate.hold(None, Instant::now() + HOLD_MAX).await;
-        assert_eq!(held, Ok(Standing::Elsewhere("h:5051".to_owned())));
+        let held = leader_watch.wait_for_leader(None, Instant::now() + LEADER_WAIT_MAX).await;
+        assert_eq!(held, Ok(LeaderLocation::Remote("h:5051".to_owned())));
     }
 
     #[tokio::test]
-    async fn nobody_is_waited_for_at_the_end() {
+    async fn wait_ends_at_shutdown() {
         let (tx, rx) = watch::channel(Leadership::Leading { term: Term(4) });
-        let gate = Gate::new(rx);
+        let leader_watch = LeaderWatch::new(rx);
         drop(tx);
-        let held = gate.hold(Some(Term(4)), Instant::now() + HOLD_MAX).await;
-        assert_eq!(held, Ok(Standing::Nowhere));
+        let held =
+            leader_watch.wait_for_leader(Some(Term(4)), Instant::now() + LEADER_WAIT_MAX).await;
+        assert_eq!(held, Ok(LeaderLocation::Unknown));
     }
 
     #[tokio::test]
-    async fn not_more_than_the_limit_is_held() {
+    async fn waiting_calls_are_limited() {
         let (_tx, rx) = watch::channel(Leadership::Unknown);
-        let gate = Gate::new(rx);
+        let leader_watch = LeaderWatch::new(rx);
         let deadline = Instant::now() + Duration::from_millis(20);
-        let calls = (0..=HELD_MAX).map(|_| gate.hold(None, deadline));
+        let calls = (0..=WAITERS_MAX).map(|_| leader_watch.wait_for_leader(None, deadline));
         let results = futures::future::join_all(calls).await;
         assert_eq!(results.iter().filter(|result| result.is_err()).count(), 1);
-        assert_eq!(gate.held.available_permits(), HELD_MAX);
+        assert_eq!(leader_watch.waiters.available_permits(), WAITERS_MAX);
     }
 }

@@ -7,7 +7,7 @@ use edge::files::Endpoint;
 use edge::form;
 use http::Method;
 
-use crate::api::operator::maintenance::Way;
+use crate::api::operator::maintenance::MachineMode;
 use crate::auth::Realm;
 
 /// An endpoint.
@@ -44,7 +44,7 @@ pub(crate) enum Route {
     Operations,
     Operation(String),
     Transaction,
-    TransactionOf(String),
+    TransactionStatus(String),
     Reservations,
     Volumes,
     Purges,
@@ -54,11 +54,11 @@ pub(crate) enum Route {
     Weights,
     MaintenanceSchedule,
     MaintenanceStatus,
-    Machine(Way),
+    Machine(MachineMode),
     Acls,
     Permission,
     Audit,
-    AuditCheck,
+    AuditVerify,
 }
 
 /// The unversioned mutating endpoints.
@@ -82,9 +82,9 @@ pub(crate) enum MemberCall {
 
 /// The masters that serve a route.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Reach {
+pub(crate) enum ServedBy {
     /// Every master serves it locally.
-    Anywhere,
+    AnyMaster,
     /// Only the leader serves it; followers redirect.
     Leader,
 }
@@ -119,8 +119,8 @@ const PREFIXES: &[(&str, Route)] = &[
     ("teardown", Route::Teardown),
     ("maintenance/schedule", Route::MaintenanceSchedule),
     ("maintenance/status", Route::MaintenanceStatus),
-    ("machine/down", Route::Machine(Way::Down)),
-    ("machine/up", Route::Machine(Way::Up)),
+    ("machine/down", Route::Machine(MachineMode::Down)),
+    ("machine/up", Route::Machine(MachineMode::Up)),
 ];
 
 /// Matched as a whole, before any prefix.
@@ -144,7 +144,7 @@ const EXACT: &[(&str, Route)] = &[
     ("api/v1/acls", Route::Acls),
     ("api/v1/acls/may", Route::Permission),
     ("api/v1/audit", Route::Audit),
-    ("api/v1/audit/verify", Route::AuditCheck),
+    ("api/v1/audit/verify", Route::AuditVerify),
 ];
 
 /// Returns the endpoint for `path`, if any.
@@ -168,7 +168,9 @@ pub(crate) fn resolve(path: &str) -> Option<Route> {
     match segments.as_slice() {
         ["api", "v1", "agents", id] => return Some(Route::Agent((*id).to_owned())),
         ["api", "v1", "operations", id] => return Some(Route::Operation((*id).to_owned())),
-        ["api", "v1", "transactions", id] => return Some(Route::TransactionOf((*id).to_owned())),
+        ["api", "v1", "transactions", id] => {
+            return Some(Route::TransactionStatus((*id).to_owned()));
+        }
         ["api", "v1", "purges", id] => return Some(Route::Purge((*id).to_owned())),
         ["api", "v1", "purges", id, "cancel"] => return Some(Route::CancelPurge((*id).to_owned())),
         ["api", "v1", "agents", id, "principal"] => {
@@ -213,11 +215,11 @@ impl Route {
             | Self::Agent(_)
             | Self::Operations
             | Self::Operation(_)
-            | Self::TransactionOf(_)
+            | Self::TransactionStatus(_)
             | Self::Reservations
             | Self::Volumes
             | Self::Audit
-            | Self::AuditCheck
+            | Self::AuditVerify
             | Self::MaintenanceStatus => Some(Realm::Readonly),
             Self::Operator
             | Self::Legacy(_)
@@ -241,7 +243,7 @@ impl Route {
     }
 
     /// Returns which masters serve this route.
-    pub(crate) fn reach(&self) -> Reach {
+    pub(crate) fn served_by(&self) -> ServedBy {
         match self {
             Self::Health
             | Self::Ready
@@ -250,10 +252,10 @@ impl Route {
             | Self::Metrics
             | Self::MetricsSnapshot
             | Self::Redirect
-            | Self::AuditCheck
+            | Self::AuditVerify
             | Self::Logging
             | Self::Files(_)
-            | Self::Server => Reach::Anywhere,
+            | Self::Server => ServedBy::AnyMaster,
             Self::Slaves
             | Self::State
             | Self::StateSummary
@@ -275,7 +277,7 @@ impl Route {
             | Self::Transaction
             | Self::Reconcile(_)
             | Self::AgentPrincipal(_)
-            | Self::TransactionOf(_)
+            | Self::TransactionStatus(_)
             | Self::Reservations
             | Self::Volumes
             | Self::Quota
@@ -288,7 +290,7 @@ impl Route {
             | Self::Purges
             | Self::Purge(_)
             | Self::CancelPurge(_)
-            | Self::Machine(_) => Reach::Leader,
+            | Self::Machine(_) => ServedBy::Leader,
         }
     }
 
@@ -325,12 +327,12 @@ impl Route {
             | Self::Agent(_)
             | Self::Operations
             | Self::Operation(_)
-            | Self::TransactionOf(_)
+            | Self::TransactionStatus(_)
             | Self::Reservations
             | Self::Volumes
             | Self::Permission
             | Self::Audit
-            | Self::AuditCheck
+            | Self::AuditVerify
             | Self::Purge(_)
             | Self::MaintenanceStatus => READ,
             Self::Operator
@@ -381,7 +383,7 @@ mod tests {
             check(&at("/api/v1/operations/3-7"), Some(Route::Operation("3-7".into())));
             check(&at("/api/v1/operations/a%20b"), Some(Route::Operation("a b".into())));
             check(&at("/api/v1/transaction"), Some(Route::Transaction));
-            check(&at("/api/v1/transactions/3-7"), Some(Route::TransactionOf("3-7".into())));
+            check(&at("/api/v1/transactions/3-7"), Some(Route::TransactionStatus("3-7".into())));
             check(&at("/api/v1/scheduler"), Some(Route::Scheduler));
             check(&at("/slaves"), Some(Route::Slaves));
             check(&at("//slaves/"), Some(Route::Slaves));

@@ -12,12 +12,12 @@ use resources::resource::Label;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::Incoming;
-use super::error::Failure;
+use super::ApiRequest;
+use super::error::ApiError;
 use crate::api::unversioned::read;
 
 /// Query parameters that are not field filters.
-const GENERAL: [&str; 4] = ["limit", "after", "consistency", "jsonp"];
+const NON_FILTER_PARAMS: [&str; 4] = ["limit", "after", "consistency", "jsonp"];
 /// The query parameter that filters by label.
 pub(crate) const LABEL: &str = "label";
 
@@ -28,40 +28,40 @@ pub(crate) struct Selection {
     /// The required label keys, each with an optional value.
     labels: Vec<(String, Option<String>)>,
     limit: usize,
-    after: Option<Place>,
+    after: Option<SortKey>,
 }
 
 /// The sort key of an entry, compared lexicographically. The first string contains no space.
-pub(crate) type Place = [String; 2];
+pub(crate) type SortKey = [String; 2];
 
 impl Selection {
     /// Parses the query. An unknown field is an error, since the result would look empty or
     /// unfiltered.
-    pub(crate) fn of(incoming: &Incoming, known: &[&str]) -> Result<Self, Failure> {
-        let mut fields = incoming.query()?.clone();
-        fields.retain(|name, _| !GENERAL.contains(&name.as_str()));
+    pub(crate) fn of(request: &ApiRequest, known: &[&str]) -> Result<Self, ApiError> {
+        let mut fields = request.query()?.clone();
+        fields.retain(|name, _| !NON_FILTER_PARAMS.contains(&name.as_str()));
         if let Some(name) = fields.keys().find(|name| !known.contains(&name.as_str())) {
             let known = known.join("', '");
             let text = format!("Cannot filter by '{name}'; the fields are '{known}'");
-            return Err(Failure::bad_request(text));
+            return Err(ApiError::bad_request(text));
         }
-        let query = incoming.query()?;
-        if form::pairs(incoming.head.uri.query().unwrap_or_default()).count() > query.len() {
+        let query = request.query()?;
+        if form::pairs(request.head.uri.query().unwrap_or_default()).count() > query.len() {
             let text = "Expecting each parameter once; several labels are separated by commas";
-            return Err(Failure::bad_request(text));
+            return Err(ApiError::bad_request(text));
         }
         let limit = match query.get("limit").map(|limit| limit.parse()) {
             None => usize::MAX,
             Some(Ok(limit)) if limit > 0 => limit,
             Some(_) => {
-                return Err(Failure::bad_request("Expecting 'limit' to be a number above 0"));
+                return Err(ApiError::bad_request("Expecting 'limit' to be a number above 0"));
             }
         };
         let after = match query.get("after").map(|text| text.split_once(' ')) {
             None => None,
             Some(Some((first, second))) => Some([first.to_owned(), second.to_owned()]),
             Some(None) => {
-                return Err(Failure::bad_request(
+                return Err(ApiError::bad_request(
                     "Expecting 'after' from the previous Link header",
                 ));
             }
@@ -85,7 +85,7 @@ impl Selection {
     }
 
     /// Returns whether all required labels are present.
-    pub(crate) fn allows(&self, labels: &[Label]) -> bool {
+    pub(crate) fn matches_labels(&self, labels: &[Label]) -> bool {
         self.labels.iter().all(|(key, value)| {
             labels.iter().any(|label| {
                 let own = label.value.as_ref().map_or("", |own| own.as_str());
@@ -96,34 +96,34 @@ impl Selection {
 
     /// Responds with one page of `entries`, which must be sorted by key. If there are more, a
     /// `Link` header points to the next page (RFC 8288).
-    pub(crate) fn answer<T: Serialize>(
+    pub(crate) fn respond<T: Serialize>(
         &self,
-        incoming: &Incoming,
-        entries: impl Iterator<Item = (Place, T)>,
-    ) -> Result<Response, Failure> {
-        let entries = entries.filter(|(place, _)| self.after.as_ref().is_none_or(|it| place > it));
-        let mut entries = entries.filter(|(_, entry)| self.is_wanted(entry));
+        request: &ApiRequest,
+        entries: impl Iterator<Item = (SortKey, T)>,
+    ) -> Result<Response, ApiError> {
+        let entries = entries.filter(|(key, _)| self.after.as_ref().is_none_or(|it| key > it));
+        let mut entries = entries.filter(|(_, entry)| self.matches_fields(entry));
         let mut last = None;
-        let page = entries.by_ref().take(self.limit).map(|(place, entry)| {
-            last = Some(place);
+        let page = entries.by_ref().take(self.limit).map(|(key, entry)| {
+            last = Some(key);
             entry
         });
-        let mut response = read::list(incoming, page)?;
+        let mut response = read::list(request, page)?;
         if let Some(last) = last.filter(|_| entries.next().is_some())
-            && let Ok(link) = HeaderValue::from_str(&next(incoming, &last)?)
+            && let Ok(link) = HeaderValue::from_str(&next_link(request, &last)?)
         {
             response.headers_mut().insert(LINK, link);
         }
         Ok(response)
     }
 
-    fn is_wanted<T: Serialize>(&self, entry: &T) -> bool {
+    fn matches_fields<T: Serialize>(&self, entry: &T) -> bool {
         self.fields.is_empty()
             || serde_json::to_value(entry).is_ok_and(|entry| {
                 self.fields.iter().all(|(name, wanted)| match &entry[name] {
                     Value::String(text) => text == wanted,
                     Value::Null => wanted.is_empty(),
-                    Value::Bool(is_so) => wanted.parse() == Ok(*is_so),
+                    Value::Bool(flag) => wanted.parse() == Ok(*flag),
                     Value::Number(number) => wanted.parse().ok() == number.as_f64(),
                     Value::Array(_) | Value::Object(_) => false,
                 })
@@ -133,16 +133,16 @@ impl Selection {
 
 /// Returns the error for too many label filters. Each is compared with every reservation, and none
 /// has more labels than the limit.
-pub(crate) fn too_many_labels(found: usize) -> Failure {
-    Failure::bad_request(format!(
+pub(crate) fn too_many_labels(found: usize) -> ApiError {
+    ApiError::bad_request(format!(
         "Found {found} labels to select by; the limit is {LABELS_MAX}. Name fewer labels"
     ))
 }
 
 /// Builds the `Link` value for the page after `last`.
-fn next(incoming: &Incoming, last: &Place) -> Result<String, Failure> {
-    let mut next = format!("<{}?after={}", incoming.head.uri.path(), escape(&last.join(" ")));
-    for (name, value) in incoming.query()?.iter().filter(|(name, _)| *name != "after") {
+fn next_link(request: &ApiRequest, last: &SortKey) -> Result<String, ApiError> {
+    let mut next = format!("<{}?after={}", request.head.uri.path(), escape(&last.join(" ")));
+    for (name, value) in request.query()?.iter().filter(|(name, _)| *name != "after") {
         next.extend(["&", &escape(name), "=", &escape(value)]);
     }
     next.push_str(">; rel=\"next\"");

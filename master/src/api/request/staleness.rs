@@ -13,8 +13,13 @@ const APPLIED_INDEX: HeaderName = HeaderName::from_static("holdfast-applied-inde
 const AGE_MS: HeaderName = HeaderName::from_static("holdfast-age-ms");
 
 /// Adds the headers to a stale response. A linearizable one gets none.
-pub(crate) fn mark(app: &App, asked: Consistency, applied: LogIndex, response: &mut Response) {
-    if asked == Consistency::Linearizable {
+pub(crate) fn add_headers(
+    app: &App,
+    consistency: Consistency,
+    applied: LogIndex,
+    response: &mut Response,
+) {
+    if consistency == Consistency::Linearizable {
         return;
     }
     let headers = response.headers_mut();

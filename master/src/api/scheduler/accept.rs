@@ -8,7 +8,7 @@ use std::sync::Arc;
 use proto::convert;
 use proto::convert::InvalidWire;
 use proto::convert::scheduler as parts;
-use proto::convert::task::{AskedExecutor, AskedTask, InvalidTask, Under};
+use proto::convert::task::{InvalidTask, LaunchContext, RequestedExecutor, RequestedTask};
 use proto::mesos::v1::offer;
 use proto::mesos::v1::offer::operation::Type;
 use proto::mesos::v1::scheduler::call;
@@ -21,49 +21,49 @@ use resources::types::id::{AgentId, FrameworkId, Principal};
 use resources::types::role::Role;
 
 use crate::api::App;
-use crate::api::request::Incoming;
-use crate::api::request::error::Failure;
+use crate::api::request::ApiRequest;
+use crate::api::request::error::ApiError;
 use crate::auth::Authorizer;
 use crate::leader::Consistency;
-use crate::leader::types::scheduler::{Ask, Offer};
-use crate::state::Frozen;
+use crate::leader::types::scheduler::{Offer, SchedulerRequest};
+use crate::state::StateSnapshot;
 use crate::state::command::accept::{LaunchedTask, Step, TaskRefusal};
 use crate::state::command::level;
-use crate::state::reservations::safeguards::{VolumeName, name_of};
+use crate::state::reservations::safeguards::{VolumeName, volume_name};
 
 /// Converts an ACCEPT into a request for the leader.
-pub(super) async fn ask(
+pub(super) async fn to_request(
     app: &App,
-    incoming: &Incoming,
+    request: &ApiRequest,
     framework_id: &FrameworkId,
     accept: call::Accept,
-) -> Result<Ask, Failure> {
+) -> Result<SchedulerRequest, ApiError> {
     let offer_ids = parts::offer_ids(&accept.offer_ids);
-    let refuse = parts::refuse(accept.filters.as_ref());
+    let refuse = parts::refuse_duration(accept.filters.as_ref());
     // A stale read suffices: the leader applies every write before it responds.
-    let state = app.view(incoming, Consistency::Stale).await?.state;
+    let state = app.view(request, Consistency::Stale).await?.state;
     // The leader rejects an unknown framework regardless of the operations.
     let Some(framework) = state.framework(framework_id) else {
-        return Ok(Ask::Accept { offer_ids, steps: Vec::new(), refuse });
+        return Ok(SchedulerRequest::Accept { offer_ids, steps: Vec::new(), refuse });
     };
     let offers = app.handle.offers(offer_ids.clone()).await;
     let info = Arc::clone(&framework.info);
-    let mut judge = Judge {
+    let mut validator = AcceptValidator {
         authorizer: &app.config.authorizer,
         admits_root: app.config.admits_root,
-        under: Ground::of(framework_id, &offers),
+        under: OfferTarget::of(framework_id, &offers),
         created: BTreeMap::new(),
         framework_id,
         state,
         info,
     };
-    let steps = accept.operations.into_iter().map(|operation| judge.step(operation));
+    let steps = accept.operations.into_iter().map(|operation| validator.step(operation));
     let steps = steps.filter_map(Result::transpose).collect::<Result<Vec<Step>, InvalidWire>>()?;
-    Ok(Ask::Accept { offer_ids, steps, refuse })
+    Ok(SchedulerRequest::Accept { offer_ids, steps, refuse })
 }
 
 /// The agent and role of the accepted offers.
-struct Ground {
+struct OfferTarget {
     agent_id: AgentId,
     role: Role,
     /// Whether such an offer exists. If not, every operation is rejected. The leader normally
@@ -75,7 +75,7 @@ struct Ground {
 /// The reason given for every operation of an ACCEPT without a known offer.
 const UNKNOWN_OFFERS: &str = "the offers were not outstanding";
 
-impl Ground {
+impl OfferTarget {
     /// Takes the target from the framework's first own offer. The leader rejects the call if the
     /// others have a different agent or role.
     fn of(framework_id: &FrameworkId, offers: &[Option<Offer>]) -> Self {
@@ -94,32 +94,35 @@ impl Ground {
 }
 
 /// Validates the operations of one ACCEPT, in order.
-struct Judge<'a> {
+struct AcceptValidator<'a> {
     authorizer: &'a Authorizer,
     /// `--root-submissions`.
     admits_root: bool,
     framework_id: &'a FrameworkId,
     info: Arc<FrameworkInfo>,
-    state: Arc<Frozen>,
-    under: Ground,
+    state: Arc<StateSnapshot>,
+    under: OfferTarget,
     /// Volumes created by earlier operations of this call, which are not in the state yet.
     created: BTreeMap<VolumeName, Resource>,
 }
 
-impl Judge<'_> {
+impl AcceptValidator<'_> {
     /// Converts an operation into a step, or `None` if it launches nothing. A malformed id fails
     /// the whole call, since a status update could not refer to it.
     fn step(&mut self, wire: offer::Operation) -> Result<Option<Step>, InvalidWire> {
-        let own_id = convert::operation::id_from_wire(&wire)?;
+        let framework_operation_id = convert::operation::id_from_wire(&wire)?;
         match wire.r#type.and_then(|kind| Type::try_from(kind).ok()) {
             Some(Type::Launch) => {
                 let tasks = wire.launch.map(|launch| launch.task_infos).unwrap_or_default();
-                let has_id = own_id.is_some().then(|| refusal_of_id(StatusReason::TaskInvalid));
+                let has_id = framework_operation_id
+                    .is_some()
+                    .then(|| operation_id_error(StatusReason::TaskInvalid));
                 self.launch(tasks, has_id.as_ref())
             }
             Some(Type::LaunchGroup) => {
-                let refused =
-                    own_id.is_some().then(|| refusal_of_id(StatusReason::TaskGroupInvalid));
+                let refused = framework_operation_id
+                    .is_some()
+                    .then(|| operation_id_error(StatusReason::TaskGroupInvalid));
                 match wire.launch_group {
                     Some(group) => self.launch_group(group, refused),
                     None => Ok(None),
@@ -128,13 +131,13 @@ impl Judge<'_> {
             _ => {
                 let converted = convert::operation::from_wire(wire);
                 let operation = converted.map_err(|error| malformed(&error));
-                let operation = operation.and_then(|operation| self.operation(operation));
-                Ok(Some(Step::Operate { own_id, operation }))
+                let operation = operation.and_then(|operation| self.check_operation(operation));
+                Ok(Some(Step::Operate { framework_operation_id, operation }))
             }
         }
     }
 
-    fn operation(&mut self, operation: Operation) -> Result<Operation, String> {
+    fn check_operation(&mut self, operation: Operation) -> Result<Operation, String> {
         if !self.under.is_known {
             return Err(UNKNOWN_OFFERS.to_owned());
         }
@@ -146,8 +149,8 @@ impl Judge<'_> {
             capabilities: &self.info.capabilities,
         };
         validate::framework_operation(&operation, &caller).map_err(|error| error.to_string())?;
-        let has_ttl = lease::is_asked_by(&operation).map_err(|error| error.to_string())?;
-        if has_ttl && self.state.level() < level::TENURE {
+        let has_ttl = lease::is_requested_by(&operation).map_err(|error| error.to_string())?;
+        if has_ttl && self.state.level() < level::OWNERSHIP {
             return Err("not all masters support leases yet".to_owned());
         }
         self.authorizer
@@ -156,7 +159,7 @@ impl Judge<'_> {
         let operation = operation.unallocated();
         if let Operation::Create { volumes } = &operation {
             for volume in volumes {
-                if let Some(name) = name_of(volume) {
+                if let Some(name) = volume_name(volume) {
                     self.created.entry(name).or_insert_with(|| volume.clone());
                 }
             }
@@ -169,7 +172,7 @@ impl Judge<'_> {
         let (role, id) = (volume.reservation_role()?, volume.volume_id()?);
         let agent = self.state.agent(&self.under.agent_id);
         let stored = agent.and_then(|agent| agent.total.find_volume(role, id));
-        let found = stored.or_else(|| self.created.get(&name_of(volume)?))?;
+        let found = stored.or_else(|| self.created.get(&volume_name(volume)?))?;
         Some(found.disk.as_ref()?.persistence.as_ref()?.principal.clone())
     }
 
@@ -183,33 +186,33 @@ impl Judge<'_> {
         }
         tasks.iter().try_for_each(|task| convert::task::id_from_wire(task).map(|_| ()))?;
         let under = self.under();
-        let asked = tasks.iter().map(|task| AskedTask::from_wire(task.clone(), &under));
-        let asked: Vec<AskedTask> = match asked.collect() {
-            Ok(asked) => asked,
+        let parsed = tasks.iter().map(|task| RequestedTask::from_wire(task.clone(), &under));
+        let parsed: Vec<RequestedTask> = match parsed.collect() {
+            Ok(parsed) => parsed,
             Err(error) => {
                 let refusal =
                     TaskRefusal { reason: StatusReason::TaskInvalid, message: malformed(&error) };
-                return Ok(Some(Step::Launch { tasks: all_refused(tasks, &refusal)? }));
+                return Ok(Some(Step::Launch { tasks: reject_all(tasks, &refusal)? }));
             }
         };
-        let tasks = asked.into_iter().map(|asked| {
-            let refused = has_id.cloned().or_else(|| self.task(&asked));
-            let (task, executor) = asked.into_domain();
+        let tasks = parsed.into_iter().map(|parsed| {
+            let refused = has_id.cloned().or_else(|| self.check_task(&parsed));
+            let (task, executor) = parsed.into_domain();
             LaunchedTask { task, executor, refused }
         });
         Ok(Some(Step::Launch { tasks: tasks.collect() }))
     }
 
     /// Checks one task. Authorization comes before validation, as in Mesos.
-    fn task(&self, asked: &AskedTask) -> Option<TaskRefusal> {
+    fn check_task(&self, parsed: &RequestedTask) -> Option<TaskRefusal> {
         if !self.under.is_known {
             let (reason, message) = (StatusReason::TaskInvalid, UNKNOWN_OFFERS.to_owned());
             return Some(TaskRefusal { reason, message });
         }
-        if let Err(message) = self.may_run(asked.user()) {
+        if let Err(message) = self.may_run(parsed.user()) {
             return Some(TaskRefusal { reason: StatusReason::TaskUnauthorized, message });
         }
-        let invalid = asked.check(&self.under()).err()?;
+        let invalid = parsed.check(&self.under()).err()?;
         Some(TaskRefusal { reason: StatusReason::TaskInvalid, message: invalid.to_string() })
     }
 
@@ -235,35 +238,39 @@ impl Judge<'_> {
         tasks.iter().try_for_each(|task| convert::task::id_from_wire(task).map(|_| ()))?;
         let invalid = |message| TaskRefusal { reason: StatusReason::TaskGroupInvalid, message };
         let under = self.under();
-        let asked = tasks.iter().map(|task| AskedTask::from_wire(task.clone(), &under));
-        let asked = asked.collect::<Result<Vec<AskedTask>, InvalidWire>>();
-        let executor = AskedExecutor::from_wire(group.executor, &under);
-        let (asked, executor) = match asked.and_then(|asked| Ok((asked, executor?))) {
+        let parsed = tasks.iter().map(|task| RequestedTask::from_wire(task.clone(), &under));
+        let parsed = parsed.collect::<Result<Vec<RequestedTask>, InvalidWire>>();
+        let executor = RequestedExecutor::from_wire(group.executor, &under);
+        let (parsed, executor) = match parsed.and_then(|parsed| Ok((parsed, executor?))) {
             Ok(both) => both,
             Err(error) => {
-                let tasks = all_refused(tasks, &invalid(malformed(&error)))?;
+                let tasks = reject_all(tasks, &invalid(malformed(&error)))?;
                 return Ok(Some(Step::Launch { tasks }));
             }
         };
-        let refused = has_id.or_else(|| self.group(&executor, &asked));
-        let tasks_of = |asked: Vec<AskedTask>| -> Vec<TaskInfo> {
-            asked.into_iter().map(|asked| asked.into_domain().0).collect()
+        let refused = has_id.or_else(|| self.check_group(&executor, &parsed));
+        let tasks_of = |parsed: Vec<RequestedTask>| -> Vec<TaskInfo> {
+            parsed.into_iter().map(|parsed| parsed.into_domain().0).collect()
         };
         match executor.into_domain() {
             Some(executor) => {
-                Ok(Some(Step::LaunchGroup { executor, tasks: tasks_of(asked), refused }))
+                Ok(Some(Step::LaunchGroup { executor, tasks: tasks_of(parsed), refused }))
             }
             // Without a valid executor id the group cannot be represented, so reject each task
             // separately.
             None => {
                 let unnamed = || invalid("Executor has an invalid ID".to_owned());
                 let refusal = refused.unwrap_or_else(unnamed);
-                Ok(Some(Step::Launch { tasks: all_refused(tasks, &refusal)? }))
+                Ok(Some(Step::Launch { tasks: reject_all(tasks, &refusal)? }))
             }
         }
     }
 
-    fn group(&self, executor: &AskedExecutor, tasks: &[AskedTask]) -> Option<TaskRefusal> {
+    fn check_group(
+        &self,
+        executor: &RequestedExecutor,
+        tasks: &[RequestedTask],
+    ) -> Option<TaskRefusal> {
         if !self.under.is_known {
             let (reason, message) = (StatusReason::TaskGroupInvalid, UNKNOWN_OFFERS.to_owned());
             return Some(TaskRefusal { reason, message });
@@ -279,8 +286,8 @@ impl Judge<'_> {
         Some(TaskRefusal { reason, message })
     }
 
-    fn under(&self) -> Under<'_> {
-        Under {
+    fn under(&self) -> LaunchContext<'_> {
+        LaunchContext {
             framework_id: self.framework_id,
             agent_id: &self.under.agent_id,
             role: &self.under.role,
@@ -300,13 +307,13 @@ fn malformed(error: &InvalidWire) -> String {
 
 /// Returns the error for a launch that has an operation id. Launches are identified by their task
 /// ids.
-fn refusal_of_id(reason: StatusReason) -> TaskRefusal {
+fn operation_id_error(reason: StatusReason) -> TaskRefusal {
     let message = "The 'id' field was set in an operation that launches tasks".to_owned();
     TaskRefusal { reason, message }
 }
 
 /// Rejects all tasks of an operation whose resources cannot be decoded.
-fn all_refused(
+fn reject_all(
     tasks: Vec<proto::mesos::v1::TaskInfo>,
     refusal: &TaskRefusal,
 ) -> Result<Vec<LaunchedTask>, InvalidWire> {

@@ -9,30 +9,30 @@ use proto::mesos::v1;
 use proto::mesos::v1::scheduler::Call;
 use proto::mesos::v1::scheduler::call::{self, Type};
 use resources::types::id::{FrameworkId, StreamId};
-use resources::types::raw_message::Opaque;
+use resources::types::raw_message::RawMessage;
 
-use super::framework::{self, Described, Fill};
-use super::{STREAM_ID, accept, empty, refused};
+use super::framework::{self, Defaults, FrameworkDescription};
+use super::{STREAM_ID, accept, empty, to_api_error};
 use crate::api::App;
-use crate::api::request::Incoming;
-use crate::api::request::error::Failure;
-use crate::leader::types::scheduler::{Ask, SchedulerCall, SchedulerRefusal};
+use crate::api::request::ApiRequest;
+use crate::api::request::error::ApiError;
+use crate::leader::types::scheduler::{SchedulerCall, SchedulerError, SchedulerRequest};
 
 /// Validates a call, passes it to the leader and returns 202.
 pub(super) async fn queue(
     app: &App,
-    incoming: &Incoming,
+    request: &ApiRequest,
     kind: Type,
     mut call: Call,
-) -> Result<Response, Failure> {
-    let asked = match (kind, call.accept.take()) {
+) -> Result<Response, ApiError> {
+    let converted = match (kind, call.accept.take()) {
         (Type::Accept, Some(accept)) => {
             let framework_id = framework_id(&call)?;
-            accept::ask(app, incoming, &framework_id, accept).await?
+            accept::to_request(app, request, &framework_id, accept).await?
         }
-        _ => plain(kind, &mut call)?,
+        _ => convert_stateless(kind, &mut call)?,
     };
-    ask(app, incoming, &call, asked).await?;
+    send(app, request, &call, converted).await?;
     Ok(empty(StatusCode::ACCEPTED))
 }
 
@@ -40,87 +40,90 @@ pub(super) async fn queue(
 /// first, so that only the framework itself sees validation and authorization errors.
 pub(super) async fn update(
     app: &App,
-    incoming: &Incoming,
+    request: &ApiRequest,
     mut call: Call,
-) -> Result<Response, Failure> {
-    ask(app, incoming, &call, Ask::Nothing).await?;
+) -> Result<Response, ApiError> {
+    send(app, request, &call, SchedulerRequest::Request).await?;
     let Some(update) = call.update_framework.take() else {
-        return Err(Failure::bad_request("Expecting 'update_framework' to be present"));
+        return Err(ApiError::bad_request("Expecting 'update_framework' to be present"));
     };
-    let described = Described {
+    let description = FrameworkDescription {
         info: update.framework_info,
         suppressed_roles: update.suppressed_roles,
         offer_constraints: update.offer_constraints,
     };
-    let subscription =
-        framework::subscription(app, described, &Fill::Nothing).map_err(Failure::bad_request)?;
-    framework::permitted(app, &subscription)?;
-    ask(app, incoming, &call, Ask::Update(Box::new(subscription))).await?;
+    let subscription = framework::subscription(app, description, &Defaults::Nothing)
+        .map_err(ApiError::bad_request)?;
+    framework::authorize(app, &subscription)?;
+    send(app, request, &call, SchedulerRequest::Update(Box::new(subscription))).await?;
     Ok(empty(StatusCode::OK))
 }
 
 /// Sends a request to the leader, which checks the principal and the stream id.
-pub(super) async fn ask(
+pub(super) async fn send(
     app: &App,
-    incoming: &Incoming,
+    request: &ApiRequest,
     call: &Call,
-    ask: Ask,
-) -> Result<(), Failure> {
-    let stream_id = incoming.header(STREAM_ID).map(StreamId::parse);
+    ask: SchedulerRequest,
+) -> Result<(), ApiError> {
+    let stream_id = request.header(STREAM_ID).map(StreamId::parse);
     let call = SchedulerCall {
         framework_id: framework_id(call)?,
         // Treat a malformed stream id as that of another stream.
-        stream_id: stream_id.map(|parsed| parsed.unwrap_or_else(|_| nobodys_stream())),
-        principal: incoming.principal.clone(),
-        source: incoming.source.clone(),
-        ask,
+        stream_id: stream_id.map(|parsed| parsed.unwrap_or_else(|_| unmatched_stream_id())),
+        principal: request.principal.clone(),
+        source: request.source.clone(),
+        request: ask,
     };
-    app.handle.schedule(call).await.map_err(|refusal| refused(app, incoming, refusal))
+    app.handle.schedule(call).await.map_err(|refusal| to_api_error(app, request, refusal))
 }
 
-fn nobodys_stream() -> StreamId {
+fn unmatched_stream_id() -> StreamId {
     StreamId::parse("no stream").expect("a constant of the form of an id")
 }
 
 /// Parses the framework id. A malformed one is reported as unknown.
-fn framework_id(call: &Call) -> Result<FrameworkId, Failure> {
+fn framework_id(call: &Call) -> Result<FrameworkId, ApiError> {
     parts::framework_id(call)
-        .ok_or_else(|| Failure::bad_request(SchedulerRefusal::UnknownFramework.to_string()))
+        .ok_or_else(|| ApiError::bad_request(SchedulerError::UnknownFramework.to_string()))
 }
 
 /// Converts the calls that need no state. `decode.rs` has checked that their fields are present.
-fn plain(kind: Type, call: &mut Call) -> Result<Ask, InvalidWire> {
+fn convert_stateless(kind: Type, call: &mut Call) -> Result<SchedulerRequest, InvalidWire> {
     Ok(match kind {
-        Type::Teardown => Ask::Teardown,
+        Type::Teardown => SchedulerRequest::Teardown,
         Type::Decline => {
-            let decline = present("decline", call.decline.take())?;
-            Ask::Decline {
+            let decline = required("decline", call.decline.take())?;
+            SchedulerRequest::Decline {
                 offer_ids: parts::offer_ids(&decline.offer_ids),
-                refuse: parts::refuse(decline.filters.as_ref()),
+                refuse: parts::refuse_duration(decline.filters.as_ref()),
             }
         }
-        Type::Revive => of_roles(call.revive.take().map(|revive| revive.roles), Ask::Revive),
-        Type::Suppress => {
-            of_roles(call.suppress.take().map(|suppress| suppress.roles), Ask::Suppress)
+        Type::Revive => {
+            with_roles(call.revive.take().map(|revive| revive.roles), SchedulerRequest::Revive)
         }
+        Type::Suppress => with_roles(
+            call.suppress.take().map(|suppress| suppress.roles),
+            SchedulerRequest::Suppress,
+        ),
         Type::Kill => {
-            let kill = present("kill", call.kill.take())?;
-            Ask::Kill {
+            let kill = required("kill", call.kill.take())?;
+            SchedulerRequest::Kill {
                 task_id: parts::task_id(&kill.task_id)?,
                 agent_id: parts::optional_agent_id(kill.agent_id.as_ref())?,
                 grace: parts::grace(kill.kill_policy.as_ref()),
             }
         }
         Type::Shutdown => {
-            let shutdown = present("shutdown", call.shutdown.take())?;
-            Ask::Shutdown {
+            let shutdown = required("shutdown", call.shutdown.take())?;
+            SchedulerRequest::Shutdown {
                 agent_id: parts::agent_id(&shutdown.agent_id)?,
                 executor_id: parts::executor_id(&shutdown.executor_id)?,
             }
         }
         Type::Acknowledge => {
-            let acknowledged = present("acknowledge", call.acknowledge.take())?;
-            Ask::Acknowledge {
+            let acknowledged = required("acknowledge", call.acknowledge.take())?;
+            SchedulerRequest::Acknowledge {
                 agent_id: parts::agent_id(&acknowledged.agent_id)?,
                 task_id: parts::task_id(&acknowledged.task_id)?,
                 uuid: convert::status::uuid_from_wire(&acknowledged.uuid)?,
@@ -128,69 +131,77 @@ fn plain(kind: Type, call: &mut Call) -> Result<Ask, InvalidWire> {
         }
         Type::AcknowledgeOperationStatus => {
             let field = "acknowledge_operation_status";
-            let acknowledged = present(field, call.acknowledge_operation_status.take())?;
-            Ask::AcknowledgeOperation {
-                own_id: parts::operation_id(&acknowledged.operation_id)?,
+            let acknowledged = required(field, call.acknowledge_operation_status.take())?;
+            SchedulerRequest::AcknowledgeOperation {
+                framework_operation_id: parts::operation_id(&acknowledged.operation_id)?,
                 uuid: convert::status::uuid_from_wire(&acknowledged.uuid)?,
             }
         }
-        Type::Reconcile => reconcile(&present("reconcile", call.reconcile.take())?)?,
+        Type::Reconcile => reconcile(&required("reconcile", call.reconcile.take())?)?,
         Type::ReconcileOperations => {
             let field = "reconcile_operations";
-            reconcile_operations(&present(field, call.reconcile_operations.take())?)?
+            reconcile_operations(&required(field, call.reconcile_operations.take())?)?
         }
         Type::Message => {
-            let message = present("message", call.message.take())?;
-            Ask::Message {
+            let message = required("message", call.message.take())?;
+            SchedulerRequest::Message {
                 agent_id: parts::agent_id(&message.agent_id)?,
                 executor_id: parts::executor_id(&message.executor_id)?,
-                data: Opaque::from(message.data.to_vec()),
+                data: RawMessage::from(message.data.to_vec()),
             }
         }
         Type::AcceptInverseOffers => {
-            let answer = present("accept_inverse_offers", call.accept_inverse_offers.take())?;
+            let answer = required("accept_inverse_offers", call.accept_inverse_offers.take())?;
             answer_inverse(&answer.inverse_offer_ids, true, answer.filters.as_ref())
         }
         Type::DeclineInverseOffers => {
-            let answer = present("decline_inverse_offers", call.decline_inverse_offers.take())?;
+            let answer = required("decline_inverse_offers", call.decline_inverse_offers.take())?;
             answer_inverse(&answer.inverse_offer_ids, false, answer.filters.as_ref())
         }
         Type::Request | Type::Unknown | Type::Subscribe | Type::Accept | Type::UpdateFramework => {
-            Ask::Nothing
+            SchedulerRequest::Request
         }
     })
 }
 
-fn answer_inverse(ids: &[v1::OfferId], is_accepted: bool, filters: Option<&v1::Filters>) -> Ask {
-    let (offer_ids, refuse) = (parts::offer_ids(ids), parts::refuse(filters));
-    Ask::AnswerInverse { offer_ids, is_accepted, refuse }
+fn answer_inverse(
+    ids: &[v1::OfferId],
+    is_accepted: bool,
+    filters: Option<&v1::Filters>,
+) -> SchedulerRequest {
+    let (offer_ids, refuse) = (parts::offer_ids(ids), parts::refuse_duration(filters));
+    SchedulerRequest::RespondToInverseOffers { offer_ids, is_accepted, refuse }
 }
 
 /// Builds REVIVE or SUPPRESS. A call with an invalid role is accepted and has no effect.
-fn of_roles(
+fn with_roles(
     texts: Option<Vec<String>>,
-    ask: impl FnOnce(std::collections::BTreeSet<resources::types::role::Role>) -> Ask,
-) -> Ask {
-    parts::roles(&texts.unwrap_or_default()).map_or(Ask::Nothing, ask)
+    ask: impl FnOnce(std::collections::BTreeSet<resources::types::role::Role>) -> SchedulerRequest,
+) -> SchedulerRequest {
+    parts::roles(&texts.unwrap_or_default()).map_or(SchedulerRequest::Request, ask)
 }
 
-fn reconcile(wanted: &call::Reconcile) -> Result<Ask, InvalidWire> {
+fn reconcile(wanted: &call::Reconcile) -> Result<SchedulerRequest, InvalidWire> {
     let task = |task: &call::reconcile::Task| {
         let agent_id = parts::optional_agent_id(task.agent_id.as_ref())?;
         Ok((parts::task_id(&task.task_id)?, agent_id))
     };
-    Ok(Ask::Reconcile(wanted.tasks.iter().map(task).collect::<Result<_, InvalidWire>>()?))
+    Ok(SchedulerRequest::Reconcile(
+        wanted.tasks.iter().map(task).collect::<Result<_, InvalidWire>>()?,
+    ))
 }
 
-fn reconcile_operations(wanted: &call::ReconcileOperations) -> Result<Ask, InvalidWire> {
+fn reconcile_operations(
+    wanted: &call::ReconcileOperations,
+) -> Result<SchedulerRequest, InvalidWire> {
     let operation = |operation: &call::reconcile_operations::Operation| {
         let agent_id = parts::optional_agent_id(operation.agent_id.as_ref())?;
         Ok((parts::operation_id(&operation.operation_id)?, agent_id))
     };
     let operations = wanted.operations.iter().map(operation);
-    Ok(Ask::ReconcileOperations(operations.collect::<Result<_, InvalidWire>>()?))
+    Ok(SchedulerRequest::ReconcileOperations(operations.collect::<Result<_, InvalidWire>>()?))
 }
 
-fn present<T>(field: &'static str, member: Option<T>) -> Result<T, InvalidWire> {
-    member.ok_or(InvalidWire::Absent(field))
+fn required<T>(field: &'static str, value: Option<T>) -> Result<T, InvalidWire> {
+    value.ok_or(InvalidWire::Absent(field))
 }

@@ -6,21 +6,23 @@ use proto::mesos::v1::scheduler::Call;
 use proto::mesos::v1::scheduler::call::Type;
 use resources::types::id::Principal;
 
-use crate::api::request::error::Failure;
-use crate::api::request::{Incoming, negotiate};
+use crate::api::request::error::ApiError;
+use crate::api::request::{ApiRequest, negotiate};
 
 /// Bytes of a UUID.
 const UUID_BYTES: usize = 16;
 
 /// Reads the call and its type.
-pub(super) async fn decode(incoming: &mut Incoming) -> Result<(Type, Call), Failure> {
-    let media = negotiate::of_request(incoming.headers())?;
-    let body = incoming.bytes().await?;
+pub(super) async fn decode(request: &mut ApiRequest) -> Result<(Type, Call), ApiError> {
+    let media = negotiate::request_media(request.headers())?;
+    let body = request.bytes().await?;
     let call: Call = match media {
-        Media::Json => proto::json::decode(&body)
-            .map_err(|error| Failure::of_json("Failed to convert JSON into Call protobuf", error)),
-        Media::Protobuf => proto::json::decode_binary(&body)
-            .map_err(|error| Failure::of_binary("Failed to parse body into Call protobuf", error)),
+        Media::Json => proto::json::decode(&body).map_err(|error| {
+            ApiError::from_json("Failed to convert JSON into Call protobuf", error)
+        }),
+        Media::Protobuf => proto::json::decode_binary(&body).map_err(|error| {
+            ApiError::from_binary("Failed to parse body into Call protobuf", error)
+        }),
     }?;
     match call.r#type.and_then(|number| Type::try_from(number).ok()) {
         Some(kind) => Ok((kind, call)),
@@ -28,12 +30,12 @@ pub(super) async fn decode(incoming: &mut Incoming) -> Result<(Type, Call), Fail
     }
 }
 
-fn invalid(reason: &str) -> Failure {
-    Failure::bad_request(format!("Failed to validate scheduler::Call: {reason}"))
+fn invalid(reason: &str) -> ApiError {
+    ApiError::bad_request(format!("Failed to validate scheduler::Call: {reason}"))
 }
 
-fn expect(is_there: bool, member: &str) -> Result<(), Failure> {
-    match is_there {
+fn expect(is_present: bool, member: &str) -> Result<(), ApiError> {
+    match is_present {
         true => Ok(()),
         false => Err(invalid(&format!("Expecting '{member}' to be present"))),
     }
@@ -44,7 +46,7 @@ pub(super) fn check(
     kind: Type,
     call: &Call,
     authenticated: Option<&Principal>,
-) -> Result<(), Failure> {
+) -> Result<(), ApiError> {
     if kind == Type::Subscribe {
         return check_subscribe(call, authenticated);
     }
@@ -86,7 +88,7 @@ pub(super) fn check(
     }
 }
 
-fn check_subscribe(call: &Call, authenticated: Option<&Principal>) -> Result<(), Failure> {
+fn check_subscribe(call: &Call, authenticated: Option<&Principal>) -> Result<(), ApiError> {
     let info = call.subscribe.as_ref().map(|subscribe| &subscribe.framework_info);
     expect(info.is_some(), "subscribe")?;
     same_id(call, info, "subscribe")?;
@@ -101,7 +103,7 @@ fn check_subscribe(call: &Call, authenticated: Option<&Principal>) -> Result<(),
 }
 
 /// Checks that the call and its `FrameworkInfo` have the same id. An empty id counts as absent.
-fn same_id(call: &Call, info: Option<&v1::FrameworkInfo>, member: &str) -> Result<(), Failure> {
+fn same_id(call: &Call, info: Option<&v1::FrameworkInfo>, member: &str) -> Result<(), ApiError> {
     let text = |id: Option<&v1::FrameworkId>| id.map(|id| id.value.clone()).unwrap_or_default();
     let (outer, inner) =
         (text(call.framework_id.as_ref()), text(info.and_then(|info| info.id.as_ref())));
@@ -111,7 +113,7 @@ fn same_id(call: &Call, info: Option<&v1::FrameworkInfo>, member: &str) -> Resul
     }
 }
 
-fn uuid(bytes: &[u8]) -> Result<(), Failure> {
+fn uuid(bytes: &[u8]) -> Result<(), ApiError> {
     match bytes.len() {
         UUID_BYTES => Ok(()),
         other => Err(invalid(&format!("Not a valid UUID: 'uuid' has {other} bytes, not 16"))),

@@ -15,14 +15,14 @@ use crate::leader::types::constraints::offer_constraints;
 use crate::state::command::Subscription;
 
 /// The fields common to SUBSCRIBE and UPDATE_FRAMEWORK.
-pub(super) struct Described {
+pub(super) struct FrameworkDescription {
     pub(super) info: v1::FrameworkInfo,
     pub(super) suppressed_roles: Vec<String>,
     pub(super) offer_constraints: Option<OfferConstraints>,
 }
 
 /// Whether an unset principal defaults to the authenticated one.
-pub(super) enum Fill<'a> {
+pub(super) enum Defaults<'a> {
     Principal(Option<&'a Principal>),
     Nothing,
 }
@@ -30,18 +30,18 @@ pub(super) enum Fill<'a> {
 /// Validates the description. Returns the subscription, or the message of the first violated rule.
 pub(super) fn subscription(
     app: &App,
-    described: Described,
-    fill: &Fill<'_>,
+    description: FrameworkDescription,
+    defaults: &Defaults<'_>,
 ) -> Result<Subscription, String> {
-    let authenticated = match fill {
-        Fill::Principal(principal) => *principal,
-        Fill::Nothing => None,
+    let authenticated = match defaults {
+        Defaults::Principal(principal) => *principal,
+        Defaults::Nothing => None,
     };
     let text = |error: InvalidFramework| error.to_string();
-    let info = convert::framework::from_wire(described.info, authenticated).map_err(text)?;
+    let info = convert::framework::from_wire(description.info, authenticated).map_err(text)?;
     let suppressed =
-        framework_rules::suppressed(&described.suppressed_roles, &info.roles).map_err(text)?;
-    let constraints = match described.offer_constraints {
+        framework_rules::suppressed(&description.suppressed_roles, &info.roles).map_err(text)?;
+    let constraints = match description.offer_constraints {
         None => Vec::new(),
         Some(constraints) => {
             for role in constraints.role_constraints.keys() {
@@ -62,7 +62,7 @@ pub(super) fn subscription(
 }
 
 /// Checks that the framework may subscribe to its roles.
-pub(super) fn permitted(
+pub(super) fn authorize(
     app: &App,
     subscription: &Subscription,
 ) -> Result<(), crate::auth::Forbidden> {

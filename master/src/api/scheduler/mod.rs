@@ -21,37 +21,43 @@ use http::{HeaderName, Method, StatusCode};
 use proto::mesos::v1::scheduler::call::Type;
 
 use super::App;
-use super::request::error::Failure;
-use super::request::redirect::Standing;
-use super::request::{Incoming, negotiate};
+use super::request::error::ApiError;
+use super::request::redirect::LeaderLocation;
+use super::request::{ApiRequest, negotiate};
 use super::write::execute;
-use crate::leader::types::scheduler::SchedulerRefusal;
+use crate::leader::types::scheduler::SchedulerError;
 
 /// The header that identifies a call's subscription.
 const STREAM_ID: HeaderName = HeaderName::from_static("mesos-stream-id");
 
 /// Handles `POST /api/v1/scheduler`.
-pub(super) async fn call(app: &App, incoming: &mut Incoming) -> Result<Response, Failure> {
-    admit(app, incoming).await?;
-    if incoming.head.method != Method::POST {
-        let received = incoming.head.method.clone();
-        return Err(Failure::MethodNotAllowed { allowed: &[Method::POST], received });
+pub(super) async fn call(app: &App, request: &mut ApiRequest) -> Result<Response, ApiError> {
+    admit(app, request).await?;
+    if request.head.method != Method::POST {
+        let received = request.head.method.clone();
+        return Err(ApiError::MethodNotAllowed { allowed: &[Method::POST], received });
     }
-    let (kind, call) = decode::decode(incoming).await?;
-    decode::check(kind, &call, incoming.principal.as_ref())?;
+    let (kind, call) = decode::decode(request).await?;
+    decode::check(kind, &call, request.principal.as_ref())?;
     match kind {
         Type::Subscribe => {
-            let media = negotiate::of_response(incoming.headers())?;
-            subscribe::open(app, incoming, call, media).await
+            let media = negotiate::response_media(request.headers())?;
+            subscribe::open(app, request, call, media).await
         }
-        Type::UpdateFramework => calls::update(app, incoming, call).await,
+        Type::UpdateFramework => calls::update(app, request, call).await,
         Type::ReconcileOperations => {
-            negotiate::of_response(incoming.headers())?;
-            calls::queue(app, incoming, kind, call).await
+            negotiate::response_media(request.headers())?;
+            calls::queue(app, request, kind, call).await
         }
         Type::Unknown => {
-            calls::ask(app, incoming, &call, crate::leader::types::scheduler::Ask::Nothing).await?;
-            Err(Failure::NotImplemented("Calls of type UNKNOWN are not served".to_owned()))
+            calls::send(
+                app,
+                request,
+                &call,
+                crate::leader::types::scheduler::SchedulerRequest::Request,
+            )
+            .await?;
+            Err(ApiError::NotImplemented("Calls of type UNKNOWN are not served".to_owned()))
         }
         Type::Teardown
         | Type::Accept
@@ -66,33 +72,33 @@ pub(super) async fn call(app: &App, incoming: &mut Incoming) -> Result<Response,
         | Type::Reconcile
         | Type::Message
         | Type::Request
-        | Type::Suppress => calls::queue(app, incoming, kind, call).await,
+        | Type::Suppress => calls::queue(app, request, kind, call).await,
     }
 }
 
 /// Checks leadership before method and body. Without a leader, the body is decoded first to decide
 /// whether to wait briefly: SUBSCRIBE and malformed calls do not wait.
-async fn admit(app: &App, incoming: &mut Incoming) -> Result<(), Failure> {
-    match app.gate.standing() {
-        Standing::Here(_) => Ok(()),
-        Standing::Elsewhere(_) => Err(app.not_here(incoming)),
-        Standing::Nowhere => match decode::decode(incoming).await {
-            Ok((kind, _)) if kind != Type::Subscribe => execute::admit(app, incoming).await,
-            Ok(_) | Err(_) => Err(app.not_here(incoming)),
+async fn admit(app: &App, request: &mut ApiRequest) -> Result<(), ApiError> {
+    match app.leader_watch.leader_location() {
+        LeaderLocation::Local(_) => Ok(()),
+        LeaderLocation::Remote(_) => Err(app.not_leader_error(request)),
+        LeaderLocation::Unknown => match decode::decode(request).await {
+            Ok((kind, _)) if kind != Type::Subscribe => execute::admit(app, request).await,
+            Ok(_) | Err(_) => Err(app.not_leader_error(request)),
         },
     }
 }
 
 /// Maps an error from the leader to an API error.
-fn refused(app: &App, incoming: &Incoming, refusal: SchedulerRefusal) -> Failure {
-    match refusal {
-        SchedulerRefusal::NotSubscribed => Failure::Forbidden(refusal.to_string()),
-        SchedulerRefusal::UnknownFramework
-        | SchedulerRefusal::OtherPrincipal(_)
-        | SchedulerRefusal::OtherStream(_)
-        | SchedulerRefusal::Invalid(_) => Failure::bad_request(refusal.to_string()),
-        SchedulerRefusal::Propose(failure) => match Failure::from(failure) {
-            Failure::NoLeader => app.not_here(incoming),
+fn to_api_error(app: &App, request: &ApiRequest, error: SchedulerError) -> ApiError {
+    match error {
+        SchedulerError::NotSubscribed => ApiError::Forbidden(error.to_string()),
+        SchedulerError::UnknownFramework
+        | SchedulerError::WrongPrincipal(_)
+        | SchedulerError::WrongStream(_)
+        | SchedulerError::Invalid(_) => ApiError::bad_request(error.to_string()),
+        SchedulerError::Propose(failure) => match ApiError::from(failure) {
+            ApiError::NoLeader => app.not_leader_error(request),
             other => other,
         },
     }

@@ -13,80 +13,80 @@ use resources::types::id::{FrameworkId, StreamId};
 use tokio::sync::mpsc;
 
 use super::encode::Encoder;
-use super::framework::{self, Described, Fill};
-use super::{STREAM_ID, refused};
+use super::framework::{self, Defaults, FrameworkDescription};
+use super::{STREAM_ID, to_api_error};
 use crate::api::App;
 use crate::api::render::v1_messages;
-use crate::api::request::Incoming;
-use crate::api::request::error::Failure;
+use crate::api::request::ApiRequest;
+use crate::api::request::error::ApiError;
 use crate::api::server::chunk_writer::Framing;
 use crate::leader::Consistency;
-use crate::leader::types::scheduler::{SchedulerEvent, Subscribing};
+use crate::leader::types::scheduler::{SchedulerEvent, SubscribeRequest};
 use crate::state::command::Notice;
 
 /// Opens the stream.
 pub(super) async fn open(
     app: &App,
-    incoming: &Incoming,
+    request: &ApiRequest,
     call: Call,
     media: Media,
-) -> Result<Response, Failure> {
-    if incoming.headers().contains_key(STREAM_ID) {
-        return Err(Failure::bad_request(
+) -> Result<Response, ApiError> {
+    if request.headers().contains_key(STREAM_ID) {
+        return Err(ApiError::bad_request(
             "Subscribe calls should not include the 'Mesos-Stream-Id' header",
         ));
     }
     let stream_id = fresh_stream_id();
-    let source = match subscribing(app, incoming, call, stream_id.clone()) {
+    let source = match subscribe_request(app, request, call, stream_id.clone()) {
         Ok(subscribing) => {
             let opened = app.handle.subscribe(subscribing).await;
-            Source::Leader(opened.map_err(|refusal| refused(app, incoming, refusal))?)
+            EventSource::Leader(opened.map_err(|refusal| to_api_error(app, request, refusal))?)
         }
-        Err(reason) => Source::Refused(Some(Box::new(Notice::Error(reason)))),
+        Err(reason) => EventSource::Refused(Some(Box::new(Notice::Error(reason)))),
     };
     // A stale read suffices: the master id derives from the cluster id, which does not change.
-    let view = app.view(incoming, Consistency::Stale).await?;
+    let view = app.view(request, Consistency::Stale).await?;
     let master = v1_messages::master(&view, &app.config).get_master.and_then(|get| get.master_info);
-    let framing = Framing::of(incoming.head.version);
+    let framing = Framing::of(request.head.version);
     Ok(respond(source, &stream_id, Encoder::new(media, master), framing))
 }
 
 /// Builds the request for the leader, or the error to send on the stream.
-fn subscribing(
+fn subscribe_request(
     app: &App,
-    incoming: &Incoming,
+    request: &ApiRequest,
     call: Call,
     stream_id: StreamId,
-) -> Result<Subscribing, String> {
+) -> Result<SubscribeRequest, String> {
     let subscribe = call.subscribe.ok_or("Expecting 'subscribe' to be present")?;
     let framework_id: Option<FrameworkId> =
         convert::framework::id_from_wire(&subscribe.framework_info)
             .map_err(|error| error.to_string())?;
-    let described = Described {
+    let description = FrameworkDescription {
         info: subscribe.framework_info,
         suppressed_roles: subscribe.suppressed_roles,
         offer_constraints: subscribe.offer_constraints,
     };
-    let principal = incoming.principal.as_ref();
-    let subscription = framework::subscription(app, described, &Fill::Principal(principal))?;
-    framework::permitted(app, &subscription).map_err(|forbidden| forbidden.to_string())?;
-    Ok(Subscribing {
+    let principal = request.principal.as_ref();
+    let subscription = framework::subscription(app, description, &Defaults::Principal(principal))?;
+    framework::authorize(app, &subscription).map_err(|forbidden| forbidden.to_string())?;
+    Ok(SubscribeRequest {
         framework_id,
         subscription,
         principal: principal.cloned(),
-        source: incoming.source.clone(),
+        source: request.source.clone(),
         stream_id,
     })
 }
 
 /// The source of a stream's events.
-enum Source {
+enum EventSource {
     Leader(mpsc::Receiver<SchedulerEvent>),
     /// A rejected framework receives a single ERROR event.
     Refused(Option<Box<Notice>>),
 }
 
-impl Source {
+impl EventSource {
     async fn next(&mut self) -> Option<SchedulerEvent> {
         match self {
             Self::Leader(events) => events.recv().await,
@@ -95,7 +95,12 @@ impl Source {
     }
 }
 
-fn respond(source: Source, stream_id: &StreamId, encoder: Encoder, framing: Framing) -> Response {
+fn respond(
+    source: EventSource,
+    stream_id: &StreamId,
+    encoder: Encoder,
+    framing: Framing,
+) -> Response {
     let media = encoder.media();
     let records = stream::unfold((source, encoder), |(mut source, mut encoder)| async move {
         loop {
@@ -106,7 +111,7 @@ fn respond(source: Source, stream_id: &StreamId, encoder: Encoder, framing: Fram
             }
         }
     });
-    let mut response = framing.answer(records.flat_map(move |it| stream::iter(framing.around(it))));
+    let mut response = framing.respond(records.flat_map(move |it| stream::iter(framing.frame(it))));
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, media.header());
     if let Ok(value) = HeaderValue::from_str(stream_id.as_str()) {

@@ -24,7 +24,7 @@ use tokio::sync::oneshot;
 
 /// The maximum bytes collected for one write, and so buffered for a slow client. The last slice may
 /// exceed it.
-const GATHERED_BYTES_MAX: usize = 128 << 10;
+const BUFFERED_BYTES_MAX: usize = 128 << 10;
 
 /// The transport framing of a response's records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,7 +41,7 @@ impl Framing {
     }
 
     /// Returns a record with its framing, as byte slices.
-    pub(crate) fn around(self, record: Bytes) -> Vec<Bytes> {
+    pub(crate) fn frame(self, record: Bytes) -> Vec<Bytes> {
         match self {
             Self::Chunks => vec![format!("{:x}\r\n", record.len()).into(), record, "\r\n".into()],
             Self::Plain => vec![record],
@@ -49,103 +49,104 @@ impl Framing {
     }
 
     /// Builds a response from already framed records, which may be split or joined anywhere.
-    pub(crate) fn answer(self, pieces: impl Stream<Item = Bytes> + Send + 'static) -> Response {
+    pub(crate) fn respond(self, pieces: impl Stream<Item = Bytes> + Send + 'static) -> Response {
         let pieces = pieces.filter(|piece| std::future::ready(!piece.is_empty()));
-        let mut answer = Response::new(Body::from_stream(pieces.map(Ok::<_, Infallible>)));
-        answer.extensions_mut().insert(self);
-        answer
+        let mut response = Response::new(Body::from_stream(pieces.map(Ok::<_, Infallible>)));
+        response.extensions_mut().insert(self);
+        response
     }
 }
 
 /// The direct write path of one connection. Clones share it.
 #[derive(Clone, Default)]
-pub(crate) struct Bypass(Arc<Mutex<Option<Box<Passing>>>>);
+pub(crate) struct ChunkWriter(Arc<Mutex<Option<Box<DivertedBody>>>>);
 
 /// A response being written directly.
-struct Passing {
+struct DivertedBody {
     /// `None` once the body has ended.
     body: Option<BodyDataStream>,
-    gathered: VecDeque<Bytes>,
+    buffered: VecDeque<Bytes>,
     /// Dropping this makes hyper finish the response.
-    _going_on: oneshot::Sender<Infallible>,
+    _finished: oneshot::Sender<Infallible>,
 }
 
-impl Bypass {
+impl ChunkWriter {
     /// Wraps the socket that is given to hyper.
-    pub(super) fn beside<S>(&self, stream: S) -> Wire<S> {
-        Wire { stream, bypass: self.clone() }
+    pub(super) fn wrap<S>(&self, stream: S) -> ChunkedSocket<S> {
+        ChunkedSocket { stream, writer: self.clone() }
     }
 
     /// Returns the response to give to hyper. A chunked body is diverted to the socket, and a large
     /// body is split.
-    pub(super) fn divert(self, answer: Response) -> Response {
-        if answer.extensions().get() != Some(&Framing::Chunks) {
-            return cut(answer);
+    pub(super) fn divert(self, response: Response) -> Response {
+        if response.extensions().get() != Some(&Framing::Chunks) {
+            return split_large_body(response);
         }
-        answer.map(|body| {
+        response.map(|body| {
             // hyper polls the body after it has buffered the head, and writes the head before it
             // flushes.
-            let passing = async move {
-                let (going_on, end) = oneshot::channel();
-                let (body, gathered) = (Some(body.into_data_stream()), VecDeque::new());
-                *self.0.lock() = Some(Box::new(Passing { body, gathered, _going_on: going_on }));
+            let diverted = async move {
+                let (finished, end) = oneshot::channel();
+                let (body, buffered) = (Some(body.into_data_stream()), VecDeque::new());
+                *self.0.lock() =
+                    Some(Box::new(DivertedBody { body, buffered, _finished: finished }));
                 // Wake the connection, which makes hyper flush.
                 tokio::task::yield_now().await;
                 let Err(_) = end.await;
                 None::<Result<Bytes, Infallible>>
             };
-            Body::from_stream(stream::once(passing).filter_map(std::future::ready))
+            Body::from_stream(stream::once(diverted).filter_map(std::future::ready))
         })
     }
 }
 
 /// Splits a large body of known length, so that hyper copies only a bounded amount at a time.
-fn cut(mut answer: Response) -> Response {
-    let is_large = |bytes: &u64| *bytes > GATHERED_BYTES_MAX as u64;
-    let Some(bytes) = answer.body().size_hint().exact().filter(is_large) else { return answer };
-    answer.headers_mut().insert(CONTENT_LENGTH, bytes.into());
+fn split_large_body(mut response: Response) -> Response {
+    let is_large = |bytes: &u64| *bytes > BUFFERED_BYTES_MAX as u64;
+    let Some(bytes) = response.body().size_hint().exact().filter(is_large) else { return response };
+    response.headers_mut().insert(CONTENT_LENGTH, bytes.into());
     let pieces = |whole: Bytes| {
-        let starts = (0..whole.len()).step_by(GATHERED_BYTES_MAX);
-        let piece = move |at| whole.slice(at..whole.len().min(at + GATHERED_BYTES_MAX));
+        let starts = (0..whole.len()).step_by(BUFFERED_BYTES_MAX);
+        let piece = move |at| whole.slice(at..whole.len().min(at + BUFFERED_BYTES_MAX));
         stream::iter(starts.map(piece).map(Ok::<_, axum::Error>))
     };
-    answer.map(|body| Body::from_stream(body.into_data_stream().map_ok(pieces).try_flatten()))
+    response.map(|body| Body::from_stream(body.into_data_stream().map_ok(pieces).try_flatten()))
 }
 
-impl Passing {
+impl DivertedBody {
     /// Writes all data that is ready. Returns whether the body has ended.
-    fn poll_pass<S: AsyncWrite + Unpin>(
+    fn poll_write_body<S: AsyncWrite + Unpin>(
         &mut self,
         stream: &mut S,
         context: &mut Context<'_>,
     ) -> Poll<io::Result<bool>> {
         loop {
-            let is_all = self.gather(context)?;
-            while !self.gathered.is_empty() {
-                let slices: Vec<_> = self.gathered.iter().map(|it| IoSlice::new(it)).collect();
+            let is_drained = self.fill_buffer(context)?;
+            while !self.buffered.is_empty() {
+                let slices: Vec<_> = self.buffered.iter().map(|it| IoSlice::new(it)).collect();
                 match ready!(Pin::new(&mut *stream).poll_write_vectored(context, &slices))? {
                     0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                    written => self.forget(written),
+                    written => self.advance(written),
                 }
             }
-            if is_all {
+            if is_drained {
                 return Poll::Ready(Ok(self.body.is_none()));
             }
         }
     }
 
     /// Buffers body data up to the limit. Returns whether no more is ready.
-    fn gather(&mut self, context: &mut Context<'_>) -> io::Result<bool> {
-        let mut bytes: usize = self.gathered.iter().map(Bytes::len).sum();
+    fn fill_buffer(&mut self, context: &mut Context<'_>) -> io::Result<bool> {
+        let mut bytes: usize = self.buffered.iter().map(Bytes::len).sum();
         while let Some(body) = &mut self.body {
-            if bytes >= GATHERED_BYTES_MAX {
+            if bytes >= BUFFERED_BYTES_MAX {
                 return Ok(false);
             }
             let Poll::Ready(piece) = body.poll_next_unpin(context) else { break };
             match piece.transpose().map_err(io::Error::other)? {
                 Some(piece) => {
                     bytes += piece.len();
-                    self.gathered.push_back(piece);
+                    self.buffered.push_back(piece);
                 }
                 None => self.body = None,
             }
@@ -153,24 +154,24 @@ impl Passing {
         Ok(true)
     }
 
-    fn forget(&mut self, mut written: usize) {
-        while let Some(piece) = self.gathered.front_mut() {
+    fn advance(&mut self, mut written: usize) {
+        while let Some(piece) = self.buffered.front_mut() {
             if written < piece.len() {
                 return piece.advance(written);
             }
             written -= piece.len();
-            self.gathered.pop_front();
+            self.buffered.pop_front();
         }
     }
 }
 
 /// A socket wrapper that writes the diverted body whenever hyper flushes.
-pub(crate) struct Wire<S> {
+pub(crate) struct ChunkedSocket<S> {
     stream: S,
-    bypass: Bypass,
+    writer: ChunkWriter,
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Wire<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for ChunkedSocket<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -180,12 +181,12 @@ impl<S: AsyncRead + Unpin> AsyncRead for Wire<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Wire<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for ChunkedSocket<S> {
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let Self { stream, bypass } = self.get_mut();
-        let mut slot = bypass.0.lock();
-        if let Some(passing) = slot.as_mut()
-            && ready!(passing.poll_pass(stream, context))?
+        let Self { stream, writer: chunk_writer } = self.get_mut();
+        let mut slot = chunk_writer.0.lock();
+        if let Some(diverted) = slot.as_mut()
+            && ready!(diverted.poll_write_body(stream, context))?
         {
             *slot = None;
         }
@@ -225,18 +226,19 @@ mod tests {
 
     use super::*;
 
-    const ASK: &str = "GET / HTTP/1.1\r\n\r\n";
+    const REQUEST: &str = "GET / HTTP/1.1\r\n\r\n";
 
     /// Returns the client end and the server task of a connection that buffers `capacity` bytes.
     fn connect(
-        room: usize,
-        answer: impl Fn(Framing) -> Response + Send + 'static,
+        capacity: usize,
+        response: impl Fn(Framing) -> Response + Send + 'static,
     ) -> (DuplexStream, JoinHandle<hyper::Result<()>>) {
-        let ((client, server), bypass) = (tokio::io::duplex(room), Bypass::default());
-        let wire = TokioIo::new(bypass.beside(server));
+        let ((client, server), chunk_writer) =
+            (tokio::io::duplex(capacity), ChunkWriter::default());
+        let wire = TokioIo::new(chunk_writer.wrap(server));
         let service = service_fn(move |request: http::Request<_>| {
-            let answer = bypass.clone().divert(answer(Framing::of(request.version())));
-            std::future::ready(Ok::<_, Infallible>(answer))
+            let response = chunk_writer.clone().divert(response(Framing::of(request.version())));
+            std::future::ready(Ok::<_, Infallible>(response))
         });
         let serving = http1::Builder::new().auto_date_header(false).serve_connection(wire, service);
         (client, tokio::spawn(serving))
@@ -244,68 +246,69 @@ mod tests {
 
     /// Returns a response with two records in one slice and a third later.
     fn three(framing: Framing) -> Response {
-        let both = ["one", "and another"].map(|record| framing.around(record.into()).concat());
+        let both = ["one", "and another"].map(|record| framing.frame(record.into()).concat());
         let later = stream::once(tokio::task::yield_now())
-            .flat_map(move |()| stream::iter(framing.around("last".into())));
-        framing.answer(stream::iter([both.concat().into(), Bytes::new()]).chain(later))
+            .flat_map(move |()| stream::iter(framing.frame("last".into())));
+        framing.respond(stream::iter([both.concat().into(), Bytes::new()]).chain(later))
     }
 
-    async fn exchange(room: usize, asked: String) -> String {
+    async fn exchange(capacity: usize, requests: String) -> String {
         let ((mut reader, mut writer), mut all) =
-            (tokio::io::split(connect(room, three).0), String::new());
-        tokio::try_join!(writer.write_all(asked.as_bytes()), reader.read_to_string(&mut all))
+            (tokio::io::split(connect(capacity, three).0), String::new());
+        tokio::try_join!(writer.write_all(requests.as_bytes()), reader.read_to_string(&mut all))
             .unwrap();
         all
     }
 
     #[tokio::test]
-    async fn chunks_stand_between_head_and_end_however_little_the_socket_takes() {
+    async fn chunks_stay_in_order_with_partial_writes() {
         let (status, rest) = (
             "HTTP/1.1 200 OK\r\n",
             "transfer-encoding: chunked\r\n\r\n\
              3\r\none\r\nb\r\nand another\r\n4\r\nlast\r\n0\r\n\r\n",
         );
-        for room in [1, 2, 7, 50, 4096] {
-            let asked = format!("{ASK}GET / HTTP/1.1\r\nConnection: close\r\n\r\n");
+        for capacity in [1, 2, 7, 50, 4096] {
+            let requests = format!("{REQUEST}GET / HTTP/1.1\r\nConnection: close\r\n\r\n");
             let expected = format!("{status}{rest}{status}connection: close\r\n{rest}");
-            assert_eq!(exchange(room, asked).await, expected, "{room} bytes at a time");
+            assert_eq!(exchange(capacity, requests).await, expected, "{capacity} bytes at a time");
         }
     }
 
     #[tokio::test]
-    async fn an_old_client_gets_no_chunks() {
-        let answer = exchange(4096, "GET / HTTP/1.0\r\n\r\n".to_owned()).await;
-        assert_eq!(answer, "HTTP/1.0 200 OK\r\n\r\noneand anotherlast");
+    async fn http_1_0_gets_no_chunks() {
+        let response = exchange(4096, "GET / HTTP/1.0\r\n\r\n".to_owned()).await;
+        assert_eq!(response, "HTTP/1.0 200 OK\r\n\r\noneand anotherlast");
     }
 
     #[tokio::test]
-    async fn large_answer_comes_in_pieces_and_says_its_length() {
-        let whole: Vec<u8> = (0..=250).cycle().take(2 * GATHERED_BYTES_MAX + 1).collect();
-        let answer = Bypass::default().divert(Response::new(whole.clone().into()));
-        assert_eq!(answer.headers()[CONTENT_LENGTH], whole.len().to_string());
-        let pieces: Vec<Bytes> = answer.into_body().into_data_stream().try_collect().await.unwrap();
+    async fn large_body_is_split_and_keeps_content_length() {
+        let whole: Vec<u8> = (0..=250).cycle().take(2 * BUFFERED_BYTES_MAX + 1).collect();
+        let response = ChunkWriter::default().divert(Response::new(whole.clone().into()));
+        assert_eq!(response.headers()[CONTENT_LENGTH], whole.len().to_string());
+        let pieces: Vec<Bytes> =
+            response.into_body().into_data_stream().try_collect().await.unwrap();
         let lengths: Vec<usize> = pieces.iter().map(Bytes::len).collect();
-        assert_eq!(lengths, [GATHERED_BYTES_MAX, GATHERED_BYTES_MAX, 1]);
+        assert_eq!(lengths, [BUFFERED_BYTES_MAX, BUFFERED_BYTES_MAX, 1]);
         assert_eq!(pieces.concat(), whole);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn little_waits_for_a_deaf_reader_and_nothing_once_it_has_left() {
+    async fn stalled_client_buffer_is_bounded_and_freed() {
         let taken = Arc::new(AtomicUsize::new(0));
         let counted = Arc::clone(&taken);
         let (mut client, serving) = connect(4096, move |framing| {
             let counted = Arc::clone(&counted);
-            framing.answer(stream::repeat_with(move || {
+            framing.respond(stream::repeat_with(move || {
                 counted.fetch_add(1024, Ordering::Relaxed);
                 Bytes::from_static(&[b' '; 1024])
             }))
         });
-        client.write_all(ASK.as_bytes()).await.unwrap();
+        client.write_all(REQUEST.as_bytes()).await.unwrap();
         // The paused clock advances only when all tasks are idle.
-        let all_rest = std::time::Duration::from_secs(1);
-        tokio::time::timeout(all_rest, std::future::pending::<()>()).await.unwrap_err();
+        let idle_timeout = std::time::Duration::from_secs(1);
+        tokio::time::timeout(idle_timeout, std::future::pending::<()>()).await.unwrap_err();
         let bytes = taken.load(Ordering::Relaxed);
-        assert!((GATHERED_BYTES_MAX..=GATHERED_BYTES_MAX + 5120).contains(&bytes), "{bytes}");
+        assert!((BUFFERED_BYTES_MAX..=BUFFERED_BYTES_MAX + 5120).contains(&bytes), "{bytes}");
         drop(client);
         serving.await.unwrap().unwrap_err();
         assert_eq!(Arc::strong_count(&taken), 1);

@@ -9,21 +9,21 @@ use http::{Method, Request, Version};
 use proto::mesos::v1::master::Call;
 use proto::mesos::v1::master::call::Type;
 
-use crate::api::request::Incoming;
-use crate::api::request::error::Failure;
-use crate::api::request::redirect::Standing;
+use crate::api::request::ApiRequest;
+use crate::api::request::error::ApiError;
+use crate::api::request::redirect::LeaderLocation;
 use crate::api::{App, operator};
 use crate::auth::Realm;
 
 /// The number of bytes peeked from a new connection.
-pub(crate) const OPENING_BYTES: usize = 24;
+pub(crate) const PEEK_BYTES: usize = 24;
 /// Larger bodies take too long to read on the leader's runtime.
 const BODY_BYTES_MAX: usize = 64 << 10;
 
 const PATHS: [&str; 2] = ["/api/v1", "/master/api/v1"];
 
 /// Returns whether a connection starts with `POST /api/v1`.
-pub(crate) fn is_opening(bytes: &[u8]) -> bool {
+pub(crate) fn matches_prefix(bytes: &[u8]) -> bool {
     let rest = bytes.strip_prefix(b"POST ");
     let after = |path: &str| rest.and_then(|rest| rest.strip_prefix(path.as_bytes()));
     PATHS.iter().filter_map(|path| after(path)).any(|rest| rest.starts_with(b" "))
@@ -31,7 +31,7 @@ pub(crate) fn is_opening(bytes: &[u8]) -> bool {
 
 /// Returns whether the request head qualifies for the fast path. A query string disqualifies it,
 /// since it may ask for a dry run or a wait.
-pub(crate) fn may_be<B>(request: &Request<B>) -> bool {
+pub(crate) fn is_eligible<B>(request: &Request<B>) -> bool {
     let length = request.headers().get(CONTENT_LENGTH).and_then(|value| value.to_str().ok());
     let is_small = length
         .and_then(|length| length.parse::<usize>().ok())
@@ -46,27 +46,30 @@ pub(crate) fn may_be<B>(request: &Request<B>) -> bool {
 
 /// Returns the call if it is mutating and this master leads. Any other decoded call is stored in
 /// the request for the general path.
-pub(crate) async fn call(app: &App, incoming: &mut Incoming) -> Option<(Type, Box<Call>)> {
-    if !matches!(app.gate.standing(), Standing::Here(_)) {
+pub(crate) async fn decode_mutating(
+    app: &App,
+    request: &mut ApiRequest,
+) -> Option<(Type, Box<Call>)> {
+    if !matches!(app.leader_watch.leader_location(), LeaderLocation::Local(_)) {
         return None;
     }
-    let (kind, call) = operator::decode(incoming).await.ok()?;
+    let (kind, call) = operator::decode(request).await.ok()?;
     if operator::is_mutating(kind) {
         return Some((kind, call));
     }
-    incoming.call = Some((kind, call));
+    request.call = Some((kind, call));
     None
 }
 
 /// Authenticates and executes a mutating call, as `dispatch` and `operator::call` would.
-pub(crate) async fn answer(
+pub(crate) async fn execute(
     app: &App,
-    incoming: &mut Incoming,
+    request: &mut ApiRequest,
     kind: Type,
     call: Box<Call>,
-) -> Result<Response, Failure> {
-    incoming.principal = app.authenticate(incoming, Realm::Readwrite).await?;
-    operator::mutate(app, incoming, kind, call).await
+) -> Result<Response, ApiError> {
+    request.principal = app.authenticate(request, Realm::Readwrite).await?;
+    operator::mutate(app, request, kind, call).await
 }
 
 #[cfg(test)]
@@ -74,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn openings() {
+    fn connection_prefixes() {
         for (bytes, expected) in [
             ("POST /api/v1 HTTP/1.1\r\n", true),
             ("POST /master/api/v1 HTTP", true),
@@ -85,15 +88,15 @@ mod tests {
             ("POST /api/v", false),
             ("", false),
         ] {
-            assert_eq!(is_opening(bytes.as_bytes()), expected, "{bytes}");
+            assert_eq!(matches_prefix(bytes.as_bytes()), expected, "{bytes}");
         }
-        assert!("POST /master/api/v1 ".len() <= OPENING_BYTES);
+        assert!("POST /master/api/v1 ".len() <= PEEK_BYTES);
     }
 
     #[test]
-    fn heads() {
+    fn eligible_request_heads() {
         let small = Request::post("/api/v1").header(CONTENT_LENGTH, "65536").body(());
-        assert!(may_be(&small.unwrap()));
+        assert!(is_eligible(&small.unwrap()));
         for request in [
             Request::post("/api/v1").header(CONTENT_LENGTH, "65537"),
             Request::post("/api/v1"),
@@ -103,7 +106,7 @@ mod tests {
             Request::post("/api/v1").header(CONTENT_LENGTH, "10").header(EXPECT, "100-continue"),
         ] {
             let request = request.body(()).unwrap();
-            assert!(!may_be(&request), "{request:?}");
+            assert!(!is_eligible(&request), "{request:?}");
         }
     }
 }

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use axum::body::{Body, HttpBody as _};
 use axum::response::Response;
-use edge::timeouts::{Conduct, HEAD_TIME_MAX};
+use edge::timeouts::{HEAD_TIME_MAX, SlowClientGuard};
 use edge::{keepalive, timeouts};
 use http::header::{CONNECTION, CONTENT_LENGTH};
 use http::{HeaderValue, Method, Version};
@@ -32,21 +32,21 @@ use tokio::runtime::Handle as Runtime;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
-use self::chunk_writer::Bypass;
+use self::chunk_writer::ChunkWriter;
 use self::service::Service;
-use super::request::Certified;
+use super::request::ClientCertified;
 use crate::config::Address;
 use crate::state::command::SourceAddr;
 
 /// How long responses carry `Connection: close` before connections are closed.
-const PARTING_TIME: Duration = Duration::from_millis(100);
+const CLOSE_NOTICE_TIME: Duration = Duration::from_millis(100);
 /// How long requests in flight may take at shutdown.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(3);
 /// The pause after a failed accept, for example when file descriptors run out.
-const ACCEPT_REST: Duration = Duration::from_millis(100);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The listen backlog. All agents connect at once after a failover. The kernel may cap it.
-const WAITING_CONNECTIONS_MAX: u32 = 16_384;
+const LISTEN_BACKLOG: u32 = 16_384;
 
 /// The HTTP/1.1 buffer size in each direction. It limits the request head and the data buffered for
 /// a slow client.
@@ -57,7 +57,7 @@ const STREAMS_MAX: u16 = 200;
 
 /// The runtimes that handle requests.
 #[derive(Clone)]
-pub(crate) struct Threads {
+pub(crate) struct Runtimes {
     /// The runtime of the leader's event loop, for mutating calls.
     pub(crate) calls: Runtime,
     /// The runtime for all other requests.
@@ -72,8 +72,8 @@ pub(crate) struct Threads {
 pub(crate) async fn bind(address: &Address) -> io::Result<TcpListener> {
     let mut failure =
         io::Error::new(io::ErrorKind::InvalidInput, "the host name resolves to no address");
-    for place in lookup_host((address.host(), address.port())).await? {
-        match listen(place) {
+    for socket_address in lookup_host((address.host(), address.port())).await? {
+        match listen(socket_address) {
             Ok(listener) => return Ok(listener),
             Err(error) => failure = error,
         }
@@ -81,36 +81,36 @@ pub(crate) async fn bind(address: &Address) -> io::Result<TcpListener> {
     Err(failure)
 }
 
-fn listen(place: SocketAddr) -> io::Result<TcpListener> {
-    let socket = if place.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+fn listen(socket_address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = if socket_address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     // Let a restarted master bind while its old connections are in TIME_WAIT.
     socket.set_reuseaddr(true)?;
-    socket.bind(place)?;
-    socket.listen(WAITING_CONNECTIONS_MAX)
+    socket.bind(socket_address)?;
+    socket.listen(LISTEN_BACKLOG)
 }
 
 /// A running listener.
 pub(crate) struct Server {
-    ends: Ends,
+    signals: ShutdownSignals,
     accepting: JoinHandle<()>,
 }
 
 /// The signals for the two phases of shutdown.
 #[derive(Clone, Default)]
-struct Ends {
+struct ShutdownSignals {
     /// Makes each response the last on its connection.
-    parting: CancellationToken,
+    draining: CancellationToken,
     /// Closes connections once they are idle.
     stop: CancellationToken,
 }
 
-impl Ends {
+impl ShutdownSignals {
     /// Adds `Connection: close` while the server is draining. HTTP/2 uses GOAWAY instead.
-    fn last(&self, mut answer: Response, version: Version) -> Response {
-        if version <= Version::HTTP_11 && self.parting.is_cancelled() {
-            answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    fn close_if_draining(&self, mut response: Response, version: Version) -> Response {
+        if version <= Version::HTTP_11 && self.draining.is_cancelled() {
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
-        answer
+        response
     }
 }
 
@@ -120,23 +120,23 @@ impl Server {
         listener: TcpListener,
         tls: Option<Tls>,
         service: Service,
-        threads: Threads,
+        runtimes: Runtimes,
     ) -> Self {
-        let ends = Ends::default();
-        let accepting = tokio::spawn(accept(listener, tls, service, threads, ends.clone()));
-        Self { accepting, ends }
+        let signals = ShutdownSignals::default();
+        let accepting = tokio::spawn(accept(listener, tls, service, runtimes, signals.clone()));
+        Self { accepting, signals }
     }
 
     /// Asks clients to disconnect after their next response. A busy client thus leaves before
     /// connections are closed, and has no request in flight on a closing one.
-    pub(crate) async fn part(&self) {
-        self.ends.parting.cancel();
-        tokio::time::sleep(PARTING_TIME).await;
+    pub(crate) async fn begin_drain(&self) {
+        self.signals.draining.cancel();
+        tokio::time::sleep(CLOSE_NOTICE_TIME).await;
     }
 
     /// Stops accepting, waits for requests in flight and closes the remaining connections.
     pub(crate) async fn shutdown(self) {
-        self.ends.stop.cancel();
+        self.signals.stop.cancel();
         if let Err(error) = self.accepting.await {
             tracing::error!(%error, "the public listener task failed");
         }
@@ -147,8 +147,8 @@ async fn accept(
     listener: TcpListener,
     tls: Option<Tls>,
     service: Service,
-    threads: Threads,
-    ends: Ends,
+    runtimes: Runtimes,
+    signals: ShutdownSignals,
 ) {
     let mut connections = JoinSet::new();
     loop {
@@ -159,20 +159,20 @@ async fn accept(
                     let connection = Connection {
                         tls: tls.clone(),
                         service: service.clone(),
-                        threads: threads.clone(),
+                        runtimes: runtimes.clone(),
                         address: peer,
                         peer: source_of(peer),
-                        ends: ends.clone(),
+                        signals: signals.clone(),
                     };
                     connections.spawn(connection.serve(stream));
                 }
                 Err(error) => {
                     tracing::warn!(%error, "a connection could not be accepted");
-                    tokio::time::sleep(ACCEPT_REST).await;
+                    tokio::time::sleep(ACCEPT_BACKOFF).await;
                 }
             },
             Some(_) = connections.join_next() => {}
-            () = ends.stop.cancelled() => break,
+            () = signals.stop.cancelled() => break,
         }
     }
     drop(listener);
@@ -187,11 +187,11 @@ async fn accept(
 struct Connection {
     tls: Option<Tls>,
     service: Service,
-    threads: Threads,
+    runtimes: Runtimes,
     address: SocketAddr,
     /// The client address, formatted once per connection for the audit log.
     peer: SourceAddr,
-    ends: Ends,
+    signals: ShutdownSignals,
 }
 
 impl Connection {
@@ -200,36 +200,36 @@ impl Connection {
         if let Err(error) = stream.set_nodelay(true) {
             tracing::debug!(%error, peer = %self.peer, "cannot set TCP_NODELAY");
         }
-        if let Err(error) = keepalive::watch(&stream) {
+        if let Err(error) = keepalive::enable(&stream) {
             tracing::debug!(%error, peer = %self.peer, "cannot enable TCP keepalive");
         }
         let mut stream = match &self.tls {
             None => Stream::from(stream),
             Some(tls) => {
-                let shaken = tokio::select! {
-                    shaken = tls.accept(stream, self.address) => shaken,
-                    () = self.ends.stop.cancelled() => return,
+                let handshake = tokio::select! {
+                    handshake = tls.accept(stream, self.address) => handshake,
+                    () = self.signals.stop.cancelled() => return,
                 };
-                let Some(stream) = shaken else { return };
+                let Some(stream) = handshake else { return };
                 stream
             }
         };
-        let mut first = [0; fast_path::OPENING_BYTES];
+        let mut first = [0; fast_path::PEEK_BYTES];
         let length = tokio::select! {
             peeked = tokio::time::timeout(HEAD_TIME_MAX, stream.peek(&mut first)) => match peeked {
                 Ok(Ok(length)) if length > 0 => length,
                 Ok(_) | Err(_) => return,
             },
-            () = self.ends.stop.cancelled() => return,
+            () = self.signals.stop.cancelled() => return,
         };
-        if !fast_path::is_opening(&first[..length]) {
+        if !fast_path::matches_prefix(&first[..length]) {
             return self.serve_any(stream).await;
         }
         let peer = self.peer.clone();
         // Move the socket to the other runtime's reactor.
         match stream.park() {
             Ok(stream) => {
-                let calls = self.threads.calls.clone();
+                let calls = self.runtimes.calls.clone();
                 // Dropping the set aborts the task together with this one.
                 let mut serving = JoinSet::new();
                 serving.spawn_on(self.serve_calls(stream), &calls);
@@ -242,22 +242,28 @@ impl Connection {
     /// Serves a connection that appears to carry mutating calls. Any other request moves it to the
     /// general runtime.
     async fn serve_calls(self, stream: Parked) {
-        let Self { service, threads, peer, ends, .. } = self;
+        let Self { service, runtimes, peer, signals, .. } = self;
         let stream = match stream.unpark() {
             Ok(stream) => stream,
             Err(error) => return tracing::debug!(%error, peer = %peer, "connection lost"),
         };
-        let (parting, others, source) = (ends.clone(), threads.others.clone(), peer.clone());
-        let is_misplaced = CancellationToken::new();
-        let (moving, bypass) = (is_misplaced.clone(), Bypass::default());
-        let wire = TokioIo::new(bypass.beside(stream));
+        let (service_signals, others, source) =
+            (signals.clone(), runtimes.others.clone(), peer.clone());
+        let should_move = CancellationToken::new();
+        let (move_signal, chunk_writer) = (should_move.clone(), ChunkWriter::default());
+        let wire = TokioIo::new(chunk_writer.wrap(stream));
         let service = service_fn(move |request: http::Request<Incoming>| {
             let version = request.version();
-            let (service, ends, source) = (service.clone(), parting.clone(), source.clone());
-            let (others, moving, bypass) = (threads.others.clone(), moving.clone(), bypass.clone());
+            let (service, signals, source) =
+                (service.clone(), service_signals.clone(), source.clone());
+            let (others, move_signal, chunk_writer) =
+                (runtimes.others.clone(), move_signal.clone(), chunk_writer.clone());
             async move {
-                let answer = service.answer_call(request, source, others, moving).await?;
-                Ok::<_, Infallible>(ends.last(bypass.divert(answer), version))
+                let response =
+                    service.handle_fast_path(request, source, others, move_signal).await?;
+                Ok::<_, Infallible>(
+                    signals.close_if_draining(chunk_writer.divert(response), version),
+                )
             }
         });
         let mut builder = http1::Builder::new();
@@ -268,7 +274,7 @@ impl Connection {
             let mut connection = std::pin::pin!(connection);
             let ended = tokio::select! {
                 ended = connection.as_mut() => ended,
-                () = ends.stop.cancelled() => {
+                () = signals.stop.cancelled() => {
                     connection.as_mut().graceful_shutdown();
                     connection.await
                 }
@@ -279,7 +285,7 @@ impl Connection {
         });
         tokio::select! {
             () = serving.as_mut() => {}
-            () = is_misplaced.cancelled() => {
+            () = should_move.cancelled() => {
                 let mut moved = JoinSet::new();
                 moved.spawn_on(serving, &others);
                 moved.join_next().await;
@@ -289,7 +295,7 @@ impl Connection {
 
     async fn serve_any(self, stream: Stream) {
         let is_certified = stream.is_certified();
-        serve(stream, self.service, (self.peer, is_certified), self.ends).await;
+        serve(stream, self.service, (self.peer, is_certified), self.signals).await;
     }
 }
 
@@ -299,32 +305,36 @@ pub(crate) async fn serve_stream(
     service: Service,
     peer: SocketAddr,
 ) {
-    serve(stream, service, (source_of(peer), false), Ends::default()).await;
+    serve(stream, service, (source_of(peer), false), ShutdownSignals::default()).await;
 }
 
 async fn serve(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     service: Service,
     (peer, is_certified): (SourceAddr, bool),
-    ends: Ends,
+    signals: ShutdownSignals,
 ) {
-    let (conduct, bypass) = (Conduct::default(), Bypass::default());
-    let wire = TokioIo::new(bypass.beside(stream));
-    let (parting, source, seen) = (ends.clone(), peer.clone(), conduct.clone());
+    let (guard, chunk_writer) = (SlowClientGuard::default(), ChunkWriter::default());
+    let wire = TokioIo::new(chunk_writer.wrap(stream));
+    let (service_signals, source, request_guard) = (signals.clone(), peer.clone(), guard.clone());
     let service = service_fn(move |mut request: http::Request<Incoming>| {
-        seen.has_asked();
-        let (version, bypass, seen) = (request.version(), bypass.clone(), seen.clone());
-        let (service, ends, source) = (service.clone(), parting.clone(), source.clone());
+        request_guard.record_request();
+        let (version, chunk_writer, request_guard) =
+            (request.version(), chunk_writer.clone(), request_guard.clone());
+        let (service, signals, source) = (service.clone(), service_signals.clone(), source.clone());
         if is_certified {
-            request.extensions_mut().insert(Certified);
+            request.extensions_mut().insert(ClientCertified);
         }
         // Boxed because an HTTP/2 stream keeps this future's memory for as long as its response
         // lasts.
         Box::pin(async move {
-            let is_bare = version == Version::HTTP_2 && request.method() == Method::HEAD;
-            let answer = service.answer(request, source).await?;
-            let answer = if is_bare { head_of(answer) } else { answer };
-            Ok::<_, Infallible>(ends.last(bypass.divert(seen.watch(answer, version)), version))
+            let is_head = version == Version::HTTP_2 && request.method() == Method::HEAD;
+            let response = service.handle(request, source).await?;
+            let response = if is_head { strip_body(response) } else { response };
+            Ok::<_, Infallible>(signals.close_if_draining(
+                chunk_writer.divert(request_guard.watch(response, version)),
+                version,
+            ))
         })
     });
     let mut builder = timeouts::server();
@@ -338,8 +348,8 @@ async fn serve(
     let mut connection = std::pin::pin!(connection);
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
-        why = conduct.is_too_slow() => Err(why.into()),
-        () = ends.stop.cancelled() => {
+        why = guard.timed_out() => Err(why.into()),
+        () = signals.stop.cancelled() => {
             connection.as_mut().graceful_shutdown();
             connection.await
         }
@@ -350,11 +360,11 @@ async fn serve(
 }
 
 /// Strips the body from a HEAD response. hyper does so only for HTTP/1.1.
-fn head_of(mut answer: Response) -> Response {
-    if let Some(length) = answer.body().size_hint().exact().filter(|length| *length > 0) {
-        answer.headers_mut().insert(CONTENT_LENGTH, length.into());
+fn strip_body(mut response: Response) -> Response {
+    if let Some(length) = response.body().size_hint().exact().filter(|length| *length > 0) {
+        response.headers_mut().insert(CONTENT_LENGTH, length.into());
     }
-    answer.map(|_| Body::empty())
+    response.map(|_| Body::empty())
 }
 
 fn source_of(peer: SocketAddr) -> SourceAddr {

@@ -14,13 +14,13 @@ use tonic::server::NamedService;
 use tower::Service as _;
 
 use super::fast_path;
-use crate::api::grpc::agent::Agents;
+use crate::api::grpc::agent::AgentGrpcService;
 use crate::api::grpc::operator;
-use crate::api::grpc::operator::Operators;
-use crate::api::request::Incoming;
-use crate::api::request::error::ErrorForm;
+use crate::api::grpc::operator::OperatorGrpcService;
+use crate::api::request::ApiRequest;
+use crate::api::request::error::ErrorFormat;
 use crate::api::write::audit_buffer;
-use crate::api::{App, answer, finish};
+use crate::api::{App, finish, handle_request};
 use crate::state::command::SourceAddr;
 
 /// Everything served on the public port: the agent and operator gRPC services and the HTTP API.
@@ -28,76 +28,78 @@ use crate::state::command::SourceAddr;
 #[derive(Clone)]
 pub(crate) struct Service {
     app: Arc<App>,
-    agents: Arc<Agents>,
-    operators: OperatorServiceServer<Operators>,
+    agents: Arc<AgentGrpcService>,
+    operators: OperatorServiceServer<OperatorGrpcService>,
 }
 
 impl Service {
-    pub(crate) fn new(app: Arc<App>, agents: Agents) -> Self {
+    pub(crate) fn new(app: Arc<App>, agents: AgentGrpcService) -> Self {
         Self { operators: operator::service(Arc::clone(&app)), app, agents: Arc::new(agents) }
     }
 
     /// Returns the task that flushes the audit buffer to the log. It never completes.
-    pub(crate) fn tell_of_refusals(&self) -> impl Future<Output = ()> + Send + use<> {
-        audit_buffer::tell(Arc::clone(&self.app))
+    pub(crate) fn flush_audit_buffer(&self) -> impl Future<Output = ()> + Send + use<> {
+        audit_buffer::flush_periodically(Arc::clone(&self.app))
     }
 
     /// Handles a request from the client at `source`.
-    pub(crate) async fn answer(
+    pub(crate) async fn handle(
         mut self,
         request: http::Request<hyper::body::Incoming>,
         source: SourceAddr,
     ) -> Result<Response, Infallible> {
         let path = request.uri().path();
-        let is_of_operators = is_of::<OperatorServiceServer<Operators>>(path);
-        if !is_of_operators && !is_of::<Agents>(path) {
-            return Ok(answer(&self.app, Incoming::new(request.map(Body::new), source)).await);
+        let is_operator_call = is_service_path::<OperatorServiceServer<OperatorGrpcService>>(path);
+        if !is_operator_call && !is_service_path::<AgentGrpcService>(path) {
+            return Ok(
+                handle_request(&self.app, ApiRequest::new(request.map(Body::new), source)).await
+            );
         }
         let mut request = request;
         request.extensions_mut().insert(source);
-        Ok(match is_of_operators {
+        Ok(match is_operator_call {
             true => self.operators.call(request).await?.map(Body::new),
-            false => self.agents.answer(request).await,
+            false => self.agents.handle_request(request).await,
         })
     }
 
     /// Handles a request that arrived on the leader's runtime. A mutating call runs here. Anything
     /// else may have a large or endless response, so it runs on `others`, and `should_move` signals
     /// that the connection should follow.
-    pub(super) async fn answer_call(
+    pub(super) async fn handle_fast_path(
         self,
         request: http::Request<hyper::body::Incoming>,
         source: SourceAddr,
         others: Runtime,
-        is_misplaced: CancellationToken,
+        should_move: CancellationToken,
     ) -> Result<Response, Infallible> {
         // Rare futures are boxed to keep this one small.
-        if !fast_path::may_be(&request) {
-            is_misplaced.cancel();
-            return Box::pin(elsewhere(self.answer(request, source), &others)).await;
+        if !fast_path::is_eligible(&request) {
+            should_move.cancel();
+            return Box::pin(run_on(self.handle(request, source), &others)).await;
         }
-        let mut incoming = Incoming::new(request.map(Body::new), source);
-        match fast_path::call(&self.app, &mut incoming).await {
+        let mut api_request = ApiRequest::new(request.map(Body::new), source);
+        match fast_path::decode_mutating(&self.app, &mut api_request).await {
             Some((kind, call)) => {
-                let form = ErrorForm::of(incoming.headers());
-                let outcome = fast_path::answer(&self.app, &mut incoming, kind, call).await;
+                let form = ErrorFormat::of(api_request.headers());
+                let outcome = fast_path::execute(&self.app, &mut api_request, kind, call).await;
                 if outcome.is_err() {
-                    self.app.refusals.note(&incoming, outcome.as_ref().err());
+                    self.app.audit_buffer.record(&api_request, outcome.as_ref().err());
                 }
                 Ok(finish(&self.app, form, outcome))
             }
             None => {
-                is_misplaced.cancel();
+                should_move.cancel();
                 let app = self.app;
-                let answering = async move { Ok(answer(&app, incoming).await) };
-                Box::pin(elsewhere(answering, &others)).await
+                let answering = async move { Ok(handle_request(&app, api_request).await) };
+                Box::pin(run_on(answering, &others)).await
             }
         }
     }
 }
 
 /// Runs a job on another runtime. Dropping the future aborts the job.
-async fn elsewhere<T: Send + 'static>(
+async fn run_on<T: Send + 'static>(
     job: impl Future<Output = T> + Send + 'static,
     runtime: &Runtime,
 ) -> T {
@@ -114,7 +116,7 @@ async fn elsewhere<T: Send + 'static>(
 }
 
 /// Whether a path belongs to a gRPC service.
-fn is_of<S: NamedService>(path: &str) -> bool {
+fn is_service_path<S: NamedService>(path: &str) -> bool {
     let rest = path.strip_prefix('/').and_then(|rest| rest.strip_prefix(S::NAME));
     rest.is_some_and(|rest| rest.starts_with('/'))
 }

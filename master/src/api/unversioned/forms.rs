@@ -14,36 +14,37 @@ use resources::resource::Resource;
 use resources::types::id::AgentId;
 
 use crate::api::App;
-use crate::api::request::Incoming;
-use crate::api::request::error::Failure;
+use crate::api::request::ApiRequest;
+use crate::api::request::error::ApiError;
 use crate::api::request::options::Options;
 use crate::api::request::route::LegacyCall;
-use crate::api::write::admission::Asked;
+use crate::api::write::admission::AgentOperation;
 use crate::api::write::execute;
 
 /// Handles one of the four endpoints.
 pub(crate) async fn call(
     app: &App,
-    incoming: &mut Incoming,
+    request: &mut ApiRequest,
     call: LegacyCall,
-) -> Result<Response, Failure> {
-    let options = Options::of(incoming)?;
-    let body = incoming.bytes().await?;
-    let asked = decode(call, &body)?;
-    execute::operation(app, incoming, options, asked).await
+) -> Result<Response, ApiError> {
+    let options = Options::of(request)?;
+    let body = request.bytes().await?;
+    let target = decode(call, &body)?;
+    execute::operation(app, request, options, target).await
 }
 
 /// Decodes a form body.
-fn decode(call: LegacyCall, body: &[u8]) -> Result<Asked, Failure> {
+fn decode(call: LegacyCall, body: &[u8]) -> Result<AgentOperation, ApiError> {
     let text = std::str::from_utf8(body).map_err(|_| {
-        Failure::bad_request("Unable to decode query string: the body is not UTF-8")
+        ApiError::bad_request("Unable to decode query string: the body is not UTF-8")
     })?;
-    let fields = form::parse(text)
-        .map_err(|error| Failure::bad_request(format!("Unable to decode query string: {error}")))?;
+    let fields = form::parse(text).map_err(|error| {
+        ApiError::bad_request(format!("Unable to decode query string: {error}"))
+    })?;
     let agent_id = fields.get("slaveId").ok_or_else(|| missing("slaveId"))?;
     // Report a malformed id as an unknown agent.
     let agent_id = AgentId::parse(agent_id.as_str())
-        .map_err(|_| Failure::bad_request("No agent found with specified ID"))?;
+        .map_err(|_| ApiError::bad_request("No agent found with specified ID"))?;
     let list = |key| resources(&fields, key);
     let operation = match call {
         LegacyCall::Reserve => Operation::Reserve {
@@ -63,19 +64,19 @@ fn decode(call: LegacyCall, body: &[u8]) -> Result<Asked, Failure> {
 fn resources(
     fields: &BTreeMap<String, String>,
     key: &'static str,
-) -> Result<Vec<Resource>, Failure> {
+) -> Result<Vec<Resource>, ApiError> {
     let text = fields.get(key).ok_or_else(|| missing(key))?;
     let wire = ElementDecoder::new(text.len())
         .decode_list::<v1::Resource>(text.as_bytes(), Limit::Resources)
         .map_err(|error| {
             let context = format!("Error parsing '{key}' query parameter in the request body");
-            Failure::of_json_list(&context, error)
+            ApiError::from_json_list(&context, error)
         })?;
     Ok(convert::resource::list_from_wire(key, wire)?)
 }
 
-fn missing(key: &str) -> Failure {
-    Failure::bad_request(format!("Missing '{key}' query parameter in the request body"))
+fn missing(key: &str) -> ApiError {
+    ApiError::bad_request(format!("Missing '{key}' query parameter in the request body"))
 }
 
 #[cfg(test)]
@@ -138,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_list_is_left_to_the_rules() {
+    fn empty_list_is_left_to_validation() {
         let decoded =
             decode(LegacyCall::Unreserve, &body(&[("slaveId", "a-S0"), ("resources", "[]")]));
         assert_eq!(decoded.unwrap().1, Operation::Unreserve { resources: Vec::new() });

@@ -10,54 +10,54 @@ use resources::types::id::{AgentId, Principal};
 
 use crate::api::App;
 use crate::api::extension::leases;
-use crate::api::request::Incoming;
-use crate::api::request::error::{Failure, Refused};
-use crate::api::request::options::Earnest;
+use crate::api::request::ApiRequest;
+use crate::api::request::error::{ApiError, RejectionError};
+use crate::api::request::options::RunMode;
 use crate::leader::Consistency;
-use crate::state::Frozen;
+use crate::state::StateSnapshot;
 use crate::state::command::rejection::Rejection;
 use crate::state::operations::name;
 
 /// An operation and its target agent.
-pub(crate) type Asked = (AgentId, Operation);
+pub(crate) type AgentOperation = (AgentId, Operation);
 
 /// Checks one operation.
 pub(crate) async fn operation(
     app: &App,
-    incoming: &Incoming,
-    earnest: Earnest,
-    asked: &Asked,
-) -> Result<(), Failure> {
-    let state = on_record(app, incoming, std::slice::from_ref(asked)).await?;
-    check(app, incoming, earnest, asked, state.as_deref())
+    request: &ApiRequest,
+    run_mode: RunMode,
+    target: &AgentOperation,
+) -> Result<(), ApiError> {
+    let state = state_for_authorization(app, request, std::slice::from_ref(target)).await?;
+    check(app, request, run_mode, target, state.as_deref())
 }
 
 /// Checks each operation of a transaction.
 pub(crate) async fn transaction(
     app: &App,
-    incoming: &Incoming,
-    earnest: Earnest,
-    members: &[Asked],
-) -> Result<(), Failure> {
-    let state = on_record(app, incoming, members).await?;
-    for (position, asked) in members.iter().enumerate() {
-        check(app, incoming, earnest, asked, state.as_deref())
-            .map_err(|failure| Failure::Member { position, failure: Box::new(failure) })?;
+    request: &ApiRequest,
+    run_mode: RunMode,
+    operations: &[AgentOperation],
+) -> Result<(), ApiError> {
+    let state = state_for_authorization(app, request, operations).await?;
+    for (position, target) in operations.iter().enumerate() {
+        check(app, request, run_mode, target, state.as_deref())
+            .map_err(|failure| ApiError::InTransaction { position, failure: Box::new(failure) })?;
     }
     Ok(())
 }
 
 fn check(
     app: &App,
-    incoming: &Incoming,
-    earnest: Earnest,
-    (agent_id, operation): &Asked,
-    state: Option<&Frozen>,
-) -> Result<(), Failure> {
-    let principal = incoming.principal.as_ref();
+    request: &ApiRequest,
+    run_mode: RunMode,
+    (agent_id, operation): &AgentOperation,
+    state: Option<&StateSnapshot>,
+) -> Result<(), ApiError> {
+    let principal = request.principal.as_ref();
     // A dry run reports every failing check, and the state machine repeats this validation.
-    if earnest == Earnest::Real {
-        well_formed(app, incoming, agent_id, operation)?;
+    if run_mode == RunMode::Real {
+        validate_operation(app, request, agent_id, operation)?;
     }
     leases::check(app, operation)?;
     let creator = |volume: &Resource| -> Option<Option<Principal>> {
@@ -65,37 +65,37 @@ fn check(
         let stored = agent.total.find_volume(volume.reservation_role()?, volume.volume_id()?)?;
         Some(stored.creator().cloned())
     };
-    app.config.authorizer.operation(principal, operation, creator).map_err(Failure::from)
+    app.config.authorizer.operation(principal, operation, creator).map_err(ApiError::from)
 }
 
-fn well_formed(
+fn validate_operation(
     app: &App,
-    incoming: &Incoming,
+    request: &ApiRequest,
     agent_id: &AgentId,
     operation: &Operation,
-) -> Result<(), Failure> {
-    let principal = incoming.principal.as_ref();
+) -> Result<(), ApiError> {
+    let principal = request.principal.as_ref();
     let Err(invalid) = validate::operation(operation, principal) else { return Ok(()) };
     let rejection = Rejection::Invalid {
         agent_id: agent_id.clone(),
         operation: name(operation).to_owned(),
         reason: invalid.to_string(),
     };
-    let mut refused = Refused::new(rejection, &app.viewer(incoming));
-    refused.index = invalid.place().map(|(_, index)| index);
-    Err(Failure::Refused(Box::new(refused)))
+    let mut rejected = RejectionError::new(rejection, &app.viewer(request));
+    rejected.index = invalid.location().map(|(_, index)| index);
+    Err(ApiError::Rejected(Box::new(rejected)))
 }
 
 /// Returns the state if authorization depends on a volume's creator.
-async fn on_record(
+async fn state_for_authorization(
     app: &App,
-    incoming: &Incoming,
-    asked: &[Asked],
-) -> Result<Option<Arc<Frozen>>, Failure> {
+    request: &ApiRequest,
+    target: &[AgentOperation],
+) -> Result<Option<Arc<StateSnapshot>>, ApiError> {
     let authorizer = &app.config.authorizer;
-    match asked.iter().any(|(_, operation)| authorizer.asks_for_creators(operation)) {
+    match target.iter().any(|(_, operation)| authorizer.needs_creators(operation)) {
         // A stale read suffices: the leader applies every write before it responds.
-        true => Ok(Some(Box::pin(app.view(incoming, Consistency::Stale)).await?.state)),
+        true => Ok(Some(Box::pin(app.view(request, Consistency::Stale)).await?.state)),
         false => Ok(None),
     }
 }

@@ -4,20 +4,20 @@
 use resources::operation::Operation;
 
 use crate::api::App;
-use crate::api::request::error::Failure;
+use crate::api::request::error::ApiError;
 
 /// Rejects operations that add resources while the disks are full.
 pub(crate) fn check<'a>(
     app: &App,
     operations: impl IntoIterator<Item = &'a Operation>,
-) -> Result<(), Failure> {
-    match app.handle.lacks_room() && operations.into_iter().any(needs_room) {
-        true => Err(Failure::DiskFull),
+) -> Result<(), ApiError> {
+    match app.handle.is_disk_full() && operations.into_iter().any(needs_disk_space) {
+        true => Err(ApiError::DiskFull),
         false => Ok(()),
     }
 }
 
-fn needs_room(operation: &Operation) -> bool {
+fn needs_disk_space(operation: &Operation) -> bool {
     match operation {
         Operation::Reserve { .. }
         | Operation::Create { .. }

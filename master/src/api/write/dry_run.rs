@@ -13,8 +13,8 @@ use serde::Serialize;
 use crate::api::App;
 use crate::api::operator::agent_commands;
 use crate::api::render::unversioned;
-use crate::api::request::Incoming;
-use crate::api::request::error::{Failure, Refused, Report};
+use crate::api::request::ApiRequest;
+use crate::api::request::error::{ApiError, ErrorBody, RejectionError};
 use crate::api::unversioned::read;
 use crate::auth::Viewer;
 use crate::leader::{Consistency, ReadFailure, Request};
@@ -22,7 +22,7 @@ use crate::state::State;
 use crate::state::cluster::rules::Rule;
 use crate::state::codec::encoded_bytes;
 use crate::state::command::CommandKind;
-use crate::state::command::audit_diff::Amendment;
+use crate::state::command::audit_diff::AuditDiff;
 use crate::state::operations::dry_run::{AgentChange, FailedCheck};
 
 /// The list of failing checks ends after this many bytes. Each check may quote a long list of the
@@ -31,11 +31,11 @@ const FAILING_BYTES_MAX: u64 = 4 << 20;
 
 /// The response body. At most one of `changes` and `failing` is non-empty.
 #[derive(Serialize)]
-struct Answer {
+struct DryRunResponse {
     dry_run: bool,
     would_be_accepted: bool,
     changes: Vec<Change>,
-    failing: Vec<Failing>,
+    failing: Vec<CheckFailure>,
     /// The number of further failing checks that did not fit.
     #[serde(skip_serializing_if = "Option::is_none")]
     failing_omitted: Option<NonZeroUsize>,
@@ -53,65 +53,65 @@ struct Change {
 
 /// The response for a command on a whole agent or framework.
 #[derive(Serialize)]
-struct CommandAnswer {
+struct CommandResponse {
     #[serde(flatten)]
-    answer: Answer,
+    answer: DryRunResponse,
     #[serde(flatten)]
-    amendment: Amendment,
+    amendment: AuditDiff,
     /// The number of tasks that would end.
     tasks: usize,
 }
 
 /// The response for a rule, with its values before and after.
 #[derive(Serialize)]
-struct RuleAnswer {
+struct RuleResponse {
     #[serde(flatten)]
-    answer: Answer,
+    answer: DryRunResponse,
     #[serde(flatten)]
-    amendment: Amendment,
+    amendment: AuditDiff,
 }
 
 /// A failing check, as the error that the real call could return.
 #[derive(Serialize)]
-struct Failing {
+struct CheckFailure {
     status: u16,
     #[serde(flatten)]
-    report: Report,
+    report: ErrorBody,
 }
 
 /// Asks the leader for the outcome that a request would have.
 pub(crate) async fn answer(
     app: &App,
-    incoming: &Incoming,
-    request: &Request,
-) -> Result<Response, Failure> {
-    let outcome = app.handle.dry_run(request).await.map_err(|failure| match failure {
-        ReadFailure::NotLeader => app.not_here(incoming),
-        ReadFailure::NoLeader => Failure::NoLeader,
-        ReadFailure::Quarantined => Failure::Quarantined,
+    incoming: &ApiRequest,
+    proposed: &Request,
+) -> Result<Response, ApiError> {
+    let outcome = app.handle.dry_run(proposed).await.map_err(|failure| match failure {
+        ReadFailure::NotLeader => app.not_leader_error(incoming),
+        ReadFailure::NoLeader => ApiError::NoLeader,
+        ReadFailure::Quarantined => ApiError::Quarantined,
     })?;
     let viewer = app.viewer(incoming);
     let (mut failed, mut failing, mut bytes) = (outcome.failing.into_iter(), Vec::new(), 0);
     while bytes < FAILING_BYTES_MAX
         && let Some(next) = failed.next()
     {
-        let next = Failing::of(next, request, &viewer);
+        let next = CheckFailure::of(next, proposed, &viewer);
         bytes += encoded_bytes(&next);
         failing.push(next);
     }
-    let answer = Answer {
+    let answer = DryRunResponse {
         dry_run: true,
         would_be_accepted: failing.is_empty(),
         changes: outcome.changes.iter().map(|change| Change::of(change, &viewer)).collect(),
         failing,
         failing_omitted: NonZeroUsize::new(failed.len()),
     };
-    match request {
-        Request::Rule(ruling) if sees(&viewer, &ruling.rule) => {
+    match proposed {
+        Request::Rule(ruling) if may_view_rule(&viewer, &ruling.rule) => {
             // A stale read suffices: the dry run has passed a read barrier.
             let view = app.view(incoming, Consistency::Stale).await?;
-            let amendment = view.state.dry_run_amendment(&ruling.rule);
-            read::json(incoming, &RuleAnswer { answer, amendment })
+            let amendment = view.state.dry_run_rule(&ruling.rule);
+            read::json(incoming, &RuleResponse { answer, amendment })
         }
         Request::Rule(_) | Request::Operate(_) | Request::Transact(_) => {
             read::json(incoming, &answer)
@@ -120,41 +120,51 @@ pub(crate) async fn answer(
 }
 
 /// Returns whether the caller may view the values that a rule would replace.
-fn sees(viewer: &Viewer<'_>, rule: &Rule) -> bool {
+fn may_view_rule(viewer: &Viewer<'_>, rule: &Rule) -> bool {
     match rule {
-        Rule::Quota(update) => update.configs.iter().all(|it| viewer.sees_quota(it.role.as_str())),
-        Rule::Weights(update) => update.weights.keys().all(|role| viewer.sees_role(role.as_str())),
-        Rule::Guard(update) => viewer.sees_role(update.role.as_str()),
-        Rule::Maintenance(_) => viewer.sees_maintenance(),
-        Rule::Acls(_) => viewer.sees_flags(),
+        Rule::Quota(update) => {
+            update.configs.iter().all(|it| viewer.can_view_quota(it.role.as_str()))
+        }
+        Rule::Weights(update) => {
+            update.weights.keys().all(|role| viewer.can_view_role(role.as_str()))
+        }
+        Rule::Guard(update) => viewer.can_view_role(update.role.as_str()),
+        Rule::Maintenance(_) => viewer.can_view_maintenance(),
+        Rule::Acls(_) => viewer.can_view_flags(),
     }
 }
 
 /// Builds the response for a call that changes no resources.
-pub(crate) fn verdict(incoming: &Incoming, refusal: Option<&Failure>) -> Result<Response, Failure> {
-    let answer = Answer {
+pub(crate) fn verdict(
+    request: &ApiRequest,
+    error: Option<&ApiError>,
+) -> Result<Response, ApiError> {
+    let answer = DryRunResponse {
         dry_run: true,
-        would_be_accepted: refusal.is_none(),
+        would_be_accepted: error.is_none(),
         changes: Vec::new(),
-        failing: refusal.into_iter().map(Failing::from).collect(),
+        failing: error.into_iter().map(CheckFailure::from).collect(),
         failing_omitted: None,
     };
-    read::json(incoming, &answer)
+    read::json(request, &answer)
 }
 
 /// Dry-runs a command on one agent or framework.
 pub(crate) fn command(
     app: &App,
-    incoming: &Incoming,
+    request: &ApiRequest,
     state: &State,
     (if_versions, kind): (&BTreeMap<AgentId, u64>, &CommandKind),
-) -> Result<Response, Failure> {
-    let viewer = app.viewer(incoming);
+) -> Result<Response, ApiError> {
+    let viewer = app.viewer(request);
     let ((change, amendment), failing) = match state.dry_run_command(if_versions, kind) {
         Ok(changed) => (changed, Vec::new()),
         Err(rejection) => {
-            let refused = Failure::Refused(Box::new(Refused::new(rejection, &viewer)));
-            (Default::default(), vec![Failing::from(&agent_commands::as_mesos(kind, refused))])
+            let rejected = ApiError::Rejected(Box::new(RejectionError::new(rejection, &viewer)));
+            (
+                Default::default(),
+                vec![CheckFailure::from(&agent_commands::to_mesos_error(kind, rejected))],
+            )
         }
     };
     let tasks = match kind {
@@ -167,14 +177,14 @@ pub(crate) fn command(
         _ => 0,
     };
     let changes = change.iter().map(|change| Change::of(change, &viewer)).collect();
-    let answer = Answer {
+    let answer = DryRunResponse {
         dry_run: true,
         would_be_accepted: failing.is_empty(),
         changes,
         failing,
         failing_omitted: None,
     };
-    read::json(incoming, &CommandAnswer { answer, amendment, tasks })
+    read::json(request, &CommandResponse { answer, amendment, tasks })
 }
 
 impl Change {
@@ -182,7 +192,7 @@ impl Change {
         let forms = |resources: &[Resource]| {
             resources
                 .iter()
-                .filter(|resource| viewer.sees(resource))
+                .filter(|resource| viewer.can_view(resource))
                 .map(unversioned::form)
                 .collect()
         };
@@ -195,20 +205,20 @@ impl Change {
     }
 }
 
-impl Failing {
-    fn of(failed: FailedCheck, request: &Request, viewer: &Viewer<'_>) -> Self {
-        let mut refused = Refused::new(failed.rejection, viewer);
+impl CheckFailure {
+    fn of(failed: FailedCheck, proposed: &Request, viewer: &Viewer<'_>) -> Self {
+        let mut rejected = RejectionError::new(failed.rejection, viewer);
         // For a single operation, the invalid element's index is parsed from the reason instead.
-        refused.index = match request {
+        rejected.index = match proposed {
             Request::Operate(_) | Request::Rule(_) => None,
             Request::Transact(_) => failed.position,
         };
-        Self::from(&Failure::Refused(Box::new(refused)))
+        Self::from(&ApiError::Rejected(Box::new(rejected)))
     }
 }
 
-impl From<&Failure> for Failing {
-    fn from(failure: &Failure) -> Self {
-        Self { status: failure.status().as_u16(), report: failure.full_report() }
+impl From<&ApiError> for CheckFailure {
+    fn from(failure: &ApiError) -> Self {
+        Self { status: failure.status().as_u16(), report: failure.to_body() }
     }
 }

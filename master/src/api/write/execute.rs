@@ -13,18 +13,19 @@ use resources::types::id::{AgentId, OperationId};
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::admission::Asked;
-use super::audit_buffer::Manner;
+use super::admission::AgentOperation;
+use super::audit_buffer::AuditMode;
 use super::{admission, disk_full, dry_run, force_destroy};
 use crate::api::App;
 use crate::api::extension::audit;
-use crate::api::request::Incoming;
-use crate::api::request::error::{Failure, OPERATION_ID, Refused};
-use crate::api::request::options::{Earnest, Options, Wait};
-use crate::api::request::redirect::{HOLD_MAX, Standing};
+use crate::api::request::ApiRequest;
+use crate::api::request::error::{ApiError, OPERATION_ID, RejectionError};
+use crate::api::request::options::{Options, RunMode, Wait};
+use crate::api::request::redirect::{LEADER_WAIT_MAX, LeaderLocation};
 use crate::api::unversioned::read;
 use crate::leader::{
-    Accepted, Call, NotSettled, ProposeFailure, Refusal, Request, Transaction, TransactionAccepted,
+    Accepted, Call, ProposeFailure, Request, RequestError, Transaction, TransactionAccepted,
+    WaitError,
 };
 use crate::state::codec::encoded_bytes;
 use crate::state::command::limits::COMMAND_BYTES_MAX;
@@ -34,14 +35,16 @@ use crate::state::operations::{OperationState, name};
 const TRANSACTION_ID: HeaderName = HeaderName::from_static("holdfast-transaction-id");
 
 /// Admits a mutating call if this master leads, waiting briefly if there is no leader.
-pub(crate) async fn admit(app: &App, incoming: &Incoming) -> Result<(), Failure> {
-    let standing = match app.gate.standing() {
-        Standing::Nowhere => app.gate.hold(None, Instant::now() + HOLD_MAX).await?,
+pub(crate) async fn admit(app: &App, request: &ApiRequest) -> Result<(), ApiError> {
+    let location = match app.leader_watch.leader_location() {
+        LeaderLocation::Unknown => {
+            app.leader_watch.wait_for_leader(None, Instant::now() + LEADER_WAIT_MAX).await?
+        }
         known => known,
     };
-    match standing {
-        Standing::Here(_) => Ok(()),
-        Standing::Elsewhere(_) | Standing::Nowhere => Err(app.not_here(incoming)),
+    match location {
+        LeaderLocation::Local(_) => Ok(()),
+        LeaderLocation::Remote(_) | LeaderLocation::Unknown => Err(app.not_leader_error(request)),
     }
 }
 
@@ -56,45 +59,45 @@ pub(crate) enum Outcome<T> {
 /// Executes an operation and returns 202 with an empty body.
 pub(crate) async fn operation(
     app: &App,
-    incoming: &Incoming,
+    request: &ApiRequest,
     options: Options,
-    asked: Asked,
-) -> Result<Response, Failure> {
-    let accepted = match operate(app, incoming, options, asked).await? {
+    target: AgentOperation,
+) -> Result<Response, ApiError> {
+    let accepted = match operate(app, request, options, target).await? {
         Outcome::Accepted(accepted) => accepted,
         Outcome::DryRun(response) => return Ok(response),
     };
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::ACCEPTED;
-    put(response.headers_mut(), OPERATION_ID, accepted.operation_id.as_str());
-    put(response.headers_mut(), ETAG, &format!("\"{}\"", accepted.resource_version));
+    set_header(response.headers_mut(), OPERATION_ID, accepted.operation_id.as_str());
+    set_header(response.headers_mut(), ETAG, &format!("\"{}\"", accepted.resource_version));
     Ok(response)
 }
 
 /// Authorizes, executes and audits one operation.
 pub(crate) async fn operate(
     app: &App,
-    incoming: &Incoming,
+    request: &ApiRequest,
     options: Options,
-    asked: Asked,
-) -> Result<Outcome<Accepted>, Failure> {
-    let manner = Manner::of(&options);
-    let outcome = carry_out(app, incoming, options, &asked).await;
-    let what = (name(&asked.1), std::slice::from_ref(&asked));
-    app.refusals.note_operations((incoming, manner), what, outcome.as_ref().err());
+    target: AgentOperation,
+) -> Result<Outcome<Accepted>, ApiError> {
+    let audit_mode = AuditMode::of(&options);
+    let outcome = execute_operation(app, request, options, &target).await;
+    let subject = (name(&target.1), std::slice::from_ref(&target));
+    app.audit_buffer.record_operations((request, audit_mode), subject, outcome.as_ref().err());
     outcome
 }
 
-async fn carry_out(
+async fn execute_operation(
     app: &App,
-    incoming: &Incoming,
+    incoming: &ApiRequest,
     options: Options,
-    asked: &Asked,
-) -> Result<Outcome<Accepted>, Failure> {
+    target: &AgentOperation,
+) -> Result<Outcome<Accepted>, ApiError> {
     // Rare futures are boxed to keep this one small.
-    admission::operation(app, incoming, options.earnest, asked).await?;
-    force_destroy::check(app, incoming, std::slice::from_ref(asked)).await?;
-    let (agent_id, operation) = asked;
+    admission::operation(app, incoming, options.run_mode, target).await?;
+    force_destroy::check(app, incoming, std::slice::from_ref(target)).await?;
+    let (agent_id, operation) = target;
     disk_full::check(app, [operation])?;
     let call = || Call {
         principal: incoming.principal.clone(),
@@ -104,28 +107,29 @@ async fn carry_out(
         agent_id: agent_id.clone(),
         operation: operation.clone(),
     };
-    if options.earnest == Earnest::DryRun {
-        let request = Request::Operate(call());
-        let answer = Box::pin(dry_run::answer(app, incoming, &request)).await?;
-        return Ok(Outcome::DryRun(answer));
+    if options.run_mode == RunMode::DryRun {
+        let proposed = Request::Operate(call());
+        let response = Box::pin(dry_run::answer(app, incoming, &proposed)).await?;
+        return Ok(Outcome::DryRun(response));
     }
-    let accepted = until_decided(app, incoming, || app.handle.execute(call())).await?;
+    let accepted = call_leader(app, incoming, || app.handle.execute(call())).await?;
     app.counters.accepted(operation);
     if let Wait::Checkpointed { timeout } = options.wait {
-        Box::pin(settle(app, (&accepted.operation_id, Some(agent_id)), timeout)).await?;
+        Box::pin(wait_for_checkpoint(app, (&accepted.operation_id, Some(agent_id)), timeout))
+            .await?;
     }
     Ok(Outcome::Accepted(accepted))
 }
 
 /// The response body of a transaction.
 #[derive(Serialize)]
-struct TransactionAnswer<'a> {
+struct TransactionResponse<'a> {
     transaction_id: &'a str,
     operation_ids: Vec<&'a str>,
     resource_versions: BTreeMap<&'a str, u64>,
 }
 
-impl<'a> From<&'a TransactionAccepted> for TransactionAnswer<'a> {
+impl<'a> From<&'a TransactionAccepted> for TransactionResponse<'a> {
     fn from(accepted: &'a TransactionAccepted) -> Self {
         let versions = accepted.versions.iter();
         Self {
@@ -139,75 +143,76 @@ impl<'a> From<&'a TransactionAccepted> for TransactionAnswer<'a> {
 /// Executes a transaction and returns 202 with its operation ids.
 pub(crate) async fn transaction(
     app: &App,
-    incoming: &Incoming,
+    request: &ApiRequest,
     options: Options,
     if_versions: BTreeMap<AgentId, u64>,
-    operations: Vec<Asked>,
-) -> Result<Response, Failure> {
-    let accepted = match transact(app, incoming, options, if_versions, operations).await? {
+    operations: Vec<AgentOperation>,
+) -> Result<Response, ApiError> {
+    let accepted = match transact(app, request, options, if_versions, operations).await? {
         Outcome::Accepted(accepted) => accepted,
         Outcome::DryRun(response) => return Ok(response),
     };
-    let mut response = read::json(incoming, &TransactionAnswer::from(&accepted))?;
+    let mut response = read::json(request, &TransactionResponse::from(&accepted))?;
     *response.status_mut() = StatusCode::ACCEPTED;
-    put(response.headers_mut(), TRANSACTION_ID, accepted.transaction_id.as_str());
+    set_header(response.headers_mut(), TRANSACTION_ID, accepted.transaction_id.as_str());
     Ok(response)
 }
 
 /// Authorizes, executes and audits a transaction.
 pub(crate) async fn transact(
     app: &App,
-    incoming: &Incoming,
+    request: &ApiRequest,
     options: Options,
     if_versions: BTreeMap<AgentId, u64>,
-    operations: Vec<Asked>,
-) -> Result<Outcome<TransactionAccepted>, Failure> {
-    let manner = Manner::of(&options);
-    let outcome = carry_out_all(app, incoming, options, if_versions, &operations).await;
-    let what = (audit::TRANSACTION, &operations[..]);
-    app.refusals.note_operations((incoming, manner), what, outcome.as_ref().err());
+    operations: Vec<AgentOperation>,
+) -> Result<Outcome<TransactionAccepted>, ApiError> {
+    let audit_mode = AuditMode::of(&options);
+    let outcome = execute_transaction(app, request, options, if_versions, &operations).await;
+    let subject = (audit::TRANSACTION, &operations[..]);
+    app.audit_buffer.record_operations((request, audit_mode), subject, outcome.as_ref().err());
     outcome
 }
 
-async fn carry_out_all(
+async fn execute_transaction(
     app: &App,
-    incoming: &Incoming,
+    request: &ApiRequest,
     options: Options,
     if_versions: BTreeMap<AgentId, u64>,
-    operations: &[Asked],
-) -> Result<Outcome<TransactionAccepted>, Failure> {
-    admission::transaction(app, incoming, options.earnest, operations).await?;
+    operations: &[AgentOperation],
+) -> Result<Outcome<TransactionAccepted>, ApiError> {
+    admission::transaction(app, request, options.run_mode, operations).await?;
     // The leader would find this out only after trying every operation on its own thread.
     let bytes = encoded_bytes(&(operations, &if_versions));
     if bytes > COMMAND_BYTES_MAX {
-        return Err(Failure::OverLimit(format!(
+        return Err(ApiError::OverLimit(format!(
             "The transaction takes {bytes} bytes in the log; the limit is {COMMAND_BYTES_MAX}. \
              Split it"
         )));
     }
-    force_destroy::check(app, incoming, operations).await?;
+    force_destroy::check(app, request, operations).await?;
     disk_full::check(app, operations.iter().map(|(_, operation)| operation))?;
     let transaction = || Transaction {
-        principal: incoming.principal.clone(),
-        source: incoming.source.clone(),
+        principal: request.principal.clone(),
+        source: request.source.clone(),
         key: options.key.clone(),
         if_versions: if_versions.clone(),
         operations: operations.to_vec(),
     };
-    if options.earnest == Earnest::DryRun {
-        let answer = dry_run::answer(app, incoming, &Request::Transact(transaction())).await?;
-        return Ok(Outcome::DryRun(answer));
+    if options.run_mode == RunMode::DryRun {
+        let response = dry_run::answer(app, request, &Request::Transact(transaction())).await?;
+        return Ok(Outcome::DryRun(response));
     }
-    let accepted = until_decided(app, incoming, || app.handle.transact(transaction())).await?;
+    let accepted = call_leader(app, request, || app.handle.transact(transaction())).await?;
     operations.iter().for_each(|(_, done)| app.counters.accepted(done));
     if let Wait::Checkpointed { timeout } = options.wait {
-        let each = accepted.operation_ids.iter().map(|id| settle(app, (id, None), timeout));
+        let each =
+            accepted.operation_ids.iter().map(|id| wait_for_checkpoint(app, (id, None), timeout));
         future::try_join_all(each).await?;
     }
     Ok(Outcome::Accepted(accepted))
 }
 
-pub(crate) fn put(headers: &mut HeaderMap, name: HeaderName, text: &str) {
+pub(crate) fn set_header(headers: &mut HeaderMap, name: HeaderName, text: &str) {
     if let Ok(value) = HeaderValue::from_str(text) {
         headers.insert(name, value);
     }
@@ -215,49 +220,52 @@ pub(crate) fn put(headers: &mut HeaderMap, name: HeaderName, text: &str) {
 
 /// Runs a call on the leader. Retries after a leadership change only if the call was certainly not
 /// executed.
-pub(crate) async fn until_decided<T, F: Future<Output = Result<T, Refusal>>>(
+pub(crate) async fn call_leader<T, F: Future<Output = Result<T, RequestError>>>(
     app: &App,
-    incoming: &Incoming,
+    request: &ApiRequest,
     execute: impl Fn() -> F,
-) -> Result<T, Failure> {
-    let deadline = Instant::now() + HOLD_MAX;
+) -> Result<T, ApiError> {
+    let deadline = Instant::now() + LEADER_WAIT_MAX;
     let mut failed = None;
-    let mut standing = app.gate.standing();
+    let mut location = app.leader_watch.leader_location();
     loop {
-        let Standing::Here(term) = standing else {
-            return Err(app.not_here(incoming));
+        let LeaderLocation::Local(term) = location else {
+            return Err(app.not_leader_error(request));
         };
         match execute().await {
             Ok(done) => return Ok(done),
-            Err(Refusal::Rejected(rejection)) => {
-                let refused = Refused::new(rejection, &app.viewer(incoming));
-                return Err(Failure::Refused(Box::new(Refused { is_decided: true, ..refused })));
+            Err(RequestError::Rejected(rejection)) => {
+                let rejected = RejectionError::new(rejection, &app.viewer(request));
+                return Err(ApiError::Rejected(Box::new(RejectionError {
+                    is_from_leader: true,
+                    ..rejected
+                })));
             }
-            Err(Refusal::Propose(ProposeFailure::NotLeader | ProposeFailure::NoLeader)) => {
+            Err(RequestError::Propose(ProposeFailure::NotLeader | ProposeFailure::NoLeader)) => {
                 failed = failed.max(Some(term));
-                standing = Box::pin(app.gate.hold(failed, deadline)).await?;
+                location = Box::pin(app.leader_watch.wait_for_leader(failed, deadline)).await?;
             }
-            Err(Refusal::Propose(failure)) => return Err(failure.into()),
+            Err(RequestError::Propose(failure)) => return Err(failure.into()),
         }
     }
 }
 
-async fn settle(
+async fn wait_for_checkpoint(
     app: &App,
     (operation_id, agent_id): (&OperationId, Option<&AgentId>),
     timeout: Duration,
-) -> Result<(), Failure> {
-    match app.handle.settled(operation_id, timeout).await {
+) -> Result<(), ApiError> {
+    match app.handle.wait_for_operation(operation_id, timeout).await {
         Ok(record) => match record.state {
-            OperationState::Failed | OperationState::GoneByOperator => Err(Failure::AgentFailed {
+            OperationState::Failed | OperationState::GoneByOperator => Err(ApiError::AgentFailed {
                 operation_id: record.operation_id.clone(),
                 agent_id: record.agent_id.clone(),
                 reason: record.message.clone().unwrap_or_default(),
             }),
             OperationState::Pending | OperationState::Finished => Ok(()),
         },
-        Err(NotSettled::Timeout | NotSettled::LeadershipLost | NotSettled::UnknownOperation) => {
-            Err(Failure::NotSettled {
+        Err(WaitError::Timeout | WaitError::LeadershipLost | WaitError::UnknownOperation) => {
+            Err(ApiError::NotSettled {
                 operation_id: operation_id.clone(),
                 agent_id: agent_id.cloned(),
                 waited: timeout,

@@ -5,35 +5,39 @@ use std::collections::BTreeSet;
 
 use resources::operation::Operation;
 
-use super::admission::Asked;
+use super::admission::AgentOperation;
 use crate::api::App;
-use crate::api::request::Incoming;
-use crate::api::request::error::Failure;
+use crate::api::request::ApiRequest;
+use crate::api::request::error::ApiError;
 use crate::leader::Consistency;
-use crate::state::reservations::safeguards::name_of;
+use crate::state::reservations::safeguards::volume_name;
 
 /// Rejects destroying an unavailable volume unless the call has `?force=true`.
-pub(crate) async fn check(app: &App, incoming: &Incoming, asked: &[Asked]) -> Result<(), Failure> {
-    let is_forced = match incoming.query()?.get("force").map(String::as_str) {
+pub(crate) async fn check(
+    app: &App,
+    request: &ApiRequest,
+    operations: &[AgentOperation],
+) -> Result<(), ApiError> {
+    let is_forced = match request.query()?.get("force").map(String::as_str) {
         None | Some("false") => false,
         Some("true") => true,
         Some(other) => {
             let text = format!("Expecting 'force' to be 'true' or 'false', found '{other}'");
-            return Err(Failure::bad_request(text));
+            return Err(ApiError::bad_request(text));
         }
     };
-    let destroys = |(_, operation): &Asked| matches!(operation, Operation::Destroy { .. });
-    if is_forced || !asked.iter().any(destroys) {
+    let destroys = |(_, operation): &AgentOperation| matches!(operation, Operation::Destroy { .. });
+    if is_forced || !operations.iter().any(destroys) {
         return Ok(());
     }
     // A stale read suffices: the leader applies every write before it responds.
-    let state = Box::pin(app.view(incoming, Consistency::Stale)).await?.state;
-    for (position, (agent_id, operation)) in asked.iter().enumerate() {
+    let state = Box::pin(app.view(request, Consistency::Stale)).await?.state;
+    for (position, (agent_id, operation)) in operations.iter().enumerate() {
         let Operation::Destroy { volumes } = operation else { continue };
         let Some(agent) = state.agent(agent_id) else { continue };
-        let unavailable: BTreeSet<_> = agent.unavailable.iter().filter_map(name_of).collect();
+        let unavailable: BTreeSet<_> = agent.unavailable.iter().filter_map(volume_name).collect();
         let is_gone = |name| unavailable.contains(&name);
-        let Some(volume) = volumes.iter().find(|it| name_of(it).is_some_and(is_gone)) else {
+        let Some(volume) = volumes.iter().find(|it| volume_name(it).is_some_and(is_gone)) else {
             continue;
         };
         let text = format!(
@@ -41,10 +45,10 @@ pub(crate) async fn check(app: &App, incoming: &Incoming, asked: &[Asked]) -> Re
              unavailable: its directory is missing or was replaced, and its data may \
              be elsewhere; restore it, or destroy it with ?force=true"
         );
-        let failure = Failure::bad_request(text);
-        return Err(match asked.len() {
+        let failure = ApiError::bad_request(text);
+        return Err(match operations.len() {
             1 => failure,
-            _ => Failure::Member { position, failure: Box::new(failure) },
+            _ => ApiError::InTransaction { position, failure: Box::new(failure) },
         });
     }
     Ok(())

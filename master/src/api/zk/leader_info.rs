@@ -16,7 +16,7 @@ use crate::process::dns;
 const FORMING_PAUSE: Duration = Duration::from_millis(20);
 
 /// Keeps `published` up to date until the leadership channel closes.
-pub(super) async fn keep(handle: Handle, told: watch::Sender<Option<Leader>>) {
+pub(super) async fn publish(handle: Handle, published: watch::Sender<Option<Leader>>) {
     let mut leadership = handle.leadership_changes();
     loop {
         let now = leadership.borrow_and_update().clone();
@@ -24,10 +24,10 @@ pub(super) async fn keep(handle: Handle, told: watch::Sender<Option<Leader>>) {
         // effects.
         tokio::select! {
             leader = leader(&handle, now) => {
-                told.send_if_modified(|told| {
-                    let is_news = *told != leader;
-                    *told = leader;
-                    is_news
+                published.send_if_modified(|published| {
+                    let is_changed = *published != leader;
+                    *published = leader;
+                    is_changed
                 });
                 if leadership.changed().await.is_err() {
                     return;

@@ -21,7 +21,7 @@ use tokio_util::codec::{Framed, FramedParts, LengthDelimitedCodec};
 use tokio_util::sync::CancellationToken;
 
 use super::leader_info;
-use super::password::{Admitted, Realm};
+use super::password::{AcceptedSession, SessionScope};
 use super::session::Session;
 use super::tree::Leader;
 use crate::leader::Handle;
@@ -29,19 +29,19 @@ use crate::leader::Handle;
 /// The maximum number of connections. Further ones are closed immediately.
 const CONNECTIONS_MAX: usize = 4096;
 /// The timeout for the connect request.
-const GREETING_TIME_MAX: Duration = Duration::from_secs(5);
+const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(5);
 /// The maximum size of a connect request. A typical one has 45 bytes.
-const GREETING_BYTES_MAX: usize = 256;
+const HANDSHAKE_BYTES_MAX: usize = 256;
 /// The maximum size of a request. The largest in practice is `SetWatches`.
 const REQUEST_BYTES_MAX: usize = 16 * 1024;
 /// How long a master without a leader keeps its clients. Disconnecting makes them try another
 /// master, which may know one.
 const LEADERLESS_TIME_MAX: Duration = Duration::from_secs(10);
 /// The pause after a failed accept, for example when file descriptors run out.
-const ACCEPT_REST: Duration = Duration::from_millis(100);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The supported four-letter commands and their responses. They replace the first frame.
-const WORDS: [(&[u8; 4], &[u8]); 2] = [(b"ruok", b"imok"), (b"isro", b"rw")];
+const FOUR_LETTER_COMMANDS: [(&[u8; 4], &[u8]); 2] = [(b"ruok", b"imok"), (b"isro", b"rw")];
 
 type Frames = Framed<Stream, LengthDelimitedCodec>;
 
@@ -71,14 +71,14 @@ impl Server {
 async fn accept(listener: TcpListener, tls: Option<Tls>, handle: Handle, stop: CancellationToken) {
     let (sender, leader) = watch::channel(None);
     let mut tasks = JoinSet::new();
-    tasks.spawn(leader_info::keep(handle.clone(), sender));
-    let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    tasks.spawn(leader_info::publish(handle.clone(), sender));
+    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
         // All branches are cancel-safe.
         tokio::select! {
             accepted = listener.accept() => match accepted {
                 Ok((stream, peer)) => {
-                    let Ok(place) = Arc::clone(&room).try_acquire_owned() else {
+                    let Ok(permit) = Arc::clone(&permits).try_acquire_owned() else {
                         tracing::debug!(%peer, "zk:// connection limit reached");
                         continue;
                     };
@@ -87,12 +87,12 @@ async fn accept(listener: TcpListener, tls: Option<Tls>, handle: Handle, stop: C
                         if let Err(error) = serve((stream, peer), tls, &handle, leader).await {
                             tracing::debug!(%peer, %error, "a connection for zk:// ended");
                         }
-                        drop(place);
+                        drop(permit);
                     });
                 }
                 Err(error) => {
                     tracing::warn!(%error, "a connection for zk:// could not be accepted");
-                    tokio::time::sleep(ACCEPT_REST).await;
+                    tokio::time::sleep(ACCEPT_BACKOFF).await;
                 }
             },
             Some(_) = tasks.join_next() => {}
@@ -110,47 +110,49 @@ async fn serve(
     mut leader: watch::Receiver<Option<Leader>>,
 ) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    keepalive::watch(&stream)?;
+    keepalive::enable(&stream)?;
     let mut stream = match tls {
         None => Stream::from(stream),
         Some(tls) => tls.accept(stream, peer).await.ok_or(io::ErrorKind::ConnectionAborted)?,
     };
-    let greeting = async {
+    let connecting = async {
         let mut first = [0; 4];
         stream.read_exact(&mut first).await?;
-        if let Some((_, answer)) = WORDS.iter().find(|(word, _)| **word == first) {
+        if let Some((_, answer)) = FOUR_LETTER_COMMANDS.iter().find(|(word, _)| **word == first) {
             stream.write_all(answer).await?;
             stream.shutdown().await?;
             return Ok(None);
         }
-        greet(stream, first, handle).await
+        handshake(stream, first, handle).await
     };
-    let Some((mut frames, admitted)) = in_time(GREETING_TIME_MAX, greeting).await? else {
+    let Some((mut frames, admitted)) = with_timeout(HANDSHAKE_TIME_MAX, connecting).await? else {
         return Ok(());
     };
-    let mut session = Session::new(admitted.mark, leader.borrow_and_update().as_ref());
-    let mut heard = Instant::now();
-    let mut led = Instant::now();
+    let mut session = Session::new(admitted.version, leader.borrow_and_update().as_ref());
+    let mut last_request_at = Instant::now();
+    let mut leader_changed_at = Instant::now();
     loop {
-        let is_led = leader.borrow().is_some();
+        let has_leader = leader.borrow().is_some();
         // All branches are cancel-safe: a partly read frame stays in the buffer.
         let (replies, is_last) = tokio::select! {
             frame = frames.next() => {
                 let Some(frame) = frame else { return Ok(()) };
-                heard = Instant::now();
+                last_request_at = Instant::now();
                 let call = Call::decode(&frame?).map_err(io::Error::other)?;
                 let is_last = call.request == Request::Close;
-                (session.answer(call), is_last)
+                (session.handle(call), is_last)
             }
             changed = leader.changed() => {
                 changed.map_err(io::Error::other)?;
-                led = Instant::now();
+                leader_changed_at = Instant::now();
                 (session.leader_changed(leader.borrow_and_update().as_ref()), false)
             }
-            () = sleep_until(heard + admitted.silence_max) => return Ok(()),
-            () = sleep_until(led + LEADERLESS_TIME_MAX), if !is_led => return Ok(()),
+            () = sleep_until(last_request_at + admitted.timeout) => return Ok(()),
+            () = sleep_until(leader_changed_at + LEADERLESS_TIME_MAX), if !has_leader => {
+                return Ok(());
+            }
         };
-        in_time(admitted.silence_max, send(&mut frames, &replies)).await?;
+        with_timeout(admitted.timeout, send(&mut frames, &replies)).await?;
         if is_last {
             return Ok(());
         }
@@ -159,12 +161,12 @@ async fn serve(
 
 /// Handles the connect request, whose `first` bytes are already read. Returns `None` if the client
 /// disconnected or its session has expired.
-async fn greet(
+async fn handshake(
     stream: Stream,
     first: [u8; 4],
     handle: &Handle,
-) -> io::Result<Option<(Frames, Admitted)>> {
-    let mut parts = FramedParts::new::<Bytes>(stream, frames_of(GREETING_BYTES_MAX));
+) -> io::Result<Option<(Frames, AcceptedSession)>> {
+    let mut parts = FramedParts::new::<Bytes>(stream, codec(HANDSHAKE_BYTES_MAX));
     parts.read_buf = BytesMut::from(&first[..]);
     let mut frames = Framed::from_parts(parts);
     let Some(frame) = frames.next().await else { return Ok(None) };
@@ -172,16 +174,16 @@ async fn greet(
     let Some((cluster_id, incarnation)) = handle.cluster() else {
         return Err(io::Error::other("the cluster is not formed"));
     };
-    let realm = Realm { cluster_id, incarnation };
+    let scope = SessionScope { cluster_id, incarnation };
     // Never 0, which requests a new session.
     let fresh_id = (random() >> 2).cast_signed() + 1;
-    let (connected, admitted) = realm.admit(&connect, fresh_id);
+    let (connected, admitted) = scope.admit(&connect, fresh_id);
     frames.send(connected.encode()).await?;
-    *frames.codec_mut() = frames_of(REQUEST_BYTES_MAX);
+    *frames.codec_mut() = codec(REQUEST_BYTES_MAX);
     Ok(admitted.map(|admitted| (frames, admitted)))
 }
 
-fn frames_of(bytes_max: usize) -> LengthDelimitedCodec {
+fn codec(bytes_max: usize) -> LengthDelimitedCodec {
     LengthDelimitedCodec::builder().max_frame_length(bytes_max).new_codec()
 }
 
@@ -192,6 +194,9 @@ async fn send(frames: &mut Frames, replies: &[Reply]) -> io::Result<()> {
     SinkExt::<Bytes>::flush(frames).await
 }
 
-async fn in_time<T>(time_max: Duration, job: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+async fn with_timeout<T>(
+    time_max: Duration,
+    job: impl Future<Output = io::Result<T>>,
+) -> io::Result<T> {
     timeout(time_max, job).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }

@@ -9,14 +9,14 @@ use std::collections::BTreeSet;
 
 use proto::zk::{Body, Call, Change, ErrorCode, Event, Reply, Request, Watches, xid};
 
-use super::tree::{Leader, Mark, Node, Tree};
+use super::tree::{Leader, Node, Tree, TreeVersion};
 
 /// The maximum number of watches of each kind per session. Only three paths exist at a time.
 const WATCHES_MAX: usize = 64;
 
 /// The kind of a watch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Aspect {
+enum WatchKind {
     /// Watches a node's existence and data.
     Node,
     /// Watches a node's children.
@@ -33,14 +33,14 @@ pub(super) struct Session {
 
 impl Session {
     /// Starts or resumes a session for a client that has seen `version`.
-    pub(super) fn new(mark: Mark, leader: Option<&Leader>) -> Self {
-        let tree = Tree::after(mark, leader);
+    pub(super) fn new(version: TreeVersion, leader: Option<&Leader>) -> Self {
+        let tree = Tree::after(version, leader);
         Self { tree, nodes: BTreeSet::new(), children: BTreeSet::new() }
     }
 
     /// Updates the leader and returns the triggered events. Each watch fires once.
     pub(super) fn leader_changed(&mut self, leader: Option<&Leader>) -> Vec<Reply> {
-        let after = Tree::after(self.tree.mark(), leader);
+        let after = Tree::after(self.tree.version(), leader);
         let before = std::mem::replace(&mut self.tree, after);
         let (tree, mut events) = (&self.tree, Vec::new());
         // A node's data never changes: a new leader is a new node.
@@ -71,59 +71,59 @@ impl Session {
     }
 
     /// Handles a request. Any events that it triggers precede the response.
-    pub(super) fn answer(&mut self, call: Call) -> Vec<Reply> {
+    pub(super) fn handle(&mut self, call: Call) -> Vec<Reply> {
         let mut replies = Vec::new();
         let outcome = match call.request {
             Request::Exists { path, watch } => self.exists(path, watch),
             Request::GetData { path, watch } => {
-                let watch = watch.then_some(Aspect::Node);
+                let watch = watch.then_some(WatchKind::Node);
                 self.read(path, watch).map(|node| Body::Data(node.data, node.stat))
             }
             Request::GetChildren { path, watch, with_stat } => {
-                let watch = watch.then_some(Aspect::Children);
+                let watch = watch.then_some(WatchKind::Children);
                 let node = self.read(path, watch);
                 node.map(|node| Body::Children(node.children, with_stat.then_some(node.stat)))
             }
             Request::SetWatches(watches) => {
-                self.set_watches(watches, &mut replies).map(|()| Body::Nothing)
+                self.set_watches(watches, &mut replies).map(|()| Body::Empty)
             }
             Request::Sync { path } => Ok(Body::Path(path)),
             // Credentials are accepted and ignored, since all nodes are public.
-            Request::Ping | Request::Auth | Request::Close => Ok(Body::Nothing),
+            Request::Ping | Request::Auth | Request::Close => Ok(Body::Empty),
             Request::Create { path } if self.tree.node(&path).is_some() => {
                 Err(ErrorCode::NodeExists)
             }
             Request::Create { .. } | Request::Write(_) => Err(ErrorCode::NoAuth),
             Request::Unknown(_) => Err(ErrorCode::Unimplemented),
         };
-        replies.push(Reply { xid: call.xid, zxid: self.tree.mark().zxid(), outcome });
+        replies.push(Reply { xid: call.xid, zxid: self.tree.version().zxid(), outcome });
         replies
     }
 
     fn exists(&mut self, path: String, watch: bool) -> Result<Body, ErrorCode> {
         let node = self.tree.node(&path);
         if watch {
-            self.watch(Aspect::Node, path)?;
+            self.watch(WatchKind::Node, path)?;
         }
         node.map(|node| Body::Stat(node.stat)).ok_or(ErrorCode::NoNode)
     }
 
-    fn read(&mut self, path: String, watch: Option<Aspect>) -> Result<Node, ErrorCode> {
+    fn read(&mut self, path: String, watch: Option<WatchKind>) -> Result<Node, ErrorCode> {
         let node = self.tree.node(&path).ok_or(ErrorCode::NoNode)?;
-        if let Some(aspect) = watch {
-            self.watch(aspect, path)?;
+        if let Some(kind) = watch {
+            self.watch(kind, path)?;
         }
         Ok(node)
     }
 
     /// Sets a watch, unless its path can never exist.
-    fn watch(&mut self, aspect: Aspect, path: String) -> Result<(), ErrorCode> {
-        if !Tree::has_room_for(&path) {
+    fn watch(&mut self, kind: WatchKind, path: String) -> Result<(), ErrorCode> {
+        if !Tree::can_exist(&path) {
             return Ok(());
         }
-        let watches = match aspect {
-            Aspect::Node => &mut self.nodes,
-            Aspect::Children => &mut self.children,
+        let watches = match kind {
+            WatchKind::Node => &mut self.nodes,
+            WatchKind::Children => &mut self.children,
         };
         if watches.len() >= WATCHES_MAX && !watches.contains(&path) {
             return Err(ErrorCode::BadArguments);
@@ -134,17 +134,17 @@ impl Session {
 
     /// Restores the watches of an earlier connection, and emits the events that were missed.
     fn set_watches(&mut self, watches: Watches, events: &mut Vec<Reply>) -> Result<(), ErrorCode> {
-        let mut tell = |change, path: &str| events.push(event(change, path));
+        let mut emit = |change, path: &str| events.push(event(change, path));
         for path in watches.data {
             match self.tree.node(&path) {
-                Some(_) => self.watch(Aspect::Node, path)?,
-                None => tell(Change::Deleted, &path),
+                Some(_) => self.watch(WatchKind::Node, path)?,
+                None => emit(Change::Deleted, &path),
             }
         }
         for path in watches.creation {
             match self.tree.node(&path) {
-                Some(_) => tell(Change::Created, &path),
-                None => self.watch(Aspect::Node, path)?,
+                Some(_) => emit(Change::Created, &path),
+                None => self.watch(WatchKind::Node, path)?,
             }
         }
         for path in watches.children {
@@ -152,10 +152,10 @@ impl Session {
                 // Each change of the children has a new `zxid`, so a higher one means a missed
                 // change.
                 Some(node) if node.stat.children_changed > watches.last_zxid => {
-                    tell(Change::Children, &path);
+                    emit(Change::Children, &path);
                 }
-                Some(_) => self.watch(Aspect::Children, path)?,
-                None => tell(Change::Deleted, &path),
+                Some(_) => self.watch(WatchKind::Children, path)?,
+                None => emit(Change::Deleted, &path),
             }
         }
         Ok(())

@@ -6,9 +6,9 @@ use proptest::prelude::*;
 use proto::zk::{Body, Call, Change, Connect, ErrorCode, Event, Reply, Request, Watches, xid};
 use resources::types::id::{ClusterId, Incarnation, Term};
 
-use super::password::{Admitted, Realm};
+use super::password::{AcceptedSession, SessionScope};
 use super::session::Session;
-use super::tree::{Leader, Mark};
+use super::tree::{Leader, TreeVersion};
 
 const GROUP: &str = "/mesos";
 
@@ -21,8 +21,8 @@ fn watches(last_zxid: i64) -> Watches {
 }
 
 /// Sends a request and returns the preceding events and the response.
-fn ask(session: &mut Session, request: Request) -> (Vec<Event>, Reply) {
-    let mut replies = session.answer(Call { xid: 1, request });
+fn send(session: &mut Session, request: Request) -> (Vec<Event>, Reply) {
+    let mut replies = session.handle(Call { xid: 1, request });
     let answer = replies.pop().unwrap();
     assert_eq!(answer.xid, 1);
     (events(replies), answer)
@@ -56,39 +56,39 @@ fn children(path: &str) -> Request {
 }
 
 fn names(session: &mut Session) -> (Vec<String>, i64) {
-    match ask(session, children(GROUP)).1 {
+    match send(session, children(GROUP)).1 {
         Reply { outcome: Ok(Body::Children(names, _)), zxid, .. } => (names, zxid),
         other => panic!("{other:?}"),
     }
 }
 
 #[test]
-fn a_leader_is_the_only_child_and_its_data_says_who_it_is() {
-    let mut session = Session::new(Mark::default(), Some(&leader(12)));
+fn only_child_holds_the_leader_info() {
+    let mut session = Session::new(TreeVersion::default(), Some(&leader(12)));
     let (names, zxid) = names(&mut session);
     assert_eq!(names, ["json.info_0000001200"]);
     assert_eq!(zxid, 12 << 32 | 1);
-    let answer = ask(&mut session, data("/mesos/json.info_0000001200")).1;
+    let answer = send(&mut session, data("/mesos/json.info_0000001200")).1;
     let Ok(Body::Data(data, stat)) = answer.outcome else { panic!("{answer:?}") };
     assert_eq!(data, "leader of 12");
     assert_eq!((stat.created, stat.data_bytes, stat.children), (zxid, 12, 0));
-    let answer = ask(&mut session, children("/")).1;
+    let answer = send(&mut session, children("/")).1;
     assert!(matches!(answer.outcome, Ok(Body::Children(names, _)) if names == ["mesos"]));
 }
 
 #[test]
-fn watches_tell_once() {
-    let mut session = Session::new(Mark::default(), Some(&leader(1)));
+fn watches_fire_once() {
+    let mut session = Session::new(TreeVersion::default(), Some(&leader(1)));
     let (first, second) = ("/mesos/json.info_0000000100", "/mesos/json.info_0000000200");
-    ask(&mut session, data(first));
-    ask(&mut session, children(first));
-    ask(&mut session, children(GROUP));
-    let answer = ask(&mut session, exists(second)).1;
+    send(&mut session, data(first));
+    send(&mut session, children(first));
+    send(&mut session, children(GROUP));
+    let answer = send(&mut session, exists(second)).1;
     assert_eq!(answer.outcome, Err(ErrorCode::NoNode));
     assert!(session.leader_changed(Some(&leader(1))).is_empty());
-    let told = events(session.leader_changed(Some(&leader(2))));
+    let fired = events(session.leader_changed(Some(&leader(2))));
     assert_eq!(
-        told,
+        fired,
         [
             event(Change::Deleted, first),
             event(Change::Created, second),
@@ -100,40 +100,40 @@ fn watches_tell_once() {
 
 #[test]
 fn nothing_can_be_written() {
-    let mut session = Session::new(Mark::default(), Some(&leader(1)));
+    let mut session = Session::new(TreeVersion::default(), Some(&leader(1)));
     for (request, expected) in [
         // The Mesos client creates the group node first.
         (Request::Create { path: GROUP.to_owned() }, Err(ErrorCode::NodeExists)),
         (Request::Create { path: "/mesos/json.info_".to_owned() }, Err(ErrorCode::NoAuth)),
         (Request::Write(2), Err(ErrorCode::NoAuth)),
         (Request::Unknown(107), Err(ErrorCode::Unimplemented)),
-        (Request::Auth, Ok(Body::Nothing)),
+        (Request::Auth, Ok(Body::Empty)),
         (Request::Sync { path: GROUP.to_owned() }, Ok(Body::Path(GROUP.to_owned()))),
         (data("/mesos/log_replicas"), Err(ErrorCode::NoNode)),
         (children("/mesosphere"), Err(ErrorCode::NoNode)),
     ] {
-        assert_eq!(ask(&mut session, request.clone()).1.outcome, expected, "{request:?}");
+        assert_eq!(send(&mut session, request.clone()).1.outcome, expected, "{request:?}");
     }
 }
 
 #[test]
 fn watches_are_bounded() {
-    let mut session = Session::new(Mark::default(), None);
+    let mut session = Session::new(TreeVersion::default(), None);
     // A watch on a path that can never exist is not stored.
     for number in 0..10_000 {
-        let answer = ask(&mut session, exists(&format!("/other/{number}"))).1;
+        let answer = send(&mut session, exists(&format!("/other/{number}"))).1;
         assert_eq!(answer.outcome, Err(ErrorCode::NoNode));
     }
     let outcomes: Vec<_> = (0..100)
-        .map(|term| ask(&mut session, exists(&format!("/mesos/json.info_{term:010}"))).1.outcome)
+        .map(|term| send(&mut session, exists(&format!("/mesos/json.info_{term:010}"))).1.outcome)
         .collect();
     let refused = outcomes.iter().filter(|outcome| **outcome == Err(ErrorCode::BadArguments));
     assert_eq!(refused.count(), 36);
 }
 
 #[test]
-fn watches_of_a_lost_connection_tell_what_was_missed() {
-    let mut session = Session::new(Mark::default(), Some(&leader(1)));
+fn restored_watches_report_missed_events() {
+    let mut session = Session::new(TreeVersion::default(), Some(&leader(1)));
     let (_, zxid) = names(&mut session);
     let first = "/mesos/json.info_0000000100".to_owned();
     let again = Watches {
@@ -153,15 +153,15 @@ fn watches_of_a_lost_connection_tell_what_was_missed() {
             ],
         ),
     ] {
-        let mut session = Session::new(Mark::from_zxid(zxid), Some(&now));
-        let (told, answer) = ask(&mut session, Request::SetWatches(again.clone()));
-        assert_eq!((told, answer.outcome), (expected, Ok(Body::Nothing)));
+        let mut session = Session::new(TreeVersion::from_zxid(zxid), Some(&now));
+        let (fired, answer) = send(&mut session, Request::SetWatches(again.clone()));
+        assert_eq!((fired, answer.outcome), (expected, Ok(Body::Empty)));
     }
 }
 
 #[test]
 fn sessions_are_known_to_every_master_of_their_cluster() {
-    let realm = |cluster_id, incarnation| Realm {
+    let realm = |cluster_id, incarnation| SessionScope {
         cluster_id: ClusterId::parse(cluster_id).unwrap(),
         incarnation: Incarnation(incarnation),
     };
@@ -174,13 +174,17 @@ fn sessions_are_known_to_every_master_of_their_cluster() {
     };
     let (begun, admitted) = realm("c", 1).admit(&connect(7 << 32, 0, &[0; 16]), 42);
     assert_eq!((begun.session_id, begun.timeout_ms), (42, 10_000));
-    assert_eq!(admitted.unwrap().mark, Mark::default(), "a new session ignores the client's zxid");
+    assert_eq!(
+        admitted.unwrap().version,
+        TreeVersion::default(),
+        "a new session ignores the client's zxid"
+    );
 
     let again = connect(3 << 32 | 1, 42, &begun.password);
     let (known, admitted) = realm("c", 1).admit(&again, 43);
     assert_eq!((known.session_id, known.password), (42, begun.password));
-    let Admitted { mark, silence_max } = admitted.unwrap();
-    assert_eq!((mark.zxid(), silence_max.as_secs()), (3 << 32 | 1, 10));
+    let AcceptedSession { version, timeout } = admitted.unwrap();
+    assert_eq!((version.zxid(), timeout.as_secs()), (3 << 32 | 1, 10));
 
     for other in [realm("d", 1), realm("c", 2)] {
         let (expired, admitted) = other.admit(&again, 43);
@@ -208,7 +212,7 @@ impl Client {
             None => self.follows = None,
             Some(name) if self.last_taken.as_ref() == Some(name) => {}
             Some(name) => {
-                let data = ask(session, data(&format!("{GROUP}/{name}"))).1;
+                let data = send(session, data(&format!("{GROUP}/{name}"))).1;
                 let Ok(Body::Data(data, _)) = data.outcome else { panic!("{data:?}") };
                 self.follows = Some(String::from_utf8(data.to_vec()).unwrap());
                 self.last_taken = Some(name.clone());
@@ -224,14 +228,14 @@ enum Step {
     /// A master sees a leader this many terms after its last one, or no leader.
     Sees(usize, Option<u64>),
     /// The client reconnects to this master.
-    Moves(usize),
+    Reconnects(usize),
 }
 
 fn step() -> impl Strategy<Value = Step> {
     let sees = (0..3_usize, proptest::option::of(0..3_u64));
     prop_oneof![
         sees.prop_map(|(at, term)| Step::Sees(at, term)),
-        (0..3_usize).prop_map(Step::Moves)
+        (0..3_usize).prop_map(Step::Reconnects)
     ]
 }
 
@@ -243,7 +247,7 @@ proptest! {
         let mut newest = [1; 3];
         let mut masters: [Option<Leader>; 3] = [const { None }; 3];
         let (mut client, mut at) = (Client::default(), 0);
-        let mut session = Session::new(Mark::default(), None);
+        let mut session = Session::new(TreeVersion::default(), None);
         client.read(&mut session);
         for step in steps {
             match step {
@@ -254,14 +258,15 @@ proptest! {
                         client.read(&mut session);
                     }
                 }
-                Step::Moves(master) => {
+                Step::Reconnects(master) => {
                     at = master;
-                    session = Session::new(Mark::from_zxid(client.last_zxid), masters[at].as_ref());
+                    let version = TreeVersion::from_zxid(client.last_zxid);
+                    session = Session::new(version, masters[at].as_ref());
                     let children = vec![GROUP.to_owned()];
                     let again = Watches { children, ..watches(client.last_zxid) };
                     // kazoo reads again, while the Mesos client restores its watches.
                     let set = Request::SetWatches(again);
-                    let is_up_to_date = sets_watches && ask(&mut session, set).0.is_empty();
+                    let is_up_to_date = sets_watches && send(&mut session, set).0.is_empty();
                     if !is_up_to_date {
                         client.read(&mut session);
                     }

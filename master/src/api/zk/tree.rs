@@ -17,12 +17,12 @@ const GROUP_NAME: &str = "mesos";
 /// The node that clients watch.
 const GROUP: &str = "/mesos";
 /// The prefix of Mesos master node names.
-const LABEL: &str = "json.info_";
+const NODE_PREFIX: &str = "json.info_";
 
 /// The number of times a leader can reappear for a client before a node number is reused.
-const RETURNS: i64 = 100;
+const REAPPEARANCES_MAX: i64 = 100;
 /// Clients parse the node number as a signed 32-bit integer.
-const NUMBERS: i64 = 1 << 31;
+const NUMBER_MODULUS: i64 = 1 << 31;
 
 /// The leader as published to clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,12 +35,12 @@ pub(super) struct Leader {
 /// A client's position: the newest term whose leader it saw, and how often that leader appeared or
 /// disappeared. An odd count means that the leader is present.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Mark {
+pub(super) struct TreeVersion {
     term: u32,
     changes: u32,
 }
 
-impl Mark {
+impl TreeVersion {
     /// Decodes the `zxid` that a client sends when it connects.
     pub(super) fn from_zxid(zxid: i64) -> Self {
         let halves = u64::try_from(zxid).map(|zxid| (zxid >> 32, zxid & u64::from(u32::MAX)));
@@ -54,7 +54,7 @@ impl Mark {
         i64::from(self.term) << 32 | i64::from(self.changes)
     }
 
-    const fn is_leader_there(self) -> bool {
+    const fn has_leader(self) -> bool {
         self.changes % 2 == 1
     }
 
@@ -62,17 +62,17 @@ impl Mark {
     fn after(self, term: Option<u32>) -> Self {
         match term {
             Some(term) if term > self.term => Self { term, changes: 1 },
-            Some(_) if self.is_leader_there() => self,
-            None if !self.is_leader_there() => self,
+            Some(_) if self.has_leader() => self,
+            None if !self.has_leader() => self,
             Some(_) | None => Self { changes: self.changes.wrapping_add(1), ..self },
         }
     }
 
     /// Returns the name of the leader's node, if there is a leader.
     fn name(self) -> Option<String> {
-        let returns = i64::from(self.changes / 2) % RETURNS;
-        let number = (i64::from(self.term) * RETURNS + returns) % NUMBERS;
-        self.is_leader_there().then(|| format!("{LABEL}{number:010}"))
+        let returns = i64::from(self.changes / 2) % REAPPEARANCES_MAX;
+        let number = (i64::from(self.term) * REAPPEARANCES_MAX + returns) % NUMBER_MODULUS;
+        self.has_leader().then(|| format!("{NODE_PREFIX}{number:010}"))
     }
 }
 
@@ -87,7 +87,7 @@ pub(super) struct Node {
 /// Everything that a client can read.
 #[derive(Debug, Clone)]
 pub(super) struct Tree {
-    mark: Mark,
+    version: TreeVersion,
     /// The name and data of the leader's node.
     leader: Option<(String, Bytes)>,
 }
@@ -95,15 +95,15 @@ pub(super) struct Tree {
 impl Tree {
     /// Returns the next tree for a client at `version`. A leader from an earlier term than the
     /// client has seen is hidden, since this master is behind.
-    pub(super) fn after(mark: Mark, leader: Option<&Leader>) -> Self {
+    pub(super) fn after(version: TreeVersion, leader: Option<&Leader>) -> Self {
         let term = |leader: &Leader| u32::try_from(leader.term.0).unwrap_or(u32::MAX >> 1);
-        let leader = leader.filter(|leader| term(leader) >= mark.term);
-        let mark = mark.after(leader.map(term));
-        Self { mark, leader: mark.name().zip(leader.map(|leader| leader.info.clone())) }
+        let leader = leader.filter(|leader| term(leader) >= version.term);
+        let version = version.after(leader.map(term));
+        Self { version, leader: version.name().zip(leader.map(|leader| leader.info.clone())) }
     }
 
-    pub(super) const fn mark(&self) -> Mark {
-        self.mark
+    pub(super) const fn version(&self) -> TreeVersion {
+        self.version
     }
 
     /// Returns the node at a path.
@@ -113,11 +113,11 @@ impl Tree {
         let (data, children, created): (_, Vec<String>, _) = match path {
             ROOT => (Bytes::new(), vec![GROUP_NAME.to_owned()], 0),
             GROUP => (Bytes::new(), names(), 0),
-            _ => (leader()?.1.clone(), Vec::new(), self.mark.zxid()),
+            _ => (leader()?.1.clone(), Vec::new(), self.version.zxid()),
         };
         let stat = Stat {
             created,
-            children_changed: if path == GROUP { self.mark.zxid() } else { created },
+            children_changed: if path == GROUP { self.version.zxid() } else { created },
             data_bytes: i32::try_from(data.len()).expect("a MasterInfo is short"),
             children: i32::try_from(children.len()).expect("a node has one child at most"),
         };
@@ -125,8 +125,8 @@ impl Tree {
     }
 
     /// Returns whether a node can ever exist at a path.
-    pub(super) fn has_room_for(path: &str) -> bool {
-        let number = child(path).and_then(|name| name.strip_prefix(LABEL));
+    pub(super) fn can_exist(path: &str) -> bool {
+        let number = child(path).and_then(|name| name.strip_prefix(NODE_PREFIX));
         let is_number = |text: &str| text.len() == 10 && text.bytes().all(|b| b.is_ascii_digit());
         path == ROOT || path == GROUP || number.is_some_and(is_number)
     }

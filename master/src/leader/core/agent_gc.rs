@@ -22,11 +22,11 @@ use crate::state::State;
 use crate::state::command::CommandKind;
 
 /// Maximum number of agents removed by one command.
-const FORGOTTEN_PER_COMMAND_MAX: usize = 1_024;
+const AGENTS_PER_COMMAND_MAX: usize = 1_024;
 
 /// Settings for the garbage collection of absent agents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Forgetting {
+pub struct AgentGcPolicy {
     /// `--registry-gc-interval`: time between collections.
     pub interval: Duration,
     /// `--registry-max-agent-age`: absence after which an agent is removed.
@@ -36,7 +36,7 @@ pub struct Forgetting {
     pub count_max: usize,
 }
 
-impl Default for Forgetting {
+impl Default for AgentGcPolicy {
     fn default() -> Self {
         let (interval, age_max) = (Duration::from_secs(900), Duration::from_secs(1_209_600));
         Self { interval, age_max, count_max: 102_400 }
@@ -45,19 +45,19 @@ impl Default for Forgetting {
 
 /// Periodically proposes the removal of absent agents.
 #[derive(Debug)]
-pub(crate) struct Sweeper {
-    forgetting: Forgetting,
+pub(crate) struct AgentGc {
+    policy: AgentGcPolicy,
     /// Cluster time of the next collection.
     next: Option<Timestamp>,
 }
 
-impl Sweeper {
-    pub(crate) const fn new(forgetting: Forgetting) -> Self {
-        Self { forgetting, next: None }
+impl AgentGc {
+    pub(crate) const fn new(policy: AgentGcPolicy) -> Self {
+        Self { policy, next: None }
     }
 
     /// Resets the timer, so that a term's first collection runs after one interval.
-    pub(crate) const fn take_office(&mut self) {
+    pub(crate) const fn become_leader(&mut self) {
         self.next = None;
     }
 
@@ -68,23 +68,23 @@ impl Sweeper {
         now: Timestamp,
         wall: Timestamp,
     ) -> Option<Action> {
-        let Forgetting { interval, age_max, count_max } = self.forgetting;
+        let AgentGcPolicy { interval, age_max, count_max } = self.policy;
         let next = *self.next.get_or_insert(now + interval);
         if now < next {
             return None;
         }
         self.next = Some(now + interval);
         let absent = state.agents().filter_map(|agent| agent.presence.absent_since());
-        let beyond = absent.count().saturating_sub(count_max);
+        let excess = absent.count().saturating_sub(count_max);
         let found =
             state.agents().filter_map(|agent| Some((agent.forgettable_since()?, &agent.id)));
         let mut found: Vec<(Timestamp, &AgentId)> = found.collect();
         found.sort_unstable();
         let old = found.partition_point(|(since, _)| wall.since(*since) >= age_max);
-        let many = old.max(beyond).min(FORGOTTEN_PER_COMMAND_MAX);
-        let found = found.into_iter().take(many);
+        let count = old.max(excess).min(AGENTS_PER_COMMAND_MAX);
+        let found = found.into_iter().take(count);
         let agents: Vec<_> = found.map(|(since, id)| (id.clone(), since)).collect();
         let is_any = !agents.is_empty();
-        is_any.then(|| propose(Origin::Nobody, CommandKind::Forget { agents }))
+        is_any.then(|| propose(Origin::Internal, CommandKind::Forget { agents }))
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use resources::task::TaskState;
 use resources::types::id::{AgentId, FrameworkId};
 
-use crate::leader::types::scheduler::Ask;
+use crate::leader::types::scheduler::SchedulerRequest;
 use crate::state::command::Change;
 use crate::state::operations::OperationState;
 
@@ -78,11 +78,11 @@ pub struct OperationCounts {
     /// Operations abandoned because their agent was marked gone.
     pub gone: u64,
     /// Operations rejected by validation against the state.
-    pub refused: u64,
+    pub rejected: u64,
 }
 
 impl Counts {
-    pub(crate) fn ended(&mut self, name: &'static str, state: OperationState) {
+    pub(crate) fn record_outcome(&mut self, name: &'static str, state: OperationState) {
         let counts = self.operations.entry(name).or_default();
         match state {
             OperationState::Pending => {}
@@ -91,7 +91,11 @@ impl Counts {
             OperationState::GoneByOperator => counts.gone += 1,
         }
     }
-    pub(super) fn followed(&mut self, change: &Change, has_returned: impl Fn(&AgentId) -> bool) {
+    pub(super) fn record_change(
+        &mut self,
+        change: &Change,
+        has_returned: impl Fn(&AgentId) -> bool,
+    ) {
         if let Change::AgentUnreachable(agent_id) = change
             && !has_returned(agent_id)
         {
@@ -123,13 +127,13 @@ impl Counts {
             | Change::ReservationGone { .. }
             | Change::VolumeGone { .. }
             | Change::OperationSettled(..)
-            | Change::TransactionMoved(..)
+            | Change::TransactionUpdated(..)
             | Change::FrameworkSubscribed(_)
             | Change::FrameworkDisconnected(_)
             | Change::FrameworkUpdated(_)
             | Change::FrameworkRemoved(_)
             | Change::TaskAdded(..)
-            | Change::TaskMoved(..)
+            | Change::TaskUpdated(..)
             | Change::QuotaUpdated(_)
             | Change::QuotaSet(_)
             | Change::WeightsUpdated(_)
@@ -139,26 +143,26 @@ impl Counts {
             | Change::AclsReplaced
             | Change::GuardUpdated(_)
             | Change::LeaseExpiring(_)
-            | Change::Safeguarded(_)
+            | Change::SafeguardChanged(_)
             | Change::PurgeStarted(..)
-            | Change::PurgeLeft(..)
+            | Change::PurgeAgentFinished(..)
             | Change::PurgeCancelled(_)
             | Change::AlarmRaised(_) => return,
         };
         *count += 1;
     }
-    pub(crate) fn refused(&mut self, name: &'static str) {
-        self.operations.entry(name).or_default().refused += 1;
+    pub(crate) fn record_rejection(&mut self, name: &'static str) {
+        self.operations.entry(name).or_default().rejected += 1;
     }
-    pub(super) fn came_to(&mut self, state: TaskState) {
+    pub(super) fn record_task_state(&mut self, state: TaskState) {
         *self.tasks.entry(state).or_default() += 1;
     }
-    pub(super) fn called(&mut self, name: &'static str) {
+    pub(super) fn record_call(&mut self, name: &'static str) {
         *self.calls.entry(name).or_default() += 1;
     }
 }
 
-impl Ask {
+impl SchedulerRequest {
     /// Returns the Mesos name of the call.
     #[must_use]
     pub const fn name(&self) -> &'static str {
@@ -176,9 +180,9 @@ impl Ask {
             Self::ReconcileOperations(_) => "RECONCILE_OPERATIONS",
             Self::Message { .. } => "MESSAGE",
             Self::Update(_) => "UPDATE_FRAMEWORK",
-            Self::AnswerInverse { is_accepted: true, .. } => "ACCEPT_INVERSE_OFFERS",
-            Self::AnswerInverse { is_accepted: false, .. } => "DECLINE_INVERSE_OFFERS",
-            Self::Nothing => "REQUEST",
+            Self::RespondToInverseOffers { is_accepted: true, .. } => "ACCEPT_INVERSE_OFFERS",
+            Self::RespondToInverseOffers { is_accepted: false, .. } => "DECLINE_INVERSE_OFFERS",
+            Self::Request => "REQUEST",
         }
     }
 }

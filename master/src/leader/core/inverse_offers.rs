@@ -16,18 +16,18 @@ use resources::types::time::Timestamp;
 
 use super::Core;
 use crate::leader::types::event::Action;
-use crate::leader::types::scheduler::{InverseAnswer, InverseOffer, SchedulerEvent};
+use crate::leader::types::scheduler::{InverseOffer, InverseOfferResponse, SchedulerEvent};
 use crate::state::{Agent, State};
 
 /// The inverse offers of the current term.
 #[derive(Debug, Default)]
-pub(crate) struct Inverse {
+pub(crate) struct InverseOffers {
     /// Cache of the agents with scheduled maintenance; `None` if it is invalid.
     agents: Option<Vec<AgentId>>,
-    out: BTreeMap<(AgentId, FrameworkId), Outstanding>,
-    answers: BTreeMap<(AgentId, FrameworkId), InverseAnswer>,
+    outstanding: BTreeMap<(AgentId, FrameworkId), Outstanding>,
+    answers: BTreeMap<(AgentId, FrameworkId), InverseOfferResponse>,
     /// Time before which a framework gets no new inverse offer for an agent.
-    refused: BTreeMap<(AgentId, FrameworkId), Timestamp>,
+    filtered_until: BTreeMap<(AgentId, FrameworkId), Timestamp>,
 }
 
 #[derive(Debug)]
@@ -37,38 +37,40 @@ struct Outstanding {
     stream_id: StreamId,
 }
 
-impl Inverse {
+impl InverseOffers {
     /// Invalidates the agent cache after agents registered or changed.
-    pub(super) fn agents_moved(&mut self) {
+    pub(super) fn invalidate_agents(&mut self) {
         self.agents = None;
     }
     /// Returns the frameworks' responses, ordered by agent.
-    pub(crate) fn answers(&self) -> Vec<InverseAnswer> {
+    pub(crate) fn answers(&self) -> Vec<InverseOfferResponse> {
         self.answers.values().cloned().collect()
     }
     /// Drops the inverse offers and responses for these agents. Returns the offers that were
     /// outstanding.
-    fn void(&mut self, agents: &[AgentId]) -> Vec<(FrameworkId, OfferId)> {
+    fn remove_for_agents(&mut self, agents: &[AgentId]) -> Vec<(FrameworkId, OfferId)> {
         self.agents = None;
         let agents: BTreeSet<&AgentId> = agents.iter().collect();
-        let is_meant = |key: &(AgentId, FrameworkId)| agents.contains(&key.0);
-        self.answers.retain(|key, _| !is_meant(key));
-        self.refused.retain(|key, _| !is_meant(key));
-        let void: Vec<_> = self.out.keys().filter(|key| is_meant(key)).cloned().collect();
-        let void = void.into_iter().filter_map(|key| Some((self.out.remove(&key)?, key.1)));
-        void.map(|(outstanding, framework_id)| (framework_id, outstanding.offer_id)).collect()
+        let is_affected = |key: &(AgentId, FrameworkId)| agents.contains(&key.0);
+        self.answers.retain(|key, _| !is_affected(key));
+        self.filtered_until.retain(|key, _| !is_affected(key));
+        let removed: Vec<_> =
+            self.outstanding.keys().filter(|key| is_affected(key)).cloned().collect();
+        let removed =
+            removed.into_iter().filter_map(|key| Some((self.outstanding.remove(&key)?, key.1)));
+        removed.map(|(outstanding, framework_id)| (framework_id, outstanding.offer_id)).collect()
     }
 }
 
 impl Core {
     /// Rescinds the inverse offers for agents whose maintenance schedule or mode changed.
-    pub(super) fn void_inverse(&mut self, agents: &[AgentId]) -> Vec<Action> {
-        let void = self.inverse.void(agents);
-        let said = void.into_iter().filter_map(|(framework_id, offer_id)| {
+    pub(super) fn rescind_inverse_offers(&mut self, agents: &[AgentId]) -> Vec<Action> {
+        let removed = self.inverse_offers.remove_for_agents(agents);
+        let actions = removed.into_iter().filter_map(|(framework_id, offer_id)| {
             let stream = self.frameworks.stream(&framework_id)?;
-            Some(stream.say(SchedulerEvent::RescindInverse(offer_id)))
+            Some(stream.send(SchedulerEvent::RescindInverse(offer_id)))
         });
-        said.collect()
+        actions.collect()
     }
 
     /// Sends inverse offers to frameworks that use draining machines, unless one is outstanding or
@@ -77,8 +79,8 @@ impl Core {
         if state.maintenance().draining().next().is_none() {
             return Vec::new();
         }
-        let mut actions = self.withdraw_inverse(state);
-        let agents = self.inverse.agents.take().unwrap_or_else(|| {
+        let mut actions = self.rescind_obsolete_inverse_offers(state);
+        let agents = self.inverse_offers.agents.take().unwrap_or_else(|| {
             let drain = |agent: &&Agent| state.unavailability(&agent.info).is_some();
             state.agents().filter(drain).map(|agent| agent.id.clone()).collect()
         });
@@ -87,15 +89,16 @@ impl Core {
             let Some(unavailability) = state.unavailability(&agent.info) else { continue };
             for framework_id in users(agent) {
                 let key = (agent.id.clone(), framework_id.clone());
-                let is_refused = self.inverse.refused.get(&key).is_some_and(|until| now < *until);
-                if is_refused || self.inverse.out.contains_key(&key) {
+                let is_refused =
+                    self.inverse_offers.filtered_until.get(&key).is_some_and(|until| now < *until);
+                if is_refused || self.inverse_offers.outstanding.contains_key(&key) {
                     continue;
                 }
                 let Some(stream) = self.frameworks.stream(&framework_id) else { continue };
                 let Some(offer_id) = self.offers.fresh_id(state) else { continue };
                 let stream_id = stream.stream_id.clone();
                 let outstanding = Outstanding { offer_id: offer_id.clone(), stream_id };
-                self.inverse.out.insert(key, outstanding);
+                self.inverse_offers.outstanding.insert(key, outstanding);
                 made.entry(framework_id.clone()).or_default().push(InverseOffer {
                     offer_id,
                     framework_id,
@@ -105,38 +108,38 @@ impl Core {
                 });
             }
         }
-        self.inverse.agents = Some(agents);
+        self.inverse_offers.agents = Some(agents);
         actions.extend(made.into_iter().filter_map(|(framework_id, offers)| {
             let stream = self.frameworks.stream(&framework_id)?;
-            Some(stream.say(SchedulerEvent::InverseOffers(offers)))
+            Some(stream.send(SchedulerEvent::InverseOffers(offers)))
         }));
         actions
     }
 
     /// Rescinds inverse offers for agents that the framework no longer uses, and drops those whose
     /// stream has closed.
-    fn withdraw_inverse(&mut self, state: &State) -> Vec<Action> {
+    fn rescind_obsolete_inverse_offers(&mut self, state: &State) -> Vec<Action> {
         let mut actions = Vec::new();
-        let Self { inverse, frameworks, .. } = self;
-        inverse.out.retain(|(agent_id, framework_id), outstanding| {
+        let Self { inverse_offers, frameworks, .. } = self;
+        inverse_offers.outstanding.retain(|(agent_id, framework_id), outstanding| {
             let Some(stream) = frameworks.stream(framework_id) else { return false };
             if stream.stream_id != outstanding.stream_id {
                 return false;
             }
             let agent = state.agent(agent_id);
-            let is_there = agent.is_some_and(|agent| users(agent).contains(framework_id));
-            if !is_there {
+            let is_in_use = agent.is_some_and(|agent| users(agent).contains(framework_id));
+            if !is_in_use {
                 let offer_id = outstanding.offer_id.clone();
-                actions.push(stream.say(SchedulerEvent::RescindInverse(offer_id)));
+                actions.push(stream.send(SchedulerEvent::RescindInverse(offer_id)));
             }
-            is_there
+            is_in_use
         });
         actions
     }
 
     /// Handles ACCEPT_INVERSE_OFFERS and DECLINE_INVERSE_OFFERS and installs a filter. Ids that are
     /// unknown or belong to another framework are ignored.
-    pub(super) fn answer_inverse(
+    pub(super) fn respond_to_inverse_offers(
         &mut self,
         framework_id: &FrameworkId,
         ids: &[OfferId],
@@ -145,16 +148,17 @@ impl Core {
     ) {
         let at = self.wall(now);
         let ids: BTreeSet<&OfferId> = ids.iter().collect();
-        let answered = self.inverse.out.iter().filter(|((_, owner), outstanding)| {
-            owner == framework_id && ids.contains(&outstanding.offer_id)
-        });
+        let answered =
+            self.inverse_offers.outstanding.iter().filter(|((_, owner), outstanding)| {
+                owner == framework_id && ids.contains(&outstanding.offer_id)
+            });
         let answered: Vec<_> = answered.map(|(key, _)| key.clone()).collect();
         for key in answered {
-            self.inverse.out.remove(&key);
-            self.inverse.refused.insert(key.clone(), now + refuse);
+            self.inverse_offers.outstanding.remove(&key);
+            self.inverse_offers.filtered_until.insert(key.clone(), now + refuse);
             let (agent_id, framework_id) = key.clone();
-            let answer = InverseAnswer { agent_id, framework_id, is_accepted, at };
-            self.inverse.answers.insert(key, answer);
+            let answer = InverseOfferResponse { agent_id, framework_id, is_accepted, at };
+            self.inverse_offers.answers.insert(key, answer);
         }
     }
 }

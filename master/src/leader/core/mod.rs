@@ -42,23 +42,23 @@ use resources::types::id::{AgentId, FrameworkId, Incarnation, OfferId, Operation
 use resources::types::role::Role;
 use resources::types::time::Timestamp;
 
-pub use self::agent_gc::Forgetting;
-use self::agent_gc::Sweeper;
+use self::agent_gc::AgentGc;
+pub use self::agent_gc::AgentGcPolicy;
 use self::counters::Counts;
-use self::frameworks::{Frameworks, Later};
-use self::handlers::operator::Parked;
-use self::inverse_offers::Inverse;
+use self::frameworks::{BacklogItem, Frameworks};
+use self::handlers::operator::ParkedCalls;
+use self::inverse_offers::InverseOffers;
 use self::liveness::Liveness;
-pub use self::liveness::{Rate, Removal, Share};
+pub use self::liveness::{Rate, RemovalPolicy, Share};
 use self::offers::Offers;
 use self::reclaimer::Reclaimer;
 pub use self::sessions::Pings;
 use self::sessions::Sessions;
-use self::status_retries::Repeats;
+use self::status_retries::StatusRetries;
 use self::tasks::Tasks;
 use super::types::event::{Action, Event, Origin, Proposal, SessionId, SessionViews, WaiterId};
-use super::types::request::NotSettled;
-use super::types::scheduler::{InverseAnswer, Offer, SchedulerEvent};
+use super::types::request::WaitError;
+use super::types::scheduler::{InverseOfferResponse, Offer, SchedulerEvent};
 use crate::state::State;
 use crate::state::command::{CommandKind, Notice};
 
@@ -79,30 +79,30 @@ pub struct Settings {
     /// Initial role weights, used only if the cluster has none.
     pub weights: BTreeMap<Role, Weight>,
     /// Limits on marking agents unreachable.
-    pub removal: Removal,
+    pub removal: RemovalPolicy,
     /// Garbage collection of absent agents.
-    pub forgetting: Forgetting,
+    pub agent_gc: AgentGcPolicy,
 }
 
 /// The leader's soft state. Outside a term, it rejects all requests.
 #[derive(Debug)]
 pub struct Core {
-    office: Option<Office>,
+    active_term: Option<ActiveTerm>,
     pub(super) sessions: Sessions,
     pub(super) liveness: Liveness,
-    sweeper: Sweeper,
+    agent_gc: AgentGc,
     reclaimer: Reclaimer,
     /// Agents that asked to unregister, kept until all their reports are in the log.
     pub(super) leaving: BTreeMap<AgentId, SessionId>,
     pub(super) frameworks: Frameworks,
     pub(super) offers: Offers,
     pub(super) tasks: Tasks,
-    pub(super) repeats: Repeats,
-    pub(super) parked: Parked,
-    pub(super) company: Company,
+    pub(super) status_retries: StatusRetries,
+    pub(super) parked: ParkedCalls,
+    pub(super) report_batching: ReportBatching,
     pub(super) waiters: BTreeMap<OperationId, Vec<WaiterId>>,
     pub(super) counts: Counts,
-    pub(super) inverse: Inverse,
+    pub(super) inverse_offers: InverseOffers,
     /// Initial role weights, used only if the cluster has none.
     pub(super) weights: BTreeMap<Role, Weight>,
 }
@@ -110,16 +110,16 @@ pub struct Core {
 /// Tracks recent operator calls, so that agent reports can share their log entries. A busy leader
 /// then writes no entries that contain only reports.
 #[derive(Debug, Default)]
-pub(super) struct Company {
+pub(super) struct ReportBatching {
     /// A call was proposed since the inbox was last drained.
-    pub(super) is_here: bool,
+    pub(super) has_call_in_batch: bool,
     /// A call was proposed since the last tick.
-    pub(super) is_near: bool,
+    pub(super) has_call_since_tick: bool,
 }
 
 /// The term in which this master leads.
 #[derive(Debug)]
-struct Office {
+struct ActiveTerm {
     term: Term,
     /// Cluster time and wall time at the start of the term.
     clock: Timestamp,
@@ -128,12 +128,12 @@ struct Office {
 
 /// Proposes a new incarnation if the cluster was restored. The number derives from wall time
 /// because the same backup may be restored twice.
-fn begin_anew(state: &State, wall: Timestamp) -> Option<Action> {
+fn new_incarnation(state: &State, wall: Timestamp) -> Option<Action> {
     let by_time = wall.since(Timestamp::default()).as_secs();
     let next = state.incarnation().0.saturating_add(1).max(by_time);
     let kind = Box::new(CommandKind::NewIncarnation { incarnation: Incarnation(next) });
     let proposal = Proposal::Plain { principal: None, source: None, kind };
-    state.is_restored().then(|| Action::Propose(Origin::Nobody, proposal))
+    state.is_restored().then(|| Action::Propose(Origin::Internal, proposal))
 }
 
 impl Core {
@@ -141,25 +141,25 @@ impl Core {
     #[must_use]
     pub fn new(settings: Settings) -> Self {
         Self {
-            office: None,
+            active_term: None,
             sessions: Sessions::new(settings.pings),
             liveness: Liveness::new(
                 settings.pings,
                 settings.removal,
                 settings.agent_reregister_timeout,
             ),
-            sweeper: Sweeper::new(settings.forgetting),
+            agent_gc: AgentGc::new(settings.agent_gc),
             reclaimer: Reclaimer::default(),
             leaving: BTreeMap::new(),
             frameworks: Frameworks::new(settings.agent_reregister_timeout),
             offers: Offers::new(settings.allocator, settings.offer_timeout),
             tasks: Tasks::default(),
-            repeats: Repeats::default(),
-            parked: Parked::new(),
-            company: Company::default(),
+            status_retries: StatusRetries::default(),
+            parked: ParkedCalls::new(),
+            report_batching: ReportBatching::default(),
             waiters: BTreeMap::new(),
             counts: Counts::default(),
-            inverse: Inverse::default(),
+            inverse_offers: InverseOffers::default(),
             weights: settings.weights,
         }
     }
@@ -167,7 +167,7 @@ impl Core {
     /// Returns the current term if this master is the leader.
     #[must_use]
     pub fn term(&self) -> Option<Term> {
-        self.office.as_ref().map(|office| office.term)
+        self.active_term.as_ref().map(|active_term| active_term.term)
     }
     /// Returns the live sessions and the agents that re-registered with this leader.
     #[must_use]
@@ -191,8 +191,8 @@ impl Core {
     }
     /// Returns the frameworks' responses to inverse offers.
     #[must_use]
-    pub fn inverse_answers(&self) -> Vec<InverseAnswer> {
-        self.inverse.answers()
+    pub fn inverse_offer_responses(&self) -> Vec<InverseOfferResponse> {
+        self.inverse_offers.answers()
     }
     /// Returns the counters accumulated since the process started.
     #[must_use]
@@ -207,29 +207,29 @@ impl Core {
 
     /// Converts cluster time to wall time, for statuses that the leader generates.
     pub(super) fn wall(&self, now: Timestamp) -> Timestamp {
-        let office = self.office.as_ref();
-        office.map_or(now, |office| office.wall + now.since(office.clock))
+        let active_term = self.active_term.as_ref();
+        active_term.map_or(now, |active_term| active_term.wall + now.since(active_term.clock))
     }
 
     /// Handles one event and returns the actions to execute, in order.
     pub fn step(&mut self, state: &State, event: Event, now: Timestamp) -> Vec<Action> {
-        let by_log = matches!(&event, Event::Decided { origin: Origin::Session(_), .. });
-        let mut actions = self.take(state, event, now);
-        actions.extend(self.follow_sessions(state, by_log, now));
+        let via_log = matches!(&event, Event::Decided { origin: Origin::Session(_), .. });
+        let mut actions = self.dispatch(state, event, now);
+        actions.extend(self.sync_sessions(state, via_log, now));
         actions
     }
 
-    fn take(&mut self, state: &State, event: Event, now: Timestamp) -> Vec<Action> {
+    fn dispatch(&mut self, state: &State, event: Event, now: Timestamp) -> Vec<Action> {
         match event {
-            Event::OfficeTaken { term, wall } => {
-                self.take_office(state, Office { term, wall, clock: now })
+            Event::BecameLeader { term, wall } => {
+                self.become_leader(state, ActiveTerm { term, wall, clock: now })
             }
-            Event::OfficeLost => self.lose_office(),
+            Event::SteppedDown => self.step_down(),
             Event::CallArrived { call_id, request } => {
                 self.call_arrived(state, (call_id, request), now)
             }
-            Event::AdministrationArrived { call_id, administration } => {
-                vec![self.administration_arrived(call_id, *administration)]
+            Event::AdminCommandArrived { call_id, command } => {
+                vec![self.admin_command_arrived(call_id, *command)]
             }
             Event::WaitArrived { waiter_id, operation_id } => {
                 self.wait_arrived(state, waiter_id, operation_id)
@@ -243,82 +243,84 @@ impl Core {
             Event::Applied { effects } => self.applied(state, effects, now),
             Event::BarrierEnded { passed } => self.barrier_ended(state, passed, now),
             Event::SessionOpened { session_id, principal, address } => {
-                if self.office.is_none() {
+                if self.active_term.is_none() {
                     return vec![Action::Close(session_id)];
                 }
                 self.sessions.opened(session_id, principal, address);
                 Vec::new()
             }
-            Event::SessionSpoke { session_id, message } => {
-                self.session_spoke(state, (session_id, message), now)
+            Event::AgentMessage { session_id, message } => {
+                self.on_agent_message(state, (session_id, message), now)
             }
             Event::SessionClosed { session_id } => {
                 self.sessions.closed(session_id);
                 Vec::new()
             }
-            Event::SubscribeArrived { ask_id, subscribing } => {
-                self.subscribe_arrived(ask_id, subscribing)
+            Event::SubscribeArrived { request_id, request: subscribing } => {
+                self.subscribe_arrived(request_id, subscribing)
             }
-            Event::AskArrived { ask_id, call } => self.ask_arrived(state, (ask_id, call), now),
-            Event::QuestionArrived { ask_id, question } => {
-                vec![self.question_arrived(state, (ask_id, question), now)]
+            Event::SchedulerCallArrived { request_id, call } => {
+                self.scheduler_call_arrived(state, (request_id, call), now)
+            }
+            Event::ExplainArrived { request_id, request: question } => {
+                vec![self.explain_arrived(state, (request_id, question), now)]
             }
             Event::StreamEnded { stream_id } => self.stream_ended(&stream_id),
             Event::InboxDrained => self.inbox_drained(state),
             Event::LevelKnown { level } => self.raise_level(state, level),
             Event::MastersKnown { addresses } => self.sessions.set_masters(addresses),
-            Event::Ticked { .. } if self.office.is_none() => Vec::new(),
-            Event::Ticked { has_quorum: true } => self.ticked(state, now),
-            Event::Ticked { has_quorum: false } => self.quorum_lost(),
+            Event::Tick { .. } if self.active_term.is_none() => Vec::new(),
+            Event::Tick { has_quorum: true } => self.on_tick(state, now),
+            Event::Tick { has_quorum: false } => self.quorum_lost(),
         }
     }
 
-    fn take_office(&mut self, state: &State, office: Office) -> Vec<Action> {
-        let mut actions = self.lose_office();
-        self.offers.take_office(state, office.term, office.clock);
-        self.frameworks.inherit(state);
-        self.liveness.take_office(office.clock);
-        self.sweeper.take_office();
-        self.reclaimer.take_office();
-        let wall = office.wall;
-        self.office = Some(office);
+    fn become_leader(&mut self, state: &State, active_term: ActiveTerm) -> Vec<Action> {
+        let mut actions = self.step_down();
+        self.offers.become_leader(state, active_term.term, active_term.clock);
+        self.frameworks.become_leader(state);
+        self.liveness.become_leader(active_term.clock);
+        self.agent_gc.become_leader();
+        self.reclaimer.become_leader();
+        let wall = active_term.wall;
+        self.active_term = Some(active_term);
         if state.cluster_id().is_none() {
-            actions.push(Action::Propose(Origin::Nobody, Proposal::FormCluster));
+            actions.push(Action::Propose(Origin::Internal, Proposal::FormCluster));
         }
         // Agents of a restored cluster cannot register until the new incarnation is applied.
-        actions.extend(begin_anew(state, wall));
-        actions.push(Action::Propose(Origin::Nobody, Proposal::TakeOffice));
-        actions.extend(self.first_weights(state));
+        actions.extend(new_incarnation(state, wall));
+        actions.push(Action::Propose(Origin::Internal, Proposal::AnnounceLeader));
+        actions.extend(self.initial_weights(state));
         actions
     }
 
     /// Proposes the feature level that all masters support. The proposal is idempotent and is
     /// repeated until it is applied.
     fn raise_level(&self, state: &State, level: u32) -> Vec<Action> {
-        if self.office.is_none() || level <= state.level() {
+        if self.active_term.is_none() || level <= state.level() {
             return Vec::new();
         }
         let kind = Box::new(CommandKind::RaiseLevel { level });
         let proposal = Proposal::Plain { principal: None, source: None, kind };
-        vec![Action::Propose(Origin::Nobody, proposal)]
+        vec![Action::Propose(Origin::Internal, proposal)]
     }
 
     /// Discards all soft state. Proposals in flight are answered once their outcome is known.
-    fn lose_office(&mut self) -> Vec<Action> {
-        self.office = None;
+    fn step_down(&mut self) -> Vec<Action> {
+        self.active_term = None;
         let mut actions = self.sessions.close_all();
-        self.sessions.forget_returned();
+        self.sessions.clear_returned();
         self.leaving.clear();
-        actions.extend(self.frameworks.forget());
-        self.offers.forget();
+        actions.extend(self.frameworks.reset());
+        self.offers.reset();
         self.tasks = Tasks::default();
-        self.repeats = Repeats::default();
-        self.inverse = Inverse::default();
+        self.status_retries = StatusRetries::default();
+        self.inverse_offers = InverseOffers::default();
         self.counts.by_framework.clear();
-        actions.extend(self.parked.forget());
+        actions.extend(self.parked.fail_all());
         let waiters = std::mem::take(&mut self.waiters).into_values().flatten();
         actions.extend(
-            waiters.map(|id| Action::AnswerWait(id, Box::new(Err(NotSettled::LeadershipLost)))),
+            waiters.map(|id| Action::AnswerWait(id, Box::new(Err(WaitError::LeadershipLost)))),
         );
         actions
     }
@@ -331,23 +333,23 @@ impl Core {
         let connected: Vec<FrameworkId> = self.frameworks.connected().cloned().collect();
         actions.extend(self.frameworks.end_all());
         for framework_id in connected {
-            self.offers.framework_went(&framework_id);
-            self.repeats.forget(&framework_id);
+            self.offers.framework_disconnected(&framework_id);
+            self.status_retries.remove_framework(&framework_id);
         }
         actions
     }
 
     fn inbox_drained(&mut self, state: &State) -> Vec<Action> {
-        if self.office.is_none() {
+        if self.active_term.is_none() {
             return self.start_barrier().into_iter().collect();
         }
-        let mut actions = match self.reports_may_go() {
+        let mut actions = match self.should_flush_reports() {
             true => self.sessions.flush_reports(),
             false => Vec::new(),
         };
         actions.extend(self.tasks.flush());
-        actions.extend(self.let_leave());
-        actions.extend(self.frameworks.depart(state));
+        actions.extend(self.propose_unregistrations());
+        actions.extend(self.frameworks.flush_disconnects(state));
         self.offers.rebuild(state);
         actions.extend(self.start_barrier());
         actions
@@ -356,34 +358,34 @@ impl Core {
     /// Returns whether to flush reports now: together with operator calls, or at once if there was
     /// no call since the last tick. A report is never delayed past a tick, or while a caller waits
     /// for it.
-    fn reports_may_go(&mut self) -> bool {
-        let has_company = std::mem::take(&mut self.company.is_here);
-        let is_wanted = !self.waiters.is_empty() || !self.leaving.is_empty();
-        has_company || !self.company.is_near || is_wanted
+    fn should_flush_reports(&mut self) -> bool {
+        let has_call = std::mem::take(&mut self.report_batching.has_call_in_batch);
+        let is_awaited = !self.waiters.is_empty() || !self.leaving.is_empty();
+        has_call || !self.report_batching.has_call_since_tick || is_awaited
     }
 
-    fn ticked(&mut self, state: &State, now: Timestamp) -> Vec<Action> {
-        self.company.is_near = false;
+    fn on_tick(&mut self, state: &State, now: Timestamp) -> Vec<Action> {
+        self.report_batching.has_call_since_tick = false;
         self.sessions.retry_reports();
         self.tasks.retry();
         let mut actions = self.sessions.ping(now);
         actions.extend(self.liveness.tick(state, &self.sessions, now));
-        actions.extend(self.sweeper.tick(state, now, self.wall(now)));
+        actions.extend(self.agent_gc.tick(state, now, self.wall(now)));
         actions.extend(self.reclaimer.tick(state, &mut self.sessions, now));
-        actions.extend(self.frameworks.beat(now));
+        actions.extend(self.frameworks.send_heartbeats(now));
         actions.extend(self.frameworks.tick(state, now));
         let expired = self.offers.expired(now);
-        actions.extend(self.rescinded(expired));
+        actions.extend(self.notify_rescinded(expired));
         if self.offers.is_run_due(now) {
-            let voided = self.offers.tell(state);
-            actions.extend(self.rescinded(voided));
+            let voided = self.offers.sync_stale_agents(state);
+            actions.extend(self.notify_rescinded(voided));
             actions.extend(self.make_offers(state, now));
             actions.extend(self.make_inverse_offers(state, now));
         }
-        for (framework_id, own_id) in self.repeats.due(now) {
-            self.repeats.taken(&framework_id, &own_id);
+        for (framework_id, framework_operation_id) in self.status_retries.due(now) {
+            self.status_retries.mark_queued(&framework_id, &framework_operation_id);
             if let Some(stream) = self.frameworks.stream_mut(&framework_id) {
-                stream.backlog.extend([Later::Feedback(own_id)]);
+                stream.backlog.extend([BacklogItem::Feedback(framework_operation_id)]);
             }
         }
         let connected: Vec<FrameworkId> = self.frameworks.connected().cloned().collect();
@@ -391,7 +393,7 @@ impl Core {
             if let Some(stream) = self.frameworks.stream_mut(&framework_id) {
                 stream.backlog.refill();
             }
-            actions.extend(self.say_backlog(state, &framework_id, now));
+            actions.extend(self.send_backlog(state, &framework_id, now));
         }
         actions
     }
@@ -400,33 +402,33 @@ impl Core {
         let mut actions = Vec::new();
         for (framework_id, offers) in self.offers.run(state, now) {
             let Some(stream) = self.frameworks.stream(&framework_id) else {
-                self.offers.framework_lost(&framework_id);
+                self.offers.withdraw_for_framework(&framework_id);
                 continue;
             };
             let sent = offers.len() as u64;
             self.counts.offers.sent += sent;
             self.counts.by_framework.entry(framework_id).or_default().sent += sent;
-            actions.push(stream.say(SchedulerEvent::Offers(offers)));
+            actions.push(stream.send(SchedulerEvent::Offers(offers)));
         }
         actions
     }
 
     /// Notifies frameworks of rescinded offers.
-    pub(super) fn rescinded(&mut self, offers: Vec<Offer>) -> Vec<Action> {
+    pub(super) fn notify_rescinded(&mut self, offers: Vec<Offer>) -> Vec<Action> {
         let mut actions = Vec::with_capacity(offers.len());
         for offer in offers {
             let Some(stream) = self.frameworks.stream(&offer.framework_id) else { continue };
             self.counts.offers.rescinded += 1;
             let own = self.counts.by_framework.entry(offer.framework_id).or_default();
             own.rescinded += 1;
-            actions.push(stream.say(SchedulerEvent::Rescind(offer.offer_id)));
+            actions.push(stream.send(SchedulerEvent::Rescind(offer.offer_id)));
         }
         actions
     }
 
     /// Sends a notice to a framework if it is connected. A status that needs an acknowledgement is
     /// kept until it is acknowledged.
-    pub(super) fn tell(
+    pub(super) fn notify(
         &mut self,
         framework_id: &FrameworkId,
         notice: Notice,
@@ -439,7 +441,7 @@ impl Core {
         if let Notice::Operation(status) = &notice
             && status.uuid.is_some()
         {
-            self.repeats.said(framework_id, &status.own_id, now);
+            self.status_retries.mark_sent(framework_id, &status.framework_operation_id, now);
         }
         Some(stream.notice(notice))
     }

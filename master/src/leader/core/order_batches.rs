@@ -17,16 +17,16 @@ const ORDERS_PER_MESSAGE_MAX: usize = 64;
 const ORDERS_BYTES_MAX: usize = 512 << 10;
 
 /// Packs the orders into as few messages as the limits allow.
-pub(super) fn in_messages(orders: Vec<Order>) -> impl Iterator<Item = MasterMessage> {
+pub(super) fn order_messages(orders: Vec<Order>) -> impl Iterator<Item = MasterMessage> {
     let mut rest = orders.into_iter().peekable();
     std::iter::from_fn(move || {
         let mut message = vec![rest.next()?];
-        let mut bytes = weight(&message[0].operation);
+        let mut bytes = estimated_bytes(&message[0].operation);
         while message.len() < ORDERS_PER_MESSAGE_MAX
             && let Some(next) = rest.peek()
-            && bytes + weight(&next.operation) <= ORDERS_BYTES_MAX
+            && bytes + estimated_bytes(&next.operation) <= ORDERS_BYTES_MAX
         {
-            bytes += weight(&next.operation);
+            bytes += estimated_bytes(&next.operation);
             message.extend(rest.next());
         }
         Some(MasterMessage::Orders(message))
@@ -34,14 +34,14 @@ pub(super) fn in_messages(orders: Vec<Order>) -> impl Iterator<Item = MasterMess
 }
 
 /// Estimates the encoded size of an operation, in bytes.
-fn weight(operation: &Operation) -> usize {
-    let all = |resources: &[Resource]| resources.iter().map(resource_weight).sum::<usize>();
+fn estimated_bytes(operation: &Operation) -> usize {
+    let all = |resources: &[Resource]| resources.iter().map(resource_bytes).sum::<usize>();
     match operation {
         Operation::Reserve { resources, source } => all(resources) + all(source),
         Operation::Unreserve { resources } => all(resources),
         Operation::Create { volumes } | Operation::Destroy { volumes } => all(volumes),
-        Operation::Grow { volume, addition } => resource_weight(volume) + resource_weight(addition),
-        Operation::Shrink { volume, subtract: _ } => resource_weight(volume),
+        Operation::Grow { volume, addition } => resource_bytes(volume) + resource_bytes(addition),
+        Operation::Shrink { volume, subtract: _ } => resource_bytes(volume),
         Operation::Launch(launch) => {
             let executor = launch.executor.iter().map(|e| (&e.resources, &e.wire));
             let tasks = launch.tasks.iter().map(|task| (&task.resources, &task.wire));
@@ -51,9 +51,9 @@ fn weight(operation: &Operation) -> usize {
     }
 }
 
-fn resource_weight(resource: &Resource) -> usize {
-    const BESIDES_LABELS: usize = 512;
+fn resource_bytes(resource: &Resource) -> usize {
+    const BASE_BYTES: usize = 512;
     let labels = resource.reservations.iter().flat_map(|level| level.labels.as_slice());
     let bytes = labels.map(|l| l.key.len() + l.value.as_deref().map_or(0, str::len));
-    BESIDES_LABELS + bytes.sum::<usize>()
+    BASE_BYTES + bytes.sum::<usize>()
 }

@@ -15,7 +15,7 @@ use resources::types::time::Timestamp;
 
 use super::sessions::Sessions;
 use crate::leader::types::event::{Action, Origin, Proposal};
-use crate::state::command::Standing;
+use crate::state::command::SyncStatus;
 use crate::state::{Agent, State};
 
 /// Time between scans while nothing is due. Each scan visits every agent.
@@ -34,7 +34,7 @@ pub(crate) struct Reclaimer {
 
 impl Reclaimer {
     /// Schedules a scan for the first tick of the term.
-    pub(crate) const fn take_office(&mut self) {
+    pub(crate) const fn become_leader(&mut self) {
         self.next = None;
     }
 
@@ -53,9 +53,9 @@ impl Reclaimer {
         let mut actions = Vec::new();
         for agent in state.agents() {
             if is_overdue(agent, sessions, now) {
-                actions.extend(sessions.superseded(&agent.id));
+                actions.extend(sessions.force_reregistration(&agent.id));
             }
-            proposals.extend(trash(agent, sessions, now).take(STEPS_MAX));
+            proposals.extend(expired_trash(agent, sessions, now).take(STEPS_MAX));
             if let due @ 1.. = agent.steps_due(now, state.level()) {
                 proposals.push(Proposal::Reclaim { agent_id: agent.id.clone() });
                 steps += due;
@@ -65,7 +65,7 @@ impl Reclaimer {
                 break;
             }
         }
-        actions.extend(proposals.into_iter().map(|it| Action::Propose(Origin::Nobody, it)));
+        actions.extend(proposals.into_iter().map(|it| Action::Propose(Origin::Internal, it)));
         actions
     }
 }
@@ -74,25 +74,29 @@ impl Reclaimer {
 /// exit for a framework that it was told to forget, and older agents can drop an executor's exit.
 /// The wait doubles with each registration because a grace period may be long.
 fn is_overdue(agent: &Agent, sessions: &Sessions, now: Timestamp) -> bool {
-    let Some(asked_at) = agent.stopping_since() else { return false };
+    let Some(requested_at) = agent.stopping_since() else { return false };
     let views = sessions.views();
     let Some(session) = views.live.get(&agent.id) else { return false };
-    let known_at = session.connected_at.max(asked_at);
-    now.since(known_at) >= CONFIRMATION_TIMEOUT.max(known_at.since(asked_at))
+    let known_at = session.connected_at.max(requested_at);
+    now.since(known_at) >= CONFIRMATION_TIMEOUT.max(known_at.since(requested_at))
 }
 
 /// Proposes to destroy an agent's expired trash. A disconnected agent keeps its trash until it
 /// returns. An unavailable volume stays: its data may be elsewhere, and only an operator may
 /// discard it.
-fn trash(agent: &Agent, sessions: &Sessions, now: Timestamp) -> impl Iterator<Item = Proposal> {
-    let is_there = || {
+fn expired_trash(
+    agent: &Agent,
+    sessions: &Sessions,
+    now: Timestamp,
+) -> impl Iterator<Item = Proposal> {
+    let is_ready = || {
         agent.is_counted()
-            && agent.status.standing() == Standing::InStep
+            && agent.status.sync_status() == SyncStatus::InSync
             && sessions.is_live(&agent.id)
     };
     let due = agent
         .trash()
-        .filter(move |(volume, until)| *until <= now && is_there() && agent.is_available(volume));
+        .filter(move |(volume, until)| *until <= now && is_ready() && agent.is_available(volume));
     due.map(|(volume, until)| Proposal::EmptyTrash {
         agent_id: agent.id.clone(),
         volume: volume.clone(),

@@ -15,67 +15,68 @@ use resources::types::id::{FrameworkId, OperationId};
 use resources::types::time::Timestamp;
 
 /// Delay before the first retry.
-const FIRST: Duration = Duration::from_secs(10);
+const DELAY_INITIAL: Duration = Duration::from_secs(10);
 /// Maximum delay between retries.
-const LONGEST: Duration = Duration::from_secs(600);
+const DELAY_MAX: Duration = Duration::from_secs(600);
 
 /// Retry timers of connected frameworks.
 #[derive(Debug, Default)]
-pub(crate) struct Repeats {
-    waits: BTreeMap<FrameworkId, BTreeMap<OperationId, Wait>>,
+pub(crate) struct StatusRetries {
+    timers: BTreeMap<FrameworkId, BTreeMap<OperationId, Timer>>,
     due: BTreeSet<(Timestamp, FrameworkId, OperationId)>,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Wait {
+struct Timer {
     until: Timestamp,
-    lasts: Duration,
+    delay: Duration,
 }
 
-impl Repeats {
+impl StatusRetries {
     /// Records that a status was sent and schedules its next retry.
-    pub(crate) fn said(
+    pub(crate) fn mark_sent(
         &mut self,
         framework_id: &FrameworkId,
-        own_id: &OperationId,
+        operation_id: &OperationId,
         now: Timestamp,
     ) {
-        let own = self.waits.entry(framework_id.clone()).or_default();
-        let before = own.get(own_id).copied();
-        let lasts = before.map_or(FIRST, |wait| (wait.lasts * 2).min(LONGEST));
-        let wait = Wait { until: now + lasts, lasts };
-        own.insert(own_id.clone(), wait);
+        let timers = self.timers.entry(framework_id.clone()).or_default();
+        let before = timers.get(operation_id).copied();
+        let delay = before.map_or(DELAY_INITIAL, |timer| (timer.delay * 2).min(DELAY_MAX));
+        let timer = Timer { until: now + delay, delay };
+        timers.insert(operation_id.clone(), timer);
         if let Some(before) = before {
-            self.due.remove(&(before.until, framework_id.clone(), own_id.clone()));
+            self.due.remove(&(before.until, framework_id.clone(), operation_id.clone()));
         }
-        self.due.insert((wait.until, framework_id.clone(), own_id.clone()));
+        self.due.insert((timer.until, framework_id.clone(), operation_id.clone()));
     }
     /// Returns the statuses that are due for a retry.
     pub(super) fn due(&self, now: Timestamp) -> Vec<(FrameworkId, OperationId)> {
         let due = self.due.iter().take_while(|(until, ..)| *until <= now);
-        due.map(|(_, framework_id, own_id)| (framework_id.clone(), own_id.clone())).collect()
+        due.map(|(_, framework_id, operation_id)| (framework_id.clone(), operation_id.clone()))
+            .collect()
     }
     /// Removes a queued retry from the due set but keeps its delay for the next backoff step.
-    pub(super) fn taken(&mut self, framework_id: &FrameworkId, own_id: &OperationId) {
-        let own = self.waits.get(framework_id).and_then(|own| own.get(own_id));
-        if let Some(wait) = own {
-            self.due.remove(&(wait.until, framework_id.clone(), own_id.clone()));
+    pub(super) fn mark_queued(&mut self, framework_id: &FrameworkId, operation_id: &OperationId) {
+        let timers = self.timers.get(framework_id).and_then(|timers| timers.get(operation_id));
+        if let Some(timer) = timers {
+            self.due.remove(&(timer.until, framework_id.clone(), operation_id.clone()));
         }
     }
     /// Cancels the retries of one status.
-    pub(super) fn over(&mut self, framework_id: &FrameworkId, own_id: &OperationId) {
-        let Some(own) = self.waits.get_mut(framework_id) else { return };
-        if let Some(wait) = own.remove(own_id) {
-            self.due.remove(&(wait.until, framework_id.clone(), own_id.clone()));
+    pub(super) fn cancel(&mut self, framework_id: &FrameworkId, operation_id: &OperationId) {
+        let Some(timers) = self.timers.get_mut(framework_id) else { return };
+        if let Some(timer) = timers.remove(operation_id) {
+            self.due.remove(&(timer.until, framework_id.clone(), operation_id.clone()));
         }
-        if own.is_empty() {
-            self.waits.remove(framework_id);
+        if timers.is_empty() {
+            self.timers.remove(framework_id);
         }
     }
     /// Drops a framework's timers when it disconnects or resubscribes, which resets the backoff.
-    pub(super) fn forget(&mut self, framework_id: &FrameworkId) {
-        for (own_id, wait) in self.waits.remove(framework_id).unwrap_or_default() {
-            self.due.remove(&(wait.until, framework_id.clone(), own_id));
+    pub(super) fn remove_framework(&mut self, framework_id: &FrameworkId) {
+        for (operation_id, timer) in self.timers.remove(framework_id).unwrap_or_default() {
+            self.due.remove(&(timer.until, framework_id.clone(), operation_id));
         }
     }
 }

@@ -65,40 +65,44 @@ fn key(update: &StatusUpdate) -> UpdateKey {
 
 /// The destination of a status update.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Way {
+pub(crate) enum Route {
     /// Propose it, because it changes the task.
     Log,
     /// Forward it to the framework, because it changes nothing.
     Forward,
     /// Drop it and send these instructions to the agent.
-    Nowhere(Vec<Instruction>),
+    Discard(Vec<Instruction>),
 }
 
 /// Chooses the destination of a status update.
-pub(super) fn way(state: &State, agent_id: &AgentId, update: &StatusUpdate) -> Way {
+pub(super) fn route(state: &State, agent_id: &AgentId, update: &StatusUpdate) -> Route {
     let StatusUpdate { framework_id, status, latest } = update;
     let task = state.task(framework_id, &status.task_id).filter(|task| task.agent_id == *agent_id);
     let Some(task) = task else {
         return match state.ended_by(agent_id, update) {
-            Some(_) => Way::Log,
-            None => Way::Nowhere(about_stranger(state, agent_id, update)),
+            Some(_) => Route::Log,
+            None => Route::Discard(unknown_task_instructions(state, agent_id, update)),
         };
     };
     let known = task.status();
     let is_repeat = status.uuid.is_some() && known.is_some_and(|known| known.uuid == status.uuid);
     let is_same = known.is_some_and(|known| known.state == status.state);
     let changes = *latest != task.state || !(is_repeat || is_same && !status.state.is_terminal());
-    if changes { Way::Log } else { Way::Forward }
+    if changes { Route::Log } else { Route::Forward }
 }
 
 /// Returns the instructions for an update about an unknown task, whose terminal status was
 /// acknowledged or whose framework was removed. The agent may drop the update and must kill
 /// whatever still runs.
-fn about_stranger(state: &State, agent_id: &AgentId, update: &StatusUpdate) -> Vec<Instruction> {
+fn unknown_task_instructions(
+    state: &State,
+    agent_id: &AgentId,
+    update: &StatusUpdate,
+) -> Vec<Instruction> {
     if !state.defers_release() && state.framework(&update.framework_id).is_none() {
         return vec![Instruction::ShutDownFramework(update.framework_id.clone())];
     }
-    state.answer_stranger(agent_id, update).collect()
+    state.answer_unknown_task(agent_id, update).collect()
 }
 
 impl Tasks {
@@ -108,15 +112,15 @@ impl Tasks {
         if report.queued.insert(key(&update)) {
             report.updates.push_back(update);
         }
-        self.wait(agent_id);
+        self.mark_waiting(agent_id);
     }
     /// Queues executor exits for the log.
     pub(super) fn exited(&mut self, agent_id: &AgentId, exited: Vec<ExecutorExit>) {
         self.reports.entry(agent_id.clone()).or_default().exited.extend(exited);
-        self.wait(agent_id);
+        self.mark_waiting(agent_id);
     }
     /// Returns whether the agent has updates that are not yet applied.
-    pub(super) fn is_reporting(&self, agent_id: &AgentId) -> bool {
+    pub(super) fn has_pending(&self, agent_id: &AgentId) -> bool {
         self.reports.contains_key(agent_id)
     }
     /// Proposes one command per waiting agent, up to the in-flight limit.
@@ -143,7 +147,7 @@ impl Tasks {
         if report.updates.is_empty() && report.exited.is_empty() {
             self.reports.remove(agent_id);
         } else {
-            self.wait(agent_id);
+            self.mark_waiting(agent_id);
         }
     }
     /// Keeps the updates of a lost proposal for a retry, since the agent may not resend them.
@@ -160,7 +164,7 @@ impl Tasks {
         self.waiting.append(&mut self.lost);
     }
     /// Marks an agent for the next batch, unless it has a proposal in flight or waits for a retry.
-    fn wait(&mut self, agent_id: &AgentId) {
+    fn mark_waiting(&mut self, agent_id: &AgentId) {
         let is_proposed = self.reports.get(agent_id).is_some_and(|r| r.proposed.is_some());
         if !is_proposed && !self.lost.contains(agent_id) {
             self.waiting.insert(agent_id.clone());
@@ -170,8 +174,8 @@ impl Tasks {
     /// Stores a status until its framework acknowledges it.
     pub(super) fn remember(&mut self, framework_id: &FrameworkId, status: &TaskStatus) {
         if status.uuid.is_some() {
-            let own = self.unacknowledged.entry(framework_id.clone()).or_default();
-            own.insert(status.task_id.clone(), status.clone());
+            let statuses = self.unacknowledged.entry(framework_id.clone()).or_default();
+            statuses.insert(status.task_id.clone(), status.clone());
         }
     }
     /// Drops a stored status that the framework acknowledged.
@@ -181,11 +185,11 @@ impl Tasks {
         task_id: &TaskId,
         uuid: UpdateId,
     ) {
-        let Some(own) = self.unacknowledged.get_mut(framework_id) else { return };
-        if own.get(task_id).is_some_and(|status| status.uuid == Some(uuid)) {
-            own.remove(task_id);
+        let Some(statuses) = self.unacknowledged.get_mut(framework_id) else { return };
+        if statuses.get(task_id).is_some_and(|status| status.uuid == Some(uuid)) {
+            statuses.remove(task_id);
         }
-        if own.is_empty() {
+        if statuses.is_empty() {
             self.unacknowledged.remove(framework_id);
         }
     }
@@ -198,7 +202,10 @@ impl Tasks {
         self.unacknowledged.get(framework_id)?.get(task_id)
     }
     /// Returns the framework's tasks that have an unacknowledged status.
-    pub(super) fn unheard(&self, framework_id: &FrameworkId) -> impl Iterator<Item = &TaskId> {
+    pub(super) fn unacknowledged_tasks(
+        &self,
+        framework_id: &FrameworkId,
+    ) -> impl Iterator<Item = &TaskId> {
         self.unacknowledged.get(framework_id).into_iter().flat_map(BTreeMap::keys)
     }
     /// Forgets a removed framework. Returns the acknowledgements that it still owed: an agent
@@ -227,8 +234,8 @@ impl Report {
         }
         // An executor's exit must follow the last updates of its tasks.
         let is_all = updates.len() == self.updates.len();
-        let room = if is_all { UPDATES_PER_COMMAND_MAX } else { 0 };
-        let exited: Vec<ExecutorExit> = self.exited.iter().take(room).cloned().collect();
+        let exits_max = if is_all { UPDATES_PER_COMMAND_MAX } else { 0 };
+        let exited: Vec<ExecutorExit> = self.exited.iter().take(exits_max).cloned().collect();
         self.proposed = Some((updates.len(), exited.len()));
         let kind = CommandKind::UpdateTasks { agent_id: agent_id.clone(), updates, exited };
         propose(Origin::Tasks(agent_id.clone()), kind)

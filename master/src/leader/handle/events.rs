@@ -5,21 +5,21 @@ use std::sync::Arc;
 use resources::types::id::LogIndex;
 
 use super::Handle;
-use crate::history::{Event, Forgotten, Place, Record};
+use crate::history::{CursorExpired, Event, EventCursor, Record};
 use crate::state::operations::OperationRecord;
-use crate::state::{Frozen, State};
+use crate::state::{State, StateSnapshot};
 
 /// Maximum number of events per page.
-const PIECE_EVENTS_MAX: usize = 1024;
+const PAGE_EVENTS_MAX: usize = 1024;
 
 /// An event with the operation that it refers to.
 #[derive(Debug, Clone)]
-pub(crate) struct Happening {
+pub(crate) struct EventRecord {
     pub(crate) record: Record,
     pub(crate) operation: Option<Arc<OperationRecord>>,
 }
 
-impl Happening {
+impl EventRecord {
     fn new(state: &State, record: &Record) -> Self {
         Self { record: record.clone(), operation: operation(state, &record.event) }
     }
@@ -27,12 +27,12 @@ impl Happening {
 
 /// A page of the event history.
 #[derive(Debug, Clone)]
-pub(crate) struct Piece {
-    pub(crate) happenings: Vec<Happening>,
+pub(crate) struct EventPage {
+    pub(crate) events: Vec<EventRecord>,
     /// The cursor from which to read the next page.
-    pub(crate) upto: Place,
+    pub(crate) upto: EventCursor,
     /// The earliest cursor that is still valid.
-    pub(crate) since: Place,
+    pub(crate) since: EventCursor,
 }
 
 impl Handle {
@@ -40,29 +40,32 @@ impl Handle {
     ///
     /// # Errors
     /// Fails if some of those events are no longer retained.
-    pub(crate) fn happened_after(&self, place: Option<Place>) -> Result<Piece, Forgotten> {
+    pub(crate) fn events_after(
+        &self,
+        cursor: Option<EventCursor>,
+    ) -> Result<EventPage, CursorExpired> {
         self.shared.node.read_at(|applied, replica| {
             let (state, history) = (replica.state(), replica.history());
-            let since = history.since().ok_or(Forgotten)?;
-            let records = history.after(place.unwrap_or(since))?.take(PIECE_EVENTS_MAX);
-            let happenings: Vec<Happening> =
-                records.map(|record| Happening::new(state, record)).collect();
-            let last = happenings.last().filter(|_| happenings.len() == PIECE_EVENTS_MAX);
-            let upto = last.map_or(Place::behind(applied), |last| last.record.place);
-            Ok(Piece { happenings, upto, since })
+            let since = history.since().ok_or(CursorExpired)?;
+            let records = history.after(cursor.unwrap_or(since))?.take(PAGE_EVENTS_MAX);
+            let events: Vec<EventRecord> =
+                records.map(|record| EventRecord::new(state, record)).collect();
+            let last = events.last().filter(|_| events.len() == PAGE_EVENTS_MAX);
+            let upto = last.map_or(EventCursor::end_of(applied), |last| last.record.cursor);
+            Ok(EventPage { events, upto, since })
         })
     }
 
     /// Returns the most recent events, oldest first.
-    pub(crate) fn happened_last(&self, count: usize) -> Vec<Happening> {
+    pub(crate) fn recent_events(&self, count: usize) -> Vec<EventRecord> {
         self.shared.node.read_at(|_, replica| {
             let records = replica.history().last(count);
-            records.map(|record| Happening::new(replica.state(), record)).collect()
+            records.map(|record| EventRecord::new(replica.state(), record)).collect()
         })
     }
 
     /// Returns the last applied index and the earliest valid cursor.
-    pub(crate) fn reach_of_history(&self) -> (LogIndex, Option<Place>) {
+    pub(crate) fn history_range(&self) -> (LogIndex, Option<EventCursor>) {
         self.shared.node.read_at(|applied, replica| (applied, replica.history().since()))
     }
 
@@ -72,8 +75,8 @@ impl Handle {
     }
 
     /// Returns a snapshot of the local state.
-    pub(crate) fn image(&self) -> Frozen {
-        self.shared.node.freeze().1
+    pub(crate) fn snapshot(&self) -> StateSnapshot {
+        self.shared.node.state_snapshot().1
     }
 }
 

@@ -3,9 +3,9 @@
 
 use std::io;
 
-use raft::{Member, MemberChange, MembershipError, ProposeError, Recorded, Stretch};
+use raft::{AuditEntry, AuditRange, Member, MemberChange, MembershipError, ProposeError};
 use resources::types::id::{AgentId, CheckpointId, LogIndex, Principal};
-use resources::types::shared_str::Text;
+use resources::types::shared_str::SharedStr;
 use tokio::sync::watch;
 
 use super::Handle;
@@ -37,13 +37,13 @@ impl Handle {
     ///
     /// # Errors
     /// Returns the error that the change would fail with.
-    pub async fn try_members(&self, change: &MemberChange) -> Result<(), MembershipError> {
-        self.node().try_members(change).await
+    pub async fn check_member_change(&self, change: &MemberChange) -> Result<(), MembershipError> {
+        self.node().check_member_change(change).await
     }
 
     /// Subscribes to the replicated ACLs. The channel closes when a snapshot replaces the state.
     #[must_use]
-    pub fn acls(&self) -> watch::Receiver<Option<Text>> {
+    pub fn acls(&self) -> watch::Receiver<Option<SharedStr>> {
         self.node().read(Replica::acls)
     }
 
@@ -65,27 +65,27 @@ impl Handle {
     ///
     /// # Errors
     /// Fails on an I/O error.
-    pub async fn recorded(
+    pub async fn read_audit_file(
         &self,
         age: usize,
-    ) -> io::Result<Option<Vec<Recorded<Command, Response>>>> {
-        self.node().recorded(age).await
+    ) -> io::Result<Option<Vec<AuditEntry<Command, Response>>>> {
+        self.node().read_audit_log(age).await
     }
 
     /// Returns the first index of each audit log file, newest file first.
     ///
     /// # Errors
     /// Fails on an I/O error.
-    pub async fn record_begins(&self) -> io::Result<Vec<LogIndex>> {
-        self.node().record_begins().await
+    pub async fn audit_file_starts(&self) -> io::Result<Vec<LogIndex>> {
+        self.node().audit_log_first_indexes().await
     }
 
     /// Verifies the audit log up to an index and returns its intact ranges.
     ///
     /// # Errors
     /// Fails on an I/O error.
-    pub async fn verify_record(&self, upto: LogIndex) -> io::Result<Vec<Stretch>> {
-        self.node().verify_record(upto).await
+    pub async fn verify_audit_log(&self, upto: LogIndex) -> io::Result<Vec<AuditRange>> {
+        self.node().verify_audit_log(upto).await
     }
 
     /// Exports the applied state as a backup.

@@ -8,22 +8,22 @@ use resources::types::id::MasterId;
 
 use super::Handle;
 use super::view::Leadership;
-use crate::leader::types::request::Administration;
+use crate::leader::types::request::AdminCommand;
 use crate::state::State;
 use crate::state::cluster::members::{ChangeId, MemberOperation, Outcome};
 use crate::state::command::CommandKind;
 
 /// Delay before retrying a change whose outcome was not recorded.
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 impl Handle {
     /// Executes membership changes until the event loop exits.
-    pub async fn steward(self) {
+    pub async fn run_membership_worker(self) {
         let pending = |state: &State| state.member_operations_pending().next().cloned();
         let mut leadership = self.leadership_changes();
         let mut tried = None;
         loop {
-            self.until_on_record(pending).await;
+            self.wait_for_state(pending).await;
             let Leadership::Leading { term } = *leadership.borrow_and_update() else {
                 match leadership.changed().await {
                     Ok(()) => continue,
@@ -41,8 +41,8 @@ impl Handle {
             };
             let kind =
                 CommandKind::EndMemberChange { change_id: operation.id, outcome: outcome.clone() };
-            if !is_final(&outcome) || self.administer(Administration::own(kind)).await.is_err() {
-                tokio::time::sleep(PAUSE).await;
+            if !is_final(&outcome) || self.administer(AdminCommand::internal(kind)).await.is_err() {
+                tokio::time::sleep(RETRY_DELAY).await;
             }
         }
     }
@@ -54,7 +54,7 @@ impl Handle {
             Some(operation) => operation.end.clone().map(|(_, outcome)| Some(outcome)),
             None => Some(None),
         };
-        self.until_on_record(ended).await
+        self.wait_for_state(ended).await
     }
 
     /// Resumes a change that may be partly done.
@@ -62,7 +62,7 @@ impl Handle {
         // Never retry a transfer: a target that cannot win would depose one leader after another.
         if let MemberChange::TransferLeader { to } = operation.change {
             let from = operation.accepted_by.map(|(id, _)| id);
-            return transferred((from, to), self.identity().id);
+            return transfer_outcome((from, to), self.identity().id);
         }
         match (&operation.change, self.change_members(&operation.change).await) {
             (MemberChange::Remove { .. }, Err(MembershipError::NotAMember { .. })) => Ok(()),
@@ -71,21 +71,22 @@ impl Handle {
     }
 
     /// Waits until `find` returns a value, checking after each update of the membership changes.
-    async fn until_on_record<T>(&self, find: impl Fn(&State) -> Option<T>) -> T {
+    async fn wait_for_state<T>(&self, find: impl Fn(&State) -> Option<T>) -> T {
         loop {
-            let (found, mut news) = self.node().read(|it| (find(it.state()), it.member_news()));
+            let (found, mut updates) =
+                self.node().read(|it| (find(it.state()), it.member_updates()));
             match found {
                 Some(found) => return found,
                 // The channel closes when a snapshot replaces the state, which also calls for a
                 // check.
-                None => _ = news.changed().await,
+                None => _ = updates.changed().await,
             }
         }
     }
 }
 
 /// Derives the outcome of a leadership transfer from the current leader.
-fn transferred((from, to): (Option<MasterId>, Option<MasterId>), leader: MasterId) -> Outcome {
+fn transfer_outcome((from, to): (Option<MasterId>, Option<MasterId>), leader: MasterId) -> Outcome {
     match to.map_or(from != Some(leader), |to| to == leader) {
         true => Ok(()),
         false => Err(MembershipError::Impossible {
@@ -111,10 +112,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_transfer_is_done_when_whoever_was_meant_leads() {
+    fn transfer_succeeds_when_the_target_leads() {
         let is_done = |to: Option<u64>| {
-            let asked = (Some(MasterId(1)), to.map(MasterId));
-            [1, 2, 3].map(|leader| transferred(asked, MasterId(leader)).is_ok())
+            let transfer = (Some(MasterId(1)), to.map(MasterId));
+            [1, 2, 3].map(|leader| transfer_outcome(transfer, MasterId(leader)).is_ok())
         };
         assert_eq!(is_done(None), [false, true, true]);
         assert_eq!(is_done(Some(1)), [true, false, false]);

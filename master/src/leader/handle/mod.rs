@@ -35,19 +35,19 @@ use tokio_util::sync::CancellationToken;
 use self::view::{Leadership, MasterIdentity};
 use super::core::RETRY_AFTER;
 use super::core::counters::Counts;
-use super::core::handlers::explain::{AGENTS_PER_QUESTION, Findings, Question};
+use super::core::handlers::explain::{AGENTS_PER_EXPLAIN_MAX, ExplainRequest, Findings};
 use super::runtime::agent_outbox;
 use super::runtime::agent_outbox::Fenced;
-use super::runtime::agent_reader::Said;
+use super::runtime::agent_reader::AgentStream;
 use super::runtime::clock::Clock;
-use super::runtime::waiters::Subscribed;
+use super::runtime::waiters::SubscribeResult;
 use super::types::event::{SessionId, SessionViews};
 use super::types::request::{
-    Accepted, Administration, Call, Granted, NotSettled, ProposeFailure, Refusal, Request, Ruling,
-    Transaction, TransactionAccepted,
+    Accepted, AdminCommand, Call, ProposeFailure, Reply, Request, RequestError, RuleRequest,
+    Transaction, TransactionAccepted, WaitError,
 };
 use super::types::scheduler::{
-    InverseAnswer, Offer, SchedulerCall, SchedulerEvent, SchedulerRefusal, Subscribing,
+    InverseOfferResponse, Offer, SchedulerCall, SchedulerError, SchedulerEvent, SubscribeRequest,
 };
 use crate::machine::Replica;
 use crate::state::command::SourceAddr;
@@ -58,27 +58,27 @@ pub(super) const INBOX_MESSAGES_MAX: usize = 8_192;
 
 /// A message to the event loop.
 pub(crate) enum Inbox {
-    Call(Box<Request>, oneshot::Sender<Result<Granted, Refusal>>),
-    Administer(Box<Administration>, oneshot::Sender<Result<Granted, Refusal>>),
-    Wait(OperationId, oneshot::Sender<Result<OperationRecord, NotSettled>>),
-    Subscribe(Box<Subscribing>, oneshot::Sender<Subscribed>),
-    Schedule(Box<SchedulerCall>, oneshot::Sender<Result<(), SchedulerRefusal>>),
-    Explain(Box<Question>, oneshot::Sender<Findings>),
+    Call(Box<Request>, oneshot::Sender<Result<Reply, RequestError>>),
+    Administer(Box<AdminCommand>, oneshot::Sender<Result<Reply, RequestError>>),
+    Wait(OperationId, oneshot::Sender<Result<OperationRecord, WaitError>>),
+    Subscribe(Box<SubscribeRequest>, oneshot::Sender<SubscribeResult>),
+    Schedule(Box<SchedulerCall>, oneshot::Sender<Result<(), SchedulerError>>),
+    Explain(Box<ExplainRequest>, oneshot::Sender<Findings>),
     Offers(Vec<OfferId>, oneshot::Sender<Vec<Option<Offer>>>),
     AllOffers(oneshot::Sender<Vec<Offer>>),
-    InverseAnswers(oneshot::Sender<Vec<InverseAnswer>>),
-    Open(Box<Opening>),
-    Spoke(SessionId, Box<AgentMessage>),
-    Ended(SessionId),
+    InverseOfferResponses(oneshot::Sender<Vec<InverseOfferResponse>>),
+    OpenSession(Box<NewSession>),
+    AgentMessage(SessionId, Box<AgentMessage>),
+    SessionEnded(SessionId),
 }
 
 /// A stream that an agent opened.
-pub(crate) struct Opening {
+pub(crate) struct NewSession {
     pub(super) session_id: SessionId,
     pub(super) principal: Option<Principal>,
     pub(super) address: SourceAddr,
     pub(super) sender: Sender<Fenced>,
-    pub(super) said: Said,
+    pub(super) stream: AgentStream,
 }
 
 /// A handle to the leader. Cheap to clone.
@@ -98,7 +98,7 @@ pub(super) struct Shared {
     pub(super) identity: MasterIdentity,
     pub(super) shutdown: CancellationToken,
     pub(super) event_loop: Mutex<Option<JoinHandle<()>>>,
-    pub(super) sessions_made: AtomicU64,
+    pub(super) next_session_id: AtomicU64,
 }
 
 impl Handle {
@@ -142,14 +142,14 @@ impl Handle {
     ///
     /// # Errors
     /// Fails if the state rejects it or there is no consensus.
-    pub async fn execute(&self, call: Call) -> Result<Accepted, Refusal> {
+    pub async fn execute(&self, call: Call) -> Result<Accepted, RequestError> {
         match self.request(Request::Operate(call)).await? {
-            Granted::Operation(accepted) => Ok(accepted),
-            Granted::Transaction(_)
-            | Granted::Rule
-            | Granted::Purge(_)
-            | Granted::Change(_)
-            | Granted::Nothing => {
+            Reply::Operation(accepted) => Ok(accepted),
+            Reply::Transaction(_)
+            | Reply::Rule
+            | Reply::Purge(_)
+            | Reply::Change(_)
+            | Reply::Done => {
                 unreachable!("an operation gets an operation reply")
             }
         }
@@ -159,14 +159,17 @@ impl Handle {
     ///
     /// # Errors
     /// Fails if the state rejects it or there is no consensus.
-    pub async fn transact(&self, transaction: Transaction) -> Result<TransactionAccepted, Refusal> {
+    pub async fn transact(
+        &self,
+        transaction: Transaction,
+    ) -> Result<TransactionAccepted, RequestError> {
         match self.request(Request::Transact(transaction)).await? {
-            Granted::Transaction(accepted) => Ok(accepted),
-            Granted::Operation(_)
-            | Granted::Rule
-            | Granted::Purge(_)
-            | Granted::Change(_)
-            | Granted::Nothing => {
+            Reply::Transaction(accepted) => Ok(accepted),
+            Reply::Operation(_)
+            | Reply::Rule
+            | Reply::Purge(_)
+            | Reply::Change(_)
+            | Reply::Done => {
                 unreachable!("a transaction gets a transaction reply")
             }
         }
@@ -176,14 +179,14 @@ impl Handle {
     ///
     /// # Errors
     /// Fails if the state rejects it or there is no consensus.
-    pub async fn rule(&self, ruling: Ruling) -> Result<(), Refusal> {
-        match self.request(Request::Rule(ruling)).await? {
-            Granted::Rule => Ok(()),
-            Granted::Operation(_)
-            | Granted::Transaction(_)
-            | Granted::Purge(_)
-            | Granted::Change(_)
-            | Granted::Nothing => {
+    pub async fn set_rule(&self, request: RuleRequest) -> Result<(), RequestError> {
+        match self.request(Request::Rule(request)).await? {
+            Reply::Rule => Ok(()),
+            Reply::Operation(_)
+            | Reply::Transaction(_)
+            | Reply::Purge(_)
+            | Reply::Change(_)
+            | Reply::Done => {
                 unreachable!("a rule gets a rule reply")
             }
         }
@@ -193,21 +196,21 @@ impl Handle {
     ///
     /// # Errors
     /// Fails if the state rejects it or there is no consensus.
-    pub async fn administer(&self, administration: Administration) -> Result<Granted, Refusal> {
-        let ask = |reply| Inbox::Administer(Box::new(administration), reply);
-        let answer = self.ask_leader(ask).await;
-        answer.unwrap_or_else(|failure| Err(Refusal::Propose(failure)))
+    pub async fn administer(&self, command: AdminCommand) -> Result<Reply, RequestError> {
+        let message = |reply| Inbox::Administer(Box::new(command), reply);
+        let answer = self.send_to_leader(message).await;
+        answer.unwrap_or_else(|failure| Err(RequestError::Propose(failure)))
     }
 
-    async fn request(&self, request: Request) -> Result<Granted, Refusal> {
-        let ask = |reply| Inbox::Call(Box::new(request), reply);
-        let answer = self.ask_leader(ask).await;
-        answer.unwrap_or_else(|failure| Err(Refusal::Propose(failure)))
+    async fn request(&self, request: Request) -> Result<Reply, RequestError> {
+        let message = |reply| Inbox::Call(Box::new(request), reply);
+        let answer = self.send_to_leader(message).await;
+        answer.unwrap_or_else(|failure| Err(RequestError::Propose(failure)))
     }
 
     /// Sends a request that only a leader can answer. Fails instead of waiting if the inbox is
     /// full.
-    async fn ask_leader<A>(
+    async fn send_to_leader<A>(
         &self,
         message: impl FnOnce(oneshot::Sender<A>) -> Inbox,
     ) -> Result<A, ProposeFailure> {
@@ -235,11 +238,11 @@ impl Handle {
     /// Fails if this master is not the leader or there is no consensus.
     pub async fn subscribe(
         &self,
-        subscribing: Subscribing,
-    ) -> Result<mpsc::Receiver<SchedulerEvent>, SchedulerRefusal> {
-        let ask = |reply| Inbox::Subscribe(Box::new(subscribing), reply);
-        let answer = self.ask_leader(ask).await;
-        answer.unwrap_or_else(|failure| Err(SchedulerRefusal::Propose(failure)))
+        request: SubscribeRequest,
+    ) -> Result<mpsc::Receiver<SchedulerEvent>, SchedulerError> {
+        let message = |reply| Inbox::Subscribe(Box::new(request), reply);
+        let answer = self.send_to_leader(message).await;
+        answer.unwrap_or_else(|failure| Err(SchedulerError::Propose(failure)))
     }
 
     /// Handles any other scheduler call. Returns once its command, if any, is applied.
@@ -247,26 +250,26 @@ impl Handle {
     /// # Errors
     /// Fails if the framework is unknown or not subscribed, the principal or stream id does not
     /// match, an UPDATE_FRAMEWORK is rejected, or there is no consensus.
-    pub async fn schedule(&self, call: SchedulerCall) -> Result<(), SchedulerRefusal> {
-        let ask = |reply| Inbox::Schedule(Box::new(call), reply);
-        let answer = self.ask_leader(ask).await;
-        answer.unwrap_or_else(|failure| Err(SchedulerRefusal::Propose(failure)))
+    pub async fn schedule(&self, call: SchedulerCall) -> Result<(), SchedulerError> {
+        let message = |reply| Inbox::Schedule(Box::new(call), reply);
+        let answer = self.send_to_leader(message).await;
+        answer.unwrap_or_else(|failure| Err(SchedulerError::Propose(failure)))
     }
 
     /// Looks up outstanding offers by id. A follower has none.
     pub async fn offers(&self, ids: Vec<OfferId>) -> Vec<Option<Offer>> {
         let nothing = vec![None; ids.len()];
-        self.ask_leader(|reply| Inbox::Offers(ids, reply)).await.unwrap_or(nothing)
+        self.send_to_leader(|reply| Inbox::Offers(ids, reply)).await.unwrap_or(nothing)
     }
 
     /// Returns all outstanding offers, oldest first. A follower has none.
     pub async fn outstanding_offers(&self) -> Vec<Offer> {
-        self.ask_leader(Inbox::AllOffers).await.unwrap_or_default()
+        self.send_to_leader(Inbox::AllOffers).await.unwrap_or_default()
     }
 
     /// Returns the frameworks' responses to inverse offers. A follower has none.
-    pub async fn inverse_answers(&self) -> Vec<InverseAnswer> {
-        self.ask_leader(Inbox::InverseAnswers).await.unwrap_or_default()
+    pub async fn inverse_offer_responses(&self) -> Vec<InverseOfferResponse> {
+        self.send_to_leader(Inbox::InverseOfferResponses).await.unwrap_or_default()
     }
 
     /// Returns what a framework would be offered from these agents, or why it gets nothing.
@@ -274,20 +277,20 @@ impl Handle {
     /// # Errors
     /// Fails if this master is not the leader or is still rebuilding its allocator.
     pub async fn explain(&self, framework_id: &FrameworkId, agents: &[AgentId]) -> Findings {
-        let (first, rest) = agents.split_at(agents.len().min(AGENTS_PER_QUESTION));
-        let mut findings = self.explain_some(framework_id, first).await?;
-        for some in rest.chunks(AGENTS_PER_QUESTION) {
+        let (first, rest) = agents.split_at(agents.len().min(AGENTS_PER_EXPLAIN_MAX));
+        let mut findings = self.explain_chunk(framework_id, first).await?;
+        for chunk in rest.chunks(AGENTS_PER_EXPLAIN_MAX) {
             // Findings that apply to all agents were already returned with the first chunk.
-            let more = self.explain_some(framework_id, some).await?.into_iter();
+            let more = self.explain_chunk(framework_id, chunk).await?.into_iter();
             findings.extend(more.filter(|finding| finding.agent_id.is_some()));
         }
         Ok(findings)
     }
 
-    async fn explain_some(&self, framework_id: &FrameworkId, agents: &[AgentId]) -> Findings {
+    async fn explain_chunk(&self, framework_id: &FrameworkId, agents: &[AgentId]) -> Findings {
         let (framework_id, agents) = (framework_id.clone(), agents.to_vec());
-        let question = Box::new(Question { framework_id, agents });
-        self.ask_leader(|reply| Inbox::Explain(question, reply)).await?
+        let request = Box::new(ExplainRequest { framework_id, agents });
+        self.send_to_leader(|reply| Inbox::Explain(request, reply)).await?
     }
 
     /// Returns the counters of this master's activity as leader since the process started.
@@ -300,27 +303,27 @@ impl Handle {
     ///
     /// # Errors
     /// Fails if the operation is unknown, the timeout expires, or this master loses leadership.
-    pub async fn settled(
+    pub async fn wait_for_operation(
         &self,
         operation_id: &OperationId,
         timeout: Duration,
-    ) -> Result<OperationRecord, NotSettled> {
+    ) -> Result<OperationRecord, WaitError> {
         let (reply, answer) = oneshot::channel();
         let wait = Inbox::Wait(operation_id.clone(), reply);
         let settled = async {
             if self.shared.inbox.send(wait).await.is_err() {
-                return Err(NotSettled::LeadershipLost);
+                return Err(WaitError::LeadershipLost);
             }
-            answer.await.unwrap_or(Err(NotSettled::LeadershipLost))
+            answer.await.unwrap_or(Err(WaitError::LeadershipLost))
         };
-        tokio::time::timeout(timeout, settled).await.unwrap_or(Err(NotSettled::Timeout))
+        tokio::time::timeout(timeout, settled).await.unwrap_or(Err(WaitError::Timeout))
     }
 
     /// Returns whether the disk of every master that could lead is full. Only calls that free space
     /// should be proposed then.
     #[must_use]
-    pub fn lacks_room(&self) -> bool {
-        self.shared.node.lacks_room()
+    pub fn is_disk_full(&self) -> bool {
+        self.shared.node.is_out_of_space()
     }
 
     /// Returns the status of the Raft node.
@@ -341,12 +344,12 @@ impl Handle {
         &self,
         principal: Option<Principal>,
         address: SourceAddr,
-        said: Said,
+        stream: AgentStream,
     ) -> Option<Receiver<Fenced>> {
-        let session_id = SessionId(self.shared.sessions_made.fetch_add(1, Ordering::Relaxed));
+        let session_id = SessionId(self.shared.next_session_id.fetch_add(1, Ordering::Relaxed));
         let (sender, receiver) = agent_outbox::queue();
-        let opening = Opening { session_id, principal, address, sender, said };
-        self.shared.agents_inbox.send(Inbox::Open(Box::new(opening))).await.ok()?;
+        let session = NewSession { session_id, principal, address, sender, stream };
+        self.shared.agents_inbox.send(Inbox::OpenSession(Box::new(session))).await.ok()?;
         Some(receiver)
     }
 

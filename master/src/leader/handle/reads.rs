@@ -30,13 +30,13 @@ impl Handle {
     /// not the leader of a quorum.
     pub async fn view(&self, consistency: Consistency) -> Result<View, ReadFailure> {
         self.catch_up(consistency).await?;
-        let (applied, frozen) = self.shared.node.freeze();
+        let (applied, snapshot) = self.shared.node.state_snapshot();
         let term = self.shared.node.leadership().borrow().term();
         let SessionViews { live, returned } = self.shared.sessions.borrow().clone();
         Ok(View {
-            now: self.shared.clock.now().unwrap_or_else(|| frozen.clock()),
-            elected_at: frozen.leader().map(|leader| leader.elected_at),
-            state: Arc::new(frozen),
+            now: self.shared.clock.now().unwrap_or_else(|| snapshot.clock()),
+            elected_at: snapshot.leader().map(|leader| leader.elected_at),
+            state: Arc::new(snapshot),
             applied,
             term,
             sessions: live,
@@ -67,7 +67,7 @@ impl Handle {
 
     /// Waits until the local state satisfies the requested consistency.
     async fn catch_up(&self, consistency: Consistency) -> Result<(), ReadFailure> {
-        self.shared.node.expect_sound().map_err(|_| ReadFailure::Quarantined)?;
+        self.shared.node.check_not_quarantined().map_err(|_| ReadFailure::Quarantined)?;
         match consistency {
             Consistency::Stale => Ok(()),
             Consistency::Linearizable => {

@@ -9,7 +9,7 @@ use resources::types::time::Timestamp;
 use thiserror::Error;
 
 use crate::leader::types::event::SessionView;
-use crate::state::{Agent, Announcement, Frozen};
+use crate::state::{Agent, LeaderRecord, StateSnapshot};
 
 /// The leadership as seen by the API layer.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -70,7 +70,7 @@ pub enum ReadFailure {
 #[derive(Debug, Clone)]
 pub struct View {
     /// The state as of `applied`.
-    pub state: Arc<Frozen>,
+    pub state: Arc<StateSnapshot>,
     /// Index of the last applied entry.
     pub applied: LogIndex,
     /// Cluster time of the read. On a follower, the time of the last applied entry.
@@ -115,7 +115,7 @@ impl View {
     }
     /// Returns the last announced leader.
     #[must_use]
-    pub fn leader(&self) -> Option<&Announcement> {
+    pub fn leader(&self) -> Option<&LeaderRecord> {
         self.state.leader()
     }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use futures::channel::mpsc;
 use resources::cluster::message::{Fence, MasterMessage};
 
-use super::agent_reader::Heard;
+use super::agent_reader::ReadGuard;
 use crate::leader::types::event::SessionId;
 
 /// Capacity of one agent's queue: enough for all orders of a full agent plus an instruction per
@@ -32,12 +32,17 @@ pub(crate) struct Outboxes {
 struct Outbox {
     sender: mpsc::Sender<Fenced>,
     /// Stops reading the stream when the outbox is dropped.
-    _heard: Heard,
+    _read_guard: ReadGuard,
 }
 
 impl Outboxes {
-    pub(crate) fn open(&mut self, id: SessionId, sender: mpsc::Sender<Fenced>, heard: Heard) {
-        self.by_session.insert(id, Outbox { sender, _heard: heard });
+    pub(crate) fn open(
+        &mut self,
+        id: SessionId,
+        sender: mpsc::Sender<Fenced>,
+        read_guard: ReadGuard,
+    ) {
+        self.by_session.insert(id, Outbox { sender, _read_guard: read_guard });
     }
 
     /// Closes a stream after its queued messages.
@@ -72,25 +77,25 @@ mod tests {
 
     use super::*;
     use crate::leader::handle::Inbox;
-    use crate::leader::runtime::agent_reader::Hearing;
+    use crate::leader::runtime::agent_reader::AgentReader;
 
     #[tokio::test]
-    async fn agent_that_does_not_read_loses_its_stream_and_nothing_that_was_queued() {
+    async fn overflow_closes_the_stream_and_keeps_queued_messages() {
         let cluster_id = ClusterId::parse("c").unwrap();
         let fence = Fence { cluster_id, incarnation: Incarnation(1), term: Term(2) };
-        let (inbox, mut told) = tokio::sync::mpsc::channel(1);
-        let (hearing, task) = Hearing::to(inbox);
+        let (inbox, mut received) = tokio::sync::mpsc::channel(1);
+        let (reader, task) = AgentReader::new(inbox);
         tokio::spawn(task);
         let (mut outboxes, ping) = (Outboxes::default(), || Box::new(MasterMessage::Ping));
         let (id, (sender, mut messages)) = (SessionId(1), queue());
-        outboxes.open(id, sender, hearing.open(id, futures::stream::pending().boxed()));
+        outboxes.open(id, sender, reader.open(id, futures::stream::pending().boxed()));
         for _ in 0..OUTBOX_MESSAGES_MAX {
             assert!(outboxes.send(id, &fence, ping()));
         }
         messages.next().await.unwrap();
         assert!(outboxes.send(id, &fence, ping()), "reading frees a slot");
         assert!(!outboxes.send(id, &fence, ping()));
-        assert!(matches!(told.recv().await, Some(Inbox::Ended(ended)) if ended == id));
+        assert!(matches!(received.recv().await, Some(Inbox::SessionEnded(ended)) if ended == id));
         assert_eq!(messages.count().await, OUTBOX_MESSAGES_MAX);
     }
 }

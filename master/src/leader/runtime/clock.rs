@@ -15,8 +15,8 @@ pub struct WallClock(Arc<dyn Fn() -> Timestamp + Send + Sync>);
 
 impl WallClock {
     /// Creates a clock that calls `read` for the time.
-    pub fn new(look: impl Fn() -> Timestamp + Send + Sync + 'static) -> Self {
-        Self(Arc::new(look))
+    pub fn new(read: impl Fn() -> Timestamp + Send + Sync + 'static) -> Self {
+        Self(Arc::new(read))
     }
 
     /// Returns the current wall time.
@@ -47,12 +47,12 @@ pub(crate) struct Clock(Arc<Mutex<Option<(Timestamp, Instant)>>>);
 
 impl Clock {
     /// Starts the clock at this cluster time.
-    pub(crate) fn begin(&self, at: Timestamp) {
+    pub(crate) fn start(&self, at: Timestamp) {
         *self.0.lock() = Some((at, Instant::now()));
     }
 
     /// Stops the clock at the end of the term.
-    pub(crate) fn end(&self) {
+    pub(crate) fn stop(&self) {
         *self.0.lock() = None;
     }
 

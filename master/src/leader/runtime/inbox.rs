@@ -6,7 +6,7 @@ use resources::operation::Operation;
 use resources::types::id::{StreamId, Term};
 use tokio::task::JoinError;
 
-use super::waiters::AskReply;
+use super::waiters::SchedulerReply;
 use crate::leader::handle::Inbox;
 use crate::leader::types::event::Event;
 use crate::leader::{Job, Leader, handle};
@@ -14,54 +14,58 @@ use crate::machine::Replica;
 use crate::state::command::{Change, Effect};
 
 impl Leader {
-    pub(crate) fn take_in(&mut self, message: Inbox, events: &mut Vec<Event>) {
+    pub(crate) fn receive(&mut self, message: Inbox, events: &mut Vec<Event>) {
         match message {
             Inbox::Call(request, reply) => {
-                let call_id = self.waiting.call(reply);
+                let call_id = self.waiters.add_call(reply);
                 events.push(Event::CallArrived { call_id, request });
             }
-            Inbox::Administer(administration, reply) => {
-                let call_id = self.waiting.call(reply);
-                events.push(Event::AdministrationArrived { call_id, administration });
+            Inbox::Administer(command, reply) => {
+                let call_id = self.waiters.add_call(reply);
+                events.push(Event::AdminCommandArrived { call_id, command });
             }
             Inbox::Wait(operation_id, reply) => {
-                let waiter_id = self.waiting.wait(operation_id.clone(), reply);
+                let waiter_id = self.waiters.add_wait(operation_id.clone(), reply);
                 events.push(Event::WaitArrived { waiter_id, operation_id });
             }
             Inbox::Subscribe(subscribing, reply) => {
                 let (stream, watcher) = self.streams.open(subscribing.stream_id.clone());
                 self.watchers.spawn(watcher);
-                let ask_id = self.waiting.ask(AskReply::Subscribe(stream, reply));
-                events.push(Event::SubscribeArrived { ask_id, subscribing });
+                let request_id =
+                    self.waiters.add_scheduler_call(SchedulerReply::Subscribe(stream, reply));
+                events.push(Event::SubscribeArrived { request_id, request: subscribing });
             }
             Inbox::Schedule(call, reply) => {
-                let ask_id = self.waiting.ask(AskReply::Call(reply));
-                events.push(Event::AskArrived { ask_id, call });
+                let request_id = self.waiters.add_scheduler_call(SchedulerReply::Call(reply));
+                events.push(Event::SchedulerCallArrived { request_id, call });
             }
             Inbox::Explain(question, reply) => {
-                let ask_id = self.waiting.question(reply);
-                events.push(Event::QuestionArrived { ask_id, question });
+                let request_id = self.waiters.add_explain(reply);
+                events.push(Event::ExplainArrived { request_id, request: question });
             }
             // The caller may have dropped the receiver.
             Inbox::Offers(ids, reply) => drop(reply.send(self.core.find_offers(&ids))),
-            Inbox::InverseAnswers(reply) => drop(reply.send(self.core.inverse_answers())),
+            Inbox::InverseOfferResponses(reply) => {
+                drop(reply.send(self.core.inverse_offer_responses()))
+            }
             Inbox::AllOffers(reply) => drop(reply.send(self.core.outstanding_offers())),
-            Inbox::Open(opening) => {
-                let handle::Opening { session_id, principal, address, sender, said } = *opening;
-                self.outboxes.open(session_id, sender, self.hearing.open(session_id, said));
+            Inbox::OpenSession(session) => {
+                let handle::NewSession { session_id, principal, address, sender, stream: said } =
+                    *session;
+                self.outboxes.open(session_id, sender, self.agent_reader.open(session_id, said));
                 events.push(Event::SessionOpened { session_id, principal, address });
             }
-            Inbox::Spoke(session_id, message) => {
-                events.push(Event::SessionSpoke { session_id, message: *message });
+            Inbox::AgentMessage(session_id, message) => {
+                events.push(Event::AgentMessage { session_id, message: *message });
             }
-            Inbox::Ended(session_id) => {
+            Inbox::SessionEnded(session_id) => {
                 self.outboxes.close(session_id);
                 events.push(Event::SessionClosed { session_id });
             }
         }
     }
 
-    pub(crate) fn finished(&mut self, job: Result<Job, JoinError>, events: &mut Vec<Event>) {
+    pub(crate) fn job_finished(&mut self, job: Result<Job, JoinError>, events: &mut Vec<Event>) {
         let job = match job {
             Ok(job) => job,
             Err(error) => {
@@ -70,7 +74,7 @@ impl Leader {
             }
         };
         match job {
-            Job::Landed(landed) => events.extend(self.proposer.landed(landed)),
+            Job::BatchDone(result) => events.extend(self.proposer.complete_batch(result)),
             Job::Barrier(passed) => events.push(Event::BarrierEnded { passed: passed.is_ok() }),
             Job::Assumed(term, assumed) => self.assumed(term, assumed, events),
             Job::ClusterIdStored(Ok(())) => {}
@@ -96,7 +100,7 @@ impl Leader {
 }
 
 /// Converts an applied entry into an event and logs the effects that matter to operators.
-pub(crate) fn noted(applied: AppliedBatch<Replica>, term: Option<Term>) -> Event {
+pub(crate) fn applied_event(applied: AppliedBatch<Replica>, term: Option<Term>) -> Event {
     let (index, term) = (applied.index.0, term.map(|term| term.0));
     let effects: Vec<Effect> =
         applied.outcomes.into_iter().flat_map(|(_, effects)| effects).collect();
@@ -113,9 +117,9 @@ pub(crate) fn noted(applied: AppliedBatch<Replica>, term: Option<Term>) -> Event
             Change::AgentUnreachable(_) => tracing::warn!(term, index, "{change}"),
             Change::AgentAway(_)
             | Change::OperationSettled(..)
-            | Change::TransactionMoved(..)
+            | Change::TransactionUpdated(..)
             | Change::TaskAdded(..)
-            | Change::TaskMoved(..) => {
+            | Change::TaskUpdated(..) => {
                 tracing::debug!(term, index, "{change}");
             }
             Change::ClusterFormed(_)
@@ -140,9 +144,9 @@ pub(crate) fn noted(applied: AppliedBatch<Replica>, term: Option<Term>) -> Event
             | Change::AgentShutDown(_)
             | Change::AclsReplaced
             | Change::LeaseExpiring(_)
-            | Change::Safeguarded(_)
+            | Change::SafeguardChanged(_)
             | Change::PurgeStarted(..)
-            | Change::PurgeLeft(..)
+            | Change::PurgeAgentFinished(..)
             | Change::PurgeCancelled(_)
             | Change::GuardUpdated(_)
             | Change::MachinesUp(_) => tracing::info!(term, index, "{change}"),

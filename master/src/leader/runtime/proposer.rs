@@ -12,7 +12,7 @@ use super::clock::{Clock, WallClock};
 use crate::leader::core::RETRY_AFTER;
 use crate::leader::types::event::{Event, Origin, Proposal};
 use crate::leader::types::request::{
-    Administration, Call, ProposeFailure, Request, Ruling, Transaction,
+    AdminCommand, Call, ProposeFailure, Request, RuleRequest, Transaction,
 };
 use crate::machine::Replica;
 use crate::state::codec::encoded_bytes;
@@ -37,16 +37,16 @@ pub(crate) struct Proposer {
     master_id: MasterId,
     advertise: String,
     /// Source address of the commands that the leader generates.
-    own: SourceAddr,
+    own_source: SourceAddr,
     clock: Clock,
     wall: WallClock,
-    office: Option<Office>,
+    active_term: Option<ActiveTerm>,
     queue: VecDeque<Queued>,
     in_flight: usize,
 }
 
 /// Per-term state for assigning ids.
-struct Office {
+struct ActiveTerm {
     term: Term,
     /// Number of operation ids assigned in this term.
     operations: u64,
@@ -65,21 +65,21 @@ pub(crate) struct Ticket {
 }
 
 /// A batch that is being proposed.
-pub(crate) struct Flight {
+pub(crate) struct InFlightBatch {
     tickets: Vec<Ticket>,
     batch: Batch<Command>,
 }
 
 /// The outcome of a proposed batch.
-pub(crate) struct Landed {
+pub(crate) struct BatchResult {
     tickets: Vec<Ticket>,
     outcome: Result<Committed<Response>, ProposeError>,
 }
 
-impl Flight {
-    pub(super) async fn fly(self, node: Node<Replica>) -> Landed {
+impl InFlightBatch {
+    pub(super) async fn propose(self, node: Node<Replica>) -> BatchResult {
         let Self { tickets, batch } = self;
-        Landed { tickets, outcome: node.propose(batch).await }
+        BatchResult { tickets, outcome: node.propose(batch).await }
     }
 }
 
@@ -90,33 +90,33 @@ impl Proposer {
         wall: WallClock,
     ) -> Self {
         Self {
-            own: SourceAddr(format!("master {master_id}").into()),
+            own_source: SourceAddr(format!("master {master_id}").into()),
             master_id,
             advertise,
             clock,
             wall,
-            office: None,
+            active_term: None,
             queue: VecDeque::new(),
             in_flight: 0,
         }
     }
 
     /// Starts a term at this cluster time.
-    pub(crate) fn take_office(&mut self, term: Term, clock: Timestamp) {
-        self.clock.begin(clock);
-        self.office = Some(Office { term, operations: 0 });
+    pub(crate) fn become_leader(&mut self, term: Term, clock: Timestamp) {
+        self.clock.start(clock);
+        self.active_term = Some(ActiveTerm { term, operations: 0 });
     }
 
     /// Ends the term and fails the queued commands, which were never proposed.
-    pub(crate) fn lose_office(&mut self) -> Vec<Event> {
-        self.clock.end();
-        self.office = None;
+    pub(crate) fn step_down(&mut self) -> Vec<Event> {
+        self.clock.stop();
+        self.active_term = None;
         let queue = std::mem::take(&mut self.queue);
-        let refused = queue.into_iter().map(|queued| {
+        let failed = queue.into_iter().map(|queued| {
             let (origin, failure) = (queued.ticket.origin, ProposeFailure::NotLeader);
             Event::Undecided { origin, failure }
         });
-        refused.collect()
+        failed.collect()
     }
 
     /// Returns the cluster time, or zero outside a term.
@@ -132,14 +132,14 @@ impl Proposer {
         proposal: Proposal,
     ) -> Result<Option<OperationId>, Box<Event>> {
         let undecided = |origin, failure| Err(Box::new(Event::Undecided { origin, failure }));
-        let Some(office) = self.office.as_mut() else {
+        let Some(active_term) = self.active_term.as_mut() else {
             return undecided(origin, ProposeFailure::NotLeader);
         };
         if self.queue.len() >= QUEUED_COMMANDS_MAX {
             return undecided(origin, ProposeFailure::Overloaded { retry_after: RETRY_AFTER });
         }
         let (command, operation_id) =
-            stamp(office, (self.master_id, &self.advertise), &self.own, proposal);
+            stamp(active_term, (self.master_id, &self.advertise), &self.own_source, proposal);
         let bytes = encoded_bytes(&command);
         if bytes > COMMAND_BYTES_MAX {
             let rejection = Rejection::TooLarge { bytes, bytes_max: COMMAND_BYTES_MAX };
@@ -152,7 +152,7 @@ impl Proposer {
     }
 
     /// Returns the next batch, unless the queue is empty or too many are in flight.
-    pub(super) fn next_flight(&mut self) -> Option<Flight> {
+    pub(super) fn next_batch(&mut self) -> Option<InFlightBatch> {
         if self.in_flight >= BATCHES_IN_FLIGHT_MAX || self.queue.is_empty() {
             return None;
         }
@@ -170,13 +170,13 @@ impl Proposer {
         }
         self.in_flight += 1;
         let (at, wall) = (self.now(), self.wall.now());
-        Some(Flight { tickets, batch: Batch { at, wall, commands } })
+        Some(InFlightBatch { tickets, batch: Batch { at, wall, commands } })
     }
 
     /// Converts the outcome of a batch into one event per command.
-    pub(super) fn landed(&mut self, landed: Landed) -> Vec<Event> {
+    pub(super) fn complete_batch(&mut self, result: BatchResult) -> Vec<Event> {
         self.in_flight -= 1;
-        let Landed { tickets, outcome } = landed;
+        let BatchResult { tickets, outcome } = result;
         match outcome {
             Ok(committed) => {
                 let decided = tickets.into_iter().zip(committed.responses);
@@ -196,9 +196,9 @@ impl Ticket {
     fn undecided(self, error: &ProposeError) -> Event {
         let Self { origin, operation_id } = self;
         // All other proposals are safe to retry, so their unknown outcome is reported as retryable.
-        let is_once = operation_id.is_some() || matches!(origin, Origin::Call(_));
+        let is_unsafe_to_retry = operation_id.is_some() || matches!(origin, Origin::Call(_));
         let failure = match error {
-            ProposeError::Unknown if is_once => ProposeFailure::Unknown { operation_id },
+            ProposeError::Unknown if is_unsafe_to_retry => ProposeFailure::Unknown { operation_id },
             ProposeError::NotLeader { .. } => ProposeFailure::NotLeader,
             ProposeError::TooLarge { .. } => {
                 ProposeFailure::Overloaded { retry_after: RETRY_AFTER }
@@ -214,56 +214,66 @@ impl Ticket {
 
 /// Builds the command for a proposal and assigns its ids.
 fn stamp(
-    office: &mut Office,
+    active_term: &mut ActiveTerm,
     (master_id, advertise): (MasterId, &str),
-    own: &SourceAddr,
+    own_source: &SourceAddr,
     proposal: Proposal,
 ) -> (Command, Option<OperationId>) {
     let (principal, source, kind) = match proposal {
         Proposal::FormCluster => {
-            (None, own.clone(), CommandKind::FormCluster { cluster_id: random_cluster_id() })
+            (None, own_source.clone(), CommandKind::FormCluster { cluster_id: random_cluster_id() })
         }
-        Proposal::TakeOffice => {
-            let (advertise, term) = (advertise.to_owned(), office.term);
-            (None, own.clone(), CommandKind::TakeOffice { master_id, advertise, term })
+        Proposal::AnnounceLeader => {
+            let (advertise, term) = (advertise.to_owned(), active_term.term);
+            (None, own_source.clone(), CommandKind::AnnounceLeader { master_id, advertise, term })
         }
         Proposal::Register { principal, source, registration } => {
             (principal, source, CommandKind::RegisterAgent(registration))
         }
         Proposal::Request(request) => {
-            let is_on_record = !matches!(*request, Request::Rule(_));
-            let (command, operation_id) = stamp_request(office, *request);
-            return (command, is_on_record.then_some(operation_id));
+            let has_operation_record = !matches!(*request, Request::Rule(_));
+            let (command, operation_id) = stamp_request(active_term, *request);
+            return (command, has_operation_record.then_some(operation_id));
         }
         Proposal::Accept { principal, source, accept } => {
-            let name = fresh_name(office);
+            let name = next_operation_id(active_term);
             let kind = CommandKind::Accept { name: name.clone(), accept };
             let if_versions = BTreeMap::new();
             return (Command { principal, source, key: None, if_versions, kind }, Some(name));
         }
         Proposal::EmptyTrash { agent_id, volume, until } => {
-            let operation_id = fresh_name(office);
-            (None, own.clone(), CommandKind::EmptyTrash { agent_id, operation_id, volume, until })
+            let operation_id = next_operation_id(active_term);
+            (
+                None,
+                own_source.clone(),
+                CommandKind::EmptyTrash { agent_id, operation_id, volume, until },
+            )
         }
-        Proposal::Reclaim { agent_id } => {
-            (None, own.clone(), CommandKind::Reclaim { agent_id, name: fresh_name(office) })
-        }
+        Proposal::Reclaim { agent_id } => (
+            None,
+            own_source.clone(),
+            CommandKind::Reclaim { agent_id, name: next_operation_id(active_term) },
+        ),
         Proposal::Administer(administration) => {
-            let Administration { principal, source, key, if_versions, kind } = *administration;
+            let AdminCommand { principal, source, key, if_versions, kind } = *administration;
             return (Command { principal, source, key, if_versions, kind }, None);
         }
         Proposal::Plain { principal, source, kind } => {
-            (principal, source.unwrap_or_else(|| own.clone()), *kind)
+            (principal, source.unwrap_or_else(|| own_source.clone()), *kind)
         }
         Proposal::Confirm { agent_id, upto, exceptions } => {
-            (None, own.clone(), CommandKind::Confirm { agent_id, upto, exceptions })
+            (None, own_source.clone(), CommandKind::Confirm { agent_id, upto, exceptions })
         }
         Proposal::RecordDivergence { agent_id, foreign, missing, held } => {
             let held = Some(held);
-            (None, own.clone(), CommandKind::RecordDivergence { agent_id, foreign, missing, held })
+            (
+                None,
+                own_source.clone(),
+                CommandKind::RecordDivergence { agent_id, foreign, missing, held },
+            )
         }
         Proposal::RaiseAlarm { agent_id, text } => {
-            (None, own.clone(), CommandKind::RaiseAlarm { agent_id, text })
+            (None, own_source.clone(), CommandKind::RaiseAlarm { agent_id, text })
         }
     };
     (Command { principal, source, key: None, if_versions: BTreeMap::new(), kind }, None)
@@ -271,8 +281,8 @@ fn stamp(
 
 /// Builds the command for a request. A transaction gets an operation id, and its members get that
 /// id with a numeric suffix.
-fn stamp_request(office: &mut Office, request: Request) -> (Command, OperationId) {
-    let operation_id = fresh_name(office);
+fn stamp_request(active_term: &mut ActiveTerm, request: Request) -> (Command, OperationId) {
+    let operation_id = next_operation_id(active_term);
     let command = match request {
         Request::Operate(call) => {
             let Call { principal, source, key, if_version, agent_id, operation } = call;
@@ -293,8 +303,8 @@ fn stamp_request(office: &mut Office, request: Request) -> (Command, OperationId
             let kind = CommandKind::Transact { transaction_id, members: members.collect() };
             Command { principal, source, key, if_versions, kind }
         }
-        Request::Rule(ruling) => {
-            let Ruling { principal, source, key, rule } = ruling;
+        Request::Rule(rule_request) => {
+            let RuleRequest { principal, source, key, rule } = rule_request;
             let (if_versions, kind) = (BTreeMap::new(), CommandKind::SetRule(Box::new(rule)));
             Command { principal, source, key, if_versions, kind }
         }
@@ -303,9 +313,9 @@ fn stamp_request(office: &mut Office, request: Request) -> (Command, OperationId
 }
 
 /// Returns a new operation id. It contains the term, so it is unique across leaders.
-fn fresh_name(office: &mut Office) -> OperationId {
-    office.operations += 1;
-    id(format!("{}-{}", office.term, office.operations))
+fn next_operation_id(active_term: &mut ActiveTerm) -> OperationId {
+    active_term.operations += 1;
+    id(format!("{}-{}", active_term.term, active_term.operations))
 }
 
 fn id(text: String) -> OperationId {

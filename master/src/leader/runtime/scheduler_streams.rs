@@ -53,16 +53,16 @@ impl Streams {
 
     /// Queues an event. Returns false if the stream is closed or its queue is full, which closes
     /// it.
-    pub(crate) fn say(&mut self, id: &StreamId, event: SchedulerEvent) -> bool {
+    pub(crate) fn send(&mut self, id: &StreamId, event: SchedulerEvent) -> bool {
         let Some(stream) = self.by_id.get(id) else { return false };
-        let is_said = stream.sender.try_send(event);
-        if let Err(error) = &is_said {
+        let result = stream.sender.try_send(event);
+        if let Err(error) = &result {
             if matches!(error, mpsc::error::TrySendError::Full(_)) {
                 tracing::warn!(stream = %id, "scheduler queue is full; closing its stream");
             }
             self.end(id);
         }
-        is_said.is_ok()
+        result.is_ok()
     }
 }
 
@@ -71,31 +71,31 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn slow_reader_loses_its_stream_and_nothing_that_was_queued() {
+    async fn overflow_closes_the_stream_and_keeps_queued_events() {
         let mut streams = Streams::default();
         let id = StreamId::parse("x").unwrap();
         let (mut slow, watcher) = streams.open(id.clone());
         let (quick, _watcher) = streams.open(StreamId::parse("y").unwrap());
         for _ in 0..STREAM_EVENTS_MAX {
-            assert!(streams.say(&id, SchedulerEvent::Heartbeat));
+            assert!(streams.send(&id, SchedulerEvent::Heartbeat));
         }
-        assert!(!streams.say(&id, SchedulerEvent::Heartbeat));
+        assert!(!streams.send(&id, SchedulerEvent::Heartbeat));
         assert_eq!(watcher.await, id);
-        let mut heard = 0;
+        let mut received = 0;
         while slow.recv().await.is_some() {
-            heard += 1;
+            received += 1;
         }
-        assert_eq!(heard, STREAM_EVENTS_MAX);
+        assert_eq!(received, STREAM_EVENTS_MAX);
         assert!(!quick.is_closed(), "other streams stay open");
     }
 
     #[tokio::test]
-    async fn reader_that_goes_is_noticed() {
+    async fn dropped_receiver_is_detected() {
         let mut streams = Streams::default();
         let id = StreamId::parse("x").unwrap();
         let (reader, watcher) = streams.open(id.clone());
         drop(reader);
         assert_eq!(watcher.await, id);
-        assert!(!streams.say(&id, SchedulerEvent::Heartbeat));
+        assert!(!streams.send(&id, SchedulerEvent::Heartbeat));
     }
 }

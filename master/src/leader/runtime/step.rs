@@ -18,17 +18,17 @@ const SLICE_TIME_MAX: Duration = Duration::from_millis(5);
 
 impl Leader {
     /// Runs the core on the events and executes its actions, until no follow-up event remains.
-    pub(crate) async fn act(&mut self, mut events: Vec<Event>) {
+    pub(crate) async fn step(&mut self, mut events: Vec<Event>) {
         events.push(Event::InboxDrained);
         let mut events = VecDeque::from(events);
         while !events.is_empty() {
-            let begun = Instant::now();
+            let started = Instant::now();
             let now = self.proposer.now();
             let core = &mut self.core;
-            let has_tick = events.iter().any(|event| matches!(event, Event::Ticked { .. }));
+            let has_tick = events.iter().any(|event| matches!(event, Event::Tick { .. }));
             let mut decide = |state: &State| {
-                let is_over = || begun.elapsed() >= SLICE_TIME_MAX;
-                let actions = slice(&mut events, is_over, |event| core.step(state, event, now));
+                let is_over = || started.elapsed() >= SLICE_TIME_MAX;
+                let actions = run_slice(&mut events, is_over, |event| core.step(state, event, now));
                 (actions, fence(state, core.term()))
             };
             // A tick cannot be split and may offer every agent, so it runs on a copy of the state,
@@ -38,14 +38,14 @@ impl Leader {
                 false => self.node.read(|replica| decide(replica.state())),
             };
             for action in actions {
-                events.extend(self.carry_out(action, fence.as_ref()));
+                events.extend(self.execute(action, fence.as_ref()));
             }
-            if begun.elapsed() >= SLICE_TIME_MAX {
-                self.send_flights();
+            if started.elapsed() >= SLICE_TIME_MAX {
+                self.propose_batches();
                 tokio::task::yield_now().await;
             }
         }
-        self.send_flights();
+        self.propose_batches();
         if self.sessions_revision != self.core.sessions_revision() {
             self.sessions_revision = self.core.sessions_revision();
             self.sessions.send_replace(self.core.session_views());
@@ -54,24 +54,24 @@ impl Leader {
     }
 
     /// Proposes as many batches as the in-flight limit allows.
-    fn send_flights(&mut self) {
-        while let Some(flight) = self.proposer.next_flight() {
+    fn propose_batches(&mut self) {
+        while let Some(batch) = self.proposer.next_batch() {
             let node = self.node.clone();
-            self.jobs.spawn(async move { Job::Landed(flight.fly(node).await) });
+            self.jobs.spawn(async move { Job::BatchDone(batch.propose(node).await) });
         }
     }
 
     /// Executes one action and returns the event that it causes immediately, if any.
-    fn carry_out(&mut self, action: Action, fence: Option<&Fence>) -> Option<Event> {
+    fn execute(&mut self, action: Action, fence: Option<&Fence>) -> Option<Event> {
         match action {
             Action::Propose(origin, proposal) => {
                 match self.proposer.add(origin.clone(), proposal) {
-                    Ok(operation_id) => self.waiting.proposed(&origin, operation_id),
+                    Ok(operation_id) => self.waiters.proposed(&origin, operation_id),
                     Err(event) => return Some(*event),
                 }
             }
-            Action::Answer(call_id, answer) => self.waiting.answer(call_id, answer),
-            Action::AnswerWait(waiter_id, answer) => self.waiting.answer_wait(waiter_id, *answer),
+            Action::Answer(call_id, answer) => self.waiters.answer(call_id, answer),
+            Action::AnswerWait(waiter_id, answer) => self.waiters.answer_wait(waiter_id, *answer),
             Action::Send(session_id, message) => {
                 let is_sent =
                     fence.is_some_and(|fence| self.outboxes.send(session_id, fence, message));
@@ -81,12 +81,14 @@ impl Leader {
                 }
             }
             Action::Close(session_id) => self.outboxes.close(session_id),
-            Action::AnswerAsk(ask_id, answer) => self.waiting.answer_ask(ask_id, answer),
-            Action::AnswerQuestion(ask_id, findings) => {
-                self.waiting.answer_question(ask_id, findings);
+            Action::AnswerScheduler(request_id, answer) => {
+                self.waiters.answer_scheduler(request_id, answer)
             }
-            Action::Say(stream_id, event) => {
-                if !self.streams.say(&stream_id, *event) {
+            Action::AnswerExplain(request_id, findings) => {
+                self.waiters.answer_explain(request_id, findings);
+            }
+            Action::SendEvent(stream_id, event) => {
+                if !self.streams.send(&stream_id, *event) {
                     return Some(Event::StreamEnded { stream_id });
                 }
             }
@@ -102,7 +104,7 @@ impl Leader {
 
 /// Processes at least one event, then more until `is_over`. The rest stay queued for the next
 /// slice.
-fn slice(
+fn run_slice(
     events: &mut VecDeque<Event>,
     is_over: impl Fn() -> bool,
     mut step: impl FnMut(Event) -> Vec<Action>,
@@ -130,7 +132,7 @@ mod tests {
     /// A leader that holds the lock for a whole long pass can miss its heartbeats and lose
     /// leadership.
     #[test]
-    fn long_turn_is_cut_and_loses_nothing() {
+    fn long_pass_is_sliced_without_losing_events() {
         let closed = |id| Event::SessionClosed { session_id: SessionId(id) };
         let mut events: VecDeque<Event> = (0..5).map(closed).collect();
         let step = |event| match event {
@@ -139,13 +141,17 @@ mod tests {
         };
         let mut slices = Vec::new();
         while !events.is_empty() {
-            slices.push(slice(&mut events, || true, step));
+            slices.push(run_slice(&mut events, || true, step));
         }
         let close = |id| vec![Action::Close(SessionId(id))];
         assert_eq!(slices, (0..5).map(close).collect::<Vec<_>>(), "one event per expired slice");
 
         let mut events: VecDeque<Event> = (0..5).map(closed).collect();
-        assert_eq!(slice(&mut events, || false, step), slices.concat(), "all events in one slice");
+        assert_eq!(
+            run_slice(&mut events, || false, step),
+            slices.concat(),
+            "all events in one slice"
+        );
         assert!(events.is_empty());
     }
 }

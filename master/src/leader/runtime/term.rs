@@ -12,22 +12,22 @@ use crate::leader::{Assumed, Job, Leader};
 use crate::machine::Replica;
 
 /// Time to wait for batches in flight at shutdown.
-const LANDING: Duration = Duration::from_secs(1);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Checks on each tick that a quorum still acknowledges this leader.
 #[derive(Debug, Default)]
-pub(crate) struct Following {
-    was_heard: bool,
+pub(crate) struct QuorumCheck {
+    was_acknowledged: bool,
 }
 
-impl Following {
+impl QuorumCheck {
     /// Returns whether there is a quorum, given the time since its last acknowledgement (`None` on
     /// a follower). One late check is tolerated: on a busy machine, acknowledgements may be waiting
     /// unread for the same CPUs as this loop, and are processed by the next tick.
-    pub(super) fn look(&mut self, acknowledged: Option<Duration>, timeout: Duration) -> bool {
-        let is_heard = acknowledged.is_some_and(|since| since <= timeout);
-        let was_heard = std::mem::replace(&mut self.was_heard, is_heard);
-        is_heard || (acknowledged.is_some() && was_heard)
+    pub(super) fn check(&mut self, acknowledged: Option<Duration>, timeout: Duration) -> bool {
+        let is_acknowledged = acknowledged.is_some_and(|since| since <= timeout);
+        let was_acknowledged = std::mem::replace(&mut self.was_acknowledged, is_acknowledged);
+        is_acknowledged || (acknowledged.is_some() && was_acknowledged)
     }
 }
 
@@ -37,9 +37,9 @@ impl Leader {
         let is_over = |term| now != NodeLeadership::Leading { term };
         if self.core.term().is_some_and(is_over) {
             // Any term change discards the old term's state, even if this master leads again.
-            self.sink = None;
-            events.push(Event::OfficeLost);
-            events.extend(self.proposer.lose_office());
+            self.applied_batches = None;
+            events.push(Event::SteppedDown);
+            events.extend(self.proposer.step_down());
         }
         self.assume();
     }
@@ -53,7 +53,7 @@ impl Leader {
         self.assuming = Some(term);
         let node = self.node.clone();
         self.jobs.spawn(async move {
-            let assumed = node.assume(term, |_, replica| replica.state().clock()).await;
+            let assumed = node.become_leader(term, |_, replica| replica.state().clock()).await;
             Job::Assumed(term, assumed)
         });
     }
@@ -69,11 +69,11 @@ impl Leader {
         match assumed {
             Ok((clock, sink)) if is_leading => {
                 tracing::info!(%term, "became leader");
-                self.sink = Some(sink);
+                self.applied_batches = Some(sink);
                 // A new leader was just acknowledged by a quorum.
                 self.has_quorum = true;
-                self.proposer.take_office(term, clock);
-                events.push(Event::OfficeTaken { term, wall: self.config.wall.now() });
+                self.proposer.become_leader(term, clock);
+                events.push(Event::BecameLeader { term, wall: self.config.wall.now() });
             }
             Ok(_) => self.assume(),
             Err(error) => {
@@ -87,8 +87,8 @@ impl Leader {
     }
 
     /// Updates the quorum status from the time since the last acknowledgement, and logs changes.
-    pub(crate) fn look_for_quorum(&mut self, acknowledged: Option<Duration>) {
-        let has_quorum = self.following.look(acknowledged, self.config.election_timeout_max);
+    pub(crate) fn check_quorum(&mut self, acknowledged: Option<Duration>) {
+        let has_quorum = self.quorum_check.check(acknowledged, self.config.election_timeout_max);
         let had_quorum = std::mem::replace(&mut self.has_quorum, has_quorum);
         // The end of a term is logged elsewhere.
         let Some((term, silent)) = self.core.term().zip(acknowledged) else { return };
@@ -113,8 +113,8 @@ impl Leader {
                 {
                     return;
                 }
-                let met = self.node.peer_advertise(leader);
-                let advertise = met.or_else(|| {
+                let from_handshake = self.node.peer_advertise(leader);
+                let advertise = from_handshake.or_else(|| {
                     let known =
                         |replica: &Replica| replica.state().advertised(leader).map(str::to_owned);
                     self.node.read(known)
@@ -126,11 +126,11 @@ impl Leader {
             }
         };
         self.leadership.send_if_modified(|known| {
-            let is_news = *known != now;
-            if is_news {
+            let has_changed = *known != now;
+            if has_changed {
                 *known = now;
             }
-            is_news
+            has_changed
         });
     }
 }
@@ -138,10 +138,10 @@ impl Leader {
 /// Shutdown.
 impl Leader {
     /// Closes all streams after their queued messages and answers all pending calls.
-    pub(crate) async fn end(mut self) {
-        self.sink = None;
-        let mut events = vec![Event::OfficeLost];
-        events.extend(self.proposer.lose_office());
+    pub(crate) async fn shut_down(mut self) {
+        self.applied_batches = None;
+        let mut events = vec![Event::SteppedDown];
+        events.extend(self.proposer.step_down());
         // Keep a known successor, so that requests are still redirected to it.
         self.leadership.send_if_modified(|known| match known {
             Leadership::Leading { .. } => {
@@ -153,21 +153,21 @@ impl Leader {
         self.inbox.close();
         self.agents_inbox.close();
         while let Ok(message) = self.inbox.try_recv().or_else(|_| self.agents_inbox.try_recv()) {
-            self.take_in(message, &mut events);
+            self.receive(message, &mut events);
         }
-        self.act(events).await;
-        let landing = async {
+        self.step(events).await;
+        let drain = async {
             while let Some(job) = self.jobs.join_next().await {
                 let mut events = Vec::new();
-                self.finished(job, &mut events);
-                self.act(events).await;
+                self.job_finished(job, &mut events);
+                self.step(events).await;
             }
         };
-        if tokio::time::timeout(LANDING, landing).await.is_err() {
+        if tokio::time::timeout(DRAIN_TIMEOUT, drain).await.is_err() {
             tracing::warn!("shutting down with batches still in flight");
         }
-        self.waiting.end();
-        self.reading.shutdown().await;
+        self.waiters.fail_all();
+        self.reader_task.shutdown().await;
         self.watchers.shutdown().await;
     }
 }
@@ -177,15 +177,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quorum_is_lost_at_the_second_look_that_finds_it_silent() {
+    fn quorum_is_lost_after_two_late_checks() {
         let (timeout, soon, late) =
             (Duration::from_millis(600), Duration::from_millis(50), Duration::from_millis(700));
-        let mut following = Following::default();
-        assert!(!following.look(Some(late), timeout), "no timely acknowledgement yet");
-        assert!(following.look(Some(soon), timeout));
-        assert!(following.look(Some(late), timeout), "one late check is tolerated");
-        assert!(!following.look(Some(late), timeout));
-        assert!(following.look(Some(soon), timeout));
-        assert!(!following.look(None, timeout), "a follower has no quorum");
+        let mut quorum = QuorumCheck::default();
+        assert!(!quorum.check(Some(late), timeout), "no timely acknowledgement yet");
+        assert!(quorum.check(Some(soon), timeout));
+        assert!(quorum.check(Some(late), timeout), "one late check is tolerated");
+        assert!(!quorum.check(Some(late), timeout));
+        assert!(quorum.check(Some(soon), timeout));
+        assert!(!quorum.check(None, timeout), "a follower has no quorum");
     }
 }

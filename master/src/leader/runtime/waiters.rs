@@ -9,32 +9,32 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use crate::leader::core::handlers::explain::Findings;
-use crate::leader::types::event::{AskId, CallId, Event, Origin, WaiterId};
-use crate::leader::types::request::{Granted, NotSettled, ProposeFailure, Refusal};
-use crate::leader::types::scheduler::{SchedulerEvent, SchedulerRefusal};
+use crate::leader::types::event::{CallId, Event, Origin, RequestId, WaiterId};
+use crate::leader::types::request::{ProposeFailure, Reply, RequestError, WaitError};
+use crate::leader::types::scheduler::{SchedulerError, SchedulerEvent};
 use crate::state::operations::OperationRecord;
 
 /// Time after which a caller stops waiting for a proposal and its outcome counts as unknown.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-type Answer = Result<Granted, Refusal>;
-type End = Result<OperationRecord, NotSettled>;
+type Answer = Result<Reply, RequestError>;
+type WaitResult = Result<OperationRecord, WaitError>;
 /// The result of SUBSCRIBE: the scheduler's event stream.
-pub(crate) type Subscribed = Result<mpsc::Receiver<SchedulerEvent>, SchedulerRefusal>;
+pub(crate) type SubscribeResult = Result<mpsc::Receiver<SchedulerEvent>, SchedulerError>;
 
 /// All pending reply channels.
 #[derive(Default)]
-pub(crate) struct Waiting {
+pub(crate) struct Waiters {
     calls: BTreeMap<CallId, Caller>,
-    waiters: BTreeMap<WaiterId, (OperationId, oneshot::Sender<End>)>,
-    asks: BTreeMap<AskId, Asker>,
+    waiters: BTreeMap<WaiterId, (OperationId, oneshot::Sender<WaitResult>)>,
+    scheduler_calls: BTreeMap<RequestId, SchedulerCaller>,
     /// Explain requests, which are answered in the pass that receives them.
-    questions: BTreeMap<AskId, oneshot::Sender<Findings>>,
-    tickets: u64,
+    explains: BTreeMap<RequestId, oneshot::Sender<Findings>>,
+    last_id: u64,
 }
 
-struct Asker {
-    reply: AskReply,
+struct SchedulerCaller {
+    reply: SchedulerReply,
     since: Instant,
     is_proposed: bool,
     /// Set once an ACCEPT is proposed.
@@ -42,16 +42,16 @@ struct Asker {
 }
 
 /// The reply channel of a scheduler call.
-pub(crate) enum AskReply {
+pub(crate) enum SchedulerReply {
     /// SUBSCRIBE, with the stream to return on success.
-    Subscribe(mpsc::Receiver<SchedulerEvent>, oneshot::Sender<Subscribed>),
+    Subscribe(mpsc::Receiver<SchedulerEvent>, oneshot::Sender<SubscribeResult>),
     /// Any other call.
-    Call(oneshot::Sender<Result<(), SchedulerRefusal>>),
+    Call(oneshot::Sender<Result<(), SchedulerError>>),
 }
 
-impl AskReply {
+impl SchedulerReply {
     /// Sends the reply. The scheduler may have dropped the receiver.
-    fn send(self, answer: Result<(), SchedulerRefusal>) {
+    fn send(self, answer: Result<(), SchedulerError>) {
         match self {
             Self::Subscribe(stream, reply) => drop(reply.send(answer.map(|()| stream))),
             Self::Call(reply) => drop(reply.send(answer)),
@@ -67,52 +67,52 @@ struct Caller {
     operation_id: Option<OperationId>,
 }
 
-impl Waiting {
-    pub(crate) fn call(&mut self, reply: oneshot::Sender<Answer>) -> CallId {
-        let call_id = CallId(self.ticket());
+impl Waiters {
+    pub(crate) fn add_call(&mut self, reply: oneshot::Sender<Answer>) -> CallId {
+        let call_id = CallId(self.next_id());
         let caller =
             Caller { reply, since: Instant::now(), is_proposed: false, operation_id: None };
         self.calls.insert(call_id, caller);
         call_id
     }
 
-    pub(crate) fn wait(
+    pub(crate) fn add_wait(
         &mut self,
         operation_id: OperationId,
-        reply: oneshot::Sender<End>,
+        reply: oneshot::Sender<WaitResult>,
     ) -> WaiterId {
-        let waiter_id = WaiterId(self.ticket());
+        let waiter_id = WaiterId(self.next_id());
         self.waiters.insert(waiter_id, (operation_id, reply));
         waiter_id
     }
 
-    pub(crate) fn ask(&mut self, reply: AskReply) -> AskId {
-        let ask_id = AskId(self.ticket());
+    pub(crate) fn add_scheduler_call(&mut self, reply: SchedulerReply) -> RequestId {
+        let request_id = RequestId(self.next_id());
         let since = Instant::now();
-        let asker = Asker { reply, since, is_proposed: false, operation_id: None };
-        self.asks.insert(ask_id, asker);
-        ask_id
+        let caller = SchedulerCaller { reply, since, is_proposed: false, operation_id: None };
+        self.scheduler_calls.insert(request_id, caller);
+        request_id
     }
 
-    pub(crate) fn question(&mut self, reply: oneshot::Sender<Findings>) -> AskId {
-        let ask_id = AskId(self.ticket());
-        self.questions.insert(ask_id, reply);
-        ask_id
+    pub(crate) fn add_explain(&mut self, reply: oneshot::Sender<Findings>) -> RequestId {
+        let request_id = RequestId(self.next_id());
+        self.explains.insert(request_id, reply);
+        request_id
     }
 
-    fn ticket(&mut self) -> u64 {
-        self.tickets += 1;
-        self.tickets
+    fn next_id(&mut self) -> u64 {
+        self.last_id += 1;
+        self.last_id
     }
 
     /// Marks a call as proposed. From then on, its outcome may be unknown.
     pub(crate) fn proposed(&mut self, origin: &Origin, operation_id: Option<OperationId>) {
         match origin {
-            Origin::Subscribe(ask_id)
-            | Origin::Ask(ask_id)
-            | Origin::Suppress(ask_id, _)
-            | Origin::Accept(ask_id) => {
-                if let Some(asker) = self.asks.get_mut(ask_id) {
+            Origin::Subscribe(request_id)
+            | Origin::Scheduler(request_id)
+            | Origin::Suppress(request_id, _)
+            | Origin::Accept(request_id) => {
+                if let Some(asker) = self.scheduler_calls.get_mut(request_id) {
                     asker.is_proposed = true;
                     asker.operation_id = operation_id;
                 }
@@ -126,12 +126,12 @@ impl Waiting {
             Origin::Session(_)
             | Origin::Report(_)
             | Origin::Tasks(_)
-            | Origin::Departures
+            | Origin::Disconnects
             | Origin::Absences
             | Origin::Presence(_)
-            | Origin::Farewell(_)
+            | Origin::Unregister(_)
             | Origin::Removal(_)
-            | Origin::Nobody => {}
+            | Origin::Internal => {}
         }
     }
 
@@ -143,20 +143,24 @@ impl Waiting {
         }
     }
 
-    pub(super) fn answer_wait(&mut self, waiter_id: WaiterId, end: End) {
+    pub(super) fn answer_wait(&mut self, waiter_id: WaiterId, end: WaitResult) {
         if let Some((_, reply)) = self.waiters.remove(&waiter_id) {
             drop(reply.send(end));
         }
     }
 
-    pub(super) fn answer_ask(&mut self, ask_id: AskId, answer: Result<(), SchedulerRefusal>) {
-        if let Some(asker) = self.asks.remove(&ask_id) {
-            asker.reply.send(answer);
+    pub(super) fn answer_scheduler(
+        &mut self,
+        request_id: RequestId,
+        answer: Result<(), SchedulerError>,
+    ) {
+        if let Some(caller) = self.scheduler_calls.remove(&request_id) {
+            caller.reply.send(answer);
         }
     }
 
-    pub(super) fn answer_question(&mut self, ask_id: AskId, findings: Findings) {
-        if let Some(reply) = self.questions.remove(&ask_id) {
+    pub(super) fn answer_explain(&mut self, request_id: RequestId, findings: Findings) {
+        if let Some(reply) = self.explains.remove(&request_id) {
             drop(reply.send(findings));
         }
     }
@@ -168,16 +172,17 @@ impl Waiting {
             self.calls.iter().filter(|(_, caller)| is_late(caller)).map(|(id, _)| *id).collect();
         for call_id in late {
             if let Some(caller) = self.calls.remove(&call_id) {
-                caller.give_up();
+                caller.fail();
             }
         }
-        let is_late = |asker: &Asker| asker.is_proposed && asker.since.elapsed() > CALL_TIMEOUT;
-        for (_, asker) in self.asks.extract_if(.., |_, asker| is_late(asker)) {
-            asker.give_up();
+        let is_late =
+            |asker: &SchedulerCaller| asker.is_proposed && asker.since.elapsed() > CALL_TIMEOUT;
+        for (_, asker) in self.scheduler_calls.extract_if(.., |_, asker| is_late(asker)) {
+            asker.fail();
         }
-        let gone: Vec<WaiterId> =
+        let cancelled: Vec<WaiterId> =
             self.waiters.iter().filter(|(_, (_, r))| r.is_closed()).map(|(id, _)| *id).collect();
-        let ended = gone.into_iter().filter_map(|waiter_id| {
+        let ended = cancelled.into_iter().filter_map(|waiter_id| {
             let (operation_id, _) = self.waiters.remove(&waiter_id)?;
             Some(Event::WaitEnded { waiter_id, operation_id })
         });
@@ -185,32 +190,32 @@ impl Waiting {
     }
 
     /// Fails all remaining calls.
-    pub(crate) fn end(&mut self) {
-        std::mem::take(&mut self.calls).into_values().for_each(Caller::give_up);
-        std::mem::take(&mut self.asks).into_values().for_each(Asker::give_up);
+    pub(crate) fn fail_all(&mut self) {
+        std::mem::take(&mut self.calls).into_values().for_each(Caller::fail);
+        std::mem::take(&mut self.scheduler_calls).into_values().for_each(SchedulerCaller::fail);
         for (_, reply) in std::mem::take(&mut self.waiters).into_values() {
-            drop(reply.send(Err(NotSettled::LeadershipLost)));
+            drop(reply.send(Err(WaitError::LeadershipLost)));
         }
     }
 }
 
 impl Caller {
-    fn give_up(self) {
+    fn fail(self) {
         let failure = match self.is_proposed {
             true => ProposeFailure::Unknown { operation_id: self.operation_id },
             false => ProposeFailure::NoLeader,
         };
-        drop(self.reply.send(Err(Refusal::Propose(failure))));
+        drop(self.reply.send(Err(RequestError::Propose(failure))));
     }
 }
 
-impl Asker {
+impl SchedulerCaller {
     /// Fails the call. Every call except ACCEPT is safe to retry, whatever its outcome.
-    fn give_up(self) {
+    fn fail(self) {
         let failure = match self.operation_id {
             operation_id @ Some(_) => ProposeFailure::Unknown { operation_id },
             None => ProposeFailure::NoLeader,
         };
-        self.reply.send(Err(SchedulerRefusal::Propose(failure)));
+        self.reply.send(Err(SchedulerError::Propose(failure)));
     }
 }

@@ -73,8 +73,8 @@ impl Master {
             offer_timeout: None,
             agent_reregister_timeout: Duration::from_secs(600),
             weights: BTreeMap::new(),
-            removal: Removal::default(),
-            forgetting: Forgetting::default(),
+            removal: RemovalPolicy::default(),
+            agent_gc: AgentGcPolicy::default(),
         };
         let handle = Leader::start(node.clone(), config);
         Self { node, handle }
@@ -85,7 +85,11 @@ impl Master {
         self.node.shutdown().await;
     }
 
-    async fn call(&self, agent_id: &AgentId, operation: Operation) -> Result<Accepted, Refusal> {
+    async fn call(
+        &self,
+        agent_id: &AgentId,
+        operation: Operation,
+    ) -> Result<Accepted, RequestError> {
         let (principal, source) = (Some(Principal::new("ops")), SourceAddr("test".into()));
         let agent_id = agent_id.clone();
         let (key, if_version) = (None, None);
@@ -121,18 +125,18 @@ async fn within<F: Future>(future: F) -> F::Output {
 /// The agent's end of a session, connected directly to the leader.
 struct Agent {
     id: AgentId,
-    say: mpsc::UnboundedSender<AgentMessage>,
-    hear: Receiver<Fenced>,
+    sender: mpsc::UnboundedSender<AgentMessage>,
+    receiver: Receiver<Fenced>,
 }
 
 impl Agent {
     async fn register(master: &Master, applied: &[Operation]) -> Self {
-        let (say, said) = mpsc::unbounded_channel();
-        let said = UnboundedReceiverStream::new(said).map(Box::new).boxed();
+        let (sender, stream) = mpsc::unbounded_channel();
+        let stream = UnboundedReceiverStream::new(stream).map(Box::new).boxed();
         let address = SourceAddr("127.0.0.1:1".into());
-        let hear = master.handle.open_session(None, address, said).await.unwrap();
-        say.send(AgentMessage::Register(Box::new(registration(applied)))).unwrap();
-        let mut agent = Self { id: AgentId::parse("unknown").unwrap(), say, hear };
+        let receiver = master.handle.open_session(None, address, stream).await.unwrap();
+        sender.send(AgentMessage::Register(Box::new(registration(applied)))).unwrap();
+        let mut agent = Self { id: AgentId::parse("unknown").unwrap(), sender, receiver };
         match agent.next().await {
             MasterMessage::Welcome { agent_id, .. } => agent.id = agent_id,
             other => panic!("no welcome: {other:?}"),
@@ -145,7 +149,7 @@ impl Agent {
     /// tick and is skipped.
     async fn receive(&mut self) -> Option<MasterMessage> {
         loop {
-            let message = *within(self.hear.next()).await?.1;
+            let message = *within(self.receiver.next()).await?.1;
             if !matches!(message, MasterMessage::Masters(_)) {
                 return Some(message);
             }
@@ -217,7 +221,7 @@ fn reserve(amount: i64) -> Operation {
 }
 
 #[tokio::test]
-async fn operation_from_call_to_confirmation_and_over_a_restart() {
+async fn operations_are_confirmed_and_survive_a_restart() {
     let folder = tempfile::tempdir().unwrap();
     let address = free_address();
     let master = Master::start_on(folder.path(), &address).await;
@@ -228,9 +232,9 @@ async fn operation_from_call_to_confirmation_and_over_a_restart() {
     assert_eq!(orders.len(), 1);
     assert_eq!((orders[0].seq, &orders[0].operation_id), (Seq(1), &accepted.operation_id));
 
-    let settled = master.handle.settled(&accepted.operation_id, DEADLINE);
+    let settled = master.handle.wait_for_operation(&accepted.operation_id, DEADLINE);
     let report = AgentMessage::Report { upto: Seq(1), exceptions: BTreeMap::new() };
-    agent.say.send(report).unwrap();
+    agent.sender.send(report).unwrap();
     assert_eq!(within(settled).await.unwrap().state, OperationState::Finished);
     assert_eq!(agent.next().await, MasterMessage::Acknowledge { upto: Seq(1) });
 
@@ -262,23 +266,23 @@ async fn operation_from_call_to_confirmation_and_over_a_restart() {
 }
 
 #[tokio::test]
-async fn refusals_write_nothing() {
+async fn rejected_calls_write_nothing() {
     let folder = tempfile::tempdir().unwrap();
     let master = Master::start(folder.path()).await;
     let agent = Agent::register(&master, &[]).await;
     let applied = master.node.status().applied;
     match master.call(&agent.id, reserve(1001)).await {
-        Err(Refusal::Rejected(Rejection::Insufficient { .. })) => {}
+        Err(RequestError::Rejected(Rejection::Insufficient { .. })) => {}
         other => panic!("not rejected: {other:?}"),
     }
     let nobody = AgentId::parse("nobody").unwrap();
     match master.call(&nobody, reserve(1)).await {
-        Err(Refusal::Rejected(Rejection::UnknownAgent { .. })) => {}
+        Err(RequestError::Rejected(Rejection::UnknownAgent { .. })) => {}
         other => panic!("not rejected: {other:?}"),
     }
     let unknown = OperationId::parse("9-9").unwrap();
-    let end = within(master.handle.settled(&unknown, DEADLINE)).await;
-    assert_eq!(end, Err(NotSettled::UnknownOperation));
+    let end = within(master.handle.wait_for_operation(&unknown, DEADLINE)).await;
+    assert_eq!(end, Err(WaitError::UnknownOperation));
     assert_eq!(master.node.status().applied, applied);
     master.stop().await;
 }
@@ -306,25 +310,27 @@ async fn concurrent_calls_share_entries() {
 
 /// A pending call is answered when the master stops.
 #[tokio::test]
-async fn nobody_is_left_without_an_answer() {
+async fn shutdown_answers_pending_calls() {
     let folder = tempfile::tempdir().unwrap();
     let master = Master::start(folder.path()).await;
     let agent = Agent::register(&master, &[]).await;
     let accepted = master.call(&agent.id, reserve(1)).await.unwrap();
     let handle = master.handle.clone();
     let waiting =
-        tokio::spawn(async move { handle.settled(&accepted.operation_id, DEADLINE).await });
+        tokio::spawn(
+            async move { handle.wait_for_operation(&accepted.operation_id, DEADLINE).await },
+        );
     // The wait is answered whether it reaches the inbox before or after the shutdown.
     tokio::task::yield_now().await;
     within(master.handle.shutdown()).await;
-    assert_eq!(within(waiting).await.unwrap(), Err(NotSettled::LeadershipLost));
-    let refusal = master.call(&agent.id, reserve(1)).await.unwrap_err();
-    assert_eq!(refusal, Refusal::Propose(ProposeFailure::NoLeader));
+    assert_eq!(within(waiting).await.unwrap(), Err(WaitError::LeadershipLost));
+    let error = master.call(&agent.id, reserve(1)).await.unwrap_err();
+    assert_eq!(error, RequestError::Propose(ProposeFailure::NoLeader));
     master.node.shutdown().await;
 }
 
 #[tokio::test]
-async fn another_master_goes_on() {
+async fn new_leader_resumes_pending_orders() {
     let folder = tempfile::tempdir().unwrap();
     let peers: BTreeMap<MasterId, String> =
         (1..=3).map(|id| (MasterId(id), free_address())).collect();
@@ -360,8 +366,9 @@ async fn another_master_goes_on() {
     assert_eq!(orders[0].operation_id, accepted.operation_id);
     assert_eq!(orders.len(), 2);
     let report = AgentMessage::Report { upto: Seq(2), exceptions: BTreeMap::new() };
-    back.say.send(report).unwrap();
-    let end = within(second.handle.settled(&accepted.operation_id, DEADLINE)).await.unwrap();
+    back.sender.send(report).unwrap();
+    let end =
+        within(second.handle.wait_for_operation(&accepted.operation_id, DEADLINE)).await.unwrap();
     assert_eq!(end.state, OperationState::Finished);
 
     // Every master persists the cluster id for the peer handshake.

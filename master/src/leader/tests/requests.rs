@@ -17,7 +17,7 @@ fn keyed(agent_id: &AgentId, key: &str, operation: Operation) -> Call {
     }
 }
 
-fn together(operations: Vec<(&AgentId, Operation)>) -> Transaction {
+fn transaction_of(operations: Vec<(&AgentId, Operation)>) -> Transaction {
     let operations = operations.into_iter().map(|(id, operation)| (id.clone(), operation));
     Transaction {
         principal: Some(Principal::new("ops")),
@@ -40,10 +40,10 @@ async fn r07_key_survives_a_restart() {
     let first = within(master.handle.execute(call.clone())).await.unwrap();
     let again = within(master.handle.execute(call.clone())).await.unwrap();
     assert_eq!(again, first);
-    master.node.snapshot().await.unwrap();
+    master.node.build_snapshot().await.unwrap();
     let refused = keyed(&agent.id, "k2", reserve(5000));
     let refusal = within(master.handle.execute(refused.clone())).await.unwrap_err();
-    assert!(matches!(refusal, Refusal::Rejected(Rejection::Insufficient { .. })), "{refusal}");
+    assert!(matches!(refusal, RequestError::Rejected(Rejection::Insufficient { .. })), "{refusal}");
     master.stop().await;
 
     let master = Master::start_on(folder.path(), &address).await;
@@ -51,7 +51,7 @@ async fn r07_key_survives_a_restart() {
     assert_eq!(within(master.handle.execute(refused)).await.unwrap_err(), refusal);
     let other = keyed(&agent.id, "k1", reserve(3));
     let reused = within(master.handle.execute(other)).await.unwrap_err();
-    assert!(matches!(reused, Refusal::Rejected(Rejection::KeyReused { .. })), "{reused}");
+    assert!(matches!(reused, RequestError::Rejected(Rejection::KeyReused { .. })), "{reused}");
     let view = within(master.handle.view(Consistency::Linearizable)).await.unwrap();
     let total = &view.state.agent(&agent.id).unwrap().total;
     assert!(total.contains_one(&cpus(2, &["ads"])) && !total.contains_one(&cpus(3, &["ads"])));
@@ -61,12 +61,12 @@ async fn r07_key_survives_a_restart() {
 
 /// A transaction takes one entry, sends its orders in sequence, and records its outcome.
 #[tokio::test]
-async fn transaction_from_call_to_end() {
+async fn transaction_is_one_entry_and_finishes() {
     let folder = tempfile::tempdir().unwrap();
     let master = Master::start(folder.path()).await;
     let mut agent = Agent::register(&master, &[]).await;
     let before = master.node.status().applied.unwrap();
-    let transaction = together(vec![(&agent.id, reserve(2)), (&agent.id, reserve(3))]);
+    let transaction = transaction_of(vec![(&agent.id, reserve(2)), (&agent.id, reserve(3))]);
     let accepted = within(master.handle.transact(transaction)).await.unwrap();
     assert_eq!(master.node.status().applied.unwrap(), before.next());
     assert_eq!(accepted.operation_ids.len(), 2);
@@ -81,9 +81,9 @@ async fn transaction_from_call_to_end() {
     });
     assert_eq!(state(view), TransactionState::Committed);
     let report = AgentMessage::Report { upto: Seq(2), exceptions: BTreeMap::new() };
-    agent.say.send(report).unwrap();
+    agent.sender.send(report).unwrap();
     for id in &accepted.operation_ids {
-        let end = within(master.handle.settled(id, DEADLINE)).await.unwrap();
+        let end = within(master.handle.wait_for_operation(id, DEADLINE)).await.unwrap();
         assert_eq!(end.state, OperationState::Finished);
     }
     let view = within(master.handle.view(Consistency::Linearizable)).await.unwrap();
@@ -93,17 +93,17 @@ async fn transaction_from_call_to_end() {
 
 /// Neither a rejected transaction nor a dry run writes to the log.
 #[tokio::test]
-async fn what_is_refused_or_tried_writes_nothing() {
+async fn rejections_and_dry_runs_write_nothing() {
     let folder = tempfile::tempdir().unwrap();
     let master = Master::start(folder.path()).await;
     let agent = Agent::register(&master, &[]).await;
     let applied = master.node.status().applied;
-    let too_much = together(vec![(&agent.id, reserve(2)), (&agent.id, reserve(999))]);
+    let too_much = transaction_of(vec![(&agent.id, reserve(2)), (&agent.id, reserve(999))]);
     let tried = within(master.handle.dry_run(&Request::Transact(too_much.clone()))).await.unwrap();
     assert!(tried.changes.is_empty());
     assert_eq!(tried.failing[0].position, Some(1));
     match within(master.handle.transact(too_much)).await {
-        Err(Refusal::Rejected(Rejection::Member { position: 1, .. })) => {}
+        Err(RequestError::Rejected(Rejection::Member { position: 1, .. })) => {}
         other => panic!("not rejected: {other:?}"),
     }
     let mut call = keyed(&agent.id, "k", reserve(2));
@@ -114,7 +114,9 @@ async fn what_is_refused_or_tried_writes_nothing() {
     call.key = None;
     call.if_version = Some(version + 1);
     match within(master.handle.execute(call.clone())).await {
-        Err(Refusal::Rejected(Rejection::VersionMoved { found, .. })) => assert_eq!(found, version),
+        Err(RequestError::Rejected(Rejection::VersionMismatch { found, .. })) => {
+            assert_eq!(found, version)
+        }
         other => panic!("not rejected: {other:?}"),
     }
     assert_eq!(master.node.status().applied, applied);
@@ -126,10 +128,10 @@ async fn what_is_refused_or_tried_writes_nothing() {
 
 /// The leader proposes a call that breaks an invariant, so that `apply` raises the alarm.
 #[test]
-fn broken_invariant_is_for_the_log_to_find() {
+fn call_that_breaks_an_invariant_is_proposed() {
     use crate::leader::core::Core;
     use crate::leader::types::event::{Action, CallId, Event, Origin, Proposal};
-    use crate::state::tests::{agent_id, breaking, corrupted};
+    use crate::state::tests::{agent_id, corrupted, invariant_breaking_operation};
 
     let state = corrupted();
     let mut core = Core::new(Settings {
@@ -138,18 +140,18 @@ fn broken_invariant_is_for_the_log_to_find() {
         offer_timeout: None,
         agent_reregister_timeout: DEADLINE,
         weights: BTreeMap::new(),
-        removal: crate::leader::Removal::default(),
-        forgetting: crate::leader::Forgetting::default(),
+        removal: crate::leader::RemovalPolicy::default(),
+        agent_gc: crate::leader::AgentGcPolicy::default(),
     });
     let (term, wall) = (Term(1), Timestamp::default());
-    core.step(&state, Event::OfficeTaken { term, wall }, Timestamp::default());
+    core.step(&state, Event::BecameLeader { term, wall }, Timestamp::default());
     let call = Call {
         principal: None,
         source: SourceAddr("test".into()),
         key: None,
         if_version: None,
         agent_id: agent_id(),
-        operation: breaking(),
+        operation: invariant_breaking_operation(),
     };
     let request = Box::new(Request::Operate(call));
     let call_id = CallId(1);

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use resources::task::framework::FrameworkInfo;
 use resources::task::{StatusSource, StatusUpdate, TaskInfo, TaskState, TaskStatus};
 use resources::types::id::{FrameworkId, StreamId, TaskId, UpdateId};
-use resources::types::raw_message::Opaque;
+use resources::types::raw_message::RawMessage;
 
 use super::*;
 use crate::leader::types::scheduler::{
-    Ask, Offer, SchedulerCall, SchedulerEvent, SchedulerRefusal, Subscribing,
+    Offer, SchedulerCall, SchedulerError, SchedulerEvent, SchedulerRequest, SubscribeRequest,
 };
 use crate::state::command::accept::{LaunchedTask, Step};
 use crate::state::command::{Notice, Subscription};
@@ -20,7 +20,7 @@ struct Scheduler {
     events: mpsc::Receiver<SchedulerEvent>,
 }
 
-fn subscribing(id: Option<&FrameworkId>, stream: &str) -> Subscribing {
+fn subscribe_request(id: Option<&FrameworkId>, stream: &str) -> SubscribeRequest {
     let info = FrameworkInfo {
         name: "web".to_owned(),
         user: "root".to_owned(),
@@ -31,14 +31,14 @@ fn subscribing(id: Option<&FrameworkId>, stream: &str) -> Subscribing {
         checkpoint: true,
         hostname: String::new(),
         min_allocatable: BTreeMap::new(),
-        wire: Opaque::default(),
+        wire: RawMessage::default(),
     };
-    Subscribing {
+    SubscribeRequest {
         framework_id: id.cloned(),
         subscription: Subscription {
             info,
             suppressed: BTreeSet::new(),
-            constraints: Opaque::default(),
+            constraints: RawMessage::default(),
         },
         principal: None,
         source: SourceAddr("test".into()),
@@ -48,9 +48,9 @@ fn subscribing(id: Option<&FrameworkId>, stream: &str) -> Subscribing {
 
 impl Scheduler {
     async fn subscribe(master: &Master, id: Option<&FrameworkId>, stream: &str) -> Self {
-        let subscribing = subscribing(id, stream);
-        let stream_id = subscribing.stream_id.clone();
-        let mut events = within(master.handle.subscribe(subscribing)).await.unwrap();
+        let request = subscribe_request(id, stream);
+        let stream_id = request.stream_id.clone();
+        let mut events = within(master.handle.subscribe(request)).await.unwrap();
         let Some(SchedulerEvent::Subscribed(id, _)) = within(events.recv()).await else {
             panic!("not subscribed")
         };
@@ -58,13 +58,13 @@ impl Scheduler {
         Self { id, stream_id, events }
     }
 
-    async fn call(&self, master: &Master, ask: Ask) -> Result<(), SchedulerRefusal> {
+    async fn call(&self, master: &Master, request: SchedulerRequest) -> Result<(), SchedulerError> {
         let call = SchedulerCall {
             framework_id: self.id.clone(),
             stream_id: Some(self.stream_id.clone()),
             principal: None,
             source: SourceAddr("test".into()),
-            ask,
+            request,
         };
         within(master.handle.schedule(call)).await
     }
@@ -92,14 +92,14 @@ fn launch(task: &str) -> Step {
         task_id: TaskId::parse(task).unwrap(),
         name: task.to_owned(),
         resources: vec![cpus(1, &[])],
-        wire: Opaque::default(),
+        wire: RawMessage::default(),
     };
     Step::Launch { tasks: vec![LaunchedTask { task, executor: None, refused: None }] }
 }
 
-fn accept(offers: &[Offer], steps: Vec<Step>) -> Ask {
+fn accept(offers: &[Offer], steps: Vec<Step>) -> SchedulerRequest {
     let offer_ids = offers.iter().map(|offer| offer.offer_id.clone()).collect();
-    Ask::Accept { offer_ids, steps, refuse: Duration::ZERO }
+    SchedulerRequest::Accept { offer_ids, steps, refuse: Duration::ZERO }
 }
 
 fn running(framework_id: &FrameworkId, task: &str) -> AgentMessage {
@@ -115,15 +115,15 @@ fn running(framework_id: &FrameworkId, task: &str) -> AgentMessage {
         at: Timestamp::default(),
         unreachable_at: None,
         healthy: None,
-        data: Opaque::default(),
-        wire: Opaque::default(),
+        data: RawMessage::default(),
+        wire: RawMessage::default(),
     };
     let framework_id = framework_id.clone();
     AgentMessage::Statuses(vec![StatusUpdate { framework_id, status, latest: TaskState::Running }])
 }
 
 #[tokio::test]
-async fn from_offer_to_status_and_over_a_restart() {
+async fn launched_task_survives_a_restart() {
     let folder = tempfile::tempdir().unwrap();
     let address = free_address();
     let master = Master::start_on(folder.path(), &address).await;
@@ -139,7 +139,7 @@ async fn from_offer_to_status_and_over_a_restart() {
 
     scheduler.call(&master, accept(&offers, vec![launch("t1")])).await.unwrap();
     assert_eq!(agent.orders().await.len(), 1);
-    agent.say.send(running(&scheduler.id, "t1")).unwrap();
+    agent.sender.send(running(&scheduler.id, "t1")).unwrap();
     // The remaining resources may be offered before or after the status arrives.
     let status = loop {
         match within(scheduler.events.recv()).await {
@@ -156,11 +156,11 @@ async fn from_offer_to_status_and_over_a_restart() {
     master.stop().await;
     while within(scheduler.events.recv()).await.is_some() {}
     let master = Master::start_on(folder.path(), &address).await;
-    let refusal = scheduler.call(&master, Ask::Reconcile(Vec::new())).await.unwrap_err();
-    assert_eq!(refusal, SchedulerRefusal::NotSubscribed);
+    let error = scheduler.call(&master, SchedulerRequest::Reconcile(Vec::new())).await.unwrap_err();
+    assert_eq!(error, SchedulerError::NotSubscribed);
     let mut back = Scheduler::subscribe(&master, Some(&scheduler.id), "x2").await;
     assert_eq!(back.id, scheduler.id);
-    back.call(&master, Ask::Reconcile(Vec::new())).await.unwrap();
+    back.call(&master, SchedulerRequest::Reconcile(Vec::new())).await.unwrap();
     assert_eq!(back.status().await.state, TaskState::Running);
 
     // The old offer is invalid, but the retry still reports the running task by its id.
@@ -172,7 +172,7 @@ async fn from_offer_to_status_and_over_a_restart() {
 
 /// A dropped stream disconnects the framework in the state and frees its offers.
 #[tokio::test]
-async fn dropped_stream_is_a_departure() {
+async fn dropped_stream_disconnects_the_framework() {
     let folder = tempfile::tempdir().unwrap();
     let master = Master::start(folder.path()).await;
     let _agent = Agent::register(&master, &[]).await;

@@ -10,7 +10,7 @@ use proto::mesos::v1::scheduler::attribute_constraint::selector::{
     PseudoattributeType, Selector as WireSelector,
 };
 use proto::mesos::v1::scheduler::{AttributeConstraint, attribute_constraint};
-use resources::types::raw_message::Opaque;
+use resources::types::raw_message::RawMessage;
 use resources::types::role::Role;
 
 use crate::allocator::frameworks::constraints::{
@@ -22,8 +22,8 @@ use crate::allocator::frameworks::constraints::{
 /// # Errors
 /// Returns the first problem: a malformed message, an invalid role, an invalid or oversized
 /// pattern, or an empty constraint.
-pub fn offer_constraints(given: &Opaque) -> Result<BTreeMap<Role, Constraints>, String> {
-    let wire = OfferConstraints::decode(given.as_bytes()).map_err(|error| error.to_string())?;
+pub fn offer_constraints(encoded: &RawMessage) -> Result<BTreeMap<Role, Constraints>, String> {
+    let wire = OfferConstraints::decode(encoded.as_bytes()).map_err(|error| error.to_string())?;
     let mut constraints = BTreeMap::new();
     for (role, groups) in wire.role_constraints {
         let of_role = |reason: String| format!("offer constraints of role '{role}': {reason}");

@@ -5,7 +5,7 @@ use std::fmt;
 use resources::cluster::message::{MasterMessage, Order};
 
 use super::event::{Action, Origin, Proposal};
-use super::request::{Granted, Request};
+use super::request::{Reply, Request};
 use super::scheduler::{InverseOffer, Offer, SchedulerEvent};
 use crate::state::command::IdempotencyKey;
 use crate::state::operations::describe;
@@ -14,23 +14,23 @@ impl fmt::Display for Action {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Propose(origin, proposal) => write!(f, "propose for {origin}: {proposal}"),
-            Self::Answer(call_id, Ok(Granted::Operation(accepted))) => write!(
+            Self::Answer(call_id, Ok(Reply::Operation(accepted))) => write!(
                 f,
                 "answer {call_id} accepted {} version {}",
                 accepted.operation_id, accepted.resource_version
             ),
-            Self::Answer(call_id, Ok(Granted::Rule)) => write!(f, "answer {call_id} ruled"),
-            Self::Answer(call_id, Ok(Granted::Transaction(accepted))) => {
+            Self::Answer(call_id, Ok(Reply::Rule)) => write!(f, "answer {call_id} ruled"),
+            Self::Answer(call_id, Ok(Reply::Transaction(accepted))) => {
                 write!(f, "answer {call_id} transacted {}", accepted.transaction_id)?;
                 let mut versions = accepted.versions.iter();
                 versions.try_for_each(|(id, version)| write!(f, " {id} version {version}"))
             }
-            Self::Answer(call_id, Ok(Granted::Purge(id))) => {
+            Self::Answer(call_id, Ok(Reply::Purge(id))) => {
                 write!(f, "answer {call_id} purge {id}")
             }
-            Self::Answer(call_id, Ok(Granted::Change(id))) => write!(f, "answer {call_id} {id}"),
-            Self::Answer(call_id, Ok(Granted::Nothing)) => write!(f, "answer {call_id} done"),
-            Self::Answer(call_id, Err(refusal)) => write!(f, "answer {call_id} {refusal}"),
+            Self::Answer(call_id, Ok(Reply::Change(id))) => write!(f, "answer {call_id} {id}"),
+            Self::Answer(call_id, Ok(Reply::Done)) => write!(f, "answer {call_id} done"),
+            Self::Answer(call_id, Err(error)) => write!(f, "answer {call_id} {error}"),
             Self::AnswerWait(waiter_id, answer) => match &**answer {
                 Ok(record) => write!(f, "answer {waiter_id} {record}"),
                 Err(not_settled) => write!(f, "answer {waiter_id} {not_settled}"),
@@ -41,13 +41,17 @@ impl fmt::Display for Action {
             }
             Self::Close(session_id) => write!(f, "close {session_id}"),
             Self::StartBarrier => f.write_str("start a read barrier"),
-            Self::AnswerAsk(ask_id, Ok(())) => write!(f, "answer {ask_id} done"),
-            Self::AnswerAsk(ask_id, Err(refusal)) => write!(f, "answer {ask_id} {refusal}"),
-            Self::AnswerQuestion(ask_id, Ok(findings)) => {
-                write!(f, "answer {ask_id} {} findings", findings.len())
+            Self::AnswerScheduler(request_id, Ok(())) => write!(f, "answer {request_id} done"),
+            Self::AnswerScheduler(request_id, Err(error)) => {
+                write!(f, "answer {request_id} {error}")
             }
-            Self::AnswerQuestion(ask_id, Err(failure)) => write!(f, "answer {ask_id} {failure}"),
-            Self::Say(stream_id, event) => write!(f, "say {stream_id} {event}"),
+            Self::AnswerExplain(request_id, Ok(findings)) => {
+                write!(f, "answer {request_id} {} findings", findings.len())
+            }
+            Self::AnswerExplain(request_id, Err(failure)) => {
+                write!(f, "answer {request_id} {failure}")
+            }
+            Self::SendEvent(stream_id, event) => write!(f, "say {stream_id} {event}"),
             Self::EndStream(stream_id) => write!(f, "end {stream_id}"),
         }
     }
@@ -127,14 +131,16 @@ impl fmt::Display for Origin {
             Self::Session(session_id) => session_id.fmt(f),
             Self::Report(agent_id) => write!(f, "a report of {agent_id}"),
             Self::Tasks(agent_id) => write!(f, "tasks of {agent_id}"),
-            Self::Subscribe(ask_id) | Self::Ask(ask_id) | Self::Accept(ask_id) => ask_id.fmt(f),
-            Self::Suppress(ask_id, _) => ask_id.fmt(f),
-            Self::Departures => f.write_str("departures"),
+            Self::Subscribe(request_id)
+            | Self::Scheduler(request_id)
+            | Self::Accept(request_id) => request_id.fmt(f),
+            Self::Suppress(request_id, _) => request_id.fmt(f),
+            Self::Disconnects => f.write_str("departures"),
             Self::Absences => f.write_str("absences"),
             Self::Presence(agent_id) => write!(f, "the presence of {agent_id}"),
-            Self::Farewell(session_id) => write!(f, "the farewell of {session_id}"),
+            Self::Unregister(session_id) => write!(f, "the farewell of {session_id}"),
             Self::Removal(framework_id) => write!(f, "the removal of {framework_id}"),
-            Self::Nobody => f.write_str("nobody"),
+            Self::Internal => f.write_str("nobody"),
         }
     }
 }
@@ -143,7 +149,7 @@ impl fmt::Display for Proposal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::FormCluster => f.write_str("form-cluster"),
-            Self::TakeOffice => f.write_str("take-office"),
+            Self::AnnounceLeader => f.write_str("take-office"),
             Self::Register { registration, .. } => write!(
                 f,
                 "register-agent {} boot {} applied {}",
@@ -162,9 +168,9 @@ impl fmt::Display for Proposal {
                     })?;
                     condition(f, transaction.key.as_ref(), transaction.if_versions.values())
                 }
-                Request::Rule(ruling) => {
-                    ruling.rule.fmt(f)?;
-                    condition(f, ruling.key.as_ref(), [].iter())
+                Request::Rule(rule_request) => {
+                    rule_request.rule.fmt(f)?;
+                    condition(f, rule_request.key.as_ref(), [].iter())
                 }
             },
             Self::Accept { accept, .. } => accept.fmt(f),
@@ -172,7 +178,7 @@ impl fmt::Display for Proposal {
                 write!(f, "empty-trash {agent_id} {role}/{id}")
             }
             Self::Reclaim { agent_id } => write!(f, "reclaim {agent_id}"),
-            Self::Administer(administration) => administration.kind.fmt(f),
+            Self::Administer(command) => command.kind.fmt(f),
             Self::Plain { kind, .. } => kind.fmt(f),
             Self::Confirm { agent_id, upto, exceptions } => {
                 write!(f, "confirm {agent_id} upto {upto}")?;

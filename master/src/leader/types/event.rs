@@ -17,10 +17,10 @@ use resources::types::id::{AgentId, FrameworkId, OperationId, Principal, Seq, St
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::request::{Administration, Granted, NotSettled, ProposeFailure, Refusal, Request};
-use super::scheduler::{SchedulerCall, SchedulerEvent, SchedulerRefusal, Subscribing};
-use crate::leader::core::handlers::explain::{Findings, Question};
-use crate::state::agents::reconcile::Held;
+use super::request::{AdminCommand, ProposeFailure, Reply, Request, RequestError, WaitError};
+use super::scheduler::{SchedulerCall, SchedulerError, SchedulerEvent, SubscribeRequest};
+use crate::leader::core::handlers::explain::{ExplainRequest, Findings};
+use crate::state::agents::reconcile::DiskState;
 use crate::state::command::accept::Accept;
 use crate::state::command::{CommandKind, Effect, Response, SourceAddr};
 use crate::state::operations::OperationRecord;
@@ -48,7 +48,7 @@ tickets! {
     /// Identifies an agent stream within this process.
     SessionId "s";
     /// Identifies a pending scheduler call or explain request within this process.
-    AskId "a";
+    RequestId "a";
 }
 
 /// The origin of a proposal, which receives its outcome.
@@ -63,25 +63,25 @@ pub enum Origin {
     /// An agent's task status updates.
     Tasks(AgentId),
     /// A SUBSCRIBE call.
-    Subscribe(AskId),
+    Subscribe(RequestId),
     /// A scheduler call that is answered once it is applied.
-    Ask(AskId),
+    Scheduler(RequestId),
     /// A SUPPRESS or REVIVE call, also answered once it is applied.
-    Suppress(AskId, FrameworkId),
+    Suppress(RequestId, FrameworkId),
     /// An ACCEPT call.
-    Accept(AskId),
+    Accept(RequestId),
     /// The disconnection of frameworks whose streams closed.
-    Departures,
+    Disconnects,
     /// The departure of silent agents.
     Absences,
     /// An agent's return, unreachability or completed drain.
     Presence(AgentId),
     /// An agent's unregistration.
-    Farewell(SessionId),
+    Unregister(SessionId),
     /// The removal of a framework after its failover timeout.
     Removal(FrameworkId),
     /// The leader itself, which does not need the outcome.
-    Nobody,
+    Internal,
 }
 
 /// A command that the core wants to propose. The proposer adds ids and timestamps.
@@ -90,7 +90,7 @@ pub enum Proposal {
     /// Assign the cluster id.
     FormCluster,
     /// Announce the leader.
-    TakeOffice,
+    AnnounceLeader,
     /// Register an agent.
     Register {
         /// Authenticated identity of the agent.
@@ -126,7 +126,7 @@ pub enum Proposal {
         agent_id: AgentId,
     },
     /// Execute an administrative command, which needs no operation id.
-    Administer(Box<Administration>),
+    Administer(Box<AdminCommand>),
     /// Any other command that needs no operation id.
     Plain {
         /// Authenticated identity of the caller.
@@ -154,7 +154,7 @@ pub enum Proposal {
         /// Resources in the log that the agent lacks.
         missing: Vec<Resource>,
         /// The state that the agent reported.
-        held: Held,
+        held: DiskState,
     },
     /// Raise an alarm for operators.
     RaiseAlarm {
@@ -169,14 +169,14 @@ pub enum Proposal {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
     /// This master became leader and has applied all entries of earlier terms.
-    OfficeTaken {
+    BecameLeader {
         /// The new term.
         term: Term,
         /// Wall time, for the statuses that the leader generates.
         wall: Timestamp,
     },
     /// This master lost leadership or is shutting down.
-    OfficeLost,
+    SteppedDown,
     /// An operator call arrived.
     CallArrived {
         /// The id to reply to.
@@ -185,11 +185,11 @@ pub enum Event {
         request: Box<Request>,
     },
     /// An administrative command arrived.
-    AdministrationArrived {
+    AdminCommandArrived {
         /// The id to reply to.
         call_id: CallId,
         /// The command.
-        administration: Box<Administration>,
+        command: Box<AdminCommand>,
     },
     /// A caller started to wait for an operation.
     WaitArrived {
@@ -239,7 +239,7 @@ pub enum Event {
         address: SourceAddr,
     },
     /// An agent sent a message.
-    SessionSpoke {
+    AgentMessage {
         /// The agent's session.
         session_id: SessionId,
         /// The message.
@@ -253,23 +253,23 @@ pub enum Event {
     /// A SUBSCRIBE call arrived, and its stream is open.
     SubscribeArrived {
         /// The id to reply to.
-        ask_id: AskId,
+        request_id: RequestId,
         /// The request.
-        subscribing: Box<Subscribing>,
+        request: Box<SubscribeRequest>,
     },
     /// Any other scheduler call arrived.
-    AskArrived {
+    SchedulerCallArrived {
         /// The id to reply to.
-        ask_id: AskId,
+        request_id: RequestId,
         /// The call.
         call: Box<SchedulerCall>,
     },
     /// An operator asked why a framework gets no offers.
-    QuestionArrived {
+    ExplainArrived {
         /// The id to reply to.
-        ask_id: AskId,
+        request_id: RequestId,
         /// The framework and agents to check.
-        question: Box<Question>,
+        request: Box<ExplainRequest>,
     },
     /// A scheduler stream closed or its queue overflowed.
     StreamEnded {
@@ -289,7 +289,7 @@ pub enum Event {
         addresses: Vec<String>,
     },
     /// The periodic timer fired.
-    Ticked {
+    Tick {
         /// Whether a quorum answered within the longest election timeout.
         has_quorum: bool,
     },
@@ -301,9 +301,9 @@ pub enum Action {
     /// Add a proposal to the next batch.
     Propose(Origin, Proposal),
     /// Answer an operator call.
-    Answer(CallId, Result<Granted, Refusal>),
+    Answer(CallId, Result<Reply, RequestError>),
     /// Answer a wait for an operation.
-    AnswerWait(WaiterId, Box<Result<OperationRecord, NotSettled>>),
+    AnswerWait(WaiterId, Box<Result<OperationRecord, WaitError>>),
     /// Send a message to an agent.
     Send(SessionId, Box<MasterMessage>),
     /// Close an agent stream after its queued messages.
@@ -311,11 +311,11 @@ pub enum Action {
     /// Start a read barrier.
     StartBarrier,
     /// Answer a scheduler's call.
-    AnswerAsk(AskId, Result<(), SchedulerRefusal>),
+    AnswerScheduler(RequestId, Result<(), SchedulerError>),
     /// Answer an explain request.
-    AnswerQuestion(AskId, Findings),
+    AnswerExplain(RequestId, Findings),
     /// Send an event to a scheduler.
-    Say(StreamId, Box<SchedulerEvent>),
+    SendEvent(StreamId, Box<SchedulerEvent>),
     /// Close a scheduler stream after its queued events.
     EndStream(StreamId),
 }

@@ -19,7 +19,7 @@ use crate::state::cluster::members::ChangeId;
 use crate::state::cluster::rules::Rule;
 use crate::state::command::rejection::Rejection;
 use crate::state::command::{CommandKind, IdempotencyKey, SourceAddr};
-use crate::state::operations::dry_run::{Asked, DryRun, FailedCheck, Together};
+use crate::state::operations::dry_run::{DryRun, FailedCheck, OperationRequest, RequestKind};
 use crate::state::operations::transactions::TransactionId;
 use crate::state::reservations::ownership::purges::PurgeId;
 
@@ -57,7 +57,7 @@ pub struct Transaction {
 
 /// A validated and authorized request to set a cluster-wide rule.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Ruling {
+pub struct RuleRequest {
     /// The authenticated caller.
     pub principal: Option<Principal>,
     /// The caller's address.
@@ -70,7 +70,7 @@ pub struct Ruling {
 
 /// A validated and authorized administrative command. It is idempotent and needs no operation id.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Administration {
+pub struct AdminCommand {
     /// The authenticated caller.
     pub principal: Option<Principal>,
     /// The caller's address.
@@ -91,7 +91,7 @@ pub enum Request {
     /// Several operations, applied atomically.
     Transact(Transaction),
     /// A rule for the whole cluster.
-    Rule(Ruling),
+    Rule(RuleRequest),
 }
 
 /// The reply to a call that was committed and applied.
@@ -116,7 +116,7 @@ pub struct TransactionAccepted {
 
 /// The reply to a successful request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Granted {
+pub enum Reply {
     /// An operation was accepted.
     Operation(Accepted),
     /// A transaction was accepted.
@@ -128,34 +128,38 @@ pub enum Granted {
     /// A membership change was recorded.
     Change(ChangeId),
     /// The command succeeded and has no result.
-    Nothing,
+    Done,
 }
 
 impl Request {
     /// Returns the request's operations and preconditions for validation. A rule has none.
     #[must_use]
-    pub fn asked(&self) -> Asked<'_> {
+    pub fn operations(&self) -> OperationRequest<'_> {
         match self {
             Self::Operate(call) => {
                 let version = call.if_version.map(|version| (call.agent_id.clone(), version));
-                Asked {
+                OperationRequest {
                     principal: call.principal.as_ref(),
                     if_versions: version.into_iter().collect(),
                     operations: vec![(&call.agent_id, &call.operation)],
-                    together: Together::No,
+                    kind: RequestKind::Single,
                 }
             }
-            Self::Transact(transaction) => Asked {
+            Self::Transact(transaction) => OperationRequest {
                 principal: transaction.principal.as_ref(),
                 if_versions: transaction.if_versions.clone(),
-                operations: transaction.operations.iter().map(|(id, what)| (id, what)).collect(),
-                together: Together::Yes,
+                operations: transaction
+                    .operations
+                    .iter()
+                    .map(|(id, operation)| (id, operation))
+                    .collect(),
+                kind: RequestKind::Transaction,
             },
-            Self::Rule(ruling) => Asked {
-                principal: ruling.principal.as_ref(),
+            Self::Rule(request) => OperationRequest {
+                principal: request.principal.as_ref(),
                 if_versions: BTreeMap::new(),
                 operations: Vec::new(),
-                together: Together::No,
+                kind: RequestKind::Single,
             },
         }
     }
@@ -166,8 +170,8 @@ impl Request {
     /// Returns the first failing check.
     pub(crate) fn check_form(&self) -> Result<(), Rejection> {
         match self {
-            Self::Operate(_) | Self::Transact(_) => self.asked().check_form(),
-            Self::Rule(ruling) => ruling.rule.check_form(),
+            Self::Operate(_) | Self::Transact(_) => self.operations().check_form(),
+            Self::Rule(request) => request.rule.check_form(),
         }
     }
 
@@ -177,17 +181,17 @@ impl Request {
     /// Returns the rejection that `apply` would give now.
     pub(crate) fn check(&self, state: &State) -> Result<(), Rejection> {
         match self {
-            Self::Operate(_) | Self::Transact(_) => state.check(&self.asked()),
-            Self::Rule(ruling) => state.check_rule(&ruling.rule),
+            Self::Operate(_) | Self::Transact(_) => state.check(&self.operations()),
+            Self::Rule(request) => state.check_rule(&request.rule),
         }
     }
 
     /// Returns the changes that the request would make, or all checks that it fails.
     pub(crate) fn dry_run(&self, state: &State) -> DryRun {
         match self {
-            Self::Operate(_) | Self::Transact(_) => state.dry_run(&self.asked()),
-            Self::Rule(ruling) => {
-                let rejection = state.check_rule(&ruling.rule).err().into_iter();
+            Self::Operate(_) | Self::Transact(_) => state.dry_run(&self.operations()),
+            Self::Rule(request) => {
+                let rejection = state.check_rule(&request.rule).err().into_iter();
                 let failing = rejection.map(|rejection| FailedCheck { position: None, rejection });
                 DryRun { changes: Vec::new(), failing: failing.collect() }
             }
@@ -199,14 +203,14 @@ impl Request {
         match self {
             Self::Operate(call) => call.key.is_some(),
             Self::Transact(transaction) => transaction.key.is_some(),
-            Self::Rule(ruling) => ruling.key.is_some(),
+            Self::Rule(request) => request.key.is_some(),
         }
     }
 }
 
 /// A request failed, or its outcome is unknown.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-pub enum Refusal {
+pub enum RequestError {
     /// The state rejected the request.
     #[error(transparent)]
     Rejected(Rejection),
@@ -215,7 +219,7 @@ pub enum Refusal {
     Propose(ProposeFailure),
 }
 
-impl Refusal {
+impl RequestError {
     /// Returns whether the same call can be retried unchanged.
     #[must_use]
     pub const fn is_retryable(&self) -> bool {
@@ -262,7 +266,7 @@ impl ProposeFailure {
 
 /// The reason why a wait for an operation failed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-pub enum NotSettled {
+pub enum WaitError {
     /// The operation is unknown.
     #[error("no operation of this id is known")]
     UnknownOperation,
@@ -278,9 +282,9 @@ fn subject(operation_id: Option<&OperationId>) -> String {
     operation_id.map_or_else(|| "the call".to_owned(), |id| format!("operation {id}"))
 }
 
-impl Administration {
+impl AdminCommand {
     /// Creates a command that this master issues on its own behalf.
-    pub fn own(kind: CommandKind) -> Self {
+    pub fn internal(kind: CommandKind) -> Self {
         let source = SourceAddr("master".into());
         Self { principal: None, source, key: None, if_versions: BTreeMap::new(), kind }
     }

@@ -20,7 +20,7 @@ use resources::task::framework::FrameworkInfo;
 use resources::types::id::{
     AgentId, ExecutorId, FrameworkId, OfferId, OperationId, Principal, StreamId, TaskId, UpdateId,
 };
-use resources::types::raw_message::Opaque;
+use resources::types::raw_message::RawMessage;
 use resources::types::role::Role;
 use resources::types::time::Timestamp;
 use thiserror::Error;
@@ -31,7 +31,7 @@ use crate::state::command::{Notice, SourceAddr, Subscription};
 
 /// A validated and authorized SUBSCRIBE call.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Subscribing {
+pub struct SubscribeRequest {
     /// The framework's id, if it is resubscribing.
     pub framework_id: Option<FrameworkId>,
     /// The framework info, suppressed roles and constraints.
@@ -56,12 +56,12 @@ pub struct SchedulerCall {
     /// The caller's address.
     pub source: SourceAddr,
     /// The body of the call.
-    pub ask: Ask,
+    pub request: SchedulerRequest,
 }
 
 /// The body of a scheduler call. See docs/reference/scheduler-api.md.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Ask {
+pub enum SchedulerRequest {
     /// Remove the framework.
     Teardown,
     /// Accept offers.
@@ -112,7 +112,7 @@ pub enum Ask {
     /// Acknowledge an operation status.
     AcknowledgeOperation {
         /// The id that the framework gave the operation.
-        own_id: OperationId,
+        framework_operation_id: OperationId,
         /// The id of the status update.
         uuid: UpdateId,
     },
@@ -127,12 +127,12 @@ pub enum Ask {
         /// The receiving executor.
         executor_id: ExecutorId,
         /// The payload.
-        data: Opaque,
+        data: RawMessage,
     },
     /// Update the framework info.
     Update(Box<Subscription>),
     /// Accept or decline inverse offers.
-    AnswerInverse {
+    RespondToInverseOffers {
         /// The inverse offers.
         offer_ids: Vec<OfferId>,
         /// Whether the framework agrees to vacate the agents.
@@ -141,24 +141,24 @@ pub enum Ask {
         refuse: Duration,
     },
     /// REQUEST, which is ignored as in Mesos.
-    Nothing,
+    Request,
 }
 
 /// The reason why a scheduler call failed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-pub enum SchedulerRefusal {
+pub enum SchedulerError {
     /// No such framework.
     #[error("Framework cannot be found")]
     UnknownFramework,
     /// The framework belongs to another principal.
     #[error("{0}")]
-    OtherPrincipal(String),
+    WrongPrincipal(String),
     /// The framework has no open stream.
     #[error("Framework is not subscribed")]
     NotSubscribed,
     /// The stream id is missing or is not the current one.
     #[error("{0}")]
-    OtherStream(String),
+    WrongStream(String),
     /// The state rejected the call, such as an UPDATE_FRAMEWORK of an immutable field.
     #[error("{0}")]
     Invalid(String),
@@ -193,7 +193,7 @@ pub enum SchedulerEvent {
         /// The sending executor.
         executor: ExecutorName,
         /// The payload.
-        data: Opaque,
+        data: RawMessage,
     },
 }
 
@@ -235,7 +235,7 @@ pub struct InverseOffer {
 
 /// A framework's response to an inverse offer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct InverseAnswer {
+pub struct InverseOfferResponse {
     /// The agent to vacate.
     pub agent_id: AgentId,
     /// The responding framework.

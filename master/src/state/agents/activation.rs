@@ -81,10 +81,10 @@ impl Agent {
     /// Returns whether a running drain can complete: the agent is present and has no pending order
     /// and no task, not even a stopping or unacknowledged one.
     #[must_use]
-    pub fn is_empty_to_drain(&self) -> bool {
+    pub fn can_complete_drain(&self) -> bool {
         let is_draining = matches!(self.activation, Activation::Draining(_));
         is_draining
-            && self.presence.is_here()
+            && self.presence.is_present()
             && self.tasks.is_empty()
             && self.stopping.is_empty()
             && self.pending.values().all(|record| record.is_settled())
@@ -92,7 +92,7 @@ impl Agent {
 
     /// Returns kills that apply a drain's grace period to stopping tasks. A task that was killed
     /// before ends at the earlier of its two deadlines.
-    pub(crate) fn hurry_stopping(&self) -> impl Iterator<Item = Instruction> {
+    pub(crate) fn drain_kills(&self) -> impl Iterator<Item = Instruction> {
         let grace = self.activation.drain().and_then(|drain| drain.max_grace);
         self.stopping_tasks().filter(move |_| grace.is_some()).map(move |(name, _)| {
             Instruction::Kill { framework_id: name.framework_id, task_id: name.task_id, grace }
@@ -109,7 +109,7 @@ impl State {
         if !self.known_agent(agent_id)?.activation.is_active() {
             return Ok((Response::Done, Vec::new()));
         }
-        Ok((Response::Done, self.activate(agent_id, Activation::Deactivated)))
+        Ok((Response::Done, self.set_activation(agent_id, Activation::Deactivated)))
     }
 
     pub(crate) fn reactivate(
@@ -122,7 +122,7 @@ impl State {
             Activation::Draining(_) => Some(ActivationRefusal::Draining),
         };
         match refusal {
-            None => Ok((Response::Done, self.activate(agent_id, Activation::Active))),
+            None => Ok((Response::Done, self.set_activation(agent_id, Activation::Active))),
             Some(refusal) => Err(Rejection::Activation { agent_id: agent_id.clone(), refusal }),
         }
     }
@@ -142,11 +142,11 @@ impl State {
         }
         let names: Vec<TaskName> = agent.tasks.keys().cloned().collect();
         let drain = Drain { max_grace, mark_gone, since: now.wall };
-        let mut effects = self.activate(agent_id, Activation::Draining(drain));
+        let mut effects = self.set_activation(agent_id, Activation::Draining(drain));
         for name in names {
             effects.extend(self.drain_task(agent_id, &name, max_grace));
         }
-        let kills = self.known_agent(agent_id)?.hurry_stopping();
+        let kills = self.known_agent(agent_id)?.drain_kills();
         effects.extend(kills.map(|kill| Effect::Instruct(agent_id.clone(), Box::new(kill))));
         Ok((Response::Done, effects))
     }
@@ -157,18 +157,18 @@ impl State {
         now: Moment,
         agent_id: &AgentId,
     ) -> (Response, Vec<Effect>) {
-        let empty = self.agent(agent_id).filter(|agent| agent.is_empty_to_drain());
+        let empty = self.agent(agent_id).filter(|agent| agent.can_complete_drain());
         let Some(drain) = empty.and_then(|agent| agent.activation.drain()) else {
             return (Response::Done, Vec::new());
         };
-        let mut effects = self.activate(agent_id, Activation::Drained(drain));
+        let mut effects = self.set_activation(agent_id, Activation::Drained(drain));
         if drain.mark_gone {
-            effects.extend(self.give_up(now, agent_id));
+            effects.extend(self.remove_as_gone(now, agent_id));
         }
-        (Response::Done, crate::state::frameworks::tasks::once_per_agent(effects))
+        (Response::Done, crate::state::frameworks::tasks::dedup_capacity_changes(effects))
     }
 
-    fn activate(&mut self, agent_id: &AgentId, activation: Activation) -> Vec<Effect> {
+    fn set_activation(&mut self, agent_id: &AgentId, activation: Activation) -> Vec<Effect> {
         let Some(agent) = self.agent_mut(agent_id) else { return Vec::new() };
         agent.activation = activation;
         vec![Effect::Change(Change::AgentUpdated(agent_id.clone()))]
@@ -185,18 +185,18 @@ impl State {
         if task.is_ended() {
             return None;
         }
-        let grace = drained_within(task, max_grace);
-        self.change_task(name, |task| task.ask_to_end(KillRequest { grace }));
+        let grace = drain_grace(task, max_grace);
+        self.change_task(name, |task| task.request_kill(KillRequest { grace }));
         let (framework_id, task_id) = (name.framework_id.clone(), name.task_id.clone());
-        let asked = Instruction::Kill { framework_id, task_id, grace };
-        Some(Effect::Instruct(agent_id.clone(), Box::new(asked)))
+        let kill_request = Instruction::Kill { framework_id, task_id, grace };
+        Some(Effect::Instruct(agent_id.clone(), Box::new(kill_request)))
     }
 }
 
 /// Returns the shorter of the task's grace period and the drain's maximum.
-fn drained_within(task: &Task, max_grace: Option<Duration>) -> Option<Duration> {
-    let asked = task.kill.map(|kill| kill.grace);
-    let Some(max_grace) = max_grace else { return asked.flatten() };
-    let own = asked.flatten().or_else(|| grace_period(&task.info));
+fn drain_grace(task: &Task, max_grace: Option<Duration>) -> Option<Duration> {
+    let kill_request = task.kill.map(|kill| kill.grace);
+    let Some(max_grace) = max_grace else { return kill_request.flatten() };
+    let own = kill_request.flatten().or_else(|| grace_period(&task.info));
     Some(own.map_or(max_grace, |own| own.min(max_grace)))
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use resources::operation::Operation;
 use resources::operation::conversion::{Fold, fold};
 use resources::set::Resources;
-use resources::set::reverse_diff::{Earlier, Trace};
+use resources::set::reverse_diff::{CachedDelta, ReverseDiff};
 use resources::types::id::{AgentId, OperationId, Seq};
 use resources::types::time::Timestamp;
 
@@ -20,7 +20,7 @@ use crate::state::{Moment, State};
 
 /// The result of confirming a prefix of orders.
 #[derive(Debug, Default)]
-pub(crate) struct Moved {
+pub(crate) struct ConfirmOutcome {
     /// Operations that settled, with their final state but no `settled_at` yet.
     pub settled: Vec<Arc<OperationRecord>>,
     /// Operations that finished on the fast path. Their records are not updated yet.
@@ -29,21 +29,26 @@ pub(crate) struct Moved {
     pub discrepancy: Option<String>,
 }
 
-impl Moved {
+impl ConfirmOutcome {
     /// Returns all settled operations, with their final state but no `settled_at` yet.
     pub(super) fn into_settled(self) -> Vec<Arc<OperationRecord>> {
         let finished = self.finished.into_iter();
-        let finished = finished.map(|record| ended(record, OperationState::Finished, None));
+        let finished =
+            finished.map(|record| with_final_state(record, OperationState::Finished, None));
         self.settled.into_iter().chain(finished).collect()
     }
 }
 
 impl Agent {
     /// Confirms the orders through `upto`, which must have been issued.
-    pub(super) fn confirm_upto(&mut self, upto: Seq, exceptions: &BTreeMap<Seq, String>) -> Moved {
+    pub(super) fn confirm_upto(
+        &mut self,
+        upto: Seq,
+        exceptions: &BTreeMap<Seq, String>,
+    ) -> ConfirmOutcome {
         if upto > self.confirmed_seq {
             // An agent that executes later orders has learned of any reconciliation before them.
-            self.adopts = None;
+            self.adopted = None;
         }
         let mut done = Vec::new();
         while let Some((seq, record)) = self.pending.first().filter(|(seq, _)| **seq <= upto) {
@@ -53,51 +58,55 @@ impl Agent {
         }
         let is_clean =
             done.iter().all(|record| !record.is_settled() && !exceptions.contains_key(&record.seq));
-        if is_clean { self.confirm_clean(done) } else { self.confirm_mixed(done, exceptions, upto) }
+        if is_clean {
+            self.confirm_all_finished(done)
+        } else {
+            self.confirm_with_failures(done, exceptions, upto)
+        }
     }
 
     /// Fast path for when every order succeeded. The total already includes these orders and does
     /// not change, so the cost depends only on their size.
-    fn confirm_clean(&mut self, done: Vec<Arc<OperationRecord>>) -> Moved {
-        let mut moved = Moved::default();
+    fn confirm_all_finished(&mut self, done: Vec<Arc<OperationRecord>>) -> ConfirmOutcome {
+        let mut outcome = ConfirmOutcome::default();
         if self.pending.is_empty() {
             debug_assert_eq!(
                 fold(self.confirmed(), done.iter().map(|record| &record.operation)).total,
                 self.total
             );
-            self.confirmed = Earlier::default();
-            self.confirmed_seq = self.last_given();
-            moved.finished = done;
-            return moved;
+            self.confirmed = ReverseDiff::default();
+            self.confirmed_seq = self.last_issued();
+            outcome.finished = done;
+            return outcome;
         }
         for record in done {
             let seq = record.seq;
-            if moved.discrepancy.is_none()
-                && let Err(short) =
-                    self.confirmed.follow(&self.total, &record.operation, &record.trace)
+            if outcome.discrepancy.is_none()
+                && let Err(error) =
+                    self.confirmed.advance(&self.total, &record.operation, &record.trace)
             {
-                moved.discrepancy =
-                    Some(format!("order {seq} folds and does not confirm: {short}"));
+                outcome.discrepancy =
+                    Some(format!("order {seq} folds and does not confirm: {error}"));
             }
-            if moved.discrepancy.is_some() {
+            if outcome.discrepancy.is_some() {
                 // The earlier orders are confirmed; this one and the rest stay pending.
                 self.pending.insert(seq, record);
             } else {
                 self.confirmed_seq = seq;
-                moved.finished.push(record);
+                outcome.finished.push(record);
             }
         }
-        moved
+        outcome
     }
 
     /// Slow path for when some order failed: recomputes the resources on a copy.
-    fn confirm_mixed(
+    fn confirm_with_failures(
         &mut self,
         done: Vec<Arc<OperationRecord>>,
         exceptions: &BTreeMap<Seq, String>,
         upto: Seq,
-    ) -> Moved {
-        let mut moved = Moved::default();
+    ) -> ConfirmOutcome {
+        let mut outcome = ConfirmOutcome::default();
         let mut failed: Vec<OperationId> = Vec::new();
         let mut confirmed = self.confirmed();
         for record in done {
@@ -106,25 +115,38 @@ impl Agent {
                 (Some(_), true) => failed.push(record.operation_id.clone()),
                 (Some(reason), false) => {
                     failed.push(record.operation_id.clone());
-                    moved.settled.push(ended(record, OperationState::Failed, Some(reason.clone())));
+                    outcome.settled.push(with_final_state(
+                        record,
+                        OperationState::Failed,
+                        Some(reason.clone()),
+                    ));
                 }
                 (None, true) => {
                     let id = &record.operation_id;
-                    moved.discrepancy = Some(format!("order {seq} ({id}) failed here, done there"));
+                    outcome.discrepancy =
+                        Some(format!("order {seq} ({id}) failed here, done there"));
                 }
                 (None, false) => match confirmed.apply(&record.operation) {
-                    Ok(()) => moved.settled.push(ended(record, OperationState::Finished, None)),
-                    Err(short) => {
-                        moved.discrepancy = Some(format!("order {seq} done there: {short}"));
+                    Ok(()) => outcome.settled.push(with_final_state(
+                        record,
+                        OperationState::Finished,
+                        None,
+                    )),
+                    Err(error) => {
+                        outcome.discrepancy = Some(format!("order {seq} done there: {error}"));
                         let state = OperationState::Failed;
-                        moved.settled.push(ended(record, state, Some(short.to_string())));
+                        outcome.settled.push(with_final_state(
+                            record,
+                            state,
+                            Some(error.to_string()),
+                        ));
                     }
                 },
             }
         }
         self.confirmed_seq = upto;
-        moved.settled.extend(self.refold(confirmed, &failed));
-        moved
+        outcome.settled.extend(self.refold(confirmed, &failed));
+        outcome
     }
 
     /// Recomputes the total from `confirmed` and the pending orders. Fails and returns the orders
@@ -146,20 +168,20 @@ impl Agent {
                 format!("depends on {}, which failed", ids.join(" "))
             }
         };
-        let mut doomed = Vec::with_capacity(positions.len());
+        let mut dependents = Vec::with_capacity(positions.len());
         for position in positions {
             let record = Arc::clone(&open[position]);
-            let record = ended(record, OperationState::Failed, Some(reason.clone()));
+            let record = with_final_state(record, OperationState::Failed, Some(reason.clone()));
             // The order stays pending, because sequence numbers have no gaps. It will fail on the
             // agent too.
             self.pending.insert(record.seq, Arc::clone(&record));
-            doomed.push(record);
+            dependents.push(record);
         }
-        doomed
+        dependents
     }
 
     /// Sets `settled_at` on operations that just settled.
-    pub(crate) fn stamp(
+    pub(crate) fn set_settled_at(
         &mut self,
         settled: Vec<Arc<OperationRecord>>,
         wall: Timestamp,
@@ -178,11 +200,11 @@ impl Agent {
 impl OperationRecord {
     fn finish(&mut self, wall: Timestamp) {
         (self.state, self.settled_at) = (OperationState::Finished, Some(wall));
-        self.trace = Trace::default();
+        self.trace = CachedDelta::default();
     }
 }
 
-pub(crate) fn ended(
+pub(crate) fn with_final_state(
     mut record: Arc<OperationRecord>,
     state: OperationState,
     message: Option<String>,
@@ -190,7 +212,7 @@ pub(crate) fn ended(
     let ended = Arc::make_mut(&mut record);
     ended.state = state;
     ended.message = message;
-    ended.trace = Trace::default();
+    ended.trace = CachedDelta::default();
     record
 }
 
@@ -205,9 +227,10 @@ impl State {
         let agent = self
             .agent(agent_id)
             .ok_or_else(|| Rejection::UnknownAgent { agent_id: agent_id.clone() })?;
-        let given = agent.last_given();
-        if upto > given {
-            let rejection = Rejection::NeverGiven { agent_id: agent_id.clone(), upto, given };
+        let last_issued = agent.last_issued();
+        if upto > last_issued {
+            let rejection =
+                Rejection::NeverIssued { agent_id: agent_id.clone(), upto, given: last_issued };
             self.raise_alarm(now.index, rejection.to_string());
             return Err(rejection);
         }
@@ -218,22 +241,22 @@ impl State {
             return Ok((Response::Done, vec![acknowledge]));
         }
         let agent = self.agent_mut(agent_id).expect("looked up above");
-        let moved = agent.confirm_upto(upto, exceptions);
-        let mut settled = agent.stamp(moved.settled, now.wall);
+        let outcome = agent.confirm_upto(upto, exceptions);
+        let mut settled = agent.set_settled_at(outcome.settled, now.wall);
         if settled.iter().any(|record| record.state == OperationState::Failed) {
-            agent.moved(now.index);
+            agent.bump_version(now.index);
         }
         let mut effects = vec![Effect::Acknowledge(agent_id.clone(), agent.confirmed_seq)];
-        if moved.discrepancy.is_some() {
+        if outcome.discrepancy.is_some() {
             agent.status = AgentStatus::diverged();
         }
-        if let Some(what) = moved.discrepancy {
+        if let Some(what) = outcome.discrepancy {
             effects.extend(self.raise_alarm(now.index, format!("{agent_id}: {what}")));
             effects.push(Effect::Change(Change::AgentUpdated(agent_id.clone())));
             effects.push(Effect::Resync(agent_id.clone()));
         }
-        settled.extend(moved.finished.into_iter().map(|record| self.finish(record, now.wall)));
-        effects.extend(self.keep_settled(settled));
+        settled.extend(outcome.finished.into_iter().map(|record| self.finish(record, now.wall)));
+        effects.extend(self.record_settled(settled));
         Ok((Response::Done, effects))
     }
 

@@ -19,7 +19,7 @@ use crate::state::{Moment, State};
 
 /// The record that remains of a garbage-collected agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Forgotten {
+pub struct ForgottenAgent {
     /// The agent's id, which is never reused.
     pub agent_id: AgentId,
     /// The last order issued to the agent, which it also confirmed.
@@ -35,7 +35,7 @@ impl Presence {
     pub const fn absent_since(&self) -> Option<Timestamp> {
         match self {
             Self::Unreachable { since: at } | Self::Unregistered { at } => Some(*at),
-            Self::Here | Self::Away(_) => None,
+            Self::Present | Self::Away(_) => None,
         }
     }
 }
@@ -46,26 +46,30 @@ impl Agent {
     #[must_use]
     pub fn forgettable_since(&self) -> Option<Timestamp> {
         let since = self.presence.absent_since()?;
-        let nothing_hangs_on_it = self.status == AgentStatus::Registered
+        let is_collectable = self.status == AgentStatus::Registered
             && self.activation == Activation::Active
             && self.pending.is_empty()
-            && self.adopts.is_none()
+            && self.adopted.is_none()
             && self.tasks.is_empty()
             && self.executors.is_empty()
             && self.unavailable.is_empty()
             && !self.total.iter().any(|resource| resource.needs_checkpoint());
-        nothing_hangs_on_it.then_some(since)
+        is_collectable.then_some(since)
     }
 }
 
 impl State {
     /// Returns the garbage-collected agents, by work directory.
-    pub fn forgotten_agents(&self) -> impl Iterator<Item = (&CheckpointId, &Forgotten)> {
+    pub fn forgotten_agents(&self) -> impl Iterator<Item = (&CheckpointId, &ForgottenAgent)> {
         self.forgotten.iter()
     }
 
     /// Stores the record of a garbage-collected agent.
-    pub(crate) fn keep_forgotten(&mut self, checkpoint_id: CheckpointId, forgotten: Forgotten) {
+    pub(crate) fn insert_forgotten(
+        &mut self,
+        checkpoint_id: CheckpointId,
+        forgotten: ForgottenAgent,
+    ) {
         self.forgotten_ids.insert_mut(forgotten.agent_id.clone(), checkpoint_id.clone());
         self.forgotten.insert_mut(checkpoint_id, forgotten);
     }
@@ -83,8 +87,8 @@ impl State {
             self.by_checkpoint.remove(&agent.checkpoint_id);
             let (agent_id, confirmed_seq) = (agent_id.clone(), agent.confirmed_seq);
             let principal = agent.principal.clone();
-            let forgotten = Forgotten { agent_id: agent_id.clone(), confirmed_seq, principal };
-            self.keep_forgotten(agent.checkpoint_id.clone(), forgotten);
+            let forgotten = ForgottenAgent { agent_id: agent_id.clone(), confirmed_seq, principal };
+            self.insert_forgotten(agent.checkpoint_id.clone(), forgotten);
             effects.push(Effect::Change(Change::AgentForgotten(agent_id)));
         }
         (Response::Done, effects)
@@ -92,9 +96,13 @@ impl State {
 
     /// Rebuilds the full record of a garbage-collected agent. It had only its declared resources,
     /// so they are taken from the registration.
-    pub(super) fn recalled(&self, now: Moment, registration: &Registration) -> Option<Agent> {
+    pub(super) fn rebuild_forgotten(
+        &self,
+        now: Moment,
+        registration: &Registration,
+    ) -> Option<Agent> {
         let forgotten = self.forgotten.get(&registration.checkpoint_id)?;
-        let mut agent = Agent::admitted(forgotten.agent_id.clone(), registration, now);
+        let mut agent = Agent::from_registration(forgotten.agent_id.clone(), registration, now);
         agent.presence = Presence::Unregistered { at: Timestamp::default() };
         agent.principal.clone_from(&forgotten.principal);
         agent.confirmed_seq = forgotten.confirmed_seq;
@@ -103,8 +111,8 @@ impl State {
     }
 
     /// Moves a garbage-collected agent back into the agent table.
-    pub(super) fn recall(&mut self, now: Moment, registration: &Registration) {
-        let Some(agent) = self.recalled(now, registration) else { return };
+    pub(super) fn restore_forgotten(&mut self, now: Moment, registration: &Registration) {
+        let Some(agent) = self.rebuild_forgotten(now, registration) else { return };
         self.forgotten.remove_mut(&agent.checkpoint_id);
         self.forgotten_ids.remove_mut(&agent.id);
         self.by_checkpoint.insert(agent.checkpoint_id.clone(), agent.id.clone());

@@ -6,20 +6,20 @@ use std::sync::Arc;
 
 use resources::cluster::message::AgentInfo;
 use resources::set::Resources;
-use resources::set::reverse_diff::Trace;
+use resources::set::reverse_diff::CachedDelta;
 use resources::types::id::{AgentId, CheckpointId};
 use resources::types::time::Timestamp;
 
 use super::presence::GONE;
 use crate::state::command::rejection::Rejection;
 use crate::state::command::{Change, Effect, Response, limits};
-use crate::state::frameworks::tasks::once_per_agent;
+use crate::state::frameworks::tasks::dedup_capacity_changes;
 use crate::state::operations::{OperationRecord, OperationState};
 use crate::state::{Moment, State};
 
 /// An agent that was marked gone.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Gone {
+pub struct GoneAgent {
     /// Position among all gone agents, from 0.
     pub number: u64,
     /// The agent's former id.
@@ -45,15 +45,15 @@ impl State {
             return Ok((Response::Done, Vec::new()));
         }
         self.known_agent(agent_id)?;
-        Ok((Response::Done, once_per_agent(self.give_up(now, agent_id))))
+        Ok((Response::Done, dedup_capacity_changes(self.remove_as_gone(now, agent_id))))
     }
 
-    pub(super) fn give_up(&mut self, now: Moment, agent_id: &AgentId) -> Vec<Effect> {
+    pub(super) fn remove_as_gone(&mut self, now: Moment, agent_id: &AgentId) -> Vec<Effect> {
         let mut effects = self.end_all_tasks(now, agent_id, &GONE);
         let Some(agent) = self.agents.get(agent_id).cloned() else { return effects };
         let open = agent.pending.values().filter(|record| !record.is_settled());
-        let ended = open.map(|record| gone_with_its_agent(record, now.wall)).collect();
-        effects.extend(self.keep_settled(ended));
+        let ended = open.map(|record| settle_as_gone(record, now.wall)).collect();
+        effects.extend(self.record_settled(ended));
         self.agents.remove(agent_id);
         self.by_checkpoint.remove(&agent.checkpoint_id);
         let held = agent.total.checkpointed();
@@ -65,7 +65,7 @@ impl State {
                 Change::ReservationGone { agent_id, resource }
             }));
         }
-        self.keep_gone(Gone {
+        self.insert_gone(GoneAgent {
             number: self.gone.size() as u64,
             agent_id: agent_id.clone(),
             checkpoint_id: agent.checkpoint_id.clone(),
@@ -74,13 +74,13 @@ impl State {
             held,
         });
         effects.push(Effect::Change(Change::AgentGone(agent_id.clone())));
-        effects.extend(self.agent_lost(agent_id));
+        effects.extend(self.notify_agent_lost(agent_id));
         effects.push(Effect::CapacityChanged(agent_id.clone()));
         effects
     }
 
     /// Stores a gone agent and clears the resources of the oldest one beyond the limit.
-    pub(crate) fn keep_gone(&mut self, gone: Gone) {
+    pub(crate) fn insert_gone(&mut self, gone: GoneAgent) {
         let (number, agent_id) = (gone.number, gone.agent_id.clone());
         self.gone_checkpoints.insert_mut(gone.checkpoint_id.clone(), agent_id.clone());
         self.gone_order.insert_mut(number, agent_id.clone());
@@ -95,12 +95,12 @@ impl State {
 }
 
 /// Settles an order whose agent is gone. The status is sent once and needs no acknowledgement.
-fn gone_with_its_agent(record: &Arc<OperationRecord>, wall: Timestamp) -> Arc<OperationRecord> {
+fn settle_as_gone(record: &Arc<OperationRecord>, wall: Timestamp) -> Arc<OperationRecord> {
     Arc::new(OperationRecord {
         state: OperationState::GoneByOperator,
         settled_at: Some(wall),
         message: Some("its agent is marked gone".to_owned()),
-        trace: Trace::default(),
+        trace: CachedDelta::default(),
         ..(**record).clone()
     })
 }

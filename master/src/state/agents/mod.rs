@@ -32,7 +32,7 @@ use resources::containers::persistent::{PersistentMap, Shared};
 use resources::containers::trie::Trie;
 use resources::resource::Resource;
 use resources::set::Resources;
-use resources::set::reverse_diff::Earlier;
+use resources::set::reverse_diff::ReverseDiff;
 use resources::task::ExecutorName;
 use resources::types::id::{AgentId, CheckpointId, FrameworkId, LogIndex, Principal, Seq};
 use resources::types::role::Role;
@@ -40,13 +40,13 @@ use resources::types::time::Timestamp;
 
 use self::activation::Activation;
 use self::presence::Presence;
-use self::reconcile::{Comparison, Held, Naming, Reregistered, compare, surplus};
+use self::reconcile::{Comparison, DiskState, IdChange, Reregistration, compare, stop_unwanted};
 pub use self::sync_status::{AgentStatus, Divergence, Regression};
 use super::command::rejection::{RegistrationRefusal, Rejection};
-use super::command::{Change, Effect, Response, Standing};
-use super::frameworks::tasks::{Executor, StoppingTable, TaskName, once_per_agent};
+use super::command::{Change, Effect, Response, SyncStatus};
+use super::frameworks::tasks::{Executor, StoppingTable, TaskName, dedup_capacity_changes};
 use super::operations::OperationRecord;
-use super::reservations::ownership::Tenure;
+use super::reservations::ownership::Ownership;
 use super::{Moment, State};
 
 /// A registered agent. Invariant: `total = fold(confirmed, pending)`.
@@ -77,7 +77,7 @@ pub struct Agent {
     /// The declared resources, as a set.
     pub base: Arc<Resources>,
     /// The resources at `confirmed_seq`, stored as a reverse diff against `total`.
-    pub(super) confirmed: Earlier,
+    pub(super) confirmed: ReverseDiff,
     /// The last order that the agent confirmed.
     pub confirmed_seq: Seq,
     /// Orders after `confirmed_seq`, without gaps. An order that has already failed stays until the
@@ -92,11 +92,11 @@ pub struct Agent {
     pub resource_version: u64,
     /// The disk state that the masters accepted in a reconciliation. The agent continues from
     /// `confirmed_seq` once it learns of this. Cleared by its next confirmation.
-    pub adopts: Option<Box<Held>>,
+    pub adopted: Option<Box<DiskState>>,
     /// Volumes whose directory is missing or was replaced.
     pub unavailable: Vec<Resource>,
     /// Owners, leases, purge claims and safeguards of the reservations and volumes.
-    pub(super) tenure: Shared<Tenure>,
+    pub(super) ownership: Shared<Ownership>,
     /// Resources used by live tasks and executors. A shared volume is counted once per user.
     pub used: Resources,
     /// `used`, split by framework and role.
@@ -113,7 +113,7 @@ pub struct Agent {
 impl Agent {
     /// Creates the record of a new agent, whose total is its declared resources.
     #[must_use]
-    pub(super) fn admitted(id: AgentId, registration: &Registration, now: Moment) -> Self {
+    pub(super) fn from_registration(id: AgentId, registration: &Registration, now: Moment) -> Self {
         let base: Resources = registration.info.resources.iter().cloned().collect();
         Self {
             id,
@@ -122,21 +122,21 @@ impl Agent {
             boot_counter: registration.boot_counter,
             info: Arc::new(registration.info.clone()),
             status: AgentStatus::Registered,
-            presence: Presence::Here,
+            presence: Presence::Present,
             absences: 0,
             activation: Activation::Active,
             registered_at: now.wall,
             reregistered_at: None,
-            confirmed: Earlier::default(),
+            confirmed: ReverseDiff::default(),
             confirmed_seq: Seq(0),
             pending: Trie::default(),
             total: base.clone(),
             base: Arc::new(base),
             next_seq: Seq(1),
             resource_version: now.index.0,
-            adopts: None,
+            adopted: None,
             unavailable: registration.unavailable.clone(),
-            tenure: Shared::default(),
+            ownership: Shared::default(),
             used: Resources::new(),
             used_by: PersistentMap::default(),
             tasks: Trie::default(),
@@ -149,17 +149,17 @@ impl Agent {
     /// orders touch.
     #[must_use]
     pub fn confirmed(&self) -> Resources {
-        self.confirmed.of(&self.total)
+        self.confirmed.reconstruct(&self.total)
     }
 
     /// Returns the sequence number of the last order issued to the agent.
     #[must_use]
-    pub const fn last_given(&self) -> Seq {
+    pub const fn last_issued(&self) -> Seq {
         Seq(self.next_seq.0.saturating_sub(1))
     }
 
     /// Increases the resource version, so that no two resource states of an agent share one.
-    pub(super) fn moved(&mut self, index: LogIndex) {
+    pub(super) fn bump_version(&mut self, index: LogIndex) {
         self.resource_version = index.0.max(self.resource_version.saturating_add(1));
     }
 
@@ -187,7 +187,7 @@ impl fmt::Display for Agent {
             self.pending.len(),
             self.resource_version
         )?;
-        if !self.presence.is_here() {
+        if !self.presence.is_present() {
             write!(f, " {}", self.presence)?;
         }
         if self.activation.is_active() { Ok(()) } else { write!(f, " {}", self.activation) }
@@ -204,22 +204,22 @@ impl State {
         let is_refused = matches!(comparison, Comparison::Refuse(_));
         // The branches below need a full record, so restore a garbage-collected agent first.
         if self.forgotten.contains_key(&registration.checkpoint_id) && !is_refused {
-            self.recall(now, registration);
+            self.restore_forgotten(now, registration);
             comparison = compare(self, registration);
         }
         match comparison {
             Comparison::Admit => Ok(self.admit(now, registration)),
-            Comparison::Unchanged { agent_id, standing } => {
-                Ok((Response::Registered { agent_id, standing }, Vec::new()))
+            Comparison::Unchanged { agent_id, sync_status } => {
+                Ok((Response::Registered { agent_id, sync_status }, Vec::new()))
             }
             Comparison::Confirm { agent_id, upto, exceptions } => {
                 let (_, effects) = self.confirm(now, &agent_id, upto, &exceptions)?;
-                let standing = Standing::InStep;
-                Ok((Response::Registered { agent_id, standing }, effects))
+                let sync_status = SyncStatus::InSync;
+                Ok((Response::Registered { agent_id, sync_status }, effects))
             }
             Comparison::Change(found) => Ok(self.reregister(now, *found, registration)),
             Comparison::Refuse(refusal) => {
-                if refusal.is_alarming() {
+                if refusal.raises_alarm() {
                     self.raise_alarm(
                         now.index,
                         format!("{}: {refusal}", registration.checkpoint_id),
@@ -232,10 +232,10 @@ impl State {
 
     fn admit(&mut self, now: Moment, registration: &Registration) -> (Response, Vec<Effect>) {
         let id = self.former_id(registration).unwrap_or_else(|| self.fresh_agent_id());
-        let mut agent = Agent::admitted(id.clone(), registration, now);
+        let mut agent = Agent::from_registration(id.clone(), registration, now);
         self.share_declared(&mut agent);
-        let alarm = agent.count_from_before(registration);
-        let standing = agent.status.standing();
+        let alarm = agent.adopt_unknown_history(registration);
+        let sync_status = agent.status.sync_status();
         let checkpoint_id = agent.checkpoint_id.clone();
         self.by_checkpoint.insert(checkpoint_id.clone(), id.clone());
         self.agents.insert(id.clone(), Arc::new(agent));
@@ -244,8 +244,8 @@ impl State {
         if let Some(text) = alarm {
             effects.extend(self.raise_alarm(now.index, text));
         }
-        self.note_unknown_processes(&id, registration);
-        let response = Response::Registered { agent_id: id.clone(), standing };
+        self.record_unknown_processes(&id, registration);
+        let response = Response::Registered { agent_id: id.clone(), sync_status };
         effects.push(Effect::CapacityChanged(id));
         (response, effects)
     }
@@ -253,22 +253,22 @@ impl State {
     /// Saves memory by sharing declared resources and ownership with an agent that has a nearby id.
     /// Machines that register in succession are usually identical.
     pub(super) fn share_declared(&self, agent: &mut Agent) {
-        let Some(like) = self.agents.near(&agent.id) else { return };
-        if like.info.resources == agent.info.resources {
-            agent.total = agent.total.shared_with(&like.base);
-            agent.base = Arc::clone(&like.base);
-            Arc::make_mut(&mut agent.info).resources = Arc::clone(&like.info.resources);
+        let Some(neighbor) = self.agents.near(&agent.id) else { return };
+        if neighbor.info.resources == agent.info.resources {
+            agent.total = agent.total.shared_with(&neighbor.base);
+            agent.base = Arc::clone(&neighbor.base);
+            Arc::make_mut(&mut agent.info).resources = Arc::clone(&neighbor.info.resources);
         }
-        if like.tenure == agent.tenure {
-            agent.tenure = like.tenure.clone();
+        if neighbor.ownership == agent.ownership {
+            agent.ownership = neighbor.ownership.clone();
         }
     }
 
     /// Returns a new id, `<cluster id>-S<n>`. The counter is replicated, so no id is issued twice.
     pub(super) fn fresh_agent_id(&mut self) -> AgentId {
         let cluster_id = self.cluster_id.as_ref().expect("compare() requires a formed cluster");
-        let number = self.agents_made;
-        self.agents_made += 1;
+        let number = self.next_agent_number;
+        self.next_agent_number += 1;
         AgentId::parse(format!("{cluster_id}-S{number}"))
             .expect("a cluster id is short, and the rest are letters and digits")
     }
@@ -276,48 +276,52 @@ impl State {
     fn reregister(
         &mut self,
         now: Moment,
-        found: Reregistered,
+        found: Reregistration,
         registration: &Registration,
     ) -> (Response, Vec<Effect>) {
-        let Reregistered { mut agent, known_as, naming, mut settled, alarm, lost } = found;
+        let Reregistration { mut agent, old_id, id_change, mut settled, alarm, process_diff } =
+            found;
         let mut effects = Vec::new();
         agent.reregistered_at = Some(now.wall);
-        let known = self.agents.get(&known_as).expect("compare() found the agent in this state");
+        let known = self.agents.get(&old_id).expect("compare() found the agent in this state");
         if known.total != agent.total {
-            agent.moved(now.index);
+            agent.bump_version(now.index);
         }
-        let was = known.presence;
-        effects.push(Effect::Change(match naming {
-            Naming::Keeps => Change::AgentUpdated(known_as),
-            Naming::Supersedes => {
+        let previous = known.presence;
+        effects.push(Effect::Change(match id_change {
+            IdChange::Keep => Change::AgentUpdated(old_id),
+            IdChange::Supersede => {
                 let id = self.fresh_agent_id();
-                self.rename(&mut agent, &known_as, id.clone());
+                self.rename(&mut agent, &old_id, id.clone());
                 for record in &mut settled {
                     Arc::make_mut(record).agent_id = id.clone();
                 }
-                Change::AgentSuperseded { old: known_as, new: id }
+                Change::AgentSuperseded { old: old_id, new: id }
             }
         }));
-        if !was.is_here() {
-            effects.push(Effect::Change(Change::AgentReturned(agent.id.clone(), was)));
+        if !previous.is_present() {
+            effects.push(Effect::Change(Change::AgentReturned(agent.id.clone(), previous)));
         }
         if let Some(text) = alarm {
             effects.extend(self.raise_alarm(now.index, text));
         }
-        let (agent_id, standing) = (agent.id.clone(), agent.status.standing());
+        let (agent_id, sync_status) = (agent.id.clone(), agent.status.sync_status());
         if !settled.is_empty() {
             effects.push(Effect::Acknowledge(agent_id.clone(), agent.confirmed_seq));
         }
-        let stamped = agent.stamp(settled, now.wall);
+        let stamped = agent.set_settled_at(settled, now.wall);
         self.agents.insert(agent_id.clone(), Arc::new(*agent));
-        effects.extend(self.keep_settled(stamped));
-        effects.extend(self.lose(now, &agent_id, &lost));
-        effects.extend(self.regain_touch(now, &agent_id, registration));
-        self.note_unknown_processes(&agent_id, registration);
-        let asked = surplus(self, registration).into_iter();
-        effects.extend(asked.map(|asked| Effect::Instruct(agent_id.clone(), Box::new(asked))));
+        effects.extend(self.record_settled(stamped));
+        effects.extend(self.end_lost_processes(now, &agent_id, &process_diff));
+        effects.extend(self.restore_unreachable_tasks(now, &agent_id, registration));
+        self.record_unknown_processes(&agent_id, registration);
+        let instruction = stop_unwanted(self, registration).into_iter();
+        effects.extend(
+            instruction
+                .map(|instruction| Effect::Instruct(agent_id.clone(), Box::new(instruction))),
+        );
         effects.push(Effect::CapacityChanged(agent_id.clone()));
-        (Response::Registered { agent_id, standing }, once_per_agent(effects))
+        (Response::Registered { agent_id, sync_status }, dedup_capacity_changes(effects))
     }
 
     /// Moves an agent's orders and tasks to a new id and removes the old one.
@@ -339,7 +343,7 @@ impl State {
 }
 
 /// Rejects a registration that declares more than plain or statically reserved resources.
-pub(super) fn undeclarable(registration: &Registration) -> Option<RegistrationRefusal> {
+pub(super) fn check_declared(registration: &Registration) -> Option<RegistrationRefusal> {
     let declared = &registration.info.resources;
     let wrong = declared.iter().find(|resource| {
         resource.needs_checkpoint()

@@ -7,8 +7,8 @@ use resources::resource::Resource;
 use resources::types::id::Seq;
 use serde::{Deserialize, Serialize};
 
-use crate::state::agents::reconcile::Held;
-use crate::state::command::Standing;
+use crate::state::agents::reconcile::DiskState;
+use crate::state::command::SyncStatus;
 
 /// An agent's sync status with the details of any difference.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,7 +36,7 @@ pub struct Regression {
     pub missing: Vec<Resource>,
     /// The disk state that both lists were computed from. `None` until the agent sends its total.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub held: Option<Held>,
+    pub held: Option<DiskState>,
 }
 
 /// Details of a disk whose resources differ from the log.
@@ -48,17 +48,17 @@ pub struct Divergence {
     pub missing: Vec<Resource>,
     /// The disk state that both lists were computed from. `None` until the agent sends its total.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub held: Option<Held>,
+    pub held: Option<DiskState>,
 }
 
 impl AgentStatus {
     /// Returns the status without its details.
     #[must_use]
-    pub const fn standing(&self) -> Standing {
+    pub const fn sync_status(&self) -> SyncStatus {
         match self {
-            Self::Registered => Standing::InStep,
-            Self::Regressed(_) => Standing::Regressed,
-            Self::Diverged(_) => Standing::Diverged,
+            Self::Registered => SyncStatus::InSync,
+            Self::Regressed(_) => SyncStatus::Regressed,
+            Self::Diverged(_) => SyncStatus::Diverged,
         }
     }
 }

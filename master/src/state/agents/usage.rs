@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use resources::operation::Operation;
-use resources::operation::conversion::Unconvertible;
+use resources::operation::conversion::ConversionError;
 use resources::resource::Resource;
 use resources::set::Resources;
 use resources::types::id::FrameworkId;
@@ -13,7 +13,7 @@ use resources::types::role::Role;
 use super::Agent;
 
 /// Returns the entries of `set` that the `touched` resources equal or are part of.
-pub(crate) fn part<'a>(
+pub(crate) fn matching_entries<'a>(
     set: &Resources,
     touched: impl IntoIterator<Item = &'a Resource>,
 ) -> Resources {
@@ -28,18 +28,20 @@ impl Agent {
     /// Returns the free part of the entries that match `touched`. A shared volume is always free.
     #[must_use]
     pub fn free(&self, touched: &[Resource]) -> Resources {
-        part(&self.total, touched).available(&part(&self.used, touched))
+        matching_entries(&self.total, touched).available(&matching_entries(&self.used, touched))
     }
 
     /// Checks that an operation applies to the free resources.
-    pub(crate) fn applies(&self, operation: &Operation) -> Result<(), Unconvertible> {
+    pub(crate) fn check_applicable(&self, operation: &Operation) -> Result<(), ConversionError> {
         if self.used.is_empty() {
             return self.total.check(operation);
         }
         let mut touched = operation.consumed();
         touched.extend(operation.converted());
         // Only the used ports and set items that the operation names are relevant.
-        part(&self.total, &touched).available(&self.used.overlap(&touched)).check(operation)
+        matching_entries(&self.total, &touched)
+            .available(&self.used.overlap(&touched))
+            .check(operation)
     }
 
     /// Returns whether the confirmed resources contain all of `held`.
@@ -52,47 +54,47 @@ impl Agent {
     #[must_use]
     pub fn unconfirmed(&self) -> Resources {
         let open = self.pending.values().filter(|record| !record.is_settled());
-        let made: Vec<Resource> = open
+        let produced: Vec<Resource> = open
             .filter(|record| !record.is_launch())
             .flat_map(|record| record.operation.converted())
             .collect();
-        let mut made_of_them = part(&self.total, &made);
-        made_of_them.subtract_all(&self.confirmed.part(&self.total, &made));
-        made_of_them
+        let mut unconfirmed = matching_entries(&self.total, &produced);
+        unconfirmed.subtract_all(&self.confirmed.part(&self.total, &produced));
+        unconfirmed
     }
 
     /// Returns the resources withheld from offers: the trash, purge claims, expired leases, and the
     /// volumes and ports that an unknown process may be using.
     #[must_use]
-    pub fn leaving(&self) -> Resources {
-        let mut leaving: Resources = self.trashed().collect();
+    pub fn withheld(&self) -> Resources {
+        let mut withheld: Resources = self.trashed().collect();
         let others = [self.expired(), self.possibly_used()];
         for part in self.claims().map(|(_, claimed)| claimed).chain(&others) {
             // The parts may overlap.
-            leaving.subtract_all(part);
-            leaving.add_all(part);
+            withheld.subtract_all(part);
+            withheld.add_all(part);
         }
-        leaving
+        withheld
     }
 
     /// Returns the withheld resources that are not in use. Usage counts against them first.
     #[must_use]
-    pub fn leaving_unused(&self) -> Resources {
-        let leaving = self.leaving();
-        leaving.available(&part(&self.used, leaving.iter()))
+    pub fn withheld_unused(&self) -> Resources {
+        let withheld = self.withheld();
+        withheld.available(&matching_entries(&self.used, withheld.iter()))
     }
 
     /// Marks resources as used by a task or executor. Each use of a shared volume adds one share.
-    pub(crate) fn occupy(&mut self, user: (&FrameworkId, &Role), resources: &[Resource]) {
-        self.change_use(user, |set| resources.iter().for_each(|resource| set.add(resource)));
+    pub(crate) fn add_usage(&mut self, user: (&FrameworkId, &Role), resources: &[Resource]) {
+        self.update_usage(user, |set| resources.iter().for_each(|resource| set.add(resource)));
     }
 
     /// Releases resources that a task or executor used.
-    pub(crate) fn vacate(&mut self, user: (&FrameworkId, &Role), resources: &[Resource]) {
-        self.change_use(user, |set| resources.iter().for_each(|resource| set.subtract(resource)));
+    pub(crate) fn remove_usage(&mut self, user: (&FrameworkId, &Role), resources: &[Resource]) {
+        self.update_usage(user, |set| resources.iter().for_each(|resource| set.subtract(resource)));
     }
 
-    fn change_use(&mut self, user: (&FrameworkId, &Role), change: impl Fn(&mut Resources)) {
+    fn update_usage(&mut self, user: (&FrameworkId, &Role), change: impl Fn(&mut Resources)) {
         let key = (user.0.clone(), user.1.clone());
         let mut share = self.used_by.get(&key).cloned().unwrap_or_default();
         change(&mut share);

@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use resources::types::shared_str::Text;
+use resources::types::shared_str::SharedStr;
 use serde::{Deserialize, Serialize};
 
 use crate::state::State;
@@ -15,7 +15,7 @@ use crate::state::command::{Change, Effect};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AclUpdate {
     /// The ACLs in Mesos' JSON format. `None` reverts to each master's flags.
-    pub text: Option<Text>,
+    pub text: Option<SharedStr>,
 }
 
 impl AclUpdate {
@@ -41,7 +41,7 @@ impl fmt::Display for AclUpdate {
 impl State {
     /// Returns the replicated ACLs, if any are set.
     #[must_use]
-    pub const fn acls(&self) -> Option<&Text> {
+    pub const fn acls(&self) -> Option<&SharedStr> {
         self.acls.as_ref()
     }
 

@@ -18,7 +18,7 @@ use crate::state::agents::Agent;
 use crate::state::agents::presence::Presence;
 use crate::state::command::rejection::{MaintenanceRefusal, Rejection};
 use crate::state::command::{Change, Effect};
-use crate::state::frameworks::tasks::once_per_agent;
+use crate::state::frameworks::tasks::dedup_capacity_changes;
 use crate::state::{Moment, State};
 
 /// The maintenance state of all machines.
@@ -137,9 +137,9 @@ impl State {
     pub fn machine_down(&self, agent: &AgentInfo) -> Option<&MachineId> {
         ids_of(agent).find_map(|machine| self.maintenance.down.get(&machine))
     }
-    fn agents_of(&self, is_meant: impl Fn(&AgentInfo) -> bool) -> Vec<AgentId> {
-        let meant = self.agents().filter(|agent| is_meant(&agent.info));
-        meant.map(|agent| agent.id.clone()).collect()
+    fn agents_matching(&self, predicate: impl Fn(&AgentInfo) -> bool) -> Vec<AgentId> {
+        let matching = self.agents().filter(|agent| predicate(&agent.info));
+        matching.map(|agent| agent.id.clone()).collect()
     }
 }
 
@@ -196,15 +196,17 @@ impl State {
                 maintenance.reindex();
                 let both = before.machines().chain(self.maintenance.machines());
                 let both: BTreeSet<&MachineId> = both.map(|(machine, _)| machine).collect();
-                let moved = self.agents_of(|info| ids_of(info).any(|id| both.contains(&id)));
-                vec![Effect::Change(Change::MaintenanceScheduled(moved))]
+                let affected =
+                    self.agents_matching(|info| ids_of(info).any(|id| both.contains(&id)));
+                vec![Effect::Change(Change::MaintenanceScheduled(affected))]
             }
             MaintenanceUpdate::Start(machines) => {
                 let maintenance = Arc::make_mut(&mut self.maintenance);
                 maintenance.down.extend(machines.iter().cloned());
                 maintenance.reindex();
                 let started: BTreeSet<&MachineId> = machines.iter().collect();
-                let gone = self.agents_of(|info| ids_of(info).any(|id| started.contains(&id)));
+                let gone =
+                    self.agents_matching(|info| ids_of(info).any(|id| started.contains(&id)));
                 self.shut_down_agents(now, &gone)
             }
             MaintenanceUpdate::Stop(machines) => {
@@ -227,7 +229,7 @@ impl State {
         let mut effects = Vec::new();
         for agent_id in agents {
             let Some(agent) = self.agent(agent_id).cloned() else { continue };
-            effects.extend(endings(&agent));
+            effects.extend(stop_instructions(&agent));
             let processes = self.processes_on(agent_id, |_| true);
             for name in agent.tasks.keys() {
                 let why = "its machine is down for maintenance".to_owned();
@@ -244,21 +246,21 @@ impl State {
                 effects.push(Effect::Change(Change::AgentUnregistered(agent_id.clone())));
             }
             effects.push(Effect::CapacityChanged(agent_id.clone()));
-            effects.extend(self.agent_lost(agent_id));
+            effects.extend(self.notify_agent_lost(agent_id));
             effects.push(Effect::Change(Change::AgentShutDown(agent_id.clone())));
         }
-        once_per_agent(effects)
+        dedup_capacity_changes(effects)
     }
 }
 
 /// Returns the instructions that stop all tasks and executors of an agent.
-fn endings(agent: &Agent) -> impl Iterator<Item = Effect> + '_ {
+fn stop_instructions(agent: &Agent) -> impl Iterator<Item = Effect> + '_ {
     let tasks = agent.tasks.keys().map(|name| Instruction::Kill {
         framework_id: name.framework_id.clone(),
         task_id: name.task_id.clone(),
         grace: None,
     });
     let executors = agent.executors.keys().cloned().map(Instruction::ShutDownExecutor);
-    let asked = tasks.chain(executors);
-    asked.map(|asked| Effect::Instruct(agent.id.clone(), Box::new(asked)))
+    let instruction = tasks.chain(executors);
+    instruction.map(|instruction| Effect::Instruct(agent.id.clone(), Box::new(instruction)))
 }

@@ -65,8 +65,8 @@ impl MemberOperation {
     /// Returns whether `change`, arriving directly after this one, is a retry. A completed
     /// leadership transfer never matches, because leadership may have moved again.
     fn is_repeated_by(&self, change: &MemberChange) -> bool {
-        let lasts = !matches!(change, MemberChange::TransferLeader { .. });
-        self.change == *change && (lasts || self.end.is_none())
+        let is_durable = !matches!(change, MemberChange::TransferLeader { .. });
+        self.change == *change && (is_durable || self.end.is_none())
     }
 }
 
@@ -104,18 +104,19 @@ impl State {
     ) -> Response {
         let last = self.member_operations().rfind(|it| it.state() != OperationState::Failed);
         if let Some(repeated) = last.filter(|last| last.is_repeated_by(change)) {
-            return Response::Changing { change_id: repeated.id };
+            return Response::MemberChangeAccepted { change_id: repeated.id };
         }
-        let is_crowded = self.member_operations_pending().count() >= MEMBER_OPERATIONS_PENDING_MAX;
-        self.member_changes_made += 1;
+        let is_queue_full =
+            self.member_operations_pending().count() >= MEMBER_OPERATIONS_PENDING_MAX;
+        self.member_change_count += 1;
         let operation = MemberOperation {
-            id: ChangeId(self.member_changes_made),
+            id: ChangeId(self.member_change_count),
             change: change.clone(),
             principal: principal.cloned(),
             accepted_by: self.leader.as_ref().map(|leader| (leader.master_id, leader.term)),
             index: now.index,
             submitted_at: now.wall,
-            end: is_crowded.then_some((now.wall, Err(MembershipError::InProgress))),
+            end: is_queue_full.then_some((now.wall, Err(MembershipError::InProgress))),
         };
         let oldest = self.member_operations().find(|it| it.end.is_some()).map(|it| it.id);
         if let Some(id) = oldest.filter(|_| self.member_operations.size() >= MEMBER_OPERATIONS_MAX)
@@ -124,7 +125,7 @@ impl State {
         }
         let change_id = operation.id;
         self.member_operations.insert_mut(change_id, operation);
-        Response::Changing { change_id }
+        Response::MemberChangeAccepted { change_id }
     }
 
     /// Records the result of a change. The first result wins.

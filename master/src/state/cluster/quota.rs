@@ -27,12 +27,12 @@ pub struct QuotaUpdate {
     pub force: bool,
     /// Precondition on the roles' existing quotas.
     #[serde(default, skip_serializing_if = "QuotaPrecondition::is_any")]
-    pub prior: Prior,
+    pub prior: QuotaPrecondition,
 }
 
 /// Whether a role must already have a quota.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub enum Prior {
+pub enum QuotaPrecondition {
     /// No precondition (UPDATE_QUOTA).
     #[default]
     Any,
@@ -42,7 +42,7 @@ pub enum Prior {
     With,
 }
 
-impl Prior {
+impl QuotaPrecondition {
     #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
     const fn is_any(&self) -> bool {
         matches!(self, Self::Any)
@@ -75,9 +75,9 @@ impl QuotaUpdate {
 impl fmt::Display for QuotaUpdate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self.prior {
-            Prior::Any => "update-quota",
-            Prior::Without => "set-quota",
-            Prior::With => "remove-quota",
+            QuotaPrecondition::Any => "update-quota",
+            QuotaPrecondition::Without => "set-quota",
+            QuotaPrecondition::With => "remove-quota",
         })?;
         let mut configs = self.configs.iter();
         configs.try_for_each(|config| write!(f, " [{} {}]", config.role, config.quota))?;
@@ -108,7 +108,7 @@ impl State {
         let mut sums: BTreeMap<&str, Sums> = roles.collect();
         let counts = |agent: &&Agent| agent.is_counted() || self.level >= level::HARDENING;
         for agent in self.agents().filter(counts) {
-            consume(agent, &mut sums);
+            add_consumption(agent, &mut sums);
         }
         let role = |text| Role::parse(text).expect("the text came from a valid role");
         sums.into_iter().map(|(text, sum)| (role(text), sum.into())).collect()
@@ -126,14 +126,16 @@ impl State {
 
 type Sums = BTreeMap<String, Scalar>;
 
-fn consume(agent: &Agent, sums: &mut BTreeMap<&str, Sums>) {
+fn add_consumption(agent: &Agent, sums: &mut BTreeMap<&str, Sums>) {
     for resource in agent.total.iter() {
-        if let Some(sum) = resource.reservation_role().and_then(|role| sums.get_mut(top(role))) {
+        if let Some(sum) =
+            resource.reservation_role().and_then(|role| sums.get_mut(top_level(role)))
+        {
             add(sum, resource);
         }
     }
     for ((_, role), used) in agent.used_by.iter().filter(|_| agent.is_counted()) {
-        if let Some(sum) = sums.get_mut(top(role)) {
+        if let Some(sum) = sums.get_mut(top_level(role)) {
             let is_plain = |resource: &&Resource| !resource.is_reserved() && !resource.revocable;
             used.iter().filter(is_plain).for_each(|resource| add(sum, resource));
         }
@@ -141,7 +143,7 @@ fn consume(agent: &Agent, sums: &mut BTreeMap<&str, Sums>) {
 }
 
 /// Returns the top-level ancestor of a role, or the role itself.
-fn top(role: &Role) -> &str {
+fn top_level(role: &Role) -> &str {
     role.as_str().split('/').next().unwrap_or_default()
 }
 
@@ -161,9 +163,11 @@ impl State {
         update.check_form()?;
         for config in &update.configs {
             let refusal = match (update.prior, self.quota(&config.role)) {
-                (Prior::Without, Some(_)) => QuotaRefusal::Exists,
-                (Prior::With, None) => QuotaRefusal::Absent,
-                (Prior::Any, _) | (Prior::Without, None) | (Prior::With, Some(_)) => {
+                (QuotaPrecondition::Without, Some(_)) => QuotaRefusal::Exists,
+                (QuotaPrecondition::With, None) => QuotaRefusal::Absent,
+                (QuotaPrecondition::Any, _)
+                | (QuotaPrecondition::Without, None)
+                | (QuotaPrecondition::With, Some(_)) => {
                     continue;
                 }
             };
@@ -173,7 +177,7 @@ impl State {
             return Ok(());
         }
         // As in Mesos, SET_QUOTA and REMOVE_QUOTA check only guarantees.
-        if update.prior == Prior::Any {
+        if update.prior == QuotaPrecondition::Any {
             self.check_consumption(update)?;
         }
         self.check_capacity(update)
@@ -221,7 +225,7 @@ impl State {
                     name: name.to_owned(),
                     wanted: wanted.get(name),
                     capacity: capacity.get(name),
-                    by_old_call: update.prior != Prior::Any,
+                    by_old_call: update.prior != QuotaPrecondition::Any,
                 };
                 return Err(Rejection::Quota { role: config.role.clone(), refusal });
             }
@@ -239,8 +243,8 @@ impl State {
         }
         let roles: Vec<Role> = update.configs.iter().map(|config| config.role.clone()).collect();
         vec![Effect::Change(match update.prior {
-            Prior::Any | Prior::With => Change::QuotaUpdated(roles),
-            Prior::Without => Change::QuotaSet(roles),
+            QuotaPrecondition::Any | QuotaPrecondition::With => Change::QuotaUpdated(roles),
+            QuotaPrecondition::Without => Change::QuotaSet(roles),
         })]
     }
 }

@@ -9,7 +9,7 @@ use super::acls::AclUpdate;
 use super::maintenance::MaintenanceUpdate;
 use super::quota::QuotaUpdate;
 use super::weights::WeightUpdate;
-use crate::state::command::audit_diff::{Amendment, Lines};
+use crate::state::command::audit_diff::{AuditDiff, Lines};
 use crate::state::command::rejection::Rejection;
 use crate::state::command::{Effect, Response, level};
 use crate::state::reservations::owner_guard::GuardUpdate;
@@ -33,11 +33,11 @@ pub enum Rule {
 impl Rule {
     /// Returns the feature level that introduced this rule.
     #[must_use]
-    pub const fn needs(&self) -> u32 {
+    pub const fn required_level(&self) -> u32 {
         match self {
             Self::Quota(_) | Self::Weights(_) | Self::Maintenance(_) => level::FIRST,
             Self::Acls(_) => level::SECURITY,
-            Self::Guard(_) => level::OWNERS,
+            Self::Guard(_) => level::OWNER_GUARD,
         }
     }
 
@@ -87,7 +87,7 @@ impl State {
         rule: &Rule,
     ) -> Result<(Response, Vec<Effect>), Rejection> {
         self.check_rule(rule)?;
-        let old = self.in_force(rule);
+        let old = self.describe_settings(rule);
         let effects = match rule {
             Rule::Quota(update) => self.set_quota(update),
             Rule::Weights(update) => self.set_weights(update),
@@ -95,14 +95,14 @@ impl State {
             Rule::Acls(update) => self.set_acls(update),
             Rule::Guard(update) => self.set_guard(update),
         };
-        if self.level() < level::PARTICULARS {
-            return Ok((Response::Ruled, effects));
+        if self.level() < level::AUDIT_DETAILS {
+            return Ok((Response::RuleSet, effects));
         }
-        Ok((Response::Amended(Amendment::between(&old, &self.in_force(rule))), effects))
+        Ok((Response::Amended(AuditDiff::between(&old, &self.describe_settings(rule))), effects))
     }
 
     /// Describes the current settings that a rule affects, one line each, for the audit diff.
-    fn in_force(&self, rule: &Rule) -> Lines {
+    fn describe_settings(&self, rule: &Rule) -> Lines {
         match rule {
             Rule::Quota(update) => {
                 let line = |role| Some(format!("quota of {role}: {}", self.quota(role)?));

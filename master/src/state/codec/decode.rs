@@ -15,30 +15,30 @@ use rmp_serde::Deserializer;
 use rmp_serde::decode::Error::InvalidMarkerRead;
 use serde::Deserialize as _;
 
-use super::frameworks::Books;
-use super::{AgentRow, Corrupt, GoneRow, Head, Row, StoppingRow, VERSION, ownership};
+use super::frameworks::FrameworkReader;
+use super::{AgentRow, GoneRow, Head, Row, SnapshotError, StoppingRow, VERSION, ownership};
 use crate::state::agents::Agent;
-use crate::state::agents::gc::Forgotten;
-use crate::state::agents::gone::Gone;
+use crate::state::agents::gc::ForgottenAgent;
+use crate::state::agents::gone::GoneAgent;
 use crate::state::frameworks::tasks::{Executor, Stopping, StoppingTable};
 use crate::state::operations::OperationRecord;
 use crate::state::operations::idempotency::KeyTable;
 use crate::state::operations::transactions::TransactionRecord;
-use crate::state::reservations::ownership::Tenure;
+use crate::state::reservations::ownership::Ownership;
 use crate::state::{LEVEL, State};
 
 /// Rebuilds a state from its chunks.
 ///
 /// # Errors
 /// Fails if the bytes are damaged, incomplete or from a newer build.
-pub fn thaw(chunks: impl Iterator<Item = Vec<u8>>) -> Result<State, Corrupt> {
+pub fn from_chunks(chunks: impl Iterator<Item = Vec<u8>>) -> Result<State, SnapshotError> {
     let mut reader = Reader::default();
     for chunk in chunks {
-        reader.take_all(chunk)?;
+        reader.read_chunk(chunk)?;
     }
-    match reader.said {
-        Some(said) if said + 1 == reader.rows => Ok(reader.state),
-        said => Err(Corrupt::Incomplete { rows: reader.rows, said }),
+    match reader.expected_rows {
+        Some(expected) if expected + 1 == reader.rows => Ok(reader.state),
+        expected => Err(SnapshotError::Incomplete { rows: reader.rows, expected }),
     }
 }
 
@@ -46,19 +46,19 @@ pub fn thaw(chunks: impl Iterator<Item = Vec<u8>>) -> Result<State, Corrupt> {
 struct Reader {
     state: State,
     rows: u64,
-    said: Option<u64>,
-    open: Option<OpenAgent>,
-    frameworks: Books,
+    expected_rows: Option<u64>,
+    open: Option<PartialAgent>,
+    frameworks: FrameworkReader,
     gone: Option<(GoneRow, Vec<(Resource, u64)>)>,
 }
 
 /// An agent whose rows are still being read.
-struct OpenAgent {
+struct PartialAgent {
     row: AgentRow,
     confirmed: Vec<(Resource, u64)>,
     pending: Trie<Seq, Arc<OperationRecord>>,
     executors: Vec<Arc<Executor>>,
-    tenure: Tenure,
+    ownership: Ownership,
     stopping: Vec<StoppingRow>,
 }
 
@@ -66,40 +66,40 @@ impl Reader {
     /// Reads all rows of a chunk. It reuses the deserializer type of log entries, because one that
     /// reports its position would add megabytes of generated code. An appended nil marks the end
     /// instead.
-    fn take_all(&mut self, mut chunk: Vec<u8>) -> Result<(), Corrupt> {
+    fn read_chunk(&mut self, mut chunk: Vec<u8>) -> Result<(), SnapshotError> {
         const NIL: u8 = 0xc0;
         chunk.push(NIL);
         let mut decoder = Deserializer::from_read_ref(chunk.as_slice());
         let mut next = |row| {
             let decoded = Option::<Row>::deserialize(&mut decoder);
-            decoded.map_err(|error| Corrupt::Undecodable { row, reason: error.to_string() })
+            decoded.map_err(|error| SnapshotError::Undecodable { row, reason: error.to_string() })
         };
         while let Some(row) = next(self.rows)? {
-            self.take(row)?;
+            self.read_row(row)?;
         }
         // The nil just read must be the appended one, so any further read must hit the end.
         match <()>::deserialize(&mut decoder) {
             Err(InvalidMarkerRead(_)) => Ok(()),
-            Ok(()) | Err(_) => Err(Corrupt::OutOfPlace { row: self.rows }),
+            Ok(()) | Err(_) => Err(SnapshotError::OutOfPlace { row: self.rows }),
         }
     }
 
     #[expect(clippy::too_many_lines, reason = "an arm for each kind of row")]
-    fn take(&mut self, row: Row) -> Result<(), Corrupt> {
-        let out_of_place = Corrupt::OutOfPlace { row: self.rows };
+    fn read_row(&mut self, row: Row) -> Result<(), SnapshotError> {
+        let out_of_place = SnapshotError::OutOfPlace { row: self.rows };
         let is_first = self.rows == 0;
         self.rows += 1;
-        if is_first != matches!(row, Row::Head(_)) || self.said.is_some() {
+        if is_first != matches!(row, Row::Head(_)) || self.expected_rows.is_some() {
             return Err(out_of_place);
         }
         match row {
             Row::Head(head) => self.head(*head)?,
             Row::Agent(row) => {
-                self.close()?;
-                let (confirmed, pending, executors, tenure, stopping) = Default::default();
+                self.finish_agent()?;
+                let (confirmed, pending, executors, ownership, stopping) = Default::default();
                 let row = *row;
                 self.open =
-                    Some(OpenAgent { row, confirmed, pending, executors, tenure, stopping });
+                    Some(PartialAgent { row, confirmed, pending, executors, ownership, stopping });
             }
             Row::Confirmed { resource, count } => {
                 self.open.as_mut().ok_or(out_of_place)?.confirmed.push((*resource, count));
@@ -112,23 +112,25 @@ impl Reader {
                 let open = self.open.as_mut().ok_or(out_of_place)?;
                 open.executors.push(Arc::new(*executor));
             }
-            Row::Tenure(row) => {
-                let taken =
-                    self.open.as_mut().and_then(|open| ownership::take(&mut open.tenure, *row));
+            Row::Ownership(row) => {
+                let taken = self
+                    .open
+                    .as_mut()
+                    .and_then(|open| ownership::read_row(&mut open.ownership, *row));
                 taken.ok_or(out_of_place)?;
             }
             Row::Stopping(row) => self.open.as_mut().ok_or(out_of_place)?.stopping.push(*row),
             Row::Settled { number, record } => {
-                self.close()?;
+                self.finish_agent()?;
                 self.settled(number, *record).ok_or(out_of_place)?;
             }
             Row::Transaction(record) => {
-                self.close()?;
+                self.finish_agent()?;
                 self.transaction(*record);
             }
             Row::Key(entry) => {
-                self.close()?;
-                self.state.keys.has_place_for(&entry).then_some(()).ok_or(out_of_place)?;
+                self.finish_agent()?;
+                self.state.keys.can_insert(&entry).then_some(()).ok_or(out_of_place)?;
                 self.state.keys.insert(*entry);
             }
             row @ (Row::Framework(_)
@@ -136,8 +138,8 @@ impl Reader {
             | Row::CompletedTask { .. }
             | Row::Unacknowledged(_)
             | Row::Tombstone { .. }) => {
-                self.close()?;
-                let is_taken = self.frameworks.take(&mut self.state, row)?;
+                self.finish_agent()?;
+                let is_taken = self.frameworks.read_row(&mut self.state, row)?;
                 is_taken.then_some(()).ok_or(out_of_place)?;
             }
             row @ (Row::Quota(_)
@@ -147,7 +149,7 @@ impl Reader {
             | Row::Guarded(_)
             | Row::Purge(_)
             | Row::MemberOperation(_)) => {
-                self.close()?;
+                self.finish_agent()?;
                 self.rule(row);
             }
             Row::Gone(row) => self.gone(*row)?,
@@ -158,38 +160,42 @@ impl Reader {
                 self.forgotten(checkpoint_id, forgotten)?;
             }
             Row::Alarm(alarm) => {
-                self.close()?;
+                self.finish_agent()?;
                 self.state.alarms.push_back(alarm);
             }
             Row::End { rows } => {
-                self.close()?;
-                self.close_gone();
+                self.finish_agent()?;
+                self.finish_gone();
                 self.frameworks.finish(&mut self.state)?;
-                self.said = Some(rows);
+                self.expected_rows = Some(rows);
             }
         }
         Ok(())
     }
 
-    fn gone(&mut self, row: GoneRow) -> Result<(), Corrupt> {
-        self.close()?;
-        self.close_gone();
+    fn gone(&mut self, row: GoneRow) -> Result<(), SnapshotError> {
+        self.finish_agent()?;
+        self.finish_gone();
         if self.state.gone.contains_key(&row.id) {
-            return Err(twice(row.id));
+            return Err(duplicate_agent(row.id));
         }
         self.gone = Some((row, Vec::new()));
         Ok(())
     }
 
-    fn forgotten(&mut self, id: CheckpointId, forgotten: Forgotten) -> Result<(), Corrupt> {
-        self.close()?;
-        self.close_gone();
+    fn forgotten(
+        &mut self,
+        id: CheckpointId,
+        forgotten: ForgottenAgent,
+    ) -> Result<(), SnapshotError> {
+        self.finish_agent()?;
+        self.finish_gone();
         if self.state.forgotten.contains_key(&id)
             || self.state.forgotten_ids.contains_key(&forgotten.agent_id)
         {
-            return Err(twice(forgotten.agent_id));
+            return Err(duplicate_agent(forgotten.agent_id));
         }
-        self.state.keep_forgotten(id, forgotten);
+        self.state.insert_forgotten(id, forgotten);
         Ok(())
     }
 
@@ -201,9 +207,9 @@ impl Reader {
                 self.state.quotas.insert_mut(role, Arc::new(quota));
             }
             Row::Weight { role, weight } => self.state.weights.insert_mut(role, weight),
-            Row::Maintenance(mut there) => {
-                there.reindex();
-                self.state.maintenance = Arc::new(*there);
+            Row::Maintenance(mut maintenance) => {
+                maintenance.reindex();
+                self.state.maintenance = Arc::new(*maintenance);
             }
             Row::Acls(text) => self.state.acls = Some(text),
             Row::Guarded(role) => self.state.guarded_roles.insert(role),
@@ -214,7 +220,7 @@ impl Reader {
             | Row::Confirmed { .. }
             | Row::Pending(_)
             | Row::Executor(_)
-            | Row::Tenure(_)
+            | Row::Ownership(_)
             | Row::Stopping(_)
             | Row::Settled { .. }
             | Row::Transaction(_)
@@ -232,9 +238,9 @@ impl Reader {
         }
     }
 
-    fn head(&mut self, head: Head) -> Result<(), Corrupt> {
+    fn head(&mut self, head: Head) -> Result<(), SnapshotError> {
         if head.version > VERSION || head.level > LEVEL {
-            return Err(Corrupt::TooNew { version: head.version, level: head.level });
+            return Err(SnapshotError::TooNew { version: head.version, level: head.level });
         }
         let mut keys = KeyTable::default();
         keys.set_next(head.keys_next);
@@ -247,10 +253,10 @@ impl Reader {
             clock: head.clock,
             leader: head.leader,
             masters: head.masters,
-            agents_made: head.agents_made,
+            next_agent_number: head.agents_made,
             settled_next: head.settled_next,
-            frameworks_made: head.frameworks_made,
-            member_changes_made: head.member_changes_made,
+            next_framework_number: head.frameworks_made,
+            member_change_count: head.member_changes_made,
             alarms: VecDeque::new(),
             ..State::default()
         };
@@ -277,13 +283,13 @@ impl Reader {
         self.state.transactions.insert_mut(record.transaction_id.clone(), Arc::new(record));
     }
 
-    fn close(&mut self) -> Result<(), Corrupt> {
+    fn finish_agent(&mut self) -> Result<(), SnapshotError> {
         let Some(open) = self.open.take() else { return Ok(()) };
-        let mut agent = open.agent()?;
+        let mut agent = open.build()?;
         self.state.share_declared(&mut agent);
         let State { agents, by_checkpoint, .. } = &self.state;
         if agents.contains_key(&agent.id) || by_checkpoint.contains_key(&agent.checkpoint_id) {
-            return Err(twice(agent.id));
+            return Err(duplicate_agent(agent.id));
         }
         for record in agent.pending.values().filter(|record| !record.is_launch()) {
             self.state.operations.insert(record.operation_id.clone(), Arc::clone(record));
@@ -297,21 +303,21 @@ impl Reader {
 
 /// Gone agents.
 impl Reader {
-    fn close_gone(&mut self) {
+    fn finish_gone(&mut self) {
         let Some((row, held)) = self.gone.take() else { return };
         let GoneRow { id, checkpoint_id, info, at } = row;
         let (number, held) = (self.state.gone.size() as u64, Resources::from(held));
-        self.state.keep_gone(Gone { number, agent_id: id, checkpoint_id, info, at, held });
+        self.state.insert_gone(GoneAgent { number, agent_id: id, checkpoint_id, info, at, held });
     }
 }
 
-impl OpenAgent {
-    fn agent(self) -> Result<Agent, Corrupt> {
-        let Self { row, confirmed, pending, executors, tenure, stopping } = self;
+impl PartialAgent {
+    fn build(self) -> Result<Agent, SnapshotError> {
+        let Self { row, confirmed, pending, executors, ownership, stopping } = self;
         let agent_id = row.id.clone();
-        let inconsistent = |reason: String| Corrupt::Inconsistent { agent_id, reason };
-        let given = (row.confirmed_seq.0.saturating_add(1)..row.next_seq.0).map(Seq);
-        if !pending.keys().copied().eq(given) {
+        let inconsistent = |reason: String| SnapshotError::Inconsistent { agent_id, reason };
+        let issued = (row.confirmed_seq.0.saturating_add(1)..row.next_seq.0).map(Seq);
+        if !pending.keys().copied().eq(issued) {
             return Err(inconsistent("its pending orders have gaps".to_owned()));
         }
         let open = pending.values().filter(|record| !record.is_settled());
@@ -340,8 +346,9 @@ impl OpenAgent {
             next_seq: row.next_seq,
             resource_version: row.resource_version,
             unavailable: row.unavailable,
-            adopts: row.adopts.map(Box::new),
-            tenure: Tenure { safeguards: row.safeguards.into_iter().collect(), ..tenure }.into(),
+            adopted: row.adopts.map(Box::new),
+            ownership: Ownership { safeguards: row.safeguards.into_iter().collect(), ..ownership }
+                .into(),
             used: Resources::new(),
             used_by: PersistentMap::default(),
             tasks: Trie::default(),
@@ -361,6 +368,6 @@ impl OpenAgent {
     }
 }
 
-fn twice(agent_id: AgentId) -> Corrupt {
-    Corrupt::Inconsistent { agent_id, reason: "duplicate id or work directory".to_owned() }
+fn duplicate_agent(agent_id: AgentId) -> SnapshotError {
+    SnapshotError::Inconsistent { agent_id, reason: "duplicate id or work directory".to_owned() }
 }

@@ -8,12 +8,12 @@ use resources::containers::persistent::PersistentMap;
 use resources::containers::trie::Trie;
 use resources::task::framework::FrameworkInfo;
 use resources::types::id::{FrameworkId, OperationId};
-use resources::types::raw_message::Opaque;
+use resources::types::raw_message::RawMessage;
 use resources::types::role::Role;
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::{Corrupt, Row};
+use super::{Row, SnapshotError};
 use crate::state::State;
 use crate::state::frameworks::tasks::{Task, TaskRow};
 use crate::state::frameworks::{Connection, Framework};
@@ -29,7 +29,7 @@ pub(super) struct FrameworkRow {
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     suppressed: BTreeSet<Role>,
     #[serde(default, skip_serializing_if = "RawMessage::is_empty")]
-    constraints: Opaque,
+    constraints: RawMessage,
     epoch: u64,
     connection: Connection,
     subscribed_at: Timestamp,
@@ -86,26 +86,26 @@ fn framework_rows<'a>(
 
 /// Rebuilds frameworks from their rows.
 #[derive(Default)]
-pub(super) struct Books {
+pub(super) struct FrameworkReader {
     open: Option<(Option<u64>, Framework)>,
     /// Settled operations, each with the framework that has yet to acknowledge it.
     unacknowledged: Vec<(FrameworkId, OperationId)>,
 }
 
-impl Books {
+impl FrameworkReader {
     /// Reads a framework row. Returns `false` if the row is out of place.
-    pub(super) fn take(&mut self, state: &mut State, row: Row) -> Result<bool, Corrupt> {
+    pub(super) fn read_row(&mut self, state: &mut State, row: Row) -> Result<bool, SnapshotError> {
         match row {
             Row::Framework(row) => {
-                self.close(state)?;
-                self.open = Some(row.open());
+                self.finish_framework(state)?;
+                self.open = Some(row.into_framework());
             }
             Row::Tombstone { id, number } => {
-                self.close(state)?;
+                self.finish_framework(state)?;
                 state.tombstones.insert_mut(id, number);
             }
             Row::Task(task) => match &mut self.open {
-                Some((None, framework)) => take_task(state, framework, *task)?,
+                Some((None, framework)) => read_task(state, framework, *task)?,
                 Some((Some(_), _)) | None => return Ok(false),
             },
             Row::CompletedTask { number, task } => match &mut self.open {
@@ -137,7 +137,7 @@ impl Books {
             | Row::Acls(_)
             | Row::Alarm(_)
             | Row::Guarded(_)
-            | Row::Tenure(_)
+            | Row::Ownership(_)
             | Row::Stopping(_)
             | Row::Purge(_)
             | Row::MemberOperation(_)
@@ -146,7 +146,7 @@ impl Books {
         Ok(true)
     }
 
-    fn close(&mut self, state: &mut State) -> Result<(), Corrupt> {
+    fn finish_framework(&mut self, state: &mut State) -> Result<(), SnapshotError> {
         let Some((number, framework)) = self.open.take() else { return Ok(()) };
         let (framework_id, reason) = (framework.id.clone(), "duplicate framework".to_owned());
         let is_known = match number {
@@ -154,7 +154,7 @@ impl Books {
             Some(number) => state.completed_frameworks.contains_key(&number),
         };
         if is_known {
-            return Err(Corrupt::FrameworkInconsistent { framework_id, reason });
+            return Err(SnapshotError::FrameworkInconsistent { framework_id, reason });
         }
         match number {
             None => state.frameworks.insert_mut(framework.id.clone(), Arc::new(framework)),
@@ -164,8 +164,8 @@ impl Books {
     }
 
     /// Rebuilds the indexes that are not stored, after the last row.
-    pub(super) fn finish(&mut self, state: &mut State) -> Result<(), Corrupt> {
-        self.close(state)?;
+    pub(super) fn finish(&mut self, state: &mut State) -> Result<(), SnapshotError> {
+        self.finish_framework(state)?;
         let executors: Vec<_> = state
             .agents()
             .flat_map(|agent| agent.executors.keys().map(|name| (agent.id.clone(), name.clone())))
@@ -174,28 +174,28 @@ impl Books {
             let framework_id = name.framework_id;
             let Some(framework) = state.frameworks.get_mut(&framework_id) else {
                 let reason = format!("unknown, but has an executor on agent {agent_id}");
-                return Err(Corrupt::FrameworkInconsistent { framework_id, reason });
+                return Err(SnapshotError::FrameworkInconsistent { framework_id, reason });
             };
-            Arc::make_mut(framework).arrive(&agent_id);
+            Arc::make_mut(framework).add_agent_ref(&agent_id);
         }
         let named: Vec<_> = state
             .operations
             .values()
             .filter(|record| !record.is_acknowledged)
             .filter_map(|record| {
-                let names = (record.own_id.clone()?, record.operation_id.clone());
+                let names = (record.framework_operation_id.clone()?, record.operation_id.clone());
                 Some((record.framework_id.clone()?, names))
             })
             .collect();
-        for (framework_id, (own_id, id)) in named {
+        for (framework_id, (framework_operation_id, id)) in named {
             if let Some(framework) = state.frameworks.get_mut(&framework_id) {
-                Arc::make_mut(framework).operations.insert_mut(own_id, id);
+                Arc::make_mut(framework).operations.insert_mut(framework_operation_id, id);
             }
         }
-        match self.unacknowledged.drain(..).find(|(whose, id)| !is_awaited(state, whose, id)) {
+        match self.unacknowledged.drain(..).find(|(owner, id)| !is_awaited(state, owner, id)) {
             Some((framework_id, id)) => {
                 let reason = format!("unexpected unacknowledged operation {id}");
-                Err(Corrupt::FrameworkInconsistent { framework_id, reason })
+                Err(SnapshotError::FrameworkInconsistent { framework_id, reason })
             }
             None => Ok(()),
         }
@@ -206,18 +206,18 @@ impl Books {
 fn is_awaited(state: &State, framework_id: &FrameworkId, id: &OperationId) -> bool {
     let named = || {
         let record = state.operation(id).filter(|record| record.is_settled())?;
-        state.framework(framework_id)?.operations.get(record.own_id.as_ref()?)
+        state.framework(framework_id)?.operations.get(record.framework_operation_id.as_ref()?)
     };
     named() == Some(id)
 }
 
-fn take_task(
+fn read_task(
     state: &mut State,
     framework: &mut Framework,
     mut task: TaskRow,
-) -> Result<(), Corrupt> {
+) -> Result<(), SnapshotError> {
     let inconsistent = |reason: String| {
-        Err(Corrupt::FrameworkInconsistent { framework_id: framework.id.clone(), reason })
+        Err(SnapshotError::FrameworkInconsistent { framework_id: framework.id.clone(), reason })
     };
     if task.framework_id != framework.id {
         return inconsistent(format!("foreign task {}/{}", task.framework_id, task.task_id));
@@ -235,7 +235,7 @@ fn take_task(
 }
 
 impl FrameworkRow {
-    fn open(self) -> (Option<u64>, Framework) {
+    fn into_framework(self) -> (Option<u64>, Framework) {
         let framework = Framework {
             id: self.id,
             info: self.info,

@@ -43,17 +43,17 @@ use resources::types::id::{
     AgentId, CheckpointId, ClusterId, FrameworkId, Incarnation, MasterId, Principal, Seq,
 };
 use resources::types::role::Role;
-use resources::types::shared_str::Text;
+use resources::types::shared_str::SharedStr;
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use thiserror::Error;
 
 use super::agents::activation::Activation;
-use super::agents::gc::Forgotten;
-use super::agents::gone::Gone;
+use super::agents::gc::ForgottenAgent;
+use super::agents::gone::GoneAgent;
 use super::agents::presence::Presence;
-use super::agents::reconcile::Held;
+use super::agents::reconcile::DiskState;
 use super::agents::{Agent, AgentStatus};
 use super::cluster::maintenance::Maintenance;
 use super::cluster::members::MemberOperation;
@@ -63,11 +63,11 @@ use super::operations::idempotency::KeyEntry;
 use super::operations::transactions::TransactionRecord;
 use super::reservations::ownership::purges::Purge;
 use super::reservations::safeguards::{Safeguard, VolumeName};
-use super::{Alarm, Announcement, Frozen, LEVEL, State};
+use super::{Alarm, LEVEL, LeaderRecord, State, StateSnapshot};
 
-pub use self::decode::thaw;
+pub use self::decode::from_chunks;
 use self::frameworks::FrameworkRow;
-use self::ownership::TenureRow;
+use self::ownership::OwnershipRow;
 
 /// Maximum size of a chunk. Every row fits, because command sizes are limited.
 pub const CHUNK_BYTES_MAX: usize = 1 << 20;
@@ -76,7 +76,7 @@ const VERSION: u32 = 1;
 
 /// The reason that a snapshot cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-pub enum Corrupt {
+pub enum SnapshotError {
     /// A row that cannot be decoded.
     #[error("row {row} cannot be decoded: {reason}")]
     Undecodable {
@@ -103,12 +103,12 @@ pub enum Corrupt {
         row: u64,
     },
     /// The snapshot is truncated or lacks a row.
-    #[error("the snapshot is incomplete: read {rows} rows, end marker count {said:?}")]
+    #[error("the snapshot is incomplete: read {rows} rows, end marker count {expected:?}")]
     Incomplete {
         /// Number of rows read.
         rows: u64,
         /// The row count in the `End` row, if there is one.
-        said: Option<u64>,
+        expected: Option<u64>,
     },
     /// The rows of a framework contradict each other.
     #[error("framework {framework_id}: {reason}")]
@@ -132,28 +132,52 @@ pub enum Corrupt {
 enum Row {
     Head(Box<Head>),
     Agent(Box<AgentRow>),
-    Confirmed { resource: Box<Resource>, count: u64 },
+    Confirmed {
+        resource: Box<Resource>,
+        count: u64,
+    },
     Pending(Box<OperationRecord>),
-    Settled { number: u64, record: Box<OperationRecord> },
+    Settled {
+        number: u64,
+        record: Box<OperationRecord>,
+    },
     Transaction(Box<TransactionRecord>),
     Key(Box<KeyEntry>),
     Alarm(Alarm),
-    End { rows: u64 },
+    End {
+        rows: u64,
+    },
     Executor(Box<Executor>),
     Framework(Box<FrameworkRow>),
     Task(Box<TaskRow>),
-    CompletedTask { number: u64, task: Box<TaskRow> },
+    CompletedTask {
+        number: u64,
+        task: Box<TaskRow>,
+    },
     Unacknowledged(Box<OperationRecord>),
-    Tombstone { id: FrameworkId, number: u64 },
+    Tombstone {
+        id: FrameworkId,
+        number: u64,
+    },
     Quota(Box<QuotaConfig>),
-    Weight { role: Role, weight: Weight },
+    Weight {
+        role: Role,
+        weight: Weight,
+    },
     Gone(Box<GoneRow>),
-    GoneHeld { resource: Box<Resource>, count: u64 },
+    GoneHeld {
+        resource: Box<Resource>,
+        count: u64,
+    },
     Maintenance(Box<Maintenance>),
-    Acls(Text),
-    Forgotten { checkpoint_id: CheckpointId, forgotten: Forgotten },
+    Acls(SharedStr),
+    Forgotten {
+        checkpoint_id: CheckpointId,
+        forgotten: ForgottenAgent,
+    },
     Guarded(Role),
-    Tenure(Box<TenureRow>),
+    #[serde(rename = "Tenure")]
+    Ownership(Box<OwnershipRow>),
     Purge(Box<Purge>),
     MemberOperation(Box<MemberOperation>),
     Stopping(Box<StoppingRow>),
@@ -177,7 +201,7 @@ struct Head {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_restored: bool,
     clock: Timestamp,
-    leader: Option<Announcement>,
+    leader: Option<LeaderRecord>,
     masters: BTreeMap<MasterId, String>,
     agents_made: u64,
     settled_next: u64,
@@ -214,7 +238,7 @@ struct AgentRow {
     resource_version: u64,
     unavailable: Vec<Resource>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    adopts: Option<Held>,
+    adopts: Option<DiskState>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     safeguards: Vec<(VolumeName, Safeguard)>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -231,26 +255,26 @@ struct GoneRow {
 }
 
 /// Returns the rows of a snapshot, for inspection.
-pub fn lines(frozen: &Frozen) -> impl Iterator<Item = impl Serialize> + '_ {
-    rows(frozen)
+pub fn lines(snapshot: &StateSnapshot) -> impl Iterator<Item = impl Serialize> + '_ {
+    rows(snapshot)
 }
 
 /// Encodes a snapshot lazily, one chunk at a time.
-pub fn chunks(frozen: &Frozen) -> impl Iterator<Item = Vec<u8>> + '_ {
-    Chunks { rows: rows(frozen), count: 0, carried: None, is_ended: false }
+pub fn chunks(snapshot: &StateSnapshot) -> impl Iterator<Item = Vec<u8>> + '_ {
+    Chunks { rows: rows(snapshot), count: 0, overflow: None, is_ended: false }
 }
 
 struct Chunks<I: Iterator<Item = Row>> {
     rows: I,
     count: u64,
-    carried: Option<Vec<u8>>,
+    overflow: Option<Vec<u8>>,
     is_ended: bool,
 }
 
 impl<I: Iterator<Item = Row>> Chunks<I> {
     fn next_row(&mut self) -> Option<Vec<u8>> {
-        if let Some(carried) = self.carried.take() {
-            return Some(carried);
+        if let Some(overflow) = self.overflow.take() {
+            return Some(overflow);
         }
         let row = match self.rows.next() {
             Some(row) => {
@@ -274,7 +298,7 @@ impl<I: Iterator<Item = Row>> Iterator for Chunks<I> {
         let mut chunk = self.next_row()?;
         while let Some(row) = self.next_row() {
             if chunk.len() + row.len() > CHUNK_BYTES_MAX {
-                self.carried = Some(row);
+                self.overflow = Some(row);
                 break;
             }
             chunk.extend_from_slice(&row);
@@ -293,11 +317,11 @@ fn rows(state: &State) -> impl Iterator<Item = Row> + '_ {
         clock: state.clock,
         leader: state.leader.clone(),
         masters: state.masters.clone(),
-        agents_made: state.agents_made,
+        agents_made: state.next_agent_number,
         settled_next: state.settled_next,
         keys_next: state.keys.next(),
-        frameworks_made: state.frameworks_made,
-        member_changes_made: state.member_changes_made,
+        frameworks_made: state.next_framework_number,
+        member_changes_made: state.member_change_count,
     };
     let settled = state.settled.iter().filter_map(|(number, id)| {
         let record = Box::new(state.operation(id)?.clone());
@@ -311,8 +335,8 @@ fn rows(state: &State) -> impl Iterator<Item = Row> + '_ {
     let weights = state.weights();
     let weights =
         weights.map(|(role, weight)| Row::Weight { role: role.clone(), weight: weight.clone() });
-    let maintenance = Some(state.maintenance()).filter(|there| !there.is_empty());
-    let maintenance = maintenance.map(|there| Row::Maintenance(Box::new(there.clone())));
+    let maintenance = Some(state.maintenance()).filter(|value| !value.is_empty());
+    let maintenance = maintenance.map(|value| Row::Maintenance(Box::new(value.clone())));
     let forgotten = state.forgotten_agents().map(|(checkpoint_id, forgotten)| {
         let (checkpoint_id, forgotten) = (checkpoint_id.clone(), forgotten.clone());
         Row::Forgotten { checkpoint_id, forgotten }
@@ -352,9 +376,9 @@ fn agent_rows(agent: &Agent) -> impl Iterator<Item = Row> + '_ {
         next_seq: agent.next_seq,
         resource_version: agent.resource_version,
         unavailable: agent.unavailable.clone(),
-        adopts: agent.adopts.as_deref().copied(),
+        adopts: agent.adopted.as_deref().copied(),
         safeguards: agent
-            .tenure
+            .ownership
             .safeguards
             .iter()
             .map(|(name, of)| (name.clone(), of.clone()))
@@ -370,7 +394,7 @@ fn agent_rows(agent: &Agent) -> impl Iterator<Item = Row> + '_ {
         .chain(confirmed)
         .chain(pending)
         .chain(executors)
-        .chain(ownership::rows(&agent.tenure).map(|row| Row::Tenure(Box::new(row))))
+        .chain(ownership::rows(&agent.ownership).map(|row| Row::Ownership(Box::new(row))))
         .chain(stopping_rows(agent))
 }
 
@@ -384,7 +408,7 @@ fn stopping_rows(agent: &Agent) -> impl Iterator<Item = Row> + '_ {
     })
 }
 
-fn gone_rows(gone: &Gone) -> impl Iterator<Item = Row> + '_ {
+fn gone_rows(gone: &GoneAgent) -> impl Iterator<Item = Row> + '_ {
     let row = GoneRow {
         id: gone.agent_id.clone(),
         checkpoint_id: gone.checkpoint_id.clone(),

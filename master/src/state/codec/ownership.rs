@@ -10,13 +10,13 @@ use resources::set::Resources;
 use resources::types::id::{FrameworkId, Seq};
 use serde::{Deserialize, Serialize};
 
-use crate::state::reservations::ownership::Tenure;
+use crate::state::reservations::ownership::Ownership;
 use crate::state::reservations::ownership::leases::Lease;
 use crate::state::reservations::ownership::purges::{Claim, PurgeId, Scope};
 use crate::state::reservations::safeguards::VolumeName;
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum TenureRow {
+pub(super) enum OwnershipRow {
     Reserver(Stack, FrameworkId),
     Creator(VolumeName, FrameworkId),
     Lease(Stack, Lease),
@@ -24,28 +24,33 @@ pub(super) enum TenureRow {
     Claimed(PurgeId, Resource),
 }
 
-pub(super) fn rows(tenure: &Tenure) -> impl Iterator<Item = TenureRow> {
-    let Tenure { reservers, creators, leases, claims, safeguards: _ } = tenure;
-    let reservers = reservers.iter().map(|(it, id)| TenureRow::Reserver(it.clone(), id.clone()));
-    let creators = creators.iter().map(|(it, id)| TenureRow::Creator(it.clone(), id.clone()));
-    let leases = leases.iter().map(|(stack, lease)| TenureRow::Lease(stack.clone(), *lease));
-    let claims = claims.iter().flat_map(|(&id, Claim { scope, left, last_order })| {
-        let head = TenureRow::Claim { id, scope: Arc::clone(scope), last_order: *last_order };
-        iter::once(head).chain(left.iter().map(move |one| TenureRow::Claimed(id, one.clone())))
+pub(super) fn rows(ownership: &Ownership) -> impl Iterator<Item = OwnershipRow> {
+    let Ownership { reservers, creators, leases, claims, safeguards: _ } = ownership;
+    let reservers = reservers.iter().map(|(it, id)| OwnershipRow::Reserver(it.clone(), id.clone()));
+    let creators = creators.iter().map(|(it, id)| OwnershipRow::Creator(it.clone(), id.clone()));
+    let leases = leases.iter().map(|(stack, lease)| OwnershipRow::Lease(stack.clone(), *lease));
+    let claims = claims.iter().flat_map(|(&id, Claim { scope, remaining, last_order })| {
+        let head = OwnershipRow::Claim { id, scope: Arc::clone(scope), last_order: *last_order };
+        iter::once(head)
+            .chain(remaining.iter().map(move |one| OwnershipRow::Claimed(id, one.clone())))
     });
     reservers.chain(creators).chain(leases).chain(claims)
 }
 
 /// Reads one row. Returns `None` if it is out of place.
-pub(super) fn take(tenure: &mut Tenure, row: TenureRow) -> Option<()> {
+pub(super) fn read_row(ownership: &mut Ownership, row: OwnershipRow) -> Option<()> {
     match row {
-        TenureRow::Reserver(stack, id) => tenure.reservers.insert_mut(stack, id),
-        TenureRow::Creator(name, id) => tenure.creators.insert_mut(name, id),
-        TenureRow::Lease(stack, lease) => tenure.leases.insert_mut(stack, lease),
-        TenureRow::Claim { id, scope, last_order } => {
-            tenure.claims.insert_mut(id, Claim { scope, left: Resources::new(), last_order });
+        OwnershipRow::Reserver(stack, id) => ownership.reservers.insert_mut(stack, id),
+        OwnershipRow::Creator(name, id) => ownership.creators.insert_mut(name, id),
+        OwnershipRow::Lease(stack, lease) => ownership.leases.insert_mut(stack, lease),
+        OwnershipRow::Claim { id, scope, last_order } => {
+            ownership
+                .claims
+                .insert_mut(id, Claim { scope, remaining: Resources::new(), last_order });
         }
-        TenureRow::Claimed(id, resource) => tenure.claims.get_mut(&id)?.left.add(&resource),
+        OwnershipRow::Claimed(id, resource) => {
+            ownership.claims.get_mut(&id)?.remaining.add(&resource)
+        }
     }
     Some(())
 }

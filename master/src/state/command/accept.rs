@@ -32,7 +32,8 @@ pub enum Step {
     Operate {
         /// The framework-assigned operation id. Setting it requests status updates.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        own_id: Option<OperationId>,
+        #[serde(rename = "own_id")]
+        framework_operation_id: Option<OperationId>,
         /// The operation, or the error with which the API layer rejected it.
         operation: Result<Operation, String>,
     },
@@ -81,8 +82,8 @@ impl fmt::Display for Accept {
         write!(f, "accept {} {} as {}", self.framework_id, self.agent_id, self.role)?;
         for step in &self.steps {
             match step {
-                Step::Operate { own_id, operation } => {
-                    let own = own_id.as_ref().map_or("", |id| id.as_str());
+                Step::Operate { framework_operation_id, operation } => {
+                    let own = framework_operation_id.as_ref().map_or("", |id| id.as_str());
                     match operation {
                         Ok(operation) => write!(f, " [{own} {}]", describe(operation))?,
                         Err(reason) => write!(f, " [{own} refused: {reason}]")?,

@@ -5,7 +5,7 @@
 use std::fmt;
 
 use resources::types::id::{AgentId, Principal};
-use resources::types::shared_str::Text;
+use resources::types::shared_str::SharedStr;
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -22,7 +22,7 @@ pub struct EdgeRequest {
     /// The caller's address without the port, so that requests from one host are merged.
     pub source: SourceAddr,
     /// The Mesos call name or the endpoint.
-    pub call: Text,
+    pub call: SharedStr,
     /// The outcome of the request.
     pub outcome: EdgeOutcome,
     /// Number of merged occurrences.
@@ -38,33 +38,35 @@ pub struct Subject {
     /// The target agent, if there is exactly one.
     pub agent_id: Option<AgentId>,
     /// The resources that the request would have consumed.
-    pub before: Vec<Text>,
+    pub before: Vec<SharedStr>,
     /// The resources that the request would have produced.
-    pub after: Vec<Text>,
+    pub after: Vec<SharedStr>,
 }
 
 /// The outcome of a request that did not become a command.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum EdgeOutcome {
     /// The request was a dry run.
-    Tried,
+    #[serde(rename = "Tried")]
+    DryRun,
     /// The request was rejected.
     Refused {
         /// The HTTP status code.
         status: u16,
         /// The error message.
-        reason: Text,
+        reason: SharedStr,
     },
     /// An authorized membership change started outside the state machine. If it fails, a `Refused`
     /// record follows.
-    Begun,
+    #[serde(rename = "Begun")]
+    Started,
 }
 
 impl fmt::Display for EdgeRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.outcome {
-            EdgeOutcome::Tried => write!(f, "{} tried", self.call)?,
-            EdgeOutcome::Begun => write!(f, "{} begun", self.call)?,
+            EdgeOutcome::DryRun => write!(f, "{} tried", self.call)?,
+            EdgeOutcome::Started => write!(f, "{} begun", self.call)?,
             EdgeOutcome::Refused { status, .. } => write!(f, "{} refused {status}", self.call)?,
         }
         write!(f, " ×{}", self.times)
@@ -116,22 +118,22 @@ impl CommandKind {
             | Self::Reactivate { .. }
             | Self::SetAgentPrincipal { .. }
             | Self::Drain { .. }
-            | Self::RemoveFramework { witness: None, .. }
+            | Self::RemoveFramework { expected: None, .. }
             | Self::RecordRequests { .. } => true,
             Self::FormCluster { .. }
-            | Self::TakeOffice { .. }
+            | Self::AnnounceLeader { .. }
             | Self::Confirm { .. }
             | Self::RecordDivergence { .. }
             | Self::NewIncarnation { .. }
             | Self::RaiseLevel { .. }
             | Self::SetSuppressed { .. }
             | Self::Disconnect { .. }
-            | Self::RemoveFramework { witness: Some(_), .. }
+            | Self::RemoveFramework { expected: Some(_), .. }
             | Self::UpdateTasks { .. }
             | Self::AcknowledgeTask { .. }
             | Self::AcknowledgeOperation { .. }
-            | Self::Depart { .. }
-            | Self::Return { .. }
+            | Self::MarkAway { .. }
+            | Self::MarkPresent { .. }
             | Self::MarkUnreachable { .. }
             | Self::Unregister { .. }
             | Self::BindAgent { .. }

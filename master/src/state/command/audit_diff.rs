@@ -10,12 +10,12 @@ use serde::{Deserialize, Serialize};
 
 use super::{CommandKind, level};
 use crate::state::State;
-use crate::state::reservations::safeguards::name_of;
+use crate::state::reservations::safeguards::volume_name;
 
 /// The lines that a command removed and added. They are part of the digest, so their wording can
 /// change only with a feature level.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Amendment {
+pub struct AuditDiff {
     /// Lines that were true only before the command.
     pub before: Vec<String>,
     /// Lines that are true only after it.
@@ -25,7 +25,7 @@ pub struct Amendment {
 /// A description of some objects, one line each.
 pub(crate) type Lines = BTreeSet<String>;
 
-impl Amendment {
+impl AuditDiff {
     pub(crate) fn between(old: &Lines, new: &Lines) -> Self {
         let (before, after) = (old.difference(new), new.difference(old));
         Self { before: before.cloned().collect(), after: after.cloned().collect() }
@@ -36,8 +36,8 @@ impl State {
     /// Describes the objects that an operator's command affects. Returns `None` for commands that
     /// have no audit diff.
     #[expect(clippy::wildcard_enum_match_arm, reason = "adding a command needs a feature level")]
-    pub(crate) fn concerned(&self, kind: &CommandKind) -> Option<Lines> {
-        if self.level() < level::AMENDMENTS {
+    pub(crate) fn describe_affected(&self, kind: &CommandKind) -> Option<Lines> {
+        if self.level() < level::AUDIT_DIFFS {
             return None;
         }
         Some(match kind {
@@ -51,7 +51,7 @@ impl State {
             CommandKind::Renew { agent_id, resources } => {
                 resources.iter().filter_map(|held| self.lease_line(agent_id, held)).collect()
             }
-            CommandKind::RemoveFramework { framework_id, witness: None } => {
+            CommandKind::RemoveFramework { framework_id, expected: None } => {
                 [self.framework_line(framework_id)].into()
             }
             _ => return None,
@@ -59,8 +59,8 @@ impl State {
     }
 
     /// Compares the affected objects with their description from before the command.
-    pub(crate) fn amended(&self, old: &Lines, kind: &CommandKind) -> Amendment {
-        Amendment::between(old, &self.concerned(kind).unwrap_or_default())
+    pub(crate) fn diff_since(&self, old: &Lines, kind: &CommandKind) -> AuditDiff {
+        AuditDiff::between(old, &self.describe_affected(kind).unwrap_or_default())
     }
 
     fn agent_line(&self, id: &AgentId) -> String {
@@ -71,7 +71,7 @@ impl State {
     }
 
     fn volume_line(&self, agent_id: &AgentId, volume: &Resource) -> Option<String> {
-        let (role, id) = name_of(volume)?;
+        let (role, id) = volume_name(volume)?;
         Some(match self.agent(agent_id)?.safeguard(volume) {
             Some(safeguard) => format!("volume {role}/{id}: {}", safeguard.kind()),
             None => format!("volume {role}/{id}: unguarded"),

@@ -14,7 +14,7 @@ impl fmt::Display for CommandKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::FormCluster { cluster_id } => write!(f, "form-cluster {cluster_id}"),
-            Self::TakeOffice { master_id, advertise, term } => {
+            Self::AnnounceLeader { master_id, advertise, term } => {
                 write!(f, "take-office master {master_id} at {advertise} term {term}")
             }
             Self::RegisterAgent(registration) => {
@@ -29,8 +29,8 @@ impl fmt::Display for CommandKind {
             Self::Operate { agent_id, operation_id, operation } => {
                 write!(f, "operate {agent_id} {operation_id} {}", describe(operation))
             }
-            Self::Safeguard { agent_id, volumes, care } => {
-                write!(f, "safeguard {agent_id} {care} {}", list(volumes))
+            Self::Safeguard { agent_id, volumes, action } => {
+                write!(f, "safeguard {agent_id} {action} {}", list(volumes))
             }
             Self::EmptyTrash { agent_id, operation_id, volume: (role, id), until: _ } => {
                 write!(f, "empty-trash {agent_id} {operation_id} {role}/{id}")
@@ -62,13 +62,13 @@ impl fmt::Display for CommandKind {
                 let (foreign, missing) = (list(foreign), list(missing));
                 write!(f, "record-divergence {agent_id} foreign {foreign}, missing {missing}")
             }
-            Self::Depart { agents } => {
+            Self::MarkAway { agents } => {
                 write!(f, "depart")?;
                 agents.iter().try_for_each(|(id, deadline)| write!(f, " {id} until {deadline}"))
             }
-            Self::Return { agent_id, epoch } => write!(f, "return {agent_id}@{epoch}"),
-            Self::MarkUnreachable { agent_id, witness } => {
-                write!(f, "mark-unreachable {agent_id}@{}", witness.epoch)
+            Self::MarkPresent { agent_id, epoch } => write!(f, "return {agent_id}@{epoch}"),
+            Self::MarkUnreachable { agent_id, expected } => {
+                write!(f, "mark-unreachable {agent_id}@{}", expected.epoch)
             }
             Self::Unregister { agent_id } => write!(f, "unregister {agent_id}"),
             Self::MarkGone { agent_id } => write!(f, "mark-gone {agent_id}"),
@@ -122,9 +122,9 @@ impl fmt::Display for CommandKind {
                 write!(f, "disconnect")?;
                 frameworks.iter().try_for_each(|(id, epoch)| write!(f, " {id}@{epoch}"))
             }
-            Self::RemoveFramework { framework_id, witness } => {
+            Self::RemoveFramework { framework_id, expected } => {
                 write!(f, "remove-framework {framework_id}")?;
-                witness.map_or(Ok(()), |absence| write!(f, " absent since {}", absence.epoch))
+                expected.map_or(Ok(()), |absence| write!(f, " absent since {}", absence.epoch))
             }
             Self::Accept { name, accept } => write!(f, "{name} {accept}"),
             Self::Kill { framework_id, task_id, grace: _ } => {
@@ -140,8 +140,8 @@ impl fmt::Display for CommandKind {
             Self::AcknowledgeTask { framework_id, task_id, uuid } => {
                 write!(f, "acknowledge-task {framework_id}/{task_id} #{uuid}")
             }
-            Self::AcknowledgeOperation { framework_id, own_id, uuid } => {
-                write!(f, "acknowledge-operation {framework_id} '{own_id}' #{uuid}")
+            Self::AcknowledgeOperation { framework_id, framework_operation_id, uuid } => {
+                write!(f, "acknowledge-operation {framework_id} '{framework_operation_id}' #{uuid}")
             }
         }
     }

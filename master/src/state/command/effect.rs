@@ -16,9 +16,9 @@ use crate::state::agents::presence::Presence;
 use crate::state::frameworks::tasks::Task;
 use crate::state::operations::transactions::{TransactionId, TransactionState};
 use crate::state::operations::{OperationRecord, OperationState, describe};
-use crate::state::reservations::ownership::leases::Warning;
+use crate::state::reservations::ownership::leases::LeaseWarning;
 use crate::state::reservations::ownership::purges::{PurgeId, Scope};
-use crate::state::reservations::safeguards::Safeguarded;
+use crate::state::reservations::safeguards::SafeguardChange;
 
 /// An action for the leader to take after a command. Effects are not stored: a new leader derives
 /// what it must resend from the state.
@@ -33,7 +33,7 @@ pub enum Effect {
     /// Send an instruction to the agent, after all earlier orders.
     Instruct(AgentId, Box<Instruction>),
     /// Send a notice to the framework.
-    Tell(FrameworkId, Box<Notice>),
+    Notify(FrameworkId, Box<Notice>),
     /// Update the allocator, because the agent's total or free resources changed.
     CapacityChanged(AgentId),
     /// Publish a change to event subscribers.
@@ -50,7 +50,7 @@ impl fmt::Display for Effect {
             Self::Acknowledge(agent_id, upto) => write!(f, "acknowledge {agent_id} upto {upto}"),
             Self::Resync(agent_id) => write!(f, "resync {agent_id}"),
             Self::Instruct(agent_id, instruction) => write!(f, "instruct {agent_id} {instruction}"),
-            Self::Tell(framework_id, notice) => write!(f, "tell {framework_id} {notice}"),
+            Self::Notify(framework_id, notice) => write!(f, "tell {framework_id} {notice}"),
             Self::CapacityChanged(agent_id) => write!(f, "capacity of {agent_id} changed"),
             Self::Change(change) => change.fmt(f),
         }
@@ -104,7 +104,7 @@ pub enum Change {
     /// An operation reached a terminal state.
     OperationSettled(OperationId, OperationState),
     /// A transaction changed state because one of its operations settled.
-    TransactionMoved(TransactionId, TransactionState),
+    TransactionUpdated(TransactionId, TransactionState),
     /// A framework subscribed or resubscribed.
     FrameworkSubscribed(FrameworkId),
     /// A framework's info or suppressed roles changed.
@@ -116,7 +116,7 @@ pub enum Change {
     /// A task was launched.
     TaskAdded(Arc<Task>),
     /// A task changed state.
-    TaskMoved(Arc<Task>),
+    TaskUpdated(Arc<Task>),
     /// UPDATE_QUOTA or REMOVE_QUOTA changed the quotas of these roles.
     QuotaUpdated(Vec<Role>),
     /// SET_QUOTA gave these roles a quota.
@@ -135,13 +135,13 @@ pub enum Change {
     /// The owner guard of a role was turned on or off.
     GuardUpdated(Role),
     /// Volumes were protected, unprotected, trashed or restored.
-    Safeguarded(Box<Safeguarded>),
+    SafeguardChanged(Box<SafeguardChange>),
     /// A reservation's lease expires soon unless it is renewed.
-    LeaseExpiring(Box<Warning>),
+    LeaseExpiring(Box<LeaseWarning>),
     /// A purge started.
     PurgeStarted(PurgeId, Arc<Scope>),
     /// A purge finished on one agent.
-    PurgeLeft(PurgeId, AgentId),
+    PurgeAgentFinished(PurgeId, AgentId),
     /// A purge was cancelled.
     PurgeCancelled(PurgeId),
     /// An alarm was raised.
@@ -169,13 +169,13 @@ impl fmt::Display for Change {
                 write!(f, "volume gone with {agent_id}: {resource}")
             }
             Self::OperationSettled(id, state) => write!(f, "operation {id} {state}"),
-            Self::TransactionMoved(id, state) => write!(f, "transaction {id} {state}"),
+            Self::TransactionUpdated(id, state) => write!(f, "transaction {id} {state}"),
             Self::FrameworkSubscribed(id) => write!(f, "framework {id} subscribed"),
             Self::FrameworkUpdated(id) => write!(f, "framework {id} updated"),
             Self::FrameworkDisconnected(id) => write!(f, "framework {id} disconnected"),
             Self::FrameworkRemoved(id) => write!(f, "framework {id} removed"),
             Self::TaskAdded(task) => write!(f, "task {} added", task.full_name()),
-            Self::TaskMoved(task) => write!(f, "task {} {}", task.full_name(), task.state),
+            Self::TaskUpdated(task) => write!(f, "task {} {}", task.full_name(), task.state),
             Self::QuotaUpdated(roles) => write!(f, "quota of {} updated", names(roles)),
             Self::QuotaSet(roles) => write!(f, "quota of {} set", names(roles)),
             Self::MaintenanceScheduled(agents) => {
@@ -190,13 +190,16 @@ impl fmt::Display for Change {
             Self::WeightsUpdated(roles) => write!(f, "weight of {} updated", names(roles)),
             Self::AclsReplaced => f.write_str("access control lists replaced"),
             Self::GuardUpdated(role) => write!(f, "owner guard of {role} updated"),
-            Self::Safeguarded(what) => write!(f, "{what} on {}", what.agent_id),
+            Self::SafeguardChanged(what) => write!(f, "{what} on {}", what.agent_id),
             Self::LeaseExpiring(warning) => {
-                let (id, Warning { agent_id, left, .. }) = (warning.reservation_id(), &**warning);
+                let (id, LeaseWarning { agent_id, left, .. }) =
+                    (warning.reservation_id(), &**warning);
                 write!(f, "reservation {id} on {agent_id} expires in {left:?}")
             }
             Self::PurgeStarted(id, scope) => write!(f, "purge {id} of {scope} started"),
-            Self::PurgeLeft(id, agent_id) => write!(f, "purge {id} is through with {agent_id}"),
+            Self::PurgeAgentFinished(id, agent_id) => {
+                write!(f, "purge {id} is through with {agent_id}")
+            }
             Self::PurgeCancelled(id) => write!(f, "purge {id} cancelled"),
             Self::AlarmRaised(text) => write!(f, "ALARM {text}"),
         }

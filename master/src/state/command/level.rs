@@ -9,15 +9,15 @@ pub const SECURITY: u32 = 2;
 /// Protected volumes, and the trash.
 pub const SAFEGUARDS: u32 = 3;
 /// The owner guard.
-pub const OWNERS: u32 = 4;
+pub const OWNER_GUARD: u32 = 4;
 /// Leases, purges, framework ownership of resources, and membership changes in the audit log.
-pub const TENURE: u32 = 5;
+pub const OWNERSHIP: u32 = 5;
 /// Membership changes as operations.
 pub const MEMBERS: u32 = 6;
 /// Audit diffs of rules, subjects of denied requests, and safeguard events.
-pub const PARTICULARS: u32 = 7;
+pub const AUDIT_DETAILS: u32 = 7;
 /// Audit diffs of commands on agents, safeguards, leases and frameworks.
-pub const AMENDMENTS: u32 = 8;
+pub const AUDIT_DIFFS: u32 = 8;
 /// Quick digests of large totals in registrations.
 pub const QUICK_DIGESTS: u32 = 9;
 /// Safety fixes to `apply`:

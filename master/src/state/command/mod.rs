@@ -33,9 +33,9 @@ use resources::types::id::{
     AgentId, ClusterId, FrameworkId, Incarnation, MasterId, OperationId, Principal, Seq, TaskId,
     Term, UpdateId,
 };
-use resources::types::raw_message::Opaque;
+use resources::types::raw_message::RawMessage;
 use resources::types::role::Role;
-use resources::types::shared_str::Text;
+use resources::types::shared_str::SharedStr;
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -44,20 +44,20 @@ pub use self::audit::{EdgeOutcome, EdgeRequest};
 pub use self::effect::{Change, Effect};
 pub use self::notice::{FeedbackState, Notice, OperationStatus};
 pub use self::rejection::{RegistrationRefusal, Rejection};
-pub use self::response::{Response, Standing};
+pub use self::response::{Response, SyncStatus};
 use super::agents::presence::Away;
-use super::agents::reconcile::{Choice, Held};
+use super::agents::reconcile::{Choice, DiskState};
 use super::cluster::members::{ChangeId, Outcome};
 use super::cluster::rules::Rule;
 pub use super::operations::idempotency::IdempotencyKey;
 use super::operations::transactions::{Member, TransactionId};
 use super::reservations::ownership::purges::{PurgeId, Scope};
-use super::reservations::safeguards::{Care, VolumeName};
+use super::reservations::safeguards::{SafeguardAction, VolumeName};
 
 /// The origin of a command: the caller's `address:port`, or the name of an internal component.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct SourceAddr(pub Text);
+pub struct SourceAddr(pub SharedStr);
 
 impl fmt::Display for SourceAddr {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -92,7 +92,8 @@ pub enum CommandKind {
         cluster_id: ClusterId,
     },
     /// Record the leader and its address. This is the first command of each term.
-    TakeOffice {
+    #[serde(rename = "TakeOffice")]
+    AnnounceLeader {
         /// The leader's id.
         master_id: MasterId,
         /// The leader's public address.
@@ -118,7 +119,8 @@ pub enum CommandKind {
         /// The volumes to change.
         volumes: Vec<Resource>,
         /// The change to make.
-        care: Care,
+        #[serde(rename = "care")]
+        action: SafeguardAction,
     },
     /// Destroy a volume whose retention time in the trash has passed.
     EmptyTrash {
@@ -181,14 +183,14 @@ pub enum CommandKind {
         missing: Vec<Resource>,
         /// The disk state that the lists were computed from.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        held: Option<Held>,
+        held: Option<DiskState>,
     },
     /// Resolve the differences between an agent and the log. Nothing on its disk is deleted.
     Reconcile {
         /// The regressed or diverged agent.
         agent_id: AgentId,
         /// The disk state that the operator saw. The command is rejected if it has changed.
-        held: Held,
+        held: DiskState,
         /// One choice per differing object.
         choices: Vec<Choice>,
     },
@@ -239,7 +241,8 @@ pub enum CommandKind {
         framework_id: FrameworkId,
         /// The absence that timed out; the command is ignored if it has ended. `None` for TEARDOWN.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        witness: Option<Absence>,
+        #[serde(rename = "witness")]
+        expected: Option<Absence>,
     },
     /// Use offered resources.
     Accept {
@@ -282,19 +285,22 @@ pub enum CommandKind {
         /// The operation's framework.
         framework_id: FrameworkId,
         /// The framework-assigned operation id.
-        own_id: OperationId,
+        #[serde(rename = "own_id")]
+        framework_operation_id: OperationId,
         /// The UUID of the status update.
         uuid: UpdateId,
     },
     /// Change a cluster-wide setting.
     SetRule(Box<Rule>),
     /// Mark agents as away after a ping timeout. Agents that are already absent are skipped.
-    Depart {
+    #[serde(rename = "Depart")]
+    MarkAway {
         /// Each agent with the cluster time at which it becomes unreachable.
         agents: Vec<(AgentId, Timestamp)>,
     },
     /// End the absence of an agent that is responding again.
-    Return {
+    #[serde(rename = "Return")]
+    MarkPresent {
         /// The agent that returned.
         agent_id: AgentId,
         /// The epoch of the absence. The command is ignored if it is not the current one.
@@ -305,7 +311,8 @@ pub enum CommandKind {
         /// The absent agent.
         agent_id: AgentId,
         /// The absence that timed out. The command is ignored if it has ended.
-        witness: Away,
+        #[serde(rename = "witness")]
+        expected: Away,
     },
     /// Record an agent's graceful shutdown. Its reservations and volumes are kept.
     Unregister {
@@ -395,20 +402,20 @@ impl CommandKind {
     /// listed here, so that it is not proposed before all masters support it.
     #[must_use]
     #[expect(clippy::wildcard_enum_match_arm, reason = "all others exist at the first level")]
-    pub fn needs(&self) -> u32 {
+    pub fn required_level(&self) -> u32 {
         match self {
-            Self::SetRule(rule) => rule.needs(),
+            Self::SetRule(rule) => rule.required_level(),
             Self::RecordRequests { requests, .. }
-                if requests.iter().any(|it| it.outcome == EdgeOutcome::Begun) =>
+                if requests.iter().any(|it| it.outcome == EdgeOutcome::Started) =>
             {
-                level::TENURE
+                level::OWNERSHIP
             }
             Self::RecordRequests { .. } => level::SECURITY,
             Self::Safeguard { .. } | Self::EmptyTrash { .. } => level::SAFEGUARDS,
             Self::Renew { .. }
             | Self::Purge { .. }
             | Self::CancelPurge { .. }
-            | Self::Reclaim { .. } => level::TENURE,
+            | Self::Reclaim { .. } => level::OWNERSHIP,
             Self::ChangeMembers(_) | Self::EndMemberChange { .. } => level::MEMBERS,
             Self::BindAgent { .. } | Self::SetAgentPrincipal { .. } => level::HARDENING,
             _ => level::FIRST,
@@ -426,7 +433,7 @@ pub struct Subscription {
     pub suppressed: BTreeSet<Role>,
     /// The encoded `mesos.v1.scheduler.OfferConstraints`, or empty.
     #[serde(default, skip_serializing_if = "RawMessage::is_empty")]
-    pub constraints: Opaque,
+    pub constraints: RawMessage,
 }
 
 /// One period in which a framework is disconnected. A timeout that was proposed for a different

@@ -48,7 +48,7 @@ impl fmt::Display for Notice {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OperationStatus {
     /// The framework-assigned operation id.
-    pub own_id: OperationId,
+    pub framework_operation_id: OperationId,
     /// The operation's state.
     pub state: FeedbackState,
     /// The reason for a failure or error.
@@ -63,7 +63,7 @@ pub struct OperationStatus {
 
 impl fmt::Display for OperationStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "'{}' {}", self.own_id, self.state)?;
+        write!(f, "'{}' {}", self.framework_operation_id, self.state)?;
         if let Some(message) = &self.message {
             write!(f, " ({message})")?;
         }

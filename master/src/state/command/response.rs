@@ -8,11 +8,11 @@ use resources::resource::Resource;
 use resources::types::id::{AgentId, FrameworkId, OperationId};
 use serde::{Deserialize, Serialize};
 
-use super::audit_diff::Amendment;
+use super::audit_diff::AuditDiff;
 use super::rejection::{Rejection, list};
 use crate::state::cluster::members::ChangeId;
 use crate::state::operations::transactions::TransactionId;
-use crate::state::reservations::ownership::Reclaimed;
+use crate::state::reservations::ownership::ReclaimOrder;
 use crate::state::reservations::ownership::purges::PurgeId;
 
 /// The result of a command. Every master computes the same one.
@@ -25,7 +25,8 @@ pub enum Response {
         /// The agent's id.
         agent_id: AgentId,
         /// Whether the agent's disk matches the log.
-        standing: Standing,
+        #[serde(rename = "standing")]
+        sync_status: SyncStatus,
     },
     /// The operation is committed and will be sent to its agent.
     Accepted {
@@ -53,29 +54,34 @@ pub enum Response {
         epoch: u64,
     },
     /// The ACCEPT was applied. The effects carry the outcome of each operation.
-    Judged {
+    #[serde(rename = "Judged")]
+    AcceptApplied {
         /// Offered resources that no operation used.
         unused: Vec<Resource>,
         /// Resources that operations produced and no later one used.
-        made: Vec<Resource>,
+        #[serde(rename = "made")]
+        produced: Vec<Resource>,
     },
     /// The rule was set. Also replaces `Amended` in the response to a retry.
-    Ruled,
+    #[serde(rename = "Ruled")]
+    RuleSet,
     /// The command succeeded, with these changes for the audit log.
-    Amended(Amendment),
+    Amended(AuditDiff),
     /// The purge started.
-    Purging {
+    #[serde(rename = "Purging")]
+    PurgeStarted {
         /// The purge's id.
         purge_id: PurgeId,
     },
     /// The membership change was recorded.
-    Changing {
+    #[serde(rename = "Changing")]
+    MemberChangeAccepted {
         /// The id of the change.
         change_id: ChangeId,
     },
     /// The orders that leases and purges issued. The command does not name them, so the audit log
     /// reads them from here.
-    Reclaimed(Vec<Reclaimed>),
+    Reclaimed(Vec<ReclaimOrder>),
     /// The command was rejected.
     Rejected(Rejection),
 }
@@ -84,8 +90,8 @@ impl fmt::Display for Response {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Done => f.write_str("done"),
-            Self::Registered { agent_id, standing } => {
-                write!(f, "registered {agent_id} {standing}")
+            Self::Registered { agent_id, sync_status } => {
+                write!(f, "registered {agent_id} {sync_status}")
             }
             Self::Accepted { operation_id, agent_id, resource_version } => {
                 write!(f, "accepted {operation_id} on {agent_id} version {resource_version}")
@@ -98,16 +104,16 @@ impl fmt::Display for Response {
             Self::Subscribed { framework_id, epoch } => {
                 write!(f, "subscribed {framework_id}@{epoch}")
             }
-            Self::Judged { unused, made } => {
-                write!(f, "judged, unused {}, made {}", list(unused), list(made))
+            Self::AcceptApplied { unused, produced } => {
+                write!(f, "judged, unused {}, made {}", list(unused), list(produced))
             }
             Self::Reclaimed(orders) => write!(f, "reclaimed by {} orders", orders.len()),
-            Self::Ruled => f.write_str("ruled"),
-            Self::Amended(Amendment { before, after }) => {
+            Self::RuleSet => f.write_str("ruled"),
+            Self::Amended(AuditDiff { before, after }) => {
                 write!(f, "ruled {after:?} for {before:?}")
             }
-            Self::Changing { change_id } => write!(f, "changing as {change_id}"),
-            Self::Purging { purge_id } => write!(f, "purging as {purge_id}"),
+            Self::MemberChangeAccepted { change_id } => write!(f, "changing as {change_id}"),
+            Self::PurgeStarted { purge_id } => write!(f, "purging as {purge_id}"),
             Self::Rejected(rejection) => write!(f, "rejected: {rejection}"),
         }
     }
@@ -115,19 +121,20 @@ impl fmt::Display for Response {
 
 /// Whether an agent's disk matches the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Standing {
+pub enum SyncStatus {
     /// The disk matches the log.
-    InStep,
+    #[serde(rename = "InStep")]
+    InSync,
     /// The disk is behind the confirmed orders, as after a restore from a backup.
     Regressed,
     /// The disk has different resources than the log.
     Diverged,
 }
 
-impl fmt::Display for Standing {
+impl fmt::Display for SyncStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::InStep => "IN_STEP",
+            Self::InSync => "IN_STEP",
             Self::Regressed => "REGRESSED",
             Self::Diverged => "DIVERGED",
         })

@@ -22,7 +22,7 @@ use resources::containers::trie::Trie;
 use resources::task::TaskState;
 use resources::task::framework::FrameworkInfo;
 use resources::types::id::{AgentId, FrameworkId, OperationId, TaskId};
-use resources::types::raw_message::Opaque;
+use resources::types::raw_message::RawMessage;
 use resources::types::role::Role;
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -42,7 +42,7 @@ pub struct Framework {
     /// Roles for which the framework wants no offers.
     pub suppressed: BTreeSet<Role>,
     /// The encoded `mesos.v1.scheduler.OfferConstraints`, or empty.
-    pub constraints: Opaque,
+    pub constraints: RawMessage,
     /// Number of subscriptions so far.
     pub epoch: u64,
     /// Whether the framework is subscribed or disconnected.
@@ -78,7 +78,7 @@ pub enum Connection {
 }
 
 impl Framework {
-    fn admitted(id: FrameworkId, subscription: &Subscription, wall: Timestamp) -> Self {
+    fn new(id: FrameworkId, subscription: &Subscription, wall: Timestamp) -> Self {
         Self {
             id,
             info: Arc::new(subscription.info.clone()),
@@ -115,7 +115,7 @@ impl Framework {
 
     /// Returns a copy without tasks and operations, for holders that must not keep those alive.
     #[must_use]
-    pub fn outline(&self) -> Self {
+    pub fn without_tasks(&self) -> Self {
         Self {
             tasks: Trie::default(),
             unreachable_tasks: 0,
@@ -126,7 +126,7 @@ impl Framework {
     }
 
     /// Adds a completed task and evicts the oldest beyond the limit.
-    pub(super) fn complete(&mut self, task: Arc<Task>) {
+    pub(super) fn add_completed_task(&mut self, task: Arc<Task>) {
         let number = self.completed_tasks.last().map_or(0, |(number, _)| number + 1);
         self.completed_tasks.insert_mut(number, task);
         while self.completed_tasks.size() > limits::COMPLETED_TASKS_MAX {
@@ -136,16 +136,16 @@ impl Framework {
         }
     }
 
-    fn take(&mut self, subscription: &Subscription, info: FrameworkInfo) {
+    fn update(&mut self, subscription: &Subscription, info: FrameworkInfo) {
         self.info = Arc::new(info);
         self.suppressed.clone_from(&subscription.suppressed);
         self.constraints = subscription.constraints.clone();
     }
 
     /// Sends the current info to every agent where the framework has tasks or executors.
-    fn inform_agents(&self) -> impl Iterator<Item = Effect> + '_ {
+    fn update_agents(&self) -> impl Iterator<Item = Effect> + '_ {
         self.agents.keys().map(|agent_id| {
-            let (framework_id, info) = (self.id.clone(), self.info.named(&self.id));
+            let (framework_id, info) = (self.id.clone(), self.info.encode_with_id(&self.id));
             let instruction = Instruction::UpdateFramework { framework_id, info };
             Effect::Instruct(agent_id.clone(), Box::new(instruction))
         })
@@ -171,7 +171,7 @@ fn refused(framework_id: &FrameworkId, refusal: FrameworkRefusal) -> Rejection {
 impl State {
     pub(super) fn known_framework(&self, id: &FrameworkId) -> Result<&Arc<Framework>, Rejection> {
         let refusal = || {
-            let is_removed = self.removed_framework(id);
+            let is_removed = self.is_framework_removed(id);
             if is_removed { FrameworkRefusal::Removed } else { FrameworkRefusal::Unknown }
         };
         self.frameworks.get(id).ok_or_else(|| refused(id, refusal()))
@@ -187,7 +187,7 @@ impl State {
             let id = self.fresh_framework_id()?;
             return Ok(self.admit_framework(now, id, subscription));
         };
-        if self.removed_framework(id) {
+        if self.is_framework_removed(id) {
             return Err(refused(id, FrameworkRefusal::Removed));
         }
         let Some(known) = self.frameworks.get_mut(id) else {
@@ -205,14 +205,14 @@ impl State {
             checkpoint: framework.info.checkpoint,
             ..subscription.info.clone()
         };
-        let is_news = *framework.info != info;
-        framework.take(subscription, info);
+        let is_changed = *framework.info != info;
+        framework.update(subscription, info);
         framework.epoch += 1;
         framework.connection = Connection::Subscribed;
         framework.resubscribed_at = Some(now.wall);
         let mut effects = vec![Effect::Change(Change::FrameworkSubscribed(id.clone()))];
-        if is_news {
-            effects.extend(framework.inform_agents());
+        if is_changed {
+            effects.extend(framework.update_agents());
         }
         let (framework_id, epoch) = (id.clone(), framework.epoch);
         Ok((Response::Subscribed { framework_id, epoch }, effects))
@@ -224,7 +224,7 @@ impl State {
         id: FrameworkId,
         subscription: &Subscription,
     ) -> (Response, Vec<Effect>) {
-        let framework = Framework::admitted(id.clone(), subscription, now.wall);
+        let framework = Framework::new(id.clone(), subscription, now.wall);
         let epoch = framework.epoch;
         self.frameworks.insert_mut(id.clone(), Arc::new(framework));
         let change = Effect::Change(Change::FrameworkSubscribed(id.clone()));
@@ -238,8 +238,8 @@ impl State {
         let cluster_id =
             cluster_id.ok_or(Rejection::Registration(RegistrationRefusal::NoCluster))?;
         loop {
-            let number = self.frameworks_made;
-            self.frameworks_made += 1;
+            let number = self.next_framework_number;
+            self.next_framework_number += 1;
             let id = FrameworkId::parse(format!("{cluster_id}-{number:04}"))
                 .expect("a cluster id is short, and the rest are digits");
             if !self.frameworks.contains_key(&id) && !self.tombstones.contains_key(&id) {
@@ -264,12 +264,12 @@ impl State {
         if known.checkpoint != info.checkpoint {
             return Err(refused(id, FrameworkRefusal::CheckpointChanged));
         }
-        let is_news = **known != *info;
+        let is_changed = **known != *info;
         let framework = Arc::make_mut(self.frameworks.get_mut(id).expect("looked up above"));
-        framework.take(subscription, info.clone());
+        framework.update(subscription, info.clone());
         let mut effects = vec![Effect::Change(Change::FrameworkUpdated(id.clone()))];
-        if is_news {
-            effects.extend(framework.inform_agents());
+        if is_changed {
+            effects.extend(framework.update_agents());
         }
         Ok((Response::Done, effects))
     }
@@ -312,6 +312,6 @@ impl State {
                 effects.extend(self.discard_framework(now, id));
             }
         }
-        (Response::Done, tasks::once_per_agent(effects))
+        (Response::Done, tasks::dedup_capacity_changes(effects))
     }
 }

@@ -11,7 +11,7 @@ use resources::types::id::FrameworkId;
 use super::super::agents::Agent;
 use super::super::command::{Absence, Change, Effect, Response};
 use super::super::{Moment, State};
-use super::tasks::{once_per_agent, said_by_master};
+use super::tasks::{dedup_capacity_changes, master_status};
 use super::{Connection, Framework};
 use crate::state::command::{level, limits};
 
@@ -21,15 +21,15 @@ impl State {
         &mut self,
         now: Moment,
         id: &FrameworkId,
-        witness: Option<Absence>,
+        expected: Option<Absence>,
     ) -> (Response, Vec<Effect>) {
         let Some(framework) = self.framework(id) else { return (Response::Done, Vec::new()) };
-        let is_meant =
-            witness.is_none_or(|absence| framework.connection == Connection::Absent(absence));
-        if !is_meant {
+        let is_current =
+            expected.is_none_or(|absence| framework.connection == Connection::Absent(absence));
+        if !is_current {
             return (Response::Done, Vec::new());
         }
-        (Response::Done, once_per_agent(self.discard_framework(now, id)))
+        (Response::Done, dedup_capacity_changes(self.discard_framework(now, id)))
     }
 
     pub(super) fn discard_framework(&mut self, now: Moment, id: &FrameworkId) -> Vec<Effect> {
@@ -40,7 +40,7 @@ impl State {
         for agent_id in framework.agents.keys() {
             let processes = self.processes_on(agent_id, |owner| owner == id);
             if let Some(agent) = self.agent_mut(agent_id) {
-                agent.vacate_all_of(id);
+                agent.remove_framework_usage(id);
             }
             effects.extend(self.stop_processes(agent_id, processes));
             let shutdown = self.framework_shutdown(agent_id, id);
@@ -48,8 +48,8 @@ impl State {
             effects.push(Effect::CapacityChanged(agent_id.clone()));
         }
         self.frameworks.remove_mut(id);
-        for own_id in framework.operations.keys() {
-            self.orphan_operation(&framework, own_id);
+        for framework_operation_id in framework.operations.keys() {
+            self.orphan_operation(&framework, framework_operation_id);
         }
         let mut framework = Arc::unwrap_or_clone(framework);
         effects.extend(framework.end_tasks(now));
@@ -75,7 +75,7 @@ impl State {
                 id.as_str().strip_prefix(self.cluster_id()?.as_str())?.strip_prefix('-')?;
             digits.parse::<u64>().ok().filter(|number| format!("{number:04}") == digits)
         };
-        number().is_some_and(|number| number < self.frameworks_made)
+        number().is_some_and(|number| number < self.next_framework_number)
     }
 }
 
@@ -88,16 +88,16 @@ impl Framework {
             if !task.is_ended() {
                 let ended = Arc::make_mut(&mut task);
                 ended.state = TaskState::Killed;
-                let mut status = said_by_master(
+                let mut status = master_status(
                     (ended.task_id.clone(), ended.state),
                     (StatusReason::FrameworkRemoved, "its framework was removed".to_owned()),
                     now.wall,
                 );
                 status.agent_id = Some(ended.agent_id.clone());
-                ended.tell(&status);
-                effects.push(Effect::Change(Change::TaskMoved(Arc::clone(&task))));
+                ended.set_status(&status);
+                effects.push(Effect::Change(Change::TaskUpdated(Arc::clone(&task))));
             }
-            self.complete(task);
+            self.add_completed_task(task);
         }
         self.unreachable_tasks = 0;
         self.agents = Trie::default();
@@ -109,7 +109,7 @@ impl Framework {
 impl Agent {
     /// Drops a framework's tasks and executors and frees their resources. Those of processes that
     /// are stopping already stay in use.
-    fn vacate_all_of(&mut self, id: &FrameworkId) {
+    fn remove_framework_usage(&mut self, id: &FrameworkId) {
         let shares = self.used_by.iter().filter(|((framework_id, _), _)| framework_id == id);
         let shares: Vec<_> = shares.map(|(key, used)| (key.clone(), used.clone())).collect();
         for (key, used) in shares {
@@ -118,7 +118,7 @@ impl Agent {
         }
         for (process, entry) in self.stopping.clone().iter() {
             for hold in entry.holds.iter().filter(|_| process.framework_id() == id) {
-                self.occupy((id, &hold.role), &hold.resources);
+                self.add_usage((id, &hold.role), &hold.resources);
             }
         }
         let tasks = self.tasks.keys().filter(|name| name.framework_id == *id);

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use resources::operation::conversion::Unconvertible;
+use resources::operation::conversion::ConversionError;
 use resources::operation::validate::InvalidOperation;
 use resources::operation::{Operation, validate};
 use resources::resource::Resource;
@@ -18,7 +18,7 @@ use crate::state::agents::{Agent, AgentStatus};
 use crate::state::command::limits;
 use crate::state::command::rejection::{InUse, Rejection};
 use crate::state::frameworks::tasks::TaskName;
-use crate::state::reservations::safeguards::Guard;
+use crate::state::reservations::safeguards::SafeguardKind;
 
 impl Agent {
     /// Runs all checks of an operation against this agent.
@@ -31,8 +31,8 @@ impl Agent {
         operation: &Operation,
     ) -> Result<(), Rejection> {
         let operation = self.prepare(principal, operation)?;
-        let applies = self.applies(&operation);
-        applies.map_err(|short| self.inapplicable(&operation, short, LogIndex(0)))
+        let applies = self.check_applicable(&operation);
+        applies.map_err(|error| self.rejection_for(&operation, error, LogIndex(0)))
     }
 
     /// Runs all checks except resource availability, and returns the operation with its volumes in
@@ -44,11 +44,11 @@ impl Agent {
     ) -> Result<Operation, Rejection> {
         self.accepts_operations()?;
         check_form(principal, &self.id, operation)?;
-        self.has_room()?;
+        self.check_pending_limit()?;
         self.as_stored(operation)
     }
 
-    pub(crate) fn has_room(&self) -> Result<(), Rejection> {
+    pub(crate) fn check_pending_limit(&self) -> Result<(), Rejection> {
         match self.pending.len() {
             0..limits::PENDING_ORDERS_MAX => Ok(()),
             pending => {
@@ -63,25 +63,28 @@ impl Agent {
         Ok(match operation {
             Operation::Reserve { .. } | Operation::Unreserve { .. } => operation.clone(),
             Operation::Create { volumes } => {
-                volumes.iter().try_for_each(|volume| self.has_no_volume_like(volume))?;
+                volumes.iter().try_for_each(|volume| self.check_volume_is_new(volume))?;
                 operation.clone()
             }
             Operation::Destroy { volumes } => {
-                let volumes = self.stored(volumes)?;
-                self.have_no(Guard::Protected, &volumes)?;
-                self.are_unused(&volumes)?;
+                let volumes = self.stored_volumes(volumes)?;
+                self.check_no_safeguard(SafeguardKind::Protected, &volumes)?;
+                self.check_unused(&volumes)?;
                 Operation::Destroy { volumes }
             }
             Operation::Grow { volume, addition } => {
-                self.may_resize(volume)?;
+                self.check_resizable(volume)?;
                 Operation::Grow {
-                    volume: self.stored_or(volume).into(),
+                    volume: self.stored_or_requested(volume).into(),
                     addition: addition.clone(),
                 }
             }
             Operation::Shrink { volume, subtract } => {
-                self.may_resize(volume)?;
-                Operation::Shrink { volume: self.stored_or(volume).into(), subtract: *subtract }
+                self.check_resizable(volume)?;
+                Operation::Shrink {
+                    volume: self.stored_or_requested(volume).into(),
+                    subtract: *subtract,
+                }
             }
             Operation::Launch(_) => operation.clone(),
         })
@@ -89,10 +92,10 @@ impl Agent {
 
     /// Checks that a volume may be resized. One with a known user is not free and is rejected
     /// later.
-    fn may_resize(&self, volume: &Resource) -> Result<(), Rejection> {
+    fn check_resizable(&self, volume: &Resource) -> Result<(), Rejection> {
         let volumes = std::slice::from_ref(volume);
-        self.have_no(Guard::Trashed, volumes)?;
-        if self.has_unknown_processes() { self.are_unused(volumes) } else { Ok(()) }
+        self.check_no_safeguard(SafeguardKind::Trashed, volumes)?;
+        if self.has_unknown_processes() { self.check_unused(volumes) } else { Ok(()) }
     }
 
     /// Checks that the agent is in sync. An unreachable or unregistered agent is reported as
@@ -114,7 +117,7 @@ impl Agent {
 
     /// Rejects a duplicate volume by role and id. Mesos compares merged sets instead, and so
     /// accepts a duplicate of a shared volume.
-    fn has_no_volume_like(&self, volume: &Resource) -> Result<(), Rejection> {
+    fn check_volume_is_new(&self, volume: &Resource) -> Result<(), Rejection> {
         let (Some(role), Some(volume_id)) = (volume.reservation_role(), volume.volume_id()) else {
             return Ok(());
         };
@@ -129,7 +132,7 @@ impl Agent {
         }
     }
 
-    pub(crate) fn stored(&self, volumes: &[Resource]) -> Result<Vec<Resource>, Rejection> {
+    pub(crate) fn stored_volumes(&self, volumes: &[Resource]) -> Result<Vec<Resource>, Rejection> {
         let mut found = Vec::with_capacity(volumes.len());
         let mut unknown = Vec::new();
         for volume in volumes {
@@ -141,13 +144,13 @@ impl Agent {
         if unknown.is_empty() {
             return Ok(found);
         }
-        let available = self.instead_of(&unknown);
+        let available = self.available_counterparts(&unknown);
         let agent_id = self.id.clone();
         Err(Rejection::VolumesNotFound { agent_id, volumes: unknown, available })
     }
 
     /// Rejects volumes that a process uses or may use, so that no task loses its data.
-    pub(crate) fn are_unused(&self, volumes: &[Resource]) -> Result<(), Rejection> {
+    pub(crate) fn check_unused(&self, volumes: &[Resource]) -> Result<(), Rejection> {
         let is_unknown = self.has_unknown_processes();
         let used = volumes.iter().filter(|volume| is_unknown || self.used.contains_one(volume));
         let volumes: Vec<Resource> = used.cloned().collect();
@@ -158,7 +161,7 @@ impl Agent {
         Err(Rejection::VolumesInUse { agent_id, volumes, tasks })
     }
 
-    fn stored_or(&self, volume: &Resource) -> Resource {
+    fn stored_or_requested(&self, volume: &Resource) -> Resource {
         self.stored_volume(volume).unwrap_or(volume).clone()
     }
 
@@ -171,7 +174,7 @@ impl Agent {
 
     /// Returns the free counterpart of each wanted resource: the volume with the same role and id,
     /// the whole of an indivisible disk, or the entry of the same kind.
-    fn instead_of(&self, wanted: &[Resource]) -> Vec<Resource> {
+    fn available_counterparts(&self, wanted: &[Resource]) -> Vec<Resource> {
         let key = |it: &Resource| (it.disk.clone(), it.name.clone(), it.reservations.clone());
         let name = |it: &Resource| it.reservation_role().cloned().zip(it.volume_id().cloned());
         let mut disks = BTreeMap::new();
@@ -190,31 +193,31 @@ impl Agent {
     }
 
     /// Builds the rejection for an operation that does not apply to the free resources.
-    pub(crate) fn inapplicable(
+    pub(crate) fn rejection_for(
         &self,
         operation: &Operation,
-        short: Unconvertible,
+        error: ConversionError,
         index: LogIndex,
     ) -> Rejection {
         let agent_id = self.id.clone();
-        let first = match short {
-            Unconvertible::Insufficient { wanted, available: _ } => *wanted,
-            Unconvertible::SharesRemain { volume, shares } => {
+        let first = match error {
+            ConversionError::Insufficient { wanted, available: _ } => *wanted,
+            ConversionError::SharesRemain { volume, shares } => {
                 return Rejection::SharesRemain { agent_id, volume, shares };
             }
-            Unconvertible::ProviderUnsupported { .. } => {
-                let (operation, reason) = (name(operation).to_owned(), short.to_string());
+            ConversionError::ProviderUnsupported { .. } => {
+                let (operation, reason) = (name(operation).to_owned(), error.to_string());
                 return Rejection::Invalid { agent_id, operation, reason };
             }
-            Unconvertible::NotConserved { .. } => {
-                let what = format!("{} on {agent_id}: {short}", name(operation));
+            ConversionError::NotConserved { .. } => {
+                let what = format!("{} on {agent_id}: {error}", name(operation));
                 return Rejection::Fault { index, what };
             }
         };
         let wanted = self.missing(operation, first);
         Rejection::Insufficient {
             agent_id,
-            available: self.instead_of(&wanted),
+            available: self.available_counterparts(&wanted),
             blocked_by: self.blocked_by(&wanted),
             volumes: self.volumes_on(&wanted),
             tasks: Vec::new(),
@@ -241,9 +244,9 @@ impl Agent {
     /// exist.
     fn blocked_by(&self, wanted: &[Resource]) -> Vec<OperationId> {
         let wanted: Resources = wanted.iter().collect();
-        let overlaps = |took: &Resource| {
-            let wanted = wanted.counterpart(took).filter(|_| !took.value.is_empty());
-            wanted.is_some_and(|wanted| took.value.subtract(&wanted.value) != took.value)
+        let overlaps = |consumed: &Resource| {
+            let wanted = wanted.counterpart(consumed).filter(|_| !consumed.value.is_empty());
+            wanted.is_some_and(|wanted| consumed.value.subtract(&wanted.value) != consumed.value)
         };
         let holds = |operation: &Operation| {
             operation.consumed().iter().any(overlaps)
@@ -258,18 +261,18 @@ impl Agent {
 
     /// Returns the volumes that occupy the wanted disk.
     fn volumes_on(&self, wanted: &[Resource]) -> Vec<Resource> {
-        let place = |it: &Resource| {
+        let disk_key = |it: &Resource| {
             (it.reservations.clone(), it.disk_source().cloned(), it.provider_id.clone())
         };
         let disks: BTreeSet<_> = wanted
             .iter()
             .filter(|r| r.name == "disk" && r.is_reserved() && !r.is_persistent_volume())
-            .map(place)
+            .map(disk_key)
             .collect();
         if disks.is_empty() {
             return Vec::new();
         }
-        let volumes = self.total.volumes().filter(|volume| disks.contains(&place(volume)));
+        let volumes = self.total.volumes().filter(|volume| disks.contains(&disk_key(volume)));
         volumes.take(limits::BLOCKING_OBJECTS_MAX).cloned().collect()
     }
 }
@@ -307,7 +310,7 @@ pub(crate) fn check_form(
 impl State {
     /// Adds the blocking tasks to a rejection. Scans the agent's tasks only if a wanted resource
     /// may be in use.
-    pub(crate) fn naming_tasks(&self, mut rejection: Rejection) -> Rejection {
+    pub(crate) fn with_blocking_tasks(&self, mut rejection: Rejection) -> Rejection {
         let Some(InUse { agent_id, wanted, tasks }) = rejection.in_use() else { return rejection };
         let Some(agent) = self.agent(agent_id) else { return rejection };
         let is_used = wanted.iter().any(|wanted| agent.used.counterpart(wanted).is_some());
@@ -351,7 +354,7 @@ impl State {
     pub(super) fn check_version(&self, agent_id: &AgentId, wanted: u64) -> Result<(), Rejection> {
         match self.known_agent(agent_id)?.resource_version {
             found if found == wanted => Ok(()),
-            found => Err(Rejection::VersionMoved { agent_id: agent_id.clone(), wanted, found }),
+            found => Err(Rejection::VersionMismatch { agent_id: agent_id.clone(), wanted, found }),
         }
     }
 }

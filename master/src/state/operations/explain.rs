@@ -7,14 +7,14 @@ use resources::operation::Operation;
 use resources::resource::Resource;
 use resources::types::id::{AgentId, Principal};
 
-use super::dry_run::{Asked, Together};
+use super::dry_run::{OperationRequest, RequestKind};
 use crate::state::State;
 use crate::state::command::limits;
 use crate::state::command::rejection::Rejection;
 
 /// The reason that an agent cannot run the requested operations.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Explained {
+pub struct OperationExplanation {
     /// The first check that fails.
     pub rejection: Rejection,
     /// The agent's reserved resources of the missing kinds, for any role.
@@ -30,16 +30,20 @@ impl State {
         principal: Option<&Principal>,
         agent_id: &AgentId,
         operations: &[Operation],
-    ) -> Option<Explained> {
-        let asked = Asked {
+    ) -> Option<OperationExplanation> {
+        let request = OperationRequest {
             principal,
             if_versions: BTreeMap::new(),
             operations: operations.iter().map(|operation| (agent_id, operation)).collect(),
-            together: if operations.len() == 1 { Together::No } else { Together::Yes },
+            kind: if operations.len() == 1 {
+                RequestKind::Single
+            } else {
+                RequestKind::Transaction
+            },
         };
-        let rejection = self.check(&asked).err()?;
+        let rejection = self.check(&request).err()?;
         let reserved = self.reserved_of_missing(agent_id, &rejection);
-        Some(Explained { rejection, reserved })
+        Some(OperationExplanation { rejection, reserved })
     }
 
     fn reserved_of_missing(&self, agent_id: &AgentId, rejection: &Rejection) -> Vec<Resource> {

@@ -20,7 +20,7 @@ use crate::state::frameworks::tasks::{Process, TaskName};
 impl OperationRecord {
     /// Returns whether the status is resent until acknowledged. OPERATION_GONE_BY_OPERATOR is sent
     /// once.
-    const fn is_to_be_acknowledged(&self) -> bool {
+    const fn needs_acknowledgement(&self) -> bool {
         match self.state {
             OperationState::Finished | OperationState::Failed => true,
             OperationState::Pending | OperationState::GoneByOperator => false,
@@ -38,19 +38,19 @@ impl OperationRecord {
             }
         };
         Some(OperationStatus {
-            own_id: self.own_id.clone()?,
+            framework_operation_id: self.framework_operation_id.clone()?,
             state: FeedbackState::Recorded(self.state),
             message: self.message.clone(),
             converted,
             agent_id: Some(self.agent_id.clone()),
-            uuid: self.is_to_be_acknowledged().then(|| UpdateId(self.uuid())),
+            uuid: self.needs_acknowledgement().then(|| UpdateId(self.uuid())),
         })
     }
 }
 
 impl State {
     /// Stores settled operations, returns their effects, and evicts the oldest beyond the limit.
-    pub(crate) fn keep_settled(&mut self, settled: Vec<Arc<OperationRecord>>) -> Vec<Effect> {
+    pub(crate) fn record_settled(&mut self, settled: Vec<Arc<OperationRecord>>) -> Vec<Effect> {
         let mut effects = Vec::with_capacity(settled.len());
         let mut changed: BTreeSet<AgentId> = BTreeSet::new();
         for record in settled {
@@ -64,24 +64,27 @@ impl State {
             let id = record.operation_id.clone();
             effects.push(Effect::Change(Change::OperationSettled(id.clone(), record.state)));
             effects.extend(self.settle_member(&record));
-            self.put_on_record(&record);
-            match self.listener(&record) {
+            self.store_record(&record);
+            match self.awaited_status(&record) {
                 Some((framework_id, status)) => {
                     if status.uuid.is_none() {
-                        self.forget_name(&framework_id, &status.own_id);
-                        self.leave_to_itself(&id);
+                        self.free_framework_operation_id(
+                            &framework_id,
+                            &status.framework_operation_id,
+                        );
+                        self.mark_acknowledged(&id);
                     }
-                    effects.push(Effect::Tell(framework_id, Box::new(Notice::Operation(status))));
+                    effects.push(Effect::Notify(framework_id, Box::new(Notice::Operation(status))));
                 }
-                None => self.settle(id),
+                None => self.make_evictable(id),
             }
         }
         effects.extend(changed.into_iter().map(Effect::CapacityChanged));
-        crate::state::frameworks::tasks::once_per_agent(effects)
+        crate::state::frameworks::tasks::dedup_capacity_changes(effects)
     }
 
     /// Inserts or replaces an operation's record.
-    fn put_on_record(&mut self, record: &Arc<OperationRecord>) {
+    fn store_record(&mut self, record: &Arc<OperationRecord>) {
         match self.operations.get_mut(&record.operation_id) {
             Some(known) if Arc::ptr_eq(known, record) => {}
             Some(known) => known.clone_from(record),
@@ -90,25 +93,30 @@ impl State {
     }
 
     /// Frees a framework-assigned operation id for reuse.
-    fn forget_name(&mut self, framework_id: &FrameworkId, own_id: &OperationId) {
+    fn free_framework_operation_id(
+        &mut self,
+        framework_id: &FrameworkId,
+        framework_operation_id: &OperationId,
+    ) {
         if let Some(framework) = self.frameworks.get_mut(framework_id) {
-            Arc::make_mut(framework).operations.remove_mut(own_id);
+            Arc::make_mut(framework).operations.remove_mut(framework_operation_id);
         }
     }
 
     /// Returns the framework that awaits this operation's status, and the status.
-    pub(crate) fn listener(
+    pub(crate) fn awaited_status(
         &self,
         record: &OperationRecord,
     ) -> Option<(FrameworkId, OperationStatus)> {
         let framework_id = record.framework_id.as_ref().filter(|_| !record.is_acknowledged)?;
         let framework = self.framework(framework_id)?;
-        let is_meant = framework.operations.get(record.own_id.as_ref()?)? == &record.operation_id;
-        Some((framework_id.clone(), record.status().filter(|_| is_meant)?))
+        let is_match = framework.operations.get(record.framework_operation_id.as_ref()?)?
+            == &record.operation_id;
+        Some((framework_id.clone(), record.status().filter(|_| is_match)?))
     }
 
     /// Makes a settled operation evictable, and evicts the oldest beyond the limit.
-    fn settle(&mut self, id: OperationId) {
+    fn make_evictable(&mut self, id: OperationId) {
         self.settled.insert(self.settled_next, id);
         self.settled_next += 1;
         while self.settled.len() > limits::SETTLED_OPERATIONS_MAX {
@@ -126,28 +134,32 @@ impl State {
     pub(crate) fn acknowledge_operation(
         &mut self,
         framework_id: &FrameworkId,
-        own_id: &OperationId,
+        framework_operation_id: &OperationId,
         uuid: UpdateId,
     ) -> (Response, Vec<Effect>) {
-        let record = self.operation_of(framework_id, own_id);
-        let is_meant =
+        let record = self.operation_of(framework_id, framework_operation_id);
+        let is_match =
             |record: &&OperationRecord| record.is_settled() && UpdateId(record.uuid()) == uuid;
-        let Some(id) = record.filter(is_meant).map(|record| record.operation_id.clone()) else {
+        let Some(id) = record.filter(is_match).map(|record| record.operation_id.clone()) else {
             return (Response::Done, Vec::new());
         };
-        self.forget_name(framework_id, own_id);
-        self.leave_to_itself(&id);
+        self.free_framework_operation_id(framework_id, framework_operation_id);
+        self.mark_acknowledged(&id);
         (Response::Done, Vec::new())
     }
 
     /// Stops waiting for the acknowledgement of a removed framework's operation.
-    pub(crate) fn orphan_operation(&mut self, framework: &Framework, own_id: &OperationId) {
-        if let Some(id) = framework.operations.get(own_id) {
-            self.leave_to_itself(id);
+    pub(crate) fn orphan_operation(
+        &mut self,
+        framework: &Framework,
+        framework_operation_id: &OperationId,
+    ) {
+        if let Some(id) = framework.operations.get(framework_operation_id) {
+            self.mark_acknowledged(id);
         }
     }
 
-    fn leave_to_itself(&mut self, id: &OperationId) {
+    fn mark_acknowledged(&mut self, id: &OperationId) {
         let Some(record) = self.operations.get_mut(id) else { return };
         Arc::make_mut(record).is_acknowledged = true;
         let record = Arc::clone(record);
@@ -159,7 +171,7 @@ impl State {
             *order = Arc::clone(&record);
         }
         if record.is_settled() {
-            self.settle(id.clone());
+            self.make_evictable(id.clone());
         }
     }
 
@@ -168,7 +180,8 @@ impl State {
         let (agent_id, framework_id) = (&record.agent_id, &launch.framework_id);
         // The framework may have been removed while the launch was in flight.
         let shutdown = self.framework_shutdown(agent_id, framework_id);
-        let shutdown = shutdown.map(|asked| Effect::Instruct(agent_id.clone(), Box::new(asked)));
+        let shutdown =
+            shutdown.map(|instruction| Effect::Instruct(agent_id.clone(), Box::new(instruction)));
         let mut effects = Vec::from_iter(shutdown);
         match record.state {
             // The tasks of a gone agent were ended before its orders.
@@ -223,20 +236,20 @@ impl State {
             let name =
                 TaskName { framework_id: framework_id.clone(), task_id: task.task_id.clone() };
             // The task id may have been reused by a later launch.
-            let is_meant = self
+            let is_match = self
                 .task(framework_id, &task.task_id)
                 .is_some_and(|task| task.launch == record.seq && task.agent_id == record.agent_id);
-            if is_meant {
+            if is_match {
                 let why = (StatusReason::ResourcesUnknown, message.clone());
                 effects.extend(self.end_task(&name, TaskState::Dropped, why, wall));
             }
         }
-        effects.extend(self.unused_executor(&record.agent_id, launch));
+        effects.extend(self.remove_unused_executor(&record.agent_id, launch));
         effects
     }
 
     /// Removes the executor that a failed launch would have started, unless another task needs it.
-    fn unused_executor(&mut self, agent_id: &AgentId, launch: &Launch) -> Option<Effect> {
+    fn remove_unused_executor(&mut self, agent_id: &AgentId, launch: &Launch) -> Option<Effect> {
         let executor = launch.executor.as_ref().filter(|_| launch.is_executor_new)?;
         let executor_id = &executor.executor_id;
         let agent = self.agent(agent_id)?;

@@ -180,9 +180,9 @@ impl KeyLimits {
 
 /// The result of looking up a command's key.
 #[derive(Debug)]
-pub(crate) enum Looked {
+pub(crate) enum KeyLookup {
     /// The command is a retry, with this stored response.
-    Known(Response),
+    Repeat(Response),
     /// The key is new. The response is to be stored under this digest.
     Fresh([u8; 32]),
 }
@@ -220,23 +220,23 @@ impl KeyTable {
         name: &KeyName,
         command: &Command,
         bounds: &KeyLimits,
-    ) -> Result<Looked, Rejection> {
+    ) -> Result<KeyLookup, Rejection> {
         let digest = body_digest(command);
         if let Some(entry) = self.entries.get(name) {
             if entry.digest == digest {
-                return Ok(Looked::Known(entry.response.clone()));
+                return Ok(KeyLookup::Repeat(entry.response.clone()));
             }
             return Err(Rejection::KeyReused { key: name.key.clone(), index: entry.index });
         }
         let own = self.usage.get(&name.principal).copied().unwrap_or_default();
         let caller = KeyQuota::Caller(name.principal.clone());
-        own.within(caller, bounds.principal)?;
-        self.all.within(KeyQuota::Cluster, bounds.cluster)?;
-        Ok(Looked::Fresh(digest))
+        own.check_limit(caller, bounds.principal)?;
+        self.all.check_limit(KeyQuota::Cluster, bounds.cluster)?;
+        Ok(KeyLookup::Fresh(digest))
     }
 
     /// Stores a response, if it is of a kind that retries repeat.
-    pub(crate) fn keep(
+    pub(crate) fn store(
         &mut self,
         now: Moment,
         name: KeyName,
@@ -246,16 +246,16 @@ impl KeyTable {
         let is_kept = match response {
             Response::Accepted { .. }
             | Response::Transacted { .. }
-            | Response::Ruled
-            | Response::Purging { .. }
-            | Response::Changing { .. }
+            | Response::RuleSet
+            | Response::PurgeStarted { .. }
+            | Response::MemberChangeAccepted { .. }
             | Response::Done => true,
             // A retry changes nothing, so it must not repeat the audit diff.
-            Response::Amended(_) => return self.keep(now, name, digest, &Response::Ruled),
-            Response::Rejected(rejection) => rejection.is_kept_under_key(),
+            Response::Amended(_) => return self.store(now, name, digest, &Response::RuleSet),
+            Response::Rejected(rejection) => rejection.is_stored_under_key(),
             Response::Registered { .. }
             | Response::Subscribed { .. }
-            | Response::Judged { .. }
+            | Response::AcceptApplied { .. }
             | Response::Reclaimed(_) => false,
         };
         if is_kept {
@@ -266,7 +266,7 @@ impl KeyTable {
     }
 
     /// Returns whether a decoded entry has an issued number and collides with no other entry.
-    pub(crate) fn has_place_for(&self, entry: &KeyEntry) -> bool {
+    pub(crate) fn can_insert(&self, entry: &KeyEntry) -> bool {
         entry.number < self.next
             && !self.by_age.contains_key(&entry.number)
             && !self.entries.contains_key(&entry.name)
@@ -326,7 +326,7 @@ impl KeyUsage {
     }
     /// Checks that another key fits. The last response may exceed the byte limit by its own bounded
     /// size.
-    fn within(self, quota: KeyQuota, limit: Self) -> Result<(), Rejection> {
+    fn check_limit(self, quota: KeyQuota, limit: Self) -> Result<(), Rejection> {
         if self.is_below(limit) {
             return Ok(());
         }
@@ -345,11 +345,11 @@ fn body_digest(command: &Command) -> [u8; 32] {
         }
         CommandKind::SetRule(rule) => digest(&("rule", rule)),
         CommandKind::Transact { transaction_id: _, members } => {
-            let asked: Vec<_> = members.iter().map(|m| (&m.agent_id, &m.operation)).collect();
-            digest(&("transact", versions, asked.as_slice()))
+            let operations: Vec<_> = members.iter().map(|m| (&m.agent_id, &m.operation)).collect();
+            digest(&("transact", versions, operations.as_slice()))
         }
         kind @ (CommandKind::FormCluster { .. }
-        | CommandKind::TakeOffice { .. }
+        | CommandKind::AnnounceLeader { .. }
         | CommandKind::RegisterAgent(_)
         | CommandKind::Confirm { .. }
         | CommandKind::RecordDivergence { .. }
@@ -366,8 +366,8 @@ fn body_digest(command: &Command) -> [u8; 32] {
         | CommandKind::UpdateTasks { .. }
         | CommandKind::AcknowledgeTask { .. }
         | CommandKind::AcknowledgeOperation { .. }
-        | CommandKind::Depart { .. }
-        | CommandKind::Return { .. }
+        | CommandKind::MarkAway { .. }
+        | CommandKind::MarkPresent { .. }
         | CommandKind::MarkUnreachable { .. }
         | CommandKind::Unregister { .. }
         | CommandKind::MarkGone { .. }
@@ -419,10 +419,10 @@ mod tests {
             kind: CommandKind::RaiseLevel { level: 1 },
         };
         table.expire(clock, &scaled());
-        let Looked::Fresh(digest) = table.look_up(&name, &command, &scaled())? else {
+        let KeyLookup::Fresh(digest) = table.look_up(&name, &command, &scaled())? else {
             return Ok(true);
         };
-        table.keep(
+        table.store(
             Moment { index: LogIndex(1), clock, wall: clock },
             name,
             digest,

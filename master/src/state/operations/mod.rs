@@ -20,9 +20,9 @@ use std::sync::Arc;
 
 use resources::cluster::message::Order;
 use resources::operation::Operation;
-use resources::operation::conversion::Unconvertible;
+use resources::operation::conversion::ConversionError;
 use resources::resource::value::Value;
-use resources::set::reverse_diff::Trace;
+use resources::set::reverse_diff::CachedDelta;
 use resources::types::id::{AgentId, FrameworkId, LogIndex, OperationId, Principal, Seq};
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -91,13 +91,14 @@ pub struct OperationRecord {
     pub framework_id: Option<FrameworkId>,
     /// The framework-assigned operation id. Setting it requests status updates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub own_id: Option<OperationId>,
+    #[serde(rename = "own_id")]
+    pub framework_operation_id: Option<OperationId>,
     /// Whether the final status was acknowledged or no longer needs to be.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_acknowledged: bool,
     /// The entries of the agent's total that it changed, kept until it settles. Not serialized.
     #[serde(skip)]
-    pub trace: Trace,
+    pub trace: CachedDelta,
 }
 
 impl OperationRecord {
@@ -196,7 +197,7 @@ pub(crate) fn describe(operation: &Operation) -> String {
 
 /// The time and caller for which orders are issued.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Stamp<'a> {
+pub(crate) struct OrderContext<'a> {
     pub(super) now: Moment,
     /// The active feature level.
     pub(super) level: u32,
@@ -210,35 +211,35 @@ impl Agent {
     /// Checks an operation and issues it as an order. A rejection leaves the agent unchanged.
     pub(super) fn accept(
         this: &mut Arc<Self>,
-        stamp: &Stamp<'_>,
+        context: &OrderContext<'_>,
         (operation_id, operation): (&OperationId, &Operation),
     ) -> Result<Arc<OperationRecord>, Rejection> {
-        let operation = this.prepare(stamp.principal, operation)?;
+        let operation = this.prepare(context.principal, operation)?;
         if !this.used.is_empty() {
-            let applies = this.applies(&operation);
-            applies.map_err(|short| this.inapplicable(&operation, short, stamp.now.index))?;
+            let applies = this.check_applicable(&operation);
+            applies.map_err(|error| this.rejection_for(&operation, error, context.now.index))?;
         }
         let agent = Arc::make_mut(this);
-        let given = agent.give(stamp, operation_id, operation);
-        given.map_err(|failed| {
-            let (short, operation) = *failed;
-            agent.inapplicable(&operation, short, stamp.now.index)
+        let issued = agent.issue(context, operation_id, operation);
+        issued.map_err(|failed| {
+            let (error, operation) = *failed;
+            agent.rejection_for(&operation, error, context.now.index)
         })
     }
 
     /// Applies an operation to the total and appends it to the pending orders. Changes nothing if
     /// the total lacks its inputs.
-    pub(super) fn give(
+    pub(super) fn issue(
         &mut self,
-        stamp: &Stamp<'_>,
+        context: &OrderContext<'_>,
         operation_id: &OperationId,
         operation: Operation,
-    ) -> Result<Arc<OperationRecord>, Box<(Unconvertible, Operation)>> {
+    ) -> Result<Arc<OperationRecord>, Box<(ConversionError, Operation)>> {
         // This must run first: once the total has changed, new reservations look like old ones.
-        let begun = self.begun_by(stamp, &operation);
-        let trace = match self.total.apply_ahead_of(&mut self.confirmed, &operation) {
+        let new_stacks = self.new_reservations(context, &operation);
+        let trace = match self.total.apply_with_diff(&mut self.confirmed, &operation) {
             Ok(trace) => trace,
-            Err(short) => return Err(Box::new((short, operation))),
+            Err(error) => return Err(Box::new((error, operation))),
         };
         let record = Arc::new(OperationRecord {
             operation_id: operation_id.clone(),
@@ -246,24 +247,26 @@ impl Agent {
             seq: self.next_seq,
             operation,
             state: OperationState::Pending,
-            principal: stamp.principal.cloned(),
-            index: stamp.now.index,
-            submitted_at: stamp.now.wall,
+            principal: context.principal.cloned(),
+            index: context.now.index,
+            submitted_at: context.now.wall,
             settled_at: None,
             message: None,
-            transaction_id: stamp.transaction_id.cloned(),
-            framework_id: stamp.framework.map(|(id, _)| id.clone()),
-            own_id: stamp.framework.and_then(|(_, own_id)| own_id.cloned()),
+            transaction_id: context.transaction_id.cloned(),
+            framework_id: context.framework.map(|(id, _)| id.clone()),
+            framework_operation_id: context
+                .framework
+                .and_then(|(_, framework_operation_id)| framework_operation_id.cloned()),
             is_acknowledged: false,
             trace,
         });
         self.next_seq = self.next_seq.next();
         self.drop_safeguards(&record.operation);
-        if stamp.level >= level::TENURE {
-            self.follow_terms(stamp, &record.operation, &begun);
+        if context.level >= level::OWNERSHIP {
+            self.update_ownership(context, &record.operation, &new_stacks);
         }
         if !record.is_launch() {
-            self.moved(stamp.now.index);
+            self.bump_version(context.now.index);
         }
         self.pending.insert(record.seq, Arc::clone(&record));
         Ok(record)
@@ -285,11 +288,16 @@ impl State {
         if is_taken {
             return Err(Rejection::DuplicateOperation { operation_id: operation_id.clone() });
         }
-        let stamp =
-            Stamp { now, level: self.level, principal, transaction_id: None, framework: None };
-        let accepted = Agent::accept(agent, &stamp, (operation_id, operation));
+        let context = OrderContext {
+            now,
+            level: self.level,
+            principal,
+            transaction_id: None,
+            framework: None,
+        };
+        let accepted = Agent::accept(agent, &context, (operation_id, operation));
         let resource_version = agent.resource_version;
-        let record = accepted.map_err(|rejection| self.naming_tasks(rejection))?;
+        let record = accepted.map_err(|rejection| self.with_blocking_tasks(rejection))?;
         let order = Effect::Order(Arc::clone(&record));
         self.operations.insert(operation_id.clone(), record);
         let response = Response::Accepted {

@@ -11,7 +11,7 @@ use resources::types::id::{AgentId, InvalidId, LogIndex, OperationId, Principal}
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::{OperationRecord, OperationState, Stamp};
+use super::{OperationRecord, OperationState, OrderContext};
 use crate::state::agents::Agent;
 use crate::state::command::rejection::Rejection;
 use crate::state::command::{Change, Command, Effect, Response, limits};
@@ -160,7 +160,7 @@ impl<'a> Draft<'a> {
     /// Runs one operation on the draft. A rejected one has no effect.
     pub(crate) fn run(
         &mut self,
-        stamp: &Stamp<'_>,
+        context: &OrderContext<'_>,
         agent_id: &AgentId,
         (operation_id, operation): (&OperationId, &Operation),
     ) -> Result<(), Rejection> {
@@ -172,7 +172,7 @@ impl<'a> Draft<'a> {
             self.agents.insert(agent_id.clone(), Arc::clone(agent));
         }
         let agent = self.agents.get_mut(agent_id).expect("inserted above");
-        let record = Agent::accept(agent, stamp, (operation_id, operation))?;
+        let record = Agent::accept(agent, context, (operation_id, operation))?;
         self.names.insert(operation_id.clone());
         self.records.push(record);
         Ok(())
@@ -190,21 +190,21 @@ impl<'a> Draft<'a> {
             for id in blocked_by {
                 let at = self.records.iter().position(|record| record.operation_id == *id);
                 if let Some(at) = at {
-                    *id = place(at);
+                    *id = placeholder_id(at);
                 }
             }
         }
-        member(position, self.state.naming_tasks(rejection))
+        member_rejection(position, self.state.with_blocking_tasks(rejection))
     }
 }
 
 /// Wraps a rejection with the position of its operation.
-pub(crate) fn member(position: usize, rejection: Rejection) -> Rejection {
+pub(crate) fn member_rejection(position: usize, rejection: Rejection) -> Rejection {
     Rejection::Member { position: position as u64, rejection: Box::new(rejection) }
 }
 
 /// Returns the placeholder id `operations[<position>]`.
-pub(super) fn place(position: usize) -> OperationId {
+pub(super) fn placeholder_id(position: usize) -> OperationId {
     OperationId::parse(format!("operations[{position}]"))
         .expect("letters, digits and brackets are an id")
 }
@@ -232,7 +232,7 @@ impl State {
         }
         let principal = command.principal.as_ref();
         let transaction = Some(transaction_id);
-        let stamp = Stamp {
+        let context = OrderContext {
             now,
             level: self.level,
             principal,
@@ -241,9 +241,9 @@ impl State {
         };
         let mut draft = Draft::new(self);
         for (position, member) in members.iter().enumerate() {
-            let asked = (&member.operation_id, &member.operation);
+            let request = (&member.operation_id, &member.operation);
             draft
-                .run(&stamp, &member.agent_id, asked)
+                .run(&context, &member.agent_id, request)
                 .map_err(|rejection| draft.refuse(position, rejection))?;
         }
         let Draft { agents, records, .. } = draft;
@@ -291,7 +291,7 @@ impl State {
         }
         let after = transaction.state();
         (after != before)
-            .then(|| Effect::Change(Change::TransactionMoved(transaction_id.clone(), after)))
+            .then(|| Effect::Change(Change::TransactionUpdated(transaction_id.clone(), after)))
     }
 
     /// Counts an evicted operation, and evicts the transaction with its last one.

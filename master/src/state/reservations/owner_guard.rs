@@ -39,7 +39,7 @@ impl GuardedRoles {
     /// Returns whether a resource is guarded for an owner other than `principal`. The owner is a
     /// volume's creator, or else the reserving principal. A resource with neither is not guarded.
     #[must_use]
-    pub fn is_anothers(&self, resource: &Resource, principal: Option<&Principal>) -> bool {
+    pub fn is_owned_by_other(&self, resource: &Resource, principal: Option<&Principal>) -> bool {
         let Some(top) = resource.reservations.last() else { return false };
         let owner = resource.creator().or(top.principal.as_ref());
         self.contains(&top.role) && owner.is_some() && owner != principal
@@ -49,7 +49,7 @@ impl GuardedRoles {
     /// exempt.
     #[must_use]
     pub fn may_use(&self, resource: &Resource, principal: Option<&Principal>) -> bool {
-        resource.shared || !self.is_anothers(resource, principal)
+        resource.shared || !self.is_owned_by_other(resource, principal)
     }
 
     pub(crate) fn insert(&mut self, role: Role) {

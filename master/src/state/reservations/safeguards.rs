@@ -38,24 +38,24 @@ pub enum Safeguard {
 impl Safeguard {
     /// Returns the safeguard without its details.
     #[must_use]
-    pub const fn kind(&self) -> Guard {
+    pub const fn kind(&self) -> SafeguardKind {
         match self {
-            Self::Protected => Guard::Protected,
-            Self::Trashed { .. } => Guard::Trashed,
+            Self::Protected => SafeguardKind::Protected,
+            Self::Trashed { .. } => SafeguardKind::Trashed,
         }
     }
 }
 
 /// The kind of a safeguard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Guard {
+pub enum SafeguardKind {
     /// The volume is protected.
     Protected,
     /// The volume is in the trash.
     Trashed,
 }
 
-impl fmt::Display for Guard {
+impl fmt::Display for SafeguardKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Protected => "protected",
@@ -66,7 +66,7 @@ impl fmt::Display for Guard {
 
 /// A change to the safeguards of volumes. Each can be repeated; `Trash` then resets the deadline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Care {
+pub enum SafeguardAction {
     /// Prevent the volumes from being destroyed.
     Protect,
     /// Remove the protection.
@@ -80,7 +80,7 @@ pub enum Care {
     Restore,
 }
 
-impl fmt::Display for Care {
+impl fmt::Display for SafeguardAction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Protect => f.write_str("protect"),
@@ -93,18 +93,18 @@ impl fmt::Display for Care {
 
 /// The event for a change of safeguards.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Safeguarded {
+pub struct SafeguardChange {
     /// The agent that has the volumes.
     pub agent_id: AgentId,
     /// The volumes, in stored form.
     pub volumes: Vec<Resource>,
     /// The change that was made.
-    pub care: Care,
+    pub action: SafeguardAction,
 }
 
-impl fmt::Display for Safeguarded {
+impl fmt::Display for SafeguardChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", self.care, list(&self.volumes))
+        write!(f, "{} {}", self.action, list(&self.volumes))
     }
 }
 
@@ -112,16 +112,16 @@ impl Agent {
     /// Returns the safeguard of a volume, if it has one.
     #[must_use]
     pub fn safeguard(&self, volume: &Resource) -> Option<&Safeguard> {
-        if self.tenure.safeguards.is_empty() {
+        if self.ownership.safeguards.is_empty() {
             None
         } else {
-            self.tenure.safeguards.get(&name_of(volume)?)
+            self.ownership.safeguards.get(&volume_name(volume)?)
         }
     }
 
     /// Returns the names of trashed volumes with their deadlines.
     pub fn trash(&self) -> impl Iterator<Item = (&VolumeName, Timestamp)> {
-        self.tenure.safeguards.iter().filter_map(|(name, safeguard)| match safeguard {
+        self.ownership.safeguards.iter().filter_map(|(name, safeguard)| match safeguard {
             Safeguard::Protected => None,
             Safeguard::Trashed { until, .. } => Some((name, *until)),
         })
@@ -135,11 +135,15 @@ impl Agent {
     /// Returns `false` if the agent reported the volume's directory as missing or replaced.
     #[must_use]
     pub fn is_available(&self, volume: &VolumeName) -> bool {
-        !self.unavailable.iter().filter_map(name_of).any(|name| name == *volume)
+        !self.unavailable.iter().filter_map(volume_name).any(|name| name == *volume)
     }
 
     /// Checks that none of these volumes has this kind of safeguard.
-    pub(crate) fn have_no(&self, guard: Guard, volumes: &[Resource]) -> Result<(), Rejection> {
+    pub(crate) fn check_no_safeguard(
+        &self,
+        guard: SafeguardKind,
+        volumes: &[Resource],
+    ) -> Result<(), Rejection> {
         let has_it = |volume: &&Resource| {
             self.safeguard(volume).is_some_and(|safeguard| safeguard.kind() == guard)
         };
@@ -153,13 +157,13 @@ impl Agent {
     /// Clears the safeguards of created or destroyed volumes, so that none passes to a later volume
     /// with the same id.
     pub(crate) fn drop_safeguards(&mut self, operation: &Operation) {
-        if self.tenure.safeguards.is_empty() {
+        if self.ownership.safeguards.is_empty() {
             return;
         }
         match operation {
             Operation::Create { volumes } | Operation::Destroy { volumes } => {
-                for name in volumes.iter().filter_map(name_of) {
-                    self.tenure.safeguards.remove_mut(&name);
+                for name in volumes.iter().filter_map(volume_name) {
+                    self.ownership.safeguards.remove_mut(&name);
                 }
             }
             Operation::Reserve { .. }
@@ -170,18 +174,26 @@ impl Agent {
         }
     }
 
-    fn take_care(&mut self, name: VolumeName, care: Care, (now, by): (Moment, Option<&Principal>)) {
-        let held = self.tenure.safeguards.get(&name).map(Safeguard::kind);
-        match (care, held) {
-            (Care::Protect, _) => self.tenure.safeguards.insert_mut(name, Safeguard::Protected),
-            (Care::Trash { grace }, _) => {
+    fn apply_safeguard(
+        &mut self,
+        name: VolumeName,
+        action: SafeguardAction,
+        (now, by): (Moment, Option<&Principal>),
+    ) {
+        let held = self.ownership.safeguards.get(&name).map(Safeguard::kind);
+        match (action, held) {
+            (SafeguardAction::Protect, _) => {
+                self.ownership.safeguards.insert_mut(name, Safeguard::Protected)
+            }
+            (SafeguardAction::Trash { grace }, _) => {
                 let (until, principal) = (now.clock + grace, by.cloned());
-                self.tenure.safeguards.insert_mut(name, Safeguard::Trashed { until, principal });
+                self.ownership.safeguards.insert_mut(name, Safeguard::Trashed { until, principal });
             }
-            (Care::Unprotect, Some(Guard::Protected)) | (Care::Restore, Some(Guard::Trashed)) => {
-                self.tenure.safeguards.remove_mut(&name);
+            (SafeguardAction::Unprotect, Some(SafeguardKind::Protected))
+            | (SafeguardAction::Restore, Some(SafeguardKind::Trashed)) => {
+                self.ownership.safeguards.remove_mut(&name);
             }
-            (Care::Unprotect | Care::Restore, _) => {}
+            (SafeguardAction::Unprotect | SafeguardAction::Restore, _) => {}
         }
     }
 }
@@ -192,24 +204,24 @@ impl State {
         &mut self,
         now: Moment,
         principal: Option<&Principal>,
-        (agent_id, volumes, care): (&AgentId, &[Resource], Care),
+        (agent_id, volumes, action): (&AgentId, &[Resource], SafeguardAction),
     ) -> Result<(Response, Vec<Effect>), Rejection> {
-        let checked = self.known_agent(agent_id)?.check_care(volumes, care);
-        let volumes = checked.map_err(|rejection| self.naming_tasks(rejection))?;
+        let checked = self.known_agent(agent_id)?.check_safeguard_action(volumes, action);
+        let volumes = checked.map_err(|rejection| self.with_blocking_tasks(rejection))?;
         if let Some(agent) = self.agent_mut(agent_id) {
-            for name in volumes.iter().filter_map(name_of) {
-                agent.take_care(name, care, (now, principal));
+            for name in volumes.iter().filter_map(volume_name) {
+                agent.apply_safeguard(name, action, (now, principal));
             }
-            if matches!(care, Care::Protect | Care::Trash { .. }) {
+            if matches!(action, SafeguardAction::Protect | SafeguardAction::Trash { .. }) {
                 agent.unclaim(&volumes);
             }
-            agent.moved(now.index);
+            agent.bump_version(now.index);
         }
         let mut effects = vec![Effect::CapacityChanged(agent_id.clone())];
         // Gated by level, because event cursors must be the same on all masters.
-        if self.level() >= level::PARTICULARS {
-            let what = Safeguarded { agent_id: agent_id.clone(), volumes, care };
-            effects.push(Effect::Change(Change::Safeguarded(Box::new(what))));
+        if self.level() >= level::AUDIT_DETAILS {
+            let what = SafeguardChange { agent_id: agent_id.clone(), volumes, action };
+            effects.push(Effect::Change(Change::SafeguardChanged(Box::new(what))));
         }
         Ok((Response::Done, effects))
     }
@@ -220,16 +232,18 @@ impl State {
         &mut self,
         now: Moment,
         (agent_id, operation_id): (&AgentId, &OperationId),
-        (name, witness): (&VolumeName, Timestamp),
+        (name, expected): (&VolumeName, Timestamp),
     ) -> Result<(Response, Vec<Effect>), Rejection> {
         let nothing = Ok((Response::Done, Vec::new()));
         let Some(agent) = self.agent_mut(agent_id) else { return nothing };
-        let principal = match agent.tenure.safeguards.get(name) {
-            Some(Safeguard::Trashed { until, principal }) if *until == witness => principal.clone(),
+        let principal = match agent.ownership.safeguards.get(name) {
+            Some(Safeguard::Trashed { until, principal }) if *until == expected => {
+                principal.clone()
+            }
             Some(Safeguard::Trashed { .. } | Safeguard::Protected) | None => return nothing,
         };
         let Some(volume) = agent.total.find_volume(&name.0, &name.1).cloned() else {
-            agent.tenure.safeguards.remove_mut(name);
+            agent.ownership.safeguards.remove_mut(name);
             return nothing;
         };
         let destroy = Operation::Destroy { volumes: vec![volume] };
@@ -239,26 +253,32 @@ impl State {
 
 impl Agent {
     /// Checks that the action is allowed, and returns the volumes in stored form.
-    fn check_care(&self, volumes: &[Resource], care: Care) -> Result<Vec<Resource>, Rejection> {
+    fn check_safeguard_action(
+        &self,
+        volumes: &[Resource],
+        action: SafeguardAction,
+    ) -> Result<Vec<Resource>, Rejection> {
         // Only trashing leads to an order. The other actions must also work while the agent is
         // absent.
-        if matches!(care, Care::Trash { .. }) {
+        if matches!(action, SafeguardAction::Trash { .. }) {
             self.accepts_operations()?;
         }
-        let volumes = self.stored(volumes)?;
-        match care {
-            Care::Protect => self.have_no(Guard::Trashed, &volumes)?,
-            Care::Trash { .. } => {
-                self.have_no(Guard::Protected, &volumes)?;
-                self.are_unused(&volumes)?;
+        let volumes = self.stored_volumes(volumes)?;
+        match action {
+            SafeguardAction::Protect => {
+                self.check_no_safeguard(SafeguardKind::Trashed, &volumes)?
             }
-            Care::Unprotect | Care::Restore => {}
+            SafeguardAction::Trash { .. } => {
+                self.check_no_safeguard(SafeguardKind::Protected, &volumes)?;
+                self.check_unused(&volumes)?;
+            }
+            SafeguardAction::Unprotect | SafeguardAction::Restore => {}
         }
         Ok(volumes)
     }
 }
 
 /// Returns a volume's role and id, or `None` for any other resource.
-pub(crate) fn name_of(volume: &Resource) -> Option<VolumeName> {
+pub(crate) fn volume_name(volume: &Resource) -> Option<VolumeName> {
     Some((volume.reservation_role()?.clone(), volume.volume_id()?.clone()))
 }

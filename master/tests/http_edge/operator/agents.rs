@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::support::calls::{Answer, call, reservation, send};
+use crate::support::calls::{HttpResponse, call, reservation, send};
 use crate::support::{Agent, Cluster, client, get, json, until, until_some};
 
 const UNKNOWN: &str = "No agent found with specified ID";
@@ -15,12 +15,12 @@ async fn cluster(flags: &[&str]) -> (Cluster, String, Agent) {
     (cluster, leader, agent)
 }
 
-fn about(name: &str, id: &str) -> Value {
+fn agent_call(name: &str, id: &str) -> Value {
     json!({"type": name, name.to_lowercase(): {"agent_id": {"value": id}}})
 }
 
-fn text(answer: &Answer) -> (u16, &str) {
-    (answer.status, answer.text.as_str())
+fn text(response: &HttpResponse) -> (u16, &str) {
+    (response.status, response.text.as_str())
 }
 
 async fn slave(leader: &str) -> Value {
@@ -28,7 +28,7 @@ async fn slave(leader: &str) -> Value {
 }
 
 /// Waits until a counter is 1. The leader publishes counters on its next tick.
-async fn counted(leader: &str, name: &str) {
+async fn wait_for_counter(leader: &str, name: &str) {
     until(name, async || metric(leader, name).await == 1.0).await;
 }
 
@@ -37,17 +37,17 @@ async fn metric(leader: &str, name: &str) -> f64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_agent_marked_gone_takes_everything_along_and_stays_away() {
+async fn gone_agent_is_unlisted_and_cannot_register() {
     let (_cluster, leader, agent) = cluster(&[]).await;
     let id = agent.id.as_str();
-    let gone = about("MARK_AGENT_GONE", id);
-    let rehearsed = call(&leader, "?dry_run=true", &gone).await.json();
-    assert_eq!((&rehearsed["would_be_accepted"], &rehearsed["tasks"]), (&json!(true), &json!(0)));
-    assert_eq!(rehearsed["changes"][0]["removed"][0]["name"], "cpus");
+    let gone = agent_call("MARK_AGENT_GONE", id);
+    let dry_run = call(&leader, "?dry_run=true", &gone).await.json();
+    assert_eq!((&dry_run["would_be_accepted"], &dry_run["tasks"]), (&json!(true), &json!(0)));
+    assert_eq!(dry_run["changes"][0]["removed"][0]["name"], "cpus");
     assert_eq!(slave(&leader).await["id"], id, "nothing was done");
     for _ in ["first", "again"] {
-        let answer = call(&leader, "", &gone).await;
-        assert_eq!((text(&answer), answer.header("content-type")), ((200, ""), None));
+        let response = call(&leader, "", &gone).await;
+        assert_eq!((text(&response), response.header("content-type")), ((200, ""), None));
     }
     let slaves = json(&leader, "/slaves").await.unwrap();
     for list in ["slaves", "recovered_slaves", "unreachable_slaves"] {
@@ -57,25 +57,28 @@ async fn an_agent_marked_gone_takes_everything_along_and_stays_away() {
     let kept = json(&leader, "/api/v1/agents?gone=true").await.unwrap();
     assert_eq!((&kept[0]["id"], &kept[0]["presence"]), (&json!(id), &json!("GONE")));
     assert_eq!(text(&call(&leader, "", &reservation(&agent, 1.0)).await), (400, UNKNOWN));
-    counted(&leader, "master/slave_removals").await;
+    wait_for_counter(&leader, "master/slave_removals").await;
     assert_eq!(metric(&leader, "master/cpus_total").await, 0.0);
-    let refusal = Agent::try_register_as(&leader, None, "a1", "cpus:8;disk(ads):100").await;
-    let refusal = refusal.err().unwrap().message().to_owned();
-    assert!(refusal.contains("retry: Never") && refusal.contains("end_tasks: true"), "{refusal}");
+    let rejection = Agent::try_register_as(&leader, None, "a1", "cpus:8;disk(ads):100").await;
+    let rejection = rejection.err().unwrap().message().to_owned();
+    assert!(
+        rejection.contains("retry: Never") && rejection.contains("end_tasks: true"),
+        "{rejection}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn agents_that_are_not_there() {
+async fn calls_for_unknown_agents_are_rejected() {
     let (_cluster, leader, _agent) = cluster(&[]).await;
     for name in NAMES {
         let status = if name == "MARK_AGENT_GONE" { 404 } else { 400 };
         for id in ["c-S9", "a/b", ""] {
-            let answer = call(&leader, "", &about(name, id)).await;
-            assert_eq!(text(&answer), (status, UNKNOWN), "{name} {id}");
+            let response = call(&leader, "", &agent_call(name, id)).await;
+            assert_eq!(text(&response), (status, UNKNOWN), "{name} {id}");
         }
-        let rehearsed = call(&leader, "?dry_run=true", &about(name, "c-S9")).await.json();
-        assert_eq!(rehearsed["would_be_accepted"], false);
-        assert_eq!(rehearsed["failing"][0]["status"], status, "{name}");
+        let dry_run = call(&leader, "?dry_run=true", &agent_call(name, "c-S9")).await.json();
+        assert_eq!(dry_run["would_be_accepted"], false);
+        assert_eq!(dry_run["failing"][0]["status"], status, "{name}");
         let bare = call(&leader, "", &json!({"type": name})).await;
         let member = name.to_lowercase();
         assert_eq!(bare.status, 400);
@@ -87,20 +90,20 @@ async fn agents_that_are_not_there() {
 async fn a_deactivated_agent_is_known_and_not_used() {
     let (_cluster, leader, agent) = cluster(&[]).await;
     let id = agent.id.as_str();
-    let active = call(&leader, "", &about("REACTIVATE_AGENT", id)).await;
+    let active = call(&leader, "", &agent_call("REACTIVATE_AGENT", id)).await;
     assert_eq!(active.status, 400, "{}", active.text);
     assert!(active.text.contains("not deactivated"), "{}", active.text);
     for _ in ["first", "again"] {
-        let answer = call(&leader, "", &about("DEACTIVATE_AGENT", id)).await;
-        assert_eq!(text(&answer), (200, ""));
+        let response = call(&leader, "", &agent_call("DEACTIVATE_AGENT", id)).await;
+        assert_eq!(text(&response), (200, ""));
     }
     let shown = slave(&leader).await;
     assert_eq!((&shown["active"], &shown["deactivated"]), (&json!(false), &json!(true)));
     assert_eq!(metric(&leader, "master/slaves_connected").await, 1.0);
     assert_eq!(metric(&leader, "master/slaves_active").await, 0.0);
     assert_eq!(metric(&leader, "master/slaves_inactive").await, 1.0);
-    let answer = call(&leader, "", &json!({"type": "GET_AGENTS"})).await.json();
-    let listed = &answer["get_agents"]["agents"][0];
+    let response = call(&leader, "", &json!({"type": "GET_AGENTS"})).await.json();
+    let listed = &response["get_agents"]["agents"][0];
     assert_eq!((&listed["active"], &listed["deactivated"]), (&json!(false), &json!(true)));
     let state = json(&leader, "/state").await.unwrap();
     assert_eq!(
@@ -109,45 +112,45 @@ async fn a_deactivated_agent_is_known_and_not_used() {
     );
     // Operators can still reserve on a deactivated agent.
     assert_eq!(call(&leader, "", &reservation(&agent, 1.0)).await.status, 202);
-    assert_eq!(text(&call(&leader, "", &about("REACTIVATE_AGENT", id)).await), (200, ""));
+    assert_eq!(text(&call(&leader, "", &agent_call("REACTIVATE_AGENT", id)).await), (200, ""));
     assert_eq!(slave(&leader).await["active"], true);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_repeat_under_a_key_is_answered_and_not_done_again() {
+async fn retry_with_a_key_is_not_executed_again() {
     let (_cluster, leader, agent) = cluster(&[]).await;
     let id = agent.id.as_str();
-    let ask = async |headers: &[(&str, &str)], body: &Value| {
+    let post = async |headers: &[(&str, &str)], body: &Value| {
         let mut request = client().post(format!("http://{leader}/api/v1")).json(body);
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
         send(request).await
     };
-    let (off, on) = (about("DEACTIVATE_AGENT", id), about("REACTIVATE_AGENT", id));
+    let (off, on) = (agent_call("DEACTIVATE_AGENT", id), agent_call("REACTIVATE_AGENT", id));
     for query in ["", "?dry_run=true"] {
         let request = client().post(format!("http://{leader}/api/v1{query}")).json(&off);
-        let answer = send(request.header("If-Match", "\"99\"")).await;
+        let response = send(request.header("If-Match", "\"99\"")).await;
         match query {
-            "" => assert_eq!(answer.status, 412, "{}", answer.text),
-            _ => assert_eq!(answer.json()["failing"][0]["status"], 412),
+            "" => assert_eq!(response.status, 412, "{}", response.text),
+            _ => assert_eq!(response.json()["failing"][0]["status"], 412),
         }
     }
-    assert_eq!(text(&ask(&[("Idempotency-Key", "off")], &off).await), (200, ""));
+    assert_eq!(text(&post(&[("Idempotency-Key", "off")], &off).await), (200, ""));
     for _ in ["first", "again"] {
-        assert_eq!(text(&ask(&[("Idempotency-Key", "on")], &on).await), (200, ""));
+        assert_eq!(text(&post(&[("Idempotency-Key", "on")], &on).await), (200, ""));
     }
-    assert_eq!(ask(&[], &on).await.status, 400, "it is active");
-    assert_eq!(text(&ask(&[("Idempotency-Key", "off")], &off).await), (200, ""));
+    assert_eq!(post(&[], &on).await.status, 400, "it is active");
+    assert_eq!(text(&post(&[("Idempotency-Key", "off")], &off).await), (200, ""));
     assert_eq!(slave(&leader).await["active"], true, "the repeat did nothing");
-    assert_eq!(ask(&[("Idempotency-Key", "off")], &on).await.status, 422);
+    assert_eq!(post(&[("Idempotency-Key", "off")], &on).await.status, 422);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_agent_without_tasks_is_drained_at_once() {
     let (_cluster, leader, agent) = cluster(&[]).await;
     let id = agent.id.as_str();
-    let mut drain = about("DRAIN_AGENT", id);
+    let mut drain = agent_call("DRAIN_AGENT", id);
     drain["drain_agent"]["max_grace_period"] = json!({"seconds": 30});
     assert_eq!(text(&call(&leader, "", &drain).await), (200, ""));
     let shown = until_some("the agent is drained", async || {
@@ -160,11 +163,11 @@ async fn an_agent_without_tasks_is_drained_at_once() {
     assert_eq!(shown["drain_info"]["config"], config);
     assert!(shown["estimated_drain_start_time_seconds"].is_number());
     assert_eq!((&shown["active"], &shown["deactivated"]), (&json!(false), &json!(true)));
-    let answer = call(&leader, "", &json!({"type": "GET_AGENTS"})).await.json();
-    let listed = &answer["get_agents"]["agents"][0];
+    let response = call(&leader, "", &json!({"type": "GET_AGENTS"})).await.json();
+    let listed = &response["get_agents"]["agents"][0];
     assert_eq!(listed["drain_info"], shown["drain_info"]);
     assert!(listed["estimated_drain_start_time"]["nanoseconds"].is_number());
-    assert_eq!(text(&call(&leader, "", &about("REACTIVATE_AGENT", id)).await), (200, ""));
+    assert_eq!(text(&call(&leader, "", &agent_call("REACTIVATE_AGENT", id)).await), (200, ""));
     assert_eq!(slave(&leader).await.get("drain_info"), None);
     drain["drain_agent"]["mark_gone"] = json!(true);
     assert_eq!(text(&call(&leader, "", &drain).await), (200, ""));
@@ -202,39 +205,39 @@ async fn commands_about_agents_have_permissions_of_their_own() {
     let acls = format!("--acls={}", Value::from(acls));
     let flags = [credentials.as_str(), acls.as_str(), "--authenticate-http-readwrite"];
     let (_cluster, leader, agent) = cluster(&flags).await;
-    let ask = async |principal: &str, query: &str, body: &Value| {
+    let post = async |principal: &str, query: &str, body: &Value| {
         let request = client().post(format!("http://{leader}/api/v1{query}")).json(body);
         send(request.basic_auth(principal, Some(principal))).await
     };
-    let mut then_gone = about("DRAIN_AGENT", agent.id.as_str());
+    let mut then_gone = agent_call("DRAIN_AGENT", agent.id.as_str());
     then_gone["drain_agent"]["mark_gone"] = json!(true);
     for (principal, body) in [
-        ("drainer", about("MARK_AGENT_GONE", agent.id.as_str())),
+        ("drainer", agent_call("MARK_AGENT_GONE", agent.id.as_str())),
         ("drainer", then_gone.clone()),
-        ("drainer", about("DEACTIVATE_AGENT", "c-S9")),
-        ("undertaker", about("REACTIVATE_AGENT", "c-S9")),
-        ("switch", about("DRAIN_AGENT", agent.id.as_str())),
+        ("drainer", agent_call("DEACTIVATE_AGENT", "c-S9")),
+        ("undertaker", agent_call("REACTIVATE_AGENT", "c-S9")),
+        ("switch", agent_call("DRAIN_AGENT", agent.id.as_str())),
     ] {
         for query in ["", "?dry_run=true"] {
-            let answer = ask(principal, query, &body).await;
-            assert_eq!(answer.status, 403, "{principal} {body}: {}", answer.text);
-            assert!(answer.text.contains(&format!("'{principal}' may not")), "{}", answer.text);
+            let response = post(principal, query, &body).await;
+            assert_eq!(response.status, 403, "{principal} {body}: {}", response.text);
+            assert!(response.text.contains(&format!("'{principal}' may not")), "{}", response.text);
         }
     }
     let agents = json(&leader, "/api/v1/agents").await.unwrap();
     assert_eq!(agents[0]["activation"], "ACTIVE", "denial leaves no trace");
-    assert_eq!(ask("undertaker", "?dry_run=true", &then_gone).await.status, 200);
-    let plain = about("DRAIN_AGENT", agent.id.as_str());
-    assert_eq!(text(&ask("drainer", "", &plain).await), (200, ""));
+    assert_eq!(post("undertaker", "?dry_run=true", &then_gone).await.status, 200);
+    let plain = agent_call("DRAIN_AGENT", agent.id.as_str());
+    assert_eq!(text(&post("drainer", "", &plain).await), (200, ""));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn v06_what_an_unreachable_agent_holds_stays_on_record() {
+async fn v06_resources_of_an_unreachable_agent_stay_listed() {
     let flags = ["--agent-ping-timeout=1s", "--max-agent-ping-timeouts=1"];
     let (_cluster, leader, agent) = cluster(&flags).await;
     let id = agent.id.clone();
-    let answer = call(&leader, "?wait=checkpointed", &reservation(&agent, 1.0)).await;
-    assert_eq!(answer.status, 202, "{}", answer.text);
+    let response = call(&leader, "?wait=checkpointed", &reservation(&agent, 1.0)).await;
+    assert_eq!(response.status, 202, "{}", response.text);
     drop(agent);
     let away = until_some("the agent is unreachable", async || {
         let slaves = json(&leader, "/slaves").await.unwrap();
@@ -248,15 +251,15 @@ async fn v06_what_an_unreachable_agent_holds_stays_on_record() {
     assert!(kept["unreachable_time"].is_number());
     let listed = json(&leader, "/api/v1/agents").await.unwrap();
     assert_eq!(listed[0]["presence"], "UNREACHABLE");
-    let held = json(&leader, "/api/v1/reservations").await.unwrap();
-    assert_eq!(held[0]["agent_state"], "unreachable");
+    let reservations = json(&leader, "/api/v1/reservations").await.unwrap();
+    assert_eq!(reservations[0]["agent_state"], "unreachable");
     let state = json(&leader, "/state").await.unwrap();
     assert_eq!((&state["unreachable_slaves"], &state["slaves"]), (&json!(1.0), &json!([])));
-    let answer = call(&leader, "", &json!({"type": "GET_AGENTS"})).await.json();
-    assert_eq!(answer["get_agents"]["agents"], json!([]));
+    let response = call(&leader, "", &json!({"type": "GET_AGENTS"})).await.json();
+    assert_eq!(response["get_agents"]["agents"], json!([]));
     assert_eq!(metric(&leader, "master/slaves_unreachable").await, 1.0);
-    counted(&leader, "master/slave_unreachable_completed").await;
-    counted(&leader, "master/slave_removals/reason_unhealthy").await;
+    wait_for_counter(&leader, "master/slave_unreachable_completed").await;
+    wait_for_counter(&leader, "master/slave_removals/reason_unhealthy").await;
     assert_eq!(metric(&leader, "master/disk_total").await, 0.0);
     let prometheus = get(&leader, "/metrics").await.unwrap().1;
     assert!(prometheus.contains("master_agents{state=\"unreachable\"} 1\n"), "{prometheus}");

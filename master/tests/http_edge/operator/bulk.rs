@@ -18,18 +18,18 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, Streaming};
 
-use crate::security::audit::noted;
-use crate::security::authz::{guarded, guarded_with};
+use crate::security::audit::wait_for_audit_entry;
+use crate::security::authz::{secured_cluster, secured_cluster_with};
 use crate::support::calls::{call, reservation, reserved_cpus, send};
 use crate::support::{Agent, Cluster, client, json, until};
 
 /// An open `Execute` stream.
-struct Bulk {
+struct BulkStream {
     requests: mpsc::Sender<ExecuteRequest>,
     answers: Streaming<ExecuteResponse>,
 }
 
-impl Bulk {
+impl BulkStream {
     async fn open(address: &str) -> Self {
         Self::try_open(address, None).await.unwrap()
     }
@@ -86,11 +86,11 @@ fn single(operation: Operation) -> Call {
     Call { what: Some(What::Operation(operation)), ..Call::default() }
 }
 
-fn together(operations: Vec<Operation>) -> Call {
+fn transaction_call(operations: Vec<Operation>) -> Call {
     Call { what: Some(What::Transaction(Transaction { operations })), ..Call::default() }
 }
 
-fn refused(outcome: Outcome) -> Refused {
+fn expect_rejected(outcome: Outcome) -> Refused {
     match outcome {
         Outcome::Refused(refused) => refused,
         other => panic!("not refused: {other:?}"),
@@ -105,12 +105,12 @@ fn operation_id(outcome: &Outcome) -> &str {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn calls_and_refusals_are_those_of_http() {
+async fn calls_and_errors_match_http() {
     let cluster = Cluster::start(1, 1, &[]).await;
     let leader = cluster.leader().await;
     let agent = Agent::register(&leader, "a1", "cpus:8").await;
     let id = agent.id.as_str();
-    let mut bulk = Bulk::open(&leader).await;
+    let mut bulk = BulkStream::open(&leader).await;
 
     let keyed = Call { idempotency_key: Some("k".into()), ..single(reserve(id, 1.0)) };
     let first = bulk.one(keyed.clone()).await;
@@ -124,21 +124,21 @@ async fn calls_and_refusals_are_those_of_http() {
     let again = send(client().post(url).header("idempotency-key", "k").json(&body)).await;
     assert_eq!((again.status, again.header("holdfast-operation-id")), (202, Some(&*name)));
     let reused = Call { what: single(reserve(id, 2.0)).what, ..keyed };
-    assert_eq!(refused(bulk.one(reused).await).status, 422);
+    assert_eq!(expect_rejected(bulk.one(reused).await).status, 422);
 
     // The error has the same message and details as over HTTP.
-    let no = refused(bulk.one(single(reserve(id, 100.0))).await);
+    let error = expect_rejected(bulk.one(single(reserve(id, 100.0))).await);
     let url = format!("http://{leader}/api/v1");
     let body = reservation(&agent, 100.0);
-    let sister = send(client().post(url).header("holdfast-errors", "json").json(&body)).await;
-    let report = sister.json();
-    assert_eq!((no.status, sister.status), (409, 409));
-    assert_eq!(no.code, report["code"]);
-    assert_eq!(no.message, report["message"]);
-    assert_eq!(no.hint, report["hint"]);
-    assert_eq!(json!(no.wanted), report["wanted"]);
-    assert_eq!(json!(no.available), report["available"]);
-    assert_eq!(no.agent_id.as_deref(), report["agent_id"].as_str());
+    let over_http = send(client().post(url).header("holdfast-errors", "json").json(&body)).await;
+    let report = over_http.json();
+    assert_eq!((error.status, over_http.status), (409, 409));
+    assert_eq!(error.code, report["code"]);
+    assert_eq!(error.message, report["message"]);
+    assert_eq!(error.hint, report["hint"]);
+    assert_eq!(json!(error.wanted), report["wanted"]);
+    assert_eq!(json!(error.available), report["available"]);
+    assert_eq!(error.agent_id.as_deref(), report["agent_id"].as_str());
 
     let lacking = Operation { agent_id: id.to_owned(), operation: vec![8, 2, 26, 2, 10, 0].into() };
     let versions = |version: u64| [(id.to_owned(), version)].into();
@@ -147,13 +147,13 @@ async fn calls_and_refusals_are_those_of_http() {
         (single(reserve("nobody-S9", 1.0)), 400, "No agent found with specified ID"),
         (single(reserve(id, -1.0)), 400, "scalar -1 is negative"),
         (single(lacking), 400, "reserve.resources[0].name"),
-        (together(Vec::new()), 400, "1 to 1024 operations"),
+        (transaction_call(Vec::new()), 400, "1 to 1024 operations"),
         (Call { idempotency_key: Some(String::new()), ..single(reserve(id, 1.0)) }, 400, "idem"),
         (Call { if_versions: versions(1), ..single(reserve(id, 1.0)) }, 412, "version"),
     ] {
-        let no = refused(bulk.one(call).await);
-        assert_eq!(no.status, status, "{text}: {}", no.message);
-        assert!(no.message.contains(text), "{text}: {}", no.message);
+        let error = expect_rejected(bulk.one(call).await);
+        assert_eq!(error.status, status, "{text}: {}", error.message);
+        assert!(error.message.contains(text), "{text}: {}", error.message);
     }
 }
 
@@ -164,11 +164,13 @@ async fn transactions_and_dry_runs() {
     let leader = cluster.leader().await;
     let agent = Agent::register(&leader, "a1", "cpus:8").await;
     let id = agent.id.as_str();
-    let mut bulk = Bulk::open(&leader).await;
-    let no = refused(bulk.one(together(vec![reserve(id, 1.0), reserve(id, 100.0)])).await);
-    assert_eq!((no.status, no.index), (409, Some(1)));
+    let mut bulk = BulkStream::open(&leader).await;
+    let error = expect_rejected(
+        bulk.one(transaction_call(vec![reserve(id, 1.0), reserve(id, 100.0)])).await,
+    );
+    assert_eq!((error.status, error.index), (409, Some(1)));
     let Outcome::Transaction(all) =
-        bulk.one(together(vec![reserve(id, 1.0), reserve(id, 2.0)])).await
+        bulk.one(transaction_call(vec![reserve(id, 1.0), reserve(id, 2.0)])).await
     else {
         panic!("not accepted")
     };
@@ -176,10 +178,10 @@ async fn transactions_and_dry_runs() {
     let slaves = json(&leader, "/slaves").await.unwrap();
     assert_eq!(slaves["slaves"][0]["reserved_resources"]["ads"]["cpus"], 3.0);
 
-    let tried = Call { dry_run: true, ..single(reserve(id, 5.0)) };
-    let Outcome::DryRun(text) = bulk.one(tried).await else { panic!("not a dry run") };
-    let tried: Value = serde_json::from_str(&text).unwrap();
-    assert_eq!((&tried["dry_run"], &tried["would_be_accepted"]), (&json!(true), &json!(true)));
+    let dry_run = Call { dry_run: true, ..single(reserve(id, 5.0)) };
+    let Outcome::DryRun(text) = bulk.one(dry_run).await else { panic!("not a dry run") };
+    let dry_run: Value = serde_json::from_str(&text).unwrap();
+    assert_eq!((&dry_run["dry_run"], &dry_run["would_be_accepted"]), (&json!(true), &json!(true)));
     let slaves = json(&leader, "/slaves").await.unwrap();
     assert_eq!(slaves["slaves"][0]["reserved_resources"]["ads"]["cpus"], 3.0);
 }
@@ -191,52 +193,57 @@ async fn waits_for_agents() {
     let leader = cluster.leader().await;
     let agent = Agent::register(&leader, "a1", "cpus:8").await;
     let id = agent.id.as_str();
-    let mut bulk = Bulk::open(&leader).await;
-    agent.obey.send(false).unwrap();
+    let mut bulk = BulkStream::open(&leader).await;
+    agent.confirm_orders.send(false).unwrap();
     let waiting = |ms| Call { wait_checkpointed_ms: Some(ms), ..single(reserve(id, 1.0)) };
-    let no = refused(bulk.one(waiting(1)).await);
-    assert_eq!(no.status, 504);
-    assert!(no.operation_id.is_some(), "it is committed: {no:?}");
+    let error = expect_rejected(bulk.one(waiting(1)).await);
+    assert_eq!(error.status, 504);
+    assert!(error.operation_id.is_some(), "it is committed: {error:?}");
 
     let calls =
         vec![Call { tag: 1, ..waiting(60_000) }, Call { tag: 2, ..single(reserve(id, 1.0)) }];
     bulk.requests.send(ExecuteRequest { calls }).await.unwrap();
     let early = bulk.outcomes(1).await;
     assert!(early.contains_key(&2), "{early:?}");
-    agent.obey.send(true).unwrap();
+    agent.confirm_orders.send(true).unwrap();
     let late = bulk.outcomes(1).await;
     operation_id(&late[&1]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn permissions_are_asked_for_each_call() {
-    let (_cluster, leader, agent) = guarded().await;
+async fn each_call_is_authorized() {
+    let (_cluster, leader, agent) = secured_cluster().await;
     for principal in [None, Some("nobody")] {
-        let status = Bulk::try_open(&leader, principal).await.err().unwrap();
+        let status = BulkStream::try_open(&leader, principal).await.err().unwrap();
         assert_eq!(status.code(), Code::Unauthenticated, "{principal:?}");
     }
     let id = agent.id.as_str();
-    let mut other = Bulk::try_open(&leader, Some("other")).await.unwrap();
+    let mut other = BulkStream::try_open(&leader, Some("other")).await.unwrap();
     let mut resource = reserved_cpus("ads", 1.0);
     resource["reservations"][0]["principal"] = json!("other");
     let own = member(id, &json!({"type": "RESERVE", "reserve": {"resources": [resource]}}));
-    let tried = Call { dry_run: true, ..single(own.clone()) };
-    let (one, all) = (single(own.clone()), together(vec![own]));
-    for (tag, outcome) in other.execute(vec![one, tried, all]).await {
-        let no = refused(outcome);
-        assert_eq!((no.status, no.available.len()), (403, 0), "call {tag}: {}", no.message);
+    let dry_run = Call { dry_run: true, ..single(own.clone()) };
+    let (one, all) = (single(own.clone()), transaction_call(vec![own]));
+    for (tag, outcome) in other.execute(vec![one, dry_run, all]).await {
+        let error = expect_rejected(outcome);
+        assert_eq!(
+            (error.status, error.available.len()),
+            (403, 0),
+            "call {tag}: {}",
+            error.message
+        );
     }
-    let mut ops = Bulk::try_open(&leader, Some("ops")).await.unwrap();
+    let mut ops = BulkStream::try_open(&leader, Some("ops")).await.unwrap();
     operation_id(&ops.one(single(reserve(id, 1.0))).await);
 }
 
 /// Sends far more calls than may be in flight. Each gets exactly one response.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_under_way_is_bounded() {
+async fn in_flight_calls_are_bounded() {
     let cluster = Cluster::start(1, 1, &[]).await;
     let leader = cluster.leader().await;
     let agent = Agent::register(&leader, "a1", "cpus:64").await;
-    let mut bulk = Bulk::open(&leader).await;
+    let mut bulk = BulkStream::open(&leader).await;
     let call = |tag| Call { tag, ..single(reserve(agent.id.as_str(), 0.01)) };
     for message in 0..5 {
         let calls = (1..=1000).map(|n| call(message * 1000 + n)).collect();
@@ -246,8 +253,8 @@ async fn what_is_under_way_is_bounded() {
     // An agent can have at most 4,096 pending orders. Calls beyond that get 503 and may be retried.
     let accepted = outcomes.values().filter(|o| matches!(o, Outcome::Accepted(_))).count();
     for outcome in outcomes.into_values() {
-        if let Outcome::Refused(no) = outcome {
-            assert_eq!(no.status, 503, "{}", no.message);
+        if let Outcome::Refused(error) = outcome {
+            assert_eq!(error.status, 503, "{}", error.message);
         }
     }
     let slaves = json(&leader, "/slaves").await.unwrap();
@@ -266,7 +273,7 @@ async fn ends_with_its_client() {
     let cluster = Cluster::start(1, 1, &[]).await;
     let leader = cluster.leader().await;
     let agent = Agent::register(&leader, "a1", "cpus:8").await;
-    let Bulk { requests, mut answers } = Bulk::open(&leader).await;
+    let BulkStream { requests, mut answers } = BulkStream::open(&leader).await;
     let calls = vec![Call { tag: 7, ..single(reserve(agent.id.as_str(), 1.0)) }];
     requests.send(ExecuteRequest { calls }).await.unwrap();
     drop(requests);
@@ -286,13 +293,13 @@ async fn a_change_of_leader_ends_the_stream_with_the_address() {
         server["leader"]["advertise"] == leader.as_str()
     })
     .await;
-    let status = Bulk::try_open(follower, None).await.err().unwrap();
+    let status = BulkStream::try_open(follower, None).await.err().unwrap();
     let address = |status: &Status| {
         status.metadata().get("holdfast-leader").unwrap().to_str().unwrap().to_owned()
     };
     assert_eq!((status.code(), address(&status)), (Code::Unavailable, leader.clone()));
 
-    let mut bulk = Bulk::open(&leader).await;
+    let mut bulk = BulkStream::open(&leader).await;
     operation_id(&bulk.one(single(reserve(agent.id.as_str(), 1.0))).await);
     let url = format!("http://{leader}/api/v1/servers/transfer-leader");
     assert_eq!(send(client().post(url).json(&json!({}))).await.status, 200);
@@ -301,19 +308,22 @@ async fn a_change_of_leader_ends_the_stream_with_the_address() {
     let next = address(&status);
     assert_ne!(next, leader);
     until("the next leader serves", async || json(&next, "/slaves").await.is_some()).await;
-    let mut bulk = Bulk::open(&next).await;
+    let mut bulk = BulkStream::open(&next).await;
     operation_id(&bulk.one(single(reserve(agent.id.as_str(), 1.0))).await);
     assert_eq!(call(&next, "", &reservation(&agent, 1.0)).await.status, 202);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn refusals_and_dry_runs_are_in_the_trail() {
-    let (_cluster, leader, agent) = guarded_with(&["--audit-trail-mb=8"]).await;
-    assert!(Bulk::try_open(&leader, Some("nobody")).await.is_err());
-    let mut bulk = Bulk::try_open(&leader, Some("ops")).await.unwrap();
+async fn rejections_and_dry_runs_are_audited() {
+    let (_cluster, leader, agent) = secured_cluster_with(&["--audit-trail-mb=8"]).await;
+    assert!(BulkStream::try_open(&leader, Some("nobody")).await.is_err());
+    let mut bulk = BulkStream::try_open(&leader, Some("ops")).await.unwrap();
     bulk.one(Call { dry_run: true, ..single(reserve(agent.id.as_str(), 1.0)) }).await;
-    refused(bulk.one(together(vec![reserve(agent.id.as_str(), 1_000.0)])).await);
-    noted(&leader, "OperatorService.Execute", "refused").await;
-    assert_eq!(noted(&leader, "RESERVE", "tried").await["principal"], "ops");
-    assert_eq!(noted(&leader, "TRANSACTION", "refused").await["agent_id"], agent.id.as_str());
+    expect_rejected(bulk.one(transaction_call(vec![reserve(agent.id.as_str(), 1_000.0)])).await);
+    wait_for_audit_entry(&leader, "OperatorService.Execute", "refused").await;
+    assert_eq!(wait_for_audit_entry(&leader, "RESERVE", "tried").await["principal"], "ops");
+    assert_eq!(
+        wait_for_audit_entry(&leader, "TRANSACTION", "refused").await["agent_id"],
+        agent.id.as_str()
+    );
 }

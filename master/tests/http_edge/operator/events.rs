@@ -3,8 +3,8 @@
 use proto::mesos::v1::master::Event;
 use serde_json::{Value, json};
 
-use crate::scheduler::{self, Stream};
-use crate::support::calls::{Answer, call, reservation, reserved_cpus, send};
+use crate::scheduler::{self, EventStream};
+use crate::support::calls::{HttpResponse, call, reservation, reserved_cpus, send};
 use crate::support::{Agent, Cluster, client, get};
 
 pub(crate) fn request(address: &str, query: &str) -> reqwest::RequestBuilder {
@@ -12,7 +12,7 @@ pub(crate) fn request(address: &str, query: &str) -> reqwest::RequestBuilder {
 }
 
 /// Returns the next event of one of these kinds, skipping all others.
-pub(crate) async fn next(stream: &mut Stream, kinds: &[&str]) -> Value {
+pub(crate) async fn next(stream: &mut EventStream, kinds: &[&str]) -> Value {
     loop {
         let event = stream.event().await.expect("the stream is open");
         let kind = event["type"].as_str().unwrap();
@@ -24,11 +24,11 @@ pub(crate) async fn next(stream: &mut Stream, kinds: &[&str]) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_subscriber_hears_the_state_and_what_changes_it() {
+async fn subscriber_receives_the_state_and_its_changes() {
     let cluster = Cluster::start(1, 1, &[]).await;
     let leader = cluster.leader().await;
     let first = Agent::register(&leader, "a1", "cpus:8").await;
-    let mut stream = Stream::of(request(&leader, "")).await;
+    let mut stream = EventStream::from_request(request(&leader, "")).await;
     assert_eq!(stream.stream_id, None, "only frameworks name their stream");
     let subscribed = stream.event().await.unwrap();
     assert_eq!(subscribed["type"], "SUBSCRIBED");
@@ -49,7 +49,7 @@ async fn a_subscriber_hears_the_state_and_what_changes_it() {
     // Mesos has no event for reservations, so the next event is FRAMEWORK_ADDED.
     assert_eq!(call(&leader, "", &reservation(&first, 1.0)).await.status, 202);
     let info = json!({"failover_timeout": 0});
-    let mut framework = Stream::open(&leader, &scheduler::subscribe(&info)).await;
+    let mut framework = EventStream::open(&leader, &scheduler::subscribe(&info)).await;
     let id = framework.subscribed().await;
     let added = &stream.event().await.unwrap()["framework_added"]["framework"];
     assert_eq!(added["framework_info"]["id"]["value"], id.as_str());
@@ -69,12 +69,12 @@ async fn a_subscriber_hears_the_state_and_what_changes_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn it_goes_on_from_any_place() {
+async fn stream_resumes_from_any_cursor() {
     let cluster = Cluster::start(1, 1, &[]).await;
     let leader = cluster.leader().await;
     let agent = Agent::register(&leader, "a1", "cpus:8").await;
     let full = "?holdfast_events=true";
-    let mut stream = Stream::of(request(&leader, full)).await;
+    let mut stream = EventStream::from_request(request(&leader, full)).await;
     let subscribed = stream.event().await.unwrap();
     let begin = subscribed["place"].as_str().unwrap().to_owned();
     assert_eq!(stream.event().await.unwrap()["type"], "HEARTBEAT");
@@ -106,33 +106,34 @@ async fn it_goes_on_from_any_place() {
     assert_eq!(quota["config"]["limits"]["cpus"]["value"], 4.0);
 
     // Resuming from the start, or after any event, replays exactly the remaining events.
-    let places = events.iter().map(|event| event["place"].as_str().unwrap().to_owned());
-    for (told, place) in std::iter::once(begin).chain(places).take(events.len()).enumerate() {
-        let query = format!("{full}&after={place}");
-        let mut again = Stream::of(request(&leader, &query)).await;
+    let cursors = events.iter().map(|event| event["place"].as_str().unwrap().to_owned());
+    for (received, cursor) in std::iter::once(begin).chain(cursors).take(events.len()).enumerate() {
+        let query = format!("{full}&after={cursor}");
+        let mut again = EventStream::from_request(request(&leader, &query)).await;
         let subscribed = again.event().await.unwrap();
-        assert_eq!(subscribed["place"], place.as_str());
+        assert_eq!(subscribed["place"], cursor.as_str());
         assert!(subscribed["subscribed"]["get_state"].is_null(), "the client has it");
-        for event in &events[told..] {
-            assert_eq!(next(&mut again, &kinds).await, *event, "after {place}");
+        for event in &events[received..] {
+            assert_eq!(next(&mut again, &kinds).await, *event, "after {cursor}");
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_cannot_be_continued_says_so() {
+async fn invalid_cursors_and_parameters_are_rejected() {
     let cluster = Cluster::start(1, 1, &[]).await;
     let leader = cluster.leader().await;
-    let ask = async |query: &str| -> Answer { send(request(&leader, query)).await };
+    let subscribe_with =
+        async |query: &str| -> HttpResponse { send(request(&leader, query)).await };
     for (query, status, text) in [
         ("?holdfast_events=true&after=999999", 410, "subscribe without 'after'"),
         ("?holdfast_events=true&after=x", 400, "Malformed 'after'"),
         ("?holdfast_events=maybe", 400, "Expecting 'holdfast_events'"),
         ("?after=3", 400, "holdfast_events=true"),
     ] {
-        let answer = ask(query).await;
-        assert_eq!(answer.status, status, "{query}: {}", answer.text);
-        assert!(answer.text.contains(text), "{query}: {}", answer.text);
+        let reply = subscribe_with(query).await;
+        assert_eq!(reply.status, status, "{query}: {}", reply.text);
+        assert!(reply.text.contains(text), "{query}: {}", reply.text);
     }
     let refused = send(request(&leader, "").header("Accept", "text/html")).await;
     assert_eq!(refused.status, 406);
@@ -140,7 +141,7 @@ async fn what_cannot_be_continued_says_so() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn it_speaks_protobuf() {
+async fn stream_supports_protobuf() {
     let cluster = Cluster::start(1, 1, &[]).await;
     let leader = cluster.leader().await;
     let binary = "application/x-protobuf";
@@ -159,14 +160,14 @@ async fn it_speaks_protobuf() {
 
 /// A subscriber receives no events about roles that it may not view.
 #[tokio::test(flavor = "multi_thread")]
-async fn rights_decide_what_is_heard() {
+async fn acls_filter_events() {
     let acls = r#"--acls={"view_roles": [
         {"principals": {"type": "ANY"}, "roles": {"values": ["ads"]}},
         {"principals": {"type": "ANY"}, "roles": {"type": "NONE"}}]}"#;
     let cluster = Cluster::start(1, 1, &[acls]).await;
     let leader = cluster.leader().await;
     let agent = Agent::register(&leader, "a1", "cpus:8").await;
-    let mut stream = Stream::of(request(&leader, "?holdfast_events=true")).await;
+    let mut stream = EventStream::from_request(request(&leader, "?holdfast_events=true")).await;
     for role in ["secret", "ads"] {
         let reserve = json!({"type": "RESERVE_RESOURCES", "reserve_resources": {
             "agent_id": {"value": agent.id.as_str()}, "resources": [reserved_cpus(role, 1.0)]}});
@@ -178,13 +179,13 @@ async fn rights_decide_what_is_heard() {
 
 /// A subscriber beyond the limit evicts the oldest one.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_oldest_subscriber_makes_room() {
+async fn oldest_subscriber_is_evicted() {
     let flag = "--max-operator-event-stream-subscribers=2";
     let cluster = Cluster::start(1, 1, &[flag]).await;
     let leader = cluster.leader().await;
     let mut streams = Vec::new();
     for _ in 0..3 {
-        let mut stream = Stream::of(request(&leader, "")).await;
+        let mut stream = EventStream::from_request(request(&leader, "")).await;
         assert_eq!(stream.event().await.unwrap()["type"], "SUBSCRIBED");
         streams.push(stream);
     }

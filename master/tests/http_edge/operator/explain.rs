@@ -7,13 +7,15 @@ use proto::mesos::v1::master::response::Type;
 use proto::mesos::v1::master::response::explain::Check;
 use serde_json::{Value, json};
 
-use crate::scheduler::{Stream, ask, subscribe};
-use crate::security::authz::guarded;
-use crate::support::calls::{Answer, call, reservation, reserved_cpus, send, static_disk, volume};
+use crate::scheduler::{EventStream, scheduler_call, subscribe};
+use crate::security::authz::secured_cluster;
+use crate::support::calls::{
+    HttpResponse, call, reservation, reserved_cpus, send, static_disk, volume,
+};
 use crate::support::{Agent, Cluster, client, until};
 
-fn explain(asked: &Value) -> Value {
-    json!({"type": "EXPLAIN", "explain": asked})
+fn explain(body: &Value) -> Value {
+    json!({"type": "EXPLAIN", "explain": body})
 }
 
 fn reserve(role: &str, cpus: f64) -> Value {
@@ -26,16 +28,16 @@ fn create(id: &str, size: f64) -> Value {
         "create": {"volumes": [volume("ads", id, size)]}}]})
 }
 
-fn findings(answer: &Answer) -> Vec<Value> {
-    assert_eq!(answer.status, 200, "{}", answer.text);
-    let answer = answer.json();
-    assert_eq!(answer["type"], "EXPLAIN");
-    answer["explain"]["findings"].as_array().cloned().unwrap_or_default()
+fn findings(response: &HttpResponse) -> Vec<Value> {
+    assert_eq!(response.status, 200, "{}", response.text);
+    let response = response.json();
+    assert_eq!(response["type"], "EXPLAIN");
+    response["explain"]["findings"].as_array().cloned().unwrap_or_default()
 }
 
 /// An explanation has the same message as the real call's error.
 #[tokio::test(flavor = "multi_thread")]
-async fn agents_say_what_the_real_call_would_hear() {
+async fn findings_match_the_real_call() {
     let cluster = Cluster::start(1, 1, &[]).await;
     let leader = cluster.leader().await;
     let small = Agent::register(&leader, "a1", "cpus:4;disk(ads):100").await;
@@ -43,37 +45,37 @@ async fn agents_say_what_the_real_call_would_hear() {
     let first = call(&leader, "?wait=checkpointed", &reservation(&small, 3.0)).await;
     assert_eq!(first.status, 202, "{}", first.text);
 
-    let told = findings(&call(&leader, "", &explain(&reserve("ads", 2.0))).await);
-    assert_eq!(told.len(), 2, "{told:?}");
-    assert_eq!(told[0]["agent_id"]["value"], small.id.as_str());
-    assert_eq!(told[0]["check"], "RESOURCES");
-    assert_eq!(told[0]["wanted"], json!(["cpus:2"]));
-    assert_eq!(told[0]["available"], json!(["cpus:1"]));
+    let found = findings(&call(&leader, "", &explain(&reserve("ads", 2.0))).await);
+    assert_eq!(found.len(), 2, "{found:?}");
+    assert_eq!(found[0]["agent_id"]["value"], small.id.as_str());
+    assert_eq!(found[0]["check"], "RESOURCES");
+    assert_eq!(found[0]["wanted"], json!(["cpus:2"]));
+    assert_eq!(found[0]["available"], json!(["cpus:1"]));
     let reserved = json!(["cpus(reservations: [(DYNAMIC,ads,ops)]):3"]);
-    assert_eq!(told[0]["reserved"], reserved);
-    assert_eq!(told[1]["agent_id"]["value"], large.id.as_str());
-    assert_eq!((&told[1]["hostname"], &told[1]["check"]), (&json!("a2"), &Value::Null));
+    assert_eq!(found[0]["reserved"], reserved);
+    assert_eq!(found[1]["agent_id"]["value"], large.id.as_str());
+    assert_eq!((&found[1]["hostname"], &found[1]["check"]), (&json!("a2"), &Value::Null));
     let real = call(&leader, "", &reservation(&small, 2.0)).await;
-    assert_eq!((real.status, real.text.as_str()), (409, told[0]["message"].as_str().unwrap()));
+    assert_eq!((real.status, real.text.as_str()), (409, found[0]["message"].as_str().unwrap()));
 
     let id = json!({"value": large.id.as_str()});
-    let mut asked = create("v1", 200.0);
-    asked["agent_id"] = id;
-    let told = findings(&call(&leader, "", &explain(&asked)).await);
-    assert_eq!((told.len(), &told[0]["check"]), (1, &json!("RESOURCES")), "{told:?}");
-    let told = findings(&call(&leader, "", &explain(&create("v1", 100.0))).await);
-    assert_eq!(told[0]["check"], Value::Null, "{told:?}");
+    let mut body = create("v1", 200.0);
+    body["agent_id"] = id;
+    let found = findings(&call(&leader, "", &explain(&body)).await);
+    assert_eq!((found.len(), &found[0]["check"]), (1, &json!("RESOURCES")), "{found:?}");
+    let found = findings(&call(&leader, "", &explain(&create("v1", 100.0))).await);
+    assert_eq!(found[0]["check"], Value::Null, "{found:?}");
 
     // An invalid request gets 400 instead of per-agent findings.
     let nobody = json!({"value": "x"});
     let with = |key: &str| {
-        let mut asked = reserve("ads", 1.0);
-        asked[key] = nobody.clone();
-        asked
+        let mut body = reserve("ads", 1.0);
+        body[key] = nobody.clone();
+        body
     };
     let destroy = json!({"type": "DESTROY", "destroy": {"volumes": [volume("ads", "v1", 1.0)]}});
     let no_volume = json!({"type": "CREATE", "create": {"volumes": [static_disk("ads", 1.0)]}});
-    for (asked, text) in [
+    for (body, text) in [
         (json!({}), "Expecting either"),
         (with("framework_id"), "Expecting either"),
         (with("agent_id"), "No agent found"),
@@ -82,20 +84,20 @@ async fn agents_say_what_the_real_call_would_hear() {
         (json!({"operations": [destroy]}), "RESERVE and CREATE only"),
         (json!({"operations": [no_volume]}), "CREATE"),
     ] {
-        let answer = call(&leader, "", &explain(&asked)).await;
-        assert_eq!(answer.status, 400, "{asked}: {}", answer.text);
-        assert!(answer.text.contains(text), "{asked}: {}", answer.text);
+        let response = call(&leader, "", &explain(&body)).await;
+        assert_eq!(response.status, 400, "{body}: {}", response.text);
+        assert!(response.text.contains(text), "{body}: {}", response.text);
     }
     let missing = call(&leader, "", &json!({"type": "EXPLAIN"})).await;
     assert_eq!(missing.status, 400, "{}", missing.text);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_framework_hears_why_it_gets_no_offer() {
+async fn explains_why_a_framework_gets_no_offer() {
     let cluster = Cluster::start(1, 1, &["--allocation-interval=20ms"]).await;
     let leader = cluster.leader().await;
     let agent = Agent::register(&leader, "a1", "cpus:4;mem:512").await;
-    let mut stream = Stream::open(&leader, &subscribe(&json!({"name": "web"}))).await;
+    let mut stream = EventStream::open(&leader, &subscribe(&json!({"name": "web"}))).await;
     let id = stream.subscribed().await;
     let stream_id = stream.stream_id.clone().unwrap();
     let offer = loop {
@@ -104,35 +106,38 @@ async fn a_framework_hears_why_it_gets_no_offer() {
             break event["offers"]["offers"][0].clone();
         }
     };
-    let why = async || {
-        let asked = explain(&json!({"framework_id": {"value": id}}));
-        let told = findings(&call(&leader, "", &asked).await);
-        assert_eq!((told.len(), &told[0]["role"]), (1, &json!("ads")), "{told:?}");
-        told[0].clone()
+    let explain_offer = async || {
+        let body = explain(&json!({"framework_id": {"value": id}}));
+        let found = findings(&call(&leader, "", &body).await);
+        assert_eq!((found.len(), &found[0]["role"]), (1, &json!("ads")), "{found:?}");
+        found[0].clone()
     };
-    let told = why().await;
-    assert_eq!(told["check"], "RESOURCES", "{told}");
+    let found = explain_offer().await;
+    assert_eq!(found["check"], "RESOURCES", "{found}");
     let holder = format!("an offer to framework {id} with cpus:4; mem:512");
-    assert_eq!(told["blocked_by"], json!([holder]));
+    assert_eq!(found["blocked_by"], json!([holder]));
 
     let decline = json!({"type": "DECLINE", "decline": {"offer_ids": [offer["id"]],
         "filters": {"refuse_seconds": 3600.0}}});
-    assert_eq!(ask(&leader, &id, &stream_id, decline).await.status, 202);
-    let told = why().await;
+    assert_eq!(scheduler_call(&leader, &id, &stream_id, decline).await.status, 202);
+    let found = explain_offer().await;
     assert_eq!(
-        (&told["check"], &told["available"]),
+        (&found["check"], &found["available"]),
         (&json!("REFUSAL"), &json!(["cpus:4", "mem:512"]))
     );
 
     let drain = json!({"type": "DEACTIVATE_AGENT",
         "deactivate_agent": {"agent_id": {"value": agent.id.as_str()}}});
     assert_eq!(call(&leader, "", &drain).await.status, 200);
-    until("the allocator knows", async || why().await["check"] == "AGENT").await;
-    assert_eq!(why().await["agent_state"], json!(["DEACTIVATED"]));
+    until("the allocator knows", async || explain_offer().await["check"] == "AGENT").await;
+    assert_eq!(explain_offer().await["agent_state"], json!(["DEACTIVATED"]));
 
-    assert_eq!(ask(&leader, &id, &stream_id, json!({"type": "SUPPRESS"})).await.status, 202);
-    until("offers are suppressed", async || why().await["check"] == "FRAMEWORK").await;
-    assert_eq!(why().await["agent_id"], Value::Null);
+    assert_eq!(
+        scheduler_call(&leader, &id, &stream_id, json!({"type": "SUPPRESS"})).await.status,
+        202
+    );
+    until("offers are suppressed", async || explain_offer().await["check"] == "FRAMEWORK").await;
+    assert_eq!(explain_offer().await["agent_id"], Value::Null);
 
     let other = explain(&json!({"framework_id": {"value": id}, "role": "web"}));
     assert_eq!(call(&leader, "", &other).await.status, 400);
@@ -141,37 +146,37 @@ async fn a_framework_hears_why_it_gets_no_offer() {
 /// `ops` may reserve for `ads` and view every role. `denied` may reserve nothing and view only
 /// `web`.
 #[tokio::test(flavor = "multi_thread")]
-async fn explanations_are_for_who_may_know() {
-    let (_cluster, leader, _agent) = guarded().await;
-    let ask = async |principal: &str, asked: &Value| {
-        let request = client().post(format!("http://{leader}/api/v1")).json(&explain(asked));
+async fn explanations_are_authorized() {
+    let (_cluster, leader, _agent) = secured_cluster().await;
+    let ask = async |principal: &str, body: &Value| {
+        let request = client().post(format!("http://{leader}/api/v1")).json(&explain(body));
         send(request.basic_auth(principal, Some(principal))).await
     };
-    let told = findings(&ask("ops", &reserve("ads", 100.0)).await);
-    assert_eq!(told[0]["check"], "RESOURCES", "{told:?}");
+    let found = findings(&ask("ops", &reserve("ads", 100.0)).await);
+    assert_eq!(found[0]["check"], "RESOURCES", "{found:?}");
     // An unauthorized caller gets a PERMISSION finding and no information about resources.
     let mut own = reserve("ads", 100.0);
     own["operations"][0]["reserve"]["resources"][0]["reservations"][0]["principal"] =
         json!("denied");
-    let told = findings(&ask("denied", &own).await);
-    assert_eq!((told.len(), &told[0]["check"]), (1, &json!("PERMISSION")), "{told:?}");
-    assert_eq!((&told[0]["agent_id"], &told[0]["available"]), (&Value::Null, &Value::Null));
+    let found = findings(&ask("denied", &own).await);
+    assert_eq!((found.len(), &found[0]["check"]), (1, &json!("PERMISSION")), "{found:?}");
+    assert_eq!((&found[0]["agent_id"], &found[0]["available"]), (&Value::Null, &Value::Null));
     let anonymous = client().post(format!("http://{leader}/api/v1"));
     assert_eq!(send(anonymous.json(&explain(&reserve("ads", 1.0)))).await.status, 401);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_same_in_protobuf() {
+async fn explain_supports_protobuf() {
     let cluster = Cluster::start(1, 1, &[]).await;
     let leader = cluster.leader().await;
     let _agent = Agent::register(&leader, "a1", "cpus:4").await;
     let request = client().post(format!("http://{leader}/api/v1"));
     let request = request.header("Accept", "application/x-protobuf");
-    let answer = request.json(&explain(&reserve("ads", 9.0))).send().await.unwrap();
-    assert_eq!(answer.headers()["content-type"], "application/x-protobuf");
-    let answer = Response::decode(answer.bytes().await.unwrap()).unwrap();
-    assert_eq!(answer.r#type, Some(Type::Explain.into()));
-    let findings = answer.explain.unwrap().findings;
+    let response = request.json(&explain(&reserve("ads", 9.0))).send().await.unwrap();
+    assert_eq!(response.headers()["content-type"], "application/x-protobuf");
+    let response = Response::decode(response.bytes().await.unwrap()).unwrap();
+    assert_eq!(response.r#type, Some(Type::Explain.into()));
+    let findings = response.explain.unwrap().findings;
     assert_eq!(findings[0].check(), Check::Resources);
     assert_eq!(findings[0].wanted, ["cpus:9"]);
 }

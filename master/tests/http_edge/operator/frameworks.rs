@@ -2,34 +2,34 @@
 
 use serde_json::{Value, json};
 
-use crate::scheduler::{Stream, ask, subscribe};
-use crate::support::calls::{Answer, call, form};
+use crate::scheduler::{EventStream, scheduler_call, subscribe};
+use crate::support::calls::{HttpResponse, call, form};
 use crate::support::{Agent, Cluster, get, json, until};
 
 /// A cluster with an agent, and a framework that has launched a task on it.
-struct Scene {
+struct Fixture {
     _cluster: Cluster,
     leader: String,
     agent: Agent,
-    stream: Stream,
+    stream: EventStream,
     id: String,
 }
 
-impl Scene {
+impl Fixture {
     async fn new() -> Self {
         let cluster = Cluster::start(1, 1, &["--allocation-interval=20ms"]).await;
         let leader = cluster.leader().await;
         let agent = Agent::register(&leader, "a1", "cpus:4;mem:512;disk(eng):100").await;
-        let mut stream = Stream::open(&leader, &subscribe(&json!({"name": "web"}))).await;
+        let mut stream = EventStream::open(&leader, &subscribe(&json!({"name": "web"}))).await;
         let id = stream.subscribed().await;
-        let mut scene = Self { _cluster: cluster, leader, agent, stream, id };
-        scene.launch().await;
-        scene
+        let mut fixture = Self { _cluster: cluster, leader, agent, stream, id };
+        fixture.launch().await;
+        fixture
     }
 
-    async fn ask(&self, call: Value) -> Answer {
+    async fn scheduler_call(&self, call: Value) -> HttpResponse {
         let stream_id = self.stream.stream_id.clone().unwrap();
-        ask(&self.leader, &self.id, &stream_id, call).await
+        scheduler_call(&self.leader, &self.id, &stream_id, call).await
     }
 
     /// Suppresses further offers and launches a task on the first one.
@@ -40,7 +40,7 @@ impl Scene {
                 break event["offers"]["offers"][0].clone();
             }
         };
-        assert_eq!(self.ask(json!({"type": "SUPPRESS"})).await.status, 202);
+        assert_eq!(self.scheduler_call(json!({"type": "SUPPRESS"})).await.status, 202);
         let scalar = |name: &str, value: f64| {
             let scalar = json!({"value": value});
             json!({"name": name, "type": "SCALAR", "scalar": scalar})
@@ -51,7 +51,7 @@ impl Scene {
         let launch = json!({"type": "LAUNCH", "launch": {"task_infos": [task]}});
         let accept = json!({"type": "ACCEPT", "accept": {"offer_ids": [offer["id"]],
             "operations": [launch], "filters": {"refuse_seconds": 3600.0}}});
-        assert_eq!(self.ask(accept).await.status, 202);
+        assert_eq!(self.scheduler_call(accept).await.status, 202);
         until("the task is on record", async || {
             json(&self.leader, "/tasks").await.unwrap()["tasks"][0]["id"] == "t1"
         })
@@ -61,8 +61,8 @@ impl Scene {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn readers_see_frameworks_and_tasks() {
-    let scene = Scene::new().await;
-    let (leader, id) = (scene.leader.as_str(), scene.id.as_str());
+    let fixture = Fixture::new().await;
+    let (leader, id) = (fixture.leader.as_str(), fixture.id.as_str());
     let all = json(leader, "/master/frameworks/").await.unwrap();
     let framework = &all["frameworks"][0];
     assert_eq!((&framework["id"], &framework["active"]), (&json!(id), &json!(true)));
@@ -85,7 +85,7 @@ async fn readers_see_frameworks_and_tasks() {
     assert_eq!((&slave["TASK_STAGING"], &slave["TASK_RUNNING"]), (&json!(1), &json!(0)));
     assert_eq!(slave["framework_ids"], json!([id]));
     let framework = &overview["frameworks"][0];
-    assert_eq!(framework["slave_ids"], json!([scene.agent.id.as_str()]));
+    assert_eq!(framework["slave_ids"], json!([fixture.agent.id.as_str()]));
     assert_eq!(framework["TASK_STAGING"], 1);
     assert!(framework.get("tasks").is_none());
 
@@ -104,9 +104,9 @@ async fn readers_see_frameworks_and_tasks() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_v1_api_and_metrics_say_the_same() {
-    let scene = Scene::new().await;
-    let leader = scene.leader.as_str();
+async fn v1_api_and_metrics_agree() {
+    let fixture = Fixture::new().await;
+    let leader = fixture.leader.as_str();
     let answer = async |kind: &str| {
         let answer = call(leader, "", &json!({"type": kind})).await;
         assert_eq!(answer.status, 200, "{kind}: {}", answer.text);
@@ -117,7 +117,7 @@ async fn the_v1_api_and_metrics_say_the_same() {
     assert_eq!(tasks["get_tasks"]["completed_tasks"], json!([]));
     let frameworks = answer("GET_FRAMEWORKS").await;
     let framework = &frameworks["get_frameworks"]["frameworks"][0];
-    assert_eq!(framework["framework_info"]["id"]["value"], scene.id.as_str());
+    assert_eq!(framework["framework_info"]["id"]["value"], fixture.id.as_str());
     assert_eq!(framework["allocated_resources"].as_array().unwrap().len(), 2);
     let state = answer("GET_STATE").await;
     assert_eq!(state["get_state"]["get_tasks"]["tasks"], tasks["get_tasks"]["tasks"]);
@@ -146,17 +146,17 @@ async fn the_v1_api_and_metrics_say_the_same() {
         metrics["master/messages_suppress_offers"] == 1.0
     })
     .await;
-    let one = format!("master/frameworks/web/{}/roles/ads/suppressed", scene.id);
+    let one = format!("master/frameworks/web/{}/roles/ads/suppressed", fixture.id);
     assert_eq!(metrics[one], 1.0);
     let text = get(leader, "/metrics").await.unwrap().1;
     assert!(text.contains("master_tasks{state=\"staging\"} 1\n"), "{text}");
-    assert!(!text.contains(scene.id.as_str()), "no series has a framework's name");
+    assert!(!text.contains(fixture.id.as_str()), "no series has a framework's name");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_operator_ends_a_framework() {
-    let mut scene = Scene::new().await;
-    let (leader, id) = (scene.leader.clone(), scene.id.clone());
+async fn operator_tears_down_a_framework() {
+    let mut fixture = Fixture::new().await;
+    let (leader, id) = (fixture.leader.clone(), fixture.id.clone());
     let missing = form(&leader, "/teardown", &[]).await;
     assert_eq!(missing.status, 400);
     assert_eq!(missing.text, "Missing 'frameworkId' query parameter in the request body");
@@ -167,12 +167,12 @@ async fn an_operator_ends_a_framework() {
     }
     assert_eq!(get(&leader, "/teardown").await.unwrap().0, 405);
     let teardown = json!({"type": "TEARDOWN", "teardown": {"framework_id": {"value": id}}});
-    let rehearsed = call(&leader, "?dry_run=true", &teardown).await;
-    assert_eq!((rehearsed.status, &rehearsed.json()["would_be_accepted"]), (200, &json!(true)));
+    let dry_run = call(&leader, "?dry_run=true", &teardown).await;
+    assert_eq!((dry_run.status, &dry_run.json()["would_be_accepted"]), (200, &json!(true)));
     let ended = call(&leader, "", &teardown).await;
     assert_eq!((ended.status, ended.text.as_str()), (200, ""));
     assert_eq!(ended.header("content-type"), None);
-    while scene.stream.event().await.is_some() {}
+    while fixture.stream.event().await.is_some() {}
     let all = json(&leader, "/frameworks").await.unwrap();
     assert_eq!(all["frameworks"], json!([]));
     let completed = &all["completed_frameworks"][0];

@@ -16,7 +16,7 @@ const SLOW: usize = 20;
 
 /// S04: slow readers block neither writes nor other readers.
 #[tokio::test(flavor = "multi_thread")]
-async fn s04_slow_readers_of_a_large_state_hold_nobody_up() {
+async fn s04_slow_readers_of_a_large_state_do_not_block() {
     let cluster = Cluster::start(1, 1, &[]).await;
     let leader = cluster.leader().await;
     let mut registering = JoinSet::new();
@@ -56,10 +56,10 @@ async fn s04_slow_readers_of_a_large_state_hold_nobody_up() {
 
     let binary = "application/x-protobuf";
     let request = client().post(format!("http://{leader}/api/v1")).header("accept", binary);
-    let answer = request.json(&get).send().await.unwrap().bytes().await.unwrap();
-    let told = Response::decode(answer).unwrap().get_state.unwrap().get_agents.unwrap();
-    assert_eq!(told.agents.len(), AGENTS);
-    let total = told.agents.iter().map(|agent| agent.total_resources.len()).sum::<usize>();
+    let body = request.json(&get).send().await.unwrap().bytes().await.unwrap();
+    let decoded = Response::decode(body).unwrap().get_state.unwrap().get_agents.unwrap();
+    assert_eq!(decoded.agents.len(), AGENTS);
+    let total = decoded.agents.iter().map(|agent| agent.total_resources.len()).sum::<usize>();
     // Each agent has two resources, and one agent also has a reservation.
     assert_eq!(total, 2 * AGENTS + 1);
 }

@@ -3,8 +3,8 @@
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::scheduler::{Stream, ask, subscribe};
-use crate::support::calls::{Answer, call, send};
+use crate::scheduler::{EventStream, scheduler_call, subscribe};
+use crate::support::calls::{HttpResponse, call, send};
 use crate::support::{Agent, Cluster, client, json, until};
 
 fn window(machines: &Value) -> Value {
@@ -12,7 +12,7 @@ fn window(machines: &Value) -> Value {
         "start": {"nanoseconds": 1000}, "duration": {"nanoseconds": 500}}})
 }
 
-async fn post(address: &str, path: &str, body: &Value) -> Answer {
+async fn post(address: &str, path: &str, body: &Value) -> HttpResponse {
     let request = client().request(Method::POST, format!("http://{address}{path}"));
     send(request.body(body.to_string())).await
 }
@@ -36,13 +36,13 @@ async fn machines_go_down_and_come_up() {
     }
     let machines = json!([{"hostname": "Web1", "ip": "127.0.0.1"}]);
     let good = json!({"windows": [window(&machines), window(&json!([{"hostname": "other"}]))]});
-    let answer = post(&leader, schedule, &good).await;
-    assert_eq!((answer.status, answer.header("content-type")), (200, None));
+    let response = post(&leader, schedule, &good).await;
+    assert_eq!((response.status, response.header("content-type")), (200, None));
     let machines = json!([{"hostname": "web1", "ip": "127.0.0.1"}]);
     let expected = json!({"windows": [window(&machines), window(&json!([{"hostname": "other"}]))]});
     assert_eq!(json(&leader, schedule).await.unwrap(), expected);
-    let asked = call(&leader, "", &json!({"type": "GET_MAINTENANCE_SCHEDULE"})).await.json();
-    assert_eq!(asked["get_maintenance_schedule"]["schedule"], expected);
+    let reply = call(&leader, "", &json!({"type": "GET_MAINTENANCE_SCHEDULE"})).await.json();
+    assert_eq!(reply["get_maintenance_schedule"]["schedule"], expected);
     let status = json(&leader, "/maintenance/status").await.unwrap();
     assert_eq!(status["draining_machines"][0]["id"], machines[0], "{status}");
 
@@ -52,8 +52,8 @@ async fn machines_go_down_and_come_up() {
     assert_eq!(post(&leader, "/machine/up", &machines).await.status, 400);
     assert_eq!(post(&leader, "/machine/down", &machines).await.status, 200);
     assert_eq!(post(&leader, "/machine/down", &machines).await.status, 400);
-    let asked = call(&leader, "", &json!({"type": "GET_MAINTENANCE_STATUS"})).await.json();
-    assert_eq!(asked["get_maintenance_status"]["status"]["down_machines"], machines);
+    let reply = call(&leader, "", &json!({"type": "GET_MAINTENANCE_STATUS"})).await.json();
+    assert_eq!(reply["get_maintenance_status"]["status"]["down_machines"], machines);
     let slaves = json(&leader, "/slaves").await.unwrap();
     assert_eq!(slaves["slaves"], json!([]), "the agent is removed at once");
     // The agent is unregistered, but its reservations stay in the state.
@@ -69,11 +69,11 @@ async fn machines_go_down_and_come_up() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn frameworks_are_asked_to_leave() {
+async fn frameworks_get_inverse_offers() {
     let cluster = Cluster::start(1, 1, &["--allocation-interval=20ms"]).await;
     let leader = cluster.leader().await;
     let _agent = Agent::register(&leader, "web1", "cpus:4;mem:512").await;
-    let mut stream = Stream::open(&leader, &subscribe(&json!({"name": "web"}))).await;
+    let mut stream = EventStream::open(&leader, &subscribe(&json!({"name": "web"}))).await;
     let id = stream.subscribed().await;
     let stream_id = stream.stream_id.clone().unwrap();
     let offer = next(&mut stream, "OFFERS").await["offers"]["offers"][0].clone();
@@ -88,25 +88,25 @@ async fn frameworks_are_asked_to_leave() {
     let launch = json!({"type": "LAUNCH", "launch": {"task_infos": [task]}});
     let accept = json!({"type": "ACCEPT", "accept": {"offer_ids": [offer["id"]],
         "operations": [launch], "filters": {"refuse_seconds": 0.0}}});
-    assert_eq!(ask(&leader, &id, &stream_id, accept).await.status, 202);
+    assert_eq!(scheduler_call(&leader, &id, &stream_id, accept).await.status, 202);
 
     let machines = json!([{"hostname": "web1"}]);
     let schedule = json!({"windows": [window(&machines)]});
     let update = json!({"type": "UPDATE_MAINTENANCE_SCHEDULE",
         "update_maintenance_schedule": {"schedule": schedule}});
     assert_eq!(call(&leader, "", &update).await.status, 200);
-    let asked = next(&mut stream, "INVERSE_OFFERS").await;
-    let inverse = &asked["inverse_offers"]["inverse_offers"][0];
-    assert_eq!(inverse["agent_id"], offer["agent_id"], "{asked}");
+    let reply = next(&mut stream, "INVERSE_OFFERS").await;
+    let inverse = &reply["inverse_offers"]["inverse_offers"][0];
+    assert_eq!(inverse["agent_id"], offer["agent_id"], "{reply}");
     assert_eq!(inverse["unavailability"]["start"]["nanoseconds"], 1000);
     let leave = json!({"type": "ACCEPT_INVERSE_OFFERS",
         "accept_inverse_offers": {"inverse_offer_ids": [inverse["id"]],
             "filters": {"refuse_seconds": 3600.0}}});
-    assert_eq!(ask(&leader, &id, &stream_id, leave).await.status, 202);
+    assert_eq!(scheduler_call(&leader, &id, &stream_id, leave).await.status, 202);
     until("the answer is shown", async || {
         let status = json(&leader, "/maintenance/status").await.unwrap();
-        let said = &status["draining_machines"][0]["statuses"][0];
-        said["status"] == "ACCEPT" && said["framework_id"]["value"] == id.as_str()
+        let entry = &status["draining_machines"][0]["statuses"][0];
+        entry["status"] == "ACCEPT" && entry["framework_id"]["value"] == id.as_str()
     })
     .await;
     let start = json!({"type": "START_MAINTENANCE", "start_maintenance": {"machines": machines}});
@@ -117,7 +117,7 @@ async fn frameworks_are_asked_to_leave() {
     assert_eq!(next(&mut stream, "FAILURE").await["failure"]["agent_id"], offer["agent_id"]);
 }
 
-async fn next(stream: &mut Stream, kind: &str) -> Value {
+async fn next(stream: &mut EventStream, kind: &str) -> Value {
     loop {
         let event = stream.event().await.expect(kind);
         if event["type"] == kind {
@@ -127,7 +127,7 @@ async fn next(stream: &mut Stream, kind: &str) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn maintenance_is_for_who_may() {
+async fn maintenance_is_authorized() {
     let acls = r#"--acls={"permissive": false,
         "get_maintenance_schedules": [{"principals": {"type": "ANY"}, "machines": {"type": "ANY"}}],
         "update_maintenance_schedules":

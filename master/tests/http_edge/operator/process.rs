@@ -10,19 +10,19 @@ async fn the_level_of_logging_is_read_and_set() {
     let cluster = Cluster::start(1, 1, &[]).await;
     let leader = cluster.leader().await;
     let level = async || {
-        let answer = call(&leader, "", &json!({"type": "GET_LOGGING_LEVEL"})).await.json();
-        answer["get_logging_level"]["level"].as_u64().unwrap()
+        let response = call(&leader, "", &json!({"type": "GET_LOGGING_LEVEL"})).await.json();
+        response["get_logging_level"]["level"].as_u64().unwrap()
     };
     assert_eq!(level().await, 0);
     let set = |level: i64, nanoseconds: i64| {
         json!({"type": "SET_LOGGING_LEVEL", "set_logging_level":
             {"level": level, "duration": {"nanoseconds": nanoseconds}}})
     };
-    let tried = call(&leader, "?dry_run=true", &set(2, 3_600_000_000_000)).await;
-    assert_eq!((tried.status, level().await), (200, 0));
-    let answer = call(&leader, "", &set(2, 3_600_000_000_000)).await;
-    assert_eq!((answer.status, answer.text.as_str()), (200, ""));
-    assert_eq!(answer.header("content-type"), None);
+    let dry_run = call(&leader, "?dry_run=true", &set(2, 3_600_000_000_000)).await;
+    assert_eq!((dry_run.status, level().await), (200, 0));
+    let response = call(&leader, "", &set(2, 3_600_000_000_000)).await;
+    assert_eq!((response.status, response.text.as_str()), (200, ""));
+    assert_eq!(response.header("content-type"), None);
     assert_eq!(level().await, 2);
     assert_eq!(call(&leader, "", &set(1, -1)).await.status, 400);
     for (query, expected) in [
@@ -38,7 +38,7 @@ async fn the_level_of_logging_is_read_and_set() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_log_is_read_and_nothing_else() {
+async fn only_the_log_file_can_be_read() {
     let folder = tempfile::tempdir().unwrap();
     let log = folder.path().join("master.log");
     std::fs::write(&log, "one line\n").unwrap();
@@ -46,12 +46,12 @@ async fn the_log_is_read_and_nothing_else() {
     let cluster = Cluster::start(1, 1, &[&flag]).await;
     let leader = cluster.leader().await;
     let read = |path: &str, offset: u64| {
-        let asked = json!({"path": path, "offset": offset});
-        json!({"type": "READ_FILE", "read_file": asked})
+        let body = json!({"path": path, "offset": offset});
+        json!({"type": "READ_FILE", "read_file": body})
     };
-    let answer = call(&leader, "", &read("/master/log", 4)).await.json();
+    let response = call(&leader, "", &read("/master/log", 4)).await.json();
     // "line\n" in base64.
-    assert_eq!(answer["read_file"], json!({"size": 9, "data": "bGluZQo="}));
+    assert_eq!(response["read_file"], json!({"size": 9, "data": "bGluZQo="}));
     let part = get(&leader, "/files/read?path=/master/log&offset=0&length=3").await.unwrap();
     assert_eq!(part, (200, r#"{"data":"one","offset":0}"#.to_owned()));
     let wrapped = get(&leader, "/files/read?path=/master/log&jsonp=f").await.unwrap();
@@ -59,8 +59,8 @@ async fn the_log_is_read_and_nothing_else() {
     let whole = get(&leader, "/files/download?path=/master/log").await.unwrap();
     assert_eq!(whole, (200, "one line\n".to_owned()));
     for path in ["/etc/passwd", "/master/log/../../etc/passwd", "/master/log/..", "/master", ""] {
-        let answer = call(&leader, "", &read(path, 0)).await;
-        assert_eq!(answer.status, 404, "{path}: {}", answer.text);
+        let response = call(&leader, "", &read(path, 0)).await;
+        assert_eq!(response.status, 404, "{path}: {}", response.text);
         let list = json!({"type": "LIST_FILES", "list_files": {"path": path}});
         assert_eq!(call(&leader, "", &list).await.status, 404, "{path}");
     }
@@ -71,7 +71,7 @@ async fn the_log_is_read_and_nothing_else() {
 
 /// The read-only endpoints are unauthenticated here, so the ACLs apply to an anonymous caller.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_log_is_for_whom_the_lists_name() {
+async fn log_access_is_authorized() {
     let log = concat!("--external-log-file=", env!("CARGO_MANIFEST_DIR"), "/Cargo.toml");
     let acls = r#"--acls={"access_mesos_logs": [
         {"principals": {"type": "ANY"}, "logs": {"type": "NONE"}}]}"#;

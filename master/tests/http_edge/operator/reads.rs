@@ -16,8 +16,8 @@ async fn cluster() -> (Cluster, String, Agent) {
     let create = json!({"type": "CREATE_VOLUMES", "create_volumes":
         {"agent_id": id, "volumes": [volume("ads", "v1", 100.0)]}});
     for body in [reserve, create] {
-        let answer = call(&leader, "?wait=checkpointed", &body).await;
-        assert_eq!(answer.status, 202, "{}", answer.text);
+        let response = call(&leader, "?wait=checkpointed", &body).await;
+        assert_eq!(response.status, 202, "{}", response.text);
     }
     (cluster, leader, agent)
 }
@@ -32,9 +32,9 @@ async fn u01_roles_that_exist_only_by_reservations_are_listed() {
     let roles = json(&leader, "/roles").await.unwrap();
     let expected = ["ads", "eng", "eng/db", "eng/db/x", "web"];
     assert_eq!(names(&roles["roles"]), expected);
-    let answer = call(&leader, "", &json!({"type": "GET_ROLES"})).await.json();
-    assert_eq!(names(&answer["get_roles"]["roles"]), expected);
-    assert_eq!(answer["get_roles"]["roles"][0], json!({"name": "ads", "weight": 1.0}));
+    let response = call(&leader, "", &json!({"type": "GET_ROLES"})).await.json();
+    assert_eq!(names(&response["get_roles"]["roles"]), expected);
+    assert_eq!(response["get_roles"]["roles"][0], json!({"name": "ads", "weight": 1.0}));
     let eng = &roles["roles"][1];
     assert_eq!(eng["reserved"], json!({"gpus": 2.0}));
     assert_eq!(eng["quota"]["consumed"], json!({"gpus": 2.0}));
@@ -42,7 +42,7 @@ async fn u01_roles_that_exist_only_by_reservations_are_listed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_whitelist_is_what_the_roles_are() {
+async fn whitelist_determines_the_listed_roles() {
     let cluster = Cluster::start(1, 1, &["--roles=a/b,c"]).await;
     let leader = cluster.leader().await;
     let _agent = Agent::register(&leader, "a1", "disk(ads):5").await;
@@ -51,7 +51,7 @@ async fn a_whitelist_is_what_the_roles_are() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn reservations_and_volumes_have_names_that_stay() {
+async fn reservations_and_volumes_have_stable_ids() {
     let (_cluster, leader, agent) = cluster().await;
     let id = agent.id.as_str();
     let all = json(&leader, "/api/v1/reservations").await.unwrap();
@@ -113,20 +113,20 @@ async fn u04_metrics_agree_with_the_state() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_cluster_at_a_glance() {
+async fn overview_summarizes_the_cluster() {
     let (_cluster, leader, agent) = cluster().await;
-    let glance = json(&leader, "/api/v1/overview").await.unwrap();
-    assert_eq!(glance["members"][0]["leader"], true, "{glance:#}");
+    let overview = json(&leader, "/api/v1/overview").await.unwrap();
+    assert_eq!(overview["members"][0]["leader"], true, "{overview:#}");
     let agents = json!({"active": 1, "deactivated": 0, "away": 0, "unreachable": 0});
-    assert_eq!(glance["agents"], agents);
-    assert_eq!(glance["roles_all"], 3);
-    assert_eq!(glance["roles"][0], json!({"role": "ads", "reserved": {"disk": 1000.0}}));
-    assert_eq!(glance["roles"][1], json!({"role": "web", "reserved": {"cpus": 1.5}}));
+    assert_eq!(overview["agents"], agents);
+    assert_eq!(overview["roles_all"], 3);
+    assert_eq!(overview["roles"][0], json!({"role": "ads", "reserved": {"disk": 1000.0}}));
+    assert_eq!(overview["roles"][1], json!({"role": "web", "reserved": {"cpus": 1.5}}));
     let created = format!("CREATE OPERATION_FINISHED on {}", agent.id.as_str());
     for (kind, detail) in [("AGENT_ADDED", "a1"), ("OPERATION_UPDATED", created.as_str())] {
-        let mut events = glance["events"].as_array().unwrap().iter();
-        let is_told = events.any(|event| event["type"] == kind && event["detail"] == detail);
-        assert!(is_told, "{kind} {detail}: {glance:#}");
+        let mut events = overview["events"].as_array().unwrap().iter();
+        let is_listed = events.any(|event| event["type"] == kind && event["detail"] == detail);
+        assert!(is_listed, "{kind} {detail}: {overview:#}");
     }
 }
 
@@ -150,9 +150,9 @@ async fn lists_are_selected_and_paged() {
     let mut paged = Vec::new();
     let mut next = Some("/api/v1/reservations?limit=3".to_owned());
     while let Some(path) = next {
-        let answer = send(client().get(format!("http://{leader}{path}"))).await;
-        paged.extend(ids(&answer.json()));
-        next = answer.header("link").map(|link| {
+        let response = send(client().get(format!("http://{leader}{path}"))).await;
+        paged.extend(ids(&response.json()));
+        next = response.header("link").map(|link| {
             let path = link.strip_prefix('<').and_then(|rest| rest.split_once('>')).unwrap();
             assert_eq!(path.1, "; rel=\"next\"");
             path.0.to_owned()
@@ -185,7 +185,7 @@ async fn lists_are_selected_and_paged() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_parameter_is_passed_over() {
+async fn no_parameter_is_ignored() {
     let cluster = Cluster::start(1, 1, &[]).await;
     let leader = cluster.leader().await;
     for list in ["reservations?label=a&label=b", "purges?x=1", "purges?limit=0"] {
@@ -197,7 +197,7 @@ async fn no_parameter_is_passed_over() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn metrics_name_no_role_to_whom_their_endpoint_is_closed() {
+async fn get_metrics_hides_roles_if_the_endpoint_is_forbidden() {
     let closed = r#"{"get_endpoints":[{"principals":{"type":"ANY"},"paths":{"type":"NONE"}}]}"#;
     let quota = json!({"type": "UPDATE_QUOTA", "update_quota": {"force": true,
         "quota_configs": [{"role": "hush", "limits": {"cpus": {"value": 3}}}]}});
@@ -205,7 +205,7 @@ async fn metrics_name_no_role_to_whom_their_endpoint_is_closed() {
         let cluster = Cluster::start(1, 1, &[&format!("--acls={acls}")]).await;
         let leader = cluster.leader().await;
         assert_eq!(call(&leader, "", &quota).await.status, 200);
-        let told = call(&leader, "", &json!({"type": "GET_METRICS"})).await.text;
-        assert_eq!((told.contains("master/elected"), told.contains("hush")), (true, is_named));
+        let text = call(&leader, "", &json!({"type": "GET_METRICS"})).await.text;
+        assert_eq!((text.contains("master/elected"), text.contains("hush")), (true, is_named));
     }
 }

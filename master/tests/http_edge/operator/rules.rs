@@ -3,7 +3,7 @@
 use reqwest::{Method, RequestBuilder};
 use serde_json::{Value, json};
 
-use crate::support::calls::{Answer, call, send};
+use crate::support::calls::{HttpResponse, call, send};
 use crate::support::{Agent, Cluster, client, json};
 
 /// `ops` may change the quota and weight of `ads`, and `viewer` may view them.
@@ -45,9 +45,9 @@ async fn quota_in_both_forms() {
     let agent = Agent::register(&leader, "a1", "cpus:4;mem:512;cpus(ads):1").await;
     assert_eq!(json(&leader, "/quota").await.unwrap(), json!({}));
 
-    let answer = call(&leader, "", &update("ads", &cpus(1.0), &cpus(2.5))).await;
-    assert_eq!((answer.status, answer.text.as_str()), (200, ""));
-    assert_eq!(answer.header("content-type"), None);
+    let response = call(&leader, "", &update("ads", &cpus(1.0), &cpus(2.5))).await;
+    assert_eq!((response.status, response.text.as_str()), (200, ""));
+    assert_eq!(response.header("content-type"), None);
     let scalar = |value: f64| json!({"name": "cpus", "type": "SCALAR", "scalar": {"value": value}});
     let expected = json!({
         "infos": [{"role": "ads", "guarantee": [scalar(1.0)]}],
@@ -95,7 +95,7 @@ async fn quota_in_both_forms() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bad_quotas_are_refused_in_order() {
+async fn invalid_quotas_are_rejected() {
     let cluster = Cluster::start(1, 1, &["--roles=ads,web"]).await;
     let leader = cluster.leader().await;
     let _agent = Agent::register(&leader, "a1", "cpus:4;mem:512;cpus(ads):1").await;
@@ -112,9 +112,9 @@ async fn bad_quotas_are_refused_in_order() {
         (update("ads", &cpus(5.5), &none), "all guarantees would come to cpus:5.5, there is 5"),
         (json!({"type": "UPDATE_QUOTA"}), "Expecting 'update_quota' to be present"),
     ] {
-        let answer = call(&leader, "", &call_of).await;
-        assert_eq!(answer.status, 400, "{call_of}");
-        assert!(answer.text.contains(expected), "{call_of}: {}", answer.text);
+        let response = call(&leader, "", &call_of).await;
+        assert_eq!(response.status, 400, "{call_of}");
+        assert!(response.text.contains(expected), "{call_of}: {}", response.text);
     }
     assert_eq!(quotas(&leader).await, json!({}));
 
@@ -132,10 +132,10 @@ async fn bad_quotas_are_refused_in_order() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn keys_of_rules() {
+async fn weight_updates_support_idempotency_keys() {
     let cluster = Cluster::start(1, 1, &[]).await;
     let leader = cluster.leader().await;
-    let keyed = async |key: &str, call: &Value| -> Answer {
+    let keyed = async |key: &str, call: &Value| -> HttpResponse {
         let request = request(&leader, Method::POST, "/api/v1").json(call);
         send(request.header("Idempotency-Key", key)).await
     };
@@ -161,14 +161,14 @@ async fn weights_are_printed_as_they_were_given() {
     assert_eq!(json(&leader, "/weights").await.unwrap(), first);
     let put = |body: &str| request(&leader, Method::PUT, "/weights").body(body.to_owned());
     let good = r#"[{"role":"ads/eu","weight":0.0000015},{"role":"*","weight":3.2}]"#;
-    let answer = send(put(good)).await;
-    assert_eq!((answer.status, answer.header("content-type")), (200, None));
+    let response = send(put(good)).await;
+    assert_eq!((response.status, response.header("content-type")), (200, None));
     for bad in ["", "{}", "[]", "[1]", r#"[{"role":"a//b","weight":1}]"#, r#"[{"weight":1}]"#] {
         assert_eq!(send(put(bad)).await.status, 400, "{bad}");
     }
     assert_eq!(send(request(&leader, Method::POST, "/weights")).await.status, 405);
-    let answer = call(&leader, "", &json!({"type": "GET_WEIGHTS"})).await.json();
-    let infos = answer["get_weights"]["weight_infos"].as_array().unwrap();
+    let response = call(&leader, "", &json!({"type": "GET_WEIGHTS"})).await.json();
+    let infos = response["get_weights"]["weight_infos"].as_array().unwrap();
     assert_eq!(infos.len(), 4);
     assert_eq!(infos[0], json!({"role": "*", "weight": 3.2}));
     assert_eq!(infos[2], json!({"role": "ads/eu", "weight": 0.0000015}));
@@ -182,7 +182,7 @@ async fn weights_are_printed_as_they_were_given() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rules_are_for_who_may_set_and_see_them() {
+async fn quota_and_weights_are_authorized() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("credentials");
     let entries = ["ops", "other", "viewer"].map(|name| json!({"principal": name, "secret": name}));
@@ -192,7 +192,7 @@ async fn rules_are_for_who_may_set_and_see_them() {
     let flags = [credentials.as_str(), acls.as_str(), "--authenticate-http-readwrite"];
     let cluster = Cluster::start(1, 1, &flags).await;
     let leader = cluster.leader().await;
-    let by = async |name: &str, query: &str, call: &Value| -> Answer {
+    let by = async |name: &str, query: &str, call: &Value| -> HttpResponse {
         let request = request(&leader, Method::POST, &format!("/api/v1{query}")).json(call);
         send(request.basic_auth(name, Some(name))).await
     };

@@ -2,7 +2,9 @@
 
 use serde_json::{Value, json};
 
-use crate::support::calls::{Answer, call, reservation, reserved_cpus, send, static_disk, volume};
+use crate::support::calls::{
+    HttpResponse, call, reservation, reserved_cpus, send, static_disk, volume,
+};
 use crate::support::{Agent, Cluster, client, get, json, until_some};
 
 async fn cluster() -> (Cluster, String, Agent) {
@@ -12,7 +14,12 @@ async fn cluster() -> (Cluster, String, Agent) {
     (cluster, leader, agent)
 }
 
-async fn with(leader: &str, headers: &[(&str, &str)], path: &str, body: &Value) -> Answer {
+async fn post_with(
+    leader: &str,
+    headers: &[(&str, &str)],
+    path: &str,
+    body: &Value,
+) -> HttpResponse {
     let mut request = client().post(format!("http://{leader}{path}")).json(body);
     for (name, value) in headers {
         request = request.header(*name, *value);
@@ -26,16 +33,16 @@ async fn reserved(leader: &str) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_repeat_under_a_key_gets_the_same_answer_and_does_nothing() {
+async fn retry_with_a_key_returns_the_first_outcome() {
     let (_cluster, leader, agent) = cluster().await;
     let keyed = |key: &'static str, cpus: f64| {
         let (body, leader) = (reservation(&agent, cpus), leader.clone());
-        async move { with(&leader, &[("Idempotency-Key", key)], "/api/v1", &body).await }
+        async move { post_with(&leader, &[("Idempotency-Key", key)], "/api/v1", &body).await }
     };
     let first = keyed("k", 1.0).await;
     assert_eq!(first.status, 202, "{}", first.text);
     let again = keyed("k", 1.0).await;
-    let ids = [&first, &again].map(|answer| answer.header("holdfast-operation-id").unwrap());
+    let ids = [&first, &again].map(|response| response.header("holdfast-operation-id").unwrap());
     assert_eq!((again.status, ids[0]), (202, ids[1]));
     assert_eq!(first.header("etag"), again.header("etag"));
     assert_eq!(reserved(&leader).await, 1.0);
@@ -52,18 +59,18 @@ async fn a_repeat_under_a_key_gets_the_same_answer_and_does_nothing() {
     // A validation error is not stored under the key.
     assert_eq!(keyed("form", -1.0).await.status, 400);
     let long = "k".repeat(129);
-    let answer = with(&leader, &[("Idempotency-Key", &long)], "/api/v1", &free).await;
-    assert_eq!(answer.status, 400, "{}", answer.text);
+    let response = post_with(&leader, &[("Idempotency-Key", &long)], "/api/v1", &free).await;
+    assert_eq!(response.status, 400, "{}", response.text);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_version_that_has_moved_is_412() {
+async fn stale_version_returns_412() {
     let (_cluster, leader, agent) = cluster().await;
     let agents = json(&leader, "/api/v1/agents").await.unwrap();
     let seen = agents[0]["resource_version"].as_u64().unwrap();
     let at = |version: String| {
         let (body, leader) = (reservation(&agent, 1.0), leader.clone());
-        async move { with(&leader, &[("If-Match", &version)], "/api/v1", &body).await }
+        async move { post_with(&leader, &[("If-Match", &version)], "/api/v1", &body).await }
     };
     let first = at(format!("\"{seen}\"")).await;
     assert_eq!(first.status, 202, "{}", first.text);
@@ -77,12 +84,12 @@ async fn a_version_that_has_moved_is_412() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_dry_run_says_what_would_change_and_changes_nothing() {
+async fn dry_run_reports_changes_without_applying_them() {
     let (_cluster, leader, agent) = cluster().await;
     let before = json(&leader, "/api/v1/server").await.unwrap()["last_log"].clone();
-    let answer = call(&leader, "?dry_run=true", &reservation(&agent, 1.5)).await;
-    assert_eq!(answer.status, 200, "{}", answer.text);
-    let run = answer.json();
+    let response = call(&leader, "?dry_run=true", &reservation(&agent, 1.5)).await;
+    assert_eq!(response.status, 200, "{}", response.text);
+    let run = response.json();
     assert_eq!((&run["would_be_accepted"], &run["failing"]), (&json!(true), &json!([])));
     let change = &run["changes"][0];
     assert_eq!(change["agent_id"], agent.id.as_str());
@@ -104,7 +111,7 @@ fn member(agent: &Agent, kind: &str, key: &str, list: &str, resource: &Value) ->
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_transaction_is_carried_out_whole() {
+async fn transaction_applies_all_operations() {
     let (_cluster, leader, first) = cluster().await;
     let second = Agent::register(&leader, "a2", "cpus:4").await;
     let body = json!({"operations": [
@@ -112,24 +119,24 @@ async fn a_transaction_is_carried_out_whole() {
         member(&second, "RESERVE", "reserve", "resources", &reserved_cpus("ads", 3.0)),
         member(&first, "CREATE", "create", "volumes", &volume("ads", "v1", 100.0)),
     ]});
-    let dry = with(&leader, &[], "/api/v1/transaction?dry_run=true", &body).await;
+    let dry = post_with(&leader, &[], "/api/v1/transaction?dry_run=true", &body).await;
     assert_eq!(dry.json()["changes"].as_array().unwrap().len(), 2, "{}", dry.text);
     let query = "?wait=checkpointed&timeout=10s";
     let key = [("Idempotency-Key", "t")];
-    let done = with(&leader, &key, &format!("/api/v1/transaction{query}"), &body).await;
+    let done = post_with(&leader, &key, &format!("/api/v1/transaction{query}"), &body).await;
     assert_eq!(done.status, 202, "{}", done.text);
-    let answer = done.json();
-    let id = answer["transaction_id"].as_str().unwrap();
+    let response = done.json();
+    let id = response["transaction_id"].as_str().unwrap();
     assert_eq!(done.header("holdfast-transaction-id"), Some(id));
-    assert_eq!(answer["operation_ids"].as_array().unwrap().len(), 3);
-    assert!(answer["resource_versions"][second.id.as_str()].is_u64(), "{answer}");
-    let again = with(&leader, &key, "/api/v1/transaction", &body).await;
-    assert_eq!((again.status, again.json()), (202, answer.clone()));
+    assert_eq!(response["operation_ids"].as_array().unwrap().len(), 3);
+    assert!(response["resource_versions"][second.id.as_str()].is_u64(), "{response}");
+    let again = post_with(&leader, &key, "/api/v1/transaction", &body).await;
+    assert_eq!((again.status, again.json()), (202, response.clone()));
 
     let record = json(&leader, &format!("/api/v1/transactions/{id}")).await.unwrap();
     assert_eq!(record["state"], "TRANSACTION_FINISHED", "{record}");
     assert_eq!((&record["pending"], &record["failed"]), (&json!(0), &json!([])));
-    assert_eq!(record["operation_ids"], answer["operation_ids"]);
+    assert_eq!(record["operation_ids"], response["operation_ids"]);
     assert_eq!(record["operations"][2]["type"], "CREATE");
     assert_eq!(record["operations"][2]["transaction_id"], id);
     assert_eq!(get(&leader, "/api/v1/transactions/none").await.unwrap().0, 404);
@@ -137,7 +144,7 @@ async fn a_transaction_is_carried_out_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_transaction_that_cannot_be_whole_leaves_nothing() {
+async fn rejected_transaction_changes_nothing() {
     let (_cluster, leader, agent) = cluster().await;
     // Registration completes slightly before reads show the agent as active.
     let before = until_some("an active agent", async || {
@@ -149,7 +156,7 @@ async fn a_transaction_that_cannot_be_whole_leaves_nothing() {
         member(&agent, "RESERVE", "reserve", "resources", &reserved_cpus("ads", 5.0)),
     ]});
     let errors = [("Holdfast-Errors", "json")];
-    let refused = with(&leader, &errors, "/api/v1/transaction", &body).await;
+    let refused = post_with(&leader, &errors, "/api/v1/transaction", &body).await;
     assert_eq!(refused.status, 409, "{}", refused.text);
     let report = refused.json();
     assert_eq!((&report["index"], &report["wanted"]), (&json!(1), &json!(["cpus:5"])));
@@ -159,13 +166,14 @@ async fn a_transaction_that_cannot_be_whole_leaves_nothing() {
         member(&agent, "RESERVE", "reserve", "resources", &reserved_cpus("ads", 1.0)),
         member(&agent, "CREATE", "create", "volumes", &static_disk("ads", 1.0)),
     ]});
-    let refused = with(&leader, &errors, "/api/v1/transaction", &wrong).await;
+    let refused = post_with(&leader, &errors, "/api/v1/transaction", &wrong).await;
     assert_eq!((refused.status, &refused.json()["index"]), (400, &json!(1)), "{}", refused.text);
     let stale = json!({"operations": [body["operations"][0]],
         "if_versions": {agent.id.as_str(): 1}});
-    assert_eq!(with(&leader, &[], "/api/v1/transaction", &stale).await.status, 412);
+    assert_eq!(post_with(&leader, &[], "/api/v1/transaction", &stale).await.status, 412);
     let many = vec![body["operations"][0].clone(); 1025];
-    let refused = with(&leader, &[], "/api/v1/transaction", &json!({"operations": many})).await;
+    let refused =
+        post_with(&leader, &[], "/api/v1/transaction", &json!({"operations": many})).await;
     assert_eq!(refused.status, 400, "{}", refused.text);
     assert_eq!(json(&leader, "/slaves").await.unwrap(), before);
     let url = format!("http://{leader}/api/v1/transaction");

@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use crate::scheduler::{Stream, ask, subscribe};
+use crate::scheduler::{EventStream, scheduler_call, subscribe};
 use crate::support::calls::{reserved_cpus, static_disk, volume};
 use crate::support::{Agent, Cluster};
 
@@ -12,7 +12,7 @@ struct Framework {
     leader: String,
     id: String,
     stream_id: String,
-    stream: Stream,
+    stream: EventStream,
 }
 
 impl Framework {
@@ -20,7 +20,7 @@ impl Framework {
         let capabilities = ["MULTI_ROLE", "RESERVATION_REFINEMENT", "PARTITION_AWARE"];
         let capabilities = capabilities.map(|kind| json!({"type": kind}));
         let info = json!({"principal": "ops", "capabilities": capabilities});
-        let mut stream = Stream::open(leader, &subscribe(&info)).await;
+        let mut stream = EventStream::open(leader, &subscribe(&info)).await;
         let id = stream.subscribed().await;
         let stream_id = stream.stream_id.clone().unwrap();
         Self { leader: leader.to_owned(), id, stream_id, stream }
@@ -44,7 +44,7 @@ impl Framework {
     async fn accept(&self, offer: &str, operations: &Value) -> u16 {
         let call = json!({"type": "ACCEPT", "accept": {"offer_ids": [{"value": offer}],
             "filters": {"refuse_seconds": 0}, "operations": operations}});
-        ask(&self.leader, &self.id, &self.stream_id, call).await.status
+        scheduler_call(&self.leader, &self.id, &self.stream_id, call).await.status
     }
 
     /// Returns the state and message of the next operation update, which must be for `id`.
@@ -88,7 +88,7 @@ fn reserve(id: &str, resources: &[Value]) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn operations_are_judged_one_by_one() {
+async fn operations_are_validated_individually() {
     let acls = r#"{
         "reserve_resources": [
             {"principals": {"values": ["ops"]}, "roles": {"values": ["ads"]}}],
@@ -103,9 +103,10 @@ async fn operations_are_judged_one_by_one() {
     let _agent = Agent::register(&leader, "a1", "cpus:8;mem:1024;disk(ads):1000").await;
     let mut framework = Framework::subscribe(&leader).await;
     let offer = framework.offer().await;
-    let nameless = json!({"type": "RESERVE", "id": {"value": "a/b"}, "reserve": {"resources": []}});
+    let invalid_id =
+        json!({"type": "RESERVE", "id": {"value": "a/b"}, "reserve": {"resources": []}});
     assert_eq!(
-        framework.accept(&offer, &json!([nameless])).await,
+        framework.accept(&offer, &json!([invalid_id])).await,
         400,
         "the operation id is invalid"
     );
@@ -162,7 +163,7 @@ async fn operations_are_judged_one_by_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tasks_are_judged_one_by_one_and_groups_as_one() {
+async fn tasks_are_validated_individually_and_groups_atomically() {
     let acls = r#"{"run_tasks": [
         {"principals": {"values": ["ops"]}, "users": {"values": ["u"]}},
         {"principals": {"type": "ANY"}, "users": {"type": "NONE"}}]}"#;
@@ -172,8 +173,8 @@ async fn tasks_are_judged_one_by_one_and_groups_as_one() {
     let agent = Agent::register(&leader, "a1", "cpus:8;mem:1024;disk:1000").await;
     let mut framework = Framework::subscribe(&leader).await;
     let offer = framework.offer().await;
-    let nameless = task(&agent, "a/b", &json!({}));
-    assert_eq!(framework.accept(&offer, &json!([launch(&[nameless])])).await, 400);
+    let invalid_id = task(&agent, "a/b", &json!({}));
+    assert_eq!(framework.accept(&offer, &json!([launch(&[invalid_id])])).await, 400);
 
     let as_root = json!({"command": {"value": "true", "user": "root"}});
     let mut named = launch(&[task(&agent, "named", &json!({}))]);
@@ -223,13 +224,13 @@ async fn tasks_are_judged_one_by_one_and_groups_as_one() {
     let reconcile = json!({"type": "RECONCILE", "reconcile": {
         "tasks": [{"task_id": {"value": "good"}}]}});
     let stream_id = framework.stream_id.clone();
-    assert_eq!(ask(&leader, &framework.id, &stream_id, reconcile).await.status, 202);
+    assert_eq!(scheduler_call(&leader, &framework.id, &stream_id, reconcile).await.status, 202);
     let (state, reason, _) = framework.task("good").await;
     assert_eq!((state.as_str(), reason.as_str()), ("TASK_STAGING", "REASON_RECONCILIATION"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn offers_that_are_no_offers() {
+async fn accept_of_an_invalid_offer_fails_its_operations() {
     let cluster = Cluster::start(1, 1, &[]).await;
     let leader = cluster.leader().await;
     let agent = Agent::register(&leader, "a1", "cpus:8;mem:1024").await;

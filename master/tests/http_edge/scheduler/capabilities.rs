@@ -3,24 +3,24 @@
 
 use serde_json::{Value, json};
 
-use crate::scheduler::{Stream, ask, subscribe};
+use crate::scheduler::{EventStream, scheduler_call, subscribe};
 use crate::support::{Agent, Cluster, json, until};
 
 /// The resource format that a framework uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Dialect {
+enum ResourceFormat {
     /// The pre-refinement fields `role` and `reservation`.
-    Old,
+    Legacy,
     /// The `reservations` stack.
     Stacks,
     /// The `reservations` stack and `allocation_info`.
     Allocated,
 }
 
-impl Dialect {
+impl ResourceFormat {
     fn info(self) -> Value {
         match self {
-            Self::Old => json!({"capabilities": [], "roles": null, "role": "ads"}),
+            Self::Legacy => json!({"capabilities": [], "roles": null, "role": "ads"}),
             Self::Stacks | Self::Allocated => {
                 let kinds = ["MULTI_ROLE", "RESERVATION_REFINEMENT"];
                 json!({"capabilities": kinds.map(|kind| json!({"type": kind}))})
@@ -39,7 +39,7 @@ impl Dialect {
     fn reserved_disk(self) -> Value {
         let mut disk = self.scalar("disk", 64.0);
         match self {
-            Self::Old => {
+            Self::Legacy => {
                 disk["role"] = json!("ads");
                 disk["reservation"] = json!({});
             }
@@ -60,7 +60,7 @@ impl Dialect {
             (&json!("a1"), &json!("127.0.0.1"))
         );
         let allocation = match self {
-            Self::Old => Value::Null,
+            Self::Legacy => Value::Null,
             Self::Stacks | Self::Allocated => json!({"role": "ads"}),
         };
         assert_eq!(offer["allocation_info"], allocation);
@@ -76,7 +76,7 @@ impl Dialect {
             let has = |key: &str| resource.get(key).is_some();
             let is_old = (has("role"), has("reservations")) == (true, false);
             let is_new = !has("role") && !has("reservation");
-            assert!(if self == Self::Old { is_old } else { is_new }, "{self:?}: {resource}");
+            assert!(if self == Self::Legacy { is_old } else { is_new }, "{self:?}: {resource}");
         }
     }
 }
@@ -89,14 +89,14 @@ fn volume(offer: &Value) -> Option<&Value> {
 struct Framework<'a> {
     leader: &'a str,
     id: String,
-    stream: Stream,
+    stream: EventStream,
 }
 
 impl Framework<'_> {
     async fn call(&self, call: Value) {
         let stream_id = self.stream.stream_id.as_deref().unwrap();
-        let answer = ask(self.leader, &self.id, stream_id, call.clone()).await;
-        assert_eq!(answer.status, 202, "{call}: {}", answer.text);
+        let response = scheduler_call(self.leader, &self.id, stream_id, call.clone()).await;
+        assert_eq!(response.status, 202, "{call}: {}", response.text);
     }
 
     /// Returns the next offer that matches the predicate, and releases all others.
@@ -120,26 +120,26 @@ impl Framework<'_> {
 
 /// Also checks that each operation of an ACCEPT sees the result of the previous one.
 #[tokio::test(flavor = "multi_thread")]
-async fn each_dialect_is_answered_in_itself() {
+async fn offers_use_the_resource_format_of_the_framework() {
     let cluster = Cluster::start(1, 1, &["--allocation-interval=20ms"]).await;
     let leader = cluster.leader().await;
     let _agent = Agent::register(&leader, "a1", "cpus:4;mem:64;disk:100;ports:[1-9]").await;
-    for dialect in [Dialect::Old, Dialect::Stacks, Dialect::Allocated] {
-        let mut stream = Stream::open(&leader, &subscribe(&dialect.info())).await;
+    for dialect in [ResourceFormat::Legacy, ResourceFormat::Stacks, ResourceFormat::Allocated] {
+        let mut stream = EventStream::open(&leader, &subscribe(&dialect.info())).await;
         let id = stream.subscribed().await;
         let mut framework = Framework { leader: &leader, id, stream };
         let offer = framework.offer(|_| true).await;
         dialect.check(&offer);
         let reserved = dialect.reserved_disk();
-        let mut made = reserved.clone();
-        made["disk"] = json!({"persistence": {"id": "v"},
+        let mut created = reserved.clone();
+        created["disk"] = json!({"persistence": {"id": "v"},
             "volume": {"container_path": "data", "mode": "RW"}});
         let name = format!("{dialect:?}");
         let task = json!({"name": name, "task_id": {"value": name}, "agent_id": offer["agent_id"],
             "command": {"value": "true"}, "resources": [dialect.scalar("cpus", 1.0)]});
         let operations = json!([
             {"type": "RESERVE", "reserve": {"resources": [reserved]}},
-            {"type": "CREATE", "create": {"volumes": [made]}},
+            {"type": "CREATE", "create": {"volumes": [created]}},
             {"type": "LAUNCH", "launch": {"task_infos": [task]}},
         ]);
         framework.accept(&offer, &operations).await;

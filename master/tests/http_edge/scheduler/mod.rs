@@ -9,13 +9,13 @@ mod capabilities;
 
 use serde_json::{Value, json};
 
-use crate::support::calls::{Answer, send};
+use crate::support::calls::{HttpResponse, send};
 use crate::support::{Cluster, client, until_some};
 
 const JSON: &str = "application/json";
 
 /// A RecordIO event stream.
-pub(crate) struct Stream {
+pub(crate) struct EventStream {
     status: u16,
     pub(crate) stream_id: Option<String>,
     content_type: Option<String>,
@@ -23,13 +23,13 @@ pub(crate) struct Stream {
     unread: String,
 }
 
-impl Stream {
+impl EventStream {
     /// Sends a SUBSCRIBE and returns the response as a stream.
     pub(crate) async fn open(address: &str, body: &Value) -> Self {
-        Self::of(request(address).json(body)).await
+        Self::from_request(request(address).json(body)).await
     }
 
-    pub(crate) async fn of(request: reqwest::RequestBuilder) -> Self {
+    pub(crate) async fn from_request(request: reqwest::RequestBuilder) -> Self {
         let response = request.send().await.unwrap();
         let header = |name: &str| {
             let value = response.headers().get(name)?;
@@ -90,7 +90,12 @@ pub(crate) fn subscribe(more: &Value) -> Value {
 }
 
 /// Sends a scheduler call with a framework id and stream id.
-pub(crate) async fn ask(address: &str, framework: &str, stream: &str, mut call: Value) -> Answer {
+pub(crate) async fn scheduler_call(
+    address: &str,
+    framework: &str,
+    stream: &str,
+    mut call: Value,
+) -> HttpResponse {
     call["framework_id"] = json!({"value": framework});
     send(request(address).header("Mesos-Stream-Id", stream).json(&call)).await
 }
@@ -103,10 +108,10 @@ async fn calls_are_checked_in_their_order() {
     assert_eq!((wrong.status, wrong.header("allow")), (405, Some("POST")));
     let good = subscribe(&json!({})).to_string();
     let id = r#""framework_id":{"value":"nobody"}"#;
-    let of_nobody = |rest: &str| format!(r#"{{{id},{rest}}}"#);
+    let of_unknown_framework = |rest: &str| format!(r#"{{{id},{rest}}}"#);
     let uuid = "AAAAAAAAAAAAAAAAAAAAAA==";
     let acknowledge = |uuid: &str| {
-        of_nobody(&format!(
+        of_unknown_framework(&format!(
             r#""type":"ACKNOWLEDGE","acknowledge":{{"agent_id":{{"value":"a"}},
             "task_id":{{"value":"t"}},"uuid":"{uuid}"}}"#
         ))
@@ -132,21 +137,39 @@ async fn calls_are_checked_in_their_order() {
         (Some(JSON), None, r#"{"type":"SUBSCRIBE","subscribe":{}}"#, 400, "framework_info"),
         (Some(JSON), None, &other_id, 400, "'framework_id' differs"),
         (Some(JSON), None, inner_only, 400, "'framework_id' differs"),
-        (Some(JSON), None, &of_nobody(r#""type":"ACCEPT""#), 400, "'accept' to be present"),
-        (Some(JSON), None, &of_nobody(r#""type":"KILL""#), 400, "'kill' to be present"),
+        (
+            Some(JSON),
+            None,
+            &of_unknown_framework(r#""type":"ACCEPT""#),
+            400,
+            "'accept' to be present",
+        ),
+        (Some(JSON), None, &of_unknown_framework(r#""type":"KILL""#), 400, "'kill' to be present"),
         (Some(JSON), None, &acknowledge("AAAA"), 400, "3 bytes, not 16"),
-        (Some(JSON), None, &of_nobody(&feedback), 400, "agent_id' to be present"),
+        (Some(JSON), None, &of_unknown_framework(&feedback), 400, "agent_id' to be present"),
         (Some(JSON), Some("image/png"), &good, 406, ""),
         (
             Some(JSON),
             Some("image/png"),
-            &of_nobody(r#""type":"RECONCILE_OPERATIONS","reconcile_operations":{}"#),
+            &of_unknown_framework(r#""type":"RECONCILE_OPERATIONS","reconcile_operations":{}"#),
             406,
             "",
         ),
         (Some(JSON), None, &acknowledge(uuid), 400, "Framework cannot be found"),
-        (Some(JSON), None, &of_nobody(r#""type":"UNKNOWN""#), 400, "Framework cannot be found"),
-        (Some(JSON), None, &of_nobody(r#""type":"TEARDOWN""#), 400, "Framework cannot be found"),
+        (
+            Some(JSON),
+            None,
+            &of_unknown_framework(r#""type":"UNKNOWN""#),
+            400,
+            "Framework cannot be found",
+        ),
+        (
+            Some(JSON),
+            None,
+            &of_unknown_framework(r#""type":"TEARDOWN""#),
+            400,
+            "Framework cannot be found",
+        ),
     ] {
         let mut request = request(&leader).body(body.to_owned());
         if let Some(kind) = kind {
@@ -155,19 +178,19 @@ async fn calls_are_checked_in_their_order() {
         if let Some(accept) = accept {
             request = request.header("accept", accept);
         }
-        let answer = send(request).await;
-        assert_eq!(answer.status, status, "{kind:?} {accept:?} {body}: {}", answer.text);
-        assert!(answer.text.contains(text), "{body}: {}", answer.text);
+        let reply = send(request).await;
+        assert_eq!(reply.status, status, "{kind:?} {accept:?} {body}: {}", reply.text);
+        assert!(reply.text.contains(text), "{body}: {}", reply.text);
     }
     let named = request(&leader).header("mesos-STREAM-id", "x").json(&subscribe(&json!({})));
     assert_eq!(send(named).await.status, 400);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stream_and_the_calls_on_it() {
+async fn calls_need_the_current_stream_id() {
     let cluster = Cluster::start(1, 1, &[]).await;
     let leader = cluster.leader().await;
-    let mut stream = Stream::open(&leader, &subscribe(&json!({}))).await;
+    let mut stream = EventStream::open(&leader, &subscribe(&json!({}))).await;
     assert_eq!((stream.status, stream.content_type.as_deref()), (200, Some(JSON)));
     let stream_id = stream.stream_id.clone().unwrap();
     let id = stream.subscribed().await;
@@ -177,11 +200,14 @@ async fn a_stream_and_the_calls_on_it() {
         "framework_id": {"value": id}})))
     .await;
     assert_eq!(none.status, 400, "no stream is named");
-    assert_eq!(ask(&leader, &id, "another", revive()).await.status, 400);
-    let taken = ask(&leader, &id, &stream_id, revive()).await;
-    assert_eq!((taken.status, taken.text.as_str(), taken.header("content-type")), (202, "", None));
-    assert_eq!(taken.header("mesos-stream-id"), None);
-    let unknown = ask(&leader, &id, &stream_id, json!({"type": "UNKNOWN"})).await;
+    assert_eq!(scheduler_call(&leader, &id, "another", revive()).await.status, 400);
+    let accepted = scheduler_call(&leader, &id, &stream_id, revive()).await;
+    assert_eq!(
+        (accepted.status, accepted.text.as_str(), accepted.header("content-type")),
+        (202, "", None)
+    );
+    assert_eq!(accepted.header("mesos-stream-id"), None);
+    let unknown = scheduler_call(&leader, &id, &stream_id, json!({"type": "UNKNOWN"})).await;
     assert_eq!(unknown.status, 501);
     for call in [
         json!({"type": "SUPPRESS", "suppress": {"roles": ["nothing/of/mine", "/"]}}),
@@ -190,45 +216,49 @@ async fn a_stream_and_the_calls_on_it() {
         json!({"type": "ACCEPT", "accept": {"offer_ids": [], "operations": []}}),
         json!({"type": "RECONCILE", "reconcile": {"tasks": []}}),
     ] {
-        let answer = ask(&leader, &id, &stream_id, call.clone()).await;
-        assert_eq!(answer.status, 202, "{call}: {}", answer.text);
+        let reply = scheduler_call(&leader, &id, &stream_id, call.clone()).await;
+        assert_eq!(reply.status, 202, "{call}: {}", reply.text);
     }
-    let unnameable = json!({"type": "KILL", "kill": {"task_id": {"value": "a/b"}}});
-    assert_eq!(ask(&leader, &id, &stream_id, unnameable).await.status, 400);
+    let invalid_id = json!({"type": "KILL", "kill": {"task_id": {"value": "a/b"}}});
+    assert_eq!(scheduler_call(&leader, &id, &stream_id, invalid_id).await.status, 400);
 
     // A second subscription takes over. The first stream gets an ERROR and ends.
     let again = subscribe(&json!({"id": {"value": id}}));
-    let mut second = Stream::open(&leader, &again).await;
+    let mut second = EventStream::open(&leader, &again).await;
     assert_eq!(second.subscribed().await, id);
     let error = stream.event().await.unwrap();
     assert_eq!(error["error"]["message"], "Framework failed over");
     assert_eq!(stream.event().await, None);
-    assert_eq!(ask(&leader, &id, &stream_id, revive()).await.status, 400, "a stale stream");
+    assert_eq!(
+        scheduler_call(&leader, &id, &stream_id, revive()).await.status,
+        400,
+        "a stale stream"
+    );
     let stream_id = second.stream_id.clone().unwrap();
-    assert_eq!(ask(&leader, &id, &stream_id, revive()).await.status, 202);
+    assert_eq!(scheduler_call(&leader, &id, &stream_id, revive()).await.status, 202);
 
     // The master notices when the client disconnects.
     drop(second);
     until_some("the framework is away", async || {
-        let answer = ask(&leader, &id, &stream_id, revive()).await;
-        (answer.status == 403).then_some(())
+        let reply = scheduler_call(&leader, &id, &stream_id, revive()).await;
+        (reply.status == 403).then_some(())
     })
     .await;
-    let mut third = Stream::open(&leader, &again).await;
+    let mut third = EventStream::open(&leader, &again).await;
     assert_eq!(third.subscribed().await, id);
     let stream_id = third.stream_id.clone().unwrap();
-    let gone = ask(&leader, &id, &stream_id, json!({"type": "TEARDOWN"})).await;
+    let gone = scheduler_call(&leader, &id, &stream_id, json!({"type": "TEARDOWN"})).await;
     assert_eq!((gone.status, gone.text.as_str()), (202, ""));
     while third.event().await.is_some() {}
-    assert_eq!(ask(&leader, &id, &stream_id, revive()).await.status, 400);
-    let mut removed = Stream::open(&leader, &again).await;
+    assert_eq!(scheduler_call(&leader, &id, &stream_id, revive()).await.status, 400);
+    let mut removed = EventStream::open(&leader, &again).await;
     let error = removed.event().await.unwrap();
     assert_eq!(error["error"]["message"], "Framework has been removed");
     assert_eq!(removed.event().await, None);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_refuses_a_framework() {
+async fn invalid_subscriptions_get_an_error_event() {
     let acls = r#"{"register_frameworks": [
         {"principals": {"type": "ANY"}, "roles": {"values": ["secret"]}},
         {"principals": {"type": "ANY"}, "roles": {"type": "NONE"}}]}"#;
@@ -251,7 +281,7 @@ async fn what_refuses_a_framework() {
         }
         call
     };
-    let beside = |key: &str, value: Value| {
+    let with_field = |key: &str, value: Value| {
         let mut call = subscribe(&json!({"roles": ["secret"]}));
         call["subscribe"][key] = value;
         call
@@ -264,14 +294,14 @@ async fn what_refuses_a_framework() {
         (info(json!({"roles": ["web"]})), "--roles"),
         (info(json!({"user": "root"})), "root"),
         (info(json!({"roles": ["ads"]})), "may not subscribe as a framework for role 'ads'"),
-        (beside("suppressed_roles", json!(["ads"])), "suppressed role 'ads'"),
-        (beside("offer_constraints", constraints("(")), "pattern"),
+        (with_field("suppressed_roles", json!(["ads"])), "suppressed role 'ads'"),
+        (with_field("offer_constraints", constraints("(")), "pattern"),
         (
-            beside("offer_constraints", json!({"role_constraints": {"ads": {}}})),
+            with_field("offer_constraints", json!({"role_constraints": {"ads": {}}})),
             "not one of the framework's",
         ),
     ] {
-        let mut stream = Stream::open(&leader, &call).await;
+        let mut stream = EventStream::open(&leader, &call).await;
         assert_eq!((stream.status, stream.stream_id.is_some()), (200, true), "{call}");
         let event = stream.event().await.unwrap();
         assert_eq!(event["type"], "ERROR", "{call}: {event}");
@@ -279,12 +309,13 @@ async fn what_refuses_a_framework() {
         assert!(message.contains(text), "{call}: {message}");
         assert_eq!(stream.event().await, None);
     }
-    let mut stream = Stream::open(&leader, &beside("offer_constraints", constraints("a.*"))).await;
+    let mut stream =
+        EventStream::open(&leader, &with_field("offer_constraints", constraints("a.*"))).await;
     let id = stream.subscribed().await;
-    what_refuses_an_update(&leader, &id, stream.stream_id.as_deref().unwrap()).await;
+    check_update_framework(&leader, &id, stream.stream_id.as_deref().unwrap()).await;
 }
 
-async fn what_refuses_an_update(leader: &str, id: &str, stream_id: &str) {
+async fn check_update_framework(leader: &str, id: &str, stream_id: &str) {
     let update = |more: &Value| {
         let mut info = json!({"user": "u", "name": "n", "roles": ["secret"],
             "id": {"value": id}, "capabilities": [{"type": "MULTI_ROLE"}]});
@@ -300,10 +331,10 @@ async fn what_refuses_an_update(leader: &str, id: &str, stream_id: &str) {
         (json!({"roles": ["ads"]}), 403),
         (json!({"id": {"value": "other"}}), 400),
     ] {
-        let answer = ask(leader, id, stream_id, update(&more)).await;
-        assert_eq!(answer.status, status, "{more}: {}", answer.text);
+        let reply = scheduler_call(leader, id, stream_id, update(&more)).await;
+        assert_eq!(reply.status, status, "{more}: {}", reply.text);
         if status == 200 {
-            assert_eq!((answer.text.as_str(), answer.header("content-type")), ("", None));
+            assert_eq!((reply.text.as_str(), reply.header("content-type")), ("", None));
         }
     }
 }
@@ -324,14 +355,14 @@ async fn principals_of_frameworks() {
     let other = send(other.json(&subscribe(&json!({"principal": "svc"})))).await;
     assert_eq!(other.status, 400, "{}", other.text);
     let own = request(&leader).basic_auth("ops", Some("ops")).json(&subscribe(&json!({})));
-    let mut stream = Stream::of(own).await;
+    let mut stream = EventStream::from_request(own).await;
     let id = stream.subscribed().await;
     let stream_id = stream.stream_id.clone().unwrap();
     for (principal, status) in [("svc", 400), ("ops", 202)] {
         let request = request(&leader).basic_auth(principal, Some(principal));
         let call = json!({"type": "REVIVE", "framework_id": {"value": id}});
-        let answer = send(request.header("Mesos-Stream-Id", &stream_id).json(&call)).await;
-        assert_eq!(answer.status, status, "{principal}: {}", answer.text);
+        let reply = send(request.header("Mesos-Stream-Id", &stream_id).json(&call)).await;
+        assert_eq!(reply.status, status, "{principal}: {}", reply.text);
     }
 }
 

@@ -5,22 +5,22 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::operator::events;
-use crate::scheduler::Stream;
-use crate::support::calls::{Answer, reservation, send};
+use crate::scheduler::EventStream;
+use crate::support::calls::{HttpResponse, reservation, send};
 use crate::support::{Agent, Cluster, client, until};
 
-const FLAGS: &str = r#"{
+const INITIAL_ACLS: &str = r#"{
     "reserve_resources": [
         {"principals": {"values": ["ops", "agent"]}, "roles": {"type": "ANY"}},
         {"principals": {"type": "ANY"}, "roles": {"type": "NONE"}}],
     "manage_acls": [{"principals": {"values": ["ops"]}, "acls": {"type": "ANY"}}]}"#;
 
-struct Guarded {
+struct AuthConfig {
     _folder: tempfile::TempDir,
     flags: [String; 3],
 }
 
-impl Guarded {
+impl AuthConfig {
     fn new() -> Self {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("credentials");
@@ -28,7 +28,7 @@ impl Guarded {
         let entries = entries.map(|name| json!({"principal": name, "secret": name}));
         std::fs::write(&file, json!({"credentials": entries}).to_string()).unwrap();
         let credentials = format!("--credentials={}", file.display());
-        let acls = format!("--acls={FLAGS}");
+        let acls = format!("--acls={INITIAL_ACLS}");
         let flags = [credentials, acls, "--authenticate-http-readwrite".to_owned()];
         Self { _folder: folder, flags }
     }
@@ -37,28 +37,34 @@ impl Guarded {
     }
 }
 
-async fn ask(address: &str, method: Method, path: &str, by: &str, body: &Value) -> Answer {
+async fn request_as(
+    address: &str,
+    method: Method,
+    path: &str,
+    by: &str,
+    body: &Value,
+) -> HttpResponse {
     let request = client().request(method, format!("http://{address}{path}")).json(body);
     send(request.basic_auth(by, Some(by))).await
 }
 
 async fn may(address: &str, by: &str, query: &str) -> bool {
     let path = format!("/api/v1/acls/may?{query}");
-    let answer = ask(address, Method::GET, &path, by, &Value::Null).await;
-    assert_eq!(answer.status, 200, "{}", answer.text);
-    answer.json()["allowed"] == true
+    let response = request_as(address, Method::GET, &path, by, &Value::Null).await;
+    assert_eq!(response.status, 200, "{}", response.text);
+    response.json()["allowed"] == true
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn lists_are_replaced_by_whom_they_name_and_hold_at_once() {
-    let guarded = Guarded::new();
-    let cluster = Cluster::start(1, 1, &guarded.flags()).await;
+async fn replacing_acls_is_authorized_and_applies_at_once() {
+    let auth = AuthConfig::new();
+    let cluster = Cluster::start(1, 1, &auth.flags()).await;
     let leader = cluster.leader().await;
     let agent = Agent::register_as(&leader, Some(("agent", "agent")), "a1", "cpus:8").await;
     let reserve = async |by: &str| {
         let call = reservation(&agent, 1.0).to_string().replace("\"ops\"", &format!("\"{by}\""));
         let call: Value = serde_json::from_str(&call).unwrap();
-        ask(&leader, Method::POST, "/api/v1", by, &call).await.status
+        request_as(&leader, Method::POST, "/api/v1", by, &call).await.status
     };
     assert_eq!((reserve("ops").await, reserve("other").await), (202, 403));
     assert!(may(&leader, "ops", "action=manage_acls").await);
@@ -69,8 +75,8 @@ async fn lists_are_replaced_by_whom_they_name_and_hold_at_once() {
             {"principals": {"values": ["other"]}, "roles": {"values": ["ads"]}},
             {"principals": {"type": "ANY"}, "roles": {"type": "NONE"}}],
         "manage_acls": [{"principals": {"values": ["other"]}, "acls": {"type": "ANY"}}]});
-    let put = async |by: &str, query: &str, lists: &Value| {
-        ask(&leader, Method::PUT, &format!("/api/v1/acls{query}"), by, lists).await
+    let put = async |by: &str, query: &str, acls: &Value| {
+        request_as(&leader, Method::PUT, &format!("/api/v1/acls{query}"), by, acls).await
     };
     assert_eq!(put("other", "", &others).await.status, 403);
     assert_eq!(put("ops", "", &json!({"view_role": []})).await.status, 400);
@@ -85,7 +91,8 @@ async fn lists_are_replaced_by_whom_they_name_and_hold_at_once() {
     assert!(may(&leader, "other", "action=reserve_resources&object=ads").await);
     assert!(!may(&leader, "other", "action=reserve_resources&object=web").await);
     assert!(!may(&leader, "other", "action=reserve_resources&object=ads&principal=ops").await);
-    let shown = ask(&leader, Method::GET, "/api/v1/acls", "other", &Value::Null).await.json();
+    let shown =
+        request_as(&leader, Method::GET, "/api/v1/acls", "other", &Value::Null).await.json();
     assert_eq!((&shown["source"], &shown["acls"]), (&json!("cluster"), &others));
 
     assert_eq!(put("other", "", &Value::Null).await.status, 200);
@@ -93,14 +100,14 @@ async fn lists_are_replaced_by_whom_they_name_and_hold_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn lists_hold_on_every_master() {
-    let guarded = Guarded::new();
-    let cluster = Cluster::start(3, 3, &guarded.flags()).await;
+async fn acls_apply_on_every_master() {
+    let auth = AuthConfig::new();
+    let cluster = Cluster::start(3, 3, &auth.flags()).await;
     let leader = cluster.leader().await;
     let closed = json!({"view_flags": [{"principals": {"type": "ANY"}, "flags": {"type": "NONE"}}],
         "manage_acls": [{"principals": {"values": ["ops"]}, "acls": {"type": "ANY"}}]});
-    let answer = ask(&leader, Method::PUT, "/api/v1/acls", "ops", &closed).await;
-    assert_eq!(answer.status, 200, "{}", answer.text);
+    let response = request_as(&leader, Method::PUT, "/api/v1/acls", "ops", &closed).await;
+    assert_eq!(response.status, 200, "{}", response.text);
     for address in &cluster.addresses {
         until("the ACLs apply on this master", async || {
             let flags = client().get(format!("http://{address}/flags"));
@@ -112,48 +119,54 @@ async fn lists_hold_on_every_master() {
 
 /// ACL changes apply to open streams, and to cached events that were encoded for other subscribers.
 #[tokio::test(flavor = "multi_thread")]
-async fn events_are_told_by_the_lists_of_the_moment() {
-    let guarded = Guarded::new();
-    let [credentials, _, authenticate] = &guarded.flags;
+async fn events_are_filtered_by_the_current_acls() {
+    let auth = AuthConfig::new();
+    let [credentials, _, authenticate] = &auth.flags;
     let cluster = Cluster::start(1, 1, &[credentials, authenticate]).await;
     let leader = cluster.leader().await;
     let agent = Agent::register_as(&leader, Some(("agent", "agent")), "a1", "cpus:8").await;
     let subscribe = async |by: &str, after: &str| {
         let query = format!("?holdfast_events=true&after={after}");
-        Stream::of(events::request(&leader, &query).basic_auth(by, Some(by))).await
+        EventStream::from_request(events::request(&leader, &query).basic_auth(by, Some(by))).await
     };
     // Lets only `name` view the role `ads`, then reserves for `ads` and `web`.
     let show_to = async |name: &str| {
-        let lists = json!({
+        let acls = json!({
             "view_roles": [{"principals": {"values": [name]}, "roles": {"type": "ANY"}},
                 {"principals": {"type": "ANY"}, "roles": {"values": ["web"]}},
                 {"principals": {"type": "ANY"}, "roles": {"type": "NONE"}}],
             "manage_acls": [{"principals": {"values": ["ops"]}, "acls": {"type": "ANY"}}]});
-        assert_eq!(ask(&leader, Method::PUT, "/api/v1/acls", "ops", &lists).await.status, 200);
+        assert_eq!(
+            request_as(&leader, Method::PUT, "/api/v1/acls", "ops", &acls).await.status,
+            200
+        );
         for role in ["\"ads\"", "\"web\""] {
             let call = reservation(&agent, 1.0).to_string().replace("\"ads\"", role);
             let call: Value = serde_json::from_str(&call).unwrap();
-            assert_eq!(ask(&leader, Method::POST, "/api/v1", "ops", &call).await.status, 202);
+            assert_eq!(
+                request_as(&leader, Method::POST, "/api/v1", "ops", &call).await.status,
+                202
+            );
         }
     };
-    let hears_of_ads = async |stream: &mut Stream| {
-        let mut heard = String::new();
-        while !heard.contains("\"web\"") {
-            heard += &events::next(stream, &["RESERVATION_UPDATED"]).await.to_string();
+    let sees_ads = async |stream: &mut EventStream| {
+        let mut received = String::new();
+        while !received.contains("\"web\"") {
+            received += &events::next(stream, &["RESERVATION_UPDATED"]).await.to_string();
         }
-        heard.contains("\"ads\"")
+        received.contains("\"ads\"")
     };
 
     let (mut ops, mut other) = (subscribe("ops", "now").await, subscribe("other", "now").await);
     let begin = other.event().await.unwrap()["place"].as_str().unwrap().to_owned();
     show_to("ops").await;
-    assert_eq!((hears_of_ads(&mut ops).await, hears_of_ads(&mut other).await), (true, false));
+    assert_eq!((sees_ads(&mut ops).await, sees_ads(&mut other).await), (true, false));
     show_to("other").await;
-    assert_eq!((hears_of_ads(&mut ops).await, hears_of_ads(&mut other).await), (false, true));
+    assert_eq!((sees_ads(&mut ops).await, sees_ads(&mut other).await), (false, true));
     for (by, may) in [("ops", false), ("other", true)] {
         let mut again = subscribe(by, &begin).await;
         assert_eq!(again.event().await.unwrap()["type"], "SUBSCRIBED");
         assert_eq!(again.event().await.unwrap()["type"], "HEARTBEAT", "at once, and before all");
-        assert_eq!(hears_of_ads(&mut again).await, may, "{by}, from the beginning");
+        assert_eq!(sees_ads(&mut again).await, may, "{by}, from the beginning");
     }
 }

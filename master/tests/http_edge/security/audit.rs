@@ -3,13 +3,13 @@
 
 use serde_json::{Value, json};
 
-use crate::security::authz::guarded_with;
+use crate::security::authz::secured_cluster_with;
 use crate::support::calls::{call, reservation, reserved_cpus, send};
 use crate::support::{Cluster, client, json, until_some};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_request_is_on_record_with_what_came_of_it() {
-    let (_cluster, leader, agent) = guarded_with(&["--audit-trail-mb=8"]).await;
+async fn every_request_is_audited_with_its_outcome() {
+    let (_cluster, leader, agent) = secured_cluster_with(&["--audit-trail-mb=8"]).await;
     let post = |query: &str, call: &Value| {
         client().post(format!("http://{leader}/api/v1{query}")).json(call)
     };
@@ -29,17 +29,17 @@ async fn every_request_is_on_record_with_what_came_of_it() {
     assert_eq!(send(post("", &reserve)).await.status, 401);
     assert_eq!(by("ops", post("?dry_run=%74rue", &reserve)).await.status, 200);
 
-    let trail = until_some("the refusals on record", async || {
-        let trail = json(&leader, "/api/v1/audit?limit=100").await?;
+    let audit_log = until_some("the refusals on record", async || {
+        let audit_log = json(&leader, "/api/v1/audit?limit=100").await?;
         let of = |outcome: &str| {
-            let entries = trail.as_array().unwrap().iter();
+            let entries = audit_log.as_array().unwrap().iter();
             entries.filter(|entry| entry["outcome"] == outcome).cloned().collect::<Vec<_>>()
         };
-        let (refused, tried) = (of("refused"), of("tried"));
+        let (refused, dry_run) = (of("refused"), of("tried"));
         let count = |of: &[Value]| of.iter().map(|e| e["times"].as_u64().unwrap()).sum::<u64>();
-        (count(&refused) == 5 && count(&tried) == 1).then_some((of("accepted"), refused, tried))
+        (count(&refused) == 5 && count(&dry_run) == 1).then_some((of("accepted"), refused, dry_run))
     });
-    let (allowed, refused, tried) = trail.await;
+    let (allowed, refused, dry_run) = audit_log.await;
     let reserved = allowed.iter().find(|entry| entry["call"] == "RESERVE").unwrap();
     assert_eq!(reserved["principal"], "ops");
     assert_eq!(reserved["agent_id"], agent.id.as_str());
@@ -50,11 +50,11 @@ async fn every_request_is_on_record_with_what_came_of_it() {
     let denied = refused.iter().find(|entry| entry["principal"] == "denied").unwrap();
     assert_eq!(denied["call"], "RESERVE");
     for key in ["call", "agent_id", "before", "after"] {
-        assert_eq!(tried[0][key], reserved[key]);
+        assert_eq!(dry_run[0][key], reserved[key]);
     }
     assert!(denied["detail"].as_str().unwrap().starts_with("403"), "{denied}");
     assert!(refused.iter().any(|entry| entry["principal"].is_null()), "{refused:?}");
-    assert_eq!(tried[0]["principal"], "ops");
+    assert_eq!(dry_run[0]["principal"], "ops");
 
     let whole = json(&leader, "/api/v1/audit/verify").await.unwrap();
     assert_eq!(whole.as_array().unwrap().len(), 1, "{whole}");
@@ -63,8 +63,8 @@ async fn every_request_is_on_record_with_what_came_of_it() {
 
 /// An exporter can page through the log by resuming after the last index.
 #[tokio::test(flavor = "multi_thread")]
-async fn trail_is_read_in_parts() {
-    let (_cluster, leader, agent) = guarded_with(&["--audit-trail-mb=8"]).await;
+async fn audit_log_can_be_paged() {
+    let (_cluster, leader, agent) = secured_cluster_with(&["--audit-trail-mb=8"]).await;
     for _ in 0..5 {
         let call = json!({"type": "RESERVE_RESOURCES", "reserve_resources": {
             "agent_id": {"value": agent.id.as_str()}, "resources": [reserved_cpus("ads", 0.1)]}});
@@ -87,16 +87,20 @@ async fn trail_is_read_in_parts() {
 }
 
 /// Waits for an audit entry with this call and outcome, and returns the newest.
-pub(crate) async fn noted(leader: &str, call: &str, outcome: &str) -> Value {
+pub(crate) async fn wait_for_audit_entry(leader: &str, call: &str, outcome: &str) -> Value {
     until_some(call, async || {
-        let trail = json(leader, "/api/v1/audit").await?;
-        trail.as_array()?.iter().rfind(|it| it["call"] == call && it["outcome"] == outcome).cloned()
+        let audit_log = json(leader, "/api/v1/audit").await?;
+        audit_log
+            .as_array()?
+            .iter()
+            .rfind(|it| it["call"] == call && it["outcome"] == outcome)
+            .cloned()
     })
     .await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_follower_refuses_and_what_a_rule_replaces() {
+async fn follower_rejections_and_weight_changes_are_audited() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, r#"{"credentials": [{"principal": "a", "secret": "a"}]}"#).unwrap();
     let credentials = &format!("--credentials={}", file.path().display());
@@ -106,50 +110,54 @@ async fn what_a_follower_refuses_and_what_a_rule_replaces() {
     let follower = cluster.addresses.iter().find(|address| **address != leader).unwrap();
     let request = client().post(format!("http://{follower}/api/v1/scheduler")).json(&json!({}));
     assert_eq!(send(request).await.status, 401);
-    noted(&leader, "/api/v1/scheduler", "refused").await;
+    wait_for_audit_entry(&leader, "/api/v1/scheduler", "refused").await;
 
     let weigh = |weight: f64| {
         json!({"type": "UPDATE_WEIGHTS",
             "update_weights": {"weight_infos": [{"role": "ads", "weight": weight}]}})
     };
     assert_eq!(call(&leader, "", &weigh(2.5)).await.status, 200);
-    let tried = call(&leader, "?dry_run=true", &weigh(3.5)).await.json();
+    let dry_run = call(&leader, "?dry_run=true", &weigh(3.5)).await.json();
     assert_eq!(call(&leader, "", &weigh(3.5)).await.status, 200);
-    for told in [tried, noted(&leader, "UPDATE_WEIGHTS", "accepted").await] {
-        assert_eq!(told["before"], json!(["weight of ads: 2.5"]));
-        assert_eq!(told["after"], json!(["weight of ads: 3.5"]));
+    for record in [dry_run, wait_for_audit_entry(&leader, "UPDATE_WEIGHTS", "accepted").await] {
+        assert_eq!(record["before"], json!(["weight of ads: 2.5"]));
+        assert_eq!(record["after"], json!(["weight of ads: 3.5"]));
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_command_has_one_name_and_its_agent_however_it_ends() {
-    let (_cluster, leader, agent) = guarded_with(&["--audit-trail-mb=8"]).await;
+async fn call_name_and_agent_are_the_same_for_every_outcome() {
+    let (_cluster, leader, agent) = secured_cluster_with(&["--audit-trail-mb=8"]).await;
     let by = async |name: &str, query: &str, call: &Value| {
         let request = client().post(format!("http://{leader}/api/v1{query}")).json(call);
         send(request.basic_auth(name, Some(name))).await
     };
-    let about = |kind: &str, id: &str| {
-        let asked = json!({"agent_id": {"value": id}});
-        json!({"type": kind, kind.to_lowercase(): asked})
+    let agent_call = |kind: &str, id: &str| {
+        let body = json!({"agent_id": {"value": id}});
+        json!({"type": kind, kind.to_lowercase(): body})
     };
-    assert_eq!(by("ops", "", &about("MARK_AGENT_GONE", "c-S9")).await.status, 404);
+    assert_eq!(by("ops", "", &agent_call("MARK_AGENT_GONE", "c-S9")).await.status, 404);
     assert_eq!(by("ops", "?after=x", &json!({"type": "SUBSCRIBE"})).await.status, 400);
-    let deactivate = about("DEACTIVATE_AGENT", agent.id.as_str());
+    let deactivate = agent_call("DEACTIVATE_AGENT", agent.id.as_str());
     assert_eq!(by("denied", "", &deactivate).await.status, 403);
-    let tried = by("ops", "?dry_run=true", &deactivate).await.json();
+    let dry_run = by("ops", "?dry_run=true", &deactivate).await.json();
     assert_eq!(by("ops", "", &deactivate).await.status, 200);
 
     for outcome in ["refused", "tried", "accepted"] {
-        assert_eq!(noted(&leader, "DEACTIVATE", outcome).await["agent_id"], agent.id.as_str());
+        assert_eq!(
+            wait_for_audit_entry(&leader, "DEACTIVATE", outcome).await["agent_id"],
+            agent.id.as_str()
+        );
     }
-    for told in [tried, noted(&leader, "DEACTIVATE", "accepted").await] {
-        assert_eq!(told["before"], json!([format!("agent {}: ACTIVE", agent.id)]));
-        assert_eq!(told["after"], json!([format!("agent {}: DEACTIVATED", agent.id)]));
+    for record in [dry_run, wait_for_audit_entry(&leader, "DEACTIVATE", "accepted").await] {
+        assert_eq!(record["before"], json!([format!("agent {}: ACTIVE", agent.id)]));
+        assert_eq!(record["after"], json!([format!("agent {}: DEACTIVATED", agent.id)]));
     }
-    let trail = json(&leader, "/api/v1/audit").await.unwrap();
-    let refused = trail.as_array().unwrap().iter().filter(|entry| entry["outcome"] == "refused");
+    let audit_log = json(&leader, "/api/v1/audit").await.unwrap();
+    let refused =
+        audit_log.as_array().unwrap().iter().filter(|entry| entry["outcome"] == "refused");
     let calls: Vec<_> = refused.map(|entry| entry["call"].clone()).collect();
     assert_eq!(calls, ["MARK_GONE", "DEACTIVATE"], "each once, and no read");
-    let detail = noted(&leader, "MARK_GONE", "refused").await["detail"].to_string();
+    let detail = wait_for_audit_entry(&leader, "MARK_GONE", "refused").await["detail"].to_string();
     assert!(detail.contains("gone c-S9: rejected"), "lacks the request or the reason: {detail}");
 }

@@ -4,7 +4,7 @@
 use reqwest::RequestBuilder;
 use serde_json::{Value, json};
 
-use crate::support::calls::{Answer, form_body, reserved_cpus, send, static_disk, volume};
+use crate::support::calls::{HttpResponse, form_body, reserved_cpus, send, static_disk, volume};
 use crate::support::{Agent, Cluster, client, get, json};
 
 /// `ops` may do everything for `ads`, and `other` everything for `web`. Other clients may change
@@ -43,12 +43,12 @@ const ACLS: &str = r#"{
     "get_endpoints": [{"principals": {"type": "ANY"}, "paths": {"type": "NONE"}}]}"#;
 
 /// Starts a cluster that authenticates mutating calls. Reads are anonymous.
-pub(crate) async fn guarded() -> (Cluster, String, Agent) {
-    guarded_with(&[]).await
+pub(crate) async fn secured_cluster() -> (Cluster, String, Agent) {
+    secured_cluster_with(&[]).await
 }
 
 /// Like `secured_cluster`, with extra flags.
-pub(crate) async fn guarded_with(more: &[&str]) -> (Cluster, String, Agent) {
+pub(crate) async fn secured_cluster_with(more: &[&str]) -> (Cluster, String, Agent) {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("credentials");
     let entries =
@@ -69,7 +69,7 @@ pub(crate) async fn guarded_with(more: &[&str]) -> (Cluster, String, Agent) {
 /// registration leaves no state.
 #[tokio::test(flavor = "multi_thread")]
 async fn agents_need_permissions_to_register() {
-    let (_cluster, leader, _agent) = guarded().await;
+    let (_cluster, leader, _agent) = secured_cluster().await;
     for (principal, resources, is_admitted) in [
         ("ops", "cpus:1", true),
         ("ops", "cpus(ads):1", true),
@@ -79,9 +79,9 @@ async fn agents_need_permissions_to_register() {
         let name = format!("{principal}-{}", resources.len());
         let credential = Some((principal, principal));
         let registered = Agent::try_register_as(&leader, credential, &name, resources).await;
-        let refusal = registered.err().map(|status| status.code());
+        let rejection = registered.err().map(|status| status.code());
         let expected = (!is_admitted).then_some(tonic::Code::PermissionDenied);
-        assert_eq!(refusal, expected, "{principal} {resources}");
+        assert_eq!(rejection, expected, "{principal} {resources}");
     }
     let agents = json(&leader, "/api/v1/agents").await.unwrap();
     assert_eq!(agents.as_array().unwrap().len(), 3);
@@ -108,7 +108,7 @@ fn operation(kind: &str) -> Value {
 
 /// Builds every request that can carry `operation`: `/api/v1`, the unversioned endpoint, a
 /// transaction, dry runs, and a call with an idempotency key.
-pub(crate) fn ways(
+pub(crate) fn request_variants(
     leader: &str,
     agent_id: &str,
     operation: &Value,
@@ -130,7 +130,7 @@ pub(crate) fn ways(
     first["agent_id"] = json!(agent_id);
     let transaction = json!({"operations": [first]});
     let post = |path: &str| client().post(format!("http://{leader}{path}"));
-    let mut ways = vec![
+    let mut variants = vec![
         ("dry run", post("/api/v1?dry_run=true").json(&v1)),
         ("transaction, dry run", post("/api/v1/transaction?dry_run=true").json(&transaction)),
         ("key", post("/api/v1").json(&v1).header("Idempotency-Key", "k")),
@@ -139,11 +139,11 @@ pub(crate) fn ways(
     if let Some((path, field)) = endpoint {
         let list = operation[member][field].to_string();
         let body = form_body(&[("slaveId", agent_id), (field, list.as_str())]);
-        ways.push(("endpoint", post(&format!("/{path}")).body(body)));
+        variants.push(("endpoint", post(&format!("/{path}")).body(body)));
     }
     // Wait for the checkpoint, so that no log entry follows the response.
-    ways.push(("v1", post("/api/v1?wait=checkpointed").json(&v1)));
-    ways
+    variants.push(("v1", post("/api/v1?wait=checkpointed").json(&v1)));
+    variants
 }
 
 async fn state(leader: &str, agent: &Agent) -> (Value, Value) {
@@ -156,8 +156,8 @@ async fn state(leader: &str, agent: &Agent) -> (Value, Value) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn z01_every_operation_is_checked_by_every_way_and_denial_leaves_no_trace() {
-    let (_cluster, leader, agent) = guarded().await;
+async fn z01_every_endpoint_authorizes_and_denial_leaves_no_trace() {
+    let (_cluster, leader, agent) = secured_cluster().await;
     let id = agent.id.as_str();
     for kind in ["RESERVE", "UNRESERVE", "CREATE", "GROW_VOLUME", "SHRINK_VOLUME", "DESTROY"] {
         let operation = operation(kind);
@@ -169,28 +169,28 @@ async fn z01_every_operation_is_checked_by_every_way_and_denial_leaves_no_trace(
                 "RESERVE" | "CREATE" => serde_json::from_str(&theirs).unwrap(),
                 _ => operation.clone(),
             };
-            for (way, request) in ways(&leader, id, &mine) {
-                let answer = send(request.basic_auth(principal, Some(principal))).await;
-                assert_eq!(answer.status, 403, "{kind} {principal} {way}: {}", answer.text);
-                assert!(answer.text.contains("may not"), "{}", answer.text);
+            for (variant, request) in request_variants(&leader, id, &mine) {
+                let response = send(request.basic_auth(principal, Some(principal))).await;
+                assert_eq!(response.status, 403, "{kind} {principal} {variant}: {}", response.text);
+                assert!(response.text.contains("may not"), "{}", response.text);
             }
         }
-        for (way, request) in ways(&leader, id, &operation) {
-            assert_eq!(send(request).await.status, 401, "{kind} nobody {way}");
+        for (variant, request) in request_variants(&leader, id, &operation) {
+            assert_eq!(send(request).await.status, 401, "{kind} nobody {variant}");
         }
         assert_eq!(state(&leader, &agent).await, before, "{kind} left a trace");
-        let (_, v1) = ways(&leader, id, &operation).pop().unwrap();
+        let (_, v1) = request_variants(&leader, id, &operation).pop().unwrap();
         let allowed = send(v1.basic_auth("ops", Some("ops"))).await;
         assert_eq!(allowed.status, 202, "{kind}: {}", allowed.text);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_creator_is_who_created_it_not_whom_the_request_names() {
-    let (_cluster, leader, agent) = guarded().await;
+async fn destroy_is_authorized_by_the_stored_creator() {
+    let (_cluster, leader, agent) = secured_cluster().await;
     let id = agent.id.as_str();
     let by = |principal: &'static str, operation: &Value| {
-        let (_, v1) = ways(&leader, id, operation).pop().unwrap();
+        let (_, v1) = request_variants(&leader, id, operation).pop().unwrap();
         send(v1.basic_auth(principal, Some(principal)))
     };
     assert_eq!(by("ops", &operation("CREATE")).await.status, 202);
@@ -207,7 +207,7 @@ async fn a_creator_is_who_created_it_not_whom_the_request_names() {
 /// The error gives the index of the forbidden operation.
 #[tokio::test(flavor = "multi_thread")]
 async fn one_forbidden_operation_forbids_its_transaction() {
-    let (_cluster, leader, agent) = guarded().await;
+    let (_cluster, leader, agent) = secured_cluster().await;
     let mut operations = vec![operation("RESERVE"), operation("CREATE")];
     operations.push(json!({"type": "CREATE",
         "create": {"volumes": [volume("web", "v2", 10.0)]}}));
@@ -220,19 +220,19 @@ async fn one_forbidden_operation_forbids_its_transaction() {
         .json(&json!({"operations": operations}))
         .header("Holdfast-Errors", "json")
         .basic_auth("ops", Some("ops"));
-    let answer = send(request).await;
-    assert_eq!(answer.status, 403, "{}", answer.text);
-    let report = answer.json();
+    let response = send(request).await;
+    assert_eq!(response.status, 403, "{}", response.text);
+    let report = response.json();
     assert_eq!((&report["code"], &report["index"]), (&json!("PermissionDenied"), &json!(2)));
     assert_eq!(state(&leader, &agent).await, before);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn z03_secrets_of_unseen_roles_leak_nowhere() {
-    let (_cluster, leader, agent) = guarded().await;
+    let (_cluster, leader, agent) = secured_cluster().await;
     let secret =
         json!({"type": "CREATE", "create": {"volumes": [volume("ads", "topsecret", 77.0)]}});
-    let (_, v1) = ways(&leader, agent.id.as_str(), &secret).pop().unwrap();
+    let (_, v1) = request_variants(&leader, agent.id.as_str(), &secret).pop().unwrap();
     let accepted = send(v1.basic_auth("ops", Some("ops"))).await;
     assert_eq!(accepted.status, 202, "{}", accepted.text);
     let operation_id = accepted.header("holdfast-operation-id").unwrap().to_owned();
@@ -258,14 +258,14 @@ async fn z03_secrets_of_unseen_roles_leak_nowhere() {
     assert_eq!(one.0, 404);
     hidden("the operation", &one.1);
     for kind in ["GET_AGENTS", "GET_STATE", "GET_OPERATIONS", "GET_ROLES", "GET_VERSION"] {
-        let ask = |principal: &'static str| {
+        let read_as = |principal: &'static str| {
             let request = client().post(format!("http://{leader}/api/v1"));
             send(request.json(&json!({"type": kind})).basic_auth(principal, Some(principal)))
         };
-        let answer = ask("denied").await;
-        assert_eq!(answer.status, 200);
-        hidden(kind, &answer.text);
-        let whole = ask("ops").await;
+        let response = read_as("denied").await;
+        assert_eq!(response.status, 200);
+        hidden(kind, &response.text);
+        let whole = read_as("ops").await;
         let is_secret = ["GET_AGENTS", "GET_STATE", "GET_ROLES"].contains(&kind);
         assert!(!is_secret || whole.text.contains("\"ads\""), "{kind}: {}", whole.text);
     }
@@ -275,14 +275,14 @@ async fn z03_secrets_of_unseen_roles_leak_nowhere() {
 }
 
 /// Posts an operator call as `principal`.
-async fn refused(leader: &str, principal: &'static str, body: &Value) -> Answer {
+async fn call_as(leader: &str, principal: &'static str, body: &Value) -> HttpResponse {
     let request = client().post(format!("http://{leader}/api/v1")).json(body);
     send(request.basic_auth(principal, Some(principal))).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn flags_and_metrics_are_for_whom_the_lists_name() {
-    let (_cluster, leader, _agent) = guarded().await;
+async fn flags_and_metrics_are_authorized() {
+    let (_cluster, leader, _agent) = secured_cluster().await;
     for path in ["/flags", "/metrics", "/metrics/snapshot"] {
         let (status, text) = get(&leader, path).await.unwrap();
         assert_eq!(status, 403, "{path}");
@@ -291,9 +291,9 @@ async fn flags_and_metrics_are_for_whom_the_lists_name() {
     let state = json(&leader, "/state").await.unwrap();
     assert!(state.get("flags").is_none());
     let flags = json!({"type": "GET_FLAGS"});
-    assert_eq!(refused(&leader, "denied", &flags).await.status, 403);
-    let shown = refused(&leader, "ops", &flags).await;
+    assert_eq!(call_as(&leader, "denied", &flags).await.status, 403);
+    let shown = call_as(&leader, "ops", &flags).await;
     assert!(shown.text.contains("register_agents"), "{}", shown.text);
     // Mesos does not authorize GET_METRICS.
-    assert_eq!(refused(&leader, "denied", &json!({"type": "GET_METRICS"})).await.status, 200);
+    assert_eq!(call_as(&leader, "denied", &json!({"type": "GET_METRICS"})).await.status, 200);
 }

@@ -14,7 +14,7 @@ async fn cluster() -> (Cluster, String, Agent) {
 }
 
 /// Returns reservations that are each invalid in one way.
-fn wrong_reservations() -> Vec<Value> {
+fn invalid_reservations() -> Vec<Value> {
     let of = |role: &str, value: Value| {
         let mut wrong = reserved_cpus(role, 1.0);
         wrong["scalar"]["value"] = value;
@@ -50,7 +50,7 @@ fn wrong_reservations() -> Vec<Value> {
 }
 
 /// Returns volumes that are each invalid in one way.
-fn wrong_volumes() -> Vec<Value> {
+fn invalid_volumes() -> Vec<Value> {
     let long = "v".repeat(300);
     let ids = ["", "a/b", "..", ".", "a\u{0}", &long].map(|id| volume("ads", id, 1.0));
     let paths = ["", "/abs", "a/b", "..", "."].map(|path| {
@@ -66,14 +66,14 @@ fn wrong_volumes() -> Vec<Value> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bad_elements_are_named_by_their_place_and_leave_no_entry() {
+async fn invalid_elements_are_reported_by_index_and_not_logged() {
     let (_cluster, leader, agent) = cluster().await;
     let id = agent.id.as_str();
     let last_log = async || json(&leader, "/api/v1/server").await.unwrap()["last_log"].clone();
     let before = last_log().await;
     let cases = [
-        ("RESERVE_RESOURCES", "resources", reserved_cpus("ads", 1.0), wrong_reservations()),
-        ("CREATE_VOLUMES", "volumes", volume("ads", "good", 1.0), wrong_volumes()),
+        ("RESERVE_RESOURCES", "resources", reserved_cpus("ads", 1.0), invalid_reservations()),
+        ("CREATE_VOLUMES", "volumes", volume("ads", "good", 1.0), invalid_volumes()),
     ];
     for (kind, field, good, wrong) in cases {
         for wrong in wrong {
@@ -82,9 +82,9 @@ async fn bad_elements_are_named_by_their_place_and_leave_no_entry() {
                 kind.to_lowercase(): {"agent_id": {"value": id}, field: list}});
             let url = format!("http://{leader}/api/v1");
             let request = client().post(url).json(&body).header("Holdfast-Errors", "json");
-            let answer = send(request).await;
-            assert_eq!(answer.status, 400, "{wrong}: {}", answer.text);
-            let report = answer.json();
+            let response = send(request).await;
+            assert_eq!(response.status, 400, "{wrong}: {}", response.text);
+            let report = response.json();
             // NaN and Infinity already fail JSON decoding. All other errors carry the element's
             // index.
             let is_call = !wrong["scalar"]["value"].is_string();
@@ -100,14 +100,14 @@ async fn bad_elements_are_named_by_their_place_and_leave_no_entry() {
     let twice = [volume("ads", "x", 1.0), volume("ads", "y", 1.0), volume("ads", "x", 2.0)];
     let body = json!({"type": "CREATE_VOLUMES",
         "create_volumes": {"agent_id": {"value": id}, "volumes": twice}});
-    let answer = call(&leader, "", &body).await;
-    assert_eq!(answer.status, 400);
-    assert!(answer.text.contains("volumes[2]"), "{}", answer.text);
+    let response = call(&leader, "", &body).await;
+    assert_eq!(response.status, 400);
+    assert!(response.text.contains("volumes[2]"), "{}", response.text);
     assert_eq!(last_log().await, before, "the log has an entry");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn h02_whatever_is_asked_the_master_goes_on() {
+async fn h02_master_survives_malformed_requests() {
     let (_cluster, leader, agent) = cluster().await;
     let deep = format!("{}{}", "[".repeat(10_000), "]".repeat(10_000));
     let deep_call = format!("{{\"type\":{deep}}}");

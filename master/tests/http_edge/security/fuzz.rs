@@ -19,7 +19,7 @@ const FORMS: [&str; 4] = ["/reserve", "/unreserve", "/create-volumes", "/destroy
 
 /// A generated request.
 #[derive(Debug, Clone)]
-struct Ask {
+struct FuzzRequest {
     method: Method,
     path: String,
     headers: Vec<(&'static str, Vec<u8>)>,
@@ -99,7 +99,7 @@ fn scheduler_calls() -> Vec<Value> {
 }
 
 /// Generates boundary values and values that are invalid in most fields.
-fn strange() -> impl Strategy<Value = Value> {
+fn edge_values() -> impl Strategy<Value = Value> {
     let numbers = [-1.0, 0.0, 1e-9, 0.0005, 1e18, 1e308, -1e308, f64::from(u32::MAX)];
     let texts = ["", "*", "/", "..", "a/b", "\u{0}", "ü\u{1f600}", "NaN", "Infinity", "-1", "true"];
     let nested = (1..80_usize).prop_map(|depth| {
@@ -123,19 +123,19 @@ fn strange() -> impl Strategy<Value = Value> {
 }
 
 /// Replaces the JSON node that `path` selects with `new`.
-fn replace(value: &mut Value, way: &[usize], new: Value) {
-    let Some((step, rest)) = way.split_first() else {
+fn replace(value: &mut Value, path: &[usize], new: Value) {
+    let Some((step, rest)) = path.split_first() else {
         *value = new;
         return;
     };
     let inner = match value {
         Value::Array(list) if !list.is_empty() => {
-            let place = step % list.len();
-            list.get_mut(place)
+            let index = step % list.len();
+            list.get_mut(index)
         }
         Value::Object(members) if !members.is_empty() => {
-            let place = step % members.len();
-            members.values_mut().nth(place)
+            let index = step % members.len();
+            members.values_mut().nth(index)
         }
         _ => None,
     };
@@ -146,10 +146,10 @@ fn replace(value: &mut Value, way: &[usize], new: Value) {
 }
 
 /// Generates a well-formed call with up to two nodes replaced.
-fn changed(calls: Vec<Value>) -> impl Strategy<Value = Value> {
-    let changes = vec((vec(any::<usize>(), 1..7), strange()), 0..3);
+fn mutated(calls: Vec<Value>) -> impl Strategy<Value = Value> {
+    let changes = vec((vec(any::<usize>(), 1..7), edge_values()), 0..3);
     (proptest::sample::select(calls), changes).prop_map(|(mut call, changes)| {
-        changes.into_iter().for_each(|(way, new)| replace(&mut call, &way, new));
+        changes.into_iter().for_each(|(path, new)| replace(&mut call, &path, new));
         call
     })
 }
@@ -158,12 +158,12 @@ fn changed(calls: Vec<Value>) -> impl Strategy<Value = Value> {
 fn damaged(bytes: impl Strategy<Value = Vec<u8>>) -> impl Strategy<Value = Vec<u8>> {
     let damage = vec((any::<usize>(), any::<u8>(), 0..3_u8), 0..4);
     (bytes, damage).prop_map(|(mut bytes, damage)| {
-        for (place, byte, way) in damage {
-            let place = place % (bytes.len() + 1);
-            match way {
-                0 => bytes.insert(place, byte),
-                1 => bytes.truncate(place),
-                _ => bytes.iter_mut().skip(place).take(1).for_each(|other| *other = byte),
+        for (index, byte, path) in damage {
+            let index = index % (bytes.len() + 1);
+            match path {
+                0 => bytes.insert(index, byte),
+                1 => bytes.truncate(index),
+                _ => bytes.iter_mut().skip(index).take(1).for_each(|other| *other = byte),
             }
         }
         bytes
@@ -214,7 +214,7 @@ fn form(agent_id: &str) -> impl Strategy<Value = Vec<u8>> + use<> {
     });
     let agent_id = agent_id.to_owned();
     let rest = prop_oneof![3 => Just(String::new()), 1 => "&[ -~]{0,30}"];
-    damaged((changed(lists.collect()), rest).prop_map(move |(list, rest)| {
+    damaged((mutated(lists.collect()), rest).prop_map(move |(list, rest)| {
         let list = list.to_string().replace('"', "%22");
         format!("slaveId={agent_id}&resources={list}&volumes={list}{rest}").into_bytes()
     }))
@@ -230,9 +230,9 @@ fn parameters() -> impl Strategy<Value = String> {
     vec(parameter, 0..3).prop_map(|parameters| parameters.join("&"))
 }
 
-fn asks(agent_id: &str) -> impl Strategy<Value = Ask> + use<> {
+fn requests(agent_id: &str) -> impl Strategy<Value = FuzzRequest> + use<> {
     let typed = |kind: &'static str| vec![("content-type", kind.as_bytes().to_vec())];
-    let ask = move |path: &str, kind: &'static str, body: Vec<u8>| Ask {
+    let fuzz_request = move |path: &str, kind: &'static str, body: Vec<u8>| FuzzRequest {
         method: Method::POST,
         path: path.to_owned(),
         headers: typed(kind),
@@ -250,37 +250,44 @@ fn asks(agent_id: &str) -> impl Strategy<Value = Ask> + use<> {
         "?after=%00",
         "?limit=-1&jsonp=a",
     ]);
-    let json_call = damaged(changed(operator_calls(agent_id)).prop_map(text));
+    let json_call = damaged(mutated(operator_calls(agent_id)).prop_map(text));
     let binary_call =
-        damaged(changed(operator_calls(agent_id)).prop_map(|it| binary::<master::Call>(&it)));
-    let scheduler = damaged(changed(scheduler_calls()).prop_map(text));
+        damaged(mutated(operator_calls(agent_id)).prop_map(|it| binary::<master::Call>(&it)));
+    let scheduler = damaged(mutated(scheduler_calls()).prop_map(text));
     let scheduler_binary =
-        damaged(changed(scheduler_calls()).prop_map(|it| binary::<scheduler::Call>(&it)));
+        damaged(mutated(scheduler_calls()).prop_map(|it| binary::<scheduler::Call>(&it)));
     let other = (
         proptest::sample::select(paths()),
-        prop_oneof![form(agent_id), damaged(strange().prop_map(text))],
+        prop_oneof![form(agent_id), damaged(edge_values().prop_map(text))],
     );
     let bodies = prop_oneof![
-        4 => json_call.prop_map(move |body| ask("/api/v1", JSON, body)),
-        3 => binary_call.prop_map(move |body| ask("/api/v1", PROTOBUF, body)),
-        2 => scheduler.prop_map(move |body| ask("/api/v1/scheduler", JSON, body)),
-        2 => scheduler_binary.prop_map(move |body| ask("/api/v1/scheduler", PROTOBUF, body)),
-        2 => other.prop_map(move |(path, body)| ask(path, JSON, body)),
+        4 => json_call.prop_map(move |body| fuzz_request("/api/v1", JSON, body)),
+        3 => binary_call.prop_map(move |body| fuzz_request("/api/v1", PROTOBUF, body)),
+        2 => scheduler.prop_map(move |body| fuzz_request("/api/v1/scheduler", JSON, body)),
+        2 => scheduler_binary
+            .prop_map(move |body| fuzz_request("/api/v1/scheduler", PROTOBUF, body)),
+        2 => other.prop_map(move |(path, body)| fuzz_request(path, JSON, body)),
         3 => (proptest::sample::select(&FORMS[..]), form(agent_id))
-            .prop_map(move |(path, body)| ask(path, FORM, body)),
+            .prop_map(move |(path, body)| fuzz_request(path, FORM, body)),
     ];
-    let posts = (bodies, query).prop_map(|(ask, query)| Ask { path: ask.path + query, ..ask });
-    let gets = (proptest::sample::select(paths()), parameters()).prop_map(move |(path, query)| {
-        Ask { method: Method::GET, ..ask(&format!("{path}?{query}"), JSON, Vec::new()) }
+    let posts = (bodies, query).prop_map(|(fuzz_request, query)| FuzzRequest {
+        path: fuzz_request.path + query,
+        ..fuzz_request
     });
-    (prop_oneof![5 => posts, 1 => gets], headers()).prop_map(|(mut ask, headers)| {
-        ask.headers.extend(headers);
-        ask
+    let gets = (proptest::sample::select(paths()), parameters()).prop_map(move |(path, query)| {
+        FuzzRequest {
+            method: Method::GET,
+            ..fuzz_request(&format!("{path}?{query}"), JSON, Vec::new())
+        }
+    });
+    (prop_oneof![5 => posts, 1 => gets], headers()).prop_map(|(mut fuzz_request, headers)| {
+        fuzz_request.headers.extend(headers);
+        fuzz_request
     })
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whatever_is_sent_is_answered() {
+async fn every_request_gets_a_response() {
     let cluster = Cluster::start(1, 1, &[]).await;
     let leader = cluster.leader().await;
     let agent = Agent::register(&leader, "a1", "cpus:8;disk(ads):1000").await;
@@ -288,23 +295,24 @@ async fn whatever_is_sent_is_answered() {
     let config = Config { cases: cases.unwrap_or(CASES), ..Config::default() };
     let (http, runtime) = (client(), tokio::runtime::Handle::current());
     let (address, agent_id) = (leader.clone(), agent.id.clone());
-    let tried = tokio::task::spawn_blocking(move || {
-        TestRunner::new(config).run(&asks(agent_id.as_str()), |ask| {
-            let mut request =
-                http.request(ask.method, format!("http://{address}{}", ask.path)).body(ask.body);
-            for (name, value) in ask.headers {
+    let result = tokio::task::spawn_blocking(move || {
+        TestRunner::new(config).run(&requests(agent_id.as_str()), |fuzz_request| {
+            let mut request = http
+                .request(fuzz_request.method, format!("http://{address}{}", fuzz_request.path))
+                .body(fuzz_request.body);
+            for (name, value) in fuzz_request.headers {
                 request = request.header(name, value);
             }
             // Read only the response head, because streams never end.
-            let answer = runtime.block_on(request.send());
+            let response = runtime.block_on(request.send());
             let status =
-                answer.map_err(|error| TestCaseError::fail(format!("{error:?}")))?.status();
+                response.map_err(|error| TestCaseError::fail(format!("{error:?}")))?.status();
             let is_fine = status.as_u16() < 500 || [501, 503, 504].contains(&status.as_u16());
             prop_assert!(is_fine, "{status}");
             Ok(())
         })
     });
-    tried.await.unwrap().unwrap_or_else(|error| panic!("{error}"));
+    result.await.unwrap().unwrap_or_else(|error| panic!("{error}"));
     assert_eq!(get(&leader, "/health").await.unwrap().0, 200);
     assert_eq!(get(&leader, "/slaves").await.unwrap().0, 200);
 }

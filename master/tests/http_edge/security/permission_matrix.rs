@@ -6,7 +6,7 @@ use http::Method;
 use reqwest::RequestBuilder;
 use serde_json::{Value, json};
 
-use crate::security::authz::ways;
+use crate::security::authz::request_variants;
 use crate::support::calls::{leased, reserved_cpus, send, static_disk, volume};
 use crate::support::{Agent, Cluster, client, json};
 
@@ -23,14 +23,14 @@ enum Object {
     Role(&'static str),
     Owner(&'static str),
     /// The action has no specific object.
-    Whole,
+    Global,
 }
 
 /// Returns whether `principal` should be allowed to act on `object`.
 fn may(principal: &str, object: Object) -> bool {
     match (principal, object) {
         ("all", _) => true,
-        ("none", _) | (_, Object::Whole) => false,
+        ("none", _) | (_, Object::Global) => false,
         ("below", Object::Role(role)) => role.starts_with("ads/"),
         (_, Object::Role(named) | Object::Owner(named)) => principal == named,
     }
@@ -90,7 +90,7 @@ fn acls() -> Value {
     acls
 }
 
-async fn guarded() -> (Cluster, String, Agent) {
+async fn secured_cluster() -> (Cluster, String, Agent) {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("credentials");
     let entries = PRINCIPALS.map(|name| json!({"principal": name, "secret": name}));
@@ -120,7 +120,7 @@ fn operations(leader: &str, agent_id: &str, principal: &str) -> Vec<Case> {
         serde_json::from_str(&operation.to_string().replace("\"ops\"", &format!("\"{name}\"")))
             .unwrap()
     };
-    let mut asked = Vec::new();
+    let mut requested = Vec::new();
     for role in ROLES {
         let grow = json!({"volume": volume(role, "v", 9.0), "addition": static_disk(role, 1.0)});
         let shrink = json!({"volume": volume(role, "v", 9.0), "subtract": {"value": 1.0}});
@@ -130,23 +130,23 @@ fn operations(leader: &str, agent_id: &str, principal: &str) -> Vec<Case> {
             json!({"type": "GROW_VOLUME", "grow_volume": grow}),
             json!({"type": "SHRINK_VOLUME", "shrink_volume": shrink}),
         ] {
-            asked.push((Object::Role(role), by(principal, &operation)));
+            requested.push((Object::Role(role), by(principal, &operation)));
         }
     }
     for owner in OWNERS {
         let cpus = json!([reserved_cpus(owner, 1.0)]);
         // The volume is matched by id and size. The principal in the request is ignored.
-        let there = json!([volume(owner, "kept", 9.0)]);
+        let existing = json!([volume(owner, "kept", 9.0)]);
         for operation in [
             json!({"type": "UNRESERVE", "unreserve": {"resources": by(owner, &cpus)}}),
-            json!({"type": "DESTROY", "destroy": {"volumes": by(principal, &there)}}),
+            json!({"type": "DESTROY", "destroy": {"volumes": by(principal, &existing)}}),
         ] {
-            asked.push((Object::Owner(owner), operation));
+            requested.push((Object::Owner(owner), operation));
         }
     }
-    let cases = asked.iter().flat_map(|(object, operation)| {
-        ways(leader, agent_id, operation).into_iter().map(move |(way, request)| {
-            let name = format!("{} by {way}", operation["type"].as_str().unwrap());
+    let cases = requested.iter().flat_map(|(object, operation)| {
+        request_variants(leader, agent_id, operation).into_iter().map(move |(variant, request)| {
+            let name = format!("{} by {variant}", operation["type"].as_str().unwrap());
             Case { name, object: *object, request }
         })
     });
@@ -154,7 +154,7 @@ fn operations(leader: &str, agent_id: &str, principal: &str) -> Vec<Case> {
 }
 
 /// Returns all other mutating calls.
-fn rules(leader: &str, agent_id: &str) -> Vec<Case> {
+fn other_mutations(leader: &str, agent_id: &str) -> Vec<Case> {
     let to =
         |method: Method, path: &str| client().request(method, format!("http://{leader}{path}"));
     let v1 = |call: &Value| to(Method::POST, "/api/v1").json(call);
@@ -189,7 +189,7 @@ fn rules(leader: &str, agent_id: &str) -> Vec<Case> {
     }
     let agent = json!({"agent_id": {"value": agent_id}});
     for call in ["DRAIN_AGENT", "DEACTIVATE_AGENT", "REACTIVATE_AGENT", "MARK_AGENT_GONE"] {
-        add(call, Object::Whole, v1(&json!({"type": call, call.to_lowercase(): agent})));
+        add(call, Object::Global, v1(&json!({"type": call, call.to_lowercase(): agent})));
     }
     let (machines, schedule) = (json!([{"hostname": "h"}]), json!({"windows": []}));
     for (call, body) in [
@@ -197,7 +197,7 @@ fn rules(leader: &str, agent_id: &str) -> Vec<Case> {
         ("START_MAINTENANCE", json!({"machines": machines})),
         ("STOP_MAINTENANCE", json!({"machines": machines})),
     ] {
-        add(call, Object::Whole, v1(&json!({"type": call, call.to_lowercase(): body})));
+        add(call, Object::Global, v1(&json!({"type": call, call.to_lowercase(): body})));
     }
     for (path, body) in [
         ("/maintenance/schedule", schedule),
@@ -210,13 +210,13 @@ fn rules(leader: &str, agent_id: &str) -> Vec<Case> {
         ("/api/v1/acls", acls()),
         ("/api/v1/purges", json!({"role": "ads"})),
     ] {
-        add(path, Object::Whole, to(Method::POST, path).json(&body));
+        add(path, Object::Global, to(Method::POST, path).json(&body));
     }
     cases
 }
 
 /// Returns the calls on the master's log file and log level.
-fn of_process(leader: &str) -> Vec<Case> {
+fn process_calls(leader: &str) -> Vec<Case> {
     let path = "/master/log";
     let level = json!({"level": 2, "duration": {"nanoseconds": 3_600_000_000_000_u64}});
     let calls = [
@@ -224,9 +224,10 @@ fn of_process(leader: &str) -> Vec<Case> {
         ("LIST_FILES", json!({"path": path})),
         ("READ_FILE", json!({"path": path, "offset": 0})),
     ];
-    let case = |name: &str, request| Case { name: name.to_owned(), object: Object::Whole, request };
-    let calls = calls.map(|(kind, asked)| {
-        let call = json!({"type": kind, kind.to_lowercase(): asked});
+    let case =
+        |name: &str, request| Case { name: name.to_owned(), object: Object::Global, request };
+    let calls = calls.map(|(kind, requested)| {
+        let call = json!({"type": kind, kind.to_lowercase(): requested});
         case(kind, client().post(format!("http://{leader}/api/v1")).json(&call))
     });
     let toggles = ["/logging/toggle", "/logging/toggle?level=2&duration=1hrs"];
@@ -235,26 +236,26 @@ fn of_process(leader: &str) -> Vec<Case> {
 }
 
 /// Reads all state that a call could have changed.
-async fn picture(leader: &str) -> Vec<Value> {
-    let mut picture = Vec::new();
+async fn observable_state(leader: &str) -> Vec<Value> {
+    let mut state = Vec::new();
     for path in ["/api/v1/agents", "/api/v1/operations", "/api/v1/servers"] {
-        picture.push(json(leader, path).await.unwrap());
+        state.push(json(leader, path).await.unwrap());
     }
     for path in
         ["/quota", "/weights", "/roles", "/api/v1/purges", "/maintenance/schedule", "/api/v1/acls"]
     {
         let request = client().get(format!("http://{leader}{path}"));
-        picture.push(send(request.basic_auth("all", Some("all"))).await.json());
+        state.push(send(request.basic_auth("all", Some("all"))).await.json());
     }
     let level = client().post(format!("http://{leader}/api/v1"));
     let level = level.json(&json!({"type": "GET_LOGGING_LEVEL"}));
-    picture.push(send(level.basic_auth("all", Some("all"))).await.json());
-    picture
+    state.push(send(level.basic_auth("all", Some("all"))).await.json());
+    state
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn z01_every_call_for_every_principal_and_object() {
-    let (_cluster, leader, agent) = guarded().await;
+    let (_cluster, leader, agent) = secured_cluster().await;
     let id = agent.id.as_str();
     for owner in OWNERS {
         let kept =
@@ -266,11 +267,11 @@ async fn z01_every_call_for_every_principal_and_object() {
         let created = send(request.json(&create).basic_auth(owner, Some(owner))).await;
         assert_eq!(created.status, 202, "{}", created.text);
     }
-    let before = picture(&leader).await;
+    let before = observable_state(&leader).await;
     let (mut calls, mut allowed, mut denied) = (0, 0, 0);
     for principal in PRINCIPALS {
         let cases = operations(&leader, id, principal);
-        let others = rules(&leader, id).into_iter().chain(of_process(&leader));
+        let others = other_mutations(&leader, id).into_iter().chain(process_calls(&leader));
         let cases: Vec<Case> = cases.into_iter().chain(others).collect();
         calls = cases.len();
         for Case { name, object, request } in cases {
@@ -278,17 +279,17 @@ async fn z01_every_call_for_every_principal_and_object() {
             let request = request.basic_auth(principal, Some(principal));
             // Authorized calls are dry runs, so that the state stays the same.
             let request = if is_allowed { request.query(&[("dry_run", "true")]) } else { request };
-            let answer = send(request).await;
-            let what = format!("{principal}: {name} {object:?}: {}", answer.text);
-            assert_eq!(answer.status == 403, !is_allowed, "{} {what}", answer.status);
+            let response = send(request).await;
+            let what = format!("{principal}: {name} {object:?}: {}", response.text);
+            assert_eq!(response.status == 403, !is_allowed, "{} {what}", response.status);
             // The request must have reached its handler. A 404 is expected only for the unknown
             // master.
-            let is_understood = !matches!(answer.status, 401 | 404 | 405 | 415 | 500..);
-            assert!(is_understood || answer.text.contains("is not a member"), "{what}");
+            let is_understood = !matches!(response.status, 401 | 404 | 405 | 415 | 500..);
+            assert!(is_understood || response.text.contains("is not a member"), "{what}");
             *(if is_allowed { &mut allowed } else { &mut denied }) += 1;
         }
     }
-    assert_eq!(picture(&leader).await, before, "a denial left a trace");
+    assert_eq!(observable_state(&leader).await, before, "a denial left a trace");
     eprintln!(
         "{calls} calls with their objects × {} principals: {allowed} let through, {denied} denied",
         PRINCIPALS.len()

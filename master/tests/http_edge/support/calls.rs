@@ -6,13 +6,13 @@ use crate::support::{Agent, client};
 
 /// A complete HTTP response.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct HttpResponse {
     pub(crate) status: u16,
     headers: reqwest::header::HeaderMap,
     pub(crate) text: String,
 }
 
-impl Answer {
+impl HttpResponse {
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name).map(|value| value.to_str().unwrap())
     }
@@ -21,9 +21,9 @@ impl Answer {
     }
 }
 
-pub(crate) async fn send(request: reqwest::RequestBuilder) -> Answer {
+pub(crate) async fn send(request: reqwest::RequestBuilder) -> HttpResponse {
     let response = request.send().await.unwrap();
-    Answer {
+    HttpResponse {
         status: response.status().as_u16(),
         headers: response.headers().clone(),
         text: response.text().await.unwrap(),
@@ -31,7 +31,7 @@ pub(crate) async fn send(request: reqwest::RequestBuilder) -> Answer {
 }
 
 /// Posts an operator call to `/api/v1`.
-pub(crate) async fn call(address: &str, query: &str, call: &Value) -> Answer {
+pub(crate) async fn call(address: &str, query: &str, call: &Value) -> HttpResponse {
     send(client().post(format!("http://{address}/api/v1{query}")).json(call)).await
 }
 
@@ -43,7 +43,7 @@ pub(crate) fn form_body(fields: &[(&str, &str)]) -> String {
     pairs.join("&")
 }
 
-pub(crate) async fn form(address: &str, path: &str, fields: &[(&str, &str)]) -> Answer {
+pub(crate) async fn form(address: &str, path: &str, fields: &[(&str, &str)]) -> HttpResponse {
     send(client().post(format!("http://{address}{path}")).body(form_body(fields))).await
 }
 

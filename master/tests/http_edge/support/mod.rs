@@ -25,11 +25,11 @@ const DEADLINE: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_millis(10);
 
 /// The flag that enables the audit log.
-const TRAIL: &str = "--audit-trail-mb";
+const AUDIT_FLAG: &str = "--audit-trail-mb";
 
 #[derive(Parser)]
 #[command(no_binary_name = true)]
-struct Line {
+struct CommandLine {
     #[command(flatten)]
     flags: Flags,
 }
@@ -69,10 +69,11 @@ impl Cluster {
             ];
             // Tests use the log length to check that nothing was proposed. The audit log would add
             // entries for rejected requests, so it is off unless a test enables it.
-            let says = more.iter().any(|flag| flag.starts_with(TRAIL));
-            let quiet = (!says).then_some("--audit-trail-mb=0");
-            let line = line.iter().map(String::as_str).chain(more.iter().copied()).chain(quiet);
-            let flags = Line::try_parse_from(line).unwrap_or_else(|error| panic!("{error}")).flags;
+            let sets_audit_log = more.iter().any(|flag| flag.starts_with(AUDIT_FLAG));
+            let audit_off = (!sets_audit_log).then_some("--audit-trail-mb=0");
+            let line = line.iter().map(String::as_str).chain(more.iter().copied()).chain(audit_off);
+            let flags =
+                CommandLine::try_parse_from(line).unwrap_or_else(|error| panic!("{error}")).flags;
             let config: Config = flags.into_config().unwrap();
             cluster.addresses.push(format!("127.0.0.1:{port}"));
             cluster.masters.push(tokio::spawn(async move {
@@ -106,8 +107,8 @@ impl Cluster {
 }
 
 /// Polls until the condition is true.
-pub(crate) async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    until_some(what, async || holds().await.then_some(())).await;
+pub(crate) async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
+    until_some(what, async || condition().await.then_some(())).await;
 }
 
 /// Polls until `find` returns `Some`.
@@ -156,7 +157,7 @@ pub(crate) async fn json(address: &str, path: &str) -> Option<Value> {
 /// A fake agent with an open session. It confirms orders while `confirm_orders` is true.
 pub(crate) struct Agent {
     pub(crate) id: AgentId,
-    pub(crate) obey: watch::Sender<bool>,
+    pub(crate) confirm_orders: watch::Sender<bool>,
     session: JoinHandle<()>,
 }
 
@@ -223,20 +224,20 @@ impl Agent {
             request.metadata_mut().insert("authorization", basic.parse().unwrap());
         }
         let mut stream = client.session(request).await?.into_inner();
-        let answer = stream.message().await?.expect("an answer");
-        let id = match master_from_wire(answer).unwrap().1 {
+        let reply = stream.message().await?.expect("an answer");
+        let id = match master_from_wire(reply).unwrap().1 {
             MasterMessage::Welcome { agent_id, .. } => agent_id,
             refused @ MasterMessage::Refused { .. } => {
                 return Err(tonic::Status::aborted(format!("{refused:?}")));
             }
             other => panic!("neither a welcome nor a refusal: {other:?}"),
         };
-        let (obey, mut may_obey) = watch::channel(true);
+        let (confirm_orders, mut may_confirm) = watch::channel(true);
         let session = tokio::spawn(async move {
             while let Ok(Some(envelope)) = stream.message().await {
-                let answer = match master_from_wire(envelope).unwrap().1 {
+                let reply = match master_from_wire(envelope).unwrap().1 {
                     MasterMessage::Orders(orders) => {
-                        if may_obey.wait_for(|obey| *obey).await.is_err() {
+                        if may_confirm.wait_for(|confirm_orders| *confirm_orders).await.is_err() {
                             return;
                         }
                         let upto = orders.last().expect("orders are never empty").seq;
@@ -245,11 +246,11 @@ impl Agent {
                     MasterMessage::Ping => AgentMessage::Pong,
                     _ => continue,
                 };
-                if tx.send((&answer).into()).await.is_err() {
+                if tx.send((&reply).into()).await.is_err() {
                     return;
                 }
             }
         });
-        Ok(Self { id, obey, session })
+        Ok(Self { id, confirm_orders, session })
     }
 }

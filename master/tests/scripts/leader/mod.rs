@@ -36,9 +36,9 @@ use resources::types::id::{AgentId, ClusterId, LogIndex, MasterId, OperationId, 
 use resources::types::time::Timestamp;
 
 use master::allocator;
-use master::leader::core::{Core, Forgetting, Pings, Rate, Removal, Settings, Share};
+use master::leader::core::{AgentGcPolicy, Core, Pings, Rate, RemovalPolicy, Settings, Share};
 use master::leader::types::event::{Action, CallId, Event, Origin, Proposal, SessionId, WaiterId};
-use master::leader::{Administration, Call, ProposeFailure, Request, Ruling, Transaction};
+use master::leader::{AdminCommand, Call, ProposeFailure, Request, RuleRequest, Transaction};
 use master::state::command::{Command, CommandKind, SourceAddr};
 use master::state::operations::transactions::{Member, TransactionId};
 use master::state::{Moment, State};
@@ -49,12 +49,12 @@ use super::lines::{Line, failure, members, operation, registration, schedulers};
 #[test]
 fn leader() {
     super::run_all("leader", || {
-        let mut play = Play::new();
-        move |line: &str| play.line(line)
+        let mut runner = Runner::new();
+        move |line: &str| runner.line(line)
     });
 }
 
-pub(crate) struct Play {
+pub(crate) struct Runner {
     pub(crate) state: State,
     pub(crate) core: Core,
     index: u64,
@@ -64,7 +64,7 @@ pub(crate) struct Play {
     proposed: Vec<(Origin, Proposal)>,
 }
 
-impl Play {
+impl Runner {
     pub(crate) fn new() -> Self {
         Self {
             state: State::default(),
@@ -88,8 +88,8 @@ impl Play {
             "settings" => {
                 let seconds = |name| line.named.get(name).map(|text| text.parse().unwrap());
                 let settings = settings(seconds("timeout"), seconds("interval"));
-                let (removal, forgetting) = (removal(&line), forgetting(&line));
-                self.core = Core::new(Settings { removal, forgetting, ..settings });
+                let (removal, agent_gc) = (removal(&line), gc_settings(&line));
+                self.core = Core::new(Settings { removal, agent_gc, ..settings });
                 return Vec::new();
             }
             "offers" => {
@@ -100,7 +100,7 @@ impl Play {
             "unknown" => self.unknown(),
             "full" => self.full(),
             "transact" => vec![transact(text, &line)],
-            "rule" => vec![ruling(text, &line)],
+            "rule" => vec![rule_event(text, &line)],
             "administer" => vec![administer(text, &line)],
             _ => match scheduler_calls::event(text, &line) {
                 Some(event) => vec![event],
@@ -124,14 +124,14 @@ impl Play {
     fn event(&mut self, line: &Line<'_>) -> Event {
         let session_id = || SessionId(line.words[1][1..].parse().unwrap());
         let seq = |at: usize| Seq(line.words[at].parse().unwrap());
-        let said = |message| Event::SessionSpoke { session_id: session_id(), message };
+        let from_agent = |message| Event::AgentMessage { session_id: session_id(), message };
         match line.words[0] {
             "office" => {
                 self.term = Term(line.words[1].parse().unwrap());
                 self.operations = 0;
-                Event::OfficeTaken { term: self.term, wall: self.now }
+                Event::BecameLeader { term: self.term, wall: self.now }
             }
-            "lost" => Event::OfficeLost,
+            "lost" => Event::SteppedDown,
             "call" => Event::CallArrived {
                 call_id: CallId(line.words[1][1..].parse().unwrap()),
                 request: Box::new(Request::Operate(Call {
@@ -153,30 +153,33 @@ impl Play {
                 address: SourceAddr(line.words[1].into()),
             },
             "close" => Event::SessionClosed { session_id: session_id() },
-            "register" => said(AgentMessage::Register(Box::new(registration(line.words[2], line)))),
-            "report" => said(AgentMessage::Report {
+            "register" => {
+                from_agent(AgentMessage::Register(Box::new(registration(line.words[2], line))))
+            }
+            "report" => from_agent(AgentMessage::Report {
                 upto: seq(2),
                 exceptions: line.words[3..].iter().map(|word| failure(word)).collect(),
             }),
-            "resend" => said(AgentMessage::Resend { from: seq(2) }),
-            "pong" => said(AgentMessage::Pong),
-            "farewell" => said(AgentMessage::Unregister),
-            "status" => said(AgentMessage::Statuses(updates(line).0)),
-            "exited" => said(AgentMessage::Exited(updates(line).1)),
-            "words" => said(AgentMessage::FrameworkMessage {
+            "resend" => from_agent(AgentMessage::Resend { from: seq(2) }),
+            "pong" => from_agent(AgentMessage::Pong),
+            "farewell" => from_agent(AgentMessage::Unregister),
+            "status" => from_agent(AgentMessage::Statuses(updates(line).0)),
+            "exited" => from_agent(AgentMessage::Exited(updates(line).1)),
+            "words" => from_agent(AgentMessage::FrameworkMessage {
                 executor: executor(line.words[2], line.words[3]),
                 data: line.words[4].as_bytes().to_vec().into(),
             }),
-            "total" => {
-                said(AgentMessage::Total { applied_seq: seq(2), resources: list(line.words[3]) })
-            }
+            "total" => from_agent(AgentMessage::Total {
+                applied_seq: seq(2),
+                resources: list(line.words[3]),
+            }),
             "masters" => Event::MastersKnown {
                 addresses: line.words[1..].iter().map(ToString::to_string).collect(),
             },
             "barrier" => Event::BarrierEnded { passed: line.words[1] == "passed" },
             "tick" => {
                 self.now = self.now + Duration::from_secs(line.words[1].parse().unwrap());
-                Event::Ticked { has_quorum: line.words.get(2) != Some(&"noquorum") }
+                Event::Tick { has_quorum: line.words.get(2) != Some(&"noquorum") }
             }
             other => panic!("no such line: {other}"),
         }
@@ -186,7 +189,7 @@ impl Play {
         let mut events = Vec::new();
         let mut effects = Vec::new();
         for (origin, proposal) in std::mem::take(&mut self.proposed) {
-            let command = self.stamp(proposal);
+            let command = self.to_command(proposal);
             let (response, of_command) = self.apply(&command);
             effects.extend(of_command);
             events.push(Event::Decided { origin, response });
@@ -198,7 +201,7 @@ impl Play {
     fn unknown(&mut self) -> Vec<Event> {
         let proposed = std::mem::take(&mut self.proposed);
         let events = proposed.into_iter().map(|(origin, proposal)| {
-            self.stamp(proposal);
+            self.to_command(proposal);
             let id = format!("{}-{}", self.term, self.operations);
             let operation_id = OperationId::parse(id).unwrap();
             Event::Undecided {
@@ -217,19 +220,19 @@ impl Play {
         proposed.map(undecided).collect()
     }
 
-    fn stamp(&mut self, proposal: Proposal) -> Command {
+    fn to_command(&mut self, proposal: Proposal) -> Command {
         let kind = match proposal {
             Proposal::FormCluster => {
                 CommandKind::FormCluster { cluster_id: ClusterId::parse("c").unwrap() }
             }
-            Proposal::TakeOffice => {
+            Proposal::AnnounceLeader => {
                 let (master_id, advertise) = (MasterId(1), "m1:5050".to_owned());
-                CommandKind::TakeOffice { master_id, advertise, term: self.term }
+                CommandKind::AnnounceLeader { master_id, advertise, term: self.term }
             }
             Proposal::Register { registration, .. } => CommandKind::RegisterAgent(registration),
             Proposal::Request(request) => {
                 self.operations += 1;
-                return stamped(*request, &format!("{}-{}", self.term, self.operations));
+                return request_command(*request, &format!("{}-{}", self.term, self.operations));
             }
             Proposal::Accept { accept, .. } => {
                 self.operations += 1;
@@ -278,8 +281,8 @@ fn administer(text: &str, line: &Line<'_>) -> Event {
     let Command { principal, source, kind, .. } = super::lines::command(command);
     let call_id = CallId(line.words[1][1..].parse().unwrap());
     let (key, if_versions) = (None, BTreeMap::new());
-    let administration = Box::new(Administration { principal, source, key, if_versions, kind });
-    Event::AdministrationArrived { call_id, administration }
+    let administration = Box::new(AdminCommand { principal, source, key, if_versions, kind });
+    Event::AdminCommandArrived { call_id, command: administration }
 }
 
 /// Parses an agent's task updates, using the state scripts' notation.
@@ -287,8 +290,8 @@ fn updates(line: &Line<'_>) -> (Vec<StatusUpdate>, Vec<ExecutorExit>) {
     let named = line.named.iter().map(|(name, value)| format!("{name}={value}"));
     let words = line.words[2..].iter().map(|word| (*word).to_owned());
     let rest: Vec<String> = words.chain(named).collect();
-    let asked = format!("{} agent {}", line.words[0], rest.join(" "));
-    match super::lines::command(&asked).kind {
+    let script_line = format!("{} agent {}", line.words[0], rest.join(" "));
+    match super::lines::command(&script_line).kind {
         CommandKind::UpdateTasks { updates, exited, .. } => (updates, exited),
         other => panic!("no update: {other}"),
     }
@@ -309,15 +312,15 @@ fn settings(timeout: Option<u64>, interval: Option<u64>) -> Settings {
         offer_timeout: timeout.map(Duration::from_secs),
         agent_reregister_timeout: Duration::from_secs(600),
         weights: BTreeMap::new(),
-        removal: Removal::default(),
-        forgetting: Forgetting::default(),
+        removal: RemovalPolicy::default(),
+        agent_gc: AgentGcPolicy::default(),
     }
 }
 
 /// Parses the agent garbage collection settings: `look=SECONDS old=SECONDS many=N`.
-fn forgetting(line: &Line<'_>) -> Forgetting {
+fn gc_settings(line: &Line<'_>) -> AgentGcPolicy {
     let seconds = |name, other| Duration::from_secs(line.number(name, other));
-    Forgetting {
+    AgentGcPolicy {
         interval: seconds("look", 900),
         age_max: seconds("old", 1_209_600),
         count_max: usize::try_from(line.number("many", 102_400)).unwrap(),
@@ -325,14 +328,14 @@ fn forgetting(line: &Line<'_>) -> Forgetting {
 }
 
 /// Parses the agent removal limits: `limit=PERCENT rate=N/SECONDS`.
-fn removal(line: &Line<'_>) -> Removal {
+fn removal(line: &Line<'_>) -> RemovalPolicy {
     let rate = line.named.get("rate").map(|text| {
         let (count, per) = text.split_once('/').unwrap();
         let per = Duration::from_secs(per.parse().unwrap());
         Rate { count: count.parse().unwrap(), per }
     });
     let percent = u32::try_from(line.number("limit", 100)).unwrap();
-    Removal { limit: Share(percent * 10_000), rate }
+    RemovalPolicy { limit: Share(percent * 10_000), rate }
 }
 
 fn transact(text: &str, line: &Line<'_>) -> Event {
@@ -348,15 +351,15 @@ fn transact(text: &str, line: &Line<'_>) -> Event {
 }
 
 /// Parses `rule C quota …` or `rule C weigh …`, using the state scripts' notation.
-fn ruling(text: &str, line: &Line<'_>) -> Event {
+fn rule_event(text: &str, line: &Line<'_>) -> Event {
     let rule = super::lines::rule(text.splitn(3, ' ').nth(2).unwrap());
     let source = SourceAddr("script".into());
-    let ruling = Ruling { principal: line.principal(), source, key: line.key(), rule };
+    let ruling = RuleRequest { principal: line.principal(), source, key: line.key(), rule };
     let call_id = CallId(line.words[1][1..].parse().unwrap());
     Event::CallArrived { call_id, request: Box::new(Request::Rule(ruling)) }
 }
 
-fn stamped(request: Request, name: &str) -> Command {
+fn request_command(request: Request, name: &str) -> Command {
     let id = |text: String| OperationId::parse(text).unwrap();
     match request {
         Request::Operate(call) => {
@@ -376,7 +379,7 @@ fn stamped(request: Request, name: &str) -> Command {
             let kind = CommandKind::Transact { transaction_id, members: members.collect() };
             Command { principal, source, key, if_versions, kind }
         }
-        Request::Rule(Ruling { principal, source, key, rule }) => {
+        Request::Rule(RuleRequest { principal, source, key, rule }) => {
             let (if_versions, kind) = (BTreeMap::new(), CommandKind::SetRule(Box::new(rule)));
             Command { principal, source, key, if_versions, kind }
         }

@@ -27,8 +27,8 @@ use resources::types::id::{
 };
 use resources::types::role::Role;
 
-use master::leader::types::event::{AskId, Event};
-use master::leader::types::scheduler::{Ask, SchedulerCall, Subscribing};
+use master::leader::types::event::{Event, RequestId};
+use master::leader::types::scheduler::{SchedulerCall, SchedulerRequest, SubscribeRequest};
 use master::state::command::accept::Step;
 use master::state::command::{CommandKind, SourceAddr, Subscription};
 
@@ -41,27 +41,27 @@ pub(super) fn event(text: &str, line: &Line<'_>) -> Option<Event> {
         return Some(Event::StreamEnded { stream_id: stream(line.words[1]).unwrap() });
     }
     // Only the request ids of scheduler calls start with `a`.
-    let ask_id = AskId(line.words.get(1)?.strip_prefix('a')?.parse().ok()?);
+    let request_id = RequestId(line.words.get(1)?.strip_prefix('a')?.parse().ok()?);
     let source = SourceAddr("script".into());
     if verb == "subscribe" {
         let (framework_id, subscription) = subscription(text, line, 3);
-        let subscribing = Box::new(Subscribing {
+        let request = Box::new(SubscribeRequest {
             framework_id,
             subscription,
             principal: line.principal(),
             source,
             stream_id: stream(line.words[2]).unwrap(),
         });
-        return Some(Event::SubscribeArrived { ask_id, subscribing });
+        return Some(Event::SubscribeArrived { request_id, request });
     }
     let call = Box::new(SchedulerCall {
         framework_id: FrameworkId::parse(line.words[2]).unwrap(),
         stream_id: stream(line.words[3]),
         principal: line.principal(),
         source,
-        ask: ask(text, line),
+        request: ask(text, line),
     });
-    Some(Event::AskArrived { ask_id, call })
+    Some(Event::SchedulerCallArrived { request_id, call })
 }
 
 fn stream(text: &str) -> Option<StreamId> {
@@ -75,73 +75,75 @@ fn subscription(
     skipped: usize,
 ) -> (Option<FrameworkId>, Subscription) {
     let named: Vec<&str> = text.split_whitespace().filter(|word| word.contains('=')).collect();
-    let asked = format!("subscribe {} {}", line.words[skipped], named.join(" "));
-    match command(&asked).kind {
+    let parts = format!("subscribe {} {}", line.words[skipped], named.join(" "));
+    match command(&parts).kind {
         CommandKind::Subscribe { framework_id, subscription } => (framework_id, *subscription),
         other => panic!("no subscription: {other}"),
     }
 }
 
-fn ask(text: &str, line: &Line<'_>) -> Ask {
+fn ask(text: &str, line: &Line<'_>) -> SchedulerRequest {
     let word = |at: usize| line.words[at];
     let agent_id = |text: &str| AgentId::parse(text).unwrap();
     let seconds =
         |name: &str| line.named.get(name).map(|text| Duration::from_secs(text.parse().unwrap()));
     let refuse = seconds("refuse").unwrap_or(Duration::from_secs(5));
     match word(0) {
-        "teardown" => Ask::Teardown,
-        "accept" => Ask::Accept { offer_ids: offers(word(4)), steps: steps(text), refuse },
-        "decline" => Ask::Decline { offer_ids: offers(word(4)), refuse },
-        "leave" | "stay" => Ask::AnswerInverse {
+        "teardown" => SchedulerRequest::Teardown,
+        "accept" => {
+            SchedulerRequest::Accept { offer_ids: offers(word(4)), steps: steps(text), refuse }
+        }
+        "decline" => SchedulerRequest::Decline { offer_ids: offers(word(4)), refuse },
+        "leave" | "stay" => SchedulerRequest::RespondToInverseOffers {
             offer_ids: offers(word(4)),
             is_accepted: word(0) == "leave",
             refuse,
         },
-        "revive" => Ask::Revive(roles(line)),
-        "suppress" => Ask::Suppress(roles(line)),
-        "kill" => Ask::Kill {
+        "revive" => SchedulerRequest::Revive(roles(line)),
+        "suppress" => SchedulerRequest::Suppress(roles(line)),
+        "kill" => SchedulerRequest::Kill {
             task_id: TaskId::parse(word(4)).unwrap(),
             agent_id: line.named.get("agent").map(|id| agent_id(id)),
             grace: seconds("grace"),
         },
-        "shutdown" => Ask::Shutdown {
+        "shutdown" => SchedulerRequest::Shutdown {
             agent_id: agent_id(word(4)),
             executor_id: ExecutorId::parse(word(5)).unwrap(),
         },
-        "message" => Ask::Message {
+        "message" => SchedulerRequest::Message {
             agent_id: agent_id(word(4)),
             executor_id: ExecutorId::parse(word(5)).unwrap(),
             data: word(6).as_bytes().to_vec().into(),
         },
-        "acknowledge" => Ask::Acknowledge {
+        "acknowledge" => SchedulerRequest::Acknowledge {
             agent_id: agent_id(word(4)),
             task_id: TaskId::parse(word(5)).unwrap(),
             uuid: uuid(line),
         },
-        "settle" => Ask::AcknowledgeOperation {
-            own_id: OperationId::parse(word(4)).unwrap(),
+        "settle" => SchedulerRequest::AcknowledgeOperation {
+            framework_operation_id: OperationId::parse(word(4)).unwrap(),
             uuid: uuid(line),
         },
         "reconcile" => {
-            let asked = line.words[4..].iter().map(|word| {
-                let (id, at) = placed(word);
+            let parts = line.words[4..].iter().map(|word| {
+                let (id, at) = split_agent(word);
                 (TaskId::parse(id).unwrap(), at)
             });
-            Ask::Reconcile(asked.collect())
+            SchedulerRequest::Reconcile(parts.collect())
         }
         "operations" => {
-            let asked = line.words[4..].iter().map(|word| {
-                let (id, at) = placed(word);
+            let parts = line.words[4..].iter().map(|word| {
+                let (id, at) = split_agent(word);
                 (OperationId::parse(id).unwrap(), at)
             });
-            Ask::ReconcileOperations(asked.collect())
+            SchedulerRequest::ReconcileOperations(parts.collect())
         }
-        "update" => Ask::Update(Box::new(subscription(text, line, 4).1)),
+        "update" => SchedulerRequest::Update(Box::new(subscription(text, line, 4).1)),
         other => panic!("no such call: {other}"),
     }
 }
 
-fn placed(word: &str) -> (&str, Option<AgentId>) {
+fn split_agent(word: &str) -> (&str, Option<AgentId>) {
     match word.split_once('@') {
         Some((id, at)) => (id, Some(AgentId::parse(at).unwrap())),
         None => (word, None),

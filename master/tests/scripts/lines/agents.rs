@@ -25,13 +25,15 @@ pub(crate) fn kind(line: &Line<'_>) -> Option<CommandKind> {
     let agent_id = || AgentId::parse(line.words[1]).unwrap();
     let at = |name| second(line.number(name, 0));
     Some(match line.words[0] {
-        "depart" => CommandKind::Depart { agents: agents_at(line) },
+        "depart" => CommandKind::MarkAway { agents: agents_at(line) },
         "forget" => CommandKind::Forget { agents: agents_at(line) },
-        "return" => CommandKind::Return { agent_id: agent_id(), epoch: line.number("epoch", 1) },
+        "return" => {
+            CommandKind::MarkPresent { agent_id: agent_id(), epoch: line.number("epoch", 1) }
+        }
         "mark-unreachable" => {
             let (epoch, since, deadline) = (line.number("epoch", 1), at("since"), at("deadline"));
-            let witness = Away { epoch, since, deadline };
-            CommandKind::MarkUnreachable { agent_id: agent_id(), witness }
+            let expected = Away { epoch, since, deadline };
+            CommandKind::MarkUnreachable { agent_id: agent_id(), expected }
         }
         "unregister" => CommandKind::Unregister { agent_id: agent_id() },
         "mark-gone" => CommandKind::MarkGone { agent_id: agent_id() },

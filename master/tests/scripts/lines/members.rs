@@ -37,6 +37,6 @@ pub(crate) fn kind(line: &Line<'_>) -> Option<CommandKind> {
     }))
 }
 
-pub(crate) fn on_record(state: &State) -> Vec<String> {
+pub(crate) fn list_changes(state: &State) -> Vec<String> {
     state.member_operations().map(|it| format!("{} {} {it}", it.id, it.state())).collect()
 }

@@ -40,7 +40,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use resources::cluster::machine::{MachineId, Unavailability, Window};
-use resources::cluster::message::{AgentInfo, Fence, Outcome, Registration, Settled};
+use resources::cluster::message::{AgentInfo, Fence, OrderResult, Outcome, Registration};
 use resources::cluster::quota::{Quota, QuotaConfig};
 use resources::operation::Operation;
 use resources::resource::quantity::{Limits, Quantities};
@@ -51,15 +51,15 @@ use resources::types::id::{
 use resources::types::role::Role;
 use resources::types::time::Timestamp;
 
-use master::state::agents::reconcile::{Choice, Held};
+use master::state::agents::reconcile::{Choice, DiskState};
 use master::state::cluster::maintenance::MaintenanceUpdate;
-use master::state::cluster::quota::{Prior, QuotaUpdate};
+use master::state::cluster::quota::{QuotaPrecondition, QuotaUpdate};
 use master::state::cluster::rules::Rule;
 use master::state::cluster::weights::WeightUpdate;
 use master::state::command::{Command, CommandKind, IdempotencyKey, SourceAddr};
 use master::state::operations::transactions::{Member, TransactionId};
 use master::state::reservations::owner_guard::GuardUpdate;
-use master::state::reservations::safeguards::Care;
+use master::state::reservations::safeguards::SafeguardAction;
 
 use self::notation::{amount, list};
 
@@ -182,9 +182,9 @@ pub(crate) fn rule(text: &str) -> Rule {
         QuotaConfig { role: Role::parse(line.words[0]).unwrap(), quota }
     });
     let prior = match line.text("prior") {
-        "without" => Prior::Without,
-        "with" => Prior::With,
-        _ => Prior::Any,
+        "without" => QuotaPrecondition::Without,
+        "with" => QuotaPrecondition::With,
+        _ => QuotaPrecondition::Any,
     };
     let force = line.named.contains_key("force");
     Rule::Quota(QuotaUpdate { configs: configs.collect(), force, prior })
@@ -206,7 +206,7 @@ fn kind(line: &Line<'_>) -> CommandKind {
     let agent_id = || AgentId::parse(word(1)).unwrap();
     match word(0) {
         "form" => CommandKind::FormCluster { cluster_id: ClusterId::parse(word(1)).unwrap() },
-        "office" => CommandKind::TakeOffice {
+        "office" => CommandKind::AnnounceLeader {
             master_id: MasterId(word(1).parse().unwrap()),
             advertise: word(2).to_owned(),
             term: Term(word(3).parse().unwrap()),
@@ -221,11 +221,11 @@ fn kind(line: &Line<'_>) -> CommandKind {
             agent_id: agent_id(),
             foreign: list(line.text("foreign")),
             missing: list(line.text("missing")),
-            held: line.named.get("holds").map(|_| held(line)),
+            held: line.named.get("holds").map(|_| disk_state(line)),
         },
         "reconcile" => CommandKind::Reconcile {
             agent_id: agent_id(),
-            held: held(line),
+            held: disk_state(line),
             choices: ["adopt", "forget", "recreate"]
                 .iter()
                 .flat_map(|word| choices(line, word))
@@ -233,11 +233,13 @@ fn kind(line: &Line<'_>) -> CommandKind {
         },
         "safeguard" => CommandKind::Safeguard {
             agent_id: agent_id(),
-            care: match word(2) {
-                "protect" => Care::Protect,
-                "unprotect" => Care::Unprotect,
-                "restore" => Care::Restore,
-                "trash" => Care::Trash { grace: Duration::from_secs(line.number("for", 0)) },
+            action: match word(2) {
+                "protect" => SafeguardAction::Protect,
+                "unprotect" => SafeguardAction::Unprotect,
+                "restore" => SafeguardAction::Restore,
+                "trash" => {
+                    SafeguardAction::Trash { grace: Duration::from_secs(line.number("for", 0)) }
+                }
                 other => panic!("no such safeguard action: {other}"),
             },
             volumes: list(word(3)),
@@ -264,9 +266,9 @@ fn kind(line: &Line<'_>) -> CommandKind {
 }
 
 /// Parses a reported disk state: `applied=SEQ holds=LIST`.
-fn held(line: &Line<'_>) -> Held {
+fn disk_state(line: &Line<'_>) -> DiskState {
     let holds: Resources = list(line.text("holds")).into_iter().collect();
-    Held { applied_seq: Seq(line.number("applied", 0)), digest: holds.digest() }
+    DiskState { applied_seq: Seq(line.number("applied", 0)), digest: holds.digest() }
 }
 
 fn choices(line: &Line<'_>, word: &str) -> Vec<Choice> {
@@ -346,7 +348,7 @@ pub(crate) fn registration(work_dir: &str, line: &Line<'_>) -> Registration {
     }
 }
 
-fn settled(text: &str) -> Vec<Settled> {
+fn settled(text: &str) -> Vec<OrderResult> {
     let parts = text.split(',').filter(|part| !part.is_empty());
     let parts = parts.map(|part| {
         let (seq, rest) = part.split_once(':').unwrap();
@@ -354,7 +356,7 @@ fn settled(text: &str) -> Vec<Settled> {
             None => (rest, Outcome::Finished),
             Some((id, reason)) => (id, Outcome::Failed { reason: reason.replace('_', " ") }),
         };
-        Settled {
+        OrderResult {
             seq: Seq(seq.parse().unwrap()),
             operation_id: OperationId::parse(operation_id).unwrap(),
             outcome,

@@ -43,11 +43,11 @@ fn label(text: &str) -> Label {
     }
 }
 
-pub(crate) fn terms(agent: &Agent, now: Timestamp, level: u32) -> Vec<String> {
+pub(crate) fn describe_ownership(agent: &Agent, now: Timestamp, level: u32) -> Vec<String> {
     let held = agent.total.iter().filter(|resource| resource.is_reserved()).map(|resource| {
-        let maker = agent.maker(resource).map(|id| format!(" by {id}"));
+        let owner = agent.owner(resource).map(|id| format!(" by {id}"));
         let lease = agent.lease(&resource.reservations).map(|it| format!(" until {}", it.until));
-        format!("holds {resource}{}{}", maker.unwrap_or_default(), lease.unwrap_or_default())
+        format!("holds {resource}{}{}", owner.unwrap_or_default(), lease.unwrap_or_default())
     });
     let claims = agent.claims().map(|(id, left)| format!("purge {id} claims [{left}]"));
     let due = if agent.steps_due(now, level) > 0 { "something" } else { "nothing" };

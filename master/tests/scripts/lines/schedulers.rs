@@ -29,7 +29,7 @@ use resources::task::{
 use resources::types::id::{
     AgentId, ExecutorId, FrameworkId, OperationId, Principal, TaskId, UpdateId,
 };
-use resources::types::raw_message::Opaque;
+use resources::types::raw_message::RawMessage;
 use resources::types::role::Role;
 use resources::types::time::Timestamp;
 
@@ -60,7 +60,7 @@ fn roles(text: &str) -> impl Iterator<Item = Role> + '_ {
     text.split(',').filter(|role| !role.is_empty()).map(|role| Role::parse(role).unwrap())
 }
 
-fn opaque(text: &str) -> Opaque {
+fn opaque(text: &str) -> RawMessage {
     text.as_bytes().to_vec().into()
 }
 
@@ -79,7 +79,7 @@ fn subscription(name: &str, line: &Line<'_>) -> Box<Subscription> {
         wire: opaque(line.text("says")),
     };
     let suppressed = roles(line.text("suppressed")).collect();
-    Box::new(Subscription { info, suppressed, constraints: Opaque::default() })
+    Box::new(Subscription { info, suppressed, constraints: RawMessage::default() })
 }
 
 /// Parses a framework or task command. Returns `None` for any other line.
@@ -105,7 +105,7 @@ pub(crate) fn kind(line: &Line<'_>) -> Option<CommandKind> {
         },
         "remove" => CommandKind::RemoveFramework {
             framework_id: framework_id(word(1)),
-            witness: line.named.get("epoch").map(|epoch| Absence {
+            expected: line.named.get("epoch").map(|epoch| Absence {
                 epoch: epoch.parse().unwrap(),
                 deadline: Timestamp::default() + seconds(line, "deadline").unwrap(),
             }),
@@ -135,7 +135,7 @@ pub(crate) fn kind(line: &Line<'_>) -> Option<CommandKind> {
         },
         "settle" => CommandKind::AcknowledgeOperation {
             framework_id: framework_id(word(1)),
-            own_id: OperationId::parse(word(2)).unwrap(),
+            framework_operation_id: OperationId::parse(word(2)).unwrap(),
             uuid: uuid().unwrap(),
         },
         _ => return None,
@@ -157,12 +157,12 @@ fn state(text: &str) -> TaskState {
 }
 
 fn status(line: &Line<'_>, uuid: Option<UpdateId>) -> StatusUpdate {
-    let said = state(line.words[4]);
+    let reported = state(line.words[4]);
     StatusUpdate {
         framework_id: framework_id(line.words[2]),
         status: TaskStatus {
             task_id: task_id(line.words[3]),
-            state: said,
+            state: reported,
             agent_id: None,
             executor_id: None,
             source: StatusSource::Executor,
@@ -172,10 +172,10 @@ fn status(line: &Line<'_>, uuid: Option<UpdateId>) -> StatusUpdate {
             at: Timestamp::default(),
             unreachable_at: None,
             healthy: None,
-            data: Opaque::default(),
-            wire: Opaque::default(),
+            data: RawMessage::default(),
+            wire: RawMessage::default(),
         },
-        latest: line.named.get("latest").map_or(said, |text| state(text)),
+        latest: line.named.get("latest").map_or(reported, |text| state(text)),
     }
 }
 
@@ -195,7 +195,7 @@ pub(crate) fn accept(text: &str) -> CommandKind {
 }
 
 fn step(line: &Line<'_>) -> Step {
-    let own_id = line.named.get("id").map(|id| OperationId::parse(*id).unwrap());
+    let framework_operation_id = line.named.get("id").map(|id| OperationId::parse(*id).unwrap());
     let refused = |reason| {
         let message = line.named.get("refused")?.replace('_', " ");
         Some(TaskRefusal { reason, message })
@@ -203,7 +203,7 @@ fn step(line: &Line<'_>) -> Step {
     match line.words[0] {
         "refuse" => {
             let reason = line.words[1].replace('_', " ");
-            Step::Operate { own_id, operation: Err(reason) }
+            Step::Operate { framework_operation_id, operation: Err(reason) }
         }
         "launch" => Step::Launch {
             tasks: vec![LaunchedTask {
@@ -222,7 +222,7 @@ fn step(line: &Line<'_>) -> Step {
         }
         verb => {
             let operation = Ok(operation(verb, line.words[1], line));
-            Step::Operate { own_id, operation }
+            Step::Operate { framework_operation_id, operation }
         }
     }
 }
@@ -252,11 +252,11 @@ pub(crate) fn task_reports(text: &str) -> Vec<TaskReport> {
     let parts = text.split(',').filter(|part| !part.is_empty());
     let parts = parts.map(|part| {
         let (framework, rest) = part.split_once('/').unwrap();
-        let (task, said) = rest.split_once(':').unwrap();
+        let (task, reported) = rest.split_once(':').unwrap();
         TaskReport {
             framework_id: framework_id(framework),
             task_id: task_id(task),
-            state: state(said),
+            state: state(reported),
         }
     });
     parts.collect()

@@ -3,12 +3,12 @@
 
 use master::state::OperationState;
 
-use super::requests::{Amounts, Ask, run};
+use super::requests::{Amounts, Request, run};
 
 #[derive(Debug, Clone)]
 pub(super) struct Order {
     pub(super) id: String,
-    pub(super) ask: Ask,
+    pub(super) request: Request,
     pub(super) transaction: Option<String>,
     /// Whether the order succeeded on the agent. `None` until it is executed.
     pub(super) outcome: Option<bool>,
@@ -46,7 +46,7 @@ impl AgentModel {
     }
 
     /// Marks the agent gone, which ends its pending orders and its tasks.
-    pub(super) fn given_up(mut self) -> Self {
+    pub(super) fn into_gone(mut self) -> Self {
         for order in &mut self.orders {
             order.task = TaskStage::Forgotten;
             if order.state == OperationState::Pending {
@@ -62,7 +62,7 @@ impl AgentModel {
         all.filter(|((_, role, _), _)| !role.is_empty()).collect()
     }
 
-    pub(super) fn carried_out(&self) -> usize {
+    pub(super) fn executed(&self) -> usize {
         self.orders.iter().take_while(|order| order.outcome.is_some()).count()
     }
 
@@ -75,7 +75,7 @@ impl AgentModel {
     pub(super) fn used(&self) -> Amounts {
         let mut used = Amounts::new();
         for (_, order) in self.tasks().filter(|(_, order)| order.task == TaskStage::Live) {
-            if let Ask::Launch { name, role, id, amount } = order.ask {
+            if let Request::Launch { name, role, id, amount } = order.request {
                 *used.entry((name, role, id)).or_default() += amount;
             }
         }
@@ -97,14 +97,14 @@ impl AgentModel {
     pub(super) fn tasks(&self) -> impl Iterator<Item = (u64, &Order)> {
         let numbered = (1..).zip(&self.orders);
         numbered.filter(|(_, order)| {
-            matches!(order.ask, Ask::Launch { .. }) && order.task != TaskStage::Forgotten
+            matches!(order.request, Request::Launch { .. }) && order.task != TaskStage::Forgotten
         })
     }
 
     /// Returns the indexes of the orders whose tasks are running.
     pub(super) fn running(&self) -> Vec<usize> {
         let running = self.orders.iter().enumerate().filter(|(_, order)| {
-            matches!(order.ask, Ask::Launch { .. })
+            matches!(order.request, Request::Launch { .. })
                 && order.outcome == Some(true)
                 && order.task == TaskStage::Live
         });
@@ -114,21 +114,21 @@ impl AgentModel {
     pub(super) fn folded(&self, upto: usize) -> Amounts {
         let mut total = Self::new(self.number).held;
         for order in self.orders[..upto].iter().filter(|o| o.state != OperationState::Failed) {
-            assert!(run(&mut total, &order.ask), "has not failed and does not fit: {order:?}");
+            assert!(run(&mut total, &order.request), "has not failed and does not fit: {order:?}");
         }
         total
     }
 
-    pub(super) fn carry_out(&mut self, fails: bool) {
-        let at = self.carried_out();
+    pub(super) fn execute_next(&mut self, fails: bool) {
+        let at = self.executed();
         let Some(order) = self.orders.get_mut(at) else { return };
-        let done = !(fails && order.ask.may_fail()) && run(&mut self.held, &order.ask);
+        let done = !(fails && order.request.may_fail()) && run(&mut self.held, &order.request);
         order.outcome = Some(done);
     }
 
     /// Makes the agent absent. A graceful shutdown ends its tasks; an unreachable agent keeps them.
-    pub(super) fn leave(&mut self, in_order: bool) {
-        if in_order && self.is_counted {
+    pub(super) fn leave(&mut self, is_graceful: bool) {
+        if is_graceful && self.is_counted {
             self.orders.iter_mut().for_each(|order| order.task = TaskStage::Forgotten);
         }
         self.is_counted = false;
@@ -144,7 +144,7 @@ impl AgentModel {
         for at in self.confirmed..self.orders.len() {
             let mut before = self.folded(at);
             if self.orders[at].state == OperationState::Pending
-                && !run(&mut before, &self.orders[at].ask)
+                && !run(&mut before, &self.orders[at].request)
             {
                 self.orders[at].state = OperationState::Failed;
             }
@@ -156,8 +156,8 @@ impl AgentModel {
 }
 
 impl Order {
-    pub(super) fn new(id: String, ask: Ask, transaction: Option<String>) -> Self {
+    pub(super) fn new(id: String, request: Request, transaction: Option<String>) -> Self {
         let (outcome, state, task) = (None, OperationState::Pending, TaskStage::Live);
-        Self { id, ask, transaction, outcome, state, task }
+        Self { id, request, transaction, outcome, state, task }
     }
 }

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 use proptest_state_machine::{StateMachineTest, prop_state_machine};
 
-use resources::cluster::message::{Outcome, Settled};
+use resources::cluster::message::{OrderResult, Outcome};
 use resources::set::Resources;
 use resources::task::{TaskReport, TaskState};
 use resources::types::id::{AgentId, LogIndex, OperationId, Seq, TaskId};
@@ -27,7 +27,7 @@ use master::state::{Agent, Moment, Rejection, Response, State, codec};
 
 use self::agent::{AgentModel, Order, TaskStage};
 use self::naive::{AGENTS, Answer, DECLARED, Model, Step};
-use self::requests::{Amounts, Ask};
+use self::requests::{Amounts, Request};
 use super::lines::notation::list;
 use super::lines::schedulers::framework_id;
 use super::lines::{Line, command, registration};
@@ -55,7 +55,7 @@ impl System {
     }
 
     /// Marks an agent gone and checks that its work directory can no longer register.
-    fn give_up(&mut self, gone: &AgentModel) {
+    fn mark_gone(&mut self, gone: &AgentModel) {
         let number = gone.number;
         assert_eq!(self.line(&format!("mark-gone c-S{number}")), Response::Done);
         let line = format!("register w{number} id=c-S{number} declares={DECLARED} boot=99");
@@ -63,24 +63,24 @@ impl System {
         assert!(refused.starts_with("rejected: registration refused"), "{refused}");
     }
 
-    fn ask(
+    fn submit(
         &mut self,
         steps: u64,
-        asks: &[(usize, &Ask)],
-        together: bool,
+        requests: &[(usize, &Request)],
+        is_transaction: bool,
         key: Option<u8>,
     ) -> Answer {
         let key = key.map_or_else(String::new, |key| format!(" key=k{key}"));
-        let members = asks.iter().map(|(agent, ask)| {
-            let (verb, words) = ask.words();
-            if together {
+        let members = requests.iter().map(|(agent, request)| {
+            let (verb, words) = request.words();
+            if is_transaction {
                 format!("c-S{agent} {verb} {words}")
             } else {
                 format!("{verb} c-S{agent} 1-{steps} {words}")
             }
         });
         let members: Vec<String> = members.collect();
-        let response = if together {
+        let response = if is_transaction {
             self.line(&format!("transact 1-{steps} {}{key}", members.join(" | ")))
         } else {
             self.line(&format!("{}{key}", members[0]))
@@ -92,7 +92,7 @@ impl System {
             Response::Transacted { operation_ids, .. } => {
                 Answer::Accepted(operation_ids.iter().map(ToString::to_string).collect())
             }
-            Response::Rejected(Rejection::KeyReused { .. }) => Answer::OtherBody,
+            Response::Rejected(Rejection::KeyReused { .. }) => Answer::KeyReused,
             Response::Rejected(Rejection::Member { position, .. }) => {
                 Answer::Rejected(usize::try_from(position).unwrap())
             }
@@ -101,13 +101,13 @@ impl System {
         }
     }
 
-    fn launch(&mut self, steps: u64, agent: usize, ask: &Ask) -> Answer {
-        let (_, list) = ask.words();
+    fn launch(&mut self, steps: u64, agent: usize, request: &Request) -> Answer {
+        let (_, list) = request.words();
         let given = self.agent(agent).next_seq;
         let task = format!("1-{steps}.1");
         let line = format!("accept 1-{steps} c-0000 c-S{agent} ads {list} | launch {task} {list}");
         let response = self.line(&line);
-        assert!(matches!(response, Response::Judged { .. }), "{response}");
+        assert!(matches!(response, Response::AcceptApplied { .. }), "{response}");
         let is_given = self.agent(agent).next_seq > given;
         if is_given { Answer::Accepted(Vec::new()) } else { Answer::Rejected(0) }
     }
@@ -137,15 +137,15 @@ impl System {
         assert_eq!(self.apply(&Command { kind, ..line }), Response::Done);
     }
 
-    fn leave(&mut self, agent: usize, in_order: bool) {
+    fn leave(&mut self, agent: usize, is_graceful: bool) {
         let is_counted = self.agent(agent).is_counted();
-        if in_order && is_counted {
+        if is_graceful && is_counted {
             assert_eq!(self.line(&format!("unregister c-S{agent}")), Response::Done);
         } else if is_counted {
             self.line(&format!("depart c-S{agent}@1"));
             let agent = self.agent(agent);
-            let (agent_id, witness) = (agent.id.clone(), agent.presence.away().unwrap());
-            let kind = CommandKind::MarkUnreachable { agent_id, witness };
+            let (agent_id, expected) = (agent.id.clone(), agent.presence.away().unwrap());
+            let kind = CommandKind::MarkUnreachable { agent_id, expected };
             self.apply(&Command { kind, ..command("form c") });
         }
     }
@@ -154,9 +154,9 @@ impl System {
         let agent = model.number;
         let line = format!("register w{agent} declares={DECLARED} boot={}", model.boots);
         let mut registration = registration(&format!("w{agent}"), &Line::new(&line));
-        let done = model.orders.iter().zip(1..).take(model.carried_out());
+        let done = model.orders.iter().zip(1..).take(model.executed());
         registration.settled = done
-            .map(|(order, seq)| Settled {
+            .map(|(order, seq)| OrderResult {
                 seq: Seq(seq),
                 operation_id: OperationId::parse(&*order.id).unwrap(),
                 outcome: match order.outcome {
@@ -176,7 +176,7 @@ impl System {
                 },
             })
             .collect();
-        registration.applied_seq = Seq(model.carried_out() as u64);
+        registration.applied_seq = Seq(model.executed() as u64);
         registration.resources_digest = resources(&model.held).digest();
         let kind = CommandKind::RegisterAgent(Box::new(registration));
         let response = self.apply(&Command { kind, ..command(&line) });
@@ -217,14 +217,14 @@ impl StateMachineTest for System {
     fn apply(mut system: Self, model: &Model, step: Step) -> Self {
         let number = |agent: usize| model.agents[agent].number;
         match step {
-            Step::Ask { asks, together, key } => {
-                let asks = asks.iter().map(|(agent, ask)| (number(*agent), ask));
-                let asks: Vec<(usize, &Ask)> = asks.collect();
-                let answer = system.ask(model.steps, &asks, together, key);
+            Step::Submit { requests, is_transaction, key } => {
+                let requests = requests.iter().map(|(agent, request)| (number(*agent), request));
+                let requests: Vec<(usize, &Request)> = requests.collect();
+                let answer = system.submit(model.steps, &requests, is_transaction, key);
                 assert_eq!(Some(&answer), model.answer.as_ref());
             }
-            Step::Launch { agent, ask } => {
-                let answer = system.launch(model.steps, number(agent), &ask);
+            Step::Launch { agent, request } => {
+                let answer = system.launch(model.steps, number(agent), &request);
                 assert_eq!(Some(&answer), model.answer.as_ref());
             }
             Step::Finish { agent, acknowledged, .. } => {
@@ -240,23 +240,23 @@ impl StateMachineTest for System {
                     }
                 }
             }
-            Step::CarryOut { .. } => {}
-            Step::Leave { agent, in_order } => system.leave(number(agent), in_order),
+            Step::Execute { .. } => {}
+            Step::Leave { agent, is_graceful } => system.leave(number(agent), is_graceful),
             Step::Report { agent, ago: _ } if !model.agents[agent].is_counted => {}
             Step::Report { agent, ago } => {
                 let known = &model.agents[agent];
                 let ago = usize::try_from(ago).unwrap();
-                system.report(known, known.carried_out().saturating_sub(ago));
+                system.report(known, known.executed().saturating_sub(ago));
             }
             Step::Return { agent, .. } => system.register(&model.agents[agent]),
             Step::Gone { agent } => {
-                system.give_up(model.gone.last().unwrap());
+                system.mark_gone(model.gone.last().unwrap());
                 system.register(&model.agents[agent]);
             }
             Step::Snapshot => {
-                let thawed = codec::thaw(codec::chunks(&system.state.freeze())).unwrap();
-                assert_eq!(thawed, system.state);
-                system.state = thawed;
+                let decoded = codec::from_chunks(codec::chunks(&system.state.snapshot())).unwrap();
+                assert_eq!(decoded, system.state);
+                system.state = decoded;
             }
         }
         system
@@ -285,7 +285,9 @@ impl StateMachineTest for System {
         }
         for known in model.agents.iter().chain(&model.gone) {
             let mut version = 0;
-            for order in known.orders.iter().filter(|o| !matches!(o.ask, Ask::Launch { .. })) {
+            for order in
+                known.orders.iter().filter(|o| !matches!(o.request, Request::Launch { .. }))
+            {
                 let id = OperationId::parse(&*order.id).unwrap();
                 let record = system.state.operation(&id).unwrap();
                 assert_eq!(record.state, order.state, "{}", order.id);
@@ -313,7 +315,7 @@ impl StateMachineTest for System {
         for number in 0..AGENTS {
             let agent = &mut model.agents[number];
             for _ in 0..agent.orders.len() {
-                agent.carry_out(false);
+                agent.execute_next(false);
             }
             agent.report(agent.orders.len());
             agent.is_counted = true;
@@ -331,5 +333,5 @@ prop_state_machine! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
     #[test]
-    fn state_is_what_a_naive_model_says(sequential 1..90 => System);
+    fn state_matches_reference_model(sequential 1..90 => System);
 }

@@ -8,7 +8,7 @@ use proptest_state_machine::ReferenceStateMachine;
 use master::state::{OperationState, TransactionState};
 
 use super::agent::{AgentModel, Order, TaskStage};
-use super::requests::{Amounts, Ask, asks, run};
+use super::requests::{Amounts, Request, any_request, run};
 
 pub(super) const AGENTS: usize = 2;
 pub(super) const DECLARED: &str = "cpus:6;disk:60";
@@ -16,17 +16,17 @@ pub(super) const DECLARED: &str = "cpus:6;disk:60";
 #[derive(Debug, Clone)]
 pub(super) enum Step {
     /// A call or a transaction. Keys come from a small set, so that they repeat.
-    Ask { asks: Vec<(usize, Ask)>, together: bool, key: Option<u8> },
+    Submit { requests: Vec<(usize, Request)>, is_transaction: bool, key: Option<u8> },
     /// The framework launches a task on offered resources.
-    Launch { agent: usize, ask: Ask },
+    Launch { agent: usize, request: Request },
     /// A task ends, and its status may be acknowledged immediately.
     Finish { agent: usize, task: usize, acknowledged: bool },
     /// An agent executes its next order. If `fails` is set, a CREATE fails.
-    CarryOut { agent: usize, fails: bool },
+    Execute { agent: usize, fails: bool },
     /// An agent reports its orders, or repeats the report from `ago` orders earlier.
     Report { agent: usize, ago: u64 },
     /// An agent shuts down gracefully, or becomes unreachable but keeps running.
-    Leave { agent: usize, in_order: bool },
+    Leave { agent: usize, is_graceful: bool },
     /// An agent re-registers, possibly after a restart.
     Return { agent: usize, restarts: bool, loses_tasks: bool },
     /// An operator marks an agent gone, and one with an empty disk replaces it.
@@ -40,7 +40,7 @@ pub(super) enum Answer {
     Accepted(Vec<String>),
     /// The position of the rejected operation.
     Rejected(usize),
-    OtherBody,
+    KeyReused,
 }
 
 #[derive(Debug, Clone)]
@@ -67,29 +67,31 @@ impl ReferenceStateMachine for Model {
     fn transitions(model: &Self) -> BoxedStrategy<Step> {
         let agent = || 0..AGENTS;
         let key = || prop::option::weighted(0.15, 0u8..6);
-        let fitting = || prop::sample::select(model.fitting());
+        let fitting = || prop::sample::select(model.valid_requests());
         // Prefer operations that are valid, with an occasional arbitrary one.
-        let ask = || prop_oneof![5 => fitting(), 1 => (agent(), asks())];
+        let request = || prop_oneof![5 => fitting(), 1 => (agent(), any_request())];
         prop_oneof![
-            6 => (ask(), key())
-                .prop_map(|(ask, key)| Step::Ask { asks: vec![ask], together: false, key }),
-            1 => (agent(), asks(), key()).prop_map(|(agent, ask, key)| {
-                Step::Ask { asks: vec![(agent, ask)], together: false, key }
+            6 => (request(), key())
+                .prop_map(|(request, key)| {
+                    Step::Submit { requests: vec![request], is_transaction: false, key }
+                }),
+            1 => (agent(), any_request(), key()).prop_map(|(agent, request, key)| {
+                Step::Submit { requests: vec![(agent, request)], is_transaction: false, key }
             }),
             4 => (prop::collection::vec(fitting(), 1..4), key())
-                .prop_map(|(asks, key)| Step::Ask { asks, together: true, key }),
-            1 => (prop::collection::vec(ask(), 1..5), key())
-                .prop_map(|(asks, key)| Step::Ask { asks, together: true, key }),
+                .prop_map(|(requests, key)| Step::Submit { requests, is_transaction: true, key }),
+            1 => (prop::collection::vec(request(), 1..5), key())
+                .prop_map(|(requests, key)| Step::Submit { requests, is_transaction: true, key }),
             6 => (agent(), prop::bool::weighted(0.4))
-                .prop_map(|(agent, fails)| Step::CarryOut { agent, fails }),
+                .prop_map(|(agent, fails)| Step::Execute { agent, fails }),
             2 => (agent(), 0u64..3).prop_map(|(agent, ago)| Step::Report { agent, ago }),
             1 => (agent(), any::<bool>())
-                .prop_map(|(agent, in_order)| Step::Leave { agent, in_order }),
+                .prop_map(|(agent, is_graceful)| Step::Leave { agent, is_graceful }),
             2 => (agent(), any::<bool>(), prop::bool::weighted(0.3)).prop_map(
                 |(agent, restarts, loses_tasks)| Step::Return { agent, restarts, loses_tasks }
             ),
             3 => prop::sample::select(model.launches())
-                .prop_map(|(agent, ask)| Step::Launch { agent, ask }),
+                .prop_map(|(agent, request)| Step::Launch { agent, request }),
             2 => (agent(), 0usize..8, any::<bool>()).prop_map(|(agent, task, acknowledged)| {
                 Step::Finish { agent, task, acknowledged }
             }),
@@ -103,15 +105,15 @@ impl ReferenceStateMachine for Model {
         model.steps += 1;
         model.answer = None;
         match step {
-            Step::Ask { asks, together, key } => {
-                model.answer = Some(model.keyed(asks, *together, *key));
+            Step::Submit { requests, is_transaction, key } => {
+                model.answer = Some(model.keyed(requests, *is_transaction, *key));
             }
-            Step::Launch { agent, ask } => {
+            Step::Launch { agent, request } => {
                 let known = &model.agents[*agent];
-                let fits = known.is_counted && run(&mut known.free(), ask);
+                let fits = known.is_counted && run(&mut known.free(), request);
                 if fits {
                     let id = format!("1-{}.1", model.steps);
-                    model.agents[*agent].orders.push(Order::new(id, ask.clone(), None));
+                    model.agents[*agent].orders.push(Order::new(id, request.clone(), None));
                 }
                 model.answer =
                     Some(if fits { Answer::Accepted(Vec::new()) } else { Answer::Rejected(0) });
@@ -124,18 +126,18 @@ impl ReferenceStateMachine for Model {
                         if *acknowledged { TaskStage::Forgotten } else { TaskStage::Ended };
                 }
             }
-            Step::CarryOut { agent, fails } => model.agents[*agent].carry_out(*fails),
+            Step::Execute { agent, fails } => model.agents[*agent].execute_next(*fails),
             Step::Report { agent, ago: _ } if !model.agents[*agent].is_counted => {}
             Step::Report { agent, ago } => {
                 let agent = &mut model.agents[*agent];
-                let upto = agent.carried_out().saturating_sub(usize::try_from(*ago).unwrap());
+                let upto = agent.executed().saturating_sub(usize::try_from(*ago).unwrap());
                 agent.report(upto);
             }
             Step::Return { agent, restarts, loses_tasks } => {
                 let agent = &mut model.agents[*agent];
                 agent.boots += u64::from(*restarts);
                 agent.is_counted = true;
-                agent.report(agent.carried_out());
+                agent.report(agent.executed());
                 if *loses_tasks {
                     let confirmed = agent.confirmed;
                     for order in &mut agent.orders[..confirmed] {
@@ -143,11 +145,11 @@ impl ReferenceStateMachine for Model {
                     }
                 }
             }
-            Step::Leave { agent, in_order } => model.agents[*agent].leave(*in_order),
+            Step::Leave { agent, is_graceful } => model.agents[*agent].leave(*is_graceful),
             Step::Gone { agent } => {
                 let next = AgentModel::new(AGENTS + model.gone.len());
                 let gone = std::mem::replace(&mut model.agents[*agent], next);
-                model.gone.push(gone.given_up());
+                model.gone.push(gone.into_gone());
             }
             Step::Snapshot => {}
         }
@@ -157,62 +159,70 @@ impl ReferenceStateMachine for Model {
 
 impl Model {
     /// Returns candidate launches, one of which may exceed the free resources.
-    fn launches(&self) -> Vec<(usize, Ask)> {
-        let mut launches = vec![(0, Ask::Launch { name: "cpus", role: "", id: "", amount: 5 })];
+    fn launches(&self) -> Vec<(usize, Request)> {
+        let mut launches = vec![(0, Request::Launch { name: "cpus", role: "", id: "", amount: 5 })];
         for (number, agent) in self.agents.iter().enumerate() {
-            for ((name, role, id), there) in agent.free() {
-                let amount = if id.is_empty() { there.min(2) } else { there };
-                launches.push((number, Ask::Launch { name, role, id, amount }));
+            for ((name, role, id), available) in agent.free() {
+                let amount = if id.is_empty() { available.min(2) } else { available };
+                launches.push((number, Request::Launch { name, role, id, amount }));
             }
         }
         launches
     }
 
     /// Returns operations that are valid on the agents' current resources.
-    fn fitting(&self) -> Vec<(usize, Ask)> {
-        let ask = Ask::Reserve { name: "cpus", role: "web", amount: 1 };
-        let mut fitting = vec![(0, ask)];
+    fn valid_requests(&self) -> Vec<(usize, Request)> {
+        let request = Request::Reserve { name: "cpus", role: "web", amount: 1 };
+        let mut fitting = vec![(0, request)];
         for (number, agent) in self.agents.iter().enumerate().filter(|(_, a)| a.is_counted) {
             let (total, free) = (agent.total(), agent.free());
-            let mut asks = vec![
-                Ask::Reserve { name: "disk", role: "ads", amount: 20 },
-                Ask::Reserve { name: "disk", role: "web", amount: 10 },
-                Ask::Reserve { name: "cpus", role: "ads", amount: 1 },
-                Ask::Unreserve { name: "disk", role: "ads", amount: 5 },
-                Ask::Unreserve { name: "cpus", role: "ads", amount: 1 },
-                Ask::Move { role: "ads", to: "web", amount: 3 },
+            let mut requests = vec![
+                Request::Reserve { name: "disk", role: "ads", amount: 20 },
+                Request::Reserve { name: "disk", role: "web", amount: 10 },
+                Request::Reserve { name: "cpus", role: "ads", amount: 1 },
+                Request::Unreserve { name: "disk", role: "ads", amount: 5 },
+                Request::Unreserve { name: "cpus", role: "ads", amount: 1 },
+                Request::Move { role: "ads", to: "web", amount: 3 },
             ];
             for (role, id) in [("ads", "v1"), ("ads", "v2"), ("web", "v1"), ("web", "v3")] {
                 let size = total.get(&("disk", role, id)).copied().unwrap_or_default();
-                asks.extend([
-                    Ask::Create { role, id, size: 10 },
-                    Ask::Create { role, id, size: 10 },
-                    Ask::Destroy { role, id, size },
-                    Ask::Grow { role, id, size, by: 2 },
-                    Ask::Shrink { role, id, size, by: 1 },
+                requests.extend([
+                    Request::Create { role, id, size: 10 },
+                    Request::Create { role, id, size: 10 },
+                    Request::Destroy { role, id, size },
+                    Request::Grow { role, id, size, by: 2 },
+                    Request::Shrink { role, id, size, by: 1 },
                 ]);
             }
-            asks.retain(|ask| {
-                let is_empty =
-                    matches!(ask, Ask::Destroy { size: 0, .. } | Ask::Grow { size: 0, .. });
+            requests.retain(|request| {
+                let is_empty = matches!(
+                    request,
+                    Request::Destroy { size: 0, .. } | Request::Grow { size: 0, .. }
+                );
                 // A volume in use is not free, but its id is still taken, so check both maps.
-                let fits = run(&mut total.clone(), ask) && run(&mut free.clone(), ask);
-                !is_empty && !ask.is_malformed() && fits
+                let fits = run(&mut total.clone(), request) && run(&mut free.clone(), request);
+                !is_empty && !request.is_malformed() && fits
             });
-            fitting.extend(asks.into_iter().map(|ask| (number, ask)));
+            fitting.extend(requests.into_iter().map(|request| (number, request)));
         }
         fitting
     }
 
-    fn keyed(&mut self, asks: &[(usize, Ask)], together: bool, key: Option<u8>) -> Answer {
-        let named = asks.iter().map(|(agent, ask)| (self.agents[*agent].number, ask));
-        let body = format!("{together} {:?}", named.collect::<Vec<_>>());
+    fn keyed(
+        &mut self,
+        requests: &[(usize, Request)],
+        is_transaction: bool,
+        key: Option<u8>,
+    ) -> Answer {
+        let named = requests.iter().map(|(agent, request)| (self.agents[*agent].number, request));
+        let body = format!("{is_transaction} {:?}", named.collect::<Vec<_>>());
         if let Some((known, answer)) = key.and_then(|key| self.keys.get(&key)) {
-            return if *known == body { answer.clone() } else { Answer::OtherBody };
+            return if *known == body { answer.clone() } else { Answer::KeyReused };
         }
-        let answer = self.decide(asks, together);
+        let answer = self.decide(requests, is_transaction);
         // An absent agent is rejected before the operation is validated.
-        let is_form = |at: usize| asks[at].1.is_malformed() && self.agents[asks[at].0].is_counted;
+        let is_form =
+            |at: usize| requests[at].1.is_malformed() && self.agents[requests[at].0].is_counted;
         let is_kept = !matches!(answer, Answer::Rejected(at) if is_form(at));
         if let Some(key) = key.filter(|_| is_kept) {
             self.keys.insert(key, (body, answer.clone()));
@@ -220,27 +230,27 @@ impl Model {
         answer
     }
 
-    fn decide(&mut self, asks: &[(usize, Ask)], together: bool) -> Answer {
+    fn decide(&mut self, requests: &[(usize, Request)], is_transaction: bool) -> Answer {
         let both = |agent: &AgentModel| (agent.total(), agent.free());
         let mut amounts: Vec<(Amounts, Amounts)> = self.agents.iter().map(both).collect();
         let mut ids = Vec::new();
-        for (at, (agent, ask)) in asks.iter().enumerate() {
+        for (at, (agent, request)) in requests.iter().enumerate() {
             let (total, free) = &mut amounts[*agent];
             if !self.agents[*agent].is_counted {
                 return Answer::Rejected(at);
             }
-            if ask.is_malformed() || !(run(total, ask) && run(free, ask)) {
+            if request.is_malformed() || !(run(total, request) && run(free, request)) {
                 return Answer::Rejected(at);
             }
-            ids.push(if together {
+            ids.push(if is_transaction {
                 format!("1-{}.{}", self.steps, at + 1)
             } else {
                 format!("1-{}", self.steps)
             });
         }
-        for ((agent, ask), id) in asks.iter().zip(&ids) {
-            let transaction = together.then(|| format!("1-{}", self.steps));
-            let order = Order::new(id.clone(), ask.clone(), transaction);
+        for ((agent, request), id) in requests.iter().zip(&ids) {
+            let transaction = is_transaction.then(|| format!("1-{}", self.steps));
+            let order = Order::new(id.clone(), request.clone(), transaction);
             self.agents[*agent].orders.push(order);
         }
         Answer::Accepted(ids)

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 /// A requested operation. Roles are `ads` and `web`; amounts are small, so that operations
 /// conflict.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Ask {
+pub(super) enum Request {
     Reserve {
         name: &'static str,
         role: &'static str,
@@ -54,7 +54,7 @@ pub(super) enum Ask {
     },
 }
 
-impl Ask {
+impl Request {
     /// Returns the verb and arguments of the script line, without agent and operation id.
     pub(super) fn words(&self) -> (&'static str, String) {
         match self {
@@ -91,7 +91,7 @@ impl Ask {
 pub(super) type Amounts = BTreeMap<(&'static str, &'static str, &'static str), i64>;
 
 /// Applies an operation. Returns `false` if it does not fit.
-pub(super) fn run(amounts: &mut Amounts, ask: &Ask) -> bool {
+pub(super) fn run(amounts: &mut Amounts, request: &Request) -> bool {
     let get = |amounts: &Amounts, key| amounts.get(&key).copied().unwrap_or_default();
     let shift = |amounts: &mut Amounts, from, to, amount| {
         if get(amounts, from) < amount {
@@ -102,42 +102,42 @@ pub(super) fn run(amounts: &mut Amounts, ask: &Ask) -> bool {
         amounts.retain(|_, amount| *amount > 0);
         true
     };
-    match *ask {
-        Ask::Reserve { name, role, amount } => {
+    match *request {
+        Request::Reserve { name, role, amount } => {
             shift(amounts, (name, "", ""), (name, role, ""), amount)
         }
-        Ask::Unreserve { name, role, amount } => {
+        Request::Unreserve { name, role, amount } => {
             shift(amounts, (name, role, ""), (name, "", ""), amount)
         }
-        Ask::Move { role, to, amount } => {
+        Request::Move { role, to, amount } => {
             shift(amounts, ("disk", role, ""), ("disk", to, ""), amount)
         }
-        Ask::Create { role, id, size } => {
+        Request::Create { role, id, size } => {
             get(amounts, ("disk", role, id)) == 0
                 && shift(amounts, ("disk", role, ""), ("disk", role, id), size)
         }
-        Ask::Destroy { role, id, size } => {
+        Request::Destroy { role, id, size } => {
             get(amounts, ("disk", role, id)) == size
                 && shift(amounts, ("disk", role, id), ("disk", role, ""), size)
         }
-        Ask::Grow { role, id, size, by } => {
+        Request::Grow { role, id, size, by } => {
             get(amounts, ("disk", role, id)) == size
                 && shift(amounts, ("disk", role, ""), ("disk", role, id), by)
         }
-        Ask::Shrink { role, id, size, by } => {
+        Request::Shrink { role, id, size, by } => {
             get(amounts, ("disk", role, id)) == size
                 && by < size
                 && shift(amounts, ("disk", role, id), ("disk", role, ""), by)
         }
         // A launch changes no amounts. Its resources must exist, and a volume must be used whole.
-        Ask::Launch { name, role, id, amount } => {
-            let there = get(amounts, (name, role, id));
-            if id.is_empty() { there >= amount } else { there == amount }
+        Request::Launch { name, role, id, amount } => {
+            let available = get(amounts, (name, role, id));
+            if id.is_empty() { available >= amount } else { available == amount }
         }
     }
 }
 
-pub(super) fn asks() -> impl Strategy<Value = Ask> {
+pub(super) fn any_request() -> impl Strategy<Value = Request> {
     let role = || prop_oneof![3 => Just("ads"), 1 => Just("web")];
     let name = prop_oneof![1 => Just("cpus"), 3 => Just("disk")];
     let id = || prop_oneof![Just("v1"), Just("v2"), Just("v3")];
@@ -145,14 +145,15 @@ pub(super) fn asks() -> impl Strategy<Value = Ask> {
     let sized = move || (role(), id(), prop_oneof![Just(10i64), Just(11), Just(9), Just(20)]);
     prop_oneof![
         4 => (name.clone(), role(), amount())
-            .prop_map(|(name, role, amount)| Ask::Reserve { name, role, amount }),
+            .prop_map(|(name, role, amount)| Request::Reserve { name, role, amount }),
         2 => (name, role(), amount())
-            .prop_map(|(name, role, amount)| Ask::Unreserve { name, role, amount }),
-        1 => amount().prop_map(|amount| Ask::Move { role: "ads", to: "web", amount }),
-        4 => sized().prop_map(|(role, id, size)| Ask::Create { role, id, size }),
-        2 => sized().prop_map(|(role, id, size)| Ask::Destroy { role, id, size }),
-        2 => (sized(), 1i64..3).prop_map(|((role, id, size), by)| Ask::Grow { role, id, size, by }),
+            .prop_map(|(name, role, amount)| Request::Unreserve { name, role, amount }),
+        1 => amount().prop_map(|amount| Request::Move { role: "ads", to: "web", amount }),
+        4 => sized().prop_map(|(role, id, size)| Request::Create { role, id, size }),
+        2 => sized().prop_map(|(role, id, size)| Request::Destroy { role, id, size }),
+        2 => (sized(), 1i64..3)
+            .prop_map(|((role, id, size), by)| Request::Grow { role, id, size, by }),
         2 => (sized(), 1i64..12)
-            .prop_map(|((role, id, size), by)| Ask::Shrink { role, id, size, by }),
+            .prop_map(|((role, id, size), by)| Request::Shrink { role, id, size, by }),
     ]
 }

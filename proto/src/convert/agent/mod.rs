@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use resources::cluster::message::{
-    AgentInfo, AgentMessage, Fence, MasterMessage, Order, Outcome, Registration, Retry, Settled,
+    AgentInfo, AgentMessage, Fence, MasterMessage, Order, OrderResult, Outcome, Registration, Retry,
 };
 use resources::format::wire::Format;
 use resources::operation::Operation;
@@ -292,8 +292,8 @@ impl TryFrom<wire::AgentInfo> for AgentInfo {
     }
 }
 
-impl From<&Settled> for wire::Settled {
-    fn from(settled: &Settled) -> Self {
+impl From<&OrderResult> for wire::Settled {
+    fn from(settled: &OrderResult) -> Self {
         Self {
             seq: settled.seq.0,
             operation_id: settled.operation_id.to_string(),
@@ -305,7 +305,7 @@ impl From<&Settled> for wire::Settled {
     }
 }
 
-impl TryFrom<wire::Settled> for Settled {
+impl TryFrom<wire::Settled> for OrderResult {
     type Error = InvalidWire;
 
     fn try_from(settled: wire::Settled) -> Result<Self, InvalidWire> {

@@ -8,7 +8,7 @@ use resources::format::wire::Format;
 use resources::operation::Operation;
 use resources::task::{ExecutorInfo, ExecutorName, Launch, StatusUpdate, TaskInfo, TaskReport};
 use resources::types::id::{ExecutorId, FrameworkId, TaskId};
-use resources::types::raw_message::Opaque;
+use resources::types::raw_message::RawMessage;
 use resources::types::role::Role;
 
 use super::{FromMaster, id, wire};
@@ -54,7 +54,7 @@ pub(super) fn launch_from_wire(
         Ok(ExecutorInfo {
             executor_id: id("executor_id", ExecutorId::parse(executor.executor_id))?,
             resources: list_from_wire("executor.resources", executor.resources)?,
-            wire: opaque(&executor.info),
+            wire: raw_message(&executor.info),
         })
     });
     let tasks = launch.tasks.into_iter().map(|task| {
@@ -62,7 +62,7 @@ pub(super) fn launch_from_wire(
             task_id: id("task_id", TaskId::parse(task.task_id))?,
             name: task.name,
             resources: list_from_wire("tasks.resources", task.resources)?,
-            wire: opaque(&task.info),
+            wire: raw_message(&task.info),
         })
     });
     let tasks: Vec<TaskInfo> = tasks.collect::<Result<_, InvalidWire>>()?;
@@ -73,7 +73,7 @@ pub(super) fn launch_from_wire(
         Role::parse(launch.role).map_err(|source| InvalidWire::Role { field: "role", source })?;
     Ok(Operation::Launch(Box::new(Launch {
         framework_id: id("framework_id", FrameworkId::parse(launch.framework_id))?,
-        framework: opaque(&launch.framework),
+        framework: raw_message(&launch.framework),
         role,
         executor: executor.transpose()?,
         is_executor_new: launch.is_executor_new,
@@ -161,15 +161,15 @@ impl TryFrom<wire::ExecutorExit> for ExecutorExit {
     }
 }
 
-pub(super) fn message_to_wire(executor: &ExecutorName, data: &Opaque) -> wire::ExecutorMessage {
+pub(super) fn message_to_wire(executor: &ExecutorName, data: &RawMessage) -> wire::ExecutorMessage {
     wire::ExecutorMessage { executor: Some(executor.into()), data: bytes(data) }
 }
 
 pub(super) fn message_from_wire(
     message: wire::ExecutorMessage,
-) -> Result<(ExecutorName, Opaque), InvalidWire> {
+) -> Result<(ExecutorName, RawMessage), InvalidWire> {
     let executor = message.executor.ok_or(InvalidWire::Absent("executor"))?.try_into()?;
-    Ok((executor, opaque(&message.data)))
+    Ok((executor, raw_message(&message.data)))
 }
 
 pub(super) fn instruction_to_wire(instruction: &Instruction) -> FromMaster {
@@ -218,7 +218,7 @@ pub(super) fn instruction_from_wire(message: FromMaster) -> Result<Instruction, 
         }
         FromMaster::UpdateFramework(update) => Instruction::UpdateFramework {
             framework_id: framework(update.framework_id)?,
-            info: opaque(&update.info),
+            info: raw_message(&update.info),
         },
         FromMaster::AcknowledgeStatus(acknowledged) => Instruction::AcknowledgeStatus {
             framework_id: framework(acknowledged.framework_id)?,
@@ -240,10 +240,10 @@ pub(super) fn instruction_from_wire(message: FromMaster) -> Result<Instruction, 
     })
 }
 
-fn bytes(opaque: &Opaque) -> prost::bytes::Bytes {
+fn bytes(opaque: &RawMessage) -> prost::bytes::Bytes {
     opaque.as_bytes().to_vec().into()
 }
 
-fn opaque(bytes: &[u8]) -> Opaque {
+fn raw_message(bytes: &[u8]) -> RawMessage {
     bytes.to_vec().into()
 }

@@ -10,28 +10,28 @@ use resources::types::id::AgentId;
 use resources::types::role::Role;
 use resources::types::time::Timestamp;
 
-use super::{Listed, Shown, resource, write_time};
+use super::{ListFormat, Render, resource, write_time};
 use crate::convert::attribute;
 use crate::mesos::v1::master::response::get_agents;
 use crate::mesos::v1::{self, agent_info::capability};
-use crate::writer::{Field, Pen};
+use crate::writer::{Field, MessageWriter};
 
 /// The data of a `mesos.v1.AgentInfo`.
 #[derive(Debug)]
-pub struct ShownAgentInfo<'a> {
+pub struct RenderedAgentInfo<'a> {
     /// The agent's id.
     pub id: &'a AgentId,
     /// The info that the agent registered with.
-    pub given: &'a AgentInfo,
+    pub declared: &'a AgentInfo,
     /// The declared resources that the caller may view.
     pub resources: Vec<&'a Resource>,
 }
 
 /// The data of one agent in GET_AGENTS.
 #[derive(Debug)]
-pub struct ShownAgent<'a> {
+pub struct RenderedAgent<'a> {
     /// The agent's info.
-    pub info: ShownAgentInfo<'a>,
+    pub info: RenderedAgentInfo<'a>,
     /// Whether the agent is connected and usable.
     pub active: bool,
     /// Its address in Mesos' form.
@@ -56,7 +56,7 @@ pub struct ShownAgent<'a> {
     pub draining_since: Option<Timestamp>,
 }
 
-impl ShownAgentInfo<'_> {
+impl RenderedAgentInfo<'_> {
     /// Builds the message. Use `append` for long lists.
     #[must_use]
     pub fn message(&self) -> v1::AgentInfo {
@@ -64,12 +64,12 @@ impl ShownAgentInfo<'_> {
     }
 
     /// Appends it as an element of a list.
-    pub fn append(self, listed: Listed<'_>, out: &mut Vec<u8>) {
-        listed.append(iter::once(self), out);
+    pub fn append(self, format: ListFormat<'_>, out: &mut Vec<u8>) {
+        format.append(iter::once(self), out);
     }
 }
 
-impl ShownAgent<'_> {
+impl RenderedAgent<'_> {
     /// Builds the message. Use `append` for long lists.
     #[must_use]
     pub fn message(&self) -> get_agents::Agent {
@@ -77,49 +77,49 @@ impl ShownAgent<'_> {
     }
 
     /// Appends it as an element of a list.
-    pub fn append(self, listed: Listed<'_>, out: &mut Vec<u8>) {
-        listed.append(iter::once(self), out);
+    pub fn append(self, format: ListFormat<'_>, out: &mut Vec<u8>) {
+        format.append(iter::once(self), out);
     }
 }
 
-impl Shown for ShownAgentInfo<'_> {
-    fn write(&self, pen: &mut impl Pen) {
-        pen.text((1, "hostname"), &self.given.hostname);
-        pen.list((3, "resources"), &self.resources, |resource, pen| {
-            resource::write(resource, None, Format::Post, pen);
+impl Render for RenderedAgentInfo<'_> {
+    fn write(&self, writer: &mut impl MessageWriter) {
+        writer.text((1, "hostname"), &self.declared.hostname);
+        writer.list((3, "resources"), &self.resources, |resource, writer| {
+            resource::write(resource, None, Format::Post, writer);
         });
-        let attributes: Vec<_> = self.given.attributes.iter().map(attribute::to_wire).collect();
-        pen.built_list((5, "attributes"), &attributes);
-        pen.id((6, "id"), Some(self.id.as_str()));
-        pen.number((8, "port"), self.given.port.into());
+        let attributes: Vec<_> = self.declared.attributes.iter().map(attribute::to_wire).collect();
+        writer.prebuilt_list((5, "attributes"), &attributes);
+        writer.id((6, "id"), Some(self.id.as_str()));
+        writer.number((8, "port"), self.declared.port.into());
     }
 }
 
-impl Shown for ShownAgent<'_> {
-    fn write(&self, pen: &mut impl Pen) {
-        pen.message((1, "agent_info"), |pen| self.info.write(pen));
-        pen.flag((2, "active"), self.active);
-        pen.text((3, "version"), &self.info.given.version);
-        pen.text((4, "pid"), &self.pid);
-        write_time((5, "registered_time"), Some(self.registered_at), pen);
-        write_time((6, "reregistered_time"), self.reregistered_at, pen);
-        pen.list((7, "total_resources"), &self.total, |resource, pen| {
-            resource::write(resource, None, Format::Endpoint, pen);
+impl Render for RenderedAgent<'_> {
+    fn write(&self, writer: &mut impl MessageWriter) {
+        writer.message((1, "agent_info"), |writer| self.info.write(writer));
+        writer.flag((2, "active"), self.active);
+        writer.text((3, "version"), &self.info.declared.version);
+        writer.text((4, "pid"), &self.pid);
+        write_time((5, "registered_time"), Some(self.registered_at), writer);
+        write_time((6, "reregistered_time"), self.reregistered_at, writer);
+        writer.list((7, "total_resources"), &self.total, |resource, writer| {
+            resource::write(resource, None, Format::Endpoint, writer);
         });
-        write_by_role((8, "allocated_resources"), &self.allocated, pen);
-        write_by_role((9, "offered_resources"), &self.offered, pen);
-        pen.list((10, "capabilities"), self.capabilities, |kind, pen| {
-            pen.enumerator((1, "type"), ((*kind).into(), kind.as_str_name()));
+        write_by_role((8, "allocated_resources"), &self.allocated, writer);
+        write_by_role((9, "offered_resources"), &self.offered, writer);
+        writer.list((10, "capabilities"), self.capabilities, |kind, writer| {
+            writer.enumerator((1, "type"), ((*kind).into(), kind.as_str_name()));
         });
-        pen.flag((12, "deactivated"), self.deactivated);
-        pen.built((13, "drain_info"), self.drain_info.as_ref());
-        write_time((14, "estimated_drain_start_time"), self.draining_since, pen);
+        writer.flag((12, "deactivated"), self.deactivated);
+        writer.prebuilt((13, "drain_info"), self.drain_info.as_ref());
+        write_time((14, "estimated_drain_start_time"), self.draining_since, writer);
     }
 }
 
-fn write_by_role(field: Field, shares: &[(&Role, Resources)], pen: &mut impl Pen) {
+fn write_by_role(field: Field, shares: &[(&Role, Resources)], writer: &mut impl MessageWriter) {
     let all = shares.iter().flat_map(|(role, share)| share.iter().map(|each| (each, *role)));
-    pen.list(field, all, |(resource, role), pen| {
-        resource::write(resource, Some(role), Format::Endpoint, pen);
+    writer.list(field, all, |(resource, role), writer| {
+        resource::write(resource, Some(role), Format::Endpoint, writer);
     });
 }

@@ -16,20 +16,20 @@ pub mod unversioned;
 use prost::Message;
 use resources::types::time::Timestamp;
 
-pub use self::agent::{ShownAgent, ShownAgentInfo};
-pub use self::stored::GivenTask;
+pub use self::agent::{RenderedAgent, RenderedAgentInfo};
+pub use self::stored::EncodedTask;
 pub use self::summary::{Amount, Summary};
-pub use self::task::{ShownTask, ShownTasks};
+pub use self::task::{RenderedTask, RenderedTasks};
 use super::status::time_info;
 use crate::fields::put_sized;
-use crate::writer::{Field, Json, Pen, Wire};
+use crate::writer::{Field, JsonWriter, MessageWriter, ProtobufWriter};
 
 /// Typical encoded size of an element.
-const USUAL_BYTES: usize = 512;
+const TYPICAL_BYTES: usize = 512;
 
 /// The output format for a run of list elements.
 #[derive(Debug, Clone, Copy)]
-pub enum Listed<'a> {
+pub enum ListFormat<'a> {
     /// As JSON, with commas between them.
     Json,
     /// As protobuf: in the field `list` of the message that the fields `within` lead to.
@@ -42,26 +42,26 @@ pub enum Listed<'a> {
 }
 
 /// A value that can be written as a message.
-trait Shown: Sized {
-    fn write(&self, pen: &mut impl Pen);
+trait Render: Sized {
+    fn write(&self, writer: &mut impl MessageWriter);
 
     fn build<M: Message + Default>(&self) -> M {
-        let mut pen = Wire(Vec::with_capacity(USUAL_BYTES));
-        self.write(&mut pen);
-        M::decode(pen.0.as_slice()).expect("the writer produces a valid message")
+        let mut writer = ProtobufWriter(Vec::with_capacity(TYPICAL_BYTES));
+        self.write(&mut writer);
+        M::decode(writer.0.as_slice()).expect("the writer produces a valid message")
     }
 }
 
-impl Listed<'_> {
-    fn append(self, elements: impl ExactSizeIterator<Item: Shown>, out: &mut Vec<u8>) {
+impl ListFormat<'_> {
+    fn append(self, elements: impl ExactSizeIterator<Item: Render>, out: &mut Vec<u8>) {
         match self {
-            Self::Json => Json::append(out, |pen| {
-                elements.for_each(|element| pen.object(|pen| element.write(pen)));
+            Self::Json => JsonWriter::append(out, |writer| {
+                elements.for_each(|element| writer.object(|writer| element.write(writer)));
             }),
-            Self::Wire { within, list } => Wire::append(out, |pen| {
-                pen.within(within, USUAL_BYTES * elements.len(), |pen| {
+            Self::Wire { within, list } => ProtobufWriter::append(out, |writer| {
+                writer.within(within, TYPICAL_BYTES * elements.len(), |writer| {
                     for element in elements {
-                        put_sized(list, USUAL_BYTES, pen, |pen| element.write(pen));
+                        put_sized(list, TYPICAL_BYTES, writer, |writer| element.write(writer));
                     }
                 });
             }),
@@ -73,19 +73,21 @@ impl Listed<'_> {
 fn write_labels<'a>(
     field: Field,
     labels: impl Iterator<Item = (&'a str, Option<&'a str>)>,
-    pen: &mut impl Pen,
+    writer: &mut impl MessageWriter,
 ) {
-    pen.message(field, |pen| {
-        pen.list((1, "labels"), labels, |(key, value), pen| {
-            pen.text((1, "key"), key);
-            pen.optional_text((2, "value"), value);
+    writer.message(field, |writer| {
+        writer.list((1, "labels"), labels, |(key, value), writer| {
+            writer.text((1, "key"), key);
+            writer.optional_text((2, "value"), value);
         });
     });
 }
 
 /// `mesos.v1.TimeInfo`.
-fn write_time(field: Field, at: Option<Timestamp>, pen: &mut impl Pen) {
+fn write_time(field: Field, at: Option<Timestamp>, writer: &mut impl MessageWriter) {
     if let Some(time) = at.map(time_info) {
-        pen.message(field, |pen| pen.number((1, "nanoseconds"), time.nanoseconds.unsigned_abs()));
+        writer.message(field, |writer| {
+            writer.number((1, "nanoseconds"), time.nanoseconds.unsigned_abs())
+        });
     }
 }

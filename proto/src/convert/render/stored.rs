@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use prost::Message;
 use resources::task::status_view::StatusView;
 
-use crate::fields::Contents;
+use crate::fields::DelimitedFields;
 use crate::mesos::v1;
 
 /// An encoded message, starting at its first relevant field.
@@ -21,11 +21,11 @@ impl<'a> Stored<'a> {
     /// Indexes the message, skipping leading fields with numbers below `lowest`.
     #[inline(always)]
     fn of(mut bytes: &'a [u8], lowest: u32) -> Self {
-        let mut rest = Contents(bytes);
+        let mut rest = DelimitedFields(bytes);
         while rest.next().is_some_and(|(number, _)| number < lowest) {
             bytes = rest.0;
         }
-        let bits = Contents(bytes).map(|(number, _)| 1_u32.unbounded_shl(number));
+        let bits = DelimitedFields(bytes).map(|(number, _)| 1_u32.unbounded_shl(number));
         Self { bytes, numbers: bits.fold(0, |all, bit| all | bit) }
     }
 
@@ -36,7 +36,7 @@ impl<'a> Stored<'a> {
 
     #[inline(always)]
     fn content(&self, number: u32) -> Option<&'a [u8]> {
-        if self.has(number) { Contents(self.bytes).at(number) } else { None }
+        if self.has(number) { DelimitedFields(self.bytes).at(number) } else { None }
     }
 
     #[inline(always)]
@@ -52,7 +52,7 @@ impl<'a> Stored<'a> {
 
 /// An encoded `mesos.v1.TaskInfo`.
 #[derive(Debug)]
-pub struct GivenTask<'a>(Stored<'a>);
+pub struct EncodedTask<'a>(Stored<'a>);
 
 /// The `limits` map of a `TaskInfo`.
 #[derive(Message)]
@@ -61,7 +61,7 @@ struct Limits {
     limits: BTreeMap<String, v1::value::Scalar>,
 }
 
-impl<'a> GivenTask<'a> {
+impl<'a> EncodedTask<'a> {
     const EXECUTOR: u32 = 5;
 
     /// Wraps a stored message.
@@ -77,8 +77,8 @@ impl<'a> GivenTask<'a> {
         /// The same field number in `TaskInfo` and `ExecutorInfo`.
         const COMMAND: u32 = 7;
         const USER: u32 = 5;
-        let user = |command: Option<&'a [u8]>| Contents(command?).at(USER);
-        let of_executor = || user(Contents(self.0.content(Self::EXECUTOR)?).at(COMMAND));
+        let user = |command: Option<&'a [u8]>| DelimitedFields(command?).at(USER);
+        let of_executor = || user(DelimitedFields(self.0.content(Self::EXECUTOR)?).at(COMMAND));
         let user = user(self.0.content(COMMAND)).or_else(of_executor);
         str::from_utf8(user?).ok()
     }
@@ -111,9 +111,9 @@ impl<'a> GivenTask<'a> {
 }
 
 /// An encoded `mesos.v1.TaskStatus`.
-pub(super) struct GivenStatus<'a>(Stored<'a>);
+pub(super) struct EncodedStatus<'a>(Stored<'a>);
 
-impl<'a> GivenStatus<'a> {
+impl<'a> EncodedStatus<'a> {
     const LABELS: u32 = 12;
 
     /// Wraps the encoded part of a status.

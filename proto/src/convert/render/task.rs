@@ -10,15 +10,15 @@ use resources::task::status_view::StatusView;
 use resources::types::id::{AgentId, ExecutorId, FrameworkId, TaskId};
 use resources::types::role::Role;
 
-use super::stored::{GivenStatus, GivenTask};
-use super::{Listed, Shown, resource, write_labels, write_time};
+use super::stored::{EncodedStatus, EncodedTask};
+use super::{ListFormat, Render, resource, write_labels, write_time};
 use crate::convert::status::seconds;
 use crate::mesos::v1;
-use crate::writer::{Field, Pen};
+use crate::writer::{Field, MessageWriter};
 
 /// The data of a `mesos.v1.Task`.
 #[derive(Debug, Clone, Copy)]
-pub struct ShownTask<'a> {
+pub struct RenderedTask<'a> {
     /// Shown to users.
     pub name: &'a str,
     /// The task's id.
@@ -42,113 +42,113 @@ pub struct ShownTask<'a> {
 }
 
 /// A sequence of tasks to serialize.
-pub type ShownTasks<'i, 'a> = &'i mut dyn ExactSizeIterator<Item = ShownTask<'a>>;
+pub type RenderedTasks<'i, 'a> = &'i mut dyn ExactSizeIterator<Item = RenderedTask<'a>>;
 
-impl ShownTask<'_> {
+impl RenderedTask<'_> {
     /// Builds the message. Use `append_all` for long lists.
     #[must_use]
     pub fn message(&self) -> v1::Task {
-        Sibling(*self, &RefCell::default()).build()
+        CachedTask(*self, &RefCell::default()).build()
     }
 
     /// Appends the tasks as list elements.
-    pub fn append_all(tasks: ShownTasks<'_, '_>, listed: Listed<'_>, out: &mut Vec<u8>) {
-        let family = RefCell::default();
-        listed.append(tasks.map(|task| Sibling(task, &family)), out);
+    pub fn append_all(tasks: RenderedTasks<'_, '_>, format: ListFormat<'_>, out: &mut Vec<u8>) {
+        let cache = RefCell::default();
+        format.append(tasks.map(|task| CachedTask(task, &cache)), out);
     }
 }
 
 /// Caches the serialized resources of the previous task. Tasks of one service share their resource
 /// list, so the following ones copy the bytes.
 #[derive(Default)]
-pub(super) struct Family<'a> {
-    of: Option<(&'a [Resource], &'a Role)>,
+pub(super) struct ResourceCache<'a> {
+    key: Option<(&'a [Resource], &'a Role)>,
     written: Vec<u8>,
 }
 
-impl<'a> Family<'a> {
+impl<'a> ResourceCache<'a> {
     /// Appends the task's resources from the cache, or else calls `write` and caches its output.
     #[inline(always)]
-    pub(super) fn resources<P: Pen>(
+    pub(super) fn resources<P: MessageWriter>(
         &mut self,
-        task: &ShownTask<'a>,
-        pen: &mut P,
+        task: &RenderedTask<'a>,
+        writer: &mut P,
         write: impl FnOnce(&mut P),
     ) {
-        if self.of.is_some_and(|(list, role)| ptr::eq(list, task.resources) && role == task.role) {
-            return pen.as_mut().extend_from_slice(&self.written);
+        if self.key.is_some_and(|(list, role)| ptr::eq(list, task.resources) && role == task.role) {
+            return writer.as_mut().extend_from_slice(&self.written);
         }
-        let begin = pen.as_mut().len();
-        write(pen);
-        self.of = Some((task.resources, task.role));
-        pen.as_mut()[begin..].clone_into(&mut self.written);
+        let begin = writer.as_mut().len();
+        write(writer);
+        self.key = Some((task.resources, task.role));
+        writer.as_mut()[begin..].clone_into(&mut self.written);
     }
 }
 
 /// A task together with the resource cache.
-struct Sibling<'f, 'a>(ShownTask<'a>, &'f RefCell<Family<'a>>);
+struct CachedTask<'f, 'a>(RenderedTask<'a>, &'f RefCell<ResourceCache<'a>>);
 
-impl Shown for Sibling<'_, '_> {
-    fn write(&self, pen: &mut impl Pen) {
-        let Self(task, family) = self;
-        pen.text((1, "name"), task.name);
-        pen.id((2, "task_id"), Some(task.task_id.as_str()));
-        pen.id((3, "framework_id"), Some(task.framework_id.as_str()));
-        pen.id((4, "executor_id"), task.executor_id.map(ExecutorId::as_str));
-        pen.id((5, "agent_id"), Some(task.agent_id.as_str()));
-        pen.enumerator((6, "state"), state(task.state));
-        family.borrow_mut().resources(task, pen, |pen| {
-            pen.list((7, "resources"), task.resources, |resource, pen| {
-                resource::write(resource, Some(task.role), Format::Post, pen);
+impl Render for CachedTask<'_, '_> {
+    fn write(&self, writer: &mut impl MessageWriter) {
+        let Self(task, cache) = self;
+        writer.text((1, "name"), task.name);
+        writer.id((2, "task_id"), Some(task.task_id.as_str()));
+        writer.id((3, "framework_id"), Some(task.framework_id.as_str()));
+        writer.id((4, "executor_id"), task.executor_id.map(ExecutorId::as_str));
+        writer.id((5, "agent_id"), Some(task.agent_id.as_str()));
+        writer.enumerator((6, "state"), state(task.state));
+        cache.borrow_mut().resources(task, writer, |writer| {
+            writer.list((7, "resources"), task.resources, |resource, writer| {
+                resource::write(resource, Some(task.role), Format::Post, writer);
             });
         });
         if let Some(status) = &task.status {
-            pen.list((8, "statuses"), [status], Shown::write);
-            pen.enumerator((9, "status_update_state"), state(status.state));
+            writer.list((8, "statuses"), [status], Render::write);
+            writer.enumerator((9, "status_update_state"), state(status.state));
             if let Some(uuid) = &status.uuid {
-                pen.bytes((10, "status_update_uuid"), &uuid.0);
+                writer.bytes((10, "status_update_uuid"), &uuid.0);
             }
         }
-        let given = GivenTask::of(task.info);
-        write_given_labels((11, "labels"), given.labels().as_ref(), pen);
-        pen.built((12, "discovery"), given.discovery().as_ref());
-        pen.built((13, "container"), given.container().as_ref());
-        pen.optional_text((14, "user"), given.user());
-        pen.built((15, "health_check"), given.health_check().as_ref());
-        pen.built((16, "kill_policy"), given.kill_policy().as_ref());
-        if let Some(limits) = given.limits() {
-            pen.built_map((17, "limits"), &limits);
+        let encoded = EncodedTask::of(task.info);
+        write_optional_labels((11, "labels"), encoded.labels().as_ref(), writer);
+        writer.prebuilt((12, "discovery"), encoded.discovery().as_ref());
+        writer.prebuilt((13, "container"), encoded.container().as_ref());
+        writer.optional_text((14, "user"), encoded.user());
+        writer.prebuilt((15, "health_check"), encoded.health_check().as_ref());
+        writer.prebuilt((16, "kill_policy"), encoded.kill_policy().as_ref());
+        if let Some(limits) = encoded.limits() {
+            writer.prebuilt_map((17, "limits"), &limits);
         }
     }
 }
 
-impl Shown for StatusView<'_> {
-    fn write(&self, pen: &mut impl Pen) {
-        pen.id((1, "task_id"), Some(self.task_id.as_str()));
-        pen.enumerator((2, "state"), state(self.state));
+impl Render for StatusView<'_> {
+    fn write(&self, writer: &mut impl MessageWriter) {
+        writer.id((1, "task_id"), Some(self.task_id.as_str()));
+        writer.enumerator((2, "state"), state(self.state));
         if !self.data.is_empty() {
-            pen.bytes((3, "data"), self.data);
+            writer.bytes((3, "data"), self.data);
         }
-        pen.optional_text((4, "message"), self.message);
-        pen.id((5, "agent_id"), self.agent_id.map(AgentId::as_str));
-        pen.double((6, "timestamp"), seconds(self.at));
-        pen.id((7, "executor_id"), self.executor_id);
+        writer.optional_text((4, "message"), self.message);
+        writer.id((5, "agent_id"), self.agent_id.map(AgentId::as_str));
+        writer.double((6, "timestamp"), seconds(self.at));
+        writer.id((7, "executor_id"), self.executor_id);
         if let Some(healthy) = self.healthy {
-            pen.flag((8, "healthy"), healthy);
+            writer.flag((8, "healthy"), healthy);
         }
-        pen.enumerator((9, "source"), (self.source.number(), self.source.as_str()));
+        writer.enumerator((9, "source"), (self.source.number(), self.source.as_str()));
         if let Some(reason) = self.reason {
-            pen.enumerator((10, "reason"), (reason.number(), reason.as_str()));
+            writer.enumerator((10, "reason"), (reason.number(), reason.as_str()));
         }
         if let Some(uuid) = &self.uuid {
-            pen.bytes((11, "uuid"), &uuid.0);
+            writer.bytes((11, "uuid"), &uuid.0);
         }
-        let given = GivenStatus::of(self);
-        write_given_labels((12, "labels"), given.labels().as_ref(), pen);
-        pen.built((13, "container_status"), given.container_status().as_ref());
-        write_time((14, "unreachable_time"), self.unreachable_at, pen);
-        pen.built((15, "check_status"), given.check_status().as_ref());
-        pen.built((16, "limitation"), given.limitation().as_ref());
+        let encoded = EncodedStatus::of(self);
+        write_optional_labels((12, "labels"), encoded.labels().as_ref(), writer);
+        writer.prebuilt((13, "container_status"), encoded.container_status().as_ref());
+        write_time((14, "unreachable_time"), self.unreachable_at, writer);
+        writer.prebuilt((15, "check_status"), encoded.check_status().as_ref());
+        writer.prebuilt((16, "limitation"), encoded.limitation().as_ref());
     }
 }
 
@@ -157,8 +157,16 @@ const fn state(state: TaskState) -> (i32, &'static str) {
 }
 
 #[inline(always)]
-fn write_given_labels(field: Field, given: Option<&v1::Labels>, pen: &mut impl Pen) {
-    if let Some(given) = given {
-        write_labels(field, given.labels.iter().map(|it| (&*it.key, it.value.as_deref())), pen);
+fn write_optional_labels(
+    field: Field,
+    encoded: Option<&v1::Labels>,
+    writer: &mut impl MessageWriter,
+) {
+    if let Some(encoded) = encoded {
+        write_labels(
+            field,
+            encoded.labels.iter().map(|it| (&*it.key, it.value.as_deref())),
+            writer,
+        );
     }
 }

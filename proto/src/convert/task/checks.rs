@@ -107,13 +107,13 @@ fn text(field: &'static str, value: &str) -> Result<(), InvalidTask> {
 
 fn secret(secret: &v1::Secret) -> Result<(), InvalidTask> {
     let kind = secret.r#type.and_then(|kind| secret::Type::try_from(kind).ok());
-    let (is_there, field) = match kind {
+    let (is_present, field) = match kind {
         None => (false, "secret.type"),
         Some(secret::Type::Unknown) => return Err(unknown("secret.type")),
         Some(secret::Type::Reference) => (secret.reference.is_some(), "secret.reference"),
         Some(secret::Type::Value) => (secret.value.is_some(), "secret.value"),
     };
-    if is_there { Ok(()) } else { Err(InvalidTask::Missing(field)) }
+    if is_present { Ok(()) } else { Err(InvalidTask::Missing(field)) }
 }
 
 pub(super) fn container(container: &v1::ContainerInfo) -> Result<(), InvalidTask> {
@@ -133,18 +133,18 @@ fn volume(volume: &v1::Volume) -> Result<(), InvalidTask> {
     }
 }
 
-fn volume_source(given: &volume::Source) -> Result<(), InvalidTask> {
-    let kind = given.r#type.and_then(|kind| source::Type::try_from(kind).ok());
+fn volume_source(config: &volume::Source) -> Result<(), InvalidTask> {
+    let kind = config.r#type.and_then(|kind| source::Type::try_from(kind).ok());
     match kind {
         None => Err(InvalidTask::Missing("container.volumes.source.type")),
         Some(source::Type::Unknown) => Err(unknown("container.volumes.source.type")),
         Some(source::Type::SandboxPath) => {
             let field = "container.volumes.source.sandbox_path";
-            sandbox_path(given.sandbox_path.as_ref().ok_or(InvalidTask::Missing(field))?)
+            sandbox_path(config.sandbox_path.as_ref().ok_or(InvalidTask::Missing(field))?)
         }
         Some(source::Type::Secret) => {
             let field = "container.volumes.source.secret";
-            secret(given.secret.as_ref().ok_or(InvalidTask::Missing(field))?)
+            secret(config.secret.as_ref().ok_or(InvalidTask::Missing(field))?)
         }
         // The fields of these sources are not decoded.
         Some(source::Type::DockerVolume | source::Type::HostPath | source::Type::CsiVolume) => {
@@ -153,16 +153,16 @@ fn volume_source(given: &volume::Source) -> Result<(), InvalidTask> {
     }
 }
 
-fn sandbox_path(given: &source::SandboxPath) -> Result<(), InvalidTask> {
-    let kind = given.r#type.and_then(|kind| sandbox_path::Type::try_from(kind).ok());
+fn sandbox_path(config: &source::SandboxPath) -> Result<(), InvalidTask> {
+    let kind = config.r#type.and_then(|kind| sandbox_path::Type::try_from(kind).ok());
     match kind {
         None => Err(InvalidTask::Missing("sandbox_path.type")),
         Some(sandbox_path::Type::Unknown) => Err(unknown("sandbox_path.type")),
         Some(sandbox_path::Type::Self_ | sandbox_path::Type::Parent) => {
-            let leaves = given.path.starts_with('/') || given.path.split('/').any(|p| p == "..");
-            match leaves {
+            let escapes = config.path.starts_with('/') || config.path.split('/').any(|p| p == "..");
+            match escapes {
                 true => {
-                    let (field, value) = ("sandbox_path.path", given.path.clone());
+                    let (field, value) = ("sandbox_path.path", config.path.clone());
                     Err(InvalidTask::Value { field, value })
                 }
                 false => Ok(()),

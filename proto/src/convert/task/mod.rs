@@ -23,7 +23,7 @@ pub use rules::InvalidTask;
 
 /// The framework, agent and role of the accepted offers.
 #[derive(Debug, Clone, Copy)]
-pub struct Under<'a> {
+pub struct LaunchContext<'a> {
     /// The accepting framework.
     pub framework_id: &'a FrameworkId,
     /// The agent of the offers.
@@ -34,7 +34,7 @@ pub struct Under<'a> {
 
 /// A requested task, not yet validated.
 #[derive(Debug, Clone, PartialEq)]
-pub struct AskedTask {
+pub struct RequestedTask {
     /// The task's id.
     pub task_id: TaskId,
     /// The message without resources and executor.
@@ -42,12 +42,12 @@ pub struct AskedTask {
     /// The task's resources, with allocation roles.
     pub resources: Vec<Resource>,
     /// The custom executor, if any.
-    pub executor: Option<AskedExecutor>,
+    pub executor: Option<RequestedExecutor>,
 }
 
 /// A requested executor, not yet validated.
 #[derive(Debug, Clone, PartialEq)]
-pub struct AskedExecutor {
+pub struct RequestedExecutor {
     /// The message without resources.
     pub message: v1::ExecutorInfo,
     /// The executor's own resources, with allocation roles.
@@ -63,19 +63,22 @@ pub fn id_from_wire(wire: &v1::TaskInfo) -> Result<TaskId, InvalidWire> {
     id.map_err(|source| InvalidWire::Id { field: "task_id", source })
 }
 
-impl AskedTask {
+impl RequestedTask {
     /// Converts a task. The allocation role defaults to that of the offers, and the executor's
     /// framework to the accepting one.
     ///
     /// # Errors
     /// Fails if the id or a resource is invalid.
-    pub fn from_wire(mut wire: v1::TaskInfo, under: &Under<'_>) -> Result<Self, InvalidWire> {
+    pub fn from_wire(
+        mut wire: v1::TaskInfo,
+        context: &LaunchContext<'_>,
+    ) -> Result<Self, InvalidWire> {
         let resources = std::mem::take(&mut wire.resources);
         let executor = wire.executor.take();
         Ok(Self {
             task_id: id_from_wire(&wire)?,
-            resources: allocated("resources", resources, under.role)?,
-            executor: executor.map(|e| AskedExecutor::from_wire(e, under)).transpose()?,
+            resources: allocated("resources", resources, context.role)?,
+            executor: executor.map(|e| RequestedExecutor::from_wire(e, context)).transpose()?,
             message: wire,
         })
     }
@@ -99,20 +102,23 @@ impl AskedTask {
             resources: unallocated(resources),
             wire: message.encode_to_vec().into(),
         };
-        (task, executor.and_then(AskedExecutor::into_domain))
+        (task, executor.and_then(RequestedExecutor::into_domain))
     }
 }
 
-impl AskedExecutor {
+impl RequestedExecutor {
     /// Converts an executor.
     ///
     /// # Errors
     /// Fails if a resource is invalid.
-    pub fn from_wire(mut wire: v1::ExecutorInfo, under: &Under<'_>) -> Result<Self, InvalidWire> {
+    pub fn from_wire(
+        mut wire: v1::ExecutorInfo,
+        context: &LaunchContext<'_>,
+    ) -> Result<Self, InvalidWire> {
         let resources = std::mem::take(&mut wire.resources);
-        let own = v1::FrameworkId { value: under.framework_id.to_string() };
+        let own = v1::FrameworkId { value: context.framework_id.to_string() };
         wire.framework_id.get_or_insert(own);
-        let resources = allocated("executor.resources", resources, under.role)?;
+        let resources = allocated("executor.resources", resources, context.role)?;
         Ok(Self { resources, message: wire })
     }
 

@@ -6,13 +6,13 @@ use std::collections::BTreeSet;
 use resources::resource::Resource;
 use resources::resource::value::Scalar;
 use resources::task::rules;
-use resources::task::rules::InvalidUse;
+use resources::task::rules::InvalidTaskResources;
 use resources::types::id::{AgentId, ExecutorId, FrameworkId, InvalidId, TaskId};
 use resources::types::truncate;
 use thiserror::Error;
 
 use super::unsupported::{self, RunBy};
-use super::{AskedExecutor, AskedTask, Under, checks};
+use super::{LaunchContext, RequestedExecutor, RequestedTask, checks};
 use crate::mesos::v1;
 use crate::mesos::v1::{container_info, executor_info};
 
@@ -30,7 +30,7 @@ pub enum InvalidTask {
     #[error("Executor has an invalid ID: {0}")]
     ExecutorId(#[source] InvalidId),
     #[error("Task '{0}' stands twice in its group")]
-    TwiceInGroup(TaskId),
+    DuplicateInGroup(TaskId),
     #[error("Expecting '{0}' to be present")]
     Missing(&'static str),
     #[error("'{field}' must not be set {why}")]
@@ -53,16 +53,16 @@ pub enum InvalidTask {
     #[error("'{field}' has {bytes} bytes, more than {DATA_BYTES_MAX}")]
     DataTooLong { field: &'static str, bytes: usize },
     #[error(transparent)]
-    Use(#[from] InvalidUse),
+    Use(#[from] InvalidTaskResources),
 }
 
-impl AskedTask {
+impl RequestedTask {
     /// Validates a task of a LAUNCH and its executor.
     ///
     /// # Errors
     /// Returns the first violation.
-    pub fn check(&self, under: &Under<'_>) -> Result<(), InvalidTask> {
-        self.check_alone(under)?;
+    pub fn check(&self, context: &LaunchContext<'_>) -> Result<(), InvalidTask> {
+        self.check_common(context)?;
         if self.executor.is_some() == self.message.command.is_some() {
             return Err(InvalidTask::CommandXorExecutor);
         }
@@ -80,17 +80,17 @@ impl AskedTask {
         if executor.message.command.is_none() {
             return Err(InvalidTask::Missing("executor.command"));
         }
-        executor.check_alone(under)?;
+        executor.check_common(context)?;
         rules::together(self.resources.iter().chain(&executor.resources))?;
         unsupported::executor(&executor.message)?;
         unsupported::task(&self.message, RunBy::Executor)
     }
 
     /// Checks the rules common to all tasks.
-    fn check_alone(&self, under: &Under<'_>) -> Result<(), InvalidTask> {
+    fn check_common(&self, context: &LaunchContext<'_>) -> Result<(), InvalidTask> {
         let task = &self.message;
-        if task.agent_id.value != under.agent_id.as_str() {
-            let (given, offered) = (task.agent_id.value.clone(), under.agent_id.clone());
+        if task.agent_id.value != context.agent_id.as_str() {
+            let (given, offered) = (task.agent_id.value.clone(), context.agent_id.clone());
             return Err(InvalidTask::OtherAgent { given, offered });
         }
         let grace = task.kill_policy.as_ref().and_then(|policy| policy.grace_period.as_ref());
@@ -98,40 +98,44 @@ impl AskedTask {
         not_negative("max_completion_time", task.max_completion_time.as_ref())?;
         task.check.as_ref().map_or(Ok(()), checks::check)?;
         task.health_check.as_ref().map_or(Ok(()), checks::health_check)?;
-        rules::task(&self.resources, under.role)?;
+        rules::task(&self.resources, context.role)?;
         task.command.as_ref().map_or(Ok(()), checks::command)?;
         task.container.as_ref().map_or(Ok(()), checks::container)?;
         limits(task, &self.resources)?;
-        short_data("data", task.data.as_deref())
+        check_data_size("data", task.data.as_deref())
     }
 }
 
-impl AskedExecutor {
+impl RequestedExecutor {
     fn kind(&self) -> Option<executor_info::Type> {
         executor_info::Type::try_from(self.message.r#type?).ok()
     }
 
     /// Checks the rules common to all executors.
-    fn check_alone(&self, under: &Under<'_>) -> Result<(), InvalidTask> {
+    fn check_common(&self, context: &LaunchContext<'_>) -> Result<(), InvalidTask> {
         let executor = &self.message;
         ExecutorId::parse(executor.executor_id.value.as_str()).map_err(InvalidTask::ExecutorId)?;
         let given = executor.framework_id.as_ref().map_or("", |id| id.value.as_str());
-        if given != under.framework_id.as_str() {
-            let (given, own) = (given.to_owned(), under.framework_id.clone());
+        if given != context.framework_id.as_str() {
+            let (given, own) = (given.to_owned(), context.framework_id.clone());
             return Err(InvalidTask::OtherFramework { given, own });
         }
         not_negative("shutdown_grace_period", executor.shutdown_grace_period.as_ref())?;
-        rules::executor(&self.resources, under.role)?;
+        rules::executor(&self.resources, context.role)?;
         executor.command.as_ref().map_or(Ok(()), checks::command)?;
         executor.container.as_ref().map_or(Ok(()), checks::container)?;
-        short_data("executor.data", executor.data.as_deref())
+        check_data_size("executor.data", executor.data.as_deref())
     }
 
     /// Validates a task group and its executor.
     ///
     /// # Errors
     /// Returns the first violation.
-    pub fn check_group(&self, tasks: &[AskedTask], under: &Under<'_>) -> Result<(), InvalidTask> {
+    pub fn check_group(
+        &self,
+        tasks: &[RequestedTask],
+        context: &LaunchContext<'_>,
+    ) -> Result<(), InvalidTask> {
         match self.kind() {
             None => return Err(InvalidTask::Missing("executor.type")),
             Some(executor_info::Type::Unknown) => {
@@ -147,15 +151,15 @@ impl AskedExecutor {
             }
             Some(executor_info::Type::Default | executor_info::Type::Custom) => {}
         }
-        self.check_alone(under)?;
+        self.check_common(context)?;
         rules::group_executor(&self.resources)?;
         let mut names = BTreeSet::new();
         for task in tasks {
             if !names.insert(&task.task_id) {
-                return Err(InvalidTask::TwiceInGroup(task.task_id.clone()));
+                return Err(InvalidTask::DuplicateInGroup(task.task_id.clone()));
             }
-            task.check_alone(under)?;
-            of_group(task)?;
+            task.check_common(context)?;
+            check_group_task(task)?;
         }
         let all = self.resources.iter().chain(tasks.iter().flat_map(|task| &task.resources));
         rules::together(all)?;
@@ -166,7 +170,7 @@ impl AskedExecutor {
 }
 
 /// Checks the rules specific to tasks in a group.
-fn of_group(task: &AskedTask) -> Result<(), InvalidTask> {
+fn check_group_task(task: &RequestedTask) -> Result<(), InvalidTask> {
     let why = "on a task of a group";
     if task.executor.is_some() {
         return Err(InvalidTask::Forbidden { field: "executor", why });
@@ -194,7 +198,7 @@ fn not_negative(
     }
 }
 
-fn short_data(field: &'static str, data: Option<&[u8]>) -> Result<(), InvalidTask> {
+fn check_data_size(field: &'static str, data: Option<&[u8]>) -> Result<(), InvalidTask> {
     match data.map_or(0, <[u8]>::len) {
         bytes if bytes > DATA_BYTES_MAX => Err(InvalidTask::DataTooLong { field, bytes }),
         _ => Ok(()),

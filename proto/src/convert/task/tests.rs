@@ -34,27 +34,27 @@ fn executor(more: &Value) -> Value {
     executor
 }
 
-fn asked(wire: &Value) -> Result<AskedTask, InvalidWire> {
+fn requested(wire: &Value) -> Result<RequestedTask, InvalidWire> {
     let (framework_id, agent_id, role) = ids();
-    let under = Under { framework_id: &framework_id, agent_id: &agent_id, role: &role };
+    let context = LaunchContext { framework_id: &framework_id, agent_id: &agent_id, role: &role };
     let message: v1::TaskInfo = json::decode(wire.to_string().as_bytes()).unwrap();
-    AskedTask::from_wire(message, &under)
+    RequestedTask::from_wire(message, &context)
 }
 
-fn judged(wire: &Value) -> Result<(), InvalidTask> {
+fn validate(wire: &Value) -> Result<(), InvalidTask> {
     let (framework_id, agent_id, role) = ids();
-    let under = Under { framework_id: &framework_id, agent_id: &agent_id, role: &role };
-    asked(wire).unwrap().check(&under)
+    let context = LaunchContext { framework_id: &framework_id, agent_id: &agent_id, role: &role };
+    requested(wire).unwrap().check(&context)
 }
 
 #[track_caller]
 fn good(more: Value) {
-    assert_eq!(judged(&task(&more)), Ok(()), "{more}");
+    assert_eq!(validate(&task(&more)), Ok(()), "{more}");
 }
 
 #[track_caller]
 fn bad(more: Value, text: &str) {
-    let error = judged(&task(&more)).expect_err(&more.to_string()).to_string();
+    let error = validate(&task(&more)).expect_err(&more.to_string()).to_string();
     assert!(error.contains(text), "{more}: {error}");
 }
 
@@ -76,7 +76,7 @@ fn tasks_alone() {
 }
 
 #[test]
-fn checks_have_the_part_of_their_type() {
+fn checks_need_the_field_of_their_type() {
     good(json!({"check": {"type": "COMMAND", "command": {"command": {"value": "x"}}}}));
     bad(json!({"check": {}}), "check.type");
     bad(json!({"check": {"type": "UNKNOWN"}}), "check.type");
@@ -115,7 +115,7 @@ fn commands_and_containers() {
 }
 
 #[test]
-fn limits_lie_above_requests() {
+fn limits_must_cover_requests() {
     let limits = |name: &str, value: Value| json!({"limits": {name: {"value": value}}});
     bad(limits("cpus", json!(1.0)), "'limits' is not supported");
     good(limits("mem", json!("Infinity")));
@@ -138,9 +138,9 @@ fn executors_of_tasks() {
 }
 
 #[test]
-fn groups_stand_or_fall_together() {
+fn task_groups_are_validated_as_a_whole() {
     let (framework_id, agent_id, role) = ids();
-    let under = Under { framework_id: &framework_id, agent_id: &agent_id, role: &role };
+    let context = LaunchContext { framework_id: &framework_id, agent_id: &agent_id, role: &role };
     let sized = json!([scalar("cpus", 0.1), scalar("mem", 32.0), scalar("disk", 10.0)]);
     let group = |more: Value, tasks: &[Value]| {
         let mut wire =
@@ -149,9 +149,10 @@ fn groups_stand_or_fall_together() {
             wire[key] = value.clone();
         }
         let message: v1::ExecutorInfo = json::decode(wire.to_string().as_bytes()).unwrap();
-        let executor = AskedExecutor::from_wire(message, &under).unwrap();
-        let tasks: Vec<AskedTask> = tasks.iter().map(|wire| asked(&task(wire)).unwrap()).collect();
-        executor.check_group(&tasks, &under)
+        let executor = RequestedExecutor::from_wire(message, &context).unwrap();
+        let tasks: Vec<RequestedTask> =
+            tasks.iter().map(|wire| requested(&task(wire)).unwrap()).collect();
+        executor.check_group(&tasks, &context)
     };
     let second = json!({"task_id": {"value": "t2"}});
     assert_eq!(group(json!({}), &[json!({}), second]), Ok(()));
@@ -212,14 +213,14 @@ fn unsupported_container_fields_are_refused_by_name() {
         let mut container = json!({"type": "MESOS"});
         container[key] = value;
         let more = json!({ "container": container });
-        assert_eq!(unsupported_field(judged(&task(&more))), field);
+        assert_eq!(unsupported_field(validate(&task(&more))), field);
         let on_executor = task(&json!({"command": null, "executor": executor(&more)}));
-        assert_eq!(unsupported_field(judged(&on_executor)), field);
+        assert_eq!(unsupported_field(validate(&on_executor)), field);
         let mut on_its_task = task(&json!({"command": null, "executor": executor(&json!({}))}));
         on_its_task["container"] = container;
         match is_forwarded {
-            true => assert_eq!(judged(&on_its_task), Ok(()), "{field}"),
-            false => assert_eq!(unsupported_field(judged(&on_its_task)), field),
+            true => assert_eq!(validate(&on_its_task), Ok(()), "{field}"),
+            false => assert_eq!(unsupported_field(validate(&on_its_task)), field),
         }
     }
     good(json!({"container": {"type": "MESOS", "mesos": {}, "network_infos": [{}]}}));
@@ -257,7 +258,7 @@ fn unsupported_check_fields_are_refused_by_name() {
         (json!({"health_check": {"type": "TCP", "tcp": ipv6}}), "health_check.tcp.protocol"),
         (json!({"health_check": {"type": "HTTP", "http": ipv6}}), "health_check.http.protocol"),
     ] {
-        assert_eq!(unsupported_field(judged(&task(&more))), field);
+        assert_eq!(unsupported_field(validate(&task(&more))), field);
     }
     let mut same_user = health(&as_user);
     same_user["command"] = as_user;
@@ -265,11 +266,11 @@ fn unsupported_check_fields_are_refused_by_name() {
 }
 
 #[test]
-fn the_message_travels_without_resources() {
+fn stored_message_has_no_resources() {
     let executor = executor(&json!({"resources": [scalar("mem", 32.0)], "data": "AAE="}));
     let labels = json!({"labels": [{"key": "k"}]});
     let wire = task(&json!({"command": null, "executor": executor, "labels": labels}));
-    let asked = asked(&wire).unwrap();
+    let asked = requested(&wire).unwrap();
     let ads = Role::parse("ads").unwrap();
     assert_eq!(asked.resources[0].allocation_role.as_deref(), Some(&ads));
     let (task, executor) = asked.into_domain();
@@ -288,7 +289,7 @@ fn the_message_travels_without_resources() {
 
 #[test]
 fn users_of_tasks() {
-    let user = |more: Value| asked(&task(&more)).unwrap().user().map(str::to_owned);
+    let user = |more: Value| requested(&task(&more)).unwrap().user().map(str::to_owned);
     assert_eq!(user(json!({})), None);
     assert_eq!(user(json!({"command": {"value": "x", "user": "u"}})).as_deref(), Some("u"));
     let executor = executor(&json!({"command": {"value": "x", "user": "e"}}));

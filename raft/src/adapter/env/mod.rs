@@ -51,7 +51,7 @@ pub trait Network: Send + Sync + 'static {
     ///
     /// # Errors
     /// `ConnectionRefused` if nothing listens, which is taken as proof that the process died.
-    fn knock(&self, address: String) -> BoxFuture<'static, io::Result<Box<dyn Socket>>> {
+    fn probe(&self, address: String) -> BoxFuture<'static, io::Result<Box<dyn Socket>>> {
         self.connect(address)
     }
 }
@@ -60,7 +60,7 @@ pub trait Network: Send + Sync + 'static {
 pub type Addresses = dyn Fn() -> Vec<String> + Send + Sync;
 
 /// A connection from another master.
-pub struct Accepted {
+pub struct AcceptedConnection {
     /// The connection's byte stream.
     pub socket: Box<dyn Socket>,
     /// Whether the caller is a known master. Unknown callers cannot take part in consensus.
@@ -80,8 +80,13 @@ pub trait Listener: Send + Sync + 'static {
     ///
     /// # Errors
     /// See [`Self::accept`].
-    fn accept_known<'a>(&'a self, _known: &'a Addresses) -> BoxFuture<'a, io::Result<Accepted>> {
-        Box::pin(async move { Ok(Accepted { socket: self.accept().await?, is_known: true }) })
+    fn accept_known<'a>(
+        &'a self,
+        _known: &'a Addresses,
+    ) -> BoxFuture<'a, io::Result<AcceptedConnection>> {
+        Box::pin(
+            async move { Ok(AcceptedConnection { socket: self.accept().await?, is_known: true }) },
+        )
     }
     /// Returns the bound address.
     ///
@@ -101,7 +106,7 @@ pub trait Disk: Send + Sync + 'static {
     ///
     /// # Errors
     /// Any I/O error.
-    fn holds_data(&self, path: &Path) -> io::Result<bool>;
+    fn has_content(&self, path: &Path) -> io::Result<bool>;
     /// Opens a file with an exclusive lock, creating it if needed.
     ///
     /// # Errors
@@ -138,7 +143,7 @@ pub trait Disk: Send + Sync + 'static {
     }
     /// Returns the duration of a small synced write, if known. Real disks are measured at each
     /// start.
-    fn known_sync(&self) -> Option<Duration> {
+    fn known_sync_latency(&self) -> Option<Duration> {
         None
     }
 }
@@ -231,9 +236,9 @@ impl Environment {
 /// An executor for simulations that runs everything as tasks of the current runtime. It is
 /// deterministic, and its tasks end with the simulated host.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct InTasks;
+pub struct TaskExecutor;
 
-impl Executor for InTasks {
+impl Executor for TaskExecutor {
     fn spawn_writer(&self, _name: &str, writer: BoxFuture<'static, ()>) -> io::Result<()> {
         tokio::spawn(writer);
         Ok(())

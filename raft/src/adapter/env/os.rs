@@ -68,7 +68,7 @@ impl Disk for OsDisk {
         DirBuilder::new().recursive(true).mode(DIRECTORY_MODE).create(dir)?;
         sync_parent(dir)
     }
-    fn holds_data(&self, path: &Path) -> io::Result<bool> {
+    fn has_content(&self, path: &Path) -> io::Result<bool> {
         match fs::metadata(path) {
             Ok(metadata) => Ok(metadata.len() > 0),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
@@ -97,13 +97,13 @@ impl Disk for OsDisk {
         fs::remove_file(path)
     }
     fn free_bytes(&self, dir: &Path) -> io::Result<Option<u64>> {
-        let room = rustix::fs::statvfs(dir)?;
-        Ok(Some(room.f_bavail.saturating_mul(room.f_frsize)))
+        let stats = rustix::fs::statvfs(dir)?;
+        Ok(Some(stats.f_bavail.saturating_mul(stats.f_frsize)))
     }
     fn reserve(&self, path: &Path, bytes: u64) -> io::Result<()> {
         let file = private_file().truncate(true).open(path)?;
-        let made = rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, bytes);
-        made.or_else(|error| {
+        let allocated = rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, bytes);
+        allocated.or_else(|error| {
             fs::remove_file(path)?;
             Err(error.into())
         })
@@ -201,7 +201,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn accepted_sockets_send_small_writes_at_once() {
+    async fn accepted_sockets_have_tcp_nodelay() {
         let listener = OsListener(TcpListener::bind("127.0.0.1:0").await.unwrap());
         let address = listener.local_address().unwrap();
         let (accepted, connected) =

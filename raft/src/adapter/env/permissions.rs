@@ -11,7 +11,7 @@ pub(super) const DIRECTORY_MODE: u32 = 0o700;
 const STICKY: u32 = 0o1000;
 
 /// Name prefixes of a master's files.
-const OWN: [&str; 7] =
+const FILE_PREFIXES: [&str; 7] =
     ["raft-", "trail-", "headroom", "quarantine", "recovery", "sync-test", "dismissed"];
 
 /// Restricts the master's files in `dir`, and `dir` itself unless it is shared: an agent's tasks
@@ -21,7 +21,8 @@ pub(super) fn restrict(dir: &Path) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
         let name = entry.file_name();
-        let is_own = OWN.iter().any(|own| name.as_encoded_bytes().starts_with(own.as_bytes()));
+        let is_own =
+            FILE_PREFIXES.iter().any(|own| name.as_encoded_bytes().starts_with(own.as_bytes()));
         if is_own && entry.file_type()?.is_file() {
             set_mode(&entry.path(), FILE_MODE);
         } else if name != "lost+found" {

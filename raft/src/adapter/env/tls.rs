@@ -12,7 +12,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinSet;
 
-use super::{Accepted, Addresses, BoxFuture, Listener, Network, Socket};
+use super::{AcceptedConnection, Addresses, BoxFuture, Listener, Network, Socket};
 
 /// Maximum number of established connections waiting for `accept`.
 const READY_MAX: usize = 64;
@@ -47,7 +47,7 @@ impl Network for TlsNetwork {
         let (tls, address) = (self.tls.clone(), address.to_owned());
         Box::pin(async move {
             let bind = async move { TcpListener::bind(address).await };
-            let listener = elsewhere(&self.threads, bind).await?;
+            let listener = run_on(&self.threads, bind).await?;
             let local_address = listener.local_addr()?;
             let (ready, accepted) = mpsc::channel(READY_MAX);
             let mut accepting = JoinSet::new();
@@ -72,14 +72,14 @@ impl Network for TlsNetwork {
                 stream.set_nodelay(true)?;
                 tls.connect(stream, ::tls::host(&address)).await?.park()
             };
-            let stream = elsewhere(&threads, connecting).await?.unpark()?;
+            let stream = run_on(&threads, connecting).await?.unpark()?;
             Ok(Box::new(stream) as Box<dyn Socket>)
         })
     }
 }
 
 /// Runs a job on another runtime. Dropping the future cancels the job.
-async fn elsewhere<T: Send + 'static>(
+async fn run_on<T: Send + 'static>(
     threads: &Handle,
     job: impl Future<Output = io::Result<T>> + Send + 'static,
 ) -> io::Result<T> {
@@ -99,7 +99,7 @@ async fn accept(listener: TcpListener, tls: Tls, ready: mpsc::Sender<Ready>) {
         tokio::select! {
             accepted = listener.accept(), if handshakes.len() < HANDSHAKES_MAX => match accepted {
                 Ok((stream, peer)) => {
-                    handshakes.spawn(shake(stream, peer, tls.clone(), ready.clone()));
+                    handshakes.spawn(handshake(stream, peer, tls.clone(), ready.clone()));
                 }
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept a peer connection");
@@ -112,7 +112,7 @@ async fn accept(listener: TcpListener, tls: Tls, ready: mpsc::Sender<Ready>) {
     }
 }
 
-async fn shake(stream: TcpStream, peer: SocketAddr, tls: Tls, ready: mpsc::Sender<Ready>) {
+async fn handshake(stream: TcpStream, peer: SocketAddr, tls: Tls, ready: mpsc::Sender<Ready>) {
     if let Err(error) = stream.set_nodelay(true) {
         tracing::debug!(%peer, %error, "cannot set TCP_NODELAY");
     }
@@ -146,7 +146,10 @@ impl Listener for TlsListener {
     fn accept(&self) -> BoxFuture<'_, io::Result<Box<dyn Socket>>> {
         Box::pin(async move { Ok(Box::new(self.next().await?.0) as Box<dyn Socket>) })
     }
-    fn accept_known<'a>(&'a self, known: &'a Addresses) -> BoxFuture<'a, io::Result<Accepted>> {
+    fn accept_known<'a>(
+        &'a self,
+        known: &'a Addresses,
+    ) -> BoxFuture<'a, io::Result<AcceptedConnection>> {
         Box::pin(async move {
             loop {
                 let (stream, peer) = self.next().await?;
@@ -154,9 +157,9 @@ impl Listener for TlsListener {
                 let mut hosts: Vec<&str> = addresses.iter().map(|it| ::tls::host(it)).collect();
                 hosts.sort_unstable();
                 hosts.dedup();
-                let is_known = self.tls.admits(&stream, peer, &hosts);
+                let is_known = self.tls.verify_peer(&stream, peer, &hosts);
                 if is_known || self.signs_only_masters {
-                    return Ok(Accepted { socket: Box::new(stream), is_known });
+                    return Ok(AcceptedConnection { socket: Box::new(stream), is_known });
                 }
             }
         })

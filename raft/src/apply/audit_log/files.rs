@@ -19,13 +19,13 @@ use crate::snapshot::store::Checksum;
 pub(super) const COUNT: usize = 8;
 const MAGIC: &[u8] = b"holdfast trail 1\n";
 /// Length of the file header.
-const BEGIN_BYTES: usize = MAGIC.len() + 8;
+const HEADER_BYTES: usize = MAGIC.len() + 8;
 /// Offset of the first entry.
-const BEGIN: u64 = BEGIN_BYTES as u64;
+const FIRST_OFFSET: u64 = HEADER_BYTES as u64;
 /// Bytes of an entry's length and checksum.
-const HEAD: usize = 8;
+const ENTRY_HEADER_BYTES: usize = 8;
 /// Bytes of an entry's index, digest and batch length.
-const FIXED: usize = 44;
+const FIXED_FIELD_BYTES: usize = 44;
 
 /// An entry to write.
 pub(super) struct Frame {
@@ -50,7 +50,7 @@ pub(super) struct Files {
     bytes_max: u64,
     ring: Option<Ring>,
     /// Whether a failure was logged and no write has succeeded since.
-    is_told: bool,
+    is_failure_logged: bool,
 }
 
 #[derive(Default)]
@@ -72,16 +72,22 @@ struct Slot {
 
 impl Files {
     pub(super) fn new(disk: Arc<dyn Disk>, dir: PathBuf, bytes_max: u64) -> Self {
-        Self { disk, dir, bytes_max: bytes_max / COUNT as u64, ring: None, is_told: false }
+        Self {
+            disk,
+            dir,
+            bytes_max: bytes_max / COUNT as u64,
+            ring: None,
+            is_failure_logged: false,
+        }
     }
 
     /// Appends entries. Logs only the first of consecutive failures.
-    pub(super) fn keep(&mut self, frames: &[Frame], is_durable: bool) {
+    pub(super) fn append_or_warn(&mut self, frames: &[Frame], is_durable: bool) {
         match self.append(frames, is_durable) {
-            Ok(()) => self.is_told = false,
-            Err(error) if !self.is_told => {
+            Ok(()) => self.is_failure_logged = false,
+            Err(error) if !self.is_failure_logged => {
                 tracing::warn!(%error, "cannot write the audit log; it will have a gap");
-                self.is_told = true;
+                self.is_failure_logged = true;
             }
             Err(_) => {}
         }
@@ -97,10 +103,10 @@ impl Files {
             if frame.index <= ring.last {
                 continue;
             }
-            let is_full = ring.end + bytes.len() as u64 >= bytes_max.max(BEGIN + 1);
+            let is_full = ring.end + bytes.len() as u64 >= bytes_max.max(FIRST_OFFSET + 1);
             if ring.slots[ring.newest].is_none() || is_full {
                 ring.write(&std::mem::take(&mut bytes))?;
-                ring.turn(disk.as_ref(), &dir, frame.index)?;
+                ring.rotate(disk.as_ref(), &dir, frame.index)?;
             }
             frame.write_to(&mut bytes);
             ring.last = frame.index;
@@ -116,14 +122,14 @@ impl Files {
     pub(super) fn read(&mut self, age: usize) -> io::Result<Option<Vec<u8>>> {
         let slots = self.ring()?.by_age();
         let Some(slot) = slots.get(age) else { return Ok(None) };
-        let length = slot.file.len()?.saturating_sub(BEGIN);
+        let length = slot.file.len()?.saturating_sub(FIRST_OFFSET);
         let mut bytes = vec![0; usize::try_from(length).unwrap_or(usize::MAX)];
-        slot.file.read(BEGIN, &mut bytes)?;
+        slot.file.read(FIRST_OFFSET, &mut bytes)?;
         Ok(Some(bytes))
     }
 
     /// Returns the first index of each file, newest file first.
-    pub(super) fn begins(&mut self) -> io::Result<Vec<LogIndex>> {
+    pub(super) fn first_indexes(&mut self) -> io::Result<Vec<LogIndex>> {
         Ok(self.ring()?.by_age().iter().map(|slot| LogIndex(slot.first)).collect())
     }
 
@@ -139,15 +145,15 @@ impl Files {
 impl Ring {
     fn open(disk: &dyn Disk, dir: &std::path::Path) -> io::Result<Self> {
         let mut ring = Self::default();
-        for place in 0..COUNT {
-            let path = dir.join(name(place));
-            if !disk.holds_data(&path)? {
+        for slot_number in 0..COUNT {
+            let path = dir.join(name(slot_number));
+            if !disk.has_content(&path)? {
                 continue;
             }
             let file = open(disk, &path)?;
-            let mut head = [0; BEGIN_BYTES];
+            let mut head = [0; HEADER_BYTES];
             // A crash interrupted the creation of this file.
-            if file.len()? < BEGIN {
+            if file.len()? < FIRST_OFFSET {
                 continue;
             }
             file.read(0, &mut head)?;
@@ -155,19 +161,23 @@ impl Ring {
             let first = u64::from_be_bytes(
                 first.try_into().expect("the header has 8 bytes after the magic"),
             );
-            ring.slots[place] = Some(Slot { file, first });
+            ring.slots[slot_number] = Some(Slot { file, first });
             let newest = ring.slots[ring.newest].as_ref();
             if newest.is_none_or(|newest| first >= newest.first) {
-                ring.newest = place;
+                ring.newest = slot_number;
             }
         }
         if let Some(slot) = &ring.slots[ring.newest] {
-            let mut bytes = vec![0; usize::try_from(slot.file.len()? - BEGIN).unwrap_or_default()];
-            slot.file.read(BEGIN, &mut bytes)?;
-            ring.end = BEGIN;
+            let mut bytes =
+                vec![0; usize::try_from(slot.file.len()? - FIRST_OFFSET).unwrap_or_default()];
+            slot.file.read(FIRST_OFFSET, &mut bytes)?;
+            ring.end = FIRST_OFFSET;
             for frame in frames(&bytes) {
                 ring.last = frame.index;
-                ring.end += (HEAD + FIXED + frame.batch.len() + frame.responses.len()) as u64;
+                ring.end += (ENTRY_HEADER_BYTES
+                    + FIXED_FIELD_BYTES
+                    + frame.batch.len()
+                    + frame.responses.len()) as u64;
             }
             ring.last = ring.last.max(slot.first.saturating_sub(1));
             // Drop a torn tail, so that it cannot follow the next entries.
@@ -193,7 +203,7 @@ impl Ring {
     }
 
     /// Starts a new file, replacing the oldest.
-    fn turn(&mut self, disk: &dyn Disk, dir: &std::path::Path, first: u64) -> io::Result<()> {
+    fn rotate(&mut self, disk: &dyn Disk, dir: &std::path::Path, first: u64) -> io::Result<()> {
         if let Some(full) = &self.slots[self.newest] {
             full.file.sync_data()?;
             self.newest = (self.newest + 1) % COUNT;
@@ -205,16 +215,16 @@ impl Ring {
         file.set_len(0)?;
         file.write(0, &[MAGIC, &first.to_be_bytes()].concat())?;
         self.slots[self.newest] = Some(Slot { file, first });
-        self.end = BEGIN;
+        self.end = FIRST_OFFSET;
         Ok(())
     }
 }
 
 impl Frame {
     fn write_to(&self, bytes: &mut Vec<u8>) {
-        let length = FIXED + self.batch.len() + self.responses.len();
+        let length = FIXED_FIELD_BYTES + self.batch.len() + self.responses.len();
         let batch = u32::try_from(self.batch.len()).expect("batches are bounded");
-        let begin = bytes.len() + HEAD;
+        let begin = bytes.len() + ENTRY_HEADER_BYTES;
         bytes.extend(u32::try_from(length).expect("responses are bounded").to_be_bytes());
         bytes.extend([0; 4]);
         bytes.extend(self.index.to_be_bytes());
@@ -247,8 +257,8 @@ pub(super) fn frames(mut bytes: &[u8]) -> impl Iterator<Item = FrameRef<'_>> {
     })
 }
 
-fn name(place: usize) -> String {
-    format!("trail-{place}")
+fn name(slot_number: usize) -> String {
+    format!("trail-{slot_number}")
 }
 
 fn open(disk: &dyn Disk, path: &std::path::Path) -> io::Result<Box<dyn File>> {

@@ -26,29 +26,29 @@ use crate::snapshot::store::Checksum;
 /// Interval of the background writes.
 const WRITE_INTERVAL: Duration = Duration::from_millis(200);
 /// Maximum queued bytes. Further entries are dropped, which breaks the chain.
-const WAITING_BYTES_MAX: usize = 64 << 20;
+const QUEUE_BYTES_MAX: usize = 64 << 20;
 
 /// A node's audit log, or `None` if disabled. Clones share the same log.
 #[derive(Clone)]
-pub(crate) struct Trail(Option<Arc<Shared>>);
+pub(crate) struct AuditLog(Option<Arc<Shared>>);
 
 struct Shared {
-    waiting: Mutex<Waiting>,
+    queue: Mutex<Queue>,
     files: Arc<Mutex<Files>>,
     executor: Arc<dyn Executor>,
     /// Keeps the writes in queue order.
-    turn: tokio::sync::Mutex<()>,
+    write_lock: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
-struct Waiting {
+struct Queue {
     frames: Vec<Frame>,
     bytes: usize,
 }
 
 /// An entry of the audit log.
 #[derive(Debug, Clone)]
-pub struct Recorded<C, R> {
+pub struct AuditEntry<C, R> {
     /// Index in the Raft log.
     pub index: LogIndex,
     /// The applied commands.
@@ -59,7 +59,7 @@ pub struct Recorded<C, R> {
 
 /// A range of the audit log whose digest chain is intact.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Stretch {
+pub struct AuditRange {
     /// Index of the first entry.
     pub first: LogIndex,
     /// Index of the last entry.
@@ -70,7 +70,7 @@ pub struct Stretch {
 
 /// Returns the digest after an entry: SHA-256 over the previous digest, the encoded batch and the
 /// encoded responses. It is equal on all replicas at the same index, and is stored in snapshots.
-pub(crate) fn link(previous: &Checksum, batch: &[u8], responses: &[u8]) -> Checksum {
+pub(crate) fn chain_digest(previous: &Checksum, batch: &[u8], responses: &[u8]) -> Checksum {
     let mut hash = Sha256::new();
     hash.update(previous);
     hash.update(batch);
@@ -78,33 +78,38 @@ pub(crate) fn link(previous: &Checksum, batch: &[u8], responses: &[u8]) -> Check
     hash.finalize().into()
 }
 
-impl Trail {
+impl AuditLog {
     /// Returns a disabled audit log.
-    pub(crate) const fn off() -> Self {
+    pub(crate) const fn disabled() -> Self {
         Self(None)
     }
 
     /// Creates the audit log of a work directory, limited to `bytes_max`; 0 disables it.
     pub(crate) fn new(environment: &Environment, dir: &Path, bytes_max: u64) -> Self {
         if bytes_max == 0 {
-            return Self::off();
+            return Self::disabled();
         }
         let files = Files::new(environment.disk.clone(), dir.to_owned(), bytes_max);
         Self(Some(Arc::new(Shared {
-            waiting: Mutex::default(),
+            queue: Mutex::default(),
             files: Arc::new(Mutex::new(files)),
             executor: environment.executor.clone(),
-            turn: tokio::sync::Mutex::default(),
+            write_lock: tokio::sync::Mutex::default(),
         })))
     }
 
     /// Queues an applied entry. Entries that are already on disk are skipped when writing.
-    pub(crate) fn note(&self, index: u64, before: Checksum, (batch, responses): (&Bytes, Vec<u8>)) {
+    pub(crate) fn append(
+        &self,
+        index: u64,
+        before: Checksum,
+        (batch, responses): (&Bytes, Vec<u8>),
+    ) {
         let Some(shared) = &self.0 else { return };
-        let mut waiting = shared.waiting.lock();
-        if waiting.bytes < WAITING_BYTES_MAX {
-            waiting.bytes += batch.len() + responses.len();
-            waiting.frames.push(Frame { index, before, batch: batch.clone(), responses });
+        let mut queue = shared.queue.lock();
+        if queue.bytes < QUEUE_BYTES_MAX {
+            queue.bytes += batch.len() + responses.len();
+            queue.frames.push(Frame { index, before, batch: batch.clone(), responses });
         }
     }
 
@@ -128,45 +133,45 @@ impl Trail {
     pub(crate) async fn read<M: Machine>(
         &self,
         age: usize,
-    ) -> io::Result<Option<Vec<Recorded<M::Command, M::Response>>>> {
+    ) -> io::Result<Option<Vec<AuditEntry<M::Command, M::Response>>>> {
         let Some(shared) = &self.0 else { return Ok(None) };
         shared.write(false).await;
-        shared.on_files(move |files| files.read(age)?.map(|b| decode::<M>(&b)).transpose()).await
+        shared.with_files(move |files| files.read(age)?.map(|b| decode::<M>(&b)).transpose()).await
     }
 
     /// Returns the first index of each file, newest file first.
-    pub(crate) async fn begins(&self) -> io::Result<Vec<LogIndex>> {
+    pub(crate) async fn first_indexes(&self) -> io::Result<Vec<LogIndex>> {
         let Some(shared) = &self.0 else { return Ok(Vec::new()) };
         shared.write(false).await;
-        shared.on_files(Files::begins).await
+        shared.with_files(Files::first_indexes).await
     }
 
     /// Returns the intact ranges up to `upto`, oldest first.
-    pub(crate) async fn verify(&self, upto: LogIndex) -> io::Result<Vec<Stretch>> {
+    pub(crate) async fn verify(&self, upto: LogIndex) -> io::Result<Vec<AuditRange>> {
         let Some(shared) = &self.0 else { return Ok(Vec::new()) };
         shared.write(false).await;
-        shared.on_files(move |files| stretches(files, upto)).await
+        shared.with_files(move |files| intact_ranges(files, upto)).await
     }
 }
 
 impl Shared {
     async fn write(&self, is_durable: bool) {
-        let _turn = self.turn.lock().await;
+        let _guard = self.write_lock.lock().await;
         let frames = {
-            let mut waiting = self.waiting.lock();
-            waiting.bytes = 0;
-            std::mem::take(&mut waiting.frames)
+            let mut queue = self.queue.lock();
+            queue.bytes = 0;
+            std::mem::take(&mut queue.frames)
         };
         if frames.is_empty() && !is_durable {
             return;
         }
         let files = self.files.clone();
-        let job = Box::new(move || files.lock().keep(&frames, is_durable));
+        let job = Box::new(move || files.lock().append_or_warn(&frames, is_durable));
         self.executor.blocking(job).await;
     }
 
     /// Runs a job on the files in a thread that may block.
-    async fn on_files<T: Send + 'static>(
+    async fn with_files<T: Send + 'static>(
         &self,
         job: impl FnOnce(&mut Files) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
@@ -182,36 +187,36 @@ impl Shared {
 ///
 /// # Errors
 /// Any I/O error, or `ResourceBusy` if a master has the files open.
-pub fn verify_trail(work_dir: &Path) -> io::Result<Vec<Stretch>> {
+pub fn verify_audit_log(work_dir: &Path) -> io::Result<Vec<AuditRange>> {
     let mut files = Files::new(Environment::os().disk, work_dir.to_owned(), 1);
-    stretches(&mut files, LogIndex(u64::MAX))
+    intact_ranges(&mut files, LogIndex(u64::MAX))
 }
 
-fn decode<M: Machine>(bytes: &[u8]) -> io::Result<Vec<Recorded<M::Command, M::Response>>> {
+fn decode<M: Machine>(bytes: &[u8]) -> io::Result<Vec<AuditEntry<M::Command, M::Response>>> {
     let corrupt = |error: String| io::Error::new(io::ErrorKind::InvalidData, error);
-    let recorded = files::frames(bytes).map(|frame| {
-        Ok(Recorded {
+    let entries = files::frames(bytes).map(|frame| {
+        Ok(AuditEntry {
             index: LogIndex(frame.index),
             batch: codec::decode_batch(frame.batch).map_err(|error| corrupt(error.to_string()))?,
             responses: rmp_serde::from_slice(frame.responses)
                 .map_err(|error| corrupt(error.to_string()))?,
         })
     });
-    recorded.collect()
+    entries.collect()
 }
 
-fn stretches(files: &mut Files, upto: LogIndex) -> io::Result<Vec<Stretch>> {
-    let mut found: Vec<Stretch> = Vec::new();
+fn intact_ranges(files: &mut Files, upto: LogIndex) -> io::Result<Vec<AuditRange>> {
+    let mut found: Vec<AuditRange> = Vec::new();
     for age in (0..files::COUNT).rev() {
         let Some(bytes) = files.read(age)? else { continue };
         for frame in files::frames(&bytes).take_while(|frame| frame.index <= upto.0) {
             let (index, digest) =
-                (LogIndex(frame.index), link(&frame.before, frame.batch, frame.responses));
+                (LogIndex(frame.index), chain_digest(&frame.before, frame.batch, frame.responses));
             match found.last_mut() {
-                Some(stretch) if stretch.digest == frame.before => {
-                    (stretch.last, stretch.digest) = (index, digest);
+                Some(range) if range.digest == frame.before => {
+                    (range.last, range.digest) = (index, digest);
                 }
-                Some(_) | None => found.push(Stretch { first: index, last: index, digest }),
+                Some(_) | None => found.push(AuditRange { first: index, last: index, digest }),
             }
         }
     }

@@ -8,19 +8,19 @@ use crate::log::storage_tests::Sum;
 use crate::machine::Batch;
 
 /// An audit log and its digest chain, driven as `apply` drives them.
-struct Rig {
+struct Fixture {
     dir: TempDir,
     bytes_max: u64,
-    trail: Trail,
+    audit_log: AuditLog,
     digest: Checksum,
     index: u64,
 }
 
-impl Rig {
+impl Fixture {
     fn new(bytes_max: u64) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let trail = Trail::new(&Environment::os(), dir.path(), bytes_max);
-        Self { dir, bytes_max, trail, digest: [0; 32], index: 0 }
+        let audit_log = AuditLog::new(&Environment::os(), dir.path(), bytes_max);
+        Self { dir, bytes_max, audit_log, digest: [0; 32], index: 0 }
     }
 
     /// Applies a batch that adds a number. Odd indexes stand for entries without a batch.
@@ -29,76 +29,76 @@ impl Rig {
         let batch = codec::encode_batch(&Batch { at, wall: at, commands: vec![number] });
         let responses = codec::pack(&[number]);
         self.index += 2;
-        let digest = link(&self.digest, &batch, &responses);
-        self.trail.note(self.index, self.digest, (&batch, responses));
+        let digest = chain_digest(&self.digest, &batch, &responses);
+        self.audit_log.append(self.index, self.digest, (&batch, responses));
         self.digest = digest;
     }
 
     /// Reopens the audit log, as a restarted process does.
     fn restart(&mut self) {
-        self.trail = Trail::off();
-        self.trail = Trail::new(&Environment::os(), self.dir.path(), self.bytes_max);
+        self.audit_log = AuditLog::disabled();
+        self.audit_log = AuditLog::new(&Environment::os(), self.dir.path(), self.bytes_max);
     }
 
     async fn verify(&self) -> Vec<(u64, u64, bool)> {
-        let found = self.trail.verify(LogIndex(u64::MAX)).await.unwrap();
-        let told = |s: &Stretch| (s.first.0, s.last.0, s.digest == self.digest);
-        found.iter().map(told).collect()
+        let found = self.audit_log.verify(LogIndex(u64::MAX)).await.unwrap();
+        let summarize = |s: &AuditRange| (s.first.0, s.last.0, s.digest == self.digest);
+        found.iter().map(summarize).collect()
     }
 }
 
 #[tokio::test]
-async fn record_goes_on_after_a_restart() {
-    let mut rig = Rig::new(1 << 20);
-    (1..=3).for_each(|number| rig.add(number));
-    rig.trail.sync().await;
-    let (digest, index) = (rig.digest, rig.index);
-    rig.restart();
+async fn audit_log_continues_after_a_restart() {
+    let mut fixture = Fixture::new(1 << 20);
+    (1..=3).for_each(|number| fixture.add(number));
+    fixture.audit_log.sync().await;
+    let (digest, index) = (fixture.digest, fixture.index);
+    fixture.restart();
     // A restarted node reapplies everything after its snapshot.
-    (rig.digest, rig.index) = ([0; 32], 0);
-    (1..=4).for_each(|number| rig.add(number));
-    assert_eq!(rig.verify().await, [(2, 8, true)]);
-    let upto = rig.trail.verify(LogIndex(index)).await.unwrap();
+    (fixture.digest, fixture.index) = ([0; 32], 0);
+    (1..=4).for_each(|number| fixture.add(number));
+    assert_eq!(fixture.verify().await, [(2, 8, true)]);
+    let upto = fixture.audit_log.verify(LogIndex(index)).await.unwrap();
     assert_eq!((upto[0].last.0, upto[0].digest), (index, digest));
-    let read = rig.trail.read::<Sum>(0).await.unwrap().unwrap();
+    let read = fixture.audit_log.read::<Sum>(0).await.unwrap().unwrap();
     let commands: Vec<u64> = read.iter().flat_map(|entry| entry.batch.commands.clone()).collect();
     assert_eq!(commands, [1, 2, 3, 4]);
-    assert!(rig.trail.read::<Sum>(1).await.unwrap().is_none());
+    assert!(fixture.audit_log.read::<Sum>(1).await.unwrap().is_none());
 }
 
 #[tokio::test]
-async fn oldest_entries_make_room() {
-    let mut rig = Rig::new(8 << 10);
+async fn oldest_entries_are_dropped() {
+    let mut fixture = Fixture::new(8 << 10);
     for number in 0..500 {
-        rig.add(number);
+        fixture.add(number);
         if number % 7 == 0 {
-            rig.trail.sync().await;
+            fixture.audit_log.sync().await;
         }
     }
-    let found = rig.verify().await;
+    let found = fixture.verify().await;
     assert_eq!(found.len(), 1, "{found:?}");
     let (first, last, is_whole) = found[0];
     assert!(first > 2 && last == 1_000 && is_whole, "{found:?}");
-    rig.restart();
-    assert_eq!(rig.verify().await, found);
+    fixture.restart();
+    assert_eq!(fixture.verify().await, found);
 }
 
 #[tokio::test]
 async fn changes_and_gaps_break_the_chain() {
-    let mut rig = Rig::new(1 << 20);
-    (1..=3).for_each(|number| rig.add(number));
-    rig.trail.sync().await;
+    let mut fixture = Fixture::new(1 << 20);
+    (1..=3).for_each(|number| fixture.add(number));
+    fixture.audit_log.sync().await;
     // Simulate a gap: the node installed the leader's snapshot and skipped an entry.
-    let before = rig.index;
-    rig.trail = Trail::off();
-    rig.add(4);
-    rig.restart();
-    rig.add(5);
-    assert_eq!(rig.verify().await, [(2, before, false), (before + 4, before + 4, true)]);
+    let before = fixture.index;
+    fixture.audit_log = AuditLog::disabled();
+    fixture.add(4);
+    fixture.restart();
+    fixture.add(5);
+    assert_eq!(fixture.verify().await, [(2, before, false), (before + 4, before + 4, true)]);
 
     // Tamper with the first entry and fix its CRC.
-    rig.restart();
-    let path = rig.dir.path().join("trail-0");
+    fixture.restart();
+    let path = fixture.dir.path().join("trail-0");
     let mut bytes = std::fs::read(&path).unwrap();
     let length = u32::from_be_bytes(bytes[25..29].try_into().unwrap()) as usize;
     let first = 33..33 + length;
@@ -106,5 +106,5 @@ async fn changes_and_gaps_break_the_chain() {
     let checksum = crc32fast::hash(&bytes[first]).to_be_bytes();
     bytes[29..33].copy_from_slice(&checksum);
     std::fs::write(&path, bytes).unwrap();
-    assert_eq!(rig.verify().await.len(), 3, "the first entry is a range of its own");
+    assert_eq!(fixture.verify().await.len(), 3, "the first entry is a range of its own");
 }

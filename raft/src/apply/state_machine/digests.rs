@@ -9,32 +9,32 @@ use tokio::sync::oneshot;
 
 use resources::types::id::LogIndex;
 
-use super::{Cell, StateMachine, index_of};
+use super::{AppliedState, StateMachine, index_of};
 use crate::adapter::types::LogId;
-use crate::health::quarantine::{Diverged, Quarantine};
+use crate::health::quarantine::{Divergence, Quarantine};
 use crate::log::store::LogStore;
 use crate::machine::{Chunk, Machine};
-use crate::snapshot::store::{Checksum, Coverage, Image};
+use crate::snapshot::store::{Checksum, Coverage, SnapshotHandle};
 
 /// A snapshot of the state at one entry.
-pub(crate) struct Taken<M: Machine> {
-    covers: Coverage,
-    frozen: M::Frozen,
+pub(crate) struct CapturedState<M: Machine> {
+    coverage: Coverage,
+    snapshot: M::Snapshot,
 }
 
 /// The result of requesting a snapshot at an index.
 pub(crate) enum Capture<M: Machine> {
-    Taken(Taken<M>),
+    Ready(CapturedState<M>),
     /// The snapshot arrives once the entry is applied.
-    Later(oneshot::Receiver<Taken<M>>),
+    Pending(oneshot::Receiver<CapturedState<M>>),
     /// The state is past the entry, or quarantined.
-    Passed,
+    Unavailable,
 }
 
 /// A snapshot request that waits for its entry to be applied.
-pub(super) struct Armed<M: Machine> {
+pub(super) struct PendingCapture<M: Machine> {
     index: u64,
-    taken: oneshot::Sender<Taken<M>>,
+    sender: oneshot::Sender<CapturedState<M>>,
 }
 
 /// A replica's digests at one entry.
@@ -49,29 +49,29 @@ pub(crate) struct Digests {
 
 impl Digests {
     /// Describes how these digests differ from `other`, taken at the same entry.
-    pub(crate) fn against(&self, other: &Self) -> Diverged {
+    pub(crate) fn divergence_from(&self, other: &Self) -> Divergence {
         let (ours, theirs) = match self.chain == other.chain {
             true => (self.state, other.state),
             false => (self.chain, other.chain),
         };
-        Diverged { index: LogIndex(self.at.index), ours, theirs }
+        Divergence { index: LogIndex(self.at.index), ours, theirs }
     }
 }
 
-impl<M: Machine> Cell<M> {
-    fn take(&self) -> Taken<M> {
-        Taken { covers: self.at.clone(), frozen: self.machine.freeze() }
+impl<M: Machine> AppliedState<M> {
+    fn capture_now(&self) -> CapturedState<M> {
+        CapturedState { coverage: self.position.clone(), snapshot: self.machine.snapshot() }
     }
 
     /// Fulfils the pending request if its entry was just applied, and drops it if the entry was
     /// skipped.
-    pub(super) fn take_armed(&mut self) {
-        let at = index_of(self.at.last).0;
-        if let Some(armed) = self.armed.take_if(|armed| armed.index <= at)
-            && armed.index == at
+    pub(super) fn complete_pending_capture(&mut self) {
+        let at = index_of(self.position.last).0;
+        if let Some(pending) = self.pending_capture.take_if(|pending| pending.index <= at)
+            && pending.index == at
         {
             // The requester may have dropped the receiver.
-            drop(armed.taken.send(self.take()));
+            drop(pending.sender.send(self.capture_now()));
         }
     }
 }
@@ -83,56 +83,60 @@ impl<M: Machine> StateMachine<M> {
 
     /// Requests a snapshot of the state right after entry `index`. Replaces any pending request.
     pub(crate) fn capture(&self, index: LogIndex) -> Capture<M> {
-        let mut cell = self.shared.cell.lock();
-        let at = index_of(cell.at.last);
+        let mut cell = self.shared.state.lock();
+        let at = index_of(cell.position.last);
         if cell.is_quarantined || at > index {
-            return Capture::Passed;
+            return Capture::Unavailable;
         }
-        if at == index && cell.at.last.is_some() {
-            return Capture::Taken(cell.take());
+        if at == index && cell.position.last.is_some() {
+            return Capture::Ready(cell.capture_now());
         }
-        let (taken, later) = oneshot::channel();
-        cell.armed = Some(Armed { index: index.0, taken });
-        Capture::Later(later)
+        let (sender, later) = oneshot::channel();
+        cell.pending_capture = Some(PendingCapture { index: index.0, sender });
+        Capture::Pending(later)
     }
 
     /// Computes the digests of a captured state in a blocking thread.
-    pub(crate) async fn digests(&self, taken: Taken<M>) -> io::Result<Option<Digests>> {
-        let Taken { covers, frozen } = taken;
-        let Some(at) = covers.last else { return Ok(None) };
-        let state = self.blocking(move || whole::<M>(&frozen)).await?;
-        Ok(Some(Digests { at, chain: covers.digest, state }))
+    pub(crate) async fn digests(&self, taken: CapturedState<M>) -> io::Result<Option<Digests>> {
+        let CapturedState { coverage, snapshot } = taken;
+        let Some(at) = coverage.last else { return Ok(None) };
+        let state = self.blocking(move || state_digest::<M>(&snapshot)).await?;
+        Ok(Some(Digests { at, chain: coverage.digest, state }))
     }
 
     /// Modifies the machine outside the log, for fault injection.
-    pub(crate) fn damage(&self, fault: impl FnOnce(&mut M)) {
-        fault(&mut self.shared.cell.lock().machine);
+    pub(crate) fn corrupt(&self, fault: impl FnOnce(&mut M)) {
+        fault(&mut self.shared.state.lock().machine);
     }
 
     /// Quarantines the state: stops applying entries and closes the sink.
-    pub(crate) fn condemn(&self, found: Diverged) {
+    pub(crate) fn enter_quarantine(&self, found: Divergence) {
         {
-            let mut cell = self.shared.cell.lock();
-            (cell.is_quarantined, cell.sink, cell.armed) = (true, None, None);
+            let mut cell = self.shared.state.lock();
+            (cell.is_quarantined, cell.sink, cell.pending_capture) = (true, None, None);
         }
         self.shared.quarantine.begin(found);
     }
 
     /// Replaces the state with the leader's snapshot and replays the later entries onto it. The
     /// snapshot must cover everything that was applied here when it was requested.
-    pub(crate) async fn rebuild(&self, image: Image, log: &mut LogStore<M>) -> io::Result<()> {
+    pub(crate) async fn rebuild(
+        &self,
+        image: SnapshotHandle,
+        log: &mut LogStore<M>,
+    ) -> io::Result<()> {
         let snapshots = self.shared.snapshots.clone();
-        let built = self.blocking(move || -> io::Result<Cell<M>> {
+        let built = self.blocking(move || -> io::Result<AppliedState<M>> {
             let chunks: Vec<Chunk> = image.read_all()?;
-            let machine = M::thaw(chunks.iter().cloned())
+            let machine = M::from_chunks(chunks.iter().cloned())
                 .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
-            let head = snapshots.replace(image.head.covers, chunks.into_iter())?;
-            Ok(Cell::new(machine, head.covers))
+            let head = snapshots.replace(image.head.coverage, chunks.into_iter())?;
+            Ok(AppliedState::new(machine, head.coverage))
         });
         let mut fresh = built.await??;
         loop {
-            let upto = index_of(self.shared.cell.lock().at.last).0;
-            let from = index_of(fresh.at.last).0 + 1;
+            let upto = index_of(self.shared.state.lock().position.last).0;
+            let from = index_of(fresh.position.last).0 + 1;
             let entries = match from <= upto {
                 true => log.try_get_log_entries(from..=upto).await?,
                 false => Vec::new(),
@@ -143,11 +147,11 @@ impl<M: Machine> StateMachine<M> {
             for entry in &entries {
                 fresh.apply(entry).map_err(io::Error::other)?;
             }
-            let mut cell = self.shared.cell.lock();
+            let mut cell = self.shared.state.lock();
             // If more entries were applied meanwhile, the next iteration replays them.
-            let at = index_of(cell.at.last).0;
-            if at <= index_of(fresh.at.last).0 {
-                let last = fresh.at.last;
+            let at = index_of(cell.position.last).0;
+            if at <= index_of(fresh.position.last).0 {
+                let last = fresh.position.last;
                 *cell = fresh;
                 drop(cell);
                 self.shared.applied.send_replace(last);
@@ -158,9 +162,9 @@ impl<M: Machine> StateMachine<M> {
     }
 }
 
-fn whole<M: Machine>(frozen: &M::Frozen) -> Checksum {
+fn state_digest<M: Machine>(snapshot: &M::Snapshot) -> Checksum {
     let mut hash = Sha256::new();
-    for Chunk(bytes) in M::chunks(frozen) {
+    for Chunk(bytes) in M::chunks(snapshot) {
         hash.update((bytes.len() as u64).to_be_bytes());
         hash.update(&bytes);
     }

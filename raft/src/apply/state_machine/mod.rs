@@ -21,13 +21,13 @@ use crate::adapter::env::{Environment, Executor, FatalHook};
 use crate::adapter::types::{
     CommittedLeaderId, Entry, LogId, Peer, SnapshotMeta, StoredMembership, Types,
 };
-use crate::apply::audit_log::Trail;
+use crate::apply::audit_log::AuditLog;
 use crate::apply::{audit_log, levels};
 use crate::error::{FatalError, StartError};
 use crate::health::quarantine::Quarantine;
 use crate::log::database::corrupt;
 use crate::machine::{AppliedBatch, Chunk, Machine};
-use crate::snapshot::store::{Checksum, Coverage, Image, SnapshotStore, Source};
+use crate::snapshot::store::{Checksum, Coverage, SnapshotHandle, SnapshotSource, SnapshotStore};
 
 pub(crate) use digests::{Capture, Digests};
 
@@ -37,26 +37,26 @@ pub(crate) struct StateMachine<M: Machine> {
 }
 
 struct Shared<M: Machine> {
-    cell: Mutex<Cell<M>>,
+    state: Mutex<AppliedState<M>>,
     applied: watch::Sender<Option<LogId>>,
     snapshots: Arc<SnapshotStore>,
-    trail: Trail,
+    audit_log: AuditLog,
     quarantine: Quarantine,
     executor: Arc<dyn Executor>,
     fatal: Arc<dyn FatalHook>,
 }
 
 /// The data that changes atomically with each applied entry.
-struct Cell<M: Machine> {
+struct AppliedState<M: Machine> {
     machine: M,
-    at: Coverage,
+    position: Coverage,
     sink: Option<Sink<M>>,
     /// A snapshot request that waits for its entry to be applied.
-    armed: Option<digests::Armed<M>>,
+    pending_capture: Option<digests::PendingCapture<M>>,
     /// Whether the machine has diverged. If so, entries only advance the applied position.
     is_quarantined: bool,
     /// The encoded responses of the last batch, for the audit log.
-    told: Vec<u8>,
+    encoded_responses: Vec<u8>,
 }
 
 struct Sink<M: Machine> {
@@ -64,27 +64,34 @@ struct Sink<M: Machine> {
     outcomes: mpsc::UnboundedSender<AppliedBatch<M>>,
 }
 
-impl<M: Machine> Cell<M> {
-    fn new(machine: M, at: Coverage) -> Self {
-        Self { machine, at, sink: None, armed: None, is_quarantined: false, told: Vec::new() }
+impl<M: Machine> AppliedState<M> {
+    fn new(machine: M, position: Coverage) -> Self {
+        Self {
+            machine,
+            position,
+            sink: None,
+            pending_capture: None,
+            is_quarantined: false,
+            encoded_responses: Vec::new(),
+        }
     }
 
     /// Applies one entry and returns its responses. Returns `None` if they are unknown here,
     /// because the state is quarantined or was rebuilt beyond this entry.
     fn advance(&mut self, entry: &Entry<M>) -> Result<Option<Vec<M::Response>>, FatalError> {
         let id = entry.log_id;
-        if self.at.last.is_some_and(|last| last.index >= id.index) {
+        if self.position.last.is_some_and(|last| last.index >= id.index) {
             return Ok(None);
         }
         if self.is_quarantined {
             if let EntryPayload::Membership(membership) = &entry.payload {
-                self.at.membership = StoredMembership::new(Some(id), membership.clone());
+                self.position.membership = StoredMembership::new(Some(id), membership.clone());
             }
-            self.at.last = Some(id);
+            self.position.last = Some(id);
             return Ok(None);
         }
         let responses = self.apply(entry)?;
-        self.take_armed();
+        self.complete_pending_capture();
         Ok(Some(responses))
     }
 
@@ -96,12 +103,12 @@ impl<M: Machine> Cell<M> {
         let responses = match &entry.payload {
             EntryPayload::Blank => Vec::new(),
             EntryPayload::Membership(membership) => {
-                self.at.membership = StoredMembership::new(Some(id), membership.clone());
+                self.position.membership = StoredMembership::new(Some(id), membership.clone());
                 Vec::new()
             }
             EntryPayload::Normal(proposal) => {
                 let fail = |reason: String| FatalError::Apply { index: id.index, reason };
-                let (needs, known) = (levels::needed(proposal.bytes()), M::LEVEL);
+                let (needs, known) = (levels::encoded_level(proposal.bytes()), M::LEVEL);
                 if needs > known {
                     let what = format!("entry {}", id.index);
                     return Err(FatalError::TooNew { what, needs, known });
@@ -126,24 +133,28 @@ impl<M: Machine> Cell<M> {
                         responses
                     }
                 };
-                self.told = codec::pack(&responses);
-                self.at.digest = audit_log::link(&self.at.digest, proposal.bytes(), &self.told);
+                self.encoded_responses = codec::pack(&responses);
+                self.position.digest = audit_log::chain_digest(
+                    &self.position.digest,
+                    proposal.bytes(),
+                    &self.encoded_responses,
+                );
                 responses
             }
         };
-        self.at.last = Some(id);
+        self.position.last = Some(id);
         Ok(responses)
     }
 }
 
 /// Makes a panic in `apply` fatal. Otherwise openraft's worker would die silently and leave a
 /// leader that applies nothing.
-struct PanicWatch<'a, M: Machine> {
+struct PanicGuard<'a, M: Machine> {
     index: u64,
     shared: &'a Shared<M>,
 }
 
-impl<M: Machine> Drop for PanicWatch<'_, M> {
+impl<M: Machine> Drop for PanicGuard<'_, M> {
     fn drop(&mut self) {
         if std::thread::panicking() {
             let (index, reason) = (self.index, "the machine panicked".to_owned());
@@ -163,7 +174,7 @@ impl<M: Machine> StateMachine<M> {
     pub(crate) fn open(
         environment: &Environment,
         snapshots: Arc<SnapshotStore>,
-        trail: Trail,
+        audit_log: AuditLog,
     ) -> Result<Self, StartError> {
         let path = snapshots.path().to_owned();
         let dir = path.parent().unwrap_or(Path::new("."));
@@ -171,24 +182,25 @@ impl<M: Machine> StateMachine<M> {
             .map_err(|source| StartError::Io { path: dir.to_owned(), source })?;
         let cell = match snapshots.head() {
             // A quarantined snapshot is about to be replaced and may not even decode.
-            head if quarantine.is_on() => {
-                let at = head.map(|head| head.covers).unwrap_or_default();
-                Cell { is_quarantined: true, ..Cell::new(M::default(), at) }
+            head if quarantine.is_active() => {
+                let at = head.map(|head| head.coverage).unwrap_or_default();
+                AppliedState { is_quarantined: true, ..AppliedState::new(M::default(), at) }
             }
-            None => Cell::new(M::default(), Coverage::default()),
+            None => AppliedState::new(M::default(), Coverage::default()),
             Some(head) => {
-                let image = Image { head, source: Source::Stored(snapshots.clone()) };
+                let image =
+                    SnapshotHandle { head, source: SnapshotSource::Stored(snapshots.clone()) };
                 let machine = thaw::<M>(&image).map_err(|error| corrupt(&path, error))?;
-                Cell::new(machine, image.head.covers)
+                AppliedState::new(machine, image.head.coverage)
             }
         };
-        let (applied, _) = watch::channel(cell.at.last);
+        let (applied, _) = watch::channel(cell.position.last);
         Ok(Self {
             shared: Arc::new(Shared {
-                cell: Mutex::new(cell),
+                state: Mutex::new(cell),
                 applied,
                 snapshots,
-                trail,
+                audit_log,
                 quarantine,
                 executor: environment.executor.clone(),
                 fatal: environment.fatal.clone(),
@@ -198,40 +210,40 @@ impl<M: Machine> StateMachine<M> {
 
     /// Runs `f` on the state, under the apply lock.
     pub(crate) fn read<T>(&self, f: impl FnOnce(&M) -> T) -> T {
-        f(&self.shared.cell.lock().machine)
+        f(&self.shared.state.lock().machine)
     }
 
     /// Like `read`, but also passes the applied index.
     pub(crate) fn read_at<T>(&self, f: impl FnOnce(LogIndex, &M) -> T) -> T {
-        let cell = self.shared.cell.lock();
-        f(index_of(cell.at.last), &cell.machine)
+        let cell = self.shared.state.lock();
+        f(index_of(cell.position.last), &cell.machine)
     }
 
     /// Returns the applied index and a snapshot of the state at it.
-    pub(crate) fn freeze(&self) -> (LogIndex, M::Frozen) {
-        let cell = self.shared.cell.lock();
-        (index_of(cell.at.last), cell.machine.freeze())
+    pub(crate) fn snapshot(&self) -> (LogIndex, M::Snapshot) {
+        let cell = self.shared.state.lock();
+        (index_of(cell.position.last), cell.machine.snapshot())
     }
 
     /// Returns the applied position with its membership and digest.
-    pub(crate) fn covers(&self) -> Coverage {
-        self.shared.cell.lock().at.clone()
+    pub(crate) fn coverage(&self) -> Coverage {
+        self.shared.state.lock().position.clone()
     }
 
     /// Applies an entry without a consensus core, for offline replay.
     pub(crate) fn replay(&self, entry: &Entry<M>) -> Result<(), FatalError> {
-        self.shared.cell.lock().advance(entry).map(drop)
+        self.shared.state.lock().advance(entry).map(drop)
     }
 
     /// Advances past an entry without applying it.
-    pub(crate) fn pass_over(&self, id: LogId) {
-        self.shared.cell.lock().at.last = Some(id);
+    pub(crate) fn skip(&self, id: LogId) {
+        self.shared.state.lock().position.last = Some(id);
     }
 
     /// Returns the applied index and the digest at it.
     pub(crate) fn digest(&self) -> (LogIndex, Checksum) {
-        let cell = self.shared.cell.lock();
-        (index_of(cell.at.last), cell.at.digest)
+        let cell = self.shared.state.lock();
+        (index_of(cell.position.last), cell.position.digest)
     }
 
     /// Subscribes to the id of the last applied entry.
@@ -247,14 +259,15 @@ impl<M: Machine> StateMachine<M> {
         term: u64,
         f: impl FnOnce(LogIndex, &M) -> T,
     ) -> Option<(T, mpsc::UnboundedReceiver<AppliedBatch<M>>)> {
-        let mut cell = self.shared.cell.lock();
-        let is_of_term = cell.at.last.map(|last| last.committed_leader_id().term) == Some(term);
+        let mut cell = self.shared.state.lock();
+        let is_of_term =
+            cell.position.last.map(|last| last.committed_leader_id().term) == Some(term);
         if !is_of_term || cell.is_quarantined {
             return None;
         }
         let (outcomes, receiver) = mpsc::unbounded_channel();
         cell.sink = Some(Sink { term, outcomes });
-        Some((f(index_of(cell.at.last), &cell.machine), receiver))
+        Some((f(index_of(cell.position.last), &cell.machine), receiver))
     }
 
     fn fail(&self, error: FatalError) -> io::Error {
@@ -280,41 +293,41 @@ fn index_of(last: Option<LogId>) -> LogIndex {
     LogIndex(last.map_or(0, |last| last.index))
 }
 
-fn thaw<M: Machine>(image: &Image) -> io::Result<M> {
-    M::thaw(image.read_all()?.into_iter())
+fn thaw<M: Machine>(image: &SnapshotHandle) -> io::Result<M> {
+    M::from_chunks(image.read_all()?.into_iter())
         .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }
 
 impl<M: Machine> RaftSnapshotBuilder<Types<M>> for StateMachine<M> {
-    type SnapshotData = Image;
+    type SnapshotData = SnapshotHandle;
 
     /// Takes only the in-memory snapshot under the lock, so encoding and writing do not block
     /// `apply`.
     async fn build_snapshot(
         &mut self,
-    ) -> io::Result<Snapshot<CommittedLeaderId, u64, Peer, Image>> {
-        let (covers, frozen) = {
-            let cell = self.shared.cell.lock();
-            (cell.at.clone(), cell.machine.freeze())
+    ) -> io::Result<Snapshot<CommittedLeaderId, u64, Peer, SnapshotHandle>> {
+        let (covers, snapshot) = {
+            let cell = self.shared.state.lock();
+            (cell.position.clone(), cell.machine.snapshot())
         };
         // The log is purged after a snapshot, so the audit log must be durable first.
-        self.shared.trail.sync().await;
+        self.shared.audit_log.sync().await;
         let snapshots = self.shared.snapshots.clone();
-        let stored = self.blocking(move || snapshots.replace(covers, M::chunks(&frozen))).await?;
+        let stored = self.blocking(move || snapshots.replace(covers, M::chunks(&snapshot))).await?;
         let head = stored.map_err(|error| self.fail(FatalError::Snapshot(error)))?;
         let meta = head.meta();
-        let source = Source::Stored(self.shared.snapshots.clone());
-        Ok(Snapshot { meta, snapshot: Image { head, source } })
+        let source = SnapshotSource::Stored(self.shared.snapshots.clone());
+        Ok(Snapshot { meta, snapshot: SnapshotHandle { head, source } })
     }
 }
 
 impl<M: Machine> RaftStateMachine<Types<M>> for StateMachine<M> {
-    type SnapshotData = Image;
+    type SnapshotData = SnapshotHandle;
     type SnapshotBuilder = Self;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
-        let cell = self.shared.cell.lock();
-        Ok((cell.at.last, cell.at.membership.clone()))
+        let cell = self.shared.state.lock();
+        Ok((cell.position.last, cell.position.membership.clone()))
     }
 
     async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
@@ -324,23 +337,27 @@ impl<M: Machine> RaftStateMachine<Types<M>> for StateMachine<M> {
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
             let responses = {
-                let watch = PanicWatch { index: entry.log_id.index, shared: &self.shared };
-                let mut cell = watch.shared.cell.lock();
-                let before = cell.at.digest;
+                let watch = PanicGuard { index: entry.log_id.index, shared: &self.shared };
+                let mut cell = watch.shared.state.lock();
+                let before = cell.position.digest;
                 let applied = cell.advance(&entry);
                 if let (Ok(Some(_)), EntryPayload::Normal(proposal)) = (&applied, &entry.payload) {
-                    let told = std::mem::take(&mut cell.told);
-                    watch.shared.trail.note(entry.log_id.index, before, (proposal.bytes(), told));
+                    let encoded_responses = std::mem::take(&mut cell.encoded_responses);
+                    watch.shared.audit_log.append(
+                        entry.log_id.index,
+                        before,
+                        (proposal.bytes(), encoded_responses),
+                    );
                 }
                 drop(cell);
                 applied.map_err(|error| self.fail(error))?
             };
             self.shared.applied.send_if_modified(|applied| {
-                let is_news = *applied < Some(entry.log_id);
-                if is_news {
+                let is_newer = *applied < Some(entry.log_id);
+                if is_newer {
                     *applied = Some(entry.log_id);
                 }
-                is_news
+                is_newer
             });
             // Without responses the responder is dropped, and the proposer gets `Unknown`.
             if let (Some(responder), Some(responses)) = (responder, responses) {
@@ -353,8 +370,8 @@ impl<M: Machine> RaftStateMachine<Types<M>> for StateMachine<M> {
     /// Declines while the state is quarantined or, unless forced, while a peer downloads the
     /// current snapshot. The transfer timeout bounds that delay.
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Self> {
-        let may_be_built = force || !self.shared.snapshots.is_served();
-        (may_be_built && !self.shared.quarantine.is_on()).then(|| self.clone())
+        let may_be_built = force || !self.shared.snapshots.is_leased();
+        (may_be_built && !self.shared.quarantine.is_active()).then(|| self.clone())
     }
 
     async fn get_snapshot_builder(&mut self) -> Self {
@@ -362,7 +379,11 @@ impl<M: Machine> RaftStateMachine<Types<M>> for StateMachine<M> {
     }
 
     /// Decodes the snapshot and stores it durably before it swaps the in-memory state.
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta, image: Image) -> io::Result<()> {
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMeta,
+        image: SnapshotHandle,
+    ) -> io::Result<()> {
         if *meta != image.head.meta() {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
@@ -373,15 +394,15 @@ impl<M: Machine> RaftStateMachine<Types<M>> for StateMachine<M> {
         let (machine, covers) = self
             .blocking(move || -> io::Result<(M, Coverage)> {
                 let chunks: Vec<Chunk> = image.read_all()?;
-                let machine = M::thaw(chunks.iter().cloned())
+                let machine = M::from_chunks(chunks.iter().cloned())
                     .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
-                let head = snapshots.replace(image.head.covers.clone(), chunks.into_iter())?;
-                Ok((machine, head.covers))
+                let head = snapshots.replace(image.head.coverage.clone(), chunks.into_iter())?;
+                Ok((machine, head.coverage))
             })
             .await?
             .map_err(|error| self.fail(FatalError::Snapshot(error)))?;
         let last = covers.last;
-        *self.shared.cell.lock() = Cell::new(machine, covers);
+        *self.shared.state.lock() = AppliedState::new(machine, covers);
         self.shared.applied.send_replace(last);
         self.shared.quarantine.end();
         Ok(())
@@ -389,11 +410,11 @@ impl<M: Machine> RaftStateMachine<Types<M>> for StateMachine<M> {
 
     async fn get_current_snapshot(
         &mut self,
-    ) -> io::Result<Option<Snapshot<CommittedLeaderId, u64, Peer, Image>>> {
+    ) -> io::Result<Option<Snapshot<CommittedLeaderId, u64, Peer, SnapshotHandle>>> {
         Ok(self.shared.snapshots.head().map(|head| {
             let meta = head.meta();
-            let source = Source::Stored(self.shared.snapshots.clone());
-            Snapshot { meta, snapshot: Image { head, source } }
+            let source = SnapshotSource::Stored(self.shared.snapshots.clone());
+            Snapshot { meta, snapshot: SnapshotHandle { head, source } }
         }))
     }
 }

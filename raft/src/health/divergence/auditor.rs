@@ -13,8 +13,8 @@ use resources::types::id::LogIndex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::verdict::{Verdict, weigh};
-use super::{Audited, PROGRAM, VERSION, digests_from_wire, digests_to_wire};
+use super::verdict::{Verdict, compare_digests};
+use super::{BUILD_VERSION, ReplicaDigests, VERSION, digests_from_wire, digests_to_wire};
 use crate::adapter::codec;
 use crate::adapter::types::{Raft, Vote};
 use crate::apply::state_machine::Digests;
@@ -23,78 +23,78 @@ use crate::machine::Machine;
 use crate::network::Dialer;
 
 /// Timeout for a member's digests. Covers waiting for the entry and hashing a large state.
-const PATIENCE: Duration = Duration::from_secs(60);
+const DIGEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// The pause between comparisons is this multiple of the hashing time, which limits the CPU share.
-const SHARE: u32 = 50;
+const PAUSE_FACTOR: u32 = 50;
 /// Caps the pause at this many intervals, since one hash may have been slow by chance.
 const INTERVALS_MAX: u32 = 30;
 /// How far ahead the chosen index lies, in heartbeat intervals at the current apply rate.
-const LOOKS_AHEAD: u64 = 5;
+const HEARTBEATS_AHEAD: u64 = 5;
 /// Heartbeat intervals to wait for the chosen index to be applied.
-const LOOKS_FOR_IT: u32 = 20;
+const HEARTBEATS_TO_WAIT: u32 = 20;
 
-pub(crate) struct Auditor<M: Machine> {
+pub(crate) struct DivergenceChecker<M: Machine> {
     pub(crate) id: u64,
     pub(crate) raft: Raft<M>,
-    pub(crate) audited: Arc<Audited<M>>,
+    pub(crate) digests: Arc<ReplicaDigests<M>>,
     pub(crate) dialer: Dialer<M>,
     pub(crate) leadership: watch::Receiver<Leadership>,
     /// Minimum interval between comparisons.
-    pub(crate) every: Duration,
+    pub(crate) interval: Duration,
     /// The period over which the apply rate is sampled.
     pub(crate) heartbeat: Duration,
 }
 
 /// The members to ask, and the leader's vote that authorizes the request.
-struct Jury {
+struct DigestPeers {
     vote: Vote,
     voters: BTreeSet<u64>,
     others: BTreeSet<u64>,
 }
 
-impl<M: Machine> Auditor<M> {
+impl<M: Machine> DivergenceChecker<M> {
     /// Runs comparisons while this node leads. Never returns.
     pub(crate) async fn run(self) {
-        let (mut rests_since, mut is_disputed) = (Instant::now(), false);
+        let (mut paused_since, mut is_disputed) = (Instant::now(), false);
         loop {
-            tokio::time::sleep(self.every).await;
-            let Some(jury) = self.jury() else {
+            tokio::time::sleep(self.interval).await;
+            let Some(peers) = self.peers() else {
                 // Restart the pause, so that a new leader is not burdened at once.
-                rests_since = Instant::now();
+                paused_since = Instant::now();
                 continue;
             };
-            if rests_since.elapsed() < self.rest() {
+            if paused_since.elapsed() < self.pause() {
                 continue;
             }
-            let index = self.place().await;
+            let index = self.choose_index().await;
             // Abandoning a round is safe: the next request replaces this one on every member.
-            let told = tokio::select! {
-                told = self.ask(&jury, index) => told,
-                () = self.missed(index) => continue,
+            let reported = tokio::select! {
+                reported = self.collect_digests(&peers, index) => reported,
+                () = self.index_not_reached(index) => continue,
             };
-            rests_since = Instant::now();
-            let verdict = weigh(&jury.voters, &told);
+            paused_since = Instant::now();
+            let verdict = compare_digests(&peers.voters, &reported);
             if verdict == Verdict::Disputed && !is_disputed {
                 tracing::error!(
                     index = index.0,
-                    members = ?told.keys().collect::<Vec<_>>(),
+                    members = ?reported.keys().collect::<Vec<_>>(),
                     "masters hold different states, and no majority agrees on one"
                 );
             }
             is_disputed = verdict == Verdict::Disputed;
             if let Verdict::Diverged { members, right } = verdict {
-                self.convict(&jury, &members, &told, &right).await;
+                self.quarantine_members(&peers, &members, &reported, &right).await;
             }
         }
     }
 
     /// Returns the pause between comparisons, based on the last local hashing time.
-    fn rest(&self) -> Duration {
-        (*self.audited.took.lock() * SHARE).min(self.every * INTERVALS_MAX)
+    fn pause(&self) -> Duration {
+        (*self.digests.last_duration.lock() * PAUSE_FACTOR).min(self.interval * INTERVALS_MAX)
     }
 
     /// Returns the other members, or `None` if there are none or this node does not lead.
-    fn jury(&self) -> Option<Jury> {
+    fn peers(&self) -> Option<DigestPeers> {
         if !matches!(*self.leadership.borrow(), Leadership::Leading { .. }) {
             return None;
         }
@@ -104,70 +104,74 @@ impl<M: Machine> Auditor<M> {
         let others: BTreeSet<u64> =
             membership.nodes().map(|(id, _)| *id).filter(|id| *id != self.id).collect();
         let voters = membership.voter_ids().collect();
-        (!others.is_empty()).then_some(Jury { vote: metrics.vote, voters, others })
+        (!others.is_empty()).then_some(DigestPeers { vote: metrics.vote, voters, others })
     }
 
     /// Picks an index far enough ahead that members get the request before they apply it.
-    async fn place(&self) -> LogIndex {
-        let applied = || self.audited.state.covers().last.map_or(0, |last| last.index);
+    async fn choose_index(&self) -> LogIndex {
+        let applied = || self.digests.state.coverage().last.map_or(0, |last| last.index);
         let before = applied();
         tokio::time::sleep(self.heartbeat).await;
         let now = applied();
-        LogIndex(now + (now - before.min(now)) * LOOKS_AHEAD)
+        LogIndex(now + (now - before.min(now)) * HEARTBEATS_AHEAD)
     }
 
     /// Completes only if the chosen index is not applied in time.
-    async fn missed(&self, index: LogIndex) {
-        tokio::time::sleep(self.heartbeat * LOOKS_FOR_IT).await;
-        if self.audited.state.covers().last.is_some_and(|last| last.index >= index.0) {
+    async fn index_not_reached(&self, index: LogIndex) {
+        tokio::time::sleep(self.heartbeat * HEARTBEATS_TO_WAIT).await;
+        if self.digests.state.coverage().last.is_some_and(|last| last.index >= index.0) {
             std::future::pending().await
         }
     }
 
-    async fn ask(&self, jury: &Jury, index: LogIndex) -> BTreeMap<u64, Digests> {
+    async fn collect_digests(
+        &self,
+        peers: &DigestPeers,
+        index: LogIndex,
+    ) -> BTreeMap<u64, Digests> {
         let request = wire::DigestRequest {
             version: VERSION,
-            vote: Some(codec::vote_to_wire(&jury.vote)),
+            vote: Some(codec::vote_to_wire(&peers.vote)),
             index: index.0,
         };
-        let asked = jury.others.iter().map(|id| async {
-            let asking = self.dialer.ask_digest(*id, request);
-            let answer = tokio::time::timeout(PATIENCE, asking).await.ok()?.ok()?;
+        let requests = peers.others.iter().map(|id| async {
+            let call = self.dialer.request_digests(*id, request);
+            let answer = tokio::time::timeout(DIGEST_TIMEOUT, call).await.ok()?.ok()?;
             match answer.result? {
-                Answer::Digests(digests) if digests.program == PROGRAM => {
+                Answer::Digests(digests) if digests.program == BUILD_VERSION => {
                     Some((*id, digests_from_wire(Some(&digests)).ok()?))
                 }
                 // No digests, or digests from another version.
                 Answer::Digests(_) | Answer::Nothing(_) => None,
             }
         });
-        let own = self.audited.tell(index);
-        let (own, told) = futures::join!(own, join_all(asked));
+        let own = self.digests.report(index);
+        let (own, reported) = futures::join!(own, join_all(requests));
         let own = own.map(|own| (self.id, own));
-        told.into_iter().flatten().chain(own).collect()
+        reported.into_iter().flatten().chain(own).collect()
     }
 
-    async fn convict(
+    async fn quarantine_members(
         &self,
-        jury: &Jury,
+        peers: &DigestPeers,
         members: &[u64],
-        told: &BTreeMap<u64, Digests>,
+        reported: &BTreeMap<u64, Digests>,
         right: &Digests,
     ) {
-        for (id, ours) in members.iter().filter_map(|id| Some((*id, told.get(id)?))) {
+        for (id, ours) in members.iter().filter_map(|id| Some((*id, reported.get(id)?))) {
             if id == self.id {
                 // The watchdog then gives up this node's leadership.
-                self.audited.hear(ours, right);
+                self.digests.handle_verdict(ours, right);
                 continue;
             }
             let request = wire::QuarantineRequest {
                 version: VERSION,
-                vote: Some(codec::vote_to_wire(&jury.vote)),
+                vote: Some(codec::vote_to_wire(&peers.vote)),
                 yours: Some(digests_to_wire(ours)),
                 right: Some(digests_to_wire(right)),
             };
             tracing::warn!(peer = id, index = right.at.index, "the state of a master differs");
-            if let Err(error) = self.dialer.tell_quarantine(id, request).await {
+            if let Err(error) = self.dialer.send_quarantine(id, request).await {
                 // The next comparison detects it again.
                 tracing::debug!(peer = id, %error, "cannot notify a diverged master");
             }

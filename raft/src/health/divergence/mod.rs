@@ -24,25 +24,25 @@ use resources::types::id::LogIndex;
 use tokio::time::Instant;
 
 use crate::adapter::codec;
-use crate::adapter::codec::Undecodable;
+use crate::adapter::codec::DecodeError;
 use crate::apply::state_machine::{Capture, Digests, StateMachine};
-use crate::health::quarantine::Diverged;
+use crate::health::quarantine::Divergence;
 use crate::machine::Machine;
-use crate::snapshot::store::array;
+use crate::snapshot::store::checksum_from_bytes;
 
-pub(crate) use auditor::Auditor;
+pub(crate) use auditor::DivergenceChecker;
 pub(crate) use repair::Repair;
 
 /// Version of the digest messages that this build sends, and the highest that it reads.
 pub(crate) const VERSION: u32 = 1;
 /// The build's version. Other versions may serialize the same state differently.
-const PROGRAM: &str = env!("CARGO_PKG_VERSION");
+const BUILD_VERSION: &str = env!("CARGO_PKG_VERSION");
 /// Timeout for the entry to compare at to be applied.
-const PATIENCE: Duration = Duration::from_secs(5);
+const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Progress and results of the state comparisons.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Compared {
+pub struct ComparisonStats {
     /// The last index for which this node reported its digests.
     pub index: Option<LogIndex>,
     /// Number of times that this node's state differed from the majority's.
@@ -50,61 +50,63 @@ pub struct Compared {
 }
 
 /// A member's side of the comparison: reports its digests and handles the verdict.
-pub(crate) struct Audited<M: Machine> {
+pub(crate) struct ReplicaDigests<M: Machine> {
     pub(crate) state: StateMachine<M>,
-    told: Mutex<Option<Digests>>,
+    last_reported: Mutex<Option<Digests>>,
     /// Time taken to compute the last digests.
-    took: Mutex<Duration>,
+    last_duration: Mutex<Duration>,
     divergences: AtomicU64,
 }
 
-impl<M: Machine> Audited<M> {
+impl<M: Machine> ReplicaDigests<M> {
     pub(crate) fn new(state: StateMachine<M>) -> Self {
         Self {
             state,
-            told: Mutex::default(),
-            took: Mutex::default(),
+            last_reported: Mutex::default(),
+            last_duration: Mutex::default(),
             divergences: AtomicU64::new(0),
         }
     }
 
-    pub(crate) fn compared(&self) -> Compared {
-        Compared {
-            index: self.told.lock().as_ref().map(|told| LogIndex(told.at.index)),
+    pub(crate) fn stats(&self) -> ComparisonStats {
+        ComparisonStats {
+            index: self.last_reported.lock().as_ref().map(|reported| LogIndex(reported.at.index)),
             divergences: self.divergences.load(Ordering::Relaxed),
         }
     }
 
     /// Returns the local digests at `index`, or `None` if the state is past it or does not reach it
     /// in time.
-    pub(crate) async fn tell(&self, index: LogIndex) -> Option<Digests> {
+    pub(crate) async fn report(&self, index: LogIndex) -> Option<Digests> {
         let taken = match self.state.capture(index) {
-            Capture::Taken(taken) => taken,
-            Capture::Later(later) => tokio::time::timeout(PATIENCE, later).await.ok()?.ok()?,
-            Capture::Passed => return None,
+            Capture::Ready(taken) => taken,
+            Capture::Pending(later) => {
+                tokio::time::timeout(APPLY_TIMEOUT, later).await.ok()?.ok()?
+            }
+            Capture::Unavailable => return None,
         };
         let began = Instant::now();
         let digests = self.state.digests(taken).await.ok()??;
-        *self.took.lock() = began.elapsed();
-        *self.told.lock() = Some(digests.clone());
+        *self.last_duration.lock() = began.elapsed();
+        *self.last_reported.lock() = Some(digests.clone());
         Some(digests)
     }
 
     /// Quarantines the state because the majority's digests differ from `ours`. Ignores a verdict
     /// about any but the last reported digests, such as those of a previous process. Returns
     /// whether a quarantine began.
-    pub(crate) fn hear(&self, ours: &Digests, theirs: &Digests) -> bool {
-        let is_ours = self.told.lock().as_ref() == Some(ours);
-        if !is_ours || ours == theirs || self.state.quarantine().is_on() {
+    pub(crate) fn handle_verdict(&self, ours: &Digests, theirs: &Digests) -> bool {
+        let is_ours = self.last_reported.lock().as_ref() == Some(ours);
+        if !is_ours || ours == theirs || self.state.quarantine().is_active() {
             return false;
         }
         self.divergences.fetch_add(1, Ordering::Relaxed);
-        self.state.condemn(ours.against(theirs));
+        self.state.enter_quarantine(ours.divergence_from(theirs));
         true
     }
 
-    pub(crate) fn found(&self) -> Option<Diverged> {
-        self.state.quarantine().found()
+    pub(crate) fn divergence(&self) -> Option<Divergence> {
+        self.state.quarantine().divergence()
     }
 }
 
@@ -113,13 +115,17 @@ pub(crate) fn digests_to_wire(digests: &Digests) -> wire::Digests {
         at: Some(codec::log_id_to_wire(&digests.at)),
         chain: digests.chain.to_vec().into(),
         state: digests.state.to_vec().into(),
-        program: PROGRAM.to_owned(),
+        program: BUILD_VERSION.to_owned(),
     }
 }
 
-pub(crate) fn digests_from_wire(from: Option<&wire::Digests>) -> Result<Digests, Undecodable> {
-    let from = from.ok_or(Undecodable::Missing("digests"))?;
-    let at = from.at.as_ref().ok_or(Undecodable::Missing("at"))?;
+pub(crate) fn digests_from_wire(from: Option<&wire::Digests>) -> Result<Digests, DecodeError> {
+    let from = from.ok_or(DecodeError::Missing("digests"))?;
+    let at = from.at.as_ref().ok_or(DecodeError::Missing("at"))?;
     let at = codec::log_id_from_wire(at);
-    Ok(Digests { at, chain: array(&from.chain)?, state: array(&from.state)? })
+    Ok(Digests {
+        at,
+        chain: checksum_from_bytes(&from.chain)?,
+        state: checksum_from_bytes(&from.state)?,
+    })
 }

@@ -12,13 +12,13 @@ use crate::leadership::Leadership;
 use crate::log::store::LogStore;
 use crate::machine::Machine;
 use crate::network::Dialer;
-use crate::snapshot::download::Partial;
+use crate::snapshot::download::SnapshotDownload;
 
 pub(crate) struct Repair<M: Machine> {
     pub(crate) state: StateMachine<M>,
     pub(crate) log: LogStore<M>,
     pub(crate) dialer: Dialer<M>,
-    pub(crate) partial: Arc<Partial>,
+    pub(crate) download: Arc<SnapshotDownload>,
     pub(crate) leadership: watch::Receiver<Leadership>,
     /// Delay between attempts.
     pub(crate) pause: Duration,
@@ -27,7 +27,7 @@ pub(crate) struct Repair<M: Machine> {
 impl<M: Machine> Repair<M> {
     /// Rebuilds the state whenever it is quarantined. Never returns.
     pub(crate) async fn run(mut self) {
-        let mut quarantine = self.state.quarantine().changes();
+        let mut quarantine = self.state.quarantine().subscribe();
         loop {
             let begun = quarantine.wait_for(Option::is_some).await.is_ok();
             if !begun {
@@ -44,13 +44,13 @@ impl<M: Machine> Repair<M> {
         let Leadership::Following { leader, .. } = *self.leadership.borrow() else {
             return Err(io::Error::other("no leader is known"));
         };
-        let at_least = self.state.covers().last.map_or(0, |last| last.index);
-        let received = self.dialer.fetch_snapshot(leader.0, at_least, &self.partial).await?;
-        if received.image.head.covers.last.map_or(0, |last| last.index) < at_least {
+        let at_least = self.state.coverage().last.map_or(0, |last| last.index);
+        let received = self.dialer.fetch_snapshot(leader.0, at_least, &self.download).await?;
+        if received.image.head.coverage.last.map_or(0, |last| last.index) < at_least {
             return Err(io::Error::other("the leader's snapshot is too old"));
         }
         let rebuilt = self.state.rebuild(received.image.clone(), &mut self.log).await;
-        received.forget();
+        received.discard();
         rebuilt
     }
 }

@@ -17,13 +17,16 @@ pub(super) enum Verdict {
 
 /// Compares the digests reported for one entry. The majority is counted against all voters,
 /// including those that did not report.
-pub(super) fn weigh(voters: &BTreeSet<u64>, told: &BTreeMap<u64, Digests>) -> Verdict {
+pub(super) fn compare_digests(
+    voters: &BTreeSet<u64>,
+    reported: &BTreeMap<u64, Digests>,
+) -> Verdict {
     let votes = |digests: &Digests| {
-        told.iter().filter(|(id, said)| voters.contains(id) && *said == digests).count()
+        reported.iter().filter(|(id, theirs)| voters.contains(id) && *theirs == digests).count()
     };
     let has_majority = |digests: &&Digests| votes(digests) * 2 > voters.len();
-    let Some(right) = told.values().find(has_majority) else {
-        let mut different = told.values();
+    let Some(right) = reported.values().find(has_majority) else {
+        let mut different = reported.values();
         let first = different.next();
         return match different.all(|digests| Some(digests) == first) {
             true => Verdict::Agreed,
@@ -31,7 +34,7 @@ pub(super) fn weigh(voters: &BTreeSet<u64>, told: &BTreeMap<u64, Digests>) -> Ve
         };
     };
     let members: Vec<u64> =
-        told.iter().filter(|(_, said)| *said != right).map(|(id, _)| *id).collect();
+        reported.iter().filter(|(_, theirs)| *theirs != right).map(|(id, _)| *id).collect();
     match members.is_empty() {
         true => Verdict::Agreed,
         false => Verdict::Diverged { members, right: right.clone() },
@@ -43,14 +46,14 @@ mod tests {
     use super::*;
     use crate::adapter::types::{CommittedLeaderId, LogId};
 
-    fn check(voters: &[u64], told: &[(u64, u8)], expected: Result<&[u64], ()>) {
+    fn check(voters: &[u64], reported: &[(u64, u8)], expected: Result<&[u64], ()>) {
         let digests = |state| Digests {
             at: LogId::new(CommittedLeaderId::new(1), 9),
             chain: [7; 32],
             state: [state; 32],
         };
-        let told = told.iter().map(|(id, state)| (*id, digests(*state))).collect();
-        let found = match weigh(&voters.iter().copied().collect(), &told) {
+        let reported = reported.iter().map(|(id, state)| (*id, digests(*state))).collect();
+        let found = match compare_digests(&voters.iter().copied().collect(), &reported) {
             Verdict::Agreed => Ok(Vec::new()),
             Verdict::Diverged { members, right } => {
                 assert_eq!(right, digests(0));
@@ -58,7 +61,7 @@ mod tests {
             }
             Verdict::Disputed => Err(()),
         };
-        assert_eq!(found, expected.map(<[u64]>::to_vec), "{told:?}");
+        assert_eq!(found, expected.map(<[u64]>::to_vec), "{reported:?}");
     }
 
     #[test]
@@ -75,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn learners_are_judged_and_do_not_judge() {
+    fn learners_are_checked_but_do_not_count_towards_the_majority() {
         check(&[1, 2, 3], &[(1, 0), (2, 0), (4, 1)], Ok(&[4]));
         check(&[1, 2, 3], &[(1, 0), (4, 1), (5, 1)], Err(()));
         check(&[1], &[(1, 0), (2, 1), (3, 1)], Ok(&[2, 3]));

@@ -18,21 +18,24 @@ pub(crate) struct Incarnation {
 
 /// All accepted connections of this node.
 #[derive(Debug, Default)]
-pub(crate) struct Lines {
+pub(crate) struct PeerConnections {
     /// Number of open connections per process; never 0.
     open: Mutex<BTreeMap<Incarnation, usize>>,
     lost: Notify,
     ended: Notify,
 }
 
-impl Lines {
+impl PeerConnections {
     /// Registers a newly accepted connection, whose peer is not identified yet.
-    pub(crate) fn accept(self: &Arc<Self>) -> Line {
-        Line(Arc::new(End { lines: self.clone(), state: Mutex::new(State::Unclaimed) }))
+    pub(crate) fn accept(self: &Arc<Self>) -> PeerConnection {
+        PeerConnection(Arc::new(ConnectionInner {
+            connections: self.clone(),
+            state: Mutex::new(State::Unclaimed),
+        }))
     }
 
     /// Returns whether the process has an open connection.
-    pub(crate) fn has(&self, process: Incarnation) -> bool {
+    pub(crate) fn is_connected(&self, process: Incarnation) -> bool {
         self.open.lock().contains_key(&process)
     }
 
@@ -43,19 +46,19 @@ impl Lines {
     }
 
     /// Waits until the process has no connection, or until the timeout.
-    pub(crate) async fn wait_for_end(&self, process: Incarnation, patience: Duration) {
+    pub(crate) async fn wait_for_disconnect(&self, process: Incarnation, timeout: Duration) {
         let waiting = async {
             loop {
                 // Register before checking, so that a disconnect in between is not missed.
                 let ended = self.ended.notified();
-                if !self.has(process) {
+                if !self.is_connected(process) {
                     return;
                 }
                 ended.await;
             }
         };
         // The caller checks the outcome itself.
-        let _ = tokio::time::timeout(patience, waiting).await;
+        let _ = tokio::time::timeout(timeout, waiting).await;
     }
 
     fn add(&self, process: Incarnation) {
@@ -79,11 +82,11 @@ impl Lines {
 
 /// An accepted connection. Clones share the same state.
 #[derive(Debug, Clone)]
-pub(crate) struct Line(Arc<End>);
+pub(crate) struct PeerConnection(Arc<ConnectionInner>);
 
 #[derive(Debug)]
-struct End {
-    lines: Arc<Lines>,
+struct ConnectionInner {
+    connections: Arc<PeerConnections>,
     state: Mutex<State>,
 }
 
@@ -94,13 +97,13 @@ enum State {
     Closed,
 }
 
-impl Line {
+impl PeerConnection {
     /// Attributes the connection to a process. Only the first call has an effect.
     pub(crate) fn claim(&self, process: Incarnation) {
         let mut state = self.0.state.lock();
         if *state == State::Unclaimed {
             *state = State::Claimed(process);
-            self.0.lines.add(process);
+            self.0.connections.add(process);
         }
     }
 
@@ -108,7 +111,7 @@ impl Line {
     pub(crate) fn close(&self) {
         let before = std::mem::replace(&mut *self.0.state.lock(), State::Closed);
         if let State::Claimed(process) = before {
-            self.0.lines.remove(process);
+            self.0.connections.remove(process);
         }
     }
 
@@ -124,55 +127,55 @@ mod tests {
 
     const ONE: Incarnation = Incarnation { node: 1, boot: 10 };
 
-    fn is_lost(lines: &Lines) -> bool {
-        futures::FutureExt::now_or_never(lines.lost()).is_some()
+    fn is_lost(connections: &PeerConnections) -> bool {
+        futures::FutureExt::now_or_never(connections.lost()).is_some()
     }
 
     #[test]
-    fn last_end_of_a_process_is_told() {
-        let lines = Arc::new(Lines::default());
-        let (first, second) = (lines.accept(), lines.accept());
+    fn closing_the_last_connection_is_reported() {
+        let connections = Arc::new(PeerConnections::default());
+        let (first, second) = (connections.accept(), connections.accept());
         first.claim(ONE);
         first.claim(ONE);
         second.claim(ONE);
         first.close();
-        assert!(lines.has(ONE) && !is_lost(&lines));
+        assert!(connections.is_connected(ONE) && !is_lost(&connections));
         second.close();
         second.close();
-        assert!(!lines.has(ONE) && is_lost(&lines));
-        assert!(!is_lost(&lines), "reported once");
+        assert!(!connections.is_connected(ONE) && is_lost(&connections));
+        assert!(!is_lost(&connections), "reported once");
     }
 
     #[test]
-    fn unclaimed_connections_are_nobodys() {
-        let lines = Arc::new(Lines::default());
-        let line = lines.accept();
-        line.close();
-        assert!(!is_lost(&lines) && !line.is_open());
-        line.claim(ONE);
-        assert!(!lines.has(ONE), "a closed connection cannot be claimed");
+    fn unclaimed_connections_are_not_counted() {
+        let connections = Arc::new(PeerConnections::default());
+        let connection = connections.accept();
+        connection.close();
+        assert!(!is_lost(&connections) && !connection.is_open());
+        connection.claim(ONE);
+        assert!(!connections.is_connected(ONE), "a closed connection cannot be claimed");
     }
 
     #[test]
-    fn lives_of_one_node_are_told_apart() {
-        let lines = Arc::new(Lines::default());
-        let (old, new) = (lines.accept(), lines.accept());
+    fn incarnations_are_tracked_separately() {
+        let connections = Arc::new(PeerConnections::default());
+        let (old, new) = (connections.accept(), connections.accept());
         old.claim(ONE);
         new.claim(Incarnation { boot: 11, ..ONE });
         old.close();
-        assert!(!lines.has(ONE) && is_lost(&lines));
+        assert!(!connections.is_connected(ONE) && is_lost(&connections));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn waiting_for_an_end_has_an_end() {
-        let lines = Arc::new(Lines::default());
-        let line = lines.accept();
-        line.claim(ONE);
-        let patience = Duration::from_secs(5);
-        lines.wait_for_end(ONE, patience).await;
-        assert!(lines.has(ONE));
-        let closing = async { line.close() };
-        tokio::join!(lines.wait_for_end(ONE, patience), closing);
-        assert!(!lines.has(ONE));
+    async fn waiting_for_a_disconnect_times_out() {
+        let connections = Arc::new(PeerConnections::default());
+        let connection = connections.accept();
+        connection.claim(ONE);
+        let timeout = Duration::from_secs(5);
+        connections.wait_for_disconnect(ONE, timeout).await;
+        assert!(connections.is_connected(ONE));
+        let closing = async { connection.close() };
+        tokio::join!(connections.wait_for_disconnect(ONE, timeout), closing);
+        assert!(!connections.is_connected(ONE));
     }
 }

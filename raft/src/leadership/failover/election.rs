@@ -12,7 +12,7 @@ use openraft::RaftState;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
 
-use super::{Failover, Followed, Suspect, Verdict};
+use super::{CurrentLeader, Failover, ProbeTarget, Verdict};
 use crate::adapter::runtime;
 use crate::adapter::types::{Types, Vote};
 use crate::machine::Machine;
@@ -21,10 +21,10 @@ use crate::machine::Machine;
 /// pre-vote round, after which an ongoing election is visible through its vote.
 const STAGGER: Duration = Duration::from_millis(25);
 /// Minimum time allowed for an election before the next attempt.
-const ATTEMPT: Duration = Duration::from_millis(150);
+const ELECTION_TIME_MIN: Duration = Duration::from_millis(150);
 /// Fsyncs allowed per election. One takes about six in sequence, and an earlier retry would abort
 /// an election that is merely slow.
-const SYNCS: u32 = 8;
+const SYNCS_PER_ELECTION: u32 = 8;
 /// Attempts per node, after which the normal election timeout takes over.
 const ROUNDS: u32 = 6;
 
@@ -36,40 +36,40 @@ fn rank(voters: &BTreeSet<u64>, leader: u64, dead: &BTreeSet<u64>, me: u64) -> O
 
 /// Returns the delay of an attempt, counted from the end of the previous round.
 fn slot(round: u32, rank: u32, sync_p99: Duration) -> Duration {
-    ATTEMPT.max(sync_p99 * SYNCS) * round + STAGGER * rank
+    ELECTION_TIME_MIN.max(sync_p99 * SYNCS_PER_ELECTION) * round + STAGGER * rank
 }
 
 impl<M: Machine> Failover<M> {
     /// Campaigns in this node's time slot, unless a new leader is known by then or the old one has
     /// reconnected.
-    pub(super) async fn compete(&self, followed: &Followed) {
+    pub(super) async fn campaign(&self, current: &CurrentLeader) {
         let voters = self.voters().await;
         for round in 0..ROUNDS {
             let began = Instant::now();
-            let dead = self.dead_before_me(&voters, followed).await;
+            let dead = self.dead_lower_voters(&voters, current).await;
             // A learner cannot campaign.
-            let Some(rank) = rank(&voters, followed.leader.node, &dead, self.id) else { return };
+            let Some(rank) = rank(&voters, current.leader.node, &dead, self.id) else { return };
             let sync_p99 = self.log.commit_p99().unwrap_or_default();
-            let turn = began + slot(round, rank, sync_p99);
-            if self.is_led_by_another_until(turn, followed).await {
+            let start = began + slot(round, rank, sync_p99);
+            if self.wait_for_slot_or_leader(start, current).await {
                 return;
             }
             // Ask the core directly. Its metrics lag while it writes a vote, and campaigning just
             // after granting a vote would depose the new leader.
-            let Some(vote) = self.look(|state| *state.vote_ref()).await else { return };
-            if is_newer_leader(&vote, followed) || self.lines.has(followed.leader) {
+            let Some(vote) = self.read_core(|state| *state.vote_ref()).await else { return };
+            if is_newer_leader(&vote, current) || self.connections.is_connected(current.leader) {
                 return;
             }
             // A candidate that cannot persist its vote, or must not lead, only delays the others.
-            if self.stall.is_on() || self.audited.found().is_some() {
+            if self.stall.is_stalled() || self.digests.divergence().is_some() {
                 return;
             }
-            let is_campaign = vote != followed.vote;
+            let is_campaign = vote != current.vote;
             if is_campaign && round == 0 {
                 continue;
             }
             self.counts.fast_elections.fetch_add(1, Ordering::Relaxed);
-            tracing::info!(round, rank, dead = followed.leader.node, "starting an election");
+            tracing::info!(round, rank, dead = current.leader.node, "starting an election");
             if self.raft.trigger().elect(true).await.is_err() {
                 return;
             }
@@ -82,20 +82,26 @@ impl<M: Machine> Failover<M> {
     pub(crate) async fn watch_silence(self: Arc<Self>) {
         let mut handled = None;
         loop {
-            let Some(heard) = self.heard.last().filter(|heard| Some(*heard) != handled) else {
+            let Some(last_contact) =
+                self.leader_contact.last().filter(|last_contact| Some(*last_contact) != handled)
+            else {
                 tokio::time::sleep(self.timeout).await;
                 continue;
             };
-            handled = Some(heard);
-            tokio::time::sleep_until(heard + self.timeout).await;
-            if self.heard.last() != handled {
+            handled = Some(last_contact);
+            tokio::time::sleep_until(last_contact + self.timeout).await;
+            if self.leader_contact.last() != handled {
                 continue;
             }
-            let part = u32::from(runtime::random().to_le_bytes()[0]);
-            tokio::time::sleep(self.timeout / 3 * part / 256).await;
-            let is_fit =
-                !self.stall.is_on() && !self.room.is_full() && self.audited.found().is_none();
-            if is_fit && self.heard.last() == handled && self.followed().await.is_some() {
+            let jitter = u32::from(runtime::random().to_le_bytes()[0]);
+            tokio::time::sleep(self.timeout / 3 * jitter / 256).await;
+            let is_eligible = !self.stall.is_stalled()
+                && !self.disk_reserve.is_full()
+                && self.digests.divergence().is_none();
+            if is_eligible
+                && self.leader_contact.last() == handled
+                && self.current_leader().await.is_some()
+            {
                 // Fails only when the core has stopped.
                 drop(self.raft.trigger().elect(true).await);
             }
@@ -104,21 +110,25 @@ impl<M: Machine> Failover<M> {
 
     /// Returns the voters with lower ids that refuse connections and so need not be waited for. The
     /// probes run concurrently, while this node waits for its slot anyway.
-    async fn dead_before_me(&self, voters: &BTreeSet<u64>, followed: &Followed) -> BTreeSet<u64> {
+    async fn dead_lower_voters(
+        &self,
+        voters: &BTreeSet<u64>,
+        current: &CurrentLeader,
+    ) -> BTreeSet<u64> {
         let before: Vec<u64> = voters
             .iter()
             .copied()
-            .filter(|id| *id < self.id && *id != followed.leader.node)
+            .filter(|id| *id < self.id && *id != current.leader.node)
             .collect();
         let read = move |state: &RaftState<Types<M>>| {
             let membership = state.membership_state.effective();
             let address = |id: u64| Some((id, membership.get_node(&id)?.addr.clone()));
             before.into_iter().filter_map(address).collect::<Vec<_>>()
         };
-        let peers = self.look(read).await.unwrap_or_default();
+        let peers = self.read_core(read).await.unwrap_or_default();
         let probes = peers.into_iter().map(|(node, address)| async move {
-            let suspect = Suspect { node, boot: None, address };
-            let probe = self.prober.probe(&suspect);
+            let target = ProbeTarget { node, boot: None, address };
+            let probe = self.prober.probe(&target);
             let verdict = tokio::time::timeout(STAGGER, probe).await;
             (verdict == Ok(Verdict::Dead)).then_some(node)
         });
@@ -126,13 +136,13 @@ impl<M: Machine> Failover<M> {
     }
 
     /// Waits for this node's slot. Returns `true` early if a new leader is known or the core stops.
-    async fn is_led_by_another_until(&self, turn: Instant, followed: &Followed) -> bool {
+    async fn wait_for_slot_or_leader(&self, start: Instant, current: &CurrentLeader) -> bool {
         let mut metrics = self.raft.server_metrics();
         loop {
-            if is_newer_leader(&metrics.borrow_and_update().vote, followed) {
+            if is_newer_leader(&metrics.borrow_and_update().vote, current) {
                 return true;
             }
-            match tokio::time::timeout_at(turn, metrics.changed()).await {
+            match tokio::time::timeout_at(start, metrics.changed()).await {
                 Ok(Ok(())) => {}
                 Ok(Err(_)) => return true,
                 Err(_) => return false,
@@ -141,8 +151,8 @@ impl<M: Machine> Failover<M> {
     }
 }
 
-fn is_newer_leader(vote: &Vote, followed: &Followed) -> bool {
-    vote.is_committed() && *vote != followed.vote
+fn is_newer_leader(vote: &Vote, current: &CurrentLeader) -> bool {
+    vote.is_committed() && *vote != current.vote
 }
 
 #[cfg(test)]
@@ -162,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn attempts_leave_time_to_elections() {
+    fn slots_leave_time_for_an_election() {
         let millis = Duration::from_millis;
         assert_eq!(slot(0, 0, millis(100)), Duration::ZERO);
         assert_eq!(slot(0, 2, millis(100)), millis(50));

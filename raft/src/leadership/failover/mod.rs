@@ -26,16 +26,16 @@ use openraft::vote::RaftLeaderId;
 use tokio::sync::oneshot;
 
 use crate::adapter::types::{Raft, Types, Vote};
-use crate::health::disk_reserve::Room;
-use crate::health::divergence::Audited;
-use crate::health::watchdog::Stall;
-use crate::leadership::Heard;
+use crate::health::disk_reserve::DiskReserve;
+use crate::health::divergence::ReplicaDigests;
+use crate::health::watchdog::DiskStall;
+use crate::leadership::LeaderContact;
 use crate::log::store::LogStore;
 use crate::machine::Machine;
 use crate::status::FailoverCounts;
 
-pub(crate) use connections::{Incarnation, Line, Lines};
-pub(crate) use probe::{Prober, Suspect, Verdict};
+pub(crate) use connections::{Incarnation, PeerConnection, PeerConnections};
+pub(crate) use probe::{ProbeTarget, Prober, Verdict};
 
 /// How long a voter waits for a disconnect that a candidate has already seen. The resets from a
 /// dying process reach its peers within this time of each other.
@@ -48,29 +48,29 @@ pub(crate) struct Failover<M: Machine> {
     pub(crate) lease: Duration,
     /// The silence after which a leader is presumed dead: the longest election timeout.
     pub(crate) timeout: Duration,
-    pub(crate) room: Arc<Room>,
+    pub(crate) disk_reserve: Arc<DiskReserve>,
     pub(crate) raft: Raft<M>,
     pub(crate) log: LogStore<M>,
-    pub(crate) lines: Arc<Lines>,
-    pub(crate) heard: Arc<Heard>,
+    pub(crate) connections: Arc<PeerConnections>,
+    pub(crate) leader_contact: Arc<LeaderContact>,
     pub(crate) prober: Prober,
-    pub(crate) counts: Arc<Counts>,
-    pub(crate) stall: Arc<Stall>,
-    pub(crate) audited: Arc<Audited<M>>,
+    pub(crate) counts: Arc<FailoverCounters>,
+    pub(crate) stall: Arc<DiskStall>,
+    pub(crate) digests: Arc<ReplicaDigests<M>>,
 }
 
 /// The leader that this node follows, according to the consensus core.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Followed {
+struct CurrentLeader {
     vote: Vote,
     /// The leader's incarnation, from its last message.
     leader: Incarnation,
     address: String,
 }
 
-impl Followed {
-    fn suspect(&self) -> Suspect {
-        Suspect {
+impl CurrentLeader {
+    fn probe_target(&self) -> ProbeTarget {
+        ProbeTarget {
             node: self.leader.node,
             boot: Some(self.leader.boot),
             address: self.address.clone(),
@@ -83,19 +83,19 @@ impl<M: Machine> Failover<M> {
     /// check triggers another check. Never returns.
     pub(crate) async fn run(self: Arc<Self>) {
         loop {
-            self.lines.lost().await;
-            self.investigate().await;
+            self.connections.lost().await;
+            self.check_leader().await;
         }
     }
 
-    async fn investigate(&self) {
-        let Some(followed) = self.followed().await else { return };
-        if self.lines.has(followed.leader) {
+    async fn check_leader(&self) {
+        let Some(current) = self.current_leader().await else { return };
+        if self.connections.is_connected(current.leader) {
             return;
         }
-        if self.is_dead(&followed).await {
-            self.give_up(&followed).await;
-            self.compete(&followed).await;
+        if self.is_dead(&current).await {
+            self.release_lease(&current).await;
+            self.campaign(&current).await;
         }
     }
 
@@ -105,58 +105,61 @@ impl<M: Machine> Failover<M> {
     pub(crate) async fn before_vote(&self, term: u64) {
         // A probe of an unresponsive address takes longer than a candidate waits. Skip it once the
         // lease has expired anyway, or no election could succeed.
-        if self.heard.last().is_none_or(|heard| heard.elapsed() > self.lease) {
+        if self.leader_contact.last().is_none_or(|last_contact| last_contact.elapsed() > self.lease)
+        {
             return;
         }
-        let Some(followed) = self.followed().await else { return };
-        let (is_old, is_known) =
-            (term <= followed.vote.leader_id().term(), self.heard.is_given_up(&followed.vote));
+        let Some(current) = self.current_leader().await else { return };
+        let (is_old, is_known) = (
+            term <= current.vote.leader_id().term(),
+            self.leader_contact.is_marked_dead(&current.vote),
+        );
         if is_old || is_known {
             return;
         }
-        self.lines.wait_for_end(followed.leader, RESET_SKEW).await;
-        if !self.lines.has(followed.leader) && self.is_dead(&followed).await {
-            self.give_up(&followed).await;
+        self.connections.wait_for_disconnect(current.leader, RESET_SKEW).await;
+        if !self.connections.is_connected(current.leader) && self.is_dead(&current).await {
+            self.release_lease(&current).await;
         }
     }
 
     /// Returns the leader that this node follows, if it has received a message from it.
-    async fn followed(&self) -> Option<Followed> {
+    async fn current_leader(&self) -> Option<CurrentLeader> {
         let read = |state: &RaftState<Types<M>>| {
             let vote = *state.vote_ref();
             let node = *vote.leader_id().node_id();
             let address = state.membership_state.effective().get_node(&node)?.addr.clone();
             Some((vote, node, address))
         };
-        let (vote, node, address) = self.look(read).await??;
+        let (vote, node, address) = self.read_core(read).await??;
         if !vote.is_committed() || node == self.id {
             return None;
         }
-        let boot = self.heard.boot_of(&vote)?;
-        Some(Followed { vote, leader: Incarnation { node, boot }, address })
+        let boot = self.leader_contact.boot_of(&vote)?;
+        Some(CurrentLeader { vote, leader: Incarnation { node, boot }, address })
     }
 
     /// Probes the leader. A process that reconnected during the probe does not count as dead.
-    async fn is_dead(&self, followed: &Followed) -> bool {
-        let verdict = self.prober.probe(&followed.suspect()).await;
-        self.counts.note(verdict);
-        let (peer, term) = (followed.leader.node, followed.vote.leader_id().term());
+    async fn is_dead(&self, current: &CurrentLeader) -> bool {
+        let verdict = self.prober.probe(&current.probe_target()).await;
+        self.counts.record(verdict);
+        let (peer, term) = (current.leader.node, current.vote.leader_id().term());
         tracing::info!(peer, term, "the leader's connections ended; a probe found it {verdict}");
-        verdict == Verdict::Dead && !self.lines.has(followed.leader)
+        verdict == Verdict::Dead && !self.connections.is_connected(current.leader)
     }
 
     /// Releases the local lease on exactly this leader and term. openraft does just that when it
     /// handles a transfer to another node, and ignores the request if the vote is not current. The
     /// lease stays released until the term changes, even if the leader is alive. This node then
     /// grants votes sooner, but by the same rules.
-    async fn give_up(&self, followed: &Followed) {
-        let to = followed.leader.node;
+    async fn release_lease(&self, current: &CurrentLeader) {
+        let to = current.leader.node;
         debug_assert_ne!(to, self.id, "a transfer to this node would start an election");
-        let release = TransferLeaderRequest::new(followed.vote, to, None);
+        let release = TransferLeaderRequest::new(current.vote, to, None);
         let is_released = self.raft.handle_transfer_leader(release).await.is_ok();
         // Mark the leader dead only after the release is queued, because `before_vote` relies on
         // it.
-        if is_released && self.heard.give_up(&followed.vote) {
+        if is_released && self.leader_contact.mark_dead(&current.vote) {
             self.counts.leases_released.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -165,13 +168,13 @@ impl<M: Machine> Failover<M> {
     async fn voters(&self) -> BTreeSet<u64> {
         let read =
             |state: &RaftState<Types<M>>| state.membership_state.committed().voter_ids().collect();
-        self.look(read).await.unwrap_or_default()
+        self.read_core(read).await.unwrap_or_default()
     }
 
     /// Reads the core's internal state, which is ahead of its published metrics. Returns `None`
     /// once the core has stopped. Unlike openraft's `with_raft_state`, this can be cancelled
     /// silently, as happens when a candidate disconnects or the node stops.
-    async fn look<T: Send + 'static>(
+    async fn read_core<T: Send + 'static>(
         &self,
         read: impl FnOnce(&RaftState<Types<M>>) -> T + Send + 'static,
     ) -> Option<T> {
@@ -184,7 +187,7 @@ impl<M: Machine> Failover<M> {
 
 /// Failover counters since startup.
 #[derive(Debug, Default)]
-pub(crate) struct Counts {
+pub(crate) struct FailoverCounters {
     dead: AtomicU64,
     alive: AtomicU64,
     unknown: AtomicU64,
@@ -192,8 +195,8 @@ pub(crate) struct Counts {
     fast_elections: AtomicU64,
 }
 
-impl Counts {
-    fn note(&self, verdict: Verdict) {
+impl FailoverCounters {
+    fn record(&self, verdict: Verdict) {
         let counter = match verdict {
             Verdict::Dead => &self.dead,
             Verdict::Alive => &self.alive,

@@ -21,14 +21,14 @@ use crate::network::{Handshake, greet};
 
 /// Timeout of a whole probe. A slower process is stopped or starved, which the election timeout
 /// handles.
-const PATIENCE: Duration = Duration::from_millis(200);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 /// Delay before reconnecting to a process that is still closing its sockets.
-const LOOK_AGAIN: Duration = Duration::from_millis(1);
+const RETRY_DELAY: Duration = Duration::from_millis(1);
 /// Minimum interval between probes of one node.
-const PAUSE: Duration = Duration::from_millis(5);
+const PROBE_INTERVAL_MIN: Duration = Duration::from_millis(5);
 /// How long a `Dead` verdict is cached, since one election asks several times. A later request
 /// concerns a process that has been in contact again and needs a new probe.
-const DEATH_TIME: Duration = Duration::from_millis(100);
+const DEAD_VERDICT_TTL: Duration = Duration::from_millis(100);
 
 /// The result of a probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,7 +53,7 @@ impl fmt::Display for Verdict {
 
 /// The process to probe.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Suspect {
+pub(crate) struct ProbeTarget {
     pub(crate) node: u64,
     /// The expected incarnation. If `None`, any incarnation counts as alive.
     pub(crate) boot: Option<u64>,
@@ -64,53 +64,54 @@ pub(crate) struct Suspect {
 pub(crate) struct Prober {
     network: Arc<dyn Network>,
     handshake: Arc<Handshake>,
-    probed: Mutex<BTreeMap<u64, Arc<tokio::sync::Mutex<Option<Probed>>>>>,
+    last_results: Mutex<BTreeMap<u64, Arc<tokio::sync::Mutex<Option<ProbeResult>>>>>,
 }
 
-struct Probed {
+struct ProbeResult {
     began: Instant,
-    suspect: Suspect,
+    target: ProbeTarget,
     verdict: Verdict,
 }
 
-impl Probed {
-    fn is_fresh_death(&self, asked: Instant) -> bool {
-        let is_final = self.verdict == Verdict::Dead && self.suspect.boot.is_some();
-        is_final && self.began + DEATH_TIME > asked
+impl ProbeResult {
+    fn is_recent_death(&self, requested_at: Instant) -> bool {
+        let is_final = self.verdict == Verdict::Dead && self.target.boot.is_some();
+        is_final && self.began + DEAD_VERDICT_TTL > requested_at
     }
 }
 
 impl Prober {
     pub(crate) fn new(network: Arc<dyn Network>, handshake: Arc<Handshake>) -> Self {
-        Self { network, handshake, probed: Mutex::default() }
+        Self { network, handshake, last_results: Mutex::default() }
     }
 
     /// Returns the verdict of a probe that began after this call, or a recent `Dead` verdict, which
     /// is final for an incarnation.
-    pub(crate) async fn probe(&self, suspect: &Suspect) -> Verdict {
-        let asked = Instant::now();
-        let turn = self.probed.lock().entry(suspect.node).or_default().clone();
-        let mut last = turn.lock().await;
+    pub(crate) async fn probe(&self, target: &ProbeTarget) -> Verdict {
+        let requested_at = Instant::now();
+        let slot = self.last_results.lock().entry(target.node).or_default().clone();
+        let mut last = slot.lock().await;
         if let Some(last) = last.as_ref() {
-            let is_about_it = last.suspect == *suspect;
-            if is_about_it && (last.began > asked || last.is_fresh_death(asked)) {
+            let is_same_target = last.target == *target;
+            if is_same_target && (last.began > requested_at || last.is_recent_death(requested_at)) {
                 return last.verdict;
             }
-            tokio::time::sleep_until(last.began + PAUSE).await;
+            tokio::time::sleep_until(last.began + PROBE_INTERVAL_MIN).await;
         }
         let began = Instant::now();
-        let verdict =
-            tokio::time::timeout(PATIENCE, self.look(suspect)).await.unwrap_or(Verdict::Unknown);
-        *last = Some(Probed { began, suspect: suspect.clone(), verdict });
+        let verdict = tokio::time::timeout(PROBE_TIMEOUT, self.run_probe(target))
+            .await
+            .unwrap_or(Verdict::Unknown);
+        *last = Some(ProbeResult { began, target: target.clone(), verdict });
         verdict
     }
 
-    async fn look(&self, suspect: &Suspect) -> Verdict {
+    async fn run_probe(&self, target: &ProbeTarget) -> Verdict {
         loop {
-            match self.network.knock(suspect.address.clone()).await {
+            match self.network.probe(target.address.clone()).await {
                 Ok(socket) => {
-                    match greet(&self.handshake, socket, suspect.node, &suspect.address).await {
-                        Ok(found) => return verdict(suspect, &found),
+                    match greet(&self.handshake, socket, target.node, &target.address).await {
+                        Ok(found) => return verdict(target, &found),
                         // A process responded, but the handshake failed.
                         Err(status) if status.code() == Code::FailedPrecondition => {
                             return Verdict::Unknown;
@@ -131,16 +132,16 @@ impl Prober {
             }
             // A dying process keeps accepting connections until its listener is closed, and then
             // resets them.
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 }
 
-fn verdict(suspect: &Suspect, found: &wire::Hello) -> Verdict {
-    if found.node != suspect.node {
+fn verdict(target: &ProbeTarget, found: &wire::Hello) -> Verdict {
+    if found.node != target.node {
         return Verdict::Unknown;
     }
-    match suspect.boot {
+    match target.boot {
         Some(boot) if boot != found.boot => Verdict::Dead,
         Some(_) | None => Verdict::Alive,
     }
@@ -152,11 +153,11 @@ mod tests {
 
     #[test]
     fn verdict_needs_the_same_node() {
-        let suspect = |boot| Suspect { node: 1, boot, address: "a:1".to_owned() };
+        let target = |boot| ProbeTarget { node: 1, boot, address: "a:1".to_owned() };
         let found = |node, boot| wire::Hello { node, boot, ..wire::Hello::default() };
-        assert_eq!(verdict(&suspect(Some(7)), &found(1, 7)), Verdict::Alive);
-        assert_eq!(verdict(&suspect(Some(7)), &found(1, 8)), Verdict::Dead);
-        assert_eq!(verdict(&suspect(Some(7)), &found(2, 8)), Verdict::Unknown);
-        assert_eq!(verdict(&suspect(None), &found(1, 8)), Verdict::Alive);
+        assert_eq!(verdict(&target(Some(7)), &found(1, 7)), Verdict::Alive);
+        assert_eq!(verdict(&target(Some(7)), &found(1, 8)), Verdict::Dead);
+        assert_eq!(verdict(&target(Some(7)), &found(2, 8)), Verdict::Unknown);
+        assert_eq!(verdict(&target(None), &found(1, 8)), Verdict::Alive);
     }
 }

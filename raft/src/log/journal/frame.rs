@@ -20,20 +20,20 @@ use bytes::Bytes;
 
 use super::record::Record;
 use crate::adapter::codec;
-use crate::adapter::codec::Undecodable;
+use crate::adapter::codec::DecodeError;
 
 /// Size of a segment's header block.
-pub(super) const BLOCK: usize = 4096;
+pub(super) const HEADER_BLOCK_BYTES: usize = 4096;
 /// Segment format version that this build writes, and the highest that it reads.
 const VERSION: u32 = 1;
 const FILE_MAGIC: &[u8; 16] = b"holdfast journal";
 const FRAME_MAGIC: [u8; 4] = *b"HFjg";
-pub(super) const HEAD: usize = 40;
+pub(super) const FRAME_HEADER_BYTES: usize = 40;
 const ALIGNMENT: usize = 8;
 
 /// A frame's position, which its header checksum covers.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Place {
+pub(super) struct FramePosition {
     pub(super) journal: u64,
     pub(super) generation: u64,
     pub(super) offset: u64,
@@ -69,17 +69,17 @@ pub(super) fn block(journal: u64, slot: u32) -> Vec<u8> {
     block.extend_from_slice(&VERSION.to_be_bytes());
     block.extend_from_slice(&journal.to_be_bytes());
     block.extend_from_slice(&slot.to_be_bytes());
-    let place = block.len();
-    block.resize(BLOCK, 0);
+    let position = block.len();
+    block.resize(HEADER_BLOCK_BYTES, 0);
     let checksum = crc32fast::hash(&block).to_be_bytes();
-    block[place..place + 4].copy_from_slice(&checksum);
+    block[position..position + 4].copy_from_slice(&checksum);
     block
 }
 
 /// Checks that a segment's header block is intact and has this journal id and slot.
-pub(super) fn check_block(found: &[u8], journal: u64, slot: u32) -> Result<(), Undecodable> {
-    let wrong = |what| Err(Undecodable::Segment(what));
-    let Some(found) = found.get(..BLOCK) else { return wrong("it is truncated") };
+pub(super) fn check_block(found: &[u8], journal: u64, slot: u32) -> Result<(), DecodeError> {
+    let wrong = |what| Err(DecodeError::Segment(what));
+    let Some(found) = found.get(..HEADER_BLOCK_BYTES) else { return wrong("it is truncated") };
     if found[..16] != *FILE_MAGIC {
         return wrong("it is not a journal segment");
     }
@@ -99,30 +99,33 @@ pub(super) fn check_block(found: &[u8], journal: u64, slot: u32) -> Result<(), U
 /// Encodes records into `out`, leaving space for the header that `finish` fills in.
 pub(super) fn begin(out: &mut Vec<u8>, records: &[Record]) {
     out.clear();
-    out.resize(HEAD, 0);
+    out.resize(FRAME_HEADER_BYTES, 0);
     for record in records {
-        record.put(out);
+        record.encode_into(out);
     }
 }
 
 /// Fills in the header of a frame started by `begin`, and pads the frame.
-pub(super) fn finish(out: &mut Vec<u8>, place: Place, sequence: u64, kind: Kind) {
-    let length = u32::try_from(out.len() - HEAD).expect("groups are bounded by their queue");
-    let payload = crc32fast::hash(&out[HEAD..]);
-    let mut head = Vec::with_capacity(HEAD);
+pub(super) fn finish(out: &mut Vec<u8>, position: FramePosition, sequence: u64, kind: Kind) {
+    let length =
+        u32::try_from(out.len() - FRAME_HEADER_BYTES).expect("groups are bounded by their queue");
+    let payload = crc32fast::hash(&out[FRAME_HEADER_BYTES..]);
+    let mut head = Vec::with_capacity(FRAME_HEADER_BYTES);
     head.extend_from_slice(&FRAME_MAGIC);
     head.extend_from_slice(&length.to_be_bytes());
-    head.extend_from_slice(&place.generation.to_be_bytes());
+    head.extend_from_slice(&position.generation.to_be_bytes());
     head.extend_from_slice(&sequence.to_be_bytes());
     head.extend_from_slice(&kind.number().to_be_bytes());
     head.extend_from_slice(&payload.to_be_bytes());
     head.extend_from_slice(&[0; 4]);
-    head.extend_from_slice(&head_checksum(place.journal, place.offset, &head).to_be_bytes());
-    out[..HEAD].copy_from_slice(&head);
+    head.extend_from_slice(
+        &header_checksum(position.journal, position.offset, &head).to_be_bytes(),
+    );
+    out[..FRAME_HEADER_BYTES].copy_from_slice(&head);
     out.resize(out.len().next_multiple_of(ALIGNMENT), 0);
 }
 
-fn head_checksum(journal: u64, offset: u64, head: &[u8]) -> u32 {
+fn header_checksum(journal: u64, offset: u64, head: &[u8]) -> u32 {
     let mut hash = crc32fast::Hasher::new();
     hash.update(&journal.to_be_bytes());
     hash.update(&offset.to_be_bytes());
@@ -133,8 +136,8 @@ fn head_checksum(journal: u64, offset: u64, head: &[u8]) -> u32 {
 /// Returns all valid frames of any generation, in file order. Skips damaged bytes by searching for
 /// a frame at every multiple of 8.
 pub(super) fn frames(segment: &[u8], journal: u64) -> Vec<Frame> {
-    let (mut found, mut offset) = (Vec::new(), BLOCK);
-    while offset + HEAD <= segment.len() {
+    let (mut found, mut offset) = (Vec::new(), HEADER_BLOCK_BYTES);
+    while offset + FRAME_HEADER_BYTES <= segment.len() {
         match frame(segment, journal, offset) {
             Some(frame) => {
                 offset = frame.payload.end.next_multiple_of(ALIGNMENT);
@@ -147,13 +150,13 @@ pub(super) fn frames(segment: &[u8], journal: u64) -> Vec<Frame> {
 }
 
 fn frame(segment: &[u8], journal: u64, offset: usize) -> Option<Frame> {
-    let head = segment.get(offset..offset + HEAD)?;
+    let head = segment.get(offset..offset + FRAME_HEADER_BYTES)?;
     if head[..4] != FRAME_MAGIC {
         return None;
     }
     let short = |at: usize| u32::from_be_bytes(head[at..at + 4].try_into().expect("4 bytes"));
     let long = |at: usize| u64::from_be_bytes(head[at..at + 8].try_into().expect("8 bytes"));
-    if head_checksum(journal, offset as u64, &head[..HEAD - 4]) != short(36) {
+    if header_checksum(journal, offset as u64, &head[..FRAME_HEADER_BYTES - 4]) != short(36) {
         return None;
     }
     let kind = match short(24) {
@@ -161,27 +164,28 @@ fn frame(segment: &[u8], journal: u64, offset: usize) -> Option<Frame> {
         2 => Kind::Seal,
         _ => return None,
     };
-    let start = offset + HEAD;
+    let start = offset + FRAME_HEADER_BYTES;
     let payload = start..start.checked_add(usize::try_from(short(4)).ok()?)?;
     let is_whole = crc32fast::hash(segment.get(payload.clone())?) == short(28);
     is_whole.then_some(Frame { generation: long(8), sequence: long(16), kind, payload })
 }
 
 /// Decodes the records of a frame.
-pub(super) fn records(segment: &Bytes, frame: &Frame) -> Result<Vec<Record>, Undecodable> {
-    Record::take_all(segment.slice(frame.payload.clone()))
+pub(super) fn records(segment: &Bytes, frame: &Frame) -> Result<Vec<Record>, DecodeError> {
+    Record::decode_all(segment.slice(frame.payload.clone()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const PLACE: Place = Place { journal: 5, generation: 3, offset: BLOCK as u64 };
+    const POSITION: FramePosition =
+        FramePosition { journal: 5, generation: 3, offset: HEADER_BLOCK_BYTES as u64 };
 
     fn segment(sequence: u64) -> Vec<u8> {
         let mut group = Vec::new();
         begin(&mut group, &[Record::Truncate { first: 9 }]);
-        finish(&mut group, PLACE, sequence, Kind::Group);
+        finish(&mut group, POSITION, sequence, Kind::Group);
         [block(5, 1), group, vec![0; 64]].concat()
     }
 
@@ -193,37 +197,38 @@ mod tests {
         assert_eq!(segment[..golden.len()], *golden);
         let golden = b"HFjg\0\0\0\x0d\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0\x0c\0\0\0\x01\
             \xcb\x62\x92\xe8\0\0\0\0\x1f\x6e\xc3\xb6\x03\0\0\0\0\0\0\0\0\0\0\0\x09\0\0\0";
-        assert_eq!(segment[BLOCK..BLOCK + golden.len()], *golden);
+        assert_eq!(segment[HEADER_BLOCK_BYTES..HEADER_BLOCK_BYTES + golden.len()], *golden);
     }
 
     #[test]
-    fn frames_belong_to_their_journal_and_place() {
+    fn frames_are_bound_to_their_journal_and_offset() {
         let segment = segment(12);
         let found = frames(&segment, 5);
-        let payload = BLOCK + HEAD..BLOCK + HEAD + 13;
+        let payload =
+            HEADER_BLOCK_BYTES + FRAME_HEADER_BYTES..HEADER_BLOCK_BYTES + FRAME_HEADER_BYTES + 13;
         let expected = Frame { generation: 3, sequence: 12, kind: Kind::Group, payload };
         assert_eq!(found, [expected]);
         let read = records(&segment.clone().into(), &found[0]);
         assert_eq!(read, Ok(vec![Record::Truncate { first: 9 }]));
         assert_eq!(frames(&segment, 6), []);
         let mut moved = segment.clone();
-        moved.splice(BLOCK..BLOCK, [0; 8]);
+        moved.splice(HEADER_BLOCK_BYTES..HEADER_BLOCK_BYTES, [0; 8]);
         assert_eq!(frames(&moved, 5), []);
     }
 
     #[test]
-    fn first_block_is_told_apart() {
+    fn header_block_is_verified() {
         let good = block(5, 1);
         check_block(&good, 5, 1).unwrap();
         check_block(&good, 5, 0).unwrap_err();
         check_block(&good, 6, 1).unwrap_err();
-        for place in 0..BLOCK {
+        for position in 0..HEADER_BLOCK_BYTES {
             let mut flipped = good.clone();
-            flipped[place] ^= 1;
+            flipped[position] ^= 1;
             check_block(&flipped, 5, 1).unwrap_err();
         }
         let newer = [&good[..16], &2_u32.to_be_bytes(), &good[20..]].concat();
         let found = check_block(&newer, 5, 1);
-        assert_eq!(found, Err(Undecodable::Version { found: 2, known: 1 }));
+        assert_eq!(found, Err(DecodeError::Version { found: 2, known: 1 }));
     }
 }

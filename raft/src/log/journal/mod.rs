@@ -24,28 +24,28 @@ use bytes::Bytes;
 use prost::Message;
 use proto::holdfast::raft as wire;
 
-use crate::adapter::codec::Undecodable;
+use crate::adapter::codec::DecodeError;
 use crate::adapter::env::{Disk, File};
 use crate::adapter::{codec, runtime};
 use crate::error::StartError;
 use crate::log::database::{corrupt, open_file};
 
-use frame::{Kind, Place};
+use frame::{FramePosition, Kind};
 pub(crate) use record::Record;
 use watermark::Watermark;
 
 pub(crate) const SEGMENTS: usize = 2;
 /// Version of the checkpoint row, and the highest that this build reads.
-const MARK_VERSION: u32 = 1;
+const CHECKPOINT_VERSION: u32 = 1;
 /// Bytes of zeros per write when a segment is preallocated.
-const ZEROS: usize = 64 << 10;
+const ZERO_FILL_BYTES: usize = 64 << 10;
 /// Bytes per read of a segment.
 const READ_BYTES: usize = 64 << 10;
 
 /// The database's position in the journal. It is written in the same transaction as the records
 /// that it covers.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Mark {
+pub(crate) struct Checkpoint {
     /// Random id of the journal that belongs to this database.
     pub(crate) journal: u64,
     /// Sequence number of the last group in the database.
@@ -54,35 +54,35 @@ pub(crate) struct Mark {
     pub(crate) generations: [u64; SEGMENTS],
 }
 
-impl Mark {
+impl Checkpoint {
     /// Gives both segments new generations, so that they are reused in slot order.
-    pub(crate) fn renew(&mut self) {
+    pub(crate) fn recycle_all(&mut self) {
         let [one, two] = self.generations;
         self.generations = [one.max(two) + 1, one.max(two) + 2];
     }
 
     /// Gives one segment a new generation, so that it is reused after the other.
-    pub(crate) fn renew_slot(&mut self, slot: usize) {
+    pub(crate) fn recycle_slot(&mut self, slot: usize) {
         let [one, two] = self.generations;
         self.generations[slot] = one.max(two) + 1;
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let mark = wire::JournalMark {
-            version: MARK_VERSION,
+        let checkpoint = wire::JournalMark {
+            version: CHECKPOINT_VERSION,
             journal: self.journal,
             applied: self.applied,
             generations: self.generations.to_vec(),
         };
-        mark.encode_to_vec()
+        checkpoint.encode_to_vec()
     }
 
-    pub(crate) fn decode(row: &[u8]) -> Result<Self, Undecodable> {
-        let mark = wire::JournalMark::decode(row)?;
-        codec::check_version(mark.version, MARK_VERSION)?;
-        let generations = mark.generations.try_into();
-        let generations = generations.map_err(|_| Undecodable::Missing("generations"))?;
-        Ok(Self { journal: mark.journal, applied: mark.applied, generations })
+    pub(crate) fn decode(row: &[u8]) -> Result<Self, DecodeError> {
+        let checkpoint = wire::JournalMark::decode(row)?;
+        codec::check_version(checkpoint.version, CHECKPOINT_VERSION)?;
+        let generations = checkpoint.generations.try_into();
+        let generations = generations.map_err(|_| DecodeError::Missing("generations"))?;
+        Ok(Self { journal: checkpoint.journal, applied: checkpoint.applied, generations })
     }
 }
 
@@ -108,20 +108,20 @@ fn path_of(log: &Path, slot: usize) -> PathBuf {
 }
 
 /// Returns whether any journal file exists next to the database.
-pub(crate) fn is_beside(disk: &dyn Disk, log: &Path) -> io::Result<bool> {
-    Ok(disk.holds_data(&path_of(log, 0))?
-        || disk.holds_data(&path_of(log, 1))?
-        || disk.holds_data(&watermark::path_of(log))?)
+pub(crate) fn exists(disk: &dyn Disk, log: &Path) -> io::Result<bool> {
+    Ok(disk.has_content(&path_of(log, 0))?
+        || disk.has_content(&path_of(log, 1))?
+        || disk.has_content(&watermark::path_of(log))?)
 }
 
 /// Returns whether a group was ever written to the journal. The first one goes to segment 0.
 pub(crate) fn was_used(disk: &dyn Disk, log: &Path) -> Result<bool, StartError> {
     let path = path_of(log, 0);
-    if !disk.holds_data(&path).map_err(|source| StartError::Io { path, source })? {
+    if !disk.has_content(&path).map_err(|source| StartError::Io { path, source })? {
         return Ok(false);
     }
     let image = Segment::open(disk, log, 0)?.read()?;
-    Ok(image.iter().skip(frame::BLOCK).any(|byte| *byte != 0))
+    Ok(image.iter().skip(frame::HEADER_BLOCK_BYTES).any(|byte| *byte != 0))
 }
 
 fn slot_number(slot: usize) -> u32 {
@@ -135,7 +135,7 @@ impl Segments {
         disk: &dyn Disk,
         log: &Path,
         bytes: usize,
-    ) -> Result<(Self, Mark), StartError> {
+    ) -> Result<(Self, Checkpoint), StartError> {
         let journal = runtime::random();
         for slot in 0..SEGMENTS {
             let path = path_of(log, slot);
@@ -147,8 +147,8 @@ impl Segments {
             drop(file);
             disk.rename(&unfinished, &path).map_err(io)?;
         }
-        let mark = Mark { journal, applied: 0, generations: [1, 2] };
-        Ok((Self::open(disk, log, bytes)?, mark))
+        let checkpoint = Checkpoint { journal, applied: 0, generations: [1, 2] };
+        Ok((Self::open(disk, log, bytes)?, checkpoint))
     }
 
     /// Opens existing segments that were created with `bytes` each.
@@ -172,50 +172,59 @@ impl Segments {
 
     /// Returns the records after `checkpoint` and the last sequence number. Fails on any
     /// corruption.
-    pub(crate) fn tail(&self, mark: &Mark) -> Result<(Vec<Record>, u64), StartError> {
-        let Tail { records, last, damage } = self.up_to_damage(mark)?;
+    pub(crate) fn tail(&self, checkpoint: &Checkpoint) -> Result<(Vec<Record>, u64), StartError> {
+        let Tail { records, last, damage } = self.up_to_damage(checkpoint)?;
         damage.map_or(Ok((records, last)), Err)
     }
 
     /// Like `tail`, but returns the intact records together with the corruption, for offline tools.
-    pub(crate) fn up_to_damage(&self, mark: &Mark) -> Result<Tail, StartError> {
+    pub(crate) fn up_to_damage(&self, checkpoint: &Checkpoint) -> Result<Tail, StartError> {
         let mut images = Vec::new();
         for (slot, segment) in self.files.iter().enumerate() {
             let image = segment.read()?;
-            frame::check_block(&image, mark.journal, slot_number(slot))
+            frame::check_block(&image, checkpoint.journal, slot_number(slot))
                 .map_err(|error| corrupt(&segment.path, error))?;
             images.push(image);
         }
-        let watermark = self.watermark.filter(|noted| noted.journal == mark.journal);
-        if watermark.is_some_and(|noted| mark.generations.iter().all(|it| noted.generation > *it)) {
+        let watermark = self.watermark.filter(|written| written.journal == checkpoint.journal);
+        if watermark
+            .is_some_and(|written| checkpoint.generations.iter().all(|it| written.generation > *it))
+        {
             return Err(corrupt(&self.log, "it is older than its journal"));
         }
-        let (records, last, damage) = match recovery::tail(&images, mark) {
-            Ok((records, last)) => {
-                (records, last, watermark.and_then(|noted| self.lost_end(noted, mark, last)))
-            }
-            Err(recovery::Damage { slot, reason, whole }) => {
+        let (records, last, damage) = match recovery::tail(&images, checkpoint) {
+            Ok((records, last)) => (
+                records,
+                last,
+                watermark.and_then(|written| self.check_watermark(written, checkpoint, last)),
+            ),
+            Err(recovery::Damage { slot, reason, intact }) => {
                 let damage = corrupt(&self.files[slot].path, reason);
-                let Some((records, last)) = whole else { return Err(damage) };
+                let Some((records, last)) = intact else { return Err(damage) };
                 (records, last, Some(damage))
             }
         };
         // Truncation explains any other damage, and without a watermark it is the only sign of it.
-        Ok(Tail { records, last, damage: self.cut_short().or(damage) })
+        Ok(Tail { records, last, damage: self.check_truncated().or(damage) })
     }
 
-    fn cut_short(&self) -> Option<StartError> {
+    fn check_truncated(&self) -> Option<StartError> {
         let Segment { path, len, .. } = self.files.iter().find(|file| file.len < self.bytes)?;
         Some(corrupt(path, format!("it is truncated to {len} of {} bytes", self.bytes)))
     }
 
     /// Returns an error if the watermark shows synced groups after `last`. A watermark of an old
     /// generation is ignored: its groups are in the database or were discarded by a recovery.
-    fn lost_end(&self, noted: Watermark, mark: &Mark, last: u64) -> Option<StartError> {
-        let slot = mark.generations.iter().position(|it| *it == noted.generation)?;
-        (noted.sequence > last).then(|| {
+    fn check_watermark(
+        &self,
+        written: Watermark,
+        checkpoint: &Checkpoint,
+        last: u64,
+    ) -> Option<StartError> {
+        let slot = checkpoint.generations.iter().position(|it| *it == written.generation)?;
+        (written.sequence > last).then(|| {
             let reason =
-                format!("groups {} to {} were synced but are missing", last + 1, noted.sequence);
+                format!("groups {} to {} were synced but are missing", last + 1, written.sequence);
             corrupt(&self.files[slot].path, reason)
         })
     }
@@ -233,8 +242,8 @@ pub(crate) struct Tail {
 fn write_empty(file: &dyn File, journal: u64, slot: usize, bytes: usize) -> io::Result<()> {
     file.set_len(0)?;
     file.write(0, &frame::block(journal, slot_number(slot)))?;
-    let zeros = vec![0; ZEROS.min(bytes)];
-    let mut offset = frame::BLOCK;
+    let zeros = vec![0; ZERO_FILL_BYTES.min(bytes)];
+    let mut offset = frame::HEADER_BLOCK_BYTES;
     while offset < bytes {
         let length = zeros.len().min(bytes - offset);
         file.write(offset as u64, &zeros[..length])?;
@@ -247,7 +256,7 @@ impl Segment {
     fn open(disk: &dyn Disk, log: &Path, slot: usize) -> Result<Self, StartError> {
         let path = path_of(log, slot);
         let io = |source| StartError::Io { path: path.clone(), source };
-        if !disk.holds_data(&path).map_err(io)? {
+        if !disk.has_content(&path).map_err(io)? {
             return Err(corrupt(&path, "it is missing, while the log needs it"));
         }
         let file = open_file(disk, &path)?;
@@ -276,7 +285,7 @@ impl Segment {
 pub(crate) struct Journal {
     segments: Segments,
     watermark: Box<dyn File>,
-    number: u64,
+    id: u64,
     slot: usize,
     generation: u64,
     offset: u64,
@@ -290,21 +299,21 @@ impl Journal {
     pub(crate) fn new(
         disk: &dyn Disk,
         segments: Segments,
-        mark: &Mark,
+        checkpoint: &Checkpoint,
     ) -> Result<Self, StartError> {
         let path = watermark::path_of(&segments.log);
         let journal = Self {
             segments,
             watermark: open_file(disk, &path)?,
-            number: mark.journal,
+            id: checkpoint.journal,
             slot: 0,
-            generation: mark.generations[0],
-            offset: frame::BLOCK as u64,
-            sequence: mark.applied,
+            generation: checkpoint.generations[0],
+            offset: frame::HEADER_BLOCK_BYTES as u64,
+            sequence: checkpoint.applied,
             group: Vec::new(),
         };
         // Write it now, so that its block is allocated before the disk can fill up.
-        journal.note().map_err(|source| StartError::Io { path, source })?;
+        journal.write_watermark().map_err(|source| StartError::Io { path, source })?;
         Ok(journal)
     }
 
@@ -323,31 +332,31 @@ impl Journal {
     pub(crate) fn stage(&mut self, records: &[Record]) -> bool {
         frame::begin(&mut self.group, records);
         let end = self.offset + self.group.len() as u64;
-        end <= self.segments.files[self.slot].len || self.offset == frame::BLOCK as u64
+        end <= self.segments.files[self.slot].len || self.offset == frame::HEADER_BLOCK_BYTES as u64
     }
 
     /// Switches to the other segment, whose new generation is `generation`.
-    pub(crate) fn roll(&mut self, generation: u64) {
+    pub(crate) fn rotate(&mut self, generation: u64) {
         self.slot = (self.slot + 1) % SEGMENTS;
         self.generation = generation;
-        self.offset = frame::BLOCK as u64;
+        self.offset = frame::HEADER_BLOCK_BYTES as u64;
     }
 
     /// Writes and syncs the staged group.
     pub(crate) fn commit(&mut self) -> io::Result<()> {
-        let (place, sequence) = (self.place(), self.sequence + 1);
-        frame::finish(&mut self.group, place, sequence, Kind::Group);
+        let (position, sequence) = (self.position(), self.sequence + 1);
+        frame::finish(&mut self.group, position, sequence, Kind::Group);
         let segment = &mut self.segments.files[self.slot];
         segment.file.write(self.offset, &self.group)?;
         segment.file.sync_data()?;
         self.offset += self.group.len() as u64;
         segment.len = segment.len.max(self.offset);
         self.sequence = sequence;
-        self.note()
+        self.write_watermark()
     }
 
-    fn note(&self) -> io::Result<()> {
-        let (journal, generation, sequence) = (self.number, self.generation, self.sequence);
+    fn write_watermark(&self) -> io::Result<()> {
+        let (journal, generation, sequence) = (self.id, self.generation, self.sequence);
         Watermark { journal, generation, sequence }.write(self.watermark.as_ref())
     }
 
@@ -355,9 +364,9 @@ impl Journal {
     /// group would look like a torn write. The seal is not synced, and the next group overwrites
     /// it.
     pub(crate) fn seal(&mut self) -> io::Result<()> {
-        let place = self.place();
+        let position = self.position();
         frame::begin(&mut self.group, &[]);
-        frame::finish(&mut self.group, place, self.sequence, Kind::Seal);
+        frame::finish(&mut self.group, position, self.sequence, Kind::Seal);
         let segment = &self.segments.files[self.slot];
         if self.offset + self.group.len() as u64 > segment.len {
             return Ok(());
@@ -365,7 +374,7 @@ impl Journal {
         segment.file.write(self.offset, &self.group)
     }
 
-    fn place(&self) -> Place {
-        Place { journal: self.number, generation: self.generation, offset: self.offset }
+    fn position(&self) -> FramePosition {
+        FramePosition { journal: self.id, generation: self.generation, offset: self.offset }
     }
 }

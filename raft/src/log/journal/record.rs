@@ -12,9 +12,9 @@
 
 use bytes::Bytes;
 
-use crate::adapter::codec::Undecodable;
+use crate::adapter::codec::DecodeError;
 
-const HEAD: usize = 13;
+const RECORD_HEADER_BYTES: usize = 13;
 
 /// One change to the log. Records must be applied in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,15 +45,16 @@ pub(crate) enum Record {
 impl Record {
     /// Returns the encoded size in bytes.
     pub(crate) fn len(&self) -> usize {
-        HEAD + match self {
-            Self::Entry { row, .. } => row.len(),
-            Self::Vote(row) | Self::Committed(row) | Self::Purge { id: row, .. } => row.len(),
-            Self::Truncate { .. } => 0,
-            Self::Meta { key, row } => key.len() + row.len(),
-        }
+        RECORD_HEADER_BYTES
+            + match self {
+                Self::Entry { row, .. } => row.len(),
+                Self::Vote(row) | Self::Committed(row) | Self::Purge { id: row, .. } => row.len(),
+                Self::Truncate { .. } => 0,
+                Self::Meta { key, row } => key.len() + row.len(),
+            }
     }
 
-    pub(super) fn put(&self, out: &mut Vec<u8>) {
+    pub(super) fn encode_into(&self, out: &mut Vec<u8>) {
         let (kind, number, parts): (u8, u64, [&[u8]; 2]) = match self {
             Self::Entry { index, row } => (1, *index, [row, &[]]),
             Self::Vote(row) => (2, 0, [row, &[]]),
@@ -72,27 +73,27 @@ impl Record {
     }
 
     /// Decodes all records of a group.
-    pub(super) fn take_all(mut bytes: Bytes) -> Result<Vec<Self>, Undecodable> {
+    pub(super) fn decode_all(mut bytes: Bytes) -> Result<Vec<Self>, DecodeError> {
         let mut records = Vec::new();
         while !bytes.is_empty() {
-            records.push(Self::take(&mut bytes)?);
+            records.push(Self::decode_next(&mut bytes)?);
         }
         Ok(records)
     }
 
-    fn take(bytes: &mut Bytes) -> Result<Self, Undecodable> {
-        let short = || Undecodable::Encoding("a journal record is truncated".to_owned());
-        let head: [u8; HEAD] = match bytes.get(..HEAD) {
+    fn decode_next(bytes: &mut Bytes) -> Result<Self, DecodeError> {
+        let short = || DecodeError::Encoding("a journal record is truncated".to_owned());
+        let head: [u8; RECORD_HEADER_BYTES] = match bytes.get(..RECORD_HEADER_BYTES) {
             Some(head) => head.try_into().expect("it has this length"),
             None => return Err(short()),
         };
         let [kind, length @ .., _, _, _, _, _, _, _, _] = head;
         let number = head[5..].try_into().expect("8 bytes are left");
         let (length, number) = (u32::from_be_bytes(length) as usize, u64::from_be_bytes(number));
-        if bytes.len() - HEAD < length {
+        if bytes.len() - RECORD_HEADER_BYTES < length {
             return Err(short());
         }
-        let mut body = bytes.split_to(HEAD + length).split_off(HEAD);
+        let mut body = bytes.split_to(RECORD_HEADER_BYTES + length).split_off(RECORD_HEADER_BYTES);
         Ok(match kind {
             1 => Self::Entry { index: number, row: body },
             2 => Self::Vote(body),
@@ -105,7 +106,7 @@ impl Record {
                 Self::Meta { key, row: body }
             }
             other => {
-                return Err(Undecodable::Encoding(format!("records of kind {other} are unknown")));
+                return Err(DecodeError::Encoding(format!("records of kind {other} are unknown")));
             }
         })
     }
@@ -136,7 +137,7 @@ mod tests {
         let mut found = Vec::new();
         for record in all() {
             let before = found.len();
-            record.put(&mut found);
+            record.encode_into(&mut found);
             assert_eq!(found.len() - before, record.len());
         }
         let golden = b"\x01\0\0\0\x03\0\0\0\0\0\0\0\x07row\
@@ -146,7 +147,7 @@ mod tests {
             \x05\0\0\0\x01\0\0\0\0\0\0\0\0c\
             \x06\0\0\0\x08\0\0\0\0\0\0\0\x03keyvalue";
         assert_eq!(found, golden);
-        assert_eq!(Record::take_all(Bytes::from_static(golden)).unwrap(), all());
+        assert_eq!(Record::decode_all(Bytes::from_static(golden)).unwrap(), all());
     }
 
     proptest! {
@@ -155,25 +156,25 @@ mod tests {
         #[test]
         fn damaged_records(bytes in damaged(all().iter().map(|record| {
             let mut bytes = Vec::new();
-            record.put(&mut bytes);
+            record.encode_into(&mut bytes);
             bytes
         }).collect())) {
-            if let Ok(records) = bounded(|| Record::take_all(bytes.into())) {
+            if let Ok(records) = bounded(|| Record::decode_all(bytes.into())) {
                 let mut written = Vec::new();
-                records.iter().for_each(|record| record.put(&mut written));
-                prop_assert_eq!(Record::take_all(written.into()).unwrap(), records);
+                records.iter().for_each(|record| record.encode_into(&mut written));
+                prop_assert_eq!(Record::decode_all(written.into()).unwrap(), records);
             }
         }
     }
 
     #[test]
-    fn cut_and_unknown_records_are_refused() {
+    fn truncated_and_unknown_records_are_rejected() {
         let mut bytes = Vec::new();
-        all()[5].put(&mut bytes);
+        all()[5].encode_into(&mut bytes);
         for length in 1..bytes.len() {
-            Record::take_all(bytes[..length].to_vec().into()).unwrap_err();
+            Record::decode_all(bytes[..length].to_vec().into()).unwrap_err();
         }
         bytes[0] = 7;
-        Record::take_all(bytes.into()).unwrap_err();
+        Record::decode_all(bytes.into()).unwrap_err();
     }
 }

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 
 use super::frame::{self, Kind};
-use super::{Mark, Record, SEGMENTS};
+use super::{Checkpoint, Record, SEGMENTS};
 
 /// Corruption of the journal.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -16,31 +16,34 @@ pub(super) struct Damage {
     pub(super) reason: String,
     /// The records before the damage and their last sequence number. `None` if the journal does not
     /// match the database.
-    pub(super) whole: Option<(Vec<Record>, u64)>,
+    pub(super) intact: Option<(Vec<Record>, u64)>,
 }
 
 /// Returns the records after `checkpoint` and the sequence number of their last group.
-pub(super) fn tail(images: &[Bytes], mark: &Mark) -> Result<(Vec<Record>, u64), Damage> {
-    let newest = mark.generations.iter().max().copied().unwrap_or_default();
+pub(super) fn tail(
+    images: &[Bytes],
+    checkpoint: &Checkpoint,
+) -> Result<(Vec<Record>, u64), Damage> {
+    let newest = checkpoint.generations.iter().max().copied().unwrap_or_default();
     let (mut found, mut records) = (Vec::new(), Vec::new());
     for (slot, image) in images.iter().enumerate() {
-        for frame in frame::frames(image, mark.journal) {
+        for frame in frame::frames(image, checkpoint.journal) {
             if frame.generation > newest {
                 let reason = "it is newer than the log database, which is an old copy".to_owned();
-                return Err(Damage { slot, reason, whole: None });
+                return Err(Damage { slot, reason, intact: None });
             }
-            if frame.generation == mark.generations[slot] {
+            if frame.generation == checkpoint.generations[slot] {
                 found.push((slot, frame));
             }
         }
     }
     // The sort is stable, so each segment's frames stay in file order.
     found.sort_by_key(|(_, frame)| frame.generation);
-    let mut last = mark.applied;
+    let mut last = checkpoint.applied;
     for (mut slot, frame) in found {
         let next = last + 1;
         let reason = match frame.kind {
-            Kind::Group if frame.sequence <= mark.applied => continue,
+            Kind::Group if frame.sequence <= checkpoint.applied => continue,
             Kind::Group if frame.sequence == next => match frame::records(&images[slot], &frame) {
                 Ok(group) => {
                     records.extend(group);
@@ -51,7 +54,7 @@ pub(super) fn tail(images: &[Bytes], mark: &Mark) -> Result<(Vec<Record>, u64), 
             },
             Kind::Group => {
                 // A gap before the first frame of a segment is at the end of the other one.
-                if frame.payload.start == frame::BLOCK + frame::HEAD {
+                if frame.payload.start == frame::HEADER_BLOCK_BYTES + frame::FRAME_HEADER_BYTES {
                     slot = (slot + 1) % SEGMENTS;
                 }
                 format!(
@@ -64,7 +67,7 @@ pub(super) fn tail(images: &[Bytes], mark: &Mark) -> Result<(Vec<Record>, u64), 
             }
             Kind::Seal => continue,
         };
-        return Err(Damage { slot, reason, whole: Some((records, last)) });
+        return Err(Damage { slot, reason, intact: Some((records, last)) });
     }
     Ok((records, last))
 }
@@ -72,10 +75,10 @@ pub(super) fn tail(images: &[Bytes], mark: &Mark) -> Result<(Vec<Record>, u64), 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::journal::frame::{BLOCK, Place};
+    use crate::log::journal::frame::{FramePosition, HEADER_BLOCK_BYTES};
 
     const JOURNAL: u64 = 7;
-    const SIZE: usize = BLOCK + 1024;
+    const SIZE: usize = HEADER_BLOCK_BYTES + 1024;
 
     /// An in-memory segment, written as the journal writes it.
     struct Slot {
@@ -87,11 +90,11 @@ mod tests {
         fn new() -> Self {
             let mut image = frame::block(JOURNAL, 0);
             image.resize(SIZE, 0);
-            Self { image, end: BLOCK }
+            Self { image, end: HEADER_BLOCK_BYTES }
         }
 
         fn put(&mut self, generation: u64, sequence: u64, kind: Kind) -> usize {
-            let place = Place { journal: JOURNAL, generation, offset: self.end as u64 };
+            let place = FramePosition { journal: JOURNAL, generation, offset: self.end as u64 };
             let records = [Record::Entry { index: sequence, row: vec![0xAA; 30].into() }];
             let mut bytes = Vec::new();
             frame::begin(&mut bytes, if kind == Kind::Group { &records } else { &[] });
@@ -112,50 +115,50 @@ mod tests {
         }
 
         /// Starts reusing the segment. Old contents remain until they are overwritten.
-        fn again(mut self) -> Self {
-            self.end = BLOCK;
+        fn reuse(mut self) -> Self {
+            self.end = HEADER_BLOCK_BYTES;
             self
         }
     }
 
-    fn mark(applied: u64, generations: [u64; 2]) -> Mark {
-        Mark { journal: JOURNAL, applied, generations }
+    fn checkpoint_at(applied: u64, generations: [u64; 2]) -> Checkpoint {
+        Checkpoint { journal: JOURNAL, applied, generations }
     }
 
     /// Returns the sequence numbers of the groups after the checkpoint.
-    fn read(one: &[u8], two: &[u8], mark: &Mark) -> Result<Vec<u64>, Damage> {
+    fn read(one: &[u8], two: &[u8], checkpoint: &Checkpoint) -> Result<Vec<u64>, Damage> {
         let images = [Bytes::copy_from_slice(one), Bytes::copy_from_slice(two)];
-        let (records, last) = tail(&images, mark)?;
+        let (records, last) = tail(&images, checkpoint)?;
         let index = |record: &Record| match record {
             Record::Entry { index, .. } => *index,
             other => panic!("{other:?}"),
         };
         let found: Vec<u64> = records.iter().map(index).collect();
-        assert_eq!(last, found.last().copied().unwrap_or(mark.applied));
+        assert_eq!(last, found.last().copied().unwrap_or(checkpoint.applied));
         Ok(found)
     }
 
     #[test]
-    fn groups_go_on_in_the_other_segment() {
+    fn groups_continue_in_the_other_segment() {
         let (one, two) = (Slot::groups(3, 1..=4), Slot::groups(4, 5..=6));
-        let both = |mark: &Mark| read(&one.image, &two.image, mark);
-        assert_eq!(both(&mark(0, [3, 4])), Ok(vec![1, 2, 3, 4, 5, 6]));
-        assert_eq!(both(&mark(4, [3, 4])), Ok(vec![5, 6]));
-        assert_eq!(both(&mark(6, [3, 4])), Ok(vec![]));
+        let both = |checkpoint: &Checkpoint| read(&one.image, &two.image, checkpoint);
+        assert_eq!(both(&checkpoint_at(0, [3, 4])), Ok(vec![1, 2, 3, 4, 5, 6]));
+        assert_eq!(both(&checkpoint_at(4, [3, 4])), Ok(vec![5, 6]));
+        assert_eq!(both(&checkpoint_at(6, [3, 4])), Ok(vec![]));
         // The first segment has a new generation but has not been rewritten yet.
-        assert_eq!(both(&mark(4, [5, 4])), Ok(vec![5, 6]));
-        let mut again = Slot { image: one.image.clone(), end: one.end }.again();
+        assert_eq!(both(&checkpoint_at(4, [5, 4])), Ok(vec![5, 6]));
+        let mut again = Slot { image: one.image.clone(), end: one.end }.reuse();
         again.group(5, 7);
-        assert_eq!(read(&again.image, &two.image, &mark(4, [5, 4])), Ok(vec![5, 6, 7]));
-        both(&mark(1, [2, 1])).unwrap_err();
+        assert_eq!(read(&again.image, &two.image, &checkpoint_at(4, [5, 4])), Ok(vec![5, 6, 7]));
+        both(&checkpoint_at(1, [2, 1])).unwrap_err();
     }
 
     /// Stale bytes are never taken for a group, wherever the last write is torn.
     #[test]
-    fn last_group_is_cut_where_it_is_torn() {
+    fn torn_last_group_is_dropped() {
         let fresh = Slot::groups(3, 1..=3);
         let recycled = {
-            let mut slot = Slot::groups(1, 1..=9).again();
+            let mut slot = Slot::groups(1, 1..=9).reuse();
             (1..=3).for_each(|sequence| slot.group(3, sequence));
             slot
         };
@@ -168,12 +171,16 @@ mod tests {
             for torn in start..slot.end {
                 let image = [&slot.image[..torn], &before[torn..]].concat();
                 let expected = if image == slot.image { vec![1, 2, 3, 4] } else { vec![1, 2, 3] };
-                let found = read(&image, &other.image, &mark(0, [3, 4]));
+                let found = read(&image, &other.image, &checkpoint_at(0, [3, 4]));
                 assert_eq!(found, Ok(expected), "{torn}");
                 // A disk may also persist the end of a write but not its start.
                 let image = [&before[..torn], &slot.image[torn..]].concat();
                 let expected = if image == slot.image { vec![1, 2, 3, 4] } else { vec![1, 2, 3] };
-                assert_eq!(read(&image, &other.image, &mark(0, [3, 4])), Ok(expected), "{torn}");
+                assert_eq!(
+                    read(&image, &other.image, &checkpoint_at(0, [3, 4])),
+                    Ok(expected),
+                    "{torn}"
+                );
             }
         }
     }
@@ -181,24 +188,24 @@ mod tests {
     #[test]
     fn flipped_bits_are_damage_where_groups_were_synced() {
         let mut slot = Slot::groups(3, 1..=4);
-        let last = slot.end - (slot.end - BLOCK) / 4;
+        let last = slot.end - (slot.end - HEADER_BLOCK_BYTES) / 4;
         let other = Slot::new();
         let unsealed = slot.image.clone();
         slot.put(3, 4, Kind::Seal);
-        for place in BLOCK..SIZE {
+        for place in HEADER_BLOCK_BYTES..SIZE {
             let mut image = slot.image.clone();
             image[place] ^= 0x40;
-            let found = read(&image, &other.image, &mark(0, [3, 4]));
+            let found = read(&image, &other.image, &checkpoint_at(0, [3, 4]));
             if place < slot.end && is_in_a_group(place) {
                 assert!(found.is_err(), "{place}: {found:?}");
                 // Damage to groups that are already in the database is harmless.
-                assert_eq!(read(&image, &other.image, &mark(4, [3, 4])), Ok(vec![]));
+                assert_eq!(read(&image, &other.image, &checkpoint_at(4, [3, 4])), Ok(vec![]));
             } else {
                 assert_eq!(found, Ok(vec![1, 2, 3, 4]), "{place}");
             }
             let mut image = unsealed.clone();
             image[place] ^= 0x40;
-            let found = read(&image, &other.image, &mark(0, [3, 4]));
+            let found = read(&image, &other.image, &checkpoint_at(0, [3, 4]));
             if place < last && is_in_a_group(place) {
                 assert!(found.is_err(), "{place}: {found:?}");
             } else {
@@ -210,13 +217,13 @@ mod tests {
 
     /// Returns false for padding: a group of 83 bytes is padded to 88.
     fn is_in_a_group(place: usize) -> bool {
-        (place - BLOCK) % 88 < 83
+        (place - HEADER_BLOCK_BYTES) % 88 < 83
     }
 
     #[test]
-    fn journal_of_later_days_is_not_passed_over() {
+    fn journal_newer_than_the_database_is_rejected() {
         let (one, two) = (Slot::groups(5, 9..=9), Slot::groups(4, 5..=8));
-        let damage = read(&one.image, &two.image, &mark(2, [3, 2])).unwrap_err();
+        let damage = read(&one.image, &two.image, &checkpoint_at(2, [3, 2])).unwrap_err();
         assert!(damage.reason.contains("newer than the log"), "{damage:?}");
     }
 }

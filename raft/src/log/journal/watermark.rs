@@ -32,7 +32,7 @@ impl Watermark {
     pub(super) fn read(disk: &dyn Disk, log: &Path) -> Result<Option<Self>, StartError> {
         let path = path_of(log);
         let io = |source| StartError::Io { path: path.clone(), source };
-        if !disk.holds_data(&path).map_err(io)? {
+        if !disk.has_content(&path).map_err(io)? {
             return Ok(None);
         }
         let (file, mut bytes) = (open_file(disk, &path)?, [0; BYTES]);

@@ -12,7 +12,7 @@ use crate::adapter::types::Membership;
 use crate::log::rows::{IDENTITY, STORE, STORES, STORES_VERSION};
 use crate::log::writer::Change;
 use crate::machine::Machine;
-use crate::membership::peers::Stores;
+use crate::membership::peers::StoreIds;
 
 impl<M: Machine> LogStore<M> {
     /// Returns the identity of the directory's owner, if it has one.
@@ -28,24 +28,24 @@ impl<M: Machine> LogStore<M> {
     }
 
     /// Returns the directory's store id, if it has one.
-    pub(crate) fn store(&self) -> Option<u64> {
+    pub(crate) fn store_id(&self) -> Option<u64> {
         self.shared.memory.read().store
     }
 
     /// Stores the directory's store id. It becomes visible only once it is durable.
-    pub(crate) async fn set_store(&self, store: u64) -> io::Result<()> {
+    pub(crate) async fn set_store_id(&self, store: u64) -> io::Result<()> {
         self.write(Change::Meta(STORE, store.to_be_bytes().to_vec().into())).await?;
         self.shared.memory.write().store = Some(store);
         Ok(())
     }
 
     /// Returns the members' store ids as they were when the log was opened.
-    pub(crate) fn stores(&self) -> Stores {
+    pub(crate) fn store_ids(&self) -> StoreIds {
         self.shared.memory.read().stores.clone()
     }
 
     /// Stores the members' store ids durably.
-    pub(crate) async fn set_stores(&self, stores: &Stores) -> io::Result<()> {
+    pub(crate) async fn set_store_ids(&self, stores: &StoreIds) -> io::Result<()> {
         let known = |(node, store): (&u64, &u64)| wire::KnownStore { node: *node, store: *store };
         let stores = stores.iter().map(known).collect();
         let row = wire::KnownStores { version: STORES_VERSION, stores };
@@ -53,8 +53,8 @@ impl<M: Machine> LogStore<M> {
     }
 
     /// Returns the shared flag that is set once this directory has stored a vote or an entry.
-    pub(crate) fn stake(&self) -> Arc<AtomicBool> {
-        self.shared.stake.clone()
+    pub(crate) fn history_flag(&self) -> Arc<AtomicBool> {
+        self.shared.has_history.clone()
     }
 
     /// Returns the newest membership, committed or not, that the log held when it was opened.

@@ -11,13 +11,13 @@ use proto::holdfast::raft as wire;
 use crate::adapter::types::{Entry, LogId, Membership, Vote};
 use crate::error::StartError;
 use crate::log::database;
-use crate::log::rows::Stored;
+use crate::log::rows::StoredLog;
 use crate::machine::Machine;
-use crate::membership::peers::Stores;
+use crate::membership::peers::StoreIds;
 
 /// The readable state of the log. Except for votes, it may be ahead of the disk by the queued
 /// changes.
-pub(super) struct Memory<M: Machine> {
+pub(super) struct LogCache<M: Machine> {
     entries: BTreeMap<u64, Entry<M>>,
     /// Total size of `entries`, limited by `cache_bytes`.
     cached: u64,
@@ -35,13 +35,13 @@ pub(super) struct Memory<M: Machine> {
     pub(super) purged: Option<LogId>,
     pub(super) identity: Option<wire::Identity>,
     pub(super) store: Option<u64>,
-    pub(super) stores: Stores,
+    pub(super) stores: StoreIds,
 }
 
-impl<M: Machine> Memory<M> {
+impl<M: Machine> LogCache<M> {
     /// Builds the cache from the stored log and checks it for gaps.
-    pub(super) fn of(
-        stored: Stored<M>,
+    pub(super) fn from_stored(
+        stored: StoredLog<M>,
         path: &Path,
         cache_bytes: usize,
     ) -> Result<Self, StartError> {
@@ -76,7 +76,7 @@ impl<M: Machine> Memory<M> {
         Ok(memory)
     }
 
-    pub(super) fn has_stake(&self) -> bool {
+    pub(super) fn has_history(&self) -> bool {
         self.vote.is_some() || self.purged.is_some() || self.last.is_some()
     }
 
@@ -91,18 +91,18 @@ impl<M: Machine> Memory<M> {
     }
 
     /// Returns the total size of the retained entries after `index`.
-    pub(super) fn bytes_behind(&self, index: Option<u64>) -> u64 {
-        let place = index.and_then(|index| index.checked_sub(self.base));
-        let until = place.map_or(Some(&self.start), |place| self.ends.get(to_usize(place)));
+    pub(super) fn bytes_after(&self, index: Option<u64>) -> u64 {
+        let offset = index.and_then(|index| index.checked_sub(self.base));
+        let until = offset.map_or(Some(&self.start), |offset| self.ends.get(to_usize(offset)));
         until.map_or(0, |until| self.total() - until)
     }
 
     /// Returns the lowest index whose later entries take at most `bytes`, or `None` if the whole
     /// log does.
-    pub(super) fn index_leaving(&self, bytes: u64) -> Option<u64> {
+    pub(super) fn purge_index_for(&self, bytes: u64) -> Option<u64> {
         let total = self.total();
-        let place = self.ends.partition_point(|end| total - end > bytes);
-        (total - self.start > bytes).then(|| self.base + place as u64)
+        let offset = self.ends.partition_point(|end| total - end > bytes);
+        (total - self.start > bytes).then(|| self.base + offset as u64)
     }
 
     /// Returns the cumulative size at the end of the last entry.
@@ -188,8 +188,8 @@ impl<M: Machine> Memory<M> {
 }
 
 /// Converts an offset, saturating to a value that is out of bounds for any list.
-fn to_usize(place: u64) -> usize {
-    usize::try_from(place).unwrap_or(usize::MAX)
+fn to_usize(offset: u64) -> usize {
+    usize::try_from(offset).unwrap_or(usize::MAX)
 }
 
 pub(super) fn size<M: Machine>(entry: &Entry<M>) -> usize {

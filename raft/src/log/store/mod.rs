@@ -35,14 +35,14 @@ use crate::adapter::types::{Entry, LogId, Types, Vote};
 use crate::config::Limits;
 use crate::error::StartError;
 use crate::log::files;
-use crate::log::files::Opened;
-use crate::log::flusher::Filler;
+use crate::log::files::OpenedLog;
+use crate::log::flusher::Flusher;
 use crate::log::journal::Record;
 use crate::log::rows::Rows;
-use crate::log::writer::{Behind, Change, CommitTimes, Next, Request, Writer};
+use crate::log::writer::{Change, CommitTimes, PendingChanges, Request, Unflushed, Writer};
 use crate::machine::Machine;
 
-use memory::{Memory, size};
+use memory::{LogCache, size};
 
 /// A node's log. Clones share the same log.
 pub(crate) struct LogStore<M: Machine> {
@@ -50,7 +50,7 @@ pub(crate) struct LogStore<M: Machine> {
 }
 
 struct Shared<M: Machine> {
-    memory: RwLock<Memory<M>>,
+    memory: RwLock<LogCache<M>>,
     queue: mpsc::UnboundedSender<Request<M>>,
     /// The newest commit index, which the writer includes in its next group.
     committed: Arc<Mutex<Option<Bytes>>>,
@@ -62,7 +62,7 @@ struct Shared<M: Machine> {
     rows: Arc<Rows>,
     executor: Arc<dyn Executor>,
     /// Whether this directory has ever stored a vote or an entry.
-    stake: Arc<AtomicBool>,
+    has_history: Arc<AtomicBool>,
 }
 
 impl<M: Machine> Clone for LogStore<M> {
@@ -79,17 +79,17 @@ impl<M: Machine> LogStore<M> {
         limits: &Limits,
     ) -> Result<Self, StartError> {
         let disk = environment.disk.as_ref();
-        let Opened { database, journal, mark, stored } =
+        let OpenedLog { database, journal, checkpoint, stored } =
             files::open::<M>(disk, path, limits.journal_bytes)?;
-        let memory = Memory::of(stored, path, limits.cache_bytes)?;
+        let memory = LogCache::from_stored(stored, path, limits.cache_bytes)?;
         let rows = Arc::new(Rows::new(database, memory.end()));
         let times = Arc::new(Mutex::new(CommitTimes::default()));
         let (queue, requests) = mpsc::unbounded_channel();
         let committed = Arc::new(Mutex::new(None));
-        let (filler, orders) = mpsc::unbounded_channel();
-        let (renewals, renewed) = mpsc::unbounded_channel();
+        let (flusher, flush_requests) = mpsc::unbounded_channel();
+        let (recycled_sender, recycled) = mpsc::unbounded_channel();
         // The second segment is free from the start.
-        let _ = renewals.send(mark.generations[1]);
+        let _ = recycled_sender.send(checkpoint.generations[1]);
         let writer = Writer {
             journal,
             requests,
@@ -98,27 +98,27 @@ impl<M: Machine> LogStore<M> {
             disk: environment.disk.clone(),
             fatal: environment.fatal.clone(),
             times: times.clone(),
-            filler,
-            renewed,
-            next: Next::default(),
-            behind: Behind::default(),
+            flusher,
+            recycled,
+            pending: PendingChanges::default(),
+            unflushed: Unflushed::default(),
         };
-        let filler = Filler {
+        let flusher = Flusher {
             rows: rows.clone(),
-            mark,
-            orders,
-            renewed: renewals,
+            checkpoint,
+            requests: flush_requests,
+            recycled: recycled_sender,
             disk: environment.disk.clone(),
             fatal: environment.fatal.clone(),
         };
         let executor = &environment.executor;
         executor
-            .spawn_writer("raft-log-filler", Box::pin(filler.run()))
+            .spawn_writer("raft-log-filler", Box::pin(flusher.run()))
             .and_then(|()| executor.spawn_writer("raft-log", Box::pin(writer.run())))
             .map_err(|source| StartError::Io { path: path.to_owned(), source })?;
         let budget_kib = kib(limits.queue_bytes).max(1);
         let shared = Shared {
-            stake: Arc::new(memory.has_stake().into()),
+            has_history: Arc::new(memory.has_history().into()),
             memory: memory.into(),
             queue,
             committed,
@@ -138,19 +138,19 @@ impl<M: Machine> LogStore<M> {
     }
 
     /// Returns the lowest index that was not purged.
-    pub(crate) fn first(&self) -> u64 {
+    pub(crate) fn first_index(&self) -> u64 {
         self.shared.memory.read().first()
     }
 
     /// Returns the total size of the retained entries after `index`.
-    pub(crate) fn bytes_behind(&self, index: Option<u64>) -> u64 {
-        self.shared.memory.read().bytes_behind(index)
+    pub(crate) fn bytes_after(&self, index: Option<u64>) -> u64 {
+        self.shared.memory.read().bytes_after(index)
     }
 
     /// Returns the lowest index whose later entries take at most `bytes`, or `None` if the whole
     /// log does.
-    pub(crate) fn index_leaving(&self, bytes: u64) -> Option<u64> {
-        self.shared.memory.read().index_leaving(bytes)
+    pub(crate) fn purge_index_for(&self, bytes: u64) -> Option<u64> {
+        self.shared.memory.read().purge_index_for(bytes)
     }
 
     /// Returns the median duration of recent group commits.
@@ -174,7 +174,7 @@ impl<M: Machine> LogStore<M> {
     }
 
     /// Reads evicted entries from the database.
-    async fn old(&self, range: Range<u64>, bytes: usize) -> io::Result<Vec<Entry<M>>> {
+    async fn read_evicted(&self, range: Range<u64>, bytes: usize) -> io::Result<Vec<Entry<M>>> {
         if range.is_empty() {
             return Ok(Vec::new());
         }
@@ -219,7 +219,7 @@ impl<M: Machine> RaftLogReader<Types<M>> for LogStore<M> {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        let (start, end) = limits(&range);
+        let (start, end) = half_open(&range);
         let (old, cached) = {
             let memory = self.shared.memory.read();
             let end = end.min(memory.end());
@@ -229,7 +229,7 @@ impl<M: Machine> RaftLogReader<Types<M>> for LogStore<M> {
             let cached: Vec<Entry<M>> = memory.range(start..end).cloned().collect();
             (start.max(memory.first())..end.min(memory.first_cached()), cached)
         };
-        let mut entries = self.old(old, usize::MAX).await?;
+        let mut entries = self.read_evicted(old, usize::MAX).await?;
         entries.extend(cached);
         Ok(entries)
     }
@@ -261,7 +261,7 @@ impl<M: Machine> RaftLogReader<Types<M>> for LogStore<M> {
             }
             start..end.min(memory.end()).min(memory.first_cached())
         };
-        let entries = self.old(old, limit).await?;
+        let entries = self.read_evicted(old, limit).await?;
         // The first entries may have been purged during the read.
         let is_whole = entries.first().is_some_and(|entry| entry.index() == start);
         Ok(if is_whole { entries } else { Vec::new() })
@@ -269,12 +269,12 @@ impl<M: Machine> RaftLogReader<Types<M>> for LogStore<M> {
 }
 
 /// Returns whether two votes are for the same candidate in the same term.
-fn is_same(one: &Vote, other: &Vote) -> bool {
+fn is_same_candidate(one: &Vote, other: &Vote) -> bool {
     one.leader_id() == other.leader_id()
 }
 
 /// Converts range bounds to an inclusive start and an exclusive end.
-fn limits(range: &impl RangeBounds<u64>) -> (u64, u64) {
+fn half_open(range: &impl RangeBounds<u64>) -> (u64, u64) {
     let start = match range.start_bound() {
         Bound::Included(start) => *start,
         Bound::Excluded(start) => start.saturating_add(1),
@@ -304,12 +304,14 @@ impl<M: Machine> RaftLogStorage<Types<M>> for LogStore<M> {
     /// that one excludes every other leader of the term just as well after a restart. Deferring it
     /// to the next group saves one fsync on the leader and on each voter per election.
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        self.shared.stake.store(true, Ordering::Release);
+        self.shared.has_history.store(true, Ordering::Release);
         let row = codec::vote_to_wire(vote).encode_to_vec().into();
         let durable = self.shared.memory.read().vote;
-        if vote.is_committed() && durable.is_some_and(|vote_before| is_same(&vote_before, vote)) {
+        if vote.is_committed()
+            && durable.is_some_and(|vote_before| is_same_candidate(&vote_before, vote))
+        {
             let permit = self.permit(0).await?;
-            self.send(Change::Elected(row), permit)?;
+            self.send(Change::CommittedVote(row), permit)?;
         } else {
             self.write(Change::Vote(row)).await?;
         }
@@ -343,7 +345,7 @@ impl<M: Machine> RaftLogStorage<Types<M>> for LogStore<M> {
             row: codec::encode_entry::<M>(entry).into(),
         };
         let records: Vec<Record> = entries.iter().map(record).collect();
-        self.shared.stake.store(true, Ordering::Release);
+        self.shared.has_history.store(true, Ordering::Release);
         let permit = self.permit(records.iter().map(Record::len).sum()).await?;
         {
             let mut memory = self.shared.memory.write();

@@ -14,7 +14,7 @@ use crate::support::disk::SimDisk;
 use crate::support::register::put;
 
 /// The result of an operation, or `None` while it is pending.
-pub(crate) type Answer = Arc<Mutex<Option<Result<LogIndex, ProposeError>>>>;
+pub(crate) type PendingResult = Arc<Mutex<Option<Result<LogIndex, ProposeError>>>>;
 
 impl World {
     pub(crate) fn disk(&self, id: u64) -> &SimDisk {
@@ -51,23 +51,23 @@ impl World {
     }
 
     /// Starts a write that may fail.
-    pub(crate) fn try_write(&self, id: u64, key: u64) -> Answer {
-        let (Running { node, runtime }, answer) = (self.running(id), Answer::default());
-        let kept = answer.clone();
+    pub(crate) fn try_write(&self, id: u64, key: u64) -> PendingResult {
+        let (Running { node, runtime }, answer) = (self.running(id), PendingResult::default());
+        let slot = answer.clone();
         runtime.spawn(async move {
             let proposed = node.propose(put(key, key)).await;
-            *kept.lock() = Some(proposed.map(|committed| committed.index));
+            *slot.lock() = Some(proposed.map(|committed| committed.index));
         });
         answer
     }
 
     /// Starts a linearizable read that may fail.
-    pub(crate) fn try_read(&self, id: u64) -> Answer {
-        let (Running { node, runtime }, answer) = (self.running(id), Answer::default());
-        let kept = answer.clone();
+    pub(crate) fn try_read(&self, id: u64) -> PendingResult {
+        let (Running { node, runtime }, answer) = (self.running(id), PendingResult::default());
+        let slot = answer.clone();
         runtime.spawn(async move {
             let passed = node.read_barrier().await;
-            *kept.lock() = Some(passed);
+            *slot.lock() = Some(passed);
         });
         answer
     }
@@ -78,16 +78,16 @@ impl World {
     }
 
     /// Drops all packets to a node.
-    pub(crate) fn deafen(&mut self, id: u64) {
-        self.note(&format!("deafen {id}"));
+    pub(crate) fn drop_inbound(&mut self, id: u64) {
+        self.trace_event(&format!("deafen {id}"));
         for other in (1..=self.size).filter(|other| *other != id) {
             self.sim.partition_oneway(name(other), name(id));
         }
     }
 
     /// Drops all packets from a node.
-    pub(crate) fn mute(&mut self, id: u64) {
-        self.note(&format!("mute {id}"));
+    pub(crate) fn drop_outbound(&mut self, id: u64) {
+        self.trace_event(&format!("mute {id}"));
         for other in (1..=self.size).filter(|other| *other != id) {
             self.sim.partition_oneway(name(id), name(other));
         }
@@ -127,16 +127,16 @@ impl World {
     }
 
     /// Flips one bit in a replica's state.
-    pub(crate) fn damage(&self, id: u64, key: u64) {
-        self.nodes.lock()[&id].damage(|register| register.flip(key));
+    pub(crate) fn flip_bit(&self, id: u64, key: u64) {
+        self.nodes.lock()[&id].corrupt_state(|register| register.flip(key));
     }
 
     /// Runs until the cluster has converged, then checks durability and consistency.
-    pub(crate) fn settle_whole(&mut self) {
+    pub(crate) fn settle_and_check(&mut self) {
         self.settle();
         let nodes = self.nodes.lock();
-        checks::kept(&self.acknowledged.lock(), &nodes).unwrap();
-        checks::equal(&nodes).unwrap();
+        checks::check_durability(&self.acknowledged.lock(), &nodes).unwrap();
+        checks::check_consistency(&nodes).unwrap();
     }
 
     /// Kills the process and erases its disk.
@@ -151,7 +151,7 @@ impl World {
     }
 
     /// Returns whether a node has stored a vote or an entry.
-    pub(crate) fn has_promised(&self, id: u64) -> bool {
+    pub(crate) fn has_history(&self, id: u64) -> bool {
         self.nodes.lock().get(&id).is_some_and(|node| {
             let status = node.status();
             status.term > Term(0) || status.last_log.is_some()

@@ -9,18 +9,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use raft::adapter::runtime::Seeded;
+use raft::adapter::runtime::SeedGuard;
 use raft::{FailoverCounts, Leadership};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use resources::types::id::Term;
 use turmoil::Sim;
 
-use crate::checks::{self, Acknowledged, Broken, Nodes, Watch};
+use crate::checks::{self, Acknowledged, Nodes, TermChecker, Violation};
 use crate::client::Client;
-use crate::fault_profile::Storm;
+use crate::fault_profile::FaultProfile;
 use crate::machine::{self, address};
-use crate::network::{Refusing, SimNetwork};
+use crate::network::{RefusedAddresses, SimNetwork};
 use crate::support::Recorder;
 use crate::support::disk::SimDisk;
 use crate::support::faulty::{Faults, Faulty};
@@ -28,7 +28,7 @@ use crate::support::faulty::{Faults, Faulty};
 /// Default number of nodes.
 pub(crate) const SIZE: u64 = 3;
 /// Simulated time in which the cluster must converge after the faults end.
-const CALM: Duration = Duration::from_secs(30);
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) struct World {
     sim: Sim<'static>,
@@ -37,16 +37,16 @@ pub(crate) struct World {
     disks: BTreeMap<u64, SimDisk>,
     faults: BTreeMap<u64, Arc<Faults>>,
     fatal: BTreeMap<u64, Recorder>,
-    refusing: Refusing,
+    refusing: RefusedAddresses,
     nodes: Arc<Mutex<Nodes>>,
     acknowledged: Arc<Mutex<Vec<Acknowledged>>>,
-    watch: Watch,
+    term_checker: TermChecker,
     trace: Vec<String>,
     /// Crashed hosts and the time at which each restarts.
-    dark: BTreeMap<u64, Duration>,
+    crashed: BTreeMap<u64, Duration>,
     /// Partitioned hosts and the time at which each reconnects.
     isolated: BTreeMap<u64, Duration>,
-    _seeded: Seeded,
+    _seeded: SeedGuard,
 }
 
 pub(crate) fn name(id: u64) -> String {
@@ -59,7 +59,7 @@ impl World {
     }
 
     pub(crate) fn of_size(seed: u64, size: u64) -> Self {
-        let seeded = Seeded::new(seed);
+        let seeded = SeedGuard::new(seed);
         let mut random = StdRng::seed_from_u64(seed);
         let mut sim = turmoil::Builder::new()
             .rng_seed(seed)
@@ -72,7 +72,7 @@ impl World {
         let nodes = Arc::new(Mutex::new(Nodes::new()));
         let (mut disks, mut faults, mut fatal) =
             (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        let refusing = Refusing::default();
+        let refusing = RefusedAddresses::default();
         for id in 1..=size {
             let disk = SimDisk::default().slow(random.random());
             disks.insert(id, disk.clone());
@@ -100,9 +100,9 @@ impl World {
             refusing,
             nodes,
             acknowledged: Arc::default(),
-            watch: Watch::default(),
+            term_checker: TermChecker::default(),
             trace: Vec::new(),
-            dark: BTreeMap::new(),
+            crashed: BTreeMap::new(),
             isolated: BTreeMap::new(),
             _seeded: seeded,
         }
@@ -110,13 +110,16 @@ impl World {
 
     /// Injects faults while a client writes, then waits for convergence and checks the invariants.
     /// Returns the trace.
-    pub(crate) fn weather(mut self, storm: &Storm) -> Result<Vec<String>, Broken> {
-        if storm.disks_lie {
-            self.disks.values().for_each(SimDisk::lie);
+    pub(crate) fn run_with_faults(
+        mut self,
+        profile: &FaultProfile,
+    ) -> Result<Vec<String>, Violation> {
+        if profile.disks_lie {
+            self.disks.values().for_each(SimDisk::ignore_syncs);
         }
-        if storm.knocks_lie {
+        if profile.probes_lie {
             for faults in self.faults.values() {
-                faults.lie_at_random(self.random.random());
+                faults.randomize_probes(self.random.random());
             }
         }
         let seed = self.random.random();
@@ -127,41 +130,41 @@ impl World {
             is_over: is_over.clone(),
         };
         self.sim.client("client", client.run(seed));
-        let mut next = storm.every;
-        while self.sim.elapsed() < storm.lasts {
+        let mut next = profile.interval;
+        while self.sim.elapsed() < profile.duration {
             self.tick()?;
             if self.sim.elapsed() >= next {
-                next += storm.every;
-                if storm.knocks_lie && self.random.random_bool(0.85) {
+                next += profile.interval;
+                if profile.probes_lie && self.random.random_bool(0.85) {
                     self.cut();
                 } else {
-                    self.strike();
+                    self.inject_fault();
                 }
             }
-            self.black_out();
+            self.crash_unpowered();
             self.recover(self.sim.elapsed());
         }
         for disk in self.disks.values() {
-            disk.mend();
+            disk.cancel_power_failure();
         }
         for faults in self.faults.values() {
-            faults.be_honest();
+            faults.restore_probes();
         }
-        self.black_out();
+        self.crash_unpowered();
         self.recover(Duration::MAX);
         is_over.store(true, Ordering::Relaxed);
-        let deadline = self.sim.elapsed() + CALM;
-        while !self.is_quiet() {
+        let deadline = self.sim.elapsed() + CONVERGENCE_TIMEOUT;
+        while !self.is_converged() {
             if self.sim.elapsed() > deadline {
                 return Err("the nodes did not converge".to_owned());
             }
             self.tick()?;
         }
         let nodes = self.nodes.lock();
-        checks::kept(&self.acknowledged.lock(), &nodes)?;
-        checks::equal(&nodes)?;
+        checks::check_durability(&self.acknowledged.lock(), &nodes)?;
+        checks::check_consistency(&nodes)?;
         drop(nodes);
-        self.conclude();
+        self.finish_trace();
         if self.acknowledged.lock().len() < 100 {
             return Err("fewer than 100 writes were acknowledged".to_owned());
         }
@@ -169,9 +172,9 @@ impl World {
     }
 
     /// Advances simulated time by one step and checks the terms and leaders.
-    fn tick(&mut self) -> Result<(), Broken> {
+    fn tick(&mut self) -> Result<(), Violation> {
         self.sim.step().map_err(|error| error.to_string())?;
-        self.watch.look(&self.nodes.lock())
+        self.term_checker.check(&self.nodes.lock())
     }
 
     pub(crate) fn run(&mut self, time: Duration) {
@@ -194,14 +197,14 @@ impl World {
         self.nodes.lock()[&id].status().failover
     }
 
-    fn is_quiet(&self) -> bool {
+    fn is_converged(&self) -> bool {
         let nodes = self.nodes.lock();
-        nodes.len() as u64 == self.size && checks::is_quiet(&nodes)
+        nodes.len() as u64 == self.size && checks::is_converged(&nodes)
     }
 
     /// Runs until all nodes follow one leader.
     pub(crate) fn settle(&mut self) -> (u64, Term) {
-        while !self.is_quiet() {
+        while !self.is_converged() {
             self.tick().unwrap();
         }
         self.leader_without(None).unwrap()
@@ -227,14 +230,14 @@ impl World {
     }
 
     pub(crate) fn isolate(&mut self, id: u64) {
-        self.note(&format!("isolate {id}"));
+        self.trace_event(&format!("isolate {id}"));
         for other in (1..=self.size).filter(|other| *other != id) {
             self.sim.partition(name(id), name(other));
         }
     }
 
     pub(crate) fn heal(&mut self, id: u64) {
-        self.note(&format!("heal {id}"));
+        self.trace_event(&format!("heal {id}"));
         for other in (1..=self.size).filter(|other| *other != id) {
             self.sim.repair(name(id), name(other));
         }
@@ -260,7 +263,7 @@ impl World {
     }
 
     /// Injects a crash, power failure or partition, preferably on the leader.
-    fn strike(&mut self) {
+    fn inject_fault(&mut self) {
         let leader = self.leader_without(None).map(|(id, _)| id);
         let victim = match leader {
             Some(leader) if self.random.random_bool(0.6) => leader,
@@ -268,12 +271,12 @@ impl World {
         };
         let until = self.sim.elapsed() + Duration::from_millis(self.random.random_range(200..3000));
         if self.random.random_bool(0.6) {
-            if !self.dark.contains_key(&victim) && self.random.random_bool(0.3) {
+            if !self.crashed.contains_key(&victim) && self.random.random_bool(0.3) {
                 self.crash(victim);
-                self.dark.insert(victim, until);
-            } else if !self.dark.contains_key(&victim) {
+                self.crashed.insert(victim, until);
+            } else if !self.crashed.contains_key(&victim) {
                 // Fail in the middle of one of the next dozen or so commits.
-                self.disks[&victim].trip_in(self.random.random_range(0..100));
+                self.disks[&victim].fail_power_after(self.random.random_range(0..100));
             }
         } else if self.isolated.is_empty() {
             self.isolate(victim);
@@ -282,20 +285,20 @@ impl World {
     }
 
     /// Crashes the hosts whose power has failed, losing their unsynced writes.
-    fn black_out(&mut self) {
+    fn crash_unpowered(&mut self) {
         let off: Vec<u64> =
             self.disks.iter().filter(|(_, disk)| disk.is_off()).map(|(id, _)| *id).collect();
         for id in off {
             self.crash(id);
             let time = Duration::from_millis(self.random.random_range(200..3000));
-            self.dark.insert(id, self.sim.elapsed() + time);
+            self.crashed.insert(id, self.sim.elapsed() + time);
         }
     }
 
     pub(crate) fn crash(&mut self, id: u64) {
-        self.note(&format!("crash {id}"));
+        self.trace_event(&format!("crash {id}"));
         // Cut the power first, because dropping the process would still write.
-        self.disks[&id].cut(self.random.random());
+        self.disks[&id].cut_power(self.random.random());
         if self.random.random_bool(0.7) {
             self.refusing.lock().insert(address(id));
         }
@@ -309,7 +312,7 @@ impl World {
 
     /// Kills the process but keeps its host and disk.
     pub(crate) fn kill(&mut self, id: u64) {
-        self.note(&format!("kill {id}"));
+        self.trace_event(&format!("kill {id}"));
         self.refusing.lock().insert(address(id));
         self.end(id);
     }
@@ -318,8 +321,8 @@ impl World {
         let due = |times: &BTreeMap<u64, Duration>| -> Vec<u64> {
             times.iter().filter(|(_, until)| **until <= now).map(|(id, _)| *id).collect()
         };
-        for id in due(&self.dark) {
-            self.dark.remove(&id);
+        for id in due(&self.crashed) {
+            self.crashed.remove(&id);
             self.restart(id);
         }
         for id in due(&self.isolated) {
@@ -329,18 +332,18 @@ impl World {
     }
 
     pub(crate) fn restart(&mut self, id: u64) {
-        self.note(&format!("restart {id}"));
+        self.trace_event(&format!("restart {id}"));
         self.refusing.lock().remove(&address(id));
         self.sim.bounce(name(id));
     }
 
-    fn note(&mut self, event: &str) {
+    fn trace_event(&mut self, event: &str) {
         let acknowledged = self.acknowledged.lock().len();
         self.trace.push(format!("{:?} {event}, {acknowledged} writes", self.sim.elapsed()));
     }
 
     /// Appends to the trace all final state in which two runs could differ.
-    fn conclude(&mut self) {
+    fn finish_trace(&mut self) {
         let nodes = self.nodes.lock();
         for (id, node) in nodes.iter() {
             let status = node.status();
@@ -360,7 +363,7 @@ impl World {
             let (failover, lies) = (node.status().failover, self.faults[id].lies());
             self.trace.push(format!("failover {id}: {failover:?}, {lies} lies"));
         }
-        self.trace.push(format!("leaders {:?}", self.watch.leaders()));
+        self.trace.push(format!("leaders {:?}", self.term_checker.leaders()));
         for write in self.acknowledged.lock().iter() {
             self.trace.push(format!("acknowledged {} at {}", write.key, write.index));
         }

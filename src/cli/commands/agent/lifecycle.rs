@@ -6,9 +6,9 @@ use clap::Args;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::{PATH, find, id, standings};
+use super::{PATH, find, id, registry_entries};
 use crate::cli::client::Client;
-use crate::cli::client::call::Mutating;
+use crate::cli::client::call::MutatingCall;
 use crate::cli::mutation::{Mutation, confirm, duration, show_dry_run};
 use crate::cli::output::{Output, print_data, print_line, text};
 use crate::cli::resource;
@@ -16,7 +16,7 @@ use crate::exit::Failure;
 use crate::progress::Progress;
 
 /// Polling interval while waiting for a drain.
-const PAUSE: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Flags of every command about an agent.
 #[derive(Debug, Args)]
@@ -74,14 +74,14 @@ pub(super) async fn set_principal(
     command: SetPrincipal,
 ) -> Result<(), Failure> {
     let SetPrincipal { change: Change { agent: name, mutation }, principal, none: _ } = command;
-    let agents = standings(client).await?;
+    let agents = registry_entries(client).await?;
     // A forgotten agent is not listed, but keeps its binding: it goes by its full id.
     let id = match find(&agents, &name) {
         Err(_) if name.contains("-S") => name.as_str(),
         found => id(found?)?,
     };
     let (path, body) = (format!("{PATH}/{id}/principal"), json!({"principal": principal}));
-    let call = Mutating { wait: Duration::ZERO, ..mutation.call(&path, &body) };
+    let call = MutatingCall { wait: Duration::ZERO, ..mutation.call(&path, &body) };
     let accepted = client.execute(&call).await?;
     match (mutation.is_dry_run(), output.is_data(), &principal) {
         (true, _, _) => show_dry_run(&accepted.body.unwrap_or_default(), output),
@@ -98,13 +98,17 @@ pub(super) async fn gone(
     output: Output,
     command: Gone,
 ) -> Result<(), Failure> {
-    let agent = named(client, &command.change.agent).await?;
+    let agent = find_agent(client, &command.change.agent).await?;
     if !(command.yes || command.change.mutation.is_dry_run()) {
-        confirm(&format!("Permanently remove agent {}, {}?", text(&agent["id"]), loss(&agent)?))?;
+        confirm(&format!(
+            "Permanently remove agent {}, {}?",
+            text(&agent["id"]),
+            describe_loss(&agent)?
+        ))?;
     }
     command
         .change
-        .execute(client, Some(output), &agent, ("MARK_AGENT_GONE", named_by(&agent), "gone"))
+        .execute(client, Some(output), &agent, ("MARK_AGENT_GONE", agent_id_body(&agent), "gone"))
         .await
 }
 
@@ -113,8 +117,8 @@ pub(super) async fn deactivate(
     output: Output,
     change: Change,
 ) -> Result<(), Failure> {
-    let agent = named(client, &change.agent).await?;
-    let call = ("DEACTIVATE_AGENT", named_by(&agent), "deactivated");
+    let agent = find_agent(client, &change.agent).await?;
+    let call = ("DEACTIVATE_AGENT", agent_id_body(&agent), "deactivated");
     change.execute(client, Some(output), &agent, call).await
 }
 
@@ -123,8 +127,8 @@ pub(super) async fn reactivate(
     output: Output,
     change: Change,
 ) -> Result<(), Failure> {
-    let agent = named(client, &change.agent).await?;
-    let call = ("REACTIVATE_AGENT", named_by(&agent), "active");
+    let agent = find_agent(client, &change.agent).await?;
+    let call = ("REACTIVATE_AGENT", agent_id_body(&agent), "active");
     change.execute(client, Some(output), &agent, call).await
 }
 
@@ -133,34 +137,36 @@ pub(super) async fn drain(
     output: Output,
     command: Drain,
 ) -> Result<(), Failure> {
-    let agent = named(client, &command.change.agent).await?;
+    let agent = find_agent(client, &command.change.agent).await?;
     if !(command.yes || command.change.mutation.is_dry_run()) {
         let (id, tasks) = (text(&agent["id"]), &agent["tasks"]);
         confirm(&match command.mark_gone {
-            true => format!("Drain agent {id} and permanently remove it, {}?", loss(&agent)?),
+            true => {
+                format!("Drain agent {id} and permanently remove it, {}?", describe_loss(&agent)?)
+            }
             false => format!("Drain agent {id} and kill its {tasks} tasks?"),
         })?;
     }
-    let mut body = named_by(&agent);
+    let mut body = agent_id_body(&agent);
     body["mark_gone"] = json!(command.mark_gone);
     if let Some(grace) = command.max_grace_period {
         let (seconds, nanos) = (grace.as_secs(), grace.subsec_nanos());
         body["max_grace_period"] = json!({"seconds": seconds, "nanos": nanos});
     }
     let mutation = &command.change.mutation;
-    let patience = mutation.patience().filter(|_| !mutation.is_dry_run());
-    let shown = patience.is_none().then_some(output);
+    let timeout = mutation.wait_timeout().filter(|_| !mutation.is_dry_run());
+    let shown = timeout.is_none().then_some(output);
     command.change.execute(client, shown, &agent, ("DRAIN_AGENT", body, "draining")).await?;
-    if let Some(patience) = patience {
+    if let Some(timeout) = timeout {
         let id = id(&agent)?;
-        let state = drained(client, id, patience).await?;
+        let state = wait_until_drained(client, id, timeout).await?;
         return show(output, id, state);
     }
     Ok(())
 }
 
 /// Builds the `agent_id` part of a call.
-fn named_by(agent: &Value) -> Value {
+fn agent_id_body(agent: &Value) -> Value {
     json!({"agent_id": {"value": agent["id"]}})
 }
 
@@ -175,7 +181,7 @@ impl Change {
     ) -> Result<(), Failure> {
         let body = json!({"type": kind, kind.to_lowercase(): body});
         // The master never waits for the agent on these calls.
-        let call = Mutating { wait: Duration::ZERO, ..self.mutation.call("/api/v1", &body) };
+        let call = MutatingCall { wait: Duration::ZERO, ..self.mutation.call("/api/v1", &body) };
         let accepted = client.execute(&call).await?;
         match output {
             None => Ok(()),
@@ -200,22 +206,22 @@ fn show(output: Output, id: &str, state: &str) -> Result<(), Failure> {
 }
 
 /// Finds an agent in the registry, connected or not.
-async fn named(client: &mut Client, name: &str) -> Result<Value, Failure> {
-    let agents = standings(client).await?;
+async fn find_agent(client: &mut Client, name: &str) -> Result<Value, Failure> {
+    let agents = registry_entries(client).await?;
     find(&agents, name).cloned()
 }
 
 /// Describes what is lost if the agent is marked gone.
-fn loss(agent: &Value) -> Result<String, Failure> {
+fn describe_loss(agent: &Value) -> Result<String, Failure> {
     let forms = agent["total"].as_array().into_iter().flatten();
-    let held: Vec<_> = forms.map(resource::held).collect::<Result<_, _>>()?;
+    let held: Vec<_> = forms.map(resource::parse_reserved).collect::<Result<_, _>>()?;
     let volumes = held.iter().filter(|held| held.volume_id.is_some()).count();
     let reserved = held.iter().filter(|held| !held.role.is_empty()).count() - volumes;
     Ok(format!("with {} tasks, {reserved} reservations and {volumes} volumes", agent["tasks"]))
 }
 
 /// Waits until an agent is drained, and returns its final state.
-async fn drained(
+async fn wait_until_drained(
     client: &mut Client,
     id: &str,
     timeout: Duration,
@@ -223,7 +229,7 @@ async fn drained(
     let deadline = Instant::now() + timeout;
     let progress = Progress::begin(format!("agent {id} is draining"));
     loop {
-        let agents = standings(client).await?;
+        let agents = registry_entries(client).await?;
         let agent = agents.iter().find(|agent| agent["id"] == id);
         let left = match agent {
             None => return Ok("gone"),
@@ -241,11 +247,11 @@ async fn drained(
                 }
             },
         };
-        progress.say(|| format!("agent {id} is draining: {left}"));
+        progress.set_text(|| format!("agent {id} is draining: {left}"));
         if Instant::now() >= deadline {
             let text = format!("agent {id} is still draining after {timeout:?}: {left}");
             return Err(Failure::Unknown(text));
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -12,7 +12,7 @@ use clap::Subcommand;
 use serde_json::{Value, json};
 
 use crate::cli::client::Client;
-use crate::cli::listing::{Listing, View};
+use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::output::{Output, Screen, print_data, table, text};
 use crate::cli::selection::Fields;
 use crate::cli::{resolve, resource};
@@ -24,7 +24,7 @@ use self::reconcile::Reconcile;
 pub(crate) const PATH: &str = "/api/v1/agents";
 
 /// Subcommands that make `holdfast agent` an operator command rather than the agent process.
-pub(crate) const WORDS: [&str; 8] =
+pub(crate) const SUBCOMMANDS: [&str; 8] =
     ["list", "inspect", "drain", "deactivate", "reactivate", "gone", "reconcile", "set-principal"];
 
 /// The subcommands.
@@ -39,7 +39,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         fields: Fields,
         #[command(flatten)]
-        view: View,
+        view: ListFlags,
     },
     /// Show one agent with its resources
     #[command(after_help = "Example: holdfast agent inspect S0")]
@@ -75,16 +75,16 @@ pub(crate) async fn run(
     match command {
         Command::List { gone: true, fields, view } => {
             let path = fields.path(client, "/api/v1/agents?gone=true").await?;
-            let look = async |client: &mut Client| Ok(list_gone(client.list(&path).await?));
-            view.show(client, output, look).await
+            let fetch = async |client: &mut Client| Ok(list_gone(client.list(&path).await?));
+            view.show(client, output, fetch).await
         }
         Command::List { gone: false, fields, view } => {
             let path = fields.path(client, PATH).await?;
-            let look = async |client: &mut Client| list(&in_full(client, &path).await?);
-            view.show(client, output, look).await
+            let fetch = async |client: &mut Client| list(&list_detailed(client, &path).await?);
+            view.show(client, output, fetch).await
         }
         Command::Inspect { agent } => {
-            let agents = on_record(client).await?;
+            let agents = all_detailed(client).await?;
             inspect(client, find(&agents, &agent)?, output).await
         }
         Command::Reconcile(reconcile) => {
@@ -101,53 +101,54 @@ pub(crate) async fn run(
 }
 
 /// Returns the registry entries of all agents, connected or not.
-async fn standings(client: &mut Client) -> Result<Vec<Value>, Failure> {
+async fn registry_entries(client: &mut Client) -> Result<Vec<Value>, Failure> {
     client.list(PATH).await
 }
 
 /// Returns all agents in the registry, with their resources.
-pub(super) async fn on_record(client: &mut Client) -> Result<Vec<Value>, Failure> {
-    in_full(client, PATH).await
+pub(super) async fn all_detailed(client: &mut Client) -> Result<Vec<Value>, Failure> {
+    list_detailed(client, PATH).await
 }
 
 /// Returns the agents listed at `path`, each merged with its `/slaves` entry.
-async fn in_full(client: &mut Client, path: &str) -> Result<Vec<Value>, Failure> {
+async fn list_detailed(client: &mut Client, path: &str) -> Result<Vec<Value>, Failure> {
     let known = all(client).await?.into_iter().map(|agent| (text(&agent["id"]), agent));
     let mut known: BTreeMap<String, Value> = known.collect();
     let mut agents = Vec::new();
-    for standing in client.list(path).await? {
-        let mut agent = known.remove(&text(&standing["id"])).unwrap_or_else(|| {
-            let pid = format!("slave(1)@{}", text(&standing["address"]));
-            json!({"id": standing["id"], "hostname": standing["hostname"], "pid": pid})
+    for entry in client.list(path).await? {
+        let mut agent = known.remove(&text(&entry["id"])).unwrap_or_else(|| {
+            let pid = format!("slave(1)@{}", text(&entry["address"]));
+            json!({"id": entry["id"], "hostname": entry["hostname"], "pid": pid})
         });
-        for key in STANDING {
-            agent[key] = standing[key].clone();
+        for key in REGISTRY_FIELDS {
+            agent[key] = entry[key].clone();
         }
-        agent["state"] = json!(state(&standing));
+        agent["state"] = json!(state(&entry));
         agents.push(agent);
     }
     Ok(agents)
 }
 
 /// Registry fields that are copied into an agent's `/slaves` entry.
-const STANDING: [&str; 6] =
+const REGISTRY_FIELDS: [&str; 6] =
     ["presence", "unreachable_in", "absent_since", "activation", "drain", "status"];
 
 /// Summarizes an agent's sync status, activation and presence.
-fn state(standing: &Value) -> String {
-    let there = match standing["presence"].as_str() {
+fn state(entry: &Value) -> String {
+    let presence = match entry["presence"].as_str() {
         Some("UNREACHABLE") => Some("unreachable"),
         Some("UNREGISTERED") => Some("unregistered"),
-        Some("HERE") if standing["connected"] == true => None,
+        Some("HERE") if entry["connected"] == true => None,
         _ => Some("away"),
     };
-    let used = match standing["activation"].as_str() {
-        Some(used) if used != "ACTIVE" => Some(used.to_lowercase()),
+    let activation = match entry["activation"].as_str() {
+        Some(activation) if activation != "ACTIVE" => Some(activation.to_lowercase()),
         _ => None,
     };
-    let status = text(&standing["status"]).to_lowercase();
+    let status = text(&entry["status"]).to_lowercase();
     let differs = ["diverged", "regressed"].into_iter().find(|word| status.starts_with(word));
-    let words: Vec<&str> = [differs, used.as_deref(), there].into_iter().flatten().collect();
+    let words: Vec<&str> =
+        [differs, activation.as_deref(), presence].into_iter().flatten().collect();
     if words.is_empty() { "active".to_owned() } else { words.join(", ") }
 }
 
@@ -172,8 +173,8 @@ pub(crate) async fn all(client: &mut Client) -> Result<Vec<Value>, Failure> {
 
 /// Finds an agent by id, unique id suffix or unique hostname.
 pub(crate) fn find<'a>(agents: &'a [Value], name: &str) -> Result<&'a Value, Failure> {
-    resolve::one("agent", agents, "id", name, |id, agent| {
-        resolve::is_end(id, name) || agent["hostname"] == name
+    resolve::unique("agent", agents, "id", name, |id, agent| {
+        resolve::is_suffix(id, name) || agent["hostname"] == name
     })
 }
 
@@ -293,7 +294,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn states_in_words() {
+    fn state_summaries() {
         let of = |presence: &str, connected: bool, activation: &str| {
             let connected = json!(connected);
             state(&json!({

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::{Value, json};
 
-use crate::cli::client::call::{Key, Mutating};
+use crate::cli::client::call::{Key, MutatingCall};
 use crate::cli::client::{Client, error};
 use crate::cli::mutation::{Mutation, confirm};
 use crate::cli::output::{Output, escape, print, print_data, print_line};
@@ -14,7 +14,7 @@ use crate::cli::resource;
 use crate::exit::{DETAIL, Failure};
 
 /// Polling interval while waiting for the agent.
-const PAUSE: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Resolve differences between an agent's disk and the masters' state; never deletes data
 #[derive(Debug, Args)]
@@ -75,25 +75,28 @@ impl Reconcile {
             body["keep"] = json!(true);
         }
         let is_missing = discrepancy["missing"].as_array().is_some_and(|list| !list.is_empty());
-        let gives_up = is_missing && (self.accept || !self.forget.is_empty());
-        if gives_up && !(self.yes || self.mutation.is_dry_run()) {
+        let forgets = is_missing && (self.accept || !self.forget.is_empty());
+        if forgets && !(self.yes || self.mutation.is_dry_run()) {
             print(&text(discrepancy)?)?;
             confirm("The masters will forget objects that the agent lacks. Continue?")?;
         }
         // The digest identifies the discrepancy, so a repeated call is rejected even without a key.
-        let call =
-            Mutating { key: Key::None, ..self.mutation.call(&format!("{path}/reconcile"), &body) };
+        let call = MutatingCall {
+            key: Key::None,
+            ..self.mutation.call(&format!("{path}/reconcile"), &body)
+        };
         let answer = client.execute(&call).await?.body.unwrap_or_default();
-        if let Some(patience) = self.mutation.patience().filter(|_| !self.mutation.is_dry_run()) {
-            let settled = tokio::time::timeout(patience, settled(client, &path)).await;
+        if let Some(patience) = self.mutation.wait_timeout().filter(|_| !self.mutation.is_dry_run())
+        {
+            let settled = tokio::time::timeout(patience, wait_for_orders(client, &path)).await;
             let late =
                 format!("committed, but agent {id} has not applied all changes after {patience:?}");
             settled.map_err(|_| Failure::Unknown(late))??;
         }
-        self.shown(&answer, output)
+        self.print_result(&answer, output)
     }
 
-    fn shown(&self, answer: &Value, output: Output) -> Result<(), Failure> {
+    fn print_result(&self, answer: &Value, output: Output) -> Result<(), Failure> {
         if output.is_data() {
             print_data(output, answer)?;
         } else {
@@ -120,9 +123,9 @@ impl Reconcile {
 }
 
 /// Waits until the agent at `path` has no pending orders.
-async fn settled(client: &mut Client, path: &str) -> Result<(), Failure> {
+async fn wait_for_orders(client: &mut Client, path: &str) -> Result<(), Failure> {
     while client.get(path).await?["pending"].as_u64().is_some_and(|orders| orders > 0) {
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }

@@ -12,7 +12,7 @@ use serde_json::Value;
 use crate::cli::client::target::Target;
 use crate::cli::client::{Client, context};
 use crate::cli::output::{escape, text};
-use crate::cli::{resolve, take};
+use crate::cli::{parse_invocation, resolve};
 use crate::exit::Failure;
 
 /// Timeout of the query.
@@ -58,10 +58,10 @@ type Entry = (Vec<String>, String);
 
 /// Attaches completers to the arguments in `NAMED`. `words` is the command line so far.
 pub(super) fn attach(command: Command, words: &[String]) -> Command {
-    attach_below(command, "", &Arc::from(asking(words)))
+    attach_below(command, "", &Arc::from(connection_args(words)))
 }
 
-fn attach_below(command: Command, path: &str, asking: &Arc<[String]>) -> Command {
+fn attach_below(command: Command, path: &str, args: &Arc<[String]>) -> Command {
     let command = command.mut_args(|argument| {
         let name = argument.get_id().as_str();
         let noun = NAMED.iter().find(|(command, known, _)| {
@@ -71,18 +71,18 @@ fn attach_below(command: Command, path: &str, asking: &Arc<[String]>) -> Command
             *known == name && belongs
         });
         let Some((_, _, noun)) = noun.copied() else { return argument };
-        let asking = Arc::clone(asking);
-        let complete = move |typed: &OsStr| candidates(noun, &asking, &typed.to_string_lossy());
+        let args = Arc::clone(args);
+        let complete = move |typed: &OsStr| candidates(noun, &args, &typed.to_string_lossy());
         argument.add(ArgValueCompleter::new(complete))
     });
     command.mut_subcommands(|below| {
         let path = format!("{path} {}", below.get_name());
-        attach_below(below, path.trim_start(), asking)
+        attach_below(below, path.trim_start(), args)
     })
 }
 
 /// Builds a command line with the same connection flags as the one being typed.
-fn asking(words: &[String]) -> Vec<String> {
+fn connection_args(words: &[String]) -> Vec<String> {
     let target = Target::augment_args(Command::new("target"));
     let is_known = |word: &str| {
         let name = word.strip_prefix("--").map(|word| word.split('=').next().unwrap_or(word));
@@ -105,36 +105,36 @@ fn asking(words: &[String]) -> Vec<String> {
 }
 
 /// Returns the candidates that start with `typed`.
-fn candidates(noun: Noun, asking: &[String], typed: &str) -> Vec<CompletionCandidate> {
+fn candidates(noun: Noun, args: &[String], typed: &str) -> Vec<CompletionCandidate> {
     let mut found: Vec<(String, String)> = Vec::new();
-    for (names, meaning) in entries(noun, asking).unwrap_or_default() {
+    for (names, description) in entries(noun, args).unwrap_or_default() {
         let fits = |name: &String| !name.is_empty() && name.starts_with(typed);
         let name = names.into_iter().find(fits);
-        found.extend(name.map(|name| (name, meaning)));
+        found.extend(name.map(|name| (name, description)));
     }
     found.dedup_by(|one, other| one.0 == other.0);
-    let candidate = |(name, meaning): (String, String)| {
-        CompletionCandidate::new(name).help(Some(escape::line(meaning).into()))
+    let candidate = |(name, description): (String, String)| {
+        CompletionCandidate::new(name).help(Some(escape::line(description).into()))
     };
     found.into_iter().map(candidate).collect()
 }
 
-fn entries(noun: Noun, asking: &[String]) -> Result<Vec<Entry>, Failure> {
+fn entries(noun: Noun, args: &[String]) -> Result<Vec<Entry>, Failure> {
     if noun == Noun::Context {
         return Ok(context::names().into_iter().map(|name| (vec![name], String::new())).collect());
     }
-    let taken = take(asking)?;
-    let (mut client, _) = taken.cli.target.client(&taken.matches)?;
-    client.be_quiet();
+    let invocation = parse_invocation(args)?;
+    let (mut client, _) = invocation.cli.target.client(&invocation.matches)?;
+    client.set_quiet();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failure::Refused(error.to_string()))?;
     runtime.block_on(async {
-        let asked = tokio::time::timeout(DEADLINE, ask(noun, &mut client)).await;
+        let asked = tokio::time::timeout(DEADLINE, fetch(noun, &mut client)).await;
         asked.unwrap_or_else(|_| Err(Failure::NoLeader("no answer".to_owned())))
     })
 }
 
-async fn ask(noun: Noun, client: &mut Client) -> Result<Vec<Entry>, Failure> {
+async fn fetch(noun: Noun, client: &mut Client) -> Result<Vec<Entry>, Failure> {
     let (path, list) = match noun {
         Noun::Agent => ("/api/v1/agents", None),
         Noun::Framework => ("/frameworks", Some("frameworks")),
@@ -156,25 +156,25 @@ fn described(noun: Noun, entry: &Value) -> Entry {
     match noun {
         Noun::Agent => {
             let (host, presence) = (text(&entry["hostname"]), text(&entry["presence"]));
-            let meaning = format!("{host}, {}", presence.to_lowercase());
-            (vec![short(&id), host, id], meaning)
+            let description = format!("{host}, {}", presence.to_lowercase());
+            (vec![short(&id), host, id], description)
         }
         Noun::Framework => (vec![short(&id), name.clone(), id], name),
         Noun::Operation => {
-            let meaning = format!("{} {}", text(&entry["type"]), text(&entry["state"]));
-            (vec![text(&entry["operation_id"])], meaning)
+            let description = format!("{} {}", text(&entry["type"]), text(&entry["state"]));
+            (vec![text(&entry["operation_id"])], description)
         }
         Noun::Reservation => {
             let id = text(&entry["reservation_id"]);
-            (vec![short(&id), id], place(&role, entry))
+            (vec![short(&id), id], location(&role, entry))
         }
         Noun::Role | Noun::Context => (vec![name], String::new()),
         Noun::Server => (vec![id], format!("{role} {}", text(&entry["advertise"]))),
-        Noun::Volume => (vec![id], place(&role, entry)),
+        Noun::Volume => (vec![id], location(&role, entry)),
     }
 }
 
-fn place(role: &str, entry: &Value) -> String {
+fn location(role: &str, entry: &Value) -> String {
     let agent = text(&entry["agent_id"]);
     format!("{role} on {}", resolve::short(&agent).unwrap_or(&agent))
 }

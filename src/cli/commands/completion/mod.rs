@@ -12,7 +12,7 @@ use crate::cli::output::{escape, print};
 use crate::exit::Failure;
 
 /// The hidden subcommand that the scripts call.
-pub(crate) const ASK: &str = "__complete";
+pub(crate) const COMPLETE_COMMAND: &str = "__complete";
 
 /// Prints the script for a shell.
 pub(crate) fn script(shell: Shell) -> Result<(), Failure> {

@@ -14,7 +14,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use serde_json::{Value, json};
 
-use super::secrets::Secrets;
+use super::secrets::Redactor;
 use crate::cli::client::Client;
 use crate::cli::client::call::query;
 use crate::cli::commands::{agent, doctor};
@@ -29,7 +29,7 @@ const LOG_BYTES_MAX: u64 = 4 << 20;
 const FOLDER: &str = "holdfast-bundle";
 
 /// Leader endpoints and their file names in the archive.
-const OF_CLUSTER: [(&str, &str); 10] = [
+const CLUSTER_FILES: [(&str, &str); 10] = [
     ("/api/v1/servers", "members.json"),
     ("/api/v1/agents", "agents.json"),
     ("/api/v1/operations", "operations.json"),
@@ -43,7 +43,7 @@ const OF_CLUSTER: [(&str, &str); 10] = [
 ];
 
 /// Endpoints fetched from each master and agent, with their file names.
-const OF_EACH: [(&str, &str); 4] = [
+const PROCESS_FILES: [(&str, &str); 4] = [
     ("/version", "version.json"),
     ("/flags", "flags.json"),
     ("/metrics", "metrics.txt"),
@@ -75,21 +75,21 @@ pub(super) async fn run(
     // An existing file may have been world-readable.
     out.set_permissions(Permissions::from_mode(0o600)).map_err(failed)?;
 
-    let mut gathered = Gathered::new(client);
-    let masters = gathered.cluster(client).await;
+    let mut collector = Collector::new(client);
+    let masters = collector.cluster(client).await;
     for address in &masters {
         let folder = format!("masters/{}", address.replace(':', "-"));
         let own = ("/api/v1/server", "server.json");
-        gathered.process(client, address, &folder, own, "/master/log").await;
+        collector.process(client, address, &folder, own, "/master/log").await;
     }
     for name in &bundle.agent {
-        match place(client, name).await {
+        match locate_agent(client, name).await {
             Ok((id, address)) => {
                 let (folder, own) = (format!("agents/{id}"), ("/state", "state.json"));
-                gathered.process(client, &address, &folder, own, "/slave/log").await;
+                collector.process(client, &address, &folder, own, "/slave/log").await;
             }
             Err(failure) => {
-                gathered.add(format!("agents/{name}"), Err(failure.text().to_owned()));
+                collector.add(format!("agents/{name}"), Err(failure.text().to_owned()));
             }
         }
     }
@@ -97,16 +97,16 @@ pub(super) async fn run(
         "holdfast_version": env!("CARGO_PKG_VERSION"),
         "time": now(),
         "masters": masters,
-        "missing": gathered.missing,
+        "missing": collector.missing,
     });
-    gathered.add("about.json".to_owned(), Ok(about.to_string().into_bytes()));
-    let archive = archive(&gathered.files).map_err(failed)?;
+    collector.add("about.json".to_owned(), Ok(about.to_string().into_bytes()));
+    let archive = archive(&collector.files).map_err(failed)?;
     out.write_all(&archive).and_then(|()| out.sync_all()).map_err(failed)?;
-    gathered.tell(output, bundle)
+    collector.print_summary(output, bundle)
 }
 
 /// Resolves `name` to an agent's id and address.
-async fn place(client: &mut Client, name: &str) -> Result<(String, String), Failure> {
+async fn locate_agent(client: &mut Client, name: &str) -> Result<(String, String), Failure> {
     let agents = agent::all(client).await?;
     let agent = agent::find(&agents, name)?;
     Ok((agent::id(agent)?.to_owned(), agent::address(agent).to_owned()))
@@ -118,36 +118,36 @@ fn now() -> u64 {
 }
 
 /// The collected files by name, and the ones that could not be fetched.
-struct Gathered {
+struct Collector {
     files: BTreeMap<String, String>,
     missing: BTreeMap<String, String>,
-    secrets: Secrets,
+    secrets: Redactor,
     progress: Progress,
 }
 
-impl Gathered {
+impl Collector {
     fn new(client: &Client) -> Self {
-        let secrets = Secrets::new(client.credential());
+        let secrets = Redactor::new(client.credential());
         let progress = Progress::begin("collecting");
         Self { files: BTreeMap::new(), missing: BTreeMap::new(), secrets, progress }
     }
 
     /// Adds a response with its secrets redacted, or records the error.
     fn add(&mut self, name: String, answer: Result<Vec<u8>, String>) {
-        self.progress.say(|| format!("collected {name}"));
+        self.progress.set_text(|| format!("collected {name}"));
         let answer = match answer {
             Ok(answer) => answer,
             Err(reason) => {
-                self.missing.insert(name, self.secrets.removed(&reason));
+                self.missing.insert(name, self.secrets.redact_text(&reason));
                 return;
             }
         };
         let text = match serde_json::from_slice(&answer) {
             Ok(mut value @ (Value::Object(_) | Value::Array(_))) => {
-                self.secrets.remove(&mut value);
+                self.secrets.redact_json(&mut value);
                 format!("{value:#}\n")
             }
-            Ok(_) | Err(_) => self.secrets.removed(&String::from_utf8_lossy(&answer)),
+            Ok(_) | Err(_) => self.secrets.redact_text(&String::from_utf8_lossy(&answer)),
         };
         self.files.insert(name, text);
     }
@@ -161,7 +161,7 @@ impl Gathered {
         };
         self.add("doctor.json".to_owned(), report);
         let mut no_leader: Option<String> = None;
-        for (path, name) in OF_CLUSTER {
+        for (path, name) in CLUSTER_FILES {
             let name = format!("cluster/{name}");
             if let Some(reason) = &no_leader {
                 // Do not wait for a leader again.
@@ -186,18 +186,18 @@ impl Gathered {
         own: (&str, &str),
         log: &str,
     ) {
-        for (path, name) in [own].into_iter().chain(OF_EACH) {
+        for (path, name) in [own].into_iter().chain(PROCESS_FILES) {
             let answer = client.read_at(address, path).await;
             self.add(format!("{folder}/{name}"), answer);
         }
-        self.add(format!("{folder}/log.txt"), end_of_log(client, address, log).await);
+        self.add(format!("{folder}/log.txt"), log_tail(client, address, log).await);
     }
 
-    fn tell(&self, output: Output, bundle: &Bundle) -> Result<(), Failure> {
+    fn print_summary(&self, output: Output, bundle: &Bundle) -> Result<(), Failure> {
         let (out, count) = (bundle.out.display().to_string(), self.files.len());
         if output.is_data() {
-            let said = json!({"file": out, "files": count, "missing": self.missing});
-            return print_data(output, &said);
+            let summary = json!({"file": out, "files": count, "missing": self.missing});
+            return print_data(output, &summary);
         }
         print_line(&format!("{out}: {count} files; review them before sharing"))?;
         for (name, reason) in &self.missing {
@@ -208,7 +208,7 @@ impl Gathered {
 }
 
 /// Fetches the tail of a master's or agent's log.
-async fn end_of_log(client: &Client, address: &str, log: &str) -> Result<Vec<u8>, String> {
+async fn log_tail(client: &Client, address: &str, log: &str) -> Result<Vec<u8>, String> {
     // Without an offset, the response gives the file size in `offset`.
     let size = client.get_at(address, &query("/files/read", [("path", log)])).await?;
     let size = size["offset"].as_u64().unwrap_or_default();
@@ -216,8 +216,8 @@ async fn end_of_log(client: &Client, address: &str, log: &str) -> Result<Vec<u8>
     let (mut text, mut offset) = (String::new(), begin);
     while offset < size {
         let (at, length) = (offset.to_string(), READ_BYTES_MAX.min(size - offset).to_string());
-        let asked = [("path", log), ("offset", at.as_str()), ("length", length.as_str())];
-        let part = client.get_at(address, &query("/files/read", asked)).await?;
+        let params = [("path", log), ("offset", at.as_str()), ("length", length.as_str())];
+        let part = client.get_at(address, &query("/files/read", params)).await?;
         text.push_str(part["data"].as_str().unwrap_or_default());
         offset += READ_BYTES_MAX;
     }

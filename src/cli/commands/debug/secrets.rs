@@ -15,7 +15,7 @@ const REMOVED: &str = "<removed>";
 const WORDS: [&str; 6] = ["secret", "password", "passwd", "token", "authorization", "private_key"];
 
 /// Patterns of secrets, each with the part of the match to keep.
-const FORMS: [(&str, &str); 5] = [
+const PATTERNS: [(&str, &str); 5] = [
     (r"(?s)-----BEGIN [A-Z ]*PRIVATE KEY-----.*?-----END [A-Z ]*PRIVATE KEY-----", ""),
     // A password hash allows offline guessing.
     (r"\$argon2[a-z]*\$[A-Za-z0-9$=,+/.]+", ""),
@@ -31,16 +31,16 @@ const FORMS: [(&str, &str); 5] = [
 ];
 
 /// Finds and redacts secrets.
-pub(super) struct Secrets {
-    forms: Vec<(Regex, String)>,
+pub(super) struct Redactor {
+    patterns: Vec<(Regex, String)>,
     /// The caller's secret, in plain and Basic-encoded form.
     own: Vec<String>,
 }
 
-impl Secrets {
+impl Redactor {
     /// Creates a redactor for the known patterns and the caller's secret.
     pub(super) fn new(caller: Option<&Credential>) -> Self {
-        let forms = FORMS.iter().map(|(form, left)| {
+        let forms = PATTERNS.iter().map(|(form, left)| {
             let end = if form.ends_with('@') { "@" } else { "" };
             (Regex::new(form).expect("the patterns are valid"), format!("{left}{REMOVED}{end}"))
         });
@@ -48,26 +48,26 @@ impl Secrets {
             let basic = STANDARD.encode(format!("{}:{}", caller.principal, caller.secret));
             [basic, caller.secret.clone()]
         });
-        Self { forms: forms.collect(), own: own.into_iter().flatten().collect() }
+        Self { patterns: forms.collect(), own: own.into_iter().flatten().collect() }
     }
 
     /// Returns `text` with secrets redacted.
-    pub(super) fn removed(&self, text: &str) -> String {
+    pub(super) fn redact_text(&self, text: &str) -> String {
         let mut text = text.to_owned();
         for own in &self.own {
             text = text.replace(own, REMOVED);
         }
-        for (form, left) in &self.forms {
+        for (form, left) in &self.patterns {
             text = form.replace_all(&text, left).into_owned();
         }
         text
     }
 
     /// Redacts all strings in `value`, and all fields whose name marks them as secret.
-    pub(super) fn remove(&self, value: &mut Value) {
+    pub(super) fn redact_json(&self, value: &mut Value) {
         match value {
-            Value::String(text) => *text = self.removed(text),
-            Value::Array(list) => list.iter_mut().for_each(|value| self.remove(value)),
+            Value::String(text) => *text = self.redact_text(text),
+            Value::Array(list) => list.iter_mut().for_each(|value| self.redact_json(value)),
             Value::Object(object) => {
                 // Labels and flags are pairs.
                 let is_secret_pair = ["key", "name"]
@@ -79,7 +79,7 @@ impl Secrets {
                         Value::String(text) if is_named && !text.is_empty() => {
                             REMOVED.clone_into(text);
                         }
-                        value => self.remove(value),
+                        value => self.redact_json(value),
                     }
                 }
             }
@@ -99,9 +99,9 @@ mod tests {
 
     use super::*;
 
-    fn secrets() -> Secrets {
+    fn secrets() -> Redactor {
         let (principal, secret) = ("ops".to_owned(), "hunter2".to_owned());
-        Secrets::new(Some(&Credential { principal, secret }))
+        Redactor::new(Some(&Credential { principal, secret }))
     }
 
     #[test]
@@ -120,10 +120,10 @@ mod tests {
             "$argon2id$v=19$m=65536,t=2,p=1$aGlkZGVu$aGlkZGVu",
             "-----BEGIN PRIVATE KEY-----\nhidden\n-----END PRIVATE KEY-----",
         ] {
-            let told = secrets().removed(text);
-            assert!(told.contains(REMOVED), "{told}");
+            let redacted = secrets().redact_text(text);
+            assert!(redacted.contains(REMOVED), "{redacted}");
             for hidden in ["hunter2", "b3Bz", "hidden", "aGlkZGVu"] {
-                assert!(!told.contains(hidden), "{told}");
+                assert!(!redacted.contains(hidden), "{redacted}");
             }
         }
     }
@@ -136,7 +136,7 @@ mod tests {
             "master_raft_term 7\nmaster_role_resources_reserved{role=\"ads\"} 64",
             "credentials=/etc/holdfast/credentials.json",
         ] {
-            assert_eq!(secrets().removed(text), text);
+            assert_eq!(secrets().redact_text(text), text);
         }
     }
 
@@ -145,7 +145,7 @@ mod tests {
         let mut value = json!({"flags": {"credentials": "/etc/c.json", "auth-token": "t"}, "mb": 1,
             "labels": [{"key": "db_password", "value": "p"}, {"key": "env", "value": "prod"}],
             "text": "by hunter2"});
-        secrets().remove(&mut value);
+        secrets().redact_json(&mut value);
         let expected = json!({"flags": {"credentials": "/etc/c.json", "auth-token": REMOVED},
             "mb": 1, "labels": [{"key": "db_password", "value": REMOVED},
             {"key": "env", "value": "prod"}], "text": format!("by {REMOVED}")});

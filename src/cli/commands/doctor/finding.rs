@@ -20,7 +20,7 @@ const NAMED_MAX: usize = 5;
 
 /// The data gathered from a cluster.
 #[derive(Debug, Default)]
-pub(super) struct Picture {
+pub(super) struct ClusterStatus {
     pub(super) masters: Vec<Master>,
     /// Members as the leader sees them.
     pub(super) members: Vec<Value>,
@@ -41,45 +41,45 @@ pub(super) struct Master {
 
 /// The severity of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Weight {
-    Wrong,
+pub(super) enum Severity {
+    Problem,
     Note,
 }
 
 /// A problem or note, with advice.
 #[derive(Debug)]
 pub(super) struct Finding {
-    pub(super) weight: Weight,
+    pub(super) severity: Severity,
     pub(super) what: String,
     pub(super) advice: String,
 }
 
 impl Finding {
-    fn wrong(what: String, advice: impl Into<String>) -> Self {
-        Self { weight: Weight::Wrong, what, advice: advice.into() }
+    fn problem(what: String, advice: impl Into<String>) -> Self {
+        Self { severity: Severity::Problem, what, advice: advice.into() }
     }
 
     fn note(what: String, advice: impl Into<String>) -> Self {
-        Self { weight: Weight::Note, what, advice: advice.into() }
+        Self { severity: Severity::Note, what, advice: advice.into() }
     }
 
     pub(super) fn json(&self) -> Value {
-        let weight = match self.weight {
-            Weight::Wrong => "wrong",
-            Weight::Note => "note",
+        let weight = match self.severity {
+            Severity::Problem => "wrong",
+            Severity::Note => "note",
         };
         json!({"weight": weight, "what": self.what, "advice": self.advice})
     }
 }
 
-impl Picture {
+impl ClusterStatus {
     /// The answers of the masters that gave one.
     fn servers(&self) -> impl Iterator<Item = &Value> {
         self.masters.iter().filter_map(|master| master.answer.as_ref().ok())
     }
 
     /// Returns a 401 or 403 error, which must not be reported as an unreachable master.
-    pub(super) fn refusal(&self) -> Option<&str> {
+    pub(super) fn auth_error(&self) -> Option<&str> {
         let mut reasons = self.masters.iter().filter_map(|master| master.answer.as_ref().err());
         let refusal = reasons.find(|why| ["(401)", "(403)"].iter().any(|code| why.contains(code)));
         refusal.map(String::as_str)
@@ -93,25 +93,25 @@ impl Picture {
 }
 
 /// Runs all checks; problems come before notes.
-pub(super) fn all(picture: &Picture) -> Vec<Finding> {
-    let masters = picture.masters.iter();
+pub(super) fn all(cluster: &ClusterStatus) -> Vec<Finding> {
+    let masters = cluster.masters.iter();
     let mut findings: Vec<Finding> =
-        masters.flat_map(|master| of_master(master, &picture.members)).collect();
-    findings.extend(leadership(picture));
-    findings.extend(picture.members.iter().filter_map(of_member));
-    findings.extend(slowest_link(picture));
-    findings.extend(voters(&picture.members));
-    findings.extend(clocks(&picture.masters));
-    findings.extend(versions(picture));
-    findings.extend(agents(&picture.agents));
-    findings.sort_by_key(|finding| finding.weight != Weight::Wrong);
+        masters.flat_map(|master| check_master(master, &cluster.members)).collect();
+    findings.extend(leadership(cluster));
+    findings.extend(cluster.members.iter().filter_map(check_member));
+    findings.extend(slowest_link(cluster));
+    findings.extend(voters(&cluster.members));
+    findings.extend(clocks(&cluster.masters));
+    findings.extend(versions(cluster));
+    findings.extend(agents(&cluster.agents));
+    findings.sort_by_key(|finding| finding.severity != Severity::Problem);
     findings
 }
 
-fn of_master(master: &Master, members: &[Value]) -> Vec<Finding> {
+fn check_master(master: &Master, members: &[Value]) -> Vec<Finding> {
     let server = match &master.answer {
         Ok(server) => server,
-        Err(_) if is_stranger(&master.address, members) => {
+        Err(_) if is_non_member(&master.address, members) => {
             let what = format!("{} does not answer, and is not a member", master.address);
             let advice = "remove it from --master or HOLDFAST_MASTER";
             return vec![Finding::note(what, advice)];
@@ -119,61 +119,61 @@ fn of_master(master: &Master, members: &[Value]) -> Vec<Finding> {
         Err(reason) => {
             let what = format!("{} does not answer: {reason}", master.address);
             let advice = "start it; if it is lost, replace it: holdfast server replace";
-            return vec![Finding::wrong(what, advice)];
+            return vec![Finding::problem(what, advice)];
         }
     };
     let name = format!("master {}", server["id"]);
     let mut findings = Vec::new();
     if server["disk_full"] == true {
         let what = format!("the disk of {name} is full");
-        findings.push(Finding::wrong(what, "free space on the disk of its --work-dir"));
+        findings.push(Finding::problem(what, "free space on the disk of its --work-dir"));
     }
     if let Some(seconds) = server["disk_stalled_seconds"].as_f64() {
         let what = format!("the disk of {name} has not answered for {seconds:.0} s");
-        findings.push(Finding::wrong(what, "check the kernel log and the storage device"));
+        findings.push(Finding::problem(what, "check the kernel log and the storage device"));
     }
     if let Some(seconds) = server["fsync_p99_seconds"].as_f64().filter(|p99| *p99 > FSYNC_MAX) {
         let milliseconds = seconds * 1000.0;
         let what = format!("at p99, an fsync on {name} takes {milliseconds:.0} ms");
         let advice = "move its --work-dir to a faster or dedicated disk";
-        findings.push(Finding::wrong(what, advice));
+        findings.push(Finding::problem(what, advice));
     }
     if server["quarantine"].is_object() {
         let what = format!("the state of {name} differs from the majority's and is being rebuilt");
-        findings.push(Finding::wrong(what, "test the memory and the disk of its machine"));
+        findings.push(Finding::problem(what, "test the memory and the disk of its machine"));
     }
     findings
 }
 
 /// Returns whether all members' addresses are known and `address` is not one of them.
-fn is_stranger(address: &str, members: &[Value]) -> bool {
+fn is_non_member(address: &str, members: &[Value]) -> bool {
     let is_another =
         |member: &Value| member["advertise"].as_str().is_some_and(|advertise| advertise != address);
     !members.is_empty() && members.iter().all(is_another)
 }
 
-fn leadership(picture: &Picture) -> Option<Finding> {
-    let Some(leader) = picture.leader() else {
+fn leadership(cluster: &ClusterStatus) -> Option<Finding> {
+    let Some(leader) = cluster.leader() else {
         let advice = "a majority of the masters has to run and to reach each other at their peer \
                       addresses";
-        return Some(Finding::wrong("there is no leader".to_owned(), advice));
+        return Some(Finding::problem("there is no leader".to_owned(), advice));
     };
-    let apart = picture.servers().find(|server| server["leader"]["id"] != leader["id"])?;
+    let apart = cluster.servers().find(|server| server["leader"]["id"] != leader["id"])?;
     let what = format!("master {} does not follow master {}", apart["id"], leader["id"]);
     let advice = "an election takes under a second: retry, then check the network between them \
          and the master's log";
-    Some(Finding::wrong(what, advice))
+    Some(Finding::problem(what, advice))
 }
 
-fn of_member(member: &Value) -> Option<Finding> {
+fn check_member(member: &Value) -> Option<Finding> {
     let (id, peer) = (&member["id"], text(&member["peer"]));
     if member["answering"] == false {
         let what = format!("the leader does not reach master {id} at {peer}");
-        return Some(Finding::wrong(what, "start it, or check the firewall for that port"));
+        return Some(Finding::problem(what, "start it, or check the firewall for that port"));
     }
     if let Some(lag) = member["lag"].as_u64().filter(|lag| *lag > LAG_MAX) {
         let what = format!("master {id} is {lag} entries behind");
-        return Some(Finding::wrong(what, "wait; if the number grows, check its disk"));
+        return Some(Finding::problem(what, "wait; if the number grows, check its disk"));
     }
     (member["role"] == "learner").then(|| {
         let what = format!("master {id} is a learner and has no vote");
@@ -182,8 +182,8 @@ fn of_member(member: &Value) -> Option<Finding> {
 }
 
 /// The slowest link that any master has measured. Elections need a round trip within the timeout.
-fn slowest_link(picture: &Picture) -> Option<Finding> {
-    let links = picture.servers().flat_map(|server| {
+fn slowest_link(cluster: &ClusterStatus) -> Option<Finding> {
+    let links = cluster.servers().flat_map(|server| {
         let members = server["members"].as_array().into_iter().flatten();
         members.filter_map(move |to| Some((to["round_trip_seconds"].as_f64()?, server, to)))
     });
@@ -199,7 +199,7 @@ fn slowest_link(picture: &Picture) -> Option<Finding> {
             "put the masters closer together, or start all of them with --election-timeout={:.0}ms",
             millis * 2.0
         );
-        return Some(Finding::wrong(what, advice));
+        return Some(Finding::problem(what, advice));
     }
     let advice = "a write or a linearizable read takes one round trip to a majority: put the \
                   masters closer together if that is too slow";
@@ -224,7 +224,7 @@ fn clocks(masters: &[Master]) -> Option<Finding> {
     let last = ahead.reduce(f64::max)?;
     if last - first > CLOCKS_MAX {
         let what = format!("the clocks of the masters differ by {:.1} s", last - first);
-        return Some(Finding::wrong(what, "synchronize all clocks with chrony or ntpd"));
+        return Some(Finding::problem(what, "synchronize all clocks with chrony or ntpd"));
     }
     (first.abs() > CLOCKS_MAX).then(|| {
         let what =
@@ -233,15 +233,15 @@ fn clocks(masters: &[Master]) -> Option<Finding> {
     })
 }
 
-fn versions(picture: &Picture) -> Option<Finding> {
+fn versions(cluster: &ClusterStatus) -> Option<Finding> {
     let versions: BTreeSet<String> =
-        picture.servers().map(|server| text(&server["version"])).collect();
+        cluster.servers().map(|server| text(&server["version"])).collect();
     if versions.len() > 1 {
         let versions: Vec<String> = versions.into_iter().collect();
         let what = format!("the masters run different versions: {}", versions.join(", "));
         return Some(Finding::note(what, "finish the upgrade"));
     }
-    let server = picture.servers().find(|server| server["level"] != server["level_known"])?;
+    let server = cluster.servers().find(|server| server["level"] != server["level_known"])?;
     let (level, known) = (&server["level"], &server["level_known"]);
     let what = format!("feature level {level} is active, but the masters support {known}");
     Some(Finding::note(
@@ -275,17 +275,17 @@ fn agents(agents: &[Value]) -> impl Iterator<Item = Finding> {
     let found = [
         named(&is_absent).map(|names| {
             let advice = "start them; to remove one permanently: holdfast agent gone";
-            Finding::wrong(format!("agents that are not connected: {names}"), advice)
+            Finding::problem(format!("agents that are not connected: {names}"), advice)
         }),
         named(&is_regressed).map(|names| {
             let what = format!("agents whose disks differ from the masters' state: {names}");
-            Finding::wrong(what, "inspect and resolve the differences: holdfast agent reconcile")
+            Finding::problem(what, "inspect and resolve the differences: holdfast agent reconcile")
         }),
         named(&lacks).map(|names| {
             let what = format!("agents that cannot use some of their volumes: {names}");
             let advice = "mount the missing disks and restart them; see which volumes: holdfast \
                           agent inspect";
-            Finding::wrong(what, advice)
+            Finding::problem(what, advice)
         }),
     ];
     found.into_iter().flatten()
@@ -308,7 +308,7 @@ mod tests {
         Master { address, answer: Ok(server), round_trip, clock_ahead: Some(0.01) }
     }
 
-    fn healthy() -> Picture {
+    fn healthy() -> ClusterStatus {
         let member = |id: u64| {
             let peer = "m:6050";
             json!({"id": id, "role": "voter", "peer": peer, "advertise": format!("m{id}:5050"),
@@ -316,7 +316,7 @@ mod tests {
         };
         let agent = json!({"id": "c-S0", "presence": "HERE", "connected": true,
             "unavailable": [], "discrepancy": null});
-        Picture {
+        ClusterStatus {
             masters: [1, 2, 3].map(|id| master(server(id))).into(),
             members: [1, 2, 3].map(member).into(),
             agents: vec![agent],
@@ -325,67 +325,67 @@ mod tests {
 
     /// Checks that a change to a healthy cluster yields exactly this finding.
     #[track_caller]
-    fn check(weight: Weight, what: &str, change: impl FnOnce(&mut Picture)) {
-        let mut picture = healthy();
-        change(&mut picture);
-        let findings = all(&picture);
+    fn check(weight: Severity, what: &str, change: impl FnOnce(&mut ClusterStatus)) {
+        let mut cluster = healthy();
+        change(&mut cluster);
+        let findings = all(&cluster);
         let [finding] = findings.as_slice() else { panic!("{findings:#?}") };
         assert!(finding.what.contains(what), "{finding:#?}");
-        assert_eq!(finding.weight, weight, "{finding:#?}");
+        assert_eq!(finding.severity, weight, "{finding:#?}");
         assert!(!finding.advice.is_empty());
     }
 
-    fn with(picture: &mut Picture, key: &str, value: Value) {
-        picture.masters[1].answer.as_mut().unwrap()[key] = value;
+    fn with(cluster: &mut ClusterStatus, key: &str, value: Value) {
+        cluster.masters[1].answer.as_mut().unwrap()[key] = value;
     }
 
     #[test]
     fn masters() {
         assert!(all(&healthy()).is_empty());
         let wrong = |what: &str, key: &str, value: Value| {
-            check(Weight::Wrong, what, |picture| with(picture, key, value));
+            check(Severity::Problem, what, |cluster| with(cluster, key, value));
         };
         wrong("disk of master 2 is full", "disk_full", json!(true));
         wrong("has not answered for 7 s", "disk_stalled_seconds", json!(7.2));
         wrong("takes 200 ms", "fsync_p99_seconds", json!(0.2));
         wrong("master 2 differs", "quarantine", json!({"index": 7}));
         wrong("master 2 does not follow master 1", "leader", Value::Null);
-        check(Weight::Wrong, "m2:5050 does not answer: refused", |picture| {
-            picture.masters[1].answer = Err("refused".to_owned());
+        check(Severity::Problem, "m2:5050 does not answer: refused", |cluster| {
+            cluster.masters[1].answer = Err("refused".to_owned());
         });
-        check(Weight::Note, "gone:5050 does not answer, and is not a member", |picture| {
+        check(Severity::Note, "gone:5050 does not answer, and is not a member", |cluster| {
             let (address, answer) = ("gone:5050".to_owned(), Err("refused".to_owned()));
             let silent = Master { address, answer, round_trip: None, clock_ahead: None };
-            picture.masters.push(silent);
+            cluster.masters.push(silent);
         });
-        check(Weight::Wrong, "differ by 2.0 s", |picture| {
-            picture.masters[0].clock_ahead = Some(2.01);
+        check(Severity::Problem, "differ by 2.0 s", |cluster| {
+            cluster.masters[0].clock_ahead = Some(2.01);
         });
-        check(Weight::Note, "this machine's clock", |picture| {
-            picture.masters.iter_mut().for_each(|master| master.clock_ahead = Some(-5.0));
+        check(Severity::Note, "this machine's clock", |cluster| {
+            cluster.masters.iter_mut().for_each(|master| master.clock_ahead = Some(-5.0));
         });
-        check(Weight::Note, "0.1.0, 0.2.0", |picture| with(picture, "version", json!("0.2.0")));
-        check(Weight::Note, "feature level 3", |picture| with(picture, "level_known", json!(4)));
+        check(Severity::Note, "0.1.0, 0.2.0", |cluster| with(cluster, "version", json!("0.2.0")));
+        check(Severity::Note, "feature level 3", |cluster| with(cluster, "level_known", json!(4)));
         let mut closed = healthy();
-        assert_eq!(closed.refusal(), None);
+        assert_eq!(closed.auth_error(), None);
         closed.masters[1].answer = Err("401 Unauthorized. (401)\n  next: log in".to_owned());
-        assert!(closed.refusal().is_some());
-        let nobody = Picture::default();
+        assert!(closed.auth_error().is_some());
+        let nobody = ClusterStatus::default();
         assert!(all(&nobody)[0].what.contains("there is no leader"));
     }
 
     #[test]
     fn slow_links() {
         let slow = |seconds: f64| {
-            move |picture: &mut Picture| {
+            move |cluster: &mut ClusterStatus| {
                 let members = json!([{"id": 1, "round_trip_seconds": 0.001},
                     {"id": 2, "round_trip_seconds": null},
                     {"id": 3, "round_trip_seconds": seconds}]);
-                with(picture, "members", members);
+                with(cluster, "members", members);
             }
         };
-        check(Weight::Note, "from master 2 to master 3 takes 120 ms", slow(0.12));
-        check(Weight::Wrong, "400 ms, more than the election timeout of 300 ms", slow(0.4));
+        check(Severity::Note, "from master 2 to master 3 takes 120 ms", slow(0.12));
+        check(Severity::Problem, "400 ms, more than the election timeout of 300 ms", slow(0.4));
         let mut near = healthy();
         slow(0.04)(&mut near);
         assert!(all(&near).is_empty());
@@ -393,25 +393,25 @@ mod tests {
 
     #[test]
     fn members_and_agents() {
-        check(Weight::Wrong, "does not reach master 2 at m:6050", |picture| {
-            picture.members[1]["answering"] = json!(false);
+        check(Severity::Problem, "does not reach master 2 at m:6050", |cluster| {
+            cluster.members[1]["answering"] = json!(false);
         });
-        check(Weight::Wrong, "master 2 is 20000 entries behind", |picture| {
-            picture.members[1]["lag"] = json!(20_000);
+        check(Severity::Problem, "master 2 is 20000 entries behind", |cluster| {
+            cluster.members[1]["lag"] = json!(20_000);
         });
-        check(Weight::Note, "2 voters", |picture| drop(picture.members.pop()));
-        check(Weight::Wrong, "not connected: S0", |picture| {
-            picture.agents[0]["presence"] = json!("AWAY");
+        check(Severity::Note, "2 voters", |cluster| drop(cluster.members.pop()));
+        check(Severity::Problem, "not connected: S0", |cluster| {
+            cluster.agents[0]["presence"] = json!("AWAY");
         });
-        check(Weight::Wrong, "S0, S0, S0, S0, S0 and 2 more", |picture| {
-            picture.agents[0]["connected"] = json!(false);
-            picture.agents = vec![picture.agents[0].clone(); 7];
+        check(Severity::Problem, "S0, S0, S0, S0, S0 and 2 more", |cluster| {
+            cluster.agents[0]["connected"] = json!(false);
+            cluster.agents = vec![cluster.agents[0].clone(); 7];
         });
-        check(Weight::Wrong, "differ from the masters' state: S0", |picture| {
-            picture.agents[0]["discrepancy"] = json!({});
+        check(Severity::Problem, "differ from the masters' state: S0", |cluster| {
+            cluster.agents[0]["discrepancy"] = json!({});
         });
-        check(Weight::Wrong, "some of their volumes: S0", |picture| {
-            picture.agents[0]["unavailable"] = json!([{}]);
+        check(Severity::Problem, "some of their volumes: S0", |cluster| {
+            cluster.agents[0]["unavailable"] = json!([{}]);
         });
     }
 }

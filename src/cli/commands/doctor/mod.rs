@@ -7,7 +7,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use serde_json::{Value, json};
 
-use self::finding::{Finding, Master, Picture, Weight};
+use self::finding::{ClusterStatus, Finding, Master, Severity};
 use crate::cli::client::Client;
 use crate::cli::output::{Output, escape, print, print_data, table};
 use crate::exit::Failure;
@@ -20,23 +20,23 @@ const COLUMNS: usize = 80;
 
 /// Runs the command.
 pub(crate) async fn run(client: &mut Client, output: Output) -> Result<(), Failure> {
-    let picture = look(client).await?;
-    let findings = finding::all(&picture);
+    let cluster = gather(client).await?;
+    let findings = finding::all(&cluster);
     if output.is_data() {
-        print_data(output, &report(&picture, &findings))?;
+        print_data(output, &report(&cluster, &findings))?;
     } else {
-        print(&render(&picture.masters))?;
+        print(&render(&cluster.masters))?;
         print("\n")?;
         for finding in &findings {
             print(&text(finding))?;
         }
     }
-    let wrong = findings.iter().filter(|finding| finding.weight == Weight::Wrong).count();
-    match (wrong, picture.leader()) {
+    let problems = findings.iter().filter(|finding| finding.severity == Severity::Problem).count();
+    match (problems, cluster.leader()) {
         (_, None) => Err(Failure::NoLeader("no master that was asked knows a leader".to_owned())),
         (0, Some(_)) if output.is_data() => Ok(()),
         (0, Some(_)) => {
-            let (masters, agents) = (picture.masters.len(), picture.agents.len());
+            let (masters, agents) = (cluster.masters.len(), cluster.agents.len());
             print(&format!("all is well (masters: {masters}, agents: {agents})\n"))
         }
         (1, Some(_)) => Err(Failure::Refused("found 1 problem".to_owned())),
@@ -46,36 +46,36 @@ pub(crate) async fn run(client: &mut Client, output: Output) -> Result<(), Failu
 
 /// Returns the masters' addresses and the JSON report, for the support bundle.
 pub(super) async fn examine(client: &mut Client) -> Result<(Vec<String>, Value), Failure> {
-    let picture = look(client).await?;
-    let report = report(&picture, &finding::all(&picture));
-    Ok((picture.masters.into_iter().map(|master| master.address).collect(), report))
+    let cluster = gather(client).await?;
+    let report = report(&cluster, &finding::all(&cluster));
+    Ok((cluster.masters.into_iter().map(|master| master.address).collect(), report))
 }
 
-fn report(picture: &Picture, findings: &[Finding]) -> Value {
-    let masters: Vec<Value> = picture.masters.iter().map(json).collect();
+fn report(cluster: &ClusterStatus, findings: &[Finding]) -> Value {
+    let masters: Vec<Value> = cluster.masters.iter().map(json).collect();
     let findings: Vec<Value> = findings.iter().map(Finding::json).collect();
     json!({"masters": masters, "findings": findings})
 }
 
 /// Queries the configured masters, the members that they report, and the leader's lists.
-async fn look(client: &mut Client) -> Result<Picture, Failure> {
-    let mut picture = Picture::default();
-    ask_all(client, &mut picture, client.masters().to_vec()).await;
-    if let Some(refusal) = picture.refusal() {
+async fn gather(client: &mut Client) -> Result<ClusterStatus, Failure> {
+    let mut cluster = ClusterStatus::default();
+    probe_all(client, &mut cluster, client.masters().to_vec()).await;
+    if let Some(refusal) = cluster.auth_error() {
         return Err(Failure::Refused(refusal.to_owned()));
     }
-    let leader = picture.leader().and_then(|leader| leader["advertise"].as_str());
+    let leader = cluster.leader().and_then(|leader| leader["advertise"].as_str());
     let leader = leader.map(str::to_owned);
-    ask_all(client, &mut picture, leader.into_iter().collect()).await;
-    if picture.leader().is_none() {
-        return Ok(picture);
+    probe_all(client, &mut cluster, leader.into_iter().collect()).await;
+    if cluster.leader().is_none() {
+        return Ok(cluster);
     }
-    picture.members = list(client.get("/api/v1/servers").await?);
-    let others = picture.members.iter().filter_map(|member| member["advertise"].as_str());
+    cluster.members = list(client.get("/api/v1/servers").await?);
+    let others = cluster.members.iter().filter_map(|member| member["advertise"].as_str());
     let others = others.map(str::to_owned).collect();
-    ask_all(client, &mut picture, others).await;
-    picture.agents = list(client.get("/api/v1/agents").await?);
-    Ok(picture)
+    probe_all(client, &mut cluster, others).await;
+    cluster.agents = list(client.get("/api/v1/agents").await?);
+    Ok(cluster)
 }
 
 fn list(answer: Value) -> Vec<Value> {
@@ -86,22 +86,23 @@ fn list(answer: Value) -> Vec<Value> {
 }
 
 /// Queries those of `addresses` that have not been queried yet.
-async fn ask_all(client: &Client, picture: &mut Picture, addresses: Vec<String>) {
+async fn probe_all(client: &Client, cluster: &mut ClusterStatus, addresses: Vec<String>) {
     for address in addresses {
         // A master may be configured under a name other than its advertised address.
         let is_known = |master: &Master| {
-            let says = master.answer.as_ref().is_ok_and(|answer| answer["advertise"] == *address);
-            says || master.address == address
+            let advertises =
+                master.answer.as_ref().is_ok_and(|answer| answer["advertise"] == *address);
+            advertises || master.address == address
         };
-        if !picture.masters.iter().any(is_known) {
-            let master = ask(client, address).await;
-            picture.masters.push(master);
+        if !cluster.masters.iter().any(is_known) {
+            let master = probe(client, address).await;
+            cluster.masters.push(master);
         }
     }
 }
 
 /// Queries one master several times. The fastest round trip gives the best clock estimate.
-async fn ask(client: &Client, address: String) -> Master {
+async fn probe(client: &Client, address: String) -> Master {
     let mut trips = Vec::new();
     let mut answer = Err(String::new());
     let mut clock_ahead = None;
@@ -168,9 +169,9 @@ fn json(master: &Master) -> Value {
 
 /// Formats a finding, with its advice below it.
 fn text(finding: &Finding) -> String {
-    let begin = match finding.weight {
-        Weight::Wrong => "error: ",
-        Weight::Note => "note:  ",
+    let begin = match finding.severity {
+        Severity::Problem => "error: ",
+        Severity::Note => "note:  ",
     };
     let (what, advice) = (escape::line(&finding.what), escape::line(&finding.advice));
     format!("{}{}", wrapped(begin, &what), wrapped("       ", &advice))

@@ -8,13 +8,13 @@ use crate::cli::output::text;
 use crate::cli::resource;
 
 /// Formats an event, without a trailing newline.
-pub(super) fn of(event: &Value) -> String {
+pub(super) fn format(event: &Value) -> String {
     let kind = event["type"].as_str().unwrap_or("UNKNOWN");
-    let (object, details) = about(kind, &event[kind.to_lowercase()]);
-    let place = text(&event["place"]);
+    let (object, details) = describe(kind, &event[kind.to_lowercase()]);
+    let cursor = text(&event["place"]);
     let time = event["time"]["nanoseconds"].as_u64().unwrap_or_default();
     let time = clock(time / 1_000_000_000);
-    format!("{place:<10} {time} {kind:<20} {object}  {details}").trim_end().to_owned()
+    format!("{cursor:<10} {time} {kind:<20} {object}  {details}").trim_end().to_owned()
 }
 
 /// Formats Unix seconds as a UTC time of day.
@@ -24,7 +24,7 @@ pub(crate) fn clock(second: u64) -> String {
 }
 
 /// Returns the event's object and details.
-fn about(kind: &str, body: &Value) -> (String, String) {
+fn describe(kind: &str, body: &Value) -> (String, String) {
     match kind {
         "TASK_ADDED" => {
             let task = &body["task"];
@@ -129,7 +129,7 @@ mod tests {
                 "           00:00:00 NEW                    {\"a\":1}",
             ),
         ] {
-            assert_eq!(of(&event), expected);
+            assert_eq!(format(&event), expected);
         }
     }
 }

@@ -13,7 +13,7 @@ use reqwest::Response;
 use serde_json::{Value, json};
 
 use crate::cli::client::Client;
-use crate::cli::output::{Output, Reader, escape, print_for};
+use crate::cli::output::{Output, Pipe, escape, print_checked};
 use crate::exit::Failure;
 
 /// The default cursor: only new events.
@@ -21,11 +21,11 @@ const NOW: &str = "now";
 /// Largest record that is read.
 const RECORD_BYTES_MAX: usize = 64 << 20;
 /// Idle timeout of the stream: a few heartbeat intervals.
-const SILENCE_MAX: Duration = Duration::from_secs(45);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(45);
 /// How long to wait for a leader.
-const PATIENCE: Duration = Duration::from_secs(60);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause before the next attempt.
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Flags of `events`.
 #[derive(Debug, Args)]
@@ -49,46 +49,42 @@ pub(crate) async fn run(client: &Client, output: Output, events: Events) -> Resu
         let path = format!("/api/v1?holdfast_events=true&after={after}");
         match client.open(&path, &json!({"type": "SUBSCRIBE"})).await {
             Ok(stream) => {
-                if follow(stream, output, &mut after).await? == Reader::Gone {
+                if follow(stream, output, &mut after).await? == Pipe::Closed {
                     return Ok(());
                 }
                 silent_since = Instant::now();
             }
             // Wait out an election; the cursor ensures that no event is lost.
-            Err(Failure::NoLeader(_)) if silent_since.elapsed() < PATIENCE => {}
+            Err(Failure::NoLeader(_)) if silent_since.elapsed() < LEADER_TIMEOUT => {}
             Err(failure) => return Err(failure),
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
 /// Prints one stream until it ends, advancing the cursor `after`.
-async fn follow(
-    mut stream: Response,
-    output: Output,
-    after: &mut String,
-) -> Result<Reader, Failure> {
+async fn follow(mut stream: Response, output: Output, after: &mut String) -> Result<Pipe, Failure> {
     let mut decoder = Decoder::new(RECORD_BYTES_MAX);
     let unreadable = |error: &dyn std::fmt::Display| {
         Failure::Refused(format!("the master sends an unreadable event: {error}"))
     };
-    while let Ok(Ok(Some(bytes))) = tokio::time::timeout(SILENCE_MAX, stream.chunk()).await {
+    while let Ok(Ok(Some(bytes))) = tokio::time::timeout(IDLE_TIMEOUT, stream.chunk()).await {
         for record in decoder.push(&bytes).map_err(|error| unreadable(&error))? {
             let event: Value =
                 serde_json::from_slice(&record).map_err(|error| unreadable(&error))?;
-            let is_news = !matches!(event["type"].as_str(), Some("SUBSCRIBED" | "HEARTBEAT"));
+            let is_event = !matches!(event["type"].as_str(), Some("SUBSCRIBED" | "HEARTBEAT"));
             let text = match output {
                 Output::Json => format!("{event}\n"),
                 Output::Yaml => output.data(&event)?,
-                Output::Table | Output::Wide => format!("{}\n", escape::line(line::of(&event))),
+                Output::Table | Output::Wide => format!("{}\n", escape::line(line::format(&event))),
             };
-            if is_news && print_for(&text)? == Reader::Gone {
-                return Ok(Reader::Gone);
+            if is_event && print_checked(&text)? == Pipe::Closed {
+                return Ok(Pipe::Closed);
             }
-            if let Some(place) = event["place"].as_str() {
-                place.clone_into(after);
+            if let Some(cursor) = event["place"].as_str() {
+                cursor.clone_into(after);
             }
         }
     }
-    Ok(Reader::There)
+    Ok(Pipe::Open)
 }

@@ -15,17 +15,17 @@ use serde_json::Value;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio_stream::StreamExt as _;
 
-use self::model::Seen;
+use self::model::Model;
 use crate::cli::client::Client;
 use crate::cli::watch::interval;
 use crate::exit::Failure;
 
 const PATH: &str = "/api/v1/overview";
 /// Delay after which the screen is marked as stale.
-const LATE: Duration = Duration::from_secs(2);
+const STALE_AFTER: Duration = Duration::from_secs(2);
 
 /// A response and its arrival time.
-type Look = (Instant, Result<Value, Failure>);
+type Update = (Instant, Result<Value, Failure>);
 
 /// Flags of `top`.
 #[derive(Debug, Args)]
@@ -41,13 +41,13 @@ pub(crate) async fn run(client: &mut Client, top: &Top) -> Result<(), Failure> {
         let text = "top needs a terminal; see also: holdfast status --watch";
         return Err(Failure::Usage(text.to_owned()));
     }
-    client.be_quiet();
+    client.set_quiet();
     let mut terminal = ratatui::try_init().map_err(|error| failed(&error))?;
-    let (tell, looks) = channel(1);
+    let (sender, updates) = channel(1);
     // Poll concurrently, so that keys work while a request is pending.
     let ended = tokio::select! {
-        () = look(client, top.interval, tell) => Ok(()),
-        ended = show(&mut terminal, looks) => ended,
+        () = poll(client, top.interval, sender) => Ok(()),
+        ended = show(&mut terminal, updates) => ended,
     };
     ratatui::restore();
     ended
@@ -58,13 +58,13 @@ fn failed(error: &io::Error) -> Failure {
 }
 
 /// Polls the overview until the receiver is dropped.
-async fn look(client: &mut Client, interval: Duration, tell: Sender<Look>) {
+async fn poll(client: &mut Client, interval: Duration, sender: Sender<Update>) {
     loop {
-        let answer = ask(client, &tell).await;
+        let answer = fetch(client, &sender).await;
         if let Ok(overview) = &answer {
-            client.learn(&overview["members"]);
+            client.add_members(&overview["members"]);
         }
-        if tell.send((Instant::now(), answer)).await.is_err() {
+        if sender.send((Instant::now(), answer)).await.is_err() {
             return;
         }
         tokio::time::sleep(interval).await;
@@ -72,33 +72,36 @@ async fn look(client: &mut Client, interval: Duration, tell: Sender<Look>) {
 }
 
 /// Fetches the overview, marking the screen as stale if the response is late.
-async fn ask(client: &mut Client, tell: &Sender<Look>) -> Result<Value, Failure> {
+async fn fetch(client: &mut Client, sender: &Sender<Update>) -> Result<Value, Failure> {
     let mut asking = pin!(client.get(PATH));
-    if let Ok(answer) = tokio::time::timeout(LATE, &mut asking).await {
+    if let Ok(answer) = tokio::time::timeout(STALE_AFTER, &mut asking).await {
         return answer;
     }
     let late = Failure::NoLeader("no leader answers; showing the last known state".to_owned());
     // A dropped receiver is noticed at the next send.
-    drop(tell.send((Instant::now(), Err(late))).await);
+    drop(sender.send((Instant::now(), Err(late))).await);
     asking.await
 }
 
 /// Draws the latest data until the user quits.
-async fn show(terminal: &mut DefaultTerminal, mut looks: Receiver<Look>) -> Result<(), Failure> {
-    let (mut seen, mut keys) = (Seen::default(), EventStream::new());
+async fn show(
+    terminal: &mut DefaultTerminal,
+    mut updates: Receiver<Update>,
+) -> Result<(), Failure> {
+    let (mut model, mut keys) = (Model::default(), EventStream::new());
     loop {
         let drawn = terminal.draw(|frame| {
             let area = frame.area();
-            frame.render_widget(Paragraph::new(seen.text(area.width.into())), area);
+            frame.render_widget(Paragraph::new(model.text(area.width.into())), area);
         });
         drawn.map_err(|error| failed(&error))?;
         tokio::select! {
-            look = looks.recv() => match look {
-                Some((at, answer)) => seen.take(at, answer),
+            update = updates.recv() => match update {
+                Some((at, answer)) => model.update(at, answer),
                 None => return Ok(()),
             },
             event = keys.next() => match event {
-                Some(Ok(Event::Key(key))) if is_end(key) => return Ok(()),
+                Some(Ok(Event::Key(key))) if is_quit(key) => return Ok(()),
                 // Any other event, such as a resize, triggers a redraw.
                 Some(Ok(_)) => {}
                 Some(Err(error)) => return Err(failed(&error)),
@@ -109,7 +112,7 @@ async fn show(terminal: &mut DefaultTerminal, mut looks: Receiver<Look>) -> Resu
 }
 
 /// Returns whether `key` quits. In raw mode, Ctrl-C arrives as a key.
-fn is_end(key: KeyEvent) -> bool {
+fn is_quit(key: KeyEvent) -> bool {
     let is_control = key.modifiers.contains(KeyModifiers::CONTROL);
     match key.code {
         KeyCode::Char('q') | KeyCode::Esc => true,
@@ -123,8 +126,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_that_end_it() {
-        let is_end = |code, modifiers| is_end(KeyEvent::new(code, modifiers));
+    fn quit_keys() {
+        let is_end = |code, modifiers| is_quit(KeyEvent::new(code, modifiers));
         assert!(is_end(KeyCode::Char('q'), KeyModifiers::NONE));
         assert!(is_end(KeyCode::Char('c'), KeyModifiers::CONTROL));
         assert!(!is_end(KeyCode::Char('c'), KeyModifiers::NONE));

@@ -19,26 +19,26 @@ const ROLES_MAX: usize = 8;
 
 /// The latest overview, and the rate derived from the last two.
 #[derive(Debug, Default)]
-pub(super) struct Seen {
+pub(super) struct Model {
     overview: Value,
     at: Option<Instant>,
     operations_per_second: Option<f64>,
     /// The error of the last refresh, if it failed.
-    trouble: Option<String>,
+    error: Option<String>,
 }
 
-impl Seen {
+impl Model {
     /// Records a response. On an error the previous data is kept.
-    pub(super) fn take(&mut self, at: Instant, answer: Result<Value, Failure>) {
+    pub(super) fn update(&mut self, at: Instant, answer: Result<Value, Failure>) {
         let overview = match answer {
             Ok(overview) => overview,
             Err(failure) => {
-                self.trouble = Some(failure.text().to_owned());
+                self.error = Some(failure.text().to_owned());
                 return;
             }
         };
         self.operations_per_second = self.rate(at, &overview);
-        (self.overview, self.at, self.trouble) = (overview, Some(at), None);
+        (self.overview, self.at, self.error) = (overview, Some(at), None);
     }
 
     /// Returns completed operations per second, if the leader has not changed.
@@ -55,7 +55,7 @@ impl Seen {
     /// Renders the screen. The terminal cuts off lines that do not fit.
     pub(super) fn text(&self, columns: usize) -> Text<'static> {
         let mut lines = Vec::new();
-        if let Some(trouble) = &self.trouble {
+        if let Some(trouble) = &self.error {
             lines.push(Line::from(escape::line(trouble.replace('\n', " "))).red());
         }
         if self.at.is_none() {
@@ -152,9 +152,9 @@ mod tests {
     const COLUMNS: u16 = 80;
 
     /// Renders the model on a test terminal of 80 columns.
-    fn screen(seen: &Seen, lines: u16) -> Vec<String> {
+    fn screen(model: &Model, lines: u16) -> Vec<String> {
         let mut terminal = Terminal::new(TestBackend::new(COLUMNS, lines)).unwrap();
-        let text = seen.text(COLUMNS.into());
+        let text = model.text(COLUMNS.into());
         terminal.draw(|frame| frame.render_widget(Paragraph::new(text), frame.area())).unwrap();
         let cells = terminal.backend().buffer().content.chunks(COLUMNS.into());
         let lines = cells.map(|line| line.iter().map(|cell| cell.symbol()).collect::<String>());
@@ -182,10 +182,10 @@ mod tests {
 
     #[test]
     fn one_screen() {
-        let (mut seen, begin) = (Seen::default(), Instant::now());
-        assert_eq!(screen(&seen, 1), ["looking for the leader (q: quit)"]);
-        seen.take(begin, Ok(overview(1, 100)));
-        seen.take(begin + Duration::from_secs(2), Ok(overview(1, 125)));
+        let (mut model, begin) = (Model::default(), Instant::now());
+        assert_eq!(screen(&model, 1), ["looking for the leader (q: quit)"]);
+        model.update(begin, Ok(overview(1, 100)));
+        model.update(begin + Duration::from_secs(2), Ok(overview(1, 125)));
         let expected = "\
 leader 1 at 10.0.0.1:5050, term 7, entry 1042 (q: quit)
 operations: 12.5 per second, 4 pending
@@ -203,18 +203,18 @@ web       mem:128
 TIME      EVENT              ABOUT  DETAIL
 01:01:01  OPERATION_UPDATED  9-2    RESERVE OPERATION_FINISHED on S0
 01:00:00  AGENT_ADDED        S0     host1";
-        assert_eq!(screen(&seen, 16), expected.lines().collect::<Vec<_>>());
+        assert_eq!(screen(&model, 16), expected.lines().collect::<Vec<_>>());
     }
 
     #[test]
-    fn a_new_leader_begins_to_count_anew() {
-        let (mut seen, begin) = (Seen::default(), Instant::now());
-        seen.take(begin, Ok(overview(1, 100)));
-        seen.take(begin + Duration::from_secs(1), Ok(overview(2, 5)));
-        assert!(screen(&seen, 2)[1].starts_with("operations: - per second"));
+    fn leader_change_resets_the_rate() {
+        let (mut model, begin) = (Model::default(), Instant::now());
+        model.update(begin, Ok(overview(1, 100)));
+        model.update(begin + Duration::from_secs(1), Ok(overview(2, 5)));
+        assert!(screen(&model, 2)[1].starts_with("operations: - per second"));
         let failure = Failure::NoLeader("no leader answered".to_owned());
-        seen.take(begin + Duration::from_secs(2), Err(failure));
-        let shown = screen(&seen, 2);
+        model.update(begin + Duration::from_secs(2), Err(failure));
+        let shown = screen(&model, 2);
         assert_eq!(shown[0], "no leader answered");
         assert!(shown[1].starts_with("leader 2 at"), "what is known stays: {shown:?}");
     }

@@ -17,15 +17,15 @@ use serde_json::{Value, json};
 use super::agent;
 use crate::cli::client::Client;
 use crate::cli::client::call::query;
-use crate::cli::listing::{Listing, View};
+use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::mutation::{IfVersion, Mutation, confirm, duration};
 use crate::cli::output::{Output, print, print_data, table, text};
 use crate::cli::resource;
-use crate::cli::resource::Held;
+use crate::cli::resource::ReservedResource;
 use crate::cli::selection::{Fields, Labels};
 use crate::exit::Failure;
 
-use self::safeguard::Care;
+use self::safeguard::SafeguardArgs;
 
 const PATH: &str = "/api/v1/volumes";
 
@@ -40,7 +40,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         labels: Labels,
         #[command(flatten)]
-        view: View,
+        view: ListFlags,
     },
     /// Show one volume
     #[command(after_help = "Example: holdfast volume inspect v1")]
@@ -55,13 +55,13 @@ pub(crate) enum Command {
     Destroy(Destroy),
     /// Restore a volume that was destroyed with --grace, before the grace period ends
     #[command(after_help = "Example: holdfast volume restore --agent S0 --role ads --id v1")]
-    Restore(Care),
+    Restore(SafeguardArgs),
     /// Protect a volume from being destroyed
     #[command(after_help = "Example: holdfast volume protect --agent S0 --role ads --id v1")]
-    Protect(Care),
+    Protect(SafeguardArgs),
     /// Remove a volume's protection
     #[command(after_help = "Example: holdfast volume unprotect --agent S0 --role ads --id v1")]
-    Unprotect(Care),
+    Unprotect(SafeguardArgs),
     /// Grow a volume with reserved disk; its data is kept
     #[command(after_help = "Example: holdfast volume grow --agent S0 --role ads --id v1 --by 128")]
     Grow(Resize),
@@ -91,7 +91,7 @@ pub(crate) struct Create {
     #[arg(long)]
     agent: String,
     #[command(flatten)]
-    wanted: Wanted,
+    wanted: VolumeSpec,
     #[command(flatten)]
     version: IfVersion,
     #[command(flatten)]
@@ -100,7 +100,7 @@ pub(crate) struct Create {
 
 /// The volume to create and the disk to create it from.
 #[derive(Debug, Args)]
-pub(crate) struct Wanted {
+pub(crate) struct VolumeSpec {
     /// Role that the disk is reserved for
     #[arg(long, value_parser = resource::role)]
     role: Role,
@@ -123,7 +123,7 @@ pub(crate) struct Wanted {
 
 /// Flags that identify a volume.
 #[derive(Debug, Args)]
-struct Which {
+struct VolumeSelector {
     /// Agent id, id suffix (such as S0) or hostname
     #[arg(long)]
     agent: String,
@@ -135,15 +135,16 @@ struct Which {
     id: String,
 }
 
-impl Which {
+impl VolumeSelector {
     /// The agent's id, and the volume.
-    async fn find(&self, client: &mut Client) -> Result<(String, Held), Failure> {
+    async fn find(&self, client: &mut Client) -> Result<(String, ReservedResource), Failure> {
         let agents = agent::all(client).await?;
         let agent = agent::find(&agents, &self.agent)?;
         let held = resource::reserved(agent)?;
         let agent = agent::id(agent)?;
-        let is_it =
-            |held: &Held| held.volume_id.as_ref() == Some(&self.id) && held.role == self.role;
+        let is_it = |held: &ReservedResource| {
+            held.volume_id.as_ref() == Some(&self.id) && held.role == self.role
+        };
         let volume = held.into_iter().find(is_it).ok_or_else(|| {
             let (id, role) = (&self.id, &self.role);
             Failure::Refused(format!("agent {agent} has no volume '{id}' of role '{role}'"))
@@ -156,7 +157,7 @@ impl Which {
 #[derive(Debug, Args)]
 pub(crate) struct Destroy {
     #[command(flatten)]
-    which: Which,
+    which: VolumeSelector,
     /// Skip the confirmation prompt
     #[arg(long)]
     yes: bool,
@@ -176,7 +177,7 @@ pub(crate) struct Destroy {
 #[derive(Debug, Args)]
 pub(crate) struct Resize {
     #[command(flatten)]
-    which: Which,
+    which: VolumeSelector,
     /// Size change in MB
     #[arg(long, value_name = "MB")]
     by: String,
@@ -200,10 +201,10 @@ pub(crate) async fn run(
     match command {
         Command::List { fields, labels, view } => {
             let path = fields.path_with(client, PATH, &labels).await?;
-            let look = async |client: &mut Client| Ok(list(client.list(&path).await?));
-            view.show(client, output, look).await
+            let fetch = async |client: &mut Client| Ok(list(client.list(&path).await?));
+            view.show(client, output, fetch).await
         }
-        Command::Inspect(asked) => inspect(client, output, &asked).await,
+        Command::Inspect(args) => inspect(client, output, &args).await,
         Command::Create(create) => {
             let agents = agent::all(client).await?;
             let agent = agent::find(&agents, &create.agent)?;
@@ -212,14 +213,15 @@ pub(crate) async fn run(
             let (version, kind) = (&create.version, "CREATE_VOLUMES");
             create.mutation.execute(client, output, version, kind, body).await
         }
-        Command::Restore(care) => care.give(client, output, "RESTORE").await,
-        Command::Protect(care) => care.give(client, output, "PROTECT").await,
-        Command::Unprotect(care) => care.give(client, output, "UNPROTECT").await,
+        Command::Restore(care) => care.send(client, output, "RESTORE").await,
+        Command::Protect(care) => care.send(client, output, "PROTECT").await,
+        Command::Unprotect(care) => care.send(client, output, "UNPROTECT").await,
         Command::Destroy(Destroy {
             which, grace: Some(grace), force, version, mutation, ..
         }) => {
             let mutation = mutation.forced(force);
-            safeguard::trash(client, output, &Care { which, version, mutation }, grace).await
+            safeguard::trash(client, output, &SafeguardArgs { which, version, mutation }, grace)
+                .await
         }
         Command::Destroy(destroy) => {
             let (agent, volume) = destroy.which.find(client).await?;
@@ -268,28 +270,28 @@ fn megabytes(flag: &str, text: &str) -> Result<Amount, Failure> {
 
 /// Builds the volume to create, with the reservations and source of the matching reserved disk.
 pub(crate) fn volume(
-    held: &[Held],
+    held: &[ReservedResource],
     principal: Option<&str>,
-    create: &Wanted,
+    create: &VolumeSpec,
 ) -> Result<Resource, Failure> {
     let size = megabytes("--size", &create.size)?;
     let root = |resource: &Resource| resource.disk_source().map(|source| source.root.clone());
     let wanted = create.root.clone().map(Some);
-    let mut fitting: Vec<&Held> = held
+    let mut matching: Vec<&ReservedResource> = held
         .iter()
         .filter(|held| held.resource.name == "disk" && held.volume_id.is_none())
         .filter(|held| held.role == create.role.as_str() && root(&held.resource) == wanted)
         .collect();
-    if fitting.iter().any(|held| Some(held.principal()) == principal) {
-        fitting.retain(|held| Some(held.principal()) == principal);
+    if matching.iter().any(|held| Some(held.principal()) == principal) {
+        matching.retain(|held| Some(held.principal()) == principal);
     }
-    if fitting.iter().any(|held| held.resource.value.contains(&size)) {
-        fitting.retain(|held| held.resource.value.contains(&size));
+    if matching.iter().any(|held| held.resource.value.contains(&size)) {
+        matching.retain(|held| held.resource.value.contains(&size));
     }
-    let stacks: BTreeSet<_> = fitting.iter().map(|held| &held.resource.reservations).collect();
-    let (Some(disk), 0 | 1) = (fitting.first(), stacks.len()) else {
+    let stacks: BTreeSet<_> = matching.iter().map(|held| &held.resource.reservations).collect();
+    let (Some(disk), 0 | 1) = (matching.first(), stacks.len()) else {
         let role = &create.role;
-        return Err(match fitting.is_empty() {
+        return Err(match matching.is_empty() {
             true => Failure::Conflict(format!(
                 "no matching disk is reserved for '{role}' there; reserve some first: holdfast \
                  reservation create"
@@ -346,18 +348,18 @@ fn list(volumes: Vec<Value>) -> Listing {
     Listing { headers: HEADERS.to_vec(), narrow: 6, rows, json: Value::Array(volumes) }
 }
 
-async fn inspect(client: &mut Client, output: Output, asked: &Inspect) -> Result<(), Failure> {
-    let agent = match &asked.agent {
+async fn inspect(client: &mut Client, output: Output, args: &Inspect) -> Result<(), Failure> {
+    let agent = match &args.agent {
         Some(name) => Some(agent::resolve(client, name).await?),
         None => None,
     };
-    let further = [("agent_id", agent.as_deref()), ("role", asked.role.as_deref())];
-    let further = further.iter().filter_map(|(name, value)| Some((*name, (*value)?)));
-    let wanted = query(PATH, [("id", asked.id.as_str())].into_iter().chain(further));
-    let fitting = client.list(&wanted).await?;
-    let id = &asked.id;
-    let [volume] = fitting.as_slice() else {
-        return Err(match fitting.len() {
+    let filters = [("agent_id", agent.as_deref()), ("role", args.role.as_deref())];
+    let filters = filters.iter().filter_map(|(name, value)| Some((*name, (*value)?)));
+    let wanted = query(PATH, [("id", args.id.as_str())].into_iter().chain(filters));
+    let matching = client.list(&wanted).await?;
+    let id = &args.id;
+    let [volume] = matching.as_slice() else {
+        return Err(match matching.len() {
             0 => Failure::Refused(format!("there is no such volume '{id}'")),
             several => Failure::Usage(format!(
                 "{several} volumes have the id '{id}'; select one with --agent and --role"

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::json;
 
-use super::Which;
+use super::VolumeSelector;
 use crate::cli::client::Client;
 use crate::cli::mutation::{IfVersion, Mutation};
 use crate::cli::output::Output;
@@ -16,17 +16,17 @@ const CALL: &str = "SAFEGUARD_VOLUMES";
 
 /// Flags of commands that change the safeguard of a volume.
 #[derive(Debug, Args)]
-pub(crate) struct Care {
+pub(crate) struct SafeguardArgs {
     #[command(flatten)]
-    pub(super) which: Which,
+    pub(super) which: VolumeSelector,
     #[command(flatten)]
     pub(super) version: IfVersion,
     #[command(flatten)]
     pub(super) mutation: Mutation,
 }
 
-impl Care {
-    pub(super) async fn give(
+impl SafeguardArgs {
+    pub(super) async fn send(
         &self,
         client: &mut Client,
         output: Output,
@@ -43,14 +43,14 @@ impl Care {
 pub(super) async fn trash(
     client: &mut Client,
     output: Output,
-    care: &Care,
+    args: &SafeguardArgs,
     grace: Duration,
 ) -> Result<(), Failure> {
-    let (agent, volume) = care.which.find(client).await?;
+    let (agent, volume) = args.which.find(client).await?;
     let nanoseconds = u64::try_from(grace.as_nanos()).unwrap_or(u64::MAX).min(i64::MAX as u64);
     let body = json!({
         "agent_id": {"value": agent}, "volumes": [volume.json], "change": "TRASH",
         "grace_period": {"nanoseconds": nanoseconds},
     });
-    care.mutation.execute(client, output, &care.version, CALL, body).await
+    args.mutation.execute(client, output, &args.version, CALL, body).await
 }

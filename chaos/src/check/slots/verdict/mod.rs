@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Holding, Slot};
+use super::{Slot, SlotState};
 use crate::check::history::POOL_MILLI;
 use crate::client::Outcome;
 use crate::client::observe::{Group, Groups};
@@ -53,18 +53,18 @@ pub fn resolve(
     failures: Failures,
 ) -> Resolved {
     let mut resolved = Resolved::default();
-    let mut held = slot.holding.clone();
-    for asked in std::mem::take(&mut slot.asked) {
-        let name = format!("{:?} of {}", asked.step, slot.label);
-        match (&asked.outcome, &asked.operation_id) {
+    let mut held = slot.state.clone();
+    for planned in std::mem::take(&mut slot.pending) {
+        let name = format!("{:?} of {}", planned.step, slot.label);
+        match (&planned.outcome, &planned.operation_id) {
             (None | Some(Outcome::NotExecuted { .. }), _) => {}
             (Some(Outcome::Accepted), Some(id)) => match statuses.get(id).map(Vec::as_slice) {
                 Some([state]) if state == FINISHED => {
-                    if held != asked.before {
+                    if held != planned.before {
                         let text = format!("{name} ({id}) is done, though {held:?} was held");
                         resolved.violations.push(text);
                     }
-                    held = asked.after;
+                    held = planned.after;
                     resolved.finished += 1;
                     resolved.finals.push((id.clone(), state.clone()));
                 }
@@ -86,31 +86,31 @@ pub fn resolve(
             }
             // An earlier step failed, so the resources or the volume are missing.
             (Some(Outcome::Refused { status: CONFLICT | BAD_REQUEST, .. }), _)
-                if held != asked.before => {}
+                if held != planned.before => {}
             (Some(Outcome::Refused { status, text }), _) => {
                 resolved.violations.push(format!("{name} was refused: {status} {text}"));
             }
             // The operation id is unknown, so the observed state decides.
             (Some(Outcome::Unknown { .. }), _) => {
-                if matches(&asked.after, group) {
-                    held = asked.after;
+                if matches(&planned.after, group) {
+                    held = planned.after;
                 }
             }
         }
     }
-    slot.holding = held;
+    slot.state = held;
     resolved
 }
 
 /// Returns whether `group` matches the expected state exactly.
-fn matches(holding: &Holding, group: Option<&Group>) -> bool {
+fn matches(holding: &SlotState, group: Option<&Group>) -> bool {
     let empty = Group::default();
     let group = group.unwrap_or(&empty);
     let plain: i64 = group.plain.iter().map(|(_, milli)| milli).sum();
     match holding {
-        Holding::Nothing => group.plain.is_empty() && group.volumes.is_empty(),
-        Holding::Pool => plain == POOL_MILLI && group.volumes.is_empty(),
-        Holding::Volume { id, milli } => {
+        SlotState::Nothing => group.plain.is_empty() && group.volumes.is_empty(),
+        SlotState::Pool => plain == POOL_MILLI && group.volumes.is_empty(),
+        SlotState::Volume { id, milli } => {
             plain == POOL_MILLI - milli && group.volumes == [(id.clone(), *milli)]
         }
     }
@@ -119,25 +119,26 @@ fn matches(holding: &Holding, group: Option<&Group>) -> bool {
 /// Checks the state that `location` (a master or agent) reports for one agent: each slot matches,
 /// and no other label of this run exists.
 #[must_use]
-pub fn held(place: &str, slots: &[Slot], agent: usize, groups: &Groups) -> Vec<String> {
+pub fn check_state(location: &str, slots: &[Slot], agent: usize, groups: &Groups) -> Vec<String> {
     let of_agent = || slots.iter().filter(|slot| slot.agent == agent);
     let wrong = of_agent().filter_map(|slot| {
         let group = groups.get(&slot.label);
         let found = group.map(|group| (&group.plain, &group.volumes));
-        (!matches(&slot.holding, group)).then(|| {
-            format!("{place}: {} must hold {:?}: found {found:?}", slot.label, slot.holding)
+        (!matches(&slot.state, group)).then(|| {
+            format!("{location}: {} must hold {:?}: found {found:?}", slot.label, slot.state)
         })
     });
     let labels: BTreeSet<&str> = of_agent().map(|slot| slot.label.as_str()).collect();
-    let strange = groups.keys().filter(|label| !labels.contains(label.as_str()));
-    let strange = strange.map(|label| format!("{place}: holds {label}, which was never requested"));
-    wrong.chain(strange).collect()
+    let unexpected = groups.keys().filter(|label| !labels.contains(label.as_str()));
+    let unexpected =
+        unexpected.map(|label| format!("{location}: holds {label}, which was never requested"));
+    wrong.chain(unexpected).collect()
 }
 
 /// Checks an agent's disk: volumes and directories correspond, and all markers are intact.
 #[must_use]
-pub fn on_disk(
-    place: &str,
+pub fn check_disk(
+    location: &str,
     slots: &[Slot],
     agent: usize,
     marked: &BTreeSet<String>,
@@ -148,31 +149,32 @@ pub fn on_disk(
     let mut violations = Vec::new();
     for id in &wanted {
         match found.get(*id) {
-            None => violations.push(format!("{place}: volume {id} has no directory")),
+            None => violations.push(format!("{location}: volume {id} has no directory")),
             Some(Contents::Marked) => {}
             Some(Contents::Empty) if !marked.contains(*id) => {}
-            Some(other) => violations.push(format!("{place}: volume {id} holds {other:?}")),
+            Some(other) => violations.push(format!("{location}: volume {id} holds {other:?}")),
         }
     }
-    let strange = found.keys().filter(|id| !wanted.contains(id.as_str()));
-    violations.extend(strange.map(|id| format!("{place}: directory {id} belongs to no volume")));
+    let unexpected = found.keys().filter(|id| !wanted.contains(id.as_str()));
+    violations
+        .extend(unexpected.map(|id| format!("{location}: directory {id} belongs to no volume")));
     violations
 }
 
 /// Reports volumes in `wanted` whose data is missing, regardless of the masters' state.
 #[must_use]
-pub fn lost(
-    place: &str,
+pub fn check_data(
+    location: &str,
     wanted: &BTreeSet<String>,
     found: &BTreeMap<String, Contents>,
 ) -> Vec<String> {
     let gone = wanted.iter().filter(|id| found.get(*id) != Some(&Contents::Marked));
-    gone.map(|id| format!("{place}: the data of {id} is gone: {:?}", found.get(id))).collect()
+    gone.map(|id| format!("{location}: the data of {id} is gone: {:?}", found.get(id))).collect()
 }
 
 /// Reports operations whose final status has changed.
 #[must_use]
-pub fn unchanged(finals: &BTreeMap<String, String>, statuses: &Statuses) -> Vec<String> {
+pub fn check_final_statuses(finals: &BTreeMap<String, String>, statuses: &Statuses) -> Vec<String> {
     let listed = finals.iter().filter_map(|(id, state)| Some((id, state, statuses.get(id)?)));
     let changed = listed.filter(|(_, state, now)| now.as_slice() != [(*state).clone()]);
     changed.map(|(id, state, now)| format!("operation {id} was {state} and is {now:?}")).collect()

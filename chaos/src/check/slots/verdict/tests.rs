@@ -1,15 +1,15 @@
 //! Checks that the slot checkers detect each kind of planted violation.
 
 use super::*;
-use crate::check::slots::{Asked, Step};
+use crate::check::slots::{PlannedStep, Step};
 
-fn volume(id: &str, milli: i64) -> Holding {
-    Holding::Volume { id: id.into(), milli }
+fn volume(id: &str, milli: i64) -> SlotState {
+    SlotState::Volume { id: id.into(), milli }
 }
 
-fn slot(label: &str, holding: Holding) -> Slot {
+fn slot(label: &str, holding: SlotState) -> Slot {
     let mut slot = Slot::new(0, label.into());
-    slot.holding = holding;
+    slot.state = holding;
     slot
 }
 
@@ -25,9 +25,15 @@ fn groups(entries: &[(&str, Group)]) -> Groups {
     entries.iter().map(|(label, group)| ((*label).to_owned(), group.clone())).collect()
 }
 
-fn asked(step: Step, before: Holding, after: Holding, outcome: Outcome, id: &str) -> Asked {
+fn planned(
+    step: Step,
+    before: SlotState,
+    after: SlotState,
+    outcome: Outcome,
+    id: &str,
+) -> PlannedStep {
     let operation_id = (outcome == Outcome::Accepted).then(|| id.to_owned());
-    Asked { step, before, after, outcome: Some(outcome), operation_id }
+    PlannedStep { step, before, after, outcome: Some(outcome), operation_id }
 }
 
 fn statuses(entries: &[(&str, &[&str])]) -> Statuses {
@@ -37,11 +43,15 @@ fn statuses(entries: &[(&str, &[&str])]) -> Statuses {
 
 #[test]
 fn holdings_against_groups() {
-    let slots = [slot("p", Holding::Pool), slot("v", volume("v1", 4_000))];
+    let slots = [slot("p", SlotState::Pool), slot("v", volume("v1", 4_000))];
     let right =
         || groups(&[("p", group(&[16_000], &[])), ("v", group(&[12_000], &[("v1", 4_000)]))]);
-    assert_eq!(held("here", &slots, 0, &right()), Vec::<String>::new());
-    assert_eq!(held("here", &slots, 1, &Groups::new()), Vec::<String>::new(), "another agent");
+    assert_eq!(check_state("here", &slots, 0, &right()), Vec::<String>::new());
+    assert_eq!(
+        check_state("here", &slots, 1, &Groups::new()),
+        Vec::<String>::new(),
+        "another agent"
+    );
     for (label, planted, what) in [
         ("v", group(&[12_000], &[]), "the volume is gone"),
         ("v", group(&[10_500], &[("v1", 5_500)]), "another size"),
@@ -54,17 +64,17 @@ fn holdings_against_groups() {
     ] {
         let mut found = right();
         found.insert(label.to_owned(), planted);
-        assert_eq!(held("here", &slots, 0, &found).len(), 1, "{what}");
+        assert_eq!(check_state("here", &slots, 0, &found).len(), 1, "{what}");
     }
 }
 
 #[test]
 fn directories_against_volumes() {
-    let slots = [slot("p", Holding::Pool), slot("v", volume("v1", 4_000))];
+    let slots = [slot("p", SlotState::Pool), slot("v", volume("v1", 4_000))];
     let marked = BTreeSet::from(["v1".to_owned()]);
     let right = BTreeMap::from([("v1".to_owned(), Contents::Marked)]);
     let judge = |marked: &BTreeSet<String>, found: &BTreeMap<String, Contents>| {
-        on_disk("here", &slots, 0, marked, found).len()
+        check_disk("here", &slots, 0, marked, found).len()
     };
     assert_eq!(judge(&marked, &right), 0);
     let empty = BTreeMap::from([("v1".to_owned(), Contents::Empty)]);
@@ -76,12 +86,12 @@ fn directories_against_volumes() {
     let mut more = right.clone();
     more.insert("v2".to_owned(), Contents::Empty);
     assert_eq!(judge(&marked, &more), 1, "a directory that no record knows");
-    assert_eq!(lost("here", &marked, &right).len(), 0);
-    assert_eq!(lost("here", &marked, &empty).len(), 1);
+    assert_eq!(check_data("here", &marked, &right).len(), 0);
+    assert_eq!(check_data("here", &marked, &empty).len(), 1);
 }
 
 #[test]
-fn a_directory_removed_behind_the_back_is_seen() {
+fn externally_removed_directory_is_detected() {
     let work_dir = tempfile::tempdir().unwrap();
     let work_dir = work_dir.path();
     let folder = crate::cluster::disk::folder(work_dir).join("v1");
@@ -91,7 +101,7 @@ fn a_directory_removed_behind_the_back_is_seen() {
     let marked = BTreeSet::from(["v1".to_owned()]);
     let judge = || {
         let found = crate::cluster::disk::volumes(work_dir, "v").unwrap();
-        on_disk("here", &slots, 0, &marked, &found).len()
+        check_disk("here", &slots, 0, &marked, &found).len()
     };
     assert_eq!(judge(), 0);
     crate::cluster::disk::remove(&folder).unwrap();
@@ -103,18 +113,18 @@ fn a_directory_removed_behind_the_back_is_seen() {
 #[test]
 fn each_operation_has_one_final_status() {
     let create =
-        || asked(Step::Create, Holding::Pool, volume("v1", 4_000), Outcome::Accepted, "o1");
+        || planned(Step::Create, SlotState::Pool, volume("v1", 4_000), Outcome::Accepted, "o1");
     let done = group(&[12_000], &[("v1", 4_000)]);
     let judge = |listed: &[(&str, &[&str])], failures| {
-        let mut slot = slot("v", Holding::Pool);
-        slot.asked.push(create());
+        let mut slot = slot("v", SlotState::Pool);
+        slot.pending.push(create());
         let resolved = resolve(&mut slot, &statuses(listed), Some(&done), failures);
-        (resolved.violations.len(), slot.holding)
+        (resolved.violations.len(), slot.state)
     };
     let made = volume("v1", 4_000);
     assert_eq!(judge(&[("o1", &[FINISHED])], Failures::Forbidden), (0, made));
-    assert_eq!(judge(&[("o1", &[FAILED])], Failures::Allowed), (0, Holding::Pool));
-    assert_eq!(judge(&[("o1", &[FAILED])], Failures::Forbidden), (1, Holding::Pool));
+    assert_eq!(judge(&[("o1", &[FAILED])], Failures::Allowed), (0, SlotState::Pool));
+    assert_eq!(judge(&[("o1", &[FAILED])], Failures::Forbidden), (1, SlotState::Pool));
     for listed in [&[("o1", &["OPERATION_PENDING"][..])][..], &[("o1", &[FINISHED, FAILED])], &[]] {
         assert_eq!(judge(listed, Failures::Allowed).0, 1, "{listed:?}");
     }
@@ -122,10 +132,11 @@ fn each_operation_has_one_final_status() {
 
 #[test]
 fn steps_build_on_what_was_done() {
-    let mut slot = slot("v", Holding::Nothing);
-    let reserve = asked(Step::Reserve, Holding::Nothing, Holding::Pool, Outcome::Accepted, "o1");
-    let create = asked(Step::Create, Holding::Pool, volume("v1", 1), Outcome::Accepted, "o2");
-    slot.asked = vec![reserve, create];
+    let mut slot = slot("v", SlotState::Nothing);
+    let reserve =
+        planned(Step::Reserve, SlotState::Nothing, SlotState::Pool, Outcome::Accepted, "o1");
+    let create = planned(Step::Create, SlotState::Pool, volume("v1", 1), Outcome::Accepted, "o2");
+    slot.pending = vec![reserve, create];
     let listed = statuses(&[("o1", &[FAILED]), ("o2", &[FINISHED])]);
     let resolved = resolve(&mut slot, &listed, None, Failures::Allowed);
     assert_eq!(resolved.violations.len(), 1, "a volume out of nothing");
@@ -133,27 +144,33 @@ fn steps_build_on_what_was_done() {
 }
 
 #[test]
-fn unknown_outcomes_are_what_is_held() {
+fn unknown_outcomes_resolve_to_the_observed_state() {
     let unknown = || Outcome::Unknown { reason: "reset".into() };
     for (found, expected) in
-        [(group(&[16_000], &[]), Holding::Pool), (group(&[], &[]), Holding::Nothing)]
+        [(group(&[16_000], &[]), SlotState::Pool), (group(&[], &[]), SlotState::Nothing)]
     {
-        let mut slot = slot("v", Holding::Nothing);
-        slot.asked.push(asked(Step::Reserve, Holding::Nothing, Holding::Pool, unknown(), ""));
+        let mut slot = slot("v", SlotState::Nothing);
+        slot.pending.push(planned(
+            Step::Reserve,
+            SlotState::Nothing,
+            SlotState::Pool,
+            unknown(),
+            "",
+        ));
         let resolved = resolve(&mut slot, &Statuses::new(), Some(&found), Failures::Forbidden);
-        assert_eq!((resolved.violations.len(), slot.holding), (0, expected));
+        assert_eq!((resolved.violations.len(), slot.state), (0, expected));
     }
-    let mut refused = slot("v", Holding::Nothing);
+    let mut refused = slot("v", SlotState::Nothing);
     let refusal = Outcome::Refused { status: 409, text: "no".into() };
-    refused.asked.push(asked(Step::Reserve, Holding::Nothing, Holding::Pool, refusal, ""));
+    refused.pending.push(planned(Step::Reserve, SlotState::Nothing, SlotState::Pool, refusal, ""));
     let resolved = resolve(&mut refused, &Statuses::new(), None, Failures::Allowed);
     assert_eq!(resolved.violations.len(), 1);
 }
 
 #[test]
-fn refused_is_only_what_built_on_a_failure() {
+fn rejection_is_allowed_only_after_a_failed_step() {
     let refusal = |status| Outcome::Refused { status, text: "no such".into() };
-    let create = asked(Step::Create, Holding::Pool, volume("v1", 1), Outcome::Accepted, "o1");
+    let create = planned(Step::Create, SlotState::Pool, volume("v1", 1), Outcome::Accepted, "o1");
     for (state, status, expected) in [
         (FAILED, 409, 0),
         (FINISHED, 409, 1),
@@ -161,9 +178,9 @@ fn refused_is_only_what_built_on_a_failure() {
         (FINISHED, 400, 1),
         (FAILED, 403, 1),
     ] {
-        let mut slot = slot("v", Holding::Pool);
-        let grow = asked(Step::Grow, volume("v1", 1), volume("v1", 2), refusal(status), "");
-        slot.asked = vec![create.clone(), grow];
+        let mut slot = slot("v", SlotState::Pool);
+        let grow = planned(Step::Grow, volume("v1", 1), volume("v1", 2), refusal(status), "");
+        slot.pending = vec![create.clone(), grow];
         let listed = statuses(&[("o1", &[state])]);
         let resolved = resolve(&mut slot, &listed, None, Failures::Allowed);
         assert_eq!(resolved.violations.len(), expected, "{state} {status}");
@@ -171,7 +188,7 @@ fn refused_is_only_what_built_on_a_failure() {
 }
 
 #[test]
-fn final_statuses_stay() {
+fn final_statuses_never_change() {
     let finals = BTreeMap::from([("o1".to_owned(), FINISHED.to_owned())]);
     for (listed, expected) in [
         (statuses(&[("o1", &[FINISHED])]), 0),
@@ -181,6 +198,6 @@ fn final_statuses_stay() {
         (statuses(&[("o1", &["OPERATION_PENDING"])]), 1),
         (statuses(&[("o1", &[FINISHED, FINISHED])]), 1),
     ] {
-        assert_eq!(unchanged(&finals, &listed).len(), expected, "{listed:?}");
+        assert_eq!(check_final_statuses(&finals, &listed).len(), expected, "{listed:?}");
     }
 }

@@ -15,7 +15,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 use thiserror::Error;
 
-use super::action::{Action, ENDPOINT_PATHS, ObjectKind, REPLACED, WITHOUT_CALLS};
+use super::action::{Action, ENDPOINT_PATHS, IGNORED_KEYS, OBSOLETE_KEYS, ObjectKind};
 
 /// A parsed set of access control lists.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -91,7 +91,7 @@ impl Acls {
             Some(Value::Bool(permissive)) => permissive,
             Some(_) => return Err(InvalidAcls::Permissive),
         };
-        if let Some((key, by)) = REPLACED.iter().find(|(key, _)| lists.contains_key(*key)) {
+        if let Some((key, by)) = OBSOLETE_KEYS.iter().find(|(key, _)| lists.contains_key(*key)) {
             return Err(InvalidAcls::Replaced { key, by, both: lists.contains_key(*by) });
         }
         let mut rules = BTreeMap::new();
@@ -99,9 +99,9 @@ impl Acls {
             let Value::Array(list) = list else { return Err(InvalidAcls::NoList { key }) };
             match Action::ALL.iter().find(|action| action.key() == key) {
                 Some(action) => {
-                    rules.insert(*action, read(*action, &list)?);
+                    rules.insert(*action, parse_rules(*action, &list)?);
                 }
-                None if WITHOUT_CALLS.contains(&key.as_str()) => {}
+                None if IGNORED_KEYS.contains(&key.as_str()) => {}
                 None => return Err(InvalidAcls::UnknownAction { key }),
             }
         }
@@ -121,7 +121,7 @@ impl Acls {
 
     /// Returns ACLs that deny everything, as a fallback for ACLs that this version cannot parse.
     #[must_use]
-    pub fn closed() -> Self {
+    pub fn deny_all() -> Self {
         let text = r#"{"permissive": false}"#.to_owned();
         Self { permissive: false, rules: BTreeMap::new(), text }
     }
@@ -131,27 +131,27 @@ impl Acls {
     #[must_use]
     pub fn may_replace(&self, principal: Option<&Principal>) -> bool {
         let (action, subject) = (Action::ManageAcls, principal.map(Principal::as_str));
-        self.rules_on(action)
+        self.has_rules(action)
             && self.may(action, subject, None)
             && self.rules[&action].iter().any(|rule| rule.subjects.matches(subject))
     }
 
     /// Returns whether the action has any rules. Without rules, `permissive` decides.
     #[must_use]
-    pub fn rules_on(&self, action: Action) -> bool {
+    pub fn has_rules(&self, action: Action) -> bool {
         self.rules.get(&action).is_some_and(|rules| !rules.is_empty())
     }
 }
 
 impl Entities {
-    fn matches(&self, asked: Option<&str>) -> bool {
+    fn matches(&self, name: Option<&str>) -> bool {
         match self {
             // NONE matches everything, in order to deny it.
             Self::Any | Self::None => true,
-            Self::Some(values) => asked.is_some_and(|asked| values.contains(asked)),
-            Self::Roles { exact, parents } => asked.is_some_and(|asked| {
-                let mut ancestors = asked.match_indices('/').map(|(at, _)| &asked[..at]);
-                exact.contains(asked) || ancestors.any(|ancestor| parents.contains(ancestor))
+            Self::Some(values) => name.is_some_and(|name| values.contains(name)),
+            Self::Roles { exact, parents } => name.is_some_and(|name| {
+                let mut ancestors = name.match_indices('/').map(|(at, _)| &name[..at]);
+                exact.contains(name) || ancestors.any(|ancestor| parents.contains(ancestor))
             }),
         }
     }
@@ -165,7 +165,7 @@ impl Entities {
     }
 }
 
-fn read(action: Action, list: &[Value]) -> Result<Vec<Rule>, InvalidAcls> {
+fn parse_rules(action: Action, list: &[Value]) -> Result<Vec<Rule>, InvalidAcls> {
     let (key, object_key) = (action.key(), action.object_key());
     let mut rules = Vec::new();
     for (index, rule) in list.iter().enumerate() {

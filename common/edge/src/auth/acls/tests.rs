@@ -51,7 +51,7 @@ fn the_first_rule_that_matches_both_sides_decides() {
 }
 
 #[test]
-fn nobody_and_no_object_match_only_any_and_none() {
+fn absent_subject_or_object_matches_only_any_and_none() {
     let acls = r#"{"unreserve_resources":[
         {"principals":{"values":["mia"]},"reserver_principals":{"values":["mia",""]}},
         {"principals":{"type":"ANY"},"reserver_principals":{"values":["open"]}},
@@ -71,7 +71,7 @@ fn nobody_and_no_object_match_only_any_and_none() {
 }
 
 #[test]
-fn without_a_rule_the_default_holds() {
+fn permissive_decides_if_no_rule_matches() {
     for (acls, expected) in
         [("{}", true), (r#"{"permissive":true}"#, true), (r#"{"permissive":false}"#, false)]
     {
@@ -89,7 +89,7 @@ fn without_a_rule_the_default_holds() {
 }
 
 #[test]
-fn none_as_a_subject_refuses_everybody() {
+fn none_as_subject_denies_all() {
     let acls = r#"{"register_agents":[{"principals":{"type":"NONE"},"agents":{"type":"ANY"}}]}"#;
     check(acls, Action::RegisterAgent, &[(Some("a"), None, false), (None, None, false)]);
 }
@@ -116,7 +116,7 @@ fn subtrees_come_before_the_single_roles_of_their_rule() {
 }
 
 #[test]
-fn what_is_no_list_is_refused_with_its_place() {
+fn parse_errors_name_the_rule() {
     for (text, expected) in [
         ("", "expected a JSON object"),
         ("[]", "expected a JSON object"),

@@ -23,7 +23,7 @@ use resources::types::role::Role;
 use resources::types::truncate;
 use thiserror::Error;
 
-pub use self::snapshot::InForce;
+pub use self::snapshot::AclSnapshot;
 use super::acls::Acls;
 use super::action::Action;
 
@@ -33,12 +33,12 @@ use super::action::Action;
 pub struct Authorizer {
     acls: Arc<ArcSwapOption<Acls>>,
     /// The ACLs given at startup, which apply while the cluster has none.
-    own: Option<Arc<Acls>>,
+    startup: Option<Arc<Acls>>,
 }
 
 /// The ACLs deny an action.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("{} may not {action} {about}", who(principal.as_ref()))]
+#[error("{} may not {action} {about}", describe_caller(principal.as_ref()))]
 pub struct Forbidden {
     /// The caller's principal.
     pub principal: Option<Principal>,
@@ -56,7 +56,7 @@ impl Forbidden {
     }
 }
 
-fn who(principal: Option<&Principal>) -> String {
+fn describe_caller(principal: Option<&Principal>) -> String {
     principal.map_or_else(
         || "a caller without a principal".to_owned(),
         |principal| format!("principal '{principal}'"),
@@ -82,20 +82,20 @@ impl fmt::Display for Permission {
 impl Authorizer {
     /// Returns the JSON of the ACLs given at startup.
     #[must_use]
-    pub fn own_text(&self) -> Option<&str> {
-        self.own.as_ref().map(|own| own.text.as_str())
+    pub fn startup_json(&self) -> Option<&str> {
+        self.startup.as_ref().map(|startup| startup.text.as_str())
     }
 
     /// Creates an authorizer with these startup ACLs.
     #[must_use]
     pub fn new(acls: Acls) -> Self {
-        let own = Some(Arc::new(acls));
-        Self { acls: Arc::new(ArcSwapOption::new(own.clone())), own }
+        let startup = Some(Arc::new(acls));
+        Self { acls: Arc::new(ArcSwapOption::new(startup.clone())), startup }
     }
 
     /// Replaces the ACLs. `None` restores the startup ACLs.
     pub fn replace(&self, acls: Option<Acls>) {
-        self.acls.store(acls.map(Arc::new).or_else(|| self.own.clone()));
+        self.acls.store(acls.map(Arc::new).or_else(|| self.startup.clone()));
     }
 
     /// Returns whether the principal may replace the ACLs. If ACLs exist, this needs an explicit
@@ -115,7 +115,7 @@ impl Authorizer {
 
     /// Returns whether there are no ACLs.
     #[must_use]
-    pub fn is_absent(&self) -> bool {
+    pub fn has_no_acls(&self) -> bool {
         self.acls.load().is_none()
     }
 
@@ -126,7 +126,7 @@ impl Authorizer {
         self.acls
             .load()
             .as_deref()
-            .is_none_or(|acls| acls.may(action, None, None) && !acls.rules_on(action))
+            .is_none_or(|acls| acls.may(action, None, None) && !acls.has_rules(action))
     }
 
     /// Authorizes an operation. `stored` looks up the recorded creator of a volume, or returns
@@ -143,12 +143,12 @@ impl Authorizer {
         if self.acls.load().is_none() {
             return Ok(());
         }
-        self.all(principal, permissions(operation, stored))
+        self.check_all(principal, permissions(operation, stored))
     }
 
     /// Returns whether authorizing the operation needs the recorded creators of its volumes.
     #[must_use]
-    pub fn asks_for_creators(&self, operation: &Operation) -> bool {
+    pub fn needs_creators(&self, operation: &Operation) -> bool {
         match operation {
             Operation::Destroy { .. } => !self.is_open(Action::DestroyVolume),
             Operation::Reserve { .. }
@@ -186,7 +186,7 @@ impl Authorizer {
             reserve(role)
         });
         let declared: BTreeSet<Permission> = declared.collect();
-        self.all(principal, [register].into_iter().chain(declared))
+        self.check_all(principal, [register].into_iter().chain(declared))
     }
 
     /// Authorizes a framework subscription. A framework without roles needs a rule on ANY.
@@ -199,13 +199,13 @@ impl Authorizer {
         roles: &BTreeSet<Role>,
     ) -> Result<(), Forbidden> {
         let of_role = |role: &Role| of_role(Action::RegisterFramework, role.as_str());
-        let nowhere = Permission {
+        let roleless = Permission {
             action: Action::RegisterFramework,
             object: None,
             about: "without a role".to_owned(),
         };
-        let nowhere = roles.is_empty().then_some(nowhere);
-        self.all(principal, roles.iter().map(of_role).chain(nowhere))
+        let roleless = roles.is_empty().then_some(roleless);
+        self.check_all(principal, roles.iter().map(of_role).chain(roleless))
     }
 
     /// Authorizes a quota update for these roles.
@@ -218,7 +218,7 @@ impl Authorizer {
         roles: impl IntoIterator<Item = &'a Role>,
     ) -> Result<(), Forbidden> {
         let update = |role: &Role| of_role(Action::UpdateQuota, role.as_str());
-        self.all(principal, roles.into_iter().map(update))
+        self.check_all(principal, roles.into_iter().map(update))
     }
 
     /// Authorizes a weight update for these roles.
@@ -231,7 +231,7 @@ impl Authorizer {
         roles: impl IntoIterator<Item = &'a Role>,
     ) -> Result<(), Forbidden> {
         let update = |role: &Role| of_role(Action::UpdateWeight, role.as_str());
-        self.all(principal, roles.into_iter().map(update))
+        self.check_all(principal, roles.into_iter().map(update))
     }
 
     /// Authorizes scheduling, starting or stopping maintenance.
@@ -244,7 +244,7 @@ impl Authorizer {
         action: Action,
     ) -> Result<(), Forbidden> {
         let about = "of machines".to_owned();
-        self.all(principal, [Permission { action, object: None, about }])
+        self.check_all(principal, [Permission { action, object: None, about }])
     }
 
     /// Authorizes running a task as `user`.
@@ -257,10 +257,10 @@ impl Authorizer {
             object: Some(user.to_owned()),
             about: format!("as user '{}'", truncate::text(user)),
         };
-        self.all(principal, [run])
+        self.check_all(principal, [run])
     }
 
-    fn all(
+    fn check_all(
         &self,
         principal: Option<&Principal>,
         permissions: impl IntoIterator<Item = Permission>,
@@ -287,7 +287,7 @@ fn permissions<'a>(
         Operation::Reserve { resources, source } if source.is_empty() => {
             resources.iter().filter_map(|resource| for_role(reserve, resource)).collect()
         }
-        Operation::Reserve { resources, source } => moves(source, resources),
+        Operation::Reserve { resources, source } => move_permissions(source, resources),
         Operation::Unreserve { resources } => {
             let top = |resource: &Resource| resource.reservations.last()?.principal.clone();
             resources.iter().map(|resource| unreserve(top(resource).as_ref())).collect()
@@ -310,13 +310,13 @@ fn permissions<'a>(
 
 /// Returns the permissions to move between reservation stacks: unreserve each popped level and
 /// reserve each pushed one. Validation has ensured that each list has a single stack.
-fn moves(source: &[Resource], resources: &[Resource]) -> BTreeSet<Permission> {
+fn move_permissions(source: &[Resource], resources: &[Resource]) -> BTreeSet<Permission> {
     let stack = |list: &[Resource]| list.first().map(|first| first.reservations.clone());
     let (from, to) = (stack(source).unwrap_or_default(), stack(resources).unwrap_or_default());
     let common = reservation_ancestor(&from, &to).len();
-    let gone = from[common..].iter().map(|level| unreserve(level.principal.as_ref()));
-    let come = to[common..].iter().map(|level| reserve(level.role.as_str()));
-    gone.chain(come).collect()
+    let popped = from[common..].iter().map(|level| unreserve(level.principal.as_ref()));
+    let pushed = to[common..].iter().map(|level| reserve(level.role.as_str()));
+    popped.chain(pushed).collect()
 }
 
 fn for_role(permission: impl Fn(&str) -> Permission, resource: &Resource) -> Option<Permission> {

@@ -33,9 +33,9 @@ fn volume(role: &str, id: &str, creator: Option<&str>) -> Resource {
 
 fn check(operation: &Operation, expected: &[&str]) {
     let creator = |volume: &Resource| volume.disk.as_ref()?.persistence.as_ref()?.principal.clone();
-    let asked = permissions(operation, |volume| Some(creator(volume)));
-    let asked: Vec<String> = asked.iter().map(ToString::to_string).collect();
-    assert_eq!(asked, expected, "{operation:?}");
+    let needed = permissions(operation, |volume| Some(creator(volume)));
+    let needed: Vec<String> = needed.iter().map(ToString::to_string).collect();
+    assert_eq!(needed, expected, "{operation:?}");
 }
 
 #[test]
@@ -50,7 +50,7 @@ fn reserve_needs_each_top_role_once() {
 }
 
 #[test]
-fn a_move_needs_each_level_that_goes_and_each_that_comes() {
+fn move_needs_each_popped_and_pushed_level() {
     let moved = |from: &[(&str, Option<&str>)], to: &[(&str, Option<&str>)]| Operation::Reserve {
         source: vec![reserved(from)],
         resources: vec![reserved(to)],
@@ -102,7 +102,7 @@ const DESTROY: &str = r#"{"destroy_volumes":[
     {"principals":{"type":"ANY"},"creator_principals":{"type":"NONE"}}]}"#;
 
 #[test]
-fn the_stored_creator_counts_not_the_one_of_the_request() {
+fn destroy_checks_the_stored_creator() {
     let authorizer = Authorizer::new(Acls::parse(DESTROY).unwrap());
     let mia = Principal::new("mia");
     let may = |claimed: Option<&str>, stored: Option<Option<&str>>| {
@@ -120,7 +120,7 @@ fn the_stored_creator_counts_not_the_one_of_the_request() {
 }
 
 #[test]
-fn registration_asks_for_static_roles_and_for_unreserved_resources() {
+fn registration_checks_static_and_unreserved_roles() {
     let registration = |resources: &str| {
         let declared = parse::resources_text(resources, &Role::star()).unwrap();
         Registration {

@@ -21,9 +21,9 @@ pub(super) struct Branch<K, V> {
     /// The nibble index at which the keys differ. Index 0 is the high half of the first byte.
     pub(super) at: u32,
     /// The symbols that have a child.
-    pub(super) turns: Turns,
+    pub(super) bitmap: Bitmap,
     /// The first `SKIPPED_MAX` of the common nibbles between the parent branch and this one.
-    pub(super) since: u32,
+    pub(super) skipped: u32,
     /// Number of entries in the subtree.
     pub(super) entries: u32,
     /// The children in symbol order (at least two), followed by spare capacity.
@@ -33,37 +33,37 @@ pub(super) struct Branch<K, V> {
 /// A bitmap of symbols. End-of-key is a separate `bool`, whose niche holds the discriminants of
 /// `Slot` and saves a word per slot.
 #[derive(Clone, Copy)]
-pub(super) struct Turns {
-    halves: u16,
+pub(super) struct Bitmap {
+    nibbles: u16,
     has_end: bool,
 }
 
-impl Turns {
+impl Bitmap {
     #[expect(clippy::cast_possible_truncation, reason = "there are only 17 symbols")]
     pub(super) const fn of(bits: u32) -> Self {
-        Self { halves: (bits >> 1) as u16, has_end: bits & 1 == 1 }
+        Self { nibbles: (bits >> 1) as u16, has_end: bits & 1 == 1 }
     }
     const fn bits(self) -> u32 {
-        (self.halves as u32) << 1 | self.has_end as u32
+        (self.nibbles as u32) << 1 | self.has_end as u32
     }
 }
 
 /// Number of symbols: end-of-key and 16 nibble values.
-const TURNS: usize = 17;
+const SYMBOLS: usize = 17;
 /// The capacities that a branch grows through before it reaches `SYMBOLS`. Ids mostly differ in a
 /// decimal digit or one of six hex letters, and resource names in three letters.
-const ROOMS: [usize; 4] = [3, 4, 6, 10];
+const CAPACITIES: [usize; 4] = [3, 4, 6, 10];
 /// Number of nibbles that fit into `Branch::skipped`.
-const SINCE_MAX: usize = 8;
+const SKIPPED_MAX: usize = 8;
 
 /// Returns the key's symbol at a nibble index, as a single bit. End-of-key sorts first.
-pub(super) fn turn(key: &[u8], at: usize) -> u32 {
+pub(super) fn symbol_at(key: &[u8], at: usize) -> u32 {
     // Select the nibble without branching, which the CPU could not predict.
     key.get(at / 2).map_or(1, |byte| 2 << (byte >> (4 * (1 - at % 2)) & 0xf))
 }
 
 /// Returns the first nibble index at which two keys differ.
-pub(super) fn parting(left: &[u8], right: &[u8]) -> Option<usize> {
+pub(super) fn first_mismatch(left: &[u8], right: &[u8]) -> Option<usize> {
     const WORD: usize = 16;
     let words = left.chunks_exact(WORD).zip(right.chunks_exact(WORD));
     let same = WORD * words.take_while(|(left, right)| left == right).count();
@@ -71,14 +71,16 @@ pub(super) fn parting(left: &[u8], right: &[u8]) -> Option<usize> {
     let same = same + rest.take_while(|(left, right)| left == right).count();
     let at = 2 * same;
     (left.len() != same || right.len() != same)
-        .then(|| if turn(left, at) == turn(right, at) { at + 1 } else { at })
+        .then(|| if symbol_at(left, at) == symbol_at(right, at) { at + 1 } else { at })
 }
 
 /// Packs up to `SKIPPED_MAX` nibbles of `from..to` into a number, the first one lowest. The key
 /// must cover the range.
-pub(super) fn steps(key: &[u8], from: usize, to: usize) -> u32 {
-    let to = to.min(from + SINCE_MAX);
-    (from..to).rev().fold(0, |steps, at| steps << 4 | (turn(key, at).trailing_zeros() - 1) & 0xf)
+pub(super) fn pack_nibbles(key: &[u8], from: usize, to: usize) -> u32 {
+    let to = to.min(from + SKIPPED_MAX);
+    (from..to)
+        .rev()
+        .fold(0, |packed, at| packed << 4 | (symbol_at(key, at).trailing_zeros() - 1) & 0xf)
 }
 
 impl<K, V> Branch<K, V> {
@@ -86,18 +88,18 @@ impl<K, V> Branch<K, V> {
         self.at as usize
     }
     /// Returns the index that a symbol has, or would have, among the children.
-    pub(super) const fn position(&self, turn: u32) -> usize {
-        (self.turns.bits() & (turn - 1)).count_ones() as usize
+    pub(super) const fn position(&self, symbol: u32) -> usize {
+        (self.bitmap.bits() & (symbol - 1)).count_ones() as usize
     }
     pub(super) fn position_of(&self, key: &[u8]) -> Option<usize> {
-        let turn = turn(key, self.at());
-        (self.turns.bits() & turn != 0).then(|| self.position(turn))
+        let symbol = symbol_at(key, self.at());
+        (self.bitmap.bits() & symbol != 0).then(|| self.position(symbol))
     }
     pub(super) fn child(&self, key: &[u8]) -> Option<&Node<K, V>> {
         self.children[self.position_of(key)?].as_ref()
     }
     pub(super) const fn len(&self) -> usize {
-        self.turns.bits().count_ones() as usize
+        self.bitmap.bits().count_ones() as usize
     }
     /// Returns any key in the subtree.
     pub(super) fn any_key(&self) -> Option<&K> {
@@ -114,26 +116,26 @@ impl<K, V> Branch<K, V> {
 impl<K: TrieKey, V> Branch<K, V> {
     /// Returns the first index before this branch at which `key` differs from the subtree's common
     /// prefix. The key must match up to `from`, the index after the parent branch.
-    pub(super) fn parting(&self, key: &[u8], from: usize) -> Option<usize> {
+    pub(super) fn first_mismatch(&self, key: &[u8], from: usize) -> Option<usize> {
         let at = self.at();
-        if at - from > SINCE_MAX {
+        if at - from > SKIPPED_MAX {
             let other = self.any_key()?;
-            return parting(key, other.bytes().as_ref()).filter(|parting| *parting < at);
+            return first_mismatch(key, other.bytes().as_ref()).filter(|mismatch| *mismatch < at);
         }
         // The key may end within the skipped nibbles.
         let to = at.min(2 * key.len());
-        let differing = self.since ^ steps(key, from, to);
-        let parting = from + differing.trailing_zeros() as usize / 4;
-        (parting.min(to) < at).then(|| parting.min(to))
+        let differing = self.skipped ^ pack_nibbles(key, from, to);
+        let mismatch = from + differing.trailing_zeros() as usize / 4;
+        (mismatch.min(to) < at).then(|| mismatch.min(to))
     }
 }
 
 impl<K: Clone, V: Clone> Branch<K, V> {
     /// Returns the children for modification, with at least the given capacity. Copies them if
     /// shared.
-    pub(super) fn children_mut(&mut self, room: usize) -> &mut [Slot<K, V>] {
-        if self.children.len() < room {
-            let len = ROOMS.into_iter().find(|len| *len >= room).unwrap_or(TURNS);
+    pub(super) fn children_mut(&mut self, capacity: usize) -> &mut [Slot<K, V>] {
+        if self.children.len() < capacity {
+            let len = CAPACITIES.into_iter().find(|len| *len >= capacity).unwrap_or(SYMBOLS);
             self.children = match Arc::get_mut(&mut self.children) {
                 Some(own) => (0..len).map(|at| own.get_mut(at).and_then(Option::take)).collect(),
                 None => (0..len).map(|at| self.children.get(at).cloned().flatten()).collect(),
@@ -142,21 +144,21 @@ impl<K: Clone, V: Clone> Branch<K, V> {
         Arc::make_mut(&mut self.children)
     }
     /// Adds a leaf for a symbol that has no child yet.
-    pub(super) fn add(&mut self, turn: u32, child: Node<K, V>) {
-        let (position, len) = (self.position(turn), self.len());
+    pub(super) fn add(&mut self, symbol: u32, child: Node<K, V>) {
+        let (position, len) = (self.position(symbol), self.len());
         let children = self.children_mut(len + 1);
         children[position..=len].rotate_right(1);
         children[position] = Some(child);
-        self.turns = Turns::of(self.turns.bits() | turn);
+        self.bitmap = Bitmap::of(self.bitmap.bits() | symbol);
         self.entries += 1;
     }
     /// Removes the leaf for a symbol.
-    pub(super) fn take(&mut self, turn: u32) {
-        let (position, len) = (self.position(turn), self.len());
+    pub(super) fn take(&mut self, symbol: u32) {
+        let (position, len) = (self.position(symbol), self.len());
         let children = self.children_mut(0);
         children[position] = None;
         children[position..len].rotate_left(1);
-        self.turns = Turns::of(self.turns.bits() & !turn);
+        self.bitmap = Bitmap::of(self.bitmap.bits() & !symbol);
         self.entries -= 1;
     }
 }
@@ -185,36 +187,42 @@ impl<K, V> Node<K, V> {
 
 impl<K: TrieKey, V> Node<K, V> {
     /// Creates a branch at index `at` from a new leaf and the existing node.
-    pub(super) fn of_two(at: usize, since: u32, (own, leaf): (u32, Self), mut other: Self) -> Self {
-        let theirs = other.any_key().map_or(1, |key| turn(key.bytes().as_ref(), at));
-        other.comes_after(at + 1);
+    pub(super) fn of_two(
+        at: usize,
+        skipped: u32,
+        (own, leaf): (u32, Self),
+        mut other: Self,
+    ) -> Self {
+        let theirs = other.any_key().map_or(1, |key| symbol_at(key.bytes().as_ref(), at));
+        other.reparent(at + 1);
         let entries = other.entries() + 1;
         let children = if own < theirs { [leaf, other] } else { [other, leaf] };
         let at = u32::try_from(at).expect("a key is shorter than 2 GiB");
         let children = Arc::new(children.map(Some));
-        Self::Branch(Branch { at, turns: Turns::of(own | theirs), since, entries, children })
+        Self::Branch(Branch { at, bitmap: Bitmap::of(own | theirs), skipped, entries, children })
     }
     /// Recomputes the skipped nibbles for a new parent branch at index `from - 1`.
-    pub(super) fn comes_after(&mut self, from: usize) {
+    pub(super) fn reparent(&mut self, from: usize) {
         match self {
             Self::Leaf(..) => {}
             Self::Branch(branch) => {
-                let since = branch.any_key();
-                let since = since.map(|key| steps(key.bytes().as_ref(), from, branch.at()));
-                branch.since = since.unwrap_or_default();
+                let skipped = branch.any_key();
+                let skipped =
+                    skipped.map(|key| pack_nibbles(key.bytes().as_ref(), from, branch.at()));
+                branch.skipped = skipped.unwrap_or_default();
             }
         }
     }
     /// Returns the first index at which `key` differs from its closest match in the subtree.
-    pub(super) fn parting(&self, key: &[u8]) -> Option<usize> {
+    pub(super) fn first_mismatch(&self, key: &[u8]) -> Option<usize> {
         let (mut node, mut from) = (self, 0);
         loop {
             match node {
-                Self::Leaf(found, _) => return parting(key, found.bytes().as_ref()),
+                Self::Leaf(found, _) => return first_mismatch(key, found.bytes().as_ref()),
                 Self::Branch(branch) => {
-                    let parting = branch.parting(key, from);
-                    let Some(child) = branch.child(key).filter(|_| parting.is_none()) else {
-                        return parting.or(Some(branch.at()));
+                    let mismatch = branch.first_mismatch(key, from);
+                    let Some(child) = branch.child(key).filter(|_| mismatch.is_none()) else {
+                        return mismatch.or(Some(branch.at()));
                     };
                     (node, from) = (child, branch.at() + 1);
                 }
@@ -228,16 +236,16 @@ impl<K: TrieKey, V> Node<K, V> {
 impl<K, V> Drop for Branch<K, V> {
     fn drop(&mut self) {
         let mut left = Vec::new();
-        self.give_up(&mut left);
+        self.detach_branches(&mut left);
         while let Some(mut branch) = left.pop() {
-            branch.give_up(&mut left);
+            branch.detach_branches(&mut left);
         }
     }
 }
 
 impl<K, V> Branch<K, V> {
     /// Moves the child branches to `to`, unless a clone shares them.
-    fn give_up(&mut self, to: &mut Vec<Self>) {
+    fn detach_branches(&mut self, to: &mut Vec<Self>) {
         for slot in Arc::get_mut(&mut self.children).into_iter().flatten() {
             if slot.as_ref().is_some_and(Node::is_branch)
                 && let Some(Node::Branch(branch)) = slot.take()

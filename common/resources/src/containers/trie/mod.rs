@@ -11,7 +11,7 @@ use std::fmt;
 use std::slice;
 use std::sync::Arc;
 
-use self::branch::{Branch, Node, Slot, steps, turn};
+use self::branch::{Branch, Node, Slot, pack_nibbles, symbol_at};
 
 /// A trie key. Only its bytes matter, and they must be shorter than 2 GiB.
 pub trait TrieKey: Clone {
@@ -98,7 +98,7 @@ impl<K: TrieKey, V> Trie<K, V> {
         let mut node = self.root.as_ref()?;
         loop {
             match node {
-                Node::Leaf(key, value) => return has(key, bytes).then_some((key, value)),
+                Node::Leaf(key, value) => return key_equals(key, bytes).then_some((key, value)),
                 Node::Branch(branch) => node = branch.child(bytes)?,
             }
         }
@@ -152,7 +152,7 @@ impl<K: TrieKey, V: Clone> Trie<K, V> {
                 }
                 Node::Leaf(..) | Node::Branch(_) => {
                     let mut root = node.clone();
-                    root.comes_after(0);
+                    root.reparent(0);
                     parts.push(Self { root: Some(root) });
                 }
             }
@@ -168,7 +168,7 @@ impl<K: TrieKey, V: Clone> Trie<K, V> {
         let mut node = self.root.as_mut()?;
         loop {
             match node {
-                Node::Leaf(key, value) => return has(key, bytes).then_some((key, value)),
+                Node::Leaf(key, value) => return key_equals(key, bytes).then_some((key, value)),
                 Node::Branch(branch) => {
                     let position = branch.position_of(bytes)?;
                     node = branch.children_mut(0)[position].as_mut()?;
@@ -186,21 +186,21 @@ impl<K: TrieKey, V: Clone> Trie<K, V> {
             self.root = Some(Node::Leaf(key, value));
             return;
         };
-        let at = root.parting(bytes);
+        let at = root.first_mismatch(bytes);
         let is_above = |branch: &Branch<K, V>, _: &_| at.is_none_or(|at| branch.at() < at);
         let (slot, from) = self.slot_mut(bytes, at.is_some().into(), is_above);
         let Some(at) = at else {
             *slot = Some(Node::Leaf(key, value));
             return;
         };
-        let (own, since) = (turn(bytes, at), steps(bytes, from, at));
+        let (own, skipped) = (symbol_at(bytes, at), pack_nibbles(bytes, from, at));
         let leaf = Node::Leaf(key, value);
         match slot.take() {
             Some(Node::Branch(mut branch)) if branch.at() == at => {
                 branch.add(own, leaf);
                 *slot = Some(Node::Branch(branch));
             }
-            other => *slot = other.map(|other| Node::of_two(at, since, (own, leaf), other)),
+            other => *slot = other.map(|other| Node::of_two(at, skipped, (own, leaf), other)),
         }
     }
     /// Removes an entry if it is present.
@@ -217,10 +217,10 @@ impl<K: TrieKey, V: Clone> Trie<K, V> {
             *slot = None;
             return;
         };
-        branch.take(turn(bytes, branch.at()));
+        branch.take(symbol_at(bytes, branch.at()));
         if branch.len() == 1 {
             let mut left = branch.children_mut(0)[0].take();
-            left.iter_mut().for_each(|left| left.comes_after(from));
+            left.iter_mut().for_each(|left| left.reparent(from));
             *slot = left;
         }
     }
@@ -229,36 +229,36 @@ impl<K: TrieKey, V: Clone> Trie<K, V> {
     fn slot_mut(
         &mut self,
         key: &[u8],
-        more: i32,
-        goes_on: impl Fn(&Branch<K, V>, &Node<K, V>) -> bool,
+        delta: i32,
+        descend: impl Fn(&Branch<K, V>, &Node<K, V>) -> bool,
     ) -> (&mut Slot<K, V>, usize) {
         let (mut slot, mut from) = (&mut self.root, 0);
-        while let Some(position) = way(slot.as_ref(), key, &goes_on)
+        while let Some(position) = next_child(slot.as_ref(), key, &descend)
             && let Some(Node::Branch(branch)) = slot
         {
             from = branch.at() + 1;
-            branch.entries = branch.entries.saturating_add_signed(more);
+            branch.entries = branch.entries.saturating_add_signed(delta);
             slot = &mut branch.children_mut(0)[position];
         }
         (slot, from)
     }
 }
 
-fn has<K: TrieKey>(key: &K, bytes: &[u8]) -> bool {
+fn key_equals<K: TrieKey>(key: &K, bytes: &[u8]) -> bool {
     key.bytes().as_ref() == bytes
 }
 
 /// Returns the position of the child that leads to `key`, if `descend` accepts it.
-fn way<K, V>(
+fn next_child<K, V>(
     node: Option<&Node<K, V>>,
     key: &[u8],
-    goes_on: impl Fn(&Branch<K, V>, &Node<K, V>) -> bool,
+    descend: impl Fn(&Branch<K, V>, &Node<K, V>) -> bool,
 ) -> Option<usize> {
     match node? {
         Node::Leaf(..) => None,
         Node::Branch(branch) => {
             let position = branch.position_of(key)?;
-            goes_on(branch, branch.children[position].as_ref()?).then_some(position)
+            descend(branch, branch.children[position].as_ref()?).then_some(position)
         }
     }
 }
@@ -296,12 +296,12 @@ impl<'a, K, V> IntoIterator for &'a Trie<K, V> {
 pub struct Iter<'a, K, V> {
     /// The subtree root, until it is visited.
     top: Option<&'a Node<K, V>>,
-    ways: Vec<slice::Iter<'a, Slot<K, V>>>,
+    stack: Vec<slice::Iter<'a, Slot<K, V>>>,
 }
 
 impl<'a, K, V> Iter<'a, K, V> {
     const fn below(top: Option<&'a Node<K, V>>) -> Self {
-        Self { top, ways: Vec::new() }
+        Self { top, stack: Vec::new() }
     }
 }
 
@@ -312,13 +312,13 @@ impl<'a, K, V> Iterator for Iter<'a, K, V> {
         loop {
             let node = match self.top.take() {
                 Some(top) => Some(top),
-                None => self.ways.last_mut()?.next().and_then(Option::as_ref),
+                None => self.stack.last_mut()?.next().and_then(Option::as_ref),
             };
             match node {
                 Some(Node::Leaf(key, value)) => return Some((key, value)),
-                Some(Node::Branch(branch)) => self.ways.push(branch.children.iter()),
+                Some(Node::Branch(branch)) => self.stack.push(branch.children.iter()),
                 // Only spare capacity follows the last child.
-                None => _ = self.ways.pop(),
+                None => _ = self.stack.pop(),
             }
         }
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 
-use super::branch::Turns;
+use super::branch::Bitmap;
 use super::*;
 use crate::resource::identity::Key;
 
@@ -24,13 +24,13 @@ fn model_contents(model: &BTreeMap<Vec<u8>, u32>) -> Vec<(Vec<u8>, u32)> {
 
 proptest! {
     #[test]
-    fn it_is_an_ordered_map(
+    fn behaves_like_a_btree_map(
         steps in prop::collection::vec((key(), 0..5_u8, any::<u32>()), 0..80),
-        beginning in key(),
+        prefix in key(),
         most in 1..12_usize,
     ) {
         let (mut trie, mut model) = (Trie::default(), BTreeMap::new());
-        let mut frozen = Vec::new();
+        let mut snapshots = Vec::new();
         for (bytes, what, number) in steps {
             let key = Key::from_bytes(&bytes);
             match what {
@@ -49,11 +49,11 @@ proptest! {
                         (*own, *other) = (number, number);
                     }
                 }
-                _ => frozen.push((trie.clone(), model.clone())),
+                _ => snapshots.push((trie.clone(), model.clone())),
             }
         }
-        frozen.push((trie, model));
-        for (trie, model) in &frozen {
+        snapshots.push((trie, model));
+        for (trie, model) in &snapshots {
             prop_assert_eq!(contents(trie), model_contents(model));
             prop_assert_eq!(trie.len(), model.len());
             let first = trie.first().map(|(key, value)| (key.as_bytes(), value));
@@ -61,11 +61,11 @@ proptest! {
             for (bytes, number) in model {
                 prop_assert_eq!(trie.get(&Key::from_bytes(bytes)), Some(number));
             }
-            let expected = model.get(&beginning);
-            prop_assert_eq!(trie.get(&Key::from_bytes(&beginning)), expected);
-            let beginning_so = model.iter().filter(|(key, _)| key.starts_with(&beginning));
-            let found = trie.starting_with(&beginning).map(|(_, number)| number);
-            prop_assert!(found.eq(beginning_so.map(|(_, number)| number)));
+            let expected = model.get(&prefix);
+            prop_assert_eq!(trie.get(&Key::from_bytes(&prefix)), expected);
+            let with_prefix = model.iter().filter(|(key, _)| key.starts_with(&prefix));
+            let found = trie.starting_with(&prefix).map(|(_, number)| number);
+            prop_assert!(found.eq(with_prefix.map(|(_, number)| number)));
             let parts = trie.split(most);
             prop_assert!(parts.iter().flatten().eq(trie));
             for mut part in parts {
@@ -73,8 +73,8 @@ proptest! {
                 prop_assert_eq!(part.len(), part.iter().count());
                 // Each part must be a valid trie.
                 let mut expected = BTreeMap::from_iter(contents(&part));
-                part.insert(Key::from_bytes(&beginning), 7);
-                expected.insert(beginning.clone(), 7);
+                part.insert(Key::from_bytes(&prefix), 7);
+                expected.insert(prefix.clone(), 7);
                 prop_assert_eq!(contents(&part), model_contents(&expected));
             }
         }
@@ -82,13 +82,13 @@ proptest! {
 }
 
 #[test]
-fn a_long_chain_ends_without_a_deep_stack() {
+fn dropping_a_long_chain_does_not_overflow_the_stack() {
     const DEPTH: u32 = 500_000;
     let leaf = || Node::<Key, u32>::Leaf(Key::from_bytes(&[]), 0_u32);
     let mut node: Node<Key, u32> = leaf();
     for at in (0..DEPTH).rev() {
         let (entries, children) = (node.entries() + 1, Arc::new([Some(leaf()), Some(node)]));
-        node = Node::Branch(Branch { at, turns: Turns::of(3), since: 0, entries, children });
+        node = Node::Branch(Branch { at, bitmap: Bitmap::of(3), skipped: 0, entries, children });
     }
     let trie = Trie { root: Some(node) };
     let clone = trie.clone();
@@ -97,7 +97,7 @@ fn a_long_chain_ends_without_a_deep_stack() {
 }
 
 #[test]
-fn numbers_stand_in_their_order() {
+fn integer_keys_sort_numerically() {
     let numbers = [0, 1, 15, 16, 255, 256, 65_537, u64::MAX];
     let mut trie = Trie::default();
     numbers.iter().rev().for_each(|number| trie.insert(*number, number.to_string()));
@@ -110,7 +110,7 @@ fn numbers_stand_in_their_order() {
 }
 
 #[test]
-fn what_is_near_begins_alike() {
+fn near_finds_a_key_with_a_common_prefix() {
     let key = |text: &str| Key::from_bytes(text.as_bytes());
     let mut trie = Trie::default();
     assert_eq!(trie.near(&key("web-3")), None);

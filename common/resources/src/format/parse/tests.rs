@@ -43,7 +43,7 @@ fn numbers_and_other_texts() {
 }
 
 #[test]
-fn default_role_reserves_what_names_none() {
+fn default_role_applies_to_items_without_a_role() {
     #[track_caller]
     fn check(text: &str, expected: &str) {
         let role = Role::parse("web").unwrap();

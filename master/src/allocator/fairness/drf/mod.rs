@@ -49,7 +49,7 @@ pub(crate) struct Tree {
     clients: BTreeMap<(NodeId, FrameworkId), NodeId>,
     weights: BTreeMap<Role, u64>,
     total: Amounts,
-    is_total_new: bool,
+    has_total_changed: bool,
     unsorted: BTreeSet<NodeId>,
 }
 
@@ -63,7 +63,7 @@ impl Tree {
             clients: BTreeMap::new(),
             weights: BTreeMap::new(),
             total: Amounts::default(),
-            is_total_new: false,
+            has_total_changed: false,
             unsorted: BTreeSet::new(),
         };
         tree.insert(String::new(), ROOT, None);
@@ -117,7 +117,7 @@ impl Tree {
             weight: weight.unwrap_or(WEIGHT_ONE),
             allocated: Amounts::default(),
             grants: 0,
-            share: Share::NOTHING,
+            share: Share::ZERO,
             order: Vec::new(),
             is_sorted: true,
             is_active: false,
@@ -126,9 +126,9 @@ impl Tree {
             parent.children += 1;
         }
         match self.vacant.pop() {
-            Some(place) => {
-                self.nodes[place.0] = node;
-                place
+            Some(slot) => {
+                self.nodes[slot.0] = node;
+                slot
             }
             None => {
                 self.nodes.push(node);
@@ -179,7 +179,7 @@ impl Tree {
             if is_active {
                 order.push(node);
                 let was_empty = order.len() == 1;
-                self.unsort(parent);
+                self.mark_unsorted(parent);
                 if !was_empty {
                     return;
                 }
@@ -202,14 +202,14 @@ impl Tree {
             let weight = weight.unwrap_or(WEIGHT_ONE).max(1);
             self.nodes[node.0].weight = weight;
             self.nodes[node.0].share.weight = weight;
-            self.unsort(self.nodes[node.0].parent);
+            self.mark_unsorted(self.nodes[node.0].parent);
         }
     }
 
     /// Updates the cluster's total resources.
     pub(crate) fn change_total(&mut self, change: impl FnOnce(&mut Amounts)) {
         change(&mut self.total);
-        self.is_total_new = true;
+        self.has_total_changed = true;
     }
     /// Adds an allocation to a client and its ancestors.
     pub(crate) fn charge(&mut self, client: NodeId, amounts: &Amounts, kinds: &Kinds) {
@@ -223,9 +223,9 @@ impl Tree {
         let mut node = client;
         while node != ROOT {
             change(&mut self.nodes[node.0].allocated);
-            self.weigh(node, kinds);
+            self.update_share(node, kinds);
             let parent = self.nodes[node.0].parent;
-            self.unsort(parent);
+            self.mark_unsorted(parent);
             node = parent;
         }
     }
@@ -237,11 +237,11 @@ impl Tree {
         change: impl FnOnce(&mut Amounts),
     ) {
         change(&mut self.nodes[node.0].allocated);
-        self.weigh(node, kinds);
-        self.unsort(self.nodes[node.0].parent);
+        self.update_share(node, kinds);
+        self.mark_unsorted(self.nodes[node.0].parent);
     }
     /// Returns a client's ancestors, nearest first, without the root.
-    pub(crate) fn above(&self, client: NodeId) -> impl Iterator<Item = NodeId> + '_ {
+    pub(crate) fn ancestors(&self, client: NodeId) -> impl Iterator<Item = NodeId> + '_ {
         let parent = |node: &NodeId| Some(self.nodes[node.0].parent);
         std::iter::successors(parent(&client), parent).take_while(|node| *node != ROOT)
     }
@@ -251,7 +251,7 @@ impl Tree {
         while node != ROOT {
             self.nodes[node.0].allocated.add(amounts);
             self.nodes[node.0].grants += 1;
-            self.weigh(node, kinds);
+            self.update_share(node, kinds);
             let parent = self.nodes[node.0].parent;
             self.move_back(parent, node);
             node = parent;
@@ -270,13 +270,13 @@ impl Tree {
     }
 
     /// Re-sorts the changed nodes. Must run before a traversal.
-    pub(crate) fn settle(&mut self, kinds: &Kinds) {
-        if std::mem::take(&mut self.is_total_new) {
+    pub(crate) fn sort(&mut self, kinds: &Kinds) {
+        if std::mem::take(&mut self.has_total_changed) {
             for at in 1..self.nodes.len() {
-                self.weigh(NodeId(at), kinds);
-                self.unsort(NodeId(at));
+                self.update_share(NodeId(at), kinds);
+                self.mark_unsorted(NodeId(at));
             }
-            self.unsort(ROOT);
+            self.mark_unsorted(ROOT);
         }
         for node in std::mem::take(&mut self.unsorted) {
             let mut order = std::mem::take(&mut self.nodes[node.0].order);
@@ -285,15 +285,15 @@ impl Tree {
             self.nodes[node.0].is_sorted = true;
         }
     }
-    fn unsort(&mut self, node: NodeId) {
+    fn mark_unsorted(&mut self, node: NodeId) {
         if std::mem::take(&mut self.nodes[node.0].is_sorted) {
             self.unsorted.insert(node);
         }
     }
-    fn weigh(&mut self, node: NodeId, kinds: &Kinds) {
+    fn update_share(&mut self, node: NodeId, kinds: &Kinds) {
         let node = &mut self.nodes[node.0];
         let clamp = |amount: i128| u64::try_from(amount.max(0)).unwrap_or(u64::MAX);
-        let mut share = Share { weight: node.weight, ..Share::NOTHING };
+        let mut share = Share { weight: node.weight, ..Share::ZERO };
         for (kind, part) in node.allocated.iter() {
             let (part, whole) = (clamp(part), clamp(self.total.get(kind)));
             if part > 0 && whole > 0 && kinds.is_fair(kind) {
@@ -310,7 +310,7 @@ impl Tree {
             .then_with(|| left.name.cmp(&right.name))
     }
     /// Compares two nodes by traversal order. Neither may be an ancestor of the other.
-    pub(crate) fn compare_places(&self, left: NodeId, right: NodeId) -> Ordering {
+    pub(crate) fn compare_traversal_order(&self, left: NodeId, right: NodeId) -> Ordering {
         let (mut left, mut right) = (left, right);
         let depth = |node: NodeId| self.nodes[node.0].depth;
         while depth(left) > depth(right) {

@@ -19,15 +19,15 @@ use resources::types::id::AgentId;
 use super::agents;
 use crate::api::App;
 use crate::api::render::v1_messages;
-use crate::api::request::Incoming;
-use crate::api::request::error::{Failure, Refused, Report};
-use crate::api::request::options::Earnest;
-use crate::api::write::admission::Asked;
+use crate::api::request::ApiRequest;
+use crate::api::request::error::{ApiError, ErrorBody, RejectionError};
+use crate::api::request::options::RunMode;
+use crate::api::write::admission::AgentOperation;
 use crate::api::write::{admission, disk_full};
 use crate::auth::Viewer;
 use crate::leader::{Consistency, View};
 use crate::state::codec::encoded_bytes;
-use crate::state::operations::explain::Explained;
+use crate::state::operations::explain::OperationExplanation;
 use crate::state::{Agent, AgentStatus, Rejection};
 
 /// The maximum number of operations to try: enough for a reservation and its volumes.
@@ -38,23 +38,23 @@ const OPERATIONS_BYTES_MAX: u64 = 64 << 10;
 /// Handles EXPLAIN.
 pub(crate) async fn call(
     app: &App,
-    incoming: &Incoming,
-    asked: call::Explain,
-) -> Result<Response, Failure> {
-    let call::Explain { operations, framework_id, role, agent_id } = asked;
-    let view = app.view(incoming, Consistency::Linearizable).await?;
+    request: &ApiRequest,
+    input: call::Explain,
+) -> Result<Response, ApiError> {
+    let call::Explain { operations, framework_id, role, agent_id } = input;
+    let view = app.view(request, Consistency::Linearizable).await?;
     let agents = agents(&view, agent_id.as_ref())?;
     let findings = match &framework_id {
         Some(framework_id) if operations.is_empty() => {
-            let asked = (framework_id, role.as_deref());
-            offers::explain(app, incoming, &view, asked, &agents).await?
+            let input = (framework_id, role.as_deref());
+            offers::explain(app, request, &view, input, &agents).await?
         }
         None if !operations.is_empty() => {
-            explain(app, incoming, &view, wanted(operations)?, &agents).await?
+            explain(app, request, &view, parse_operations(operations)?, &agents).await?
         }
         Some(_) | None => {
             let text = "Expecting either 'explain.operations' or 'explain.framework_id'";
-            return Err(Failure::bad_request(text));
+            return Err(ApiError::bad_request(text));
         }
     };
     let explain = Some(Explain { findings });
@@ -62,34 +62,34 @@ pub(crate) async fn call(
 }
 
 /// Returns the requested agent, or all known agents.
-fn agents<'a>(view: &'a View, only: Option<&v1::AgentId>) -> Result<Vec<&'a Agent>, Failure> {
-    let is_meant = |agent: &&Agent| only.is_none_or(|id| id.value == agent.id.as_str());
-    let agents: Vec<&Agent> = view.state.agents().filter(is_meant).collect();
+fn agents<'a>(view: &'a View, only: Option<&v1::AgentId>) -> Result<Vec<&'a Agent>, ApiError> {
+    let is_selected = |agent: &&Agent| only.is_none_or(|id| id.value == agent.id.as_str());
+    let agents: Vec<&Agent> = view.state.agents().filter(is_selected).collect();
     match agents.is_empty() && only.is_some() {
-        true => Err(Failure::bad_request("No agent found with specified ID")),
+        true => Err(ApiError::bad_request("No agent found with specified ID")),
         false => Ok(agents),
     }
 }
 
-fn wanted(operations: Vec<offer::Operation>) -> Result<Vec<Operation>, Failure> {
+fn parse_operations(operations: Vec<offer::Operation>) -> Result<Vec<Operation>, ApiError> {
     if operations.len() > OPERATIONS_MAX {
         let text = format!("Expecting at most {OPERATIONS_MAX} operations to explain");
-        return Err(Failure::bad_request(text));
+        return Err(ApiError::bad_request(text));
     }
     let operations = operations.into_iter().map(convert::operation::from_wire);
     let operations: Vec<Operation> = operations.collect::<Result<_, _>>()?;
     let bytes = encoded_bytes(&operations);
     if bytes > OPERATIONS_BYTES_MAX {
-        return Err(Failure::OverLimit(format!(
+        return Err(ApiError::OverLimit(format!(
             "The operations to explain take {bytes} bytes; the limit is {OPERATIONS_BYTES_MAX}. \
              Try them on one agent with ?dry_run=true"
         )));
     }
-    let is_wish =
+    let is_supported =
         |wanted: &Operation| matches!(wanted, Operation::Reserve { .. } | Operation::Create { .. });
-    match operations.iter().all(is_wish) {
+    match operations.iter().all(is_supported) {
         true => Ok(operations),
-        false => Err(Failure::bad_request(
+        false => Err(ApiError::bad_request(
             "Expecting RESERVE and CREATE only: check other operations with ?dry_run=true",
         )),
     }
@@ -98,70 +98,75 @@ fn wanted(operations: Vec<offer::Operation>) -> Result<Vec<Operation>, Failure> 
 /// Checks the operations against each agent.
 async fn explain(
     app: &App,
-    incoming: &Incoming,
+    request: &ApiRequest,
     view: &View,
     operations: Vec<Operation>,
     agents: &[&Agent],
-) -> Result<Vec<Finding>, Failure> {
+) -> Result<Vec<Finding>, ApiError> {
     let Some(first) = agents.first() else { return Ok(Vec::new()) };
-    if let Err(failure) = permitted(app, incoming, &first.id, &operations).await {
+    if let Err(failure) = check_admission(app, request, &first.id, &operations).await {
         // These failures apply to every agent, and the real call would stop here too.
         return match failure.status() {
-            StatusCode::FORBIDDEN => Ok(vec![refused(Check::Permission, &failure)]),
-            StatusCode::INSUFFICIENT_STORAGE => Ok(vec![refused(Check::MasterDisk, &failure)]),
+            StatusCode::FORBIDDEN => Ok(vec![error_finding(Check::Permission, &failure)]),
+            StatusCode::INSUFFICIENT_STORAGE => {
+                Ok(vec![error_finding(Check::MasterDisk, &failure)])
+            }
             _ => Err(failure),
         };
     }
-    let (viewer, principal) = (app.viewer(incoming), incoming.principal.as_ref());
+    let (viewer, principal) = (app.viewer(request), request.principal.as_ref());
     let findings = agents.iter().map(|agent| {
         let mut finding = match view.state.explain(principal, &agent.id, &operations) {
             None => Finding::default(),
-            Some(explained) => told(explained, &viewer)?,
+            Some(explained) => rejection_finding(explained, &viewer)?,
         };
         // The real call uses Mesos' "no agent found" text here, which would mislead.
         if !agent.is_counted() && finding.check == Some(Check::Agent.into()) {
             finding.message = Some(format!("Agent {} accepts no calls until it is back", agent.id));
             finding.hint = Some("Bring it back, or choose another agent".to_owned());
         }
-        Ok(of_agent(view, &viewer, agent, finding))
+        Ok(with_agent(view, &viewer, agent, finding))
     });
     findings.collect()
 }
 
 /// Runs the checks that do not depend on the agent: validation, authorization and disk space.
-async fn permitted(
+async fn check_admission(
     app: &App,
-    incoming: &Incoming,
+    request: &ApiRequest,
     agent_id: &AgentId,
     operations: &[Operation],
-) -> Result<(), Failure> {
-    let asked = operations.iter().map(|operation| (agent_id.clone(), operation.clone()));
-    match asked.collect::<Vec<Asked>>().as_slice() {
-        [only] => admission::operation(app, incoming, Earnest::Real, only).await?,
-        several => admission::transaction(app, incoming, Earnest::Real, several).await?,
+) -> Result<(), ApiError> {
+    let input = operations.iter().map(|operation| (agent_id.clone(), operation.clone()));
+    match input.collect::<Vec<AgentOperation>>().as_slice() {
+        [only] => admission::operation(app, request, RunMode::Real, only).await?,
+        several => admission::transaction(app, request, RunMode::Real, several).await?,
     }
     disk_full::check(app, operations)
 }
 
 /// Converts a rejection into a finding. A rejection of the request itself fails the whole call.
-fn told(explained: Explained, viewer: &Viewer<'_>) -> Result<Finding, Failure> {
-    let Explained { rejection, reserved } = explained;
-    let check = check(&rejection);
-    let lies_under_volumes =
+fn rejection_finding(
+    explained: OperationExplanation,
+    viewer: &Viewer<'_>,
+) -> Result<Finding, ApiError> {
+    let OperationExplanation { rejection, reserved } = explained;
+    let check = check_for(&rejection);
+    let is_used_by_volumes =
         matches!(rejection.root(), Rejection::Insufficient { volumes, .. } if !volumes.is_empty());
-    let failure = Failure::Refused(Box::new(Refused::new(rejection, viewer)));
+    let failure = ApiError::Rejected(Box::new(RejectionError::new(rejection, viewer)));
     let Some(check) = check else { return Err(failure) };
-    let reserved = reserved.iter().filter(|resource| viewer.sees(resource));
+    let reserved = reserved.iter().filter(|resource| viewer.can_view(resource));
     let reserved = reserved.map(ToString::to_string).collect();
-    let mut finding = Finding { reserved, ..refused(check, &failure) };
-    if lies_under_volumes {
+    let mut finding = Finding { reserved, ..error_finding(check, &failure) };
+    if is_used_by_volumes {
         finding.hint = Some("Reserve more disk: volumes use the rest".to_owned());
     }
     Ok(finding)
 }
 
 /// Returns the per-agent check behind a rejection, or `None` if the request itself is invalid.
-fn check(rejection: &Rejection) -> Option<Check> {
+fn check_for(rejection: &Rejection) -> Option<Check> {
     match rejection.root() {
         Rejection::UnknownAgent { .. }
         | Rejection::Regressed { .. }
@@ -174,8 +179,8 @@ fn check(rejection: &Rejection) -> Option<Check> {
 }
 
 /// Builds a finding from the error that the real call would return.
-fn refused(check: Check, failure: &Failure) -> Finding {
-    let Report { message, wanted, available, blocked_by, hint, .. } = failure.full_report();
+fn error_finding(check: Check, failure: &ApiError) -> Finding {
+    let ErrorBody { message, wanted, available, blocked_by, hint, .. } = failure.to_body();
     Finding {
         check: Some(check.into()),
         message: Some(message),
@@ -188,11 +193,11 @@ fn refused(check: Check, failure: &Failure) -> Finding {
 }
 
 /// Adds the agent's identity and any abnormal states to a finding.
-fn of_agent(view: &View, viewer: &Viewer<'_>, agent: &Agent, finding: Finding) -> Finding {
+fn with_agent(view: &View, viewer: &Viewer<'_>, agent: &Agent, finding: Finding) -> Finding {
     let (state, info) = (&view.state, &agent.info);
     let mut states = Vec::new();
     let mut add = |text: &str| states.push(text.to_owned());
-    if !agent.presence.is_here() {
+    if !agent.presence.is_present() {
         add(agents::presence(agent));
     } else if !view.is_connected(&agent.id) {
         add("DISCONNECTED");
@@ -203,10 +208,10 @@ fn of_agent(view: &View, viewer: &Viewer<'_>, agent: &Agent, finding: Finding) -
     if !agent.activation.is_active() {
         add(agents::activation(agent));
     }
-    if viewer.sees_maintenance() && state.unavailability(info).is_some() {
+    if viewer.can_view_maintenance() && state.unavailability(info).is_some() {
         add("MAINTENANCE");
     }
-    if viewer.sees_maintenance() && state.machine_down(info).is_some() {
+    if viewer.can_view_maintenance() && state.machine_down(info).is_some() {
         add("DOWN");
     }
     Finding {

@@ -10,80 +10,80 @@ use resources::set::Resources;
 use resources::types::id::{AgentId, FrameworkId};
 use resources::types::role::Role;
 
-use super::of_agent;
-use crate::allocator::obstacle::{Bound, Finding, Measure, Obstacle, Taker};
+use super::with_agent;
+use crate::allocator::obstacle::{Bound, Evidence, Finding, Holder, Obstacle};
 use crate::api::App;
-use crate::api::request::Incoming;
-use crate::api::request::error::{Failure, sentence};
+use crate::api::request::ApiRequest;
+use crate::api::request::error::{ApiError, capitalize};
 use crate::api::write::execute;
 use crate::auth::Viewer;
-use crate::leader::{Refusal, View};
+use crate::leader::{RequestError, View};
 use crate::state::{Agent, State};
 
 /// Returns, per agent and role, the resources a framework would be offered or the obstacle.
 pub(super) async fn explain(
     app: &App,
-    incoming: &Incoming,
+    request: &ApiRequest,
     view: &View,
     (id, role): (&v1::FrameworkId, Option<&str>),
     agents: &[&Agent],
-) -> Result<Vec<Told>, Failure> {
-    let (state, viewer) = (&view.state, app.viewer(incoming));
+) -> Result<Vec<Told>, ApiError> {
+    let (state, viewer) = (&view.state, app.viewer(request));
     let framework = FrameworkId::parse(id.value.as_str()).ok().and_then(|id| state.framework(&id));
-    let framework = framework.filter(|framework| viewer.sees_framework(&framework.info));
+    let framework = framework.filter(|framework| viewer.can_view_framework(&framework.info));
     let Some(framework) = framework else {
-        return Err(Failure::bad_request("No framework found with specified ID"));
+        return Err(ApiError::bad_request("No framework found with specified ID"));
     };
-    let is_asked = |own: &Role| role.is_none_or(|role| role == own.as_str());
-    if !framework.info.roles.iter().any(is_asked) {
+    let is_selected = |own: &Role| role.is_none_or(|role| role == own.as_str());
+    if !framework.info.roles.iter().any(is_selected) {
         let text = format!("Framework {} is not in that role", framework.id);
-        return Err(Failure::bad_request(text));
+        return Err(ApiError::bad_request(text));
     }
     let agents: Vec<AgentId> = agents.iter().map(|agent| agent.id.clone()).collect();
-    let ask = || async {
+    let query = || async {
         let findings = app.handle.explain(&framework.id, &agents).await;
-        findings.map_err(Refusal::Propose)
+        findings.map_err(RequestError::Propose)
     };
-    let mut findings = execute::until_decided(app, incoming, ask).await?;
-    findings.retain(|finding| is_asked(&finding.role));
+    let mut findings = execute::call_leader(app, request, query).await?;
+    findings.retain(|finding| is_selected(&finding.role));
     findings.sort_by(|one, other| (&one.agent_id, &one.role).cmp(&(&other.agent_id, &other.role)));
-    let teller = Teller { state, viewer };
-    let told = findings.iter().map(|finding| {
-        let told = teller.tell(finding);
+    let renderer = FindingRenderer { state, viewer };
+    let rendered = findings.iter().map(|finding| {
+        let rendered = renderer.render(finding);
         match finding.agent_id.as_ref().and_then(|id| state.agent(id)) {
-            Some(agent) => of_agent(view, &viewer, agent, told),
-            None => told,
+            Some(agent) => with_agent(view, &viewer, agent, rendered),
+            None => rendered,
         }
     });
-    Ok(told.collect())
+    Ok(rendered.collect())
 }
 
 /// Renders allocator findings for one caller.
-struct Teller<'a> {
+struct FindingRenderer<'a> {
     state: &'a State,
     viewer: Viewer<'a>,
 }
 
-impl Teller<'_> {
-    fn tell(&self, finding: &Finding) -> Told {
-        let free = self.texts(&finding.free);
-        let told = match &finding.measure {
-            Measure::Nothing => Told { available: free, ..Told::default() },
-            Measure::Refusal(left) => {
+impl FindingRenderer<'_> {
+    fn render(&self, finding: &Finding) -> Told {
+        let free = self.visible_strings(&finding.free);
+        let rendered = match &finding.evidence {
+            Evidence::Nothing => Told { available: free, ..Told::default() },
+            Evidence::Filter(left) => {
                 let left = Duration::from_secs(left.as_secs() + 1);
                 let blocked_by = vec![format!("a decline filter for another {left:?}")];
                 Told { available: free, blocked_by, ..Told::default() }
             }
-            Measure::Quota(bounds) => self.quota(&finding.role, free, bounds),
-            Measure::Resources { minimum, taken } => {
+            Evidence::Quota(bounds) => self.quota(&finding.role, free, bounds),
+            Evidence::Resources { minimum, taken } => {
                 let wanted: Vec<String> = minimum.0.iter().map(amounts).collect();
                 let agent = finding.agent_id.as_ref().and_then(|id| self.state.agent(id));
-                let reserved = taken.iter().filter(|(taker, _)| *taker == Taker::Reservations);
+                let reserved = taken.iter().filter(|(taker, _)| *taker == Holder::Reservations);
                 Told {
                     wanted: (!wanted.is_empty()).then(|| wanted.join(" or ")).into_iter().collect(),
                     available: free,
-                    reserved: reserved.flat_map(|(_, part)| self.texts(part)).collect(),
-                    blocked_by: taken.iter().flat_map(|taken| self.taken(agent, taken)).collect(),
+                    reserved: reserved.flat_map(|(_, part)| self.visible_strings(part)).collect(),
+                    blocked_by: taken.iter().flat_map(|taken| self.holders(agent, taken)).collect(),
                     ..Told::default()
                 }
             }
@@ -91,16 +91,16 @@ impl Teller<'_> {
         Told {
             role: Some(finding.role.to_string()),
             check: finding.obstacle.map(|obstacle| check(obstacle).into()),
-            message: finding.obstacle.map(|obstacle| sentence(&obstacle.to_string())),
+            message: finding.obstacle.map(|obstacle| capitalize(&obstacle.to_string())),
             hint: finding.obstacle.map(|obstacle| obstacle.hint().to_owned()),
-            ..told
+            ..rendered
         }
     }
 
     /// Renders a quota finding: `wanted` is the free resources, `available` the quota headroom.
     fn quota(&self, role: &Role, free: Vec<String>, bounds: &[Bound]) -> Told {
         let top = role.ancestors().last().unwrap_or_else(|| role.clone());
-        if !self.viewer.sees_quota(top.as_str()) {
+        if !self.viewer.can_view_quota(top.as_str()) {
             return Told { wanted: free, ..Told::default() };
         }
         let mut blocked_by = Vec::new();
@@ -120,32 +120,41 @@ impl Teller<'_> {
     }
 
     /// Describes who holds which resources. Reservations are reported separately.
-    fn taken(&self, agent: Option<&Agent>, (taker, part): &(Taker, Resources)) -> Vec<String> {
+    fn holders(&self, agent: Option<&Agent>, (taker, part): &(Holder, Resources)) -> Vec<String> {
         let holders = match taker {
-            Taker::Tasks(id) => vec![(format!("tasks of {}", self.name(id)), part.clone())],
-            Taker::Offer(id) => vec![(format!("an offer to {}", self.name(id)), part.clone())],
-            Taker::Orders => agent.map(kept_back).unwrap_or_default(),
-            Taker::Reservations => Vec::new(),
+            Holder::Tasks(id) => {
+                vec![(format!("tasks of {}", self.framework_label(id)), part.clone())]
+            }
+            Holder::Offer(id) => {
+                vec![(format!("an offer to {}", self.framework_label(id)), part.clone())]
+            }
+            Holder::Orders => agent.map(withheld).unwrap_or_default(),
+            Holder::Reservations => Vec::new(),
         };
-        let seen = holders.into_iter().map(|(who, part)| (who, self.texts(&part).join("; ")));
-        let seen = seen.filter(|(_, part)| !part.is_empty());
-        seen.map(|(who, part)| format!("{who} with {part}")).collect()
+        let visible =
+            holders.into_iter().map(|(who, part)| (who, self.visible_strings(&part).join("; ")));
+        let visible = visible.filter(|(_, part)| !part.is_empty());
+        visible.map(|(who, part)| format!("{who} with {part}")).collect()
     }
 
-    fn name(&self, framework_id: &FrameworkId) -> String {
+    fn framework_label(&self, framework_id: &FrameworkId) -> String {
         let framework = self.state.framework(framework_id);
-        let is_seen = framework.is_some_and(|other| self.viewer.sees_framework(&other.info));
-        if is_seen { format!("framework {framework_id}") } else { "another framework".to_owned() }
+        let is_visible = framework.is_some_and(|other| self.viewer.can_view_framework(&other.info));
+        if is_visible {
+            format!("framework {framework_id}")
+        } else {
+            "another framework".to_owned()
+        }
     }
 
-    fn texts(&self, resources: &Resources) -> Vec<String> {
+    fn visible_strings(&self, resources: &Resources) -> Vec<String> {
         self.viewer.visible(resources).iter().map(ToString::to_string).collect()
     }
 }
 
 /// Breaks down the resources withheld from all offers. The allocator does not distinguish these
 /// causes.
-fn kept_back(agent: &Agent) -> Vec<(String, Resources)> {
+fn withheld(agent: &Agent) -> Vec<(String, Resources)> {
     let mut holders = vec![
         ("unconfirmed operations".to_owned(), agent.unconfirmed()),
         ("the trash".to_owned(), agent.trashed().collect()),

@@ -7,7 +7,7 @@ use resources::cluster::message::Registration;
 use resources::types::id::Principal;
 use tonic::Status;
 
-use crate::api::Refusals;
+use crate::api::AuditBuffer;
 use crate::auth::{Authenticator, Authorizer};
 use crate::config::Config;
 use crate::leader::Handle;
@@ -18,18 +18,18 @@ pub(super) struct Admission {
     handle: Handle,
     authenticator: Authenticator,
     authorizer: Authorizer,
-    wants_certificates: bool,
-    refusals: Arc<Refusals>,
+    requires_certificates: bool,
+    audit_buffer: Arc<AuditBuffer>,
 }
 
 impl Admission {
-    pub(super) fn new(handle: Handle, config: &Config, refusals: Arc<Refusals>) -> Self {
+    pub(super) fn new(handle: Handle, config: &Config, audit_buffer: Arc<AuditBuffer>) -> Self {
         Self {
             handle,
             authenticator: config.authenticator.clone(),
             authorizer: config.authorizer.clone(),
-            wants_certificates: config.identities.certifies_agents,
-            refusals,
+            requires_certificates: config.identities.certifies_agents,
+            audit_buffer,
         }
     }
 
@@ -40,13 +40,18 @@ impl Admission {
         has_certificate: bool,
         header: Option<&str>,
     ) -> Result<Option<Principal>, Status> {
-        if self.wants_certificates && !has_certificate {
+        if self.requires_certificates && !has_certificate {
             let reason = "an agent must present a certificate (--tls-cert)";
             return Err(self.deny(source, None, reason));
         }
         self.authenticator.agent(header).await.map_err(|_| {
             let status = super::unauthenticated();
-            self.refusals.note_agent(source, None, StatusCode::UNAUTHORIZED, status.message());
+            self.audit_buffer.record_agent(
+                source,
+                None,
+                StatusCode::UNAUTHORIZED,
+                status.message(),
+            );
             status
         })
     }
@@ -79,7 +84,7 @@ impl Admission {
     }
 
     fn deny(&self, source: &SourceAddr, principal: Option<&Principal>, reason: &str) -> Status {
-        self.refusals.note_agent(source, principal, StatusCode::FORBIDDEN, reason);
+        self.audit_buffer.record_agent(source, principal, StatusCode::FORBIDDEN, reason);
         Status::permission_denied(reason)
     }
 }

@@ -22,16 +22,16 @@ use tonic::Status;
 use crate::leader::Fenced;
 
 /// The size of a frame header.
-const HEAD_BYTES: usize = 5;
+const HEADER_BYTES: usize = 5;
 /// The maximum size of an agent message. A registration contains everything the agent declares.
 const MESSAGE_BYTES_MAX: usize = 16 << 20;
 /// Queued messages are coalesced until they reach this size.
-const JOINED_BYTES: usize = 32 << 10;
+const COALESCE_BYTES: usize = 32 << 10;
 
 /// Buffers inbound bytes until they form a complete message.
 #[derive(Debug, Default)]
 pub(super) struct Inbound {
-    rest: BytesMut,
+    buffer: BytesMut,
 }
 
 /// A framing error that ends the stream.
@@ -55,12 +55,12 @@ impl From<BadFrame> for Status {
 impl Inbound {
     /// Appends bytes received from the stream.
     pub(super) fn push(&mut self, bytes: &[u8]) {
-        self.rest.extend_from_slice(bytes);
+        self.buffer.extend_from_slice(bytes);
     }
 
     /// Returns the next message once it is complete.
     pub(super) fn pop(&mut self) -> Result<Option<Bytes>, BadFrame> {
-        let Some(mut head) = self.rest.get(..HEAD_BYTES) else { return Ok(None) };
+        let Some(mut head) = self.buffer.get(..HEADER_BYTES) else { return Ok(None) };
         if head.get_u8() != 0 {
             return Err(BadFrame::Compressed);
         }
@@ -68,14 +68,14 @@ impl Inbound {
         if bytes > MESSAGE_BYTES_MAX {
             return Err(BadFrame::TooLong { bytes });
         }
-        if self.rest.len() < HEAD_BYTES + bytes {
+        if self.buffer.len() < HEADER_BYTES + bytes {
             return Ok(None);
         }
-        self.rest.advance(HEAD_BYTES);
-        let message = self.rest.split_to(bytes).freeze();
-        if self.rest.is_empty() {
+        self.buffer.advance(HEADER_BYTES);
+        let message = self.buffer.split_to(bytes).freeze();
+        if self.buffer.is_empty() {
             // Let the buffer be freed with the message.
-            self.rest = BytesMut::new();
+            self.buffer = BytesMut::new();
         }
         Ok(Some(message))
     }
@@ -100,7 +100,7 @@ impl Outbound {
         };
         let mut joined = Vec::new();
         append(&master_to_wire(&first.0, &first.1), &mut joined);
-        while joined.len() < JOINED_BYTES
+        while joined.len() < COALESCE_BYTES
             && let Ok(next) = self.messages.try_recv()
         {
             append(&master_to_wire(&next.0, &next.1), &mut joined);
@@ -131,7 +131,7 @@ impl Body for Outbound {
 
 fn append(message: &impl Message, out: &mut Vec<u8>) {
     let bytes = message.encoded_len();
-    out.reserve(HEAD_BYTES + bytes);
+    out.reserve(HEADER_BYTES + bytes);
     out.put_u8(0);
     out.put_u32(u32::try_from(bytes).expect("the leader's messages are far below 4 GiB"));
     message.encode(out).expect("a Vec grows as needed");
@@ -167,7 +167,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn streams_are_read_alike_in_any_pieces(
+        fn decoding_is_independent_of_chunk_size(
             texts in vec(".{0,40}", 0..5),
             garbage in vec(prop_oneof![3 => Just(0), 1 => any::<u8>()], 0..20),
             piece in 1..30_usize,
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_heads_are_refused_before_their_message_comes() {
+    fn bad_headers_are_rejected_before_the_payload() {
         assert_eq!(read(&[1, 0, 0, 0, 9], 1).1, Some(BadFrame::Compressed));
         assert_eq!(read(&[0, 1, 0, 0, 1], 1).1, Some(BadFrame::TooLong { bytes: (16 << 20) + 1 }));
         assert_eq!(read(&[0, 1, 0, 0, 0], 1), (Vec::new(), None));
@@ -198,24 +198,25 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn library_reads_what_is_sent_and_why_it_ends() {
+    async fn tonic_decodes_messages_and_status() {
         let cluster_id = ClusterId::parse("c").unwrap();
         let fence = Fence { cluster_id, incarnation: Incarnation(1), term: Term(2) };
-        let said = |upto| MasterMessage::Acknowledge { upto: Seq(upto) };
-        let ((mut sender, messages), (forbid, reason)) = (mpsc::channel(4_096), oneshot::channel());
-        (0..4_096).for_each(|upto| sender.try_send((fence.clone(), said(upto).into())).unwrap());
+        let ack = |upto| MasterMessage::Acknowledge { upto: Seq(upto) };
+        let ((mut sender, messages), (close_status, reason)) =
+            (mpsc::channel(4_096), oneshot::channel());
+        (0..4_096).for_each(|upto| sender.try_send((fence.clone(), ack(upto).into())).unwrap());
         drop(sender);
-        forbid.send(Status::permission_denied("not for rôle 'ads'\n")).unwrap();
+        close_status.send(Status::permission_denied("not for rôle 'ads'\n")).unwrap();
 
         let sent = Outbound::new(messages, reason).collect().await.unwrap();
         let status = Status::from_header_map(sent.trailers().unwrap()).unwrap();
         assert_eq!(status.code(), Code::PermissionDenied);
         assert_eq!(status.message(), "not for rôle 'ads'\n");
         let decoder = proto::codec::SmallBuffers::<(), MasterEnvelope>::default().decoder();
-        let mut heard = Streaming::new_request(decoder, Full::new(sent.to_bytes()), None, None);
+        let mut received = Streaming::new_request(decoder, Full::new(sent.to_bytes()), None, None);
         for upto in 0..4_096 {
-            assert_eq!(heard.message().await.unwrap(), Some(master_to_wire(&fence, &said(upto))));
+            assert_eq!(received.message().await.unwrap(), Some(master_to_wire(&fence, &ack(upto))));
         }
-        assert_eq!(heard.message().await.unwrap(), None);
+        assert_eq!(received.message().await.unwrap(), None);
     }
 }

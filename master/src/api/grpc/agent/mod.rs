@@ -32,8 +32,8 @@ use tonic::{Extensions, Status};
 
 use self::admission::Admission;
 use self::frames::{Inbound, Outbound};
-use self::queue::{Place, Queue};
-use crate::api::{Certified, Refusals};
+use self::queue::{ReconnectQueue, ReconnectSlot};
+use crate::api::{AuditBuffer, ClientCertified};
 use crate::config::Config;
 use crate::leader::{Handle, Leadership};
 use crate::state::command::SourceAddr;
@@ -49,27 +49,27 @@ pub(crate) const LEADER: &str = "holdfast-leader";
 const RETURN_AFTER: &str = "holdfast-return-after-ms";
 
 /// `holdfast.agent.AgentService`, on which agents open their sessions.
-pub(crate) struct Agents {
+pub(crate) struct AgentGrpcService {
     handle: Handle,
     admission: Arc<Admission>,
-    queue: Arc<Queue>,
+    queue: Arc<ReconnectQueue>,
 }
 
-impl NamedService for Agents {
+impl NamedService for AgentGrpcService {
     const NAME: &'static str = SERVICE_NAME;
 }
 
-impl Agents {
-    pub(crate) fn new(handle: Handle, config: &Config, refusals: Arc<Refusals>) -> Self {
+impl AgentGrpcService {
+    pub(crate) fn new(handle: Handle, config: &Config, audit_buffer: Arc<AuditBuffer>) -> Self {
         Self {
-            admission: Arc::new(Admission::new(handle.clone(), config, refusals)),
+            admission: Arc::new(Admission::new(handle.clone(), config, audit_buffer)),
             handle,
-            queue: Queue::new(config.agent_ping_timeout),
+            queue: ReconnectQueue::new(config.agent_ping_timeout),
         }
     }
 
     /// Handles a call to the service.
-    pub(crate) async fn answer(&self, request: Request<Incoming>) -> Response<Body> {
+    pub(crate) async fn handle_request(&self, request: Request<Incoming>) -> Response<Body> {
         match request.uri().path() {
             SESSION => self.session(request).await.unwrap_or_else(Status::into_http),
             _ => Status::unimplemented("").into_http(),
@@ -79,29 +79,29 @@ impl Agents {
     async fn session(&self, request: Request<Incoming>) -> Result<Response<Body>, Status> {
         let (head, body) = request.into_parts();
         let source = source(&head.extensions);
-        let has_certificate = head.extensions.get::<Certified>().is_some();
+        let has_certificate = head.extensions.get::<ClientCertified>().is_some();
         let header = authorization(&MetadataMap::from_headers(head.headers))?;
         let principal =
             self.admission.authenticate(&source, has_certificate, header.as_deref()).await?;
-        self.leads().await?;
-        let (forbid, forbidden) = oneshot::channel();
-        let place = self.queue.join();
-        let wait_ms = place.wait_ms();
+        self.check_leader().await?;
+        let (close_status, close_receiver) = oneshot::channel();
+        let slot = self.queue.join();
+        let wait_ms = slot.wait_ms();
         let reader = Box::pin(Reader {
             body,
             inbound: Inbound::default(),
             principal: principal.clone(),
             source: source.clone(),
             admission: Arc::clone(&self.admission),
-            forbid: Some(forbid),
-            _place: place,
+            close_status: Some(close_status),
+            _slot: slot,
         });
         let messages = self
             .handle
             .open_session(principal, source, reader)
             .await
             .ok_or_else(|| Status::unavailable("this master is stopping"))?;
-        let mut response = Response::new(Body::new(Outbound::new(messages, forbidden)));
+        let mut response = Response::new(Body::new(Outbound::new(messages, close_receiver)));
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
         let mut wait_ms = HeaderValue::from(wait_ms);
         // The value differs between responses, so keep it out of the HPACK table.
@@ -112,7 +112,7 @@ impl Agents {
 
     /// Succeeds if this master is the leader. During an election it waits briefly, so that many
     /// retrying agents do not take CPU from the election.
-    async fn leads(&self) -> Result<(), Status> {
+    async fn check_leader(&self) -> Result<(), Status> {
         let mut changes = self.handle.leadership_changes();
         let known = changes.wait_for(|leadership| *leadership != Leadership::Unknown);
         // A timeout or shutdown is handled by the match below.
@@ -140,8 +140,8 @@ struct Reader {
     source: SourceAddr,
     admission: Arc<Admission>,
     /// Receives the closing status when a message is forbidden or cannot be decoded.
-    forbid: Option<oneshot::Sender<Status>>,
-    _place: Place,
+    close_status: Option<oneshot::Sender<Status>>,
+    _slot: ReconnectSlot,
 }
 
 /// Yields the agent's messages until the stream ends or a message is invalid or forbidden.
@@ -150,8 +150,8 @@ impl Stream for Reader {
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let Some(bytes) = ready!(self.poll_bytes(context)) else { return Poll::Ready(None) };
-        let status = match bytes.and_then(proto::codec::decode).map(understood) {
-            Ok(message) => match message.as_ref().map(|message| self.admits(message)) {
+        let status = match bytes.and_then(proto::codec::decode).map(convert_message) {
+            Ok(message) => match message.as_ref().map(|message| self.authorize(message)) {
                 Some(Err(status)) => status,
                 Some(Ok(())) | None => return Poll::Ready(message),
             },
@@ -161,7 +161,7 @@ impl Stream for Reader {
             }
         };
         // The receiver is dropped only with the stream.
-        drop(self.forbid.take().map(|forbid| forbid.send(status)));
+        drop(self.close_status.take().map(|close_status| close_status.send(status)));
         Poll::Ready(None)
     }
 }
@@ -174,7 +174,7 @@ impl Reader {
                 return Poll::Ready(Some(popped.map_err(Status::from)));
             }
             let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
-            match frame.and_then(|frame| frame.map_err(broke).ok()?.into_data().ok()) {
+            match frame.and_then(|frame| frame.map_err(log_stream_error).ok()?.into_data().ok()) {
                 Some(data) => self.inbound.push(&data),
                 None => return Poll::Ready(None),
             }
@@ -182,7 +182,7 @@ impl Reader {
     }
 
     /// Authorizes a registration. Later messages concern the same agent and need no check.
-    fn admits(&self, message: &AgentMessage) -> Result<(), Status> {
+    fn authorize(&self, message: &AgentMessage) -> Result<(), Status> {
         let AgentMessage::Register(registration) = message else { return Ok(()) };
         self.admission.authorize(&self.source, self.principal.as_ref(), registration)
     }
@@ -190,12 +190,12 @@ impl Reader {
 
 /// Converts a wire message. An invalid one ends the stream and the agent reconnects, since skipping
 /// it would hide a gap.
-fn understood(envelope: AgentEnvelope) -> Option<Box<AgentMessage>> {
+fn convert_message(envelope: AgentEnvelope) -> Option<Box<AgentMessage>> {
     let message = AgentMessage::try_from(envelope).map(Box::new);
     message.map_err(|error| tracing::warn!(%error, "an agent sent an invalid message")).ok()
 }
 
-fn broke(error: impl std::error::Error) {
+fn log_stream_error(error: impl std::error::Error) {
     tracing::debug!(%error, "agent stream failed");
 }
 

@@ -23,34 +23,34 @@ use tonic::{Response, Status, Streaming};
 use crate::api::App;
 use crate::api::grpc::agent;
 use crate::api::grpc::agent::{LEADER, authorization, unauthenticated};
-use crate::api::request::error::Failure;
-use crate::api::request::redirect::{HOLD_MAX, Standing};
-use crate::api::request::{BODY_BYTES_MAX, Incoming};
+use crate::api::request::error::ApiError;
+use crate::api::request::redirect::{LEADER_WAIT_MAX, LeaderLocation};
+use crate::api::request::{ApiRequest, BODY_BYTES_MAX};
 use crate::api::write::execute;
 use crate::api::write::execute::Outcome;
 use crate::auth::Realm;
 use crate::state::command::SourceAddr;
 
 /// The stream is not read while this many of its calls are in flight.
-const CALLS_UNDER_WAY_MAX: usize = 1_024;
+const CALLS_IN_FLIGHT_MAX: usize = 1_024;
 /// The maximum number of calls in one message.
 const CALLS_MAX: usize = 1_024;
 /// The maximum number of response messages buffered for a client.
-const ANSWERS_WAITING_MAX: usize = 8;
+const RESPONSES_BUFFERED_MAX: usize = 8;
 
 /// Creates the operator gRPC service.
-pub(crate) fn service(app: Arc<App>) -> OperatorServiceServer<Operators> {
-    OperatorServiceServer::new(Operators { app })
+pub(crate) fn service(app: Arc<App>) -> OperatorServiceServer<OperatorGrpcService> {
+    OperatorServiceServer::new(OperatorGrpcService { app })
         .max_decoding_message_size(BODY_BYTES_MAX)
         .max_encoding_message_size(BODY_BYTES_MAX)
 }
 
 /// The implementation of `holdfast.operator.OperatorService`.
-pub(crate) struct Operators {
+pub(crate) struct OperatorGrpcService {
     app: Arc<App>,
 }
 
-impl Operators {
+impl OperatorGrpcService {
     async fn authenticate(
         &self,
         header: Option<String>,
@@ -58,15 +58,15 @@ impl Operators {
     ) -> Result<Option<Principal>, Status> {
         let known = self.app.config.authenticator.http(Realm::Readwrite, header.as_deref()).await;
         known.map_err(|_| {
-            let failure = Failure::Unauthenticated(Realm::Readwrite);
-            self.app.refusals.note_call(&Caller::new(None, source).plain, EXECUTE, &failure);
+            let failure = ApiError::Unauthenticated(Realm::Readwrite);
+            self.app.audit_buffer.record_call(&Caller::new(None, source).plain, EXECUTE, &failure);
             unauthenticated()
         })
     }
 }
 
 #[tonic::async_trait]
-impl OperatorService for Operators {
+impl OperatorService for OperatorGrpcService {
     type ExecuteStream = Pin<Box<dyn Stream<Item = Result<ExecuteResponse, Status>> + Send>>;
 
     async fn execute(
@@ -75,43 +75,43 @@ impl OperatorService for Operators {
     ) -> Result<Response<Self::ExecuteStream>, Status> {
         let source = agent::source(request.extensions());
         let principal = self.authenticate(authorization(request.metadata())?, &source).await?;
-        let standing = self.app.gate.standing();
-        if !matches!(standing, Standing::Here(_)) {
-            return Err(not_leading(&standing));
+        let location = self.app.leader_watch.leader_location();
+        if !matches!(location, LeaderLocation::Local(_)) {
+            return Err(not_leading(&location));
         }
         let caller = Caller::new(principal.as_ref(), &source);
-        let (answers, answered) = mpsc::channel(ANSWERS_WAITING_MAX);
+        let (answers, responses) = mpsc::channel(RESPONSES_BUFFERED_MAX);
         let serving = serve(Arc::clone(&self.app), caller, request.into_inner(), answers);
         // The response stream drives `serve`, so it stops with the connection and pauses while the
         // client does not read.
         let serving = stream::once(serving).filter_map(|()| future::ready(None));
-        Ok(Response::new(Box::pin(stream::select(ReceiverStream::new(answered), serving))))
+        Ok(Response::new(Box::pin(stream::select(ReceiverStream::new(responses), serving))))
     }
 }
 
 /// The caller as synthetic HTTP requests, with and without `?force=true`.
 struct Caller {
-    plain: Incoming,
-    forcing: Incoming,
+    plain: ApiRequest,
+    forced: ApiRequest,
 }
 
 impl Caller {
     fn new(principal: Option<&Principal>, source: &SourceAddr) -> Self {
-        let incoming = |uri: &'static str| {
+        let api_request = |uri: &'static str| {
             let mut request = Request::new(Body::empty());
             *request.uri_mut() = http::Uri::from_static(uri);
-            let mut incoming = Incoming::new(request, source.clone());
-            incoming.principal = principal.cloned();
-            incoming
+            let mut api_request = ApiRequest::new(request, source.clone());
+            api_request.principal = principal.cloned();
+            api_request
         };
-        Self { plain: incoming("/api/v1"), forcing: incoming("/api/v1?force=true") }
+        Self { plain: api_request("/api/v1"), forced: api_request("/api/v1?force=true") }
     }
 }
 
 /// The audit log's name for a call that could not be decoded.
 const EXECUTE: &str = "OperatorService.Execute";
 
-type Answers = mpsc::Sender<Result<ExecuteResponse, Status>>;
+type ResponseSender = mpsc::Sender<Result<ExecuteResponse, Status>>;
 
 /// Serves a stream until the client finishes or this master loses leadership. Every call already
 /// read gets its response first.
@@ -119,26 +119,26 @@ async fn serve(
     app: Arc<App>,
     caller: Caller,
     mut inbound: Streaming<ExecuteRequest>,
-    answers: Answers,
+    answers: ResponseSender,
 ) {
-    let mut under_way = FuturesUnordered::new();
+    let mut in_flight = FuturesUnordered::new();
     let mut end = None;
-    let lost = app.gate.lost();
+    let lost = app.leader_watch.changed();
     let mut lost = std::pin::pin!(lost);
     loop {
-        let has_room = end.is_none() && under_way.len() < CALLS_UNDER_WAY_MAX;
+        let has_capacity = end.is_none() && in_flight.len() < CALLS_IN_FLIGHT_MAX;
         // All branches are cancel-safe: a partly received message stays in the stream.
         tokio::select! {
-            Some(answer) = under_way.next() => {
+            Some(answer) = in_flight.next() => {
                 let mut ready = vec![answer];
-                while let Some(Some(answer)) = under_way.next().now_or_never() {
+                while let Some(Some(answer)) = in_flight.next().now_or_never() {
                     ready.push(answer);
                 }
                 if answers.send(Ok(ExecuteResponse { answers: ready })).await.is_err() {
                     return;
                 }
             }
-            message = inbound.message(), if has_room => {
+            message = inbound.message(), if has_capacity => {
                 match message {
                     Ok(Some(ExecuteRequest { calls })) if calls.len() > CALLS_MAX => {
                         end = Some(Some(Status::invalid_argument(format!(
@@ -146,7 +146,8 @@ async fn serve(
                         ))));
                     }
                     Ok(Some(ExecuteRequest { calls })) => {
-                        under_way.extend(calls.into_iter().map(|call| answer(&app, &caller, call)));
+                        let execute = |call| execute_call(&app, &caller, call);
+                        in_flight.extend(calls.into_iter().map(execute));
                     }
                     Ok(None) => end = Some(None),
                     Err(status) => {
@@ -156,7 +157,9 @@ async fn serve(
                     }
                 }
             }
-            () = lost.as_mut(), if end.is_none() => end = Some(Some(moved(&app).await)),
+            () = lost.as_mut(), if end.is_none() => {
+                end = Some(Some(leader_changed_status(&app).await));
+            }
             else => break,
         }
     }
@@ -168,17 +171,18 @@ async fn serve(
 
 /// Returns the closing status after a leadership change, waiting briefly for the new leader's
 /// address.
-async fn moved(app: &App) -> Status {
-    let next = app.gate.hold(None, tokio::time::Instant::now() + HOLD_MAX).await;
-    not_leading(&next.unwrap_or(Standing::Nowhere))
+async fn leader_changed_status(app: &App) -> Status {
+    let next =
+        app.leader_watch.wait_for_leader(None, tokio::time::Instant::now() + LEADER_WAIT_MAX).await;
+    not_leading(&next.unwrap_or(LeaderLocation::Unknown))
 }
 
-fn not_leading(standing: &Standing) -> Status {
-    match standing {
+fn not_leading(location: &LeaderLocation) -> Status {
+    match location {
         // This master was re-elected, so the client reconnects here.
-        Standing::Here(_) => Status::unavailable("the term has ended"),
-        Standing::Nowhere => Status::unavailable("no leader elected"),
-        Standing::Elsewhere(advertise) => {
+        LeaderLocation::Local(_) => Status::unavailable("the term has ended"),
+        LeaderLocation::Unknown => Status::unavailable("no leader elected"),
+        LeaderLocation::Remote(advertise) => {
             let mut status = Status::unavailable(format!("the leader is at {advertise}"));
             if let Ok(leader) = MetadataValue::try_from(advertise.as_str()) {
                 status.metadata_mut().insert(LEADER, leader);
@@ -189,16 +193,20 @@ fn not_leading(standing: &Standing) -> Status {
 }
 
 /// Executes one call.
-async fn answer(app: &App, caller: &Caller, mut call: Call) -> Answer {
+async fn execute_call(app: &App, caller: &Caller, mut call: Call) -> Answer {
     let tag = call.tag;
-    let incoming = if call.force { &caller.forcing } else { &caller.plain };
+    let api_request = if call.force { &caller.forced } else { &caller.plain };
     let outcome = match call.what.take() {
-        Some(What::Operation(operation)) => one(app, incoming, &call, operation).await,
-        Some(What::Transaction(all)) => several(app, incoming, &call, all.operations).await,
-        None => Err(Failure::bad_request("Expecting 'operation' or 'transaction' to be present")),
+        Some(What::Operation(operation)) => {
+            execute_operation(app, api_request, &call, operation).await
+        }
+        Some(What::Transaction(all)) => {
+            execute_transaction(app, api_request, &call, all.operations).await
+        }
+        None => Err(ApiError::bad_request("Expecting 'operation' or 'transaction' to be present")),
     };
     let outcome = outcome.unwrap_or_else(|failure| {
-        if let Failure::Internal(reason) = &failure {
+        if let ApiError::Internal(reason) = &failure {
             tracing::error!(reason, "call failed with an internal error");
         }
         Answered::Refused(wire::refused(&failure))
@@ -207,34 +215,36 @@ async fn answer(app: &App, caller: &Caller, mut call: Call) -> Answer {
     Answer { tag, outcome: Some(outcome) }
 }
 
-async fn one(
+async fn execute_operation(
     app: &App,
-    incoming: &Incoming,
+    api_request: &ApiRequest,
     call: &Call,
     operation: proto::holdfast::operator::Operation,
-) -> Result<Answered, Failure> {
-    let note = |failure: &Failure| app.refusals.note_call(incoming, EXECUTE, failure);
-    let mut options = wire::options(call).inspect_err(note)?;
-    let asked = wire::asked(operation).inspect_err(note)?;
-    options.if_version = wire::only_version(call, &asked.0).inspect_err(note)?;
-    match execute::operate(app, incoming, options, asked).await? {
+) -> Result<Answered, ApiError> {
+    let audit = |failure: &ApiError| app.audit_buffer.record_call(api_request, EXECUTE, failure);
+    let mut options = wire::options(call).inspect_err(audit)?;
+    let target = wire::decode_operation(operation).inspect_err(audit)?;
+    options.if_version = wire::only_version(call, &target.0).inspect_err(audit)?;
+    match execute::operate(app, api_request, options, target).await? {
         Outcome::Accepted(accepted) => Ok(Answered::Accepted(wire::accepted(accepted))),
         Outcome::DryRun(response) => wire::dry_run(response).await,
     }
 }
 
-async fn several(
+async fn execute_transaction(
     app: &App,
-    incoming: &Incoming,
+    api_request: &ApiRequest,
     call: &Call,
     operations: Vec<proto::holdfast::operator::Operation>,
-) -> Result<Answered, Failure> {
-    let note = |failure: &Failure| app.refusals.note_call(incoming, EXECUTE, failure);
-    let options = wire::options(call).inspect_err(note)?;
-    let if_versions = wire::versions(call).inspect_err(note)?;
-    let operations = wire::members(operations).inspect_err(note)?;
-    match execute::transact(app, incoming, options, if_versions, operations).await? {
-        Outcome::Accepted(accepted) => Ok(Answered::Transaction(wire::transacted(accepted))),
+) -> Result<Answered, ApiError> {
+    let audit = |failure: &ApiError| app.audit_buffer.record_call(api_request, EXECUTE, failure);
+    let options = wire::options(call).inspect_err(audit)?;
+    let if_versions = wire::versions(call).inspect_err(audit)?;
+    let operations = wire::decode_operations(operations).inspect_err(audit)?;
+    match execute::transact(app, api_request, options, if_versions, operations).await? {
+        Outcome::Accepted(accepted) => {
+            Ok(Answered::Transaction(wire::transaction_accepted(accepted)))
+        }
         Outcome::DryRun(response) => wire::dry_run(response).await,
     }
 }

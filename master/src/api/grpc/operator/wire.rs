@@ -14,64 +14,67 @@ use proto::mesos::v1::offer;
 use resources::types::id::AgentId;
 
 use crate::api::extension::transaction;
-use crate::api::request::error::Failure;
-use crate::api::request::options::{Earnest, Options, Wait};
-use crate::api::write::admission::Asked;
+use crate::api::request::error::ApiError;
+use crate::api::request::options::{Options, RunMode, Wait};
+use crate::api::write::admission::AgentOperation;
 use crate::leader;
 
 /// Returns a call's options, except its version preconditions.
-pub(super) fn options(call: &Call) -> Result<Options, Failure> {
+pub(super) fn options(call: &Call) -> Result<Options, ApiError> {
     let wait = call.wait_checkpointed_ms.map(Duration::from_millis);
-    let earnest = if call.dry_run { Earnest::DryRun } else { Earnest::Real };
+    let run_mode = if call.dry_run { RunMode::DryRun } else { RunMode::Real };
     Ok(Options {
         wait: wait.map_or(Wait::Committed, Wait::checkpointed),
-        earnest,
+        run_mode,
         key: call.idempotency_key.as_deref().map(Options::key).transpose()?,
         if_version: None,
     })
 }
 
 /// Decodes one operation and its agent id.
-pub(super) fn asked(operation: Operation) -> Result<Asked, Failure> {
+pub(super) fn decode_operation(operation: Operation) -> Result<AgentOperation, ApiError> {
     let agent_id = agent_id(operation.agent_id)?;
     let wire = proto::json::decode_binary::<offer::Operation>(&operation.operation)
-        .map_err(|error| Failure::of_binary("Malformed operation", error))?;
+        .map_err(|error| ApiError::from_binary("Malformed operation", error))?;
     Ok((agent_id, convert::operation::from_wire(wire)?))
 }
 
 /// Decodes the operations of a transaction.
-pub(super) fn members(operations: Vec<Operation>) -> Result<Vec<Asked>, Failure> {
+pub(super) fn decode_operations(
+    operations: Vec<Operation>,
+) -> Result<Vec<AgentOperation>, ApiError> {
     transaction::check_count(operations.len())?;
     let members = operations.into_iter().enumerate().map(|(position, operation)| {
-        asked(operation).map_err(|failure| Failure::Member { position, failure: Box::new(failure) })
+        decode_operation(operation)
+            .map_err(|failure| ApiError::InTransaction { position, failure: Box::new(failure) })
     });
     members.collect()
 }
 
 /// Returns the version preconditions of a transaction.
-pub(super) fn versions(call: &Call) -> Result<BTreeMap<AgentId, u64>, Failure> {
+pub(super) fn versions(call: &Call) -> Result<BTreeMap<AgentId, u64>, ApiError> {
     let versions = call.if_versions.iter();
     versions.map(|(id, version)| Ok((agent_id(id.clone())?, *version))).collect()
 }
 
 /// Returns the version precondition of a single operation on this agent.
-pub(super) fn only_version(call: &Call, agent_id: &AgentId) -> Result<Option<u64>, Failure> {
+pub(super) fn only_version(call: &Call, agent_id: &AgentId) -> Result<Option<u64>, ApiError> {
     match versions(call)? {
         mut versions if versions.len() <= 1 => {
             let version = versions.remove(agent_id);
             match versions.is_empty() {
                 true => Ok(version),
-                false => Err(Failure::bad_request(
+                false => Err(ApiError::bad_request(
                     "Expecting 'if_versions' to be of the agent of the operation",
                 )),
             }
         }
-        _ => Err(Failure::bad_request("Expecting 'if_versions' to be of one agent")),
+        _ => Err(ApiError::bad_request("Expecting 'if_versions' to be of one agent")),
     }
 }
 
-fn agent_id(id: String) -> Result<AgentId, Failure> {
-    AgentId::parse(id).map_err(|_| Failure::bad_request("No agent found with specified ID"))
+fn agent_id(id: String) -> Result<AgentId, ApiError> {
+    AgentId::parse(id).map_err(|_| ApiError::bad_request("No agent found with specified ID"))
 }
 
 pub(super) fn accepted(accepted: leader::Accepted) -> Accepted {
@@ -81,7 +84,7 @@ pub(super) fn accepted(accepted: leader::Accepted) -> Accepted {
     }
 }
 
-pub(super) fn transacted(accepted: leader::TransactionAccepted) -> TransactionAccepted {
+pub(super) fn transaction_accepted(accepted: leader::TransactionAccepted) -> TransactionAccepted {
     let versions = accepted.versions.into_iter();
     TransactionAccepted {
         transaction_id: accepted.transaction_id.to_string(),
@@ -91,16 +94,16 @@ pub(super) fn transacted(accepted: leader::TransactionAccepted) -> TransactionAc
 }
 
 /// Returns the JSON body of a dry run unchanged.
-pub(super) async fn dry_run(response: Response) -> Result<Answered, Failure> {
-    let broken = || Failure::Internal("cannot read the dry-run response".to_owned());
-    let body = response.into_body().collect().await.map_err(|_| broken())?;
-    let text = String::from_utf8(body.to_bytes().into()).map_err(|_| broken())?;
+pub(super) async fn dry_run(response: Response) -> Result<Answered, ApiError> {
+    let read_error = || ApiError::Internal("cannot read the dry-run response".to_owned());
+    let body = response.into_body().collect().await.map_err(|_| read_error())?;
+    let text = String::from_utf8(body.to_bytes().into()).map_err(|_| read_error())?;
     Ok(Answered::DryRun(text))
 }
 
 /// Converts an error, with the same fields as its JSON form.
-pub(super) fn refused(failure: &Failure) -> Refused {
-    let report = failure.full_report();
+pub(super) fn refused(failure: &ApiError) -> Refused {
+    let report = failure.to_body();
     Refused {
         status: failure.status().as_u16().into(),
         code: report.code.to_owned(),

@@ -12,13 +12,13 @@ use resources::types::id::Principal;
 use super::encode;
 use crate::api::render::records;
 use crate::api::server::chunk_writer::Framing;
-use crate::auth::{Authorizer, InForce, Viewer};
-use crate::history::{Place, Record};
+use crate::auth::{AclSnapshot, Authorizer, Viewer};
+use crate::history::{EventCursor, Record};
 use crate::state::operations::OperationRecord;
 
 /// The event types that a client understands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Vocabulary {
+pub(super) enum EventSet {
     /// Only Mesos events.
     Mesos,
     /// Holdfast events too, each with its cursor.
@@ -27,9 +27,9 @@ pub(super) enum Vocabulary {
 
 /// A subscriber's principal and encoding.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Listener {
+pub(super) struct SubscriberProfile {
     pub(super) media: Media,
-    pub(super) vocabulary: Vocabulary,
+    pub(super) event_set: EventSet,
     pub(super) framing: Framing,
     pub(super) principal: Option<Principal>,
 }
@@ -38,21 +38,21 @@ pub(super) struct Listener {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Audience {
     /// The shared profile. It has no principal if there are no ACLs.
-    like: Listener,
-    lists: InForce,
+    profile: SubscriberProfile,
+    acls: AclSnapshot,
 }
 
-impl Listener {
+impl SubscriberProfile {
     /// Returns this subscriber's audience under the current ACLs.
     pub(super) fn audience(&self, authorizer: &Authorizer) -> Audience {
-        let lists = authorizer.in_force();
-        let principal = self.principal.clone().filter(|_| !lists.is_none());
-        Audience { like: Self { principal, ..*self }, lists }
+        let acls = authorizer.snapshot();
+        let principal = self.principal.clone().filter(|_| !acls.is_none());
+        Audience { profile: Self { principal, ..*self }, acls }
     }
 }
 
 /// An event with the state needed to encode it.
-pub(super) struct Told {
+pub(super) struct FeedEvent {
     pub(super) record: Record,
     /// The operation that the event refers to.
     pub(super) operation: Option<Arc<OperationRecord>>,
@@ -62,59 +62,59 @@ pub(super) struct Told {
 
 /// One or more consecutive events.
 pub(super) struct Batch {
-    told: Vec<Told>,
-    texts: Mutex<Texts>,
+    events: Vec<FeedEvent>,
+    cache: Mutex<EncodedCache>,
 }
 
 /// The encoded records of a batch, by audience.
-enum Texts {
-    Kept(Vec<(Audience, Bytes)>),
+enum EncodedCache {
+    Cached(Vec<(Audience, Bytes)>),
     /// The batch is too old to cache. Lagging subscribers encode it on demand.
-    Forgotten,
+    Evicted,
 }
 
 impl Batch {
-    pub(super) const fn new(told: Vec<Told>) -> Self {
-        Self { told, texts: Mutex::new(Texts::Kept(Vec::new())) }
+    pub(super) const fn new(entry: Vec<FeedEvent>) -> Self {
+        Self { events: entry, cache: Mutex::new(EncodedCache::Cached(Vec::new())) }
     }
 
     /// Returns the cursors of the first and last event.
-    pub(super) fn reach(&self) -> (Place, Place) {
-        (self.told[0].record.place, self.told[self.told.len() - 1].record.place)
+    pub(super) fn cursor_range(&self) -> (EventCursor, EventCursor) {
+        (self.events[0].record.cursor, self.events[self.events.len() - 1].record.cursor)
     }
 
     /// Returns the records of all events visible to an audience.
-    pub(super) fn text(&self, audience: &Audience) -> Bytes {
-        let mut texts = self.texts.lock();
-        let Texts::Kept(kept) = &mut *texts else {
-            drop(texts);
-            return print(&self.told, audience);
+    pub(super) fn encoded(&self, audience: &Audience) -> Bytes {
+        let mut cache = self.cache.lock();
+        let EncodedCache::Cached(cached) = &mut *cache else {
+            drop(cache);
+            return encode_events(&self.events, audience);
         };
-        if let Some((_, text)) = kept.iter().find(|(other, _)| other == audience) {
-            return text.clone();
+        if let Some((_, bytes)) = cached.iter().find(|(other, _)| other == audience) {
+            return bytes.clone();
         }
-        let text = print(&self.told, audience);
-        kept.push((audience.clone(), text.clone()));
-        text
+        let bytes = encode_events(&self.events, audience);
+        cached.push((audience.clone(), bytes.clone()));
+        bytes
     }
 
     /// Encodes the events after a cursor, for a subscriber that resumes inside the batch.
-    pub(super) fn text_after(&self, place: Place, audience: &Audience) -> Bytes {
-        let begin = self.told.partition_point(|told| told.record.place <= place);
-        print(&self.told[begin..], audience)
+    pub(super) fn encoded_after(&self, cursor: EventCursor, audience: &Audience) -> Bytes {
+        let begin = self.events.partition_point(|entry| entry.record.cursor <= cursor);
+        encode_events(&self.events[begin..], audience)
     }
 
     /// Drops the cached records.
-    pub(super) fn forget_texts(&self) {
-        *self.texts.lock() = Texts::Forgotten;
+    pub(super) fn evict_cache(&self) {
+        *self.cache.lock() = EncodedCache::Evicted;
     }
 }
 
-fn print(told: &[Told], Audience { like, lists }: &Audience) -> Bytes {
-    let authorizer = lists.authorizer();
-    let viewer = Viewer::new(&authorizer, like.principal.as_ref());
-    let events = told.iter().filter_map(|told| encode::event(told, &viewer, like.vocabulary));
-    let records = events.map(|event| records::frame(like.media, &event));
-    let pieces: Vec<Bytes> = records.flat_map(|record| like.framing.around(record)).collect();
+fn encode_events(entry: &[FeedEvent], Audience { profile, acls }: &Audience) -> Bytes {
+    let authorizer = acls.authorizer();
+    let viewer = Viewer::new(&authorizer, profile.principal.as_ref());
+    let events = entry.iter().filter_map(|entry| encode::event(entry, &viewer, profile.event_set));
+    let records = events.map(|event| records::frame(profile.media, &event));
+    let pieces: Vec<Bytes> = records.flat_map(|record| profile.framing.frame(record)).collect();
     pieces.concat().into()
 }

@@ -17,17 +17,17 @@ use resources::resource::Resource;
 use resources::task::framework::FrameworkInfo;
 use resources::types::id::{AgentId, OperationId};
 
-use super::cache::{Told, Vocabulary};
-use crate::api::render::unversioned::framework::Standing;
+use super::cache::{EventSet, FeedEvent};
+use crate::api::render::unversioned::framework::FrameworkState;
 use crate::api::render::unversioned::stored_info;
 use crate::api::render::v1_messages;
 use crate::api::render::v1_messages::{agents, frameworks, operations, tasks};
 use crate::auth::Viewer;
-use crate::history::{Event, Outcome, Place};
+use crate::history::{Event, EventCursor, Outcome};
 use crate::state::Task;
 use crate::state::operations::{OperationRecord, OperationState};
-use crate::state::reservations::ownership::leases::Warning;
-use crate::state::reservations::safeguards::{Care, Safeguarded};
+use crate::state::reservations::ownership::leases::LeaseWarning;
+use crate::state::reservations::safeguards::{SafeguardAction, SafeguardChange};
 
 /// The heartbeat interval announced to clients.
 pub(super) const HEARTBEAT_SECONDS: u8 = 15;
@@ -37,39 +37,47 @@ fn of(kind: Type) -> Message {
 }
 
 /// Builds the SUBSCRIBED event, without the state.
-pub(super) fn subscribed(from: Place, vocabulary: Vocabulary) -> Message {
+pub(super) fn subscribed(from: EventCursor, event_set: EventSet) -> Message {
     let heartbeat_interval_seconds = Some(f64::from(HEARTBEAT_SECONDS));
     let subscribed = Subscribed { get_state: None, heartbeat_interval_seconds };
-    placed(Message { subscribed: Some(subscribed), ..of(Type::Subscribed) }, from, vocabulary)
+    with_cursor(Message { subscribed: Some(subscribed), ..of(Type::Subscribed) }, from, event_set)
 }
 
 /// Builds a heartbeat that carries the stream's current cursor.
-pub(super) fn heartbeat(upto: Place, vocabulary: Vocabulary) -> Message {
-    placed(of(Type::Heartbeat), upto, vocabulary)
+pub(super) fn heartbeat(upto: EventCursor, event_set: EventSet) -> Message {
+    with_cursor(of(Type::Heartbeat), upto, event_set)
 }
 
-fn placed(message: Message, place: Place, vocabulary: Vocabulary) -> Message {
-    match vocabulary {
-        Vocabulary::Mesos => message,
-        Vocabulary::Full => Message { place: Some(place.to_string()), ..message },
+fn with_cursor(message: Message, cursor: EventCursor, event_set: EventSet) -> Message {
+    match event_set {
+        EventSet::Mesos => message,
+        EventSet::Full => Message { place: Some(cursor.to_string()), ..message },
     }
 }
 
 /// Converts an event, or returns `None` if this subscriber must not receive it.
-pub(super) fn event(told: &Told, viewer: &Viewer<'_>, vocabulary: Vocabulary) -> Option<Message> {
-    let record = &told.record;
-    match (mesos(told, viewer), vocabulary) {
-        (message, Vocabulary::Mesos) => message,
-        (message, Vocabulary::Full) => Some(Message {
+pub(super) fn event(
+    entry: &FeedEvent,
+    viewer: &Viewer<'_>,
+    event_set: EventSet,
+) -> Option<Message> {
+    let record = &entry.record;
+    match (mesos_event(entry, viewer), event_set) {
+        (message, EventSet::Mesos) => message,
+        (message, EventSet::Full) => Some(Message {
             time: Some(v1_messages::time(record.at)),
-            ..placed(message.or_else(|| ours(told, viewer))?, record.place, vocabulary)
+            ..with_cursor(
+                message.or_else(|| extension_event(entry, viewer))?,
+                record.cursor,
+                event_set,
+            )
         }),
     }
 }
 
 /// Converts the events that Mesos defines.
-fn mesos(told: &Told, viewer: &Viewer<'_>) -> Option<Message> {
-    Some(match &told.record.event {
+fn mesos_event(entry: &FeedEvent, viewer: &Viewer<'_>) -> Option<Message> {
+    Some(match &entry.record.event {
         Event::TaskAdded(task, owner) => {
             let task = Some(task).filter(|task| sees_task(viewer, owner, task))?;
             let task_added = Some(TaskAdded { task: tasks::task(task) });
@@ -85,7 +93,7 @@ fn mesos(told: &Told, viewer: &Viewer<'_>) -> Option<Message> {
             Message { task_updated, ..of(Type::TaskUpdated) }
         }
         Event::AgentAdded(agent) => {
-            let agent = agents::by_itself(agent, viewer).message();
+            let agent = agents::from_state(agent, viewer).message();
             Message { agent_added: Some(AgentAdded { agent }), ..of(Type::AgentAdded) }
         }
         Event::AgentRemoved(id) => {
@@ -93,20 +101,21 @@ fn mesos(told: &Told, viewer: &Viewer<'_>) -> Option<Message> {
             Message { agent_removed, ..of(Type::AgentRemoved) }
         }
         Event::FrameworkAdded(framework) => {
-            let framework = Some(framework).filter(|it| viewer.sees_framework(&it.info))?;
-            let framework = frameworks::by_itself(framework, &told.allocated, Standing::Live);
+            let framework = Some(framework).filter(|it| viewer.can_view_framework(&it.info))?;
+            let framework =
+                frameworks::from_state(framework, &entry.allocated, FrameworkState::Live);
             let framework_added = Some(FrameworkAdded { framework });
             Message { framework_added, ..of(Type::FrameworkAdded) }
         }
         Event::FrameworkUpdated(framework) => {
-            let framework = Some(framework).filter(|it| viewer.sees_framework(&it.info))?;
-            let allocated = viewer.visible(&told.allocated);
-            let framework = frameworks::by_itself(framework, &allocated, Standing::Live);
+            let framework = Some(framework).filter(|it| viewer.can_view_framework(&it.info))?;
+            let allocated = viewer.visible(&entry.allocated);
+            let framework = frameworks::from_state(framework, &allocated, FrameworkState::Live);
             let framework_updated = Some(FrameworkUpdated { framework });
             Message { framework_updated, ..of(Type::FrameworkUpdated) }
         }
         Event::FrameworkRemoved(framework) => {
-            let framework = Some(framework).filter(|it| viewer.sees_framework(&it.info))?;
+            let framework = Some(framework).filter(|it| viewer.can_view_framework(&it.info))?;
             let framework_info = frameworks::info(framework);
             let framework_removed = Some(FrameworkRemoved { framework_info });
             Message { framework_removed, ..of(Type::FrameworkRemoved) }
@@ -122,28 +131,28 @@ fn mesos(told: &Told, viewer: &Viewer<'_>) -> Option<Message> {
 }
 
 /// Converts Holdfast's own events.
-fn ours(told: &Told, viewer: &Viewer<'_>) -> Option<Message> {
-    match &told.record.event {
+fn extension_event(entry: &FeedEvent, viewer: &Viewer<'_>) -> Option<Message> {
+    match &entry.record.event {
         Event::AgentUpdated(agent) => {
-            let agent = agents::by_itself(agent, viewer).message();
+            let agent = agents::from_state(agent, viewer).message();
             let agent_updated = Some(AgentUpdated { agent });
             Some(Message { agent_updated, ..of(Type::AgentUpdated) })
         }
         Event::OperationUpdated(_, state) => {
-            let record = visible(told, viewer)?;
+            let record = visible(entry, viewer)?;
             let operation = operations::operation(&as_of(record, *state));
             let operation_updated = Some(OperationUpdated { operation });
             Some(Message { operation_updated, ..of(Type::OperationUpdated) })
         }
         Event::Converted(id, outcome) => {
-            let record = visible(told, viewer)?;
-            let (taken, made) = (record.operation.consumed(), record.operation.converted());
+            let record = visible(entry, viewer)?;
+            let (consumed, produced) = (record.operation.consumed(), record.operation.converted());
             let (removed, added) = match outcome {
-                Outcome::Done => (taken, made),
-                Outcome::Undone => (made, taken),
+                Outcome::Done => (consumed, produced),
+                Outcome::Undone => (produced, consumed),
             };
             let updated = updated(&record.agent_id, Some(id), removed.iter(), added.iter());
-            Some(match is_of_volumes(&record.operation) {
+            Some(match is_volume_operation(&record.operation) {
                 true => Message { volume_updated: Some(updated), ..of(Type::VolumeUpdated) },
                 false => {
                     Message { reservation_updated: Some(updated), ..of(Type::ReservationUpdated) }
@@ -151,7 +160,7 @@ fn ours(told: &Told, viewer: &Viewer<'_>) -> Option<Message> {
             })
         }
         Event::Lost(agent_id, resource) => {
-            let resource = Some(&**resource).filter(|resource| viewer.sees(resource))?;
+            let resource = Some(&**resource).filter(|resource| viewer.can_view(resource))?;
             let updated = updated(agent_id, None, iter::once(resource), iter::empty());
             Some(match resource.is_persistent_volume() {
                 true => Message { volume_updated: Some(updated), ..of(Type::VolumeUpdated) },
@@ -160,10 +169,10 @@ fn ours(told: &Told, viewer: &Viewer<'_>) -> Option<Message> {
                 }
             })
         }
-        Event::Safeguarded(what) => safeguarded(what, viewer),
+        Event::Safeguarded(safeguard) => safeguarded(safeguard, viewer),
         Event::Expiring(warning) => expiring(warning, viewer),
         Event::QuotaUpdated(role, quota) => {
-            viewer.sees_quota(role.as_str()).then_some(())?;
+            viewer.can_view_quota(role.as_str()).then_some(())?;
             let quota = quota.iter().map(|quota| (role, &**quota));
             let config = convert::quota::status(quota).configs.pop();
             let quota_updated = Some(QuotaUpdated { role: role.to_string(), config });
@@ -179,25 +188,25 @@ fn ours(told: &Told, viewer: &Viewer<'_>) -> Option<Message> {
     }
 }
 
-fn safeguarded(what: &Safeguarded, viewer: &Viewer<'_>) -> Option<Message> {
-    what.volumes.iter().all(|volume| viewer.sees(volume)).then_some(())?;
-    let (change, grace) = match what.care {
-        Care::Protect => (Change::Protect, None),
-        Care::Unprotect => (Change::Unprotect, None),
-        Care::Trash { grace } => (Change::Trash, Some(grace)),
-        Care::Restore => (Change::Restore, None),
+fn safeguarded(safeguard: &SafeguardChange, viewer: &Viewer<'_>) -> Option<Message> {
+    safeguard.volumes.iter().all(|volume| viewer.can_view(volume)).then_some(())?;
+    let (change, grace) = match safeguard.action {
+        SafeguardAction::Protect => (Change::Protect, None),
+        SafeguardAction::Unprotect => (Change::Unprotect, None),
+        SafeguardAction::Trash { grace } => (Change::Trash, Some(grace)),
+        SafeguardAction::Restore => (Change::Restore, None),
     };
     let volumes_safeguarded = Some(SafeguardVolumes {
-        agent_id: v1_messages::agent_id(&what.agent_id),
-        volumes: convert::resource::list_to_wire(&what.volumes, Format::Endpoint),
+        agent_id: v1_messages::agent_id(&safeguard.agent_id),
+        volumes: convert::resource::list_to_wire(&safeguard.volumes, Format::Endpoint),
         change: change.into(),
         grace_period: grace.map(v1_messages::duration),
     });
     Some(Message { volumes_safeguarded, ..of(Type::VolumesSafeguarded) })
 }
 
-fn expiring(warning: &Warning, viewer: &Viewer<'_>) -> Option<Message> {
-    warning.stack.iter().all(|level| viewer.sees_role(level.role.as_str())).then_some(())?;
+fn expiring(warning: &LeaseWarning, viewer: &Viewer<'_>) -> Option<Message> {
+    warning.stack.iter().all(|level| viewer.can_view_role(level.role.as_str())).then_some(())?;
     let reservation_expiring = Some(ReservationExpiring {
         agent_id: v1_messages::agent_id(&warning.agent_id),
         reservation_id: warning.reservation_id().to_string(),
@@ -222,18 +231,19 @@ fn updated<'r>(
 }
 
 fn sees_task(viewer: &Viewer<'_>, owner: &FrameworkInfo, task: &Task) -> bool {
-    viewer.sees_framework(owner)
-        && (viewer.sees_every_task() || viewer.sees_task(owner, stored_info::task(task).user()))
+    viewer.can_view_framework(owner)
+        && (viewer.can_view_all_tasks()
+            || viewer.can_view_task(owner, stored_info::task(task).user()))
 }
 
 /// Returns a task's latest status, or one derived from its state if it has none.
 fn status(task: &Task) -> v1::TaskStatus {
-    let status = task.whole_status().unwrap_or_else(|| task.current_status(task.launched_at));
+    let status = task.owned_status().unwrap_or_else(|| task.current_status(task.launched_at));
     convert::status::to_wire(&status)
 }
 
-fn visible<'t>(told: &'t Told, viewer: &Viewer<'_>) -> Option<&'t OperationRecord> {
-    told.operation.as_deref().filter(|record| viewer.sees_operation(&record.operation))
+fn visible<'t>(entry: &'t FeedEvent, viewer: &Viewer<'_>) -> Option<&'t OperationRecord> {
+    entry.operation.as_deref().filter(|record| viewer.can_view_operation(&record.operation))
 }
 
 /// Returns the operation as it was in `state`. The record may have advanced since the event.
@@ -248,7 +258,7 @@ fn as_of(record: &OperationRecord, state: OperationState) -> OperationRecord {
     }
 }
 
-const fn is_of_volumes(operation: &Operation) -> bool {
+const fn is_volume_operation(operation: &Operation) -> bool {
     match operation {
         Operation::Create { .. }
         | Operation::Destroy { .. }

@@ -12,109 +12,110 @@ use resources::set::Resources;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::cache::{Batch, Listener, Told};
-use super::limit::Seats;
+use super::cache::{Batch, FeedEvent, SubscriberProfile};
+use super::limit::SubscriberLimit;
 use crate::api::render::usage;
-use crate::api::request::error::Failure;
+use crate::api::request::error::ApiError;
 use crate::auth::Authorizer;
-use crate::history::{Event, Forgotten, Place};
-use crate::leader::{Handle, Happening, Piece};
+use crate::history::{CursorExpired, Event, EventCursor};
+use crate::leader::{EventPage, EventRecord, Handle};
 
 /// The pause between history reads. It batches events, so that streams do not wake for each one.
-const REST: Duration = Duration::from_millis(5);
+const POLL_PAUSE: Duration = Duration::from_millis(5);
 /// The maximum number of events encoded together.
 const BATCH_EVENTS_MAX: usize = 32;
 /// The number of newest batches whose encoded records are cached.
-const TEXTS_MAX: usize = 256;
+const CACHED_BATCHES_MAX: usize = 256;
 /// The maximum bytes per read of the window. The last batch may exceed it.
-const SIP_BYTES_MAX: usize = 64 << 10;
+const READ_BYTES_MAX: usize = 64 << 10;
 /// The maximum number of batches per read of the window.
-const SIP_BATCHES_MAX: usize = 32;
+const READ_BATCHES_MAX: usize = 32;
 
 /// The entry point to the shared event window.
 pub(crate) struct Feed {
     handle: Handle,
-    live: Mutex<Weak<Live>>,
-    pub(super) seats: Arc<Seats>,
+    live: Mutex<Weak<LiveWindow>>,
+    pub(super) limit: Arc<SubscriberLimit>,
 }
 
 impl Feed {
-    pub(crate) fn new(handle: Handle, seats: usize) -> Self {
-        Self { handle, live: Mutex::default(), seats: Seats::new(seats) }
+    pub(crate) fn new(handle: Handle, subscribers_max: usize) -> Self {
+        Self { handle, live: Mutex::default(), limit: SubscriberLimit::new(subscribers_max) }
     }
 
     /// Checks that all events after a cursor are still retained.
-    pub(super) fn admit(&self, place: Place) -> Result<Place, Failure> {
-        let (applied, since) = self.handle.reach_of_history();
+    pub(super) fn check_cursor(&self, cursor: EventCursor) -> Result<EventCursor, ApiError> {
+        let (applied, since) = self.handle.history_range();
         match since {
-            Some(since) if since <= place && place.index <= applied => Ok(place),
-            Some(since) => Err(Failure::Gone(format!(
-                "Cursor {place} is outside the retained events ({since} to {applied}): subscribe \
+            Some(since) if since <= cursor && cursor.index <= applied => Ok(cursor),
+            Some(since) => Err(ApiError::Gone(format!(
+                "Cursor {cursor} is outside the retained events ({since} to {applied}): subscribe \
                  without 'after' to get the current state"
             ))),
-            None => Err(Failure::Gone(format!(
-                "No events are retained after cursor {place}: subscribe without 'after' to \
+            None => Err(ApiError::Gone(format!(
+                "No events are retained after cursor {cursor}: subscribe without 'after' to \
                  get the current state"
             ))),
         }
     }
 
     /// Returns a window that covers `from`, provided that the history still does.
-    pub(super) fn join(&self, from: Place) -> Arc<Live> {
+    pub(super) fn join(&self, from: EventCursor) -> Arc<LiveWindow> {
         let mut current = self.live.lock();
-        if let Some(live) = current.upgrade().filter(|live| live.shared.reaches(from)) {
+        if let Some(live) = current.upgrade().filter(|live| live.shared.covers(from)) {
             return live;
         }
         // Read the whole history: resuming clients tend to arrive together, each with its own
         // cursor.
-        let live = Arc::new(Live::start(self.handle.clone()));
+        let live = Arc::new(LiveWindow::start(self.handle.clone()));
         *current = Arc::downgrade(&live);
         live
     }
 }
 
 /// A window that follows the history for as long as a subscriber holds it.
-pub(super) struct Live {
+pub(super) struct LiveWindow {
     shared: Arc<Shared>,
     /// The reader task, aborted on drop.
     _reading: JoinSet<()>,
 }
 
 /// The result of one read of the window.
-pub(super) struct Sip {
+pub(super) struct FeedRead {
     /// The subscriber's records from each batch, possibly empty.
-    pub(super) texts: Vec<Bytes>,
+    pub(super) records: Vec<Bytes>,
     /// Every event up to this cursor is included or filtered out.
-    pub(super) upto: Place,
+    pub(super) upto: EventCursor,
     /// Whether the read reached the end of the window.
-    pub(super) is_all: bool,
+    pub(super) is_caught_up: bool,
 }
 
 struct Shared {
     window: RwLock<Window>,
     /// Signals new events in the window.
-    moved: watch::Sender<()>,
+    changed: watch::Sender<()>,
 }
 
 #[derive(Default)]
 struct Window {
     /// The batches, each with its cursor range.
-    batches: VecDeque<((Place, Place), Batch)>,
+    batches: VecDeque<((EventCursor, EventCursor), Batch)>,
     /// The cursor range that the window covers. `None` before the first page.
-    reach: Option<(Place, Place)>,
+    range: Option<(EventCursor, EventCursor)>,
 }
 
-impl Live {
+impl LiveWindow {
     fn start(handle: Handle) -> Self {
-        let shared = Arc::new(Shared { window: RwLock::default(), moved: watch::Sender::new(()) });
+        let shared =
+            Arc::new(Shared { window: RwLock::default(), changed: watch::Sender::new(()) });
         let mut reading = JoinSet::new();
-        reading.spawn(read(handle, Arc::clone(&shared)));
+        reading.spawn(follow_history(handle, Arc::clone(&shared)));
         Self { shared, _reading: reading }
     }
 
     /// Returns a receiver that signals new events.
-    pub(super) fn moves(&self) -> watch::Receiver<()> {
-        self.shared.moved.subscribe()
+    pub(super) fn changes(&self) -> watch::Receiver<()> {
+        self.shared.changed.subscribe()
     }
 
     /// Returns the next events after a cursor.
@@ -124,105 +125,107 @@ impl Live {
     /// Fails if the window has moved past the cursor.
     pub(super) fn after(
         &self,
-        place: Place,
-        listener: &Listener,
+        cursor: EventCursor,
+        listener: &SubscriberProfile,
         authorizer: &Authorizer,
-    ) -> Result<Sip, Forgotten> {
+    ) -> Result<FeedRead, CursorExpired> {
         let window = self.shared.window.read();
         // Read the ACLs under the window lock, so that no event in it is newer than they are.
         let audience = &listener.audience(authorizer);
-        let (since, upto) = window.reach.unwrap_or((place, place));
-        if place < since {
-            return Err(Forgotten);
+        let (since, upto) = window.range.unwrap_or((cursor, cursor));
+        if cursor < since {
+            return Err(CursorExpired);
         }
-        let begin = window.batches.partition_point(|((_, last), _)| *last <= place);
-        let (mut sip, mut bytes) = (Sip { texts: Vec::new(), upto: place, is_all: false }, 0);
+        let begin = window.batches.partition_point(|((_, last), _)| *last <= cursor);
+        let (mut result, mut bytes) =
+            (FeedRead { records: Vec::new(), upto: cursor, is_caught_up: false }, 0);
         for ((first, last), batch) in window.batches.range(begin..) {
-            if bytes >= SIP_BYTES_MAX || sip.texts.len() == SIP_BATCHES_MAX {
-                return Ok(sip);
+            if bytes >= READ_BYTES_MAX || result.records.len() == READ_BATCHES_MAX {
+                return Ok(result);
             }
-            let text = match place < *first {
-                true => batch.text(audience),
-                false => batch.text_after(place, audience),
+            let text = match cursor < *first {
+                true => batch.encoded(audience),
+                false => batch.encoded_after(cursor, audience),
             };
-            (bytes, sip.upto) = (bytes + text.len(), *last);
-            sip.texts.push(text);
+            (bytes, result.upto) = (bytes + text.len(), *last);
+            result.records.push(text);
         }
-        Ok(Sip { upto: upto.max(place), is_all: true, ..sip })
+        Ok(FeedRead { upto: upto.max(cursor), is_caught_up: true, ..result })
     }
 }
 
 impl Shared {
     /// Returns whether the window covers, or will cover, the events after a cursor.
-    fn reaches(&self, place: Place) -> bool {
-        self.window.read().reach.is_none_or(|(since, _)| since <= place)
+    fn covers(&self, cursor: EventCursor) -> bool {
+        self.window.read().range.is_none_or(|(since, _)| since <= cursor)
     }
 
-    fn take_in(&self, handle: &Handle, piece: Piece) {
-        let Piece { happenings, upto, since } = piece;
-        let is_news = !happenings.is_empty();
-        let mut told = tell(handle, happenings).into_iter();
+    fn append_page(&self, handle: &Handle, page: EventPage) {
+        let EventPage { events: records, upto, since } = page;
+        let has_events = !records.is_empty();
+        let mut events = enrich(handle, records).into_iter();
         {
             let mut window = self.window.write();
-            while told.len() > 0 {
-                let batch = Batch::new(told.by_ref().take(BATCH_EVENTS_MAX).collect());
-                window.batches.push_back((batch.reach(), batch));
-                if let Some(older) = window.batches.len().checked_sub(TEXTS_MAX + 1) {
-                    window.batches[older].1.forget_texts();
+            while events.len() > 0 {
+                let batch = Batch::new(events.by_ref().take(BATCH_EVENTS_MAX).collect());
+                window.batches.push_back((batch.cursor_range(), batch));
+                if let Some(older) = window.batches.len().checked_sub(CACHED_BATCHES_MAX + 1) {
+                    window.batches[older].1.evict_cache();
                 }
             }
             while window.batches.front().is_some_and(|((_, last), _)| *last <= since) {
                 window.batches.pop_front();
             }
-            window.reach = Some((since, upto));
+            window.range = Some((since, upto));
         }
-        if is_news {
-            self.moved.send_replace(());
+        if has_events {
+            self.changed.send_replace(());
         }
     }
 
     /// Clears the window after a gap in the history, such as a snapshot install.
-    fn begin_anew(&self) {
+    fn reset(&self) {
         *self.window.write() = Window::default();
     }
 }
 
 /// Follows the history until the last subscriber leaves.
-async fn read(handle: Handle, shared: Arc<Shared>) {
+async fn follow_history(handle: Handle, shared: Arc<Shared>) {
     loop {
-        let last = shared.window.read().reach.map(|(_, upto)| upto);
-        match handle.happened_after(last) {
-            Ok(piece) => {
-                let (upto, is_all) = (piece.upto, piece.upto == Place::behind(piece.upto.index));
-                shared.take_in(&handle, piece);
-                if is_all {
+        let last = shared.window.read().range.map(|(_, upto)| upto);
+        match handle.events_after(last) {
+            Ok(page) => {
+                let (upto, is_caught_up) =
+                    (page.upto, page.upto == EventCursor::end_of(page.upto.index));
+                shared.append_page(&handle, page);
+                if is_caught_up {
                     handle.applied_after(upto.index).await;
                 }
             }
-            Err(Forgotten) => {
-                shared.begin_anew();
-                let (applied, since) = handle.reach_of_history();
+            Err(CursorExpired) => {
+                shared.reset();
+                let (applied, since) = handle.history_range();
                 if since.is_none() {
                     handle.applied_after(applied).await;
                 }
             }
         }
-        tokio::time::sleep(REST).await;
+        tokio::time::sleep(POLL_PAUSE).await;
     }
 }
 
 /// Adds each framework's allocation to its events. That sums over many agents and needs a snapshot.
-fn tell(handle: &Handle, happenings: Vec<Happening>) -> Vec<Told> {
-    let mut image = None;
+fn enrich(handle: &Handle, records: Vec<EventRecord>) -> Vec<FeedEvent> {
+    let mut snapshot = None;
     let mut used = |event: &Event| match event {
         Event::FrameworkUpdated(framework) if !framework.agents.is_empty() => {
-            usage::allocated_by(image.get_or_insert_with(|| handle.image()), framework)
+            usage::allocated_by(snapshot.get_or_insert_with(|| handle.snapshot()), framework)
         }
         _ => Resources::new(),
     };
-    let told = happenings.into_iter().map(|Happening { record, operation }| {
+    let events = records.into_iter().map(|EventRecord { record, operation }| {
         let allocated = used(&record.event);
-        Told { record, operation, allocated }
+        FeedEvent { record, operation, allocated }
     });
-    told.collect()
+    events.collect()
 }

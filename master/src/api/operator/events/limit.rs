@@ -7,52 +7,52 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 /// The slots of all subscribers.
-pub(super) struct Seats {
+pub(super) struct SubscriberLimit {
     limit: usize,
-    taken: Mutex<Taken>,
+    active: Mutex<ActiveSlots>,
 }
 
 #[derive(Default)]
-struct Taken {
+struct ActiveSlots {
     next: u64,
     by_number: BTreeMap<u64, CancellationToken>,
 }
 
 /// A subscriber's slot, held until it is dropped or evicted.
-pub(super) struct Seat {
+pub(super) struct SubscriberSlot {
     number: u64,
-    pub(super) is_over: CancellationToken,
-    seats: Arc<Seats>,
+    pub(super) evicted: CancellationToken,
+    limit: Arc<SubscriberLimit>,
 }
 
-impl Seats {
+impl SubscriberLimit {
     pub(super) fn new(limit: usize) -> Arc<Self> {
-        Arc::new(Self { limit: limit.max(1), taken: Mutex::default() })
+        Arc::new(Self { limit: limit.max(1), active: Mutex::default() })
     }
 
-    pub(super) fn take(self: &Arc<Self>) -> Seat {
-        let mut taken = self.taken.lock();
-        let (number, is_over) = (taken.next, CancellationToken::new());
-        taken.next += 1;
-        while taken.by_number.len() >= self.limit {
-            let Some((_, oldest)) = taken.by_number.pop_first() else { break };
+    pub(super) fn acquire(self: &Arc<Self>) -> SubscriberSlot {
+        let mut active = self.active.lock();
+        let (number, evicted) = (active.next, CancellationToken::new());
+        active.next += 1;
+        while active.by_number.len() >= self.limit {
+            let Some((_, oldest)) = active.by_number.pop_first() else { break };
             oldest.cancel();
         }
-        taken.by_number.insert(number, is_over.clone());
-        Seat { number, is_over, seats: Arc::clone(self) }
+        active.by_number.insert(number, evicted.clone());
+        SubscriberSlot { number, evicted, limit: Arc::clone(self) }
     }
 }
 
-impl Seat {
+impl SubscriberSlot {
     /// Returns the current number of subscribers.
-    pub(super) fn among(&self) -> usize {
-        self.seats.taken.lock().by_number.len()
+    pub(super) fn subscriber_count(&self) -> usize {
+        self.limit.active.lock().by_number.len()
     }
 }
 
-impl Drop for Seat {
+impl Drop for SubscriberSlot {
     fn drop(&mut self) {
-        self.seats.taken.lock().by_number.remove(&self.number);
+        self.limit.active.lock().by_number.remove(&self.number);
     }
 }
 
@@ -61,15 +61,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_oldest_makes_room() {
-        let seats = Seats::new(2);
-        let (first, second) = (seats.take(), seats.take());
-        assert!(!first.is_over.is_cancelled());
-        let third = seats.take();
-        assert!(first.is_over.is_cancelled() && !second.is_over.is_cancelled());
-        assert_eq!(third.among(), 2, "an evicted subscriber does not count");
+    fn oldest_subscriber_is_evicted() {
+        let slots = SubscriberLimit::new(2);
+        let (first, second) = (slots.acquire(), slots.acquire());
+        assert!(!first.evicted.is_cancelled());
+        let third = slots.acquire();
+        assert!(first.evicted.is_cancelled() && !second.evicted.is_cancelled());
+        assert_eq!(third.subscriber_count(), 2, "an evicted subscriber does not count");
         drop((first, second));
-        let _fourth = seats.take();
-        assert!(!third.is_over.is_cancelled(), "a free slot is used first");
+        let _fourth = slots.acquire();
+        assert!(!third.evicted.is_cancelled(), "a free slot is used first");
     }
 }

@@ -23,88 +23,89 @@ use edge::media::Media;
 use crate::api::App;
 use crate::api::render::offers::Offers;
 use crate::api::render::{records, v1_state};
-use crate::api::request::Incoming;
-use crate::api::request::error::Failure;
+use crate::api::request::ApiRequest;
+use crate::api::request::error::ApiError;
 use crate::api::server::chunk_writer::Framing;
-use crate::history::Place;
+use crate::history::EventCursor;
 use crate::leader::{Consistency, Leadership};
 
-use self::cache::{Listener, Vocabulary};
+use self::cache::{EventSet, SubscriberProfile};
 pub(crate) use self::feed::Feed;
-pub(crate) use self::recent::{Brief, last};
-use self::stream::Opening;
+pub(crate) use self::recent::{EventSummary, latest};
+use self::stream::StreamParams;
 
 /// The query parameters of SUBSCRIBE.
-struct Asked {
-    vocabulary: Vocabulary,
-    begin: Begin,
+struct SubscribeOptions {
+    event_set: EventSet,
+    start: StartAt,
 }
 
 /// The starting point of a stream.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Begin {
+enum StartAt {
     /// Start with the full state.
     State,
     /// Resume after the client's cursor.
-    After(Place),
+    After(EventCursor),
     /// Send only new events: `?after=now`.
     Now,
 }
 
-impl Asked {
-    fn of(incoming: &Incoming) -> Result<Self, Failure> {
-        let query = incoming.query()?;
-        let vocabulary = match query.get("holdfast_events").map(String::as_str) {
-            None | Some("false") => Vocabulary::Mesos,
-            Some("true") => Vocabulary::Full,
+impl SubscribeOptions {
+    fn of(request: &ApiRequest) -> Result<Self, ApiError> {
+        let query = request.query()?;
+        let event_set = match query.get("holdfast_events").map(String::as_str) {
+            None | Some("false") => EventSet::Mesos,
+            Some("true") => EventSet::Full,
             Some(other) => {
-                return Err(Failure::bad_request(format!(
+                return Err(ApiError::bad_request(format!(
                     "Expecting 'holdfast_events' to be 'true' or 'false', found '{other}'"
                 )));
             }
         };
-        let begin = match query.get("after").map(String::as_str) {
-            None => Begin::State,
-            Some(_) if vocabulary == Vocabulary::Mesos => {
-                return Err(Failure::bad_request("Expecting 'holdfast_events=true' with 'after'"));
+        let start = match query.get("after").map(String::as_str) {
+            None => StartAt::State,
+            Some(_) if event_set == EventSet::Mesos => {
+                return Err(ApiError::bad_request("Expecting 'holdfast_events=true' with 'after'"));
             }
-            Some("now") => Begin::Now,
+            Some("now") => StartAt::Now,
             Some(text) => {
-                let malformed = |error| Failure::bad_request(format!("Malformed 'after': {error}"));
-                Begin::After(text.parse().map_err(malformed)?)
+                let malformed =
+                    |error| ApiError::bad_request(format!("Malformed 'after': {error}"));
+                StartAt::After(text.parse().map_err(malformed)?)
             }
         };
-        Ok(Self { vocabulary, begin })
+        Ok(Self { event_set, start })
     }
 }
 
 /// Opens the stream.
 pub(crate) async fn open(
     app: &App,
-    incoming: &Incoming,
+    request: &ApiRequest,
     media: Media,
-) -> Result<Response, Failure> {
-    let Asked { vocabulary, begin } = Asked::of(incoming)?;
-    let view = app.view(incoming, Consistency::Linearizable).await?;
+) -> Result<Response, ApiError> {
+    let SubscribeOptions { event_set, start } = SubscribeOptions::of(request)?;
+    let view = app.view(request, Consistency::Linearizable).await?;
     let Leadership::Leading { term } = view.leadership else {
-        return Err(app.not_here(incoming));
+        return Err(app.not_leader_error(request));
     };
-    let (framing, principal) = (Framing::of(incoming.head.version), incoming.principal.clone());
-    let from = match begin {
-        Begin::State | Begin::Now => Place::behind(view.applied),
-        Begin::After(place) => app.feed.admit(place)?,
+    let (framing, principal) = (Framing::of(request.head.version), request.principal.clone());
+    let from = match start {
+        StartAt::State | StartAt::Now => EventCursor::end_of(view.applied),
+        StartAt::After(cursor) => app.feed.check_cursor(cursor)?,
     };
-    let subscribed = encode::subscribed(from, vocabulary);
-    let first = match begin {
-        Begin::State => {
-            let source = Arc::new(app.source(incoming, view, Offers::now(app).await));
+    let subscribed = encode::subscribed(from, event_set);
+    let first = match start {
+        StartAt::State => {
+            let source = Arc::new(app.owned_context(request, view, Offers::fetch(app).await));
             v1_state::subscribed(&source, media, &subscribed).record().await
         }
-        Begin::After(_) | Begin::Now => records::frame(media, &subscribed),
+        StartAt::After(_) | StartAt::Now => records::frame(media, &subscribed),
     };
-    let opening = Opening {
+    let opening = StreamParams {
         from,
-        listener: Listener { media, vocabulary, framing, principal },
+        profile: SubscriberProfile { media, event_set, framing, principal },
         term,
         leadership: app.handle.leadership_changes(),
         config: Arc::clone(&app.config),

@@ -3,17 +3,17 @@
 use resources::set::Resources;
 use serde::Serialize;
 
-use super::cache::{Told, Vocabulary};
+use super::cache::{EventSet, FeedEvent};
 use super::encode;
 use crate::api::App;
 use crate::auth::Viewer;
 use crate::history::Event;
-use crate::leader::Happening;
+use crate::leader::EventRecord;
 use crate::state::operations::name;
 
 /// A one-line summary of an event.
 #[derive(Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct Brief {
+pub(crate) struct EventSummary {
     place: String,
     /// Wall time in seconds.
     time: u64,
@@ -25,21 +25,21 @@ pub(crate) struct Brief {
 }
 
 /// Returns the latest events that the caller may view, oldest first.
-pub(crate) fn last(app: &App, viewer: &Viewer<'_>, count: usize) -> Vec<Brief> {
+pub(crate) fn latest(app: &App, viewer: &Viewer<'_>, count: usize) -> Vec<EventSummary> {
     // Read twice as many: an operation also emits a resource event, which is dropped below.
-    let happenings = app.handle.happened_last(count * 2).into_iter();
-    let told = happenings.map(|Happening { record, operation }| Told {
+    let records = app.handle.recent_events(count * 2).into_iter();
+    let entry = records.map(|EventRecord { record, operation }| FeedEvent {
         record,
         operation,
         allocated: Resources::new(),
     });
-    let seen = told.filter(|told| encode::event(told, viewer, Vocabulary::Full).is_some());
-    let mut briefs: Vec<Brief> = seen.filter_map(|told| brief(&told)).collect();
-    briefs.split_off(briefs.len().saturating_sub(count))
+    let visible = entry.filter(|entry| encode::event(entry, viewer, EventSet::Full).is_some());
+    let mut summaries: Vec<EventSummary> = visible.filter_map(|entry| summarize(&entry)).collect();
+    summaries.split_off(summaries.len().saturating_sub(count))
 }
 
-fn brief(told: &Told) -> Option<Brief> {
-    let (kind, about, detail) = match &told.record.event {
+fn summarize(entry: &FeedEvent) -> Option<EventSummary> {
+    let (kind, about, detail) = match &entry.record.event {
         Event::TaskAdded(task, _) => {
             ("TASK_ADDED", task.task_id.to_string(), format!("on {}", task.agent_id))
         }
@@ -63,7 +63,7 @@ fn brief(told: &Told) -> Option<Brief> {
             ("FRAMEWORK_REMOVED", framework.id.to_string(), framework.info.name.to_string())
         }
         Event::OperationUpdated(id, state) => {
-            let record = told.operation.as_deref()?;
+            let record = entry.operation.as_deref()?;
             let detail = format!("{} {state} on {}", name(&record.operation), record.agent_id);
             ("OPERATION_UPDATED", id.to_string(), detail)
         }
@@ -73,8 +73,8 @@ fn brief(told: &Told) -> Option<Brief> {
             let kind = if is_volume { "VOLUME_UPDATED" } else { "RESERVATION_UPDATED" };
             (kind, agent_id.to_string(), format!("-{resource}"))
         }
-        Event::Safeguarded(what) => {
-            ("VOLUMES_SAFEGUARDED", what.agent_id.to_string(), what.to_string())
+        Event::Safeguarded(safeguard) => {
+            ("VOLUMES_SAFEGUARDED", safeguard.agent_id.to_string(), safeguard.to_string())
         }
         Event::Expiring(warning) => {
             let detail = format!("in {:?} on {}", warning.left, warning.agent_id);
@@ -85,6 +85,6 @@ fn brief(told: &Told) -> Option<Brief> {
             ("QUOTA_UPDATED", role.to_string(), detail.to_owned())
         }
     };
-    let time = told.record.at.as_nanos() / 1_000_000_000;
-    Some(Brief { place: told.record.place.to_string(), time, kind, about, detail })
+    let time = entry.record.at.as_nanos() / 1_000_000_000;
+    Some(EventSummary { place: entry.record.cursor.to_string(), time, kind, about, detail })
 }

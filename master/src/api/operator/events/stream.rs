@@ -12,25 +12,25 @@ use resources::types::id::Term;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::cache::Listener;
+use super::cache::SubscriberProfile;
 use super::encode::{self, HEARTBEAT_SECONDS};
-use super::feed::{Feed, Live, Sip};
-use super::limit::Seat;
+use super::feed::{Feed, FeedRead, LiveWindow};
+use super::limit::SubscriberSlot;
 use crate::api::render::records;
 use crate::config::Config;
-use crate::history::Place;
+use crate::history::EventCursor;
 use crate::leader::Leadership;
 
 /// The pause of a caught-up stream, per subscriber: about twice the cost of waking a stream and
 /// writing to it. Streams pause independently. If they woke together, the last would wait for the
 /// pause and for all the others.
-const REST_EACH: Duration = Duration::from_micros(50);
+const PAUSE_PER_SUBSCRIBER: Duration = Duration::from_micros(50);
 
 /// The parameters of a new stream.
-pub(super) struct Opening {
+pub(super) struct StreamParams {
     /// The stream sends the events after this cursor.
-    pub(super) from: Place,
-    pub(super) listener: Listener,
+    pub(super) from: EventCursor,
+    pub(super) profile: SubscriberProfile,
     /// The leadership term that the stream belongs to.
     pub(super) term: Term,
     pub(super) leadership: watch::Receiver<Leadership>,
@@ -38,42 +38,42 @@ pub(super) struct Opening {
 }
 
 /// Builds the streaming response. `first` is the SUBSCRIBED record.
-pub(super) fn respond(feed: &Feed, first: Bytes, opening: Opening) -> Response {
-    let Listener { media, framing, .. } = opening.listener;
-    let later = stream::unfold(Subscriber::new(feed, opening), |mut subscriber| async move {
+pub(super) fn respond(feed: &Feed, first: Bytes, params: StreamParams) -> Response {
+    let SubscriberProfile { media, framing, .. } = params.profile;
+    let later = stream::unfold(Subscriber::new(feed, params), |mut subscriber| async move {
         Some((subscriber.next().await?, subscriber))
     });
-    let pieces = stream::iter([framing.around(first)]).chain(later).flat_map(stream::iter);
-    let mut response = framing.answer(pieces);
+    let pieces = stream::iter([framing.frame(first)]).chain(later).flat_map(stream::iter);
+    let mut response = framing.respond(pieces);
     response.headers_mut().insert(CONTENT_TYPE, media.header());
     response
 }
 
 struct Subscriber {
     /// Every event up to this cursor was sent or filtered out.
-    upto: Place,
+    upto: EventCursor,
     /// Whether the last read caught up with the window.
-    is_to_rest: bool,
-    listener: Listener,
+    should_pause: bool,
+    profile: SubscriberProfile,
     config: Arc<Config>,
-    live: Arc<Live>,
-    moves: watch::Receiver<()>,
+    live: Arc<LiveWindow>,
+    changes: watch::Receiver<()>,
     heartbeat_due: Instant,
     term: Term,
     leadership: watch::Receiver<Leadership>,
-    seat: Seat,
+    slot: SubscriberSlot,
 }
 
 impl Subscriber {
-    fn new(feed: &Feed, opening: Opening) -> Self {
-        let Opening { from, listener, term, leadership, config } = opening;
+    fn new(feed: &Feed, params: StreamParams) -> Self {
+        let StreamParams { from, profile, term, leadership, config } = params;
         let live = feed.join(from);
         Self {
             upto: from,
-            is_to_rest: false,
-            moves: live.moves(),
-            seat: feed.seats.take(),
-            listener,
+            should_pause: false,
+            changes: live.changes(),
+            slot: feed.limit.acquire(),
+            profile,
             config,
             live,
             // Send the first heartbeat immediately: clients wait for it.
@@ -85,30 +85,30 @@ impl Subscriber {
 
     /// Returns the next chunks, or `None` when the stream ends.
     async fn next(&mut self) -> Option<Vec<Bytes>> {
-        if std::mem::take(&mut self.is_to_rest) {
-            let streams = u32::try_from(self.seat.among()).unwrap_or(u32::MAX);
-            tokio::time::sleep(REST_EACH * streams).await;
+        if std::mem::take(&mut self.should_pause) {
+            let streams = u32::try_from(self.slot.subscriber_count()).unwrap_or(u32::MAX);
+            tokio::time::sleep(PAUSE_PER_SUBSCRIBER * streams).await;
         }
         while !self.is_over() {
             if Instant::now() >= self.heartbeat_due {
                 return Some(self.heartbeat());
             }
-            self.moves.borrow_and_update();
-            let sip = self.live.after(self.upto, &self.listener, &self.config.authorizer);
-            let Ok(Sip { texts, upto, is_all }) = sip else {
+            self.changes.borrow_and_update();
+            let read = self.live.after(self.upto, &self.profile, &self.config.authorizer);
+            let Ok(FeedRead { records, upto, is_caught_up }) = read else {
                 tracing::warn!(upto = %self.upto, "subscriber fell behind; closing its stream");
                 return None;
             };
             self.upto = upto;
-            if !texts.is_empty() {
-                self.is_to_rest = is_all;
-                return Some(texts);
+            if !records.is_empty() {
+                self.should_pause = is_caught_up;
+                return Some(records);
             }
             // All branches are cancel-safe: they only wait.
             tokio::select! {
-                _ = self.moves.changed() => {}
+                _ = self.changes.changed() => {}
                 _ = self.leadership.changed() => {}
-                () = self.seat.is_over.cancelled() => {}
+                () = self.slot.evicted.cancelled() => {}
                 () = tokio::time::sleep_until(self.heartbeat_due) => {}
             }
         }
@@ -117,14 +117,14 @@ impl Subscriber {
 
     fn heartbeat(&mut self) -> Vec<Bytes> {
         self.heartbeat_due = Instant::now() + Duration::from_secs(u64::from(HEARTBEAT_SECONDS));
-        let heartbeat = encode::heartbeat(self.upto, self.listener.vocabulary);
-        self.listener.framing.around(records::frame(self.listener.media, &heartbeat))
+        let heartbeat = encode::heartbeat(self.upto, self.profile.event_set);
+        self.profile.framing.frame(records::frame(self.profile.media, &heartbeat))
     }
 
     /// Returns whether the term has ended or the subscriber was evicted.
     fn is_over(&mut self) -> bool {
-        let is_led =
+        let is_leader =
             *self.leadership.borrow_and_update() == Leadership::Leading { term: self.term };
-        !is_led || self.leadership.has_changed().is_err() || self.seat.is_over.is_cancelled()
+        !is_leader || self.leadership.has_changed().is_err() || self.slot.evicted.is_cancelled()
     }
 }

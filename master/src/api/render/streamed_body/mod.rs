@@ -16,73 +16,73 @@ use http::HeaderValue;
 use http::header::CONTENT_TYPE;
 use tokio::task::JoinError;
 
-use self::pool::Press;
+use self::pool::RenderPool;
 
 /// The number of elements that fills a chunk.
-const PIECE_ELEMENTS: usize = 1_024;
+const CHUNK_ELEMENTS: usize = 1_024;
 /// The number of chunks rendered ahead of the socket. They keep the workers busy while the
 /// connection and the client wait for a CPU.
-const PIECES_AHEAD: usize = 8;
+const CHUNKS_AHEAD: usize = 8;
 
 /// A closure that appends bytes to the body.
 type Part = Box<dyn FnOnce(&mut Vec<u8>) + Send>;
 
 /// Parts that are rendered and sent together.
-type Piece = Vec<Part>;
+type Chunk = Vec<Part>;
 
 /// A section of the body.
 enum Section {
-    Piece(Piece),
+    Chunk(Chunk),
     /// A section whose content is still to be computed.
-    Later(Box<dyn FnOnce() -> Document + Send>),
+    Deferred(Box<dyn FnOnce() -> StreamedBody + Send>),
 }
 
 impl Section {
-    fn pieces(self) -> Vec<Piece> {
+    fn chunks(self) -> Vec<Chunk> {
         match self {
-            Self::Piece(piece) => vec![piece],
-            Self::Later(gather) => gather().sections().flat_map(Self::pieces).collect(),
+            Self::Chunk(chunk) => vec![chunk],
+            Self::Deferred(gather) => gather().sections().flat_map(Self::chunks).collect(),
         }
     }
 
     /// Like `chunks`, but starts a deferred section immediately on a blocking thread.
-    fn begin(self) -> impl Future<Output = Vec<Piece>> {
+    fn start(self) -> impl Future<Output = Vec<Chunk>> {
         match self {
-            Self::Piece(_) => Either::Left(future::ready(self.pieces())),
-            Self::Later(_) => Either::Right(elsewhere(|| self.pieces())),
+            Self::Chunk(_) => Either::Left(future::ready(self.chunks())),
+            Self::Deferred(_) => Either::Right(run_blocking(|| self.chunks())),
         }
     }
 }
 
 /// A response body made of lazily rendered chunks.
 #[derive(Default)]
-pub(crate) struct Document {
+pub(crate) struct StreamedBody {
     /// The completed sections.
     full: Vec<Section>,
     /// The open chunk. `elements` is its size.
-    last: Piece,
+    last: Chunk,
     elements: usize,
 }
 
 /// The separator between list elements.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Joined {
+pub(crate) enum Separator {
     /// A comma, as in JSON.
-    ByCommas,
+    Comma,
     /// No separator: each part is a complete message.
-    Plainly,
+    None,
 }
 
-impl Joined {
+impl Separator {
     /// Appends the separator that precedes the element at this index.
-    pub(crate) fn before(self, place: usize, out: &mut Vec<u8>) {
-        if self == Self::ByCommas && place > 0 {
+    pub(crate) fn write_before(self, index: usize, out: &mut Vec<u8>) {
+        if self == Self::Comma && index > 0 {
             out.push(b',');
         }
     }
 }
 
-impl Document {
+impl StreamedBody {
     /// Appends literal bytes.
     pub(crate) fn text(&mut self, text: impl Into<Bytes>) {
         let text = text.into();
@@ -97,46 +97,46 @@ impl Document {
     ) {
         self.last.push(Box::new(print));
         self.elements += elements;
-        if self.elements >= PIECE_ELEMENTS {
-            self.end_piece();
+        if self.elements >= CHUNK_ELEMENTS {
+            self.end_chunk();
         }
     }
 
     /// Appends a body that was built separately.
     pub(crate) fn append(&mut self, rest: Self) {
         if !rest.full.is_empty() {
-            self.end_piece();
+            self.end_chunk();
             self.full.extend(rest.full);
         }
         self.part(rest.elements, |out| rest.last.into_iter().for_each(|part| part(out)));
     }
 
     /// Appends a section that is expensive to build. Building starts when the response does.
-    pub(crate) fn later(&mut self, gather: impl FnOnce() -> Self + Send + 'static) {
-        self.end_piece();
-        self.full.push(Section::Later(Box::new(gather)));
+    pub(crate) fn defer(&mut self, gather: impl FnOnce() -> Self + Send + 'static) {
+        self.end_chunk();
+        self.full.push(Section::Deferred(Box::new(gather)));
     }
 
-    fn end_piece(&mut self) {
-        self.full.push(Section::Piece(std::mem::take(&mut self.last)));
+    fn end_chunk(&mut self) {
+        self.full.push(Section::Chunk(std::mem::take(&mut self.last)));
         self.elements = 0;
     }
 
     /// Returns the approximate cost of the body, in elements.
     pub(super) const fn elements(&self) -> usize {
-        self.full.len() * PIECE_ELEMENTS + self.elements
+        self.full.len() * CHUNK_ELEMENTS + self.elements
     }
 
     /// Builds the response. A small body is rendered immediately and gets a `Content-Length`.
     pub(crate) fn respond(self, content_type: HeaderValue) -> Response {
         let body = match self.full.is_empty() {
-            true => Body::from(self.whole()),
+            true => Body::from(self.into_bytes()),
             false => {
-                let begun: Vec<_> = self.sections().map(Section::begin).collect();
-                let pieces = stream::iter(begun).then(identity).flat_map(stream::iter);
-                let press = Arc::new(Press::default());
+                let begun: Vec<_> = self.sections().map(Section::start).collect();
+                let chunks = stream::iter(begun).then(identity).flat_map(stream::iter);
+                let pool = Arc::new(RenderPool::default());
                 Body::from_stream(
-                    pieces.map(move |piece| press.order(piece)).buffered(PIECES_AHEAD),
+                    chunks.map(move |chunk| pool.submit(chunk)).buffered(CHUNKS_AHEAD),
                 )
             }
         };
@@ -148,24 +148,24 @@ impl Document {
     /// Renders the body as one RecordIO record, which needs its length up front.
     pub(crate) async fn record(self) -> Bytes {
         let is_small = self.full.is_empty();
-        let make = move || proto::recordio::frame(&self.whole());
-        if is_small { make() } else { elsewhere(make).await }
+        let make = move || proto::recordio::frame(&self.into_bytes());
+        if is_small { make() } else { run_blocking(make).await }
     }
 
     /// Renders the whole body into one buffer.
-    pub(crate) fn whole(self) -> Vec<u8> {
+    pub(crate) fn into_bytes(self) -> Vec<u8> {
         let mut whole = Vec::new();
-        self.sections().flat_map(Section::pieces).flatten().for_each(|part| part(&mut whole));
+        self.sections().flat_map(Section::chunks).flatten().for_each(|part| part(&mut whole));
         whole
     }
 
     fn sections(self) -> impl Iterator<Item = Section> {
-        self.full.into_iter().chain([Section::Piece(self.last)])
+        self.full.into_iter().chain([Section::Chunk(self.last)])
     }
 }
 
 /// Starts a job on a blocking thread.
-fn elsewhere<T: Send + 'static>(
+fn run_blocking<T: Send + 'static>(
     make: impl FnOnce() -> T + Send + 'static,
 ) -> impl Future<Output = T> {
     let making = tokio::task::spawn_blocking(make);
@@ -188,60 +188,60 @@ mod tests {
 
     use super::*;
 
-    fn numbers(count: usize) -> Document {
-        let mut document = Document::default();
-        document.text("[");
-        for place in 0..count {
-            document.part(1, move |out| {
-                Joined::ByCommas.before(place, out);
-                out.extend_from_slice(place.to_string().as_bytes());
+    fn numbers(count: usize) -> StreamedBody {
+        let mut streamed = StreamedBody::default();
+        streamed.text("[");
+        for index in 0..count {
+            streamed.part(1, move |out| {
+                Separator::Comma.write_before(index, out);
+                out.extend_from_slice(index.to_string().as_bytes());
             });
         }
-        document.text("]");
-        document
+        streamed.text("]");
+        streamed
     }
 
     #[tokio::test]
-    async fn sections_are_gathered_side_by_side_and_sent_in_their_order() {
-        let (mut document, (done, is_done)) = (Document::default(), std::sync::mpsc::channel());
-        document.later(move || is_done.recv().map(|()| numbers(2)).unwrap());
-        document.later(move || done.send(()).map(|()| numbers(1)).unwrap());
-        document.text(".");
-        let sent = document.respond(HeaderValue::from_static("x/y")).into_body().collect().await;
+    async fn deferred_sections_run_in_parallel_and_keep_their_order() {
+        let (mut streamed, (done, is_done)) = (StreamedBody::default(), std::sync::mpsc::channel());
+        streamed.defer(move || is_done.recv().map(|()| numbers(2)).unwrap());
+        streamed.defer(move || done.send(()).map(|()| numbers(1)).unwrap());
+        streamed.text(".");
+        let sent = streamed.respond(HeaderValue::from_static("x/y")).into_body().collect().await;
         assert_eq!(sent.unwrap().to_bytes(), "[0,1][0].");
     }
 
     #[test]
-    fn a_reader_that_rests_holds_no_thread_and_few_pieces() {
+    fn idle_client_holds_no_thread_and_few_chunks() {
         let runtime = Builder::new_current_thread().max_blocking_threads(1).build().unwrap();
-        let (mut document, made) = (Document::default(), Arc::new(AtomicUsize::new(0)));
-        for _ in 0..3 * PIECES_AHEAD {
+        let (mut streamed, made) = (StreamedBody::default(), Arc::new(AtomicUsize::new(0)));
+        for _ in 0..3 * CHUNKS_AHEAD {
             let made = Arc::clone(&made);
-            document.part(PIECE_ELEMENTS, move |out| {
+            streamed.part(CHUNK_ELEMENTS, move |out| {
                 made.fetch_add(1, Ordering::SeqCst);
                 out.push(b'.');
             });
         }
         runtime.block_on(async {
-            let mut body = document.respond(HeaderValue::from_static("x/y")).into_body();
+            let mut body = streamed.respond(HeaderValue::from_static("x/y")).into_body();
             body.frame().await.unwrap().unwrap();
             // The only blocking thread runs this after all submitted chunks are rendered.
-            let made = elsewhere(move || made.load(Ordering::SeqCst)).await;
-            assert_eq!(made, PIECES_AHEAD);
-            assert_eq!(body.collect().await.unwrap().to_bytes().len(), 3 * PIECES_AHEAD - 1);
+            let made = run_blocking(move || made.load(Ordering::SeqCst)).await;
+            assert_eq!(made, CHUNKS_AHEAD);
+            assert_eq!(body.collect().await.unwrap().to_bytes().len(), 3 * CHUNKS_AHEAD - 1);
         });
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn pieces_come_in_their_order() {
-        for count in [0, 1, PIECE_ELEMENTS, PIECE_ELEMENTS + 1, 10 * PIECE_ELEMENTS + 7] {
+    async fn chunks_arrive_in_order() {
+        for count in [0, 1, CHUNK_ELEMENTS, CHUNK_ELEMENTS + 1, 10 * CHUNK_ELEMENTS + 7] {
             let expected: Vec<usize> = (0..count).collect();
             let response = numbers(count).respond(HeaderValue::from_static("x/y"));
             let is_whole = axum::body::HttpBody::size_hint(response.body()).exact().is_some();
-            assert_eq!(is_whole, count < PIECE_ELEMENTS, "{count}");
+            assert_eq!(is_whole, count < CHUNK_ELEMENTS, "{count}");
             let sent = response.into_body().collect().await.unwrap().to_bytes();
             assert_eq!(serde_json::from_slice::<Vec<usize>>(&sent).unwrap(), expected);
-            assert_eq!(numbers(count).whole(), sent);
+            assert_eq!(numbers(count).into_bytes(), sent);
         }
     }
 }

@@ -11,14 +11,14 @@ use axum::body::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use super::Piece;
+use super::Chunk;
 
 /// The initial buffer capacity, enough for most chunks. Growing to it would leave a freed block of
 /// each size in the thread's allocator cache.
-const PIECE_BYTES: usize = 1 << 20;
+const CHUNK_BYTES: usize = 1 << 20;
 /// Padding before a chunk. hyper copies the chunk to just after a short chunk header, and AMD Zen
 /// copies ten times slower when the destination's page offset is slightly above the source's.
-const LEAD_BYTES: usize = 256;
+const PADDING_BYTES: usize = 256;
 /// More threads would render faster than one connection can send.
 const THREADS_MAX: usize = 4;
 
@@ -28,7 +28,7 @@ static THREADS: LazyLock<usize> =
 
 /// The state shared by the workers of one response.
 #[derive(Default)]
-pub(super) struct Press {
+pub(super) struct RenderPool {
     work: Mutex<Work>,
     /// Buffers of sent chunks, for reuse.
     spare: Mutex<Vec<Vec<u8>>>,
@@ -36,41 +36,41 @@ pub(super) struct Press {
 
 #[derive(Default)]
 struct Work {
-    waiting: VecDeque<Order>,
+    waiting: VecDeque<Job>,
     /// The number of workers that will check `waiting` again before they exit.
     threads: usize,
 }
 
 /// A chunk and the channel for its bytes.
-type Order = (Piece, oneshot::Sender<Bytes>);
+type Job = (Chunk, oneshot::Sender<Bytes>);
 
-impl Press {
+impl RenderPool {
     /// Queues a chunk for rendering. Chunks start in submission order.
-    pub(super) fn order(self: &Arc<Self>, piece: Piece) -> oneshot::Receiver<Bytes> {
-        let (done, made) = oneshot::channel();
+    pub(super) fn submit(self: &Arc<Self>, chunk: Chunk) -> oneshot::Receiver<Bytes> {
+        let (done, rendered) = oneshot::channel();
         let mut work = self.work.lock();
-        work.waiting.push_back((piece, done));
+        work.waiting.push_back((chunk, done));
         if work.threads < *THREADS {
             work.threads += 1;
             drop(work);
-            let press = Arc::clone(self);
-            tokio::task::spawn_blocking(move || press.run());
+            let pool = Arc::clone(self);
+            tokio::task::spawn_blocking(move || pool.run());
         }
-        made
+        rendered
     }
 
     fn run(self: Arc<Self>) {
-        while let Some((piece, done)) = self.next_or_end() {
+        while let Some((chunk, done)) = self.next_or_end() {
             let mut bytes =
-                self.spare.lock().pop().unwrap_or_else(|| Vec::with_capacity(PIECE_BYTES));
-            bytes.resize(LEAD_BYTES, 0);
-            piece.into_iter().for_each(|part| part(&mut bytes));
+                self.spare.lock().pop().unwrap_or_else(|| Vec::with_capacity(CHUNK_BYTES));
+            bytes.resize(PADDING_BYTES, 0);
+            chunk.into_iter().for_each(|part| part(&mut bytes));
             // The client may have disconnected.
-            let _ = done.send(Bytes::from_owner(Made(bytes, Arc::clone(&self))));
+            let _ = done.send(Bytes::from_owner(RenderedChunk(bytes, Arc::clone(&self))));
         }
     }
 
-    fn next_or_end(&self) -> Option<Order> {
+    fn next_or_end(&self) -> Option<Job> {
         let mut work = self.work.lock();
         let next = work.waiting.pop_front();
         if next.is_none() {
@@ -81,15 +81,15 @@ impl Press {
 }
 
 /// A rendered chunk. Its buffer returns to the pool on drop.
-struct Made(Vec<u8>, Arc<Press>);
+struct RenderedChunk(Vec<u8>, Arc<RenderPool>);
 
-impl AsRef<[u8]> for Made {
+impl AsRef<[u8]> for RenderedChunk {
     fn as_ref(&self) -> &[u8] {
-        &self.0[LEAD_BYTES..]
+        &self.0[PADDING_BYTES..]
     }
 }
 
-impl Drop for Made {
+impl Drop for RenderedChunk {
     fn drop(&mut self) {
         self.1.spare.lock().push(std::mem::take(&mut self.0));
     }

@@ -5,11 +5,11 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::{Summary, stored_info};
-use crate::api::render::usage::Running;
+use crate::api::render::usage::RunningExecutor;
 
 /// An executor.
 #[derive(Debug, Serialize)]
-pub(crate) struct ExecutorShape<'a> {
+pub(crate) struct ExecutorJson<'a> {
     executor_id: &'a str,
     name: String,
     framework_id: &'a str,
@@ -24,9 +24,9 @@ pub(crate) struct ExecutorShape<'a> {
     slave_id: &'a str,
 }
 
-impl<'a> ExecutorShape<'a> {
-    pub(crate) fn of(running: &Running<'a>) -> Self {
-        let Running { agent_id, name, executor } = *running;
+impl<'a> ExecutorJson<'a> {
+    pub(crate) fn of(running: &RunningExecutor<'a>) -> Self {
+        let RunningExecutor { agent_id, name, executor } = *running;
         let info = stored_info::executor(executor);
         let kind = info.r#type.and_then(|kind| v1::executor_info::Type::try_from(kind).ok());
         Self {

@@ -6,16 +6,16 @@ use resources::set::Resources;
 use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
 
-use super::executor::ExecutorShape;
+use super::executor::ExecutorJson;
 use super::{Summary, lazily, seconds, stored_info};
-use crate::api::render::read_context::Picture;
+use crate::api::render::read_context::ReadContext;
 use crate::api::render::usage::Usage;
 use crate::leader::types::scheduler::Offer;
 use crate::state::frameworks::Framework;
 
 /// Whether a framework is registered or removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Standing {
+pub(crate) enum FrameworkState {
     /// The framework is registered.
     Live,
     /// The framework was removed.
@@ -24,26 +24,26 @@ pub(crate) enum Standing {
 
 /// A framework without its tasks, which are streamed separately.
 #[derive(Clone, Copy)]
-pub(crate) struct FrameworkShape<'a> {
-    pub(crate) picture: Picture<'a>,
+pub(crate) struct FrameworkJson<'a> {
+    pub(crate) context: ReadContext<'a>,
     pub(crate) usage: &'a Usage<'a>,
     pub(crate) framework: &'a Framework,
-    pub(crate) standing: Standing,
+    pub(crate) state: FrameworkState,
 }
 
-impl Serialize for FrameworkShape<'_> {
+impl Serialize for FrameworkJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(None)?;
-        self.head(&mut map)?;
-        self.further(&mut map)?;
+        self.write_fields(&mut map)?;
+        self.write_lists(&mut map)?;
         map.end()
     }
 }
 
-impl<'a> FrameworkShape<'a> {
-    fn head<M: SerializeMap>(&self, map: &mut M) -> Result<(), M::Error> {
-        let offered = self.brief(map)?;
-        self.facts(map)?;
+impl<'a> FrameworkJson<'a> {
+    fn write_fields<M: SerializeMap>(&self, map: &mut M) -> Result<(), M::Error> {
+        let offered = self.write_summary(map)?;
+        self.write_details(map)?;
         let everything = self.used().chain(offered.iter());
         map.serialize_entry("resources", &Summary::of(everything))
     }
@@ -54,15 +54,18 @@ impl<'a> FrameworkShape<'a> {
 
     /// Returns whether the scheduler is subscribed.
     fn is_connected(&self) -> bool {
-        self.standing == Standing::Live && self.framework.is_subscribed()
+        self.state == FrameworkState::Live && self.framework.is_subscribed()
     }
 
     /// Writes the fields shared with `/state-summary` and returns the offered resources.
-    pub(crate) fn brief<M: SerializeMap>(&self, map: &mut M) -> Result<Resources, M::Error> {
+    pub(crate) fn write_summary<M: SerializeMap>(
+        &self,
+        map: &mut M,
+    ) -> Result<Resources, M::Error> {
         let framework = self.framework;
-        let given = stored_info::framework(framework);
+        let stored = stored_info::framework(framework);
         let mut offered = Resources::new();
-        let offers = self.picture.offers.to(&framework.id);
+        let offers = self.context.offers.for_framework(&framework.id);
         offers.for_each(|offer| offered.add_all(&offer.resources));
         map.serialize_entry("id", &framework.id)?;
         map.serialize_entry("name", &framework.info.name)?;
@@ -70,7 +73,7 @@ impl<'a> FrameworkShape<'a> {
         map.serialize_entry("offered_resources", &Summary::of(offered.iter()))?;
         map.serialize_entry("capabilities", &framework.info.capabilities)?;
         map.serialize_entry("hostname", &framework.info.hostname)?;
-        map.serialize_entry("webui_url", &given.webui_url.unwrap_or_default())?;
+        map.serialize_entry("webui_url", &stored.webui_url.unwrap_or_default())?;
         map.serialize_entry("active", &self.is_connected())?;
         map.serialize_entry("connected", &self.is_connected())?;
         // Frameworks are replicated, so none is ever recovered from agents.
@@ -78,12 +81,12 @@ impl<'a> FrameworkShape<'a> {
         Ok(offered)
     }
 
-    fn facts<M: SerializeMap>(&self, map: &mut M) -> Result<(), M::Error> {
+    fn write_details<M: SerializeMap>(&self, map: &mut M) -> Result<(), M::Error> {
         let framework = self.framework;
         let info = &framework.info;
-        let ended = match self.standing {
-            Standing::Live => None,
-            Standing::Completed => framework.removed_at,
+        let ended = match self.state {
+            FrameworkState::Live => None,
+            FrameworkState::Completed => framework.removed_at,
         };
         map.serialize_entry("user", &info.user)?;
         map.serialize_entry("failover_timeout", &info.failover_timeout.as_secs_f64())?;
@@ -109,18 +112,18 @@ impl<'a> FrameworkShape<'a> {
         Ok(())
     }
 
-    fn further<M: SerializeMap>(&self, map: &mut M) -> Result<(), M::Error> {
-        let (picture, framework) = (&self.picture, self.framework);
-        let offers = || picture.offers.to(&framework.id).map(OfferShape::of);
+    fn write_lists<M: SerializeMap>(&self, map: &mut M) -> Result<(), M::Error> {
+        let (context, framework) = (&self.context, self.framework);
+        let offers = || context.offers.for_framework(&framework.id).map(OfferJson::of);
         map.serialize_entry("offers", &lazily(offers))?;
-        let executors = || picture.executors(framework, self.usage).map(ExecutorShape::of);
+        let executors = || context.executors(framework, self.usage).map(ExecutorJson::of);
         map.serialize_entry("executors", &lazily(executors))
     }
 }
 
 /// An outstanding offer.
 #[derive(Debug, Serialize)]
-struct OfferShape<'a> {
+struct OfferJson<'a> {
     id: &'a str,
     framework_id: &'a str,
     allocation_info: Allocation<'a>,
@@ -133,7 +136,7 @@ struct Allocation<'a> {
     role: &'a str,
 }
 
-impl<'a> OfferShape<'a> {
+impl<'a> OfferJson<'a> {
     fn of(offer: &'a Offer) -> Self {
         Self {
             id: offer.offer_id.as_str(),

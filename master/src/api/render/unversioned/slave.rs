@@ -9,7 +9,7 @@ use resources::types::id::AgentId;
 use serde::Serialize;
 
 use super::{Amount, Summary, forms, pid, seconds};
-use crate::api::render::read_context::Picture;
+use crate::api::render::read_context::ReadContext;
 use crate::api::render::usage;
 use crate::api::render::version::AGENT_CAPABILITIES;
 use crate::state::agents::Agent;
@@ -94,11 +94,11 @@ pub(crate) struct RecoveredSlave<'a> {
 impl<'a> Slave<'a> {
     /// Builds the object. Totals are the same for every caller; reservations of roles that the
     /// caller may not view are omitted.
-    pub(crate) fn of(picture: &Picture<'a>, agent: &'a Agent, detail: Detail) -> Self {
-        let viewer = &picture.viewer;
+    pub(crate) fn of(context: &ReadContext<'a>, agent: &'a Agent, detail: Detail) -> Self {
+        let viewer = &context.viewer;
         let total = &agent.total;
         let mut reserved = total.reservations();
-        reserved.retain(|role, _| viewer.sees_role(role.as_str()));
+        reserved.retain(|role, _| viewer.can_view_role(role.as_str()));
         let summary = |resources: &Resources| Summary::of(resources.iter()).into_owned();
         Self {
             id: &agent.id,
@@ -109,7 +109,7 @@ impl<'a> Slave<'a> {
             attributes: attributes(&agent.info.attributes),
             registered_time: seconds(agent.registered_at),
             reregistered_time: agent.reregistered_at.map(seconds),
-            active: picture.is_active(agent),
+            active: context.is_active(agent),
             deactivated: !agent.activation.is_active(),
             drain_info: DrainInfo::of(&agent.activation),
             estimated_drain_start_time_seconds: agent
@@ -120,7 +120,7 @@ impl<'a> Slave<'a> {
             capabilities: AGENT_CAPABILITIES,
             resources: Summary::of(total.iter()),
             used_resources: Summary::of(agent.used.iter()),
-            offered_resources: summary(&picture.offers.on(&agent.id)),
+            offered_resources: summary(&context.offers.offered_on(&agent.id)),
             reserved_resources: reserved
                 .iter()
                 .map(|(role, resources)| (role.to_string(), summary(resources)))
@@ -136,7 +136,7 @@ impl<'a> Slave<'a> {
                 unreserved_resources_full: forms(&total.unreserved()),
                 used_resources_full: forms(&viewer.visible(&usage::allocated(agent))),
                 offered_resources_full: forms(
-                    &viewer.visible(&picture.offers.allocated_on(&agent.id)),
+                    &viewer.visible(&context.offers.allocated_on(&agent.id)),
                 ),
             }),
         }

@@ -1,7 +1,7 @@
 //! Decodes the framework, task and executor messages that the state stores as raw protobuf.
 
 use prost::{Message as _, Name};
-use proto::convert::render::GivenTask;
+use proto::convert::render::EncodedTask;
 use proto::mesos::v1;
 use serde_json::Value;
 
@@ -9,8 +9,8 @@ use crate::state::frameworks::Framework;
 use crate::state::frameworks::tasks::{Executor, Task};
 
 /// Returns the displayed fields of a task's `TaskInfo`.
-pub(crate) fn task(task: &Task) -> GivenTask<'_> {
-    GivenTask::of(task.info.as_bytes())
+pub(crate) fn task(task: &Task) -> EncodedTask<'_> {
+    EncodedTask::of(task.info.as_bytes())
 }
 
 /// Decodes an executor's `ExecutorInfo`.

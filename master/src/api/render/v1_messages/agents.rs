@@ -1,34 +1,34 @@
 //! The agents of GET_AGENTS, with their total, allocated and offered resources.
 
-use proto::convert::render::{ShownAgent, ShownAgentInfo};
+use proto::convert::render::{RenderedAgent, RenderedAgentInfo};
 use proto::mesos::v1;
 use resources::set::Resources;
 use resources::types::role::Role;
 
-use crate::api::render::read_context::Picture;
+use crate::api::render::read_context::ReadContext;
 use crate::api::render::{unversioned, usage, version};
 use crate::auth::Viewer;
 use crate::state::agents::Agent;
 use crate::state::agents::activation::Activation;
 
-pub(crate) fn agent<'a>(picture: &Picture<'a>, agent: &'a Agent) -> ShownAgent<'a> {
-    let offers = picture.offers.of_agent(&agent.id);
-    ShownAgent {
-        active: picture.is_active(agent),
-        offered: visible(offers.map(|offer| (&offer.role, &offer.resources)), &picture.viewer),
-        ..by_itself(agent, &picture.viewer)
+pub(crate) fn agent<'a>(context: &ReadContext<'a>, agent: &'a Agent) -> RenderedAgent<'a> {
+    let offers = context.offers.for_agent(&agent.id);
+    RenderedAgent {
+        active: context.is_active(agent),
+        offered: visible(offers.map(|offer| (&offer.role, &offer.resources)), &context.viewer),
+        ..from_state(agent, &context.viewer)
     }
 }
 
 /// Converts an agent from replicated state only, without the leader's connections and offers.
-pub(crate) fn by_itself<'a>(agent: &'a Agent, viewer: &Viewer<'_>) -> ShownAgent<'a> {
-    ShownAgent {
+pub(crate) fn from_state<'a>(agent: &'a Agent, viewer: &Viewer<'_>) -> RenderedAgent<'a> {
+    RenderedAgent {
         info: info(agent, viewer),
-        active: agent.presence.is_here() && agent.activation.is_active(),
+        active: agent.presence.is_present() && agent.activation.is_active(),
         pid: unversioned::pid(agent),
         registered_at: agent.registered_at,
         reregistered_at: agent.reregistered_at,
-        total: agent.total.iter().filter(|resource| viewer.sees(resource)).collect(),
+        total: agent.total.iter().filter(|resource| viewer.can_view(resource)).collect(),
         allocated: visible(agent.used_by.iter().map(|((_, role), used)| (role, used)), viewer),
         offered: Vec::new(),
         capabilities: version::AGENT_CAPABILITIES_V1,
@@ -43,7 +43,7 @@ fn visible<'a>(
     shares: impl Iterator<Item = (&'a Role, &'a Resources)>,
     viewer: &Viewer<'_>,
 ) -> Vec<(&'a Role, Resources)> {
-    let sums = usage::by_role(shares.filter(|(role, _)| viewer.sees_role(role.as_str())));
+    let sums = usage::by_role(shares.filter(|(role, _)| viewer.can_view_role(role.as_str())));
     sums.into_iter().map(|(role, sum)| (role, viewer.visible(&sum))).collect()
 }
 
@@ -61,7 +61,7 @@ pub(crate) fn drain_info(agent: &Agent) -> Option<v1::DrainInfo> {
     Some(v1::DrainInfo { state: state.into(), config })
 }
 
-pub(crate) fn info<'a>(agent: &'a Agent, viewer: &Viewer<'_>) -> ShownAgentInfo<'a> {
-    let declared = agent.info.resources.iter().filter(|resource| viewer.sees(resource));
-    ShownAgentInfo { id: &agent.id, given: &agent.info, resources: declared.collect() }
+pub(crate) fn info<'a>(agent: &'a Agent, viewer: &Viewer<'_>) -> RenderedAgentInfo<'a> {
+    let declared = agent.info.resources.iter().filter(|resource| viewer.can_view(resource));
+    RenderedAgentInfo { id: &agent.id, declared: &agent.info, resources: declared.collect() }
 }

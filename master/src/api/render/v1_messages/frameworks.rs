@@ -9,47 +9,49 @@ use resources::format::wire::Format;
 use resources::set::Resources;
 
 use super::{agent_id, framework_id, time, to_wire};
-use crate::api::render::read_context::Picture;
+use crate::api::render::read_context::ReadContext;
 use crate::api::render::unversioned;
-use crate::api::render::unversioned::framework::Standing;
+use crate::api::render::unversioned::framework::FrameworkState;
 use crate::api::render::unversioned::stored_info;
-use crate::api::render::usage::{Running, Usage, allocated_to};
+use crate::api::render::usage::{RunningExecutor, Usage, allocated_to};
 use crate::leader::types::scheduler::Offer;
 use crate::state::frameworks::Framework;
 
-pub(crate) fn get(picture: &Picture<'_>, usage: &Usage<'_>) -> GetFrameworks {
-    let message = |framework, standing| self::framework(picture, usage, framework, standing);
-    let live = picture.frameworks().map(|framework| message(framework, Standing::Live));
-    let completed = picture.completed_frameworks();
+pub(crate) fn get(context: &ReadContext<'_>, usage: &Usage<'_>) -> GetFrameworks {
+    let message = |framework, state| self::framework(context, usage, framework, state);
+    let live = context.frameworks().map(|framework| message(framework, FrameworkState::Live));
+    let completed = context.completed_frameworks();
     GetFrameworks {
         frameworks: live.collect(),
-        completed_frameworks: completed.map(|ended| message(ended, Standing::Completed)).collect(),
+        completed_frameworks: completed
+            .map(|ended| message(ended, FrameworkState::Completed))
+            .collect(),
         ..GetFrameworks::default()
     }
 }
 
 fn framework(
-    picture: &Picture<'_>,
+    context: &ReadContext<'_>,
     usage: &Usage<'_>,
     framework: &Framework,
-    standing: Standing,
+    state: FrameworkState,
 ) -> get_frameworks::Framework {
-    let offers = || picture.offers.to(&framework.id);
-    let allocated = picture.viewer.visible(&usage.allocated(&framework.id));
+    let offers = || context.offers.for_framework(&framework.id);
+    let allocated = context.viewer.visible(&usage.allocated(&framework.id));
     get_frameworks::Framework {
         offers: offers().map(offer).collect(),
         offered_resources: offers().flat_map(offer_resources).collect(),
-        ..by_itself(framework, &allocated, standing)
+        ..from_state(framework, &allocated, state)
     }
 }
 
 /// Converts a framework from replicated state only, without the leader's offers.
-pub(crate) fn by_itself(
+pub(crate) fn from_state(
     framework: &Framework,
     allocated: &Resources,
-    standing: Standing,
+    state: FrameworkState,
 ) -> get_frameworks::Framework {
-    let is_live = standing == Standing::Live;
+    let is_live = state == FrameworkState::Live;
     let connected = is_live && framework.is_subscribed();
     get_frameworks::Framework {
         framework_info: info(framework),
@@ -107,13 +109,13 @@ fn offer(offer: &Offer) -> v1::Offer {
 }
 
 /// Returns the executors of all registered frameworks.
-pub(crate) fn get_executors(picture: &Picture<'_>, usage: &Usage<'_>) -> GetExecutors {
-    let all = picture.frameworks().flat_map(|framework| picture.executors(framework, usage));
+pub(crate) fn get_executors(context: &ReadContext<'_>, usage: &Usage<'_>) -> GetExecutors {
+    let all = context.frameworks().flat_map(|framework| context.executors(framework, usage));
     GetExecutors { executors: all.map(executor).collect(), ..GetExecutors::default() }
 }
 
-fn executor(running: &Running<'_>) -> get_executors::Executor {
-    let Running { agent_id, name, executor } = running;
+fn executor(running: &RunningExecutor<'_>) -> get_executors::Executor {
+    let RunningExecutor { agent_id, name, executor } = running;
     let own = executor.info.resources.iter();
     let resources: Vec<_> =
         own.map(|resource| unversioned::allocated(resource, &executor.role)).collect();

@@ -23,13 +23,13 @@ use resources::set::Resources;
 use resources::types::id::{AgentId, ClusterId, FrameworkId, MasterId};
 use resources::types::time::Timestamp;
 
-use super::read_context::Picture;
+use super::read_context::ReadContext;
 use super::roles::Roles;
 use super::usage::Usage;
 use super::{unversioned, version};
 use crate::config::{self, Config};
 use crate::leader::View;
-use crate::leader::types::scheduler::InverseAnswer;
+use crate::leader::types::scheduler::InverseOfferResponse;
 use crate::metrics::Sample;
 
 fn of(kind: Type) -> Response {
@@ -122,20 +122,20 @@ pub(crate) fn master(view: &View, config: &Config) -> Response {
     Response { get_master: Some(get_master), ..of(Type::GetMaster) }
 }
 
-pub(crate) fn frameworks(picture: &Picture<'_>) -> Response {
-    let usage = Usage::of(&picture.view.state);
-    let get_frameworks = Some(frameworks::get(picture, &usage));
+pub(crate) fn frameworks(context: &ReadContext<'_>) -> Response {
+    let usage = Usage::of(&context.view.state);
+    let get_frameworks = Some(frameworks::get(context, &usage));
     Response { get_frameworks, ..of(Type::GetFrameworks) }
 }
 
-pub(crate) fn executors(picture: &Picture<'_>) -> Response {
-    let usage = Usage::of(&picture.view.state);
-    let get_executors = Some(frameworks::get_executors(picture, &usage));
+pub(crate) fn executors(context: &ReadContext<'_>) -> Response {
+    let usage = Usage::of(&context.view.state);
+    let get_executors = Some(frameworks::get_executors(context, &usage));
     Response { get_executors, ..of(Type::GetExecutors) }
 }
 
-pub(crate) fn operations(picture: &Picture<'_>) -> Response {
-    Response { get_operations: Some(operations::get(picture)), ..of(Type::GetOperations) }
+pub(crate) fn operations(context: &ReadContext<'_>) -> Response {
+    Response { get_operations: Some(operations::get(context)), ..of(Type::GetOperations) }
 }
 
 pub(crate) fn roles(roles: &Roles<'_>) -> Response {
@@ -148,29 +148,32 @@ pub(crate) fn roles(roles: &Roles<'_>) -> Response {
     Response { get_roles: Some(GetRoles { roles: roles.collect() }), ..of(Type::GetRoles) }
 }
 
-pub(crate) fn quota(picture: &Picture<'_>) -> Response {
-    let get_quota = GetQuota { status: crate::api::operator::quota::status(picture) };
+pub(crate) fn quota(context: &ReadContext<'_>) -> Response {
+    let get_quota = GetQuota { status: crate::api::operator::quota::status(context) };
     Response { get_quota: Some(get_quota), ..of(Type::GetQuota) }
 }
 
-pub(crate) fn maintenance_schedule(picture: &Picture<'_>) -> Response {
-    let schedule = crate::api::operator::maintenance::schedule(picture);
+pub(crate) fn maintenance_schedule(context: &ReadContext<'_>) -> Response {
+    let schedule = crate::api::operator::maintenance::schedule(context);
     Response {
         get_maintenance_schedule: Some(GetMaintenanceSchedule { schedule }),
         ..of(Type::GetMaintenanceSchedule)
     }
 }
 
-pub(crate) fn maintenance_status(picture: &Picture<'_>, answers: &[InverseAnswer]) -> Response {
-    let status = crate::api::operator::maintenance::status(picture, answers);
+pub(crate) fn maintenance_status(
+    context: &ReadContext<'_>,
+    answers: &[InverseOfferResponse],
+) -> Response {
+    let status = crate::api::operator::maintenance::status(context, answers);
     Response {
         get_maintenance_status: Some(GetMaintenanceStatus { status }),
         ..of(Type::GetMaintenanceStatus)
     }
 }
 
-pub(crate) fn weights(picture: &Picture<'_>) -> Response {
-    let get_weights = GetWeights { weight_infos: crate::api::operator::weights::infos(picture) };
+pub(crate) fn weights(context: &ReadContext<'_>) -> Response {
+    let get_weights = GetWeights { weight_infos: crate::api::operator::weights::infos(context) };
     Response { get_weights: Some(get_weights), ..of(Type::GetWeights) }
 }
 

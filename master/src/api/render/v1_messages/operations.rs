@@ -8,21 +8,21 @@ use resources::format::wire::Format;
 use resources::types::id::OperationId;
 
 use super::{agent_id, framework_id};
-use crate::api::render::read_context::Picture;
+use crate::api::render::read_context::ReadContext;
 use crate::state::operations::{OperationRecord, OperationState};
 
-pub(super) fn get(picture: &Picture<'_>) -> GetOperations {
-    let (state, viewer) = (&picture.view.state, &picture.viewer);
+pub(super) fn get(context: &ReadContext<'_>) -> GetOperations {
+    let (state, viewer) = (&context.view.state, &context.viewer);
     let listed = state
         .operations()
-        .filter(|record| is_listed(record) && viewer.sees_operation(&record.operation));
+        .filter(|record| is_listed(record) && viewer.can_view_operation(&record.operation));
     GetOperations { operations: listed.map(operation).collect() }
 }
 
 /// Returns whether GET_OPERATIONS lists an operation. Finished ones without a framework-chosen id
 /// are found only in `/api/v1/operations`.
 fn is_listed(record: &OperationRecord) -> bool {
-    !record.is_settled() || (record.own_id.is_some() && !record.is_acknowledged)
+    !record.is_settled() || (record.framework_operation_id.is_some() && !record.is_acknowledged)
 }
 
 /// Converts an operation with its status.
@@ -35,7 +35,7 @@ pub(crate) fn operation(record: &OperationRecord) -> Operation {
         OperationState::GoneByOperator => v1::OperationState::OperationGoneByOperator,
     };
     let id = |id: &OperationId| v1::OperationId { value: id.to_string() };
-    let made = match record.state {
+    let converted = match record.state {
         OperationState::Finished => record.operation.converted(),
         OperationState::Pending | OperationState::Failed | OperationState::GoneByOperator => {
             Vec::new()
@@ -44,14 +44,14 @@ pub(crate) fn operation(record: &OperationRecord) -> Operation {
     // A framework sees only the id that it chose, if any. Operators see the id that the master
     // assigned.
     let name = match &record.framework_id {
-        Some(_) => record.own_id.as_ref(),
+        Some(_) => record.framework_operation_id.as_ref(),
         None => Some(&record.operation_id),
     };
     let latest_status = OperationStatus {
         operation_id: name.map(id),
         state: state.into(),
         message: record.message.clone(),
-        converted_resources: convert::resource::list_to_wire(made.iter(), Format::Post),
+        converted_resources: convert::resource::list_to_wire(converted.iter(), Format::Post),
         uuid: Some(uuid.clone()),
         agent_id: Some(agent_id(&record.agent_id)),
         resource_provider_id: None,
@@ -63,7 +63,11 @@ pub(crate) fn operation(record: &OperationRecord) -> Operation {
     Operation {
         framework_id: record.framework_id.as_ref().map(framework_id),
         agent_id: Some(agent_id(&record.agent_id)),
-        info: convert::operation::to_wire(&record.operation, record.own_id.as_ref(), Format::Post),
+        info: convert::operation::to_wire(
+            &record.operation,
+            record.framework_operation_id.as_ref(),
+            Format::Post,
+        ),
         statuses,
         latest_status,
         uuid,

@@ -1,18 +1,18 @@
 //! The task message of GET_TASKS and of events.
 
-use proto::convert::render::ShownTask;
+use proto::convert::render::RenderedTask;
 use proto::mesos::v1;
 
 use crate::state::frameworks::tasks::Task;
 
 /// Converts a task with its latest status.
 pub(crate) fn task(task: &Task) -> v1::Task {
-    shown(task).message()
+    view(task).message()
 }
 
 /// Returns a borrowed view of a task that serializes without building a message.
-pub(crate) fn shown(task: &Task) -> ShownTask<'_> {
-    ShownTask {
+pub(crate) fn view(task: &Task) -> RenderedTask<'_> {
+    RenderedTask {
         name: &task.name,
         task_id: &task.task_id,
         framework_id: &task.framework_id,

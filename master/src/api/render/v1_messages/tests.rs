@@ -9,20 +9,20 @@ use crate::api::render::v1_state::tests::get_state;
 use crate::auth::{Authorizer, Viewer};
 
 /// Renders a response for a one-agent cluster and a caller who may view everything.
-fn told(answer: impl Fn(&Picture<'_>) -> Response) -> Value {
+fn render(answer: impl Fn(&ReadContext<'_>) -> Response) -> Value {
     let (view, offers, authorizer) = (view(), Offers::default(), Authorizer::default());
     let viewer = Viewer::new(&authorizer, None);
-    printed(&answer(&Picture { view: &view, offers: &offers, viewer }))
+    to_json(&answer(&ReadContext { view: &view, offers: &offers, viewer }))
 }
 
-fn printed(response: &Response) -> Value {
+fn to_json(response: &Response) -> Value {
     serde_json::from_slice(&proto::json::encode_response(response)).unwrap()
 }
 
 #[test]
 fn agents_come_in_the_endpoint_form() {
-    let answer = told(|picture| Response {
-        get_agents: get_state(picture).get_agents,
+    let answer = render(|context| Response {
+        get_agents: get_state(context).get_agents,
         ..of(Type::GetAgents)
     });
     assert_eq!(answer["type"], "GET_AGENTS");
@@ -40,19 +40,19 @@ fn agents_come_in_the_endpoint_form() {
 }
 
 #[test]
-fn the_version_is_that_of_compatibility_and_that_of_this_program() {
-    let version = &printed(&version())["get_version"]["version_info"];
+fn version_has_mesos_and_holdfast_versions() {
+    let version = &to_json(&version())["get_version"]["version_info"];
     assert_eq!(version["version"], "1.11.0");
     assert_eq!(version["holdfast_version"], crate::api::render::version::HOLDFAST_VERSION);
 }
 
 #[test]
-fn state_holds_its_empty_lists() {
-    let state = |picture: &Picture<'_>| Response {
-        get_state: Some(get_state(picture)),
+fn state_includes_empty_lists() {
+    let state = |context: &ReadContext<'_>| Response {
+        get_state: Some(get_state(context)),
         ..of(Type::GetState)
     };
-    let state = &told(state)["get_state"];
+    let state = &render(state)["get_state"];
     assert_eq!(state["get_frameworks"]["frameworks"], json!([]));
     assert_eq!(state["get_tasks"]["tasks"], json!([]));
     assert_eq!(state["get_executors"]["executors"], json!([]));
@@ -61,7 +61,7 @@ fn state_holds_its_empty_lists() {
 
 #[test]
 fn pending_operations_are_listed() {
-    let answer = told(operations);
+    let answer = render(operations);
     let listed = answer["get_operations"]["operations"].as_array().unwrap();
     assert_eq!(listed.len(), 2);
     assert_eq!(listed[0]["latest_status"]["state"], "OPERATION_PENDING");

@@ -8,15 +8,15 @@ use std::sync::Arc;
 use axum::body::Bytes;
 use edge::media::Media;
 use prost::Message as _;
-use proto::convert::render::{Listed, ShownTask};
+use proto::convert::render::{ListFormat, RenderedTask};
 use proto::json::encode_response;
 use proto::mesos::v1::master::response::{GetAgents, GetState, GetTasks};
 use proto::mesos::v1::master::{Event, Response as Message, response::Type};
 
 use super::lists::Tasks;
 use super::prefetch;
-use super::read_context::Source;
-use super::streamed_body::{Document, Joined};
+use super::read_context::OwnedReadContext;
+use super::streamed_body::{Separator, StreamedBody};
 use super::usage::Usage;
 use super::v1_messages::{agents, frameworks};
 
@@ -37,54 +37,65 @@ mod number {
 }
 
 /// Builds the GET_STATE response.
-pub(crate) fn state(source: &Arc<Source>, media: Media) -> Document {
+pub(crate) fn state(source: &Arc<OwnedReadContext>, media: Media) -> StreamedBody {
     let get_state = Some(GetState {
         get_tasks: Some(GetTasks::default()),
         get_agents: Some(GetAgents::default()),
         ..GetState::default()
     });
-    let mut dump = Dump::begin(source, media, &Message { get_state, ..of(Type::GetState) });
-    dump.in_json(r#"{"type":"GET_STATE","get_state":{"get_tasks":"#);
-    dump.gather(|dump| dump.tasks(&[number::GET_STATE, number::TASKS_OF_STATE]));
-    dump.gather(|dump| dump.whole(number::GET_STATE, Dump::executors_and_frameworks));
-    dump.in_json(r#","get_agents":"#);
-    dump.gather(|dump| dump.agents(&[number::GET_STATE, number::AGENTS_OF_STATE]));
-    dump.in_json("}}");
-    dump.document
+    let mut writer =
+        StateWriter::begin(source, media, &Message { get_state, ..of(Type::GetState) });
+    writer.json_text(r#"{"type":"GET_STATE","get_state":{"get_tasks":"#);
+    writer.gather(|writer| writer.tasks(&[number::GET_STATE, number::TASKS_OF_STATE]));
+    writer.gather(|writer| {
+        writer.whole_field(number::GET_STATE, StateWriter::executors_and_frameworks)
+    });
+    writer.json_text(r#","get_agents":"#);
+    writer.gather(|writer| writer.agents(&[number::GET_STATE, number::AGENTS_OF_STATE]));
+    writer.json_text("}}");
+    writer.body
 }
 
 /// Builds the given SUBSCRIBED event with the state inserted.
-pub(crate) fn subscribed(source: &Arc<Source>, media: Media, event: &Event) -> Document {
+pub(crate) fn subscribed(
+    source: &Arc<OwnedReadContext>,
+    media: Media,
+    event: &Event,
+) -> StreamedBody {
     const BEGIN: &str = r#"{"type":"SUBSCRIBED","subscribed":{"#;
-    let mut dump = Dump::begin(source, media, &Event { subscribed: None, ..event.clone() });
-    dump.in_json(BEGIN);
-    dump.whole(number::SUBSCRIBED, |dump| {
-        dump.gather(|dump| dump.whole(number::STATE_OF_SUBSCRIBED, Dump::state_in_one));
-        dump.document.text(match media {
+    let mut writer =
+        StateWriter::begin(source, media, &Event { subscribed: None, ..event.clone() });
+    writer.json_text(BEGIN);
+    writer.whole_field(number::SUBSCRIBED, |writer| {
+        writer.gather(|writer| {
+            writer.whole_field(number::STATE_OF_SUBSCRIBED, StateWriter::subscribed_state)
+        });
+        writer.body.text(match media {
             Media::Json => encode_response(event).split_off(BEGIN.len()),
             Media::Protobuf => event.subscribed.clone().unwrap_or_default().encode_to_vec(),
         });
     });
-    dump.document
+    writer.body
 }
 
 /// Builds the GET_TASKS response.
-pub(crate) fn tasks(source: &Arc<Source>, media: Media) -> Document {
+pub(crate) fn tasks(source: &Arc<OwnedReadContext>, media: Media) -> StreamedBody {
     let get_tasks = Some(GetTasks::default());
-    let mut dump = Dump::begin(source, media, &Message { get_tasks, ..of(Type::GetTasks) });
-    dump.in_json(r#"{"type":"GET_TASKS","get_tasks":"#);
-    dump.gather(|dump| dump.tasks(&[number::GET_TASKS]));
-    dump.in_json("}");
-    dump.document
+    let mut writer =
+        StateWriter::begin(source, media, &Message { get_tasks, ..of(Type::GetTasks) });
+    writer.json_text(r#"{"type":"GET_TASKS","get_tasks":"#);
+    writer.gather(|writer| writer.tasks(&[number::GET_TASKS]));
+    writer.json_text("}");
+    writer.body
 }
 
 /// Builds the GET_AGENTS response.
-pub(crate) fn agents(source: &Arc<Source>, media: Media) -> Document {
-    let mut dump = Dump::begin(source, media, &of(Type::GetAgents));
-    dump.in_json(r#"{"type":"GET_AGENTS","get_agents":"#);
-    dump.gather(|dump| dump.whole(number::GET_AGENTS, |dump| dump.agents(&[])));
-    dump.in_json("}");
-    dump.document
+pub(crate) fn agents(source: &Arc<OwnedReadContext>, media: Media) -> StreamedBody {
+    let mut writer = StateWriter::begin(source, media, &of(Type::GetAgents));
+    writer.json_text(r#"{"type":"GET_AGENTS","get_agents":"#);
+    writer.gather(|writer| writer.whole_field(number::GET_AGENTS, |writer| writer.agents(&[])));
+    writer.json_text("}");
+    writer.body
 }
 
 fn of(kind: Type) -> Message {
@@ -92,109 +103,114 @@ fn of(kind: Type) -> Message {
 }
 
 /// A response being built.
-struct Dump<'a> {
-    source: &'a Arc<Source>,
+struct StateWriter<'a> {
+    source: &'a Arc<OwnedReadContext>,
     media: Media,
-    document: Document,
+    body: StreamedBody,
 }
 
-impl<'a> Dump<'a> {
+impl<'a> StateWriter<'a> {
     /// Starts a response. `empty` is the message without its list elements.
-    fn begin(source: &'a Arc<Source>, media: Media, empty: &impl prost::Message) -> Self {
-        let mut document = Document::default();
+    fn begin(source: &'a Arc<OwnedReadContext>, media: Media, empty: &impl prost::Message) -> Self {
+        let mut body = StreamedBody::default();
         if media == Media::Protobuf {
-            document.text(empty.encode_to_vec());
+            body.text(empty.encode_to_vec());
         }
-        Self { source, media, document }
+        Self { source, media, body }
     }
 
     /// Appends content that needs a scan of the cluster.
-    fn gather(&mut self, walk: fn(&mut Dump<'_>)) {
+    fn gather(&mut self, walk: fn(&mut StateWriter<'_>)) {
         let media = self.media;
-        self.document.gather(self.source, move |source| {
-            let mut dump = Dump { source, media, document: Document::default() };
-            walk(&mut dump);
-            dump.document
+        self.body.gather(self.source, move |source| {
+            let mut writer = StateWriter { source, media, body: StreamedBody::default() };
+            walk(&mut writer);
+            writer.body
         });
     }
 
-    fn in_json(&mut self, text: impl Into<Bytes>) {
+    fn json_text(&mut self, text: impl Into<Bytes>) {
         if self.media == Media::Json {
-            self.document.text(text);
+            self.body.text(text);
         }
     }
 
-    const fn form(&self, within: &'static [u32], list: u32) -> (Joined, Listed<'static>) {
+    const fn list_format(
+        &self,
+        within: &'static [u32],
+        list: u32,
+    ) -> (Separator, ListFormat<'static>) {
         match self.media {
-            Media::Json => (Joined::ByCommas, Listed::Json),
-            Media::Protobuf => (Joined::Plainly, Listed::Wire { within, list }),
+            Media::Json => (Separator::Comma, ListFormat::Json),
+            Media::Protobuf => (Separator::None, ListFormat::Wire { within, list }),
         }
     }
 
     /// Writes a field as one length-delimited protobuf value, so that the client need not merge it.
-    fn whole(&mut self, number: u32, write: impl FnOnce(&mut Self)) {
+    fn whole_field(&mut self, number: u32, write: impl FnOnce(&mut Self)) {
         if self.media == Media::Json {
             return write(self);
         }
-        let mut member = Self { document: Document::default(), ..*self };
-        write(&mut member);
-        self.document.part(member.document.elements(), move |out| {
-            prost::encoding::bytes::encode(number, &member.document.whole(), out);
+        let mut field = Self { body: StreamedBody::default(), ..*self };
+        write(&mut field);
+        self.body.part(field.body.elements(), move |out| {
+            prost::encoding::bytes::encode(number, &field.body.into_bytes(), out);
         });
     }
 
     /// Writes the `get_state` field of SUBSCRIBED.
-    fn state_in_one(&mut self) {
-        self.in_json(r#""get_state":{"get_tasks":"#);
-        self.whole(number::TASKS_OF_STATE, |dump| dump.tasks(&[]));
+    fn subscribed_state(&mut self) {
+        self.json_text(r#""get_state":{"get_tasks":"#);
+        self.whole_field(number::TASKS_OF_STATE, |writer| writer.tasks(&[]));
         self.executors_and_frameworks();
-        self.in_json(r#","get_agents":"#);
-        self.whole(number::AGENTS_OF_STATE, |dump| dump.agents(&[]));
-        self.in_json("},");
+        self.json_text(r#","get_agents":"#);
+        self.whole_field(number::AGENTS_OF_STATE, |writer| writer.agents(&[]));
+        self.json_text("},");
     }
 
     /// Writes the tasks. `within` is the field path to `GetTasks`.
     fn tasks(&mut self, within: &'static [u32]) {
-        let tasks = Tasks::all(&self.source.picture());
+        let tasks = Tasks::all(&self.source.context());
         for (begin, number, list) in [
             (r#"{"tasks":["#, number::TASKS, tasks.reachable),
             (r#"],"completed_tasks":["#, number::COMPLETED_TASKS, tasks.completed),
             (r#"],"unreachable_tasks":["#, number::UNREACHABLE_TASKS, tasks.unreachable),
         ] {
-            self.in_json(begin);
-            let (joined, listed) = self.form(within, number);
-            self.document
-                .tasks(list, joined, move |some, out| ShownTask::append_all(some, listed, out));
+            self.json_text(begin);
+            let (separator, listed) = self.list_format(within, number);
+            self.body.tasks(list, separator, move |some, out| {
+                RenderedTask::append_all(some, listed, out)
+            });
         }
-        self.in_json("]}");
+        self.json_text("]}");
     }
 
     /// Writes the agents. `within` is the field path to `GetAgents`.
     fn agents(&mut self, within: &'static [u32]) {
         let (source, view) = (self.source, &self.source.view);
-        self.in_json(r#"{"agents":["#);
-        let (joined, listed) = self.form(within, number::AGENTS);
+        self.json_text(r#"{"agents":["#);
+        let (separator, listed) = self.list_format(within, number::AGENTS);
         let all =
             || prefetch::records(view.state.shared_agents()).filter(|agent| agent.is_counted());
-        self.document.agents((source, all()), joined, move |picture, agent, out| {
-            agents::agent(picture, agent).append(listed, out);
+        self.body.agents((source, all()), separator, move |context, agent, out| {
+            agents::agent(context, agent).append(listed, out);
         });
-        self.in_json(r#"],"recovered_agents":["#);
-        let (joined, listed) = self.form(within, number::RECOVERED_AGENTS);
-        let away = all().filter(|agent| !view.has_returned(&agent.id));
-        self.document.agents((source, away), joined, move |picture, agent, out| {
-            agents::info(agent, &picture.viewer).append(listed, out);
+        self.json_text(r#"],"recovered_agents":["#);
+        let (separator, listed) = self.list_format(within, number::RECOVERED_AGENTS);
+        let recovered = all().filter(|agent| !view.has_returned(&agent.id));
+        self.body.agents((source, recovered), separator, move |context, agent, out| {
+            agents::info(agent, &context.viewer).append(listed, out);
         });
-        self.in_json("]}");
+        self.json_text("]}");
     }
 
     /// Writes `get_executors` and `get_frameworks` of `GetState`.
     fn executors_and_frameworks(&mut self) {
-        let (picture, usage) = (self.source.picture(), Usage::of(&self.source.view.state));
-        let executors = frameworks::get_executors(&picture, &usage);
-        let frameworks = frameworks::get(&picture, &usage);
+        let (context, usage) = (self.source.context(), Usage::of(&self.source.view.state));
+        let executors = frameworks::get_executors(&context, &usage);
+        let frameworks = frameworks::get(&context, &usage);
         let (media, elements) = (self.media, executors.executors.len());
-        self.document.part(elements, move |out| match media {
+        self.body.part(elements, move |out| match media {
             Media::Json => {
                 out.extend(br#","get_executors":"#);
                 out.extend(encode_response(&executors));

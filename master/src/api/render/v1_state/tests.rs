@@ -5,53 +5,55 @@ use proto::mesos::v1::master::event::{self, Subscribed};
 
 use super::*;
 use crate::api::render::offers::Offers;
-use crate::api::render::read_context::{Picture, Reach};
+use crate::api::render::read_context::{Reachability, ReadContext};
 use crate::api::render::unversioned::tests::{view, work};
 use crate::api::render::v1_messages::tasks::task;
 use crate::auth::{Acls, Authorizer};
 
 /// Builds the state as one message, as the reference.
-pub(crate) fn get_state(picture: &Picture<'_>) -> GetState {
+pub(crate) fn get_state(context: &ReadContext<'_>) -> GetState {
     let mut tasks = GetTasks::default();
-    for framework in picture.frameworks() {
-        tasks.tasks.extend(picture.tasks(framework, Reach::Reachable).map(task));
-        tasks.unreachable_tasks.extend(picture.tasks(framework, Reach::Unreachable).map(task));
-        tasks.completed_tasks.extend(picture.completed_tasks(framework).map(task));
+    for framework in context.frameworks() {
+        tasks.tasks.extend(context.tasks(framework, Reachability::Reachable).map(task));
+        tasks
+            .unreachable_tasks
+            .extend(context.tasks(framework, Reachability::Unreachable).map(task));
+        tasks.completed_tasks.extend(context.completed_tasks(framework).map(task));
     }
-    for framework in picture.completed_frameworks() {
-        let known = picture.known_tasks(framework);
-        tasks.completed_tasks.extend(known.chain(picture.completed_tasks(framework)).map(task));
+    for framework in context.completed_frameworks() {
+        let known = context.known_tasks(framework);
+        tasks.completed_tasks.extend(known.chain(context.completed_tasks(framework)).map(task));
     }
-    let all = || picture.view.state.counted_agents();
-    let away = all().filter(|agent| !picture.view.has_returned(&agent.id));
-    let usage = Usage::of(&picture.view.state);
+    let all = || context.view.state.counted_agents();
+    let away = all().filter(|agent| !context.view.has_returned(&agent.id));
+    let usage = Usage::of(&context.view.state);
     GetState {
         get_tasks: Some(tasks),
-        get_executors: Some(frameworks::get_executors(picture, &usage)),
-        get_frameworks: Some(frameworks::get(picture, &usage)),
+        get_executors: Some(frameworks::get_executors(context, &usage)),
+        get_frameworks: Some(frameworks::get(context, &usage)),
         get_agents: Some(GetAgents {
-            agents: all().map(|agent| agents::agent(picture, agent).message()).collect(),
-            recovered_agents: away.map(|it| agents::info(it, &picture.viewer).message()).collect(),
+            agents: all().map(|agent| agents::agent(context, agent).message()).collect(),
+            recovered_agents: away.map(|it| agents::info(it, &context.viewer).message()).collect(),
         }),
     }
 }
 
 /// Asserts equality: byte for byte in JSON, field for field in protobuf.
-fn assert_same<M>(made: impl Fn(Media) -> Document, expected: &M)
+fn assert_same<M>(made: impl Fn(Media) -> StreamedBody, expected: &M)
 where
     M: Name + Default + PartialEq + std::fmt::Debug,
 {
     let text = |bytes| String::from_utf8(bytes).unwrap();
-    assert_eq!(text(made(Media::Json).whole()), text(encode_response(expected)));
-    assert_eq!(M::decode(&*made(Media::Protobuf).whole()).unwrap(), *expected);
+    assert_eq!(text(made(Media::Json).into_bytes()), text(encode_response(expected)));
+    assert_eq!(M::decode(&*made(Media::Protobuf).into_bytes()).unwrap(), *expected);
 }
 
 #[test]
-fn pieces_add_up_to_the_answer() {
+fn streamed_responses_match_the_reference() {
     let without_eve = r#"{"view_tasks": [
         {"principals": {"type": "ANY"}, "users": {"values": ["bob"]}},
         {"principals": {"type": "ANY"}, "users": {"type": "NONE"}}]}"#;
-    let [running, unreachable, removed] = work::many_tasks();
+    let [running, unreachable, removed] = frameworks::many_tasks();
     for (view, rules, counts) in [
         (view(), "{}", [0, 0, 0]),
         (running.clone(), "{}", [600, 0, 0]),
@@ -61,8 +63,9 @@ fn pieces_add_up_to_the_answer() {
         (removed, without_eve, [0, 0, 500]),
     ] {
         let authorizer = Authorizer::new(Acls::parse(rules).unwrap());
-        let source = Source { view, offers: Offers::default(), authorizer, principal: None };
-        let (whole, source) = (get_state(&source.picture()), &Arc::new(source));
+        let source =
+            OwnedReadContext { view, offers: Offers::default(), authorizer, principal: None };
+        let (whole, source) = (get_state(&source.context()), &Arc::new(source));
         let GetState { get_tasks, get_agents, .. } = whole.clone();
         let lists = get_tasks.as_ref().unwrap();
         let lists = [&lists.tasks, &lists.unreachable_tasks, &lists.completed_tasks];

@@ -4,11 +4,11 @@ use http::StatusCode;
 use resources::types::id::AgentId;
 use serde::Serialize;
 
-use super::Failure;
+use super::ApiError;
 
 /// The JSON form of an error.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub(crate) struct Report {
+pub(crate) struct ErrorBody {
     pub(crate) code: &'static str,
     pub(crate) message: String,
     pub(crate) agent_id: Option<String>,
@@ -21,7 +21,7 @@ pub(crate) struct Report {
     pub(crate) index: Option<u64>,
 }
 
-impl Failure {
+impl ApiError {
     /// Returns the gRPC code name for the HTTP status.
     pub(super) fn code(&self) -> &'static str {
         match self.status() {
@@ -44,8 +44,8 @@ impl Failure {
     }
 
     /// Builds the JSON form with this message.
-    pub(crate) fn report(&self, message: &str) -> Report {
-        let mut report = Report {
+    pub(crate) fn body_with_message(&self, message: &str) -> ErrorBody {
+        let mut report = ErrorBody {
             code: self.code(),
             message: message.to_owned(),
             agent_id: None,
@@ -59,7 +59,7 @@ impl Failure {
         report
     }
 
-    fn fill(&self, report: &mut Report) {
+    fn fill(&self, report: &mut ErrorBody) {
         let text = |agent_id: &AgentId| agent_id.to_string();
         match self {
             Self::BadRequest { index, .. } => report.index = index.map(|index| index as u64),
@@ -68,17 +68,17 @@ impl Failure {
             Self::TooLarge { bytes_max } => {
                 report.available = Some(vec![format!("{bytes_max} bytes")])
             }
-            Self::Refused(refused) => {
+            Self::Rejected(refused) => {
                 let rejection = &refused.rejection;
                 report.agent_id = rejection.agent_id().map(text);
                 report.wanted = Some(rejection.wanted());
-                if !refused.is_veiled {
+                if !refused.is_redacted {
                     report.available = Some(rejection.available());
                     report.blocked_by = Some(rejection.blocked_by());
                 }
-                report.index = refused.place();
+                report.index = refused.position();
             }
-            Self::Member { position, failure } => {
+            Self::InTransaction { position, failure } => {
                 failure.fill(report);
                 report.index = Some(*position as u64);
             }
@@ -97,13 +97,13 @@ impl Failure {
             | Self::DiskFull
             | Self::Overloaded { .. }
             | Self::OutcomeUnknown { .. }
-            | Self::Members(_)
+            | Self::Membership(_)
             | Self::Internal(_) => {}
         }
     }
 
     /// Builds the JSON form with the error's own text.
-    pub(crate) fn full_report(&self) -> Report {
-        self.report(&self.text())
+    pub(crate) fn to_body(&self) -> ErrorBody {
+        self.body_with_message(&self.text())
     }
 }

@@ -23,9 +23,9 @@ use resources::types::id::{AgentId, OperationId};
 use crate::auth::{Forbidden, Realm};
 use crate::leader::ProposeFailure;
 
-pub(crate) use json::Report;
-pub(crate) use rejection::Refused;
-pub(crate) use text::sentence;
+pub(crate) use json::ErrorBody;
+pub(crate) use rejection::RejectionError;
+pub(crate) use text::capitalize;
 
 /// The response header with the operation id.
 pub(crate) const OPERATION_ID: HeaderName = HeaderName::from_static("holdfast-operation-id");
@@ -36,7 +36,7 @@ const RETRY_DEFAULT: Duration = Duration::from_secs(1);
 
 /// The reason why a request failed.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Failure {
+pub(crate) enum ApiError {
     /// The request is malformed. `index` is the position of the invalid element in its list.
     BadRequest {
         text: String,
@@ -69,7 +69,7 @@ pub(crate) enum Failure {
     /// The disks of the masters are full.
     DiskFull,
     Overloaded {
-        what: &'static str,
+        reason: &'static str,
         retry_after: Duration,
     },
     OutcomeUnknown {
@@ -86,26 +86,26 @@ pub(crate) enum Failure {
         reason: String,
     },
     /// The state machine rejects the request.
-    Refused(Box<Refused>),
+    Rejected(Box<RejectionError>),
     /// One operation of a transaction is invalid or forbidden.
-    Member {
+    InTransaction {
         position: usize,
-        failure: Box<Failure>,
+        failure: Box<ApiError>,
     },
     /// A membership change failed, or its outcome is unknown.
-    Members(MembershipError),
+    Membership(MembershipError),
     /// A bug. The text is logged and not sent to the client.
     Internal(String),
 }
 
 /// The error format that a client wants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ErrorForm {
+pub(crate) enum ErrorFormat {
     Text,
     Json,
 }
 
-impl ErrorForm {
+impl ErrorFormat {
     /// Reads the format from the request headers.
     pub(crate) fn of(headers: &HeaderMap) -> Self {
         match headers.get(ERRORS) {
@@ -115,7 +115,7 @@ impl ErrorForm {
     }
 }
 
-impl Failure {
+impl ApiError {
     pub(crate) fn bad_request(text: impl Into<String>) -> Self {
         Self::BadRequest { text: text.into(), index: None }
     }
@@ -126,7 +126,7 @@ impl Failure {
     }
 
     /// Converts a JSON decoding error: 413 over a limit, otherwise 400 starting with `context`.
-    pub(crate) fn of_json(context: &str, error: JsonError) -> Self {
+    pub(crate) fn from_json(context: &str, error: JsonError) -> Self {
         match error {
             JsonError::Limit(exceeded) => Self::OverLimit(exceeded.to_string()),
             error => Self::bad_request(format!("{context}: {error}")),
@@ -134,10 +134,13 @@ impl Failure {
     }
 
     /// Like `from_json`, for an array, with the position of the invalid element if known.
-    pub(crate) fn of_json_list(context: &str, (index, error): (Option<usize>, JsonError)) -> Self {
+    pub(crate) fn from_json_list(
+        context: &str,
+        (index, error): (Option<usize>, JsonError),
+    ) -> Self {
         match (index, error) {
             (_, JsonError::Syntax(reason)) => Self::bad_request(format!("{context}: {reason}")),
-            (None, error) | (_, error @ JsonError::Limit(_)) => Self::of_json(context, error),
+            (None, error) | (_, error @ JsonError::Limit(_)) => Self::from_json(context, error),
             (Some(index), error) => {
                 Self::bad_element(format!("{context}: element {index}: {error}"), index)
             }
@@ -145,7 +148,7 @@ impl Failure {
     }
 
     /// Like `from_json`, for a protobuf body.
-    pub(crate) fn of_binary(context: &str, error: BinaryError) -> Self {
+    pub(crate) fn from_binary(context: &str, error: BinaryError) -> Self {
         match error {
             BinaryError::Limit(exceeded) => Self::OverLimit(exceeded.to_string()),
             error => Self::bad_request(format!("{context}: {error}")),
@@ -172,9 +175,9 @@ impl Failure {
             Self::DiskFull => StatusCode::INSUFFICIENT_STORAGE,
             Self::OutcomeUnknown { .. } | Self::NotSettled { .. } => StatusCode::GATEWAY_TIMEOUT,
             Self::AgentFailed { .. } => StatusCode::CONFLICT,
-            Self::Refused(refused) => refused.status(),
-            Self::Member { failure, .. } => failure.status(),
-            Self::Members(error) => members(error),
+            Self::Rejected(refused) => refused.status(),
+            Self::InTransaction { failure, .. } => failure.status(),
+            Self::Membership(error) => membership_status(error),
             Self::Internal(_) => StatusCode::INTERNAL_SERVER_ERROR,
         }
     }
@@ -186,7 +189,7 @@ impl Failure {
             Self::NotSettled { operation_id, .. } | Self::AgentFailed { operation_id, .. } => {
                 Some(operation_id)
             }
-            Self::Member { failure, .. } => failure.operation_id(),
+            Self::InTransaction { failure, .. } => failure.operation_id(),
             Self::BadRequest { .. }
             | Self::Unauthenticated(_)
             | Self::Forbidden(_)
@@ -203,8 +206,8 @@ impl Failure {
             | Self::Quarantined
             | Self::DiskFull
             | Self::Overloaded { .. }
-            | Self::Refused(_)
-            | Self::Members(_)
+            | Self::Rejected(_)
+            | Self::Membership(_)
             | Self::Internal(_) => None,
         }
     }
@@ -243,11 +246,13 @@ impl Failure {
             Self::OutcomeUnknown { operation_id: Some(operation_id) }
             | Self::NotSettled { operation_id, .. }
             | Self::AgentFailed { operation_id, .. } => put(OPERATION_ID, operation_id.as_str()),
-            Self::Refused(refused) if refused.asks_to_come_again() => {
+            Self::Rejected(refused) if refused.is_retryable() => {
                 put(RETRY_AFTER, &whole_seconds(RETRY_DEFAULT));
             }
-            Self::Member { failure, .. } => failure.put_headers(headers),
-            Self::Members(error) if members(error) == StatusCode::SERVICE_UNAVAILABLE => {
+            Self::InTransaction { failure, .. } => failure.put_headers(headers),
+            Self::Membership(error)
+                if membership_status(error) == StatusCode::SERVICE_UNAVAILABLE =>
+            {
                 put(RETRY_AFTER, &whole_seconds(RETRY_DEFAULT));
             }
             Self::BadRequest { .. }
@@ -259,20 +264,22 @@ impl Failure {
             | Self::TooLarge { .. }
             | Self::OverLimit(_)
             | Self::NotImplemented(_)
-            | Self::Refused(_)
-            | Self::Members(_)
+            | Self::Rejected(_)
+            | Self::Membership(_)
             | Self::Internal(_) => {}
         }
     }
 
     /// Converts the error into an HTTP response.
-    pub(crate) fn into_response(self, form: ErrorForm) -> Response {
+    pub(crate) fn into_response(self, form: ErrorFormat) -> Response {
         let text = self.text();
         let (body, content_type) = match form {
             _ if text.is_empty() => (String::new(), None),
-            ErrorForm::Text => (text, Some(HeaderValue::from_static("text/plain; charset=utf-8"))),
-            ErrorForm::Json => (
-                serde_json::to_string(&self.report(&text)).unwrap_or(text),
+            ErrorFormat::Text => {
+                (text, Some(HeaderValue::from_static("text/plain; charset=utf-8")))
+            }
+            ErrorFormat::Json => (
+                serde_json::to_string(&self.body_with_message(&text)).unwrap_or(text),
                 Some(HeaderValue::from_static("application/json")),
             ),
         };
@@ -286,19 +293,19 @@ impl Failure {
     }
 }
 
-impl From<ProposeFailure> for Failure {
+impl From<ProposeFailure> for ApiError {
     fn from(failure: ProposeFailure) -> Self {
         match failure {
             ProposeFailure::NotLeader | ProposeFailure::NoLeader => Self::NoLeader,
             ProposeFailure::Overloaded { retry_after } => {
-                Self::Overloaded { what: "too many calls are waiting", retry_after }
+                Self::Overloaded { reason: "too many calls are waiting", retry_after }
             }
             ProposeFailure::Unknown { operation_id } => Self::OutcomeUnknown { operation_id },
         }
     }
 }
 
-impl From<InvalidWire> for Failure {
+impl From<InvalidWire> for ApiError {
     fn from(error: InvalidWire) -> Self {
         let index = match &error {
             InvalidWire::Element { index, .. } => Some(*index),
@@ -308,14 +315,14 @@ impl From<InvalidWire> for Failure {
     }
 }
 
-impl From<Forbidden> for Failure {
+impl From<Forbidden> for ApiError {
     fn from(forbidden: Forbidden) -> Self {
         Self::Forbidden(forbidden.to_string())
     }
 }
 
 /// Maps a membership error to a status: 409 if the operator must act, 503 if it is transient.
-const fn members(error: &MembershipError) -> StatusCode {
+const fn membership_status(error: &MembershipError) -> StatusCode {
     match error {
         MembershipError::NotAMember { .. } => StatusCode::NOT_FOUND,
         MembershipError::AlreadyMember { .. }

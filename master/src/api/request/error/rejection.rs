@@ -8,23 +8,24 @@ use crate::state::command::rejection::{QuotaRefusal, Rejection, list};
 
 /// A rejection with the context needed to report it.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Refused {
+pub(crate) struct RejectionError {
     pub(crate) rejection: Rejection,
     /// The position of the invalid element in the request's list.
     pub(crate) index: Option<usize>,
     /// Whether the caller may not view the existing resources or tasks. The error then repeats only
     /// the request.
-    pub(crate) is_veiled: bool,
+    pub(crate) is_redacted: bool,
     /// Whether the rejection came from the leader and not from validation in the API layer.
-    pub(crate) is_decided: bool,
+    pub(crate) is_from_leader: bool,
 }
 
-impl Refused {
+impl RejectionError {
     /// Wraps a rejection, redacted as this caller requires.
     pub(crate) fn new(rejection: Rejection, viewer: &Viewer<'_>) -> Self {
-        let hides_tasks = !rejection.tasks().is_empty() && !viewer.sees_every_task();
-        let is_veiled = hides_tasks || !rejection.resources().into_iter().all(|r| viewer.sees(r));
-        Self { rejection, index: None, is_veiled, is_decided: false }
+        let hides_tasks = !rejection.tasks().is_empty() && !viewer.can_view_all_tasks();
+        let is_redacted =
+            hides_tasks || !rejection.resources().into_iter().all(|r| viewer.can_view(r));
+        Self { rejection, index: None, is_redacted, is_from_leader: false }
     }
 
     pub(super) fn status(&self) -> StatusCode {
@@ -54,9 +55,9 @@ impl Refused {
             | Rejection::Reconcile { .. }
             | Rejection::DuplicateOperation { .. }
             | Rejection::ClusterFormed { .. }
-            | Rejection::NeverGiven { .. }
+            | Rejection::NeverIssued { .. }
             | Rejection::Registration(_) => StatusCode::CONFLICT,
-            Rejection::VersionMoved { .. } => StatusCode::PRECONDITION_FAILED,
+            Rejection::VersionMismatch { .. } => StatusCode::PRECONDITION_FAILED,
             Rejection::KeyReused { .. } => StatusCode::UNPROCESSABLE_ENTITY,
             Rejection::KeyTableFull { .. } => StatusCode::TOO_MANY_REQUESTS,
             Rejection::Overloaded { .. } => StatusCode::SERVICE_UNAVAILABLE,
@@ -66,16 +67,16 @@ impl Refused {
     }
 
     /// Returns whether the response has a `Retry-After` header.
-    pub(super) fn asks_to_come_again(&self) -> bool {
+    pub(super) fn is_retryable(&self) -> bool {
         matches!(self.status(), StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS)
     }
 
     /// Returns the position of the failed transaction operation, or else of the invalid element.
-    pub(super) fn place(&self) -> Option<u64> {
+    pub(super) fn position(&self) -> Option<u64> {
         match &self.rejection {
             Rejection::Member { position, .. } => Some(*position),
             Rejection::Invalid { reason, .. } => {
-                self.index.map(|index| index as u64).or_else(|| place_in(reason))
+                self.index.map(|index| index as u64).or_else(|| parse_index(reason))
             }
             _ => self.index.map(|index| index as u64),
         }
@@ -102,26 +103,26 @@ impl Refused {
                     "Invalid CREATE operation on agent {agent_id}: Persistence ID '{volume_id}' \
                      is not unique"
                 );
-                if self.is_veiled { text } else { format!("{text}: there is {existing}") }
+                if self.is_redacted { text } else { format!("{text}: there is {existing}") }
             }
             Rejection::VolumesNotFound { agent_id, volumes, available } => {
-                let there = match available.as_slice() {
+                let existing_text = match available.as_slice() {
                     [] => String::new(),
-                    _ if self.is_veiled => String::new(),
+                    _ if self.is_redacted => String::new(),
                     available => format!("; there is {}", list(available)),
                 };
                 let volumes = list(volumes);
                 format!(
                     "Invalid DESTROY operation: Persistent volumes not found on agent {agent_id}: \
-                     {volumes}{there}"
+                     {volumes}{existing_text}"
                 )
             }
-            Rejection::Insufficient { wanted, .. } if self.is_veiled => {
+            Rejection::Insufficient { wanted, .. } if self.is_redacted => {
                 format!("Not enough is available for {}", list(wanted))
             }
             insufficient @ Rejection::Insufficient { .. } => shortage(insufficient),
             Rejection::VolumesInUse { agent_id, volumes, tasks } => {
-                let users = if self.is_veiled { String::new() } else { used_by(tasks) };
+                let users = if self.is_redacted { String::new() } else { used_by(tasks) };
                 format!(
                     "Invalid DESTROY operation on agent {agent_id}: Persistent volumes in use: \
                      {}{users}",
@@ -138,7 +139,7 @@ impl Refused {
             | Rejection::Overloaded { .. }
             | Rejection::Regressed { .. }
             | Rejection::Diverged { .. }
-            | Rejection::VersionMoved { .. }
+            | Rejection::VersionMismatch { .. }
             | Rejection::DuplicateOperation { .. }
             | Rejection::KeyReused { .. }
             | Rejection::KeyTableFull { .. }
@@ -146,9 +147,9 @@ impl Refused {
             | Rejection::TransactionSize { .. }
             | Rejection::Member { .. }
             | Rejection::ClusterFormed { .. }
-            | Rejection::NeverGiven { .. }
+            | Rejection::NeverIssued { .. }
             | Rejection::Registration(_)
-            | Rejection::Fault { .. }) => super::text::sentence(&other.to_string()),
+            | Rejection::Fault { .. }) => super::text::capitalize(&other.to_string()),
         }
     }
 }
@@ -189,7 +190,7 @@ fn used_by(tasks: &[TaskName]) -> String {
 
 /// Parses the index from a reason such as `resources[1]: …`. The replicated rejection stores it
 /// only as text.
-fn place_in(reason: &str) -> Option<u64> {
+fn parse_index(reason: &str) -> Option<u64> {
     let (list, rest) = reason.split_once('[')?;
     let (index, _) = rest.split_once("]: ")?;
     ["resources", "source", "volumes"].contains(&list).then(|| index.parse().ok())?

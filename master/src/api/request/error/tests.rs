@@ -19,9 +19,9 @@ fn operation_id() -> OperationId {
     OperationId::parse("3-7").unwrap()
 }
 
-fn rejected(rejection: Rejection) -> Failure {
+fn rejected(rejection: Rejection) -> ApiError {
     let authorizer = Authorizer::default();
-    Failure::Refused(Box::new(Refused::new(rejection, &Viewer::new(&authorizer, None))))
+    ApiError::Rejected(Box::new(RejectionError::new(rejection, &Viewer::new(&authorizer, None))))
 }
 
 fn resource(text: &str) -> Vec<Resource> {
@@ -29,8 +29,8 @@ fn resource(text: &str) -> Vec<Resource> {
     parsed.iter().cloned().collect()
 }
 
-fn check(failure: &Failure, status: u16, text: &str, header: Option<(&str, &str)>) {
-    let response = failure.clone().into_response(ErrorForm::Text);
+fn check(failure: &ApiError, status: u16, text: &str, header: Option<(&str, &str)>) {
+    let response = failure.clone().into_response(ErrorFormat::Text);
     assert_eq!(response.status().as_u16(), status, "{failure:?}");
     assert!(failure.text().contains(text), "{}", failure.text());
     if let Some((name, value)) = header {
@@ -94,7 +94,7 @@ fn rejections() -> Vec<(Rejection, u16, &'static str)> {
             "Agent c-S0 is at order 1",
         ),
         (Rejection::Diverged { agent_id: id() }, 409, "c-S0"),
-        (Rejection::VersionMoved { agent_id: id(), wanted: 3, found: 4 }, 412, "version 4"),
+        (Rejection::VersionMismatch { agent_id: id(), wanted: 3, found: 4 }, 412, "version 4"),
         (Rejection::DuplicateOperation { operation_id }, 409, "3-7"),
         (Rejection::KeyReused { key, index: LogIndex(5) }, 422, "'k'"),
         (full, 429, "9 keys"),
@@ -102,17 +102,17 @@ fn rejections() -> Vec<(Rejection, u16, &'static str)> {
         (Rejection::TransactionSize { operations: 0 }, 400, "1 to 1024"),
         (member, 400, "Operation 3 of the transaction: Invalid RESERVE operation on agent c-S0"),
         (
-            Rejection::NeverGiven { agent_id: id(), upto: Seq(2), given: Seq(1) },
+            Rejection::NeverIssued { agent_id: id(), upto: Seq(2), given: Seq(1) },
             409,
             "reports order 2",
         ),
-        (Rejection::Registration(RegistrationRefusal::OtherDigest), 409, "digest"),
+        (Rejection::Registration(RegistrationRefusal::DigestMismatch), 409, "digest"),
         (Rejection::Fault { index: LogIndex(5), what: "w".to_owned() }, 500, "Fault at index 5"),
     ]
 }
 
 #[test]
-fn rejections_of_the_state() {
+fn rejections_have_status_and_text() {
     for (rejection, status, text) in rejections() {
         let header = matches!(status, 503 | 429).then_some(("retry-after", "1"));
         check(&rejected(rejection), status, text, header);
@@ -121,36 +121,36 @@ fn rejections_of_the_state() {
 }
 
 #[test]
-fn failures_of_the_edge() {
-    let realm = Failure::Unauthenticated(Realm::Readwrite);
+fn api_errors_have_status_text_and_headers() {
+    let realm = ApiError::Unauthenticated(Realm::Readwrite);
     let challenge = ("www-authenticate", "Basic realm=\"mesos-master-readwrite\"");
     check(&realm, 401, "401 Unauthorized.", Some(challenge));
-    check(&Failure::Forbidden("x may not".to_owned()), 403, "403 Forbidden: x may not", None);
-    let method = Failure::MethodNotAllowed { allowed: &[Method::POST], received: Method::GET };
+    check(&ApiError::Forbidden("x may not".to_owned()), 403, "403 Forbidden: x may not", None);
+    let method = ApiError::MethodNotAllowed { allowed: &[Method::POST], received: Method::GET };
     let text = "405 Method Not Allowed. Expecting one of { 'POST' }, but received 'GET'.";
     check(&method, 405, text, Some(("allow", "POST")));
     let location = "//h:1/master/x".to_owned();
-    check(&Failure::Redirect { location }, 307, "", Some(("location", "//h:1/master/x")));
-    check(&Failure::NoLeader, 503, "No leader elected", Some(("retry-after", "1")));
-    check(&Failure::DiskFull, 507, "only calls that free", Some(("retry-after", "1")));
-    check(&Failure::Quarantined, 503, "is being rebuilt", Some(("retry-after", "1")));
+    check(&ApiError::Redirect { location }, 307, "", Some(("location", "//h:1/master/x")));
+    check(&ApiError::NoLeader, 503, "No leader elected", Some(("retry-after", "1")));
+    check(&ApiError::DiskFull, 507, "only calls that free", Some(("retry-after", "1")));
+    check(&ApiError::Quarantined, 503, "is being rebuilt", Some(("retry-after", "1")));
     check(&ProposeFailure::NoLeader.into(), 503, "No leader elected", None);
     let retry_after = Duration::from_millis(1200);
     let overloaded = ProposeFailure::Overloaded { retry_after }.into();
     check(&overloaded, 503, "", Some(("retry-after", "2")));
     let unknown = ProposeFailure::Unknown { operation_id: Some(operation_id()) }.into();
     check(&unknown, 504, "unknown", Some(("holdfast-operation-id", "3-7")));
-    check(&Failure::TooLarge { bytes_max: 8 }, 413, "8 bytes", None);
-    check(&Failure::NotAcceptable, 406, "", None);
-    check(&Failure::UnsupportedMediaType, 415, "", None);
-    check(&Failure::Internal("secret".to_owned()), 500, "500 Internal Server Error.", None);
-    let member = Failure::Member { position: 4, failure: Box::new(Failure::NoLeader) };
+    check(&ApiError::TooLarge { bytes_max: 8 }, 413, "8 bytes", None);
+    check(&ApiError::NotAcceptable, 406, "", None);
+    check(&ApiError::UnsupportedMediaType, 415, "", None);
+    check(&ApiError::Internal("secret".to_owned()), 500, "500 Internal Server Error.", None);
+    let member = ApiError::InTransaction { position: 4, failure: Box::new(ApiError::NoLeader) };
     let text = "Operation 4 of the transaction: No leader elected";
     check(&member, 503, text, Some(("retry-after", "1")));
 }
 
-fn report(failure: &Failure) -> Value {
-    serde_json::to_value(failure.full_report()).unwrap()
+fn report(failure: &ApiError) -> Value {
+    serde_json::to_value(failure.to_body()).unwrap()
 }
 
 #[test]
@@ -172,13 +172,13 @@ fn the_json_form_has_every_key() {
         "blocked_by": ["operation 3-7"], "hint": hint,
     });
     assert_eq!(report(&rejected(rejection)), expected);
-    let element = report(&Failure::bad_element("wrong", 2));
+    let element = report(&ApiError::bad_element("wrong", 2));
     assert_eq!((&element["index"], &element["code"]), (&json!(2), &json!("InvalidArgument")));
 }
 
 /// Every error names its object, the wanted and available amounts, and the next step.
 #[test]
-fn u02_each_json_error_helps() {
+fn u02_each_json_error_has_details_and_a_hint() {
     for (rejection, _, _) in rejections() {
         let report = report(&rejected(rejection.clone()));
         for key in ["code", "message", "hint"] {
@@ -191,13 +191,13 @@ fn u02_each_json_error_helps() {
         let about_agent = rejection.agent_id().map(ToString::to_string);
         assert_eq!(report["agent_id"].as_str().map(str::to_owned), about_agent);
     }
-    let hints = report(&Failure::Forbidden(String::new()));
+    let hints = report(&ApiError::Forbidden(String::new()));
     assert!(hints["hint"].as_str().unwrap().contains("access control"));
 }
 
 /// Errors do not reveal anything that the caller may not view (Z03).
 #[test]
-fn z03_errors_keep_secrets() {
+fn z03_errors_omit_hidden_resources() {
     let acls = r#"{"view_roles":[{"principals":{"type":"ANY"},"roles":{"type":"NONE"}}]}"#;
     let authorizer = Authorizer::new(Acls::parse(acls).unwrap());
     let principal = Principal::new("v");
@@ -221,7 +221,7 @@ fn z03_errors_keep_secrets() {
         },
         Rejection::VolumesNotFound { agent_id, volumes: resource("disk:1"), available: secret() },
     ] {
-        let refused = Failure::Refused(Box::new(Refused::new(rejection, &viewer)));
+        let refused = ApiError::Rejected(Box::new(RejectionError::new(rejection, &viewer)));
         let shown = format!("{} {}", refused.text(), report(&refused));
         for word in ["zz-secret", "12345", "3-7"] {
             assert!(!shown.contains(word), "{shown}");

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use raft::MembershipError;
 
-use super::Failure;
+use super::ApiError;
 
 /// The maximum length of an error text.
 const TEXT_BYTES_MAX: usize = 16 << 10;
@@ -13,10 +13,10 @@ const DIGITS_MAX: usize = 40;
 /// The number of digits kept from a longer run.
 const DIGITS_SHOWN: usize = 12;
 
-impl Failure {
+impl ApiError {
     /// Returns the error message, in Mesos' wording where Mesos has one.
     pub(super) fn text(&self) -> String {
-        tame(match self {
+        truncate(match self {
             Self::BadRequest { text, .. }
             | Self::NotFound(text)
             | Self::Gone(text)
@@ -50,7 +50,7 @@ impl Failure {
                 "The state of this master differs from the majority's and is being rebuilt"
                     .to_owned()
             }
-            Self::Overloaded { what, .. } => format!("Overloaded: {what}"),
+            Self::Overloaded { reason: what, .. } => format!("Overloaded: {what}"),
             Self::OutcomeUnknown { operation_id: None } => {
                 "The outcome of the call is unknown: it may or may not take effect".to_owned()
             }
@@ -72,11 +72,11 @@ impl Failure {
             Self::AgentFailed { operation_id, agent_id, reason } => {
                 format!("Operation {operation_id} failed on agent {agent_id}: {reason}")
             }
-            Self::Refused(refused) => refused.text(),
-            Self::Member { position, failure } => {
+            Self::Rejected(refused) => refused.text(),
+            Self::InTransaction { position, failure } => {
                 format!("Operation {position} of the transaction: {}", failure.text())
             }
-            Self::Members(error) => sentence(&error.to_string()),
+            Self::Membership(error) => capitalize(&error.to_string()),
             Self::Internal(_) => "500 Internal Server Error.".to_owned(),
         })
     }
@@ -108,12 +108,12 @@ impl Failure {
                 "Check /api/v1/operations/<id> or /api/v1/transactions/<id>"
             }
             Self::AgentFailed { .. } => "Remove the cause on the agent and try again",
-            Self::Refused(refused) if refused.is_veiled => {
+            Self::Rejected(refused) if refused.is_redacted => {
                 "Request less, or ask a principal who may view the role"
             }
-            Self::Refused(refused) => return refused.rejection.hint(),
-            Self::Member { failure, .. } => return failure.hint(),
-            Self::Members(error) => members(error),
+            Self::Rejected(refused) => return refused.rejection.hint(),
+            Self::InTransaction { failure, .. } => return failure.hint(),
+            Self::Membership(error) => membership_hint(error),
             Self::Internal(_) => "Check the master's log and report this as a bug",
         }
         .to_owned()
@@ -121,7 +121,7 @@ impl Failure {
 }
 
 /// Returns the hint for a failed membership change.
-const fn members(error: &MembershipError) -> &'static str {
+const fn membership_hint(error: &MembershipError) -> &'static str {
     match error {
         MembershipError::NotLeader { .. } | MembershipError::NoQuorum => {
             "Try again; the masters are electing a leader"
@@ -155,33 +155,33 @@ const fn members(error: &MembershipError) -> &'static str {
 }
 
 /// Capitalizes the first letter.
-pub(crate) fn sentence(text: &str) -> String {
+pub(crate) fn capitalize(text: &str) -> String {
     let mut letters = text.chars();
     letters.next().map_or_else(String::new, |first| first.to_uppercase().chain(letters).collect())
 }
 
 /// Truncates long runs of digits and the text as a whole.
-fn tame(text: String) -> String {
+fn truncate(text: String) -> String {
     let is_long = |digits: usize| digits > DIGITS_MAX;
-    let mut tamed = String::new();
+    let mut truncated = String::new();
     let mut rest = text.as_str();
     while let Some(begin) = rest.find(|c: char| c.is_ascii_digit()) {
         let digits = rest[begin..].bytes().take_while(u8::is_ascii_digit).count();
         let shown = if is_long(digits) { DIGITS_SHOWN } else { digits };
-        tamed.push_str(&rest[..begin + shown]);
+        truncated.push_str(&rest[..begin + shown]);
         if is_long(digits) {
             // Writing to a string cannot fail.
-            let _ = write!(tamed, "… ({digits} digits)");
+            let _ = write!(truncated, "… ({digits} digits)");
         }
         rest = &rest[begin + digits..];
     }
-    tamed.push_str(rest);
-    if tamed.len() > TEXT_BYTES_MAX {
-        let end = (0..=TEXT_BYTES_MAX).rev().find(|at| tamed.is_char_boundary(*at));
-        tamed.truncate(end.unwrap_or_default());
-        tamed.push('…');
+    truncated.push_str(rest);
+    if truncated.len() > TEXT_BYTES_MAX {
+        let end = (0..=TEXT_BYTES_MAX).rev().find(|at| truncated.is_char_boundary(*at));
+        truncated.truncate(end.unwrap_or_default());
+        truncated.push('…');
     }
-    tamed
+    truncated
 }
 
 #[cfg(test)]
@@ -191,11 +191,11 @@ mod tests {
     #[test]
     fn numbers_and_texts_stay_readable() {
         let long = format!("scalar 1{} is too much", "0".repeat(300));
-        assert_eq!(tame(long), "scalar 100000000000… (301 digits) is too much");
+        assert_eq!(truncate(long), "scalar 100000000000… (301 digits) is too much");
         for short in ["", "a 12 b", "18446744073709551615", "ü1"] {
-            assert_eq!(tame(short.to_owned()), short);
+            assert_eq!(truncate(short.to_owned()), short);
         }
-        let cut = tame("ü".repeat(TEXT_BYTES_MAX));
+        let cut = truncate("ü".repeat(TEXT_BYTES_MAX));
         assert!(cut.ends_with("ü…") && cut.len() < TEXT_BYTES_MAX + 4);
     }
 }

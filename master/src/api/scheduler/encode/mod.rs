@@ -4,7 +4,7 @@
 use axum::body::Bytes;
 use edge::media::Media;
 use proto::convert;
-use proto::convert::offer::{Dialect, Parts};
+use proto::convert::offer::{OfferFormat, OfferParts};
 use proto::mesos::v1;
 use proto::mesos::v1::scheduler::Event;
 use proto::mesos::v1::scheduler::event::{
@@ -26,7 +26,7 @@ pub(super) struct Encoder {
     media: Media,
     master: Option<v1::MasterInfo>,
     /// The framework's wire format. Set by the first event; a rejected stream never needs it.
-    dialect: Option<Dialect>,
+    dialect: Option<OfferFormat>,
 }
 
 impl Encoder {
@@ -47,7 +47,7 @@ impl Encoder {
     fn event(&mut self, event: SchedulerEvent) -> Option<Event> {
         Some(match event {
             SchedulerEvent::Subscribed(framework_id, info) => {
-                self.dialect = Some(Dialect::of(&info));
+                self.dialect = Some(OfferFormat::of(&info));
                 let subscribed = Subscribed {
                     framework_id: v1::FrameworkId { value: framework_id.to_string() },
                     heartbeat_interval_seconds: Some(HEARTBEAT_SECONDS),
@@ -56,7 +56,7 @@ impl Encoder {
                 Event { subscribed: Some(subscribed), ..of(Type::Subscribed) }
             }
             SchedulerEvent::Updated(info) => {
-                self.dialect = Some(Dialect::of(&info));
+                self.dialect = Some(OfferFormat::of(&info));
                 return None;
             }
             SchedulerEvent::Heartbeat => of(Type::Heartbeat),
@@ -116,7 +116,9 @@ impl Encoder {
     fn operation(&self, status: &OperationStatus) -> v1::OperationStatus {
         let converted = self.dialect.map(|dialect| dialect.resources(&status.converted));
         v1::OperationStatus {
-            operation_id: Some(v1::OperationId { value: status.own_id.to_string() }),
+            operation_id: Some(v1::OperationId {
+                value: status.framework_operation_id.to_string(),
+            }),
             state: feedback(status.state).into(),
             message: status.message.clone(),
             converted_resources: converted.unwrap_or_default(),
@@ -143,9 +145,9 @@ fn executor_id(id: &ExecutorId) -> v1::ExecutorId {
     v1::ExecutorId { value: id.to_string() }
 }
 
-fn offer(dialect: Dialect, offer: &Offer) -> v1::Offer {
+fn offer(dialect: OfferFormat, offer: &Offer) -> v1::Offer {
     let unavailability = offer.unavailability.as_ref();
-    let made = dialect.offer(&Parts {
+    let made = dialect.offer(&OfferParts {
         offer_id: &offer.offer_id,
         framework_id: &offer.framework_id,
         role: &offer.role,

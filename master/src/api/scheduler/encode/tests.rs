@@ -103,8 +103,8 @@ fn status(uuid: Option<UpdateId>) -> TaskStatus {
         at: Timestamp::from_nanos(1_500_000_000),
         unreachable_at: None,
         healthy: None,
-        data: resources::types::raw_message::Opaque::default(),
-        wire: resources::types::raw_message::Opaque::default(),
+        data: resources::types::raw_message::RawMessage::default(),
+        wire: resources::types::raw_message::RawMessage::default(),
     }
 }
 
@@ -145,7 +145,7 @@ fn statuses_of_operations_losses_and_errors() {
     let mut encoder = encoder(&[]);
     let made = parse::resources_text("cpus(ads):1", &Role::star()).unwrap();
     let status = OperationStatus {
-        own_id: OperationId::parse("op").unwrap(),
+        framework_operation_id: OperationId::parse("op").unwrap(),
         state: FeedbackState::Recorded(OperationState::Finished),
         message: None,
         converted: made.iter().cloned().collect(),

@@ -5,57 +5,60 @@ use std::sync::Arc;
 use axum::response::Response;
 use proto::convert::render::unversioned::append_tasks;
 
-use super::{document, open_object};
+use super::{open_object, streamed};
 use crate::api::render::lists::Tasks;
-use crate::api::render::read_context::{Picture, Source};
-use crate::api::render::streamed_body::{Document, Joined};
-use crate::api::render::unversioned::framework::{FrameworkShape, Standing};
+use crate::api::render::read_context::{OwnedReadContext, ReadContext};
+use crate::api::render::streamed_body::{Separator, StreamedBody};
+use crate::api::render::unversioned::framework::{FrameworkJson, FrameworkState};
 use crate::api::render::usage::Usage;
-use crate::api::request::Incoming;
-use crate::api::request::error::Failure;
+use crate::api::request::ApiRequest;
+use crate::api::request::error::ApiError;
 
-pub(crate) fn frameworks(source: &Arc<Source>, incoming: &Incoming) -> Result<Response, Failure> {
-    let wanted = incoming.query()?.get("framework_id").cloned();
-    document(incoming, |document| {
-        document.text("{");
-        document.gather(source, move |source| lists(&source.picture(), wanted.as_deref()));
-        document.text("}");
+pub(crate) fn frameworks(
+    source: &Arc<OwnedReadContext>,
+    request: &ApiRequest,
+) -> Result<Response, ApiError> {
+    let wanted = request.query()?.get("framework_id").cloned();
+    streamed(request, |body| {
+        body.text("{");
+        body.gather(source, move |source| lists(&source.context(), wanted.as_deref()));
+        body.text("}");
     })
 }
 
 /// Builds the framework lists, which `/state` also has.
-pub(crate) fn lists(picture: &Picture<'_>, id: Option<&str>) -> Document {
-    let (mut document, usage) = (Document::default(), &Usage::of(&picture.view.state));
-    let live: Vec<_> = picture.frameworks().collect();
-    let completed = picture.completed_frameworks().collect();
-    for (begin, standing, mut all) in [
-        (r#""frameworks":["#, Standing::Live, live),
-        (r#"],"completed_frameworks":["#, Standing::Completed, completed),
+pub(crate) fn lists(context: &ReadContext<'_>, id: Option<&str>) -> StreamedBody {
+    let (mut body, usage) = (StreamedBody::default(), &Usage::of(&context.view.state));
+    let live: Vec<_> = context.frameworks().collect();
+    let completed = context.completed_frameworks().collect();
+    for (begin, state, mut all) in [
+        (r#""frameworks":["#, FrameworkState::Live, live),
+        (r#"],"completed_frameworks":["#, FrameworkState::Completed, completed),
     ] {
-        document.text(begin);
+        body.text(begin);
         all.retain(|framework| id.is_none_or(|id| framework.id.as_str() == id));
-        for (place, framework) in all.into_iter().enumerate() {
-            if place > 0 {
-                document.text(",");
+        for (index, framework) in all.into_iter().enumerate() {
+            if index > 0 {
+                body.text(",");
             }
-            add(&mut document, &FrameworkShape { picture: *picture, usage, framework, standing });
+            add(&mut body, &FrameworkJson { context: *context, usage, framework, state });
         }
     }
-    document.text(r#"],"unregistered_frameworks":[]"#);
-    document
+    body.text(r#"],"unregistered_frameworks":[]"#);
+    body
 }
 
 /// Appends a framework and its tasks, which can be very many.
-fn add(document: &mut Document, shape: &FrameworkShape<'_>) {
-    document.text(open_object(shape));
-    let tasks = Tasks::of(&shape.picture, shape.framework);
+fn add(body: &mut StreamedBody, shape: &FrameworkJson<'_>) {
+    body.text(open_object(shape));
+    let tasks = Tasks::of(&shape.context, shape.framework);
     for (begin, list) in [
         (r#","tasks":["#, tasks.reachable),
         (r#"],"unreachable_tasks":["#, tasks.unreachable),
         (r#"],"completed_tasks":["#, tasks.completed),
     ] {
-        document.text(begin);
-        document.tasks(list, Joined::ByCommas, append_tasks);
+        body.text(begin);
+        body.tasks(list, Separator::Comma, append_tasks);
     }
-    document.text("]}");
+    body.text("]}");
 }

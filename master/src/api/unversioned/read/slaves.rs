@@ -2,37 +2,41 @@
 
 use std::sync::Arc;
 
-use super::put;
+use super::write_json;
 use crate::api::render::prefetch;
-use crate::api::render::read_context::{Picture, Source};
-use crate::api::render::streamed_body::{Document, Joined};
+use crate::api::render::read_context::{OwnedReadContext, ReadContext};
+use crate::api::render::streamed_body::{Separator, StreamedBody};
 use crate::api::render::unversioned::{Detail, RecoveredSlave, Slave};
 use crate::state::Agent;
 
 /// Builds `slaves` and `recovered_slaves`, for all agents or one. `Detail::Full` adds the list
 /// `unreachable_slaves`; in `/state` that key is a count.
-pub(super) fn lists(source: &Arc<Source>, slave_id: Option<&str>, detail: Detail) -> Document {
-    let (mut document, picture) = (Document::default(), source.picture());
+pub(super) fn lists(
+    source: &Arc<OwnedReadContext>,
+    slave_id: Option<&str>,
+    detail: Detail,
+) -> StreamedBody {
+    let (mut body, context) = (StreamedBody::default(), source.context());
     let is_wanted = |agent: &&Arc<Agent>| slave_id.is_none_or(|id| agent.id.as_str() == id);
-    let wanted = || prefetch::records(picture.view.state.shared_agents()).filter(is_wanted);
+    let wanted = || prefetch::records(context.view.state.shared_agents()).filter(is_wanted);
     let counted = || wanted().filter(|agent| agent.is_counted());
-    let away = counted().filter(|agent| !picture.view.has_returned(&agent.id));
-    let slave = move |picture: &Picture<'_>, agent: &Agent, out: &mut Vec<u8>| {
-        put(&Slave::of(picture, agent, detail), out);
+    let recovered = counted().filter(|agent| !context.view.has_returned(&agent.id));
+    let slave = move |context: &ReadContext<'_>, agent: &Agent, out: &mut Vec<u8>| {
+        write_json(&Slave::of(context, agent, detail), out);
     };
-    document.text(r#""slaves":["#);
-    document.agents((source, counted()), Joined::ByCommas, slave);
-    document.text(r#"],"recovered_slaves":["#);
-    document.agents((source, away), Joined::ByCommas, |_, agent, out| {
-        put(&RecoveredSlave::of(agent), out)
+    body.text(r#""slaves":["#);
+    body.agents((source, counted()), Separator::Comma, slave);
+    body.text(r#"],"recovered_slaves":["#);
+    body.agents((source, recovered), Separator::Comma, |_, agent, out| {
+        write_json(&RecoveredSlave::of(agent), out)
     });
     if detail == Detail::Full {
-        document.text(r#"],"unreachable_slaves":["#);
+        body.text(r#"],"unreachable_slaves":["#);
         let unreachable = wanted().filter(|agent| agent.presence.unreachable_since().is_some());
-        document.agents((source, unreachable), Joined::ByCommas, slave);
+        body.agents((source, unreachable), Separator::Comma, slave);
     }
-    document.text("]");
-    document
+    body.text("]");
+    body
 }
 
 #[cfg(test)]
@@ -47,13 +51,14 @@ mod tests {
     #[test]
     fn all_or_one() {
         let (offers, authorizer) = (Offers::default(), Authorizer::default());
-        let source = Arc::new(Source { view: view(), offers, authorizer, principal: None });
+        let source =
+            Arc::new(OwnedReadContext { view: view(), offers, authorizer, principal: None });
         let lists = |slave_id, detail| -> Value {
-            let mut document = Document::default();
-            document.text("{");
-            document.append(super::lists(&source, slave_id, detail));
-            document.text("}");
-            serde_json::from_slice(&document.whole()).unwrap()
+            let mut body = StreamedBody::default();
+            body.text("{");
+            body.append(super::lists(&source, slave_id, detail));
+            body.text("}");
+            serde_json::from_slice(&body.into_bytes()).unwrap()
         };
         for slave_id in [None, Some("c-S0")] {
             let all = lists(slave_id, Detail::Full);

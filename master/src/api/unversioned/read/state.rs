@@ -6,15 +6,15 @@ use std::sync::Arc;
 use axum::response::Response;
 use serde::Serialize;
 
-use super::{document, frameworks, open_object, slaves};
+use super::{frameworks, open_object, slaves, streamed};
 use crate::api::App;
-use crate::api::render::read_context::{Picture, Source};
+use crate::api::render::read_context::{OwnedReadContext, ReadContext};
 use crate::api::render::unversioned::Detail;
 use crate::api::render::version::Version;
 use crate::api::render::{prefetch, unversioned, version};
-use crate::api::request::Incoming;
-use crate::api::request::error::Failure;
-use crate::api::request::redirect::Standing as Leading;
+use crate::api::request::ApiRequest;
+use crate::api::request::error::ApiError;
+use crate::api::request::redirect::LeaderLocation as Leading;
 use crate::leader::View;
 use crate::metrics;
 
@@ -54,10 +54,10 @@ struct LeaderInfo {
 impl LeaderInfo {
     fn of(app: &App, view: &View) -> Option<Self> {
         let announced = view.state.leader();
-        let (id, advertise) = match app.gate.standing() {
-            Leading::Here(_) => (app.config.id, app.config.advertise.to_string()),
-            Leading::Elsewhere(advertise) => (announced?.master_id, advertise),
-            Leading::Nowhere => return None,
+        let (id, advertise) = match app.leader_watch.leader_location() {
+            Leading::Local(_) => (app.config.id, app.config.advertise.to_string()),
+            Leading::Remote(advertise) => (announced?.master_id, advertise),
+            Leading::Unknown => return None,
         };
         let address: crate::config::Address = advertise.parse().ok()?;
         Some(Self {
@@ -71,25 +71,25 @@ impl LeaderInfo {
 
 pub(crate) fn state(
     app: &App,
-    source: &Arc<Source>,
-    incoming: &Incoming,
-) -> Result<Response, Failure> {
-    document(incoming, |document| {
-        document.text(open_object(&head(app, &source.picture())));
-        document.text(",");
-        document.gather(source, |source| slaves::lists(source, None, Detail::Summaries));
-        document.text(",");
-        document.gather(source, |source| frameworks::lists(&source.picture(), None));
-        document.text(r#","orphan_tasks":[]}"#);
+    source: &Arc<OwnedReadContext>,
+    request: &ApiRequest,
+) -> Result<Response, ApiError> {
+    streamed(request, |body| {
+        body.text(open_object(&head(app, &source.context())));
+        body.text(",");
+        body.gather(source, |source| slaves::lists(source, None, Detail::Summaries));
+        body.text(",");
+        body.gather(source, |source| frameworks::lists(&source.context(), None));
+        body.text(r#","orphan_tasks":[]}"#);
     })
 }
 
-fn head<'a>(app: &'a App, picture: &Picture<'a>) -> Head<'a> {
-    let view = picture.view;
+fn head<'a>(app: &'a App, context: &ReadContext<'a>) -> Head<'a> {
+    let view = context.view;
     let (mut counted, mut active, mut unreachable) = (0, 0, 0);
     for agent in prefetch::records(view.state.shared_agents()) {
         counted += usize::from(agent.is_counted());
-        active += usize::from(agent.is_counted() && picture.is_active(agent));
+        active += usize::from(agent.is_counted() && context.is_active(agent));
         unreachable += usize::from(agent.presence.unreachable_since().is_some());
     }
     let leader_info = LeaderInfo::of(app, view);
@@ -107,6 +107,6 @@ fn head<'a>(app: &'a App, picture: &Picture<'a>) -> Head<'a> {
         activated_slaves: metrics::number(active),
         deactivated_slaves: metrics::number(counted - active),
         unreachable_slaves: metrics::number(unreachable),
-        flags: picture.viewer.sees_flags().then_some(&app.config.flags),
+        flags: context.viewer.can_view_flags().then_some(&app.config.flags),
     }
 }

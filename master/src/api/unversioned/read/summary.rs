@@ -9,17 +9,17 @@ use serde::{Serialize, Serializer};
 
 use super::json;
 use crate::api::App;
-use crate::api::render::read_context::Picture;
-use crate::api::render::unversioned::framework::{FrameworkShape, Standing};
+use crate::api::render::read_context::ReadContext;
+use crate::api::render::unversioned::framework::{FrameworkJson, FrameworkState};
 use crate::api::render::unversioned::task::Counts;
 use crate::api::render::unversioned::{Detail, Slave, lazily};
 use crate::api::render::usage::Usage;
-use crate::api::request::Incoming;
-use crate::api::request::error::Failure;
+use crate::api::request::ApiRequest;
+use crate::api::request::error::ApiError;
 
 /// The body of `/state-summary`.
 #[derive(Serialize)]
-struct Overview<'a, S: Serialize, F: Serialize> {
+struct StateSummary<'a, S: Serialize, F: Serialize> {
     hostname: &'a str,
     slaves: S,
     frameworks: F,
@@ -27,7 +27,7 @@ struct Overview<'a, S: Serialize, F: Serialize> {
 
 /// An agent with its counts.
 #[derive(Serialize)]
-struct SlaveOverview<'a> {
+struct SlaveSummary<'a> {
     #[serde(flatten)]
     slave: &'a Slave<'a>,
     #[serde(flatten)]
@@ -36,16 +36,16 @@ struct SlaveOverview<'a> {
 }
 
 /// A framework with its counts.
-struct FrameworkOverview<'a> {
-    shape: FrameworkShape<'a>,
+struct FrameworkSummary<'a> {
+    shape: FrameworkJson<'a>,
     counts: Counts,
     slave_ids: &'a BTreeSet<&'a AgentId>,
 }
 
-impl Serialize for FrameworkOverview<'_> {
+impl Serialize for FrameworkSummary<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(None)?;
-        self.shape.brief(&mut map)?;
+        self.shape.write_summary(&mut map)?;
         for (state, count) in self.counts.iter() {
             map.serialize_entry(state, &count)?;
         }
@@ -56,59 +56,58 @@ impl Serialize for FrameworkOverview<'_> {
 
 /// Task counts by agent and by framework.
 #[derive(Default)]
-struct Census<'a> {
+struct TaskCounts<'a> {
     agents: BTreeMap<&'a AgentId, (Counts, BTreeSet<&'a FrameworkId>)>,
     frameworks: BTreeMap<&'a FrameworkId, (Counts, BTreeSet<&'a AgentId>)>,
 }
 
-impl<'a> Census<'a> {
-    fn of(picture: &Picture<'a>) -> Self {
-        let mut census = Self::default();
-        for framework in picture.frameworks() {
-            let of_framework = census.frameworks.entry(&framework.id).or_default();
-            let known = picture.known_tasks(framework);
-            for task in known.chain(picture.completed_tasks(framework)) {
-                let of_agent = census.agents.entry(&task.agent_id).or_default();
+impl<'a> TaskCounts<'a> {
+    fn of(context: &ReadContext<'a>) -> Self {
+        let mut task_counts = Self::default();
+        for framework in context.frameworks() {
+            let of_framework = task_counts.frameworks.entry(&framework.id).or_default();
+            let known = context.known_tasks(framework);
+            for task in known.chain(context.completed_tasks(framework)) {
+                let of_agent = task_counts.agents.entry(&task.agent_id).or_default();
                 of_agent.0.count(task);
                 of_agent.1.insert(&framework.id);
                 of_framework.0.count(task);
                 of_framework.1.insert(&task.agent_id);
             }
         }
-        census
+        task_counts
     }
 }
 
-pub(crate) fn overview(
+pub(crate) fn state_summary(
     app: &App,
-    picture: &Picture<'_>,
-    incoming: &Incoming,
-) -> Result<Response, Failure> {
-    let usage = Usage::of(&picture.view.state);
-    let census = Census::of(picture);
-    let slaves = picture.view.state.counted_agents();
-    let slaves: Vec<_> = slaves.map(|agent| Slave::of(picture, agent, Detail::Summaries)).collect();
-    let nobody = (Counts::default(), BTreeSet::new());
-    let nothing = (Counts::default(), BTreeSet::new());
-    let body = Overview {
+    context: &ReadContext<'_>,
+    request: &ApiRequest,
+) -> Result<Response, ApiError> {
+    let usage = Usage::of(&context.view.state);
+    let task_counts = TaskCounts::of(context);
+    let slaves = context.view.state.counted_agents();
+    let slaves: Vec<_> = slaves.map(|agent| Slave::of(context, agent, Detail::Summaries)).collect();
+    let empty_agent = (Counts::default(), BTreeSet::new());
+    let empty_framework = (Counts::default(), BTreeSet::new());
+    let body = StateSummary {
         hostname: app.config.advertise.host(),
         slaves: lazily(|| {
             slaves.iter().map(|slave| {
-                let of_agent = census.agents.get(slave.id());
-                let (counts, framework_ids) = of_agent.unwrap_or(&nobody);
-                SlaveOverview { slave, counts: *counts, framework_ids }
+                let of_agent = task_counts.agents.get(slave.id());
+                let (counts, framework_ids) = of_agent.unwrap_or(&empty_agent);
+                SlaveSummary { slave, counts: *counts, framework_ids }
             })
         }),
         frameworks: lazily(|| {
-            picture.frameworks().map(|framework| {
-                let of_framework = census.frameworks.get(&framework.id);
-                let (counts, slave_ids) = of_framework.unwrap_or(&nothing);
-                let standing = Standing::Live;
-                let shape =
-                    FrameworkShape { picture: *picture, usage: &usage, framework, standing };
-                FrameworkOverview { shape, counts: *counts, slave_ids }
+            context.frameworks().map(|framework| {
+                let of_framework = task_counts.frameworks.get(&framework.id);
+                let (counts, slave_ids) = of_framework.unwrap_or(&empty_framework);
+                let state = FrameworkState::Live;
+                let shape = FrameworkJson { context: *context, usage: &usage, framework, state };
+                FrameworkSummary { shape, counts: *counts, slave_ids }
             })
         }),
     };
-    json(incoming, &body)
+    json(request, &body)
 }

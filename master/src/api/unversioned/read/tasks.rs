@@ -6,32 +6,32 @@ use axum::response::Response;
 use proto::convert::render::unversioned::append_tasks;
 use resources::types::time::Timestamp;
 
-use super::document;
-use crate::api::render::read_context::Picture;
-use crate::api::render::v1_messages::tasks::shown;
-use crate::api::request::Incoming;
-use crate::api::request::error::Failure;
+use super::streamed;
+use crate::api::render::read_context::ReadContext;
+use crate::api::render::v1_messages::tasks::view;
+use crate::api::request::ApiRequest;
+use crate::api::request::error::ApiError;
 use crate::state::frameworks::tasks::Task;
 
 /// The default page size.
 const LIMIT_DEFAULT: usize = 100;
 
-pub(crate) fn tasks(picture: &Picture<'_>, incoming: &Incoming) -> Result<Response, Failure> {
-    let page = Page::of(incoming.query()?);
-    let tasks = page.of_these(all(picture));
+pub(crate) fn tasks(context: &ReadContext<'_>, request: &ApiRequest) -> Result<Response, ApiError> {
+    let page = Page::of(request.query()?);
+    let tasks = page.select(all(context));
     let mut printed = br#"{"tasks":["#.to_vec();
-    append_tasks(&mut tasks.into_iter().map(shown), &mut printed);
-    document(incoming, |document| {
-        document.text(printed);
-        document.text("]}");
+    append_tasks(&mut tasks.into_iter().map(view), &mut printed);
+    streamed(request, |body| {
+        body.text(printed);
+        body.text("]}");
     })
 }
 
 /// Returns every known task that the caller may view.
-fn all<'a>(picture: &Picture<'a>) -> impl Iterator<Item = &'a Task> {
-    let frameworks = picture.frameworks().chain(picture.completed_frameworks());
+fn all<'a>(context: &ReadContext<'a>) -> impl Iterator<Item = &'a Task> {
+    let frameworks = context.frameworks().chain(context.completed_frameworks());
     frameworks.flat_map(move |framework| {
-        picture.known_tasks(framework).chain(picture.completed_tasks(framework))
+        context.known_tasks(framework).chain(context.completed_tasks(framework))
     })
 }
 
@@ -70,14 +70,14 @@ impl Page {
         }
     }
 
-    fn of_these<'a>(&self, tasks: impl Iterator<Item = &'a Task>) -> Vec<&'a Task> {
+    fn select<'a>(&self, tasks: impl Iterator<Item = &'a Task>) -> Vec<&'a Task> {
         let is_wanted =
             |wanted: &Option<String>, id: &str| wanted.as_ref().is_none_or(|wanted| wanted == id);
         let mut tasks: Vec<&Task> = tasks
             .filter(|task| is_wanted(&self.framework_id, task.framework_id.as_str()))
             .filter(|task| is_wanted(&self.task_id, task.task_id.as_str()))
             .collect();
-        tasks.sort_by(|left, right| age(left).cmp(&age(right)));
+        tasks.sort_by(|left, right| sort_key(left).cmp(&sort_key(right)));
         if self.order == Order::NewestFirst {
             tasks.reverse();
         }
@@ -87,7 +87,7 @@ impl Page {
 
 /// Returns a task's sort key. Mesos sorts by the time of the first status, with tasks that have
 /// none first. Only the latest status is stored here, so the launch time is used instead.
-fn age(task: &Task) -> (bool, Timestamp, &str, &str) {
+fn sort_key(task: &Task) -> (bool, Timestamp, &str, &str) {
     let has_status = task.status().is_some();
     (has_status, task.launched_at, task.framework_id.as_str(), task.task_id.as_str())
 }

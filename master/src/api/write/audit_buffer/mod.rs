@@ -18,100 +18,102 @@ use http::header::AUTHORIZATION;
 use http::{HeaderName, Method, StatusCode};
 use parking_lot::Mutex;
 use resources::types::id::{AgentId, Principal};
-use resources::types::shared_str::Text;
+use resources::types::shared_str::SharedStr;
 use resources::types::time::Timestamp;
 
-use self::queue::Gathered;
+use self::queue::AuditQueue;
 use self::warnings::Warnings;
-use super::admission::Asked;
+use super::admission::AgentOperation;
 use crate::api::extension::audit;
-use crate::api::request::error::Failure;
-use crate::api::request::options::{Earnest, Options};
-use crate::api::request::{Incoming, route};
+use crate::api::request::error::ApiError;
+use crate::api::request::options::{Options, RunMode};
+use crate::api::request::{ApiRequest, route};
 use crate::api::{App, operator};
-use crate::leader::Administration;
+use crate::leader::AdminCommand;
 use crate::state::Rule;
 use crate::state::command::audit::Subject;
 use crate::state::command::{CommandKind, EdgeOutcome, EdgeRequest, SourceAddr, level};
 
 /// The minimum time between flushes.
-const TELL_INTERVAL: Duration = Duration::from_secs(1);
+const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 /// Recorded texts are truncated to this length.
 const TEXT_BYTES_MAX: usize = 200;
 /// The maximum number of consumed, and of produced, resources recorded per request.
-const NAMED_MAX: usize = 3;
+const RESOURCES_LISTED_MAX: usize = 3;
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
 /// The rejected and dry-run requests since the last flush.
 #[derive(Debug, Default)]
-pub(crate) struct Refusals {
-    gathered: Mutex<Gathered>,
+pub(crate) struct AuditBuffer {
+    queue: Mutex<AuditQueue>,
     warnings: Warnings,
 }
 
 /// The request options that determine how it is audited.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Manner {
-    is_dry: bool,
+pub(crate) struct AuditMode {
+    is_dry_run: bool,
     /// Whether a rejection by the leader is written to the log, as it is with an idempotency key.
     is_logged: bool,
 }
 
-impl Manner {
+impl AuditMode {
     pub(crate) fn of(options: &Options) -> Self {
-        Self { is_dry: options.earnest == Earnest::DryRun, is_logged: options.key.is_some() }
+        Self { is_dry_run: options.run_mode == RunMode::DryRun, is_logged: options.key.is_some() }
     }
 
     /// Returns the outcome to record, or `None` if it is already in the log or is not a client
     /// error.
-    fn outcome(self, failure: Option<&Failure>) -> Option<EdgeOutcome> {
-        let Some(failure) = failure else { return self.is_dry.then_some(EdgeOutcome::Tried) };
-        let is_decided = matches!(failure, Failure::Refused(refused) if refused.is_decided);
+    fn outcome(self, failure: Option<&ApiError>) -> Option<EdgeOutcome> {
+        let Some(failure) = failure else { return self.is_dry_run.then_some(EdgeOutcome::DryRun) };
+        let is_decided = matches!(failure, ApiError::Rejected(refused) if refused.is_from_leader);
         let status = failure.status();
         (status.is_client_error() && !(is_decided && self.is_logged)).then(|| {
-            let reason = brief(failure.full_report().message);
+            let reason = truncate(failure.to_body().message);
             EdgeOutcome::Refused { status: status.as_u16(), reason }
         })
     }
 }
 
-impl Refusals {
+impl AuditBuffer {
     /// Records a finished request, unless its handler has already done so in more detail.
-    pub(crate) fn note(&self, incoming: &Incoming, failure: Option<&Failure>) {
+    pub(crate) fn record(&self, request: &ApiRequest, failure: Option<&ApiError>) {
         // Many clients send credentials only after a first 401, so warn only about wrong ones.
-        if matches!(failure, Some(Failure::Unauthenticated(_)))
-            && incoming.headers().contains_key(AUTHORIZATION)
+        if matches!(failure, Some(ApiError::Unauthenticated(_)))
+            && request.headers().contains_key(AUTHORIZATION)
         {
-            let path = brief(incoming.head.uri.path());
-            self.warnings.refused(&incoming.source, None, &path, "wrong credential");
+            let path = truncate(request.head.uri.path());
+            self.warnings.refused(&request.source, None, &path, "wrong credential");
         }
-        if incoming.is_noted.load(Ordering::Relaxed) {
+        if request.is_audited.load(Ordering::Relaxed) {
             return;
         }
-        let manner = Manner {
-            is_dry: incoming.query().is_ok_and(|query| form::is_dry_run(query) == Ok(true)),
-            is_logged: incoming.headers().contains_key(IDEMPOTENCY_KEY),
+        let mode = AuditMode {
+            is_dry_run: request.query().is_ok_and(|query| form::is_dry_run(query) == Ok(true)),
+            is_logged: request.headers().contains_key(IDEMPOTENCY_KEY),
         };
-        let Some(outcome) = manner.outcome(failure) else { return };
-        if let Some(kind) = incoming.command() {
-            self.add_command(incoming, (kind, kind.agent_id()), outcome);
-        } else if let Some(call) = call(incoming) {
-            self.gathered.lock().add(request(incoming, call, outcome));
+        let Some(outcome) = mode.outcome(failure) else { return };
+        if let Some(kind) = request.command() {
+            self.add_command(request, (kind, kind.agent_id()), outcome);
+        } else if let Some(call) = call_name(request) {
+            self.queue.lock().add(audit_record(request, call, outcome));
         }
     }
 
     /// Records a gRPC call that was rejected before it was decoded.
-    pub(crate) fn note_call(&self, incoming: &Incoming, call: &str, failure: &Failure) {
-        if matches!(failure, Failure::Unauthenticated(_)) {
-            self.warnings.refused(&incoming.source, None, call, "missing or wrong credential");
+    pub(crate) fn record_call(&self, request: &ApiRequest, call: &str, failure: &ApiError) {
+        if matches!(failure, ApiError::Unauthenticated(_)) {
+            self.warnings.refused(&request.source, None, call, "missing or wrong credential");
         }
-        if let Some(outcome) = (Manner { is_dry: false, is_logged: false }).outcome(Some(failure)) {
-            self.gathered.lock().add(request(incoming, call, outcome));
+        if let Some(outcome) =
+            (AuditMode { is_dry_run: false, is_logged: false }).outcome(Some(failure))
+        {
+            self.queue.lock().add(audit_record(request, call, outcome));
         }
     }
 
     /// Records in the audit log and the master's log that an agent was refused.
-    pub(crate) fn note_agent(
+    pub(crate) fn record_agent(
         &self,
         source: &SourceAddr,
         principal: Option<&Principal>,
@@ -120,92 +122,92 @@ impl Refusals {
     ) {
         const CALL: &str = "REGISTER_AGENT";
         self.warnings.refused(source, principal, CALL, reason);
-        let outcome = EdgeOutcome::Refused { status: status.as_u16(), reason: brief(reason) };
-        self.gathered.lock().add(request_of(source, principal, CALL, outcome));
+        let outcome = EdgeOutcome::Refused { status: status.as_u16(), reason: truncate(reason) };
+        self.queue.lock().add(audit_record_from(source, principal, CALL, outcome));
     }
 
     /// Records an operation or a transaction.
-    pub(super) fn note_operations(
+    pub(super) fn record_operations(
         &self,
-        (incoming, manner): (&Incoming, Manner),
-        (call, asked): (&str, &[Asked]),
-        failure: Option<&Failure>,
+        (request, mode): (&ApiRequest, AuditMode),
+        (call, operations): (&str, &[AgentOperation]),
+        failure: Option<&ApiError>,
     ) {
-        incoming.is_noted.store(true, Ordering::Relaxed);
-        let Some(outcome) = manner.outcome(failure) else { return };
-        let first = asked.first().map(|(agent_id, _)| agent_id);
+        request.is_audited.store(true, Ordering::Relaxed);
+        let Some(outcome) = mode.outcome(failure) else { return };
+        let first = operations.first().map(|(agent_id, _)| agent_id);
         let subject = Some(Subject {
-            agent_id: first.filter(|first| asked.iter().all(|(id, _)| id == *first)).cloned(),
-            before: some(asked.iter().flat_map(|(_, operation)| operation.consumed())),
-            after: some(asked.iter().flat_map(|(_, operation)| operation.converted())),
+            agent_id: first.filter(|first| operations.iter().all(|(id, _)| id == *first)).cloned(),
+            before: first_few(operations.iter().flat_map(|(_, operation)| operation.consumed())),
+            after: first_few(operations.iter().flat_map(|(_, operation)| operation.converted())),
         });
-        self.gathered.lock().add(EdgeRequest { subject, ..request(incoming, call, outcome) });
+        self.queue.lock().add(EdgeRequest { subject, ..audit_record(request, call, outcome) });
     }
 
     /// Records a rule.
-    pub(super) fn note_rule(
+    pub(super) fn record_rule(
         &self,
-        (incoming, manner): (&Incoming, Manner),
+        (request, mode): (&ApiRequest, AuditMode),
         rule: &Rule,
-        failure: Option<&Failure>,
+        failure: Option<&ApiError>,
     ) {
-        incoming.is_noted.store(true, Ordering::Relaxed);
-        if let Some(outcome) = manner.outcome(failure) {
-            self.add_command(incoming, (rule, None), outcome);
+        request.is_audited.store(true, Ordering::Relaxed);
+        if let Some(outcome) = mode.outcome(failure) {
+            self.add_command(request, (rule, None), outcome);
         }
     }
 
     /// Records a command under the call name it would have in the log.
     fn add_command(
         &self,
-        incoming: &Incoming,
+        incoming: &ApiRequest,
         (command, agent_id): (&impl Display, Option<&AgentId>),
         outcome: EdgeOutcome,
     ) {
-        let (agent_id, after) = (agent_id.cloned(), vec![brief(command)]);
+        let (agent_id, after) = (agent_id.cloned(), vec![truncate(command)]);
         let subject = Some(Subject { agent_id, before: Vec::new(), after });
-        let request = request(incoming, &audit::call_of(command), outcome);
-        self.gathered.lock().add(EdgeRequest { subject, ..request });
+        let entry = audit_record(incoming, &audit::call_name(command), outcome);
+        self.queue.lock().add(EdgeRequest { subject, ..entry });
     }
 }
 
 /// Periodically proposes the buffered requests, through the leader if this is a follower. Never
 /// returns.
-pub(crate) async fn tell(app: Arc<App>) {
-    let gathered = &app.refusals.gathered;
+pub(crate) async fn flush_periodically(app: Arc<App>) {
+    let queue = &app.audit_buffer.queue;
     loop {
-        tokio::time::sleep(TELL_INTERVAL).await;
-        app.handle.take_relayed().for_each(|kind| gathered.lock().add_all(kind));
+        tokio::time::sleep(FLUSH_INTERVAL).await;
+        app.handle.take_relayed().for_each(|kind| queue.lock().add_all(kind));
         let level = app.handle.level();
         if level < level::SECURITY {
             continue;
         }
-        let Some(kind) = gathered.lock().take(level) else { continue };
+        let Some(kind) = queue.lock().take(level) else { continue };
         // Requeue on failure: a duplicate record is better than a lost one.
         if let Err(error) = app.handle.propose_or_relay(kind.clone()).await {
             tracing::debug!(%error, "cannot flush the audit buffer; will retry");
-            gathered.lock().add_all(kind);
+            queue.lock().add_all(kind);
         }
     }
 }
 
 /// Records an action that bypasses the log. It is recorded first, because this master may no longer
 /// lead afterwards.
-pub(crate) async fn announce(app: &App, incoming: &Incoming, call: &str) {
-    let requests = vec![request(incoming, call, EdgeOutcome::Begun)];
+pub(crate) async fn record_begun(app: &App, request: &ApiRequest, call: &str) {
+    let requests = vec![audit_record(request, call, EdgeOutcome::Started)];
     let kind = CommandKind::RecordRequests { requests, omitted: 0 };
-    if app.handle.level() >= kind.needs()
-        && let Err(error) = app.handle.administer(Administration::own(kind)).await
+    if app.handle.level() >= kind.required_level()
+        && let Err(error) = app.handle.administer(AdminCommand::internal(kind)).await
     {
         tracing::info!(%error, "cannot record the request in the audit log");
     }
 }
 
-fn request(incoming: &Incoming, call: &str, outcome: EdgeOutcome) -> EdgeRequest {
-    request_of(&incoming.source, incoming.principal.as_ref(), call, outcome)
+fn audit_record(request: &ApiRequest, call: &str, outcome: EdgeOutcome) -> EdgeRequest {
+    audit_record_from(&request.source, request.principal.as_ref(), call, outcome)
 }
 
-fn request_of(
+fn audit_record_from(
     source: &SourceAddr,
     principal: Option<&Principal>,
     call: &str,
@@ -216,7 +218,7 @@ fn request_of(
         at: Timestamp::default() + SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default(),
         principal: principal.cloned(),
         source: SourceAddr(source.rsplit_once(':').map_or(source, |(host, _)| host).into()),
-        call: brief(call),
+        call: truncate(call),
         outcome,
         times: 1,
         subject: None,
@@ -224,23 +226,23 @@ fn request_of(
 }
 
 /// Returns the call name of a mutating request, or `None` for reads and unknown paths.
-fn call(incoming: &Incoming) -> Option<&str> {
-    if matches!(incoming.head.method, Method::GET | Method::HEAD | Method::OPTIONS) {
+fn call_name(request: &ApiRequest) -> Option<&str> {
+    if matches!(request.head.method, Method::GET | Method::HEAD | Method::OPTIONS) {
         return None;
     }
-    match incoming.named {
+    match request.call_type {
         Some(kind) => (!operator::is_read(kind)).then(|| kind.as_str_name()),
-        None => Some(incoming.head.uri.path()).filter(|path| route::resolve(path).is_some()),
+        None => Some(request.head.uri.path()).filter(|path| route::resolve(path).is_some()),
     }
 }
 
-fn some(mut all: impl Iterator<Item: Display>) -> Vec<Text> {
-    let mut named: Vec<Text> = all.by_ref().take(NAMED_MAX).map(brief).collect();
-    named.extend(all.next().map(|_| Text::from("and more")));
+fn first_few(mut all: impl Iterator<Item: Display>) -> Vec<SharedStr> {
+    let mut named: Vec<SharedStr> = all.by_ref().take(RESOURCES_LISTED_MAX).map(truncate).collect();
+    named.extend(all.next().map(|_| SharedStr::from("and more")));
     named
 }
 
-fn brief(text: impl Display) -> Text {
+fn truncate(text: impl Display) -> SharedStr {
     let text = text.to_string();
     text[..text.floor_char_boundary(TEXT_BYTES_MAX)].into()
 }

@@ -5,36 +5,36 @@ use crate::state::command::limits::EDGE_REQUESTS_MAX;
 use crate::state::command::{CommandKind, EdgeOutcome, EdgeRequest, level};
 
 /// The maximum number of distinct requests recorded in full per caller.
-const OF_ONE_MAX: usize = 32;
+const PER_CALLER_MAX: usize = 32;
 /// The maximum number of requests recorded in full for all callers.
-const IN_FULL_MAX: usize = EDGE_REQUESTS_MAX / 2;
+const DETAILED_MAX: usize = EDGE_REQUESTS_MAX / 2;
 /// Capacity beyond this is reserved for authenticated callers.
-const FOR_ANYBODY_MAX: usize = EDGE_REQUESTS_MAX * 3 / 4;
+const ANONYMOUS_MAX: usize = EDGE_REQUESTS_MAX * 3 / 4;
 
 #[derive(Debug, Default)]
-pub(super) struct Gathered {
+pub(super) struct AuditQueue {
     requests: Vec<EdgeRequest>,
     /// The number of requests dropped because the queue was full.
     omitted: u64,
 }
 
-impl Gathered {
+impl AuditQueue {
     pub(super) fn add(&mut self, mut request: EdgeRequest) {
-        if self.count(&request) {
+        if self.merge(&request) {
             return;
         }
         let own = self.requests.iter().filter(|other| is_same_caller(other, &request)).count();
-        if own >= OF_ONE_MAX || self.requests.len() >= IN_FULL_MAX {
+        if own >= PER_CALLER_MAX || self.requests.len() >= DETAILED_MAX {
             (request.call, request.subject) = ("OTHERS".into(), None);
             if let EdgeOutcome::Refused { reason, .. } = &mut request.outcome {
                 *reason = "too many distinct requests to list each".into();
             }
-            if self.count(&request) {
+            if self.merge(&request) {
                 return;
             }
         }
-        let room = if request.principal.is_some() { EDGE_REQUESTS_MAX } else { FOR_ANYBODY_MAX };
-        match self.requests.len() < room {
+        let capacity = if request.principal.is_some() { EDGE_REQUESTS_MAX } else { ANONYMOUS_MAX };
+        match self.requests.len() < capacity {
             true => self.requests.push(request),
             false => self.omitted = self.omitted.saturating_add(request.times.into()),
         }
@@ -51,14 +51,14 @@ impl Gathered {
     /// Drains the queue into a command for this feature level, unless it is empty.
     pub(super) fn take(&mut self, level: u32) -> Option<CommandKind> {
         let Self { mut requests, omitted } = std::mem::take(self);
-        if level < level::PARTICULARS {
+        if level < level::AUDIT_DETAILS {
             requests.iter_mut().for_each(|request| request.subject = None);
         }
         (!requests.is_empty()).then_some(CommandKind::RecordRequests { requests, omitted })
     }
 
     /// Merges a request into an identical queued one. Returns whether there was one.
-    fn count(&mut self, request: &EdgeRequest) -> bool {
+    fn merge(&mut self, request: &EdgeRequest) -> bool {
         let equal = self.requests.iter_mut().find(|other| {
             is_same_caller(other, request)
                 && (&other.call, &other.outcome) == (&request.call, &request.outcome)
@@ -93,15 +93,15 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_hides_nobody_else_and_is_counted() {
+    fn flood_is_counted_and_displaces_no_other_caller() {
         for (hosts, call_of_eve) in [(1, "7"), (1_000, "OTHERS")] {
-            let mut gathered = Gathered::default();
-            (0..1_000).for_each(|call| gathered.add(refused(None, call % hosts, call)));
-            gathered.add(refused(Some("eve"), 0, 7));
-            let last = gathered.requests.last().unwrap();
+            let mut queue = AuditQueue::default();
+            (0..1_000).for_each(|call| queue.add(refused(None, call % hosts, call)));
+            queue.add(refused(Some("eve"), 0, 7));
+            let last = queue.requests.last().unwrap();
             assert_eq!((last.principal.is_some(), last.call.as_str()), (true, call_of_eve));
-            let told: u32 = gathered.requests.iter().map(|request| request.times).sum();
-            assert_eq!(u64::from(told) + gathered.omitted, 1_001);
+            let recorded: u32 = queue.requests.iter().map(|request| request.times).sum();
+            assert_eq!(u64::from(recorded) + queue.omitted, 1_001);
         }
     }
 }

@@ -7,13 +7,13 @@ use std::collections::VecDeque;
 use resources::types::id::{AgentId, OperationId, TaskId};
 
 /// Maximum number of items sent per tick, far below the capacity of a stream's queue.
-const SLICE: usize = 1_024;
+const ITEMS_PER_TICK: usize = 1_024;
 /// Maximum number of queued items. The excess is dropped, and the scheduler has to ask again.
 const WAITING_MAX: usize = 131_072;
 
 /// A status update that is built when it is sent.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Later {
+pub(crate) enum BacklogItem {
     /// Reconciliation of a task, with the agent that the framework named.
     Task(TaskId, Option<AgentId>),
     /// Reconciliation of an operation, with the agent that the framework named.
@@ -27,28 +27,28 @@ pub(crate) enum Later {
 /// The queued items of one stream.
 #[derive(Debug)]
 pub(crate) struct Backlog {
-    waiting: VecDeque<Later>,
+    waiting: VecDeque<BacklogItem>,
     /// Number of items that may still be sent before the next tick.
     credit: usize,
 }
 
 impl Default for Backlog {
     fn default() -> Self {
-        Self { waiting: VecDeque::new(), credit: SLICE }
+        Self { waiting: VecDeque::new(), credit: ITEMS_PER_TICK }
     }
 }
 
 impl Backlog {
-    pub(crate) fn extend(&mut self, words: impl IntoIterator<Item = Later>) {
-        let room = WAITING_MAX.saturating_sub(self.waiting.len());
-        self.waiting.extend(words.into_iter().take(room));
+    pub(crate) fn extend(&mut self, items: impl IntoIterator<Item = BacklogItem>) {
+        let capacity = WAITING_MAX.saturating_sub(self.waiting.len());
+        self.waiting.extend(items.into_iter().take(capacity));
     }
     /// Restores the credit. Runs on each tick.
     pub(crate) fn refill(&mut self) {
-        self.credit = SLICE;
+        self.credit = ITEMS_PER_TICK;
     }
     /// Removes and returns as many items as the credit allows.
-    pub(crate) fn take(&mut self) -> Vec<Later> {
+    pub(crate) fn take(&mut self) -> Vec<BacklogItem> {
         let count = self.credit.min(self.waiting.len());
         self.credit -= count;
         self.waiting.drain(..count).collect()

@@ -20,9 +20,9 @@ use resources::types::id::{FrameworkId, StreamId};
 use resources::types::role::Role;
 use resources::types::time::Timestamp;
 
-pub(crate) use self::backlog::{Backlog, Later};
-use crate::leader::types::event::{Action, AskId, Origin, Proposal};
-use crate::leader::types::scheduler::{SchedulerEvent, Subscribing};
+pub(crate) use self::backlog::{Backlog, BacklogItem};
+use crate::leader::types::event::{Action, Origin, Proposal, RequestId};
+use crate::leader::types::scheduler::{SchedulerEvent, SubscribeRequest};
 use crate::state::State;
 use crate::state::command::{CommandKind, Notice};
 use crate::state::frameworks::{Connection, Framework};
@@ -38,16 +38,16 @@ pub(crate) struct Frameworks {
     streams: BTreeMap<FrameworkId, Stream>,
     by_stream: BTreeMap<StreamId, FrameworkId>,
     /// SUBSCRIBE calls with a proposal in flight.
-    subscribing: BTreeMap<AskId, Box<Subscribing>>,
+    subscribing: BTreeMap<RequestId, Box<SubscribeRequest>>,
     /// Streams that closed while their SUBSCRIBE was in flight.
-    gone: BTreeSet<StreamId>,
+    closed_early: BTreeSet<StreamId>,
     /// Frameworks that are subscribed in the state but whose stream this or a previous leader
     /// closed.
-    bereft: BTreeSet<FrameworkId>,
+    orphaned: BTreeSet<FrameworkId>,
     /// A proposal of disconnections is in flight.
-    is_departing: bool,
+    is_disconnecting: bool,
     /// A stream closed since the last check.
-    has_departed: bool,
+    has_closed_stream: bool,
     /// Frameworks whose removal is in flight.
     removing: BTreeSet<FrameworkId>,
 }
@@ -56,7 +56,7 @@ pub(crate) struct Frameworks {
 #[derive(Debug)]
 pub(crate) struct Stream {
     pub(crate) stream_id: StreamId,
-    beat_at: Timestamp,
+    heartbeat_at: Timestamp,
     pub(super) backlog: Backlog,
     /// The most recently proposed suppressed roles, and the number of such proposals in flight.
     suppressing: Option<(BTreeSet<Role>, usize)>,
@@ -64,11 +64,11 @@ pub(crate) struct Stream {
 
 impl Stream {
     /// Returns the action that sends an event on this stream.
-    pub(crate) fn say(&self, event: SchedulerEvent) -> Action {
-        Action::Say(self.stream_id.clone(), Box::new(event))
+    pub(crate) fn send(&self, event: SchedulerEvent) -> Action {
+        Action::SendEvent(self.stream_id.clone(), Box::new(event))
     }
     pub(crate) fn notice(&self, notice: Notice) -> Action {
-        self.say(SchedulerEvent::Notice(Box::new(notice)))
+        self.send(SchedulerEvent::Notice(Box::new(notice)))
     }
     /// Returns the suppressed roles as they will be once all proposals are applied.
     pub(crate) fn suppressed<'a>(&'a self, framework: &'a Framework) -> &'a BTreeSet<Role> {
@@ -96,10 +96,10 @@ impl Frameworks {
             streams: BTreeMap::new(),
             by_stream: BTreeMap::new(),
             subscribing: BTreeMap::new(),
-            gone: BTreeSet::new(),
-            bereft: BTreeSet::new(),
-            is_departing: false,
-            has_departed: false,
+            closed_early: BTreeSet::new(),
+            orphaned: BTreeSet::new(),
+            is_disconnecting: false,
+            has_closed_stream: false,
             removing: BTreeSet::new(),
         }
     }
@@ -116,15 +116,22 @@ impl Frameworks {
     }
 
     /// Records a SUBSCRIBE whose proposal is in flight.
-    pub(crate) fn subscribing(&mut self, ask_id: AskId, subscribing: Box<Subscribing>) {
-        self.subscribing.insert(ask_id, subscribing);
+    pub(crate) fn subscribing(
+        &mut self,
+        request_id: RequestId,
+        subscribing: Box<SubscribeRequest>,
+    ) {
+        self.subscribing.insert(request_id, subscribing);
     }
     /// Completes a SUBSCRIBE. Returns the request and whether its stream is still open.
-    pub(super) fn subscribe_ended(&mut self, ask_id: AskId) -> Option<(Box<Subscribing>, bool)> {
-        let subscribing = self.subscribing.remove(&ask_id)?;
-        let is_there = !self.gone.remove(&subscribing.stream_id);
-        self.has_departed |= !is_there;
-        Some((subscribing, is_there))
+    pub(super) fn subscribe_ended(
+        &mut self,
+        request_id: RequestId,
+    ) -> Option<(Box<SubscribeRequest>, bool)> {
+        let subscribing = self.subscribing.remove(&request_id)?;
+        let is_open = !self.closed_early.remove(&subscribing.stream_id);
+        self.has_closed_stream |= !is_open;
+        Some((subscribing, is_open))
     }
 
     /// Attaches a stream to a framework and closes the previous one, if any.
@@ -140,14 +147,14 @@ impl Frameworks {
             actions.push(old.notice(Notice::Error("Framework failed over".to_owned())));
             actions.push(Action::EndStream(old.stream_id));
         }
-        self.bereft.remove(&framework.id);
+        self.orphaned.remove(&framework.id);
         self.by_stream.insert(stream_id.clone(), framework.id.clone());
         let backlog = Backlog::default();
-        let stream = Stream { stream_id, beat_at: now, backlog, suppressing: None };
+        let stream = Stream { stream_id, heartbeat_at: now, backlog, suppressing: None };
         let info = framework.info.clone();
-        actions.push(stream.say(SchedulerEvent::Subscribed(framework.id.clone(), info)));
+        actions.push(stream.send(SchedulerEvent::Subscribed(framework.id.clone(), info)));
         // Some clients process an event only once the next one arrives.
-        actions.push(stream.say(SchedulerEvent::Heartbeat));
+        actions.push(stream.send(SchedulerEvent::Heartbeat));
         self.streams.insert(framework.id.clone(), stream);
         actions
     }
@@ -156,18 +163,18 @@ impl Frameworks {
     pub(crate) fn ended(&mut self, stream_id: &StreamId) -> Option<FrameworkId> {
         if let Some(framework_id) = self.by_stream.remove(stream_id) {
             self.streams.remove(&framework_id);
-            self.has_departed = true;
+            self.has_closed_stream = true;
             return Some(framework_id);
         }
         if self.subscribing.values().any(|subscribing| subscribing.stream_id == *stream_id) {
-            self.gone.insert(stream_id.clone());
+            self.closed_early.insert(stream_id.clone());
         }
         None
     }
 
     /// Closes the stream of a removed framework.
     pub(super) fn removed(&mut self, framework_id: &FrameworkId) -> Option<Action> {
-        self.bereft.remove(framework_id);
+        self.orphaned.remove(framework_id);
         let stream = self.streams.remove(framework_id)?;
         self.by_stream.remove(&stream.stream_id);
         Some(Action::EndStream(stream.stream_id))
@@ -178,31 +185,31 @@ impl Frameworks {
     pub(super) fn end_all(&mut self) -> Vec<Action> {
         self.by_stream.clear();
         let streams = std::mem::take(&mut self.streams);
-        self.bereft.extend(streams.keys().cloned());
+        self.orphaned.extend(streams.keys().cloned());
         streams.into_values().map(|stream| Action::EndStream(stream.stream_id)).collect()
     }
 
     /// Closes all streams and discards all state at the end of the term.
-    pub(super) fn forget(&mut self) -> Vec<Action> {
+    pub(super) fn reset(&mut self) -> Vec<Action> {
         let mut actions = self.end_all();
         let subscribing = std::mem::take(&mut self.subscribing).into_values();
-        actions.extend(subscribing.map(|asked| Action::EndStream(asked.stream_id)));
+        actions.extend(subscribing.map(|request| Action::EndStream(request.stream_id)));
         *self = Self::new(self.grace);
         actions
     }
 
     /// Starts a term: every subscribed framework lost its leader and gets the grace period.
-    pub(super) fn inherit(&mut self, state: &State) {
+    pub(super) fn become_leader(&mut self, state: &State) {
         let subscribed = state.frameworks().filter(|framework| is_subscribed(framework));
-        self.bereft = subscribed.map(|framework| framework.id.clone()).collect();
-        self.has_departed = true;
+        self.orphaned = subscribed.map(|framework| framework.id.clone()).collect();
+        self.has_closed_stream = true;
     }
 
-    pub(super) fn beat(&mut self, now: Timestamp) -> Vec<Action> {
-        let due = self.streams.values_mut().filter(|s| now.since(s.beat_at) >= HEARTBEAT);
+    pub(super) fn send_heartbeats(&mut self, now: Timestamp) -> Vec<Action> {
+        let due = self.streams.values_mut().filter(|s| now.since(s.heartbeat_at) >= HEARTBEAT);
         let beat = |stream: &mut Stream| {
-            stream.beat_at = now;
-            stream.say(SchedulerEvent::Heartbeat)
+            stream.heartbeat_at = now;
+            stream.send(SchedulerEvent::Heartbeat)
         };
         due.map(beat).collect()
     }
@@ -212,55 +219,63 @@ impl Frameworks {
 impl Frameworks {
     /// If a stream closed since the last check, proposes to disconnect the frameworks that are
     /// subscribed in the state but have no stream.
-    pub(super) fn depart(&mut self, state: &State) -> Vec<Action> {
-        if std::mem::take(&mut self.has_departed) { self.departures(state) } else { Vec::new() }
+    pub(super) fn flush_disconnects(&mut self, state: &State) -> Vec<Action> {
+        if std::mem::take(&mut self.has_closed_stream) {
+            self.propose_disconnects(state)
+        } else {
+            Vec::new()
+        }
     }
 
-    fn departures(&mut self, state: &State) -> Vec<Action> {
-        if self.is_departing {
-            self.has_departed = true;
+    fn propose_disconnects(&mut self, state: &State) -> Vec<Action> {
+        if self.is_disconnecting {
+            self.has_closed_stream = true;
             return Vec::new();
         }
         let is_awaited = |id: &FrameworkId| {
             let mut pending = self.subscribing.values();
-            pending.any(|asked| asked.framework_id.as_ref().is_none_or(|own| own == id))
+            pending.any(|request| request.framework_id.as_ref().is_none_or(|own| own == id))
         };
         let mut left = Vec::new();
-        let mut bereft = Vec::new();
+        let mut orphaned = Vec::new();
         for framework in state.frameworks().filter(|framework| is_subscribed(framework)) {
             if self.streams.contains_key(&framework.id) || is_awaited(&framework.id) {
                 continue;
             }
-            let one = (framework.id.clone(), framework.epoch);
-            if self.bereft.contains(&framework.id) { bereft.push(one) } else { left.push(one) }
+            let entry = (framework.id.clone(), framework.epoch);
+            if self.orphaned.contains(&framework.id) {
+                orphaned.push(entry)
+            } else {
+                left.push(entry)
+            }
         }
         let mut actions = Vec::new();
         // Frameworks that disconnected themselves go first: their failover timeout is the urgent
         // one.
-        for (frameworks, grace) in [(left, Duration::ZERO), (bereft, self.grace)] {
+        for (frameworks, grace) in [(left, Duration::ZERO), (orphaned, self.grace)] {
             if !frameworks.is_empty() {
-                self.is_departing = true;
+                self.is_disconnecting = true;
                 let kind = CommandKind::Disconnect { frameworks, grace };
-                actions.push(propose(Origin::Departures, kind));
+                actions.push(propose(Origin::Disconnects, kind));
             }
         }
         actions
     }
     /// Completes a proposal of disconnections. If it failed, the next tick repeats it.
-    pub(super) fn departures_ended(&mut self) {
-        self.is_departing = false;
+    pub(super) fn disconnects_ended(&mut self) {
+        self.is_disconnecting = false;
     }
 
     /// Retries lost disconnections and proposes to remove frameworks past their failover timeout.
     pub(crate) fn tick(&mut self, state: &State, now: Timestamp) -> Vec<Action> {
-        let mut actions = self.departures(state);
-        self.has_departed = false;
+        let mut actions = self.propose_disconnects(state);
+        self.has_closed_stream = false;
         for framework in state.frameworks() {
             let Connection::Absent(absence) = framework.connection else { continue };
             if now >= absence.deadline && self.removing.insert(framework.id.clone()) {
                 let framework_id = framework.id.clone();
                 let origin = Origin::Removal(framework_id.clone());
-                let kind = CommandKind::RemoveFramework { framework_id, witness: Some(absence) };
+                let kind = CommandKind::RemoveFramework { framework_id, expected: Some(absence) };
                 actions.push(propose(origin, kind));
             }
         }

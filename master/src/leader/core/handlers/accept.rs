@@ -12,12 +12,12 @@
 use resources::types::id::{AgentId, FrameworkId};
 use resources::types::time::Timestamp;
 
-use super::reconciliation::{Nothing, nothing_came};
+use super::reconciliation::{AcceptFailure, failed_accept_notices};
 use crate::leader::core::Core;
-use crate::leader::core::offers::{Hold, Taken, Taking};
-use crate::leader::types::event::{Action, AskId, Origin, Proposal};
+use crate::leader::core::offers::{Hold, TakeResult, TakenOffers};
+use crate::leader::types::event::{Action, Origin, Proposal, RequestId};
 use crate::leader::types::request::ProposeFailure;
-use crate::leader::types::scheduler::{Ask, SchedulerCall, SchedulerRefusal};
+use crate::leader::types::scheduler::{SchedulerCall, SchedulerError, SchedulerRequest};
 use crate::state::State;
 use crate::state::command::Response;
 use crate::state::command::accept::{Accept, Step};
@@ -28,36 +28,44 @@ impl Core {
         &mut self,
         state: &State,
         framework: &Framework,
-        (ask_id, call): (AskId, Box<SchedulerCall>),
+        (request_id, call): (RequestId, Box<SchedulerCall>),
         now: Timestamp,
     ) -> Vec<Action> {
-        let Ask::Accept { offer_ids, steps, refuse } = &call.ask else { return Vec::new() };
+        let SchedulerRequest::Accept { offer_ids, steps, refuse } = &call.request else {
+            return Vec::new();
+        };
         match self.offers.take(&framework.id, offer_ids) {
-            Taking::Held(holder) => {
-                self.offers.repeat(holder, (ask_id, call));
+            TakeResult::Held(holder) => {
+                self.offers.queue_retry(holder, (request_id, call));
                 Vec::new()
             }
-            Taking::Invalid { why, discarded } => {
+            TakeResult::Invalid { reason, discarded } => {
                 self.count_declined(&framework.id, discarded);
-                let why = Nothing::Offers(&why);
-                let mut actions = self.come_to_nothing(state, framework, (None, steps), why, now);
-                actions.push(Action::AnswerAsk(ask_id, Ok(())));
+                let reason = AcceptFailure::InvalidOffers(&reason);
+                let mut actions = self.fail_accept(state, framework, (None, steps), reason, now);
+                actions.push(Action::AnswerScheduler(request_id, Ok(())));
                 actions
             }
-            Taking::Taken(taken) if is_nothing_asked(steps) => {
+            TakeResult::TakenOffers(taken) if is_empty_accept(steps) => {
                 self.offers.decline_taken(&taken, *refuse, now);
                 self.count_declined(&framework.id, taken.offers.len());
-                vec![Action::AnswerAsk(ask_id, Ok(()))]
+                vec![Action::AnswerScheduler(request_id, Ok(()))]
             }
-            Taking::Taken(taken) if !self.sessions.is_live(&taken.agent_id) => {
+            TakeResult::TakenOffers(taken) if !self.sessions.is_live(&taken.agent_id) => {
                 self.offers.discard(&taken.offers);
-                let told = (Some(&taken.agent_id), &steps[..]);
-                let mut actions = self.come_to_nothing(state, framework, told, Nothing::Agent, now);
-                actions.push(Action::AnswerAsk(ask_id, Ok(())));
+                let target = (Some(&taken.agent_id), &steps[..]);
+                let mut actions = self.fail_accept(
+                    state,
+                    framework,
+                    target,
+                    AcceptFailure::AgentDisconnected,
+                    now,
+                );
+                actions.push(Action::AnswerScheduler(request_id, Ok(())));
                 actions
             }
-            Taking::Taken(taken) => {
-                self.propose_accept(state, framework, (ask_id, call), taken, now)
+            TakeResult::TakenOffers(taken) => {
+                self.propose_accept(state, framework, (request_id, call), taken, now)
             }
         }
     }
@@ -66,15 +74,17 @@ impl Core {
         &mut self,
         state: &State,
         framework: &Framework,
-        (ask_id, call): (AskId, Box<SchedulerCall>),
-        taken: Taken,
+        (request_id, call): (RequestId, Box<SchedulerCall>),
+        taken: TakenOffers,
         now: Timestamp,
     ) -> Vec<Action> {
-        let SchedulerCall { principal, source, stream_id, ask, .. } = *call;
-        let Ask::Accept { offer_ids: _, steps, refuse } = ask else { return Vec::new() };
+        let SchedulerCall { principal, source, stream_id, request, .. } = *call;
+        let SchedulerRequest::Accept { offer_ids: _, steps, refuse } = request else {
+            return Vec::new();
+        };
         self.count_accepted(&framework.id, taken.offers.len());
-        let voided = self.offers.make_room_for(state, &taken, &steps, now);
-        let mut actions = self.rescinded(voided);
+        let voided = self.offers.rescind_for_accept(state, &taken, &steps, now);
+        let mut actions = self.notify_rescinded(voided);
         let accept = Accept {
             framework_id: framework.id.clone(),
             agent_id: taken.agent_id,
@@ -82,10 +92,10 @@ impl Core {
             offered: taken.resources.iter_with_shares().cloned().collect(),
             steps: steps.clone(),
         };
-        let (offers, repeats, since) = (taken.offers, Vec::new(), now);
-        self.offers.hold(ask_id, Hold { offers, steps, refuse, stream_id, repeats, since });
+        let (offers, retries, since) = (taken.offers, Vec::new(), now);
+        self.offers.hold(request_id, Hold { offers, steps, refuse, stream_id, retries, since });
         let proposal = Proposal::Accept { principal, source, accept: Box::new(accept) };
-        actions.push(Action::Propose(Origin::Accept(ask_id), proposal));
+        actions.push(Action::Propose(Origin::Accept(request_id), proposal));
         actions
     }
 
@@ -93,15 +103,15 @@ impl Core {
     pub(super) fn accept_decided(
         &mut self,
         state: &State,
-        (ask_id, response): (AskId, Response),
+        (request_id, response): (RequestId, Response),
         now: Timestamp,
     ) -> Vec<Action> {
-        let mut actions = vec![Action::AnswerAsk(ask_id, Ok(()))];
+        let mut actions = vec![Action::AnswerScheduler(request_id, Ok(()))];
         // A missing hold means that the term has ended. The framework reconciles with the next
         // leader.
-        let Some(hold) = self.offers.let_go(ask_id) else { return actions };
+        let Some(hold) = self.offers.remove_hold(request_id) else { return actions };
         match response {
-            Response::Judged { unused, made: _ } => {
+            Response::AcceptApplied { unused, produced: _ } => {
                 self.offers.settle(state, &hold, &unused, now);
             }
             Response::Rejected(rejection) => {
@@ -109,25 +119,25 @@ impl Core {
                 let first = hold.offers.first().map(|(_, offer)| offer);
                 let framework = first.and_then(|offer| state.framework(&offer.framework_id));
                 if let Some(framework) = framework {
-                    let words = rejection.to_string();
-                    let told = (first.map(|offer| &offer.agent_id), &hold.steps[..]);
-                    let why = Nothing::Offers(&words);
-                    actions.extend(self.come_to_nothing(state, framework, told, why, now));
+                    let message = rejection.to_string();
+                    let target = (first.map(|offer| &offer.agent_id), &hold.steps[..]);
+                    let reason = AcceptFailure::InvalidOffers(&message);
+                    actions.extend(self.fail_accept(state, framework, target, reason, now));
                 }
             }
             Response::Done
-            | Response::Ruled
+            | Response::RuleSet
             | Response::Amended(_)
             | Response::Reclaimed(_)
-            | Response::Purging { .. }
-            | Response::Changing { .. }
+            | Response::PurgeStarted { .. }
+            | Response::MemberChangeAccepted { .. }
             | Response::Registered { .. }
             | Response::Accepted { .. }
             | Response::Transacted { .. }
             | Response::Subscribed { .. } => self.offers.discard(&hold.offers),
         }
-        for (ask_id, call) in hold.repeats {
-            actions.extend(self.ask_arrived(state, (ask_id, call), now));
+        for (request_id, call) in hold.retries {
+            actions.extend(self.scheduler_call_arrived(state, (request_id, call), now));
         }
         actions
     }
@@ -135,52 +145,52 @@ impl Core {
     /// Completes an ACCEPT that was not proposed or whose outcome is unknown.
     pub(super) fn accept_undecided(
         &mut self,
-        ask_id: AskId,
+        request_id: RequestId,
         failure: &ProposeFailure,
     ) -> Vec<Action> {
         let refuse = |id| {
-            let refusal = SchedulerRefusal::Propose(failure.clone());
-            Action::AnswerAsk(id, Err(refusal))
+            let error = SchedulerError::Propose(failure.clone());
+            Action::AnswerScheduler(id, Err(error))
         };
-        let mut actions = vec![refuse(ask_id)];
-        let repeats = if failure.is_retryable() {
-            let Some(hold) = self.offers.let_go(ask_id) else { return actions };
+        let mut actions = vec![refuse(request_id)];
+        let retries = if failure.is_retryable() {
+            let Some(hold) = self.offers.remove_hold(request_id) else { return actions };
             self.restore(hold)
         } else {
-            self.offers.keep_holding(ask_id)
+            self.offers.keep_holding(request_id)
         };
-        actions.extend(repeats.into_iter().map(|(id, _)| refuse(id)));
+        actions.extend(retries.into_iter().map(|(id, _)| refuse(id)));
         actions
     }
 
     /// Makes held offers outstanding again if their agent and stream are still connected. Returns
     /// the queued retries.
-    fn restore(&mut self, mut hold: Hold) -> Vec<(AskId, Box<SchedulerCall>)> {
-        let repeats = std::mem::take(&mut hold.repeats);
-        let is_there = hold.offers.first().is_some_and(|(_, offer)| {
+    fn restore(&mut self, mut hold: Hold) -> Vec<(RequestId, Box<SchedulerCall>)> {
+        let retries = std::mem::take(&mut hold.retries);
+        let is_connected = hold.offers.first().is_some_and(|(_, offer)| {
             let stream = self.frameworks.stream(&offer.framework_id);
             let own = stream.map(|stream| &stream.stream_id);
             own == hold.stream_id.as_ref() && self.sessions.is_live(&offer.agent_id)
         });
-        if is_there {
+        if is_connected {
             self.offers.restore(hold);
         } else {
             self.offers.discard(&hold.offers);
         }
-        repeats
+        retries
     }
 
-    fn come_to_nothing(
+    fn fail_accept(
         &mut self,
         state: &State,
         framework: &Framework,
         (agent_id, steps): (Option<&AgentId>, &[Step]),
-        why: Nothing<'_>,
+        reason: AcceptFailure<'_>,
         now: Timestamp,
     ) -> Vec<Action> {
         let wall = self.wall(now);
         let Some(stream) = self.frameworks.stream(&framework.id) else { return Vec::new() };
-        let notices = nothing_came(state, framework, agent_id, steps, (why, wall));
+        let notices = failed_accept_notices(state, framework, agent_id, steps, (reason, wall));
         notices.into_iter().map(|notice| stream.notice(notice)).collect()
     }
 
@@ -198,7 +208,7 @@ impl Core {
 }
 
 /// Returns whether an ACCEPT has no operation and no task, which makes it a DECLINE.
-fn is_nothing_asked(steps: &[Step]) -> bool {
+fn is_empty_accept(steps: &[Step]) -> bool {
     steps.iter().all(|step| match step {
         Step::Operate { .. } => false,
         Step::Launch { tasks } => tasks.is_empty(),

@@ -15,15 +15,15 @@ use resources::types::time::Timestamp;
 use crate::leader::core::Core;
 use crate::leader::core::frameworks::propose;
 use crate::leader::core::liveness::Session;
-use crate::leader::core::sessions::Heard;
-use crate::leader::core::tasks::{Way, way};
+use crate::leader::core::sessions::MessageOutcome;
+use crate::leader::core::tasks::{Route, route};
 use crate::leader::types::event::{Action, Origin, SessionId};
 use crate::leader::types::scheduler::SchedulerEvent;
 use crate::state::State;
 use crate::state::command::{CommandKind, Notice};
 
 impl Core {
-    pub(crate) fn session_spoke(
+    pub(crate) fn on_agent_message(
         &mut self,
         state: &State,
         (session_id, message): (SessionId, AgentMessage),
@@ -31,78 +31,82 @@ impl Core {
     ) -> Vec<Action> {
         let Some(term) = self.term() else { return vec![Action::Close(session_id)] };
         if let AgentMessage::Register(registration) = message {
-            return self.sessions.registering(state, term, (session_id, registration), now);
+            return self.sessions.register(state, term, (session_id, registration), now);
         }
-        match self.sessions.spoke(state, session_id, message) {
-            Heard::Done(actions) => actions,
-            Heard::Statuses(agent_id, updates) => {
-                let ways =
-                    updates.into_iter().map(|update| (way(state, &agent_id, &update), update));
-                let ways: Vec<(Way, StatusUpdate)> = ways.collect();
+        match self.sessions.on_message(state, session_id, message) {
+            MessageOutcome::Done(actions) => actions,
+            MessageOutcome::Statuses(agent_id, updates) => {
+                let routes =
+                    updates.into_iter().map(|update| (route(state, &agent_id, &update), update));
+                let routes: Vec<(Route, StatusUpdate)> = routes.collect();
                 let mut actions = Vec::new();
-                for (way, update) in ways {
+                for (destination, update) in routes {
                     self.counts.status_updates += 1;
-                    match way {
-                        Way::Log => self.tasks.report(&agent_id, update),
-                        Way::Forward => {
+                    match destination {
+                        Route::Log => self.tasks.report(&agent_id, update),
+                        Route::Forward => {
                             let StatusUpdate { framework_id, status, latest: _ } = update;
-                            actions.extend(self.tell(&framework_id, Notice::Task(status), now));
+                            actions.extend(self.notify(&framework_id, Notice::Task(status), now));
                         }
-                        Way::Nowhere(asked) => {
-                            let asked = asked.into_iter();
-                            actions.extend(
-                                asked.filter_map(|one| self.sessions.instruct(&agent_id, one)),
-                            );
+                        Route::Discard(instructions) => {
+                            let instructions = instructions.into_iter();
+                            actions.extend(instructions.filter_map(|instruction| {
+                                self.sessions.instruct(&agent_id, instruction)
+                            }));
                         }
                     }
                 }
                 actions
             }
-            Heard::Exited(agent_id, exited) => {
+            MessageOutcome::Exited(agent_id, exited) => {
                 self.tasks.exited(&agent_id, exited);
                 Vec::new()
             }
-            Heard::Farewell(agent_id) => {
+            MessageOutcome::Unregister(agent_id) => {
                 self.leaving.insert(agent_id, session_id);
                 Vec::new()
             }
-            Heard::Words { agent_id, executor, data } => {
+            MessageOutcome::ExecutorMessage { agent_id, executor, data } => {
                 let stream = self.frameworks.stream(&executor.framework_id);
-                let said = stream
-                    .map(|stream| stream.say(SchedulerEvent::Message { agent_id, executor, data }));
-                said.into_iter().collect()
+                let action = stream.map(|stream| {
+                    stream.send(SchedulerEvent::Message { agent_id, executor, data })
+                });
+                action.into_iter().collect()
             }
         }
     }
 
     /// Updates liveness and offers for agents that connected or disconnected. A newly connected
     /// agent receives its pending instructions, after its orders.
-    pub(crate) fn follow_sessions(
+    pub(crate) fn sync_sessions(
         &mut self,
         state: &State,
-        by_log: bool,
+        via_log: bool,
         now: Timestamp,
     ) -> Vec<Action> {
-        let moved = self.sessions.take_moved();
+        let changed = self.sessions.take_changed();
         let mut actions = Vec::new();
         if self.term().is_none() {
             return actions;
         }
-        if !moved.is_empty() {
-            self.inverse.agents_moved();
+        if !changed.is_empty() {
+            self.inverse_offers.invalidate_agents();
         }
-        for (agent_id, heard_at) in moved {
+        for (agent_id, last_seen) in changed {
             let is_live = self.sessions.is_live(&agent_id);
-            let since = heard_at.unwrap_or(now);
+            let since = last_seen.unwrap_or(now);
             let session = if is_live { Session::Live } else { Session::None { since } };
-            self.liveness.follow(state.agent(&agent_id), &agent_id, session);
+            self.liveness.update_agent(state.agent(&agent_id), &agent_id, session);
             let voided = self.offers.agent_changed(state, &agent_id, is_live);
-            actions.extend(self.rescinded(voided));
+            actions.extend(self.notify_rescinded(voided));
             if is_live {
-                self.counts.agents_registered += u64::from(by_log);
-                self.counts.agents_reregistered += u64::from(!by_log);
-                let asked = state.instructions(&agent_id);
-                actions.extend(asked.filter_map(|one| self.sessions.instruct(&agent_id, one)));
+                self.counts.agents_registered += u64::from(via_log);
+                self.counts.agents_reregistered += u64::from(!via_log);
+                let instructions = state.instructions(&agent_id);
+                actions.extend(
+                    instructions
+                        .filter_map(|instruction| self.sessions.instruct(&agent_id, instruction)),
+                );
             }
         }
         actions
@@ -117,18 +121,18 @@ impl Core {
     ) -> Vec<Action> {
         let is_live = self.sessions.is_live(agent_id);
         let session = if is_live { Session::Live } else { Session::None { since: now } };
-        self.liveness.follow(state.agent(agent_id), agent_id, session);
+        self.liveness.update_agent(state.agent(agent_id), agent_id, session);
         let voided = self.offers.agent_changed(state, agent_id, is_live);
-        self.rescinded(voided)
+        self.notify_rescinded(voided)
     }
 
     /// Proposes to unregister the leaving agents whose reports are all in the log.
-    pub(crate) fn let_leave(&mut self) -> Vec<Action> {
+    pub(crate) fn propose_unregistrations(&mut self) -> Vec<Action> {
         let (sessions, tasks) = (&self.sessions, &self.tasks);
-        let is_heard = |id: &AgentId| !sessions.is_reporting(id) && !tasks.is_reporting(id);
-        let leaving = self.leaving.extract_if(.., |agent_id, _| is_heard(agent_id));
+        let is_flushed = |id: &AgentId| !sessions.has_pending_report(id) && !tasks.has_pending(id);
+        let leaving = self.leaving.extract_if(.., |agent_id, _| is_flushed(agent_id));
         let proposals = leaving.map(|(agent_id, session_id)| {
-            propose(Origin::Farewell(session_id), CommandKind::Unregister { agent_id })
+            propose(Origin::Unregister(session_id), CommandKind::Unregister { agent_id })
         });
         proposals.collect()
     }

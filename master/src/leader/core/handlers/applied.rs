@@ -16,7 +16,7 @@ use resources::types::time::Timestamp;
 
 use crate::leader::core::Core;
 use crate::leader::types::event::{Action, WaiterId};
-use crate::leader::types::request::NotSettled;
+use crate::leader::types::request::WaitError;
 use crate::leader::types::scheduler::SchedulerEvent;
 use crate::state::State;
 use crate::state::command::{Change, Effect};
@@ -33,7 +33,7 @@ impl Core {
             return Vec::new();
         }
         let mut orders: BTreeMap<AgentId, Vec<Order>> = BTreeMap::new();
-        let mut asked: Vec<(AgentId, Instruction)> = Vec::new();
+        let mut instructions: Vec<(AgentId, Instruction)> = Vec::new();
         let mut shut_down: Vec<AgentId> = Vec::new();
         let mut actions = Vec::new();
         for effect in effects {
@@ -48,33 +48,37 @@ impl Core {
                 }
                 Effect::CapacityChanged(agent_id) => self.offers.capacity_changed(&agent_id),
                 Effect::Resync(agent_id) => actions.extend(self.sessions.resync(state, &agent_id)),
-                Effect::Instruct(agent_id, instruction) => asked.push((agent_id, *instruction)),
-                Effect::Tell(framework_id, notice) => {
-                    actions.extend(self.tell(&framework_id, *notice, now));
+                Effect::Instruct(agent_id, instruction) => {
+                    instructions.push((agent_id, *instruction))
+                }
+                Effect::Notify(framework_id, notice) => {
+                    actions.extend(self.notify(&framework_id, *notice, now));
                 }
                 // Deferred, so that the agent receives its instructions before its session closes.
                 Effect::Change(Change::AgentShutDown(agent_id)) => shut_down.push(agent_id),
-                Effect::Change(change) => actions.extend(self.changed(state, change, now)),
+                Effect::Change(change) => actions.extend(self.on_change(state, change, now)),
             }
         }
         actions.extend(self.sessions.orders(state, orders));
-        let asked = asked.into_iter();
-        actions
-            .extend(asked.filter_map(|(id, one)| self.sessions.instruct_or_owe(state, &id, one)));
+        let instructions = instructions.into_iter();
+        actions.extend(
+            instructions.filter_map(|(id, one)| self.sessions.instruct_or_defer(state, &id, one)),
+        );
         for agent_id in shut_down {
             actions.extend(self.agent_shut_down(&agent_id));
         }
         actions
     }
 
-    fn changed(&mut self, state: &State, change: Change, now: Timestamp) -> Vec<Action> {
-        self.counts.followed(&change, |agent_id| self.sessions.has_returned(agent_id));
+    fn on_change(&mut self, state: &State, change: Change, now: Timestamp) -> Vec<Action> {
+        self.counts.record_change(&change, |agent_id| self.sessions.has_returned(agent_id));
         match change {
             Change::OperationSettled(operation_id, outcome) => {
-                self.settled(state, &operation_id, outcome)
+                self.operation_settled(state, &operation_id, outcome)
             }
             Change::AgentSuperseded { old, new } => {
-                let mut actions: Vec<Action> = self.sessions.superseded(&old).into_iter().collect();
+                let mut actions: Vec<Action> =
+                    self.sessions.force_reregistration(&old).into_iter().collect();
                 for agent_id in [old, new] {
                     actions.extend(self.agent_changed(state, &agent_id, now));
                 }
@@ -89,13 +93,16 @@ impl Core {
             Change::AgentUnreachable(agent_id) => {
                 // Close any remaining session so that the agent re-registers, unless it already
                 // has.
-                let is_meant = state.agent(&agent_id).is_some_and(|agent| !agent.is_counted());
-                let closed = is_meant.then(|| self.sessions.superseded(&agent_id)).flatten();
+                let is_still_unreachable =
+                    state.agent(&agent_id).is_some_and(|agent| !agent.is_counted());
+                let closed = is_still_unreachable
+                    .then(|| self.sessions.force_reregistration(&agent_id))
+                    .flatten();
                 let changed = self.agent_changed(state, &agent_id, now);
                 closed.into_iter().chain(changed).collect()
             }
             Change::AgentGone(agent_id) => {
-                let mut actions = self.sessions.given_up(&agent_id);
+                let mut actions = self.sessions.reject_gone(&agent_id);
                 actions.extend(self.agent_changed(state, &agent_id, now));
                 actions
             }
@@ -106,13 +113,13 @@ impl Core {
                 let owed = owed.filter(|_| state.defers_release());
                 let mut actions: Vec<Action> =
                     owed.filter_map(|(id, ack)| self.sessions.instruct(&id, ack)).collect();
-                self.repeats.forget(&framework_id);
+                self.status_retries.remove_framework(&framework_id);
                 self.counts.by_framework.remove(&framework_id);
                 actions.extend(self.frameworks.removed(&framework_id));
                 actions
             }
-            Change::TaskMoved(task) => {
-                self.counts.came_to(task.state);
+            Change::TaskUpdated(task) => {
+                self.counts.record_task_state(task.state);
                 Vec::new()
             }
             Change::QuotaUpdated(roles) => self.quota_updated(state, &roles),
@@ -126,15 +133,15 @@ impl Core {
             | Change::LeaderAnnounced(..)
             | Change::ReservationGone { .. }
             | Change::VolumeGone { .. }
-            | Change::TransactionMoved(..)
+            | Change::TransactionUpdated(..)
             | Change::FrameworkSubscribed(_)
             | Change::FrameworkDisconnected(_)
             | Change::TaskAdded(..)
             | Change::AclsReplaced
             | Change::LeaseExpiring(_)
-            | Change::Safeguarded(_)
+            | Change::SafeguardChanged(_)
             | Change::PurgeStarted(..)
-            | Change::PurgeLeft(..)
+            | Change::PurgeAgentFinished(..)
             | Change::PurgeCancelled(_)
             | Change::AlarmRaised(_) => Vec::new(),
         }
@@ -142,12 +149,12 @@ impl Core {
 
     /// Rescinds the offers for roles that the framework dropped, and keeps the others.
     fn framework_updated(&mut self, state: &State, framework_id: &FrameworkId) -> Vec<Action> {
-        let voided = self.offers.roles_lost(state, framework_id);
-        let mut actions = self.rescinded(voided);
-        self.tell_of_framework(state, framework_id);
+        let voided = self.offers.withdraw_for_dropped_roles(state, framework_id);
+        let mut actions = self.notify_rescinded(voided);
+        self.sync_framework(state, framework_id);
         let framework = state.framework(framework_id);
         if let Some((stream, framework)) = self.frameworks.stream(framework_id).zip(framework) {
-            actions.push(stream.say(SchedulerEvent::Updated(framework.info.clone())));
+            actions.push(stream.send(SchedulerEvent::Updated(framework.info.clone())));
         }
         actions
     }
@@ -163,8 +170,8 @@ impl Core {
     ) -> Vec<Action> {
         let answer = match state.operation(&operation_id) {
             Some(record) if record.is_settled() => Ok(record.clone()),
-            _ if self.term().is_none() => Err(NotSettled::LeadershipLost),
-            None => Err(NotSettled::UnknownOperation),
+            _ if self.term().is_none() => Err(WaitError::LeadershipLost),
+            None => Err(WaitError::UnknownOperation),
             Some(_) => {
                 self.waiters.entry(operation_id).or_default().push(waiter_id);
                 return Vec::new();
@@ -182,7 +189,7 @@ impl Core {
         }
     }
 
-    fn settled(
+    fn operation_settled(
         &mut self,
         state: &State,
         operation_id: &OperationId,
@@ -190,12 +197,12 @@ impl Core {
     ) -> Vec<Action> {
         let record = state.operation(operation_id);
         if let Some(record) = record {
-            self.counts.ended(name(&record.operation), outcome);
+            self.counts.record_outcome(name(&record.operation), outcome);
         }
         // Return early: there is rarely a waiter, and the record is expensive to clone.
         let Some(waiters) = self.waiters.remove(operation_id) else { return Vec::new() };
-        let answer = record.cloned().ok_or(NotSettled::UnknownOperation);
-        let tell = |id| Action::AnswerWait(id, Box::new(answer.clone()));
-        waiters.into_iter().map(tell).collect()
+        let answer = record.cloned().ok_or(WaitError::UnknownOperation);
+        let reply = |id| Action::AnswerWait(id, Box::new(answer.clone()));
+        waiters.into_iter().map(reply).collect()
     }
 }

@@ -13,7 +13,7 @@ use super::scheduler::answer;
 use crate::leader::core::Core;
 use crate::leader::types::event::{Action, Origin};
 use crate::leader::types::request::ProposeFailure;
-use crate::leader::types::scheduler::SchedulerRefusal;
+use crate::leader::types::scheduler::SchedulerError;
 use crate::state::State;
 use crate::state::command::Response;
 
@@ -25,8 +25,8 @@ impl Core {
         now: Timestamp,
     ) -> Vec<Action> {
         match origin {
-            Origin::Nobody => Vec::new(),
-            Origin::Session(id) => self.sessions.registered(state, id, response, now),
+            Origin::Internal => Vec::new(),
+            Origin::Session(id) => self.sessions.registration_decided(state, id, response, now),
             Origin::Report(agent_id) => {
                 self.sessions.report_decided(state, &agent_id, &response);
                 Vec::new()
@@ -36,15 +36,17 @@ impl Core {
                 Vec::new()
             }
             Origin::Call(call_id) => vec![self.call_decided(call_id, response)],
-            Origin::Subscribe(ask_id) => self.subscribe_decided(state, (ask_id, response), now),
-            Origin::Ask(ask_id) => vec![answer(ask_id, &response)],
-            Origin::Suppress(ask_id, framework_id) => {
-                self.suppress_ended(state, &framework_id);
-                vec![answer(ask_id, &response)]
+            Origin::Subscribe(request_id) => {
+                self.subscribe_decided(state, (request_id, response), now)
             }
-            Origin::Accept(ask_id) => self.accept_decided(state, (ask_id, response), now),
-            Origin::Departures => {
-                self.frameworks.departures_ended();
+            Origin::Scheduler(request_id) => vec![answer(request_id, &response)],
+            Origin::Suppress(request_id, framework_id) => {
+                self.suppress_ended(state, &framework_id);
+                vec![answer(request_id, &response)]
+            }
+            Origin::Accept(request_id) => self.accept_decided(state, (request_id, response), now),
+            Origin::Disconnects => {
+                self.frameworks.disconnects_ended();
                 Vec::new()
             }
             Origin::Absences => {
@@ -55,7 +57,7 @@ impl Core {
                 self.liveness.proposal_ended(&agent_id);
                 Vec::new()
             }
-            Origin::Farewell(id) => self.sessions.farewell(id, &response),
+            Origin::Unregister(id) => self.sessions.unregistration_decided(id, &response),
             Origin::Removal(framework_id) => {
                 self.frameworks.removal_ended(&framework_id);
                 Vec::new()
@@ -71,8 +73,8 @@ impl Core {
     ) -> Vec<Action> {
         match origin {
             // An unregistering agent retries until it gets a response.
-            Origin::Nobody | Origin::Farewell(_) => Vec::new(),
-            Origin::Session(id) => self.sessions.unregistered(id),
+            Origin::Internal | Origin::Unregister(_) => Vec::new(),
+            Origin::Session(id) => self.sessions.registration_undecided(id),
             Origin::Report(agent_id) => {
                 self.sessions.report_undecided(&agent_id);
                 Vec::new()
@@ -82,19 +84,19 @@ impl Core {
                 Vec::new()
             }
             Origin::Call(call_id) => vec![self.call_undecided(call_id, failure)],
-            Origin::Subscribe(ask_id) => self.subscribe_undecided(ask_id, failure),
-            Origin::Ask(ask_id) => {
-                let refusal = SchedulerRefusal::Propose(failure);
-                vec![Action::AnswerAsk(ask_id, Err(refusal))]
+            Origin::Subscribe(request_id) => self.subscribe_undecided(request_id, failure),
+            Origin::Scheduler(request_id) => {
+                let error = SchedulerError::Propose(failure);
+                vec![Action::AnswerScheduler(request_id, Err(error))]
             }
-            Origin::Suppress(ask_id, framework_id) => {
+            Origin::Suppress(request_id, framework_id) => {
                 self.suppress_ended(state, &framework_id);
-                let refusal = SchedulerRefusal::Propose(failure);
-                vec![Action::AnswerAsk(ask_id, Err(refusal))]
+                let error = SchedulerError::Propose(failure);
+                vec![Action::AnswerScheduler(request_id, Err(error))]
             }
-            Origin::Accept(ask_id) => self.accept_undecided(ask_id, &failure),
-            Origin::Departures => {
-                self.frameworks.departures_ended();
+            Origin::Accept(request_id) => self.accept_undecided(request_id, &failure),
+            Origin::Disconnects => {
+                self.frameworks.disconnects_ended();
                 Vec::new()
             }
             Origin::Absences => {

@@ -12,16 +12,16 @@ use resources::types::time::Timestamp;
 
 use crate::allocator::obstacle::Finding;
 use crate::leader::core::{Core, RETRY_AFTER};
-use crate::leader::types::event::{Action, AskId};
+use crate::leader::types::event::{Action, RequestId};
 use crate::leader::types::request::ProposeFailure;
 use crate::state::State;
 
 /// Maximum number of agents per request, since the event loop answers it between other events.
-pub(crate) const AGENTS_PER_QUESTION: usize = 256;
+pub(crate) const AGENTS_PER_EXPLAIN_MAX: usize = 256;
 
 /// A request to explain why a framework gets no offers.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Question {
+pub struct ExplainRequest {
     /// The framework to check.
     pub framework_id: FrameworkId,
     /// The agents to check.
@@ -32,10 +32,10 @@ pub struct Question {
 pub type Findings = Result<Vec<Finding>, ProposeFailure>;
 
 impl Core {
-    pub(crate) fn question_arrived(
+    pub(crate) fn explain_arrived(
         &mut self,
         state: &State,
-        (ask_id, question): (AskId, Box<Question>),
+        (request_id, request): (RequestId, Box<ExplainRequest>),
         now: Timestamp,
     ) -> Action {
         let findings = if self.term().is_none() {
@@ -43,8 +43,8 @@ impl Core {
         } else if self.is_rebuilding() {
             Err(ProposeFailure::Overloaded { retry_after: RETRY_AFTER })
         } else {
-            Ok(self.offers.explain(state, &question, now))
+            Ok(self.offers.explain(state, &request, now))
         };
-        Action::AnswerQuestion(ask_id, findings)
+        Action::AnswerExplain(request_id, findings)
     }
 }

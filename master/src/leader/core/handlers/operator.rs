@@ -11,12 +11,12 @@
 
 use resources::types::time::Timestamp;
 
-use crate::leader::core::{Company, Core, RETRY_AFTER};
-use crate::leader::types::event::{Action, AskId, CallId, Origin, Proposal};
+use crate::leader::core::{Core, RETRY_AFTER, ReportBatching};
+use crate::leader::types::event::{Action, CallId, Origin, Proposal, RequestId};
 use crate::leader::types::request::{
-    Accepted, Administration, Granted, ProposeFailure, Refusal, Request, TransactionAccepted,
+    Accepted, AdminCommand, ProposeFailure, Reply, Request, RequestError, TransactionAccepted,
 };
-use crate::leader::types::scheduler::{SchedulerCall, SchedulerRefusal};
+use crate::leader::types::scheduler::{SchedulerCall, SchedulerError};
 use crate::state::State;
 use crate::state::command::Response;
 use crate::state::command::rejection::Rejection;
@@ -27,7 +27,7 @@ const PARKED_CALLS_MAX: usize = 16_384;
 
 /// Calls that fail against the local state, held until a read barrier proves it current.
 #[derive(Debug, Default)]
-pub(crate) struct Parked {
+pub(crate) struct ParkedCalls {
     /// Calls that arrived before the running barrier started.
     covered: Vec<ParkedCall>,
     /// Calls that arrived later and need the next barrier.
@@ -38,29 +38,31 @@ pub(crate) struct Parked {
 #[derive(Debug)]
 enum ParkedCall {
     Request(CallId, Box<Request>),
-    Ask(AskId, Box<SchedulerCall>),
+    Scheduler(RequestId, Box<SchedulerCall>),
 }
 
-impl Parked {
+impl ParkedCalls {
     pub(crate) const fn new() -> Self {
         Self { covered: Vec::new(), waiting: Vec::new(), is_running: false }
     }
 
     /// Fails all parked calls at the end of the term.
-    pub(crate) fn forget(&mut self) -> Vec<Action> {
+    pub(crate) fn fail_all(&mut self) -> Vec<Action> {
         let Self { covered, waiting, is_running } = std::mem::take(self);
         // A running barrier will still report its end, so keep the flag.
         self.is_running = is_running;
         let calls = covered.into_iter().chain(waiting);
-        calls.map(|call| call.refuse(ProposeFailure::NotLeader)).collect()
+        calls.map(|call| call.fail(ProposeFailure::NotLeader)).collect()
     }
 }
 
 impl ParkedCall {
-    fn refuse(self, failure: ProposeFailure) -> Action {
+    fn fail(self, failure: ProposeFailure) -> Action {
         match self {
-            Self::Request(id, _) => Action::Answer(id, Err(Refusal::Propose(failure))),
-            Self::Ask(id, _) => Action::AnswerAsk(id, Err(SchedulerRefusal::Propose(failure))),
+            Self::Request(id, _) => Action::Answer(id, Err(RequestError::Propose(failure))),
+            Self::Scheduler(id, _) => {
+                Action::AnswerScheduler(id, Err(SchedulerError::Propose(failure)))
+            }
         }
     }
 }
@@ -73,12 +75,12 @@ impl Core {
         now: Timestamp,
     ) -> Vec<Action> {
         if self.term().is_none() {
-            let refusal = Refusal::Propose(ProposeFailure::NotLeader);
-            return vec![Action::Answer(call_id, Err(refusal))];
+            let error = RequestError::Propose(ProposeFailure::NotLeader);
+            return vec![Action::Answer(call_id, Err(error))];
         }
-        let is_refused = refusal(state, &request).is_some();
+        let is_rejected = early_rejection(state, &request).is_some();
         if !request.is_keyed() {
-            return if is_refused {
+            return if is_rejected {
                 self.park(ParkedCall::Request(call_id, request))
             } else {
                 self.propose_request(state, (call_id, request), now)
@@ -89,7 +91,7 @@ impl Core {
         let form = request.check_form();
         match form {
             Err(rejection) => vec![self.reject(call_id, &request, rejection)],
-            Ok(()) if is_refused => {
+            Ok(()) if is_rejected => {
                 vec![Action::Propose(Origin::Call(call_id), Proposal::Request(request))]
             }
             Ok(()) => self.propose_request(state, (call_id, request), now),
@@ -97,16 +99,16 @@ impl Core {
     }
 
     /// Proposes an administrative command. Only `apply` validates it.
-    pub(crate) fn administration_arrived(
+    pub(crate) fn admin_command_arrived(
         &mut self,
         call_id: CallId,
-        administration: Administration,
+        command: AdminCommand,
     ) -> Action {
         if self.term().is_none() {
-            let refusal = Refusal::Propose(ProposeFailure::NotLeader);
-            return Action::Answer(call_id, Err(refusal));
+            let error = RequestError::Propose(ProposeFailure::NotLeader);
+            return Action::Answer(call_id, Err(error));
         }
-        let proposal = Proposal::Administer(Box::new(administration));
+        let proposal = Proposal::Administer(Box::new(command));
         Action::Propose(Origin::Call(call_id), proposal)
     }
 
@@ -117,20 +119,25 @@ impl Core {
         (call_id, request): (CallId, Box<Request>),
         now: Timestamp,
     ) -> Vec<Action> {
-        self.company = Company { is_here: true, is_near: true };
-        let voided = self.offers.make_room(state, (call_id, &request), now);
-        let mut actions = self.rescinded(voided);
+        self.report_batching =
+            ReportBatching { has_call_in_batch: true, has_call_since_tick: true };
+        let voided = self.offers.rescind_for(state, (call_id, &request), now);
+        let mut actions = self.notify_rescinded(voided);
         actions.push(Action::Propose(Origin::Call(call_id), Proposal::Request(request)));
         actions
     }
 
-    pub(super) fn park_ask(&mut self, ask_id: AskId, call: Box<SchedulerCall>) -> Vec<Action> {
-        self.park(ParkedCall::Ask(ask_id, call))
+    pub(super) fn park_scheduler_call(
+        &mut self,
+        request_id: RequestId,
+        call: Box<SchedulerCall>,
+    ) -> Vec<Action> {
+        self.park(ParkedCall::Scheduler(request_id, call))
     }
 
     fn park(&mut self, call: ParkedCall) -> Vec<Action> {
         if self.parked.waiting.len() >= PARKED_CALLS_MAX {
-            return vec![call.refuse(ProposeFailure::Overloaded { retry_after: RETRY_AFTER })];
+            return vec![call.fail(ProposeFailure::Overloaded { retry_after: RETRY_AFTER })];
         }
         self.parked.waiting.push(call);
         Vec::new()
@@ -155,15 +162,17 @@ impl Core {
         let mut actions = Vec::new();
         for call in std::mem::take(&mut self.parked.covered) {
             if !passed {
-                actions.push(call.refuse(ProposeFailure::NoLeader));
+                actions.push(call.fail(ProposeFailure::NoLeader));
                 continue;
             }
             actions.extend(match call {
-                ParkedCall::Request(id, request) => match refusal(state, &request) {
+                ParkedCall::Request(id, request) => match early_rejection(state, &request) {
                     None => self.propose_request(state, (id, request), now),
                     Some(rejection) => vec![self.reject(id, &request, rejection)],
                 },
-                ParkedCall::Ask(id, call) => self.ask_covered(state, (id, call), now),
+                ParkedCall::Scheduler(id, call) => {
+                    self.handle_scheduler_call(state, (id, call), now)
+                }
             });
         }
         actions.extend(self.start_barrier());
@@ -171,23 +180,23 @@ impl Core {
     }
 
     pub(super) fn call_decided(&mut self, call_id: CallId, response: Response) -> Action {
-        self.offers.room_used(call_id);
+        self.offers.release_claims(call_id);
         let answer = match response {
             Response::Accepted { operation_id, agent_id: _, resource_version } => {
-                Ok(Granted::Operation(Accepted { operation_id, resource_version }))
+                Ok(Reply::Operation(Accepted { operation_id, resource_version }))
             }
             Response::Transacted { transaction_id, operation_ids, versions } => {
                 let accepted = TransactionAccepted { transaction_id, operation_ids, versions };
-                Ok(Granted::Transaction(accepted))
+                Ok(Reply::Transaction(accepted))
             }
-            Response::Ruled | Response::Amended(_) => Ok(Granted::Rule),
-            Response::Changing { change_id } => Ok(Granted::Change(change_id)),
-            Response::Purging { purge_id } => Ok(Granted::Purge(purge_id)),
-            Response::Rejected(rejection) => Err(Refusal::Rejected(rejection)),
-            Response::Done => Ok(Granted::Nothing),
+            Response::RuleSet | Response::Amended(_) => Ok(Reply::Rule),
+            Response::MemberChangeAccepted { change_id } => Ok(Reply::Change(change_id)),
+            Response::PurgeStarted { purge_id } => Ok(Reply::Purge(purge_id)),
+            Response::Rejected(rejection) => Err(RequestError::Rejected(rejection)),
+            Response::Done => Ok(Reply::Done),
             Response::Registered { .. }
             | Response::Subscribed { .. }
-            | Response::Judged { .. }
+            | Response::AcceptApplied { .. }
             | Response::Reclaimed(_) => {
                 unreachable!("a request is accepted or rejected")
             }
@@ -196,21 +205,21 @@ impl Core {
     }
 
     pub(super) fn call_undecided(&mut self, call_id: CallId, failure: ProposeFailure) -> Action {
-        self.offers.room_used(call_id);
-        Action::Answer(call_id, Err(Refusal::Propose(failure)))
+        self.offers.release_claims(call_id);
+        Action::Answer(call_id, Err(RequestError::Propose(failure)))
     }
 
     fn reject(&mut self, call_id: CallId, request: &Request, rejection: Rejection) -> Action {
-        for (_, operation) in request.asked().operations {
-            self.counts.refused(name(operation));
+        for (_, operation) in request.operations().operations {
+            self.counts.record_rejection(name(operation));
         }
-        Action::Answer(call_id, Err(Refusal::Rejected(rejection)))
+        Action::Answer(call_id, Err(RequestError::Rejected(rejection)))
     }
 }
 
 /// Returns the rejection that the state would give. A broken invariant is left for `apply` to find,
 /// because that raises the alarm.
-fn refusal(state: &State, request: &Request) -> Option<Rejection> {
+fn early_rejection(state: &State, request: &Request) -> Option<Rejection> {
     let rejection = request.check(state).err()?;
     let is_fault = matches!(rejection.root(), Rejection::Fault { .. });
     (!is_fault).then_some(rejection)

@@ -15,7 +15,7 @@ use resources::types::time::Timestamp;
 use crate::state::command::accept::Step;
 use crate::state::command::{FeedbackState, Notice, OperationStatus};
 use crate::state::frameworks::Framework;
-use crate::state::frameworks::tasks::said_by_master;
+use crate::state::frameworks::tasks::master_status;
 use crate::state::{OperationState, Presence, State};
 
 /// Returns a task's status for reconciliation. A new leader can answer at once, because the state
@@ -32,7 +32,7 @@ pub(crate) fn task(
     let agent = agent_id.and_then(|agent_id| state.agent(agent_id));
     let is_gone = agent_id.is_some_and(|agent_id| state.gone_agent(agent_id).is_some());
     let (found, message) = match agent.map(|agent| agent.presence) {
-        Some(Presence::Here | Presence::Away(_)) => {
+        Some(Presence::Present | Presence::Away(_)) => {
             (TaskState::Gone, "its agent does not run this task")
         }
         Some(Presence::Unreachable { .. }) => (TaskState::Unreachable, "its agent is unreachable"),
@@ -42,9 +42,9 @@ pub(crate) fn task(
         }
     };
     let unreachable_at = agent.and_then(|agent| agent.presence.unreachable_since());
-    let why = (StatusReason::Reconciliation, message.to_owned());
-    let told = (task_id.clone(), framework.lost_as(found));
-    let status = said_by_master(told, why, wall);
+    let cause = (StatusReason::Reconciliation, message.to_owned());
+    let update = (task_id.clone(), framework.lost_as(found));
+    let status = master_status(update, cause, wall);
     TaskStatus { agent_id: agent_id.cloned(), unreachable_at, ..status }
 }
 
@@ -53,9 +53,9 @@ pub(crate) fn task(
 pub(crate) fn operation(
     state: &State,
     framework: &Framework,
-    (own_id, agent_id): (&OperationId, Option<&AgentId>),
+    (operation_id, agent_id): (&OperationId, Option<&AgentId>),
 ) -> OperationStatus {
-    let record = state.operation_of(&framework.id, own_id);
+    let record = state.operation_of(&framework.id, operation_id);
     if let Some(status) = record.and_then(|record| record.status()) {
         let is_pending = status.state == FeedbackState::Recorded(OperationState::Pending);
         let agent = status.agent_id.as_ref().and_then(|id| state.agent(id));
@@ -63,9 +63,9 @@ pub(crate) fn operation(
         let state = if is_away { FeedbackState::Unreachable } else { status.state };
         return OperationStatus { uuid: None, state, ..status };
     }
-    let away = agent_id.and_then(|agent_id| unknown_there(state, agent_id));
+    let away = agent_id.and_then(|agent_id| absent_agent_state(state, agent_id));
     OperationStatus {
-        own_id: own_id.clone(),
+        framework_operation_id: operation_id.clone(),
         state: away.unwrap_or(FeedbackState::Unknown),
         message: None,
         converted: Vec::new(),
@@ -75,7 +75,7 @@ pub(crate) fn operation(
 }
 
 /// Returns the state of an unknown operation on a gone or unreachable agent.
-fn unknown_there(state: &State, agent_id: &AgentId) -> Option<FeedbackState> {
+fn absent_agent_state(state: &State, agent_id: &AgentId) -> Option<FeedbackState> {
     if state.gone_agent(agent_id).is_some() {
         return Some(FeedbackState::GoneByOperator);
     }
@@ -84,53 +84,57 @@ fn unknown_there(state: &State, agent_id: &AgentId) -> Option<FeedbackState> {
 
 /// The reason why an ACCEPT failed as a whole.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Nothing<'a> {
+pub(crate) enum AcceptFailure<'a> {
     /// The offers are invalid, with the error message.
-    Offers(&'a str),
+    InvalidOffers(&'a str),
     /// The agent is disconnected.
-    Agent,
+    AgentDisconnected,
 }
 
 /// Returns the statuses for a failed ACCEPT. It may be a retry, so known tasks and operations get
 /// their current status; the others are reported as failed or dropped.
-pub(super) fn nothing_came(
+pub(super) fn failed_accept_notices(
     state: &State,
     framework: &Framework,
     agent_id: Option<&AgentId>,
     steps: &[Step],
-    (why, wall): (Nothing<'_>, Timestamp),
+    (cause, wall): (AcceptFailure<'_>, Timestamp),
 ) -> Vec<Notice> {
     let mut notices = Vec::new();
     for step in steps {
         let tasks: Vec<&TaskId> = match step {
-            Step::Operate { own_id: Some(own_id), .. } => {
-                let status = match state.operation_of(&framework.id, own_id) {
-                    Some(_) => operation(state, framework, (own_id, None)),
-                    None => undone(own_id, agent_id, why),
+            Step::Operate { framework_operation_id: Some(operation_id), .. } => {
+                let status = match state.operation_of(&framework.id, operation_id) {
+                    Some(_) => operation(state, framework, (operation_id, None)),
+                    None => failed_operation_status(operation_id, agent_id, cause),
                 };
                 notices.push(Notice::Operation(status));
                 continue;
             }
-            Step::Operate { own_id: None, .. } => continue,
+            Step::Operate { framework_operation_id: None, .. } => continue,
             Step::Launch { tasks } => tasks.iter().map(|one| &one.task.task_id).collect(),
             Step::LaunchGroup { tasks, .. } => tasks.iter().map(|task| &task.task_id).collect(),
         };
-        let told = tasks.into_iter().map(|task_id| match framework.tasks.get(task_id) {
+        let update = tasks.into_iter().map(|task_id| match framework.tasks.get(task_id) {
             Some(task) => task.current_status(wall),
-            None => unlaunched(framework, (task_id, agent_id), why, wall),
+            None => dropped_task_status(framework, (task_id, agent_id), cause, wall),
         });
-        notices.extend(told.map(Notice::Task));
+        notices.extend(update.map(Notice::Task));
     }
     notices
 }
 
-fn undone(own_id: &OperationId, agent_id: Option<&AgentId>, why: Nothing<'_>) -> OperationStatus {
-    let (state, message) = match why {
-        Nothing::Offers(words) => (FeedbackState::Error, words),
-        Nothing::Agent => (FeedbackState::Dropped, "the agent is disconnected"),
+fn failed_operation_status(
+    operation_id: &OperationId,
+    agent_id: Option<&AgentId>,
+    cause: AcceptFailure<'_>,
+) -> OperationStatus {
+    let (state, message) = match cause {
+        AcceptFailure::InvalidOffers(text) => (FeedbackState::Error, text),
+        AcceptFailure::AgentDisconnected => (FeedbackState::Dropped, "the agent is disconnected"),
     };
     OperationStatus {
-        own_id: own_id.clone(),
+        framework_operation_id: operation_id.clone(),
         state,
         message: Some(message.to_owned()),
         converted: Vec::new(),
@@ -139,17 +143,19 @@ fn undone(own_id: &OperationId, agent_id: Option<&AgentId>, why: Nothing<'_>) ->
     }
 }
 
-fn unlaunched(
+fn dropped_task_status(
     framework: &Framework,
     (task_id, agent_id): (&TaskId, Option<&AgentId>),
-    why: Nothing<'_>,
+    cause: AcceptFailure<'_>,
     wall: Timestamp,
 ) -> TaskStatus {
-    let (reason, message) = match why {
-        Nothing::Offers(words) => (StatusReason::InvalidOffers, words),
-        Nothing::Agent => (StatusReason::AgentDisconnected, "the agent is disconnected"),
+    let (reason, message) = match cause {
+        AcceptFailure::InvalidOffers(text) => (StatusReason::InvalidOffers, text),
+        AcceptFailure::AgentDisconnected => {
+            (StatusReason::AgentDisconnected, "the agent is disconnected")
+        }
     };
-    let told = (task_id.clone(), framework.lost_as(TaskState::Dropped));
-    let status = said_by_master(told, (reason, message.to_owned()), wall);
+    let update = (task_id.clone(), framework.lost_as(TaskState::Dropped));
+    let status = master_status(update, (reason, message.to_owned()), wall);
     TaskStatus { agent_id: agent_id.cloned(), ..status }
 }

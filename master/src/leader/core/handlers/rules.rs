@@ -21,53 +21,53 @@ use crate::state::command::CommandKind;
 impl Core {
     /// Proposes the weights from `--weights`. As in Mesos, the flag applies only while no weight is
     /// stored.
-    pub(crate) fn first_weights(&self, state: &State) -> Option<Action> {
+    pub(crate) fn initial_weights(&self, state: &State) -> Option<Action> {
         if self.weights.is_empty() || state.weights().next().is_some() {
             return None;
         }
         let rule = Rule::Weights(WeightUpdate { weights: self.weights.clone() });
         let kind = Box::new(CommandKind::SetRule(Box::new(rule)));
         let proposal = Proposal::Plain { principal: None, source: None, kind };
-        Some(Action::Propose(Origin::Nobody, proposal))
+        Some(Action::Propose(Origin::Internal, proposal))
     }
 
     pub(crate) fn quota_updated(&mut self, state: &State, roles: &[Role]) -> Vec<Action> {
-        let gone = self.offers.quota_updated(state, roles);
-        self.rescinded(gone)
+        let offers = self.offers.quota_updated(state, roles);
+        self.notify_rescinded(offers)
     }
 
     pub(crate) fn quota_set(&mut self, state: &State, roles: &[Role]) -> Vec<Action> {
-        let gone = self.offers.quota_set(state, roles);
-        self.rescinded(gone)
+        let offers = self.offers.quota_set(state, roles);
+        self.notify_rescinded(offers)
     }
 
     /// Rescinds the offers of agents whose maintenance schedule changed, so that new offers carry
     /// the new unavailability.
     pub(super) fn maintenance_scheduled(&mut self, agents: &[AgentId]) -> Vec<Action> {
-        let mut actions = self.void_inverse(agents);
+        let mut actions = self.rescind_inverse_offers(agents);
         for agent_id in agents {
-            let gone = self.offers.agent_lost(agent_id);
-            actions.extend(self.rescinded(gone));
+            let offers = self.offers.withdraw_for_agent(agent_id);
+            actions.extend(self.notify_rescinded(offers));
         }
         actions
     }
 
     /// Closes the session and rescinds the offers of an agent whose machine is down.
     pub(super) fn agent_shut_down(&mut self, agent_id: &AgentId) -> Vec<Action> {
-        let mut actions = self.void_inverse(std::slice::from_ref(agent_id));
-        let gone = self.offers.agent_lost(agent_id);
-        actions.extend(self.rescinded(gone));
+        let mut actions = self.rescind_inverse_offers(std::slice::from_ref(agent_id));
+        let offers = self.offers.withdraw_for_agent(agent_id);
+        actions.extend(self.notify_rescinded(offers));
         actions.extend(self.sessions.shut_down(agent_id));
         actions
     }
 
     pub(crate) fn guard_updated(&mut self, state: &State) -> Vec<Action> {
-        let gone = self.offers.guard_updated(state);
-        self.rescinded(gone)
+        let offers = self.offers.guard_updated(state);
+        self.notify_rescinded(offers)
     }
 
     pub(crate) fn weights_updated(&mut self, state: &State, roles: &[Role]) -> Vec<Action> {
-        let gone = self.offers.weights_updated(state, roles);
-        self.rescinded(gone)
+        let offers = self.offers.weights_updated(state, roles);
+        self.notify_rescinded(offers)
     }
 }

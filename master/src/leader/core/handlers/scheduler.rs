@@ -19,17 +19,17 @@ use resources::types::role::Role;
 use resources::types::time::Timestamp;
 
 use crate::leader::core::Core;
-use crate::leader::core::frameworks::Later;
-use crate::leader::types::event::{Action, AskId, Origin, Proposal};
+use crate::leader::core::frameworks::BacklogItem;
+use crate::leader::types::event::{Action, Origin, Proposal, RequestId};
 use crate::leader::types::request::ProposeFailure;
-use crate::leader::types::scheduler::{Ask, SchedulerCall, SchedulerRefusal};
+use crate::leader::types::scheduler::{SchedulerCall, SchedulerError, SchedulerRequest};
 use crate::state::State;
 use crate::state::command::{CommandKind, Response};
 use crate::state::frameworks::Framework;
 use crate::state::frameworks::tasks::KillRequest;
 
 /// The way in which a call is processed.
-enum Follow {
+enum CallOutcome {
     /// Propose this command and answer when it is applied.
     Log(CommandKind),
     /// Like `Log`, for a change of the suppressed roles.
@@ -38,7 +38,7 @@ enum Follow {
     Done(Vec<Action>),
 }
 
-impl Follow {
+impl CallOutcome {
     fn done(action: Option<Action>) -> Self {
         Self::Done(action.into_iter().collect())
     }
@@ -49,46 +49,51 @@ impl Follow {
 
 /// Incoming calls.
 impl Core {
-    pub(crate) fn ask_arrived(
+    pub(crate) fn scheduler_call_arrived(
         &mut self,
         state: &State,
-        (ask_id, call): (AskId, Box<SchedulerCall>),
+        (request_id, call): (RequestId, Box<SchedulerCall>),
         now: Timestamp,
     ) -> Vec<Action> {
         if self.term().is_none() {
-            let refusal = SchedulerRefusal::Propose(ProposeFailure::NotLeader);
-            return vec![Action::AnswerAsk(ask_id, Err(refusal))];
+            let error = SchedulerError::Propose(ProposeFailure::NotLeader);
+            return vec![Action::AnswerScheduler(request_id, Err(error))];
         }
         if state.framework(&call.framework_id).is_none() {
             // Another leader may have subscribed the framework. Only a read barrier rules that out.
-            return self.park_ask(ask_id, call);
+            return self.park_scheduler_call(request_id, call);
         }
-        self.ask_covered(state, (ask_id, call), now)
+        self.handle_scheduler_call(state, (request_id, call), now)
     }
 
     /// Handles a call whose framework is known or that has passed a read barrier.
-    pub(super) fn ask_covered(
+    pub(super) fn handle_scheduler_call(
         &mut self,
         state: &State,
-        (ask_id, call): (AskId, Box<SchedulerCall>),
+        (request_id, call): (RequestId, Box<SchedulerCall>),
         now: Timestamp,
     ) -> Vec<Action> {
         let Some(framework) = state.framework(&call.framework_id) else {
-            return vec![Action::AnswerAsk(ask_id, Err(SchedulerRefusal::UnknownFramework))];
+            return vec![Action::AnswerScheduler(
+                request_id,
+                Err(SchedulerError::UnknownFramework),
+            )];
         };
-        if let Err(refusal) = self.check_call(framework, &call) {
-            return vec![Action::AnswerAsk(ask_id, Err(refusal))];
+        if let Err(error) = self.check_call(framework, &call) {
+            return vec![Action::AnswerScheduler(request_id, Err(error))];
         }
-        self.counts.called(call.ask.name());
-        if matches!(call.ask, Ask::Accept { .. }) {
-            return self.accept(state, framework, (ask_id, call), now);
+        self.counts.record_call(call.request.name());
+        if matches!(call.request, SchedulerRequest::Accept { .. }) {
+            return self.accept(state, framework, (request_id, call), now);
         }
-        let SchedulerCall { principal, source, ask, .. } = *call;
-        let (origin, kind) = match self.follow(state, framework, ask, now) {
-            Follow::Log(kind) => (Origin::Ask(ask_id), kind),
-            Follow::Suppress(kind) => (Origin::Suppress(ask_id, framework.id.clone()), kind),
-            Follow::Done(mut actions) => {
-                actions.push(Action::AnswerAsk(ask_id, Ok(())));
+        let SchedulerCall { principal, source, request, .. } = *call;
+        let (origin, kind) = match self.process_call(state, framework, request, now) {
+            CallOutcome::Log(kind) => (Origin::Scheduler(request_id), kind),
+            CallOutcome::Suppress(kind) => {
+                (Origin::Suppress(request_id, framework.id.clone()), kind)
+            }
+            CallOutcome::Done(mut actions) => {
+                actions.push(Action::AnswerScheduler(request_id, Ok(())));
                 return actions;
             }
         };
@@ -97,49 +102,68 @@ impl Core {
     }
 
     /// Processes a call that passed all checks.
-    fn follow(&mut self, state: &State, framework: &Framework, ask: Ask, now: Timestamp) -> Follow {
+    fn process_call(
+        &mut self,
+        state: &State,
+        framework: &Framework,
+        request: SchedulerRequest,
+        now: Timestamp,
+    ) -> CallOutcome {
         let framework_id = framework.id.clone();
-        match ask {
-            Ask::Accept { .. } | Ask::Nothing => Follow::Done(Vec::new()),
-            Ask::AnswerInverse { offer_ids, is_accepted, refuse } => {
-                self.answer_inverse(&framework_id, &offer_ids, (is_accepted, refuse), now);
-                Follow::Done(Vec::new())
+        match request {
+            SchedulerRequest::Accept { .. } | SchedulerRequest::Request => {
+                CallOutcome::Done(Vec::new())
             }
-            Ask::Teardown => {
-                Follow::Log(CommandKind::RemoveFramework { framework_id, witness: None })
+            SchedulerRequest::RespondToInverseOffers { offer_ids, is_accepted, refuse } => {
+                self.respond_to_inverse_offers(
+                    &framework_id,
+                    &offer_ids,
+                    (is_accepted, refuse),
+                    now,
+                );
+                CallOutcome::Done(Vec::new())
             }
-            Ask::Update(subscription) => {
-                Follow::Log(CommandKind::UpdateFramework { framework_id, subscription })
+            SchedulerRequest::Teardown => {
+                CallOutcome::Log(CommandKind::RemoveFramework { framework_id, expected: None })
             }
-            Ask::Decline { offer_ids, refuse } => {
+            SchedulerRequest::Update(subscription) => {
+                CallOutcome::Log(CommandKind::UpdateFramework { framework_id, subscription })
+            }
+            SchedulerRequest::Decline { offer_ids, refuse } => {
                 let declined = self.offers.decline(&framework_id, &offer_ids, refuse, now);
                 self.count_declined(&framework_id, declined);
-                Follow::Done(Vec::new())
+                CallOutcome::Done(Vec::new())
             }
-            Ask::Revive(roles) => Follow::suppress(self.revive(framework, &roles)),
-            Ask::Suppress(roles) => Follow::suppress(self.suppress(framework, &roles)),
-            Ask::Kill { task_id, agent_id, grace } => {
+            SchedulerRequest::Revive(roles) => {
+                CallOutcome::suppress(self.revive(framework, &roles))
+            }
+            SchedulerRequest::Suppress(roles) => {
+                CallOutcome::suppress(self.suppress(framework, &roles))
+            }
+            SchedulerRequest::Kill { task_id, agent_id, grace } => {
                 self.kill(state, framework, (task_id, agent_id, grace), now)
             }
-            Ask::Shutdown { agent_id, executor_id } => {
+            SchedulerRequest::Shutdown { agent_id, executor_id } => {
                 let name = ExecutorName { framework_id, executor_id };
-                let asked = Instruction::ShutDownExecutor(name);
-                Follow::done(self.sessions.instruct(&agent_id, asked))
+                let message = Instruction::ShutDownExecutor(name);
+                CallOutcome::done(self.sessions.instruct(&agent_id, message))
             }
-            Ask::Message { agent_id, executor_id, data } => {
+            SchedulerRequest::Message { agent_id, executor_id, data } => {
                 let executor = ExecutorName { framework_id, executor_id };
-                let asked = Instruction::ExecutorMessage { executor, data };
-                Follow::done(self.sessions.instruct(&agent_id, asked))
+                let message = Instruction::ExecutorMessage { executor, data };
+                CallOutcome::done(self.sessions.instruct(&agent_id, message))
             }
-            Ask::Acknowledge { agent_id, task_id, uuid } => {
+            SchedulerRequest::Acknowledge { agent_id, task_id, uuid } => {
                 self.acknowledge(framework, (agent_id, task_id, uuid))
             }
-            Ask::AcknowledgeOperation { own_id, uuid } => {
-                self.acknowledge_operation(state, framework, (own_id, uuid))
+            SchedulerRequest::AcknowledgeOperation { framework_operation_id, uuid } => {
+                self.acknowledge_operation(state, framework, (framework_operation_id, uuid))
             }
-            Ask::Reconcile(tasks) => Follow::Done(self.reconcile(state, framework, tasks, now)),
-            Ask::ReconcileOperations(operations) => {
-                Follow::Done(self.reconcile_operations(state, framework, operations, now))
+            SchedulerRequest::Reconcile(tasks) => {
+                CallOutcome::Done(self.reconcile(state, framework, tasks, now))
+            }
+            SchedulerRequest::ReconcileOperations(operations) => {
+                CallOutcome::Done(self.reconcile_operations(state, framework, operations, now))
             }
         }
     }
@@ -149,29 +173,29 @@ impl Core {
         &self,
         framework: &Framework,
         call: &SchedulerCall,
-    ) -> Result<(), SchedulerRefusal> {
+    ) -> Result<(), SchedulerError> {
         if let Some(principal) = &call.principal
             && framework.info.principal.as_ref() != Some(principal)
         {
-            let words =
+            let message =
                 format!("framework {} does not belong to principal '{principal}'", framework.id);
-            return Err(SchedulerRefusal::OtherPrincipal(words));
+            return Err(SchedulerError::WrongPrincipal(message));
         }
         let stream = self.frameworks.stream(&framework.id);
-        let stream = stream.ok_or(SchedulerRefusal::NotSubscribed)?;
+        let stream = stream.ok_or(SchedulerError::NotSubscribed)?;
         match &call.stream_id {
             Some(stream_id) if *stream_id == stream.stream_id => Ok(()),
-            Some(stream_id) => Err(SchedulerRefusal::OtherStream(format!(
+            Some(stream_id) => Err(SchedulerError::WrongStream(format!(
                 "Mesos-Stream-Id '{stream_id}' is not that of the framework's subscription"
             ))),
-            None => Err(SchedulerRefusal::OtherStream(
-                "the header Mesos-Stream-Id is missing".to_owned(),
-            )),
+            None => {
+                Err(SchedulerError::WrongStream("the header Mesos-Stream-Id is missing".to_owned()))
+            }
         }
     }
 
     fn revive(&mut self, framework: &Framework, roles: &BTreeSet<Role>) -> Option<CommandKind> {
-        let roles = own_roles(framework, roles)?;
+        let roles = resolve_roles(framework, roles)?;
         self.offers.revive(&framework.id, &roles.iter().cloned().collect::<Vec<Role>>());
         let before = self.frameworks.stream(&framework.id)?.suppressed(framework);
         let suppressed = before.difference(&roles).cloned().collect();
@@ -179,7 +203,7 @@ impl Core {
     }
 
     fn suppress(&mut self, framework: &Framework, roles: &BTreeSet<Role>) -> Option<CommandKind> {
-        let roles = own_roles(framework, roles)?;
+        let roles = resolve_roles(framework, roles)?;
         self.offers.suppress(&framework.id, &roles.iter().cloned().collect::<Vec<Role>>());
         let before = self.frameworks.stream(&framework.id)?.suppressed(framework);
         let suppressed = before.union(&roles).cloned().collect();
@@ -206,21 +230,26 @@ impl Core {
         framework: &Framework,
         (task_id, agent_id, grace): (TaskId, Option<AgentId>, Option<Duration>),
         now: Timestamp,
-    ) -> Follow {
+    ) -> CallOutcome {
         let framework_id = framework.id.clone();
         let Some(task) = framework.tasks.get(&task_id) else {
-            return Follow::Done(self.reconcile(state, framework, vec![(task_id, agent_id)], now));
+            return CallOutcome::Done(self.reconcile(
+                state,
+                framework,
+                vec![(task_id, agent_id)],
+                now,
+            ));
         };
         let is_elsewhere = agent_id.is_some_and(|agent_id| agent_id != task.agent_id);
         if is_elsewhere || task.is_ended() {
-            return Follow::Done(Vec::new());
+            return CallOutcome::Done(Vec::new());
         }
         if task.kill == Some(KillRequest { grace }) {
             // The kill is already in the log, so only resend it to the agent.
-            let asked = Instruction::Kill { framework_id, task_id, grace };
-            return Follow::done(self.sessions.instruct(&task.agent_id, asked));
+            let message = Instruction::Kill { framework_id, task_id, grace };
+            return CallOutcome::done(self.sessions.instruct(&task.agent_id, message));
         }
-        Follow::Log(CommandKind::Kill { framework_id, task_id, grace })
+        CallOutcome::Log(CommandKind::Kill { framework_id, task_id, grace })
     }
 
     /// Proposes the acknowledgement of a terminal status, which completes the task. Other
@@ -229,34 +258,38 @@ impl Core {
         &mut self,
         framework: &Framework,
         (agent_id, task_id, uuid): (AgentId, TaskId, UpdateId),
-    ) -> Follow {
+    ) -> CallOutcome {
         let framework_id = framework.id.clone();
         self.tasks.acknowledged(&framework_id, &task_id, uuid);
         let task = framework.tasks.get(&task_id);
         let status = task.and_then(|task| task.status());
-        let is_end =
+        let is_terminal =
             status.is_some_and(|known| known.uuid == Some(uuid) && known.state.is_terminal());
-        if is_end {
-            return Follow::Log(CommandKind::AcknowledgeTask { framework_id, task_id, uuid });
+        if is_terminal {
+            return CallOutcome::Log(CommandKind::AcknowledgeTask { framework_id, task_id, uuid });
         }
-        let asked = Instruction::AcknowledgeStatus { framework_id, task_id, uuid };
-        Follow::done(self.sessions.instruct(&agent_id, asked))
+        let message = Instruction::AcknowledgeStatus { framework_id, task_id, uuid };
+        CallOutcome::done(self.sessions.instruct(&agent_id, message))
     }
 
     fn acknowledge_operation(
         &mut self,
         state: &State,
         framework: &Framework,
-        (own_id, uuid): (OperationId, UpdateId),
-    ) -> Follow {
-        let record = state.operation_of(&framework.id, &own_id);
+        (framework_operation_id, uuid): (OperationId, UpdateId),
+    ) -> CallOutcome {
+        let record = state.operation_of(&framework.id, &framework_operation_id);
         let status = record.and_then(|record| record.status());
         if status.is_none_or(|status| status.uuid != Some(uuid)) {
-            return Follow::Done(Vec::new());
+            return CallOutcome::Done(Vec::new());
         }
-        self.repeats.over(&framework.id, &own_id);
+        self.status_retries.cancel(&framework.id, &framework_operation_id);
         let framework_id = framework.id.clone();
-        Follow::Log(CommandKind::AcknowledgeOperation { framework_id, own_id, uuid })
+        CallOutcome::Log(CommandKind::AcknowledgeOperation {
+            framework_id,
+            framework_operation_id,
+            uuid,
+        })
     }
 
     fn reconcile(
@@ -269,11 +302,11 @@ impl Core {
         let Some(stream) = self.frameworks.stream_mut(&framework.id) else { return Vec::new() };
         if tasks.is_empty() {
             let all = framework.tasks.keys();
-            stream.backlog.extend(all.map(|task_id| Later::Task(task_id.clone(), None)));
+            stream.backlog.extend(all.map(|task_id| BacklogItem::Task(task_id.clone(), None)));
         } else {
-            stream.backlog.extend(tasks.into_iter().map(|(id, at)| Later::Task(id, at)));
+            stream.backlog.extend(tasks.into_iter().map(|(id, at)| BacklogItem::Task(id, at)));
         }
-        self.say_backlog(state, &framework.id, now)
+        self.send_backlog(state, &framework.id, now)
     }
 
     fn reconcile_operations(
@@ -286,12 +319,14 @@ impl Core {
         let Some(stream) = self.frameworks.stream_mut(&framework.id) else { return Vec::new() };
         if operations.is_empty() {
             let all = framework.operations.keys();
-            stream.backlog.extend(all.map(|own_id| Later::Operation(own_id.clone(), None)));
+            stream.backlog.extend(all.map(|framework_operation_id| {
+                BacklogItem::Operation(framework_operation_id.clone(), None)
+            }));
         } else {
-            let asked = operations.into_iter();
-            stream.backlog.extend(asked.map(|(id, at)| Later::Operation(id, at)));
+            let message = operations.into_iter();
+            stream.backlog.extend(message.map(|(id, at)| BacklogItem::Operation(id, at)));
         }
-        self.say_backlog(state, &framework.id, now)
+        self.send_backlog(state, &framework.id, now)
     }
 }
 
@@ -301,12 +336,12 @@ impl Core {
         if let Some(stream) = self.frameworks.stream_mut(framework_id) {
             stream.suppression_ended();
         }
-        self.tell_of_framework(state, framework_id);
+        self.sync_framework(state, framework_id);
     }
 
     /// Updates the allocator's view of a framework, including suppressions that are still in
     /// flight.
-    pub(super) fn tell_of_framework(&mut self, state: &State, framework_id: &FrameworkId) {
+    pub(super) fn sync_framework(&mut self, state: &State, framework_id: &FrameworkId) {
         let Some(framework) = state.framework(framework_id) else { return };
         let stream = self.frameworks.stream(framework_id);
         let suppressed = stream.map_or(&framework.suppressed, |s| s.suppressed(framework));
@@ -315,27 +350,27 @@ impl Core {
 }
 
 /// Returns the reply to a call whose command was decided.
-pub(crate) fn answer(ask_id: AskId, response: &Response) -> Action {
+pub(crate) fn answer(request_id: RequestId, response: &Response) -> Action {
     let answer = match response {
-        Response::Rejected(rejection) => Err(SchedulerRefusal::Invalid(rejection.to_string())),
+        Response::Rejected(rejection) => Err(SchedulerError::Invalid(rejection.to_string())),
         Response::Done
-        | Response::Ruled
+        | Response::RuleSet
         | Response::Amended(_)
         | Response::Reclaimed(_)
-        | Response::Purging { .. }
-        | Response::Changing { .. }
+        | Response::PurgeStarted { .. }
+        | Response::MemberChangeAccepted { .. }
         | Response::Registered { .. }
         | Response::Accepted { .. }
         | Response::Transacted { .. }
         | Response::Subscribed { .. }
-        | Response::Judged { .. } => Ok(()),
+        | Response::AcceptApplied { .. } => Ok(()),
     };
-    Action::AnswerAsk(ask_id, answer)
+    Action::AnswerScheduler(request_id, answer)
 }
 
 /// Returns the given roles, or all of the framework's if none is given. Returns `None` if it lacks
 /// one of them, in which case the whole call is ignored.
-fn own_roles(framework: &Framework, roles: &BTreeSet<Role>) -> Option<BTreeSet<Role>> {
+fn resolve_roles(framework: &Framework, roles: &BTreeSet<Role>) -> Option<BTreeSet<Role>> {
     if roles.is_empty() {
         return Some(framework.info.roles.clone());
     }

@@ -23,8 +23,8 @@ use std::time::Duration;
 use resources::types::id::AgentId;
 use resources::types::time::Timestamp;
 
-use self::removal_limit::{Guard, Verdict};
-pub use self::removal_limit::{Rate, Removal, Share};
+pub use self::removal_limit::{Rate, RemovalPolicy, Share};
+use self::removal_limit::{RemovalLimiter, Verdict};
 use self::timers::Timers;
 use super::frameworks::propose;
 use super::sessions::{Pings, Sessions};
@@ -39,7 +39,7 @@ const DEPARTURES_PER_COMMAND_MAX: usize = 1_024;
 const PROPOSED_MAX: usize = 512;
 /// Re-registration after an election counts as finished when no agent has returned for the ping
 /// timeout divided by this number.
-const LULLS_PER_PING: u32 = 15;
+const QUIET_PERIODS_PER_PING: u32 = 15;
 
 /// The liveness state of all agents.
 #[derive(Debug)]
@@ -49,9 +49,9 @@ pub(crate) struct Liveness {
     /// Time at which this leader started to wait for agents.
     began_at: Timestamp,
     /// The scan for agents that have not re-registered is still to run.
-    is_to_sweep: bool,
+    needs_sweep: bool,
     /// The quorum was lost, so agents could not connect.
-    is_lame: bool,
+    lost_quorum: bool,
     /// Agents that had a session since `began_at`.
     seen: BTreeSet<AgentId>,
     /// Time at which `seen` last grew, and its size then.
@@ -61,9 +61,9 @@ pub(crate) struct Liveness {
     /// Away agents without a session, by the time at which they become unreachable.
     away: Timers,
     /// Agents that are away in the state but have a live session.
-    astray: BTreeSet<AgentId>,
+    reconnected: BTreeSet<AgentId>,
     draining: BTreeSet<AgentId>,
-    guard: Guard,
+    limiter: RemovalLimiter,
     /// A proposal that marks agents away is in flight.
     is_departing: bool,
     /// Agents with a per-agent command in flight.
@@ -71,54 +71,59 @@ pub(crate) struct Liveness {
 }
 
 impl Liveness {
-    pub(crate) fn new(pings: Pings, removal: Removal, reregister_timeout: Duration) -> Self {
+    pub(crate) fn new(pings: Pings, removal: RemovalPolicy, reregister_timeout: Duration) -> Self {
         Self {
             pings,
             reregister_timeout,
             began_at: Timestamp::default(),
-            is_to_sweep: false,
-            is_lame: false,
+            needs_sweep: false,
+            lost_quorum: false,
             seen: BTreeSet::new(),
             last_growth: (Timestamp::default(), 0),
             silent: Timers::default(),
             away: Timers::default(),
-            astray: BTreeSet::new(),
+            reconnected: BTreeSet::new(),
             draining: BTreeSet::new(),
-            guard: Guard::new(removal, pings.interval),
+            limiter: RemovalLimiter::new(removal, pings.interval),
             is_departing: false,
             proposed: BTreeSet::new(),
         }
     }
 
     /// Starts a term. All agents get time to re-register before the scan for missing ones runs.
-    pub(crate) fn take_office(&mut self, now: Timestamp) {
-        *self = Self::new(self.pings, self.guard.removal(), self.reregister_timeout);
+    pub(crate) fn become_leader(&mut self, now: Timestamp) {
+        *self = Self::new(self.pings, self.limiter.removal(), self.reregister_timeout);
         self.began_at = now;
-        self.is_to_sweep = true;
+        self.needs_sweep = true;
     }
 
     /// Records the loss of the quorum. Silence during it must not count against agents.
     pub(super) fn quorum_lost(&mut self) {
-        self.is_lame = true;
+        self.lost_quorum = true;
     }
 
     /// Restarts all timers after the quorum returns, keeping the proposals in flight.
-    fn begin_anew(&mut self, now: Timestamp) {
+    fn restart(&mut self, now: Timestamp) {
         let (is_departing, proposed) = (self.is_departing, std::mem::take(&mut self.proposed));
-        self.take_office(now);
+        self.become_leader(now);
         (self.is_departing, self.proposed) = (is_departing, proposed);
     }
 
     /// Updates an agent's timers after its record or its session changed.
-    pub(super) fn follow(&mut self, agent: Option<&Agent>, agent_id: &AgentId, session: Session) {
+    pub(super) fn update_agent(
+        &mut self,
+        agent: Option<&Agent>,
+        agent_id: &AgentId,
+        session: Session,
+    ) {
         let presence = agent.map(|agent| agent.presence);
         let is_live = session == Session::Live;
-        match (session, presence.is_some_and(|presence| presence.is_here())) {
+        match (session, presence.is_some_and(|presence| presence.is_present())) {
             (Session::None { since }, true) => {
                 let is_seen = self.seen.contains(agent_id);
-                self.silent.begin(agent_id, if is_seen { since } else { self.began_at });
+                self.silent.start(agent_id, if is_seen { since } else { self.began_at });
             }
-            (Session::None { .. } | Session::Live, _) => self.silent.end(agent_id),
+            (Session::None { .. } | Session::Live, _) => self.silent.cancel(agent_id),
         }
         if is_live && !self.seen.contains(agent_id) {
             self.seen.insert(agent_id.clone());
@@ -127,11 +132,11 @@ impl Liveness {
         match away.filter(|_| !is_live) {
             Some(away) => {
                 let least = self.began_at + self.pings.interval;
-                self.away.begin(agent_id, away.deadline.max(least));
+                self.away.start(agent_id, away.deadline.max(least));
             }
-            None => self.away.end(agent_id),
+            None => self.away.cancel(agent_id),
         }
-        set(&mut self.astray, agent_id, away.is_some() && is_live);
+        set(&mut self.reconnected, agent_id, away.is_some() && is_live);
         let is_draining =
             agent.is_some_and(|agent| matches!(agent.activation, Activation::Draining(_)));
         set(&mut self.draining, agent_id, is_draining);
@@ -149,7 +154,7 @@ impl Liveness {
     /// Completes a per-agent command that was lost. The next tick proposes it again.
     pub(super) fn proposal_lost(&mut self, agent_id: &AgentId) {
         if self.proposed.remove(agent_id) && self.away.contains(agent_id) {
-            self.guard.unmarked();
+            self.limiter.undo_marked();
         }
     }
 
@@ -160,11 +165,11 @@ impl Liveness {
         sessions: &Sessions,
         now: Timestamp,
     ) -> Vec<Action> {
-        if std::mem::take(&mut self.is_lame) {
-            self.begin_anew(now);
+        if std::mem::take(&mut self.lost_quorum) {
+            self.restart(now);
         }
-        if self.is_to_sweep && self.has_waited(now) {
-            self.is_to_sweep = false;
+        if self.needs_sweep && self.has_waited(now) {
+            self.needs_sweep = false;
             self.sweep(state, sessions);
         }
         let mut actions: Vec<Action> = self.departures(now).into_iter().collect();
@@ -180,8 +185,9 @@ impl Liveness {
         if self.seen.len() > self.last_growth.1 {
             self.last_growth = (now, self.seen.len());
         }
-        let is_lull = now.since(self.last_growth.0) >= self.pings.interval / LULLS_PER_PING;
-        now.since(self.began_at) >= self.pings.interval * if is_lull { 1 } else { 2 }
+        let is_quiet =
+            now.since(self.last_growth.0) >= self.pings.interval / QUIET_PERIODS_PER_PING;
+        now.since(self.began_at) >= self.pings.interval * if is_quiet { 1 } else { 2 }
     }
 
     /// Starts timers for the agents that have not re-registered with this leader.
@@ -189,7 +195,7 @@ impl Liveness {
         let since = self.began_at;
         for agent in state.counted_agents() {
             if !sessions.is_live(&agent.id) {
-                self.follow(Some(agent), &agent.id, Session::None { since });
+                self.update_agent(Some(agent), &agent.id, Session::None { since });
             }
         }
     }
@@ -215,15 +221,15 @@ impl Liveness {
             return None;
         }
         self.is_departing = true;
-        Some(propose(Origin::Absences, CommandKind::Depart { agents }))
+        Some(propose(Origin::Absences, CommandKind::MarkAway { agents }))
     }
 
     /// Proposes the return of agents that reconnected before their departure was applied.
     fn returns(&mut self, state: &State) -> Vec<Action> {
-        let astray: Vec<AgentId> = self.astray.iter().cloned().collect();
-        let back = astray.into_iter().filter_map(|agent_id| {
+        let reconnected: Vec<AgentId> = self.reconnected.iter().cloned().collect();
+        let back = reconnected.into_iter().filter_map(|agent_id| {
             let epoch = state.agent(&agent_id)?.presence.away()?.epoch;
-            self.propose(agent_id.clone(), CommandKind::Return { agent_id, epoch })
+            self.propose(agent_id.clone(), CommandKind::MarkPresent { agent_id, epoch })
         });
         back.collect()
     }
@@ -234,29 +240,29 @@ impl Liveness {
         let lost = self.away.iter().take_while(|(deadline, _)| *deadline <= soon);
         let (marked, losses): (Vec<_>, Vec<_>) =
             lost.partition(|(_, id)| self.proposed.contains(*id));
-        let is_limited = !losses.is_empty() && self.guard.is_limited();
+        let is_limited = !losses.is_empty() && self.limiter.is_limited();
         let (impending, counted) = match is_limited {
             true => (self.count_impending(sessions, now), state.counted_agents().count()),
             false => (0, 0),
         };
         let left = counted.saturating_sub(marked.len());
-        let (mut room, alarm) = match self.guard.judge(now, losses.len() + impending, left) {
+        let (mut budget, alarm) = match self.limiter.check(now, losses.len() + impending, left) {
             Verdict::Mark { at_most } => (at_most, None),
             Verdict::Hold { alarm } => (0, alarm),
         };
-        let mut actions: Vec<Action> = alarm.map(raise).into_iter().collect();
+        let mut actions: Vec<Action> = alarm.map(raise_alarm).into_iter().collect();
         let due = self.away.iter().take_while(|(deadline, _)| *deadline <= now);
         let due: Vec<AgentId> = due.map(|(_, id)| id.clone()).take(PROPOSED_MAX).collect();
         for agent_id in due {
-            if room == 0 {
+            if budget == 0 {
                 break;
             }
             let away = state.agent(&agent_id).and_then(|agent| agent.presence.away());
-            let Some(witness) = away else { continue };
-            let kind = CommandKind::MarkUnreachable { agent_id: agent_id.clone(), witness };
+            let Some(expected) = away else { continue };
+            let kind = CommandKind::MarkUnreachable { agent_id: agent_id.clone(), expected };
             if let Some(action) = self.propose(agent_id, kind) {
-                self.guard.marked(now);
-                room -= 1;
+                self.limiter.marked(now);
+                budget -= 1;
                 actions.push(action);
             }
         }
@@ -276,7 +282,7 @@ impl Liveness {
     fn drained(&mut self, state: &State) -> Vec<Action> {
         let is_empty = |id: &&AgentId| {
             let agent = state.agent(id);
-            !self.silent.contains(id) && agent.is_some_and(Agent::is_empty_to_drain)
+            !self.silent.contains(id) && agent.is_some_and(Agent::can_complete_drain)
         };
         let empty: Vec<AgentId> = self.draining.iter().filter(is_empty).cloned().collect();
         let drained = empty.into_iter().filter_map(|agent_id| {
@@ -287,8 +293,9 @@ impl Liveness {
 
     /// Proposes a command for an agent, unless it has one in flight or the limit is reached.
     fn propose(&mut self, agent_id: AgentId, kind: CommandKind) -> Option<Action> {
-        let may = self.proposed.len() < PROPOSED_MAX && self.proposed.insert(agent_id.clone());
-        may.then(|| propose(Origin::Presence(agent_id), kind))
+        let is_allowed =
+            self.proposed.len() < PROPOSED_MAX && self.proposed.insert(agent_id.clone());
+        is_allowed.then(|| propose(Origin::Presence(agent_id), kind))
     }
 }
 
@@ -311,15 +318,15 @@ impl Pings {
     }
 }
 
-fn set(these: &mut BTreeSet<AgentId>, agent_id: &AgentId, is_one: bool) {
-    if !is_one {
-        these.remove(agent_id);
-    } else if !these.contains(agent_id) {
-        these.insert(agent_id.clone());
+fn set(agents: &mut BTreeSet<AgentId>, agent_id: &AgentId, is_member: bool) {
+    if !is_member {
+        agents.remove(agent_id);
+    } else if !agents.contains(agent_id) {
+        agents.insert(agent_id.clone());
     }
 }
 
 /// Proposes a cluster-wide alarm.
-fn raise(text: String) -> Action {
-    Action::Propose(Origin::Nobody, Proposal::RaiseAlarm { agent_id: None, text })
+fn raise_alarm(text: String) -> Action {
+    Action::Propose(Origin::Internal, Proposal::RaiseAlarm { agent_id: None, text })
 }

@@ -32,24 +32,24 @@ pub struct Rate {
 
 /// Limits on marking agents unreachable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Removal {
+pub struct RemovalPolicy {
     /// `--recovery-agent-removal-limit`: if a larger share fails at once, none is marked.
     pub limit: Share,
     /// `--agent-removal-rate-limit`.
     pub rate: Option<Rate>,
 }
 
-impl Default for Removal {
+impl Default for RemovalPolicy {
     fn default() -> Self {
         Self { limit: Share::ALL, rate: None }
     }
 }
 
 #[derive(Debug)]
-pub(super) struct Guard {
-    removal: Removal,
+pub(super) struct RemovalLimiter {
+    removal: RemovalPolicy,
     /// Losses within this window count as simultaneous.
-    span: Duration,
+    window: Duration,
     /// Times at which agents were recently marked, oldest first.
     marked: VecDeque<Timestamp>,
     /// Time at which the limit was last exceeded. Cleared after one window below the limit.
@@ -64,11 +64,11 @@ pub(super) enum Verdict {
     Hold { alarm: Option<String> },
 }
 
-impl Guard {
-    pub(super) const fn new(removal: Removal, span: Duration) -> Self {
-        Self { removal, span, marked: VecDeque::new(), held_at: None }
+impl RemovalLimiter {
+    pub(super) const fn new(removal: RemovalPolicy, window: Duration) -> Self {
+        Self { removal, window, marked: VecDeque::new(), held_at: None }
     }
-    pub(super) const fn removal(&self) -> Removal {
+    pub(super) const fn removal(&self) -> RemovalPolicy {
         self.removal
     }
 
@@ -79,21 +79,21 @@ impl Guard {
 
     /// Decides how many agents may be marked, given the losses expected in the next window and the
     /// number of registered agents.
-    pub(super) fn judge(&mut self, now: Timestamp, losses: usize, counted: usize) -> Verdict {
-        let Removal { limit, rate } = self.removal;
-        let kept = rate.map_or(self.span, |rate| rate.per.max(self.span));
+    pub(super) fn check(&mut self, now: Timestamp, losses: usize, counted: usize) -> Verdict {
+        let RemovalPolicy { limit, rate } = self.removal;
+        let kept = rate.map_or(self.window, |rate| rate.per.max(self.window));
         while self.marked.front().is_some_and(|at| now.since(*at) >= kept) {
             self.marked.pop_front();
         }
-        let within = |span: Duration| {
-            let recent = self.marked.iter().rev().take_while(|at| now.since(**at) < span);
+        let within = |window: Duration| {
+            let recent = self.marked.iter().rev().take_while(|at| now.since(**at) < window);
             recent.count()
         };
-        let lost = losses + within(self.span);
-        let all = counted + within(self.span);
+        let lost = losses + within(self.window);
+        let all = counted + within(self.window);
         if losses > 0 && self.is_limited() && limit.is_exceeded(lost, all) {
-            let is_news = self.held_at.replace(now).is_none();
-            let alarm = is_news.then(|| {
+            let is_first = self.held_at.replace(now).is_none();
+            let alarm = is_first.then(|| {
                 format!(
                     "{lost} of {all} agents would become unreachable at once: none is marked until \
                      enough of them are back or are given up with `holdfast agent gone`"
@@ -101,7 +101,7 @@ impl Guard {
             });
             return Verdict::Hold { alarm };
         }
-        self.held_at = self.held_at.filter(|at| now.since(*at) < self.span);
+        self.held_at = self.held_at.filter(|at| now.since(*at) < self.window);
         if self.held_at.is_some() {
             // Agents return one by one, so give the last ones time too.
             return Verdict::Hold { alarm: None };
@@ -111,7 +111,7 @@ impl Guard {
     }
 
     /// Undoes the last mark, after its proposal was lost.
-    pub(super) fn unmarked(&mut self) {
+    pub(super) fn undo_marked(&mut self) {
         self.marked.pop_back();
     }
 
@@ -129,48 +129,51 @@ mod tests {
         Timestamp::default() + Duration::from_secs(seconds)
     }
 
-    fn guard(limit: u32, rate: Option<(usize, u64)>) -> Guard {
+    fn limiter(limit: u32, rate: Option<(usize, u64)>) -> RemovalLimiter {
         let rate = rate.map(|(count, per)| Rate { count, per: Duration::from_secs(per) });
-        Guard::new(Removal { limit: Share(limit * 10_000), rate }, Duration::from_secs(15))
+        RemovalLimiter::new(
+            RemovalPolicy { limit: Share(limit * 10_000), rate },
+            Duration::from_secs(15),
+        )
     }
 
     #[test]
-    fn the_whole_cluster_may_go_by_default() {
-        let mut guard = guard(100, None);
-        assert_eq!(guard.judge(at(0), 7, 7), Verdict::Mark { at_most: usize::MAX });
+    fn default_policy_has_no_limit() {
+        let mut guard = limiter(100, None);
+        assert_eq!(guard.check(at(0), 7, 7), Verdict::Mark { at_most: usize::MAX });
     }
 
     #[test]
-    fn a_large_loss_is_held_and_said_once() {
-        let mut guard = guard(50, None);
-        let first = guard.judge(at(0), 6, 10);
+    fn large_loss_is_held_and_raises_one_alarm() {
+        let mut guard = limiter(50, None);
+        let first = guard.check(at(0), 6, 10);
         assert!(
             matches!(first, Verdict::Hold { alarm: Some(text) } if text.starts_with("6 of 10"))
         );
-        assert_eq!(guard.judge(at(1), 6, 10), Verdict::Hold { alarm: None });
+        assert_eq!(guard.check(at(1), 6, 10), Verdict::Hold { alarm: None });
         // One agent returned or was marked gone.
-        assert_eq!(guard.judge(at(2), 5, 10), Verdict::Hold { alarm: None }, "others may follow");
-        assert_eq!(guard.judge(at(16), 5, 10), Verdict::Mark { at_most: usize::MAX });
+        assert_eq!(guard.check(at(2), 5, 10), Verdict::Hold { alarm: None }, "others may follow");
+        assert_eq!(guard.check(at(16), 5, 10), Verdict::Mark { at_most: usize::MAX });
     }
 
     #[test]
-    fn what_was_marked_lately_is_part_of_the_loss() {
-        let mut guard = guard(50, None);
+    fn recently_marked_agents_count_towards_the_limit() {
+        let mut guard = limiter(50, None);
         for _ in 0..3 {
             guard.marked(at(0));
         }
         // Seven of ten are left.
-        assert!(matches!(guard.judge(at(1), 3, 7), Verdict::Hold { .. }));
-        assert!(matches!(guard.judge(at(16), 3, 7), Verdict::Mark { .. }));
+        assert!(matches!(guard.check(at(1), 3, 7), Verdict::Hold { .. }));
+        assert!(matches!(guard.check(at(16), 3, 7), Verdict::Mark { .. }));
     }
 
     #[test]
-    fn the_rate_bounds_any_span() {
-        let mut guard = guard(100, Some((2, 60)));
-        assert_eq!(guard.judge(at(0), 5, 9), Verdict::Mark { at_most: 2 });
+    fn rate_limit_uses_a_sliding_window() {
+        let mut guard = limiter(100, Some((2, 60)));
+        assert_eq!(guard.check(at(0), 5, 9), Verdict::Mark { at_most: 2 });
         guard.marked(at(0));
         guard.marked(at(30));
-        assert_eq!(guard.judge(at(59), 3, 7), Verdict::Mark { at_most: 0 });
-        assert_eq!(guard.judge(at(60), 3, 7), Verdict::Mark { at_most: 1 });
+        assert_eq!(guard.check(at(59), 3, 7), Verdict::Mark { at_most: 0 });
+        assert_eq!(guard.check(at(60), 3, 7), Verdict::Mark { at_most: 1 });
     }
 }

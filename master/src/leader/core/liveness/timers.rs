@@ -14,14 +14,14 @@ pub(super) struct Timers {
 
 impl Timers {
     /// Starts a timer. A running timer is left unchanged.
-    pub(super) fn begin(&mut self, agent_id: &AgentId, at: Timestamp) {
+    pub(super) fn start(&mut self, agent_id: &AgentId, at: Timestamp) {
         if !self.by_agent.contains_key(agent_id) {
             self.by_agent.insert(agent_id.clone(), at);
             self.by_time.insert((at, agent_id.clone()));
         }
     }
     /// Cancels the agent's timer, if any.
-    pub(super) fn end(&mut self, agent_id: &AgentId) {
+    pub(super) fn cancel(&mut self, agent_id: &AgentId) {
         if let Some(at) = self.by_agent.remove(agent_id) {
             self.by_time.remove(&(at, agent_id.clone()));
         }

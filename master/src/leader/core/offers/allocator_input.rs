@@ -12,9 +12,9 @@ use resources::types::time::Timestamp;
 use super::Offers;
 use crate::allocator::obstacle::Finding;
 use crate::allocator::types::{
-    AgentProfile, AgentResources, Capabilities, FrameworkView, MinAllocatable, Standing,
+    Activity, AgentProfile, AgentResources, Capabilities, FrameworkView, MinAllocatable,
 };
-use crate::leader::core::handlers::explain::Question;
+use crate::leader::core::handlers::explain::ExplainRequest;
 use crate::leader::types::constraints::offer_constraints;
 use crate::leader::types::scheduler::Offer;
 use crate::state::frameworks::Framework;
@@ -32,7 +32,7 @@ impl Offers {
         self.stale.remove(agent_id);
         let known = state.agent(agent_id);
         let Some(agent) = known.filter(|agent| agent.is_counted()) else {
-            let lost = self.agent_lost(agent_id);
+            let lost = self.withdraw_for_agent(agent_id);
             match known {
                 Some(agent) => self.allocator.agent_absent(agent_id, &agent.total),
                 None => self.allocator.agent_removed(agent_id),
@@ -42,17 +42,17 @@ impl Offers {
         self.allocator.agent_changed(agent_id, profile(agent));
         self.allocator.agent_resources(agent_id, resources(agent));
         // An agent that is out of sync may hold resources unknown to the log, so it is not offered.
-        let is_in_step = match agent.status {
+        let is_in_sync = match agent.status {
             AgentStatus::Registered => true,
             AgentStatus::Regressed(_) | AgentStatus::Diverged(_) => false,
         };
-        if is_live && is_in_step && agent.activation.is_active() {
-            self.allocator.agent_standing(agent_id, Standing::Active);
+        if is_live && is_in_sync && agent.activation.is_active() {
+            self.allocator.set_agent_activity(agent_id, Activity::Active);
             self.is_urgent = true;
-            return self.voided(state, agent_id);
+            return self.withdraw_invalid(state, agent_id);
         }
-        let lost = self.agent_lost(agent_id);
-        self.allocator.agent_standing(agent_id, Standing::Inactive);
+        let lost = self.withdraw_for_agent(agent_id);
+        self.allocator.set_agent_activity(agent_id, Activity::Inactive);
         lost
     }
 
@@ -65,11 +65,11 @@ impl Offers {
     }
     /// Updates the allocator for all stale agents. Returns the offers whose resources no longer
     /// exist.
-    pub(crate) fn tell(&mut self, state: &State) -> Vec<Offer> {
+    pub(crate) fn sync_stale_agents(&mut self, state: &State) -> Vec<Offer> {
         let mut voided = Vec::new();
         for agent_id in std::mem::take(&mut self.stale) {
-            self.tell_of(state, &agent_id);
-            voided.extend(self.voided(state, &agent_id));
+            self.sync_agent(state, &agent_id);
+            voided.extend(self.withdraw_invalid(state, &agent_id));
         }
         voided
     }
@@ -78,17 +78,17 @@ impl Offers {
     pub(crate) fn explain(
         &mut self,
         state: &State,
-        question: &Question,
+        request: &ExplainRequest,
         now: Timestamp,
     ) -> Vec<Finding> {
-        for agent_id in &question.agents {
+        for agent_id in &request.agents {
             if self.stale.contains(agent_id) {
-                self.tell_of(state, agent_id);
+                self.sync_agent(state, agent_id);
             }
         }
-        self.allocator.explain(&question.framework_id, &question.agents, now)
+        self.allocator.explain(&request.framework_id, &request.agents, now)
     }
-    pub(super) fn tell_of(&mut self, state: &State, agent_id: &AgentId) {
+    pub(super) fn sync_agent(&mut self, state: &State, agent_id: &AgentId) {
         let Some(agent) = state.agent(agent_id) else { return };
         let is_new = !self.allocator.knows(agent_id);
         if agent.is_counted() {
@@ -103,23 +103,23 @@ impl Offers {
     /// Withdraws an agent's offers whose resources no longer exist, keeping the oldest. Nothing is
     /// offered twice, so this finds only resources that operator calls consumed while they were
     /// offered.
-    fn voided(&mut self, state: &State, agent_id: &AgentId) -> Vec<Offer> {
+    fn withdraw_invalid(&mut self, state: &State, agent_id: &AgentId) -> Vec<Offer> {
         let Some(numbers) = self.by_agent.get(agent_id) else { return Vec::new() };
         let Some(agent) = state.agent(agent_id) else { return Vec::new() };
         let mut left = agent.total.clone();
-        let is_own = |resource: &Resource| !resource.shared;
-        left.subtract_all(&agent.used.filter(is_own));
-        left.subtract_all(&agent.leaving_unused());
+        let is_unshared = |resource: &Resource| !resource.shared;
+        left.subtract_all(&agent.used.filter(is_unshared));
+        left.subtract_all(&agent.withheld_unused());
         let mut voided = Vec::new();
         for number in numbers {
             let offered = &self.outstanding[number].offer.resources;
             if left.contains(offered) {
-                left.subtract_all(&offered.filter(is_own));
+                left.subtract_all(&offered.filter(is_unshared));
             } else {
                 voided.push(*number);
             }
         }
-        self.take_back(voided)
+        self.withdraw(voided)
     }
 }
 
@@ -130,20 +130,20 @@ impl Offers {
         self.allocator.framework_changed(&framework.id, view(framework, suppressed));
     }
     /// Activates a framework that subscribed.
-    pub(crate) fn framework_came(&mut self, framework: &Framework) {
+    pub(crate) fn framework_connected(&mut self, framework: &Framework) {
         self.framework_changed(framework, &framework.suppressed);
-        self.allocator.framework_standing(&framework.id, Standing::Active);
+        self.allocator.set_framework_activity(&framework.id, Activity::Active);
         self.is_urgent = true;
     }
     /// Deactivates a framework, withdraws its offers and clears its filters.
-    pub(crate) fn framework_went(&mut self, framework_id: &FrameworkId) -> Vec<Offer> {
-        let lost = self.framework_lost(framework_id);
-        self.allocator.framework_standing(framework_id, Standing::Inactive);
+    pub(crate) fn framework_disconnected(&mut self, framework_id: &FrameworkId) -> Vec<Offer> {
+        let lost = self.withdraw_for_framework(framework_id);
+        self.allocator.set_framework_activity(framework_id, Activity::Inactive);
         lost
     }
     /// Removes a framework and withdraws its offers.
     pub(crate) fn framework_removed(&mut self, framework_id: &FrameworkId) -> Vec<Offer> {
-        let lost = self.framework_lost(framework_id);
+        let lost = self.withdraw_for_framework(framework_id);
         self.allocator.framework_removed(framework_id);
         lost
     }
@@ -170,7 +170,7 @@ fn profile(agent: &Agent) -> AgentProfile {
 
 fn resources(agent: &Agent) -> AgentResources {
     let mut unconfirmed = agent.unconfirmed();
-    let leaving = agent.leaving();
+    let leaving = agent.withheld();
     unconfirmed.subtract_all(&leaving);
     unconfirmed.add_all(&leaving);
     for volume in &agent.unavailable {

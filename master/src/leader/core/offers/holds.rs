@@ -10,9 +10,9 @@ use resources::types::id::{AgentId, FrameworkId, OfferId, StreamId};
 use resources::types::role::Role;
 use resources::types::time::Timestamp;
 
-use super::{Offers, given};
-use crate::allocator::agents::Given;
-use crate::leader::types::event::AskId;
+use super::{Offers, as_offered};
+use crate::allocator::agents::Offered;
+use crate::leader::types::event::RequestId;
 use crate::leader::types::scheduler::{Offer, SchedulerCall};
 use crate::state::State;
 use crate::state::command::accept::Step;
@@ -29,22 +29,22 @@ pub(crate) struct Hold {
     /// The stream that carried the offers and the ACCEPT.
     pub(crate) stream_id: Option<StreamId>,
     /// Retries of the ACCEPT that arrived meanwhile.
-    pub(crate) repeats: Vec<(AskId, Box<SchedulerCall>)>,
+    pub(crate) retries: Vec<(RequestId, Box<SchedulerCall>)>,
     /// Arrival time of the ACCEPT.
     pub(crate) since: Timestamp,
 }
 
 /// The result of taking the offers of an ACCEPT.
 #[derive(Debug)]
-pub(crate) enum Taking {
+pub(crate) enum TakeResult {
     /// The offers are valid and were taken.
-    Taken(Taken),
+    TakenOffers(TakenOffers),
     /// One of the offers is already held by this earlier ACCEPT from the same framework.
-    Held(AskId),
+    Held(RequestId),
     /// The offers are invalid. Those that belong to this framework were released.
     Invalid {
         /// The error message.
-        why: String,
+        reason: String,
         /// Number of offers released.
         discarded: usize,
     },
@@ -52,7 +52,7 @@ pub(crate) enum Taking {
 
 /// The combined offers of an ACCEPT.
 #[derive(Debug)]
-pub(crate) struct Taken {
+pub(crate) struct TakenOffers {
     /// The agent of all the offers.
     pub(crate) agent_id: AgentId,
     /// The role of all the offers.
@@ -65,31 +65,31 @@ pub(crate) struct Taken {
 
 impl Offers {
     /// Takes the offers of an ACCEPT, either all or none.
-    pub(crate) fn take(&mut self, framework_id: &FrameworkId, ids: &[OfferId]) -> Taking {
-        if let Some(ask_id) = self.held_of(framework_id, ids) {
-            return Taking::Held(ask_id);
+    pub(crate) fn take(&mut self, framework_id: &FrameworkId, ids: &[OfferId]) -> TakeResult {
+        if let Some(request_id) = self.holder_of(framework_id, ids) {
+            return TakeResult::Held(request_id);
         }
-        if let Err(why) = self.check(framework_id, ids) {
+        if let Err(reason) = self.check(framework_id, ids) {
             let own = ids
                 .iter()
                 .filter_map(|id| self.number_of(id))
                 .filter(|number| self.outstanding[number].offer.framework_id == *framework_id);
             let own: BTreeSet<u64> = own.collect();
-            let discarded = self.take_back(own).len();
-            return Taking::Invalid { why, discarded };
+            let discarded = self.withdraw(own).len();
+            return TakeResult::Invalid { reason, discarded };
         }
         let numbers = ids.iter().filter_map(|id| self.number_of(id));
         let numbers: Vec<u64> = numbers.collect();
         let mut offers = Vec::with_capacity(numbers.len());
         let mut resources = Resources::new();
         for number in numbers {
-            let Some(offer) = self.take_in(number) else { continue };
+            let Some(offer) = self.remove(number) else { continue };
             resources.add_all(&offer.resources);
             offers.push((number, offer));
         }
         let first = &offers.first().expect("an ACCEPT without an offer is invalid").1;
         let (agent_id, role) = (first.agent_id.clone(), first.role.clone());
-        Taking::Taken(Taken { agent_id, role, resources, offers })
+        TakeResult::TakenOffers(TakenOffers { agent_id, role, resources, offers })
     }
 
     fn check(&self, framework_id: &FrameworkId, ids: &[OfferId]) -> Result<(), String> {
@@ -117,36 +117,40 @@ impl Offers {
     }
 
     /// Returns this framework's ACCEPT in flight that holds one of these offers.
-    fn held_of(&self, framework_id: &FrameworkId, ids: &[OfferId]) -> Option<AskId> {
+    fn holder_of(&self, framework_id: &FrameworkId, ids: &[OfferId]) -> Option<RequestId> {
         if self.holds.is_empty() {
             return None;
         }
         ids.iter().find_map(|id| {
             let (_, number) = id.as_str().rsplit_once('-')?;
-            let ask_id = self.held_by.get(&number.parse().ok()?)?;
-            let mut held = self.holds.get(ask_id)?.offers.iter();
+            let request_id = self.held_by.get(&number.parse().ok()?)?;
+            let mut held = self.holds.get(request_id)?.offers.iter();
             let is_own =
                 held.any(|(_, offer)| offer.offer_id == *id && offer.framework_id == *framework_id);
-            is_own.then_some(*ask_id)
+            is_own.then_some(*request_id)
         })
     }
 
     /// Holds the offers of a proposed ACCEPT until it is decided.
-    pub(crate) fn hold(&mut self, ask_id: AskId, hold: Hold) {
+    pub(crate) fn hold(&mut self, request_id: RequestId, hold: Hold) {
         for (number, _) in &hold.offers {
-            self.held_by.insert(*number, ask_id);
+            self.held_by.insert(*number, request_id);
         }
-        self.holds.insert(ask_id, hold);
+        self.holds.insert(request_id, hold);
     }
     /// Queues a retry of an ACCEPT until the original is decided.
-    pub(crate) fn repeat(&mut self, held_by: AskId, repeat: (AskId, Box<SchedulerCall>)) {
+    pub(crate) fn queue_retry(
+        &mut self,
+        held_by: RequestId,
+        retry: (RequestId, Box<SchedulerCall>),
+    ) {
         if let Some(hold) = self.holds.get_mut(&held_by) {
-            hold.repeats.push(repeat);
+            hold.retries.push(retry);
         }
     }
     /// Removes the hold of an ACCEPT that was decided or never proposed.
-    pub(crate) fn let_go(&mut self, ask_id: AskId) -> Option<Hold> {
-        let hold = self.holds.remove(&ask_id)?;
+    pub(crate) fn remove_hold(&mut self, request_id: RequestId) -> Option<Hold> {
+        let hold = self.holds.remove(&request_id)?;
         for (number, _) in &hold.offers {
             self.held_by.remove(number);
         }
@@ -154,9 +158,12 @@ impl Offers {
     }
     /// Keeps the offers of an ACCEPT with an unknown outcome held until the term ends. Returns its
     /// queued retries, whose outcome is unknown too.
-    pub(crate) fn keep_holding(&mut self, ask_id: AskId) -> Vec<(AskId, Box<SchedulerCall>)> {
-        let hold = self.holds.get_mut(&ask_id);
-        hold.map(|hold| std::mem::take(&mut hold.repeats)).unwrap_or_default()
+    pub(crate) fn keep_holding(
+        &mut self,
+        request_id: RequestId,
+    ) -> Vec<(RequestId, Box<SchedulerCall>)> {
+        let hold = self.holds.get_mut(&request_id);
+        hold.map(|hold| std::mem::take(&mut hold.retries)).unwrap_or_default()
     }
 
     /// Releases the offers of an applied ACCEPT and installs a filter for the unused resources.
@@ -170,18 +177,18 @@ impl Offers {
         let Some((_, first)) = hold.offers.first() else { return };
         // Record the new usage first, so that used resources never appear free.
         self.stale.remove(&first.agent_id);
-        self.tell_of(state, &first.agent_id);
+        self.sync_agent(state, &first.agent_id);
         for (_, offer) in &hold.offers {
-            self.allocator.give_back(given(offer));
+            self.allocator.release(as_offered(offer));
         }
         let unused = Resources::from_iter(unused).shared_with(&first.resources);
-        let refused = Given { resources: &unused, ..given(first) };
-        self.allocator.refuse(refused, hold.refuse, now);
+        let refused = Offered { resources: &unused, ..as_offered(first) };
+        self.allocator.add_filter(refused, hold.refuse, now);
     }
     /// Releases the offers of a failed ACCEPT without a filter.
     pub(crate) fn discard(&mut self, offers: &[(u64, Offer)]) {
         for (_, offer) in offers {
-            self.allocator.give_back(given(offer));
+            self.allocator.release(as_offered(offer));
         }
     }
     /// Makes the offers of an ACCEPT that was never proposed outstanding again, so that it can be
@@ -189,21 +196,21 @@ impl Offers {
     pub(crate) fn restore(&mut self, hold: Hold) {
         let since = hold.since;
         for (number, offer) in hold.offers {
-            self.put_out(number, offer, since);
+            self.insert(number, offer, since);
         }
     }
     /// Declines the offers of an ACCEPT that has no operations.
-    pub(crate) fn decline_taken(&mut self, taken: &Taken, refuse: Duration, now: Timestamp) {
+    pub(crate) fn decline_taken(&mut self, taken: &TakenOffers, refuse: Duration, now: Timestamp) {
         for (_, offer) in &taken.offers {
-            self.allocator.decline(given(offer), refuse, now);
+            self.allocator.decline(as_offered(offer), refuse, now);
         }
     }
     /// Rescinds other offers of the shared volumes that an ACCEPT destroys. Does so only if the
     /// DESTROY would succeed after the preceding operations and no task uses the volume.
-    pub(crate) fn make_room_for(
+    pub(crate) fn rescind_for_accept(
         &mut self,
         state: &State,
-        taken: &Taken,
+        taken: &TakenOffers,
         steps: &[Step],
         now: Timestamp,
     ) -> Vec<Offer> {

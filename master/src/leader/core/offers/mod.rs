@@ -31,11 +31,11 @@ use resources::set::Resources;
 use resources::types::id::{AgentId, ClusterId, ExecutorId, FrameworkId, OfferId, Term};
 use resources::types::time::Timestamp;
 
-pub(crate) use self::holds::{Hold, Taken, Taking};
-use crate::allocator::agents::Given;
+pub(crate) use self::holds::{Hold, TakeResult, TakenOffers};
+use crate::allocator::agents::Offered;
 use crate::allocator::types::REFUSE_DEFAULT;
 use crate::allocator::{Allocation, Allocator, Part, Settings};
-use crate::leader::types::event::{AskId, CallId};
+use crate::leader::types::event::{CallId, RequestId};
 use crate::leader::types::scheduler::Offer;
 use crate::state::{Agent, State};
 
@@ -53,22 +53,22 @@ pub(crate) struct Offers {
     term: Term,
     allocator: Allocator,
     /// Sequence number of the last offer.
-    made: u64,
+    last_number: u64,
     outstanding: BTreeMap<u64, Outstanding>,
     by_agent: BTreeMap<AgentId, BTreeSet<u64>>,
     by_framework: BTreeMap<FrameworkId, BTreeSet<u64>>,
     /// Offers held by each ACCEPT in flight.
-    holds: BTreeMap<AskId, Hold>,
-    held_by: BTreeMap<u64, AskId>,
+    holds: BTreeMap<RequestId, Hold>,
+    held_by: BTreeMap<u64, RequestId>,
     /// Resources that operator calls in flight will consume.
-    wanted: BTreeMap<AgentId, BTreeMap<CallId, Vec<Resource>>>,
-    wanted_of: BTreeMap<CallId, Vec<AgentId>>,
+    claimed: BTreeMap<AgentId, BTreeMap<CallId, Vec<Resource>>>,
+    claimed_agents: BTreeMap<CallId, Vec<AgentId>>,
     /// Allocations that have not been turned into offers yet.
-    unmade: VecDeque<Allocation>,
+    pending: VecDeque<Allocation>,
     /// Agents whose resources may have changed since the allocator was last updated.
     stale: BTreeSet<AgentId>,
     /// Agents that a new leader has not yet loaded into the allocator.
-    untold: VecDeque<AgentId>,
+    unloaded: VecDeque<AgentId>,
     is_ready: bool,
     /// Time of the next allocation cycle. `is_urgent` requests one immediately.
     run_at: Timestamp,
@@ -88,17 +88,17 @@ impl Offers {
             settings,
             timeout,
             term: Term(0),
-            made: 0,
+            last_number: 0,
             outstanding: BTreeMap::new(),
             by_agent: BTreeMap::new(),
             by_framework: BTreeMap::new(),
             holds: BTreeMap::new(),
             held_by: BTreeMap::new(),
-            wanted: BTreeMap::new(),
-            wanted_of: BTreeMap::new(),
-            unmade: VecDeque::new(),
+            claimed: BTreeMap::new(),
+            claimed_agents: BTreeMap::new(),
+            pending: VecDeque::new(),
             stale: BTreeSet::new(),
-            untold: VecDeque::new(),
+            unloaded: VecDeque::new(),
             is_ready: false,
             run_at: Timestamp::default(),
             is_urgent: false,
@@ -106,11 +106,11 @@ impl Offers {
     }
 
     /// Starts a term and begins to rebuild the allocator from the state.
-    pub(crate) fn take_office(&mut self, state: &State, term: Term, now: Timestamp) {
-        self.forget();
+    pub(crate) fn become_leader(&mut self, state: &State, term: Term, now: Timestamp) {
+        self.reset();
         self.term = term;
-        self.untold = state.agents().map(|agent| agent.id.clone()).collect();
-        if self.feed_rules(state) {
+        self.unloaded = state.agents().map(|agent| agent.id.clone()).collect();
+        if self.load_rules(state) {
             self.allocator.recover(state.counted_agents().count(), now);
         }
         for framework in state.frameworks() {
@@ -118,7 +118,7 @@ impl Offers {
         }
     }
     /// Discards all offers and the allocator.
-    pub(super) fn forget(&mut self) {
+    pub(super) fn reset(&mut self) {
         *self = Self::new(self.settings.clone(), self.timeout);
     }
     /// Returns whether the allocator is still being rebuilt after an election.
@@ -131,12 +131,12 @@ impl Offers {
             return;
         }
         for _ in 0..AGENTS_PER_SLICE {
-            let Some(agent_id) = self.untold.pop_front() else { break };
+            let Some(agent_id) = self.unloaded.pop_front() else { break };
             // An agent that is already live was loaded when it registered.
-            self.tell_of(state, &agent_id);
+            self.sync_agent(state, &agent_id);
         }
         let left = self.allocator.rebuild(AGENTS_PER_SLICE);
-        if self.untold.is_empty() && left == 0 {
+        if self.unloaded.is_empty() && left == 0 {
             self.is_ready = true;
             self.is_urgent = true;
         }
@@ -150,30 +150,30 @@ impl Offers {
     /// Runs an allocation cycle and creates one slice of offers, grouped by framework and role.
     /// Later calls finish the remainder before a new cycle starts.
     pub(crate) fn run(&mut self, state: &State, now: Timestamp) -> Vec<(FrameworkId, Vec<Offer>)> {
-        let is_late = !self.unmade.is_empty();
-        if !is_late {
+        let is_resuming = !self.pending.is_empty();
+        if !is_resuming {
             self.is_urgent = false;
             self.run_at = now + self.settings.allocation_interval;
-            self.unmade = self.allocator.allocate(now).into();
+            self.pending = self.allocator.allocate(now).into();
         }
         let mut made: Vec<(FrameworkId, Vec<Offer>)> = Vec::new();
-        let mut room = OFFERS_PER_SLICE;
-        while room > 0
-            && let Some(mut allocation) = self.unmade.pop_front()
+        let mut budget = OFFERS_PER_SLICE;
+        while budget > 0
+            && let Some(mut allocation) = self.pending.pop_front()
         {
-            let rest = allocation.parts.split_off(room.min(allocation.parts.len()));
-            room -= allocation.parts.len();
+            let rest = allocation.parts.split_off(budget.min(allocation.parts.len()));
+            budget -= allocation.parts.len();
             if !rest.is_empty() {
-                self.unmade.push_front(Allocation {
+                self.pending.push_front(Allocation {
                     framework_id: allocation.framework_id.clone(),
                     role: allocation.role.clone(),
                     parts: rest,
                 });
             }
-            made.extend(self.make(state, allocation, now));
+            made.extend(self.create_offers(state, allocation, now));
         }
-        self.is_urgent |= !self.unmade.is_empty();
-        if is_late {
+        self.is_urgent |= !self.pending.is_empty();
+        if is_resuming {
             // Resources allocated in an earlier tick may be gone, so recheck these agents.
             let agents = made.iter().flat_map(|(_, offers)| offers).map(|offer| &offer.agent_id);
             self.stale.extend(agents.cloned());
@@ -181,7 +181,7 @@ impl Offers {
         made
     }
 
-    fn make(
+    fn create_offers(
         &mut self,
         state: &State,
         allocation: Allocation,
@@ -190,23 +190,23 @@ impl Offers {
         let Allocation { framework_id, role, parts } = allocation;
         let mut offers = Vec::with_capacity(parts.len());
         for Part { agent_id, resources } in parts {
-            let given = Given {
+            let offered = Offered {
                 framework_id: &framework_id,
                 role: &role,
                 agent_id: &agent_id,
                 resources: &resources,
             };
             let Some((cluster_id, agent)) = state.cluster_id().zip(state.agent(&agent_id)) else {
-                self.allocator.give_back(given);
+                self.allocator.release(offered);
                 continue;
             };
-            let resources = self.without_wanted(given);
+            let resources = self.without_claimed(offered);
             if resources.is_empty() {
                 continue;
             }
-            self.made += 1;
+            self.last_number += 1;
             let offer = Offer {
-                offer_id: offer_id(cluster_id, self.term, self.made),
+                offer_id: offer_id(cluster_id, self.term, self.last_number),
                 framework_id: framework_id.clone(),
                 role: role.clone(),
                 agent_id,
@@ -215,67 +215,69 @@ impl Offers {
                 executor_ids: executors(agent, &framework_id),
                 unavailability: state.unavailability(&agent.info),
             };
-            self.put_out(self.made, offer.clone(), now);
+            self.insert(self.last_number, offer.clone(), now);
             offers.push(offer);
         }
         (!offers.is_empty()).then_some((framework_id, offers))
     }
 
     /// Returns to the allocator the matching allocations that are not offered yet.
-    fn unmake(&mut self, is_meant: impl Fn(&FrameworkId, &AgentId) -> bool) {
-        for mut allocation in std::mem::take(&mut self.unmade) {
+    fn release_pending(&mut self, matches: impl Fn(&FrameworkId, &AgentId) -> bool) {
+        for mut allocation in std::mem::take(&mut self.pending) {
             let Allocation { framework_id, role, parts } = &mut allocation;
             for Part { agent_id, resources } in
-                parts.extract_if(.., |part| is_meant(framework_id, &part.agent_id))
+                parts.extract_if(.., |part| matches(framework_id, &part.agent_id))
             {
                 let (agent_id, resources) = (&agent_id, &resources);
-                self.allocator.give_back(Given { framework_id, role, agent_id, resources });
+                self.allocator.release(Offered { framework_id, role, agent_id, resources });
             }
             if !allocation.parts.is_empty() {
-                self.unmade.push_back(allocation);
+                self.pending.push_back(allocation);
             }
         }
     }
 
     /// Returns a new, unique offer id.
     pub(super) fn fresh_id(&mut self, state: &State) -> Option<OfferId> {
-        self.made += 1;
-        Some(offer_id(state.cluster_id()?, self.term, self.made))
+        self.last_number += 1;
+        Some(offer_id(state.cluster_id()?, self.term, self.last_number))
     }
 
     /// Returns the part of an allocation that no operator call in flight needs, and releases the
     /// rest.
-    fn without_wanted(&mut self, given: Given<'_>) -> Resources {
-        let Some(calls) = self.wanted.get(given.agent_id) else { return given.resources.clone() };
-        let mut rest = given.resources.clone();
+    fn without_claimed(&mut self, offered: Offered<'_>) -> Resources {
+        let Some(calls) = self.claimed.get(offered.agent_id) else {
+            return offered.resources.clone();
+        };
+        let mut rest = offered.resources.clone();
         for resource in calls.values().flatten() {
             rest.subtract(resource);
         }
-        let mut taken = given.resources.clone();
+        let mut taken = offered.resources.clone();
         taken.subtract_all(&rest);
-        self.allocator.give_back(Given { resources: &taken, ..given });
+        self.allocator.release(Offered { resources: &taken, ..offered });
         rest
     }
 
-    fn put_out(&mut self, number: u64, offer: Offer, since: Timestamp) {
+    fn insert(&mut self, number: u64, offer: Offer, since: Timestamp) {
         self.by_agent.entry(offer.agent_id.clone()).or_default().insert(number);
         self.by_framework.entry(offer.framework_id.clone()).or_default().insert(number);
         self.outstanding.insert(number, Outstanding { offer, since });
     }
 
     /// Removes an outstanding offer. Its resources stay held in the allocator.
-    fn take_in(&mut self, number: u64) -> Option<Offer> {
+    fn remove(&mut self, number: u64) -> Option<Offer> {
         let Outstanding { offer, since: _ } = self.outstanding.remove(&number)?;
-        forget_number(&mut self.by_agent, &offer.agent_id, number);
-        forget_number(&mut self.by_framework, &offer.framework_id, number);
+        remove_from_index(&mut self.by_agent, &offer.agent_id, number);
+        remove_from_index(&mut self.by_framework, &offer.framework_id, number);
         Some(offer)
     }
     /// Removes offers and releases their resources without a filter.
-    fn take_back(&mut self, numbers: impl IntoIterator<Item = u64>) -> Vec<Offer> {
+    fn withdraw(&mut self, numbers: impl IntoIterator<Item = u64>) -> Vec<Offer> {
         let mut taken = Vec::new();
         for number in numbers {
-            let Some(offer) = self.take_in(number) else { continue };
-            self.allocator.give_back(given(&offer));
+            let Some(offer) = self.remove(number) else { continue };
+            self.allocator.release(as_offered(&offer));
             taken.push(offer);
         }
         taken
@@ -291,29 +293,33 @@ impl Offers {
 /// Removal of offers.
 impl Offers {
     /// Withdraws all offers of an agent that disconnected or cannot be offered.
-    pub(super) fn agent_lost(&mut self, agent_id: &AgentId) -> Vec<Offer> {
-        self.unmake(|_, of| of == agent_id);
+    pub(super) fn withdraw_for_agent(&mut self, agent_id: &AgentId) -> Vec<Offer> {
+        self.release_pending(|_, of| of == agent_id);
         let numbers = self.by_agent.get(agent_id).cloned().unwrap_or_default();
-        self.take_back(numbers)
+        self.withdraw(numbers)
     }
     /// Withdraws all offers of a framework that disconnected or resubscribed.
-    pub(super) fn framework_lost(&mut self, framework_id: &FrameworkId) -> Vec<Offer> {
-        self.unmake(|of, _| of == framework_id);
+    pub(super) fn withdraw_for_framework(&mut self, framework_id: &FrameworkId) -> Vec<Offer> {
+        self.release_pending(|of, _| of == framework_id);
         let numbers = self.by_framework.get(framework_id).cloned().unwrap_or_default();
-        self.take_back(numbers)
+        self.withdraw(numbers)
     }
     /// Withdraws a framework's offers for roles that it no longer has.
-    pub(super) fn roles_lost(&mut self, state: &State, framework_id: &FrameworkId) -> Vec<Offer> {
+    pub(super) fn withdraw_for_dropped_roles(
+        &mut self,
+        state: &State,
+        framework_id: &FrameworkId,
+    ) -> Vec<Offer> {
         let Some(framework) = state.framework(framework_id) else { return Vec::new() };
         // Pending allocations may be for the old roles, so allocate them again.
-        self.unmake(|of, _| of == framework_id);
+        self.release_pending(|of, _| of == framework_id);
         let numbers = self.by_framework.get(framework_id).cloned().unwrap_or_default();
         let is_lost = |number: &u64| {
             let outstanding = self.outstanding.get(number);
             outstanding.is_some_and(|o| !framework.info.roles.contains(&o.offer.role))
         };
         let lost: Vec<u64> = numbers.into_iter().filter(is_lost).collect();
-        self.take_back(lost)
+        self.withdraw(lost)
     }
     /// Withdraws the offers that exceeded the offer timeout.
     pub(super) fn expired(&mut self, now: Timestamp) -> Vec<Offer> {
@@ -321,7 +327,7 @@ impl Offers {
         let is_old = |outstanding: &Outstanding| now.since(outstanding.since) >= timeout;
         let old = self.outstanding.iter().take_while(|(_, outstanding)| is_old(outstanding));
         let old: Vec<u64> = old.map(|(number, _)| *number).collect();
-        self.take_back(old)
+        self.withdraw(old)
     }
     /// Handles DECLINE and returns the number of offers declined. Ids that are unknown or belong to
     /// another framework are ignored.
@@ -338,16 +344,16 @@ impl Offers {
             if self.outstanding[&number].offer.framework_id != *framework_id {
                 continue;
             }
-            let Some(offer) = self.take_in(number) else { continue };
-            self.allocator.decline(given(&offer), refuse, now);
+            let Some(offer) = self.remove(number) else { continue };
+            self.allocator.decline(as_offered(&offer), refuse, now);
             declined += 1;
         }
         declined
     }
     /// Rescinds an offer and installs a default filter, so that it is not repeated at once.
     fn rescind(&mut self, number: u64, now: Timestamp) -> Option<Offer> {
-        let offer = self.take_in(number)?;
-        self.allocator.decline(given(&offer), REFUSE_DEFAULT, now);
+        let offer = self.remove(number)?;
+        self.allocator.decline(as_offered(&offer), REFUSE_DEFAULT, now);
         Some(offer)
     }
 }
@@ -369,8 +375,8 @@ impl Offers {
 }
 
 /// Returns the allocator's view of an offer.
-fn given(offer: &Offer) -> Given<'_> {
-    Given {
+fn as_offered(offer: &Offer) -> Offered<'_> {
+    Offered {
         framework_id: &offer.framework_id,
         role: &offer.role,
         agent_id: &offer.agent_id,
@@ -388,7 +394,7 @@ fn executors(agent: &Agent, framework_id: &FrameworkId) -> Vec<ExecutorId> {
     names.map(|name| name.executor_id.clone()).collect()
 }
 
-fn forget_number<K: Ord>(index: &mut BTreeMap<K, BTreeSet<u64>>, key: &K, number: u64) {
+fn remove_from_index<K: Ord>(index: &mut BTreeMap<K, BTreeSet<u64>>, key: &K, number: u64) {
     if let Some(numbers) = index.get_mut(key) {
         numbers.remove(&number);
         if numbers.is_empty() {

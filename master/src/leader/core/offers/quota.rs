@@ -14,7 +14,7 @@ use crate::state::frameworks::Framework;
 
 impl Offers {
     /// Loads all rules into a new leader's allocator. Returns whether any quota is set.
-    pub(super) fn feed_rules(&mut self, state: &State) -> bool {
+    pub(super) fn load_rules(&mut self, state: &State) -> bool {
         for (role, weight) in state.weights() {
             self.allocator.set_weight(role, Some(weight.millionths()));
         }
@@ -37,36 +37,37 @@ impl Offers {
             let principal = framework.and_then(|framework| framework.info.principal.as_ref());
             offer.resources.iter().all(|resource| guarded.may_use(resource, principal))
         };
-        let going = self.outstanding.iter().filter(|(_, out)| !is_allowed(&out.offer));
-        let going: Vec<u64> = going.map(|(number, _)| *number).collect();
-        self.take_back(going)
+        let numbers = self.outstanding.iter().filter(|(_, out)| !is_allowed(&out.offer));
+        let numbers: Vec<u64> = numbers.map(|(number, _)| *number).collect();
+        self.withdraw(numbers)
     }
 
     /// Handles UPDATE_QUOTA and REMOVE_QUOTA: withdraws these roles' offers until they are within
     /// their limits, then other offers until the unmet guarantees can be satisfied.
     pub(crate) fn quota_updated(&mut self, state: &State, roles: &[Role]) -> Vec<Offer> {
-        let mut gone = self.feed_quota(state, roles);
+        let mut withdrawn = self.sync_quota(state, roles);
         for role in roles {
             while let Some(number) = self.next_above_limits(role) {
-                gone.extend(self.take_back([number]));
+                withdrawn.extend(self.withdraw([number]));
             }
         }
         while let Some(number) = self.next_for_guarantees() {
-            gone.extend(self.take_back([number]));
+            withdrawn.extend(self.withdraw([number]));
         }
-        gone
+        withdrawn
     }
 
     /// Handles SET_QUOTA: withdraws offers agent by agent, until they cover the guarantees and span
     /// as many agents as the roles have frameworks.
     pub(crate) fn quota_set(&mut self, state: &State, roles: &[Role]) -> Vec<Offer> {
-        let mut gone = self.feed_quota(state, roles);
+        let mut withdrawn = self.sync_quota(state, roles);
         let mut wanted = Quantities::default();
         for quota in roles.iter().filter_map(|role| state.quota(role)) {
             wanted.add(&quota.guarantees);
         }
         let is_in_one = |framework: &&Framework| {
-            framework.is_subscribed() && roles.iter().any(|role| is_in(framework, role))
+            framework.is_subscribed()
+                && roles.iter().any(|role| has_role_in_subtree(framework, role))
         };
         let frameworks = state.frameworks().filter(is_in_one).count();
         let mut rescinded = Quantities::default();
@@ -75,13 +76,13 @@ impl Offers {
             if visited >= frameworks && rescinded.contains(&wanted) {
                 break;
             }
-            for offer in self.agent_lost(&agent_id) {
+            for offer in self.withdraw_for_agent(&agent_id) {
                 rescinded.add(&Quantities::from(&offer.resources));
-                gone.push(offer);
+                withdrawn.push(offer);
             }
             visited += 1;
         }
-        gone
+        withdrawn
     }
 
     /// Handles UPDATE_WEIGHTS: withdraws all offers if any framework is in one of the roles or
@@ -98,16 +99,16 @@ impl Offers {
             return Vec::new();
         }
         let all: Vec<u64> = self.outstanding.keys().copied().collect();
-        self.take_back(all)
+        self.withdraw(all)
     }
 
     /// Updates the allocator's quotas and stale agents. Returns the offers found to be invalid.
-    fn feed_quota(&mut self, state: &State, roles: &[Role]) -> Vec<Offer> {
+    fn sync_quota(&mut self, state: &State, roles: &[Role]) -> Vec<Offer> {
         for role in roles {
             let quota = state.quota(role).cloned().unwrap_or_default();
             self.allocator.set_quota(role, &quota);
         }
-        if self.outstanding.is_empty() { Vec::new() } else { self.tell(state) }
+        if self.outstanding.is_empty() { Vec::new() } else { self.sync_stale_agents(state) }
     }
 
     /// Returns the oldest offer in the role's subtree with a resource that exceeds the role's
@@ -117,7 +118,7 @@ impl Offers {
             return None;
         }
         let kinds = self.allocator.above_limits(role);
-        self.oldest(&kinds, |_, offer| is_at(&offer.role, role))
+        self.oldest(&kinds, |_, offer| is_in_subtree(&offer.role, role))
     }
 
     /// Returns the oldest offer with a resource that unmet guarantees need and that its own role
@@ -126,14 +127,14 @@ impl Offers {
         if self.outstanding.is_empty() {
             return None;
         }
-        let kinds = self.allocator.short_of();
+        let kinds = self.allocator.headroom_shortages();
         self.oldest(&kinds, |allocator, offer| allocator.can_spare(&offer.role, &offer.resources))
     }
 
     fn oldest(
         &mut self,
         kinds: &BTreeSet<String>,
-        may_go: impl Fn(&mut Allocator, &Offer) -> bool,
+        is_eligible: impl Fn(&mut Allocator, &Offer) -> bool,
     ) -> Option<u64> {
         if kinds.is_empty() {
             return None;
@@ -141,16 +142,16 @@ impl Offers {
         let Self { outstanding, allocator, .. } = self;
         let found = outstanding.iter().find(|(_, outstanding)| {
             let offer = &outstanding.offer;
-            Allocator::holds_any(kinds, &offer.resources) && may_go(allocator, offer)
+            Allocator::holds_any(kinds, &offer.resources) && is_eligible(allocator, offer)
         });
         found.map(|(number, _)| *number)
     }
 }
 
-fn is_at(role: &Role, top: &Role) -> bool {
+fn is_in_subtree(role: &Role, top: &Role) -> bool {
     role == top || role.is_strict_subrole_of(top)
 }
 
-fn is_in(framework: &Framework, role: &Role) -> bool {
-    framework.info.roles.iter().any(|own| is_at(own, role))
+fn has_role_in_subtree(framework: &Framework, role: &Role) -> bool {
+    framework.info.roles.iter().any(|own| is_in_subtree(own, role))
 }

@@ -16,47 +16,47 @@ use crate::state::State;
 impl Offers {
     /// Rescinds the offers that a validated operator call needs, and keeps its resources out of new
     /// offers until it is decided. Returns the rescinded offers.
-    pub(crate) fn make_room(
+    pub(crate) fn rescind_for(
         &mut self,
         state: &State,
         (call_id, request): (CallId, &Request),
         now: Timestamp,
     ) -> Vec<Offer> {
-        if !self.has_takers() {
+        if !self.may_have_offers() {
             return Vec::new();
         }
         let mut rescinded = Vec::new();
-        let asked = request.asked();
-        let mut agents: Vec<&AgentId> = asked.operations.iter().map(|(id, _)| *id).collect();
+        let batch = request.operations();
+        let mut agents: Vec<&AgentId> = batch.operations.iter().map(|(id, _)| *id).collect();
         agents.sort_unstable();
         agents.dedup();
         for agent_id in agents {
-            let own = asked.operations.iter().filter(|(id, _)| *id == agent_id);
+            let own = batch.operations.iter().filter(|(id, _)| *id == agent_id);
             let operations: Vec<&Operation> = own.map(|(_, operation)| *operation).collect();
-            rescinded.extend(self.make_room_on(state, agent_id, &operations, now));
+            rescinded.extend(self.rescind_on_agent(state, agent_id, &operations, now));
             let taken = operations.iter().flat_map(|operation| operation.consumed()).collect();
-            self.wanted.entry(agent_id.clone()).or_default().insert(call_id, taken);
-            self.wanted_of.entry(call_id).or_default().push(agent_id.clone());
+            self.claimed.entry(agent_id.clone()).or_default().insert(call_id, taken);
+            self.claimed_agents.entry(call_id).or_default().push(agent_id.clone());
         }
         rescinded
     }
     /// Releases the claims of an operator call that completed.
-    pub(crate) fn room_used(&mut self, call_id: CallId) {
-        for agent_id in self.wanted_of.remove(&call_id).unwrap_or_default() {
-            let Some(calls) = self.wanted.get_mut(&agent_id) else { continue };
+    pub(crate) fn release_claims(&mut self, call_id: CallId) {
+        for agent_id in self.claimed_agents.remove(&call_id).unwrap_or_default() {
+            let Some(calls) = self.claimed.get_mut(&agent_id) else { continue };
             calls.remove(&call_id);
             if calls.is_empty() {
-                self.wanted.remove(&agent_id);
+                self.claimed.remove(&agent_id);
             }
         }
     }
 
     /// Returns whether there is an active framework or an outstanding offer.
-    fn has_takers(&self) -> bool {
-        self.allocator.has_takers() || !self.outstanding.is_empty()
+    fn may_have_offers(&self) -> bool {
+        self.allocator.has_active_frameworks() || !self.outstanding.is_empty()
     }
 
-    fn make_room_on(
+    fn rescind_on_agent(
         &mut self,
         state: &State,
         agent_id: &AgentId,
@@ -71,7 +71,7 @@ impl Offers {
             rescinded.extend(self.rescind_shared(agent_id, operation, now));
         }
         if self.stale.remove(agent_id) {
-            self.tell_of(state, agent_id);
+            self.sync_agent(state, agent_id);
         }
         let mut free = self.allocator.free(agent_id);
         if let Some(agent) = state.agent(agent_id) {
@@ -79,7 +79,7 @@ impl Offers {
             free.add_all(&agent.unconfirmed());
         }
         while let Err(missing) = try_all(&free, operations) {
-            let Some(number) = self.next_to_go(agent_id, &free, operations, &missing) else {
+            let Some(number) = self.next_to_rescind(agent_id, &free, operations, &missing) else {
                 break;
             };
             let Some(offer) = self.rescind(number, now) else { break };
@@ -91,7 +91,7 @@ impl Offers {
 
     /// Picks an offer that is sufficient on its own, or else the first with some of the missing
     /// resources.
-    fn next_to_go(
+    fn next_to_rescind(
         &self,
         agent_id: &AgentId,
         free: &Resources,
@@ -129,8 +129,8 @@ impl Offers {
             let offered = &self.outstanding[number].offer.resources;
             shared.iter().any(|volume| offered.contains_one(volume))
         };
-        let going: Vec<u64> = numbers.into_iter().filter(holds_one).collect();
-        going.into_iter().filter_map(|number| self.rescind(number, now)).collect()
+        let conflicting: Vec<u64> = numbers.into_iter().filter(holds_one).collect();
+        conflicting.into_iter().filter_map(|number| self.rescind(number, now)).collect()
     }
 }
 

@@ -6,7 +6,7 @@ use resources::cluster::message::{AgentInfo, Registration};
 use resources::format::parse::resources_text;
 use resources::task::framework::FrameworkInfo;
 use resources::types::id::{CheckpointId, LogIndex, Seq};
-use resources::types::raw_message::Opaque;
+use resources::types::raw_message::RawMessage;
 use resources::types::role::Role;
 
 use super::*;
@@ -40,21 +40,21 @@ impl Cluster {
             checkpoint: false,
             hostname: String::new(),
             min_allocatable: BTreeMap::new(),
-            wire: Opaque::default(),
+            wire: RawMessage::default(),
         };
-        let (suppressed, constraints) = (BTreeSet::new(), Opaque::default());
+        let (suppressed, constraints) = (BTreeSet::new(), RawMessage::default());
         let subscription = Box::new(Subscription { info, suppressed, constraints });
         cluster.apply(CommandKind::Subscribe { framework_id: None, subscription });
 
         let (state, offers) = (&cluster.state, &mut cluster.offers);
-        offers.take_office(state, Term(1), Timestamp::default());
+        offers.become_leader(state, Term(1), Timestamp::default());
         while offers.is_rebuilding() {
             offers.rebuild(state);
         }
         for agent in state.counted_agents() {
             assert!(offers.agent_changed(state, &agent.id, true).is_empty());
         }
-        offers.framework_came(state.frameworks().next().unwrap());
+        offers.framework_connected(state.frameworks().next().unwrap());
         cluster
     }
 
@@ -101,7 +101,7 @@ fn registration(number: usize) -> Registration {
 
 /// A leader with many agents must stay responsive while it offers them all.
 #[test]
-fn all_agents_are_offered_a_slice_at_a_time() {
+fn offers_are_created_in_slices() {
     let mut cluster = Cluster::new(OFFERS_PER_SLICE + 10);
     assert_eq!(cluster.run(), OFFERS_PER_SLICE);
     assert!(cluster.offers.is_run_due(Timestamp::default()), "the rest is due at once");
@@ -112,19 +112,19 @@ fn all_agents_are_offered_a_slice_at_a_time() {
 }
 
 #[test]
-fn what_was_given_and_not_offered_goes_back_with_its_agent_or_framework() {
+fn disconnects_release_pending_allocations() {
     let mut cluster = Cluster::new(OFFERS_PER_SLICE + 10);
     cluster.run();
-    let waits = cluster.offers.unmade[0].parts[0].agent_id.clone();
-    assert!(cluster.offers.agent_changed(&cluster.state, &waits, false).is_empty());
+    let pending_agent = cluster.offers.pending[0].parts[0].agent_id.clone();
+    assert!(cluster.offers.agent_changed(&cluster.state, &pending_agent, false).is_empty());
     assert_eq!(cluster.run(), 9);
 
     let mut cluster = Cluster::new(OFFERS_PER_SLICE + 10);
     cluster.run();
     let framework_id = cluster.framework_id.clone();
-    assert_eq!(cluster.offers.framework_went(&framework_id).len(), OFFERS_PER_SLICE);
+    assert_eq!(cluster.offers.framework_disconnected(&framework_id).len(), OFFERS_PER_SLICE);
     assert_eq!(cluster.run(), 0);
     let framework = cluster.state.framework(&framework_id).unwrap();
-    cluster.offers.framework_came(framework);
+    cluster.offers.framework_connected(framework);
     assert_eq!(cluster.run() + cluster.run(), OFFERS_PER_SLICE + 10, "everything was released");
 }

@@ -11,14 +11,14 @@ use std::time::Duration;
 
 use resources::cluster::message::{AgentInfo, MasterMessage, Registration};
 use resources::types::id::{AgentId, CheckpointId, Seq};
-use resources::types::shared_str::Text;
+use resources::types::shared_str::SharedStr;
 use resources::types::time::Timestamp;
 
-use super::backoff::Turn;
+use super::backoff::RetryAdvice;
 use super::{Live, Sessions};
 use crate::leader::types::event::{Action, Origin, Proposal, SessionId};
 use crate::state::State;
-use crate::state::command::Standing;
+use crate::state::command::SyncStatus;
 
 /// Delay before the newcomer retries.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -41,8 +41,8 @@ pub(super) struct Peer {
 struct Process {
     nonce: Option<u64>,
     boot_counter: u64,
-    hostname: Text,
-    host: Text,
+    hostname: SharedStr,
+    host: SharedStr,
     port: u16,
 }
 
@@ -111,13 +111,14 @@ impl Sessions {
         let take_over = ControlFlow::Continue(Vec::new());
         let Some(&holder) = self.holders.get(&newcomer.checkpoint_id) else { return take_over };
         let Some(session) = self.by_id.get_mut(&holder) else { return take_over };
-        let Some(held) = session.peer.as_ref().filter(|held| held.process != newcomer.process)
+        let Some(current) =
+            session.peer.as_ref().filter(|current| current.process != newcomer.process)
         else {
             // The same process on a new stream.
             return take_over;
         };
         let agent = state.agent_of(&newcomer.checkpoint_id);
-        let Some((live, agent)) = session.standing.as_mut().zip(agent) else {
+        let Some((live, agent)) = session.live.as_mut().zip(agent) else {
             // The other registration is not decided yet.
             return ControlFlow::Break(self.ask_to_retry(id, None));
         };
@@ -127,7 +128,7 @@ impl Sessions {
             is_outdated,
             unavailable_volumes: peer.unavailable_volumes,
         };
-        let connected = damage(held, agent.status.standing() == Standing::Regressed);
+        let connected = damage(current, agent.status.sync_status() == SyncStatus::Regressed);
         let new = damage(newcomer, newcomer.applied_seq < agent.confirmed_seq);
         let Some(probe) = live.probes.iter().find(|it| it.newcomer == newcomer.process) else {
             let ping = live.start_probe(holder, newcomer, now);
@@ -148,14 +149,14 @@ impl Sessions {
             "another agent, connected from {}, runs on a copy of this work directory",
             self.source(winner)
         );
-        actions.extend(self.refuse(loser, reason, Turn::DUPLICATE));
+        actions.extend(self.reject(loser, reason, RetryAdvice::DUPLICATE));
         if winner == id { ControlFlow::Continue(actions) } else { ControlFlow::Break(actions) }
     }
 
     fn ask_to_retry(&mut self, id: SessionId, ping: Option<Action>) -> Vec<Action> {
         let reason = "another process with this work directory is connected; the master is \
                       checking whether it still runs";
-        let refusal = self.refuse(id, reason.to_owned(), Turn::after(RETRY_DELAY));
+        let refusal = self.reject(id, reason.to_owned(), RetryAdvice::after(RETRY_DELAY));
         ping.into_iter().chain(refusal).collect()
     }
 
@@ -176,7 +177,7 @@ impl Sessions {
             self.source(loser)
         );
         let agent_id = Some(agent_id.clone());
-        vec![Action::Propose(Origin::Nobody, Proposal::RaiseAlarm { agent_id, text })]
+        vec![Action::Propose(Origin::Internal, Proposal::RaiseAlarm { agent_id, text })]
     }
 
     /// The source address of a session. Both copies may advertise the same address.

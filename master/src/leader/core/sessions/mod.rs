@@ -26,14 +26,14 @@ use resources::cluster::message::{AgentMessage, ExecutorExit, Instruction, Maste
 use resources::containers::trie::Trie;
 use resources::task::{ExecutorName, StatusUpdate};
 use resources::types::id::{AgentId, CheckpointId, Principal, Seq};
-use resources::types::raw_message::Opaque;
+use resources::types::raw_message::RawMessage;
 use resources::types::time::Timestamp;
 
-use self::backoff::{Turn, TurnedAway};
+use self::backoff::{RetryAdvice, RetrySchedule};
 use self::duplicates::{Peer, Probe};
 pub use self::pings::Pings;
 use self::reports::Reports;
-use super::order_batches::in_messages;
+use super::order_batches::order_messages;
 use crate::leader::types::event::{Action, Origin, Proposal, SessionId, SessionViews};
 use crate::state::State;
 use crate::state::agents::reconcile::Difference;
@@ -58,11 +58,11 @@ pub(crate) struct Sessions {
     revision: u64,
     /// Agents that connected or disconnected since the last check, with the time of last contact
     /// for those that timed out.
-    moved: BTreeMap<AgentId, Option<Timestamp>>,
+    changed: BTreeMap<AgentId, Option<Timestamp>>,
     /// Sessions whose registration is in flight.
     admitting: BTreeSet<SessionId>,
     /// Spreads the retries of agents that were rejected because of load.
-    turned_away: TurnedAway,
+    retry_schedule: RetrySchedule,
     /// The masters' public addresses, as last sent to the agents.
     masters: Vec<String>,
     /// Whether this term has raised the alarm about agents that followed a later term.
@@ -71,7 +71,7 @@ pub(crate) struct Sessions {
 
 /// The part of an agent message that the core still has to handle.
 #[derive(Debug)]
-pub(crate) enum Heard {
+pub(crate) enum MessageOutcome {
     /// The message was handled and produced these actions.
     Done(Vec<Action>),
     /// Task status updates.
@@ -79,15 +79,15 @@ pub(crate) enum Heard {
     /// Executor exits.
     Exited(AgentId, Vec<ExecutorExit>),
     /// The agent wants to unregister.
-    Farewell(AgentId),
+    Unregister(AgentId),
     /// A message from an executor to its scheduler.
-    Words {
+    ExecutorMessage {
         /// The executor's agent.
         agent_id: AgentId,
         /// The sending executor.
         executor: ExecutorName,
         /// The payload.
-        data: Opaque,
+        data: RawMessage,
     },
 }
 
@@ -96,9 +96,9 @@ struct Session {
     principal: Option<Principal>,
     address: SourceAddr,
     peer: Option<Peer>,
-    standing: Option<Live>,
+    live: Option<Live>,
     /// Instructions to send as soon as the session is live.
-    owed: Vec<Instruction>,
+    deferred: Vec<Instruction>,
     /// Whether an alarm was raised about a second process on its work directory.
     has_reported_duplicate: bool,
 }
@@ -112,7 +112,7 @@ struct Live {
     pinged_at: Timestamp,
     missed: u32,
     /// Time of the last ping that was sent while no earlier ping was unanswered.
-    heard_at: Timestamp,
+    last_seen: Timestamp,
     /// Pings sent. The agent answers each with one pong, in order.
     pings: u64,
     pongs: u64,
@@ -131,9 +131,9 @@ impl Sessions {
             reports: Reports::default(),
             views: SessionViews::default(),
             revision: 0,
-            moved: BTreeMap::new(),
+            changed: BTreeMap::new(),
             admitting: BTreeSet::new(),
-            turned_away: TurnedAway::new(),
+            retry_schedule: RetrySchedule::new(),
             masters: Vec::new(),
             has_reported_later_term: false,
         }
@@ -148,8 +148,8 @@ impl Sessions {
     }
     /// Takes the agents that connected or disconnected since the last call, with the time of last
     /// contact for those that timed out.
-    pub(super) fn take_moved(&mut self) -> BTreeMap<AgentId, Option<Timestamp>> {
-        std::mem::take(&mut self.moved)
+    pub(super) fn take_changed(&mut self) -> BTreeMap<AgentId, Option<Timestamp>> {
+        std::mem::take(&mut self.changed)
     }
 
     pub(crate) fn opened(
@@ -162,8 +162,8 @@ impl Sessions {
             principal,
             address,
             peer: None,
-            standing: None,
-            owed: Vec::new(),
+            live: None,
+            deferred: Vec::new(),
             has_reported_duplicate: false,
         };
         self.by_id.insert(id, Box::new(session));
@@ -177,12 +177,12 @@ impl Sessions {
     pub(crate) fn closed(&mut self, id: SessionId) {
         let Some(session) = self.by_id.remove(&id) else { return };
         self.admitting.remove(&id);
-        if let Some(live) = session.standing {
+        if let Some(live) = session.live {
             self.pinged.remove(&(live.pinged_at, id));
             if self.live.get(&live.agent_id) == Some(&id) {
                 self.live.remove(&live.agent_id);
                 self.views.live.remove(&live.agent_id);
-                self.moved.insert(live.agent_id, None);
+                self.changed.insert(live.agent_id, None);
                 self.revision += 1;
             }
         }
@@ -199,8 +199,8 @@ impl Sessions {
         self.by_id.clear();
         self.pinged.clear();
         self.views.live = Trie::default();
-        let went = std::mem::take(&mut self.live).into_keys();
-        self.moved.extend(went.map(|agent_id| (agent_id, None)));
+        let disconnected = std::mem::take(&mut self.live).into_keys();
+        self.changed.extend(disconnected.map(|agent_id| (agent_id, None)));
         self.admitting.clear();
         self.holders.clear();
         self.masters.clear();
@@ -211,7 +211,7 @@ impl Sessions {
     }
 
     /// Clears the set of agents seen in this term.
-    pub(super) fn forget_returned(&mut self) {
+    pub(super) fn clear_returned(&mut self) {
         self.views.returned = Trie::default();
         self.revision += 1;
     }
@@ -231,34 +231,38 @@ impl Sessions {
         Action::Close(id)
     }
 
-    fn refuse(&mut self, id: SessionId, reason: String, turn: Turn) -> Vec<Action> {
-        let message = Box::new(turn.refused(reason));
+    fn reject(&mut self, id: SessionId, reason: String, advice: RetryAdvice) -> Vec<Action> {
+        let message = Box::new(advice.into_message(reason));
         vec![Action::Send(id, message), self.close(id)]
     }
 }
 
 /// Live sessions.
 impl Sessions {
-    pub(super) fn spoke(&mut self, state: &State, id: SessionId, message: AgentMessage) -> Heard {
-        let Some(live) = self.by_id.get_mut(&id).and_then(|session| session.standing.as_mut())
-        else {
+    pub(super) fn on_message(
+        &mut self,
+        state: &State,
+        id: SessionId,
+        message: AgentMessage,
+    ) -> MessageOutcome {
+        let Some(live) = self.by_id.get_mut(&id).and_then(|session| session.live.as_mut()) else {
             // The first message of a session must be a registration.
             let is_open = self.is_open(id);
-            return Heard::Done(if is_open { vec![self.close(id)] } else { Vec::new() });
+            return MessageOutcome::Done(if is_open { vec![self.close(id)] } else { Vec::new() });
         };
         live.missed = 0;
         let agent_id = live.agent_id.clone();
-        Heard::Done(match message {
+        MessageOutcome::Done(match message {
             AgentMessage::Register(_) => vec![self.close(id)],
             AgentMessage::Pong => {
                 live.pongs += 1;
                 self.check_principal(state, id, &agent_id).into_iter().collect()
             }
-            AgentMessage::Unregister => return Heard::Farewell(agent_id),
-            AgentMessage::Statuses(updates) => return Heard::Statuses(agent_id, updates),
-            AgentMessage::Exited(exited) => return Heard::Exited(agent_id, exited),
+            AgentMessage::Unregister => return MessageOutcome::Unregister(agent_id),
+            AgentMessage::Statuses(updates) => return MessageOutcome::Statuses(agent_id, updates),
+            AgentMessage::Exited(exited) => return MessageOutcome::Exited(agent_id, exited),
             AgentMessage::FrameworkMessage { executor, data } => {
-                return Heard::Words { agent_id, executor, data };
+                return MessageOutcome::ExecutorMessage { agent_id, executor, data };
             }
             AgentMessage::Report { upto, exceptions } => {
                 let confirmed = state.agent(&agent_id).map(|agent| agent.confirmed_seq);
@@ -274,7 +278,7 @@ impl Sessions {
             }
             AgentMessage::Resend { from } => match state.agent(&agent_id) {
                 Some(agent) if from > agent.confirmed_seq => {
-                    let orders = in_messages(agent.outstanding(from).collect());
+                    let orders = order_messages(agent.outstanding(from).collect());
                     orders.map(|message| Action::Send(id, Box::new(message))).collect()
                 }
                 // The agent lacks orders that it confirmed, so its disk changed. It must
@@ -286,7 +290,7 @@ impl Sessions {
                 let proposal = difference.map(|Difference { held, foreign, missing }| {
                     Proposal::RecordDivergence { agent_id, foreign, missing, held }
                 });
-                proposal.map(|p| Action::Propose(Origin::Nobody, p)).into_iter().collect()
+                proposal.map(|p| Action::Propose(Origin::Internal, p)).into_iter().collect()
             }
         })
     }
@@ -308,7 +312,7 @@ impl Sessions {
                 let (agent_id, principal) = (agent_id.clone(), principal.clone());
                 let kind = Box::new(CommandKind::BindAgent { agent_id, principal });
                 let proposal = Proposal::Plain { principal: None, source: None, kind };
-                Some(Action::Propose(Origin::Nobody, proposal))
+                Some(Action::Propose(Origin::Internal, proposal))
             }
         }
     }
@@ -322,7 +326,7 @@ impl Sessions {
         let mut actions = Vec::new();
         for (agent_id, mut orders) in orders {
             let Some(id) = self.live.get(&agent_id).copied() else { continue };
-            let Some(live) = self.by_id.get_mut(&id).and_then(|s| s.standing.as_mut()) else {
+            let Some(live) = self.by_id.get_mut(&id).and_then(|s| s.live.as_mut()) else {
                 continue;
             };
             orders.retain(|order| order.seq > live.sent_upto);
@@ -335,7 +339,7 @@ impl Sessions {
                 orders = agent.outstanding(live.sent_upto.next()).collect();
             }
             live.sent_upto = orders.last().map_or(live.sent_upto, |order| order.seq);
-            actions.extend(in_messages(orders).map(|m| Action::Send(id, Box::new(m))));
+            actions.extend(order_messages(orders).map(|m| Action::Send(id, Box::new(m))));
         }
         actions
     }
@@ -346,52 +350,56 @@ impl Sessions {
     }
 
     /// Sends an instruction to an agent if it is live.
-    pub(super) fn instruct(&self, agent_id: &AgentId, asked: Instruction) -> Option<Action> {
+    pub(super) fn instruct(&self, agent_id: &AgentId, instruction: Instruction) -> Option<Action> {
         let id = self.live.get(agent_id)?;
-        Some(Action::Send(*id, Box::new(MasterMessage::Instruct(asked))))
+        Some(Action::Send(*id, Box::new(MasterMessage::Instruct(instruction))))
     }
 
     /// Sends an instruction, or defers it if the agent's registration is applied but its session is
     /// not live yet.
-    pub(super) fn instruct_or_owe(
+    pub(super) fn instruct_or_defer(
         &mut self,
         state: &State,
         agent_id: &AgentId,
-        asked: Instruction,
+        instruction: Instruction,
     ) -> Option<Action> {
         if !self.is_live(agent_id)
             && let Some(agent) = state.agent(agent_id)
             && let Some(id) = self.holders.get(&agent.checkpoint_id)
             && let Some(session) = self.by_id.get_mut(id)
         {
-            session.owed.push(asked);
+            session.deferred.push(instruction);
             return None;
         }
-        self.instruct(agent_id, asked)
+        self.instruct(agent_id, instruction)
     }
 
     /// Closes an agent's session so that it re-registers and learns its current id and state.
-    pub(super) fn superseded(&mut self, agent_id: &AgentId) -> Option<Action> {
+    pub(super) fn force_reregistration(&mut self, agent_id: &AgentId) -> Option<Action> {
         let id = self.live.get(agent_id).copied()?;
         Some(self.close(id))
     }
 
     /// Rejects an agent that was marked gone, which makes it kill its tasks and exit.
-    pub(super) fn given_up(&mut self, agent_id: &AgentId) -> Vec<Action> {
+    pub(super) fn reject_gone(&mut self, agent_id: &AgentId) -> Vec<Action> {
         let Some(id) = self.live.get(agent_id).copied() else { return Vec::new() };
         let refusal = RegistrationRefusal::Gone { agent_id: agent_id.clone() };
-        self.refuse(id, refusal.to_string(), Turn::from(&refusal))
+        self.reject(id, refusal.to_string(), RetryAdvice::from(&refusal))
     }
 
     /// Completes an unregistration and closes the session.
-    pub(super) fn farewell(&mut self, id: SessionId, response: &Response) -> Vec<Action> {
+    pub(super) fn unregistration_decided(
+        &mut self,
+        id: SessionId,
+        response: &Response,
+    ) -> Vec<Action> {
         if !self.is_open(id) {
             return Vec::new();
         }
-        let is_heard = *response == Response::Done;
-        let told = is_heard.then(|| Action::Send(id, Box::new(MasterMessage::Unregistered)));
+        let is_applied = *response == Response::Done;
+        let reply = is_applied.then(|| Action::Send(id, Box::new(MasterMessage::Unregistered)));
         let closed = self.close(id);
-        told.into_iter().chain([closed]).collect()
+        reply.into_iter().chain([closed]).collect()
     }
 
     /// Closes the session of an agent whose machine is down. It cannot re-register until the

@@ -35,16 +35,16 @@ impl Sessions {
                 break;
             }
             self.pinged.pop_first();
-            let live = self.by_id.get_mut(&id).and_then(|session| session.standing.as_mut());
+            let live = self.by_id.get_mut(&id).and_then(|session| session.live.as_mut());
             let Some(live) = live else { continue };
             if live.missed >= self.pings.missed_max {
-                let (agent_id, heard_at) = (live.agent_id.clone(), live.heard_at);
+                let (agent_id, last_seen) = (live.agent_id.clone(), live.last_seen);
                 actions.push(self.close(id));
-                self.moved.insert(agent_id, Some(heard_at));
+                self.changed.insert(agent_id, Some(last_seen));
                 continue;
             }
             if live.missed == 0 {
-                live.heard_at = now;
+                live.last_seen = now;
             }
             live.pinged_at = now;
             live.missed += 1;
@@ -61,16 +61,16 @@ impl Sessions {
         }
         self.masters = addresses;
         let sessions = self.by_id.iter_mut();
-        let live = sessions.filter_map(|(id, session)| Some((*id, session.standing.as_mut()?)));
+        let live = sessions.filter_map(|(id, session)| Some((*id, session.live.as_mut()?)));
         live.map(|(id, live)| live.ping(id, MasterMessage::Masters(self.masters.clone()))).collect()
     }
 
     /// Counts the sessions that will close at their next ping unless they answer. Scans all
     /// sessions.
     pub(crate) fn count_failing(&self, now: Timestamp) -> usize {
-        let live = self.by_id.values().filter_map(|session| session.standing.as_ref());
+        let live = self.by_id.values().filter_map(|session| session.live.as_ref());
         // A ping that was sent just now cannot have been answered yet.
-        live.filter(|live| live.missed >= self.pings.missed_max && live.heard_at < now).count()
+        live.filter(|live| live.missed >= self.pings.missed_max && live.last_seen < now).count()
     }
 }
 
@@ -82,7 +82,7 @@ mod tests {
     use resources::types::id::{AgentId, Seq};
 
     use super::*;
-    use crate::leader::core::sessions::Heard;
+    use crate::leader::core::sessions::MessageOutcome;
     use crate::leader::types::event::SessionView;
     use crate::state::State;
     use crate::state::command::SourceAddr;
@@ -95,17 +95,17 @@ mod tests {
         let (id, address) = (SessionId(number), SourceAddr("test".into()));
         sessions.opened(id, None, address.clone());
         let agent_id = AgentId::parse(format!("S{number}")).unwrap();
-        let standing = Live {
+        let session = Live {
             agent_id: agent_id.clone(),
             sent_upto: Seq(0),
             pinged_at: now,
             missed: 0,
-            heard_at: now,
+            last_seen: now,
             pings: 0,
             pongs: 0,
             probes: Vec::new(),
         };
-        sessions.by_id.get_mut(&id).unwrap().standing = Some(standing);
+        sessions.by_id.get_mut(&id).unwrap().live = Some(session);
         sessions.pinged.insert((now, id));
         sessions.live.insert(agent_id.clone(), id);
         sessions.views.live.insert(agent_id, SessionView { connected_at: now, address });
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn each_is_pinged_at_its_own_time_and_ended_when_it_is_silent() {
+    fn sessions_are_pinged_separately_and_closed_when_silent() {
         let mut sessions =
             Sessions::new(Pings { interval: Duration::from_secs(15), missed_max: 1 });
         live(&mut sessions, 1, at(0));
@@ -131,12 +131,12 @@ mod tests {
         assert_eq!(pinged(&sessions.ping(at(25))), [2]);
         let pong = AgentMessage::Pong;
         assert!(matches!(
-            sessions.spoke(&State::default(), SessionId(2), pong),
-            Heard::Done(actions) if actions.is_empty()
+            sessions.on_message(&State::default(), SessionId(2), pong),
+            MessageOutcome::Done(actions) if actions.is_empty()
         ));
         assert_eq!(sessions.ping(at(30)), [Action::Close(SessionId(1))]);
         let silent = AgentId::parse("S1").unwrap();
-        assert_eq!(sessions.take_moved(), BTreeMap::from([(silent.clone(), Some(at(15)))]));
+        assert_eq!(sessions.take_changed(), BTreeMap::from([(silent.clone(), Some(at(15)))]));
         assert!(!sessions.views().live.contains_key(&silent));
         assert_eq!(pinged(&sessions.ping(at(40))), [2], "session 2 stays open");
         sessions.closed(SessionId(2));

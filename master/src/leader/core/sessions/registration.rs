@@ -7,17 +7,17 @@ use resources::cluster::message::{Fence, MasterMessage, Order, Registration};
 use resources::types::id::{AgentId, Seq, Term};
 use resources::types::time::Timestamp;
 
-use super::backoff::{ADMISSIONS_IN_FLIGHT_MAX, Turn};
+use super::backoff::{ADMISSIONS_IN_FLIGHT_MAX, RetryAdvice};
 use super::{Live, Peer, Sessions};
-use crate::leader::core::order_batches::in_messages;
+use crate::leader::core::order_batches::order_messages;
 use crate::leader::types::event::{Action, Origin, Proposal, SessionId, SessionView};
-use crate::state::agents::reconcile::{Comparison, compare, for_every_master};
+use crate::state::agents::reconcile::{Comparison, compare, with_compatible_digest};
 use crate::state::command::rejection::Rejection;
-use crate::state::command::{Response, Standing};
+use crate::state::command::{Response, SyncStatus};
 use crate::state::{Agent, State};
 
 impl Sessions {
-    pub(crate) fn registering(
+    pub(crate) fn register(
         &mut self,
         state: &State,
         term: Term,
@@ -37,7 +37,7 @@ impl Sessions {
         if let Some(fence) = registration.fence.as_ref().filter(is_later) {
             let reason =
                 format!("this master leads term {term}, but the agent has seen a later term");
-            let mut actions = self.refuse(id, reason, Turn::LATER);
+            let mut actions = self.reject(id, reason, RetryAdvice::LATER);
             actions.extend(self.report_later_term(term, fence.term));
             return actions;
         }
@@ -45,7 +45,7 @@ impl Sessions {
             // The agent may be ahead of the restored log, so the new incarnation must be applied
             // first.
             let reason = "the cluster was restored and begins a new incarnation".to_owned();
-            return self.refuse(id, reason, Turn::LATER);
+            return self.reject(id, reason, RetryAdvice::LATER);
         }
         let peer = Peer::new(&registration);
         let mut actions = match self.contend(state, id, &peer, now) {
@@ -55,27 +55,27 @@ impl Sessions {
         actions.extend(self.take_over(id, peer));
         actions.extend(match compare(state, &registration) {
             // An unchanged agent needs no log entry, which keeps failover cheap.
-            Comparison::Unchanged { agent_id, standing } => {
-                self.go_live(state, id, (agent_id, standing), now)
+            Comparison::Unchanged { agent_id, sync_status } => {
+                self.go_live(state, id, (agent_id, sync_status), now)
             }
             Comparison::Confirm { agent_id, upto, exceptions } => {
                 self.report(agent_id.clone(), upto, exceptions);
-                self.go_live(state, id, (agent_id, Standing::InStep), now)
+                self.go_live(state, id, (agent_id, SyncStatus::InSync), now)
             }
             // Rejections also go through the log: this master may have been deposed.
             found @ (Comparison::Admit | Comparison::Change(_) | Comparison::Refuse(_)) => {
-                let Some(registration) = for_every_master(state, registration, &found) else {
+                let Some(registration) = with_compatible_digest(state, registration, &found) else {
                     let reason = "its large total differs from the log, which can be recorded \
                                   once every master has answered and is upgraded";
-                    actions.extend(self.refuse(id, reason.to_owned(), Turn::LATER));
+                    actions.extend(self.reject(id, reason.to_owned(), RetryAdvice::LATER));
                     return actions;
                 };
                 let session = self.by_id.get(&id);
                 let Some(session) = session else { return actions };
                 if self.admitting.len() >= ADMISSIONS_IN_FLIGHT_MAX {
-                    let turn = self.turned_away.next(now);
+                    let advice = self.retry_schedule.next(now);
                     let reason = "too many agents are registering at once".to_owned();
-                    actions.extend(self.refuse(id, reason, turn));
+                    actions.extend(self.reject(id, reason, advice));
                     return actions;
                 }
                 self.admitting.insert(id);
@@ -99,7 +99,7 @@ impl Sessions {
              old copies of their disks. Put the newer disks back. Otherwise transfer leadership \
              or restart the leader until the term is {theirs}: the agent can then be reconciled"
         );
-        Some(Action::Propose(Origin::Nobody, Proposal::RaiseAlarm { agent_id: None, text }))
+        Some(Action::Propose(Origin::Internal, Proposal::RaiseAlarm { agent_id: None, text }))
     }
 
     /// Makes this session the owner of its work directory. Closes the old session and drops its
@@ -117,7 +117,7 @@ impl Sessions {
     }
 
     /// Completes a registration that was applied or rejected.
-    pub(crate) fn registered(
+    pub(crate) fn registration_decided(
         &mut self,
         state: &State,
         id: SessionId,
@@ -129,30 +129,32 @@ impl Sessions {
             return Vec::new();
         }
         match response {
-            Response::Registered { agent_id, standing } => {
-                self.go_live(state, id, (agent_id, standing), now)
+            Response::Registered { agent_id, sync_status } => {
+                self.go_live(state, id, (agent_id, sync_status), now)
             }
             Response::Rejected(Rejection::Registration(refusal)) => {
-                self.refuse(id, refusal.to_string(), Turn::from(&refusal))
+                self.reject(id, refusal.to_string(), RetryAdvice::from(&refusal))
             }
-            Response::Rejected(rejection) => self.refuse(id, rejection.to_string(), Turn::LATER),
+            Response::Rejected(rejection) => {
+                self.reject(id, rejection.to_string(), RetryAdvice::LATER)
+            }
             Response::Done
-            | Response::Ruled
+            | Response::RuleSet
             | Response::Amended(_)
             | Response::Reclaimed(_)
-            | Response::Purging { .. }
-            | Response::Changing { .. }
+            | Response::PurgeStarted { .. }
+            | Response::MemberChangeAccepted { .. }
             | Response::Accepted { .. }
             | Response::Transacted { .. }
             | Response::Subscribed { .. }
-            | Response::Judged { .. } => {
+            | Response::AcceptApplied { .. } => {
                 vec![self.close(id)]
             }
         }
     }
 
     /// Closes the session of a registration that was not decided. The agent retries.
-    pub(crate) fn unregistered(&mut self, id: SessionId) -> Vec<Action> {
+    pub(crate) fn registration_undecided(&mut self, id: SessionId) -> Vec<Action> {
         self.admitting.remove(&id);
         if self.is_open(id) { vec![self.close(id)] } else { Vec::new() }
     }
@@ -161,19 +163,19 @@ impl Sessions {
         &mut self,
         state: &State,
         id: SessionId,
-        (agent_id, standing): (AgentId, Standing),
+        (agent_id, sync_status): (AgentId, SyncStatus),
         now: Timestamp,
     ) -> Vec<Action> {
         let Some(session) = self.by_id.get_mut(&id) else { return Vec::new() };
         let Some(agent) = state.agent(&agent_id) else { return vec![self.close(id)] };
         let orders: Vec<Order> = agent.outstanding(Seq(0)).collect();
-        let owed = std::mem::take(&mut session.owed);
-        let live = session.standing.insert(Live {
+        let deferred = std::mem::take(&mut session.deferred);
+        let live = session.live.insert(Live {
             agent_id: agent_id.clone(),
-            sent_upto: orders.last().map_or(agent.last_given(), |order| order.seq),
+            sent_upto: orders.last().map_or(agent.last_issued(), |order| order.seq),
             pinged_at: now,
             missed: 0,
-            heard_at: now,
+            last_seen: now,
             pings: 0,
             pongs: 0,
             probes: Vec::new(),
@@ -183,15 +185,15 @@ impl Sessions {
             ping_interval: self.pings.interval,
             pings_missed_max: self.pings.missed_max,
         }];
-        match standing {
-            Standing::InStep => {
+        match sync_status {
+            SyncStatus::InSync => {
                 messages.extend(adoption(agent));
                 messages.push(MasterMessage::Acknowledge { upto: agent.confirmed_seq });
-                messages.extend(in_messages(orders));
+                messages.extend(order_messages(orders));
             }
-            Standing::Diverged | Standing::Regressed => messages.push(MasterMessage::SendTotal),
+            SyncStatus::Diverged | SyncStatus::Regressed => messages.push(MasterMessage::SendTotal),
         }
-        messages.extend(owed.into_iter().map(MasterMessage::Instruct));
+        messages.extend(deferred.into_iter().map(MasterMessage::Instruct));
         let send = |message| Action::Send(id, Box::new(message));
         let mut actions: Vec<Action> = messages.into_iter().map(send).collect();
         if !self.masters.is_empty() {
@@ -201,7 +203,7 @@ impl Sessions {
         self.pinged.insert((now, id));
         self.views.live.insert(agent_id.clone(), view);
         self.views.returned.insert(agent_id.clone(), ());
-        self.moved.insert(agent_id.clone(), None);
+        self.changed.insert(agent_id.clone(), None);
         self.revision += 1;
         self.live.insert(agent_id, id);
         actions
@@ -218,18 +220,18 @@ impl Sessions {
     /// Brings a live agent up to date after its sync status changed.
     pub(crate) fn resync(&mut self, state: &State, agent_id: &AgentId) -> Vec<Action> {
         let Some(id) = self.live.get(agent_id).copied() else { return Vec::new() };
-        let live = self.by_id.get_mut(&id).and_then(|session| session.standing.as_mut());
+        let live = self.by_id.get_mut(&id).and_then(|session| session.live.as_mut());
         let Some((live, agent)) = live.zip(state.agent(agent_id)) else { return Vec::new() };
         let mut messages = Vec::new();
-        match agent.status.standing() {
-            Standing::InStep => {
+        match agent.status.sync_status() {
+            SyncStatus::InSync => {
                 let orders: Vec<Order> = agent.outstanding(Seq(0)).collect();
-                live.sent_upto = orders.last().map_or(agent.last_given(), |order| order.seq);
+                live.sent_upto = orders.last().map_or(agent.last_issued(), |order| order.seq);
                 messages.extend(adoption(agent));
                 messages.push(MasterMessage::Acknowledge { upto: agent.confirmed_seq });
-                messages.extend(in_messages(orders));
+                messages.extend(order_messages(orders));
             }
-            Standing::Diverged | Standing::Regressed => messages.push(MasterMessage::SendTotal),
+            SyncStatus::Diverged | SyncStatus::Regressed => messages.push(MasterMessage::SendTotal),
         }
         messages.into_iter().map(|message| Action::Send(id, Box::new(message))).collect()
     }

@@ -35,7 +35,7 @@ struct Report {
 
 impl Sessions {
     /// Returns whether the agent has a report that is not yet applied.
-    pub(crate) fn is_reporting(&self, agent_id: &AgentId) -> bool {
+    pub(crate) fn has_pending_report(&self, agent_id: &AgentId) -> bool {
         self.reports.by_agent.contains_key(agent_id)
     }
 
@@ -80,10 +80,10 @@ impl Sessions {
         reports.proposed = reports.proposed.saturating_sub(1);
         let Some(report) = reports.by_agent.get_mut(agent_id) else { return };
         let confirmed = state.agent(agent_id).map(|agent| agent.confirmed_seq);
-        let is_refused = matches!(response, Response::Rejected(_));
-        match confirmed.filter(|confirmed| report.upto > *confirmed && !is_refused) {
+        let is_rejected = matches!(response, Response::Rejected(_));
+        match confirmed.filter(|confirmed| report.upto > *confirmed && !is_rejected) {
             Some(confirmed) => report.exceptions.retain(|seq, _| *seq > confirmed),
-            None if is_refused && reports.waiting.contains(agent_id) => {}
+            None if is_rejected && reports.waiting.contains(agent_id) => {}
             None => {
                 reports.by_agent.remove(agent_id);
                 reports.waiting.remove(agent_id);

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::Agent;
 use crate::state::command::rejection::Rejection;
 use crate::state::command::{Change, Effect, FeedbackState, Notice, Response};
-use crate::state::frameworks::tasks::once_per_agent;
+use crate::state::frameworks::tasks::dedup_capacity_changes;
 use crate::state::{Moment, State};
 
 pub(crate) use self::tasks::GONE;
@@ -25,7 +25,8 @@ pub(crate) use self::tasks::GONE;
 pub enum Presence {
     /// The agent is connected, or has not yet been silent for a ping timeout.
     #[default]
-    Here,
+    #[serde(rename = "Here")]
+    Present,
     /// The agent is silent and becomes unreachable at the deadline.
     Away(Away),
     /// The agent does not count as capacity until it returns. Its reservations count against quota.
@@ -54,9 +55,9 @@ pub struct Away {
 impl Presence {
     /// Returns whether no absence is recorded.
     #[must_use]
-    pub const fn is_here(&self) -> bool {
+    pub const fn is_present(&self) -> bool {
         match self {
-            Self::Here => true,
+            Self::Present => true,
             Self::Away(_) | Self::Unreachable { .. } | Self::Unregistered { .. } => false,
         }
     }
@@ -64,7 +65,7 @@ impl Presence {
     #[must_use]
     pub const fn is_counted(&self) -> bool {
         match self {
-            Self::Here | Self::Away(_) => true,
+            Self::Present | Self::Away(_) => true,
             Self::Unreachable { .. } | Self::Unregistered { .. } => false,
         }
     }
@@ -73,7 +74,7 @@ impl Presence {
     pub const fn away(&self) -> Option<Away> {
         match self {
             Self::Away(away) => Some(*away),
-            Self::Here | Self::Unreachable { .. } | Self::Unregistered { .. } => None,
+            Self::Present | Self::Unreachable { .. } | Self::Unregistered { .. } => None,
         }
     }
     /// Returns when the agent became unreachable, in wall time.
@@ -81,7 +82,7 @@ impl Presence {
     pub const fn unreachable_since(&self) -> Option<Timestamp> {
         match self {
             Self::Unreachable { since } => Some(*since),
-            Self::Here | Self::Away(_) | Self::Unregistered { .. } => None,
+            Self::Present | Self::Away(_) | Self::Unregistered { .. } => None,
         }
     }
 }
@@ -89,7 +90,7 @@ impl Presence {
 impl fmt::Display for Presence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Here => f.write_str("HERE"),
+            Self::Present => f.write_str("HERE"),
             Self::Away(Away { epoch, since: _, deadline }) => {
                 write!(f, "AWAY@{epoch} until {deadline}")
             }
@@ -110,7 +111,7 @@ impl Agent {
 
 impl State {
     /// Marks agents as away after the leader's ping timeout.
-    pub(crate) fn depart(
+    pub(crate) fn mark_away(
         &mut self,
         now: Moment,
         agents: &[(AgentId, Timestamp)],
@@ -118,7 +119,7 @@ impl State {
         let mut effects = Vec::new();
         for (agent_id, deadline) in agents {
             let Some(agent) = self.agents.get(agent_id) else { continue };
-            if !agent.presence.is_here() {
+            if !agent.presence.is_present() {
                 continue;
             }
             let agent = self.agent_mut(agent_id).expect("looked up above");
@@ -131,14 +132,18 @@ impl State {
     }
 
     /// Ends an agent's absence, if `epoch` still names the current one.
-    pub(crate) fn come_back(&mut self, agent_id: &AgentId, epoch: u64) -> (Response, Vec<Effect>) {
+    pub(crate) fn mark_present(
+        &mut self,
+        agent_id: &AgentId,
+        epoch: u64,
+    ) -> (Response, Vec<Effect>) {
         let away = self.agent(agent_id).and_then(|agent| agent.presence.away());
         if away.is_none_or(|away| away.epoch != epoch) {
             return (Response::Done, Vec::new());
         }
         let agent = self.agent_mut(agent_id).expect("looked up above");
-        let was = std::mem::take(&mut agent.presence);
-        (Response::Done, vec![Effect::Change(Change::AgentReturned(agent_id.clone(), was))])
+        let previous = std::mem::take(&mut agent.presence);
+        (Response::Done, vec![Effect::Change(Change::AgentReturned(agent_id.clone(), previous))])
     }
 
     /// Marks an agent unreachable, unless it has returned since the leader saw this absence.
@@ -146,21 +151,21 @@ impl State {
         &mut self,
         now: Moment,
         agent_id: &AgentId,
-        witness: Away,
+        expected: Away,
     ) -> (Response, Vec<Effect>) {
-        let is_meant =
-            self.agent(agent_id).is_some_and(|agent| agent.presence == Presence::Away(witness));
-        if !is_meant {
+        let is_current =
+            self.agent(agent_id).is_some_and(|agent| agent.presence == Presence::Away(expected));
+        if !is_current {
             return (Response::Done, Vec::new());
         }
         let agent = self.agent_mut(agent_id).expect("looked up above");
         agent.presence = Presence::Unreachable { since: now.wall };
         let mut effects = vec![Effect::Change(Change::AgentUnreachable(agent_id.clone()))];
-        effects.extend(self.lose_touch(now, agent_id));
-        effects.extend(self.operations_unreachable(agent_id));
-        effects.extend(self.agent_lost(agent_id));
+        effects.extend(self.mark_tasks_unreachable(now, agent_id));
+        effects.extend(self.notify_operations_unreachable(agent_id));
+        effects.extend(self.notify_agent_lost(agent_id));
         effects.push(Effect::CapacityChanged(agent_id.clone()));
-        (Response::Done, once_per_agent(effects))
+        (Response::Done, dedup_capacity_changes(effects))
     }
 
     /// Records an agent's graceful shutdown and ends its tasks.
@@ -180,28 +185,28 @@ impl State {
         let processes = self.processes_on(agent_id, |_| true);
         effects.extend(self.end_all_tasks(now, agent_id, &tasks::UNREGISTERED));
         effects.extend(self.stop_processes(agent_id, processes));
-        effects.extend(self.operations_unreachable(agent_id));
-        effects.extend(self.agent_lost(agent_id));
+        effects.extend(self.notify_operations_unreachable(agent_id));
+        effects.extend(self.notify_agent_lost(agent_id));
         effects.push(Effect::CapacityChanged(agent_id.clone()));
-        Ok((Response::Done, once_per_agent(effects)))
+        Ok((Response::Done, dedup_capacity_changes(effects)))
     }
 
     /// Notifies every subscribed framework that an agent is lost.
-    pub(crate) fn agent_lost(&self, agent_id: &AgentId) -> Vec<Effect> {
-        let there = self.frameworks().filter(|framework| framework.is_subscribed());
-        let tell = |id| Effect::Tell(id, Box::new(Notice::AgentLost(agent_id.clone())));
-        there.map(|framework| tell(framework.id.clone())).collect()
+    pub(crate) fn notify_agent_lost(&self, agent_id: &AgentId) -> Vec<Effect> {
+        let subscribed = self.frameworks().filter(|framework| framework.is_subscribed());
+        let notify = |id| Effect::Notify(id, Box::new(Notice::AgentLost(agent_id.clone())));
+        subscribed.map(|framework| notify(framework.id.clone())).collect()
     }
 
     /// Sends OPERATION_UNREACHABLE for an agent's pending operations, which stay pending.
-    fn operations_unreachable(&self, agent_id: &AgentId) -> Vec<Effect> {
+    fn notify_operations_unreachable(&self, agent_id: &AgentId) -> Vec<Effect> {
         let Some(agent) = self.agent(agent_id) else { return Vec::new() };
         let open = agent.pending.values().filter(|record| !record.is_settled());
-        let told = open.filter_map(|record| {
-            let (framework_id, mut status) = self.listener(record)?;
+        let notices = open.filter_map(|record| {
+            let (framework_id, mut status) = self.awaited_status(record)?;
             status.state = FeedbackState::Unreachable;
-            Some(Effect::Tell(framework_id, Box::new(Notice::Operation(status))))
+            Some(Effect::Notify(framework_id, Box::new(Notice::Operation(status))))
         });
-        told.collect()
+        notices.collect()
     }
 }

@@ -6,24 +6,24 @@ use resources::types::id::{AgentId, FrameworkId, TaskId};
 use std::collections::BTreeMap;
 
 use crate::state::command::{Effect, Notice};
-use crate::state::frameworks::tasks::{TaskName, said_by_master};
+use crate::state::frameworks::tasks::{TaskName, master_status};
 use crate::state::{Moment, State};
 
 /// The terminal status given to all tasks of an agent.
-pub(crate) struct TasksEnd {
+pub(crate) struct TerminalStatus {
     state: TaskState,
     reason: StatusReason,
     message: &'static str,
 }
 
 /// The agent shut down gracefully.
-pub(super) const UNREGISTERED: TasksEnd = TasksEnd {
+pub(super) const UNREGISTERED: TerminalStatus = TerminalStatus {
     state: TaskState::Gone,
     reason: StatusReason::AgentRemoved,
     message: "its agent has unregistered",
 };
 /// An operator marked the agent gone.
-pub(crate) const GONE: TasksEnd = TasksEnd {
+pub(crate) const GONE: TerminalStatus = TerminalStatus {
     state: TaskState::GoneByOperator,
     reason: StatusReason::AgentRemovedByOperator,
     message: "its agent is marked gone",
@@ -32,7 +32,11 @@ pub(crate) const GONE: TasksEnd = TasksEnd {
 impl State {
     /// Marks an agent's live tasks unreachable and notifies their frameworks. The tasks may still
     /// be running, so they keep their resources.
-    pub(super) fn lose_touch(&mut self, now: Moment, agent_id: &AgentId) -> Vec<Effect> {
+    pub(super) fn mark_tasks_unreachable(
+        &mut self,
+        now: Moment,
+        agent_id: &AgentId,
+    ) -> Vec<Effect> {
         let mut effects = Vec::new();
         for name in self.tasks_on(agent_id) {
             let task = self.task(&name.framework_id, &name.task_id);
@@ -41,7 +45,7 @@ impl State {
             }
             let message = "its agent is unreachable";
             let why = (StatusReason::AgentRemoved, message.to_owned());
-            effects.extend(self.say_of_task(&name, TaskState::Unreachable, why, now));
+            effects.extend(self.set_task_state(&name, TaskState::Unreachable, why, now));
         }
         effects
     }
@@ -49,7 +53,7 @@ impl State {
     /// Restores unreachable tasks to the state that their agent reports, even for frameworks that
     /// are not partition-aware and were sent TASK_LOST. An unreported task is staging: its launch
     /// is still pending.
-    pub(crate) fn regain_touch(
+    pub(crate) fn restore_unreachable_tasks(
         &mut self,
         now: Moment,
         agent_id: &AgentId,
@@ -72,13 +76,13 @@ impl State {
                 continue;
             }
             let why = (StatusReason::AgentReregistered, "its agent is back".to_owned());
-            effects.extend(self.say_of_task(&name, found, why, now));
+            effects.extend(self.set_task_state(&name, found, why, now));
         }
         effects
     }
 
     /// Sets a task's state with a master-generated status and notifies its framework.
-    fn say_of_task(
+    fn set_task_state(
         &mut self,
         name: &TaskName,
         state: TaskState,
@@ -86,7 +90,7 @@ impl State {
         now: Moment,
     ) -> Vec<Effect> {
         let Some(framework) = self.framework(&name.framework_id) else { return Vec::new() };
-        let told = match state {
+        let visible_state = match state {
             TaskState::Unreachable => framework.lost_as(state),
             TaskState::Staging
             | TaskState::Starting
@@ -107,14 +111,14 @@ impl State {
             agent_id: Some(task.agent_id.clone()),
             executor_id: task.executor_id.clone(),
             unreachable_at: (state == TaskState::Unreachable).then_some(now.wall),
-            ..said_by_master((name.task_id.clone(), told), why, now.wall)
+            ..master_status((name.task_id.clone(), visible_state), why, now.wall)
         };
         let changed = self.change_task(name, |task| {
             task.state = state;
-            task.tell(&status);
+            task.set_status(&status);
         });
         let mut effects = changed.unwrap_or_default();
-        effects.push(Effect::Tell(name.framework_id.clone(), Box::new(Notice::Task(status))));
+        effects.push(Effect::Notify(name.framework_id.clone(), Box::new(Notice::Task(status))));
         effects
     }
 
@@ -123,7 +127,7 @@ impl State {
         &mut self,
         now: Moment,
         agent_id: &AgentId,
-        end: &TasksEnd,
+        end: &TerminalStatus,
     ) -> Vec<Effect> {
         let mut effects = Vec::new();
         for name in self.tasks_on(agent_id) {

@@ -23,13 +23,13 @@ use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::Held;
-use crate::state::agents::confirm::ended;
+use super::DiskState;
+use crate::state::agents::confirm::with_final_state;
 use crate::state::agents::{Agent, AgentStatus};
 use crate::state::command::rejection::{Rejection, list};
 use crate::state::command::{Change, Command, Effect, Response};
-use crate::state::frameworks::tasks::once_per_agent;
-use crate::state::operations::{OperationRecord, OperationState, Stamp};
+use crate::state::frameworks::tasks::dedup_capacity_changes;
+use crate::state::operations::{OperationRecord, OperationState, OrderContext};
 use crate::state::{Moment, State};
 
 /// An operator's resolution of one differing object.
@@ -58,25 +58,30 @@ impl fmt::Display for Choice {
 pub enum ReconcileRefusal {
     /// Nothing differs.
     #[error("its resources already match the log")]
-    InStep,
+    #[serde(rename = "InStep")]
+    InSync,
     /// The agent has not sent its total since the difference was detected.
     #[error("it has not reported its resources yet")]
-    Untold,
+    #[serde(rename = "Untold")]
+    TotalUnknown,
     /// The agent's disk state is no longer the one that the caller saw.
     #[error("its resources have changed and are now {found}")]
-    Moved {
+    #[serde(rename = "Moved")]
+    Stale {
         /// The current disk state.
-        found: Held,
+        found: DiskState,
     },
     /// Some differing objects have no choice.
     #[error("no choice for {}", list(objects))]
-    Unchosen {
+    #[serde(rename = "Unchosen")]
+    MissingChoices {
         /// The objects that need a choice.
         objects: Vec<Resource>,
     },
     /// Some choices do not match a recorded difference.
     #[error("no matching difference for {}", list(objects))]
-    Unasked {
+    #[serde(rename = "Unasked")]
+    UnexpectedChoices {
         /// The objects of those choices.
         objects: Vec<Resource>,
     },
@@ -91,12 +96,12 @@ pub enum ReconcileRefusal {
 impl ReconcileRefusal {
     pub(crate) const fn hint(&self) -> &'static str {
         match self {
-            Self::InStep => "No action is needed",
-            Self::Untold => "Wait until the agent is connected, then inspect it again",
-            Self::Moved { .. } | Self::Unasked { .. } => {
+            Self::InSync => "No action is needed",
+            Self::TotalUnknown => "Wait until the agent is connected, then inspect it again",
+            Self::Stale { .. } | Self::UnexpectedChoices { .. } => {
                 "Inspect the agent again and redo the choices"
             }
-            Self::Unchosen { .. } => {
+            Self::MissingChoices { .. } => {
                 "Choose for each object, or keep every volume and reservation with --keep"
             }
             Self::InUse { .. } => "End the tasks that use it first",
@@ -111,11 +116,11 @@ impl State {
         &mut self,
         now: Moment,
         command: &Command,
-        (agent_id, held, choices): (&AgentId, Held, &[Choice]),
+        (agent_id, held, choices): (&AgentId, DiskState, &[Choice]),
     ) -> Result<(Response, Vec<Effect>), Rejection> {
         let mut next = self.clone();
         let principal = command.principal.as_ref();
-        let effects = next.choose(now, principal, (agent_id, held, choices))?;
+        let effects = next.apply_choices(now, principal, (agent_id, held, choices))?;
         *self = next;
         Ok((Response::Done, effects))
     }
@@ -127,51 +132,56 @@ impl State {
     pub fn try_reconcile(
         &self,
         agent_id: &AgentId,
-        held: Held,
+        held: DiskState,
         choices: &[Choice],
     ) -> Result<(), Rejection> {
         let now = Moment { index: LogIndex(0), clock: self.clock, wall: Timestamp::default() };
-        self.clone().choose(now, None, (agent_id, held, choices)).map(|_| ())
+        self.clone().apply_choices(now, None, (agent_id, held, choices)).map(|_| ())
     }
 
-    fn choose(
+    fn apply_choices(
         &mut self,
         now: Moment,
         principal: Option<&Principal>,
-        (agent_id, held, choices): (&AgentId, Held, &[Choice]),
+        (agent_id, held, choices): (&AgentId, DiskState, &[Choice]),
     ) -> Result<Vec<Effect>, Rejection> {
         let refuse = |refusal| Rejection::Reconcile { agent_id: agent_id.clone(), refusal };
-        let chosen = Chosen::of(choices);
-        chosen.check(&self.known_agent(agent_id)?.status, held).map_err(refuse)?;
+        let choice_set = ChoiceSet::new(choices);
+        choice_set.check(&self.known_agent(agent_id)?.status, held).map_err(refuse)?;
         let agent = self.agent_mut(agent_id).expect("looked up above");
-        let settled = agent.take_over(&chosen, held);
-        agent.moved(now.index);
-        let settled = agent.stamp(settled, now.wall);
-        let is_in_step = agent.status == AgentStatus::Registered;
+        let settled = agent.adopt_disk_state(&choice_set, held);
+        agent.bump_version(now.index);
+        let settled = agent.set_settled_at(settled, now.wall);
+        let is_in_sync = agent.status == AgentStatus::Registered;
         let mut effects = vec![Effect::Change(Change::AgentUpdated(agent_id.clone()))];
-        effects.extend(self.keep_settled(settled));
+        effects.extend(self.record_settled(settled));
         let agent = self.agent_mut(agent_id).expect("looked up above");
-        let objects = agent.used_and_not_there();
+        let objects = agent.used_but_missing();
         if !objects.is_empty() {
             return Err(refuse(ReconcileRefusal::InUse { objects }));
         }
         effects.push(Effect::Resync(agent_id.clone()));
-        if is_in_step {
-            let stamp =
-                Stamp { now, level: self.level, principal, transaction_id: None, framework: None };
-            for object in &chosen.recreated {
-                let given = self.recreate(&stamp, agent_id, object)?;
-                effects.extend(given.into_iter().map(Effect::Order));
+        if is_in_sync {
+            let context = OrderContext {
+                now,
+                level: self.level,
+                principal,
+                transaction_id: None,
+                framework: None,
+            };
+            for object in &choice_set.recreated {
+                let issued = self.recreate(&context, agent_id, object)?;
+                effects.extend(issued.into_iter().map(Effect::Order));
             }
         }
         effects.push(Effect::CapacityChanged(agent_id.clone()));
-        Ok(once_per_agent(effects))
+        Ok(dedup_capacity_changes(effects))
     }
 
     /// Issues the orders that recreate an object: RESERVE if needed, then CREATE for a volume.
     fn recreate(
         &mut self,
-        stamp: &Stamp<'_>,
+        context: &OrderContext<'_>,
         agent_id: &AgentId,
         object: &Resource,
     ) -> Result<Vec<Arc<OperationRecord>>, Rejection> {
@@ -186,81 +196,85 @@ impl State {
         if is_volume {
             operations.push(Operation::Create { volumes: vec![object.clone()] });
         }
-        let mut given = Vec::new();
+        let mut issued = Vec::new();
         for operation in operations {
-            let record = agent.give_again(stamp, &operation)?;
+            let record = agent.reissue(context, &operation)?;
             self.operations.insert(record.operation_id.clone(), Arc::clone(&record));
-            given.push(record);
+            issued.push(record);
         }
-        Ok(given)
+        Ok(issued)
     }
 }
 
 /// Choices grouped by kind.
 #[derive(Default)]
-struct Chosen {
+struct ChoiceSet {
     adopted: Resources,
     forgotten: Resources,
     recreated: Vec<Resource>,
 }
 
-impl Chosen {
-    fn of(choices: &[Choice]) -> Self {
-        let mut chosen = Self::default();
+impl ChoiceSet {
+    fn new(choices: &[Choice]) -> Self {
+        let mut choice_set = Self::default();
         for choice in choices {
             match choice {
-                Choice::Adopt(object) => chosen.adopted.add(object),
-                Choice::Forget(object) => chosen.forgotten.add(object),
-                Choice::Recreate(object) => chosen.recreated.push(object.clone()),
+                Choice::Adopt(object) => choice_set.adopted.add(object),
+                Choice::Forget(object) => choice_set.forgotten.add(object),
+                Choice::Recreate(object) => choice_set.recreated.push(object.clone()),
             }
         }
-        chosen
+        choice_set
     }
 
     /// Returns the objects to remove from the log, including those that are then recreated.
-    fn given_up(&self) -> Resources {
-        let mut given_up = self.forgotten.clone();
-        self.recreated.iter().for_each(|object| given_up.add(object));
-        given_up
+    fn removed(&self) -> Resources {
+        let mut removed = self.forgotten.clone();
+        self.recreated.iter().for_each(|object| removed.add(object));
+        removed
     }
 
     /// Checks that each recorded difference has exactly one choice.
-    fn check(&self, status: &AgentStatus, seen: Held) -> Result<(), ReconcileRefusal> {
+    fn check(&self, status: &AgentStatus, seen: DiskState) -> Result<(), ReconcileRefusal> {
         if *status == AgentStatus::Registered {
-            return Err(ReconcileRefusal::InStep);
+            return Err(ReconcileRefusal::InSync);
         }
-        let difference = status.difference().ok_or(ReconcileRefusal::Untold)?;
+        let difference = status.difference().ok_or(ReconcileRefusal::TotalUnknown)?;
         if difference.held != seen {
-            return Err(ReconcileRefusal::Moved { found: difference.held });
+            return Err(ReconcileRefusal::Stale { found: difference.held });
         }
         let foreign: Resources = difference.foreign.into_iter().collect();
         let missing: Resources = difference.missing.into_iter().collect();
-        let given_up = self.given_up();
-        let left = |all: &Resources, chosen: &Resources| {
+        let removed = self.removed();
+        let left = |all: &Resources, choice_set: &Resources| {
             let mut left = all.clone();
-            left.subtract_all(chosen);
+            left.subtract_all(choice_set);
             left.iter().cloned().collect::<Vec<_>>()
         };
         let mut objects = left(&self.adopted, &foreign);
-        objects.extend(left(&given_up, &missing));
+        objects.extend(left(&removed, &missing));
         if !objects.is_empty() {
-            return Err(ReconcileRefusal::Unasked { objects });
+            return Err(ReconcileRefusal::UnexpectedChoices { objects });
         }
         objects = left(&foreign, &self.adopted);
-        objects.extend(left(&missing, &given_up));
-        if objects.is_empty() { Ok(()) } else { Err(ReconcileRefusal::Unchosen { objects }) }
+        objects.extend(left(&missing, &removed));
+        if objects.is_empty() { Ok(()) } else { Err(ReconcileRefusal::MissingChoices { objects }) }
     }
 }
 
 impl Agent {
     /// Applies the choices to the confirmed resources. Returns the operations that this settles.
-    fn take_over(&mut self, chosen: &Chosen, held: Held) -> Vec<Arc<OperationRecord>> {
+    fn adopt_disk_state(
+        &mut self,
+        choice_set: &ChoiceSet,
+        held: DiskState,
+    ) -> Vec<Arc<OperationRecord>> {
         let mut confirmed = self.confirmed();
-        confirmed.subtract_all(&chosen.given_up());
-        confirmed.add_all(&chosen.adopted);
+        confirmed.subtract_all(&choice_set.removed());
+        confirmed.add_all(&choice_set.adopted);
         // The recorded lists were truncated. Clear them, so that the next round starts.
         if confirmed.digest() != held.digest {
-            self.status = self.status.with(None);
+            self.status = self.status.with_difference(None);
             return self.refold(confirmed, &[]);
         }
         let upto = self.confirmed_seq.max(held.applied_seq);
@@ -268,7 +282,7 @@ impl Agent {
         self.confirmed_seq = upto;
         self.next_seq = self.next_seq.max(upto.next());
         self.status = AgentStatus::Registered;
-        self.adopts = Some(Box::new(held));
+        self.adopted = Some(Box::new(held));
         settled.extend(self.refold(confirmed, &[]));
         settled
     }
@@ -282,14 +296,18 @@ impl Agent {
             self.pending.remove(&seq);
             if !record.is_settled() {
                 let reason = "its agent was reconciled: what it holds was accepted instead";
-                failed.push(ended(record, OperationState::Failed, Some(reason.to_owned())));
+                failed.push(with_final_state(
+                    record,
+                    OperationState::Failed,
+                    Some(reason.to_owned()),
+                ));
             }
         }
         failed
     }
 
     /// Returns the used resources that the total does not contain.
-    fn used_and_not_there(&self) -> Vec<Resource> {
+    fn used_but_missing(&self) -> Vec<Resource> {
         let entries = self.used.entries().filter(|(used, count)| {
             let count = if used.shared { 1 } else { *count };
             let used: Resources = vec![((*used).clone(), count)].into();
@@ -300,23 +318,23 @@ impl Agent {
 
     /// Issues an order for a recreated object, with an id derived from its sequence number.
     /// Authorization and validation are skipped: the object passed them when it was first created.
-    fn give_again(
+    fn reissue(
         &mut self,
-        stamp: &Stamp<'_>,
+        context: &OrderContext<'_>,
         operation: &Operation,
     ) -> Result<Arc<OperationRecord>, Rejection> {
-        self.has_room()?;
+        self.check_pending_limit()?;
         let operation = self.as_stored(operation)?;
         if !self.used.is_empty() {
-            let applies = self.applies(&operation);
-            applies.map_err(|short| self.inapplicable(&operation, short, stamp.now.index))?;
+            let applies = self.check_applicable(&operation);
+            applies.map_err(|error| self.rejection_for(&operation, error, context.now.index))?;
         }
         let name = OperationId::parse(format!("{}.{}", self.id, self.next_seq))
             .expect("the id of an agent, a dot and digits are an id");
-        let given = self.give(stamp, &name, operation);
-        given.map_err(|failed| {
-            let (short, operation) = *failed;
-            self.inapplicable(&operation, short, stamp.now.index)
+        let issued = self.issue(context, &name, operation);
+        issued.map_err(|failed| {
+            let (error, operation) = *failed;
+            self.rejection_for(&operation, error, context.now.index)
         })
     }
 }
@@ -324,10 +342,10 @@ impl Agent {
 /// Builds the RESERVE that produces `resource` from the agent's declared resources.
 fn reserve(resource: Resource) -> Operation {
     let is_static = |of: &&Reservation| of.kind == ReservationKind::Static;
-    let fixed: Stack = resource.reservations.iter().filter(is_static).cloned().collect();
-    if resource.reservations.len() - fixed.len() <= 1 {
+    let static_stack: Stack = resource.reservations.iter().filter(is_static).cloned().collect();
+    if resource.reservations.len() - static_stack.len() <= 1 {
         return Operation::Reserve { resources: vec![resource], source: Vec::new() };
     }
-    let declared = Resource { reservations: fixed, ..resource.clone() };
+    let declared = Resource { reservations: static_stack, ..resource.clone() };
     Operation::Reserve { resources: vec![resource], source: vec![declared] }
 }

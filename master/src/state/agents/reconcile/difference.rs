@@ -15,14 +15,14 @@ use crate::state::{Moment, State};
 
 /// Identifies the state of an agent's disk at one point.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Held {
+pub struct DiskState {
     /// The last order that the agent had executed.
     pub applied_seq: Seq,
     /// `Resources::digest` of the agent's total.
     pub digest: u128,
 }
 
-impl fmt::Display for Held {
+impl fmt::Display for DiskState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:032x} at order {}", self.digest, self.applied_seq)
     }
@@ -32,7 +32,7 @@ impl fmt::Display for Held {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Difference {
     /// The reported disk state.
-    pub held: Held,
+    pub held: DiskState,
     /// Resources on the agent that the log lacks, truncated if there are many.
     pub foreign: Vec<Resource>,
     /// Resources in the log that the agent lacks, truncated if there are many.
@@ -52,7 +52,7 @@ impl AgentStatus {
     }
 
     /// Returns the same status with another difference.
-    pub(super) fn with(&self, difference: Option<Difference>) -> Self {
+    pub(super) fn with_difference(&self, difference: Option<Difference>) -> Self {
         let (held, foreign, missing) = match difference {
             None => (None, Vec::new(), Vec::new()),
             Some(Difference { held, foreign, missing }) => (Some(held), foreign, missing),
@@ -91,35 +91,37 @@ impl State {
         let agent = self.agent(agent_id)?;
         let is_awaited = match &agent.status {
             AgentStatus::Registered => false,
-            AgentStatus::Regressed(stands) => stands.applied_seq == applied_seq,
+            AgentStatus::Regressed(regression) => regression.applied_seq == applied_seq,
             AgentStatus::Diverged(_) => true,
         };
-        let told: Resources = held.iter().cloned().collect();
-        let held = Held { applied_seq, digest: told.digest() };
+        let reported: Resources = held.iter().cloned().collect();
+        let held = DiskState { applied_seq, digest: reported.digest() };
         let confirmed = agent.confirmed();
-        let (foreign, missing) = (without(&told, &confirmed), without(&confirmed, &told));
+        let (foreign, missing) =
+            (bounded_difference(&reported, &confirmed), bounded_difference(&confirmed, &reported));
         let difference = Difference { held, foreign, missing };
-        let is_news = agent.status.difference().as_ref() != Some(&difference);
-        (is_awaited && is_news).then_some(difference)
+        let is_changed = agent.status.difference().as_ref() != Some(&difference);
+        (is_awaited && is_changed).then_some(difference)
     }
 
     pub(crate) fn record_divergence(
         &mut self,
         now: Moment,
         agent_id: &AgentId,
-        (foreign, missing, held): (&[Resource], &[Resource], Option<Held>),
+        (foreign, missing, held): (&[Resource], &[Resource], Option<DiskState>),
     ) -> Result<(Response, Vec<Effect>), Rejection> {
         let agent = self
             .agent_mut(agent_id)
             .ok_or_else(|| Rejection::UnknownAgent { agent_id: agent_id.clone() })?;
         let status = match &agent.status {
             AgentStatus::Registered => return Ok((Response::Done, Vec::new())),
-            AgentStatus::Regressed(stands) => {
-                let Some(held) = held.filter(|held| held.applied_seq == stands.applied_seq) else {
+            AgentStatus::Regressed(regression) => {
+                let Some(held) = held.filter(|held| held.applied_seq == regression.applied_seq)
+                else {
                     return Ok((Response::Done, Vec::new()));
                 };
                 let (foreign, missing) = (foreign.to_vec(), missing.to_vec());
-                agent.status.with(Some(Difference { held, foreign, missing }))
+                agent.status.with_difference(Some(Difference { held, foreign, missing }))
             }
             AgentStatus::Diverged(_) => {
                 let (foreign, missing) = (foreign.to_vec(), missing.to_vec());
@@ -140,7 +142,7 @@ impl State {
 impl Agent {
     /// Returns whether the lists are truncated, so that reconciliation takes several rounds.
     #[must_use]
-    pub fn differs_beyond(&self, difference: &Difference) -> bool {
+    pub fn is_difference_truncated(&self, difference: &Difference) -> bool {
         let mut settled = self.confirmed();
         difference.missing.iter().for_each(|resource| settled.subtract(resource));
         difference.foreign.iter().for_each(|resource| settled.add(resource));
@@ -151,19 +153,19 @@ impl Agent {
     /// not yet know of a reconciliation.
     #[must_use]
     pub fn adoption(&self) -> Option<(Seq, u128)> {
-        self.adopts.as_ref().map(|held| (self.confirmed_seq, held.digest))
+        self.adopted.as_ref().map(|held| (self.confirmed_seq, held.digest))
     }
 }
 
 /// Returns `these` minus `those`, one item per share, truncated to the record limits.
-fn without(these: &Resources, those: &Resources) -> Vec<Resource> {
+fn bounded_difference(these: &Resources, those: &Resources) -> Vec<Resource> {
     let mut rest = these.clone();
     rest.subtract_all(those);
     let mut bytes = 0;
     let fits = |resource: &&Resource| {
-        let has_room = bytes < limits::DIVERGING_BYTES_MAX;
+        let is_below_limit = bytes < limits::DIVERGING_BYTES_MAX;
         bytes += encoded_bytes(resource);
-        has_room
+        is_below_limit
     };
     rest.iter_with_shares().take(limits::DIVERGING_OBJECTS_MAX).take_while(fits).cloned().collect()
 }

@@ -5,33 +5,37 @@
 use resources::cluster::message::Registration;
 use resources::types::id::{AgentId, Incarnation, Seq};
 
-use super::Held;
+use super::DiskState;
 use crate::state::State;
 use crate::state::agents::{Agent, AgentStatus};
 use crate::state::command::{Effect, Response, level};
 
 impl State {
     /// Starts a new incarnation and clears the restored flag. The number never decreases.
-    pub(crate) fn begin_anew(&mut self, incarnation: Incarnation) -> (Response, Vec<Effect>) {
+    pub(crate) fn start_incarnation(
+        &mut self,
+        incarnation: Incarnation,
+    ) -> (Response, Vec<Effect>) {
         self.incarnation = self.incarnation.max(incarnation);
         self.is_restored = false;
         (Response::Done, Vec::new())
     }
 
     /// Returns whether the agent's fence is from an earlier incarnation.
-    pub(super) fn is_from_before(&self, registration: &Registration) -> bool {
+    pub(super) fn is_from_earlier_incarnation(&self, registration: &Registration) -> bool {
         registration.fence.as_ref().is_some_and(|fence| fence.incarnation < self.incarnation)
     }
 
     /// Returns whether an agent may register although it has executed orders that this log lacks.
     pub(super) fn admits_ahead(&self, registration: &Registration) -> bool {
-        self.level >= level::HARDENING || self.is_from_before(registration)
+        self.level >= level::HARDENING || self.is_from_earlier_incarnation(registration)
     }
 
     /// Returns the id that an unknown agent had in the lost part of the log, if it is still free.
     /// Advances the id counter past it.
     pub(crate) fn former_id(&mut self, registration: &Registration) -> Option<AgentId> {
-        let was_lost = self.is_from_before(registration) || registration.applied_seq > Seq(0);
+        let was_lost =
+            self.is_from_earlier_incarnation(registration) || registration.applied_seq > Seq(0);
         let id = registration.agent_id.clone().filter(|_| was_lost)?;
         let prefix = format!("{}-S", self.cluster_id.as_ref()?);
         let number: u64 = id.as_str().strip_prefix(&prefix)?.parse().ok()?;
@@ -41,7 +45,7 @@ impl State {
         if is_taken {
             return None;
         }
-        self.agents_made = self.agents_made.max(number.saturating_add(1));
+        self.next_agent_number = self.next_agent_number.max(number.saturating_add(1));
         Some(id)
     }
 }
@@ -49,13 +53,13 @@ impl State {
 impl Agent {
     /// Continues the sequence of an unknown agent that has already executed orders. If it has more
     /// than its declared resources, marks it diverged and returns the alarm text.
-    pub(crate) fn count_from_before(&mut self, registration: &Registration) -> Option<String> {
+    pub(crate) fn adopt_unknown_history(&mut self, registration: &Registration) -> Option<String> {
         let applied_seq = registration.applied_seq;
         if applied_seq == Seq(0) {
             return None;
         }
-        if self.is_held(registration) {
-            self.count_from(applied_seq, registration);
+        if self.matches_record(registration) {
+            self.continue_sequence(applied_seq, registration);
             return None;
         }
         self.status = AgentStatus::diverged();
@@ -63,14 +67,15 @@ impl Agent {
     }
 
     /// Returns whether the agent's digest matches its confirmed resources and no order is pending.
-    pub(super) fn is_held(&self, registration: &Registration) -> bool {
+    pub(super) fn matches_record(&self, registration: &Registration) -> bool {
         self.pending.is_empty() && self.confirmed().has_digest(registration.resources_digest)
     }
 
     /// Continues the order sequence after `applied_seq`.
-    pub(super) fn count_from(&mut self, applied_seq: Seq, registration: &Registration) {
+    pub(super) fn continue_sequence(&mut self, applied_seq: Seq, registration: &Registration) {
         self.confirmed_seq = self.confirmed_seq.max(applied_seq);
         self.next_seq = self.next_seq.max(self.confirmed_seq.next());
-        self.adopts = Some(Box::new(Held { applied_seq, digest: registration.resources_digest }));
+        self.adopted =
+            Some(Box::new(DiskState { applied_seq, digest: registration.resources_digest }));
     }
 }

@@ -51,19 +51,19 @@ use resources::types::id::{AgentId, LogIndex, Seq};
 use resources::types::time::Timestamp;
 
 use super::presence::Presence;
-use super::{Agent, AgentStatus, undeclarable};
+use super::{Agent, AgentStatus, check_declared};
 use crate::state::command::rejection::RegistrationRefusal;
-use crate::state::command::{Standing, level};
+use crate::state::command::{SyncStatus, level};
 use crate::state::operations::OperationRecord;
 use crate::state::{Moment, State};
 
 pub use self::choices::{Choice, ReconcileRefusal};
-pub use self::difference::{Difference, Held};
-use self::running::Lost;
-pub use self::running::surplus;
+pub use self::difference::{Difference, DiskState};
+use self::running::ProcessDiff;
+pub use self::running::stop_unwanted;
 
 /// Placeholder time for a record that is only compared and never stored.
-const NOWHERE: Moment =
+const PLACEHOLDER_MOMENT: Moment =
     Moment { index: LogIndex(0), clock: Timestamp::from_nanos(0), wall: Timestamp::from_nanos(0) };
 
 /// The result of comparing a registration with the log.
@@ -76,7 +76,7 @@ pub enum Comparison {
         /// The agent's id.
         agent_id: AgentId,
         /// Whether the agent's disk matches the log.
-        standing: Standing,
+        sync_status: SyncStatus,
     },
     /// The agent has only executed more orders, so an ordinary confirmation is enough.
     Confirm {
@@ -88,52 +88,54 @@ pub enum Comparison {
         exceptions: BTreeMap<Seq, String>,
     },
     /// The agent is known and its record changes.
-    Change(Box<Reregistered>),
+    Change(Box<Reregistration>),
     /// The registration is rejected.
     Refuse(RegistrationRefusal),
 }
 
 /// The changes that a registration makes to a known agent.
 #[derive(Debug)]
-pub struct Reregistered {
+pub struct Reregistration {
     /// The updated record.
     pub(crate) agent: Box<Agent>,
     /// The agent's id before this registration.
-    pub(super) known_as: AgentId,
+    pub(super) old_id: AgentId,
     /// Whether the agent keeps that id.
-    pub(super) naming: Naming,
+    pub(super) id_change: IdChange,
     /// Operations that this registration settles.
     pub(crate) settled: Vec<Arc<OperationRecord>>,
     /// Text of the alarm to raise, if any.
     pub(crate) alarm: Option<String>,
     /// Differences in running tasks and executors.
-    pub(super) lost: Lost,
+    pub(super) process_diff: ProcessDiff,
 }
 
 /// Whether a re-registering agent keeps its id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Naming {
+pub(crate) enum IdChange {
     /// The id stays.
-    Keeps,
+    Keep,
     /// A new id supersedes the old one.
-    Supersedes,
+    Supersede,
 }
 
 /// Compares a registration with the log.
 #[must_use]
 pub fn compare(state: &State, registration: &Registration) -> Comparison {
-    if let Some(refusal) = foreign_to(state, registration).or_else(|| undeclarable(registration)) {
+    if let Some(refusal) =
+        check_cluster(state, registration).or_else(|| check_declared(registration))
+    {
         return Comparison::Refuse(refusal);
     }
     if let Some(gone) = state.gone_agent_of(&registration.checkpoint_id) {
         let agent_id = gone.agent_id.clone();
         return Comparison::Refuse(RegistrationRefusal::Gone { agent_id });
     }
-    let recalled = state.recalled(NOWHERE, registration);
+    let recalled = state.rebuild_forgotten(PLACEHOLDER_MOMENT, registration);
     let Some(known) = recalled.as_ref().or(state.agent_of(&registration.checkpoint_id)) else {
         return compare_new(state, registration);
     };
-    match reregistered(state, known, registration) {
+    match compare_known(state, known, registration) {
         Ok(found) => outcome(known, registration, found),
         Err(refusal) => Comparison::Refuse(refusal),
     }
@@ -143,7 +145,7 @@ pub fn compare(state: &State, registration: &Registration) -> Comparison {
 /// digest is replaced by the full digest of the total that `found` implies. Returns `None` if the
 /// quick digest does not match that total.
 #[must_use]
-pub fn for_every_master(
+pub fn with_compatible_digest(
     state: &State,
     mut registration: Box<Registration>,
     found: &Comparison,
@@ -164,7 +166,7 @@ pub fn for_every_master(
     })
 }
 
-fn foreign_to(state: &State, registration: &Registration) -> Option<RegistrationRefusal> {
+fn check_cluster(state: &State, registration: &Registration) -> Option<RegistrationRefusal> {
     let Some(ours) = state.cluster_id() else { return Some(RegistrationRefusal::NoCluster) };
     if let Some(machine) = state.machine_down(&registration.info) {
         return Some(RegistrationRefusal::MachineDown { machine: machine.clone() });
@@ -185,13 +187,16 @@ fn compare_new(state: &State, registration: &Registration) -> Comparison {
         if state.admits_ahead(registration) {
             return Comparison::Admit;
         }
-        let (applied_seq, given) = (registration.applied_seq, Seq(0));
-        return Comparison::Refuse(RegistrationRefusal::AheadOfLog { applied_seq, given });
+        let (applied_seq, last_issued) = (registration.applied_seq, Seq(0));
+        return Comparison::Refuse(RegistrationRefusal::AheadOfLog {
+            applied_seq,
+            given: last_issued,
+        });
     }
     if declared(registration).has_digest(registration.resources_digest) {
         Comparison::Admit
     } else {
-        Comparison::Refuse(RegistrationRefusal::OtherDigest)
+        Comparison::Refuse(RegistrationRefusal::DigestMismatch)
     }
 }
 
@@ -199,19 +204,19 @@ fn declared(registration: &Registration) -> Resources {
     registration.info.resources.iter().cloned().collect()
 }
 
-fn outcome(known: &Agent, registration: &Registration, found: Reregistered) -> Comparison {
+fn outcome(known: &Agent, registration: &Registration, found: Reregistration) -> Comparison {
     let agent_id = known.id.clone();
-    let is_kept = found.naming == Naming::Keeps && found.lost.is_empty();
+    let is_kept = found.id_change == IdChange::Keep && found.process_diff.is_empty();
     if is_kept && *found.agent == *known {
-        return Comparison::Unchanged { agent_id, standing: known.status.standing() };
+        return Comparison::Unchanged { agent_id, sync_status: known.status.sync_status() };
     }
-    let says_the_same = found.agent.info == known.info
+    let has_same_info = found.agent.info == known.info
         && found.agent.boot_counter == known.boot_counter
         && found.agent.unavailable == known.unavailable
         && found.agent.presence == known.presence
-        && (found.agent.adopts.is_none() || found.agent.adopts == known.adopts);
-    let is_in_step = known.status == AgentStatus::Registered && found.agent.status == known.status;
-    if is_kept && says_the_same && is_in_step {
+        && (found.agent.adopted.is_none() || found.agent.adopted == known.adopted);
+    let is_in_sync = known.status == AgentStatus::Registered && found.agent.status == known.status;
+    if is_kept && has_same_info && is_in_sync {
         let (upto, exceptions) = (registration.applied_seq, exceptions(known, registration));
         return Comparison::Confirm { agent_id, upto, exceptions };
     }
@@ -219,36 +224,37 @@ fn outcome(known: &Agent, registration: &Registration, found: Reregistered) -> C
 }
 
 /// Computes a known agent's record after this registration.
-fn reregistered(
+fn compare_known(
     state: &State,
     known: &Agent,
     registration: &Registration,
-) -> Result<Reregistered, RegistrationRefusal> {
-    let (applied_seq, given) = (registration.applied_seq, known.last_given());
-    let is_ahead = applied_seq > given;
-    let is_open = known.status.standing() == Standing::Diverged;
+) -> Result<Reregistration, RegistrationRefusal> {
+    let (applied_seq, last_issued) = (registration.applied_seq, known.last_issued());
+    let is_ahead = applied_seq > last_issued;
+    let is_diverged = known.status.sync_status() == SyncStatus::Diverged;
     // An agent that is already diverged may be ahead; reconciliation resolves that.
-    if is_ahead && !is_open && !state.admits_ahead(registration) {
-        return Err(RegistrationRefusal::AheadOfLog { applied_seq, given });
+    if is_ahead && !is_diverged && !state.admits_ahead(registration) {
+        return Err(RegistrationRefusal::AheadOfLog { applied_seq, given: last_issued });
     }
     let mut agent = known.clone();
     let mut found = Vec::new();
     let mut settled = Vec::new();
-    let is_told = is_to_be_told(known, registration);
-    let is_regressed = applied_seq < known.confirmed_seq && !is_told;
+    let awaits_adoption = is_adoption_pending(known, registration);
+    let is_regressed = applied_seq < known.confirmed_seq && !awaits_adoption;
     if is_ahead {
-        if agent.is_held(registration) {
-            agent.count_from(applied_seq, registration);
+        if agent.matches_record(registration) {
+            agent.continue_sequence(applied_seq, registration);
         } else {
-            found.push(format!("at order {applied_seq}, last given {given}"));
+            found.push(format!("at order {applied_seq}, last given {last_issued}"));
         }
-    } else if !is_regressed && !is_told {
-        match other_operation(known, registration) {
+    } else if !is_regressed && !awaits_adoption {
+        match operation_mismatch(known, registration) {
             Some(what) => found.push(what),
             None => {
-                let moved = agent.confirm_upto(applied_seq, &exceptions(known, registration));
-                found.extend(moved.discrepancy.clone());
-                settled = moved.into_settled();
+                let confirmation =
+                    agent.confirm_upto(applied_seq, &exceptions(known, registration));
+                found.extend(confirmation.discrepancy.clone());
+                settled = confirmation.into_settled();
             }
         }
     }
@@ -262,7 +268,7 @@ fn reregistered(
     agent.status = if is_regressed {
         found.push(format!("at order {applied_seq}, had confirmed {}", known.confirmed_seq));
         match &known.status {
-            AgentStatus::Regressed(stood) if stood.applied_seq == applied_seq => {
+            AgentStatus::Regressed(previous) if previous.applied_seq == applied_seq => {
                 known.status.clone()
             }
             AgentStatus::Registered | AgentStatus::Regressed(_) | AgentStatus::Diverged(_) => {
@@ -278,22 +284,29 @@ fn reregistered(
             AgentStatus::Registered | AgentStatus::Regressed(_) => AgentStatus::diverged(),
         }
     };
-    let naming = naming(known, registration);
+    let change = id_change(known, registration);
     if *agent.info != registration.info {
         agent.info = Arc::new(registration.info.clone());
     }
     agent.boot_counter = registration.boot_counter;
-    agent.presence = Presence::Here;
+    agent.presence = Presence::Present;
     agent.unavailable = registration.unavailable.clone();
     // Raise an alarm only when the status changes, not on every reconnect.
-    let is_news = agent.status != known.status && !found.is_empty();
-    let alarm = match is_ahead && !is_open && !state.is_from_before(registration) {
+    let is_changed = agent.status != known.status && !found.is_empty();
+    let alarm = match is_ahead && !is_diverged && !state.is_from_earlier_incarnation(registration) {
         true => Some(lost_entries_alarm(known, applied_seq)),
-        false => is_news.then(|| format!("{}: {}", known.id, found.join(", "))),
+        false => is_changed.then(|| format!("{}: {}", known.id, found.join(", "))),
     };
-    let known_as = known.id.clone();
-    let lost = Lost::of(state, known, registration);
-    Ok(Reregistered { agent: Box::new(agent), known_as, naming, settled, alarm, lost })
+    let old_id = known.id.clone();
+    let process_diff = ProcessDiff::new(state, known, registration);
+    Ok(Reregistration {
+        agent: Box::new(agent),
+        old_id,
+        id_change: change,
+        settled,
+        alarm,
+        process_diff,
+    })
 }
 
 fn lost_entries_alarm(known: &Agent, applied_seq: Seq) -> String {
@@ -301,14 +314,15 @@ fn lost_entries_alarm(known: &Agent, applied_seq: Seq) -> String {
         "{} has executed {applied_seq} orders and the log has {}: the masters have lost \
          acknowledged entries, for example by starting on an old copy of a disk",
         known.id,
-        known.last_given()
+        known.last_issued()
     )
 }
 
 /// Returns whether the agent was reconciled but has not yet learned its new sequence number.
-fn is_to_be_told(known: &Agent, registration: &Registration) -> bool {
-    let stood = known.adopts.as_deref().filter(|held| held.applied_seq == registration.applied_seq);
-    stood.is_some() && known.confirmed().has_digest(registration.resources_digest)
+fn is_adoption_pending(known: &Agent, registration: &Registration) -> bool {
+    let previous =
+        known.adopted.as_deref().filter(|held| held.applied_seq == registration.applied_seq);
+    previous.is_some() && known.confirmed().has_digest(registration.resources_digest)
 }
 
 /// Returns the pending orders that the agent reports as failed.
@@ -324,7 +338,7 @@ fn exceptions(known: &Agent, registration: &Registration) -> BTreeMap<Seq, Strin
 /// Describes the first executed order whose operation id differs from the log or is unreported.
 /// Within an incarnation, a sequence number names the same operation on both sides, and the agent
 /// keeps each outcome until it is acknowledged.
-fn other_operation(known: &Agent, registration: &Registration) -> Option<String> {
+fn operation_mismatch(known: &Agent, registration: &Registration) -> Option<String> {
     let reported: BTreeMap<Seq, _> =
         registration.settled.iter().map(|s| (s.seq, &s.operation_id)).collect();
     let applied = |(seq, _): &(&Seq, _)| **seq <= registration.applied_seq;
@@ -347,7 +361,7 @@ fn rebase(agent: &mut Agent, registration: &Registration) -> Result<(), Registra
     }
     let incompatible = |reason: String| RegistrationRefusal::Incompatible { reason };
     let confirmed = apply_checkpointed(&base, &agent.confirmed().checkpointed())
-        .map_err(|misfit| incompatible(misfit.to_string()))?;
+        .map_err(|error| incompatible(error.to_string()))?;
     agent.base = base.into();
     match agent.refold(confirmed, &[]).first() {
         None => Ok(()),
@@ -357,15 +371,15 @@ fn rebase(agent: &mut Agent, registration: &Registration) -> Result<(), Registra
 
 /// Assigns a new id only if the agent discarded its id, restarted, and changed its hostname,
 /// attributes or resources. Otherwise a lost reply to a first registration would use up an id.
-fn naming(known: &Agent, registration: &Registration) -> Naming {
+fn id_change(known: &Agent, registration: &Registration) -> IdChange {
     let identity =
         |info: &AgentInfo| (info.hostname.clone(), info.attributes.clone(), info.resources.clone());
     if registration.agent_id.is_none()
         && registration.boot_counter > known.boot_counter
         && identity(&registration.info) != identity(&known.info)
     {
-        Naming::Supersedes
+        IdChange::Supersede
     } else {
-        Naming::Keeps
+        IdChange::Keep
     }
 }

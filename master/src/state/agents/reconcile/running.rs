@@ -13,7 +13,7 @@ use crate::state::{Moment, State};
 
 /// The difference between an agent's reported processes and the log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Lost {
+pub(crate) struct ProcessDiff {
     tasks: Vec<TaskName>,
     executors: Vec<ExecutorName>,
     /// Stopping processes that have ended.
@@ -22,7 +22,7 @@ pub(crate) struct Lost {
     has_unknown: bool,
 }
 
-impl Lost {
+impl ProcessDiff {
     pub(super) fn is_empty(&self) -> bool {
         self.tasks.is_empty()
             && self.executors.is_empty()
@@ -31,25 +31,25 @@ impl Lost {
     }
 
     /// Finds the processes that the agent does not report although it has executed their launch.
-    pub(super) fn of(state: &State, known: &Agent, registration: &Registration) -> Self {
-        let carried_out = known.confirmed_seq.max(registration.applied_seq);
+    pub(super) fn new(state: &State, known: &Agent, registration: &Registration) -> Self {
+        let executed = known.confirmed_seq.max(registration.applied_seq);
         let reported: BTreeSet<(&FrameworkId, &TaskId)> =
             registration.tasks.iter().map(|task| (&task.framework_id, &task.task_id)).collect();
         let running: BTreeSet<&ExecutorName> = registration.executors.iter().collect();
         let tasks = known.tasks.iter().filter(|(name, launch)| {
-            **launch <= carried_out && !reported.contains(&(&name.framework_id, &name.task_id))
+            **launch <= executed && !reported.contains(&(&name.framework_id, &name.task_id))
         });
         let executors = known
             .executors
             .iter()
-            .filter(|(name, executor)| executor.launch <= carried_out && !running.contains(name));
+            .filter(|(name, executor)| executor.launch <= executed && !running.contains(name));
         let live: BTreeSet<TaskName> = live_tasks(registration).collect();
         let stopped = known.stopping.iter().filter(|(process, entry)| {
             let is_running = match process {
                 Process::Task(name) => live.contains(name),
                 Process::Executor(name) => running.contains(name),
             };
-            entry.launch <= carried_out && !is_running
+            entry.launch <= executed && !is_running
         });
         Self {
             stopped: stopped.map(|(process, _)| process.clone()).collect(),
@@ -79,7 +79,7 @@ fn unknown_processes(agent: &Agent, registration: &Registration) -> Vec<Process>
 /// Returns instructions that stop an agent's unwanted processes, below `level::HARDENING`. From
 /// that level on they are recorded as stopping, and [`State::instructions`] stops them.
 #[must_use]
-pub fn surplus(state: &State, registration: &Registration) -> Vec<Instruction> {
+pub fn stop_unwanted(state: &State, registration: &Registration) -> Vec<Instruction> {
     if state.defers_release() {
         return Vec::new();
     }
@@ -90,13 +90,13 @@ pub fn surplus(state: &State, registration: &Registration) -> Vec<Instruction> {
     };
     let agent = state.agent_of(&registration.checkpoint_id);
     let mut removed = BTreeSet::new();
-    let mut asked = Vec::new();
+    let mut instructions = Vec::new();
     for task in &registration.tasks {
         let (framework_id, task_id) = (&task.framework_id, &task.task_id);
-        if state.removed_framework(framework_id) {
+        if state.is_framework_removed(framework_id) {
             removed.insert(framework_id);
         } else if !task.state.is_terminal() && !is_known(framework_id, task_id) {
-            asked.push(Instruction::Kill {
+            instructions.push(Instruction::Kill {
                 framework_id: framework_id.clone(),
                 task_id: task_id.clone(),
                 grace: None,
@@ -109,20 +109,25 @@ pub fn surplus(state: &State, registration: &Registration) -> Vec<Instruction> {
         let is_listed = agent.is_some_and(|agent| agent.executors.contains_key(name));
         // A command executor ends with its task.
         let is_command = task_ids.contains(&(&name.framework_id, name.executor_id.as_str()));
-        if state.removed_framework(&name.framework_id) {
+        if state.is_framework_removed(&name.framework_id) {
             removed.insert(&name.framework_id);
         } else if !is_listed && !is_command {
-            asked.push(Instruction::ShutDownExecutor(name.clone()));
+            instructions.push(Instruction::ShutDownExecutor(name.clone()));
         }
     }
-    asked.extend(removed.into_iter().cloned().map(Instruction::ShutDownFramework));
-    asked
+    instructions.extend(removed.into_iter().cloned().map(Instruction::ShutDownFramework));
+    instructions
 }
 
 impl State {
     /// Ends the processes that an agent no longer runs. A task that never started becomes
     /// TASK_DROPPED. Any other becomes TASK_GONE, because its outcome is unknown.
-    pub(crate) fn lose(&mut self, now: Moment, agent_id: &AgentId, lost: &Lost) -> Vec<Effect> {
+    pub(crate) fn end_lost_processes(
+        &mut self,
+        now: Moment,
+        agent_id: &AgentId,
+        lost: &ProcessDiff,
+    ) -> Vec<Effect> {
         let mut effects = Vec::new();
         for name in &lost.tasks {
             let task = self.task(&name.framework_id, &name.task_id);
@@ -146,7 +151,7 @@ impl State {
     /// Records the reported processes that the log does not know, for example those launched after
     /// the backup that the masters were restored from. The leader stops them when the session goes
     /// live.
-    pub(crate) fn note_unknown_processes(
+    pub(crate) fn record_unknown_processes(
         &mut self,
         agent_id: &AgentId,
         registration: &Registration,

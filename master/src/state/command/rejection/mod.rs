@@ -23,9 +23,9 @@ use super::limits::{PENDING_ORDERS_MAX, TRANSACTION_OPERATIONS_MAX};
 use crate::state::agents::reconcile::ReconcileRefusal;
 use crate::state::frameworks::tasks::TaskName;
 use crate::state::operations::idempotency::{IdempotencyKey, KeyQuota};
-use crate::state::reservations::safeguards::Guard;
+use crate::state::reservations::safeguards::SafeguardKind;
 
-pub(crate) use self::subject::{Concern, InUse};
+pub(crate) use self::subject::{AlarmAction, InUse};
 
 pub use self::refusals::{
     ActivationRefusal, FrameworkRefusal, MaintenanceRefusal, QuotaRefusal, RegistrationRefusal,
@@ -121,7 +121,7 @@ pub enum Rejection {
         /// The affected volumes.
         volumes: Vec<Resource>,
         /// The safeguard that blocks the request.
-        guard: Guard,
+        guard: SafeguardKind,
     },
     /// DESTROY of a shared volume that has other shares outstanding.
     #[error("volume {volume} on agent {agent_id} has {shares} more shares out")]
@@ -159,7 +159,8 @@ pub enum Rejection {
     },
     /// The agent's resource version does not match the caller's precondition.
     #[error("agent {agent_id} is at version {found}, wanted {wanted}")]
-    VersionMoved {
+    #[serde(rename = "VersionMoved")]
+    VersionMismatch {
         /// The agent named in the precondition.
         agent_id: AgentId,
         /// The version that the caller saw.
@@ -225,7 +226,8 @@ pub enum Rejection {
     },
     /// An agent confirmed orders that were never issued.
     #[error("agent {agent_id} reports order {upto}, last given {given}")]
-    NeverGiven {
+    #[serde(rename = "NeverGiven")]
+    NeverIssued {
         /// The reporting agent.
         agent_id: AgentId,
         /// The last order that the agent reported.
@@ -304,13 +306,13 @@ impl Rejection {
             | Self::VolumesGuarded { .. }
             | Self::Regressed { .. }
             | Self::Diverged { .. }
-            | Self::VersionMoved { .. }
+            | Self::VersionMismatch { .. }
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }
             | Self::ClusterFormed { .. }
-            | Self::NeverGiven { .. }
+            | Self::NeverIssued { .. }
             | Self::Registration(_)
             | Self::Fault { .. } => false,
         }
@@ -319,7 +321,7 @@ impl Rejection {
     /// Returns whether this rejection is stored under the idempotency key and repeated on a retry.
     /// Validation errors, overload and faults are not.
     #[must_use]
-    pub const fn is_kept_under_key(&self) -> bool {
+    pub const fn is_stored_under_key(&self) -> bool {
         match self {
             Self::UnknownAgent { .. }
             | Self::VolumeExists { .. }
@@ -330,11 +332,11 @@ impl Rejection {
             | Self::VolumesGuarded { .. }
             | Self::Regressed { .. }
             | Self::Diverged { .. }
-            | Self::VersionMoved { .. }
+            | Self::VersionMismatch { .. }
             | Self::DuplicateOperation { .. } => true,
-            Self::Member { rejection, .. } => rejection.is_kept_under_key(),
-            Self::Quota { refusal, .. } => refusal.is_of_state(),
-            Self::Maintenance { refusal } => refusal.is_of_state(),
+            Self::Member { rejection, .. } => rejection.is_stored_under_key(),
+            Self::Quota { refusal, .. } => refusal.depends_on_state(),
+            Self::Maintenance { refusal } => refusal.depends_on_state(),
             Self::Framework { .. }
             | Self::Activation { .. }
             | Self::Reconcile { .. }
@@ -345,7 +347,7 @@ impl Rejection {
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }
             | Self::ClusterFormed { .. }
-            | Self::NeverGiven { .. }
+            | Self::NeverIssued { .. }
             | Self::Registration(_)
             | Self::Fault { .. } => false,
         }

@@ -76,7 +76,7 @@ impl QuotaRefusal {
     }
     /// Returns whether the rejection depends on the state and not only on the request.
     #[must_use]
-    pub const fn is_of_state(&self) -> bool {
+    pub const fn depends_on_state(&self) -> bool {
         match self {
             Self::Exists | Self::Absent | Self::Consumed { .. } | Self::Overcommitted { .. } => {
                 true
@@ -132,7 +132,7 @@ pub enum MaintenanceRefusal {
 impl MaintenanceRefusal {
     /// Returns whether the rejection depends on the state and not only on the request.
     #[must_use]
-    pub const fn is_of_state(&self) -> bool {
+    pub const fn depends_on_state(&self) -> bool {
         match self {
             Self::Dropped { .. } | Self::NotDraining { .. } | Self::NotDown { .. } => true,
             Self::Invalid { .. } => false,
@@ -184,7 +184,8 @@ pub enum RegistrationRefusal {
     },
     /// A new agent's digest does not match its declared resources.
     #[error("the agent's digest is not that of the resources it declares")]
-    OtherDigest,
+    #[serde(rename = "OtherDigest")]
+    DigestMismatch,
     /// The agent's reservations and volumes do not fit its newly declared resources.
     #[error("{reason}")]
     Incompatible {
@@ -210,16 +211,16 @@ impl RegistrationRefusal {
             | Self::MachineDown { .. } => Retry::Later,
             Self::OtherCluster { .. }
             | Self::NotDeclarable { .. }
-            | Self::OtherDigest
+            | Self::DigestMismatch
             | Self::Incompatible { .. }
             | Self::Gone { .. } => Retry::Never,
         }
     }
     /// Returns whether the rejection implies data loss and must raise an alarm.
     #[must_use]
-    pub const fn is_alarming(&self) -> bool {
+    pub const fn raises_alarm(&self) -> bool {
         match self {
-            Self::AheadOfLog { .. } | Self::NewerIncarnation { .. } | Self::OtherDigest => true,
+            Self::AheadOfLog { .. } | Self::NewerIncarnation { .. } | Self::DigestMismatch => true,
             Self::NoCluster
             | Self::OtherCluster { .. }
             | Self::NotDeclarable { .. }
@@ -238,7 +239,7 @@ impl RegistrationRefusal {
             | Self::NewerIncarnation { .. }
             | Self::AheadOfLog { .. }
             | Self::NotDeclarable { .. }
-            | Self::OtherDigest
+            | Self::DigestMismatch
             | Self::MachineDown { .. }
             | Self::Incompatible { .. } => false,
         }

@@ -18,13 +18,13 @@ pub(crate) struct InUse<'a> {
 
 /// Whether a rejection comes with an alarm.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Concern {
+pub(crate) enum AlarmAction {
     /// No alarm.
     None,
     /// The code that rejected the command may already have raised an alarm.
-    Raised,
+    AlreadyRaised,
     /// An invariant would have broken, so an alarm with this text must be raised.
-    Broken(String),
+    Raise(String),
 }
 
 impl Rejection {
@@ -49,14 +49,14 @@ impl Rejection {
             | Self::Overloaded { .. }
             | Self::Regressed { .. }
             | Self::Diverged { .. }
-            | Self::VersionMoved { .. }
+            | Self::VersionMismatch { .. }
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }
             | Self::ClusterFormed { .. }
-            | Self::NeverGiven { .. }
+            | Self::NeverIssued { .. }
             | Self::Registration(_)
             | Self::Fault { .. } => self,
         }
@@ -77,10 +77,10 @@ impl Rejection {
             | Self::Overloaded { agent_id, .. }
             | Self::Regressed { agent_id, .. }
             | Self::Diverged { agent_id }
-            | Self::VersionMoved { agent_id, .. }
+            | Self::VersionMismatch { agent_id, .. }
             | Self::Activation { agent_id, .. }
             | Self::Reconcile { agent_id, .. }
-            | Self::NeverGiven { agent_id, .. } => Some(agent_id),
+            | Self::NeverIssued { agent_id, .. } => Some(agent_id),
             Self::Framework { .. }
             | Self::Quota { .. }
             | Self::Maintenance { .. }
@@ -121,7 +121,7 @@ impl Rejection {
             | Self::Overloaded { .. }
             | Self::Regressed { .. }
             | Self::Diverged { .. }
-            | Self::VersionMoved { .. }
+            | Self::VersionMismatch { .. }
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
             | Self::KeyTableFull { .. }
@@ -129,7 +129,7 @@ impl Rejection {
             | Self::TransactionSize { .. }
             | Self::Member { .. }
             | Self::ClusterFormed { .. }
-            | Self::NeverGiven { .. }
+            | Self::NeverIssued { .. }
             | Self::Registration(_)
             | Self::Fault { .. } => Vec::new(),
         }
@@ -154,7 +154,7 @@ impl Rejection {
             | Self::Overloaded { .. }
             | Self::Regressed { .. }
             | Self::Diverged { .. }
-            | Self::VersionMoved { .. }
+            | Self::VersionMismatch { .. }
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
             | Self::KeyTableFull { .. }
@@ -162,7 +162,7 @@ impl Rejection {
             | Self::TransactionSize { .. }
             | Self::Member { .. }
             | Self::ClusterFormed { .. }
-            | Self::NeverGiven { .. }
+            | Self::NeverIssued { .. }
             | Self::Registration(_)
             | Self::Fault { .. } => &[],
         }
@@ -190,7 +190,7 @@ impl Rejection {
             | Self::Overloaded { .. }
             | Self::Regressed { .. }
             | Self::Diverged { .. }
-            | Self::VersionMoved { .. }
+            | Self::VersionMismatch { .. }
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
             | Self::KeyTableFull { .. }
@@ -198,17 +198,17 @@ impl Rejection {
             | Self::TransactionSize { .. }
             | Self::Member { .. }
             | Self::ClusterFormed { .. }
-            | Self::NeverGiven { .. }
+            | Self::NeverIssued { .. }
             | Self::Registration(_)
             | Self::Fault { .. } => None,
         }
     }
 
     /// Returns whether the rejection comes with an alarm.
-    pub(crate) fn concern(&self) -> Concern {
+    pub(crate) fn alarm_action(&self) -> AlarmAction {
         match self.root() {
-            Self::Fault { what, .. } => Concern::Broken(what.clone()),
-            Self::NeverGiven { .. } | Self::Registration(_) => Concern::Raised,
+            Self::Fault { what, .. } => AlarmAction::Raise(what.clone()),
+            Self::NeverIssued { .. } | Self::Registration(_) => AlarmAction::AlreadyRaised,
             Self::VolumeExists { .. }
             | Self::VolumesNotFound { .. }
             | Self::Insufficient { .. }
@@ -225,14 +225,14 @@ impl Rejection {
             | Self::Overloaded { .. }
             | Self::Regressed { .. }
             | Self::Diverged { .. }
-            | Self::VersionMoved { .. }
+            | Self::VersionMismatch { .. }
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }
             | Self::Member { .. }
-            | Self::ClusterFormed { .. } => Concern::None,
+            | Self::ClusterFormed { .. } => AlarmAction::None,
         }
     }
 }

@@ -11,14 +11,14 @@ use resources::task::{ExecutorInfo, ExecutorName, Launch, StatusReason, TaskInfo
 use resources::types::id::{ExecutorId, TaskId};
 use resources::types::truncate;
 
-use super::Judge;
+use super::AcceptApplier;
 use crate::state::agents::Agent;
 use crate::state::command::accept::{LaunchedTask, TaskRefusal};
 use crate::state::command::rejection::{Rejection, list};
 use crate::state::command::{Change, Effect, Notice, level, limits};
-use crate::state::frameworks::tasks::{Executor, TaskRow, launched, said_by_master};
+use crate::state::frameworks::tasks::{Executor, TaskRow, launched, master_status};
 
-impl Judge<'_> {
+impl AcceptApplier<'_> {
     /// Launches one task or sends its framework an error status. Only a fault aborts the ACCEPT.
     pub(super) fn launch(&mut self, launched: &LaunchedTask) -> Result<(), Rejection> {
         let LaunchedTask { task, executor, refused } = launched;
@@ -28,10 +28,10 @@ impl Judge<'_> {
             return Ok(());
         }
         if self.is_repeat(task) {
-            self.tell_current(task);
+            self.send_current_status(task);
             return Ok(());
         }
-        let launch = self.prepared(executor.clone(), tasks.to_vec(), false);
+        let launch = self.build_launch(executor.clone(), tasks.to_vec(), false);
         self.run(launch, StatusReason::TaskInvalid)
     }
 
@@ -50,10 +50,10 @@ impl Judge<'_> {
             return Ok(());
         }
         if tasks.iter().all(|task| self.is_repeat(task)) {
-            tasks.iter().for_each(|task| self.tell_current(task));
+            tasks.iter().for_each(|task| self.send_current_status(task));
             return Ok(());
         }
-        let launch = self.prepared(Some(executor.clone()), tasks.to_vec(), true);
+        let launch = self.build_launch(Some(executor.clone()), tasks.to_vec(), true);
         self.run(launch, StatusReason::TaskGroupInvalid)
     }
 
@@ -62,26 +62,26 @@ impl Judge<'_> {
         self.framework.tasks.get(&info.task_id).is_some_and(|task| {
             let set = |list: &[Resource]| list.iter().collect::<Resources>();
             task.agent_id == self.agent.id
-                && task.whole_info() == info.wire
+                && task.full_info() == info.wire
                 && set(&task.resources) == set(&info.resources)
         })
     }
 
-    fn tell_current(&mut self, info: &TaskInfo) {
+    fn send_current_status(&mut self, info: &TaskInfo) {
         if let Some(task) = self.framework.tasks.get(&info.task_id) {
             let notice = Notice::Task(task.current_status(self.now.wall));
-            self.effects.push(Effect::Tell(self.framework.id.clone(), Box::new(notice)));
+            self.effects.push(Effect::Notify(self.framework.id.clone(), Box::new(notice)));
         }
     }
 
-    fn prepared(
+    fn build_launch(
         &self,
         executor: Option<ExecutorInfo>,
         tasks: Vec<TaskInfo>,
         is_group: bool,
     ) -> Launch {
         let is_executor_new = executor.as_ref().is_some_and(|executor| {
-            !self.agent.executors.contains_key(&self.name_of(&executor.executor_id))
+            !self.agent.executors.contains_key(&self.executor_name(&executor.executor_id))
         });
         Launch {
             framework_id: self.framework.id.clone(),
@@ -94,7 +94,7 @@ impl Judge<'_> {
         }
     }
 
-    fn name_of(&self, executor_id: &ExecutorId) -> ExecutorName {
+    fn executor_name(&self, executor_id: &ExecutorId) -> ExecutorName {
         let framework_id = self.framework.id.clone();
         ExecutorName { framework_id, executor_id: executor_id.clone() }
     }
@@ -110,7 +110,7 @@ impl Judge<'_> {
             let state = self.framework.lost_as(TaskState::Dropped);
             for task in &launch.tasks {
                 let why = (StatusReason::InvalidOffers, message.clone());
-                self.tell_task(&task.task_id, executor, state, why);
+                self.send_task_status(&task.task_id, executor, state, why);
             }
             return Ok(());
         }
@@ -118,15 +118,15 @@ impl Judge<'_> {
         let needed = launch.needed();
         self.remaining.subtract_all(&needed.filter(|resource| !resource.shared));
         self.shared.add_all(&needed.filter(|resource| resource.shared));
-        let name = self.next_name();
-        let record = self.order(&name, None, operation)?;
-        self.start(launch, record.seq);
+        let name = self.next_order_id();
+        let record = self.issue_order(&name, None, operation)?;
+        self.record_launch(launch, record.seq);
         Ok(())
     }
 
     /// Returns the reason that the agent cannot take a valid launch now, if any.
     fn obstacle(&self, launch: &Launch) -> Option<String> {
-        if let Err(overloaded) = self.agent.has_room() {
+        if let Err(overloaded) = self.agent.check_pending_limit() {
             return Some(overloaded.to_string());
         }
         if self.agent.stopping.is_empty() {
@@ -150,8 +150,8 @@ impl Judge<'_> {
         if self.remaining.contains(&needed) {
             return Ok(());
         }
-        let (wanted, there) = (self.quoted(&needed), self.quoted(&self.remaining));
-        Err(format!("task wants more resources ({wanted}) than available ({there})"))
+        let (wanted, available) = (self.quoted(&needed), self.quoted(&self.remaining));
+        Err(format!("task wants more resources ({wanted}) than available ({available})"))
     }
 
     /// Formats a set for a status message. Every rejected task gets a copy, so it must stay short.
@@ -172,13 +172,13 @@ impl Judge<'_> {
         let set = |list: &[Resource]| list.iter().collect::<Resources>();
         let Some(executor) = &launch.executor else {
             let own = launch.executor_id();
-            return match self.agent.executors.get(&self.name_of(&own)) {
+            return match self.agent.executors.get(&self.executor_name(&own)) {
                 None => Ok(()),
                 Some(_) => Err(format!("an executor with the task's ID '{own}' runs there")),
             };
         };
         let id = &executor.executor_id;
-        if let Some(known) = self.agent.executors.get(&self.name_of(id)) {
+        if let Some(known) = self.agent.executors.get(&self.executor_name(id)) {
             let known = &known.info;
             let is_equal =
                 known.wire == executor.wire && set(&known.resources) == set(&executor.resources);
@@ -199,7 +199,7 @@ impl Judge<'_> {
     }
 
     /// Records the tasks and their executor.
-    fn start(&mut self, launch: Launch, seq: resources::types::id::Seq) {
+    fn record_launch(&mut self, launch: Launch, seq: resources::types::id::Seq) {
         let Launch { role, executor, is_executor_new, tasks, .. } = launch;
         let agent: &mut Agent = Arc::make_mut(&mut self.agent);
         let framework = Arc::make_mut(&mut self.framework);
@@ -207,7 +207,7 @@ impl Judge<'_> {
         if let Some(info) = executor.filter(|_| is_executor_new) {
             let (framework_id, role) = (framework.id.clone(), role.clone());
             agent.add_executor(Arc::new(Executor { framework_id, info, role, launch: seq }));
-            framework.arrive(&agent.id);
+            framework.add_agent_ref(&agent.id);
         }
         for info in tasks {
             let task = framework.add_task(TaskRow {
@@ -238,21 +238,21 @@ impl Judge<'_> {
     ) {
         for task in tasks {
             let why = (refusal.reason, refusal.message.clone());
-            self.tell_task(&task.task_id, executor, TaskState::Error, why);
+            self.send_task_status(&task.task_id, executor, TaskState::Error, why);
         }
     }
 
-    fn tell_task(
+    fn send_task_status(
         &mut self,
         task_id: &TaskId,
         executor: Option<&ExecutorInfo>,
         state: TaskState,
         why: (StatusReason, String),
     ) {
-        let mut status = said_by_master((task_id.clone(), state), why, self.now.wall);
+        let mut status = master_status((task_id.clone(), state), why, self.now.wall);
         status.agent_id = Some(self.agent.id.clone());
         status.executor_id = executor.map(|executor| executor.executor_id.clone());
         let notice = Box::new(Notice::Task(status));
-        self.effects.push(Effect::Tell(self.framework.id.clone(), notice));
+        self.effects.push(Effect::Notify(self.framework.id.clone(), notice));
     }
 }

@@ -18,7 +18,7 @@ use resources::resource::Resource;
 use resources::set::Resources;
 use resources::task::{StatusReason, TaskState};
 use resources::types::id::OperationId;
-use resources::types::raw_message::Opaque;
+use resources::types::raw_message::RawMessage;
 
 use super::Framework;
 use crate::state::agents::Agent;
@@ -26,13 +26,13 @@ use crate::state::agents::activation::Activation;
 use crate::state::command::accept::{Accept, Step};
 use crate::state::command::rejection::Rejection;
 use crate::state::command::{Effect, FeedbackState, Response, level};
-use crate::state::operations::{OperationRecord, Stamp};
+use crate::state::operations::{OperationRecord, OrderContext};
 use crate::state::{Moment, State};
 
 pub use self::reject::VoidAccept;
 
 /// The working state of one ACCEPT.
-struct Judge<'a> {
+struct AcceptApplier<'a> {
     state: &'a State,
     now: Moment,
     /// The prefix of the order ids.
@@ -41,7 +41,7 @@ struct Judge<'a> {
     agent: Arc<Agent>,
     framework: Arc<Framework>,
     /// The encoded framework info for agents, shared by all launches of the call.
-    framework_info: Opaque,
+    framework_info: RawMessage,
     /// The offered resources, as changed by the steps so far.
     remaining: Resources,
     /// Resized volumes and the disk freed by shrinking, which later steps may not use.
@@ -53,12 +53,12 @@ struct Judge<'a> {
     /// The records that have a framework-assigned id, by cluster operation id.
     named: BTreeMap<OperationId, Arc<OperationRecord>>,
     /// Number of orders that this ACCEPT has issued.
-    given: u64,
+    order_count: u64,
     effects: Vec<Effect>,
 }
 
 impl State {
-    pub(crate) fn judge(
+    pub(crate) fn apply_accept(
         &mut self,
         now: Moment,
         name: &OperationId,
@@ -66,9 +66,9 @@ impl State {
     ) -> Result<(Response, Vec<Effect>), Rejection> {
         let framework = Arc::clone(self.known_framework(&accept.framework_id)?);
         let void = |void: VoidAccept| {
-            let effects = self.refuse_accept(now.wall, accept, void);
-            let (unused, made) = (accept.offered.clone(), Vec::new());
-            Ok((Response::Judged { unused, made }, effects))
+            let effects = self.void_accept_effects(now.wall, accept, void);
+            let (unused, produced) = (accept.offered.clone(), Vec::new());
+            Ok((Response::AcceptApplied { unused, produced }, effects))
         };
         let Some(agent) = self.agents.get(&accept.agent_id).cloned() else {
             return void(VoidAccept::AGENT_REMOVED);
@@ -85,12 +85,12 @@ impl State {
         }
         let offered = offered(&accept.offered);
         if agent.accepts_operations().is_err() {
-            return void(VoidAccept::AGENT_ASTRAY);
+            return void(VoidAccept::AGENT_OUT_OF_SYNC);
         }
         // Since the offers were made, resources may have been trashed, claimed by a purge, or
         // guarded for another principal.
         let mut free = agent.free(&accept.offered);
-        free.subtract_all(&agent.leaving_unused());
+        free.subtract_all(&agent.withheld_unused());
         let principal = framework.info.principal.as_ref();
         let is_own = offered.iter().all(|one| self.guarded_roles.may_use(one, principal));
         // The leader may not have noticed yet that a lease has run out.
@@ -101,26 +101,26 @@ impl State {
         if !free.contains(&offered) || !is_own || is_expired {
             return void(VoidAccept::OFFERS_GONE);
         }
-        let mut judge = Judge {
+        let mut applier = AcceptApplier {
             state: self,
             now,
             name,
             accept,
             agent,
-            framework_info: framework.info.named(&framework.id),
+            framework_info: framework.info.encode_with_id(&framework.id),
             framework,
             remaining: offered.clone(),
             set_aside: Resources::new(),
             shared: Resources::new(),
             records: Vec::new(),
             named: BTreeMap::new(),
-            given: 0,
+            order_count: 0,
             effects: Vec::new(),
         };
         for step in &accept.steps {
-            judge.step(step)?;
+            applier.step(step)?;
         }
-        Ok(self.install(accept, &offered, judge.finish()))
+        Ok(self.install(accept, &offered, applier.finish()))
     }
 
     /// Stores the result of the steps and builds the response.
@@ -128,10 +128,10 @@ impl State {
         &mut self,
         accept: &Accept,
         offered: &Resources,
-        judged: Judged,
+        outcome: AcceptOutcome,
     ) -> (Response, Vec<Effect>) {
-        let Judged { agent, framework, remaining, set_aside, shared, records, mut effects } =
-            judged;
+        let AcceptOutcome { agent, framework, remaining, set_aside, shared, records, mut effects } =
+            outcome;
         for record in records {
             self.operations.insert(record.operation_id.clone(), record);
         }
@@ -139,20 +139,20 @@ impl State {
         self.frameworks.insert_mut(framework.id.clone(), framework);
         effects.push(Effect::CapacityChanged(accept.agent_id.clone()));
         // Produced resources return to the allocator without a filter, unused ones with one.
-        let mut made = remaining.clone();
-        made.subtract_all(offered);
+        let mut produced = remaining.clone();
+        produced.subtract_all(offered);
         let mut unused = remaining;
-        unused.subtract_all(&made);
+        unused.subtract_all(&produced);
         unused.subtract_all(&shared);
-        made.subtract_all(&shared);
-        made.add_all(&set_aside);
+        produced.subtract_all(&shared);
+        produced.add_all(&set_aside);
         let list = |set: &Resources| set.iter().cloned().collect();
-        (Response::Judged { unused: list(&unused), made: list(&made) }, effects)
+        (Response::AcceptApplied { unused: list(&unused), produced: list(&produced) }, effects)
     }
 }
 
 /// The result of running all steps.
-struct Judged {
+struct AcceptOutcome {
     agent: Arc<Agent>,
     framework: Arc<Framework>,
     remaining: Resources,
@@ -162,10 +162,12 @@ struct Judged {
     effects: Vec<Effect>,
 }
 
-impl Judge<'_> {
+impl AcceptApplier<'_> {
     fn step(&mut self, step: &Step) -> Result<(), Rejection> {
         match step {
-            Step::Operate { own_id, operation } => self.operate(own_id.as_ref(), operation),
+            Step::Operate { framework_operation_id, operation } => {
+                self.operate(framework_operation_id.as_ref(), operation)
+            }
             Step::Launch { tasks } => tasks.iter().try_for_each(|task| self.launch(task)),
             Step::LaunchGroup { executor, tasks, refused } => {
                 self.launch_group(executor, tasks, refused.as_ref())
@@ -173,15 +175,15 @@ impl Judge<'_> {
         }
     }
 
-    fn finish(self) -> Judged {
+    fn finish(self) -> AcceptOutcome {
         let Self { agent, framework, remaining, set_aside, shared, records, effects, .. } = self;
-        Judged { agent, framework, remaining, set_aside, shared, records, effects }
+        AcceptOutcome { agent, framework, remaining, set_aside, shared, records, effects }
     }
 
     /// Returns the id of the next order.
-    fn next_name(&mut self) -> OperationId {
-        self.given += 1;
-        OperationId::parse(format!("{}.{}", self.name, self.given))
+    fn next_order_id(&mut self) -> OperationId {
+        self.order_count += 1;
+        OperationId::parse(format!("{}.{}", self.name, self.order_count))
             .expect("names of commands are short, and a number is added")
     }
 }
@@ -234,7 +236,7 @@ impl VoidAccept {
         message: "the agent of the offers is being drained",
     };
     /// The agent's disk disagrees with the log.
-    const AGENT_ASTRAY: Self = Self {
+    const AGENT_OUT_OF_SYNC: Self = Self {
         reason: StatusReason::InvalidOffers,
         state: TaskState::Dropped,
         feedback: FeedbackState::Dropped,

@@ -8,68 +8,76 @@ use resources::resource::Resource;
 use resources::set::Resources;
 use resources::types::id::OperationId;
 
-use super::{Judge, Stamp};
+use super::{AcceptApplier, OrderContext};
 use crate::state::agents::Agent;
 use crate::state::command::rejection::Rejection;
 use crate::state::command::{Effect, FeedbackState, Notice, OperationStatus, limits};
 use crate::state::operations::{OperationRecord, describe};
 
-impl Judge<'_> {
+impl AcceptApplier<'_> {
     /// Issues one operation or reports its error. Only a fault aborts the ACCEPT.
     pub(super) fn operate(
         &mut self,
-        own_id: Option<&OperationId>,
-        asked: &Result<Operation, String>,
+        framework_operation_id: Option<&OperationId>,
+        requested: &Result<Operation, String>,
     ) -> Result<(), Rejection> {
-        let asked = match asked {
+        let requested = match requested {
             Ok(operation) => operation.clone().unallocated(),
             Err(reason) => {
-                self.refuse(own_id, reason.clone());
+                self.refuse(framework_operation_id, reason.clone());
                 return Ok(());
             }
         };
-        if let Some(known) = own_id.and_then(|own_id| self.known_operation(own_id)) {
-            if is_same(&known.operation, &asked) {
-                self.tell_operation(known.status());
+        if let Some(known) = framework_operation_id
+            .and_then(|framework_operation_id| self.known_operation(framework_operation_id))
+        {
+            if is_same(&known.operation, &requested) {
+                self.send_operation_status(known.status());
             } else {
                 let text = format!("another operation has the id '{}'", known_name(&known));
-                self.refuse(own_id, text);
+                self.refuse(framework_operation_id, text);
             }
             return Ok(());
         }
-        match self.try_operation(own_id, &asked) {
-            Ok(operation) => self.give(own_id, operation),
+        match self.try_operation(framework_operation_id, &requested) {
+            Ok(operation) => self.issue_operation(framework_operation_id, operation),
             Err(reason) => {
-                self.refuse(own_id, reason);
+                self.refuse(framework_operation_id, reason);
                 Ok(())
             }
         }
     }
 
-    fn known_operation(&self, own_id: &OperationId) -> Option<Arc<OperationRecord>> {
-        let id = self.framework.operations.get(own_id)?;
+    fn known_operation(
+        &self,
+        framework_operation_id: &OperationId,
+    ) -> Option<Arc<OperationRecord>> {
+        let id = self.framework.operations.get(framework_operation_id)?;
         self.named.get(id).or_else(|| self.state.operations.get(id)).cloned()
     }
 
     /// Checks an operation and applies it to the remaining offers.
     fn try_operation(
         &mut self,
-        own_id: Option<&OperationId>,
-        asked: &Operation,
+        framework_operation_id: Option<&OperationId>,
+        requested: &Operation,
     ) -> Result<Operation, String> {
-        if own_id.is_some() && self.framework.operations.size() >= limits::NAMED_OPERATIONS_MAX {
-            let most = limits::NAMED_OPERATIONS_MAX;
-            return Err(format!("{most} operations with an id are not acknowledged yet"));
+        if framework_operation_id.is_some()
+            && self.framework.operations.size() >= limits::NAMED_OPERATIONS_MAX
+        {
+            let limit = limits::NAMED_OPERATIONS_MAX;
+            return Err(format!("{limit} operations with an id are not acknowledged yet"));
         }
-        let possible = self.agent.has_room().and_then(|()| self.agent.as_stored(asked));
+        let possible =
+            self.agent.check_pending_limit().and_then(|()| self.agent.as_stored(requested));
         let operation = possible.map_err(|rejection| rejection.to_string())?;
         self.check_owner(&operation)?;
-        self.remaining.apply(&operation).map_err(|short| short.to_string())?;
+        self.remaining.apply(&operation).map_err(|error| error.to_string())?;
         let resized: Vec<Resource> = match &operation {
             Operation::Grow { .. } | Operation::Shrink { .. } => {
-                let made = operation.converted();
+                let produced = operation.converted();
                 // Keep the mount and creator of the stored volume.
-                made.into_iter().map(|made| self.as_held(made)).collect()
+                produced.into_iter().map(|produced| self.with_stored_disk(produced)).collect()
             }
             Operation::Reserve { .. }
             | Operation::Unreserve { .. }
@@ -77,9 +85,9 @@ impl Judge<'_> {
             | Operation::Destroy { .. }
             | Operation::Launch(_) => Vec::new(),
         };
-        for made in &resized {
-            self.remaining.subtract(made);
-            self.set_aside.add(made);
+        for produced in &resized {
+            self.remaining.subtract(produced);
+            self.set_aside.add(produced);
         }
         Ok(operation)
     }
@@ -88,28 +96,29 @@ impl Judge<'_> {
     /// volume, or a reservation that one of the framework's own refined.
     fn check_owner(&self, operation: &Operation) -> Result<(), String> {
         let principal = self.framework.info.principal.as_ref();
-        let is_anothers = |taken: &Resource| self.state.guarded_roles.is_anothers(taken, principal);
-        match operation.consumed().into_iter().find(is_anothers) {
+        let is_foreign =
+            |taken: &Resource| self.state.guarded_roles.is_owned_by_other(taken, principal);
+        match operation.consumed().into_iter().find(is_foreign) {
             Some(taken) => Err(format!("{taken} is another principal's in a guarded role")),
             None => Ok(()),
         }
     }
 
-    fn as_held(&self, made: Resource) -> Resource {
-        let disk = self.remaining.counterpart(&made).map(|held| held.disk.clone());
-        Resource { disk: disk.unwrap_or_else(|| made.disk.clone()), ..made }
+    fn with_stored_disk(&self, produced: Resource) -> Resource {
+        let disk = self.remaining.counterpart(&produced).map(|held| held.disk.clone());
+        Resource { disk: disk.unwrap_or_else(|| produced.disk.clone()), ..produced }
     }
 
-    fn give(
+    fn issue_operation(
         &mut self,
-        own_id: Option<&OperationId>,
+        framework_operation_id: Option<&OperationId>,
         operation: Operation,
     ) -> Result<(), Rejection> {
-        let name = self.next_name();
-        let record = self.order(&name, own_id, operation)?;
-        if let Some(own_id) = own_id {
+        let name = self.next_order_id();
+        let record = self.issue_order(&name, framework_operation_id, operation)?;
+        if let Some(framework_operation_id) = framework_operation_id {
             let framework = Arc::make_mut(&mut self.framework);
-            framework.operations.insert_mut(own_id.clone(), name.clone());
+            framework.operations.insert_mut(framework_operation_id.clone(), name.clone());
             self.named.insert(name, Arc::clone(&record));
         }
         self.records.push(record);
@@ -118,25 +127,25 @@ impl Judge<'_> {
 
     /// Issues the agent's next order. The offers contained its inputs, so the agent's total must
     /// too; a failure here is a fault.
-    pub(super) fn order(
+    pub(super) fn issue_order(
         &mut self,
         name: &OperationId,
-        own_id: Option<&OperationId>,
+        framework_operation_id: Option<&OperationId>,
         operation: Operation,
     ) -> Result<Arc<OperationRecord>, Rejection> {
         let framework = Arc::clone(&self.framework);
-        let stamp = Stamp {
+        let context = OrderContext {
             now: self.now,
             level: self.state.level,
             principal: framework.info.principal.as_ref(),
             transaction_id: None,
-            framework: Some((&framework.id, own_id)),
+            framework: Some((&framework.id, framework_operation_id)),
         };
         let agent: &mut Agent = Arc::make_mut(&mut self.agent);
-        let record = agent.give(&stamp, name, operation).map_err(|failed| {
-            let (short, operation) = *failed;
-            let what = format!("{} on {}: {short}", describe(&operation), agent.id);
-            Rejection::Fault { index: stamp.now.index, what }
+        let record = agent.issue(&context, name, operation).map_err(|failed| {
+            let (error, operation) = *failed;
+            let what = format!("{} on {}: {error}", describe(&operation), agent.id);
+            Rejection::Fault { index: context.now.index, what }
         })?;
         let order = Effect::Order(Arc::clone(&record));
         self.effects.push(order);
@@ -144,10 +153,10 @@ impl Judge<'_> {
     }
 
     /// Sends OPERATION_ERROR, but only if the framework gave the operation an id.
-    fn refuse(&mut self, own_id: Option<&OperationId>, message: String) {
-        let Some(own_id) = own_id else { return };
-        self.tell_operation(Some(OperationStatus {
-            own_id: own_id.clone(),
+    fn refuse(&mut self, framework_operation_id: Option<&OperationId>, message: String) {
+        let Some(framework_operation_id) = framework_operation_id else { return };
+        self.send_operation_status(Some(OperationStatus {
+            framework_operation_id: framework_operation_id.clone(),
             state: FeedbackState::Error,
             message: Some(message),
             converted: Vec::new(),
@@ -156,15 +165,18 @@ impl Judge<'_> {
         }));
     }
 
-    fn tell_operation(&mut self, status: Option<OperationStatus>) {
+    fn send_operation_status(&mut self, status: Option<OperationStatus>) {
         let notices = status.into_iter().map(Notice::Operation);
         let id = &self.accept.framework_id;
-        self.effects.extend(notices.map(|notice| Effect::Tell(id.clone(), Box::new(notice))));
+        self.effects.extend(notices.map(|notice| Effect::Notify(id.clone(), Box::new(notice))));
     }
 }
 
 fn known_name(known: &OperationRecord) -> &str {
-    known.own_id.as_ref().map_or("", |own_id| own_id.as_str())
+    known
+        .framework_operation_id
+        .as_ref()
+        .map_or("", |framework_operation_id| framework_operation_id.as_str())
 }
 
 /// Returns whether two operations are equivalent. A record has its volumes in stored form, so their

@@ -10,7 +10,7 @@ use crate::state::State;
 use crate::state::command::accept::{Accept, Step};
 use crate::state::command::{Effect, FeedbackState, Notice, OperationStatus};
 use crate::state::frameworks::Framework;
-use crate::state::frameworks::tasks::said_by_master;
+use crate::state::frameworks::tasks::master_status;
 
 /// The reason that a whole ACCEPT is void, and the statuses to send for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,20 +24,20 @@ pub struct VoidAccept {
 }
 
 impl State {
-    pub(super) fn refuse_accept(
+    pub(super) fn void_accept_effects(
         &self,
         wall: Timestamp,
         accept: &Accept,
         void: VoidAccept,
     ) -> Vec<Effect> {
         let (id, agent_id) = (&accept.framework_id, Some(&accept.agent_id));
-        let notices = self.refused_accept(wall, (id, agent_id), &accept.steps, void);
-        notices.into_iter().map(|notice| Effect::Tell(id.clone(), Box::new(notice))).collect()
+        let notices = self.void_accept_notices(wall, (id, agent_id), &accept.steps, void);
+        notices.into_iter().map(|notice| Effect::Notify(id.clone(), Box::new(notice))).collect()
     }
 
     /// Returns the status updates for every step of a void ACCEPT.
     #[must_use]
-    pub fn refused_accept(
+    pub fn void_accept_notices(
         &self,
         wall: Timestamp,
         (framework_id, agent_id): (&FrameworkId, Option<&AgentId>),
@@ -45,19 +45,22 @@ impl State {
         void: VoidAccept,
     ) -> Vec<Notice> {
         let Some(framework) = self.framework(framework_id) else { return Vec::new() };
-        let refused = Refused { state: self, framework, agent_id, wall, void };
+        let builder = NoticeBuilder { state: self, framework, agent_id, wall, void };
         let mut notices = Vec::new();
         for step in steps {
             match step {
-                Step::Operate { own_id: None, operation: _ } => {}
-                Step::Operate { own_id: Some(own_id), operation: _ } => {
-                    notices.push(refused.operation(own_id));
+                Step::Operate { framework_operation_id: None, operation: _ } => {}
+                Step::Operate {
+                    framework_operation_id: Some(framework_operation_id),
+                    operation: _,
+                } => {
+                    notices.push(builder.operation(framework_operation_id));
                 }
                 Step::Launch { tasks } => {
-                    notices.extend(tasks.iter().map(|launched| refused.task(&launched.task)));
+                    notices.extend(tasks.iter().map(|launched| builder.task(&launched.task)));
                 }
                 Step::LaunchGroup { executor: _, tasks, refused: _ } => {
-                    notices.extend(tasks.iter().map(|task| refused.task(task)));
+                    notices.extend(tasks.iter().map(|task| builder.task(task)));
                 }
             }
         }
@@ -65,7 +68,7 @@ impl State {
     }
 }
 
-struct Refused<'a> {
+struct NoticeBuilder<'a> {
     state: &'a State,
     framework: &'a Framework,
     agent_id: Option<&'a AgentId>,
@@ -73,11 +76,11 @@ struct Refused<'a> {
     void: VoidAccept,
 }
 
-impl Refused<'_> {
-    fn operation(&self, own_id: &OperationId) -> Notice {
-        let known = self.state.operation_of(&self.framework.id, own_id);
+impl NoticeBuilder<'_> {
+    fn operation(&self, framework_operation_id: &OperationId) -> Notice {
+        let known = self.state.operation_of(&self.framework.id, framework_operation_id);
         let status = known.and_then(|record| record.status()).unwrap_or_else(|| OperationStatus {
-            own_id: own_id.clone(),
+            framework_operation_id: framework_operation_id.clone(),
             state: self.void.feedback,
             message: Some(self.void.message.to_owned()),
             converted: Vec::new(),
@@ -91,7 +94,7 @@ impl Refused<'_> {
         if let Some(known) = self.framework.tasks.get(&info.task_id) {
             return Notice::Task(known.current_status(self.wall));
         }
-        let mut status = said_by_master(
+        let mut status = master_status(
             (info.task_id.clone(), self.framework.lost_as(self.void.state)),
             (self.void.reason, self.void.message.to_owned()),
             self.wall,

@@ -7,7 +7,7 @@ use resources::task::{ExecutorName, StatusReason, TaskState};
 use resources::types::id::AgentId;
 use resources::types::time::Timestamp;
 
-use super::{Executor, Task, TaskName, TaskRow, said_by_master};
+use super::{Executor, Task, TaskName, TaskRow, master_status};
 use crate::state::State;
 use crate::state::agents::Agent;
 use crate::state::command::{Change, Effect, Notice};
@@ -20,18 +20,18 @@ impl Framework {
         if let Some(sibling) = self.tasks.near(&task.task_id) {
             task.share_with(sibling);
         }
-        self.arrive(&task.agent_id);
+        self.add_agent_ref(&task.agent_id);
         self.unreachable_tasks += usize::from(task.is_unreachable());
         let task = Arc::new(task);
         self.tasks.insert(task.task_id.clone(), Arc::clone(&task));
         task
     }
     /// Counts one more task or executor on an agent.
-    pub(crate) fn arrive(&mut self, agent_id: &AgentId) {
+    pub(crate) fn add_agent_ref(&mut self, agent_id: &AgentId) {
         let count = self.agents.get(agent_id).copied().unwrap_or_default();
         self.agents.insert(agent_id.clone(), count + 1);
     }
-    fn leave(&mut self, agent_id: &AgentId) {
+    fn remove_agent_ref(&mut self, agent_id: &AgentId) {
         match self.agents.get_mut(agent_id) {
             Some(count) if *count > 1 => *count -= 1,
             Some(_) | None => {
@@ -46,12 +46,12 @@ impl Agent {
     pub(crate) fn add_task(&mut self, task: &Task) {
         self.tasks.insert(task.full_name(), task.launch);
         if !task.is_ended() {
-            self.occupy((&task.framework_id, &task.role), &task.resources);
+            self.add_usage((&task.framework_id, &task.role), &task.resources);
         }
     }
     /// Adds an executor and its resource usage.
     pub(crate) fn add_executor(&mut self, executor: Arc<Executor>) {
-        self.occupy((&executor.framework_id, &executor.role), &executor.info.resources);
+        self.add_usage((&executor.framework_id, &executor.role), &executor.info.resources);
         self.executors.insert_mut(executor.name(), executor);
     }
 }
@@ -73,11 +73,11 @@ impl State {
         framework.unreachable_tasks += usize::from(task.is_unreachable());
         let (task, mut effects) = (Arc::clone(slot), Vec::new());
         if task.state != before {
-            effects.push(Effect::Change(Change::TaskMoved(Arc::clone(&task))));
+            effects.push(Effect::Change(Change::TaskUpdated(Arc::clone(&task))));
         }
         if task.is_ended() && !before.is_terminal() {
             if let Some(agent) = self.agent_mut(&task.agent_id) {
-                agent.vacate((&task.framework_id, &task.role), &task.resources);
+                agent.remove_usage((&task.framework_id, &task.role), &task.resources);
             }
             if task.executor_id.is_some() {
                 effects.extend(self.stop_idle_executor(&task.agent_id, &task.executor_name()));
@@ -103,7 +103,7 @@ impl State {
             task.current_status(wall)
         } else {
             let state = framework.lost_as(state);
-            said_by_master((name.task_id.clone(), state), (reason, message), wall)
+            master_status((name.task_id.clone(), state), (reason, message), wall)
         };
         status.agent_id = Some(task.agent_id.clone());
         status.executor_id.clone_from(&task.executor_id);
@@ -111,24 +111,24 @@ impl State {
             if !task.is_ended() {
                 task.state = status.state;
             }
-            task.tell(&status);
+            task.set_status(&status);
         });
         let mut effects = changed.unwrap_or_default();
-        effects.push(Effect::Tell(name.framework_id.clone(), Box::new(Notice::Task(status))));
-        self.forget_task(name);
+        effects.push(Effect::Notify(name.framework_id.clone(), Box::new(Notice::Task(status))));
+        self.complete_task(name);
         effects
     }
 
     /// Moves an ended task to its framework's completed tasks.
-    pub(super) fn forget_task(&mut self, name: &TaskName) {
+    pub(super) fn complete_task(&mut self, name: &TaskName) {
         let Some(framework) = self.frameworks.get_mut(&name.framework_id).map(Arc::make_mut) else {
             return;
         };
         let Some(task) = framework.tasks.get(&name.task_id).cloned() else { return };
         framework.tasks.remove(&name.task_id);
         framework.unreachable_tasks -= usize::from(task.is_unreachable());
-        framework.leave(&task.agent_id);
-        framework.complete(Arc::clone(&task));
+        framework.remove_agent_ref(&task.agent_id);
+        framework.add_completed_task(Arc::clone(&task));
         if let Some(agent) = self.agent_mut(&task.agent_id) {
             agent.tasks.remove(name);
         }
@@ -139,9 +139,9 @@ impl State {
         let Some(agent) = self.agent_mut(agent_id) else { return false };
         let Some(executor) = agent.executors.get(name).cloned() else { return false };
         agent.executors.remove_mut(name);
-        agent.vacate((&executor.framework_id, &executor.role), &executor.info.resources);
+        agent.remove_usage((&executor.framework_id, &executor.role), &executor.info.resources);
         if let Some(framework) = self.frameworks.get_mut(&name.framework_id) {
-            Arc::make_mut(framework).leave(agent_id);
+            Arc::make_mut(framework).remove_agent_ref(agent_id);
         }
         true
     }
@@ -149,8 +149,8 @@ impl State {
     /// Moves an agent's tasks and executors to its new id.
     pub(crate) fn move_tasks(&mut self, agent: &Agent, old: &AgentId, new: &AgentId) {
         let move_one = |framework: &mut Framework| {
-            framework.leave(old);
-            framework.arrive(new);
+            framework.remove_agent_ref(old);
+            framework.add_agent_ref(new);
         };
         for name in agent.tasks.keys() {
             let Some(framework) = self.frameworks.get_mut(&name.framework_id) else { continue };

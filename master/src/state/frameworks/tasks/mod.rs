@@ -19,7 +19,7 @@ use resources::containers::trie::TrieKey;
 use resources::task::{ExecutorInfo, ExecutorName, StatusReason, StatusSource};
 use resources::task::{TaskState, TaskStatus};
 use resources::types::id::{ExecutorId, FrameworkId, Seq, TaskId};
-use resources::types::raw_message::Opaque;
+use resources::types::raw_message::RawMessage;
 use resources::types::role::Role;
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -27,7 +27,7 @@ use serde::{Deserialize, Serialize};
 pub use self::record::{Task, TaskKind, TaskRow};
 pub(crate) use self::release::launched;
 pub use self::stopping::{Hold, Process, Stopping, StoppingTable};
-pub(crate) use self::updates::once_per_agent;
+pub(crate) use self::updates::dedup_capacity_changes;
 
 /// The cluster-wide name of a task. Task ids are unique only within a framework.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -102,7 +102,7 @@ impl Task {
             data: known.map(|known| known.data.into()).unwrap_or_default(),
             wire: known.map(|known| known.wire.into()).unwrap_or_default(),
             message: None,
-            ..said_by_master(
+            ..master_status(
                 (self.task_id.clone(), self.known_state()),
                 (StatusReason::Reconciliation, String::new()),
                 wall,
@@ -145,7 +145,7 @@ impl Executor {
 
 /// Builds a master-generated task status. It has no UUID and is sent only once.
 #[must_use]
-pub fn said_by_master(
+pub fn master_status(
     (task_id, state): (TaskId, TaskState),
     (reason, message): (StatusReason, String),
     wall: Timestamp,
@@ -162,7 +162,7 @@ pub fn said_by_master(
         at: wall,
         unreachable_at: None,
         healthy: None,
-        data: Opaque::default(),
-        wire: Opaque::default(),
+        data: RawMessage::default(),
+        wire: RawMessage::default(),
     }
 }

@@ -97,7 +97,8 @@ impl State {
         }
         self.agent_mut(agent_id).expect("looked up above").remove_stopping(process);
         let cleanup = self.framework_shutdown(agent_id, process.framework_id());
-        let cleanup = cleanup.map(|asked| Effect::Instruct(agent_id.clone(), Box::new(asked)));
+        let cleanup =
+            cleanup.map(|instruction| Effect::Instruct(agent_id.clone(), Box::new(instruction)));
         cleanup.into_iter().chain([Effect::CapacityChanged(agent_id.clone())]).collect()
     }
 
@@ -106,7 +107,7 @@ impl State {
     #[must_use]
     pub fn framework_shutdown(&self, agent_id: &AgentId, id: &FrameworkId) -> Option<Instruction> {
         let is_awaited = self.agent(agent_id).is_some_and(|agent| agent.has_stopping_of(id));
-        let is_due = self.removed_framework(id) && !is_awaited;
+        let is_due = self.is_framework_removed(id) && !is_awaited;
         is_due.then(|| Instruction::ShutDownFramework(id.clone()))
     }
 
@@ -168,7 +169,7 @@ impl State {
     pub(crate) fn may_have_run(&self, record: &OperationRecord) -> bool {
         let agent = self.agent(&record.agent_id);
         record.state == OperationState::Failed
-            && agent.is_some_and(|it| it.adopts.is_some() && record.seq <= it.confirmed_seq)
+            && agent.is_some_and(|it| it.adopted.is_some() && record.seq <= it.confirmed_seq)
     }
 
     /// Frees the resources that a failed launch had allocated to stopping processes.

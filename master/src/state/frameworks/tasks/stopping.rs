@@ -182,7 +182,7 @@ impl Agent {
     /// must have released them first.
     pub(crate) fn add_stopping(&mut self, process: Process, entry: Stopping) {
         for hold in &entry.holds {
-            self.occupy((process.framework_id(), &hold.role), &hold.resources);
+            self.add_usage((process.framework_id(), &hold.role), &hold.resources);
         }
         match self.stopping.get_mut(&process) {
             Some(known) => {
@@ -197,7 +197,7 @@ impl Agent {
     pub(super) fn remove_stopping(&mut self, process: &Process) -> Option<Stopping> {
         let entry = self.stopping.remove(process)?;
         for hold in &entry.holds {
-            self.vacate((process.framework_id(), &hold.role), &hold.resources);
+            self.remove_usage((process.framework_id(), &hold.role), &hold.resources);
         }
         Some(entry)
     }

@@ -36,12 +36,12 @@ impl State {
                 let notice =
                     Notice::ExecutorExited { agent_id: agent_id.clone(), exit: exit.clone() };
                 let framework_id = exit.executor.framework_id.clone();
-                effects.push(Effect::Tell(framework_id, Box::new(notice)));
+                effects.push(Effect::Notify(framework_id, Box::new(notice)));
                 effects.push(Effect::CapacityChanged(agent_id.clone()));
             }
             effects.extend(self.confirm_end(agent_id, &Process::Executor(exit.executor.clone())));
         }
-        Ok((Response::Done, once_per_agent(effects)))
+        Ok((Response::Done, dedup_capacity_changes(effects)))
     }
 
     fn update_task(&mut self, agent_id: &AgentId, update: &StatusUpdate) -> Vec<Effect> {
@@ -50,7 +50,7 @@ impl State {
         match self.task(framework_id, task_id) {
             // The id of a completed task may be reused on another agent.
             Some(task) if task.agent_id == *agent_id => {}
-            Some(_) | None => return self.update_stranger(agent_id, update),
+            Some(_) | None => return self.update_unknown_task(agent_id, update),
         }
         let name = TaskName { framework_id: framework_id.clone(), task_id: task_id.clone() };
         let mut status = update.status.clone();
@@ -60,22 +60,23 @@ impl State {
             if !task.is_ended() || update.latest.is_terminal() {
                 task.state = update.latest;
             }
-            task.tell(&status);
+            task.set_status(&status);
         });
         // An update without a UUID is never acknowledged.
         if status.uuid.is_none() && status.state.is_terminal() {
-            self.forget_task(&name);
+            self.complete_task(&name);
         }
-        effects.push(Effect::Tell(framework_id.clone(), Box::new(Notice::Task(status))));
+        effects.push(Effect::Notify(framework_id.clone(), Box::new(Notice::Task(status))));
         effects
     }
 
     /// Handles an update for an unknown task: acknowledges it, and kills the task if it is still
     /// running.
-    fn update_stranger(&mut self, agent_id: &AgentId, update: &StatusUpdate) -> Vec<Effect> {
-        let instructions = self.answer_stranger(agent_id, update);
-        let mut effects: Vec<Effect> =
-            instructions.map(|asked| Effect::Instruct(agent_id.clone(), Box::new(asked))).collect();
+    fn update_unknown_task(&mut self, agent_id: &AgentId, update: &StatusUpdate) -> Vec<Effect> {
+        let instructions = self.answer_unknown_task(agent_id, update);
+        let mut effects: Vec<Effect> = instructions
+            .map(|to_send| Effect::Instruct(agent_id.clone(), Box::new(to_send)))
+            .collect();
         if let Some(process) = self.ended_by(agent_id, update) {
             effects.extend(self.confirm_end(agent_id, &process));
         }
@@ -92,7 +93,7 @@ impl State {
     }
 
     /// Returns the instructions that answer an update for an unknown task.
-    pub fn answer_stranger(
+    pub fn answer_unknown_task(
         &self,
         agent_id: &AgentId,
         update: &StatusUpdate,
@@ -130,11 +131,11 @@ impl State {
         let (agent_id, is_last) = (task.agent_id.clone(), status.state.is_terminal());
         if is_last {
             let name = TaskName { framework_id: framework_id.clone(), task_id: task_id.clone() };
-            self.forget_task(&name);
+            self.complete_task(&name);
         }
         let (framework_id, task_id) = (framework_id.clone(), task_id.clone());
-        let asked = Instruction::AcknowledgeStatus { framework_id, task_id, uuid };
-        (Response::Done, vec![Effect::Instruct(agent_id, Box::new(asked))])
+        let to_send = Instruction::AcknowledgeStatus { framework_id, task_id, uuid };
+        (Response::Done, vec![Effect::Instruct(agent_id, Box::new(to_send))])
     }
 
     /// Records and sends a kill request. Does nothing if the task has ended or is unknown.
@@ -149,15 +150,15 @@ impl State {
         };
         let agent_id = task.agent_id.clone();
         let name = TaskName { framework_id: framework_id.clone(), task_id: task_id.clone() };
-        self.change_task(&name, |task| task.ask_to_end(KillRequest { grace }));
+        self.change_task(&name, |task| task.request_kill(KillRequest { grace }));
         let (framework_id, task_id) = (framework_id.clone(), task_id.clone());
-        let asked = Instruction::Kill { framework_id, task_id, grace };
-        (Response::Done, vec![Effect::Instruct(agent_id, Box::new(asked))])
+        let to_send = Instruction::Kill { framework_id, task_id, grace };
+        (Response::Done, vec![Effect::Instruct(agent_id, Box::new(to_send))])
     }
 
     /// Returns kills for tasks that were ended while their launch was pending, for example because
     /// the agent unregistered. The agent still starts them when it returns.
-    fn forgotten_launches(&self, agent: &Agent) -> impl Iterator<Item = Instruction> {
+    fn kills_for_stale_launches(&self, agent: &Agent) -> impl Iterator<Item = Instruction> {
         let launches = agent.pending.values().filter_map(|record| match &record.operation {
             Operation::Launch(launch) if !record.is_settled() => Some((record.seq, launch)),
             Operation::Launch(_)
@@ -182,7 +183,7 @@ impl State {
     }
 
     /// Returns the instructions that the state implies for an agent, apart from its orders.
-    pub(crate) fn asked_of(&self, agent: &Agent) -> Vec<Instruction> {
+    pub(crate) fn pending_instructions(&self, agent: &Agent) -> Vec<Instruction> {
         let tasks = agent.tasks.keys().filter_map(|name| {
             let task = self.task(&name.framework_id, &name.task_id)?;
             let KillRequest { grace } = task.kill.filter(|_| !task.is_ended())?;
@@ -198,22 +199,22 @@ impl State {
             | Operation::Grow { .. }
             | Operation::Shrink { .. } => None,
         });
-        let mut asked: Vec<Instruction> = tasks.collect();
-        asked.extend(self.forgotten_launches(agent));
+        let mut to_send: Vec<Instruction> = tasks.collect();
+        to_send.extend(self.kills_for_stale_launches(agent));
         let stopping = agent.stopping.iter().filter(|(_, entry)| entry.asked_at.is_some());
-        asked.extend(stopping.map(|(process, _)| process.stop()));
-        asked.extend(agent.hurry_stopping());
+        to_send.extend(stopping.map(|(process, _)| process.stop()));
+        to_send.extend(agent.drain_kills());
         for one in orphaned {
-            if !asked.contains(&one) {
-                asked.push(one);
+            if !to_send.contains(&one) {
+                to_send.push(one);
             }
         }
-        asked
+        to_send
     }
 }
 
 /// Deduplicates `CapacityChanged` effects and moves them to the end.
-pub(crate) fn once_per_agent(effects: Vec<Effect>) -> Vec<Effect> {
+pub(crate) fn dedup_capacity_changes(effects: Vec<Effect>) -> Vec<Effect> {
     let (mut kept, mut changed) = (Vec::with_capacity(effects.len()), BTreeSet::new());
     for effect in effects {
         if let Effect::CapacityChanged(agent_id) = effect {

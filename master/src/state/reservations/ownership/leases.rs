@@ -41,7 +41,7 @@ impl Lease {
 
 /// A warning that a reservation is about to expire.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Warning {
+pub struct LeaseWarning {
     /// The agent that has the reservation.
     pub agent_id: AgentId,
     /// The reservation's stack.
@@ -50,7 +50,7 @@ pub struct Warning {
     pub left: Duration,
 }
 
-impl Warning {
+impl LeaseWarning {
     /// Returns the reservation's id.
     #[must_use]
     pub fn reservation_id(&self) -> ReservationId {
@@ -62,7 +62,7 @@ impl Agent {
     /// Returns the lease of a reservation, if it has one.
     #[must_use]
     pub fn lease(&self, stack: &Stack) -> Option<&Lease> {
-        self.tenure.leases.get(stack)
+        self.ownership.leases.get(stack)
     }
 
     /// Restarts the lease of a reservation that has a time to live.
@@ -70,38 +70,38 @@ impl Agent {
         if let Ok(Some(ttl)) = lease::ttl(stack) {
             let lease =
                 Lease { until: now + ttl, notice: Some(ttl / NOTICE_PARTS), is_expired: false };
-            self.tenure.leases.insert_mut(stack.clone(), lease);
+            self.ownership.leases.insert_mut(stack.clone(), lease);
         }
     }
 
     /// Records the warning. The full notice period starts now, however late the warning was.
-    pub(super) fn warned(&mut self, stack: Stack, notice: Duration, now: Timestamp) {
+    pub(super) fn record_warning(&mut self, stack: Stack, notice: Duration, now: Timestamp) {
         let lease = Lease { until: now + notice, notice: None, is_expired: false };
-        self.tenure.leases.insert_mut(stack, lease);
+        self.ownership.leases.insert_mut(stack, lease);
     }
 
     /// Returns the resources of expired leases, except those that another role has refined.
     pub(crate) fn expired(&self) -> Resources {
-        let expired = self.tenure.leases.iter().filter(|(_, lease)| lease.is_expired);
+        let expired = self.ownership.leases.iter().filter(|(_, lease)| lease.is_expired);
         expired.flat_map(|(stack, _)| self.leased(stack)).collect()
     }
 
     fn leased<'a>(&'a self, stack: &'a Stack) -> impl Iterator<Item = &'a Resource> {
-        self.under(stack).filter(move |held| held.reservations == *stack)
+        self.resources_under(stack).filter(move |held| held.reservations == *stack)
     }
 
     /// Returns the lease steps that are due at `now`.
     pub(super) fn lease_steps(&self, now: Timestamp, level: u32) -> impl Iterator<Item = Step> {
-        let leases = self.tenure.leases.iter();
+        let leases = self.ownership.leases.iter();
         let due = leases.filter(move |(_, it)| it.until <= now + it.notice.unwrap_or_default());
         due.flat_map(move |(stack, lease)| match lease.notice {
-            _ if !self.holds(stack) => vec![Step::EndLease(stack.clone())],
+            _ if !self.has_reservation(stack) => vec![Step::EndLease(stack.clone())],
             Some(notice) => vec![Step::Warn(stack.clone(), notice)],
             None => {
                 let expires = level >= level::HARDENING && !lease.is_expired;
                 let mut steps = Vec::from_iter(expires.then(|| Step::Expire(stack.clone())));
                 // Keep the whole reservation while it has a volume, which needs its CPU and memory.
-                if !self.under(stack).any(Resource::is_persistent_volume) {
+                if !self.resources_under(stack).any(Resource::is_persistent_volume) {
                     let orders = self.leased(stack).filter_map(|held| self.release(held));
                     steps.extend(orders.map(Step::Order));
                 }
@@ -120,8 +120,8 @@ impl State {
         resources: &[Resource],
     ) -> Result<(Response, Vec<Effect>), Rejection> {
         let agent = self.known_agent(agent_id)?;
-        let vacant = agent.vacant(resources.iter().map(|resource| &resource.reservations));
-        let missing = resources.iter().filter(|resource| vacant.contains(&resource.reservations));
+        let empty = agent.empty_stacks(resources.iter().map(|resource| &resource.reservations));
+        let missing = resources.iter().filter(|resource| empty.contains(&resource.reservations));
         let wanted: Vec<Resource> = missing.cloned().collect();
         if !wanted.is_empty() {
             let (agent_id, (available, blocked_by, volumes, tasks)) =

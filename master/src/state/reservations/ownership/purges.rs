@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use super::reclaim::Step;
 use crate::state::agents::Agent;
 use crate::state::command::{Change, Effect, Response, limits};
-use crate::state::reservations::safeguards::{Guard, name_of};
+use crate::state::reservations::safeguards::{SafeguardKind, volume_name};
 use crate::state::{Moment, State};
 
 /// Sequence number of a purge, from 1.
@@ -86,21 +86,21 @@ pub struct Purge {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Claim {
     pub(crate) scope: Arc<Scope>,
-    pub(crate) left: Resources,
+    pub(crate) remaining: Resources,
     /// The claim ends only when the agent has confirmed this order.
     pub(crate) last_order: Seq,
 }
 
 /// The reason that a purge skips a volume and its disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Spared {
+pub enum SkipReason {
     /// The volume is protected or in the trash.
-    Guarded(Guard),
+    Guarded(SafeguardKind),
     /// The volume's directory is missing, so its data may be elsewhere.
     Unavailable,
 }
 
-impl fmt::Display for Spared {
+impl fmt::Display for SkipReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Guarded(guard) => guard.fmt(f),
@@ -111,13 +111,13 @@ impl fmt::Display for Spared {
 
 impl Agent {
     /// Returns the volumes and dynamically reserved resources in a scope.
-    pub fn within<'a>(&'a self, scope: &Scope) -> impl Iterator<Item = &'a Resource> {
-        self.total.iter().filter(|resource| self.is_within(scope, resource))
+    pub fn in_scope<'a>(&'a self, scope: &Scope) -> impl Iterator<Item = &'a Resource> {
+        self.total.iter().filter(|resource| self.is_in_scope(scope, resource))
     }
 
     /// Returns whether a resource matches a scope, whether or not the agent has it.
     #[must_use]
-    pub fn is_within(&self, scope: &Scope, resource: &Resource) -> bool {
+    pub fn is_in_scope(&self, scope: &Scope, resource: &Resource) -> bool {
         let Some(top) = resource.reservations.last() else { return false };
         let has = |wanted: &Label| {
             let mut labels = top.labels.as_slice().iter();
@@ -126,31 +126,31 @@ impl Agent {
         (resource.is_persistent_volume() || resource.is_dynamically_reserved())
             && match scope {
                 Scope::Role(role) => top.role == *role,
-                Scope::Framework(id) => self.maker(resource) == Some(id),
+                Scope::Framework(id) => self.owner(resource) == Some(id),
                 Scope::Labels(labels) => labels.iter().all(has),
             }
     }
 
     /// Returns the reason that purges skip a resource, if any.
     #[must_use]
-    pub fn spared(&self, resource: &Resource) -> Option<Spared> {
+    pub fn skip_reason(&self, resource: &Resource) -> Option<SkipReason> {
         if let Some(safeguard) = self.safeguard(resource) {
-            return Some(Spared::Guarded(safeguard.kind()));
+            return Some(SkipReason::Guarded(safeguard.kind()));
         }
-        let name = name_of(resource)?;
-        let mut unavailable = self.unavailable.iter().filter_map(name_of);
-        unavailable.any(|other| other == name).then_some(Spared::Unavailable)
+        let name = volume_name(resource)?;
+        let mut unavailable = self.unavailable.iter().filter_map(volume_name);
+        unavailable.any(|other| other == name).then_some(SkipReason::Unavailable)
     }
 
     /// Returns the purges running on this agent, each with the resources that it has yet to remove.
     pub fn claims(&self) -> impl Iterator<Item = (PurgeId, &Resources)> {
-        self.tenure.claims.iter().map(|(id, claim)| (*id, &claim.left))
+        self.ownership.claims.iter().map(|(id, claim)| (*id, &claim.remaining))
     }
 
     /// Releases claims on the inputs of any order: they are either removed or wanted again. When a
     /// claimed volume is destroyed, its disk is claimed instead.
-    pub(super) fn follow_claims(&mut self, order: &Operation) {
-        if self.tenure.claims.is_empty() {
+    pub(super) fn update_claims(&mut self, order: &Operation) {
+        if self.ownership.claims.is_empty() {
             return;
         }
         match order {
@@ -171,7 +171,9 @@ impl Agent {
 
     /// Removes resources from all claims.
     pub(crate) fn unclaim(&mut self, resources: &[Resource]) {
-        self.change_claims(|_, claim| resources.iter().for_each(|one| claim.left.subtract(one)));
+        self.change_claims(|_, claim| {
+            resources.iter().for_each(|one| claim.remaining.subtract(one))
+        });
     }
 
     /// Replaces the claims on removed volumes with claims on their disks, if those are in scope.
@@ -179,33 +181,33 @@ impl Agent {
         self.change_claims(|agent, claim| {
             for volume in volumes {
                 let disk = volume.to_plain_disk();
-                if claim.left.contains_one(volume) && agent.is_within(&claim.scope, &disk) {
-                    claim.left.add(&disk);
+                if claim.remaining.contains_one(volume) && agent.is_in_scope(&claim.scope, &disk) {
+                    claim.remaining.add(&disk);
                 }
-                claim.left.subtract(volume);
+                claim.remaining.subtract(volume);
             }
         });
     }
 
     fn change_claims(&mut self, change: impl Fn(&Self, &mut Claim)) {
-        let changed = self.tenure.claims.iter().map(|(id, claim)| {
+        let changed = self.ownership.claims.iter().map(|(id, claim)| {
             let mut claim = claim.clone();
             change(self, &mut claim);
             (*id, claim)
         });
-        self.tenure.claims = changed.collect();
+        self.ownership.claims = changed.collect();
     }
 
     /// Returns the steps that a purge can take on this agent now.
     pub(super) fn purge_steps(&self, id: PurgeId) -> impl Iterator<Item = Step> {
-        let claim = self.tenure.claims.get(&id).filter(|_| self.accepts_operations().is_ok());
+        let claim = self.ownership.claims.get(&id).filter(|_| self.accepts_operations().is_ok());
         let is_over =
-            claim.is_some_and(|it| it.left.is_empty() && it.last_order <= self.confirmed_seq);
-        let left = claim.into_iter().flat_map(|claim| claim.left.iter());
+            claim.is_some_and(|it| it.remaining.is_empty() && it.last_order <= self.confirmed_seq);
+        let left = claim.into_iter().flat_map(|claim| claim.remaining.iter());
         let steps = left.filter_map(|resource| match self.total.contains_one(resource) {
-            true if self.spared(resource).is_some() => Some(Step::Spare(resource.clone())),
+            true if self.skip_reason(resource).is_some() => Some(Step::Skip(resource.clone())),
             true => self.release(resource).map(Step::Order),
-            false => Some(Step::Vanished(resource.clone())),
+            false => Some(Step::ReleaseMissing(resource.clone())),
         });
         steps.chain(is_over.then_some(Step::EndClaim(id)))
     }
@@ -231,21 +233,21 @@ impl State {
         scope: &Scope,
     ) -> (Response, Vec<Effect>) {
         let id = PurgeId(self.purges.last().map_or(1, |(last, _)| last.0 + 1));
-        self.forget_old_purges();
+        self.evict_old_purges();
         let mut kept = 0;
         let claimed = self.agents().filter_map(|agent| {
-            let (spared, taken): (Vec<_>, Vec<_>) =
-                agent.within(scope).partition(|it| agent.spared(it).is_some());
-            kept += spared.len() as u64;
-            let left: Resources = taken.into_iter().collect();
-            (!left.is_empty()).then(|| (agent.id.clone(), left))
+            let (skipped, taken): (Vec<_>, Vec<_>) =
+                agent.in_scope(scope).partition(|it| agent.skip_reason(it).is_some());
+            kept += skipped.len() as u64;
+            let remaining: Resources = taken.into_iter().collect();
+            (!remaining.is_empty()).then(|| (agent.id.clone(), remaining))
         });
         let shared = Arc::new(scope.clone());
         let mut effects = vec![Effect::Change(Change::PurgeStarted(id, Arc::clone(&shared)))];
-        for (agent_id, left) in claimed.collect::<Vec<_>>() {
-            let claim = Claim { scope: Arc::clone(&shared), left, last_order: Seq(0) };
+        for (agent_id, remaining) in claimed.collect::<Vec<_>>() {
+            let claim = Claim { scope: Arc::clone(&shared), remaining, last_order: Seq(0) };
             let agent = self.agent_mut(&agent_id).expect("found above");
-            agent.tenure.claims.insert_mut(id, claim);
+            agent.ownership.claims.insert_mut(id, claim);
             effects.push(Effect::CapacityChanged(agent_id));
         }
         let purge = Purge {
@@ -259,12 +261,12 @@ impl State {
             is_cancelled: false,
         };
         self.purges.insert_mut(id, purge);
-        (Response::Purging { purge_id: id }, effects)
+        (Response::PurgeStarted { purge_id: id }, effects)
     }
 
     /// Cancels a purge by releasing its remaining claims. Does nothing if it has ended.
     pub(crate) fn cancel_purge(&mut self, id: PurgeId) -> (Response, Vec<Effect>) {
-        let claimed = self.agents().filter(|agent| agent.tenure.claims.contains_key(&id));
+        let claimed = self.agents().filter(|agent| agent.ownership.claims.contains_key(&id));
         let claimed: Vec<AgentId> = claimed.map(|agent| agent.id.clone()).collect();
         let mut effects = Vec::new();
         if let Some(purge) = self.purges.get_mut(&id).filter(|_| !claimed.is_empty()) {
@@ -272,13 +274,13 @@ impl State {
             effects.push(Effect::Change(Change::PurgeCancelled(id)));
         }
         for agent_id in claimed {
-            self.agent_mut(&agent_id).expect("found above").tenure.claims.remove_mut(&id);
+            self.agent_mut(&agent_id).expect("found above").ownership.claims.remove_mut(&id);
             effects.push(Effect::CapacityChanged(agent_id));
         }
         (Response::Done, effects)
     }
 
-    fn forget_old_purges(&mut self) {
+    fn evict_old_purges(&mut self) {
         let running = self.agents().flat_map(Agent::claims).map(|(id, _)| id);
         let running: BTreeSet<PurgeId> = running.collect();
         let ended = self.purges.keys().rev().filter(|id| !running.contains(id));

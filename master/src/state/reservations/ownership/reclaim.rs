@@ -13,11 +13,11 @@ use resources::types::id::{AgentId, OperationId, Principal};
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::Tenure;
-use super::leases::Warning;
+use super::Ownership;
+use super::leases::LeaseWarning;
 use super::purges::PurgeId;
 use crate::state::agents::Agent;
-use crate::state::agents::usage::part;
+use crate::state::agents::usage::matching_entries;
 use crate::state::command::limits::RECLAIM_STEPS_MAX;
 use crate::state::command::{Change, Effect, Response};
 use crate::state::{Moment, State};
@@ -34,10 +34,10 @@ pub(super) enum Step {
     /// Destroy or unreserve.
     Order(Operation),
     /// Release the claim on a volume that must now be skipped.
-    Spare(Resource),
+    Skip(Resource),
     /// Release the claim on a resource that no longer exists, after a failed order or a
     /// reconciliation.
-    Vanished(Resource),
+    ReleaseMissing(Resource),
     /// Finish a purge on this agent.
     EndClaim(PurgeId),
 }
@@ -47,7 +47,7 @@ impl Agent {
     /// `now`.
     #[must_use]
     pub fn steps_due(&self, now: Timestamp, level: u32) -> usize {
-        let Tenure { leases, claims, .. } = &*self.tenure;
+        let Ownership { leases, claims, .. } = &*self.ownership;
         if leases.is_empty() && claims.is_empty() {
             return 0;
         }
@@ -59,7 +59,7 @@ impl Agent {
     /// It touches only confirmed resources, so it depends on no pending order.
     pub(super) fn release(&self, resource: &Resource) -> Option<Operation> {
         let mut idle: Resources = [resource].into_iter().collect();
-        idle.subtract_all(&beyond(resource, &self.free(slice::from_ref(resource))));
+        idle.subtract_all(&not_in(resource, &self.free(slice::from_ref(resource))));
         let taken = vec![idle.iter().next()?.clone()];
         let operation = match resource.is_persistent_volume() {
             true => Operation::Destroy { volumes: taken },
@@ -68,11 +68,11 @@ impl Agent {
         (self.has_confirmed(&idle) && self.check(None, &operation).is_ok()).then_some(operation)
     }
 
-    fn vanished(&mut self, resource: &Resource) {
+    fn unclaim_missing(&mut self, resource: &Resource) {
         if resource.is_persistent_volume() {
             self.claim_disks_of(slice::from_ref(resource));
         } else {
-            let missing = beyond(resource, &part(&self.total, [resource]));
+            let missing = not_in(resource, &matching_entries(&self.total, [resource]));
             self.unclaim(&missing.iter().cloned().collect::<Vec<_>>());
         }
     }
@@ -80,7 +80,7 @@ impl Agent {
 
 /// An order issued for a lease or purge.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Reclaimed {
+pub struct ReclaimOrder {
     /// The purge that issued the order. `None` for an expired lease.
     pub purge_id: Option<PurgeId>,
     /// The principal that started the purge.
@@ -92,14 +92,14 @@ pub struct Reclaimed {
 }
 
 /// The working state of one `Reclaim` command.
-struct Look<'a> {
+struct ReclaimPass<'a> {
     now: Moment,
     agent_id: &'a AgentId,
     /// The prefix of the order ids.
     name: &'a OperationId,
     steps: usize,
     effects: Vec<Effect>,
-    orders: Vec<Reclaimed>,
+    orders: Vec<ReclaimOrder>,
 }
 
 impl State {
@@ -112,69 +112,74 @@ impl State {
         name: &OperationId,
     ) -> (Response, Vec<Effect>) {
         let Some(agent) = self.agent(agent_id) else { return (Response::Done, Vec::new()) };
-        let purges: Vec<PurgeId> = agent.tenure.claims.keys().copied().collect();
-        let mut look =
-            Look { now, agent_id, name, steps: 0, effects: Vec::new(), orders: Vec::new() };
+        let purges: Vec<PurgeId> = agent.ownership.claims.keys().copied().collect();
+        let mut pass =
+            ReclaimPass { now, agent_id, name, steps: 0, effects: Vec::new(), orders: Vec::new() };
         for purge_id in [None].into_iter().chain(purges.into_iter().map(Some)) {
             let agent = self.agent(agent_id).expect("no step removes it");
-            let room = RECLAIM_STEPS_MAX - look.steps;
+            let budget = RECLAIM_STEPS_MAX - pass.steps;
             let steps: Vec<Step> = match purge_id {
-                None => agent.lease_steps(now.clock, self.level).take(room).collect(),
-                Some(id) => agent.purge_steps(id).take(room).collect(),
+                None => agent.lease_steps(now.clock, self.level).take(budget).collect(),
+                Some(id) => agent.purge_steps(id).take(budget).collect(),
             };
             for step in steps {
-                self.take_step(&mut look, purge_id, step);
+                self.take_step(&mut pass, purge_id, step);
             }
         }
-        look.effects.extend((look.steps > 0).then(|| Effect::CapacityChanged(agent_id.clone())));
-        (Response::Reclaimed(look.orders), look.effects)
+        pass.effects.extend((pass.steps > 0).then(|| Effect::CapacityChanged(agent_id.clone())));
+        (Response::Reclaimed(pass.orders), pass.effects)
     }
 
-    fn take_step(&mut self, look: &mut Look<'_>, purge_id: Option<PurgeId>, step: Step) {
-        look.steps += 1;
-        let agent = self.agent_mut(look.agent_id).expect("no step removes it");
+    fn take_step(&mut self, pass: &mut ReclaimPass<'_>, purge_id: Option<PurgeId>, step: Step) {
+        pass.steps += 1;
+        let agent = self.agent_mut(pass.agent_id).expect("no step removes it");
         match step {
             Step::Warn(stack, left) => {
-                agent.warned(stack.clone(), left, look.now.clock);
-                let warning = Warning { agent_id: agent.id.clone(), stack, left };
-                look.effects.push(Effect::Change(Change::LeaseExpiring(Box::new(warning))));
+                agent.record_warning(stack.clone(), left, pass.now.clock);
+                let warning = LeaseWarning { agent_id: agent.id.clone(), stack, left };
+                pass.effects.push(Effect::Change(Change::LeaseExpiring(Box::new(warning))));
             }
             Step::Expire(stack) => {
-                if let Some(lease) = agent.tenure.leases.get_mut(&stack) {
+                if let Some(lease) = agent.ownership.leases.get_mut(&stack) {
                     lease.is_expired = true;
                 }
             }
             Step::EndLease(stack) => {
-                agent.tenure.leases.remove_mut(&stack);
+                agent.ownership.leases.remove_mut(&stack);
             }
-            Step::Order(operation) => self.order_release(look, purge_id, &operation),
-            Step::Spare(volume) => agent.unclaim(&[volume]),
-            Step::Vanished(resource) => agent.vanished(&resource),
+            Step::Order(operation) => self.order_release(pass, purge_id, &operation),
+            Step::Skip(volume) => agent.unclaim(&[volume]),
+            Step::ReleaseMissing(resource) => agent.unclaim_missing(&resource),
             Step::EndClaim(id) => {
-                agent.tenure.claims.remove_mut(&id);
-                look.effects.push(Effect::Change(Change::PurgeLeft(id, agent.id.clone())));
+                agent.ownership.claims.remove_mut(&id);
+                pass.effects.push(Effect::Change(Change::PurgeAgentFinished(id, agent.id.clone())));
             }
         }
     }
 
-    fn order_release(&mut self, look: &mut Look<'_>, purge_id: Option<PurgeId>, order: &Operation) {
-        let name = OperationId::parse(format!("{}.{}", look.name, look.steps))
+    fn order_release(
+        &mut self,
+        pass: &mut ReclaimPass<'_>,
+        purge_id: Option<PurgeId>,
+        order: &Operation,
+    ) {
+        let name = OperationId::parse(format!("{}.{}", pass.name, pass.steps))
             .expect("names of commands are short, and a number is added");
         let principal = purge_id.and_then(|id| self.purge(id)?.principal.clone());
-        let ordered = self.operate(look.now, principal.as_ref(), (look.agent_id, &name, order));
+        let ordered = self.operate(pass.now, principal.as_ref(), (pass.agent_id, &name, order));
         // Earlier orders have filled the agent's queue. A later `Reclaim` retries this step.
         let Ok((_, effects)) = ordered else { return };
-        look.effects.extend(effects.into_iter().filter(|it| matches!(it, Effect::Order(_))));
-        look.orders.push(Reclaimed {
+        pass.effects.extend(effects.into_iter().filter(|it| matches!(it, Effect::Order(_))));
+        pass.orders.push(ReclaimOrder {
             purge_id,
             principal,
             operation_id: name,
             operation: order.clone(),
         });
         let Some(id) = purge_id else { return };
-        let agent = self.agent_mut(look.agent_id).expect("no step removes it");
-        let last_order = agent.last_given();
-        if let Some(claim) = agent.tenure.claims.get_mut(&id) {
+        let agent = self.agent_mut(pass.agent_id).expect("no step removes it");
+        let last_order = agent.last_issued();
+        if let Some(claim) = agent.ownership.claims.get_mut(&id) {
             claim.last_order = last_order;
         }
         if let Some(purge) = self.purges.get_mut(&id) {
@@ -187,7 +192,7 @@ impl State {
 }
 
 /// Returns the part of a resource that `set` does not contain.
-fn beyond(resource: &Resource, set: &Resources) -> Resources {
+fn not_in(resource: &Resource, set: &Resources) -> Resources {
     let mut rest: Resources = [resource].into_iter().collect();
     rest.subtract_all(set);
     rest

@@ -1,6 +1,6 @@
 //! Tests the JSON keys of `/slaves` and `/state`, and filtering by role.
 
-pub(crate) mod work;
+pub(crate) mod frameworks;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use serde_json::json;
 
 use super::*;
 use crate::api::render::offers::Offers;
-use crate::api::render::read_context::Picture;
+use crate::api::render::read_context::ReadContext;
 use crate::auth::{Acls, Authorizer, Viewer};
 use crate::leader::{Leadership, MasterIdentity, View};
 use crate::state::command::{Command, CommandKind, Response, SourceAddr};
@@ -43,7 +43,7 @@ pub(crate) fn view() -> View {
 
 fn of(state: &State) -> View {
     View {
-        state: Arc::new(state.freeze()),
+        state: Arc::new(state.snapshot()),
         applied: LogIndex(4),
         now: state.clock(),
         term: Term(1),
@@ -102,9 +102,9 @@ fn state() -> State {
 }
 
 /// Renders every agent.
-fn slaves(picture: &Picture<'_>, detail: Detail) -> Vec<serde_json::Value> {
-    let agents = picture.view.state.counted_agents();
-    agents.map(|agent| serde_json::to_value(Slave::of(picture, agent, detail)).unwrap()).collect()
+fn slaves(context: &ReadContext<'_>, detail: Detail) -> Vec<serde_json::Value> {
+    let agents = context.view.state.counted_agents();
+    agents.map(|agent| serde_json::to_value(Slave::of(context, agent, detail)).unwrap()).collect()
 }
 
 const VOLUME: &str = r#"{"name":"disk","type":"SCALAR","scalar":{"value":60},"role":"ads",
@@ -115,7 +115,7 @@ const VOLUME: &str = r#"{"name":"disk","type":"SCALAR","scalar":{"value":60},"ro
 fn slaves_has_every_key() {
     let (view, offers, authorizer) = (view(), Offers::default(), Authorizer::default());
     let viewer = Viewer::new(&authorizer, None);
-    let picture = Picture { view: &view, offers: &offers, viewer };
+    let context = ReadContext { view: &view, offers: &offers, viewer };
     let scalar = |name: &str, value: f64| {
         let scalar = json!({"value": value});
         json!({"name": name, "type": "SCALAR", "scalar": scalar, "role": "*"})
@@ -154,8 +154,8 @@ fn slaves_has_every_key() {
             json!({"name": "ports", "type": "RANGES", "role": "*", "ranges": {"range": [
                 {"begin": 31000, "end": 32000}, {"begin": 33000, "end": 33001}]}})],
     });
-    assert_eq!(slaves(&picture, Detail::Full), [expected]);
-    let brief = slaves(&picture, Detail::Summaries);
+    assert_eq!(slaves(&context, Detail::Full), [expected]);
+    let brief = slaves(&context, Detail::Summaries);
     assert!(brief[0].get("reserved_resources_full").is_none());
     let agent = view.state.counted_agents().next().unwrap();
     assert_eq!(
@@ -174,7 +174,7 @@ fn revocable_resources_have_a_name_of_their_own() {
 }
 
 #[test]
-fn what_a_reader_may_not_see_is_left_out() {
+fn hidden_roles_are_omitted() {
     let rules = r#"{"view_roles":[{"principals":{"values":["svc"]},"roles":{"values":["ads"]}},
         {"principals":{"type":"ANY"},"roles":{"type":"NONE"}}]}"#;
     let authorizer = Authorizer::new(Acls::parse(rules).unwrap());
@@ -182,8 +182,8 @@ fn what_a_reader_may_not_see_is_left_out() {
     let reserved = |principal: Option<&str>| {
         let principal = principal.map(Principal::new);
         let viewer = Viewer::new(&authorizer, principal.as_ref());
-        let picture = Picture { view: &view, offers: &offers, viewer };
-        let slave = &slaves(&picture, Detail::Full)[0];
+        let context = ReadContext { view: &view, offers: &offers, viewer };
+        let slave = &slaves(&context, Detail::Full)[0];
         let names = |key: &str| {
             let roles = slave[key].as_object().unwrap();
             roles.keys().cloned().collect::<Vec<_>>().join(" ")

@@ -10,7 +10,7 @@ use resources::types::id::{AgentId, OperationId};
 
 use super::{Rejection, TaskName};
 use crate::state::command::limits::{PENDING_ORDERS_MAX, TRANSACTION_OPERATIONS_MAX};
-use crate::state::reservations::safeguards::Guard;
+use crate::state::reservations::safeguards::SafeguardKind;
 
 impl Rejection {
     /// Returns the rejected object, such as `agent c-S0` or `volume ads/v1 on agent c-S0`.
@@ -45,10 +45,10 @@ impl Rejection {
             | Self::Overloaded { agent_id, .. }
             | Self::Regressed { agent_id, .. }
             | Self::Diverged { agent_id }
-            | Self::VersionMoved { agent_id, .. }
+            | Self::VersionMismatch { agent_id, .. }
             | Self::Activation { agent_id, .. }
             | Self::Reconcile { agent_id, .. }
-            | Self::NeverGiven { agent_id, .. } => format!("agent {agent_id}"),
+            | Self::NeverIssued { agent_id, .. } => format!("agent {agent_id}"),
             Self::Member { position, .. } => format!("operation {position} of the transaction"),
         }
     }
@@ -75,7 +75,7 @@ impl Rejection {
             }
             Self::Regressed { confirmed_seq, .. } => vec![format!("order {confirmed_seq}")],
             Self::Diverged { .. } => vec!["the resources of the log".to_owned()],
-            Self::VersionMoved { wanted, .. } => vec![format!("version {wanted}")],
+            Self::VersionMismatch { wanted, .. } => vec![format!("version {wanted}")],
             Self::DuplicateOperation { operation_id } => {
                 vec![format!("1 new operation {operation_id}")]
             }
@@ -84,7 +84,7 @@ impl Rejection {
             Self::TooLarge { bytes, .. } => vec![format!("{bytes} bytes")],
             Self::TransactionSize { operations } => vec![format!("{operations} operations")],
             Self::ClusterFormed { .. } => vec!["a cluster without an id".to_owned()],
-            Self::NeverGiven { upto, .. } => vec![format!("order {upto}")],
+            Self::NeverIssued { upto, .. } => vec![format!("order {upto}")],
             Self::Registration(refusal) => refusal.wanted().into_iter().collect(),
             Self::Fault { .. } | Self::Member { .. } => Vec::new(),
         }
@@ -105,7 +105,7 @@ impl Rejection {
             Self::VolumesGuarded { guard, .. } => vec![format!("one that is {guard}")],
             Self::Overloaded { .. } => vec![format!("{PENDING_ORDERS_MAX} unconfirmed orders")],
             Self::Regressed { applied_seq, .. } => vec![format!("order {applied_seq}")],
-            Self::VersionMoved { found, .. } => vec![format!("version {found}")],
+            Self::VersionMismatch { found, .. } => vec![format!("version {found}")],
             Self::KeyReused { index, .. } => vec![format!("the command at index {index}")],
             Self::KeyTableFull { keys_max, bytes_max, .. } => {
                 vec![format!("{keys_max} keys"), format!("{bytes_max} bytes")]
@@ -115,7 +115,7 @@ impl Rejection {
                 vec![format!("{TRANSACTION_OPERATIONS_MAX} operations")]
             }
             Self::ClusterFormed { cluster_id } => vec![format!("cluster {cluster_id}")],
-            Self::NeverGiven { given, .. } => vec![format!("order {given}")],
+            Self::NeverIssued { given, .. } => vec![format!("order {given}")],
             Self::Registration(refusal) => refusal.available().into_iter().collect(),
             Self::Quota { refusal, .. } => refusal.available().into_iter().collect(),
             Self::Activation { refusal, .. } => vec![format!("an agent that {refusal}")],
@@ -153,7 +153,7 @@ impl Rejection {
             | Self::Diverged { agent_id }
             | Self::Activation { agent_id, .. }
             | Self::Reconcile { agent_id, .. }
-            | Self::VersionMoved { agent_id, .. } => vec![format!("agent {agent_id}")],
+            | Self::VersionMismatch { agent_id, .. } => vec![format!("agent {agent_id}")],
             Self::UnknownAgent { .. }
             | Self::Invalid { .. }
             | Self::VolumesNotFound { .. }
@@ -162,7 +162,7 @@ impl Rejection {
             | Self::TransactionSize { .. }
             | Self::Member { .. }
             | Self::ClusterFormed { .. }
-            | Self::NeverGiven { .. }
+            | Self::NeverIssued { .. }
             | Self::Registration(_)
             | Self::Fault { .. } => Vec::new(),
         }
@@ -171,7 +171,7 @@ impl Rejection {
     /// Returns one sentence on what to do next.
     #[must_use]
     pub fn hint(&self) -> String {
-        if let Some(hint) = self.more_disk() {
+        if let Some(hint) = self.more_disk_hint() {
             return hint;
         }
         let text = match self.root() {
@@ -198,10 +198,10 @@ impl Rejection {
             Self::VolumesInUse { .. } => {
                 "Wait until the tasks that use it have ended, or kill them"
             }
-            Self::VolumesGuarded { guard: Guard::Protected, .. } => {
+            Self::VolumesGuarded { guard: SafeguardKind::Protected, .. } => {
                 "Remove the protection first, with `holdfast volume unprotect`"
             }
-            Self::VolumesGuarded { guard: Guard::Trashed, .. } => {
+            Self::VolumesGuarded { guard: SafeguardKind::Trashed, .. } => {
                 "Take it out of the trash first, with `holdfast volume restore`"
             }
             Self::Framework { refusal, .. } => refusal.hint(),
@@ -221,7 +221,7 @@ impl Rejection {
             Self::Regressed { .. } | Self::Diverged { .. } => {
                 "Inspect the agent, then repair it with `holdfast agent reconcile`"
             }
-            Self::VersionMoved { .. } => {
+            Self::VersionMismatch { .. } => {
                 "Read the agent again and repeat the call with its current version"
             }
             Self::DuplicateOperation { .. } => "Look up the existing operation with this id",
@@ -232,7 +232,7 @@ impl Rejection {
             Self::TooLarge { .. } => "Split the request",
             Self::TransactionSize { .. } => "Split the transaction",
             Self::ClusterFormed { .. } => "No action is needed",
-            Self::NeverGiven { .. } => "Check the alarms: the masters may have lost data",
+            Self::NeverIssued { .. } => "Check the alarms: the masters may have lost data",
             Self::Registration(refusal) => refusal.hint(),
             Self::Fault { .. } => "Check the alarms and report this as a bug",
             Self::Member { .. } => "Correct the operation that is named",
@@ -242,7 +242,7 @@ impl Rejection {
 
     /// Returns the hint for a reservation with too little disk. A rejection does not name its
     /// operation, so the text has to fit CREATE and GROW_VOLUME as well as UNRESERVE.
-    fn more_disk(&self) -> Option<String> {
+    fn more_disk_hint(&self) -> Option<String> {
         let Self::Insufficient { agent_id, wanted, available, volumes, tasks, .. } = self.root()
         else {
             return None;
@@ -293,8 +293,8 @@ fn reserve_command(agent_id: &AgentId, disk: &Resource, amount: Scalar) -> Optio
 
 /// Formats `operation 2-1`, or just the position for an earlier operation of the same request.
 fn operation(id: &OperationId) -> String {
-    let is_place = id.as_str().contains('[');
-    if is_place { id.to_string() } else { format!("operation {id}") }
+    let is_position = id.as_str().contains('[');
+    if is_position { id.to_string() } else { format!("operation {id}") }
 }
 
 fn task(name: &TaskName) -> String {

@@ -115,7 +115,7 @@ impl RegistrationRefusal {
             Self::NewerIncarnation { theirs, .. } => Some(format!("incarnation {theirs}")),
             Self::AheadOfLog { applied_seq, .. } => Some(format!("order {applied_seq}")),
             Self::NotDeclarable { resource } => Some(resource.clone()),
-            Self::OtherDigest => Some("the digest of the declared resources".to_owned()),
+            Self::DigestMismatch => Some("the digest of the declared resources".to_owned()),
             Self::MachineDown { machine } => Some(format!("machine {machine} up")),
             Self::Incompatible { reason } => Some(reason.clone()),
             Self::Gone { agent_id } => Some(format!("agent {agent_id}")),
@@ -130,7 +130,7 @@ impl RegistrationRefusal {
             Self::NoCluster
             | Self::NotDeclarable { .. }
             | Self::MachineDown { .. }
-            | Self::OtherDigest
+            | Self::DigestMismatch
             | Self::Incompatible { .. }
             | Self::Gone { .. } => None,
         }
@@ -148,7 +148,7 @@ impl RegistrationRefusal {
             Self::NotDeclarable { .. } => {
                 "Declare only unreserved and statically reserved resources"
             }
-            Self::OtherDigest => "Check the agent's work directory",
+            Self::DigestMismatch => "Check the agent's work directory",
             Self::MachineDown { .. } => "Wait until an operator brings the machine up",
             Self::Incompatible { .. } => {
                 "Declare at least what the reservations and volumes are made of"

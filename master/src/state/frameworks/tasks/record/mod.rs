@@ -10,9 +10,9 @@ use resources::task::header::head;
 use resources::task::status_view::StatusView;
 use resources::task::{StatusReason, StatusSource, TaskState, TaskStatus};
 use resources::types::id::{AgentId, ExecutorId, FrameworkId, Seq, TaskId, UpdateId};
-use resources::types::raw_message::Opaque;
+use resources::types::raw_message::RawMessage;
 use resources::types::role::Role;
-use resources::types::shared_str::Text;
+use resources::types::shared_str::SharedStr;
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -33,7 +33,7 @@ pub struct TaskRow {
     /// The role that its resources are allocated to.
     pub role: Role,
     /// The display name.
-    pub name: Text,
+    pub name: SharedStr,
     /// The task's own resources, without allocation info.
     pub resources: Arc<[Resource]>,
     /// The latest state from the agent, which the framework may not have received yet.
@@ -48,7 +48,7 @@ pub struct TaskRow {
     pub kill: Option<KillRequest>,
     /// The encoded `mesos.v1.TaskInfo` from the framework.
     #[serde(default, skip_serializing_if = "RawMessage::is_empty")]
-    pub info: Opaque,
+    pub info: RawMessage,
     /// Wall time of its launch, for display.
     pub launched_at: Timestamp,
 }
@@ -63,7 +63,7 @@ pub struct Task {
     kind: Arc<TaskKind>,
     /// The latest state from the agent, which the framework may not have received yet.
     pub state: TaskState,
-    told: Option<Told>,
+    last_status: Option<StoredStatus>,
     /// The order that launched it.
     pub launch: Seq,
     /// Wall time of its launch, for display.
@@ -80,34 +80,34 @@ pub struct TaskKind {
     /// The role that their resources are allocated to.
     pub role: Role,
     /// The display name.
-    pub name: Text,
+    pub name: SharedStr,
     /// Each task's own resources, without allocation info.
     pub resources: Arc<[Resource]>,
     /// The encoded `mesos.v1.TaskInfo`, without the leading name and ids.
-    pub info: Opaque,
+    pub info: RawMessage,
     /// Whether the name and ids were stripped from the start of `info`.
-    had_head: bool,
+    is_prefix_stripped: bool,
     /// The outstanding kill request. Most tasks have none.
     pub kill: Option<KillRequest>,
 }
 
 /// The last status sent to the framework.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Told {
+enum StoredStatus {
     /// A status without message or payload, whose ids are those of the task.
-    Brief(Brief),
-    Whole(Box<TaskStatus>),
+    Compact(Compact),
+    Full(Box<TaskStatus>),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Brief {
+struct Compact {
     state: TaskState,
     source: StatusSource,
     reason: Option<StatusReason>,
     uuid: Option<UpdateId>,
     at: Timestamp,
     healthy: Option<bool>,
-    names_executor: bool,
+    has_executor_id: bool,
 }
 
 impl Deref for Task {
@@ -122,21 +122,29 @@ impl From<TaskRow> for Task {
         let TaskRow { framework_id, task_id, agent_id, executor_id, role, name, resources, .. } =
             row;
         let rest = row.info.as_bytes().strip_prefix(head(&name, &task_id, &agent_id).as_slice());
-        let had_head = rest.is_some();
-        let info = rest.map(Opaque::from).unwrap_or(row.info);
+        let is_prefix_stripped = rest.is_some();
+        let info = rest.map(RawMessage::from).unwrap_or(row.info);
         let kill = row.kill;
-        let kind =
-            TaskKind { framework_id, executor_id, role, name, resources, info, had_head, kill };
+        let kind = TaskKind {
+            framework_id,
+            executor_id,
+            role,
+            name,
+            resources,
+            info,
+            is_prefix_stripped,
+            kill,
+        };
         let mut task = Self {
             task_id,
             agent_id,
             kind: Arc::new(kind),
             state: row.state,
-            told: None,
+            last_status: None,
             launch: row.launch,
             launched_at: row.launched_at,
         };
-        row.status.iter().for_each(|status| task.tell(status));
+        row.status.iter().for_each(|status| task.set_status(status));
         task
     }
 }
@@ -154,17 +162,17 @@ impl Task {
             name: self.name.clone(),
             resources: Arc::clone(&self.resources),
             state: self.state,
-            status: self.whole_status(),
+            status: self.owned_status(),
             launch: self.launch,
             kill: self.kill,
-            info: self.whole_info(),
+            info: self.full_info(),
             launched_at: self.launched_at,
         }
     }
     /// Returns the complete encoded `mesos.v1.TaskInfo`.
     #[must_use]
-    pub fn whole_info(&self) -> Opaque {
-        if !self.had_head {
+    pub fn full_info(&self) -> RawMessage {
+        if !self.is_prefix_stripped {
             return self.info.clone();
         }
         [&head(&self.name, &self.task_id, &self.agent_id), self.info.as_bytes()].concat().into()
@@ -172,48 +180,48 @@ impl Task {
     /// Returns the last status sent to the framework.
     #[must_use]
     pub fn status(&self) -> Option<StatusView<'_>> {
-        Some(match self.told.as_ref()? {
-            Told::Brief(brief) => self.in_full(*brief),
-            Told::Whole(status) => status.view(),
+        Some(match self.last_status.as_ref()? {
+            StoredStatus::Compact(compact) => self.expand(*compact),
+            StoredStatus::Full(status) => status.view(),
         })
     }
     /// Like `status`, but returns an owned value for resending.
     #[must_use]
-    pub fn whole_status(&self) -> Option<TaskStatus> {
-        Some(match self.told.as_ref()? {
-            Told::Brief(brief) => TaskStatus {
+    pub fn owned_status(&self) -> Option<TaskStatus> {
+        Some(match self.last_status.as_ref()? {
+            StoredStatus::Compact(compact) => TaskStatus {
                 task_id: self.task_id.clone(),
-                state: brief.state,
+                state: compact.state,
                 agent_id: Some(self.agent_id.clone()),
-                executor_id: brief.names_executor.then(|| self.executor_name().executor_id),
-                source: brief.source,
-                reason: brief.reason,
+                executor_id: compact.has_executor_id.then(|| self.executor_name().executor_id),
+                source: compact.source,
+                reason: compact.reason,
                 message: None,
-                uuid: brief.uuid,
-                at: brief.at,
+                uuid: compact.uuid,
+                at: compact.at,
                 unreachable_at: None,
-                healthy: brief.healthy,
-                data: Opaque::default(),
-                wire: Opaque::default(),
+                healthy: compact.healthy,
+                data: RawMessage::default(),
+                wire: RawMessage::default(),
             },
-            Told::Whole(status) => TaskStatus::clone(status),
+            StoredStatus::Full(status) => TaskStatus::clone(status),
         })
     }
     /// Returns the last status if it is stored in full and not in compact form.
-    pub(crate) fn status_apart(&self) -> Option<&TaskStatus> {
-        match self.told.as_ref()? {
-            Told::Brief(_) => None,
-            Told::Whole(status) => Some(status),
+    pub(crate) fn boxed_status(&self) -> Option<&TaskStatus> {
+        match self.last_status.as_ref()? {
+            StoredStatus::Compact(_) => None,
+            StoredStatus::Full(status) => Some(status),
         }
     }
-    fn in_full(&self, brief: Brief) -> StatusView<'_> {
-        let Brief { state, source, reason, uuid, at, healthy, names_executor } = brief;
+    fn expand(&self, compact: Compact) -> StatusView<'_> {
+        let Compact { state, source, reason, uuid, at, healthy, has_executor_id } = compact;
         let executor = self.executor_id.as_ref().map_or(self.task_id.as_str(), ExecutorId::as_str);
         StatusView {
             task_id: &self.task_id,
             state,
             agent_id: Some(&self.agent_id),
-            executor_id: names_executor.then_some(executor),
+            executor_id: has_executor_id.then_some(executor),
             source,
             reason,
             message: None,
@@ -230,22 +238,22 @@ impl Task {
 /// Updates.
 impl Task {
     /// Stores the status that is sent to the framework, compactly if possible.
-    pub(crate) fn tell(&mut self, status: &TaskStatus) {
+    pub(crate) fn set_status(&mut self, status: &TaskStatus) {
         let TaskStatus { state, source, reason, uuid, at, healthy, .. } = *status;
-        let names_executor = status.executor_id.is_some();
-        let brief = Brief { state, source, reason, uuid, at, healthy, names_executor };
-        if self.in_full(brief) == status.view() {
-            self.told = Some(Told::Brief(brief));
+        let has_executor_id = status.executor_id.is_some();
+        let compact = Compact { state, source, reason, uuid, at, healthy, has_executor_id };
+        if self.expand(compact) == status.view() {
+            self.last_status = Some(StoredStatus::Compact(compact));
             return;
         }
         let mut status = Box::new(status.clone());
         share(&mut status.task_id, &self.task_id);
         share(&mut status.agent_id, &Some(self.agent_id.clone()));
         share(&mut status.executor_id, &Some(self.executor_name().executor_id));
-        self.told = Some(Told::Whole(status));
+        self.last_status = Some(StoredStatus::Full(status));
     }
     /// Records a kill request.
-    pub(crate) fn ask_to_end(&mut self, request: KillRequest) {
+    pub(crate) fn request_kill(&mut self, request: KillRequest) {
         Arc::make_mut(&mut self.kind).kill = Some(request);
     }
     /// Changes the task's agent id. Its `TaskInfo` and last status keep the old one.

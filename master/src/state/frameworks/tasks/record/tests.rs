@@ -7,7 +7,7 @@ use proto::mesos::v1;
 
 use super::*;
 
-fn message(name: &str, task_id: &str, agent_id: &str) -> Opaque {
+fn message(name: &str, task_id: &str, agent_id: &str) -> RawMessage {
     let command = v1::CommandInfo { value: Some("serve".into()), ..Default::default() };
     let info = v1::TaskInfo {
         name: name.into(),
@@ -32,8 +32,8 @@ fn running(task_id: &str, agent_id: &str) -> TaskStatus {
         at: Timestamp::from_nanos(9),
         unreachable_at: None,
         healthy: Some(true),
-        data: Opaque::default(),
-        wire: Opaque::default(),
+        data: RawMessage::default(),
+        wire: RawMessage::default(),
     }
 }
 
@@ -76,7 +76,7 @@ prop_compose! {
 
 proptest! {
     #[test]
-    fn a_row_comes_back_as_it_was(
+    fn row_round_trips(
         status in option::of(status()),
         executor_id in option::of("e"),
         given in option::of(("[nm]", "[tu]", "[ab]")),
@@ -95,13 +95,13 @@ proptest! {
     }
 
     #[test]
-    fn instances_of_a_service_keep_only_their_own(
+    fn instances_of_a_service_share_their_definition(
         name in ".{0,200}",
         ids in prop::array::uniform2(("[a-z]{1,255}", "[a-z]{1,255}")),
     ) {
         let [first, mut second] = ids.map(|(own, agent)| Task::from(row(&name, &own, &agent)));
         second.share_with(&first);
         prop_assert!(Arc::ptr_eq(&first.kind, &second.kind));
-        prop_assert_eq!(second.status_apart(), None);
+        prop_assert_eq!(second.boxed_status(), None);
     }
 }

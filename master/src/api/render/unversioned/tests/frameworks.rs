@@ -10,7 +10,7 @@ use resources::cluster::capability::FrameworkCapability;
 use resources::task::framework::FrameworkInfo;
 use resources::task::{ExecutorInfo, StatusSource, StatusUpdate, TaskInfo, TaskState, TaskStatus};
 use resources::types::id::{ExecutorId, FrameworkId, OfferId, TaskId, UpdateId};
-use resources::types::raw_message::Opaque;
+use resources::types::raw_message::RawMessage;
 use serde_json::Value;
 
 use super::*;
@@ -24,14 +24,14 @@ use crate::state::command::Subscription;
 use crate::state::command::accept::{Accept, LaunchedTask, Step};
 
 /// The test fixture.
-struct Scene {
+struct Fixture {
     view: View,
     offers: Offers,
     authorizer: Authorizer,
     framework_id: FrameworkId,
 }
 
-impl Scene {
+impl Fixture {
     fn with_rules(rules: &str) -> Self {
         let authorizer = Authorizer::new(Acls::parse(rules).unwrap());
         Self { authorizer, ..Self::new() }
@@ -47,23 +47,23 @@ impl Scene {
         Self { view: of(&state), offers, authorizer: Authorizer::default(), framework_id }
     }
 
-    fn picture(&self) -> Picture<'_> {
+    fn context(&self) -> ReadContext<'_> {
         let viewer = Viewer::new(&self.authorizer, None);
-        Picture { view: &self.view, offers: &self.offers, viewer }
+        ReadContext { view: &self.view, offers: &self.offers, viewer }
     }
 
     fn framework(&self) -> Value {
-        frameworks(&self.picture())["frameworks"][0].take()
+        frameworks(&self.context())["frameworks"][0].take()
     }
 
-    fn printed(&self, answer: impl Fn(&Picture<'_>) -> v1::master::Response) -> Value {
-        let answer = answer(&self.picture());
+    fn to_json(&self, answer: impl Fn(&ReadContext<'_>) -> v1::master::Response) -> Value {
+        let answer = answer(&self.context());
         serde_json::from_slice(&proto::json::encode_response(&answer)).unwrap()
     }
 }
 
-fn frameworks(picture: &Picture<'_>) -> Value {
-    let lists = read::frameworks::lists(picture, None).whole();
+fn frameworks(context: &ReadContext<'_>) -> Value {
+    let lists = read::frameworks::lists(context, None).into_bytes();
     serde_json::from_slice(&[b"{", &lists[..], b"}"].concat()).unwrap()
 }
 
@@ -90,7 +90,7 @@ fn subscribe(state: &mut State, index: u64) -> FrameworkId {
         min_allocatable: BTreeMap::new(),
         wire: given.encode_to_vec().into(),
     };
-    let (suppressed, constraints) = (BTreeSet::new(), Opaque::default());
+    let (suppressed, constraints) = (BTreeSet::new(), RawMessage::default());
     let subscription = Box::new(Subscription { info, suppressed, constraints });
     let kind = CommandKind::Subscribe { framework_id: None, subscription };
     match apply(state, index, kind) {
@@ -144,7 +144,7 @@ fn launch(state: &mut State, index: u64, framework_id: &FrameworkId) {
         task_id: task_id("t2"),
         name: "worker".to_owned(),
         resources: plain("cpus:0.5"),
-        wire: Opaque::default(),
+        wire: RawMessage::default(),
     };
     let launched = |task, executor| LaunchedTask { task, executor, refused: None };
     let tasks = vec![launched(server, None), launched(worker, Some(executor))];
@@ -167,11 +167,11 @@ pub(crate) fn many_tasks() -> [View; 3] {
     accept(&mut state, 6, &framework_id, (0..600).map(launched).collect());
     let begun = of(&state);
     let (agent_id, deadline) = (AgentId::parse("c-S0").unwrap(), Timestamp::from_nanos(8));
-    apply(&mut state, 7, CommandKind::Depart { agents: vec![(agent_id.clone(), deadline)] });
-    let Presence::Away(witness) = state.agent(&agent_id).unwrap().presence else { panic!("here") };
-    apply(&mut state, 8, CommandKind::MarkUnreachable { agent_id, witness });
+    apply(&mut state, 7, CommandKind::MarkAway { agents: vec![(agent_id.clone(), deadline)] });
+    let Presence::Away(expected) = state.agent(&agent_id).unwrap().presence else { panic!("here") };
+    apply(&mut state, 8, CommandKind::MarkUnreachable { agent_id, expected });
     let unreachable = of(&state);
-    apply(&mut state, 9, CommandKind::RemoveFramework { framework_id, witness: None });
+    apply(&mut state, 9, CommandKind::RemoveFramework { framework_id, expected: None });
     [begun, unreachable, of(&state)]
 }
 
@@ -186,7 +186,7 @@ fn accept(state: &mut State, index: u64, framework_id: &FrameworkId, tasks: Vec<
     };
     let name = OperationId::parse("1-6").unwrap();
     let response = apply(state, index, CommandKind::Accept { name, accept: Box::new(accept) });
-    assert!(matches!(response, Response::Judged { .. }), "{response}");
+    assert!(matches!(response, Response::AcceptApplied { .. }), "{response}");
 }
 
 fn running(framework_id: &FrameworkId) -> CommandKind {
@@ -203,8 +203,8 @@ fn running(framework_id: &FrameworkId) -> CommandKind {
         at: Timestamp::from_nanos(9_000_000_000),
         unreachable_at: None,
         healthy: Some(true),
-        data: Opaque::default(),
-        wire: Opaque::default(),
+        data: RawMessage::default(),
+        wire: RawMessage::default(),
     };
     let (framework_id, latest) = (framework_id.clone(), TaskState::Running);
     let updates = vec![StatusUpdate { framework_id, status, latest }];
@@ -231,8 +231,8 @@ fn sums(cpus: f64, mem: f64, disk: f64) -> Value {
 
 #[test]
 fn a_framework_has_every_key() {
-    let scene = Scene::new();
-    let id = scene.framework_id.as_str();
+    let fixture = Fixture::new();
+    let id = fixture.framework_id.as_str();
     let server = json!({
         "id": "t1", "name": "server", "framework_id": id, "executor_id": "", "slave_id": "c-S0",
         "state": "TASK_RUNNING", "resources": sums(1.0, 64.0, 60.0),
@@ -258,13 +258,13 @@ fn a_framework_has_every_key() {
         "offers": [{"id": "c-O1-1", "framework_id": id, "slave_id": "c-S0",
             "allocation_info": {"role": "ads"}, "resources": sums(2.0, 100.0, 0.0)}],
         "executors": [executor]});
-    assert_eq!(scene.framework(), expected);
+    assert_eq!(fixture.framework(), expected);
 }
 
 #[test]
 fn an_agent_shows_what_is_used_and_offered() {
-    let scene = Scene::new();
-    let slave = &slaves(&scene.picture(), Detail::Full)[0];
+    let fixture = Fixture::new();
+    let slave = &slaves(&fixture.context(), Detail::Full)[0];
     assert_eq!(slave["used_resources"], sums(2.0, 96.0, 60.0));
     assert_eq!(slave["offered_resources"], sums(2.0, 100.0, 0.0));
     let used = slave["used_resources_full"].as_array().unwrap();
@@ -276,9 +276,9 @@ fn an_agent_shows_what_is_used_and_offered() {
 
 #[test]
 fn get_tasks_and_get_executors() {
-    let scene = Scene::new();
-    let answer = scene.printed(|picture| v1::master::Response {
-        get_tasks: get_state(picture).get_tasks,
+    let fixture = Fixture::new();
+    let answer = fixture.to_json(|context| v1::master::Response {
+        get_tasks: get_state(context).get_tasks,
         ..v1::master::Response::default()
     });
     let tasks = answer["get_tasks"]["tasks"].as_array().unwrap();
@@ -295,24 +295,24 @@ fn get_tasks_and_get_executors() {
     assert_eq!(tasks[1]["executor_id"], json!({"value": "e1"}));
     assert_eq!(tasks[1]["state"], "TASK_STAGING");
 
-    let answer = scene.printed(v1_messages::executors);
+    let answer = fixture.to_json(v1_messages::executors);
     let executors = answer["get_executors"]["executors"].as_array().unwrap();
     assert_eq!(executors.len(), 1);
     assert_eq!(executors[0]["agent_id"], json!({"value": "c-S0"}));
     let info = &executors[0]["executor_info"];
     assert_eq!(info["executor_id"], json!({"value": "e1"}));
-    assert_eq!(info["framework_id"], json!({"value": scene.framework_id.as_str()}));
+    assert_eq!(info["framework_id"], json!({"value": fixture.framework_id.as_str()}));
     assert_eq!(info["resources"][0]["scalar"]["value"], 0.5);
 }
 
 #[test]
 fn get_frameworks() {
-    let scene = Scene::new();
-    let answer = scene.printed(v1_messages::frameworks);
+    let fixture = Fixture::new();
+    let answer = fixture.to_json(v1_messages::frameworks);
     assert_eq!(answer["get_frameworks"]["completed_frameworks"], json!([]));
     let framework = &answer["get_frameworks"]["frameworks"][0];
     let info = &framework["framework_info"];
-    assert_eq!(info["id"], json!({"value": scene.framework_id.as_str()}));
+    assert_eq!(info["id"], json!({"value": fixture.framework_id.as_str()}));
     assert_eq!((&info["principal"], &info["roles"]), (&json!("ops"), &json!(["ads"])));
     assert_eq!((&framework["active"], &framework["recovered"]), (&json!(true), &json!(false)));
     assert_eq!(framework["offers"][0]["url"]["path"], "/slave(1)");
@@ -325,53 +325,53 @@ fn get_frameworks() {
 
 #[test]
 fn a_role_with_what_is_allocated_and_offered() {
-    let scene = Scene::new();
-    let roles = Roles::of(&scene.picture(), None);
+    let fixture = Fixture::new();
+    let roles = Roles::of(&fixture.context(), None);
     let roles = serde_json::to_value(&roles).unwrap();
-    let expected = json!({"name": "ads", "weight": 1.0, "frameworks": [scene.framework_id],
+    let expected = json!({"name": "ads", "weight": 1.0, "frameworks": [fixture.framework_id],
         "allocated": {"cpus": 2.0, "mem": 96.0, "disk": 60.0},
         "offered": {"cpus": 2.0, "mem": 100.0}, "reserved": {"disk": 100.0},
         "resources": {"cpus": 4.0, "mem": 196.0, "disk": 60.0},
         "quota": {"role": "ads", "guarantee": {}, "limit": {},
             "consumed": {"disk": 100.0, "cpus": 2.0, "mem": 96.0}}});
     assert_eq!(roles["roles"][0], expected);
-    let answer = scene.printed(|picture| v1_messages::roles(&Roles::of(picture, None)));
+    let answer = fixture.to_json(|context| v1_messages::roles(&Roles::of(context, None)));
     let ads = &answer["get_roles"]["roles"][0];
-    assert_eq!(ads["frameworks"], json!([{"value": scene.framework_id.as_str()}]));
+    assert_eq!(ads["frameworks"], json!([{"value": fixture.framework_id.as_str()}]));
     assert_eq!(ads["resources"][0]["allocation_info"], json!({"role": "ads"}));
 }
 
 #[test]
 fn users_may_be_hidden() {
-    let names = |scene: &Scene| -> Vec<String> {
-        let framework = scene.view.state.framework(&scene.framework_id).unwrap();
-        scene.picture().known_tasks(framework).map(|task| task.task_id.to_string()).collect()
+    let names = |fixture: &Fixture| -> Vec<String> {
+        let framework = fixture.view.state.framework(&fixture.framework_id).unwrap();
+        fixture.context().known_tasks(framework).map(|task| task.task_id.to_string()).collect()
     };
     let hidden = |key: &str, user: &str| {
         let rule = json!([{"principals": {"type": "ANY"}, "users": {"values": [user]}}]);
         json!({key: rule, "permissive": false}).to_string()
     };
-    let scene = Scene::with_rules(&hidden("view_tasks", "bob"));
-    assert_eq!(names(&scene), ["t2"], "eve's is not shown");
-    assert_eq!(scene.picture().frameworks().count(), 0, "nor is anything else");
-    let scene = Scene::with_rules(&hidden("view_frameworks", "bob"));
-    assert_eq!(scene.picture().frameworks().count(), 1);
-    let none = scene.framework();
+    let fixture = Fixture::with_rules(&hidden("view_tasks", "bob"));
+    assert_eq!(names(&fixture), ["t2"], "eve's is not shown");
+    assert_eq!(fixture.context().frameworks().count(), 0, "nor is anything else");
+    let fixture = Fixture::with_rules(&hidden("view_frameworks", "bob"));
+    assert_eq!(fixture.context().frameworks().count(), 1);
+    let none = fixture.framework();
     assert_eq!((&none["tasks"], &none["executors"]), (&json!([]), &json!([])));
 }
 
 #[test]
-fn a_removed_framework_keeps_its_end() {
+fn removed_framework_keeps_its_end_time_and_tasks() {
     let mut state = state();
     let framework_id = subscribe(&mut state, 5);
     launch(&mut state, 6, &framework_id);
-    let kind = CommandKind::RemoveFramework { framework_id, witness: None };
+    let kind = CommandKind::RemoveFramework { framework_id, expected: None };
     apply(&mut state, 7, kind);
     let (view, offers, authorizer) = (of(&state), Offers::default(), Authorizer::default());
     let viewer = Viewer::new(&authorizer, None);
-    let picture = Picture { view: &view, offers: &offers, viewer };
-    assert_eq!(picture.frameworks().count(), 0);
-    let printed = frameworks(&picture)["completed_frameworks"][0].take();
+    let context = ReadContext { view: &view, offers: &offers, viewer };
+    assert_eq!(context.frameworks().count(), 0);
+    let printed = frameworks(&context)["completed_frameworks"][0].take();
     assert_eq!(printed["active"], false);
     assert_eq!(printed["unregistered_time"], 8.5);
     let lists = ["tasks", "completed_tasks"].map(|list| printed[list].as_array().unwrap());
