@@ -84,9 +84,10 @@ fn line(text: &str, elapsed: Duration, columns: usize) -> String {
     let time = format!(" ({} s)", elapsed.as_secs());
     let width = columns.saturating_sub(time.len() + 1);
     let text = escape::line(text.lines().next().unwrap_or_default());
-    let text: String = match text.chars().count() <= width {
-        true => text,
-        false => text.chars().take(width.saturating_sub(1)).chain(['…']).collect(),
+    let text: String = if text.chars().count() <= width {
+        text
+    } else {
+        text.chars().take(width.saturating_sub(1)).chain(['…']).collect()
     };
     text + &time
 }

@@ -184,9 +184,10 @@ const fn key(number: u32, wire_type: WireType) -> u64 {
 /// Writes varints, with a fast path if each fits into one byte.
 #[inline(always)]
 fn put_numbers<const N: usize>(numbers: [u64; N], out: &mut Vec<u8>) {
-    match numbers.iter().all(|number| *number < 0x80) {
-        true => out.extend_from_slice(&numbers.map(|short| short.to_le_bytes()[0])),
-        false => put_long_numbers(&numbers, out),
+    if numbers.iter().all(|number| *number < 0x80) {
+        out.extend_from_slice(&numbers.map(|short| short.to_le_bytes()[0]))
+    } else {
+        put_long_numbers(&numbers, out)
     }
 }
 

@@ -451,9 +451,10 @@ impl<M: Machine> Node<M> {
             commit_p50: inner.log.commit_p50(),
             commit_p99: inner.log.commit_p99(),
             last_quorum_ack,
-            age: match is_leading {
-                true => last_quorum_ack,
-                false => inner.leader_contact.last().map(|at| at.elapsed()),
+            age: if is_leading {
+                last_quorum_ack
+            } else {
+                inner.leader_contact.last().map(|at| at.elapsed())
             },
             cluster_id: inner.handshake.cluster_id(),
             timing: inner.timing,

@@ -161,10 +161,8 @@ impl Loop {
         let answer = exchange.await.map_err(|_| "no answer".to_owned())?;
         let answer = answer.map_err(|error| error.to_string())?;
         let is_last = answer.is_last;
-        let outcome = match answer.status == self.client.expected {
-            true => Ok(()),
-            false => Err(answer.text()),
-        };
+        let outcome =
+            if answer.status == self.client.expected { Ok(()) } else { Err(answer.text()) };
         if outcome.is_ok() {
             self.position = (self.position + 1) % self.client.cycle.len();
         }

@@ -198,9 +198,10 @@ async fn subscribe(api: &ClusterApi, leader: &str) -> std::io::Result<TcpStream>
     while !head.windows(4).any(|window| window == b"\r\n\r\n") {
         head.push(stream.read_u8().await?);
     }
-    match head.starts_with(b"HTTP/1.1 200") {
-        true => Ok(stream),
-        false => Err(std::io::Error::other(String::from_utf8_lossy(&head).into_owned())),
+    if head.starts_with(b"HTTP/1.1 200") {
+        Ok(stream)
+    } else {
+        Err(std::io::Error::other(String::from_utf8_lossy(&head).into_owned()))
     }
 }
 

@@ -78,9 +78,10 @@ async fn measure_once(
 ) -> Result<RunResult, String> {
     let (_, leader) = api.get("/api/v1/agents").await?;
     let path = format!("/api/v1/reservations?agent_id={agent_id}");
-    let (masters, path) = match flags.stale {
-        true => (api.masters.clone(), format!("{path}&consistency=stale")),
-        false => (vec![leader], path),
+    let (masters, path) = if flags.stale {
+        (api.masters.clone(), format!("{path}&consistency=stale"))
+    } else {
+        (vec![leader], path)
     };
     let client = |number: usize| {
         let address = masters[number % masters.len()].clone();

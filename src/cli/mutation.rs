@@ -71,9 +71,10 @@ pub(super) fn duration(text: &str) -> Result<Duration, String> {
 /// Parses an idempotency key: a valid header value within the masters' length limit.
 pub(super) fn key(text: &str) -> Result<String, String> {
     let is_plain = text.bytes().all(|byte| byte.is_ascii_graphic() || byte == b' ');
-    match is_plain && text.trim() == text && (1..=128).contains(&text.len()) {
-        true => Ok(text.to_owned()),
-        false => Err("expected 1 to 128 printable ASCII characters".to_owned()),
+    if is_plain && text.trim() == text && (1..=128).contains(&text.len()) {
+        Ok(text.to_owned())
+    } else {
+        Err("expected 1 to 128 printable ASCII characters".to_owned())
     }
 }
 

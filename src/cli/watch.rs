@@ -28,9 +28,10 @@ pub(super) struct Watch {
 /// Parses a polling interval.
 pub(super) fn interval(text: &str) -> Result<Duration, String> {
     let interval = mutation::duration(text)?;
-    match interval >= INTERVAL_MIN {
-        true => Ok(interval),
-        false => Err(format!("expected at least {} ms", INTERVAL_MIN.as_millis())),
+    if interval >= INTERVAL_MIN {
+        Ok(interval)
+    } else {
+        Err(format!("expected at least {} ms", INTERVAL_MIN.as_millis()))
     }
 }
 

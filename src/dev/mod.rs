@@ -125,9 +125,10 @@ async fn start(dir: &Path, flags: &Flags) -> Result<Cluster, Failure> {
         .map_err(|error| Failure::Refused(format!("dev: {}: {error}", dir.display())))?;
     let _lock = lock(dir)?;
     let is_resumed = Cluster::exists(dir);
-    let mut cluster = match is_resumed {
-        true => resume(dir, flags)?,
-        false => Cluster::new(dir.to_owned(), layout::layout(dir, flags)?),
+    let mut cluster = if is_resumed {
+        resume(dir, flags)?
+    } else {
+        Cluster::new(dir.to_owned(), layout::layout(dir, flags)?)
     };
     // Wait for recently killed processes to exit, or they would count as running.
     let ended = async || match cluster.members().find(|member| cluster.is_ending(*member)) {

@@ -160,9 +160,10 @@ impl Observations {
         observed: &AgentObservations,
         end: &OrderResult,
     ) -> Result<(), Violation> {
-        match observed.reported >= Some(end.seq) {
-            true => Err(format!("agent {agent} reported order {} before it was stored", end.seq)),
-            false => Ok(()),
+        if observed.reported >= Some(end.seq) {
+            Err(format!("agent {agent} reported order {} before it was stored", end.seq))
+        } else {
+            Ok(())
         }
     }
 

@@ -175,9 +175,10 @@ pub async fn digests_agree(
             seen.push((index, server["digest"]["sha256"].to_string()));
         }
         let indices: Vec<u64> = seen.iter().map(|(index, _)| *index).collect();
-        match indices.windows(2).all(|pair| pair[0] == pair[1]) {
-            true => Ok(seen),
-            false => Err(format!("applied indices are {indices:?}")),
+        if indices.windows(2).all(|pair| pair[0] == pair[1]) {
+            Ok(seen)
+        } else {
+            Err(format!("applied indices are {indices:?}"))
         }
     })
     .await?;

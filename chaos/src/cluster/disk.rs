@@ -116,9 +116,10 @@ fn contents(path: &Path, id: &str) -> io::Result<Contents> {
         return Ok(Contents::Other(format!("file {}", only.display())));
     }
     let read = fs::read_to_string(only)?;
-    Ok(match read == text(id) {
-        true => Contents::Marked,
-        false => Contents::Other(format!("a marker of {} bytes that is not its own", read.len())),
+    Ok(if read == text(id) {
+        Contents::Marked
+    } else {
+        Contents::Other(format!("a marker of {} bytes that is not its own", read.len()))
     })
 }
 

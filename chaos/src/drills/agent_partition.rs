@@ -97,9 +97,10 @@ async fn partition(
     round: usize,
 ) -> anyhow::Result<Round> {
     let agent = fixture.agent_of(round / 2);
-    let fault = match networks.agents.is_empty() {
-        true => AgentFault::Stopped,
-        false => FAULTS[(round - 1) % FAULTS.len()],
+    let fault = if networks.agents.is_empty() {
+        AgentFault::Stopped
+    } else {
+        FAULTS[(round - 1) % FAULTS.len()]
     };
     let is_long = round.is_multiple_of(2);
     let pause = Duration::from_millis(fixture.rng.random_range(0..CUT_AFTER_MAX_MS));

@@ -22,9 +22,10 @@ pub(super) async fn remove_all(
 
 async fn remove(client: &Client, cluster: &Cluster, run: &str, kind: &str) -> anyhow::Result<()> {
     let are_volumes = kind == "DESTROY_VOLUMES";
-    let (key, list) = match are_volumes {
-        true => ("destroy_volumes", "volumes"),
-        false => ("unreserve_resources", "resources"),
+    let (key, list) = if are_volumes {
+        ("destroy_volumes", "volumes")
+    } else {
+        ("unreserve_resources", "resources")
     };
     wait::until(kind, DEADLINE, async || {
         let leader = observe::leader(client, cluster, DEADLINE).await;

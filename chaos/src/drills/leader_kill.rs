@@ -197,9 +197,8 @@ impl Drill {
         }
         let marker = self.markers.last().context("a marker was just made")?;
         let folder = marker.path.parent().context("a marker lies in its volume")?;
-        wait::until("the volume's directory", DEADLINE, async || match folder.is_dir() {
-            true => Ok(()),
-            false => Err(format!("{} is missing", folder.display())),
+        wait::until("the volume's directory", DEADLINE, async || {
+            if folder.is_dir() { Ok(()) } else { Err(format!("{} is missing", folder.display())) }
         })
         .await?;
         fs::write(&marker.path, &marker.text)?;
@@ -312,9 +311,10 @@ impl Drill {
             let held = wait::until(&what, DEADLINE, async || {
                 let held = observe::agent(&self.workload.client, &agent.http, &self.run).await;
                 let held = held.map_err(|error| format!("{error:#}"))?;
-                match held == wanted[index] {
-                    true => Ok(held),
-                    false => Err(difference(&held, &wanted[index])),
+                if held == wanted[index] {
+                    Ok(held)
+                } else {
+                    Err(difference(&held, &wanted[index]))
                 }
             })
             .await?;

@@ -8,9 +8,10 @@ use std::io;
 /// # Errors
 /// Fails if the file cannot be read.
 pub fn content(value: &str) -> io::Result<String> {
-    match value.trim_start().starts_with(['{', '[']) {
-        true => Ok(value.to_owned()),
-        false => fs::read_to_string(path(value)),
+    if value.trim_start().starts_with(['{', '[']) {
+        Ok(value.to_owned())
+    } else {
+        fs::read_to_string(path(value))
     }
 }
 

@@ -64,9 +64,10 @@ pub fn pairs(text: &str) -> impl Iterator<Item = Result<(String, String), Invali
 /// Decodes a path segment. Returns `None` for a malformed escape or invalid UTF-8.
 #[must_use]
 pub fn decode_path(segment: &str) -> Option<Cow<'_, str>> {
-    match segment.contains('%') {
-        true => decode(segment, Plus::Plus).ok().map(Cow::Owned),
-        false => Some(Cow::Borrowed(segment)),
+    if segment.contains('%') {
+        decode(segment, Plus::Plus).ok().map(Cow::Owned)
+    } else {
+        Some(Cow::Borrowed(segment))
     }
 }
 

@@ -116,10 +116,7 @@ fn certificates(part: FileKind, path: &Path) -> Result<Vec<CertificateDer<'stati
     let failed = |error: &pem::Error| pem_error(part, path, error, "certificates");
     let read = CertificateDer::pem_file_iter(path).map_err(|error| failed(&error))?;
     let read: Vec<_> = read.collect::<Result<_, _>>().map_err(|error| failed(&error))?;
-    match read.is_empty() {
-        true => Err(failed(&pem::Error::NoItemsFound)),
-        false => Ok(read),
-    }
+    if read.is_empty() { Err(failed(&pem::Error::NoItemsFound)) } else { Ok(read) }
 }
 
 fn pem_error(part: FileKind, path: &Path, error: &pem::Error, expected: &str) -> LoadError {

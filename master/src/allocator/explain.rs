@@ -28,10 +28,10 @@ impl Allocator {
         let is_recovering = self.is_recovering(now);
         let mut findings = Vec::new();
         for (role, client) in self.role_clients(framework_id) {
-            let client = client.and_then(|client| match is_recovering {
-                true => Err(Obstacle::Recovering),
-                false => Ok(client),
-            });
+            let client =
+                client.and_then(
+                    |client| if is_recovering { Err(Obstacle::Recovering) } else { Ok(client) },
+                );
             match client {
                 Ok(client) => {
                     let each = agents.iter().map(|id| self.explain_agent(id, (client, &role), now));

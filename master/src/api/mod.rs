@@ -346,10 +346,7 @@ async fn dispatch_read(
         _ => {}
     }
     let view = app.view(request, consistency).await?;
-    let offers = match route.shows_offers() {
-        true => Offers::fetch(app).await,
-        false => Offers::default(),
-    };
+    let offers = if route.shows_offers() { Offers::fetch(app).await } else { Offers::default() };
     let applied = view.applied;
     let source = Arc::new(app.owned_context(request, view, offers));
     let context = source.context();

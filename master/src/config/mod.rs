@@ -227,9 +227,10 @@ impl Config {
     /// the host of `--advertise`.
     #[must_use]
     pub fn peer_address(&self) -> Address {
-        match self.peer_listen.is_wildcard() {
-            true => self.advertise.with_port(self.peer_listen.port()),
-            false => self.peer_listen.clone(),
+        if self.peer_listen.is_wildcard() {
+            self.advertise.with_port(self.peer_listen.port())
+        } else {
+            self.peer_listen.clone()
         }
     }
 }

@@ -26,9 +26,10 @@ impl OfferFormat {
     /// Derives the format from the framework's capabilities.
     #[must_use]
     pub fn of(info: &FrameworkInfo) -> Self {
-        let format = match info.has(FrameworkCapability::ReservationRefinement) {
-            true => Format::Post,
-            false => Format::Pre,
+        let format = if info.has(FrameworkCapability::ReservationRefinement) {
+            Format::Post
+        } else {
+            Format::Pre
         };
         Self { format, is_multi_role: info.has(FrameworkCapability::MultiRole) }
     }

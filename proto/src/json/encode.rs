@@ -26,9 +26,10 @@ impl Encoder<'_> {
         let mut values = Values::of(wire);
         let mut object = Joined::open(b'{', out);
         for field in self.tables.message(index).fields {
-            match values.number == field.number {
-                true => self.field(field, &mut values, &mut object),
-                false => self.absent(field, &mut object),
+            if values.number == field.number {
+                self.field(field, &mut values, &mut object)
+            } else {
+                self.absent(field, &mut object)
             }
         }
         debug_assert_eq!(values.number, Values::END, "{WRITTEN_BY_PROST}");

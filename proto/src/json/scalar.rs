@@ -34,9 +34,10 @@ pub(crate) fn unquoted_text(text: &[u8], out: &mut Vec<u8>) {
         }
         None => are_plain(text),
     };
-    match is_all_plain {
-        true => out.extend_from_slice(text),
-        false => escaped(std::str::from_utf8(text).expect("protobuf strings are UTF-8"), out),
+    if is_all_plain {
+        out.extend_from_slice(text)
+    } else {
+        escaped(std::str::from_utf8(text).expect("protobuf strings are UTF-8"), out)
     }
 }
 

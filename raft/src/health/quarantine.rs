@@ -40,10 +40,8 @@ impl Quarantine {
     /// Loads the quarantine status from the work directory.
     pub(crate) fn open(environment: &Environment, dir: &Path) -> io::Result<Self> {
         let (path, disk) = (dir.join(FILE), environment.disk.clone());
-        let divergence = match disk.has_content(&path)? {
-            true => Some(read(disk.as_ref(), &path)?),
-            false => None,
-        };
+        let divergence =
+            if disk.has_content(&path)? { Some(read(disk.as_ref(), &path)?) } else { None };
         Ok(Self { path, disk, divergence: watch::Sender::new(divergence) })
     }
 

@@ -220,9 +220,10 @@ impl<M: Machine> Connection<M> {
     }
 
     fn check_not_silenced(&self, term: u64) -> Result<(), RpcError<M>> {
-        match self.shared.silence.covers(term) {
-            true => Err(unreachable(&io::Error::other("no quorum acknowledges this leader"))),
-            false => Ok(()),
+        if self.shared.silence.covers(term) {
+            Err(unreachable(&io::Error::other("no quorum acknowledges this leader")))
+        } else {
+            Ok(())
         }
     }
 

@@ -153,9 +153,10 @@ impl<M: Machine> PeerService<M> {
         let vote = vote.ok_or_else(|| invalid("there is no vote"))?;
         let metrics = self.raft.server_metrics();
         let followed = metrics.borrow_watched().vote;
-        match followed.is_committed() && followed == codec::vote_from_wire(vote) {
-            true => Ok(()),
-            false => Err(Status::failed_precondition("another master leads")),
+        if followed.is_committed() && followed == codec::vote_from_wire(vote) {
+            Ok(())
+        } else {
+            Err(Status::failed_precondition("another master leads"))
         }
     }
 
@@ -245,9 +246,10 @@ impl<M: Machine> RaftService for PeerService<M> {
         self.check_healthy()?;
         let request = codec::vote_request_from_wire::<M>(request.get_ref()).map_err(invalid)?;
         // A transfer is authorised by a live leader, so no probe is needed.
-        match request.leadership_transfer {
-            true => self.leader_contact.record_handover(),
-            false => self.failover.before_vote(request.vote.leader_id().term()).await,
+        if request.leadership_transfer {
+            self.leader_contact.record_handover()
+        } else {
+            self.failover.before_vote(request.vote.leader_id().term()).await
         }
         let response = self.raft.vote(request).await.map_err(stopped)?;
         Ok(self.respond(codec::vote_response_to_wire::<M>(&response)))

@@ -190,19 +190,17 @@ impl SnapshotDownload {
         let mut part = vec![0; length];
         current.file.read(at, &mut part)?;
         let chunk = wire::SnapshotChunk::decode(part.as_slice()).map_err(invalid)?;
-        match crate::snapshot::store::checksum(&chunk.data).as_slice() == &chunk.checksum[..] {
-            true => Ok(chunk.data),
-            false => Err(invalid(ChunkError::Checksum(number))),
+        if crate::snapshot::store::checksum(&chunk.data).as_slice() == &chunk.checksum[..] {
+            Ok(chunk.data)
+        } else {
+            Err(invalid(ChunkError::Checksum(number)))
         }
     }
 
     /// Deletes the download.
     pub(crate) fn discard(&self) -> io::Result<()> {
         drop(self.open.lock().take());
-        match self.disk.has_content(&self.path)? {
-            true => self.disk.remove(&self.path),
-            false => Ok(()),
-        }
+        if self.disk.has_content(&self.path)? { self.disk.remove(&self.path) } else { Ok(()) }
     }
 }
 

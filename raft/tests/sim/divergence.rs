@@ -29,10 +29,7 @@ fn flipped_bit_is_detected_and_repaired() {
         // More entries than the log retains, so that snapshots are built.
         world.write(leader, 0..150);
         let of_leader = seed % 2 == 0;
-        let victim = match of_leader {
-            true => leader,
-            false => (1..=SIZE).find(|id| *id != leader).unwrap(),
-        };
+        let victim = if of_leader { leader } else { (1..=SIZE).find(|id| *id != leader).unwrap() };
         world.flip_bit(victim, 7);
         until(&mut world, |world| was_detected(world, victim));
         until(&mut world, |world| is_healthy(world, victim));

@@ -194,9 +194,8 @@ struct FaultyListener {
 impl Listener for FaultyListener {
     fn accept(&self) -> BoxFuture<'_, io::Result<Box<dyn Socket>>> {
         Box::pin(async move {
-            std::future::poll_fn(|context| match self.faults.is_silent(context) {
-                true => Poll::Pending,
-                false => Poll::Ready(()),
+            std::future::poll_fn(|context| {
+                if self.faults.is_silent(context) { Poll::Pending } else { Poll::Ready(()) }
             })
             .await;
             let socket = self.inner.accept().await?;

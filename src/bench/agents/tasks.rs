@@ -229,9 +229,10 @@ fn accept(offer: &Value, agent_id: &str, tasks: usize) -> Value {
             })
         })
         .collect();
-    let operations = match tasks.is_empty() {
-        true => json!([]),
-        false => json!([{"type": "LAUNCH", "launch": {"task_infos": tasks}}]),
+    let operations = if tasks.is_empty() {
+        json!([])
+    } else {
+        json!([{"type": "LAUNCH", "launch": {"task_infos": tasks}}])
     };
     json!({"type": "ACCEPT", "accept": {"offer_ids": [offer["id"]], "operations": operations,
         "filters": {"refuse_seconds": 86_400.0}}})

@@ -101,9 +101,10 @@ impl<'a> Request<'a> {
 
     /// Returns how long to wait for a response before trying another master, if that is safe.
     fn probe_timeout(&self) -> Option<Duration> {
-        let waits = match self.is_read {
-            true => Duration::ZERO,
-            false => self.timeout.saturating_sub(ATTEMPT_TIMEOUT),
+        let waits = if self.is_read {
+            Duration::ZERO
+        } else {
+            self.timeout.saturating_sub(ATTEMPT_TIMEOUT)
         };
         self.is_repeatable().then(|| PROBE_TIMEOUT + waits)
     }
@@ -324,11 +325,10 @@ impl Client {
     fn no_leader(&self, request: &Request<'_>, reason: &str, is_unknown: bool) -> Failure {
         let (seconds, masters) = (LEADER_TIMEOUT.as_secs(), self.masters.join(","));
         let text = format!("no leader answered within {seconds} s (masters {masters}): {reason}");
-        match is_unknown {
-            true => {
-                Failure::Unknown(format!("the outcome is unknown: {text}{}", retry_hint(request)))
-            }
-            false => Failure::NoLeader(text),
+        if is_unknown {
+            Failure::Unknown(format!("the outcome is unknown: {text}{}", retry_hint(request)))
+        } else {
+            Failure::NoLeader(text)
         }
     }
 
@@ -380,9 +380,10 @@ impl Client {
         let answer = HttpResponse { status, headers, body };
         if status == StatusCode::SERVICE_UNAVAILABLE {
             let text = error::text(answer.status, &answer.body);
-            return match text.starts_with(NO_LEADER) {
-                true => Attempt::NoLeader(text),
-                false => Attempt::Busy(text),
+            return if text.starts_with(NO_LEADER) {
+                Attempt::NoLeader(text)
+            } else {
+                Attempt::Busy(text)
             };
         }
         Attempt::Answered(answer)

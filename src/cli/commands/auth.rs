@@ -75,14 +75,12 @@ pub(crate) async fn run(
 async fn can_i(client: &mut Client, output: Output, args: &CanI) -> Result<(), Failure> {
     let answer = client.get(&can_i_path(args)).await?;
     let is_allowed = answer["allowed"] == true;
-    match output.is_data() {
-        true => print_data(output, &answer)?,
-        false => print(if is_allowed { "yes\n" } else { "no\n" })?,
+    if output.is_data() {
+        print_data(output, &answer)?
+    } else {
+        print(if is_allowed { "yes\n" } else { "no\n" })?
     }
-    match is_allowed {
-        true => Ok(()),
-        false => Err(Failure::Refused("not allowed".to_owned())),
-    }
+    if is_allowed { Ok(()) } else { Err(Failure::Refused("not allowed".to_owned())) }
 }
 
 /// Builds the path and query of the permission check.
@@ -116,9 +114,10 @@ async fn acls(client: &mut Client, output: Output, args: Acls) -> Result<(), Fai
     };
     let mutation = args.mutation.forced(args.force);
     let accepted = client.execute(&mutation.call("/api/v1/acls", &lists)).await?;
-    match mutation.is_dry_run() {
-        true => show_dry_run(&accepted.body.unwrap_or_default(), output),
-        false => print("ACLs updated\n"),
+    if mutation.is_dry_run() {
+        show_dry_run(&accepted.body.unwrap_or_default(), output)
+    } else {
+        print("ACLs updated\n")
     }
 }
 

@@ -116,9 +116,10 @@ async fn tear_down(
     let body = json!({"type": "TEARDOWN", "teardown": {"framework_id": {"value": id}}});
     client.execute(&teardown.mutation.call("/api/v1", &body)).await?;
     let state = if teardown.mutation.is_dry_run() { "would be removed" } else { "removed" };
-    match output.is_data() {
-        true => print_data(output, &json!({"framework_id": id, "state": state})),
-        false => print_line(&format!("framework {id} {state}, {tasks} tasks")),
+    if output.is_data() {
+        print_data(output, &json!({"framework_id": id, "state": state}))
+    } else {
+        print_line(&format!("framework {id} {state}, {tasks} tasks"))
     }
 }
 

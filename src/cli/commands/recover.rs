@@ -44,9 +44,10 @@ pub(crate) struct Recover {
 /// Runs the command.
 pub(crate) async fn run(output: Output, recover: Recover) -> Result<(), Failure> {
     let skip: BTreeSet<LogIndex> = recover.skip_entry.iter().copied().map(LogIndex).collect();
-    let survivor = match recover.cut_journal {
-        true => Survivor::open_truncated(&recover.work_dir, &skip).await,
-        false => Survivor::open(&recover.work_dir, &skip).await,
+    let survivor = if recover.cut_journal {
+        Survivor::open_truncated(&recover.work_dir, &skip).await
+    } else {
+        Survivor::open(&recover.work_dir, &skip).await
     };
     let survivor = survivor.map_err(refused)?;
     let report = survivor.report().clone();

@@ -220,15 +220,16 @@ fn to_unreserve(
         matching.iter().map(|reserved| &*reserved.resource.reservations).collect();
     let mut stacks = stacks.into_iter();
     let (Some(stack), None) = (stacks.next(), stacks.next()) else {
-        return Err(match matching.is_empty() {
-            true => Failure::Refused(
+        return Err(if matching.is_empty() {
+            Failure::Refused(
                 "no matching dynamic reservation has resources outside volumes".to_owned(),
-            ),
-            false => Failure::Usage(
+            )
+        } else {
+            Failure::Usage(
                 "several reservations of that role differ by principal or labels; select one by \
                  its id (see: holdfast reservation list)"
                     .to_owned(),
-            ),
+            )
         });
     };
     let Some(text) = &delete.resources else {

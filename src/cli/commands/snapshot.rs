@@ -89,10 +89,7 @@ pub(crate) async fn run(
         }
         Command::Inspect { file, agents } => {
             let summary = read(&file)?.summary();
-            let found = match agents {
-                true => Some(compare(client, &summary.agents).await),
-                false => None,
-            };
+            let found = if agents { Some(compare(client, &summary.agents).await) } else { None };
             inspect(output, &summary, found.as_deref())
         }
         Command::Verify { file } => {

@@ -17,9 +17,10 @@ type ServerStatus = (String, Result<Value, String>);
 pub(crate) async fn run(client: &mut Client, output: Output, watch: &Watch) -> Result<(), Failure> {
     let fetch = async |client: &mut Client| {
         let servers = all(client).await;
-        let agents = match is_leaderless(&servers) {
-            true => Err(Failure::NoLeader("no master knows a leader".to_owned())),
-            false => agent::all(client).await,
+        let agents = if is_leaderless(&servers) {
+            Err(Failure::NoLeader("no master knows a leader".to_owned()))
+        } else {
+            agent::all(client).await
         };
         match agents {
             Ok(agents) => text(output, &servers, Some(counts(&agents)?)),

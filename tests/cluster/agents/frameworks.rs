@@ -175,9 +175,8 @@ async fn v05_cleaning_a_sandbox_leaves_the_volume() {
     crate::support::harness::assert_success(&dev.resume());
     framework.call("KILL", "kill", json!({"task_id": {"value": "t1"}})).await;
     framework.wait_for_state("t1", "TASK_KILLED").await;
-    wait::until("the sandbox is gone", DEADLINE, async || match sandbox.exists() {
-        true => Err(format!("{} is there", sandbox.display())),
-        false => Ok(()),
+    wait::until("the sandbox is gone", DEADLINE, async || {
+        if sandbox.exists() { Err(format!("{} is there", sandbox.display())) } else { Ok(()) }
     })
     .await
     .unwrap();

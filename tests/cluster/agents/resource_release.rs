@@ -37,9 +37,8 @@ async fn start_task_ignoring_sigterm(dev: &DevCluster, framework: &mut Framework
     // TASK_RUNNING stays unacknowledged, and must not hold up the terminal status.
     framework.wait_for_state("t1", "TASK_STARTING").await;
     let ready = dev.work_dir(0).join("volumes/roles/a/v1/ready");
-    wait::until("the task's start", DEADLINE, async || match ready.exists() {
-        true => Ok(()),
-        false => Err("no file yet".to_owned()),
+    wait::until("the task's start", DEADLINE, async || {
+        if ready.exists() { Ok(()) } else { Err("no file yet".to_owned()) }
     })
     .await
     .unwrap();

@@ -82,9 +82,10 @@ async fn agent_killed_and_started_again_keeps_its_volume() {
     let master = dev.slave(0).await["reserved_resources_full"].clone();
     wait::until("the agent has both", DEADLINE, async || {
         let state = dev.client.get(&http, "/state").await?;
-        match state["reserved_resources_full"] == master {
-            true => Ok(()),
-            false => Err(state["reserved_resources_full"].to_string()),
+        if state["reserved_resources_full"] == master {
+            Ok(())
+        } else {
+            Err(state["reserved_resources_full"].to_string())
         }
     })
     .await

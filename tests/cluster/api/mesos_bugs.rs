@@ -78,9 +78,10 @@ async fn one_master_of_three_answers_503_on_both_apis() {
             let headers = [("content-type", content_type)];
             let response = send_once(Method::POST, &address, path, &headers, body).await;
             let response = response.map_err(|error| error.to_string())?;
-            match response.status == 503 && !response.header("retry-after").is_empty() {
-                true => Ok(()),
-                false => Err(format!("{} {}", response.status, response.text)),
+            if response.status == 503 && !response.header("retry-after").is_empty() {
+                Ok(())
+            } else {
+                Err(format!("{} {}", response.status, response.text))
             }
         })
         .await

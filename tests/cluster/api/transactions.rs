@@ -77,9 +77,10 @@ async fn wait_until_settled(dev: &DevCluster, accepted: &Value) -> Value {
     let path = format!("/api/v1/transactions/{}", accepted["transaction_id"].as_str().unwrap());
     wait::until("the transaction is settled", DEADLINE, async || {
         let response = dev.request(Method::GET, &path, &[], "").await;
-        match response.status == 200 && response.json()["settled_at"].is_number() {
-            true => Ok(response.json()),
-            false => Err(response.text),
+        if response.status == 200 && response.json()["settled_at"].is_number() {
+            Ok(response.json())
+        } else {
+            Err(response.text)
         }
     })
     .await

@@ -13,9 +13,10 @@ fn run_cli(dev: &DevCluster, line: &str) -> Result<String, i32> {
     let words = line.split_whitespace();
     let arguments: Vec<&str> = ["--master", masters.as_str()].into_iter().chain(words).collect();
     let output = holdfast(&arguments);
-    match output.status.success() {
-        true => Ok(String::from_utf8(output.stdout).unwrap()),
-        false => Err(output.status.code().unwrap_or_else(|| panic!("{}", stderr_of(&output)))),
+    if output.status.success() {
+        Ok(String::from_utf8(output.stdout).unwrap())
+    } else {
+        Err(output.status.code().unwrap_or_else(|| panic!("{}", stderr_of(&output))))
     }
 }
 

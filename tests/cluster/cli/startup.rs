@@ -151,9 +151,10 @@ async fn interrupt_ends_a_cluster_in_the_foreground() {
     let client = Client::new(None).unwrap();
     let cluster = wait::until("two processes", DEADLINE, async || {
         let cluster = Cluster::open(&dir).map_err(|error| error.to_string())?;
-        match cluster.members().all(|member| cluster.is_alive(member)) {
-            true => Ok(cluster),
-            false => Err("not yet".to_owned()),
+        if cluster.members().all(|member| cluster.is_alive(member)) {
+            Ok(cluster)
+        } else {
+            Err("not yet".to_owned())
         }
     })
     .await

@@ -330,9 +330,8 @@ async fn a15_tasks_of_removed_frameworks_end_when_their_agent_returns() {
     framework.call("TEARDOWN", "teardown", json!({})).await;
 
     dev.cluster.signal(Member::Agent(0), Signal::CONT).unwrap();
-    wait::until("the task has ended", DEADLINE, async || match process.exists() {
-        true => Err(format!("{} is there", process.display())),
-        false => Ok(()),
+    wait::until("the task has ended", DEADLINE, async || {
+        if process.exists() { Err(format!("{} is there", process.display())) } else { Ok(()) }
     })
     .await
     .unwrap();

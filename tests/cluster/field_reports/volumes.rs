@@ -43,9 +43,10 @@ async fn v04_resizing_keeps_the_data() {
         [(100.0, true, false), (-50.0, false, true), (100.0, true, true)]
     {
         let before = volume("v1", size);
-        let response = match by > 0.0 {
-            true => grow(&dev, &before, &reserved("disk", by)).await,
-            false => shrink(&dev, &before, -by).await,
+        let response = if by > 0.0 {
+            grow(&dev, &before, &reserved("disk", by)).await
+        } else {
+            shrink(&dev, &before, -by).await
         };
         response.expect("resize", 202, "");
         size += by;

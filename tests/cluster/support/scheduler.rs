@@ -89,9 +89,12 @@ impl Framework {
 
     /// Waits for the next OFFERS event and returns its offers.
     pub(crate) async fn offers(&mut self) -> Vec<Value> {
-        self.next("offers", |event| match event["type"] == "OFFERS" {
-            true => Some(event["offers"]["offers"].as_array().unwrap().clone()),
-            false => None,
+        self.next("offers", |event| {
+            if event["type"] == "OFFERS" {
+                Some(event["offers"]["offers"].as_array().unwrap().clone())
+            } else {
+                None
+            }
         })
         .await
     }

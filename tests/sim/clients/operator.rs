@@ -77,9 +77,10 @@ struct Probabilities {
 
 impl Probabilities {
     fn new(random: &mut StdRng) -> Self {
-        match random.random_ratio(1, 4) {
-            true => Self { purges: 0.5, without_key: 0.9, long_timeout: 1.0 },
-            false => Self { purges: 0.04, without_key: 0.4, long_timeout: 0.2 },
+        if random.random_ratio(1, 4) {
+            Self { purges: 0.5, without_key: 0.9, long_timeout: 1.0 }
+        } else {
+            Self { purges: 0.04, without_key: 0.4, long_timeout: 0.2 }
         }
     }
 }

@@ -226,10 +226,13 @@ impl Scheduler {
         let is_reserved_disk =
             |it: &&Value| it["name"] == "disk" && it["reservations"][0].is_object();
         match offered.iter().find(is_reserved_disk) {
-            Some(volume) if volume["disk"].is_object() => match self.random.random_ratio(1, 8) {
-                true => vec![json!({"type": "DESTROY", "destroy": {"volumes": [volume]}})],
-                false => self.launch(offer, volume, &name).into_iter().collect(),
-            },
+            Some(volume) if volume["disk"].is_object() => {
+                if self.random.random_ratio(1, 8) {
+                    vec![json!({"type": "DESTROY", "destroy": {"volumes": [volume]}})]
+                } else {
+                    self.launch(offer, volume, &name).into_iter().collect()
+                }
+            }
             Some(_) => vec![create(&name)],
             None if self.reserved.insert(offer["agent_id"].to_string()) => {
                 let resources = [operator_model::reserved(ROLE, "disk", VOLUME_MB)];

@@ -83,9 +83,10 @@ struct CommandLine {
 /// Builds the configuration from real command-line flags.
 fn config(id: u64, size: u64) -> master::Config {
     let peers: Vec<String> = (1..=size).map(|id| format!("{id}={}", peer_address(id))).collect();
-    let members = match id <= size {
-        true => format!("--peers={}", peers.join(",")),
-        false => format!("--join={}", public_address(1)),
+    let members = if id <= size {
+        format!("--peers={}", peers.join(","))
+    } else {
+        format!("--join={}", public_address(1))
     };
     let line = CommandLine::parse_from([
         "master",

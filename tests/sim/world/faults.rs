@@ -135,9 +135,10 @@ impl World {
                 if outbound { (machine, other.as_str()) } else { (other.as_str(), machine) };
             let (from, to) = (from.to_owned(), to.to_owned());
             let is_one_way = !(outbound && inbound);
-            match is_one_way {
-                true => self.sim.partition_oneway(from.as_str(), to.as_str()),
-                false => self.sim.partition(from.as_str(), to.as_str()),
+            if is_one_way {
+                self.sim.partition_oneway(from.as_str(), to.as_str())
+            } else {
+                self.sim.partition(from.as_str(), to.as_str())
             }
             self.partitions.push((Partition { from, to, is_one_way }, until));
         }
@@ -197,10 +198,7 @@ impl World {
         for (Partition { from, to, is_one_way }, _) in
             self.partitions.extract_if(.., |(_, until)| due(until))
         {
-            match is_one_way {
-                true => self.sim.repair_oneway(from, to),
-                false => self.sim.repair(from, to),
-            }
+            if is_one_way { self.sim.repair_oneway(from, to) } else { self.sim.repair(from, to) }
         }
         for (id, _) in self.paused.extract_if(.., |_, until| due(until)) {
             self.masters[&id].faults.resume();

@@ -242,9 +242,10 @@ impl Volumes {
         let is_beneath = matches!(location, VolumeLocation::Mount(_))
             && !found.marker.is_same(record.marker)
             && is_unmounted(directory);
-        let verdict = match is_beneath {
-            true => Verdict::Different,
-            false => found.verdict(&self.owner, &name_of(volume), record),
+        let verdict = if is_beneath {
+            Verdict::Different
+        } else {
+            found.verdict(&self.owner, &name_of(volume), record)
         };
         Ok((found, verdict))
     }

@@ -75,9 +75,10 @@ impl<'a> Viewer<'a> {
     /// Returns the visible subset of `resources`.
     #[must_use]
     pub fn visible(&self, resources: &Resources) -> Resources {
-        match self.can_view_all_roles {
-            true => resources.clone(),
-            false => resources.filter(|resource| self.can_view(resource)),
+        if self.can_view_all_roles {
+            resources.clone()
+        } else {
+            resources.filter(|resource| self.can_view(resource))
         }
     }
 

@@ -78,9 +78,12 @@ pub(crate) fn agent_capabilities(
     operation: &Operation,
     has: &BTreeSet<AgentCapability>,
 ) -> Result<(), InvalidOperation> {
-    let needs = |resource: &Resource, capability| match has.contains(&capability) {
-        true => Ok(()),
-        false => Err(InvalidOperation::AgentLacks { resource: boxed(resource), capability }),
+    let needs = |resource: &Resource, capability| {
+        if has.contains(&capability) {
+            Ok(())
+        } else {
+            Err(InvalidOperation::AgentLacks { resource: boxed(resource), capability })
+        }
     };
     let of_roles = |resource: &Resource| {
         if resource.reservations.iter().any(|level| level.role.is_hierarchical()) {

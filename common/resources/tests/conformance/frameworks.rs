@@ -65,9 +65,10 @@ pub(crate) fn run_case(group: &str, case: &Value) -> Option<Result<(), String>> 
 }
 
 fn compare(found: Option<&str>, expected: Option<String>) -> Result<(), String> {
-    match found == expected.as_deref() {
-        true => Ok(()),
-        false => Err(format!("got {found:?}, expected {expected:?}")),
+    if found == expected.as_deref() {
+        Ok(())
+    } else {
+        Err(format!("got {found:?}, expected {expected:?}"))
     }
 }
 

@@ -63,9 +63,10 @@ pub(crate) async fn write(app: &App, request: &mut ApiRequest) -> Result<Respons
         })?),
     };
     let principal = request.principal.as_ref();
-    let permitted = match app.config.authorizer.may_replace(principal) {
-        true => Ok(()),
-        false => Err(Forbidden::of(principal, "replace", "the access control lists")),
+    let permitted = if app.config.authorizer.may_replace(principal) {
+        Ok(())
+    } else {
+        Err(Forbidden::of(principal, "replace", "the access control lists"))
     };
     let is_forced = request.query()?.get("force").is_some_and(|force| force == "true");
     let keeps_access = acls.as_ref().is_none_or(|acls| acls.may_replace(principal));

@@ -133,9 +133,10 @@ pub(crate) async fn verify(app: &App, request: &ApiRequest) -> Result<Response, 
 
 fn authorize(app: &App, request: &ApiRequest) -> Result<(), ApiError> {
     let principal = request.principal.as_ref();
-    match app.config.authorizer.may(principal, Action::AccessMesosLog, None) {
-        true => Ok(()),
-        false => Err(ApiError::Forbidden("not authorized to read the audit log".to_owned())),
+    if app.config.authorizer.may(principal, Action::AccessMesosLog, None) {
+        Ok(())
+    } else {
+        Err(ApiError::Forbidden("not authorized to read the audit log".to_owned()))
     }
 }
 

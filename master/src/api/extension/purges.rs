@@ -169,11 +169,10 @@ fn scope(body: &[u8]) -> Result<Scope, ApiError> {
 fn authorize(app: &App, request: &ApiRequest) -> Result<(), Forbidden> {
     let principal = request.principal.as_ref();
     let may = |action| app.config.authorizer.may(principal, action, None);
-    match may(Action::DestroyVolume) && may(Action::UnreserveResources) {
-        true => Ok(()),
-        false => {
-            Err(Forbidden::of(principal, "destroy and unreserve", "resources of any principal"))
-        }
+    if may(Action::DestroyVolume) && may(Action::UnreserveResources) {
+        Ok(())
+    } else {
+        Err(Forbidden::of(principal, "destroy and unreserve", "resources of any principal"))
     }
 }
 

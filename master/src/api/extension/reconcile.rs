@@ -304,9 +304,8 @@ fn choices(
         let mut missing = unchosen("missing", &difference.missing);
         // Volumes first: one that came later would be carved out of a recreated reservation.
         missing.sort_by_key(|resource| !resource.is_persistent_volume());
-        choices.extend(missing.into_iter().map(|resource| match recreates(&resource) {
-            true => Choice::Recreate(resource),
-            false => Choice::Forget(resource),
+        choices.extend(missing.into_iter().map(|resource| {
+            if recreates(&resource) { Choice::Recreate(resource) } else { Choice::Forget(resource) }
         }));
     }
     Ok(choices)

@@ -234,9 +234,12 @@ fn invalid(reason: &str) -> ApiError {
 
 /// Checks that the field required by the call type is present.
 fn check(kind: Type, call: &Call) -> Result<(), ApiError> {
-    let expect = |is_present: bool, field: &str| match is_present {
-        true => Ok(()),
-        false => Err(invalid(&format!("Expecting '{field}' to be present"))),
+    let expect = |is_present: bool, field: &str| {
+        if is_present {
+            Ok(())
+        } else {
+            Err(invalid(&format!("Expecting '{field}' to be present")))
+        }
     };
     match kind {
         Type::ReserveResources => expect(call.reserve_resources.is_some(), "reserve_resources"),

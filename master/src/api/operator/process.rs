@@ -96,9 +96,10 @@ pub(crate) async fn call(
 
 /// Checks the ACLs on an endpoint path.
 fn authorize_endpoint(app: &App, request: &ApiRequest, path: &str) -> Result<(), ApiError> {
-    match app.viewer(request).can_read_endpoint(path) {
-        true => Ok(()),
-        false => Err(ApiError::Forbidden(format!("not authorized to read {path}"))),
+    if app.viewer(request).can_read_endpoint(path) {
+        Ok(())
+    } else {
+        Err(ApiError::Forbidden(format!("not authorized to read {path}")))
     }
 }
 

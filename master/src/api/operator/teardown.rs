@@ -76,9 +76,10 @@ fn authorize(
     let owner = framework.info.principal.as_ref().map(|owner| owner.as_str());
     let may =
         app.config.authorizer.may(request.principal.as_ref(), Action::TeardownFramework, owner);
-    match may {
-        true => Ok(()),
-        false => Err(ApiError::Forbidden(format!("not authorized to tear down {framework_id}"))),
+    if may {
+        Ok(())
+    } else {
+        Err(ApiError::Forbidden(format!("not authorized to tear down {framework_id}")))
     }
 }
 

@@ -79,9 +79,10 @@ impl Options {
                 return Err(invalid_choice("wait", ["committed", "checkpointed"], other));
             }
         };
-        let run_mode = match form::is_dry_run(query).map_err(ApiError::bad_request)? {
-            false => RunMode::Real,
-            true => RunMode::DryRun,
+        let run_mode = if form::is_dry_run(query).map_err(ApiError::bad_request)? {
+            RunMode::DryRun
+        } else {
+            RunMode::Real
         };
         let key = single_header(request, &IDEMPOTENCY_KEY)?.map(Self::key).transpose()?;
         let if_version = single_header(request, &IF_MATCH)?.map(version).transpose()?.flatten();

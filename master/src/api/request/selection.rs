@@ -152,9 +152,8 @@ fn next_link(request: &ApiRequest, last: &SortKey) -> Result<String, ApiError> {
 /// Percent-encodes a query component.
 fn escape(text: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte);
-    let letters = text.bytes().map(|byte| match is_plain(byte) {
-        true => char::from(byte).to_string(),
-        false => format!("%{byte:02X}"),
+    let letters = text.bytes().map(|byte| {
+        if is_plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") }
     });
     letters.collect()
 }

@@ -35,10 +35,7 @@ fn invalid(reason: &str) -> ApiError {
 }
 
 fn expect(is_present: bool, member: &str) -> Result<(), ApiError> {
-    match is_present {
-        true => Ok(()),
-        false => Err(invalid(&format!("Expecting '{member}' to be present"))),
-    }
+    if is_present { Ok(()) } else { Err(invalid(&format!("Expecting '{member}' to be present"))) }
 }
 
 /// Validates the structure of a call.
@@ -107,9 +104,10 @@ fn same_id(call: &Call, info: Option<&v1::FrameworkInfo>, member: &str) -> Resul
     let text = |id: Option<&v1::FrameworkId>| id.map(|id| id.value.clone()).unwrap_or_default();
     let (outer, inner) =
         (text(call.framework_id.as_ref()), text(info.and_then(|info| info.id.as_ref())));
-    match outer == inner {
-        true => Ok(()),
-        false => Err(invalid(&format!("'framework_id' differs from '{member}.framework_info.id'"))),
+    if outer == inner {
+        Ok(())
+    } else {
+        Err(invalid(&format!("'framework_id' differs from '{member}.framework_info.id'")))
     }
 }
 

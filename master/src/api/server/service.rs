@@ -57,9 +57,10 @@ impl Service {
         }
         let mut request = request;
         request.extensions_mut().insert(source);
-        Ok(match is_operator_call {
-            true => self.operators.call(request).await?.map(Body::new),
-            false => self.agents.handle_request(request).await,
+        Ok(if is_operator_call {
+            self.operators.call(request).await?.map(Body::new)
+        } else {
+            self.agents.handle_request(request).await
         })
     }
 

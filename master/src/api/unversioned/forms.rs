@@ -49,10 +49,7 @@ fn decode(call: LegacyCall, body: &[u8]) -> Result<AgentOperation, ApiError> {
     let operation = match call {
         LegacyCall::Reserve => Operation::Reserve {
             resources: list("resources")?,
-            source: match fields.contains_key("source") {
-                true => list("source")?,
-                false => Vec::new(),
-            },
+            source: if fields.contains_key("source") { list("source")? } else { Vec::new() },
         },
         LegacyCall::Unreserve => Operation::Unreserve { resources: list("resources")? },
         LegacyCall::CreateVolumes => Operation::Create { volumes: list("volumes")? },

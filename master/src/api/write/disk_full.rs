@@ -11,9 +11,10 @@ pub(crate) fn check<'a>(
     app: &App,
     operations: impl IntoIterator<Item = &'a Operation>,
 ) -> Result<(), ApiError> {
-    match app.handle.is_disk_full() && operations.into_iter().any(needs_disk_space) {
-        true => Err(ApiError::DiskFull),
-        false => Ok(()),
+    if app.handle.is_disk_full() && operations.into_iter().any(needs_disk_space) {
+        Err(ApiError::DiskFull)
+    } else {
+        Ok(())
     }
 }
 

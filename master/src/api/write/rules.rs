@@ -65,11 +65,12 @@ pub(crate) async fn guard(
     let role = owner_role(&call.role)?;
     check_allowed(app, [&role])?;
     let principal = request.principal.as_ref();
-    let permitted =
-        match app.config.authorizer.may(principal, Action::GuardRole, Some(role.as_str())) {
-            true => Ok(()),
-            false => Err(Forbidden::of(principal, "guard", &format!("role '{role}'"))),
-        };
+    let permitted = if app.config.authorizer.may(principal, Action::GuardRole, Some(role.as_str()))
+    {
+        Ok(())
+    } else {
+        Err(Forbidden::of(principal, "guard", &format!("role '{role}'")))
+    };
     let update = GuardUpdate { role, is_guarded: call.guarded };
     set(app, request, Rule::Guard(update), permitted).await
 }

@@ -343,10 +343,8 @@ impl Core {
         if self.active_term.is_none() {
             return self.start_barrier().into_iter().collect();
         }
-        let mut actions = match self.should_flush_reports() {
-            true => self.sessions.flush_reports(),
-            false => Vec::new(),
-        };
+        let mut actions =
+            if self.should_flush_reports() { self.sessions.flush_reports() } else { Vec::new() };
         actions.extend(self.tasks.flush());
         actions.extend(self.propose_unregistrations());
         actions.extend(self.frameworks.flush_disconnects(state));

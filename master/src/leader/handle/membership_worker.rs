@@ -35,9 +35,10 @@ impl Handle {
             let Some(operation) = self.node().read(|it| pending(it.state())) else { continue };
             let was_tried_here = tried.replace(operation.id) == Some(operation.id);
             let is_own = operation.accepted_by == Some((self.identity().id, term));
-            let outcome = match is_own && !was_tried_here {
-                true => self.change_members(&operation.change).await,
-                false => self.resume(&operation).await,
+            let outcome = if is_own && !was_tried_here {
+                self.change_members(&operation.change).await
+            } else {
+                self.resume(&operation).await
             };
             let kind =
                 CommandKind::EndMemberChange { change_id: operation.id, outcome: outcome.clone() };
@@ -87,11 +88,12 @@ impl Handle {
 
 /// Derives the outcome of a leadership transfer from the current leader.
 fn transfer_outcome((from, to): (Option<MasterId>, Option<MasterId>), leader: MasterId) -> Outcome {
-    match to.map_or(from != Some(leader), |to| to == leader) {
-        true => Ok(()),
-        false => Err(MembershipError::Impossible {
+    if to.map_or(from != Some(leader), |to| to == leader) {
+        Ok(())
+    } else {
+        Err(MembershipError::Impossible {
             reason: format!("master {leader} leads after the handover"),
-        }),
+        })
     }
 }
 

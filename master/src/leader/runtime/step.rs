@@ -33,9 +33,10 @@ impl Leader {
             };
             // A tick cannot be split and may offer every agent, so it runs on a copy of the state,
             // without the lock.
-            let (actions, fence) = match has_tick {
-                true => decide(&self.node.read(|replica| replica.state().clone())),
-                false => self.node.read(|replica| decide(replica.state())),
+            let (actions, fence) = if has_tick {
+                decide(&self.node.read(|replica| replica.state().clone()))
+            } else {
+                self.node.read(|replica| decide(replica.state()))
             };
             for action in actions {
                 events.extend(self.execute(action, fence.as_ref()));

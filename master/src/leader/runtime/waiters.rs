@@ -201,9 +201,10 @@ impl Waiters {
 
 impl Caller {
     fn fail(self) {
-        let failure = match self.is_proposed {
-            true => ProposeFailure::Unknown { operation_id: self.operation_id },
-            false => ProposeFailure::NoLeader,
+        let failure = if self.is_proposed {
+            ProposeFailure::Unknown { operation_id: self.operation_id }
+        } else {
+            ProposeFailure::NoLeader
         };
         drop(self.reply.send(Err(RequestError::Propose(failure))));
     }

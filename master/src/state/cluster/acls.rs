@@ -22,9 +22,10 @@ impl AclUpdate {
     /// Checks the size limit. The API layer has already parsed the text.
     pub(crate) fn check_form(&self) -> Result<(), Rejection> {
         let bytes = self.text.as_ref().map_or(0, |text| text.len() as u64);
-        match bytes > ACL_BYTES_MAX {
-            true => Err(Rejection::TooLarge { bytes, bytes_max: ACL_BYTES_MAX }),
-            false => Ok(()),
+        if bytes > ACL_BYTES_MAX {
+            Err(Rejection::TooLarge { bytes, bytes_max: ACL_BYTES_MAX })
+        } else {
+            Ok(())
         }
     }
 }

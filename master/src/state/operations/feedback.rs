@@ -212,12 +212,11 @@ impl State {
         };
         // An executor that is still recorded keeps running; only its task is stopped.
         let entries = processes.into_iter().filter_map(|(process, entry)| {
-            let process = match is_kept(&process) {
-                true => {
-                    let task_id = entry.holds.first()?.task_id.clone()?;
-                    Process::Task(TaskName { framework_id: launch.framework_id.clone(), task_id })
-                }
-                false => process,
+            let process = if is_kept(&process) {
+                let task_id = entry.holds.first()?.task_id.clone()?;
+                Process::Task(TaskName { framework_id: launch.framework_id.clone(), task_id })
+            } else {
+                process
             };
             Some((process, entry))
         });

@@ -148,9 +148,10 @@ impl Agent {
             self.safeguard(volume).is_some_and(|safeguard| safeguard.kind() == guard)
         };
         let volumes: Vec<Resource> = volumes.iter().filter(has_it).cloned().collect();
-        match volumes.is_empty() {
-            true => Ok(()),
-            false => Err(Rejection::VolumesGuarded { agent_id: self.id.clone(), volumes, guard }),
+        if volumes.is_empty() {
+            Ok(())
+        } else {
+            Err(Rejection::VolumesGuarded { agent_id: self.id.clone(), volumes, guard })
         }
     }
 

@@ -25,9 +25,10 @@ impl<'a> Summary<'a> {
     }
 
     fn add(&mut self, resource: &'a Resource) {
-        let name: Cow<'a, str> = match resource.revocable {
-            true => format!("{}_revocable", resource.name).into(),
-            false => resource.name.as_str().into(),
+        let name: Cow<'a, str> = if resource.revocable {
+            format!("{}_revocable", resource.name).into()
+        } else {
+            resource.name.as_str().into()
         };
         match self.0.iter_mut().find(|(known, _)| *known == name) {
             Some((_, sum)) => *sum = sum.add(&resource.value),

@@ -71,8 +71,9 @@ fn write_labels(encoded: Option<&v1::Labels>, writer: &mut JsonWriter) {
 
 /// A limit of a task; infinite ones have no JSON number.
 fn limit(limit: &v1::value::Scalar) -> Amount {
-    match limit.value.is_finite() {
-        true => Amount::Number(limit.value),
-        false => Amount::Text("Infinity".to_owned()),
+    if limit.value.is_finite() {
+        Amount::Number(limit.value)
+    } else {
+        Amount::Text("Infinity".to_owned())
     }
 }

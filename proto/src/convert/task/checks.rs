@@ -99,9 +99,10 @@ fn variable(variable: &v1::environment::Variable) -> Result<(), InvalidTask> {
 
 /// Rejects NUL, which a process environment cannot contain.
 fn text(field: &'static str, value: &str) -> Result<(), InvalidTask> {
-    match value.contains('\0') {
-        true => Err(InvalidTask::Value { field, value: value.to_owned() }),
-        false => Ok(()),
+    if value.contains('\0') {
+        Err(InvalidTask::Value { field, value: value.to_owned() })
+    } else {
+        Ok(())
     }
 }
 
@@ -160,12 +161,11 @@ fn sandbox_path(config: &source::SandboxPath) -> Result<(), InvalidTask> {
         Some(sandbox_path::Type::Unknown) => Err(unknown("sandbox_path.type")),
         Some(sandbox_path::Type::Self_ | sandbox_path::Type::Parent) => {
             let escapes = config.path.starts_with('/') || config.path.split('/').any(|p| p == "..");
-            match escapes {
-                true => {
-                    let (field, value) = ("sandbox_path.path", config.path.clone());
-                    Err(InvalidTask::Value { field, value })
-                }
-                false => Ok(()),
+            if escapes {
+                let (field, value) = ("sandbox_path.path", config.path.clone());
+                Err(InvalidTask::Value { field, value })
+            } else {
+                Ok(())
             }
         }
     }

@@ -218,9 +218,10 @@ fn unsupported_container_fields_are_refused_by_name() {
         assert_eq!(unsupported_field(validate(&on_executor)), field);
         let mut on_its_task = task(&json!({"command": null, "executor": executor(&json!({}))}));
         on_its_task["container"] = container;
-        match is_forwarded {
-            true => assert_eq!(validate(&on_its_task), Ok(()), "{field}"),
-            false => assert_eq!(unsupported_field(validate(&on_its_task)), field),
+        if is_forwarded {
+            assert_eq!(validate(&on_its_task), Ok(()), "{field}")
+        } else {
+            assert_eq!(unsupported_field(validate(&on_its_task)), field)
         }
     }
     good(json!({"container": {"type": "MESOS", "mesos": {}, "network_infos": [{}]}}));

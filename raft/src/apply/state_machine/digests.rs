@@ -50,9 +50,10 @@ pub(crate) struct Digests {
 impl Digests {
     /// Describes how these digests differ from `other`, taken at the same entry.
     pub(crate) fn divergence_from(&self, other: &Self) -> Divergence {
-        let (ours, theirs) = match self.chain == other.chain {
-            true => (self.state, other.state),
-            false => (self.chain, other.chain),
+        let (ours, theirs) = if self.chain == other.chain {
+            (self.state, other.state)
+        } else {
+            (self.chain, other.chain)
         };
         Divergence { index: LogIndex(self.at.index), ours, theirs }
     }
@@ -137,10 +138,8 @@ impl<M: Machine> StateMachine<M> {
         loop {
             let upto = index_of(self.shared.state.lock().position.last).0;
             let from = index_of(fresh.position.last).0 + 1;
-            let entries = match from <= upto {
-                true => log.try_get_log_entries(from..=upto).await?,
-                false => Vec::new(),
-            };
+            let entries =
+                if from <= upto { log.try_get_log_entries(from..=upto).await? } else { Vec::new() };
             if entries.len() as u64 != (upto + 1).saturating_sub(from) {
                 return Err(io::Error::other("the log does not reach back to the snapshot"));
             }

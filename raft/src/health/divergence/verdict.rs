@@ -28,16 +28,18 @@ pub(super) fn compare_digests(
     let Some(right) = reported.values().find(has_majority) else {
         let mut different = reported.values();
         let first = different.next();
-        return match different.all(|digests| Some(digests) == first) {
-            true => Verdict::Agreed,
-            false => Verdict::Disputed,
+        return if different.all(|digests| Some(digests) == first) {
+            Verdict::Agreed
+        } else {
+            Verdict::Disputed
         };
     };
     let members: Vec<u64> =
         reported.iter().filter(|(_, theirs)| *theirs != right).map(|(id, _)| *id).collect();
-    match members.is_empty() {
-        true => Verdict::Agreed,
-        false => Verdict::Diverged { members, right: right.clone() },
+    if members.is_empty() {
+        Verdict::Agreed
+    } else {
+        Verdict::Diverged { members, right: right.clone() }
     }
 }
 

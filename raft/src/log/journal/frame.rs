@@ -90,9 +90,10 @@ pub(super) fn check_block(found: &[u8], journal: u64, slot: u32) -> Result<(), D
     }
     let mut cleared = found.to_vec();
     let checksum: Vec<u8> = cleared.splice(32..36, [0; 4]).collect();
-    match crc32fast::hash(&cleared).to_be_bytes() == checksum[..] {
-        true => wrong("it belongs to another log"),
-        false => wrong("its first block is damaged"),
+    if crc32fast::hash(&cleared).to_be_bytes() == checksum[..] {
+        wrong("it belongs to another log")
+    } else {
+        wrong("its first block is damaged")
     }
 }
 

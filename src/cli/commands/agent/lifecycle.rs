@@ -140,11 +140,10 @@ pub(super) async fn drain(
     let agent = find_agent(client, &command.change.agent).await?;
     if !(command.yes || command.change.mutation.is_dry_run()) {
         let (id, tasks) = (text(&agent["id"]), &agent["tasks"]);
-        confirm(&match command.mark_gone {
-            true => {
-                format!("Drain agent {id} and permanently remove it, {}?", describe_loss(&agent)?)
-            }
-            false => format!("Drain agent {id} and kill its {tasks} tasks?"),
+        confirm(&if command.mark_gone {
+            format!("Drain agent {id} and permanently remove it, {}?", describe_loss(&agent)?)
+        } else {
+            format!("Drain agent {id} and kill its {tasks} tasks?")
         })?;
     }
     let mut body = agent_id_body(&agent);
@@ -199,9 +198,10 @@ impl Change {
 }
 
 fn show(output: Output, id: &str, state: &str) -> Result<(), Failure> {
-    match output.is_data() {
-        true => print_data(output, &json!({"agent_id": id, "state": state})),
-        false => print_line(&format!("agent {id} is {state}")),
+    if output.is_data() {
+        print_data(output, &json!({"agent_id": id, "state": state}))
+    } else {
+        print_line(&format!("agent {id} is {state}"))
     }
 }
 

@@ -291,15 +291,16 @@ pub(crate) fn volume(
     let stacks: BTreeSet<_> = matching.iter().map(|held| &held.resource.reservations).collect();
     let (Some(disk), 0 | 1) = (matching.first(), stacks.len()) else {
         let role = &create.role;
-        return Err(match matching.is_empty() {
-            true => Failure::Conflict(format!(
+        return Err(if matching.is_empty() {
+            Failure::Conflict(format!(
                 "no matching disk is reserved for '{role}' there; reserve some first: holdfast \
                  reservation create"
-            )),
-            false => Failure::Usage(format!(
+            ))
+        } else {
+            Failure::Usage(format!(
                 "several reservations of disk for '{role}' differ by principal or labels; select \
                  one with --principal"
-            )),
+            ))
         });
     };
     let mut volume = disk.resource.clone();

@@ -65,9 +65,10 @@ pub(crate) async fn call(
 fn agents<'a>(view: &'a View, only: Option<&v1::AgentId>) -> Result<Vec<&'a Agent>, ApiError> {
     let is_selected = |agent: &&Agent| only.is_none_or(|id| id.value == agent.id.as_str());
     let agents: Vec<&Agent> = view.state.agents().filter(is_selected).collect();
-    match agents.is_empty() && only.is_some() {
-        true => Err(ApiError::bad_request("No agent found with specified ID")),
-        false => Ok(agents),
+    if agents.is_empty() && only.is_some() {
+        Err(ApiError::bad_request("No agent found with specified ID"))
+    } else {
+        Ok(agents)
     }
 }
 
@@ -87,11 +88,12 @@ fn parse_operations(operations: Vec<offer::Operation>) -> Result<Vec<Operation>,
     }
     let is_supported =
         |wanted: &Operation| matches!(wanted, Operation::Reserve { .. } | Operation::Create { .. });
-    match operations.iter().all(is_supported) {
-        true => Ok(operations),
-        false => Err(ApiError::bad_request(
+    if operations.iter().all(is_supported) {
+        Ok(operations)
+    } else {
+        Err(ApiError::bad_request(
             "Expecting RESERVE and CREATE only: check other operations with ?dry_run=true",
-        )),
+        ))
     }
 }
 

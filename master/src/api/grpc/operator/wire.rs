@@ -62,11 +62,12 @@ pub(super) fn only_version(call: &Call, agent_id: &AgentId) -> Result<Option<u64
     match versions(call)? {
         mut versions if versions.len() <= 1 => {
             let version = versions.remove(agent_id);
-            match versions.is_empty() {
-                true => Ok(version),
-                false => Err(ApiError::bad_request(
+            if versions.is_empty() {
+                Ok(version)
+            } else {
+                Err(ApiError::bad_request(
                     "Expecting 'if_versions' to be of the agent of the operation",
-                )),
+                ))
             }
         }
         _ => Err(ApiError::bad_request("Expecting 'if_versions' to be of one agent")),

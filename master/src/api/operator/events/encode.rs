@@ -152,21 +152,19 @@ fn extension_event(entry: &FeedEvent, viewer: &Viewer<'_>) -> Option<Message> {
                 Outcome::Undone => (produced, consumed),
             };
             let updated = updated(&record.agent_id, Some(id), removed.iter(), added.iter());
-            Some(match is_volume_operation(&record.operation) {
-                true => Message { volume_updated: Some(updated), ..of(Type::VolumeUpdated) },
-                false => {
-                    Message { reservation_updated: Some(updated), ..of(Type::ReservationUpdated) }
-                }
+            Some(if is_volume_operation(&record.operation) {
+                Message { volume_updated: Some(updated), ..of(Type::VolumeUpdated) }
+            } else {
+                Message { reservation_updated: Some(updated), ..of(Type::ReservationUpdated) }
             })
         }
         Event::Lost(agent_id, resource) => {
             let resource = Some(&**resource).filter(|resource| viewer.can_view(resource))?;
             let updated = updated(agent_id, None, iter::once(resource), iter::empty());
-            Some(match resource.is_persistent_volume() {
-                true => Message { volume_updated: Some(updated), ..of(Type::VolumeUpdated) },
-                false => {
-                    Message { reservation_updated: Some(updated), ..of(Type::ReservationUpdated) }
-                }
+            Some(if resource.is_persistent_volume() {
+                Message { volume_updated: Some(updated), ..of(Type::VolumeUpdated) }
+            } else {
+                Message { reservation_updated: Some(updated), ..of(Type::ReservationUpdated) }
             })
         }
         Event::Safeguarded(safeguard) => safeguarded(safeguard, viewer),

@@ -143,9 +143,10 @@ impl LiveWindow {
             if bytes >= READ_BYTES_MAX || result.records.len() == READ_BATCHES_MAX {
                 return Ok(result);
             }
-            let text = match cursor < *first {
-                true => batch.encoded(audience),
-                false => batch.encoded_after(cursor, audience),
+            let text = if cursor < *first {
+                batch.encoded(audience)
+            } else {
+                batch.encoded_after(cursor, audience)
             };
             (bytes, result.upto) = (bytes + text.len(), *last);
             result.records.push(text);

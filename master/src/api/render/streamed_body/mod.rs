@@ -129,16 +129,13 @@ impl StreamedBody {
 
     /// Builds the response. A small body is rendered immediately and gets a `Content-Length`.
     pub(crate) fn respond(self, content_type: HeaderValue) -> Response {
-        let body = match self.full.is_empty() {
-            true => Body::from(self.into_bytes()),
-            false => {
-                let begun: Vec<_> = self.sections().map(Section::start).collect();
-                let chunks = stream::iter(begun).then(identity).flat_map(stream::iter);
-                let pool = Arc::new(RenderPool::default());
-                Body::from_stream(
-                    chunks.map(move |chunk| pool.submit(chunk)).buffered(CHUNKS_AHEAD),
-                )
-            }
+        let body = if self.full.is_empty() {
+            Body::from(self.into_bytes())
+        } else {
+            let begun: Vec<_> = self.sections().map(Section::start).collect();
+            let chunks = stream::iter(begun).then(identity).flat_map(stream::iter);
+            let pool = Arc::new(RenderPool::default());
+            Body::from_stream(chunks.map(move |chunk| pool.submit(chunk)).buffered(CHUNKS_AHEAD))
         };
         let mut response = Response::new(body);
         response.headers_mut().insert(CONTENT_TYPE, content_type);

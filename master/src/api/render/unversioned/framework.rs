@@ -99,9 +99,10 @@ impl<'a> FrameworkJson<'a> {
         if let Some(at) = framework.resubscribed_at {
             map.serialize_entry("reregistered_time", &seconds(at))?;
         }
-        match info.has(FrameworkCapability::MultiRole) {
-            true => map.serialize_entry("roles", &info.roles)?,
-            false => map.serialize_entry("role", &info.roles.first())?,
+        if info.has(FrameworkCapability::MultiRole) {
+            map.serialize_entry("roles", &info.roles)?
+        } else {
+            map.serialize_entry("role", &info.roles.first())?
         }
         if let Some(labels) = stored_info::framework(framework).labels {
             map.serialize_entry("labels", &stored_info::labels(&labels))?;

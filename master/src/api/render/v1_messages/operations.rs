@@ -56,10 +56,7 @@ pub(crate) fn operation(record: &OperationRecord) -> Operation {
         agent_id: Some(agent_id(&record.agent_id)),
         resource_provider_id: None,
     };
-    let statuses = match record.is_settled() {
-        true => vec![latest_status.clone()],
-        false => Vec::new(),
-    };
+    let statuses = if record.is_settled() { vec![latest_status.clone()] } else { Vec::new() };
     Operation {
         framework_id: record.framework_id.as_ref().map(framework_id),
         agent_id: Some(agent_id(&record.agent_id)),

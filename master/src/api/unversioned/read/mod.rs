@@ -125,9 +125,10 @@ pub(crate) async fn samples_for(app: &App, request: &ApiRequest) -> Vec<Sample> 
 
 /// Checks the ACLs on `/metrics/snapshot`, which cover both metrics formats.
 fn may_read_metrics(app: &App, request: &ApiRequest) -> Result<(), ApiError> {
-    match app.viewer(request).can_read_endpoint("/metrics/snapshot") {
-        true => Ok(()),
-        false => Err(ApiError::Forbidden("not authorized to view the metrics".to_owned())),
+    if app.viewer(request).can_read_endpoint("/metrics/snapshot") {
+        Ok(())
+    } else {
+        Err(ApiError::Forbidden("not authorized to view the metrics".to_owned()))
     }
 }
 

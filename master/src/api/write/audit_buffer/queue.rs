@@ -34,9 +34,10 @@ impl AuditQueue {
             }
         }
         let capacity = if request.principal.is_some() { EDGE_REQUESTS_MAX } else { ANONYMOUS_MAX };
-        match self.requests.len() < capacity {
-            true => self.requests.push(request),
-            false => self.omitted = self.omitted.saturating_add(request.times.into()),
+        if self.requests.len() < capacity {
+            self.requests.push(request)
+        } else {
+            self.omitted = self.omitted.saturating_add(request.times.into())
         }
     }
 

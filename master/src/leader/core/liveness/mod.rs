@@ -241,9 +241,10 @@ impl Liveness {
         let (marked, losses): (Vec<_>, Vec<_>) =
             lost.partition(|(_, id)| self.proposed.contains(*id));
         let is_limited = !losses.is_empty() && self.limiter.is_limited();
-        let (impending, counted) = match is_limited {
-            true => (self.count_impending(sessions, now), state.counted_agents().count()),
-            false => (0, 0),
+        let (impending, counted) = if is_limited {
+            (self.count_impending(sessions, now), state.counted_agents().count())
+        } else {
+            (0, 0)
         };
         let left = counted.saturating_sub(marked.len());
         let (mut budget, alarm) = match self.limiter.check(now, losses.len() + impending, left) {

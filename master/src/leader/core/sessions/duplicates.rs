@@ -138,9 +138,10 @@ impl Sessions {
             // A worse copy never displaces an agent that is merely slow: it waits until the
             // ordinary pings end that session.
             let is_silent = now.since(probe.sent_at) >= PROBE_TIMEOUT;
-            return match is_silent && new <= connected {
-                true => take_over,
-                false => ControlFlow::Break(self.ask_to_retry(id, None)),
+            return if is_silent && new <= connected {
+                take_over
+            } else {
+                ControlFlow::Break(self.ask_to_retry(id, None))
             };
         }
         let (winner, loser) = if new < connected { (id, holder) } else { (holder, id) };

@@ -293,9 +293,10 @@ fn compare_known(
     agent.unavailable = registration.unavailable.clone();
     // Raise an alarm only when the status changes, not on every reconnect.
     let is_changed = agent.status != known.status && !found.is_empty();
-    let alarm = match is_ahead && !is_diverged && !state.is_from_earlier_incarnation(registration) {
-        true => Some(lost_entries_alarm(known, applied_seq)),
-        false => is_changed.then(|| format!("{}: {}", known.id, found.join(", "))),
+    let alarm = if is_ahead && !is_diverged && !state.is_from_earlier_incarnation(registration) {
+        Some(lost_entries_alarm(known, applied_seq))
+    } else {
+        is_changed.then(|| format!("{}: {}", known.id, found.join(", ")))
     };
     let old_id = known.id.clone();
     let process_diff = ProcessDiff::new(state, known, registration);

@@ -182,9 +182,10 @@ impl AcceptApplier<'_> {
             let known = &known.info;
             let is_equal =
                 known.wire == executor.wire && set(&known.resources) == set(&executor.resources);
-            return match is_equal {
-                true => Ok(()),
-                false => Err(format!("another executor with the ID '{id}' runs there")),
+            return if is_equal {
+                Ok(())
+            } else {
+                Err(format!("another executor with the ID '{id}' runs there"))
             };
         }
         // A command executor has the id of its task.
@@ -192,9 +193,10 @@ impl AcceptApplier<'_> {
         let task = named.and_then(|task_id| self.framework.tasks.get(&task_id));
         let is_command =
             task.is_some_and(|task| task.executor_id.is_none() && task.agent_id == self.agent.id);
-        match is_command {
-            true => Err(format!("a task with the executor's ID '{id}' runs there")),
-            false => Ok(()),
+        if is_command {
+            Err(format!("a task with the executor's ID '{id}' runs there"))
+        } else {
+            Ok(())
         }
     }
 

@@ -59,9 +59,10 @@ impl State {
             let executor = task.executor_name();
             let has_executor =
                 task.executor_id.is_some() && agent.executors.contains_key(&executor);
-            let process = match has_executor {
-                true => Process::Executor(executor),
-                false => Process::Task(task.full_name()),
+            let process = if has_executor {
+                Process::Executor(executor)
+            } else {
+                Process::Task(task.full_name())
             };
             (process, task.hold(Arc::clone(&task.resources)))
         });

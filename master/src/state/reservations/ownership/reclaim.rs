@@ -61,9 +61,10 @@ impl Agent {
         let mut idle: Resources = [resource].into_iter().collect();
         idle.subtract_all(&not_in(resource, &self.free(slice::from_ref(resource))));
         let taken = vec![idle.iter().next()?.clone()];
-        let operation = match resource.is_persistent_volume() {
-            true => Operation::Destroy { volumes: taken },
-            false => Operation::Unreserve { resources: taken },
+        let operation = if resource.is_persistent_volume() {
+            Operation::Destroy { volumes: taken }
+        } else {
+            Operation::Unreserve { resources: taken }
         };
         (self.has_confirmed(&idle) && self.check(None, &operation).is_ok()).then_some(operation)
     }
@@ -183,9 +184,10 @@ impl State {
             claim.last_order = last_order;
         }
         if let Some(purge) = self.purges.get_mut(&id) {
-            match matches!(order, Operation::Destroy { .. }) {
-                true => purge.destroyed += 1,
-                false => purge.unreserved += 1,
+            if matches!(order, Operation::Destroy { .. }) {
+                purge.destroyed += 1
+            } else {
+                purge.unreserved += 1
             }
         }
     }
