@@ -3,13 +3,6 @@
 //!
 //! Ages use wall time, which is comparable across leaders. A wrong clock only makes collection
 //! early or late; no data is lost.
-#![deny(
-    clippy::disallowed_types,
-    clippy::disallowed_methods,
-    clippy::float_arithmetic,
-    clippy::wildcard_enum_match_arm,
-    clippy::match_wildcard_for_single_variants
-)]
 
 use std::time::Duration;
 

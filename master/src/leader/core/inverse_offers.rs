@@ -1,12 +1,5 @@
 //! Inverse offers, which ask frameworks to vacate machines scheduled for maintenance. They are soft
 //! state; responses appear in the maintenance status and have no other effect.
-#![deny(
-    clippy::disallowed_types,
-    clippy::disallowed_methods,
-    clippy::float_arithmetic,
-    clippy::wildcard_enum_match_arm,
-    clippy::match_wildcard_for_single_variants
-)]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,11 +1,4 @@
 //! Splits orders into messages that stay well below the size limit of an agent stream.
-#![deny(
-    clippy::disallowed_types,
-    clippy::disallowed_methods,
-    clippy::float_arithmetic,
-    clippy::wildcard_enum_match_arm,
-    clippy::match_wildcard_for_single_variants
-)]
 
 use resources::cluster::message::{MasterMessage, Order};
 use resources::operation::Operation;

@@ -1,13 +1,6 @@
 //! Finds resources that are due for removal: volumes whose time in the trash is over, expired
 //! leases, and resources claimed by purges. The leader proposes them, and `apply` checks again that
 //! they are due. The same pass finds agents that are late in confirming the end of a process.
-#![deny(
-    clippy::disallowed_types,
-    clippy::disallowed_methods,
-    clippy::float_arithmetic,
-    clippy::wildcard_enum_match_arm,
-    clippy::match_wildcard_for_single_variants
-)]
 
 use std::time::Duration;
 

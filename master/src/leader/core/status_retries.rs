@@ -1,12 +1,5 @@
 //! Retry timers for terminal operation statuses that a framework has not acknowledged. The statuses
 //! themselves are in the replicated state; the delay doubles from 10 seconds up to 10 minutes.
-#![deny(
-    clippy::disallowed_types,
-    clippy::disallowed_methods,
-    clippy::float_arithmetic,
-    clippy::wildcard_enum_match_arm,
-    clippy::match_wildcard_for_single_variants
-)]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

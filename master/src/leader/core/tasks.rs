@@ -1,13 +1,6 @@
 //! Routes task status updates and executor exits from agents: through the log if they change the
 //! state, otherwise directly to the framework. Unacknowledged statuses are kept and resent when the
 //! framework resubscribes. This is soft state, because agents resend everything to the next leader.
-#![deny(
-    clippy::disallowed_types,
-    clippy::disallowed_methods,
-    clippy::float_arithmetic,
-    clippy::wildcard_enum_match_arm,
-    clippy::match_wildcard_for_single_variants
-)]
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

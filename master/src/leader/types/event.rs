@@ -1,11 +1,4 @@
 //! The events that the core receives and the actions that it returns.
-#![deny(
-    clippy::disallowed_types,
-    clippy::disallowed_methods,
-    clippy::float_arithmetic,
-    clippy::wildcard_enum_match_arm,
-    clippy::match_wildcard_for_single_variants
-)]
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -5,6 +5,13 @@
 //! - `scheduler.rs`: scheduler calls, events and offers
 //! - `constraints.rs`: decodes offer constraints
 //! - `display.rs`: one-line formatting for logs and golden scripts
+#![deny(
+    clippy::disallowed_types,
+    clippy::disallowed_methods,
+    clippy::float_arithmetic,
+    clippy::wildcard_enum_match_arm,
+    clippy::match_wildcard_for_single_variants
+)]
 
 pub mod constraints;
 mod display;

@@ -1,11 +1,4 @@
 //! Mutating operator requests, with their replies and errors.
-#![deny(
-    clippy::disallowed_types,
-    clippy::disallowed_methods,
-    clippy::float_arithmetic,
-    clippy::wildcard_enum_match_arm,
-    clippy::match_wildcard_for_single_variants
-)]
 
 use std::collections::BTreeMap;
 use std::time::Duration;

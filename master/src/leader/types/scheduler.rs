@@ -1,12 +1,5 @@
 //! Scheduler calls and events, independent of HTTP. The API layer has already run every check that
 //! needs no offers or sessions.
-#![deny(
-    clippy::disallowed_types,
-    clippy::disallowed_methods,
-    clippy::float_arithmetic,
-    clippy::wildcard_enum_match_arm,
-    clippy::match_wildcard_for_single_variants
-)]
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -3,13 +3,6 @@
 //! A closed stream is proposed as a disconnection, and a framework that stays away past its
 //! failover timeout is proposed for removal. All state here is soft and ends with the term.
 //! `backlog.rs` paces bulk status updates.
-#![deny(
-    clippy::disallowed_types,
-    clippy::disallowed_methods,
-    clippy::float_arithmetic,
-    clippy::wildcard_enum_match_arm,
-    clippy::match_wildcard_for_single_variants
-)]
 
 mod backlog;
 

@@ -1,13 +1,6 @@
 //! Handles ACCEPT: holds its offers, proposes it, and returns unused resources to the allocator. An
 //! ACCEPT with invalid offers may be a retry, so it is answered from the current state of its tasks
 //! and operations, without a proposal.
-#![deny(
-    clippy::disallowed_types,
-    clippy::disallowed_methods,
-    clippy::float_arithmetic,
-    clippy::wildcard_enum_match_arm,
-    clippy::match_wildcard_for_single_variants
-)]
 
 use resources::types::id::{AgentId, FrameworkId};
 use resources::types::time::Timestamp;

@@ -1,11 +1,4 @@
 //! Handles agent messages and changes in agents' sessions.
-#![deny(
-    clippy::disallowed_types,
-    clippy::disallowed_methods,
-    clippy::float_arithmetic,
-    clippy::wildcard_enum_match_arm,
-    clippy::match_wildcard_for_single_variants
-)]
 
 use resources::cluster::message::AgentMessage;
 use resources::task::StatusUpdate;

@@ -1,12 +1,5 @@
 //! Dispatches the effects of applied entries, in log order, to agents, frameworks, the allocator
 //! and callers that wait for an operation.
-#![deny(
-    clippy::disallowed_types,
-    clippy::disallowed_methods,
-    clippy::float_arithmetic,
-    clippy::wildcard_enum_match_arm,
-    clippy::match_wildcard_for_single_variants
-)]
 
 use std::collections::BTreeMap;
 

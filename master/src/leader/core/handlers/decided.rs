@@ -1,11 +1,4 @@
 //! Routes the outcome of each proposal, decided or not, to the caller or component that made it.
-#![deny(
-    clippy::disallowed_types,
-    clippy::disallowed_methods,
-    clippy::float_arithmetic,
-    clippy::wildcard_enum_match_arm,
-    clippy::match_wildcard_for_single_variants
-)]
 
 use resources::types::time::Timestamp;
 

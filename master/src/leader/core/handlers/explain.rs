@@ -1,11 +1,4 @@
 //! Asks the allocator why a framework gets no offers, agent by agent. Allocates nothing.
-#![deny(
-    clippy::disallowed_types,
-    clippy::disallowed_methods,
-    clippy::float_arithmetic,
-    clippy::wildcard_enum_match_arm,
-    clippy::match_wildcard_for_single_variants
-)]
 
 use resources::types::id::{AgentId, FrameworkId};
 use resources::types::time::Timestamp;

@@ -1,13 +1,6 @@
 //! Handles operator calls. A valid call is proposed after the offers that it needs are rescinded.
 //! An invalid one is rejected without a log entry, but only after a read barrier proves that the
 //! state is current. Calls from unknown frameworks wait for the same barrier.
-#![deny(
-    clippy::disallowed_types,
-    clippy::disallowed_methods,
-    clippy::float_arithmetic,
-    clippy::wildcard_enum_match_arm,
-    clippy::match_wildcard_for_single_variants
-)]
 
 use resources::types::time::Timestamp;
 

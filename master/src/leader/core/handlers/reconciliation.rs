@@ -1,12 +1,5 @@
 //! Builds the statuses that the master generates from its state, for task and operation
 //! reconciliation and for a failed ACCEPT. They need no acknowledgement.
-#![deny(
-    clippy::disallowed_types,
-    clippy::disallowed_methods,
-    clippy::float_arithmetic,
-    clippy::wildcard_enum_match_arm,
-    clippy::match_wildcard_for_single_variants
-)]
 
 use resources::task::{StatusReason, TaskState, TaskStatus};
 use resources::types::id::{AgentId, OperationId, TaskId};

@@ -1,12 +1,5 @@
 //! Reacts to changes of quota, weights, owner guards and maintenance by rescinding offers, and
 //! proposes the initial weights of a new cluster.
-#![deny(
-    clippy::disallowed_types,
-    clippy::disallowed_methods,
-    clippy::float_arithmetic,
-    clippy::wildcard_enum_match_arm,
-    clippy::match_wildcard_for_single_variants
-)]
 
 use resources::types::id::AgentId;
 use resources::types::role::Role;

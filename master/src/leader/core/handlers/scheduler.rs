@@ -1,13 +1,6 @@
 //! Handles all scheduler calls except SUBSCRIBE and ACCEPT, with checks in the order given in
 //! docs/reference/scheduler-api.md. A call that must survive a failover is answered once it is
 //! applied.
-#![deny(
-    clippy::disallowed_types,
-    clippy::disallowed_methods,
-    clippy::float_arithmetic,
-    clippy::wildcard_enum_match_arm,
-    clippy::match_wildcard_for_single_variants
-)]
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,12 +1,5 @@
 //! Handles SUBSCRIBE: proposes it, attaches the stream, and resends the statuses that the framework
 //! missed.
-#![deny(
-    clippy::disallowed_types,
-    clippy::disallowed_methods,
-    clippy::float_arithmetic,
-    clippy::wildcard_enum_match_arm,
-    clippy::match_wildcard_for_single_variants
-)]
 
 use std::collections::BTreeSet;
 

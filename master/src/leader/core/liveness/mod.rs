@@ -6,13 +6,6 @@
 //!
 //! - `timers.rs`: per-agent timers, ordered by time
 //! - `removal_limit.rs`: limits how many agents are marked unreachable
-#![deny(
-    clippy::disallowed_types,
-    clippy::disallowed_methods,
-    clippy::float_arithmetic,
-    clippy::wildcard_enum_match_arm,
-    clippy::match_wildcard_for_single_variants
-)]
 
 mod removal_limit;
 mod timers;

@@ -8,13 +8,6 @@
 //! - `holds.rs`: offers held by an ACCEPT in flight
 //! - `quota.rs`: rescinds offers when quota, weights or guards change
 //! - `rescind.rs`: rescinds offers that an operator call or a DESTROY needs
-#![deny(
-    clippy::disallowed_types,
-    clippy::disallowed_methods,
-    clippy::float_arithmetic,
-    clippy::wildcard_enum_match_arm,
-    clippy::match_wildcard_for_single_variants
-)]
 
 mod allocator_input;
 mod holds;

@@ -6,13 +6,6 @@
 //! - `backoff.rs`: retry delays for rejected registrations
 //! - `pings.rs`: health checks
 //! - `reports.rs`: batches order confirmations for the log
-#![deny(
-    clippy::disallowed_types,
-    clippy::disallowed_methods,
-    clippy::float_arithmetic,
-    clippy::wildcard_enum_match_arm,
-    clippy::match_wildcard_for_single_variants
-)]
 
 mod backoff;
 mod duplicates;
