@@ -9,8 +9,10 @@
 //! - `lease`: the time to live of a reservation
 //! - `volume_path`: the directory of a volume
 //! - `display`: Mesos' text format
+//! - `human`: a short text format for people
 
 mod display;
+pub mod human;
 pub(crate) mod identity;
 pub mod lease;
 pub mod quantity;
