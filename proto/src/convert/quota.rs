@@ -45,7 +45,7 @@ pub fn request_from_wire(request: wire::QuotaRequest) -> Result<QuotaConfig, Inv
         let reason = |reason| InvalidWire::Guarantee { index, reason };
         let amount = guarantee(&resource).map_err(reason)?;
         if limits.insert(resource.name.into(), amount).is_some() {
-            return Err(reason("its kind stands there twice"));
+            return Err(reason("the resource is listed twice"));
         }
     }
     let guarantees = Quantities::from(limits.clone());
@@ -191,7 +191,7 @@ mod tests {
         check_request(cpus, Ok("guarantees cpus:2 limits cpus:2"));
         check_request("", Err("Expecting 'guarantee' to be present"));
         let twice = format!("{cpus},{cpus}");
-        check_request(&twice, Err("invalid 'guarantee[1]': its kind stands there twice"));
+        check_request(&twice, Err("invalid 'guarantee[1]': the resource is listed twice"));
         check_request(
             r#"{"name":"cpus","type":"SCALAR","scalar":{"value":2},"role":"a"}"#,
             Err("invalid 'guarantee[0]': a guarantee has no role and no reservation"),

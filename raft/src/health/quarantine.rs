@@ -60,7 +60,7 @@ impl Quarantine {
     /// Starts the quarantine in memory at once, then persists it.
     pub(crate) fn begin(&self, divergence: Divergence) {
         self.divergence.send_replace(Some(divergence));
-        let (ours, theirs) = (hex(&divergence.ours), hex(&divergence.theirs));
+        let (ours, theirs) = (hex::encode(divergence.ours), hex::encode(divergence.theirs));
         tracing::error!(
             index = divergence.index.0,
             ours,
@@ -117,15 +117,8 @@ fn parse(text: &str) -> Option<Divergence> {
     Some(Divergence { index, ours: unhex(words.next()?)?, theirs: unhex(words.next()?)? })
 }
 
-fn hex(bytes: &Checksum) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 fn unhex(text: &str) -> Option<Checksum> {
-    let bytes: Option<Vec<u8>> = (0..text.len() / 2)
-        .map(|at| u8::from_str_radix(text.get(at * 2..at * 2 + 2)?, 16).ok())
-        .collect();
-    bytes?.try_into().ok()
+    hex::decode(text).ok()?.try_into().ok()
 }
 
 #[cfg(test)]

@@ -25,7 +25,7 @@ pub struct Weight {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum InvalidWeight {
     /// The text is not a number.
-    #[error("weight '{}' is no number", truncate::text(.0))]
+    #[error("weight '{}' is not a number", truncate::text(.0))]
     NotANumber(String),
     /// The value is zero, negative, NaN or too large.
     #[error("weight {0} must be at least 0.000001 and at most 9007199254.740992")]

@@ -1,5 +1,6 @@
 //! A list that stores a single element inline, for reservation stacks and labels, which usually
-//! have one. It compares and hashes like a slice.
+//! have one. It compares and hashes like a slice. `SmallVec` would add a word to every
+//! reservation and to every stack, of which a master holds many.
 
 use std::cmp::Ordering;
 use std::fmt;

@@ -4,7 +4,7 @@
 //! - `value`: scalars, ranges and sets
 //! - `stack`: the reservation stack
 //! - `identity`, `sort_key`: the byte key that decides which resources merge
-//! - `stable_id`: stable ids of reservations and volumes
+//! - `stable_id`: stable ids of reservations, volumes and operations
 //! - `quantity`: amounts and limits by name
 //! - `lease`: the time to live of a reservation
 //! - `volume_path`: the directory of a volume

@@ -28,7 +28,7 @@ pub enum InvalidQuantities {
         reason: InvalidValue,
     },
     /// The value is not a number, or is negative or too large.
-    #[error("value '{}' of '{}' is no amount", truncate::text(text), truncate::text(name))]
+    #[error("value '{}' of '{}' is not an amount", truncate::text(text), truncate::text(name))]
     NotScalar {
         /// The resource name.
         name: String,

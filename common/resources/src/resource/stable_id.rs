@@ -1,6 +1,6 @@
-//! Ids of reservations and volumes that are stable across restarts, failovers and upgrades. Mesos
-//! has no reservation id, so Holdfast derives one by hashing the agent id and the reservation
-//! stack.
+//! Ids of reservations, volumes and operations that are stable across restarts, failovers and
+//! upgrades. Mesos has no reservation id, so Holdfast derives one by hashing the agent id and the
+//! reservation stack.
 
 use std::fmt;
 use std::str::FromStr;
@@ -11,7 +11,7 @@ use thiserror::Error;
 use crate::resource::sort_key::Encoder;
 use crate::resource::{Reservation, Resource};
 use crate::set::digest::fnv;
-use crate::types::id::{AgentId, InvalidId, VolumeId};
+use crate::types::id::{AgentId, InvalidId, OperationId, VolumeId};
 use crate::types::role::{InvalidRole, Role};
 use crate::types::truncate;
 
@@ -159,6 +159,17 @@ impl From<VolumeKey> for String {
     fn from(key: VolumeKey) -> String {
         key.to_string()
     }
+}
+
+/// Derives the UUID that Mesos clients expect of an operation: the FNV-1a hash of the agent and
+/// operation ids, as a version 8 UUID. Masters and the agent compute the same one.
+#[must_use]
+pub fn operation_uuid(agent_id: &str, operation_id: &OperationId) -> [u8; 16] {
+    let text = agent_id.bytes().chain(*b"/").chain(operation_id.as_str().bytes());
+    let mut uuid = fnv(text).to_be_bytes();
+    uuid[6] = (uuid[6] & 0x0f) | 0x80;
+    uuid[8] = (uuid[8] & 0x3f) | 0x80;
+    uuid
 }
 
 #[cfg(test)]

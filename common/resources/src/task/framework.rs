@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::capability::FrameworkCapability;
 use crate::resource::quantity::Quantities;
+use crate::task::protobuf::{put_bool, put_bytes, put_id};
 use crate::types::id::{FrameworkId, Principal};
 use crate::types::raw_message::RawMessage;
 use crate::types::role::Role;
@@ -50,35 +51,19 @@ impl FrameworkInfo {
     /// wins.
     #[must_use]
     pub fn encode_with_id(&self, id: &FrameworkId) -> RawMessage {
-        const USER: u8 = 1 << 3 | LENGTH;
-        const ID: u8 = 3 << 3 | LENGTH;
-        const CHECKPOINT: u8 = 5 << 3;
-        const PRINCIPAL: u8 = 8 << 3 | LENGTH;
+        const USER: u32 = 1;
+        const ID: u32 = 3;
+        const CHECKPOINT: u32 = 5;
+        const PRINCIPAL: u32 = 8;
         let mut wire = self.wire.as_bytes().to_vec();
-        field(&mut wire, USER, self.user.as_bytes());
-        wire.extend([CHECKPOINT, u8::from(self.checkpoint)]);
+        put_bytes(&mut wire, USER, self.user.as_bytes());
+        put_bool(&mut wire, CHECKPOINT, self.checkpoint);
         if let Some(principal) = &self.principal {
-            field(&mut wire, PRINCIPAL, principal.as_str().as_bytes());
+            put_bytes(&mut wire, PRINCIPAL, principal.as_str().as_bytes());
         }
-        let mut value = Vec::new();
-        field(&mut value, 1 << 3 | LENGTH, id.as_str().as_bytes());
-        field(&mut wire, ID, &value);
+        put_id(&mut wire, ID, id.as_str());
         wire.into()
     }
-}
-
-/// Protobuf wire type of length-delimited fields.
-const LENGTH: u8 = 2;
-
-fn field(wire: &mut Vec<u8>, tag: u8, bytes: &[u8]) {
-    wire.push(tag);
-    let mut length = bytes.len();
-    while length >= 0x80 {
-        wire.push(u8::try_from(length & 0x7f | 0x80).expect("eight bits"));
-        length >>= 7;
-    }
-    wire.push(u8::try_from(length).expect("seven bits"));
-    wire.extend(bytes);
 }
 
 #[cfg(test)]

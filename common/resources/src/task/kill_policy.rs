@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use crate::task::protobuf::{Field, last_field};
 use crate::types::raw_message::RawMessage;
 
 /// `TaskInfo.kill_policy.grace_period.nanoseconds`.
@@ -13,9 +14,9 @@ const PATH: [u64; 3] = [12, 1, 1];
 #[must_use]
 pub fn grace_period(info: &RawMessage) -> Option<Duration> {
     let [policy, grace, nanoseconds] = PATH;
-    let policy = last(info.as_bytes(), policy)?.message()?;
-    let grace = last(policy, grace)?.message()?;
-    let nanoseconds = last(grace, nanoseconds)?.number()?;
+    let policy = last_field(info.as_bytes(), policy)?.message()?;
+    let grace = last_field(policy, grace)?.message()?;
+    let nanoseconds = last_field(grace, nanoseconds)?.number()?;
     // A negative value decodes as a huge `u64`, and means no grace period.
     Some(i64::try_from(nanoseconds).map_or(Duration::ZERO, |_| Duration::from_nanos(nanoseconds)))
 }
@@ -25,74 +26,7 @@ pub fn grace_period(info: &RawMessage) -> Option<Duration> {
 pub fn is_default_executor(info: &RawMessage) -> bool {
     const TYPE: u64 = 15;
     const DEFAULT: u64 = 1;
-    last(info.as_bytes(), TYPE).and_then(Field::number) == Some(DEFAULT)
-}
-
-/// The value of a field.
-#[derive(Clone, Copy)]
-enum Field<'a> {
-    Number(u64),
-    Message(&'a [u8]),
-    Other,
-}
-
-impl<'a> Field<'a> {
-    const fn number(self) -> Option<u64> {
-        match self {
-            Self::Number(number) => Some(number),
-            Self::Message(_) | Self::Other => None,
-        }
-    }
-    const fn message(self) -> Option<&'a [u8]> {
-        match self {
-            Self::Message(bytes) => Some(bytes),
-            Self::Number(_) | Self::Other => None,
-        }
-    }
-}
-
-/// Returns the last occurrence of a field, which is the one that counts in protobuf.
-fn last(mut bytes: &[u8], wanted: u64) -> Option<Field<'_>> {
-    let mut found = None;
-    while !bytes.is_empty() {
-        let tag = varint(&mut bytes)?;
-        let field = match tag & 7 {
-            0 => Field::Number(varint(&mut bytes)?),
-            1 => Field::Other.after(&mut bytes, 8)?,
-            2 => {
-                let length = usize::try_from(varint(&mut bytes)?).ok()?;
-                let (message, rest) = bytes.split_at_checked(length)?;
-                bytes = rest;
-                Field::Message(message)
-            }
-            5 => Field::Other.after(&mut bytes, 4)?,
-            _ => return None,
-        };
-        if tag >> 3 == wanted {
-            found = Some(field);
-        }
-    }
-    found
-}
-
-impl Field<'_> {
-    fn after(self, bytes: &mut &[u8], length: usize) -> Option<Self> {
-        *bytes = bytes.split_at_checked(length)?.1;
-        Some(self)
-    }
-}
-
-fn varint(bytes: &mut &[u8]) -> Option<u64> {
-    let mut number = 0;
-    for shift in (0..64).step_by(7) {
-        let (byte, rest) = bytes.split_first()?;
-        *bytes = rest;
-        number |= u64::from(byte & 0x7f) << shift;
-        if byte & 0x80 == 0 {
-            return Some(number);
-        }
-    }
-    None
+    last_field(info.as_bytes(), TYPE).and_then(Field::number) == Some(DEFAULT)
 }
 
 #[cfg(test)]

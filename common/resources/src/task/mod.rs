@@ -5,12 +5,14 @@
 //! - `rules`: validation of task and executor resources
 //! - `status_view`: a borrowed `TaskStatus`
 //! - `header`: encodes the name and ids of a `TaskInfo`
-//! - `kill_policy`: reads single fields from encoded messages
+//! - `kill_policy`: reads the grace period and the executor type from encoded messages
+//! - `protobuf`: reads and appends single protobuf fields
 
 pub mod framework;
 pub mod framework_rules;
 pub mod header;
 pub mod kill_policy;
+mod protobuf;
 pub mod rules;
 pub mod status_view;
 

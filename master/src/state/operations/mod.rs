@@ -21,6 +21,7 @@ use std::sync::Arc;
 use resources::cluster::message::Order;
 use resources::operation::Operation;
 use resources::operation::conversion::ConversionError;
+use resources::resource::stable_id::operation_uuid;
 use resources::resource::value::Value;
 use resources::set::reverse_diff::CachedDelta;
 use resources::types::id::{AgentId, FrameworkId, LogIndex, OperationId, Principal, Seq};
@@ -102,20 +103,10 @@ pub struct OperationRecord {
 }
 
 impl OperationRecord {
-    /// Derives the version 8 UUID that Mesos clients expect from the agent and operation ids, using
-    /// FNV-1a. Every master computes the same one.
+    /// Returns the UUID that Mesos clients expect, derived from the agent and operation ids.
     #[must_use]
     pub fn uuid(&self) -> [u8; 16] {
-        const OFFSET_BASIS: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
-        const PRIME: u128 = 0x0000_0000_0100_0000_0000_0000_0000_013b;
-        let text = [self.agent_id.as_str(), "/", self.operation_id.as_str()].concat();
-        let hash = text
-            .bytes()
-            .fold(OFFSET_BASIS, |hash, byte| (hash ^ u128::from(byte)).wrapping_mul(PRIME));
-        let mut uuid = hash.to_be_bytes();
-        uuid[6] = (uuid[6] & 0x0f) | 0x80;
-        uuid[8] = (uuid[8] & 0x3f) | 0x80;
-        uuid
+        operation_uuid(self.agent_id.as_str(), &self.operation_id)
     }
     /// Returns the order to send to the agent.
     #[must_use]

@@ -187,12 +187,7 @@ impl<K, V> Node<K, V> {
 
 impl<K: TrieKey, V> Node<K, V> {
     /// Creates a branch at index `at` from a new leaf and the existing node.
-    pub(super) fn of_two(
-        at: usize,
-        skipped: u32,
-        (own, leaf): (u32, Self),
-        mut other: Self,
-    ) -> Self {
+    pub(super) fn of_two(at: usize, skipped: u32, own: u32, leaf: Self, mut other: Self) -> Self {
         let theirs = other.any_key().map_or(1, |key| symbol_at(key.bytes().as_ref(), at));
         other.reparent(at + 1);
         let entries = other.entries() + 1;

@@ -200,7 +200,7 @@ impl<K: TrieKey, V: Clone> Trie<K, V> {
                 branch.add(own, leaf);
                 *slot = Some(Node::Branch(branch));
             }
-            other => *slot = other.map(|other| Node::of_two(at, skipped, (own, leaf), other)),
+            other => *slot = other.map(|other| Node::of_two(at, skipped, own, leaf, other)),
         }
     }
     /// Removes an entry if it is present.

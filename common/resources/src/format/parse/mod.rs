@@ -29,7 +29,7 @@ pub enum InvalidValue {
     Brackets(String),
     #[error("bracket inside of '{}', not at its start", truncate::text(.0))]
     BracketPosition(String),
-    #[error("'{}' is no list of ranges such as [1-3,7-9]", truncate::text(.0))]
+    #[error("'{}' is not a list of ranges such as [1-3,7-9]", truncate::text(.0))]
     Ranges(String),
     #[error("range {begin}-{end} ends before it begins")]
     RangesInverted { begin: u64, end: u64 },
@@ -48,7 +48,7 @@ pub enum InvalidResources {
     #[error("invalid value of resource '{}': {reason}", truncate::text(name))]
     Value { name: String, reason: InvalidValue },
     #[error(
-        "value '{}' of resource '{}' is no number, ranges or set",
+        "value '{}' of resource '{}' is not a number, a list of ranges or a set",
         truncate::text(text),
         truncate::text(name)
     )]
@@ -111,7 +111,10 @@ pub fn value(text: &str) -> Result<ParsedValue, InvalidValue> {
     if text.is_empty() {
         return Err(InvalidValue::Empty);
     }
-    if [('{', '}'), ('[', ']'), ('(', ')')].iter().any(|pair| !balanced(&text, *pair)) {
+    if [('{', '}'), ('[', ']'), ('(', ')')]
+        .iter()
+        .any(|&(open, close)| !balanced(&text, open, close))
+    {
         return Err(InvalidValue::Brackets(text));
     }
     if text.starts_with('[') {
@@ -137,7 +140,7 @@ pub fn value(text: &str) -> Result<ParsedValue, InvalidValue> {
     }
 }
 
-fn balanced(text: &str, (open, close): (char, char)) -> bool {
+fn balanced(text: &str, open: char, close: char) -> bool {
     let mut depth = 0_usize;
     for character in text.chars() {
         if character == open {
