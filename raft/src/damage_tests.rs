@@ -6,16 +6,16 @@ use prost::Message;
 use proto::holdfast::raft as wire;
 use resources::types::time::Timestamp;
 use sha2::{Digest as _, Sha256};
+use test_support::damage::{PeakAlloc, bounded, config, damaged};
 
-use self::damage::{bounded, config, damaged};
 use crate::adapter::codec;
 use crate::log::storage_tests::Sum;
 use crate::machine::Batch;
 use crate::snapshot::archive::Archive;
 use crate::snapshot::store::{SnapshotHeader, checksum};
 
-#[path = "../../proto/tests/wire/damage.rs"]
-pub(crate) mod damage;
+#[global_allocator]
+static MEMORY: PeakAlloc = PeakAlloc;
 
 fn id(index: u64) -> wire::LogId {
     wire::LogId { term: 3, index }

@@ -11,8 +11,6 @@
 
 mod agents;
 mod api;
-#[path = "../../common/tls/tests/handshakes/authority.rs"]
-mod authority;
 mod cli;
 mod field_reports;
 mod masters;

@@ -21,20 +21,9 @@
 
 mod checks;
 mod clients;
-#[allow(dead_code, reason = "shared with the Raft simulation")]
-#[path = "../../raft/tests/support/disk.rs"]
-mod disk;
 mod fault_profile;
-#[allow(dead_code, reason = "shared with the Raft simulation")]
-#[path = "../../raft/tests/support/faulty.rs"]
-mod faulty;
-#[path = "../../raft/tests/sim/network.rs"]
-mod network;
 mod nodes;
 mod observations;
-#[allow(dead_code, reason = "shared with the Raft simulation")]
-#[path = "../../raft/tests/support/recorder.rs"]
-mod recorder;
 mod seeds;
 mod world;
 

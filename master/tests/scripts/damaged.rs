@@ -10,8 +10,10 @@ use master::state::{Moment, State};
 use proptest::prelude::*;
 use resources::types::id::LogIndex;
 use resources::types::time::Timestamp;
+use test_support::damage::{PeakAlloc, bounded, config, damaged};
 
-use crate::damage::{bounded, config, damaged};
+#[global_allocator]
+static MEMORY: PeakAlloc = PeakAlloc;
 
 /// Reads the golden files whose names start with `series`.
 fn golden(series: &str) -> Vec<Vec<u8>> {

@@ -16,8 +16,6 @@ mod allocator;
 mod allocator_laws;
 mod arrival_order;
 mod compat;
-#[path = "../../../proto/tests/wire/damage.rs"]
-mod damage;
 mod damaged;
 mod field_reports;
 mod leader;

@@ -10,9 +10,9 @@ use proto::convert::task::{LaunchContext, RequestedTask};
 use proto::convert::{self, framework, maintenance, operation, quota, resource, status};
 use proto::json::{decode, decode_binary, encode};
 use proto::mesos::v1::{self, agent, executor, master, scheduler};
+use test_support::damage::{bounded, config, damaged};
 
 use crate::arbitrary;
-use crate::damage::{bounded, config, damaged};
 
 /// Two operator and two scheduler calls, which pass more validation than generated ones.
 const CALLS: [&str; 4] = [

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use proptest::prelude::*;
 use prost::Message;
+use test_support::damage::{PeakAlloc, bounded, config, damaged};
 
 use proto::convert::agent::{master_from_wire, master_to_wire};
 use proto::holdfast::agent::{AgentEnvelope, MasterEnvelope};
@@ -11,7 +12,8 @@ use proto::holdfast::operator::{ExecuteRequest, ExecuteResponse};
 use proto::recordio::Decoder;
 use resources::cluster::message::AgentMessage;
 
-use crate::damage::{bounded, config, damaged};
+#[global_allocator]
+static MEMORY: PeakAlloc = PeakAlloc;
 
 const SESSION: &str = include_str!("../data/agent-session-v1.hex");
 const OPERATOR: &str = include_str!("../data/operator-v1.hex");

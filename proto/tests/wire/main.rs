@@ -5,7 +5,6 @@ mod arbitrary;
 mod binary;
 mod bodies;
 mod convert;
-mod damage;
 mod damaged;
 mod golden;
 mod laws;

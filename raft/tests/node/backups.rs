@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use raft::{Archive, ArchiveError, Limits, RestoreTarget, StartError};
+use raft_test_support::register::{Register, put};
 use resources::types::id::MasterId;
 
 use crate::harness::Cluster;
-use crate::support::register::{Register, put};
 
 async fn backup(cluster: &Cluster) -> Vec<u8> {
     let (node, _) = cluster.leader().await;

@@ -2,10 +2,10 @@
 //! files.
 
 use raft::{ClusterIdError, Leadership, Limits, ProposeError};
+use raft_test_support::register::{Replaced, padded, put};
 use resources::types::id::{LogIndex, MasterId, Term};
 
 use crate::harness::{Cluster, eventually};
-use crate::support::register::{Replaced, padded, put};
 
 fn small_snapshots() -> Limits {
     Limits { snapshot_entries: 20, kept_entries: 5, ..Limits::default() }
@@ -181,7 +181,7 @@ async fn sink_starts_right_after_the_state_that_was_read() {
     let cluster = Cluster::start(3, Limits::default()).await;
     let (leader, term) = cluster.leader().await;
     leader.propose(put(1, 1)).await.unwrap();
-    let look = |index, register: &crate::support::register::Register| (index, register.len());
+    let look = |index, register: &raft_test_support::register::Register| (index, register.len());
     let ((index, keys), mut sink) = leader.become_leader(term, look).await.unwrap();
     assert_eq!(keys, 1);
     let committed = leader.propose(put(2, 5)).await.unwrap();

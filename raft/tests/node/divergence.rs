@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use raft::{Limits, ProposeError};
+use raft_test_support::register::put;
 use resources::types::id::MasterId;
 
 use crate::harness::{Cluster, eventually};
-use crate::support::register::put;
 
 fn limits() -> Limits {
     Limits { divergence_check_interval: Duration::from_millis(200), ..Limits::default() }

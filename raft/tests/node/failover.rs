@@ -9,13 +9,13 @@ use raft::{
     Batch, Chunk, CorruptSnapshot, Environment, FailoverCounts, Leadership, Limits, Machine, Node,
     NodeConfig,
 };
+use raft_test_support::disk::SimDisk;
+use raft_test_support::recorder::Recorder;
+use raft_test_support::register::put;
 use resources::types::id::{LogIndex, MasterId, Term};
 use resources::types::time::Timestamp;
 
 use crate::harness::{Cluster, eventually};
-use crate::support::Recorder;
-use crate::support::disk::SimDisk;
-use crate::support::register::put;
 
 fn sum(counts: &[FailoverCounts], field: impl Fn(&FailoverCounts) -> u64) -> u64 {
     counts.iter().map(field).sum()

@@ -7,11 +7,10 @@ use std::time::Duration;
 
 use raft::adapter::env::{OsNetwork, TaskExecutor};
 use raft::{Environment, Leadership, Limits, Node, NodeConfig, StartError};
+use raft_test_support::disk::SimDisk;
+use raft_test_support::recorder::Recorder;
+use raft_test_support::register::{Register, put};
 use resources::types::id::MasterId;
-
-use crate::support::Recorder;
-use crate::support::disk::SimDisk;
-use crate::support::register::{Register, put};
 
 /// A timeout longer than any operation takes in paused time.
 const TIMEOUT: Duration = Duration::from_secs(60);

@@ -9,12 +9,12 @@ use raft::{
     Batch, Chunk, CorruptSnapshot, Environment, Leadership, Limits, Machine, MembershipError, Node,
     Role,
 };
+use raft_test_support::register::{Register, padded, put};
 use resources::types::id::{LogIndex, MasterId};
 use resources::types::time::Timestamp;
 
 use crate::harness::{Cluster, config, eventually, free_address, with_timeout};
 use crate::membership::{add, leader, other_than, promote_when_ready, roles, voters, write};
-use crate::support::register::{Register, padded, put};
 
 fn snapshots_every(snapshot_entries: u64) -> Limits {
     Limits { snapshot_entries, kept_entries: 5, ..Limits::default() }

@@ -10,14 +10,13 @@ use std::time::Duration;
 
 use raft::adapter::env::{OsDisk, OsNetwork};
 use raft::{Environment, FailoverCounts, Leadership, Limits, Node, NodeConfig, StartError, Status};
+use raft_test_support::faulty::{Faults, Faulty};
+use raft_test_support::recorder::Recorder;
+use raft_test_support::register::{Register, put};
+use raft_test_support::stall::{Gate, StallingDisk};
 use resources::types::id::{MasterId, Term};
 use tempfile::TempDir;
 use tokio::runtime::{Builder, Runtime};
-
-use crate::support::Recorder;
-use crate::support::faulty::{Faults, Faulty};
-use crate::support::register::{Register, put};
-use crate::support::stall::{Gate, StallingDisk};
 
 /// A timeout far above what any test needs, so that only a bug triggers it.
 const TIMEOUT: Duration = Duration::from_secs(30);

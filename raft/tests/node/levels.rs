@@ -8,6 +8,8 @@ use raft::{
     Batch, Chunk, CorruptSnapshot, Environment, Leadership, Limits, Machine, Node, NodeConfig,
     ProposeError, StartError,
 };
+use raft_test_support::recorder::Recorder;
+use raft_test_support::register::{Put, Register, Replaced};
 use resources::types::id::{LogIndex, MasterId};
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -15,8 +17,6 @@ use tempfile::TempDir;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::harness::{config, eventually, free_address};
-use crate::support::Recorder;
-use crate::support::register::{Put, Register, Replaced};
 
 /// The next version of the register, which adds a command that doubles a value.
 #[derive(Default, Clone)]
@@ -199,5 +199,5 @@ async fn new_commands_wait_until_all_members_know_them() {
         Err(error) => error.to_string(),
         Ok(older) => eventually("a refusal", || older.fatal.seen().into_iter().next()).await,
     };
-    assert!(message.contains("needs version ≥ 2, and this program knows 1"), "{message}");
+    assert!(message.contains("needs version ≥ 2, and this program supports 1"), "{message}");
 }

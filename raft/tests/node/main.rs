@@ -1,6 +1,6 @@
 //! Integration tests of the public API, with clusters on real sockets and files. Each module covers
-//! one topic; `harness.rs` starts the clusters and `../support/` has the test machine and faulty
-//! disks.
+//! one topic; `harness.rs` starts the clusters and `raft_test_support` has the test machine and
+//! faulty disks.
 #![allow(clippy::unwrap_used, reason = "a failed unwrap should fail the test")]
 
 mod backups;
@@ -16,7 +16,4 @@ mod recovery;
 mod removal;
 mod stalls;
 mod startup_errors;
-#[allow(dead_code, reason = "each test binary uses a part")]
-#[path = "../support/mod.rs"]
-mod support;
 mod wiped;

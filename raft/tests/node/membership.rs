@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use raft::{Limits, MembershipError, Node, Role};
+use raft_test_support::register::{Register, put};
 use resources::types::id::MasterId;
 
 use crate::harness::{Cluster, eventually};
-use crate::support::register::{Register, put};
 
 pub(crate) fn roles(node: &Node<Register>) -> BTreeMap<u64, Role> {
     node.membership().into_iter().map(|member| (member.id.0, member.role)).collect()
@@ -267,7 +267,7 @@ async fn wiped_member_is_replaced_under_a_new_id() {
     assert!(cluster.try_start_node(wiped).await.is_err());
     cluster.join_node(4).await;
     let by_voter = node.replace(MasterId(wiped), MasterId(id), cluster.address(id)).await;
-    assert!(by_voter.unwrap_err().to_string().contains("votes already"));
+    assert!(by_voter.unwrap_err().to_string().contains("is already a voter"));
     let address = cluster.address(4).to_owned();
     node.replace(MasterId(wiped), MasterId(4), &address).await.unwrap();
     node.propose(put(2, 2)).await.unwrap();

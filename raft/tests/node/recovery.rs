@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 
 use raft::{EntryContent, Limits, MembershipError, Offline, StartError};
+use raft_test_support::register::{Register, put};
 use resources::types::id::{LogIndex, MasterId};
 
 use crate::harness::{Cluster, eventually};
-use crate::support::register::{Register, put};
 
 async fn cluster_with_data() -> (Cluster, u64) {
     let cluster = Cluster::start(3, Limits::default()).await;
@@ -124,9 +124,10 @@ async fn recovery_can_skip_an_entry() {
     let entries = offline.entries(LogIndex(0), offline.end()).await.unwrap();
     assert!(matches!(entries[0].content, EntryContent::Membership(_)));
     let holds = |content: &EntryContent<_>, key: u64| match content {
-        EntryContent::Batch(batch) => {
-            batch.commands.iter().any(|command: &crate::support::register::Put| command.key == key)
-        }
+        EntryContent::Batch(batch) => batch
+            .commands
+            .iter()
+            .any(|command: &raft_test_support::register::Put| command.key == key),
         EntryContent::Blank | EntryContent::Membership(_) | EntryContent::Unreadable { .. } => {
             false
         }

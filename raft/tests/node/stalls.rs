@@ -1,10 +1,10 @@
 //! Tests disks that are full, or that block without failing until the test releases them.
 
 use raft::{Leadership, Limits, Node};
+use raft_test_support::register::{Register, put};
 use resources::types::id::Term;
 
 use crate::harness::{Cluster, eventually};
-use crate::support::register::{Register, put};
 
 /// Blocks a node's fsyncs, triggers a write and waits until the stall is detected.
 async fn stall(cluster: &Cluster, id: u64, proposer: &Node<Register>) {

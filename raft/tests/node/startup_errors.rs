@@ -5,11 +5,11 @@ use std::fs;
 use std::path::Path;
 
 use raft::{Limits, Node, NodeConfig, StartError};
+use raft_test_support::register::{Register, put};
 use resources::types::id::MasterId;
 use tempfile::TempDir;
 
 use crate::harness::{config, free_address};
-use crate::support::register::{Register, put};
 
 struct SingleNode {
     dir: TempDir,

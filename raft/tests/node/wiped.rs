@@ -2,11 +2,11 @@
 //! entries, so it must never count under its old id, whichever peers are up.
 
 use raft::{Leadership, Limits, Node, StartError, Wiped};
+use raft_test_support::register::{Register, put};
 use redb::TableDefinition;
 use resources::types::id::MasterId;
 
 use crate::harness::{Cluster, eventually};
-use crate::support::register::{Register, put};
 
 /// Starts three nodes and commits a write. Returns the cluster, the leader and the followers.
 async fn formed() -> (Cluster, u64, [u64; 2]) {

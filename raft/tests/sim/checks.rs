@@ -4,10 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 
 use raft::{Leadership, Node};
+use raft_test_support::register::Register;
 use resources::types::id::LogIndex;
 use tokio::runtime::Handle;
-
-use crate::support::register::Register;
 
 /// A running node and the runtime of its host.
 #[derive(Clone)]

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use raft::Leadership;
+use raft_test_support::register::put;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use crate::checks::{Acknowledged, Nodes, Running};
-use crate::support::register::put;
 
 /// Writes keys to a node that claims to lead, and sometimes reads from one. That may be a deposed
 /// leader that does not know of its successor yet.

@@ -7,13 +7,13 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use raft::adapter::env::TaskExecutor;
 use raft::{Environment, Limits, Node, NodeConfig, StartError};
+use raft_test_support::disk::SimDisk;
+use raft_test_support::faulty::Faulty;
+use raft_test_support::recorder::Recorder;
 use resources::types::id::MasterId;
 use tokio::runtime::Handle;
 
 use crate::checks::{Nodes, Running};
-use crate::support::Recorder;
-use crate::support::disk::SimDisk;
-use crate::support::faulty::Faulty;
 use crate::world::name;
 
 const PORT: u16 = 6050;

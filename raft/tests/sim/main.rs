@@ -7,7 +7,7 @@
 //!
 //! - `world/`: the simulated cluster and fault injection
 //! - `fault_profile.rs`: the kinds and rate of faults
-//! - `machine.rs`, `network.rs`: one host and its sockets
+//! - `machine.rs`: one host
 //! - `client.rs`: the workload
 //! - `checks.rs`: the invariants
 //! - the other files: scenarios by topic
@@ -21,11 +21,7 @@ mod fault_profile;
 mod field_reports;
 mod links;
 mod machine;
-mod network;
 mod snapshots;
-#[allow(dead_code, reason = "each test binary uses a part")]
-#[path = "../support/mod.rs"]
-mod support;
 mod wiped;
 mod world;
 

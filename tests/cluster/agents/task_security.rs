@@ -9,13 +9,12 @@ use std::process::{Command, Stdio};
 use chaos::client::wait;
 use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
+use raft_test_support::harness::{DEADLINE, DevCluster, assert_success, without_holdfast_env};
+use raft_test_support::request::send_once;
+use raft_test_support::scheduler::{Framework, info, launch, unreserved};
 use reqwest::Method;
 use serde_json::{Value, json};
-
-use crate::authority::{Age, Authority};
-use crate::support::harness::{DEADLINE, DevCluster, assert_success, without_holdfast_env};
-use crate::support::request::send_once;
-use crate::support::scheduler::{Framework, info, launch, unreserved};
+use test_support::authority::{Age, Authority};
 
 /// Sends the operation that `make` builds from a LAUNCH of the task `id`, on the next offer.
 async fn send(framework: &mut Framework, id: &str, line: &str, make: impl Fn(Value) -> Value) {
@@ -69,7 +68,7 @@ async fn a_user_that_only_nss_knows_gets_its_ids_and_groups() {
         ("NSS_WRAPPER_PASSWD", passwd.to_str().unwrap()),
         ("NSS_WRAPPER_GROUP", group.to_str().unwrap()),
     ];
-    let dev = DevCluster::start_with_env(&environment, (1, 1), &[]);
+    let dev = DevCluster::start_with_env(&environment, 1, 1, &[]);
     let mut framework = framework_of(&dev, "remote").await;
     let line = "id -u; id -G; echo ${NSS_WRAPPER_GROUP-unset} ${HOME-unset}";
     send(&mut framework, "t", line, launch_with(&json!({}))).await;

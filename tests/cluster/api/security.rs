@@ -7,14 +7,13 @@ use std::path::Path;
 use chaos::client::{Outcome, wait};
 use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
-use serde_json::{Value, json};
-use tempfile::TempDir;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-
-use crate::authority::{Age, Authority, Pair};
-use crate::support::harness::{
+use raft_test_support::harness::{
     DEADLINE, DevCluster, assert_success, holdfast, reserved, stderr_of, volume,
 };
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use test_support::authority::{Age, Authority, Pair};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 /// Only `ops` may change anything. `other` may only view roles.
 const ACLS: &str = r#"{
@@ -103,7 +102,7 @@ impl SecurityFiles {
 fn run_as(
     dev: &DevCluster,
     ca: &Path,
-    (principal, secret): (&str, &str),
+    principal: &str, secret: &str,
     args: &[&str],
 ) -> (i32, String) {
     let (masters, ca) = (dev.cluster.masters().join(","), ca.display().to_string());
@@ -160,11 +159,11 @@ async fn volume_lifecycle_on_a_secured_cluster() {
         (("other", "o"), 1, "may not reserve resources for role 'ads' (403)"),
         (("ops", "s3cret"), 0, ""),
     ] {
-        let (found, printed) = run_as(&dev, ca, (who, secret), &create);
+        let (found, printed) = run_as(&dev, ca, who, secret, &create);
         assert!(found == code && printed.contains(text), "{who}: {found} {printed}");
     }
     let foreign = Authority::new(keys.dir.path(), "foreign");
-    let (code, printed) = run_as(&dev, &foreign.ca, ("ops", "s3cret"), &["status"]);
+    let (code, printed) = run_as(&dev, &foreign.ca, "ops", "s3cret", &["status"]);
     assert!(code == 1 && printed.contains("issued by an untrusted CA"), "{code} {printed}");
     let plain = holdfast(&["--master", &dev.cluster.masters()[0], "status"]);
     assert!(stderr_of(&plain).contains("This port speaks TLS"), "{}", stderr_of(&plain));
@@ -193,7 +192,7 @@ async fn volume_lifecycle_on_a_secured_cluster() {
 }
 
 fn holdfast_json(dev: &DevCluster, ca: &Path, args: &[&str]) -> Value {
-    let (code, text) = run_as(dev, ca, ("ops", "s3cret"), args);
+    let (code, text) = run_as(dev, ca, "ops", "s3cret", args);
     assert_eq!(code, 0, "{text}");
     serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}"))
 }
@@ -205,12 +204,12 @@ async fn replaced_acls_survive_a_restart_of_all_masters() {
     let mut dev = keys.start();
     let ca = &keys.authority.ca;
     let may = |dev: &DevCluster| {
-        run_as(dev, ca, ("other", "o"), &["auth", "can-i", "reserve", "ads"]).1.starts_with("yes")
+        run_as(dev, ca, "other", "o", &["auth", "can-i", "reserve", "ads"]).1.starts_with("yes")
     };
     assert!(!may(&dev));
     keys.write("wider.json", &ACLS.replace("[\"ops\"]", "[\"ops\", \"other\"]"));
     let (code, printed) =
-        run_as(&dev, ca, ("ops", "s3cret"), &["auth", "acls", "--set", &keys.path("wider.json")]);
+        run_as(&dev, ca, "ops", "s3cret", &["auth", "acls", "--set", &keys.path("wider.json")]);
     assert_eq!(code, 0, "{printed}");
     assert!(may(&dev));
     for master in 0..3 {
@@ -220,7 +219,7 @@ async fn replaced_acls_survive_a_restart_of_all_masters() {
     assert!(may(&dev));
     // Two masters are enough to serve, so the third may still be catching up.
     let verified = wait::until("all records", DEADLINE, async || {
-        let (code, printed) = run_as(&dev, ca, ("ops", "s3cret"), &["audit", "verify"]);
+        let (code, printed) = run_as(&dev, ca, "ops", "s3cret", &["audit", "verify"]);
         (code == 0 && printed.contains("all that answered agree")).then_some(()).ok_or(printed)
     });
     verified.await.unwrap();

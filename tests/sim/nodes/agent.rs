@@ -15,14 +15,14 @@ use agent::{
 use clap::Parser;
 use parking_lot::Mutex;
 use raft::adapter::env::{Disk, File, Network};
+use raft_test_support::disk::SimDisk;
+use raft_test_support::network::{RefusedAddresses, SimNetwork};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use resources::resource::Resource;
 use resources::types::id::Seq;
 use tokio::sync::watch;
 
-use crate::disk::SimDisk;
-use crate::network::{RefusedAddresses, SimNetwork};
 use crate::nodes::master::public_address;
 use crate::nodes::processes::ProcessTable;
 use crate::observations::{Observations, Removal};

@@ -12,14 +12,14 @@ use master::{Master, World};
 use parking_lot::Mutex;
 use raft::adapter::env::Network;
 use raft::{Environment, Limits, StartError};
+use raft_test_support::disk::SimDisk;
+use raft_test_support::faulty::{Faults, Faulty};
+use raft_test_support::network::{RefusedAddresses, SimNetwork};
+use raft_test_support::recorder::Recorder;
 use resources::types::time::Timestamp;
 use tokio::runtime::Handle;
 
-use crate::disk::SimDisk;
-use crate::faulty::{Faults, Faulty};
-use crate::network::{RefusedAddresses, SimNetwork};
 use crate::nodes::threads::DelayedThreadPool;
-use crate::recorder::Recorder;
 use crate::world::delayed_acks::{Gate, Gated};
 
 /// Public port of masters.

@@ -9,11 +9,10 @@ use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
 use raft::adapter::env::{BoxFuture, Listener, Network, Socket};
+use raft_test_support::network::SimNetwork;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom as _;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-
-use crate::network::SimNetwork;
 
 /// The switch for one machine. It outlives the machine's masters.
 #[derive(Default)]

@@ -27,6 +27,9 @@ use std::time::Duration;
 use futures::future::{try_join, try_join_all};
 use parking_lot::Mutex;
 use raft::adapter::runtime::SeedGuard;
+use raft_test_support::disk::SimDisk;
+use raft_test_support::network::RefusedAddresses;
+use raft_test_support::recorder::Recorder;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use turmoil::Sim;
@@ -40,16 +43,13 @@ use crate::checks::{self, FinalState, InvariantChecker, Violation};
 use crate::clients::operator::{ClientContext, Operator};
 use crate::clients::scheduler::Scheduler;
 use crate::clients::{leadership_probe, operator};
-use crate::disk::SimDisk;
 use crate::fault_profile::{ClusterSize, Fault, FaultProfile, LivenessScenario};
-use crate::network::RefusedAddresses;
 use crate::nodes::agent::VolumeDirs;
 use crate::nodes::master::Masters;
 use crate::nodes::processes::ProcessTable;
 use crate::nodes::threads::DelayedThreadPool;
 use crate::nodes::{agent, master};
 use crate::observations::Observations;
-use crate::recorder::Recorder;
 
 /// Simulated time within which the cluster must become quiescent after the last fault.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use raft_test_support::disk::SimDisk;
 use rand::Rng;
 
 use super::World;
-use crate::disk::SimDisk;
 use crate::nodes::{agent, master};
 
 /// Returns the master id in a host name, or `None` for other hosts.

@@ -1,4 +1,11 @@
-//! Helpers shared by the tests of several crates.
+//! Helpers shared by the tests of several crates. Helpers that need the `raft` crate are in
+//! `tests/support/raft`.
+//!
+//! - `authority`: a certificate authority
+//! - `damage`: corrupted input for decoders
+
+pub mod authority;
+pub mod damage;
 
 use std::io::Write as _;
 

@@ -6,14 +6,14 @@ use resources::format::parse;
 use resources::operation::Operation;
 use resources::types::id::{ClusterId, Incarnation, OperationId, Seq, Term};
 use resources::types::role::Role;
+use test_support::damage::{PeakAlloc, bounded, config, damaged};
 
-use self::damage::{bounded, config, damaged};
 use super::load::decode;
 use super::row::{SettledRow, VolumeRow, encode};
 use crate::core::event::{CompletedOrder, Marker, VolumeRecord};
 
-#[path = "../../../../proto/tests/wire/damage.rs"]
-mod damage;
+#[global_allocator]
+static MEMORY: PeakAlloc = PeakAlloc;
 
 fn fence() -> Fence {
     let cluster_id = ClusterId::parse("c").unwrap();

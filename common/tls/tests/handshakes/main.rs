@@ -1,17 +1,14 @@
 //! Tests of accepted and rejected handshakes, their error messages, and certificate reloading.
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
-mod authority;
-
 use std::io;
 use std::time::Duration;
 
 use tempfile::TempDir;
+use test_support::authority::{Age, Authority, Pair};
 use tls::{ClientAuth, Files, Stream, Tls, reason};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
-
-use authority::{Age, Authority, Pair};
 
 const PAUSE: Duration = Duration::from_millis(20);
 

@@ -117,7 +117,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::damage_tests::damage::{bounded, config, damaged};
+    use test_support::damage::{bounded, config, damaged};
 
     fn all() -> Vec<Record> {
         let bytes = Bytes::from_static;

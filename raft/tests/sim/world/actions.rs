@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use raft::{ProposeError, Status};
+use raft_test_support::disk::SimDisk;
+use raft_test_support::register::put;
 use resources::types::id::{LogIndex, Term};
 
 use super::{World, name};
 use crate::checks::{self, Acknowledged, Running};
-use crate::support::disk::SimDisk;
-use crate::support::register::put;
 
 /// The result of an operation, or `None` while it is pending.
 pub(crate) type PendingResult = Arc<Mutex<Option<Result<LogIndex, ProposeError>>>>;

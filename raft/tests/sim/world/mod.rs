@@ -11,6 +11,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use raft::adapter::runtime::SeedGuard;
 use raft::{FailoverCounts, Leadership};
+use raft_test_support::disk::SimDisk;
+use raft_test_support::faulty::{Faults, Faulty};
+use raft_test_support::network::{RefusedAddresses, SimNetwork};
+use raft_test_support::recorder::Recorder;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use resources::types::id::Term;
@@ -20,10 +24,6 @@ use crate::checks::{self, Acknowledged, Nodes, TermChecker, Violation};
 use crate::client::Client;
 use crate::fault_profile::FaultProfile;
 use crate::machine::{self, address};
-use crate::network::{RefusedAddresses, SimNetwork};
-use crate::support::Recorder;
-use crate::support::disk::SimDisk;
-use crate::support::faulty::{Faults, Faulty};
 
 /// Default number of nodes.
 pub(crate) const SIZE: u64 = 3;

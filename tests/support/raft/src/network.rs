@@ -12,12 +12,13 @@ use turmoil::net::{TcpListener, TcpStream};
 
 /// Addresses whose process died while the host is up. turmoil would let a connection to them hang,
 /// whereas a real host refuses it.
-pub(crate) type RefusedAddresses = Arc<Mutex<BTreeSet<String>>>;
+pub type RefusedAddresses = Arc<Mutex<BTreeSet<String>>>;
 
 /// The network of the current simulated host.
 #[derive(Debug, Clone)]
-pub(crate) struct SimNetwork {
-    pub(crate) refusing: RefusedAddresses,
+pub struct SimNetwork {
+    /// The addresses that refuse connections.
+    pub refusing: RefusedAddresses,
 }
 
 const REFUSAL_TIME: Duration = Duration::from_millis(1);

@@ -1,14 +1,13 @@
 //! Generates corrupted input and measures a decoder's memory use. Set `PROPTEST_CASES` for a longer
 //! run.
+//!
+//! A test binary that calls [`bounded`] must install [`PeakAlloc`] as its `#[global_allocator]`.
+//! This crate cannot do so, because other test binaries have their own allocator.
 
-use peak_alloc::PeakAlloc;
+pub use peak_alloc::PeakAlloc;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
-
-/// Counts what every thread of these tests has in use.
-#[global_allocator]
-static MEMORY: PeakAlloc = PeakAlloc;
 
 /// Far more than a small input and concurrent tests need, but far less than a trusted bogus length.
 const BYTES_MAX: usize = 512 << 20;
@@ -16,8 +15,8 @@ const BYTES_MAX: usize = 512 << 20;
 /// Cases of a usual run.
 const CASES: u32 = 2_000;
 
-/// How many cases are tried.
-pub(crate) fn config() -> ProptestConfig {
+/// Returns a configuration that tries at least `CASES` cases.
+pub fn config() -> ProptestConfig {
     let config = ProptestConfig::default();
     ProptestConfig { cases: config.cases.max(CASES), ..config }
 }
@@ -86,18 +85,19 @@ fn edit() -> impl Strategy<Value = Edit> {
 }
 
 /// Generates valid bytes with a few mutations, or occasionally pure noise.
-pub(crate) fn damaged(valid: Vec<Vec<u8>>) -> impl Strategy<Value = Vec<u8>> {
+pub fn damaged(valid: Vec<Vec<u8>>) -> impl Strategy<Value = Vec<u8>> {
     let changed = (select(valid), vec(edit(), 1..5))
         .prop_map(|(bytes, edits)| edits.iter().fold(bytes, |bytes, edit| edit.make(bytes)));
     prop_oneof![9 => changed, 1 => vec(any::<u8>(), 0..300)]
 }
 
 /// Runs a decoder, and fails if it uses disproportionate memory.
-pub(crate) fn bounded<T>(decode: impl FnOnce() -> T) -> T {
-    let before = MEMORY.current_usage();
-    MEMORY.reset_peak_usage();
+pub fn bounded<T>(decode: impl FnOnce() -> T) -> T {
+    let before = PeakAlloc.current_usage();
+    assert!(before > 0, "the test binary must install PeakAlloc as its global allocator");
+    PeakAlloc.reset_peak_usage();
     let decoded = decode();
-    let taken = MEMORY.peak_usage().saturating_sub(before);
+    let taken = PeakAlloc.peak_usage().saturating_sub(before);
     assert!(taken < BYTES_MAX, "{taken} bytes of memory");
     decoded
 }

@@ -9,7 +9,7 @@ use raft::adapter::env::{Disk, File, OpenError};
 
 /// Blocks every fsync while it is closed.
 #[derive(Debug, Default)]
-pub(crate) struct Gate {
+pub struct Gate {
     is_closed: Mutex<bool>,
     opened: Condvar,
     free_bytes: Mutex<Option<u64>>,
@@ -17,18 +17,18 @@ pub(crate) struct Gate {
 
 impl Gate {
     /// Blocks all further fsyncs.
-    pub(crate) fn close(&self) {
+    pub fn close(&self) {
         *self.is_closed.lock() = true;
     }
 
     /// Unblocks all fsyncs.
-    pub(crate) fn open(&self) {
+    pub fn open(&self) {
         *self.is_closed.lock() = false;
         self.opened.notify_all();
     }
 
     /// Overrides the free space that the disk reports.
-    pub(crate) fn set_free_bytes(&self, free_bytes: u64) {
+    pub fn set_free_bytes(&self, free_bytes: u64) {
         *self.free_bytes.lock() = Some(free_bytes);
     }
 
@@ -41,9 +41,11 @@ impl Gate {
 }
 
 /// A disk whose fsyncs pass through a gate.
-pub(crate) struct StallingDisk<D> {
-    pub(crate) disk: D,
-    pub(crate) gate: Arc<Gate>,
+pub struct StallingDisk<D> {
+    /// The wrapped disk.
+    pub disk: D,
+    /// Controls its fsyncs and free space.
+    pub gate: Arc<Gate>,
 }
 
 impl<D: Disk> Disk for StallingDisk<D> {

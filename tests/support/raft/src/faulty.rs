@@ -16,14 +16,14 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 /// One node's network with its injected faults.
-pub(crate) struct Faulty {
+pub struct Faulty {
     inner: Arc<dyn Network>,
     faults: Arc<Faults>,
 }
 
 /// The faults of one node. They persist across its restarts.
 #[derive(Default)]
-pub(crate) struct Faults(Mutex<State>);
+pub struct Faults(Mutex<State>);
 
 #[derive(Default)]
 struct State {
@@ -56,17 +56,17 @@ struct ProbeOutcome {
 
 impl Faults {
     /// Closes every connection accepted so far.
-    pub(crate) fn cut(&self) {
+    pub fn cut(&self) {
         std::mem::take(&mut self.0.lock().cut).cancel();
     }
 
     /// Pauses reads, writes and accepts without closing anything, like a stopped process.
-    pub(crate) fn pause(&self) {
+    pub fn pause(&self) {
         self.0.lock().is_silent = true;
     }
 
     /// Resumes paused traffic.
-    pub(crate) fn resume(&self) {
+    pub fn resume(&self) {
         let mut state = self.0.lock();
         state.is_silent = false;
         state.unpaused.clear();
@@ -76,7 +76,7 @@ impl Faults {
     }
 
     /// Lets a paused node read the responses on its outgoing connections to `address`.
-    pub(crate) fn deliver_responses_from(&self, address: String) {
+    pub fn deliver_responses_from(&self, address: String) {
         let mut state = self.0.lock();
         state.unpaused.insert(address);
         let silenced = std::mem::take(&mut state.silenced);
@@ -85,27 +85,27 @@ impl Faults {
     }
 
     /// Makes every probe fail with `ConnectionRefused`.
-    pub(crate) fn refuse_probes(&self) {
+    pub fn refuse_probes(&self) {
         self.0.lock().probe_mode = ProbeMode::Refused;
     }
 
     /// Makes every probe hang.
-    pub(crate) fn ignore_probes(&self) {
+    pub fn ignore_probes(&self) {
         self.0.lock().probe_mode = ProbeMode::Unanswered;
     }
 
     /// Gives probes random results.
-    pub(crate) fn randomize_probes(&self, seed: u64) {
+    pub fn randomize_probes(&self, seed: u64) {
         self.0.lock().probe_mode = ProbeMode::Random(Box::new(StdRng::seed_from_u64(seed)));
     }
 
     /// Gives probes their true results again.
-    pub(crate) fn restore_probes(&self) {
+    pub fn restore_probes(&self) {
         self.0.lock().probe_mode = ProbeMode::Honest;
     }
 
     /// Returns the number of falsified probe results.
-    pub(crate) fn lies(&self) -> u64 {
+    pub fn lies(&self) -> u64 {
         self.0.lock().lies
     }
 
@@ -151,7 +151,8 @@ impl Faults {
 }
 
 impl Faulty {
-    pub(crate) fn new(inner: impl Network, faults: &Arc<Faults>) -> Self {
+    /// Wraps `inner` with the faults of one node.
+    pub fn new(inner: impl Network, faults: &Arc<Faults>) -> Self {
         Self { inner: Arc::new(inner), faults: faults.clone() }
     }
 }

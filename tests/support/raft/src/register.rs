@@ -9,40 +9,45 @@ use serde::{Deserialize, Serialize};
 
 /// Maps each key to its value and the log index that wrote it.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub(crate) struct Register(BTreeMap<u64, (u64, LogIndex)>);
+pub struct Register(BTreeMap<u64, (u64, LogIndex)>);
 
 impl Register {
     /// Returns the value and the index of its entry.
-    pub(crate) fn get(&self, key: u64) -> Option<(u64, LogIndex)> {
+    pub fn get(&self, key: u64) -> Option<(u64, LogIndex)> {
         self.0.get(&key).copied()
     }
 
     /// Flips one bit of a value.
-    pub(crate) fn flip(&mut self, key: u64) {
-        self.0.get_mut(&key).unwrap().0 ^= 1;
+    pub fn flip(&mut self, key: u64) {
+        self.0.get_mut(&key).expect("the test wrote this key").0 ^= 1;
     }
 
     /// Number of keys.
-    pub(crate) fn len(&self) -> usize {
+    pub fn len(&self) -> usize {
         self.0.len()
+    }
+
+    /// Returns whether there are no keys.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 }
 
 /// Writes `value` under `key`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Put {
+pub struct Put {
     /// The key.
-    pub(crate) key: u64,
+    pub key: u64,
     /// The value.
-    pub(crate) value: u64,
+    pub value: u64,
     /// Makes the entry as large as a test wants.
     #[serde(default)]
-    pub(crate) padding: String,
+    pub padding: String,
 }
 
 /// The previous value of the key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Replaced(pub(crate) Option<u64>);
+pub struct Replaced(pub Option<u64>);
 
 impl Machine for Register {
     type Command = Put;
@@ -94,12 +99,12 @@ impl Machine for Register {
 }
 
 /// Returns a batch with one write.
-pub(crate) fn put(key: u64, value: u64) -> Batch<Put> {
+pub fn put(key: u64, value: u64) -> Batch<Put> {
     padded(key, value, 0)
 }
 
 /// Returns a batch with one write of about `bytes` bytes.
-pub(crate) fn padded(key: u64, value: u64, bytes: usize) -> Batch<Put> {
+pub fn padded(key: u64, value: u64, bytes: usize) -> Batch<Put> {
     let at = Timestamp::from_nanos(key);
     Batch { at, wall: at, commands: vec![Put { key, value, padding: "x".repeat(bytes) }] }
 }

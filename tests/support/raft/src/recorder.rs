@@ -8,21 +8,21 @@ use raft::adapter::env::FatalHook;
 
 /// The fatal errors of one host's processes.
 #[derive(Clone, Default)]
-pub(crate) struct Recorder(Arc<Mutex<Vec<String>>>);
+pub struct Recorder(Arc<Mutex<Vec<String>>>);
 
 impl Recorder {
     /// Records an error.
-    pub(crate) fn note(&self, error: String) {
+    pub fn note(&self, error: String) {
         self.0.lock().push(error);
     }
 
     /// Clears the recorded errors.
-    pub(crate) fn forget(&self) {
+    pub fn forget(&self) {
         self.0.lock().clear();
     }
 
     /// Returns the recorded errors.
-    pub(crate) fn seen(&self) -> Vec<String> {
+    pub fn seen(&self) -> Vec<String> {
         self.0.lock().clone()
     }
 }

@@ -13,7 +13,7 @@ use rand::{Rng, SeedableRng};
 
 /// The disk of one host. It outlives the processes that use it.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct SimDisk(Arc<Mutex<State>>);
+pub struct SimDisk(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -76,50 +76,50 @@ impl Write {
 
 impl SimDisk {
     /// Gives commits a random latency of up to 5 ms of simulated time.
-    pub(crate) fn slow(self, seed: u64) -> Self {
+    pub fn slow(self, seed: u64) -> Self {
         self.0.lock().latency = Some(StdRng::seed_from_u64(seed));
         self
     }
 
     /// Sets the fsync latency that a starting node measures.
-    pub(crate) fn set_sync_latency(&self, time: Duration) {
+    pub fn set_sync_latency(&self, time: Duration) {
         self.0.lock().known_sync = time;
     }
 
     /// Makes only the n-th write, resize or sync fail.
-    pub(crate) fn fail_at(&self, n: u64) {
+    pub fn fail_at(&self, n: u64) {
         self.0.lock().fails_at = Some(n);
     }
 
     /// Returns whether an injected error has occurred.
-    pub(crate) fn has_failed(&self) -> bool {
+    pub fn has_failed(&self) -> bool {
         self.0.lock().has_failed
     }
 
     /// Schedules a power failure after `operations` more writes, resizes or syncs. All I/O then
     /// fails until `cut_power` is called.
-    pub(crate) fn fail_power_after(&self, operations: u64) {
+    pub fn fail_power_after(&self, operations: u64) {
         self.0.lock().power_fails_in = Some(operations);
     }
 
     /// Cancels a scheduled power failure.
-    pub(crate) fn cancel_power_failure(&self) {
+    pub fn cancel_power_failure(&self) {
         self.0.lock().power_fails_in = None;
     }
 
     /// Returns whether the power has failed.
-    pub(crate) fn is_off(&self) -> bool {
+    pub fn is_off(&self) -> bool {
         self.0.lock().is_off
     }
 
     /// Makes fsync a no-op, to check that the simulation detects lost writes.
-    pub(crate) fn ignore_syncs(&self) {
+    pub fn ignore_syncs(&self) {
         self.0.lock().lies = true;
     }
 
     /// Simulates a power cut. Each sector of each unsynced write survives at random, and open
     /// handles return errors.
-    pub(crate) fn cut_power(&self, seed: u64) {
+    pub fn cut_power(&self, seed: u64) {
         let mut random = StdRng::seed_from_u64(seed);
         let mut guard = self.0.lock();
         let state = &mut *guard;
@@ -142,13 +142,13 @@ impl SimDisk {
     }
 
     /// Returns the durable contents of all files.
-    pub(crate) fn image(&self) -> BTreeMap<PathBuf, Vec<u8>> {
+    pub fn image(&self) -> BTreeMap<PathBuf, Vec<u8>> {
         let state = self.0.lock();
         state.files.iter().map(|(path, file)| (path.clone(), file.durable.clone())).collect()
     }
 
     /// Replaces all files with an earlier image. Open handles return errors.
-    pub(crate) fn restore_image(&self, image: BTreeMap<PathBuf, Vec<u8>>) {
+    pub fn restore_image(&self, image: BTreeMap<PathBuf, Vec<u8>>) {
         let file = |durable: Vec<u8>| {
             let (current, unsynced) = (durable.clone(), Vec::new());
             Image { durable, current, unsynced }
@@ -159,14 +159,14 @@ impl SimDisk {
     }
 
     /// Erases all files, as a disk replacement does.
-    pub(crate) fn wipe(&self) {
+    pub fn wipe(&self) {
         let mut state = self.0.lock();
         state.files.clear();
         state.epoch += 1;
     }
 
     /// Returns the number of syncs and of lost sector writes, for traces.
-    pub(crate) fn counts(&self) -> (u64, u64) {
+    pub fn counts(&self) -> (u64, u64) {
         let state = self.0.lock();
         (state.syncs, state.lost)
     }

@@ -1,4 +1,5 @@
-//! Generates a test CA and certificates as PEM files. The cluster tests use it too.
+//! Generates a test CA and certificates as PEM files.
+#![allow(clippy::unwrap_used, reason = "a failed unwrap should fail the test")]
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,29 +10,33 @@ use rcgen::{
 };
 
 /// A test certificate authority.
-pub(crate) struct Authority {
+pub struct Authority {
     issuer: CertifiedIssuer<'static, KeyPair>,
     /// Its own certificate.
-    pub(crate) ca: PathBuf,
+    pub ca: PathBuf,
 }
 
 /// The paths of a certificate and its key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Pair {
-    pub(crate) cert: PathBuf,
-    pub(crate) key: PathBuf,
+pub struct Pair {
+    /// The certificate file.
+    pub cert: PathBuf,
+    /// The private key file.
+    pub key: PathBuf,
 }
 
 /// The validity of an issued certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Age {
+pub enum Age {
+    /// Valid now.
     Fresh,
+    /// Expired in 2021.
     Expired,
 }
 
 impl Authority {
     /// An authority whose certificate is `<dir>/<name>.pem`.
-    pub(crate) fn new(dir: &Path, name: &str) -> Self {
+    pub fn new(dir: &Path, name: &str) -> Self {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.distinguished_name.push(DnType::CommonName, name);
@@ -43,12 +48,12 @@ impl Authority {
 
     /// Issues a certificate for 127.0.0.1 and writes it and its key to `dir`, replacing any old
     /// files.
-    pub(crate) fn issue(&self, dir: &Path, name: &str, age: Age) -> Pair {
+    pub fn issue(&self, dir: &Path, name: &str, age: Age) -> Pair {
         self.issue_for("127.0.0.1", dir, name, age)
     }
 
     /// Like `issue`, for another host.
-    pub(crate) fn issue_for(&self, host: &str, dir: &Path, name: &str, age: Age) -> Pair {
+    pub fn issue_for(&self, host: &str, dir: &Path, name: &str, age: Age) -> Pair {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::new([host.to_owned()]).unwrap();
         params.distinguished_name.push(DnType::CommonName, name);
