@@ -7,7 +7,8 @@
 //! - [`config`]: command-line flags
 //! - `startup`: resource detection and recovery from the checkpoint
 //! - `core`: the state machine: events in, actions out
-//! - `driver`: the event loop, and an emulated agent for benchmarks and simulations
+//! - `driver`: the event loop
+//! - `emulated`: an agent without real disks or processes, for benchmarks and simulations
 //! - `session`: leader discovery and the gRPC stream to the leader
 //! - `storage`: the checkpoint and the volume directories
 //! - `exec`: the supervisor process of each executor, and the agent's side of it
@@ -19,6 +20,7 @@
 pub mod config;
 mod core;
 mod driver;
+mod emulated;
 mod exec;
 mod http;
 mod metrics;
@@ -42,17 +44,16 @@ use tracing::{info, warn};
 
 use resources::operation::conversion::CheckpointMismatch;
 
-use self::exec::runner;
 use self::startup::duplicate;
 use self::startup::recovery;
 use self::storage::checkpoint;
 pub use crate::config::{Config, ConfigError, Flags};
 pub use crate::core::event::CreateSource;
-pub use crate::driver::emulated::{
+use crate::driver::{Driver, Handle, State};
+pub use crate::emulated::{
     CheckpointSummary, Directories, EmulatedAgent, EmulatedEvent, ProcessEvent, Processes,
     SimulatedMachine, emulate,
 };
-use crate::driver::{Driver, Handle, State};
 use crate::exec::runner::SupervisorCommand;
 pub use crate::exec::supervisor::supervise;
 use crate::session::Stop;
@@ -60,6 +61,7 @@ pub use crate::session::{ConnectionPool, Transport};
 pub use crate::startup::disks::Conflict;
 use crate::startup::progress::Progress;
 pub use crate::startup::reconfiguration::Difference;
+use crate::startup::reconfiguration::describe_mismatch;
 pub use crate::storage::checkpoint::Storage;
 
 /// The signal that requests a graceful shutdown.
@@ -129,10 +131,11 @@ pub enum RunError {
     },
     /// The declared resources cannot hold what is reserved.
     #[error(
-        "{path}: {source}; first start again with the --resources of the last start, '{earlier}', \
+        "{path}: {}; first start again with the --resources of the last start, '{earlier}', \
          which loses nothing, then unreserve or destroy what the new ones cannot hold: a \
          destroyed volume loses its data; another --work-dir starts a new agent, and leaves \
-         reservations and volumes of this one behind, unused"
+         reservations and volumes of this one behind, unused",
+        describe_mismatch(.source)
     )]
     IncompatibleResources {
         /// The path of the checkpoint.
@@ -227,7 +230,7 @@ async fn run_agent(config: Config) -> Result<(), RunError> {
     if let Some(identity) = identity {
         renewals.spawn(identity.tls.renew());
     }
-    let result = serve_orders(config, (&driver_tx, progress), &stop, stopped).await;
+    let result = serve_orders(config, &driver_tx, progress, &stop, stopped).await;
     stop.send_replace(true);
     if server.await.is_err() {
         warn!("the HTTP server panicked");
@@ -246,7 +249,8 @@ fn with_bound_port(mut config: Config, port: u16) -> Config {
 
 async fn serve_orders(
     config: Config,
-    (driver_tx, progress): (&watch::Sender<Option<Handle>>, Arc<Progress>),
+    driver_tx: &watch::Sender<Option<Handle>>,
+    progress: Arc<Progress>,
     stop: &watch::Sender<bool>,
     stopped: watch::Receiver<bool>,
 ) -> Result<(), RunError> {
@@ -259,7 +263,7 @@ async fn serve_orders(
     let recovered = recovered.map_err(|error| RunError::Corrupt(error.to_string()))??;
     let work_dir = config.work_dir.clone();
     if let Some(tokens) = &config.access.executor_tokens {
-        let path = work_dir.join(runner::token::KEY_FILE);
+        let path = work_dir.join(config::token::KEY_FILE);
         tokens.load_key(&path).map_err(|source| RunError::io(&path, source))?;
         // Admit tokens before serving any call: an executor may reconnect before recovery has
         // reached it.

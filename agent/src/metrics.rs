@@ -1,15 +1,14 @@
 //! Defines all agent metrics with their Mesos and Prometheus names, and renders both formats.
 
-use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::time::Duration;
 
+use edge::prometheus::{Kind, Series, render};
 use serde_json::{Map, Value};
 
 use resources::set::Resources;
 use resources::task::TaskState;
 
-use crate::driver::View;
+use crate::driver::{Counters, View};
 use crate::exec::runner::disk_usage::VolumeUsage;
 use crate::exec::runner::process::usage;
 use crate::startup::progress::Progress;
@@ -17,61 +16,34 @@ use crate::startup::progress::Progress;
 /// Resources whose totals are metrics.
 const TOTALS: [&str; 4] = ["cpus", "gpus", "mem", "disk"];
 
-/// Counts since the start of the process.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Counters {
-    /// Orders that succeeded.
-    pub(crate) orders_finished: u64,
-    /// Orders that failed.
-    pub(crate) orders_failed: u64,
-    /// Checkpoint transactions.
-    pub(crate) checkpoints: u64,
-    /// Total time spent in checkpoint transactions.
-    pub(crate) checkpoint_time: Duration,
-    /// Registrations that a master answered.
-    pub(crate) registrations: u64,
-    /// Tasks that were launched.
-    pub(crate) tasks_launched: u64,
-    /// Tasks that ended, by their last state.
-    pub(crate) tasks_ended: [u64; TaskState::ALL.len()],
-}
-
-impl Counters {
-    /// Counts a task that ended in `state`.
-    pub(crate) fn record_task_end(&mut self, state: TaskState) {
-        let position = TaskState::ALL.iter().position(|known| *known == state);
-        if let Some(count) = position.and_then(|position| self.tasks_ended.get_mut(position)) {
-            *count += 1;
-        }
-    }
-}
-
 /// One metric value with its Prometheus and Mesos names.
 #[derive(Debug, Clone, PartialEq)]
 struct Sample {
     /// The name in `/metrics/snapshot`, if Mesos has this metric.
     mesos: Option<String>,
-    family: &'static str,
-    help: &'static str,
-    kind: &'static str,
-    label: Option<(&'static str, &'static str)>,
+    series: Series,
     value: f64,
 }
 
 fn gauge(family: &'static str, help: &'static str, value: f64) -> Sample {
-    Sample { mesos: None, family, help, kind: "gauge", label: None, value }
+    Sample { mesos: None, series: Series::new(Kind::Gauge, family, help), value }
 }
 
 fn counter(family: &'static str, help: &'static str, value: u64) -> Sample {
-    Sample { kind: "counter", ..gauge(family, help, number(value)) }
+    fractional_counter(family, help, number(value))
+}
+
+fn fractional_counter(family: &'static str, help: &'static str, value: f64) -> Sample {
+    Sample { mesos: None, series: Series::new(Kind::Counter, family, help), value }
 }
 
 impl Sample {
     fn mesos(self, name: impl Into<String>) -> Self {
         Self { mesos: Some(name.into()), ..self }
     }
-    fn label(self, name: &'static str, value: &'static str) -> Self {
-        Self { label: Some((name, value)), ..self }
+    fn label(mut self, name: &'static str, value: &'static str) -> Self {
+        self.series.labels.push((name, value.into()));
+        self
     }
 }
 
@@ -102,10 +74,10 @@ fn samples(uptime: Duration, progress: &Progress, view: Option<&View>) -> Vec<Sa
     samples.extend(usage(std::process::id()).into_iter().flat_map(|(_, own)| {
         let help = "Processor time of this process, without its executors.";
         let seconds = (own.user + own.system).as_secs_f64();
-        let seconds = gauge("process_cpu_seconds_total", help, seconds);
+        let seconds = fractional_counter("process_cpu_seconds_total", help, seconds);
         let help = "Resident memory of this process, without its executors.";
         let memory = gauge("process_resident_memory_bytes", help, number(own.resident_bytes));
-        [Sample { kind: "counter", ..seconds }, memory]
+        [seconds, memory]
     }));
     if let Some(view) = view {
         samples.extend(totals(&view.total, &view.used()));
@@ -154,12 +126,11 @@ fn orders(view: &View) -> Vec<Sample> {
             number(view.applied_seq.0),
         ),
         counter("agent_checkpoints_total", "Checkpoint transactions.", checkpoints),
-        Sample {
-            kind: "counter",
-            ..gauge("agent_checkpoint_seconds_total", "Time spent in checkpoint transactions.", {
-                view.counters.checkpoint_time.as_secs_f64()
-            })
-        },
+        fractional_counter(
+            "agent_checkpoint_seconds_total",
+            "Time spent in checkpoint transactions.",
+            view.counters.checkpoint_time.as_secs_f64(),
+        ),
         counter("agent_registrations_total", "Registrations that a master answered.", {
             view.counters.registrations
         }),
@@ -242,21 +213,7 @@ pub(crate) fn snapshot(
 /// Renders the Prometheus text exposition format 0.0.4.
 pub(crate) fn prometheus(uptime: Duration, progress: &Progress, view: Option<&View>) -> String {
     let samples = samples(uptime, progress, view);
-    let mut families: BTreeMap<&str, Vec<&Sample>> = BTreeMap::new();
-    for sample in &samples {
-        families.entry(sample.family).or_default().push(sample);
-    }
-    let mut text = String::new();
-    for (family, samples) in families {
-        let Sample { help, kind, .. } = samples[0];
-        // Writing to a string cannot fail.
-        let _ = writeln!(text, "# HELP {family} {help}\n# TYPE {family} {kind}");
-        for sample in samples {
-            let label = sample.label.map(|(name, value)| format!("{{{name}=\"{value}\"}}"));
-            let _ = writeln!(text, "{family}{} {}", label.unwrap_or_default(), sample.value);
-        }
-    }
-    text
+    render(samples.iter().map(|sample| (&sample.series, sample.value)))
 }
 
 /// Converts a count to the `f64` that both formats use.

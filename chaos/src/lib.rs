@@ -7,6 +7,7 @@
 //! - `check/`: pure checkers, including one for linearizability
 //! - `drills/`: the drills
 //! - `report/`: recording, text tables and the HTML report
+//! - `outcome.rs`, `wait.rs`: the outcome of a call, and polling with deadlines
 //! - `catalog.rs`: all drills by name
 
 pub mod catalog;
@@ -14,4 +15,6 @@ pub mod check;
 pub mod client;
 pub mod cluster;
 pub mod drills;
+mod outcome;
 pub mod report;
+pub mod wait;

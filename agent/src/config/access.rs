@@ -6,8 +6,8 @@ use clap::{ArgAction, Args};
 use edge::auth::{Acls, AuthRequirements, Authenticator, Authorizer, Credentials};
 use edge::flag_value;
 
+use super::token::Tokens;
 use super::{ConfigError, invalid_flag, read_file};
-use crate::exec::runner::token::Tokens;
 
 /// Flags for HTTP authentication and authorization.
 #[derive(Debug, Clone, Default, Args)]

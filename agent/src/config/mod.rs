@@ -1,6 +1,7 @@
 //! Defines the flags of `holdfast agent` and validates them into a [`Config`].
 //!
 //! - `access.rs`: HTTP authentication and ACLs
+//! - `token.rs`: the tokens that authenticate executors
 //! - `tls.rs`: certificates
 //! - `environment.rs`: the environment of tasks and executors
 //! - `resource_flag.rs`: `--resources`
@@ -12,12 +13,12 @@ mod access;
 mod environment;
 mod resource_flag;
 mod tls;
+pub(crate) mod token;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::fs;
 use std::path::PathBuf;
-use std::str::FromStr;
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -32,6 +33,8 @@ use resources::format::parse;
 use resources::set::Resources;
 use resources::types::id::ClusterId;
 use resources::types::role::Role;
+
+pub use edge::address::Address;
 
 pub use self::access::{Access, AccessFlags};
 pub use self::tls::{TlsFlags, TlsIdentity};
@@ -122,38 +125,6 @@ pub struct ConfigError {
     pub found: String,
     /// A description of the valid values.
     pub expected: String,
-}
-
-/// An unresolved `host:port` address.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Address {
-    /// A host name or IP address, without brackets.
-    pub host: String,
-    /// The TCP port.
-    pub port: u16,
-}
-
-impl FromStr for Address {
-    type Err = ();
-    fn from_str(text: &str) -> Result<Self, ()> {
-        let (host, port) = text.trim().rsplit_once(':').ok_or(())?;
-        let host = host.strip_prefix('[').and_then(|h| h.strip_suffix(']')).unwrap_or(host);
-        let is_bad = |c: char| c.is_whitespace() || matches!(c, '/' | ',' | '@');
-        if host.is_empty() || host.contains(is_bad) {
-            return Err(());
-        }
-        Ok(Self { host: host.to_owned(), port: port.parse().map_err(|_| ())? })
-    }
-}
-
-impl fmt::Display for Address {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.host.contains(':') {
-            write!(f, "[{}]:{}", self.host, self.port)
-        } else {
-            write!(f, "{}:{}", self.host, self.port)
-        }
-    }
 }
 
 /// The configuration changes allowed at a restart. See `docs/reference/agents.md`.
@@ -443,7 +414,7 @@ fn missing_flag(flag: &'static str, expected: &str) -> ConfigError {
 }
 
 fn address(flag: &'static str, text: &str) -> Result<Address, ConfigError> {
-    text.parse().map_err(|()| invalid_flag(flag, format!("'{text}'"), "HOST:PORT"))
+    Address::parse_lenient(text).ok_or_else(|| invalid_flag(flag, format!("'{text}'"), "HOST:PORT"))
 }
 
 fn masters(text: &str) -> Result<Vec<Address>, ConfigError> {

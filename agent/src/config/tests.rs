@@ -71,18 +71,6 @@ fn invalid_flag_gives_one_line_naming_it() {
 }
 
 #[test]
-fn addresses() {
-    for (text, shown) in
-        [("h:1", "h:1"), ("[::1]:5051", "[::1]:5051"), ("10.0.0.1:80", "10.0.0.1:80")]
-    {
-        assert_eq!(text.parse::<Address>().unwrap().to_string(), shown);
-    }
-    for text in ["", "h", "h:", ":1", "h:70000", "a b:1", "http://h:1"] {
-        assert!(text.parse::<Address>().is_err(), "{text}");
-    }
-}
-
-#[test]
 fn secret_is_not_shown() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("credential");

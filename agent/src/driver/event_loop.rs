@@ -14,11 +14,12 @@ use resources::task::ExecutorName;
 use resources::types::id::Seq;
 use resources::types::time::Timestamp;
 
+use super::counters::Counters;
 use super::handle::{ExecutorCallError, Input, Signal, State, Stream, StreamId, Subscription};
 use super::reporting::{affects_monitors, ends_executor};
 use super::view::{ExecutorView, TaskView, View};
 use super::volume_monitor::{UnavailableVolumes, VolumeMonitor};
-use super::{abort, volume_monitor};
+use super::{abort, agent_info, volume_monitor};
 use crate::core::Core;
 use crate::core::event::{Action, Event, Pause, VolumeKey, VolumeStep};
 use crate::core::tasks::event::{Clock, RunnerAction, TaskEvent};
@@ -26,7 +27,6 @@ use crate::core::tasks::row::{ExecutorRow, TaskName};
 use crate::exec::runner::disk_usage::{Usage, UsageMonitor};
 use crate::exec::runner::gc::SandboxGc;
 use crate::exec::runner::{Runner, executor_stream, is_custom, plan};
-use crate::metrics::Counters;
 use crate::storage::checkpoint::Checkpoint;
 use crate::storage::checkpoint::free_space::Headroom;
 use crate::storage::volumes::Volumes;
@@ -196,7 +196,7 @@ impl EventLoop {
     ) -> Result<mpsc::Receiver<ExecutorEvent>, ExecutorCallError> {
         let Subscription { executor, tasks, updates } = subscription;
         self.find_executor(&executor)?;
-        let agent = crate::http::agent_info(self.core.identity(), self.core.agent_id());
+        let agent = agent_info(self.core.identity(), self.core.agent_id());
         let (stream, events) = executor_stream::Stream::new(&executor, agent);
         self.runner.open_stream(executor.clone(), stream);
         self.step(Event::Tasks(vec![TaskEvent::Subscribed { executor, tasks, updates }]));
@@ -346,7 +346,7 @@ impl EventLoop {
 }
 
 /// Returns events with the decoded protobuf fields that the core needs from a message.
-pub(super) fn decode_facts(message: &MasterMessage) -> Vec<TaskEvent> {
+pub(crate) fn decode_facts(message: &MasterMessage) -> Vec<TaskEvent> {
     match message {
         MasterMessage::Orders(orders) => {
             let launches = orders.iter().filter_map(|order| match &order.operation {

@@ -91,7 +91,7 @@ pub(crate) struct Subscription {
 
 type ReplySender<T> = oneshot::Sender<Result<T, ExecutorCallError>>;
 
-pub(super) enum Input {
+pub(crate) enum Input {
     Event(Event),
     Tasks(TaskEvent),
     Opened(Stream),
@@ -126,6 +126,14 @@ impl EventSender {
 }
 
 impl Handle {
+    /// Creates the handle of an event loop from the outer ends of its channels.
+    pub(crate) fn new(
+        inputs: mpsc::Sender<Input>,
+        state: watch::Receiver<State>,
+        masters: watch::Receiver<Vec<String>>,
+    ) -> Self {
+        Self { inputs, state, masters }
+    }
     /// Replaces the current stream. The core then registers on the new one.
     pub(crate) async fn opened(&self, stream: Stream) {
         self.send(Input::Opened(stream)).await;

@@ -8,13 +8,14 @@
 //! - `event_loop.rs`: the loop
 //! - `handle.rs`: the interface for sessions, the HTTP server and the runner
 //! - `view.rs`: a snapshot of the agent for readers
-//! - `reporting.rs`: logs and counts checkpointed changes
+//! - `agent_info.rs`: the `AgentInfo` message for executors and the HTTP API
+//! - `reporting.rs`, `counters.rs`: log and count checkpointed changes
 //! - `volume_monitor.rs`: checks the volumes periodically
-//! - `emulated/`: a driver without real disks or processes
 //!
 //! At most 1,024 inputs are queued. A storage failure aborts the process.
 
-pub(crate) mod emulated;
+mod agent_info;
+mod counters;
 mod event_loop;
 mod handle;
 mod reporting;
@@ -29,15 +30,16 @@ use std::time::Instant;
 use tokio::sync::{mpsc, watch};
 use tracing::error;
 
+pub(crate) use self::agent_info::agent_info;
+pub(crate) use self::counters::Counters;
 use self::event_loop::EventLoop;
-use self::handle::Input;
+pub(crate) use self::event_loop::decode_facts;
 pub(crate) use self::handle::{
-    EventSender, ExecutorCallError, Handle, Signal, State, Stream, StreamId, Subscription,
+    EventSender, ExecutorCallError, Handle, Input, Signal, State, Stream, StreamId, Subscription,
 };
 pub(crate) use self::view::{ExecutorView, TaskView, View};
 use crate::core::event::{Event, VolumeStep};
 use crate::exec::runner::{Runner, SupervisorCommand, disk_usage, gc};
-use crate::metrics::Counters;
 use crate::startup::recovery::Recovered;
 use crate::storage::checkpoint::free_space::Headroom;
 use crate::storage::volumes::Volumes;

@@ -5,11 +5,11 @@ use tracing::{debug, info, info_span};
 use resources::cluster::message::{OrderResult, Outcome};
 use resources::types::id::AgentId;
 
+use super::counters::Counters;
 use super::event_loop::EventLoop;
 use crate::core::event::Write;
 use crate::core::tasks::event::TaskWrite;
 use crate::core::tasks::row::TaskName;
-use crate::metrics::Counters;
 
 impl EventLoop {
     /// Logs and counts committed rows, in a span with the agent id and the leader's term.

@@ -8,11 +8,11 @@ use resources::set::Resources;
 use resources::task::ExecutorName;
 use resources::types::id::{AgentId, FrameworkId, Seq};
 
+use super::counters::Counters;
 use crate::core::event::{CompletedOrder, Identity, UnavailableVolume};
 use crate::core::tasks::CompletedTask;
 use crate::core::tasks::row::{ExecutorRow, FrameworkRow, StatusRow, TaskName, TaskRow};
 use crate::exec::runner::disk_usage::Usage;
-use crate::metrics::Counters;
 
 /// The agent at one moment.
 #[derive(Debug, Clone)]

@@ -8,6 +8,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse as _, Response as Answer};
 use edge::auth::Viewer;
 use edge::media::{self, ContentTypeError, Media};
+use edge::version;
 use prost::Message as _;
 
 use proto::convert;
@@ -18,11 +19,12 @@ use proto::mesos::v1::agent::{Call, Response, response};
 use resources::cluster::message::Outcome;
 use resources::format::wire::Format;
 use resources::operation::Operation;
+use resources::resource::stable_id::operation_uuid;
 use resources::types::id::{AgentId, OperationId};
 
-use super::{Server, access, plain, process, render, version};
-use crate::core::event::{CompletedOrder, Identity};
-use crate::driver::View;
+use super::{Server, access, plain, process, render};
+use crate::core::event::CompletedOrder;
+use crate::driver::{View, agent_info};
 use crate::metrics;
 
 /// Handles one call. The HTTP method is already checked.
@@ -43,7 +45,7 @@ pub(super) async fn call(
     let Some(media) = media::of_response(headers) else { return not_acceptable() };
     let kind = Type::try_from(kind).unwrap_or(Type::Unknown);
     if let Type::SetLoggingLevel | Type::ListFiles | Type::ReadFile = kind {
-        return match process::call((kind, call), uri.query(), &view, server, viewer).await {
+        return match process::call(kind, call, uri.query(), &view, server, viewer).await {
             Ok(Some(response)) => encode(&response, media),
             Ok(None) => StatusCode::OK.into_response(),
             Err(rejection) => *rejection,
@@ -213,7 +215,8 @@ fn operation(
             (v1::OperationState::OperationFailed, Some(reason.clone()))
         }
     };
-    let uuid = v1::Uuid { value: uuid(view, id).to_vec().into() };
+    let uuid = operation_uuid(view.agent_id.as_ref().map_or("", AgentId::as_str), id);
+    let uuid = v1::Uuid { value: uuid.to_vec().into() };
     let agent_id = view.agent_id.as_ref().map(|id| v1::AgentId { value: id.to_string() });
     v1::Operation {
         framework_id: None,
@@ -231,37 +234,5 @@ fn operation(
         },
         statuses: Vec::new(),
         uuid,
-    }
-}
-
-/// Derives an operation's UUID as the masters do: the 128-bit FNV-1a hash of agent id and operation
-/// id, formatted as a version 8 UUID.
-fn uuid(view: &View, id: &OperationId) -> [u8; 16] {
-    const OFFSET_BASIS: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
-    const PRIME: u128 = 0x0000_0000_0100_0000_0000_0000_0000_013b;
-    let agent_id = view.agent_id.as_ref().map_or("", AgentId::as_str);
-    let text = [agent_id, "/", id.as_str()].concat();
-    let step = |hash: u128, byte: u8| (hash ^ u128::from(byte)).wrapping_mul(PRIME);
-    let mut uuid = text.bytes().fold(OFFSET_BASIS, step).to_be_bytes();
-    uuid[6] = (uuid[6] & 0x0f) | 0x80;
-    uuid[8] = (uuid[8] & 0x3f) | 0x80;
-    uuid
-}
-
-/// Builds the agent's `AgentInfo`.
-pub(crate) fn agent_info(identity: &Identity, agent_id: Option<&AgentId>) -> v1::AgentInfo {
-    let info = &identity.info;
-    let id = agent_id.map(|id| v1::AgentId { value: id.to_string() });
-    v1::AgentInfo {
-        hostname: info.hostname.clone(),
-        resources: info
-            .resources
-            .iter()
-            .map(|resource| convert::resource::to_wire(resource, Format::Post))
-            .collect(),
-        attributes: info.attributes.iter().map(convert::attribute::to_wire).collect(),
-        id,
-        port: Some(info.port.into()),
-        ..Default::default()
     }
 }

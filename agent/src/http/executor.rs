@@ -25,9 +25,9 @@ use resources::types::raw_message::RawMessage;
 
 use super::api::{bad_request, decode, not_acceptable};
 use super::plain;
+use crate::config::token::{Claims, Tokens};
 use crate::core::tasks::event::TaskEvent;
 use crate::driver::{ExecutorCallError, Handle, Subscription};
-use crate::exec::runner::token::{Claims, Tokens};
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30 * 60);
 /// Maximum size of a status's `data`.

@@ -9,7 +9,6 @@
 //! - `state.rs`, `frameworks.rs`: `/state`
 //! - `containers.rs`: `/containers` and `/monitor/statistics`
 //! - `files.rs`: `/files/*`
-//! - `version.rs`: `/version`
 //!
 //! Request bodies are limited to 8 MiB. Unsupported v1 calls return 501.
 
@@ -23,7 +22,6 @@ mod listener;
 mod process;
 mod render;
 mod state;
-mod version;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -43,7 +41,6 @@ use tokio::time::{Duration, timeout};
 use axum::http::header::{ALLOW, CONTENT_TYPE, RETRY_AFTER};
 use axum::http::{Method, StatusCode};
 
-pub(crate) use self::api::agent_info;
 pub(crate) use self::listener::serve;
 use crate::config::Access;
 use crate::driver::{Handle, State, View};
@@ -102,12 +99,10 @@ async fn answer(server: &Server, request: Request) -> Response {
         Err(_) => return api::bad_request(BODY_TIMEOUT_MESSAGE),
     };
     let response = match path {
-        "/health" => match is_ready(server) {
-            true => StatusCode::OK.into_response(),
-            // Still 200, because the process is alive. The body shows where a slow recovery is.
-            false => plain(StatusCode::OK, server.progress.to_string()),
-        },
-        "/version" => json_response(&version::version()),
+        "/health" if is_ready(server) => StatusCode::OK.into_response(),
+        // Still 200, because the process is alive. The body shows where a slow recovery is.
+        "/health" => plain(StatusCode::OK, server.progress.to_string()),
+        "/version" => json_response(&json!(edge::version::version())),
         "/flags" => json_response(&json!({ "flags": server.flags })),
         "/metrics" => {
             let view = current_view(server).await;

@@ -19,7 +19,8 @@ use crate::driver::View;
 
 /// Handles a call. Returns `None` if the response has no body.
 pub(super) async fn call(
-    (kind, call): (Type, Call),
+    kind: Type,
+    call: Call,
     query: Option<&str>,
     view: &View,
     server: &Server,

@@ -41,7 +41,7 @@ pub(super) fn state(view: View, server: &Server, viewer: &Viewer<'_>) -> Value {
         Value::Object(entries.collect())
     };
     let unreserved = total.unreserved();
-    let mut state = super::version::version();
+    let mut state = json!(edge::version::version());
     let rest = json!({
         "id": view.agent_id.as_ref().map(ToString::to_string).unwrap_or_default(),
         "pid": format!("slave(1)@{}", address(&info.host, info.port)),

@@ -251,7 +251,7 @@ fn classify_status(status: &Status) -> AttemptOutcome {
         }
         Code::Unavailable => {
             let leader = status.metadata().get("holdfast-leader");
-            let leader = leader.and_then(|value| value.to_str().ok()?.parse().ok());
+            let leader = leader.and_then(|value| Address::parse_lenient(value.to_str().ok()?));
             match leader {
                 Some(leader) => AttemptOutcome::NotLeading(leader),
                 None => AttemptOutcome::Lost(loss_reason(status)),

@@ -22,7 +22,7 @@ use resources::types::role::Role;
 
 use super::*;
 use crate::driver::Driver;
-use crate::driver::emulated::{EmulatedAgent, emulate};
+use crate::emulated::{EmulatedAgent, emulate};
 use crate::startup::progress::Progress;
 use crate::startup::recovery::recover;
 use crate::tests::harness;

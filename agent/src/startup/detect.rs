@@ -63,7 +63,10 @@ fn ignore_drift(
         };
         let is_drift = old != new && (old - new).abs() <= old / DRIFT_PARTS;
         if is_drift && (new < old || policy == ReconfigurationPolicy::Equal) {
-            info!(detected = %resource, counts_as = %before, "ignoring a small resource drift");
+            info!(
+                detected = %resource.human(), counts_as = %before.human(),
+                "ignoring a small resource drift"
+            );
             resource.value = before.value.clone();
         }
     }

@@ -3,17 +3,16 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::io;
-use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 
 use thiserror::Error;
 use tracing::warn;
 
-use resources::resource::{DiskSource, DiskSourceKind, Resource};
+use resources::resource::{DiskSourceKind, Resource};
 
 use crate::RunError;
-use crate::storage::volumes::{LEFTOVERS, TRASH};
+use crate::storage::mounts::{MOUNTINFO, mount_points};
+use crate::storage::volumes::{LEFTOVERS, TRASH, root_of};
 
 /// The directories below a disk root that the agent manages.
 const MANAGED_DIRECTORIES: [&str; 3] = ["volumes", TRASH, LEFTOVERS];
@@ -47,13 +46,6 @@ pub enum Conflict {
     },
 }
 
-/// Returns the kind and root of a resource's disk, or `None` for the ROOT disk.
-pub(crate) fn root_of(work_dir: &Path, resource: &Resource) -> Option<(DiskSourceKind, PathBuf)> {
-    let DiskSource { kind, root, .. } = resource.disk_source()?;
-    // `join` keeps an absolute root as it is.
-    Some((*kind, work_dir.join(root.as_deref().unwrap_or_default())))
-}
-
 /// Checks the disks without changing anything. Returns the MOUNT roots from `known` that are not
 /// mounted now; their volumes become unavailable. A new unmounted root is an error.
 pub(crate) fn check(
@@ -72,7 +64,7 @@ pub(crate) fn check(
         return Ok(BTreeSet::new());
     }
     let known = roots(DiskSourceKind::Mount, known);
-    let points = mount_points()?;
+    let points = mount_points().map_err(|source| RunError::io(Path::new(MOUNTINFO), source))?;
     let mut unmounted = BTreeSet::new();
     for root in mounts {
         let is_mounted = fs::canonicalize(&root).is_ok_and(|real| points.contains(&real));
@@ -163,53 +155,9 @@ fn resolve(path: &Path) -> PathBuf {
     }
 }
 
-/// Returns all mount points.
-pub(crate) fn mount_points() -> Result<BTreeSet<PathBuf>, RunError> {
-    let path = Path::new("/proc/self/mountinfo");
-    let text = fs::read(path).map_err(|source: io::Error| RunError::io(path, source))?;
-    Ok(parse_mount_points(&text))
-}
-
-/// Extracts the fifth field of each line, in which spaces and backslashes are octal escapes.
-fn parse_mount_points(text: &[u8]) -> BTreeSet<PathBuf> {
-    let field = |line: &[u8]| line.split(|byte| *byte == b' ').nth(4).map(unescape);
-    text.split(|byte| *byte == b'\n')
-        .filter_map(field)
-        .map(|path| PathBuf::from(std::ffi::OsStr::from_bytes(&path)))
-        .collect()
-}
-
-fn unescape(field: &[u8]) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(field.len());
-    let mut rest = field;
-    while let Some((&byte, tail)) = rest.split_first() {
-        let digits = tail.get(..3).and_then(|digits| std::str::from_utf8(digits).ok());
-        let escaped = digits.and_then(|digits| u8::from_str_radix(digits, 8).ok());
-        match escaped {
-            Some(escaped) if byte == b'\\' => {
-                bytes.push(escaped);
-                rest = &tail[3..];
-            }
-            Some(_) | None => {
-                bytes.push(byte);
-                rest = tail;
-            }
-        }
-    }
-    bytes
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn mount_points_of_a_table() {
-        let table =
-            b"36 35 98:0 / /mnt/a\\040b rw - ext4 /dev/x rw\n22 1 0:1 / / rw - tmpfs t rw\n";
-        let points = parse_mount_points(table);
-        assert_eq!(points, BTreeSet::from([PathBuf::from("/mnt/a b"), PathBuf::from("/")]));
-    }
 
     #[test]
     fn overlapping_disks_are_detected() {

@@ -7,6 +7,7 @@ use std::path::Path;
 use tracing::warn;
 
 use resources::cluster::message::{AgentInfo, Attribute, AttributeValue};
+use resources::operation::conversion::CheckpointMismatch;
 use resources::set::Resources;
 
 use crate::RunError;
@@ -99,10 +100,30 @@ fn difference(
     };
     (!fits).then(|| Difference {
         flag: "resources",
-        expected: before.to_string(),
-        found: after.to_string(),
+        expected: describe(&before),
+        found: describe(&after),
         is_addition,
     })
+}
+
+/// Lists resources for an operator, such as `cpus 4; disk 512 MB (role ads, static)`.
+pub(crate) fn describe(resources: &Resources) -> String {
+    resources.iter().map(|resource| resource.human().to_string()).collect::<Vec<_>>().join("; ")
+}
+
+/// Explains a mismatch to an operator. Its `Display` text is in the Mesos notation and must stay
+/// so, because the masters' replicated state machine returns it.
+pub(crate) fn describe_mismatch(mismatch: &CheckpointMismatch) -> String {
+    match mismatch {
+        CheckpointMismatch::NotCheckpointable { resource } => {
+            format!("unexpected checkpointed resource {}", resource.human())
+        }
+        CheckpointMismatch::Missing { resource, stripped } => format!(
+            "incompatible agent resources: the checkpointed {} needs {}, which is missing",
+            resource.human(),
+            stripped.human()
+        ),
+    }
 }
 
 fn attributes_fit(last: &[Attribute], now: &[Attribute], policy: ReconfigurationPolicy) -> bool {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
+use edge::version::MESOS_VERSION;
 use rand::Rng as _;
 use tracing::{error, info, warn};
 
@@ -29,9 +30,6 @@ use crate::startup::{detect, disks, duplicate, reconfiguration};
 use crate::storage::checkpoint;
 use crate::storage::checkpoint::{Checkpoint, StartRecord, Stored};
 use crate::storage::volumes::Volumes;
-
-/// The Mesos version that the agent reports.
-pub(crate) const MESOS_VERSION: &str = "1.11.0";
 
 /// The recovered state that the driver starts from.
 #[derive(Debug)]
@@ -164,7 +162,10 @@ pub(crate) fn drop_stale_intents(
     let Some(volume) = volumes.find(|volume| is_created_after(volume, begun)) else {
         return Ok(());
     };
-    warn!(%volume, %begun, "a newer volume exists; skipping replay until a master resends");
+    warn!(
+        volume = %volume.human(), %begun,
+        "a newer volume exists; skipping replay until a master resends"
+    );
     memory.intents.clear();
     let forgotten = checkpoint.commit(&[Write::Intents(Vec::new())]);
     forgotten.map_err(|failure| RunError::Storage(failure.to_string()))
@@ -263,7 +264,7 @@ pub(crate) fn find_unavailable(
         if let Some(volume) = volume
             && let Err(reason) = check(volume, record)
         {
-            error!(%volume, reason, "the volume is unavailable");
+            error!(volume = %volume.human(), reason, "the volume is unavailable");
             unavailable.insert(key.clone(), UnavailableVolume { volume: volume.clone(), reason });
         }
         progress.step();
@@ -290,6 +291,6 @@ pub(crate) fn apply_to_declared(
     laid.map_err(|source| RunError::IncompatibleResources {
         path: path.display().to_string(),
         source,
-        earlier: last.resources.iter().collect::<Resources>().to_string(),
+        earlier: reconfiguration::describe(&last.resources.iter().collect()),
     })
 }

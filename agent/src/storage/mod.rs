@@ -2,11 +2,13 @@
 //!
 //! - `checkpoint/`: the database of orders, resources, volumes and tasks
 //! - `volumes/`: the directories of persistent volumes
+//! - `mounts.rs`: the mount table
 //! - `failpoint.rs`: crash injection for tests
 //!
-//! The two cannot be changed atomically. The core therefore checkpoints an intent before a
-//! directory changes, and all directory operations are idempotent.
+//! The checkpoint and a directory cannot be changed atomically. The core therefore checkpoints an
+//! intent before a directory changes, and all directory operations are idempotent.
 
 pub(crate) mod checkpoint;
 pub(crate) mod failpoint;
+pub(crate) mod mounts;
 pub(crate) mod volumes;

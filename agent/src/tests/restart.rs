@@ -59,13 +59,13 @@ fn incompatible_flags_are_explained() {
     assert!(text.contains("attributes was 'rack:a' at the last start, now 'rack:a;more:b'"));
     assert!(text.contains("or with --reconfiguration-policy additive"), "{text}");
     let text = restarts.refusal(&["--resources", "cpus:5;mem:64;disk:1000", same[2], same[3]]);
-    assert!(text.contains("cpus:4") && text.contains("now 'cpus:5"), "{text}");
+    assert!(text.contains("cpus 4") && text.contains("now 'cpus 5"), "{text}");
     assert!(text.contains("or with --reconfiguration-policy additive"), "{text}");
     let less = ["--resources", "cpus:3;mem:64;disk:1000", same[2], same[3]];
     for policy in ["equal", "additive"] {
         let flags = [&less[..], &["--reconfiguration-policy", policy]].concat();
         let text = restarts.refusal(&flags);
-        assert!(text.contains("now 'cpus:3") && !text.contains("or with"), "{text}");
+        assert!(text.contains("now 'cpus 3") && !text.contains("or with"), "{text}");
     }
     assert_eq!(id_of(&restarts.start(&same)), Some("S0"));
 }
@@ -122,9 +122,9 @@ fn reservations_must_fit_under_any_policy() {
     ] {
         let text = restarts.refusal(flags);
         assert!(text.contains("incompatible agent resources"), "{text}");
-        assert!(text.contains("(DYNAMIC,ads,ops)"), "whose: {text}");
+        assert!(text.contains("(role ads, principal ops"), "whose: {text}");
         assert!(
-            text.contains("first start again with the --resources of the last start, 'cpus:4"),
+            text.contains("first start again with the --resources of the last start, 'cpus 4"),
             "{text}"
         );
         assert!(text.contains("a destroyed volume loses its data"), "{text}");

@@ -32,20 +32,26 @@ fn access(path: &Path) -> (u32, u32) {
     (found.uid(), found.mode() & 0o7777)
 }
 
+/// The last status of a task.
+struct TaskEnd {
+    state: TaskState,
+    message: String,
+}
+
 /// Launches a command task under the number `seq`, and waits for its end.
-async fn run(agent: &mut LiveAgent, seq: u64, task: Task) -> (TaskState, String) {
+async fn run(agent: &mut LiveAgent, seq: u64, task: Task) -> TaskEnd {
     let id = task.info.task_id.value.clone();
     agent.send(MasterMessage::Orders(vec![launch(seq, &[task], None, true)])).await;
-    (agent.end_of(&id).await, agent.message_of(&id))
+    TaskEnd { state: agent.end_of(&id).await, message: agent.message_of(&id) }
 }
 
 #[track_caller]
-fn assert_finished((state, message): (TaskState, String)) {
+fn assert_finished(TaskEnd { state, message }: TaskEnd) {
     assert_eq!(state, TaskState::Finished, "{message}");
 }
 
 #[track_caller]
-fn assert_failed((state, message): (TaskState, String), text: &str) {
+fn assert_failed(TaskEnd { state, message }: TaskEnd, text: &str) {
     assert!(state == TaskState::Failed && message.contains(text), "{state:?}: {message}");
 }
 

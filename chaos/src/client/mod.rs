@@ -4,12 +4,10 @@
 //! - `scheduler.rs`: the scheduler API
 //! - `observe.rs`: reads the state of masters and agents
 //! - `monitor.rs`: records faults and leaders in the background
-//! - `wait.rs`: polling with deadlines
 
 pub mod monitor;
 pub mod observe;
 pub mod scheduler;
-pub mod wait;
 
 use std::fs;
 use std::time::Duration;
@@ -19,7 +17,9 @@ use reqwest::Certificate;
 use serde::Deserialize;
 use serde_json::Value;
 
+pub use crate::outcome::Outcome;
 use crate::report::record::Record;
+pub use crate::wait;
 
 /// A call that takes longer counts as one with unknown outcome.
 const CALL_DEADLINE: Duration = Duration::from_secs(10);
@@ -76,30 +76,6 @@ fn flag<'a>(argv: &'a [String], name: &str) -> Option<&'a str> {
         rest => rest.strip_prefix('='),
     };
     argv.iter().enumerate().filter_map(value).next_back()
-}
-
-/// The outcome of a mutating call.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Outcome {
-    /// Accepted, so it must never be lost.
-    Accepted,
-    /// Refused for a reason that another attempt will not change.
-    Refused {
-        /// HTTP status.
-        status: u16,
-        /// The response body.
-        text: String,
-    },
-    /// Certainly not executed, and worth another attempt: connection refused, 307, 503.
-    NotExecuted {
-        /// The leader's address, if the response had one.
-        leader: Option<String>,
-    },
-    /// May or may not have been executed.
-    Unknown {
-        /// The error or response that was seen.
-        reason: String,
-    },
 }
 
 /// The outcome of a mutating call, with its operation id.
@@ -258,7 +234,8 @@ impl Client {
     /// Fails on an error status or an incomplete body.
     pub async fn drain(
         &self,
-        (address, path): (&str, &str),
+        address: &str,
+        path: &str,
         call: Option<&Value>,
         accept: &str,
     ) -> reqwest::Result<usize> {

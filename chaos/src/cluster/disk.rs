@@ -6,7 +6,8 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 
-use crate::drills::workload::ROLE;
+/// Role that every drill reserves for.
+pub const ROLE: &str = "drill";
 
 /// Name of the marker.
 const MARKER: &str = "marker";

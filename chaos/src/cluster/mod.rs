@@ -24,7 +24,7 @@ use anyhow::{Context as _, bail};
 use serde::{Deserialize, Serialize};
 
 use self::process::Signal;
-use crate::client::wait;
+use crate::wait;
 
 /// The file that lists the processes. External tools rely on its format.
 const CLUSTER_FILE: &str = "cluster.json";

@@ -6,6 +6,8 @@ use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
+use procfs::FromRead as _;
+use procfs::process::{Stat, StatFlags, Status, all_processes};
 use rustix::process::{Pid, kill_process};
 
 pub use rustix::process::Signal;
@@ -17,9 +19,15 @@ const FLAG_ENVIRONMENT: &str = "HOLDFAST_";
 /// The logging variables, which are passed on despite that prefix.
 const LOG_ENVIRONMENT: [&str; 2] = ["HOLDFAST_LOG", "HOLDFAST_LOG_FORMAT"];
 
-/// A file of `/proc/PID`, empty if the process is gone. The name in it need not be UTF-8.
-fn read(pid: u32, file: &str) -> String {
-    String::from_utf8_lossy(&fs::read(format!("/proc/{pid}/{file}")).unwrap_or_default()).into()
+/// Reads `/proc/PID/stat`, or returns `None` if the process is gone.
+fn stat(pid: u32) -> Option<Stat> {
+    Stat::from_file(format!("/proc/{pid}/stat")).ok()
+}
+
+/// Reads `/proc/PID/status`. Its parser needs UTF-8, which the process name may not be.
+fn status(pid: u32) -> Option<Status> {
+    let bytes = fs::read(format!("/proc/{pid}/status")).ok()?;
+    Status::from_read(String::from_utf8_lossy(&bytes).as_bytes()).ok()
 }
 
 /// Returns the start time of `pid` in clock ticks since boot, or `None` if it does not exist or is
@@ -27,49 +35,31 @@ fn read(pid: u32, file: &str) -> String {
 /// and files stay open until the last thread is gone.
 #[must_use]
 pub fn started(pid: u32) -> Option<u64> {
-    let stat = read(pid, "stat");
-    // The parenthesized name may contain anything, so count fields from the last `)`.
-    let (_, fields) = stat.rsplit_once(')')?;
-    let fields: Vec<&str> = fields.split_ascii_whitespace().collect();
-    // Of the fields of proc(5), state is number 3, the count of threads 20, the start time 22.
-    let is_zombie = matches!(*fields.first()?, "Z" | "X" | "x");
-    let threads: u64 = fields.get(17)?.parse().ok()?;
-    if is_zombie && threads <= 1 {
-        return None;
-    }
-    fields.get(19)?.parse().ok()
+    let stat = stat(pid)?;
+    let is_zombie = matches!(stat.state, 'Z' | 'X' | 'x');
+    (!is_zombie || stat.num_threads > 1).then_some(stat.starttime)
 }
 
-/// Flag of a process that is ending (`PF_EXITING` of the kernel).
-const EXITING: u64 = 4;
 /// SIGKILL in a set of pending signals.
 const PENDING_KILL: u64 = 1 << 8;
 
 /// Returns whether `pid` is exiting or has a pending SIGKILL.
 #[must_use]
 pub fn is_ending(pid: u32) -> bool {
-    let (stat, status) = (read(pid, "stat"), read(pid, "status"));
-    let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields);
-    // Of the fields of proc(5), the flags are number 9.
-    let flags = fields.split_ascii_whitespace().nth(6).and_then(|flags| flags.parse::<u64>().ok());
-    let pending = status.lines().filter_map(|line| {
-        let set = line.strip_prefix("SigPnd:").or_else(|| line.strip_prefix("ShdPnd:"))?;
-        u64::from_str_radix(set.trim(), 16).ok()
-    });
-    flags.is_some_and(|flags| flags & EXITING != 0)
-        || pending.into_iter().any(|set| set & PENDING_KILL != 0)
+    stat(pid).is_some_and(|stat| stat.flags & StatFlags::PF_EXITING.bits() != 0)
+        || status(pid).is_some_and(|status| (status.sigpnd | status.shdpnd) & PENDING_KILL != 0)
 }
 
 /// Returns whether `pid` is stopped by a signal.
 #[must_use]
 pub fn is_stopped(pid: u32) -> bool {
-    let stat = read(pid, "stat");
-    stat.rsplit_once(')').is_some_and(|(_, fields)| fields.trim_start().starts_with('T'))
+    stat(pid).is_some_and(|stat| stat.state == 'T')
 }
 
-/// The arguments process `pid` was started with; empty when unknown, as of one that is ending.
+/// Returns the arguments of process `pid`, or none if it is gone or exiting.
 #[must_use]
 pub fn arguments(pid: u32) -> Vec<String> {
+    // `procfs` would drop empty arguments.
     let bytes = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     let mut parts: Vec<String> =
         bytes.split(|byte| *byte == 0).map(|part| String::from_utf8_lossy(part).into()).collect();
@@ -80,12 +70,9 @@ pub fn arguments(pid: u32) -> Vec<String> {
 /// Lists the processes whose working directory is in `folder`.
 #[must_use]
 pub fn working_in(folder: &Path) -> Vec<u32> {
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
-    let is_there = |pid: &u32| {
-        fs::read_link(format!("/proc/{pid}/cwd")).is_ok_and(|cwd| cwd.starts_with(folder))
-    };
-    pids.filter(is_there).collect()
+    let processes = all_processes().into_iter().flatten().flatten();
+    let inside = processes.filter(|process| process.cwd().is_ok_and(|cwd| cwd.starts_with(folder)));
+    inside.filter_map(|process| process.pid().try_into().ok()).collect()
 }
 
 /// Spawns `argv` with its output appended to `log`, in its own process group so that terminal
@@ -136,6 +123,7 @@ mod tests {
         let own = std::process::id();
         assert!(started(own).is_some());
         assert!(!arguments(own).is_empty());
+        assert!(status(own).is_some() && !is_ending(own) && !is_stopped(own));
 
         let folder = tempfile::tempdir().unwrap();
         let argv = ["sleep", "60"].map(str::to_owned);

@@ -15,8 +15,8 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 
-use crate::client::wait;
 use crate::cluster::namespace::Namespace;
+use crate::wait;
 
 /// Bytes passed on at once.
 const CHUNK_BYTES: usize = 16 << 10;

@@ -14,9 +14,7 @@ use tokio::sync::watch;
 use crate::check::history::{Change, MARK, Object, POOL_MILLI, Subject};
 use crate::client::observe::LABEL_KEY;
 use crate::client::{Client, Outcome, Reply, wait};
-
-/// Role that every drill reserves for.
-pub const ROLE: &str = "drill";
+pub use crate::cluster::disk::ROLE;
 
 /// Time without a leader after which the drill fails.
 const LEADERLESS_DEADLINE: Duration = Duration::from_secs(60);

@@ -4,16 +4,21 @@
 //! - `timeouts`, `keepalive`: limits on slow clients and dead connections
 //! - `form`, `media`: query strings, form bodies and content negotiation
 //! - `files`: the `/files/*` endpoints
-//! - `system`: host metrics
+//! - `system`, `prometheus`: host metrics and the Prometheus text format
+//! - `version`: the body of `/version`
+//! - `address`: `host:port` addresses
 //! - `verbosity`: temporary changes of the log level
 //! - `flag_value`: flags that take either inline JSON or a file path
 
+pub mod address;
 pub mod auth;
 pub mod files;
 pub mod flag_value;
 pub mod form;
 pub mod keepalive;
 pub mod media;
+pub mod prometheus;
 pub mod system;
 pub mod timeouts;
 pub mod verbosity;
+pub mod version;

@@ -3,9 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
+use edge::address::{Address, InvalidAddress};
 use thiserror::Error;
-
-use super::address::{Address, InvalidAddress};
 
 /// The address of a master in the cluster to join, with optional credentials.
 #[derive(Clone, PartialEq, Eq)]

@@ -6,10 +6,9 @@
 //! - `agent_gc.rs`, `agent_removal.rs`, `observability.rs`, `tls.rs`: groups of flags
 //! - `ignored.rs`: Mesos flags that have no effect
 //! - `members.rs`, `offers.rs`: validation of membership and allocator flags
-//! - `address.rs`, `join.rs`: value types
+//! - `join.rs`: the value of `--join`
 //! - `exposure.rs`: warnings about unprotected listeners
 
-mod address;
 mod agent_gc;
 mod agent_removal;
 mod exposure;
@@ -36,7 +35,7 @@ use crate::auth::{Acls, AuthRequirements, Authenticator, Authorizer, Credentials
 use crate::{allocator, leader};
 
 pub use self::tls::{Identities, TlsFlags};
-pub use address::{Address, InvalidAddress};
+pub use edge::address::{Address, InvalidAddress};
 pub use flags::Flags;
 pub use ignored::IgnoredFlags;
 pub use join::{InvalidJoin, Join};
@@ -270,7 +269,7 @@ impl Flags {
         let ignored = entries.iter().filter(|entry| entry.given.is_some()).map(|e| e.name);
         Ok(Config {
             id,
-            flags: self.values([&listen, &advertise, &peer_listen], join.as_ref()),
+            flags: self.values(&listen, &advertise, &peer_listen, join.as_ref()),
             ignored: ignored.collect(),
             listen,
             ip: advertise.ipv4().map(IpAddr::V4),
@@ -374,7 +373,9 @@ impl Flags {
 
     fn values(
         &self,
-        [listen, advertise, peer_listen]: [&Address; 3],
+        listen: &Address,
+        advertise: &Address,
+        peer_listen: &Address,
         join: Option<&Join>,
     ) -> BTreeMap<String, String> {
         let all = self.authenticate_http;

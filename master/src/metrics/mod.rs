@@ -20,8 +20,8 @@ mod roles;
 mod totals;
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
-use std::fmt::Write as _;
+
+use edge::prometheus::{Kind, Series, render};
 
 pub(crate) use counters::Counters;
 pub(crate) use inputs::{MetricInputs, RaftStats};
@@ -39,25 +39,9 @@ pub(crate) struct Sample {
     pub(crate) has_tenant_name: bool,
 }
 
-/// A Prometheus series.
-#[derive(Debug, Clone, PartialEq)]
-struct Series {
-    family: &'static str,
-    help: &'static str,
-    kind: Kind,
-    labels: Vec<(&'static str, Cow<'static, str>)>,
-}
-
-/// The Prometheus metric type.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Kind {
-    Gauge,
-    Counter,
-}
-
 impl Sample {
     fn gauge(family: &'static str, help: &'static str, value: f64) -> Self {
-        let series = Series { family, help, kind: Kind::Gauge, labels: Vec::new() };
+        let series = Series::new(Kind::Gauge, family, help);
         Self { mesos: None, series: Some(series), value, has_tenant_name: false }
     }
     fn counter(family: &'static str, help: &'static str, value: u64) -> Self {
@@ -65,7 +49,7 @@ impl Sample {
     }
     /// Creates a counter with a fractional value.
     fn fractional_counter(family: &'static str, help: &'static str, value: f64) -> Self {
-        let series = Series { family, help, kind: Kind::Counter, labels: Vec::new() };
+        let series = Series::new(Kind::Counter, family, help);
         Self { mesos: None, series: Some(series), value, has_tenant_name: false }
     }
     /// Creates a sample that appears only in `/metrics/snapshot`.
@@ -103,36 +87,7 @@ pub(crate) fn samples(facts: &MetricInputs, counters: &Counters) -> Vec<Sample> 
 
 /// Renders samples in the Prometheus text format, version 0.0.4.
 pub(crate) fn prometheus(samples: &[Sample]) -> String {
-    let mut families: BTreeMap<&str, Vec<(&Series, f64)>> = BTreeMap::new();
-    for sample in samples {
-        if let Some(series) = &sample.series {
-            families.entry(series.family).or_default().push((series, sample.value));
-        }
-    }
-    let mut text = String::new();
-    for (family, samples) in families {
-        let (first, _) = samples[0];
-        let kind = match first.kind {
-            Kind::Gauge => "gauge",
-            Kind::Counter => "counter",
-        };
-        // Writing to a string cannot fail.
-        let _ = writeln!(text, "# HELP {family} {}\n# TYPE {family} {kind}", first.help);
-        for (series, value) in samples {
-            let _ = writeln!(text, "{family}{} {value}", labels(series));
-        }
-    }
-    text
-}
-
-/// Formats a series' labels in braces, or returns an empty string if it has none.
-fn labels(series: &Series) -> String {
-    let label = |(name, value): &(&str, Cow<'_, str>)| {
-        let value = value.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
-        format!("{name}=\"{value}\"")
-    };
-    let labels: Vec<String> = series.labels.iter().map(label).collect();
-    if labels.is_empty() { String::new() } else { format!("{{{}}}", labels.join(",")) }
+    render(samples.iter().filter_map(|sample| Some((sample.series.as_ref()?, sample.value))))
 }
 
 /// Converts a count to `f64`, the type of all metric values.

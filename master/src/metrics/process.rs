@@ -2,13 +2,12 @@
 
 use std::fs;
 
-use edge::system::{self, kibibytes};
+use edge::system;
+use procfs::FromRead as _;
+use procfs::process::{LimitValue, Limits, Stat, StatM};
 
 use super::inputs::MetricInputs;
 use super::{Sample, count, flag, number};
-
-/// Clock ticks per second in `/proc/PID/stat`, the same on all supported Linux platforms.
-const TICKS_PER_SECOND: f64 = 100.0;
 
 pub(super) fn samples(facts: &MetricInputs) -> Vec<Sample> {
     let uptime = facts.uptime.as_secs_f64();
@@ -28,15 +27,15 @@ pub(super) fn samples(facts: &MetricInputs) -> Vec<Sample> {
 /// Returns the standard Prometheus `process_*` metrics.
 fn process_samples() -> Vec<Sample> {
     let mut samples = Vec::new();
-    let status = read("status");
-    if let Some(kibibytes) = kibibytes(&status, "VmRSS:") {
+    // Not `status`, which `procfs` cannot parse if the process name is not UTF-8.
+    if let Ok(memory) = StatM::from_file("/proc/self/statm") {
         let help = "Resident memory.";
-        let bytes = count(kibibytes.saturating_mul(1024));
+        let bytes = count(memory.resident.saturating_mul(procfs::page_size()));
         samples.push(Sample::gauge("process_resident_memory_bytes", help, bytes));
     }
-    if let Some(ticks) = ticks(&read("stat")) {
+    if let Ok(stat) = Stat::from_file("/proc/self/stat") {
         let help = "CPU time of this process.";
-        let seconds = count(ticks) / TICKS_PER_SECOND;
+        let seconds = count(stat.utime + stat.stime) / count(procfs::ticks_per_second());
         samples.push(Sample::fractional_counter("process_cpu_seconds_total", help, seconds));
     }
     // Since Linux 6.2, the directory's size is the number of open files. Before that it is 0.
@@ -44,30 +43,12 @@ fn process_samples() -> Vec<Sample> {
     if open > 0 {
         samples.push(Sample::gauge("process_open_fds", "Open files.", count(open)));
     }
-    let limits = read("limits");
-    if let Some(limit) = open_files_max(&limits) {
+    if let Ok(limits) = Limits::from_file("/proc/self/limits")
+        && let LimitValue::Value(limit) = limits.max_open_files.soft_limit
+    {
         samples.push(Sample::gauge("process_max_fds", "Limit on open files.", count(limit)));
     }
     samples
-}
-
-/// Reads a file in `/proc/self`. The process name in it need not be UTF-8.
-fn read(file: &str) -> String {
-    String::from_utf8_lossy(&fs::read(format!("/proc/self/{file}")).unwrap_or_default()).into()
-}
-
-/// Parses user plus system time from `/proc/PID/stat`. The preceding process name may contain any
-/// character.
-fn ticks(text: &str) -> Option<u64> {
-    let (_, fields) = text.rsplit_once(')')?;
-    let mut fields = fields.split_whitespace().skip(11).map(str::parse::<u64>);
-    Some(fields.next()?.ok()? + fields.next()?.ok()?)
-}
-
-/// Parses the soft limit on open files from `/proc/PID/limits`.
-fn open_files_max(text: &str) -> Option<u64> {
-    let line = text.lines().find_map(|line| line.strip_prefix("Max open files"))?;
-    line.split_whitespace().next()?.parse().ok()
 }
 
 #[cfg(test)]
@@ -76,13 +57,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parses_and_exports_process_metrics() {
-        let text = "7 (a) b) S 1 7 7 0 -1 4194560 100 0 0 0 25 17 0 0 20 0 1 0 5 9 9";
-        assert_eq!(ticks(text), Some(42));
-        let text = "Limit  Soft Limit  Hard Limit  Units\nMax open files  1024  4096  files\n";
-        assert_eq!(open_files_max(text), Some(1024));
+    fn exports_process_metrics() {
         let text = prometheus(&process_samples());
         assert!(text.contains("# TYPE process_cpu_seconds_total counter"), "{text}");
         assert!(text.contains("process_resident_memory_bytes "), "{text}");
+        assert!(text.contains("process_max_fds "), "{text}");
     }
 }

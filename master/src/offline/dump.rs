@@ -102,7 +102,7 @@ pub fn audit_log(work_dir: &Path) -> io::Result<Vec<Value>> {
 }
 
 pub(crate) fn audit_range(range: &AuditRange) -> Value {
-    let digest: String = range.digest.iter().map(|byte| format!("{byte:02x}")).collect();
+    let digest = hex::encode(range.digest);
     json!({"first": range.first.0, "last": range.last.0, "sha256": digest})
 }
 

@@ -17,6 +17,7 @@ use tracing::{debug, info, warn};
 use super::plan::run_directory;
 use super::protocol::EVENT_LOG_FILE;
 use super::volume::PRIVATE;
+use crate::storage::mounts::{MOUNTINFO, mount_points};
 use crate::storage::volumes::directory::{open_root, remove};
 
 /// Maximum time between sweeps.
@@ -126,7 +127,8 @@ fn remove_tree(path: &Path) -> std::io::Result<()> {
     if fs::symlink_metadata(path).is_err() {
         return Ok(());
     }
-    let mounts = crate::startup::disks::mount_points().map_err(std::io::Error::other)?;
+    let mounts =
+        mount_points().map_err(|error| std::io::Error::other(format!("{MOUNTINFO}: {error}")))?;
     // Innermost first.
     for mounted in mounts.iter().rev().filter(|mount_point| mount_point.starts_with(path)) {
         rustix::mount::unmount(mounted, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW)?;

@@ -5,7 +5,6 @@
 //! - `protocol.rs`: the messages and files shared with supervisors
 //! - `monitor.rs`: one async task per executor
 //! - `executor_stream.rs`: the event streams of custom executors
-//! - `token.rs`: executor authentication
 //! - `volume.rs`: ownership and permissions of volumes
 //! - `process.rs`: reads `/proc` and kills processes
 //! - `gc.rs`: removes old sandboxes
@@ -21,7 +20,6 @@ mod monitor;
 pub(crate) mod plan;
 pub(crate) mod process;
 pub(crate) mod protocol;
-pub(crate) mod token;
 pub(super) mod volume;
 
 use std::collections::BTreeMap;

@@ -19,8 +19,8 @@ use super::check;
 use super::protocol::{
     FilePlan, GroupPlan, Job, ProcessPlan, Program, TASKS, TaskPlan, VolumePlan,
 };
-use super::token::Tokens;
 use super::volume::group_of;
+use crate::config::token::Tokens;
 use crate::core::tasks::event::{ExecutorLaunch, LaunchFacts};
 use crate::core::tasks::row::{ExecutorKind, FrameworkTraits};
 use crate::storage::volumes::Volumes;

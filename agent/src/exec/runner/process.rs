@@ -5,6 +5,8 @@ use std::fs;
 use std::thread;
 use std::time::Duration;
 
+use procfs::FromRead as _;
+use procfs::process::Stat;
 use rustix::process::{Pid, Signal};
 
 /// Backoff bounds while waiting for killed processes. A process blocked on I/O exits only when the
@@ -14,12 +16,12 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Returns a process's start time in clock ticks since boot, or `None` if it does not exist.
 pub(crate) fn start_time(pid: u32) -> Option<u64> {
-    stat(pid)?.get(19)?.parse().ok()
+    Some(stat(pid)?.starttime)
 }
 
 /// Returns the session id of a process.
 pub(crate) fn session(pid: u32) -> Option<u32> {
-    stat(pid)?.get(3)?.parse().ok()
+    stat(pid)?.session.try_into().ok()
 }
 
 /// One row of the process table.
@@ -33,9 +35,9 @@ pub(crate) struct Entry {
 /// Every process of the machine, zombies included.
 pub(crate) fn table() -> Vec<Entry> {
     let entry = |pid| {
-        let fields = stat(pid)?;
-        let number = |at: usize| fields.get(at)?.parse().ok();
-        Some(Entry { pid, parent: number(1)?, session: number(3)? })
+        let stat = stat(pid)?;
+        let (parent, session) = (stat.ppid.try_into().ok()?, stat.session.try_into().ok()?);
+        Some(Entry { pid, parent, session })
     };
     processes().into_iter().filter_map(entry).collect()
 }
@@ -63,10 +65,7 @@ pub(crate) fn has_variable(pid: u32, variable: &str) -> bool {
 /// Returns whether a process can still run. A zombie cannot, unless only its main thread has
 /// exited: the kernel shows the state of that thread.
 pub(crate) fn is_alive(pid: u32) -> bool {
-    let Some(fields) = stat(pid) else { return false };
-    let is_zombie = fields.first().is_some_and(|state| matches!(state.as_str(), "Z" | "X"));
-    let threads = fields.get(17).and_then(|threads| threads.parse::<u64>().ok());
-    !is_zombie || threads > Some(1)
+    stat(pid).is_some_and(|stat| !matches!(stat.state, 'Z' | 'X') || stat.num_threads > 1)
 }
 
 pub(crate) fn pid_of(pid: u32) -> Option<Pid> {
@@ -133,27 +132,23 @@ impl ProcessUsage {
 
 /// Returns the session id and resource usage of a process.
 pub(crate) fn usage(pid: u32) -> Option<(u32, ProcessUsage)> {
-    let fields = stat(pid)?;
-    let number = |at: usize| -> Option<u64> { fields.get(at)?.parse().ok() };
-    let ticks = rustix::param::clock_ticks_per_second().max(1);
-    let time = |at: usize| Some(Duration::from_millis(number(at)? * 1000 / ticks));
+    let stat = stat(pid)?;
+    let time = |ticks: u64| Duration::from_millis(ticks * 1000 / procfs::ticks_per_second().max(1));
     let usage = ProcessUsage {
         processes: 1,
-        user: time(11)?,
-        system: time(12)?,
-        resident_bytes: number(21)? * rustix::param::page_size() as u64,
+        user: time(stat.utime),
+        system: time(stat.stime),
+        resident_bytes: stat.rss * procfs::page_size(),
     };
-    Some((fields.get(3)?.parse().ok()?, usage))
+    Some((stat.session.try_into().ok()?, usage))
 }
 
-/// Returns the fields of `/proc/PID/stat` after the name, which may contain any bytes.
-fn stat(pid: u32) -> Option<Vec<String>> {
-    let bytes = fs::read(format!("/proc/{pid}/stat")).ok()?;
-    let rest = str::from_utf8(bytes.rsplit(|byte| *byte == b')').next()?).ok()?;
-    Some(rest.split_ascii_whitespace().map(str::to_owned).collect())
+/// Reads `/proc/PID/stat`. The process name in it may contain any bytes.
+fn stat(pid: u32) -> Option<Stat> {
+    Stat::from_file(format!("/proc/{pid}/stat")).ok()
 }
 
-/// Every process of the machine.
+/// Lists all process ids. Unlike `procfs::process::all_processes`, it does not open each process.
 pub(crate) fn processes() -> Vec<u32> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
@@ -185,7 +180,7 @@ mod tests {
             return test_support::skip("needs python3");
         };
         let pid = child.id();
-        while stat(pid).unwrap()[0] != "Z" {
+        while stat(pid).unwrap().state != 'Z' {
             thread::yield_now();
         }
         let was_alive = is_alive(pid);

@@ -151,7 +151,8 @@ impl LeaderFinder {
 
     /// Replaces the masters that the cluster listed before.
     pub(super) fn update_masters(&mut self, listed: &[String]) {
-        let mut masters: Vec<Address> = listed.iter().filter_map(|it| it.parse().ok()).collect();
+        let mut masters: Vec<Address> =
+            listed.iter().filter_map(|it| Address::parse_lenient(it)).collect();
         let others = self.configured.iter().filter(|master| !masters.contains(master));
         masters.extend(others.cloned().collect::<Vec<_>>());
         if masters != self.masters {

@@ -31,20 +31,26 @@ use thiserror::Error;
 use tracing::{error, info, warn};
 
 use resources::resource::volume_path::volume_path;
-use resources::resource::{DiskSourceKind, Resource};
+use resources::resource::{DiskSource, DiskSourceKind, Resource};
 use resources::types::id::{CheckpointId, Seq};
 
 use self::directory::{is_unmounted, marker_of, open_path, open_root, reclaim, restrict_to_owner};
 use self::removal::empty;
 use self::stamp::{Stamp, StampedDirectory, Verdict};
 use crate::core::event::{Marker, VolumeKey, VolumeRecord};
-use crate::startup::disks::root_of;
 use crate::storage::failpoint;
 
 /// The directory at a disk's root for volumes that await deletion.
 pub(crate) const TRASH: &str = ".trash";
 /// The directory at a disk's root for data of earlier volumes that a CREATE found.
 pub(crate) const LEFTOVERS: &str = ".leftovers";
+
+/// Returns the kind and root of a resource's disk, or `None` for the ROOT disk.
+pub(crate) fn root_of(work_dir: &Path, resource: &Resource) -> Option<(DiskSourceKind, PathBuf)> {
+    let DiskSource { kind, root, .. } = resource.disk_source()?;
+    // `join` keeps an absolute root as it is.
+    Some((*kind, work_dir.join(root.as_deref().unwrap_or_default())))
+}
 
 /// A failure to remove a volume. The process aborts and retries at its next start.
 #[derive(Debug, Error)]
@@ -156,7 +162,7 @@ impl Volumes {
             let location = match self.locate(volume) {
                 Ok(location) => location,
                 Err(reason) => {
-                    warn!(%volume, reason, "destroyed volume has no directory");
+                    warn!(volume = %volume.human(), reason, "destroyed volume has no directory");
                     continue;
                 }
             };
@@ -165,14 +171,17 @@ impl Volumes {
                 None => Ok(Verdict::Different),
             };
             if location.open().and_then(|directory| verdict(&directory)) == Ok(Verdict::Later) {
-                info!(%volume, "not removed: a later order has created a volume at this path");
+                info!(
+                    volume = %volume.human(),
+                    "not removed: a later order has created a volume at this path"
+                );
                 continue;
             }
             let is_volume = |directory: &OwnedFd| verdict(directory).map(|it| it == Verdict::Same);
             match &location {
                 VolumeLocation::Mount(root) => clear_mount(root, is_volume)?,
                 VolumeLocation::Directory { root, below } => {
-                    self.discard((root, below), &format!("{seq}-{n}"), is_volume)?;
+                    self.discard(root, below, &format!("{seq}-{n}"), is_volume)?;
                 }
             }
         }

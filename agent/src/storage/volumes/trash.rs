@@ -62,7 +62,8 @@ impl Volumes {
     /// Durably moves a volume's directory to the trash, if `is_volume` confirms its identity.
     pub(super) fn discard(
         &self,
-        (root, below): (&Path, &Path),
+        root: &Path,
+        below: &Path,
         entry: &str,
         is_volume: impl Fn(&OwnedFd) -> rustix::io::Result<bool>,
     ) -> Result<(), VolumeFailure> {
@@ -85,7 +86,7 @@ impl Volumes {
             let parent =
                 open_parent(root, below, IfMissing::Fail).map_err(fail("open the parent"))?;
             let name = below.file_name().unwrap_or_default();
-            match self.move_to_trash(root, (&parent, name), entry) {
+            match self.move_to_trash(root, &parent, name, entry) {
                 Err(Errno::NOSPC | Errno::DQUOT) => {
                     let removed = match empty(directory) {
                         Ok(()) => rustix::fs::unlinkat(&parent, name, AtFlags::REMOVEDIR),
@@ -130,7 +131,8 @@ impl Volumes {
     fn move_to_trash(
         &self,
         root: &Path,
-        (parent, name): (&OwnedFd, &OsStr),
+        parent: &OwnedFd,
+        name: &OsStr,
         entry: &str,
     ) -> rustix::io::Result<()> {
         let trash =

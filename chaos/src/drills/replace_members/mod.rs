@@ -173,12 +173,8 @@ async fn replace_all(drill: &mut Drill, round: usize, report: &mut Report) -> an
         members.start(&mut drill.cluster, &drill.workload, entry)?;
         members.change(&drill.workload, "replace", &body).await?;
         members.end(&mut drill.cluster, first).await?;
-        record_step(
-            drill,
-            format!("master {first}, the leader, is replaced by master {id}"),
-            begun,
-        )
-        .await?;
+        let what = format!("master {first}, the leader, is replaced by master {id}");
+        record_step(drill, what, begun).await?;
     }
 
     progress.killed.send_replace(Some(Instant::now()));

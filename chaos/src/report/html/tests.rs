@@ -3,7 +3,7 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use super::*;
-use crate::client::Outcome;
+use crate::outcome::Outcome;
 use crate::report::record::Record;
 use crate::report::record::invariant::Invariant;
 

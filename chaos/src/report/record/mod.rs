@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use crate::client::Outcome;
+use crate::outcome::Outcome;
 
 pub mod invariant;
 

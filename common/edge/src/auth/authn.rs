@@ -135,8 +135,9 @@ impl Authenticator {
                     Some(known) => known,
                     // Runs once per secret, so the future is boxed to keep the caller's small.
                     None => {
-                        let credential = (&principal, &presented);
-                        Box::pin(self.verifier.verify(credential, secret, (hash, is_own))).await
+                        let verifying =
+                            self.verifier.verify(&principal, &presented, secret, hash, is_own);
+                        Box::pin(verifying).await
                     }
                 }
             }

@@ -59,9 +59,11 @@ impl HashVerifier {
     /// reveal which principals exist.
     pub(super) async fn verify(
         &self,
-        (principal, presented): (&Principal, &Digest),
+        principal: &Principal,
+        presented: &Digest,
         secret: String,
-        (hash, is_own): (&str, bool),
+        hash: &str,
+        is_own: bool,
     ) -> bool {
         // The semaphore is never closed.
         let _permit = self.0.permits.acquire().await;

@@ -27,15 +27,13 @@ use self::processes::Runner;
 pub use self::processes::{ProcessEvent, Processes};
 use self::storage::EmulatedStorage;
 pub use self::storage::{CheckpointSummary, Directories, SimulatedMachine};
-use super::event_loop::decode_facts;
-use super::handle::Input;
-use super::{Handle, Signal, State, Stream, StreamId};
 use crate::config::{Address, Config};
 use crate::core::Core;
 use crate::core::event::{Action, DurableState, Event, Identity, Marker, VolumeStep, Write};
 use crate::core::tasks::event::{
     Clock, ExecutorLaunch, RunnerAction, SupervisorEvent, SupervisorEventKind, TaskEvent,
 };
+use crate::driver::{Handle, Input, Signal, State, Stream, StreamId, decode_facts};
 use crate::session::ConnectionPool;
 use crate::startup::recovery;
 
@@ -83,14 +81,14 @@ pub async fn emulate(
     let (inputs, inbox) = mpsc::channel(INPUTS_MAX);
     let (state_tx, state) = watch::channel(State::Recovering);
     let (masters_tx, masters) = watch::channel(Vec::new());
-    let handle = Handle { inputs, state, masters };
+    let handle = Handle::new(inputs, state, masters);
     let EmulatedAgent { hostname, advertise, pool, machine } = agent;
     let seed = machine.as_ref().map_or_else(rand::random, |machine| machine.seed);
     let info = AgentInfo {
         hostname,
         host: advertise.host,
         port: advertise.port,
-        version: recovery::MESOS_VERSION.to_owned(),
+        version: edge::version::MESOS_VERSION.to_owned(),
         attributes: config.attributes.clone(),
         resources: config.resources.iter().cloned().collect(),
     };
@@ -103,7 +101,7 @@ pub async fn emulate(
         }
     };
     let event_loop =
-        EventLoop { runner, ..EventLoop::new(core, storage, observer, (state_tx, masters_tx)) };
+        EventLoop { runner, ..EventLoop::new(core, storage, observer, state_tx, masters_tx) };
     let mut over = handle.state();
     let session = async {
         tokio::select! {
@@ -153,7 +151,8 @@ impl<T: Fn(EmulatedEvent) + Send> EventLoop<T> {
         core: Core,
         storage: Option<EmulatedStorage>,
         observer: T,
-        (state, masters): (watch::Sender<State>, watch::Sender<Vec<String>>),
+        state: watch::Sender<State>,
+        masters: watch::Sender<Vec<String>>,
     ) -> Self {
         Self {
             core,

@@ -6,11 +6,14 @@ use std::str::FromStr;
 
 use thiserror::Error;
 
-/// A host (name or IP) and a port other than zero.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// An unresolved `host:port` address. [`FromStr`] requires a port other than zero, and brackets
+/// around an IPv6 address.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Address {
-    host: String,
-    port: u16,
+    /// A host name or IP address, without brackets.
+    pub host: String,
+    /// The TCP port.
+    pub port: u16,
 }
 
 /// The reason why a string is not a valid [`Address`].
@@ -28,6 +31,17 @@ pub enum InvalidAddress {
 }
 
 impl Address {
+    /// Parses an address as agents do. Unlike [`FromStr`], it accepts port 0 (any free port),
+    /// surrounding whitespace and an IPv6 address without brackets.
+    #[must_use]
+    pub fn parse_lenient(text: &str) -> Option<Self> {
+        let (host, port) = text.trim().rsplit_once(':')?;
+        let host = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(host);
+        if host.is_empty() || host.contains(|c: char| c.is_whitespace() || "/,@".contains(c)) {
+            return None;
+        }
+        Some(Self { host: host.to_owned(), port: port.parse().ok()? })
+    }
     /// Returns the host, without the brackets of an IPv6 address.
     #[must_use]
     pub fn host(&self) -> &str {
@@ -115,5 +129,15 @@ mod tests {
         assert!("0.0.0.0:1".parse::<Address>().unwrap().is_wildcard());
         assert!("[::]:1".parse::<Address>().unwrap().is_wildcard());
         assert!(!"127.0.0.1:1".parse::<Address>().unwrap().is_wildcard());
+    }
+
+    #[test]
+    fn lenient_parsing() {
+        for (text, shown) in [("h:0", "h:0"), (" [::1]:1 ", "[::1]:1"), ("::1:1", "[::1]:1")] {
+            assert_eq!(Address::parse_lenient(text).unwrap().to_string(), shown);
+        }
+        for text in ["", "h", "h:", ":1", "h:70000", "a b:1", "a,b:1", "http://h:1"] {
+            assert_eq!(Address::parse_lenient(text), None, "{text}");
+        }
     }
 }
