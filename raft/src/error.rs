@@ -47,13 +47,13 @@ pub enum StartError {
         peers: String,
     },
     /// The target directory of a restore is not empty.
-    #[error("{} holds data already: restore the backup into an empty directory", dir.display())]
+    #[error("{} already contains data: restore the backup into an empty directory", dir.display())]
     AlreadyInitialised {
         /// The data directory.
         dir: PathBuf,
     },
     /// The directory was never used by a master.
-    #[error("{} holds no data of a master", dir.display())]
+    #[error("{} contains no master data", dir.display())]
     Empty {
         /// The directory.
         dir: PathBuf,
@@ -127,8 +127,8 @@ pub enum StartError {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error(
     "master {id} is known to master {by} with another data directory: its disk was wiped or \
-     exchanged. Put the old directory back, or start an empty one under a new id with --join and \
-     replace master {id} by it"
+     replaced. Restore the old directory, or start a master with a new id, an empty directory and \
+     --join, and replace master {id} with it"
 )]
 pub struct Wiped {
     /// The node that was started.
@@ -233,7 +233,7 @@ pub enum FatalError {
         reason: String,
     },
     /// Replicated data requires a newer build. Skipping it would make this replica diverge.
-    #[error("{what} needs version ≥ {needs}, and this program knows {known}")]
+    #[error("{what} needs version ≥ {needs}, and this program supports {known}")]
     TooNew {
         /// Description of the data, such as `entry 17`.
         what: String,

@@ -32,13 +32,13 @@ pub(crate) const ENTRY_VERSION: u32 = 1;
 /// A decoding failure.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub(crate) enum DecodeError {
-    #[error("not the expected encoding: {0}")]
+    #[error("invalid encoding: {0}")]
     Encoding(String),
     #[error("field '{0}' is missing")]
     Missing(&'static str),
-    #[error("it needs version ≥ {found}, and this program knows {known}")]
+    #[error("it needs version ≥ {found}, and this program supports {known}")]
     Version { found: u32, known: u32 },
-    #[error("entry {found} came where entry {expected} was due")]
+    #[error("expected entry {expected}, found entry {found}")]
     Gap { expected: u64, found: u64 },
     #[error("{0}")]
     Segment(&'static str),

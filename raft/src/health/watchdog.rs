@@ -102,9 +102,9 @@ impl<M: Machine> Watchdog<M> {
         match since {
             Some(since) => {
                 let stalled = since.elapsed();
-                tracing::error!(?stalled, "the disk does not answer: this master will not lead");
+                tracing::error!(?stalled, "the disk is not responding: this master will not lead");
             }
-            None => tracing::info!("the disk answers again"),
+            None => tracing::info!("the disk is responding again"),
         }
     }
 

@@ -124,9 +124,10 @@ impl<M: Machine> Node<M> {
         let state = StateMachine::<M>::open(environment, snapshots.clone(), audit_log.clone())?;
         let (identity, store) = bootstrap::claim(&log, &snapshots, &config, mode, files).await?;
         let members = Arc::new(members(store, &config, &log, &snapshots));
-        let (boot, advertise) = ((runtime::random(), M::LEVEL), config.advertise.clone());
+        let (boot, advertise) = (runtime::random(), config.advertise.clone());
+        let reserve = disk_reserve.clone();
         let handshake =
-            Handshake::new(boot, disk_reserve.clone(), advertise, &identity, members.clone());
+            Handshake::new(boot, M::LEVEL, reserve, advertise, &identity, members.clone());
         let handshake = Arc::new(handshake);
         let dialer = Dialer::<M>::new(
             log.clone(),
@@ -156,7 +157,6 @@ impl<M: Machine> Node<M> {
         };
         let digests = Arc::new(ReplicaDigests::new(state.clone()));
         let is_joining = formation.identity.peers.is_empty();
-        let listener = Some(listener);
         let parts = Parts {
             timing,
             raft,
@@ -171,7 +171,7 @@ impl<M: Machine> Node<M> {
             disk_reserve,
             audit_log,
             is_joining,
-            listener,
+            listener: Some(listener),
         };
         let node = Self::run(config, environment, parts);
         // Try formation once now, so that a wiped disk is reported as a startup error if possible.
@@ -212,26 +212,24 @@ impl<M: Machine> Node<M> {
         let quorum_loss = parts.quorum_loss(&config);
         let Parts { timing, raft, log, snapshots, state, handshake, members, .. } = parts;
         let Parts { digests, disk_reserve, download, audit_log, dialer, .. } = parts;
-        let finisher = JointConfigFinisher {
-            raft: raft.clone(),
-            membership_lock: shared.membership_lock.clone(),
-        };
+        let membership_lock = shared.membership_lock.clone();
+        let finisher = JointConfigFinisher { raft: raft.clone(), membership_lock };
         let supervisor = Supervisor { closing: closing.clone(), fatal: environment.fatal.clone() };
         let tasks = vec![
             supervisor.spawn("peer listener", serving),
             supervisor.spawn("leadership", watcher.run::<M>(raft.server_metrics())),
             supervisor.spawn_endless("reads", serving_reads),
-            supervisor.spawn_endless("upkeep", maintenance.run()),
+            supervisor.spawn_endless("maintenance", maintenance.run()),
             supervisor.spawn_endless("members", registry.run()),
             supervisor.spawn_endless("membership", finisher.run()),
-            supervisor.spawn_endless("dismissal", removal_watcher.run()),
+            supervisor.spawn_endless("removal watcher", removal_watcher.run()),
             supervisor.spawn_endless("watchdog", watchdog.run()),
             supervisor.spawn_endless("quorum loss", quorum_loss.run()),
             supervisor.spawn_endless("election timer", failover.clone().watch_silence()),
             supervisor.spawn_endless("failover", failover.run()),
-            supervisor.spawn_endless("room", disk_reserve.clone().watch()),
-            supervisor.spawn_endless("trail", audit_log.clone().run()),
-            supervisor.spawn_endless("audit", checker.run()),
+            supervisor.spawn_endless("disk reserve", disk_reserve.clone().watch()),
+            supervisor.spawn_endless("audit log", audit_log.clone().run()),
+            supervisor.spawn_endless("divergence check", checker.run()),
             supervisor.spawn_endless("repair", repair.run()),
         ];
         let Shared { leader_contact, counts, stall, membership_lock, mailbox } = shared;

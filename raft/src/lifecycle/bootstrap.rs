@@ -47,7 +47,7 @@ impl Files {
         let has_log = disk.has_content(&self.log).map_err(io(&self.log))?;
         let has_snapshot = disk.has_content(&self.snapshot).map_err(io(&self.snapshot))?;
         if has_snapshot && !has_log {
-            return Err(corrupt(&self.log, "it is missing, while the snapshot is there"));
+            return Err(corrupt(&self.log, "it is missing, but the snapshot exists"));
         }
         Ok(())
     }

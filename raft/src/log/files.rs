@@ -33,7 +33,7 @@ pub(crate) fn open<M: Machine>(
     let io = |source| StartError::Io { path: path.to_owned(), source };
     // The database is created first, so a journal without one means that it was lost.
     if !disk.has_content(path).map_err(io)? && journal::exists(disk, path).map_err(io)? {
-        return Err(corrupt(path, "it is missing, while its journal is there"));
+        return Err(corrupt(path, "it is missing, but its journal exists"));
     }
     let database = database::open(disk, path)?;
     let (segments, checkpoint, records) = match rows::read_checkpoint(&database, path)? {

@@ -180,7 +180,7 @@ async fn corruption_is_reported_and_nothing_is_changed() {
         ("raft-log-0.journal", "its first block is damaged", |dir| {
             flip(dir.join("raft-log-0.journal"), 30);
         }),
-        ("raft-log-1.journal", "it is missing, while the log needs it", |dir| {
+        ("raft-log-1.journal", "it is missing, but the log needs it", |dir| {
             fs::remove_file(dir.join("raft-log-1.journal")).unwrap();
         }),
         ("raft-log-1.journal", "it is truncated", |dir| {
@@ -201,14 +201,14 @@ async fn corruption_is_reported_and_nothing_is_changed() {
             fs::remove_file(dir.join("raft-log.redb")).unwrap();
             redb::Database::create(dir.join("raft-log.redb")).unwrap();
         }),
-        ("raft-log.redb", "it is missing, while its journal is there", |dir| {
+        ("raft-log.redb", "it is missing, but its journal exists", |dir| {
             FILES[..3].iter().for_each(|file| fs::write(dir.join(file), b"").unwrap());
         }),
         ("raft-log-0.journal", "it belongs to another log", |dir| {
             let other = dir.join("raft-log-1.journal");
             fs::copy(other, dir.join("raft-log-0.journal")).unwrap();
         }),
-        ("raft-log.redb", "it is missing, while its journal is there", |dir| {
+        ("raft-log.redb", "it is missing, but its journal exists", |dir| {
             fs::remove_file(dir.join("raft-log.redb")).unwrap();
         }),
     ];

@@ -97,5 +97,5 @@ impl From<ProposeError> for MembershipError {
 }
 
 pub(super) fn no_successor() -> MembershipError {
-    MembershipError::Impossible { reason: "there is no other voter that answers".to_owned() }
+    MembershipError::Impossible { reason: "no other voter is reachable".to_owned() }
 }

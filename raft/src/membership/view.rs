@@ -123,7 +123,7 @@ impl MembershipView {
         // During a replacement it is in only one of the two sets.
         let sets = self.membership.membership().get_joint_config();
         if sets.iter().all(|voters| voters.contains(&id.0)) {
-            let reason = format!("master {id} votes already and cannot replace another");
+            let reason = format!("master {id} is already a voter and cannot replace another");
             return Err(MembershipError::Impossible { reason });
         }
         Ok(())

@@ -25,7 +25,7 @@ impl Mailbox {
     pub(super) fn put(&self, relayed: wire::Relayed) -> Result<(), Status> {
         let mut waiting = self.0.lock();
         if waiting.len() >= QUEUE_MAX {
-            return Err(Status::resource_exhausted("nobody has taken the commands before it"));
+            return Err(Status::resource_exhausted("the preceding commands were not accepted"));
         }
         waiting.push(relayed);
         Ok(())
@@ -39,7 +39,7 @@ impl<M: Machine> Node<M> {
     /// Fails if this node follows no leader, or the leader does not confirm receipt.
     pub async fn relay(&self, command: &M::Command) -> io::Result<()> {
         let Leadership::Following { leader, .. } = *self.inner.leadership.borrow() else {
-            return Err(io::Error::other("no other master leads"));
+            return Err(io::Error::other("no other master is the leader"));
         };
         let connection = self.inner.dialer.member(leader.0, Lane::Bulk)?;
         let mut client = connection.client(Lane::Bulk).map_err(io::Error::other)?;

@@ -23,26 +23,26 @@ const KEY: &str = "holdfast-hello-bin";
 /// A reason to reject a peer. The text is sent to it in the gRPC status.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub(crate) enum Mismatch {
-    #[error("the call carries no hello")]
+    #[error("the call has no hello message")]
     Missing,
-    #[error("peer {node} speaks protocol {protocol}, this master understands {PROTOCOL}")]
+    #[error("peer {node} uses protocol {protocol}, but this master supports {PROTOCOL}")]
     Protocol { node: u64, protocol: u32 },
-    #[error("peer {node} wants master {to}, this is master {me}")]
+    #[error("peer {node} called master {to}, but this is master {me}")]
     Address { node: u64, to: u64, me: u64 },
-    #[error("another process calls itself master {0}, too")]
+    #[error("another process also runs as master {0}")]
     DuplicateId(u64),
     #[error("peer {node} belongs to cluster {theirs}, this master to {ours}")]
     ClusterIdentity { node: u64, theirs: String, ours: String },
     #[error("peer {0} was started with other initial members")]
     Peers(u64),
     #[error(
-        "the cluster was restored or recovered without peer {0} or without this master: whoever \
-         was left behind starts with an empty directory and --join"
+        "the cluster was restored or recovered without peer {0} or without this master: start the \
+         master that was left out with an empty directory and --join"
     )]
     Lineage(u64),
     #[error(
-        "peer {0} came back with another data directory: its disk was wiped or exchanged; \
-         replace master {0} by one with a new id"
+        "peer {0} came back with another data directory: its disk was wiped or replaced; replace \
+         master {0} with one that has a new id"
     )]
     PeerStoreChanged(u64),
     #[error("peer {0} knows this master with another data directory")]
@@ -91,7 +91,8 @@ pub(crate) struct Handshake {
 
 impl Handshake {
     pub(crate) fn new(
-        (boot, level): (u64, u32),
+        boot: u64,
+        level: u32,
         disk_reserve: Arc<DiskReserve>,
         advertise: String,
         identity: &wire::Identity,
@@ -234,7 +235,7 @@ impl Handshake {
         if let Some(hello) = decode(metadata).filter(|hello| self.reveals_wiped_disk(hello)) {
             self.wiped_disk_reported_by.send_replace(Some(hello.node));
         }
-        Status::failed_precondition("its certificate is for none of the masters known there")
+        Status::failed_precondition("its certificate matches none of the known masters")
     }
 
     fn check_in_scope(
@@ -390,7 +391,7 @@ mod tests {
         };
         let members = Arc::new(Members::new(node * 10, Arc::default(), stores));
         let disk_reserve = Arc::new(DiskReserve::new(Environment::os().disk, "nowhere".into()));
-        Handshake::new((7, 1), disk_reserve, format!("public{node}:1"), &identity, members)
+        Handshake::new(7, 1, disk_reserve, format!("public{node}:1"), &identity, members)
     }
 
     fn greet(from: &Handshake, to: u64, receiver: &Handshake) -> Result<(), Mismatch> {

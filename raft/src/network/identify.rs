@@ -16,7 +16,7 @@ use crate::adapter::env::{Network, Socket};
 #[derive(Debug, Error)]
 pub(crate) enum IdentifyError {
     /// There was no response.
-    #[error("nobody answers: {0}")]
+    #[error("no response: {0}")]
     Unreachable(String),
     /// A process responded, but the handshake failed.
     #[error("{0}")]
@@ -38,7 +38,7 @@ pub(crate) async fn identify(
             _ => IdentifyError::Unreachable(status.message().to_owned()),
         })
     };
-    let timed_out = |_| IdentifyError::Unreachable(format!("no answer within {CALL_TIMEOUT:?}"));
+    let timed_out = |_| IdentifyError::Unreachable(format!("no response within {CALL_TIMEOUT:?}"));
     tokio::time::timeout(CALL_TIMEOUT, call).await.map_err(timed_out)?
 }
 

@@ -140,7 +140,7 @@ impl<M: Machine> PeerService<M> {
     /// would block the core and the candidate.
     fn check_healthy(&self) -> Result<(), Status> {
         if self.stall.is_stalled() {
-            return Err(Status::unavailable("the disk of this master does not answer"));
+            return Err(Status::unavailable("the disk of this master is not responding"));
         }
         match self.digests.divergence() {
             Some(_) => Err(Status::unavailable("the state of this master is being rebuilt")),
@@ -150,7 +150,7 @@ impl<M: Machine> PeerService<M> {
 
     /// Checks that `vote` is that of this node's leader. Only the leader may compare or quarantine.
     fn check_leader(&self, vote: Option<&wire::Vote>) -> Result<(), Status> {
-        let vote = vote.ok_or_else(|| invalid("there is no vote"))?;
+        let vote = vote.ok_or_else(|| invalid("the request has no vote"))?;
         let metrics = self.raft.server_metrics();
         let followed = metrics.borrow_watched().vote;
         if followed.is_committed() && followed == codec::vote_from_wire(vote) {
@@ -359,7 +359,8 @@ impl<M: Machine> RaftService for PeerService<M> {
             builder::build(&self.raft, state, self.heartbeat).await.map_err(stopped)?;
         }
         let head = self.snapshots.head().filter(reaches);
-        let head = head.ok_or_else(|| stopped("the snapshot does not reach so far yet"))?;
+        let head =
+            head.ok_or_else(|| stopped("the snapshot does not cover the requested index yet"))?;
         let vote = self.raft.server_metrics().borrow_watched().vote;
         let image = SnapshotHandle { head, source: SnapshotSource::Stored(self.snapshots.clone()) };
         let is_resumable = request.partial.as_ref() == Some(&image.head.to_wire());

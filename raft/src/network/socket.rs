@@ -69,12 +69,13 @@ impl PeerSocket {
         closing: CancellationToken,
     ) -> Self {
         let AcceptedConnection { socket, is_known } = accepted;
-        let closing: BoxFuture<'static, ()> = match is_known {
-            true => Box::pin(closing.cancelled_owned()),
+        let closing: BoxFuture<'static, ()> = if is_known {
+            Box::pin(closing.cancelled_owned())
+        } else {
             // Allow time for one call. The peer may be known by the time it reconnects.
-            false => Box::pin(async move {
+            Box::pin(async move {
                 let _ = tokio::time::timeout(CALL_TIMEOUT, closing.cancelled()).await;
-            }),
+            })
         };
         Self { socket, origin: Origin { connection, is_known }, closing, is_closed: false }
     }

@@ -80,16 +80,16 @@ pub(super) async fn receive(
 ) -> Result<ReceivedSnapshot, Status> {
     use wire::snapshot_part::Part;
     let Some(Part::Opening(opening)) = parts.message().await?.and_then(|part| part.part) else {
-        return Err(invalid("a snapshot starts with its opening"));
+        return Err(invalid("a snapshot transfer must start with an opening message"));
     };
-    let vote = opening.vote.ok_or_else(|| invalid("the opening has no vote"))?;
-    let head = opening.head.ok_or_else(|| invalid("the opening has no head"))?;
+    let vote = opening.vote.ok_or_else(|| invalid("the opening message has no vote"))?;
+    let head = opening.head.ok_or_else(|| invalid("the opening message has no snapshot header"))?;
     let head = SnapshotHeader::from_wire(head).map_err(invalid)?;
     let lock = download.lock().await;
     download.begin(&head, opening.from).map_err(invalid)?;
     while let Some(part) = parts.message().await? {
         let Some(Part::Chunk(chunk)) = part.part else {
-            return Err(invalid("a chunk was due"));
+            return Err(invalid("expected a chunk"));
         };
         download.add(&chunk).map_err(invalid)?;
     }

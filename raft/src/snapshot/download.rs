@@ -128,7 +128,7 @@ impl SnapshotDownload {
             return Ok(());
         }
         if from > 0 {
-            let text = format!("{progress} chunks are there, not {from}");
+            let text = format!("{progress} chunks were received, not {from}");
             return Err(io::Error::new(io::ErrorKind::InvalidData, text));
         }
         // Reuse the open file, which holds the lock.

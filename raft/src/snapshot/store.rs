@@ -94,7 +94,9 @@ impl SnapshotHeader {
 }
 
 pub(crate) fn checksum_from_bytes(bytes: &[u8]) -> Result<Checksum, DecodeError> {
-    bytes.try_into().map_err(|_| DecodeError::Encoding(format!("{} bytes of hash", bytes.len())))
+    bytes
+        .try_into()
+        .map_err(|_| DecodeError::Encoding(format!("the hash has {} bytes", bytes.len())))
 }
 
 pub(crate) fn checksum(bytes: &[u8]) -> Checksum {
@@ -104,13 +106,13 @@ pub(crate) fn checksum(bytes: &[u8]) -> Checksum {
 /// A mismatch between chunks and their header.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub(crate) enum ChunkError {
-    #[error("chunk {0} differs from its checksum")]
+    #[error("chunk {0} does not match its checksum")]
     Checksum(u64),
-    #[error("chunk {found} came where chunk {expected} was due")]
+    #[error("expected chunk {expected}, found chunk {found}")]
     Order { expected: u64, found: u64 },
-    #[error("the snapshot has {expected} chunks, {found} are there")]
+    #[error("the snapshot has {expected} chunks, but {found} were found")]
     Count { expected: u64, found: u64 },
-    #[error("the chunks are not those of this snapshot")]
+    #[error("the chunks do not belong to this snapshot")]
     Whole,
 }
 

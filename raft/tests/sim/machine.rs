@@ -44,7 +44,8 @@ fn config(id: u64, size: u64) -> NodeConfig {
 
 /// Runs the host's node until the host crashes.
 pub(crate) async fn run(
-    (id, size): (u64, u64),
+    id: u64,
+    size: u64,
     disk: SimDisk,
     network: Arc<Faulty>,
     nodes: Arc<Mutex<Nodes>>,

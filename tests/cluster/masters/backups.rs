@@ -222,7 +222,7 @@ async fn restore_rejects_invalid_files_and_used_directories() {
     }
     let used = dev.cluster.layout().masters[0].work_dir.clone();
     let stderr = target(&file, Path::new(&used));
-    assert!(stderr.contains("holds data already"), "{stderr}");
+    assert!(stderr.contains("already contains data"), "{stderr}");
     let output = snapshot(&dev, &["verify", "/nowhere/at/all"]);
     assert_eq!(output.status.code(), Some(1));
     let output = snapshot(&dev, &["restore", "x", "--id", "1", "--peers", "1", "--work-dir", "y"]);

@@ -76,7 +76,7 @@ fn check_dumps(work_dir: &str) {
     assert!(!state.iter().any(|row| row.to_string().contains("\"v1\"")), "{state:#?}");
     let output = holdfast(&["debug", "log", "--work-dir", "/nowhere"]);
     assert_eq!(output.status.code(), Some(1));
-    assert!(stderr_of(&output).contains("holds no data of a master"), "{}", stderr_of(&output));
+    assert!(stderr_of(&output).contains("contains no master data"), "{}", stderr_of(&output));
 }
 
 #[tokio::test]

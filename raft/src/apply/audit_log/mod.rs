@@ -99,12 +99,7 @@ impl AuditLog {
     }
 
     /// Queues an applied entry. Entries that are already on disk are skipped when writing.
-    pub(crate) fn append(
-        &self,
-        index: u64,
-        before: Checksum,
-        (batch, responses): (&Bytes, Vec<u8>),
-    ) {
+    pub(crate) fn append(&self, index: u64, before: Checksum, batch: &Bytes, responses: Vec<u8>) {
         let Some(shared) = &self.0 else { return };
         let mut queue = shared.queue.lock();
         if queue.bytes < QUEUE_BYTES_MAX {

@@ -30,7 +30,7 @@ impl Fixture {
         let responses = codec::pack(&[number]);
         self.index += 2;
         let digest = chain_digest(&self.digest, &batch, &responses);
-        self.audit_log.append(self.index, self.digest, (&batch, responses));
+        self.audit_log.append(self.index, self.digest, &batch, responses);
         self.digest = digest;
     }
 

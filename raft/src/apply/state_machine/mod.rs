@@ -346,7 +346,8 @@ impl<M: Machine> RaftStateMachine<Types<M>> for StateMachine<M> {
                     watch.shared.audit_log.append(
                         entry.log_id.index,
                         before,
-                        (proposal.bytes(), encoded_responses),
+                        proposal.bytes(),
+                        encoded_responses,
                     );
                 }
                 drop(cell);

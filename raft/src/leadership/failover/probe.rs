@@ -116,7 +116,7 @@ impl Prober {
                         Err(status) if status.code() == Code::FailedPrecondition => {
                             return Verdict::Unknown;
                         }
-                        Err(status) => tracing::debug!(%status, "a probe got no answer"),
+                        Err(status) => tracing::debug!(%status, "a probe got no response"),
                     }
                 }
                 Err(error) => match error.kind() {

@@ -257,7 +257,7 @@ impl Segment {
         let path = path_of(log, slot);
         let io = |source| StartError::Io { path: path.clone(), source };
         if !disk.has_content(&path).map_err(io)? {
-            return Err(corrupt(&path, "it is missing, while the log needs it"));
+            return Err(corrupt(&path, "it is missing, but the log needs it"));
         }
         let file = open_file(disk, &path)?;
         let len = file.len().map_err(io)?;

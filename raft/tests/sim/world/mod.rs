@@ -81,13 +81,7 @@ impl World {
             let nodes = nodes.clone();
             let fatal = fatal.entry(id).or_insert_with(Recorder::default).clone();
             sim.host(name(id), move || {
-                machine::run(
-                    (id, size),
-                    disk.clone(),
-                    network.clone(),
-                    nodes.clone(),
-                    fatal.clone(),
-                )
+                machine::run(id, size, disk.clone(), network.clone(), nodes.clone(), fatal.clone())
             });
         }
         Self {
@@ -347,7 +341,7 @@ impl World {
         let nodes = self.nodes.lock();
         for (id, node) in nodes.iter() {
             let status = node.status();
-            let digest = status.digest.1[..8].iter().map(|byte| format!("{byte:02x}"));
+            let digest = hex::encode(&status.digest.1[..8]);
             self.trace.push(format!(
                 "node {id}: {}, log {:?}, applied {:?}, snapshot {:?}, purged {:?}, disk {:?}, {}",
                 status.leadership,
@@ -356,7 +350,7 @@ impl World {
                 status.snapshot,
                 status.purged,
                 self.disks[id].counts(),
-                digest.collect::<String>(),
+                digest,
             ));
         }
         for (id, node) in nodes.iter() {
