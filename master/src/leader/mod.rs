@@ -47,8 +47,7 @@ pub use self::runtime::clock::WallClock;
 pub use self::types::constraints::offer_constraints;
 pub use self::types::event::{SessionView, SessionViews};
 pub use self::types::request::{
-    Accepted, AdminCommand, Call, ProposeFailure, Reply, Request, RequestError, RuleRequest,
-    Transaction, TransactionAccepted, WaitError,
+    Caller, Mutation, ProposeFailure, Request, RequestError, WaitError,
 };
 
 use self::handle::{INBOX_MESSAGES_MAX, Inbox, Shared};

@@ -23,7 +23,8 @@ use crate::api::request::selection::{Selection, too_many_labels};
 use crate::api::unversioned::read;
 use crate::api::write::rules;
 use crate::auth::{Action, Forbidden, Viewer};
-use crate::leader::{Consistency, Reply};
+use crate::leader::Consistency;
+use crate::state;
 use crate::state::reservations::ownership::purges::{Purge, PurgeId, Scope};
 use crate::state::{Agent, CommandKind, State, SyncStatus};
 
@@ -93,7 +94,8 @@ pub(crate) async fn start(app: &App, request: &mut ApiRequest) -> Result<Respons
             within().map(|(agent, it)| PurgeItem::of(agent, it)).collect();
         return read::json(request, &json!({"dry_run": true, "objects": objects}));
     }
-    let Reply::Purge(id) = agent_commands::execute_cluster(app, request, options, kind).await?
+    let state::Response::PurgeStarted { purge_id: id } =
+        agent_commands::execute_cluster(app, request, options, kind).await?
     else {
         unreachable!("a purge command replies with a purge id");
     };

@@ -236,7 +236,7 @@ pub(crate) async fn call(
         }
         return read::json(request, &response);
     }
-    let if_versions = agent_commands::versions(&agent_id, &options);
+    let if_versions = options.if_versions(&agent_id);
     agent_commands::propose(app, request, (options.key, if_versions), kind).await?;
     read::json(request, &response)
 }

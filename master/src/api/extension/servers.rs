@@ -21,7 +21,8 @@ use crate::api::unversioned::read;
 use crate::api::write::{audit_buffer, dry_run, execute};
 use crate::auth::Action;
 use crate::config::Address;
-use crate::leader::{Leadership, Reply};
+use crate::leader::Leadership;
+use crate::state;
 use crate::state::command::{CommandKind, level};
 
 /// How long a caller waits for a change, which continues after the timeout. A replacement may take
@@ -161,7 +162,8 @@ async fn change_via_log(
 ) -> Result<Response, ApiError> {
     let removes_self = change.removed_member() == Some(app.config.id);
     let kind = CommandKind::ChangeMembers(change);
-    let Reply::Change(id) = agent_commands::execute_cluster(app, request, options, kind).await?
+    let state::Response::MemberChangeAccepted { change_id: id } =
+        agent_commands::execute_cluster(app, request, options, kind).await?
     else {
         unreachable!("a membership command replies with a change id")
     };

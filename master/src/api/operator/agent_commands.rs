@@ -21,7 +21,8 @@ use crate::api::request::options::{Options, RunMode};
 use crate::api::write::dry_run;
 use crate::api::write::execute::call_leader;
 use crate::auth::{Action, Forbidden};
-use crate::leader::{AdminCommand, Consistency, Reply};
+use crate::leader::{Consistency, Mutation, Request};
+use crate::state;
 use crate::state::command::CommandKind;
 use crate::state::command::rejection::Rejection;
 use crate::state::operations::idempotency::IdempotencyKey;
@@ -91,7 +92,7 @@ pub(crate) async fn execute(
     (agent_id, kind): (AgentId, CommandKind),
 ) -> Result<Response, ApiError> {
     app.check_level(kind.required_level())?;
-    let if_versions = versions(&agent_id, &options);
+    let if_versions = options.if_versions(&agent_id);
     if options.run_mode == RunMode::DryRun {
         let view = app.view(request, Consistency::Linearizable).await?;
         return dry_run::command(app, request, &view.state, (&if_versions, &kind));
@@ -108,14 +109,9 @@ pub(crate) async fn execute_cluster(
     request: &ApiRequest,
     options: Options,
     kind: CommandKind,
-) -> Result<Reply, ApiError> {
+) -> Result<state::Response, ApiError> {
     app.check_level(kind.required_level())?;
     propose(app, request, (options.key, BTreeMap::new()), kind).await
-}
-
-/// Returns the `If-Match` precondition as a version map for this agent.
-pub(crate) fn versions(agent_id: &AgentId, options: &Options) -> BTreeMap<AgentId, u64> {
-    options.if_version.map(|version| (agent_id.clone(), version)).into_iter().collect()
 }
 
 /// Proposes a command and waits for its result. A rejection is in the log, so it is already
@@ -125,10 +121,10 @@ pub(crate) async fn propose(
     request: &ApiRequest,
     (key, if_versions): (Option<IdempotencyKey>, BTreeMap<AgentId, u64>),
     kind: CommandKind,
-) -> Result<Reply, ApiError> {
-    let (principal, source) = (request.principal.clone(), request.source.clone());
-    let administration = AdminCommand { principal, source, key, if_versions, kind };
-    let decided = call_leader(app, request, || app.handle.administer(administration.clone()));
+) -> Result<state::Response, ApiError> {
+    let proposed =
+        Request { caller: request.caller(key), if_versions, kind: Mutation::Admin(kind) };
+    let decided = call_leader(app, request, || app.handle.execute(proposed.clone()));
     decided.await.inspect_err(|failure| {
         request.is_audited.store(matches!(failure, ApiError::Rejected(_)), Ordering::Relaxed);
     })

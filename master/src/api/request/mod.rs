@@ -36,7 +36,8 @@ use proto::mesos::v1::master::call::Type;
 use resources::types::id::Principal;
 
 use self::error::ApiError;
-use crate::state::command::{CommandKind, SourceAddr};
+use crate::leader::Caller;
+use crate::state::command::{CommandKind, IdempotencyKey, SourceAddr};
 
 /// The maximum size of a request body.
 pub(crate) const BODY_BYTES_MAX: usize = 8 << 20;
@@ -101,6 +102,11 @@ impl ApiRequest {
     /// Returns the requested command, if known.
     pub(crate) fn command(&self) -> Option<&CommandKind> {
         self.command.get().map(AsRef::as_ref)
+    }
+
+    /// Returns the sender of this request, as the leader needs it.
+    pub(crate) fn caller(&self, key: Option<IdempotencyKey>) -> Caller {
+        Caller { principal: self.principal.clone(), source: self.source.clone(), key }
     }
 
     /// Returns a header as text.

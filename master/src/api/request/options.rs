@@ -1,11 +1,13 @@
 //! The options of a mutating call: when to respond, the idempotency key, the version precondition
 //! and dry run. See docs/http-api.md.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use edge::form;
 use http::HeaderName;
 use http::header::IF_MATCH;
+use resources::types::id::AgentId;
 
 use super::ApiRequest;
 use super::error::ApiError;
@@ -53,6 +55,11 @@ pub(crate) struct Options {
 }
 
 impl Options {
+    /// Returns the `If-Match` precondition as a version map for this agent.
+    pub(crate) fn if_versions(&self, agent_id: &AgentId) -> BTreeMap<AgentId, u64> {
+        self.if_version.map(|version| (agent_id.clone(), version)).into_iter().collect()
+    }
+
     /// Parses the options of a cluster-wide call, which cannot have `If-Match`.
     pub(crate) fn for_cluster(request: &ApiRequest) -> Result<Self, ApiError> {
         let options = Self::of(request)?;

@@ -17,7 +17,7 @@ use crate::api::request::ApiRequest;
 use crate::api::request::error::{ApiError, ErrorBody, RejectionError};
 use crate::api::unversioned::read;
 use crate::auth::Viewer;
-use crate::leader::{Consistency, ReadFailure, Request};
+use crate::leader::{Consistency, Mutation, ReadFailure, Request};
 use crate::state::State;
 use crate::state::cluster::rules::Rule;
 use crate::state::codec::encoded_bytes;
@@ -106,16 +106,14 @@ pub(crate) async fn answer(
         failing,
         failing_omitted: NonZeroUsize::new(failed.len()),
     };
-    match proposed {
-        Request::Rule(ruling) if may_view_rule(&viewer, &ruling.rule) => {
+    match &proposed.kind {
+        Mutation::SetRule(rule) if may_view_rule(&viewer, rule) => {
             // A stale read suffices: the dry run has passed a read barrier.
             let view = app.view(incoming, Consistency::Stale).await?;
-            let amendment = view.state.dry_run_rule(&ruling.rule);
+            let amendment = view.state.dry_run_rule(rule);
             read::json(incoming, &RuleResponse { answer, amendment })
         }
-        Request::Rule(_) | Request::Operate(_) | Request::Transact(_) => {
-            read::json(incoming, &answer)
-        }
+        _ => read::json(incoming, &answer),
     }
 }
 
@@ -209,9 +207,9 @@ impl CheckFailure {
     fn of(failed: FailedCheck, proposed: &Request, viewer: &Viewer<'_>) -> Self {
         let mut rejected = RejectionError::new(failed.rejection, viewer);
         // For a single operation, the invalid element's index is parsed from the reason instead.
-        rejected.index = match proposed {
-            Request::Operate(_) | Request::Rule(_) => None,
-            Request::Transact(_) => failed.position,
+        rejected.index = match proposed.kind {
+            Mutation::Operate(..) | Mutation::SetRule(_) | Mutation::Admin(_) => None,
+            Mutation::Transact(_) => failed.position,
         };
         Self::from(&ApiError::Rejected(Box::new(rejected)))
     }

@@ -23,10 +23,8 @@ use crate::api::request::error::{ApiError, OPERATION_ID, RejectionError};
 use crate::api::request::options::{Options, RunMode, Wait};
 use crate::api::request::redirect::{LEADER_WAIT_MAX, LeaderLocation};
 use crate::api::unversioned::read;
-use crate::leader::{
-    Accepted, Call, ProposeFailure, Request, RequestError, Transaction, TransactionAccepted,
-    WaitError,
-};
+use crate::leader::{Mutation, ProposeFailure, Request, RequestError, WaitError};
+use crate::state;
 use crate::state::codec::encoded_bytes;
 use crate::state::command::limits::COMMAND_BYTES_MAX;
 use crate::state::operations::{OperationState, name};
@@ -49,9 +47,9 @@ pub(crate) async fn admit(app: &App, request: &ApiRequest) -> Result<(), ApiErro
 }
 
 /// The outcome of a mutating call.
-pub(crate) enum Outcome<T> {
+pub(crate) enum Outcome {
     /// The call is committed and applied, and checkpointed if the caller asked to wait for that.
-    Accepted(T),
+    Applied(state::Response),
     /// The response of a dry run.
     DryRun(Response),
 }
@@ -63,15 +61,7 @@ pub(crate) async fn operation(
     options: Options,
     target: AgentOperation,
 ) -> Result<Response, ApiError> {
-    let accepted = match operate(app, request, options, target).await? {
-        Outcome::Accepted(accepted) => accepted,
-        Outcome::DryRun(response) => return Ok(response),
-    };
-    let mut response = Response::new(Body::empty());
-    *response.status_mut() = StatusCode::ACCEPTED;
-    set_header(response.headers_mut(), OPERATION_ID, accepted.operation_id.as_str());
-    set_header(response.headers_mut(), ETAG, &format!("\"{}\"", accepted.resource_version));
-    Ok(response)
+    respond(request, operate(app, request, options, target).await?)
 }
 
 /// Authorizes, executes and audits one operation.
@@ -80,7 +70,7 @@ pub(crate) async fn operate(
     request: &ApiRequest,
     options: Options,
     target: AgentOperation,
-) -> Result<Outcome<Accepted>, ApiError> {
+) -> Result<Outcome, ApiError> {
     let audit_mode = AuditMode::of(&options);
     let outcome = execute_operation(app, request, options, &target).await;
     let subject = (name(&target.1), std::slice::from_ref(&target));
@@ -93,32 +83,29 @@ async fn execute_operation(
     incoming: &ApiRequest,
     options: Options,
     target: &AgentOperation,
-) -> Result<Outcome<Accepted>, ApiError> {
+) -> Result<Outcome, ApiError> {
     // Rare futures are boxed to keep this one small.
     admission::operation(app, incoming, options.run_mode, target).await?;
     force_destroy::check(app, incoming, std::slice::from_ref(target)).await?;
     let (agent_id, operation) = target;
     disk_full::check(app, [operation])?;
-    let call = || Call {
-        principal: incoming.principal.clone(),
-        source: incoming.source.clone(),
-        key: options.key.clone(),
-        if_version: options.if_version,
-        agent_id: agent_id.clone(),
-        operation: operation.clone(),
+    let proposed = || Request {
+        caller: incoming.caller(options.key.clone()),
+        if_versions: options.if_versions(agent_id),
+        kind: Mutation::Operate(agent_id.clone(), operation.clone()),
     };
     if options.run_mode == RunMode::DryRun {
-        let proposed = Request::Operate(call());
-        let response = Box::pin(dry_run::answer(app, incoming, &proposed)).await?;
+        let response = Box::pin(dry_run::answer(app, incoming, &proposed())).await?;
         return Ok(Outcome::DryRun(response));
     }
-    let accepted = call_leader(app, incoming, || app.handle.execute(call())).await?;
+    let applied = call_leader(app, incoming, || app.handle.execute(proposed())).await?;
     app.counters.accepted(operation);
-    if let Wait::Checkpointed { timeout } = options.wait {
-        Box::pin(wait_for_checkpoint(app, (&accepted.operation_id, Some(agent_id)), timeout))
-            .await?;
+    if let Wait::Checkpointed { timeout } = options.wait
+        && let state::Response::Accepted { operation_id, .. } = &applied
+    {
+        Box::pin(wait_for_checkpoint(app, (operation_id, Some(agent_id)), timeout)).await?;
     }
-    Ok(Outcome::Accepted(accepted))
+    Ok(Outcome::Applied(applied))
 }
 
 /// The response body of a transaction.
@@ -129,15 +116,34 @@ struct TransactionResponse<'a> {
     resource_versions: BTreeMap<&'a str, u64>,
 }
 
-impl<'a> From<&'a TransactionAccepted> for TransactionResponse<'a> {
-    fn from(accepted: &'a TransactionAccepted) -> Self {
-        let versions = accepted.versions.iter();
-        Self {
-            transaction_id: accepted.transaction_id.as_str(),
-            operation_ids: accepted.operation_ids.iter().map(OperationId::as_str).collect(),
-            resource_versions: versions.map(|(id, version)| (id.as_str(), *version)).collect(),
+/// Builds the HTTP response for an operation or a transaction.
+fn respond(request: &ApiRequest, outcome: Outcome) -> Result<Response, ApiError> {
+    let mut response = match outcome {
+        Outcome::DryRun(response) => return Ok(response),
+        Outcome::Applied(state::Response::Accepted { operation_id, resource_version, .. }) => {
+            let mut response = Response::new(Body::empty());
+            set_header(response.headers_mut(), OPERATION_ID, operation_id.as_str());
+            set_header(response.headers_mut(), ETAG, &format!("\"{resource_version}\""));
+            response
         }
-    }
+        Outcome::Applied(state::Response::Transacted {
+            transaction_id,
+            operation_ids,
+            versions,
+        }) => {
+            let body = TransactionResponse {
+                transaction_id: transaction_id.as_str(),
+                operation_ids: operation_ids.iter().map(OperationId::as_str).collect(),
+                resource_versions: versions.iter().map(|(id, it)| (id.as_str(), *it)).collect(),
+            };
+            let mut response = read::json(request, &body)?;
+            set_header(response.headers_mut(), TRANSACTION_ID, transaction_id.as_str());
+            response
+        }
+        Outcome::Applied(other) => unreachable!("not a response to operations: {other}"),
+    };
+    *response.status_mut() = StatusCode::ACCEPTED;
+    Ok(response)
 }
 
 /// Executes a transaction and returns 202 with its operation ids.
@@ -148,14 +154,7 @@ pub(crate) async fn transaction(
     if_versions: BTreeMap<AgentId, u64>,
     operations: Vec<AgentOperation>,
 ) -> Result<Response, ApiError> {
-    let accepted = match transact(app, request, options, if_versions, operations).await? {
-        Outcome::Accepted(accepted) => accepted,
-        Outcome::DryRun(response) => return Ok(response),
-    };
-    let mut response = read::json(request, &TransactionResponse::from(&accepted))?;
-    *response.status_mut() = StatusCode::ACCEPTED;
-    set_header(response.headers_mut(), TRANSACTION_ID, accepted.transaction_id.as_str());
-    Ok(response)
+    respond(request, transact(app, request, options, if_versions, operations).await?)
 }
 
 /// Authorizes, executes and audits a transaction.
@@ -165,7 +164,7 @@ pub(crate) async fn transact(
     options: Options,
     if_versions: BTreeMap<AgentId, u64>,
     operations: Vec<AgentOperation>,
-) -> Result<Outcome<TransactionAccepted>, ApiError> {
+) -> Result<Outcome, ApiError> {
     let audit_mode = AuditMode::of(&options);
     let outcome = execute_transaction(app, request, options, if_versions, &operations).await;
     let subject = (audit::TRANSACTION, &operations[..]);
@@ -179,7 +178,7 @@ async fn execute_transaction(
     options: Options,
     if_versions: BTreeMap<AgentId, u64>,
     operations: &[AgentOperation],
-) -> Result<Outcome<TransactionAccepted>, ApiError> {
+) -> Result<Outcome, ApiError> {
     admission::transaction(app, request, options.run_mode, operations).await?;
     // The leader would find this out only after trying every operation on its own thread.
     let bytes = encoded_bytes(&(operations, &if_versions));
@@ -191,25 +190,23 @@ async fn execute_transaction(
     }
     force_destroy::check(app, request, operations).await?;
     disk_full::check(app, operations.iter().map(|(_, operation)| operation))?;
-    let transaction = || Transaction {
-        principal: request.principal.clone(),
-        source: request.source.clone(),
-        key: options.key.clone(),
+    let proposed = || Request {
+        caller: request.caller(options.key.clone()),
         if_versions: if_versions.clone(),
-        operations: operations.to_vec(),
+        kind: Mutation::Transact(operations.to_vec()),
     };
     if options.run_mode == RunMode::DryRun {
-        let response = dry_run::answer(app, request, &Request::Transact(transaction())).await?;
-        return Ok(Outcome::DryRun(response));
+        return Ok(Outcome::DryRun(dry_run::answer(app, request, &proposed()).await?));
     }
-    let accepted = call_leader(app, request, || app.handle.transact(transaction())).await?;
+    let applied = call_leader(app, request, || app.handle.execute(proposed())).await?;
     operations.iter().for_each(|(_, done)| app.counters.accepted(done));
-    if let Wait::Checkpointed { timeout } = options.wait {
-        let each =
-            accepted.operation_ids.iter().map(|id| wait_for_checkpoint(app, (id, None), timeout));
+    if let Wait::Checkpointed { timeout } = options.wait
+        && let state::Response::Transacted { operation_ids, .. } = &applied
+    {
+        let each = operation_ids.iter().map(|id| wait_for_checkpoint(app, (id, None), timeout));
         future::try_join_all(each).await?;
     }
-    Ok(Outcome::Accepted(accepted))
+    Ok(Outcome::Applied(applied))
 }
 
 pub(crate) fn set_header(headers: &mut HeaderMap, name: HeaderName, text: &str) {

@@ -13,7 +13,7 @@ use crate::api::request::ApiRequest;
 use crate::api::request::error::{ApiError, RejectionError};
 use crate::api::request::options::{Options, RunMode};
 use crate::auth::{Action, Forbidden};
-use crate::leader::{Request, RuleRequest};
+use crate::leader::{Mutation, Request};
 use crate::state::Rule;
 use crate::state::reservations::owner_guard::GuardUpdate;
 
@@ -46,12 +46,11 @@ async fn execute_rule(
     }
     permitted?;
     app.check_level(rule.required_level())?;
-    let (principal, source) = (request.principal.clone(), request.source.clone());
-    let ruling = RuleRequest { principal, source, key: options.key, rule };
+    let proposed = Request::new(request.caller(options.key), Mutation::SetRule(rule));
     if options.run_mode == RunMode::DryRun {
-        return dry_run::answer(app, request, &Request::Rule(ruling)).await;
+        return dry_run::answer(app, request, &proposed).await;
     }
-    execute::call_leader(app, request, || app.handle.set_rule(ruling.clone())).await?;
+    execute::call_leader(app, request, || app.handle.execute(proposed.clone())).await?;
     // An empty body has no content type.
     Ok(Response::new(Body::empty()))
 }

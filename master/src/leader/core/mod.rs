@@ -228,9 +228,6 @@ impl Core {
             Event::CallArrived { call_id, request } => {
                 self.call_arrived(state, (call_id, request), now)
             }
-            Event::AdminCommandArrived { call_id, command } => {
-                vec![self.admin_command_arrived(call_id, *command)]
-            }
             Event::WaitArrived { waiter_id, operation_id } => {
                 self.wait_arrived(state, waiter_id, operation_id)
             }

@@ -4,19 +4,17 @@ use std::collections::BTreeMap;
 use std::io;
 
 use super::Handle;
-use crate::leader::types::request::AdminCommand;
-use crate::state::command::{Command, CommandKind};
+use crate::leader::types::request::{Caller, Request};
+use crate::state::command::CommandKind;
 
 impl Handle {
     /// Proposes a command if this master is the leader, and otherwise relays it to the leader.
     pub(crate) async fn propose_or_relay(&self, kind: CommandKind) -> io::Result<()> {
-        let own = AdminCommand::internal(kind);
         if matches!(*self.shared.node.leadership().borrow(), raft::Leadership::Leading { .. }) {
-            let decided = self.administer(own).await;
+            let decided = self.execute(Request::internal(kind)).await;
             return decided.map(drop).map_err(|error| io::Error::other(error.to_string()));
         }
-        let AdminCommand { principal, source, kind, .. } = own;
-        let command = Command { principal, source, key: None, if_versions: BTreeMap::new(), kind };
+        let command = Caller::internal().command(BTreeMap::new(), kind);
         self.shared.node.relay(&command).await
     }
 

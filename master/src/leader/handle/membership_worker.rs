@@ -8,7 +8,7 @@ use resources::types::id::MasterId;
 
 use super::Handle;
 use super::view::Leadership;
-use crate::leader::types::request::AdminCommand;
+use crate::leader::types::request::Request;
 use crate::state::State;
 use crate::state::cluster::members::{ChangeId, MemberOperation, Outcome};
 use crate::state::command::CommandKind;
@@ -42,7 +42,7 @@ impl Handle {
             };
             let kind =
                 CommandKind::EndMemberChange { change_id: operation.id, outcome: outcome.clone() };
-            if !is_final(&outcome) || self.administer(AdminCommand::internal(kind)).await.is_err() {
+            if !is_final(&outcome) || self.execute(Request::internal(kind)).await.is_err() {
                 tokio::time::sleep(RETRY_DELAY).await;
             }
         }

@@ -42,15 +42,12 @@ use super::runtime::agent_reader::AgentStream;
 use super::runtime::clock::Clock;
 use super::runtime::waiters::SubscribeResult;
 use super::types::event::{SessionId, SessionViews};
-use super::types::request::{
-    Accepted, AdminCommand, Call, ProposeFailure, Reply, Request, RequestError, RuleRequest,
-    Transaction, TransactionAccepted, WaitError,
-};
+use super::types::request::{ProposeFailure, Request, RequestError, WaitError};
 use super::types::scheduler::{
     InverseOfferResponse, Offer, SchedulerCall, SchedulerError, SchedulerEvent, SubscribeRequest,
 };
 use crate::machine::Replica;
-use crate::state::command::SourceAddr;
+use crate::state::command::{Response, SourceAddr};
 use crate::state::operations::OperationRecord;
 
 /// Capacity of the inbox. Calls are rejected when it is full.
@@ -58,8 +55,7 @@ pub(super) const INBOX_MESSAGES_MAX: usize = 8_192;
 
 /// A message to the event loop.
 pub(crate) enum Inbox {
-    Call(Box<Request>, oneshot::Sender<Result<Reply, RequestError>>),
-    Administer(Box<AdminCommand>, oneshot::Sender<Result<Reply, RequestError>>),
+    Call(Box<Request>, oneshot::Sender<Result<Response, RequestError>>),
     Wait(OperationId, oneshot::Sender<Result<OperationRecord, WaitError>>),
     Subscribe(Box<SubscribeRequest>, oneshot::Sender<SubscribeResult>),
     Schedule(Box<SchedulerCall>, oneshot::Sender<Result<(), SchedulerError>>),
@@ -138,71 +134,11 @@ impl Handle {
         })
     }
 
-    /// Proposes an operation and waits until it is applied.
+    /// Proposes a request and waits until it is applied.
     ///
     /// # Errors
     /// Fails if the state rejects it or there is no consensus.
-    pub async fn execute(&self, call: Call) -> Result<Accepted, RequestError> {
-        match self.request(Request::Operate(call)).await? {
-            Reply::Operation(accepted) => Ok(accepted),
-            Reply::Transaction(_)
-            | Reply::Rule
-            | Reply::Purge(_)
-            | Reply::Change(_)
-            | Reply::Done => {
-                unreachable!("an operation gets an operation reply")
-            }
-        }
-    }
-
-    /// Proposes several operations as one atomic transaction and waits until it is applied.
-    ///
-    /// # Errors
-    /// Fails if the state rejects it or there is no consensus.
-    pub async fn transact(
-        &self,
-        transaction: Transaction,
-    ) -> Result<TransactionAccepted, RequestError> {
-        match self.request(Request::Transact(transaction)).await? {
-            Reply::Transaction(accepted) => Ok(accepted),
-            Reply::Operation(_)
-            | Reply::Rule
-            | Reply::Purge(_)
-            | Reply::Change(_)
-            | Reply::Done => {
-                unreachable!("a transaction gets a transaction reply")
-            }
-        }
-    }
-
-    /// Proposes a cluster-wide rule and waits until it is applied.
-    ///
-    /// # Errors
-    /// Fails if the state rejects it or there is no consensus.
-    pub async fn set_rule(&self, request: RuleRequest) -> Result<(), RequestError> {
-        match self.request(Request::Rule(request)).await? {
-            Reply::Rule => Ok(()),
-            Reply::Operation(_)
-            | Reply::Transaction(_)
-            | Reply::Purge(_)
-            | Reply::Change(_)
-            | Reply::Done => {
-                unreachable!("a rule gets a rule reply")
-            }
-        }
-    }
-
-    /// Proposes an idempotent administrative command and waits until it is applied.
-    ///
-    /// # Errors
-    /// Fails if the state rejects it or there is no consensus.
-    pub async fn administer(&self, command: AdminCommand) -> Result<Reply, RequestError> {
-        let message = |reply| Inbox::Administer(Box::new(command), reply);
-        let answer = self.send_to_leader(message).await;
-        answer.unwrap_or_else(|failure| Err(RequestError::Propose(failure)))
-    }
-
-    async fn request(&self, request: Request) -> Result<Reply, RequestError> {
+    pub async fn execute(&self, request: Request) -> Result<Response, RequestError> {
         let message = |reply| Inbox::Call(Box::new(request), reply);
         let answer = self.send_to_leader(message).await;
         answer.unwrap_or_else(|failure| Err(RequestError::Propose(failure)))

@@ -20,10 +20,6 @@ impl Leader {
                 let call_id = self.waiters.add_call(reply);
                 events.push(Event::CallArrived { call_id, request });
             }
-            Inbox::Administer(command, reply) => {
-                let call_id = self.waiters.add_call(reply);
-                events.push(Event::AdminCommandArrived { call_id, command });
-            }
             Inbox::Wait(operation_id, reply) => {
                 let waiter_id = self.waiters.add_wait(operation_id.clone(), reply);
                 events.push(Event::WaitArrived { waiter_id, operation_id });

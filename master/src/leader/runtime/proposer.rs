@@ -11,9 +11,7 @@ use resources::types::time::Timestamp;
 use super::clock::{Clock, WallClock};
 use crate::leader::core::RETRY_AFTER;
 use crate::leader::types::event::{Event, Origin, Proposal};
-use crate::leader::types::request::{
-    AdminCommand, Call, ProposeFailure, Request, RuleRequest, Transaction,
-};
+use crate::leader::types::request::{Mutation, ProposeFailure, Request};
 use crate::machine::Replica;
 use crate::state::codec::encoded_bytes;
 use crate::state::command::limits::COMMAND_BYTES_MAX;
@@ -230,11 +228,7 @@ fn stamp(
         Proposal::Register { principal, source, registration } => {
             (principal, source, CommandKind::RegisterAgent(registration))
         }
-        Proposal::Request(request) => {
-            let has_operation_record = !matches!(*request, Request::Rule(_));
-            let (command, operation_id) = stamp_request(active_term, *request);
-            return (command, has_operation_record.then_some(operation_id));
-        }
+        Proposal::Request(request) => return stamp_request(active_term, *request),
         Proposal::Accept { principal, source, accept } => {
             let name = next_operation_id(active_term);
             let kind = CommandKind::Accept { name: name.clone(), accept };
@@ -254,10 +248,6 @@ fn stamp(
             own_source.clone(),
             CommandKind::Reclaim { agent_id, name: next_operation_id(active_term) },
         ),
-        Proposal::Administer(administration) => {
-            let AdminCommand { principal, source, key, if_versions, kind } = *administration;
-            return (Command { principal, source, key, if_versions, kind }, None);
-        }
         Proposal::Plain { principal, source, kind } => {
             (principal, source.unwrap_or_else(|| own_source.clone()), *kind)
         }
@@ -281,19 +271,17 @@ fn stamp(
 
 /// Builds the command for a request. A transaction gets an operation id, and its members get that
 /// id with a numeric suffix.
-fn stamp_request(active_term: &mut ActiveTerm, request: Request) -> (Command, OperationId) {
-    let operation_id = next_operation_id(active_term);
-    let command = match request {
-        Request::Operate(call) => {
-            let Call { principal, source, key, if_version, agent_id, operation } = call;
-            let if_versions = if_version.map(|version| (agent_id.clone(), version));
-            let if_versions = if_versions.into_iter().collect();
-            let operation_id = operation_id.clone();
-            let kind = CommandKind::Operate { agent_id, operation_id, operation };
-            Command { principal, source, key, if_versions, kind }
+fn stamp_request(active_term: &mut ActiveTerm, request: Request) -> (Command, Option<OperationId>) {
+    let Request { caller, if_versions, kind } = request;
+    let (kind, operation_id) = match kind {
+        Mutation::Operate(agent_id, operation) => {
+            let operation_id = next_operation_id(active_term);
+            let kind =
+                CommandKind::Operate { agent_id, operation_id: operation_id.clone(), operation };
+            (kind, Some(operation_id))
         }
-        Request::Transact(transaction) => {
-            let Transaction { principal, source, key, if_versions, operations } = transaction;
+        Mutation::Transact(operations) => {
+            let operation_id = next_operation_id(active_term);
             let numbered = operations.into_iter().zip(1u32..);
             let members = numbered.map(|((agent_id, operation), number)| {
                 let operation_id = id(format!("{operation_id}.{number}"));
@@ -301,15 +289,16 @@ fn stamp_request(active_term: &mut ActiveTerm, request: Request) -> (Command, Op
             });
             let transaction_id = TransactionId::from(operation_id.clone());
             let kind = CommandKind::Transact { transaction_id, members: members.collect() };
-            Command { principal, source, key, if_versions, kind }
+            (kind, Some(operation_id))
         }
-        Request::Rule(rule_request) => {
-            let RuleRequest { principal, source, key, rule } = rule_request;
-            let (if_versions, kind) = (BTreeMap::new(), CommandKind::SetRule(Box::new(rule)));
-            Command { principal, source, key, if_versions, kind }
+        Mutation::SetRule(rule) => {
+            // A rule uses up a number, although it has no operation record.
+            active_term.operations += 1;
+            (CommandKind::SetRule(Box::new(rule)), None)
         }
+        Mutation::Admin(kind) => (kind, None),
     };
-    (command, operation_id)
+    (caller.command(if_versions, kind), operation_id)
 }
 
 /// Returns a new operation id. It contains the term, so it is unique across leaders.

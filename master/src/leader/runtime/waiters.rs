@@ -10,14 +10,15 @@ use tokio::time::Instant;
 
 use crate::leader::core::handlers::explain::Findings;
 use crate::leader::types::event::{CallId, Event, Origin, RequestId, WaiterId};
-use crate::leader::types::request::{ProposeFailure, Reply, RequestError, WaitError};
+use crate::leader::types::request::{ProposeFailure, RequestError, WaitError};
 use crate::leader::types::scheduler::{SchedulerError, SchedulerEvent};
+use crate::state::command::Response;
 use crate::state::operations::OperationRecord;
 
 /// Time after which a caller stops waiting for a proposal and its outcome counts as unknown.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-type Answer = Result<Reply, RequestError>;
+type Answer = Result<Response, RequestError>;
 type WaitResult = Result<OperationRecord, WaitError>;
 /// The result of SUBSCRIBE: the scheduler's event stream.
 pub(crate) type SubscribeResult = Result<mpsc::Receiver<SchedulerEvent>, SchedulerError>;

@@ -20,8 +20,8 @@ use resources::types::role::Role;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
 use super::*;
-use crate::state::command::SourceAddr;
 use crate::state::command::rejection::Rejection;
+use crate::state::command::{IdempotencyKey, Response, SourceAddr};
 use crate::state::operations::OperationState;
 
 const DEADLINE: Duration = Duration::from_secs(20);
@@ -90,12 +90,29 @@ impl Master {
         agent_id: &AgentId,
         operation: Operation,
     ) -> Result<Accepted, RequestError> {
-        let (principal, source) = (Some(Principal::new("ops")), SourceAddr("test".into()));
-        let agent_id = agent_id.clone();
-        let (key, if_version) = (None, None);
-        let call = Call { principal, source, key, if_version, agent_id, operation };
-        within(self.handle.execute(call)).await
+        let request = Request::new(ops(None), Mutation::Operate(agent_id.clone(), operation));
+        within(self.handle.execute(request)).await.map(Accepted::of)
     }
+}
+
+/// The fields of `Response::Accepted` that the tests read.
+#[derive(Debug)]
+struct Accepted {
+    operation_id: OperationId,
+    resource_version: u64,
+}
+
+impl Accepted {
+    fn of(response: Response) -> Self {
+        let Response::Accepted { operation_id, resource_version, .. } = response else {
+            panic!("not accepted: {response}")
+        };
+        Self { operation_id, resource_version }
+    }
+}
+
+fn ops(key: Option<IdempotencyKey>) -> Caller {
+    Caller { principal: Some(Principal::new("ops")), source: SourceAddr("test".into()), key }
 }
 
 fn leads(leadership: &Leadership) -> bool {

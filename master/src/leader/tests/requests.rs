@@ -3,29 +3,16 @@
 use resources::types::id::OperationId;
 
 use super::*;
-use crate::state::command::IdempotencyKey;
 use crate::state::operations::transactions::TransactionState;
 
-fn keyed(agent_id: &AgentId, key: &str, operation: Operation) -> Call {
-    Call {
-        principal: Some(Principal::new("ops")),
-        source: SourceAddr("test".into()),
-        key: Some(IdempotencyKey::parse(key).unwrap()),
-        if_version: None,
-        agent_id: agent_id.clone(),
-        operation,
-    }
+fn keyed(agent_id: &AgentId, key: &str, operation: Operation) -> Request {
+    let caller = ops(Some(IdempotencyKey::parse(key).unwrap()));
+    Request::new(caller, Mutation::Operate(agent_id.clone(), operation))
 }
 
-fn transaction_of(operations: Vec<(&AgentId, Operation)>) -> Transaction {
+fn transaction_of(operations: Vec<(&AgentId, Operation)>) -> Request {
     let operations = operations.into_iter().map(|(id, operation)| (id.clone(), operation));
-    Transaction {
-        principal: Some(Principal::new("ops")),
-        source: SourceAddr("test".into()),
-        key: None,
-        if_versions: BTreeMap::new(),
-        operations: operations.collect(),
-    }
+    Request::new(ops(None), Mutation::Transact(operations.collect()))
 }
 
 /// A response may be lost when its master stops. A retry with the same key gets the same outcome,
@@ -67,22 +54,23 @@ async fn transaction_is_one_entry_and_finishes() {
     let mut agent = Agent::register(&master, &[]).await;
     let before = master.node.status().applied.unwrap();
     let transaction = transaction_of(vec![(&agent.id, reserve(2)), (&agent.id, reserve(3))]);
-    let accepted = within(master.handle.transact(transaction)).await.unwrap();
+    let response = within(master.handle.execute(transaction)).await.unwrap();
+    let Response::Transacted { transaction_id, operation_ids, versions } = response else {
+        panic!("not a transaction: {response}")
+    };
     assert_eq!(master.node.status().applied.unwrap(), before.next());
-    assert_eq!(accepted.operation_ids.len(), 2);
+    assert_eq!(operation_ids.len(), 2);
     let orders = agent.orders().await;
     let ids: Vec<&OperationId> = orders.iter().map(|order| &order.operation_id).collect();
-    assert_eq!(ids, accepted.operation_ids.iter().collect::<Vec<_>>());
+    assert_eq!(ids, operation_ids.iter().collect::<Vec<_>>());
 
-    let state = |view: View| view.state.transaction(&accepted.transaction_id).unwrap().state();
+    let state = |view: View| view.state.transaction(&transaction_id).unwrap().state();
     let view = within(master.handle.view(Consistency::Linearizable)).await.unwrap();
-    assert_eq!(view.state.agent(&agent.id).unwrap().resource_version, {
-        accepted.versions[&agent.id]
-    });
+    assert_eq!(view.state.agent(&agent.id).unwrap().resource_version, versions[&agent.id]);
     assert_eq!(state(view), TransactionState::Committed);
     let report = AgentMessage::Report { upto: Seq(2), exceptions: BTreeMap::new() };
     agent.sender.send(report).unwrap();
-    for id in &accepted.operation_ids {
+    for id in &operation_ids {
         let end = within(master.handle.wait_for_operation(id, DEADLINE)).await.unwrap();
         assert_eq!(end.state, OperationState::Finished);
     }
@@ -99,20 +87,20 @@ async fn rejections_and_dry_runs_write_nothing() {
     let agent = Agent::register(&master, &[]).await;
     let applied = master.node.status().applied;
     let too_much = transaction_of(vec![(&agent.id, reserve(2)), (&agent.id, reserve(999))]);
-    let tried = within(master.handle.dry_run(&Request::Transact(too_much.clone()))).await.unwrap();
+    let tried = within(master.handle.dry_run(&too_much)).await.unwrap();
     assert!(tried.changes.is_empty());
     assert_eq!(tried.failing[0].position, Some(1));
-    match within(master.handle.transact(too_much)).await {
+    match within(master.handle.execute(too_much)).await {
         Err(RequestError::Rejected(Rejection::Member { position: 1, .. })) => {}
         other => panic!("not rejected: {other:?}"),
     }
     let mut call = keyed(&agent.id, "k", reserve(2));
-    let tried = within(master.handle.dry_run(&Request::Operate(call.clone()))).await.unwrap();
+    let tried = within(master.handle.dry_run(&call)).await.unwrap();
     assert!(tried.failing.is_empty());
     assert_eq!(tried.changes[0].added, [cpus(2, &["ads"])]);
     let version = tried.changes[0].resource_version;
-    call.key = None;
-    call.if_version = Some(version + 1);
+    call.caller.key = None;
+    call.if_versions.insert(agent.id.clone(), version + 1);
     match within(master.handle.execute(call.clone())).await {
         Err(RequestError::Rejected(Rejection::VersionMismatch { found, .. })) => {
             assert_eq!(found, version)
@@ -120,8 +108,8 @@ async fn rejections_and_dry_runs_write_nothing() {
         other => panic!("not rejected: {other:?}"),
     }
     assert_eq!(master.node.status().applied, applied);
-    call.if_version = Some(version);
-    let accepted = within(master.handle.execute(call)).await.unwrap();
+    call.if_versions.insert(agent.id.clone(), version);
+    let accepted = Accepted::of(within(master.handle.execute(call)).await.unwrap());
     assert!(accepted.resource_version > version);
     master.stop().await;
 }
@@ -145,15 +133,9 @@ fn call_that_breaks_an_invariant_is_proposed() {
     });
     let (term, wall) = (Term(1), Timestamp::default());
     core.step(&state, Event::BecameLeader { term, wall }, Timestamp::default());
-    let call = Call {
-        principal: None,
-        source: SourceAddr("test".into()),
-        key: None,
-        if_version: None,
-        agent_id: agent_id(),
-        operation: invariant_breaking_operation(),
-    };
-    let request = Box::new(Request::Operate(call));
+    let caller = Caller { principal: None, ..ops(None) };
+    let kind = Mutation::Operate(agent_id(), invariant_breaking_operation());
+    let request = Box::new(Request::new(caller, kind));
     let call_id = CallId(1);
     let arrived = Event::CallArrived { call_id, request };
     let actions = core.step(&state, arrived, Timestamp::default());

@@ -5,31 +5,19 @@ use std::fmt;
 use resources::cluster::message::{MasterMessage, Order};
 
 use super::event::{Action, Origin, Proposal};
-use super::request::{Reply, Request};
+use super::request::{Mutation, Request};
 use super::scheduler::{InverseOffer, Offer, SchedulerEvent};
-use crate::state::command::IdempotencyKey;
+use crate::state::command::Response;
 use crate::state::operations::describe;
 
 impl fmt::Display for Action {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Propose(origin, proposal) => write!(f, "propose for {origin}: {proposal}"),
-            Self::Answer(call_id, Ok(Reply::Operation(accepted))) => write!(
-                f,
-                "answer {call_id} accepted {} version {}",
-                accepted.operation_id, accepted.resource_version
-            ),
-            Self::Answer(call_id, Ok(Reply::Rule)) => write!(f, "answer {call_id} ruled"),
-            Self::Answer(call_id, Ok(Reply::Transaction(accepted))) => {
-                write!(f, "answer {call_id} transacted {}", accepted.transaction_id)?;
-                let mut versions = accepted.versions.iter();
-                versions.try_for_each(|(id, version)| write!(f, " {id} version {version}"))
+            Self::Answer(call_id, Ok(response)) => {
+                write!(f, "answer {call_id} ")?;
+                response_line(f, response)
             }
-            Self::Answer(call_id, Ok(Reply::Purge(id))) => {
-                write!(f, "answer {call_id} purge {id}")
-            }
-            Self::Answer(call_id, Ok(Reply::Change(id))) => write!(f, "answer {call_id} {id}"),
-            Self::Answer(call_id, Ok(Reply::Done)) => write!(f, "answer {call_id} done"),
             Self::Answer(call_id, Err(error)) => write!(f, "answer {call_id} {error}"),
             Self::AnswerWait(waiter_id, answer) => match &**answer {
                 Ok(record) => write!(f, "answer {waiter_id} {record}"),
@@ -155,30 +143,12 @@ impl fmt::Display for Proposal {
                 "register-agent {} boot {} applied {}",
                 registration.checkpoint_id, registration.boot_counter, registration.applied_seq
             ),
-            Self::Request(request) => match &**request {
-                Request::Operate(call) => {
-                    write!(f, "operate {} {}", call.agent_id, describe(&call.operation))?;
-                    condition(f, call.key.as_ref(), call.if_version.iter())
-                }
-                Request::Transact(transaction) => {
-                    f.write_str("transact")?;
-                    let mut members = transaction.operations.iter();
-                    members.try_for_each(|(agent_id, operation)| {
-                        write!(f, " [{agent_id} {}]", describe(operation))
-                    })?;
-                    condition(f, transaction.key.as_ref(), transaction.if_versions.values())
-                }
-                Request::Rule(rule_request) => {
-                    rule_request.rule.fmt(f)?;
-                    condition(f, rule_request.key.as_ref(), [].iter())
-                }
-            },
+            Self::Request(request) => request.fmt(f),
             Self::Accept { accept, .. } => accept.fmt(f),
             Self::EmptyTrash { agent_id, volume: (role, id), until: _ } => {
                 write!(f, "empty-trash {agent_id} {role}/{id}")
             }
             Self::Reclaim { agent_id } => write!(f, "reclaim {agent_id}"),
-            Self::Administer(command) => command.kind.fmt(f),
             Self::Plain { kind, .. } => kind.fmt(f),
             Self::Confirm { agent_id, upto, exceptions } => {
                 write!(f, "confirm {agent_id} upto {upto}")?;
@@ -196,11 +166,43 @@ impl fmt::Display for Proposal {
     }
 }
 
-fn condition<'a>(
-    f: &mut fmt::Formatter<'_>,
-    key: Option<&IdempotencyKey>,
-    mut versions: impl Iterator<Item = &'a u64>,
-) -> fmt::Result {
-    key.map_or(Ok(()), |key| write!(f, " key {key}"))?;
-    versions.try_for_each(|version| write!(f, " if version {version}"))
+impl fmt::Display for Request {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.kind {
+            Mutation::Operate(agent_id, operation) => {
+                write!(f, "operate {agent_id} {}", describe(operation))?
+            }
+            Mutation::Transact(members) => {
+                f.write_str("transact")?;
+                for (agent_id, operation) in members {
+                    write!(f, " [{agent_id} {}]", describe(operation))?;
+                }
+            }
+            Mutation::SetRule(rule) => rule.fmt(f)?,
+            Mutation::Admin(kind) => return kind.fmt(f),
+        }
+        self.caller.key.as_ref().map_or(Ok(()), |key| write!(f, " key {key}"))?;
+        self.if_versions.values().try_for_each(|version| write!(f, " if version {version}"))
+    }
+}
+
+fn response_line(f: &mut fmt::Formatter<'_>, response: &Response) -> fmt::Result {
+    match response {
+        Response::Accepted { operation_id, resource_version, .. } => {
+            write!(f, "accepted {operation_id} version {resource_version}")
+        }
+        Response::Transacted { transaction_id, versions, .. } => {
+            write!(f, "transacted {transaction_id}")?;
+            versions.iter().try_for_each(|(id, version)| write!(f, " {id} version {version}"))
+        }
+        Response::RuleSet | Response::Amended(_) => f.write_str("ruled"),
+        Response::PurgeStarted { purge_id } => write!(f, "purge {purge_id}"),
+        Response::MemberChangeAccepted { change_id } => write!(f, "{change_id}"),
+        Response::Done
+        | Response::Registered { .. }
+        | Response::Subscribed { .. }
+        | Response::AcceptApplied { .. }
+        | Response::Reclaimed(_)
+        | Response::Rejected(_) => write!(f, "{response}"),
+    }
 }

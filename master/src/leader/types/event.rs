@@ -10,7 +10,7 @@ use resources::types::id::{AgentId, FrameworkId, OperationId, Principal, Seq, St
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::request::{AdminCommand, ProposeFailure, Reply, Request, RequestError, WaitError};
+use super::request::{ProposeFailure, Request, RequestError, WaitError};
 use super::scheduler::{SchedulerCall, SchedulerError, SchedulerEvent, SubscribeRequest};
 use crate::leader::core::handlers::explain::{ExplainRequest, Findings};
 use crate::state::agents::reconcile::DiskState;
@@ -118,8 +118,6 @@ pub enum Proposal {
         /// The agent to reclaim from.
         agent_id: AgentId,
     },
-    /// Execute an administrative command, which needs no operation id.
-    Administer(Box<AdminCommand>),
     /// Any other command that needs no operation id.
     Plain {
         /// Authenticated identity of the caller.
@@ -176,13 +174,6 @@ pub enum Event {
         call_id: CallId,
         /// The call.
         request: Box<Request>,
-    },
-    /// An administrative command arrived.
-    AdminCommandArrived {
-        /// The id to reply to.
-        call_id: CallId,
-        /// The command.
-        command: Box<AdminCommand>,
     },
     /// A caller started to wait for an operation.
     WaitArrived {
@@ -293,8 +284,8 @@ pub enum Event {
 pub enum Action {
     /// Add a proposal to the next batch.
     Propose(Origin, Proposal),
-    /// Answer an operator call.
-    Answer(CallId, Result<Reply, RequestError>),
+    /// Answer an operator call. A rejection is an error, never an `Ok` response.
+    Answer(CallId, Result<Response, RequestError>),
     /// Answer a wait for an operation.
     AnswerWait(WaiterId, Box<Result<OperationRecord, WaitError>>),
     /// Send a message to an agent.

@@ -1,7 +1,7 @@
 //! Plain data types shared by the core, the runtime and the API layer.
 //!
 //! - `event.rs`: the core's events, actions and proposals
-//! - `request.rs`: operator requests, replies and errors
+//! - `request.rs`: operator requests and their errors
 //! - `scheduler.rs`: scheduler calls, events and offers
 //! - `constraints.rs`: decodes offer constraints
 //! - `display.rs`: one-line formatting for logs and golden scripts

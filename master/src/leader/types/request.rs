@@ -1,4 +1,4 @@
-//! Mutating operator requests, with their replies and errors.
+//! Mutating operator requests and their errors. The reply to a request is the state's `Response`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,153 +8,73 @@ use resources::types::id::{AgentId, OperationId, Principal};
 use thiserror::Error;
 
 use crate::state::State;
-use crate::state::cluster::members::ChangeId;
 use crate::state::cluster::rules::Rule;
 use crate::state::command::rejection::Rejection;
-use crate::state::command::{CommandKind, IdempotencyKey, SourceAddr};
+use crate::state::command::{Command, CommandKind, IdempotencyKey, SourceAddr};
 use crate::state::operations::dry_run::{DryRun, FailedCheck, OperationRequest, RequestKind};
-use crate::state::operations::transactions::TransactionId;
-use crate::state::reservations::ownership::purges::PurgeId;
 
-/// A validated and authorized call with one operation.
+/// The sender of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Call {
-    /// The authenticated caller.
+pub struct Caller {
+    /// The authenticated identity, if any.
     pub principal: Option<Principal>,
     /// The caller's address.
     pub source: SourceAddr,
     /// Idempotency key: a retry gets the stored outcome and is not executed again.
     pub key: Option<IdempotencyKey>,
-    /// Precondition: the agent's resource version must equal this.
-    pub if_version: Option<u64>,
-    /// The target agent.
-    pub agent_id: AgentId,
-    /// The operation to apply.
-    pub operation: Operation,
 }
 
-/// A validated and authorized group of operations that is applied atomically.
+/// A validated and authorized request to change the state. It becomes one command.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Transaction {
-    /// The authenticated caller.
-    pub principal: Option<Principal>,
-    /// The caller's address.
-    pub source: SourceAddr,
-    /// Idempotency key: a retry gets the stored outcome and is not executed again.
-    pub key: Option<IdempotencyKey>,
+pub struct Request {
+    /// The sender.
+    pub caller: Caller,
     /// Preconditions on resource versions. They may name agents without an operation.
     pub if_versions: BTreeMap<AgentId, u64>,
-    /// The operations, in order.
-    pub operations: Vec<(AgentId, Operation)>,
+    /// The requested change.
+    pub kind: Mutation,
 }
 
-/// A validated and authorized request to set a cluster-wide rule.
+/// The change that a request asks for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RuleRequest {
-    /// The authenticated caller.
-    pub principal: Option<Principal>,
-    /// The caller's address.
-    pub source: SourceAddr,
-    /// Idempotency key: a retry gets the stored outcome and is not executed again.
-    pub key: Option<IdempotencyKey>,
-    /// The rule to set.
-    pub rule: Rule,
-}
-
-/// A validated and authorized administrative command. It is idempotent and needs no operation id.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AdminCommand {
-    /// The authenticated caller.
-    pub principal: Option<Principal>,
-    /// The caller's address.
-    pub source: SourceAddr,
-    /// Idempotency key: a retry gets the stored outcome and is not executed again.
-    pub key: Option<IdempotencyKey>,
-    /// Preconditions on agents' resource versions.
-    pub if_versions: BTreeMap<AgentId, u64>,
-    /// The command to apply.
-    pub kind: CommandKind,
-}
-
-/// An operator request that the leader checks before it proposes it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Request {
-    /// One operation.
-    Operate(Call),
-    /// Several operations, applied atomically.
-    Transact(Transaction),
-    /// A rule for the whole cluster.
-    Rule(RuleRequest),
-}
-
-/// The reply to a call that was committed and applied.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Accepted {
-    /// The id assigned to the operation.
-    pub operation_id: OperationId,
-    /// The agent's resource version after the operation.
-    pub resource_version: u64,
-}
-
-/// The reply to a transaction that was committed and applied in one log entry.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TransactionAccepted {
-    /// The id assigned to the transaction.
-    pub transaction_id: TransactionId,
-    /// The ids of its operations, in order.
-    pub operation_ids: Vec<OperationId>,
-    /// The resource versions of its agents afterwards.
-    pub versions: BTreeMap<AgentId, u64>,
-}
-
-/// The reply to a successful request.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Reply {
-    /// An operation was accepted.
-    Operation(Accepted),
-    /// A transaction was accepted.
-    Transaction(TransactionAccepted),
-    /// The rule was set.
-    Rule,
-    /// A purge started.
-    Purge(PurgeId),
-    /// A membership change was recorded.
-    Change(ChangeId),
-    /// The command succeeded and has no result.
-    Done,
+pub enum Mutation {
+    /// Apply one operation to an agent.
+    Operate(AgentId, Operation),
+    /// Apply several operations atomically, in order.
+    Transact(Vec<(AgentId, Operation)>),
+    /// Set a cluster-wide rule.
+    SetRule(Rule),
+    /// Apply an idempotent administrative command. It needs no operation id, and only `apply`
+    /// checks it.
+    Admin(CommandKind),
 }
 
 impl Request {
-    /// Returns the request's operations and preconditions for validation. A rule has none.
+    /// Creates a request without preconditions.
+    #[must_use]
+    pub const fn new(caller: Caller, kind: Mutation) -> Self {
+        Self { caller, if_versions: BTreeMap::new(), kind }
+    }
+
+    /// Creates an administrative request that this master issues on its own behalf.
+    #[must_use]
+    pub fn internal(kind: CommandKind) -> Self {
+        Self::new(Caller::internal(), Mutation::Admin(kind))
+    }
+
+    /// Returns the request's operations, if it has any, and its preconditions for validation.
     #[must_use]
     pub fn operations(&self) -> OperationRequest<'_> {
-        match self {
-            Self::Operate(call) => {
-                let version = call.if_version.map(|version| (call.agent_id.clone(), version));
-                OperationRequest {
-                    principal: call.principal.as_ref(),
-                    if_versions: version.into_iter().collect(),
-                    operations: vec![(&call.agent_id, &call.operation)],
-                    kind: RequestKind::Single,
-                }
+        let (operations, kind) = match &self.kind {
+            Mutation::Operate(id, operation) => (vec![(id, operation)], RequestKind::Single),
+            Mutation::Transact(members) => {
+                let operations = members.iter().map(|(id, operation)| (id, operation));
+                (operations.collect(), RequestKind::Transaction)
             }
-            Self::Transact(transaction) => OperationRequest {
-                principal: transaction.principal.as_ref(),
-                if_versions: transaction.if_versions.clone(),
-                operations: transaction
-                    .operations
-                    .iter()
-                    .map(|(id, operation)| (id, operation))
-                    .collect(),
-                kind: RequestKind::Transaction,
-            },
-            Self::Rule(request) => OperationRequest {
-                principal: request.principal.as_ref(),
-                if_versions: BTreeMap::new(),
-                operations: Vec::new(),
-                kind: RequestKind::Single,
-            },
-        }
+            Mutation::SetRule(_) | Mutation::Admin(_) => (Vec::new(), RequestKind::Single),
+        };
+        let principal = self.caller.principal.as_ref();
+        OperationRequest { principal, if_versions: self.if_versions.clone(), operations, kind }
     }
 
     /// Runs the checks that do not depend on the state.
@@ -162,9 +82,10 @@ impl Request {
     /// # Errors
     /// Returns the first failing check.
     pub(crate) fn check_form(&self) -> Result<(), Rejection> {
-        match self {
-            Self::Operate(_) | Self::Transact(_) => self.operations().check_form(),
-            Self::Rule(request) => request.rule.check_form(),
+        match &self.kind {
+            Mutation::Operate(..) | Mutation::Transact(_) => self.operations().check_form(),
+            Mutation::SetRule(rule) => rule.check_form(),
+            Mutation::Admin(_) => Ok(()),
         }
     }
 
@@ -173,31 +94,46 @@ impl Request {
     /// # Errors
     /// Returns the rejection that `apply` would give now.
     pub(crate) fn check(&self, state: &State) -> Result<(), Rejection> {
-        match self {
-            Self::Operate(_) | Self::Transact(_) => state.check(&self.operations()),
-            Self::Rule(request) => state.check_rule(&request.rule),
+        match &self.kind {
+            Mutation::Operate(..) | Mutation::Transact(_) => state.check(&self.operations()),
+            Mutation::SetRule(rule) => state.check_rule(rule),
+            Mutation::Admin(_) => Ok(()),
         }
     }
 
     /// Returns the changes that the request would make, or all checks that it fails.
     pub(crate) fn dry_run(&self, state: &State) -> DryRun {
-        match self {
-            Self::Operate(_) | Self::Transact(_) => state.dry_run(&self.operations()),
-            Self::Rule(request) => {
-                let rejection = state.check_rule(&request.rule).err().into_iter();
-                let failing = rejection.map(|rejection| FailedCheck { position: None, rejection });
-                DryRun { changes: Vec::new(), failing: failing.collect() }
+        let changes = match &self.kind {
+            Mutation::Operate(..) | Mutation::Transact(_) => {
+                return state.dry_run(&self.operations());
+            }
+            Mutation::SetRule(rule) => state.check_rule(rule).map(|()| None),
+            Mutation::Admin(kind) => {
+                state.dry_run_command(&self.if_versions, kind).map(|(change, _)| change)
+            }
+        };
+        match changes {
+            Ok(change) => DryRun { changes: change.into_iter().collect(), failing: Vec::new() },
+            Err(rejection) => {
+                let failing = vec![FailedCheck { position: None, rejection }];
+                DryRun { changes: Vec::new(), failing }
             }
         }
     }
+}
 
-    /// Returns whether the request has an idempotency key.
-    pub(crate) const fn is_keyed(&self) -> bool {
-        match self {
-            Self::Operate(call) => call.key.is_some(),
-            Self::Transact(transaction) => transaction.key.is_some(),
-            Self::Rule(request) => request.key.is_some(),
-        }
+impl Caller {
+    /// Returns this master as the sender of its own requests.
+    #[must_use]
+    pub fn internal() -> Self {
+        Self { principal: None, source: SourceAddr("master".into()), key: None }
+    }
+
+    /// Builds a command from this caller.
+    #[must_use]
+    pub fn command(self, if_versions: BTreeMap<AgentId, u64>, kind: CommandKind) -> Command {
+        let Self { principal, source, key } = self;
+        Command { principal, source, key, if_versions, kind }
     }
 }
 
@@ -273,12 +209,4 @@ pub enum WaitError {
 
 fn subject(operation_id: Option<&OperationId>) -> String {
     operation_id.map_or_else(|| "the call".to_owned(), |id| format!("operation {id}"))
-}
-
-impl AdminCommand {
-    /// Creates a command that this master issues on its own behalf.
-    pub fn internal(kind: CommandKind) -> Self {
-        let source = SourceAddr("master".into());
-        Self { principal: None, source, key: None, if_versions: BTreeMap::new(), kind }
-    }
 }

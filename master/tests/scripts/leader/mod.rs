@@ -38,7 +38,7 @@ use resources::types::time::Timestamp;
 use master::allocator;
 use master::leader::core::{AgentGcPolicy, Core, Pings, Rate, RemovalPolicy, Settings, Share};
 use master::leader::types::event::{Action, CallId, Event, Origin, Proposal, SessionId, WaiterId};
-use master::leader::{AdminCommand, Call, ProposeFailure, Request, RuleRequest, Transaction};
+use master::leader::{Caller, Mutation, ProposeFailure, Request};
 use master::state::command::{Command, CommandKind, SourceAddr};
 use master::state::operations::transactions::{Member, TransactionId};
 use master::state::{Moment, State};
@@ -132,17 +132,13 @@ impl Runner {
                 Event::BecameLeader { term: self.term, wall: self.now }
             }
             "lost" => Event::SteppedDown,
-            "call" => Event::CallArrived {
-                call_id: CallId(line.words[1][1..].parse().unwrap()),
-                request: Box::new(Request::Operate(Call {
-                    principal: line.principal(),
-                    source: SourceAddr("script".into()),
-                    key: line.key(),
-                    if_version: line.versions().into_values().next(),
-                    agent_id: AgentId::parse(line.words[2]).unwrap(),
-                    operation: operation(line.words[3], line.words[4], line),
-                })),
-            },
+            "call" => {
+                let agent_id = AgentId::parse(line.words[2]).unwrap();
+                let version = line.versions().into_values().next();
+                let if_versions = version.map(|it| (agent_id.clone(), it)).into_iter().collect();
+                let operation = operation(line.words[3], line.words[4], line);
+                call(line, if_versions, Mutation::Operate(agent_id, operation))
+            }
             "wait" => Event::WaitArrived {
                 waiter_id: WaiterId(line.words[1][1..].parse().unwrap()),
                 operation_id: OperationId::parse(line.words[2]).unwrap(),
@@ -230,10 +226,14 @@ impl Runner {
                 CommandKind::AnnounceLeader { master_id, advertise, term: self.term }
             }
             Proposal::Register { registration, .. } => CommandKind::RegisterAgent(registration),
-            Proposal::Request(request) => {
-                self.operations += 1;
-                return request_command(*request, &format!("{}-{}", self.term, self.operations));
-            }
+            Proposal::Request(request) => match request.kind {
+                Mutation::Admin(kind) => kind,
+                _ => {
+                    self.operations += 1;
+                    let name = format!("{}-{}", self.term, self.operations);
+                    return request_command(*request, &name);
+                }
+            },
             Proposal::Accept { accept, .. } => {
                 self.operations += 1;
                 let name = format!("{}-{}", self.term, self.operations);
@@ -250,7 +250,6 @@ impl Runner {
                 let name = format!("{}-{}", self.term, self.operations);
                 CommandKind::Reclaim { agent_id, name: OperationId::parse(name).unwrap() }
             }
-            Proposal::Administer(administration) => administration.kind,
             Proposal::Plain { kind, .. } => *kind,
             Proposal::Confirm { agent_id, upto, exceptions } => {
                 CommandKind::Confirm { agent_id, upto, exceptions }
@@ -280,9 +279,8 @@ fn administer(text: &str, line: &Line<'_>) -> Event {
     let command = text.splitn(3, ' ').nth(2).unwrap();
     let Command { principal, source, kind, .. } = super::lines::command(command);
     let call_id = CallId(line.words[1][1..].parse().unwrap());
-    let (key, if_versions) = (None, BTreeMap::new());
-    let administration = Box::new(AdminCommand { principal, source, key, if_versions, kind });
-    Event::AdminCommandArrived { call_id, command: administration }
+    let caller = Caller { principal, source, key: None };
+    Event::CallArrived { call_id, request: Box::new(Request::new(caller, Mutation::Admin(kind))) }
 }
 
 /// Parses an agent's task updates, using the state scripts' notation.
@@ -338,50 +336,39 @@ fn removal(line: &Line<'_>) -> RemovalPolicy {
     RemovalPolicy { limit: Share(percent * 10_000), rate }
 }
 
-fn transact(text: &str, line: &Line<'_>) -> Event {
-    let transaction = Transaction {
-        principal: line.principal(),
-        source: SourceAddr("script".into()),
-        key: line.key(),
-        if_versions: line.versions(),
-        operations: members(text, 2),
-    };
+/// Builds the arrival of a request with the line's call id, principal and key.
+fn call(line: &Line<'_>, if_versions: BTreeMap<AgentId, u64>, kind: Mutation) -> Event {
+    let source = SourceAddr("script".into());
+    let caller = Caller { principal: line.principal(), source, key: line.key() };
     let call_id = CallId(line.words[1][1..].parse().unwrap());
-    Event::CallArrived { call_id, request: Box::new(Request::Transact(transaction)) }
+    Event::CallArrived { call_id, request: Box::new(Request { caller, if_versions, kind }) }
+}
+
+fn transact(text: &str, line: &Line<'_>) -> Event {
+    call(line, line.versions(), Mutation::Transact(members(text, 2)))
 }
 
 /// Parses `rule C quota …` or `rule C weigh …`, using the state scripts' notation.
 fn rule_event(text: &str, line: &Line<'_>) -> Event {
     let rule = super::lines::rule(text.splitn(3, ' ').nth(2).unwrap());
-    let source = SourceAddr("script".into());
-    let ruling = RuleRequest { principal: line.principal(), source, key: line.key(), rule };
-    let call_id = CallId(line.words[1][1..].parse().unwrap());
-    Event::CallArrived { call_id, request: Box::new(Request::Rule(ruling)) }
+    call(line, BTreeMap::new(), Mutation::SetRule(rule))
 }
 
 fn request_command(request: Request, name: &str) -> Command {
     let id = |text: String| OperationId::parse(text).unwrap();
-    match request {
-        Request::Operate(call) => {
-            let Call { principal, source, key, if_version, agent_id, operation } = call;
-            let if_versions = if_version.map(|version| (agent_id.clone(), version));
-            let if_versions = if_versions.into_iter().collect();
-            let operation_id = id(name.to_owned());
-            let kind = CommandKind::Operate { agent_id, operation_id, operation };
-            Command { principal, source, key, if_versions, kind }
+    let kind = match request.kind {
+        Mutation::Operate(agent_id, operation) => {
+            CommandKind::Operate { agent_id, operation_id: id(name.to_owned()), operation }
         }
-        Request::Transact(transaction) => {
-            let Transaction { principal, source, key, if_versions, operations } = transaction;
+        Mutation::Transact(operations) => {
             let members = operations.into_iter().zip(1..).map(|((agent_id, operation), number)| {
                 Member { agent_id, operation_id: id(format!("{name}.{number}")), operation }
             });
             let transaction_id = TransactionId::parse(name).unwrap();
-            let kind = CommandKind::Transact { transaction_id, members: members.collect() };
-            Command { principal, source, key, if_versions, kind }
+            CommandKind::Transact { transaction_id, members: members.collect() }
         }
-        Request::Rule(RuleRequest { principal, source, key, rule }) => {
-            let (if_versions, kind) = (BTreeMap::new(), CommandKind::SetRule(Box::new(rule)));
-            Command { principal, source, key, if_versions, kind }
-        }
-    }
+        Mutation::SetRule(rule) => CommandKind::SetRule(Box::new(rule)),
+        Mutation::Admin(kind) => kind,
+    };
+    request.caller.command(request.if_versions, kind)
 }

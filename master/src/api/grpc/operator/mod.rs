@@ -27,7 +27,6 @@ use crate::api::request::error::ApiError;
 use crate::api::request::redirect::{LEADER_WAIT_MAX, LeaderLocation};
 use crate::api::request::{ApiRequest, BODY_BYTES_MAX};
 use crate::api::write::execute;
-use crate::api::write::execute::Outcome;
 use crate::auth::Realm;
 use crate::state::command::SourceAddr;
 
@@ -225,10 +224,7 @@ async fn execute_operation(
     let mut options = wire::options(call).inspect_err(audit)?;
     let target = wire::decode_operation(operation).inspect_err(audit)?;
     options.if_version = wire::only_version(call, &target.0).inspect_err(audit)?;
-    match execute::operate(app, api_request, options, target).await? {
-        Outcome::Accepted(accepted) => Ok(Answered::Accepted(wire::accepted(accepted))),
-        Outcome::DryRun(response) => wire::dry_run(response).await,
-    }
+    wire::outcome(execute::operate(app, api_request, options, target).await?).await
 }
 
 async fn execute_transaction(
@@ -241,10 +237,6 @@ async fn execute_transaction(
     let options = wire::options(call).inspect_err(audit)?;
     let if_versions = wire::versions(call).inspect_err(audit)?;
     let operations = wire::decode_operations(operations).inspect_err(audit)?;
-    match execute::transact(app, api_request, options, if_versions, operations).await? {
-        Outcome::Accepted(accepted) => {
-            Ok(Answered::Transaction(wire::transaction_accepted(accepted)))
-        }
-        Outcome::DryRun(response) => wire::dry_run(response).await,
-    }
+    wire::outcome(execute::transact(app, api_request, options, if_versions, operations).await?)
+        .await
 }

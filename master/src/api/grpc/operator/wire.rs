@@ -17,7 +17,8 @@ use crate::api::extension::transaction;
 use crate::api::request::error::ApiError;
 use crate::api::request::options::{Options, RunMode, Wait};
 use crate::api::write::admission::AgentOperation;
-use crate::leader;
+use crate::api::write::execute::Outcome;
+use crate::state;
 
 /// Returns a call's options, except its version preconditions.
 pub(super) fn options(call: &Call) -> Result<Options, ApiError> {
@@ -78,24 +79,31 @@ fn agent_id(id: String) -> Result<AgentId, ApiError> {
     AgentId::parse(id).map_err(|_| ApiError::bad_request("No agent found with specified ID"))
 }
 
-pub(super) fn accepted(accepted: leader::Accepted) -> Accepted {
-    Accepted {
-        operation_id: accepted.operation_id.to_string(),
-        resource_version: accepted.resource_version,
-    }
-}
-
-pub(super) fn transaction_accepted(accepted: leader::TransactionAccepted) -> TransactionAccepted {
-    let versions = accepted.versions.into_iter();
-    TransactionAccepted {
-        transaction_id: accepted.transaction_id.to_string(),
-        operation_ids: accepted.operation_ids.iter().map(ToString::to_string).collect(),
-        resource_versions: versions.map(|(id, version)| (id.to_string(), version)).collect(),
-    }
+/// Converts the outcome of an operation or a transaction.
+pub(super) async fn outcome(outcome: Outcome) -> Result<Answered, ApiError> {
+    let applied = match outcome {
+        Outcome::Applied(applied) => applied,
+        Outcome::DryRun(response) => return dry_run(response).await,
+    };
+    Ok(match applied {
+        state::Response::Accepted { operation_id, resource_version, .. } => {
+            let operation_id = operation_id.to_string();
+            Answered::Accepted(Accepted { operation_id, resource_version })
+        }
+        state::Response::Transacted { transaction_id, operation_ids, versions } => {
+            let versions = versions.into_iter().map(|(id, version)| (id.to_string(), version));
+            Answered::Transaction(TransactionAccepted {
+                transaction_id: transaction_id.to_string(),
+                operation_ids: operation_ids.iter().map(ToString::to_string).collect(),
+                resource_versions: versions.collect(),
+            })
+        }
+        other => unreachable!("not a response to operations: {other}"),
+    })
 }
 
 /// Returns the JSON body of a dry run unchanged.
-pub(super) async fn dry_run(response: Response) -> Result<Answered, ApiError> {
+async fn dry_run(response: Response) -> Result<Answered, ApiError> {
     let read_error = || ApiError::Internal("cannot read the dry-run response".to_owned());
     let body = response.into_body().collect().await.map_err(|_| read_error())?;
     let text = String::from_utf8(body.to_bytes().into()).map_err(|_| read_error())?;

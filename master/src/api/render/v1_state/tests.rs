@@ -6,7 +6,8 @@ use proto::mesos::v1::master::event::{self, Subscribed};
 use super::*;
 use crate::api::render::offers::Offers;
 use crate::api::render::read_context::{Reachability, ReadContext};
-use crate::api::render::unversioned::tests::{view, work};
+use crate::api::render::unversioned::tests::frameworks::many_tasks;
+use crate::api::render::unversioned::tests::view;
 use crate::api::render::v1_messages::tasks::task;
 use crate::auth::{Acls, Authorizer};
 
@@ -53,7 +54,7 @@ fn streamed_responses_match_the_reference() {
     let without_eve = r#"{"view_tasks": [
         {"principals": {"type": "ANY"}, "users": {"values": ["bob"]}},
         {"principals": {"type": "ANY"}, "users": {"type": "NONE"}}]}"#;
-    let [running, unreachable, removed] = frameworks::many_tasks();
+    let [running, unreachable, removed] = many_tasks();
     for (view, rules, counts) in [
         (view(), "{}", [0, 0, 0]),
         (running.clone(), "{}", [600, 0, 0]),

@@ -29,7 +29,7 @@ use crate::api::request::error::ApiError;
 use crate::api::request::options::{Options, RunMode};
 use crate::api::request::{ApiRequest, route};
 use crate::api::{App, operator};
-use crate::leader::AdminCommand;
+use crate::leader::Request;
 use crate::state::Rule;
 use crate::state::command::audit::Subject;
 use crate::state::command::{CommandKind, EdgeOutcome, EdgeRequest, SourceAddr, level};
@@ -197,7 +197,7 @@ pub(crate) async fn record_begun(app: &App, request: &ApiRequest, call: &str) {
     let requests = vec![audit_record(request, call, EdgeOutcome::Started)];
     let kind = CommandKind::RecordRequests { requests, omitted: 0 };
     if app.handle.level() >= kind.required_level()
-        && let Err(error) = app.handle.administer(AdminCommand::internal(kind)).await
+        && let Err(error) = app.handle.execute(Request::internal(kind)).await
     {
         tracing::info!(%error, "cannot record the request in the audit log");
     }

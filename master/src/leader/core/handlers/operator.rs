@@ -6,9 +6,7 @@ use resources::types::time::Timestamp;
 
 use crate::leader::core::{Core, RETRY_AFTER, ReportBatching};
 use crate::leader::types::event::{Action, CallId, Origin, Proposal, RequestId};
-use crate::leader::types::request::{
-    Accepted, AdminCommand, ProposeFailure, Reply, Request, RequestError, TransactionAccepted,
-};
+use crate::leader::types::request::{Mutation, ProposeFailure, Request, RequestError};
 use crate::leader::types::scheduler::{SchedulerCall, SchedulerError};
 use crate::state::State;
 use crate::state::command::Response;
@@ -71,8 +69,12 @@ impl Core {
             let error = RequestError::Propose(ProposeFailure::NotLeader);
             return vec![Action::Answer(call_id, Err(error))];
         }
+        if matches!(request.kind, Mutation::Admin(_)) {
+            // Only `apply` checks an administrative command, and it needs no offers rescinded.
+            return vec![Action::Propose(Origin::Call(call_id), Proposal::Request(request))];
+        }
         let is_rejected = early_rejection(state, &request).is_some();
-        if !request.is_keyed() {
+        if request.caller.key.is_none() {
             return if is_rejected {
                 self.park(ParkedCall::Request(call_id, request))
             } else {
@@ -89,20 +91,6 @@ impl Core {
             }
             Ok(()) => self.propose_request(state, (call_id, request), now),
         }
-    }
-
-    /// Proposes an administrative command. Only `apply` validates it.
-    pub(crate) fn admin_command_arrived(
-        &mut self,
-        call_id: CallId,
-        command: AdminCommand,
-    ) -> Action {
-        if self.term().is_none() {
-            let error = RequestError::Propose(ProposeFailure::NotLeader);
-            return Action::Answer(call_id, Err(error));
-        }
-        let proposal = Proposal::Administer(Box::new(command));
-        Action::Propose(Origin::Call(call_id), proposal)
     }
 
     /// Proposes a call that passed the early check, and rescinds only the offers that it needs.
@@ -174,25 +162,10 @@ impl Core {
 
     pub(super) fn call_decided(&mut self, call_id: CallId, response: Response) -> Action {
         self.offers.release_claims(call_id);
-        let answer = match response {
-            Response::Accepted { operation_id, agent_id: _, resource_version } => {
-                Ok(Reply::Operation(Accepted { operation_id, resource_version }))
-            }
-            Response::Transacted { transaction_id, operation_ids, versions } => {
-                let accepted = TransactionAccepted { transaction_id, operation_ids, versions };
-                Ok(Reply::Transaction(accepted))
-            }
-            Response::RuleSet | Response::Amended(_) => Ok(Reply::Rule),
-            Response::MemberChangeAccepted { change_id } => Ok(Reply::Change(change_id)),
-            Response::PurgeStarted { purge_id } => Ok(Reply::Purge(purge_id)),
-            Response::Rejected(rejection) => Err(RequestError::Rejected(rejection)),
-            Response::Done => Ok(Reply::Done),
-            Response::Registered { .. }
-            | Response::Subscribed { .. }
-            | Response::AcceptApplied { .. }
-            | Response::Reclaimed(_) => {
-                unreachable!("a request is accepted or rejected")
-            }
+        let answer = if let Response::Rejected(rejection) = response {
+            Err(RequestError::Rejected(rejection))
+        } else {
+            Ok(response)
         };
         Action::Answer(call_id, answer)
     }
