@@ -34,7 +34,7 @@ impl Allocator {
                 );
             match client {
                 Ok(client) => {
-                    let each = agents.iter().map(|id| self.explain_agent(id, (client, &role), now));
+                    let each = agents.iter().map(|id| self.explain_agent(id, client, &role, now));
                     findings.extend(each);
                 }
                 Err(obstacle) => findings.push(Finding {
@@ -52,7 +52,8 @@ impl Allocator {
     fn explain_agent(
         &mut self,
         agent_id: &AgentId,
-        (client, role): (NodeId, &Role),
+        client: NodeId,
+        role: &Role,
         now: Timestamp,
     ) -> Finding {
         let mut finding = Finding {

@@ -279,13 +279,13 @@ impl State {
             CommandKind::RegisterAgent(registration) => self.register_agent(now, registration),
             CommandKind::Operate { agent_id, operation_id, operation } => {
                 let principal = command.principal.as_ref();
-                self.operate(now, principal, (agent_id, operation_id, operation))
+                self.operate(now, principal, agent_id, operation_id, operation)
             }
             CommandKind::Safeguard { agent_id, volumes, action } => {
-                self.safeguard(now, command.principal.as_ref(), (agent_id, volumes, *action))
+                self.safeguard(now, command.principal.as_ref(), agent_id, volumes, *action)
             }
             CommandKind::EmptyTrash { agent_id, operation_id, volume, until } => {
-                self.empty_trash(now, (agent_id, operation_id), (volume, *until))
+                self.empty_trash(now, agent_id, operation_id, volume, *until)
             }
             CommandKind::Renew { agent_id, resources } => self.renew(now, agent_id, resources),
             CommandKind::Purge { scope } => {
@@ -294,16 +294,16 @@ impl State {
             CommandKind::CancelPurge { purge_id } => Ok(self.cancel_purge(*purge_id)),
             CommandKind::Reclaim { agent_id, name } => Ok(self.reclaim(now, agent_id, name)),
             CommandKind::Transact { transaction_id, members } => {
-                self.transact(now, command, (transaction_id, members))
+                self.transact(now, command, transaction_id, members)
             }
             CommandKind::Confirm { agent_id, upto, exceptions } => {
                 self.confirm(now, agent_id, *upto, exceptions)
             }
             CommandKind::RecordDivergence { agent_id, foreign, missing, held } => {
-                self.record_divergence(now, agent_id, (foreign, missing, *held))
+                self.record_divergence(now, agent_id, foreign, missing, *held)
             }
             CommandKind::Reconcile { agent_id, held, choices } => {
-                self.reconcile(now, command, (agent_id, *held, choices))
+                self.reconcile(now, command, agent_id, *held, choices)
             }
             CommandKind::NewIncarnation { incarnation } => Ok(self.start_incarnation(*incarnation)),
             CommandKind::RaiseLevel { level } => {
@@ -356,7 +356,7 @@ impl State {
                 self.set_agent_principal(agent_id, principal.as_ref())
             }
             CommandKind::Drain { agent_id, max_grace, mark_gone } => {
-                self.drain(now, agent_id, (*max_grace, *mark_gone))
+                self.drain(now, agent_id, *max_grace, *mark_gone)
             }
             CommandKind::CompleteDrain { agent_id } => Ok(self.complete_drain(now, agent_id)),
             CommandKind::ChangeMembers(change) => {

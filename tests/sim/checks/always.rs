@@ -44,7 +44,7 @@ impl InvariantChecker {
             self.a_term_has_one_leader(*id, leadership)?;
             let applied = running.master.node().read_at(|index, _| index);
             if self.last_checked.insert(*id, applied) != Some(applied) {
-                self.check_state((*id, running), observations, elapsed)?;
+                self.check_state(*id, running, observations, elapsed)?;
             }
         }
         Ok(())
@@ -52,7 +52,8 @@ impl InvariantChecker {
 
     fn check_state(
         &mut self,
-        (id, running): (u64, &RunningMaster),
+        id: u64,
+        running: &RunningMaster,
         observations: &Observations,
         elapsed: Duration,
     ) -> Result<(), Violation> {

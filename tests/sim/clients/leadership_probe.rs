@@ -51,7 +51,7 @@ async fn check_deposed_leader(
 ) -> Result<(), Violation> {
     let call = |kind| {
         let resources = json!({"resources": [operator_model::reserved(role, "mem", 1)]});
-        let body = operator_model::call(&leaders.agent_id, (kind, resources)).to_string();
+        let body = operator_model::call(&leaders.agent_id, kind, resources).to_string();
         HttpRequest { method: Method::POST, path: "/api/v1".to_owned(), key: None, body }
     };
     let accepted =

@@ -251,8 +251,8 @@ impl Operator {
         let (path, body) = match changes {
             [] => return None,
             [one] => {
-                let (agent_id, operation) = operation(one);
-                ("/api/v1", operator_model::call(agent_id, operation))
+                let (agent_id, (kind, body)) = operation(one);
+                ("/api/v1", operator_model::call(agent_id, kind, body))
             }
             several => {
                 let members = several.iter().map(operation).collect();

@@ -159,7 +159,7 @@ pub(crate) fn reserved(role: &str, name: &str, amount: u64) -> Value {
 }
 
 /// Builds the operator call for one operation.
-pub(crate) fn call(agent_id: &str, (kind, mut body): (&str, Value)) -> Value {
+pub(crate) fn call(agent_id: &str, kind: &str, mut body: Value) -> Value {
     let kind = match kind {
         "RESERVE" | "UNRESERVE" => format!("{kind}_RESOURCES"),
         "CREATE" | "DESTROY" => format!("{kind}_VOLUMES"),

@@ -18,7 +18,7 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) async fn run(masters: u64, agent_id: String) -> turmoil::Result {
     let resources = json!({"resources": [operator_model::reserved("probe", "mem", 1)]});
     let write =
-        &HttpRequest::post("/api/v1", &operator_model::call(&agent_id, ("RESERVE", resources)));
+        &HttpRequest::post("/api/v1", &operator_model::call(&agent_id, "RESERVE", resources));
     let attempts = (1..=masters).map(|id| {
         Box::pin(async move {
             while write_and_read(id, write).await.is_none() {

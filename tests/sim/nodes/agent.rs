@@ -176,7 +176,9 @@ struct VolumeDir {
 
 impl VolumeDirs {
     pub(crate) fn new(
-        (id, disk, processes): (u64, SimDisk, Arc<ProcessTable>),
+        id: u64,
+        disk: SimDisk,
+        processes: Arc<ProcessTable>,
         observations: Arc<Mutex<Observations>>,
         is_low_on_disk: bool,
         seed: u64,
@@ -211,7 +213,7 @@ impl Directories for VolumeDirs {
         Duration::from_millis(self.state.lock().random.random_range(0..40))
     }
 
-    fn make(&self, (seq, attempt): (Seq, CreateSource), volume: &Resource) -> Result<u64, String> {
+    fn make(&self, seq: Seq, attempt: CreateSource, volume: &Resource) -> Result<u64, String> {
         let mut state = self.state.lock();
         let needs_space = !state.dirs.contains_key(&volume_name(volume));
         if self.is_low_on_disk && state.random.random_bool(0.2) && needs_space {

@@ -19,6 +19,14 @@ const HIGH_LATENCY: Duration = Duration::from_millis(600);
 /// Largest clock jump, in seconds.
 const JUMP_MAX: i64 = 10 * 24 * 3_600;
 
+/// The messages of a machine that a partition drops.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Direction {
+    Outbound,
+    Inbound,
+    Both,
+}
+
 /// A partition between two machines.
 #[derive(Debug, Clone)]
 pub(super) struct Partition {
@@ -66,19 +74,19 @@ impl World {
                 self.peers(id).iter().for_each(|it| self.power_off(it, until))
             }
             Fault::MasterPartitioned => {
-                self.partition(&machine, &self.peers(id), (true, true), until)
+                self.partition(&machine, &self.peers(id), Direction::Both, until)
             }
             Fault::MasterOutboundDropped => {
-                self.partition(&machine, &self.peers(id), (true, false), until)
+                self.partition(&machine, &self.peers(id), Direction::Outbound, until)
             }
             Fault::MasterInboundDropped => {
-                self.partition(&machine, &self.peers(id), (false, true), until)
+                self.partition(&machine, &self.peers(id), Direction::Inbound, until)
             }
             Fault::MasterIsolated => {
                 let mut all = self.peers(id);
                 all.extend(self.agents.keys().map(|id| agent::name(*id)));
                 all.push(operator::MACHINE.to_owned());
-                self.partition(&machine, &all, (true, true), until);
+                self.partition(&machine, &all, Direction::Both, until);
             }
             Fault::MasterPaused => {
                 self.masters[&id].faults.pause();
@@ -97,7 +105,7 @@ impl World {
                     other.faults.cut();
                 }
                 // The master that is presumed dead must not learn of its successor.
-                self.partition(&machine, &self.peers(id), (true, true), until);
+                self.partition(&machine, &self.peers(id), Direction::Both, until);
             }
             Fault::Handover => self.transfer_leadership(),
             Fault::MasterReplaced => self.replace(id),
@@ -108,11 +116,11 @@ impl World {
             }
             Fault::AgentKilled => self.kill(&agent_machine, until),
             Fault::AgentPartitioned => {
-                self.partition(&agent_machine, &[machine], (true, true), until);
+                self.partition(&agent_machine, &[machine], Direction::Both, until);
             }
             Fault::AgentIsolated => {
                 let all: Vec<String> = self.masters.keys().map(|id| master::name(*id)).collect();
-                self.partition(&agent_machine, &all, (true, true), until);
+                self.partition(&agent_machine, &all, Direction::Both, until);
             }
         }
     }
@@ -127,14 +135,16 @@ impl World {
         &mut self,
         machine: &str,
         others: &[String],
-        (outbound, inbound): (bool, bool),
+        direction: Direction,
         until: Duration,
     ) {
         for other in others {
-            let (from, to) =
-                if outbound { (machine, other.as_str()) } else { (other.as_str(), machine) };
+            let (from, to) = match direction {
+                Direction::Outbound | Direction::Both => (machine, other.as_str()),
+                Direction::Inbound => (other.as_str(), machine),
+            };
             let (from, to) = (from.to_owned(), to.to_owned());
-            let is_one_way = !(outbound && inbound);
+            let is_one_way = direction != Direction::Both;
             if is_one_way {
                 self.sim.partition_oneway(from.as_str(), to.as_str())
             } else {
@@ -179,8 +189,8 @@ impl World {
         self.trace_event(&format!(
             "{bridge} is the bridge; {fifth} is cut from {cut_from_fifth:?}"
         ));
-        self.partition(&fifth, &cut_from_fifth, (true, true), until);
-        self.partition(&outsider, &[one, two], (true, true), until);
+        self.partition(&fifth, &cut_from_fifth, Direction::Both, until);
+        self.partition(&outsider, &[one, two], Direction::Both, until);
     }
 
     fn transfer_leadership(&self) {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use rand::Rng as _;
 
 use super::World;
+use super::faults::Direction;
 use crate::nodes::master;
 
 /// How long the leader is cut off: longer than an election takes.
@@ -58,7 +59,7 @@ impl World {
             Phase::Holding { until } if now >= until => {
                 let (machine, until) = (master::name(leader), now + PARTITION);
                 self.trace_event(&format!("{machine} is cut off with acknowledgements pending"));
-                self.partition(&machine, &self.peers(leader), (true, true), until);
+                self.partition(&machine, &self.peers(leader), Direction::Both, until);
                 if self.random.random_bool(0.75) {
                     self.simulate_crash_of(leader);
                 }

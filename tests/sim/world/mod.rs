@@ -110,7 +110,7 @@ impl World {
             masters.insert(id, machine.clone());
             sim.host(master::name(id), move || machine.clone().run(size.masters));
         }
-        let agents = agents(&mut sim, &mut random, &profile, (&refusing, &observations));
+        let agents = agents(&mut sim, &mut random, &profile, &refusing, &observations);
         let is_idle = matches!(
             profile.scenario,
             Some(LivenessScenario::SlowLinks { .. } | LivenessScenario::Bridge { is_idle: true })
@@ -334,15 +334,21 @@ fn agents(
     sim: &mut Sim<'static>,
     random: &mut StdRng,
     profile: &FaultProfile,
-    (refusing, observations): (&RefusedAddresses, &Arc<Mutex<Observations>>),
+    refusing: &RefusedAddresses,
+    observations: &Arc<Mutex<Observations>>,
 ) -> BTreeMap<u64, agent::Machine> {
     let (masters, is_low_on_disk) = (profile.size.masters + 1, profile.is_low_on_disk);
     let machines = (1..=profile.size.agents).map(|id| {
         let disk = SimDisk::default();
         let processes = Arc::new(ProcessTable::new(id, random.random(), observations.clone()));
-        let parts = (id, disk.clone(), processes.clone());
-        let volume_dirs =
-            Arc::new(VolumeDirs::new(parts, observations.clone(), is_low_on_disk, random.random()));
+        let volume_dirs = Arc::new(VolumeDirs::new(
+            id,
+            disk.clone(),
+            processes.clone(),
+            observations.clone(),
+            is_low_on_disk,
+            random.random(),
+        ));
         let (refusing, observations) = (refusing.clone(), observations.clone());
         let machine = agent::Machine { id, disk, volume_dirs, processes, refusing, observations };
         let host = machine.clone();

@@ -7,6 +7,7 @@ use raft::Leadership;
 use rand::Rng as _;
 
 use super::World;
+use super::faults::Direction;
 use crate::clients::leadership_probe;
 use crate::clients::leadership_probe::DualLeaders;
 use crate::fault_profile::FaultTrigger;
@@ -91,7 +92,7 @@ impl World {
         if status.last_log > status.committed {
             let until = self.elapsed() + self.random_duration(3_000..6_000);
             self.trace_event(&format!("m{id} receives no messages"));
-            self.partition(&master::name(id), &self.peers(id), (false, true), until);
+            self.partition(&master::name(id), &self.peers(id), Direction::Inbound, until);
         }
     }
 

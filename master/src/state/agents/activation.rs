@@ -132,7 +132,8 @@ impl State {
         &mut self,
         now: Moment,
         agent_id: &AgentId,
-        (max_grace, mark_gone): (Option<Duration>, bool),
+        max_grace: Option<Duration>,
+        mark_gone: bool,
     ) -> Result<(Response, Vec<Effect>), Rejection> {
         let agent = self.known_agent(agent_id)?;
         let info = &agent.info;

@@ -232,9 +232,9 @@ impl State {
             effects.extend(stop_instructions(&agent));
             let processes = self.processes_on(agent_id, |_| true);
             for name in agent.tasks.keys() {
-                let why = "its machine is down for maintenance".to_owned();
-                let why = (StatusReason::AgentRemoved, why);
-                effects.extend(self.end_task(name, TaskState::Lost, why, now.wall));
+                let reason = StatusReason::AgentRemoved;
+                let message = "its machine is down for maintenance".to_owned();
+                effects.extend(self.end_task(name, TaskState::Lost, reason, message, now.wall));
             }
             for name in agent.executors.keys() {
                 self.remove_executor(agent_id, name);

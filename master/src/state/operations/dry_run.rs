@@ -119,7 +119,7 @@ impl State {
         for (position, (agent_id, operation)) in request.operations.iter().enumerate() {
             let operation_id = placeholder_id(position);
             draft
-                .run(&context, agent_id, (&operation_id, operation))
+                .run(&context, agent_id, &operation_id, operation)
                 .map_err(|rejection| draft.refuse(position, rejection))?;
         }
         Ok(())
@@ -145,7 +145,7 @@ impl State {
         let context = self.dry_run_context(request.principal);
         for (position, (agent_id, operation)) in request.operations.iter().enumerate() {
             let operation_id = placeholder_id(position);
-            if let Err(rejection) = draft.run(&context, agent_id, (&operation_id, operation)) {
+            if let Err(rejection) = draft.run(&context, agent_id, &operation_id, operation) {
                 let rejection = self.with_blocking_tasks(rejection);
                 failing.push(FailedCheck { position: Some(position), rejection });
             }

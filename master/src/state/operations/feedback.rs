@@ -239,8 +239,8 @@ impl State {
                 .task(framework_id, &task.task_id)
                 .is_some_and(|task| task.launch == record.seq && task.agent_id == record.agent_id);
             if is_match {
-                let why = (StatusReason::ResourcesUnknown, message.clone());
-                effects.extend(self.end_task(&name, TaskState::Dropped, why, wall));
+                let (reason, message) = (StatusReason::ResourcesUnknown, message.clone());
+                effects.extend(self.end_task(&name, TaskState::Dropped, reason, message, wall));
             }
         }
         effects.extend(self.remove_unused_executor(&record.agent_id, launch));

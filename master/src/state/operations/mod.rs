@@ -203,7 +203,8 @@ impl Agent {
     pub(super) fn accept(
         this: &mut Arc<Self>,
         context: &OrderContext<'_>,
-        (operation_id, operation): (&OperationId, &Operation),
+        operation_id: &OperationId,
+        operation: &Operation,
     ) -> Result<Arc<OperationRecord>, Rejection> {
         let operation = this.prepare(context.principal, operation)?;
         if !this.used.is_empty() {
@@ -269,7 +270,9 @@ impl State {
         &mut self,
         now: Moment,
         principal: Option<&Principal>,
-        (agent_id, operation_id, operation): (&AgentId, &OperationId, &Operation),
+        agent_id: &AgentId,
+        operation_id: &OperationId,
+        operation: &Operation,
     ) -> Result<(Response, Vec<Effect>), Rejection> {
         let is_taken = self.operations.contains_key(operation_id);
         let agent = self
@@ -286,7 +289,7 @@ impl State {
             transaction_id: None,
             framework: None,
         };
-        let accepted = Agent::accept(agent, &context, (operation_id, operation));
+        let accepted = Agent::accept(agent, &context, operation_id, operation);
         let resource_version = agent.resource_version;
         let record = accepted.map_err(|rejection| self.with_blocking_tasks(rejection))?;
         let order = Effect::Order(Arc::clone(&record));

@@ -162,7 +162,8 @@ impl<'a> Draft<'a> {
         &mut self,
         context: &OrderContext<'_>,
         agent_id: &AgentId,
-        (operation_id, operation): (&OperationId, &Operation),
+        operation_id: &OperationId,
+        operation: &Operation,
     ) -> Result<(), Rejection> {
         if self.names.contains(operation_id) || self.state.operation(operation_id).is_some() {
             return Err(Rejection::DuplicateOperation { operation_id: operation_id.clone() });
@@ -172,7 +173,7 @@ impl<'a> Draft<'a> {
             self.agents.insert(agent_id.clone(), Arc::clone(agent));
         }
         let agent = self.agents.get_mut(agent_id).expect("inserted above");
-        let record = Agent::accept(agent, context, (operation_id, operation))?;
+        let record = Agent::accept(agent, context, operation_id, operation)?;
         self.names.insert(operation_id.clone());
         self.records.push(record);
         Ok(())
@@ -223,7 +224,8 @@ impl State {
         &mut self,
         now: Moment,
         command: &Command,
-        (transaction_id, members): (&TransactionId, &[Member]),
+        transaction_id: &TransactionId,
+        members: &[Member],
     ) -> Result<(Response, Vec<Effect>), Rejection> {
         check_size(members.len())?;
         if self.transactions.contains_key(transaction_id) {
@@ -241,9 +243,8 @@ impl State {
         };
         let mut draft = Draft::new(self);
         for (position, member) in members.iter().enumerate() {
-            let request = (&member.operation_id, &member.operation);
             draft
-                .run(&context, &member.agent_id, request)
+                .run(&context, &member.agent_id, &member.operation_id, &member.operation)
                 .map_err(|rejection| draft.refuse(position, rejection))?;
         }
         let Draft { agents, records, .. } = draft;

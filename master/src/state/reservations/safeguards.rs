@@ -179,7 +179,8 @@ impl Agent {
         &mut self,
         name: VolumeName,
         action: SafeguardAction,
-        (now, by): (Moment, Option<&Principal>),
+        now: Moment,
+        by: Option<&Principal>,
     ) {
         let held = self.ownership.safeguards.get(&name).map(Safeguard::kind);
         match (action, held) {
@@ -205,13 +206,15 @@ impl State {
         &mut self,
         now: Moment,
         principal: Option<&Principal>,
-        (agent_id, volumes, action): (&AgentId, &[Resource], SafeguardAction),
+        agent_id: &AgentId,
+        volumes: &[Resource],
+        action: SafeguardAction,
     ) -> Result<(Response, Vec<Effect>), Rejection> {
         let checked = self.known_agent(agent_id)?.check_safeguard_action(volumes, action);
         let volumes = checked.map_err(|rejection| self.with_blocking_tasks(rejection))?;
         if let Some(agent) = self.agent_mut(agent_id) {
             for name in volumes.iter().filter_map(volume_name) {
-                agent.apply_safeguard(name, action, (now, principal));
+                agent.apply_safeguard(name, action, now, principal);
             }
             if matches!(action, SafeguardAction::Protect | SafeguardAction::Trash { .. }) {
                 agent.unclaim(&volumes);
@@ -232,8 +235,10 @@ impl State {
     pub(crate) fn empty_trash(
         &mut self,
         now: Moment,
-        (agent_id, operation_id): (&AgentId, &OperationId),
-        (name, expected): (&VolumeName, Timestamp),
+        agent_id: &AgentId,
+        operation_id: &OperationId,
+        name: &VolumeName,
+        expected: Timestamp,
     ) -> Result<(Response, Vec<Effect>), Rejection> {
         let nothing = Ok((Response::Done, Vec::new()));
         let Some(agent) = self.agent_mut(agent_id) else { return nothing };
@@ -248,7 +253,7 @@ impl State {
             return nothing;
         };
         let destroy = Operation::Destroy { volumes: vec![volume] };
-        self.operate(now, principal.as_ref(), (agent_id, operation_id, &destroy))
+        self.operate(now, principal.as_ref(), agent_id, operation_id, &destroy)
     }
 }
 

@@ -131,8 +131,8 @@ impl State {
     ) -> Vec<Effect> {
         let mut effects = Vec::new();
         for name in self.tasks_on(agent_id) {
-            let why = (end.reason, end.message.to_owned());
-            effects.extend(self.end_task(&name, end.state, why, now.wall));
+            let message = end.message.to_owned();
+            effects.extend(self.end_task(&name, end.state, end.reason, message, now.wall));
         }
         let executors = self.agent(agent_id).map(|agent| agent.executors.keys().cloned());
         let executors: Vec<ExecutorName> = executors.into_iter().flatten().collect();

@@ -116,11 +116,13 @@ impl State {
         &mut self,
         now: Moment,
         command: &Command,
-        (agent_id, held, choices): (&AgentId, DiskState, &[Choice]),
+        agent_id: &AgentId,
+        held: DiskState,
+        choices: &[Choice],
     ) -> Result<(Response, Vec<Effect>), Rejection> {
         let mut next = self.clone();
         let principal = command.principal.as_ref();
-        let effects = next.apply_choices(now, principal, (agent_id, held, choices))?;
+        let effects = next.apply_choices(now, principal, agent_id, held, choices)?;
         *self = next;
         Ok((Response::Done, effects))
     }
@@ -136,14 +138,16 @@ impl State {
         choices: &[Choice],
     ) -> Result<(), Rejection> {
         let now = Moment { index: LogIndex(0), clock: self.clock, wall: Timestamp::default() };
-        self.clone().apply_choices(now, None, (agent_id, held, choices)).map(|_| ())
+        self.clone().apply_choices(now, None, agent_id, held, choices).map(|_| ())
     }
 
     fn apply_choices(
         &mut self,
         now: Moment,
         principal: Option<&Principal>,
-        (agent_id, held, choices): (&AgentId, DiskState, &[Choice]),
+        agent_id: &AgentId,
+        held: DiskState,
+        choices: &[Choice],
     ) -> Result<Vec<Effect>, Rejection> {
         let refuse = |refusal| Rejection::Reconcile { agent_id: agent_id.clone(), refusal };
         let choice_set = ChoiceSet::new(choices);

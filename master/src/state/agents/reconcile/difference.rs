@@ -108,7 +108,9 @@ impl State {
         &mut self,
         now: Moment,
         agent_id: &AgentId,
-        (foreign, missing, held): (&[Resource], &[Resource], Option<DiskState>),
+        foreign: &[Resource],
+        missing: &[Resource],
+        held: Option<DiskState>,
     ) -> Result<(Response, Vec<Effect>), Rejection> {
         let agent = self
             .agent_mut(agent_id)

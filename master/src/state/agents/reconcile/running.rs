@@ -136,8 +136,8 @@ impl State {
                 Some(_) | None => TaskState::Gone,
             };
             let message = "its agent came back without it".to_owned();
-            let why = (StatusReason::Reconciliation, message);
-            effects.extend(self.end_task(name, state, why, now.wall));
+            let reason = StatusReason::Reconciliation;
+            effects.extend(self.end_task(name, state, reason, message, now.wall));
         }
         for name in &lost.executors {
             self.remove_executor(agent_id, name);

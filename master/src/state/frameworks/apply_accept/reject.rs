@@ -31,7 +31,7 @@ impl State {
         void: VoidAccept,
     ) -> Vec<Effect> {
         let (id, agent_id) = (&accept.framework_id, Some(&accept.agent_id));
-        let notices = self.void_accept_notices(wall, (id, agent_id), &accept.steps, void);
+        let notices = self.void_accept_notices(wall, id, agent_id, &accept.steps, void);
         notices.into_iter().map(|notice| Effect::Notify(id.clone(), Box::new(notice))).collect()
     }
 
@@ -40,7 +40,8 @@ impl State {
     pub fn void_accept_notices(
         &self,
         wall: Timestamp,
-        (framework_id, agent_id): (&FrameworkId, Option<&AgentId>),
+        framework_id: &FrameworkId,
+        agent_id: Option<&AgentId>,
         steps: &[Step],
         void: VoidAccept,
     ) -> Vec<Notice> {

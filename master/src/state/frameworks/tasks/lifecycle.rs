@@ -93,7 +93,8 @@ impl State {
         &mut self,
         name: &TaskName,
         state: TaskState,
-        (reason, message): (StatusReason, String),
+        reason: StatusReason,
+        message: String,
         wall: Timestamp,
     ) -> Vec<Effect> {
         let Some(framework) = self.framework(&name.framework_id) else { return Vec::new() };

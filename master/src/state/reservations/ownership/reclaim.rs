@@ -167,7 +167,7 @@ impl State {
         let name = OperationId::parse(format!("{}.{}", pass.name, pass.steps))
             .expect("names of commands are short, and a number is added");
         let principal = purge_id.and_then(|id| self.purge(id)?.principal.clone());
-        let ordered = self.operate(pass.now, principal.as_ref(), (pass.agent_id, &name, order));
+        let ordered = self.operate(pass.now, principal.as_ref(), pass.agent_id, &name, order);
         // Earlier orders have filled the agent's queue. A later `Reclaim` retries this step.
         let Ok((_, effects)) = ordered else { return };
         pass.effects.extend(effects.into_iter().filter(|it| matches!(it, Effect::Order(_))));
