@@ -22,8 +22,7 @@ const OPERATOR: &str = include_str!("../data/operator-v1.hex");
 const RECORD_BYTES_MAX: usize = 1 << 20;
 
 fn golden(lines: &str) -> Vec<Vec<u8>> {
-    let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap();
-    lines.lines().map(|line| line.as_bytes().chunks(2).map(byte).collect()).collect()
+    lines.lines().map(|line| hex::decode(line).unwrap()).collect()
 }
 
 proptest! {

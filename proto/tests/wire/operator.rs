@@ -1,7 +1,5 @@
 //! Checks that the encoding of `holdfast/operator.proto` stays compatible with version 1.
 
-use std::fmt::Write;
-
 use prost::Message;
 
 use proto::holdfast::operator::answer::Outcome;
@@ -64,7 +62,7 @@ fn responses() -> Vec<ExecuteResponse> {
 fn encoding_matches_version_1_and_round_trips() {
     let mut lines = String::new();
     let mut line = |bytes: &[u8]| {
-        bytes.iter().for_each(|byte| write!(lines, "{byte:02x}").unwrap());
+        lines.push_str(&hex::encode(bytes));
         lines.push('\n');
     };
     for request in requests() {

@@ -1,7 +1,6 @@
 //! Checks that the messages of `holdfast/agent.proto` round-trip and stay compatible with version
 //! 1.
 
-use std::fmt::Write;
 use std::time::Duration;
 
 use prost::Message;
@@ -96,7 +95,7 @@ fn encoding_matches_version_1() {
     let master = master.iter().map(|m| master_to_wire(&fence(), m).encode_to_vec());
     let mut lines = String::new();
     for bytes in agent.chain(master) {
-        bytes.iter().for_each(|byte| write!(lines, "{byte:02x}").unwrap());
+        lines.push_str(&hex::encode(bytes));
         lines.push('\n');
     }
     assert!(lines == VERSION_1, "these bytes are new:\n{lines}");

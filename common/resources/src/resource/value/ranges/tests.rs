@@ -71,9 +71,10 @@ proptest! {
             let before_list = intervals(&model);
             prop_assert_eq!(value.contains(&operand), model.is_superset(&numbers));
             prop_assert_eq!(expand(&operand.difference(&value)), &numbers - &model);
-            (value, model) = match is_added {
-                true => (value.union(&operand), &model | &numbers),
-                false => (value.difference(&operand), &model - &numbers),
+            (value, model) = if is_added {
+                (value.union(&operand), &model | &numbers)
+            } else {
+                (value.difference(&operand), &model - &numbers)
             };
 
             let list = intervals(&model);
