@@ -47,12 +47,11 @@ use tokio::task::JoinSet;
 
 use self::api::zk;
 use self::process::acl_sync;
-use self::process::dns;
 use self::process::join;
-use crate::api::{Runtimes, Server};
+use crate::api::{Runtimes, Server, dns};
 use crate::config::Address;
 pub use crate::config::{Config, ConfigError, Flags};
-use crate::leader::{Handle, Leader};
+use crate::leader::Handle;
 use crate::machine::Replica;
 pub use crate::process::assembly::{Master, World};
 use crate::process::assembly::{leader_config, service, start_node};
@@ -145,7 +144,7 @@ async fn serve(mut config: Config) -> Result<(), RunError> {
     for identity in [&config.identities.public, &config.identities.peer].into_iter().flatten() {
         background.spawn(identity.clone().renew());
     }
-    acl_sync::apply_acls(&config.authorizer, handle.acls().borrow().as_ref());
+    api::apply_acls(&config.authorizer, handle.acls().borrow().as_ref());
     background.spawn(acl_sync::watch_acls(handle.clone(), config.authorizer.clone()));
     background.spawn(handle.clone().run_membership_worker());
     let service = service(&handle, &config);
@@ -235,7 +234,7 @@ async fn start(
     let started = consensus.run(async move { start_node(&config, world).await });
     let node = started.await?;
     let replica = node.clone();
-    let handle = leader.run(async move { Leader::start(replica, leader_config) }).await;
+    let handle = leader.run(async move { Handle::start(replica, leader_config) }).await;
     Ok((node, handle))
 }
 

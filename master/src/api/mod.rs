@@ -11,13 +11,18 @@
 //! - `grpc/`: agent sessions and the operator stream
 //! - `zk/`: leader detection over the ZooKeeper protocol
 //!
-//! Shared by the endpoints:
+//! Below the endpoints, lowest first. Each imports only those before it:
 //!
-//! - `server/`: the listener, connections and the choice of runtime
-//! - `request/`: routing, options, redirects and errors
-//! - `write/`: admission, execution and auditing of mutating calls
+//! - `dns.rs`: resolves advertised host names
+//! - `request/`: routing, options, redirects, errors and the audit of rejected requests
 //! - `render/`: response bodies
+//! - `app.rs`: the state that all handlers share
+//! - `write/`: admission and execution of mutating calls
+//!
+//! Above them, `server/` has the listener, connections and the choice of runtime.
 
+mod app;
+pub(crate) mod dns;
 mod extension;
 pub mod grpc;
 mod operator;
@@ -30,162 +35,32 @@ mod write;
 pub(crate) mod zk;
 
 use std::sync::Arc;
-use std::time::Duration;
-use std::time::Instant;
 
 use axum::response::Response;
-use http::header::AUTHORIZATION;
-use resources::types::id::{Principal, Term};
 
-use crate::auth::{Realm, Viewer};
-use crate::config::Config;
-use crate::leader::{Consistency, Handle, ReadFailure, View};
-use crate::metrics::Counters;
+use crate::leader::Consistency;
 
-use self::extension::acls;
-use self::extension::agents;
-use self::extension::audit;
-use self::extension::inventory;
-use self::extension::operations;
-use self::extension::overview;
-use self::extension::purges;
-use self::extension::reconcile;
-use self::extension::servers;
-use self::extension::snapshot;
-use self::extension::transaction;
-use self::operator::agent_commands;
-use self::operator::maintenance;
-use self::operator::process;
-use self::operator::quota;
-use self::operator::teardown;
-use self::operator::weights;
-use self::request::redirect;
-use self::request::route;
-use self::request::staleness;
-use self::unversioned::forms;
-use self::unversioned::read;
+use self::extension::{
+    acls, agents, audit, inventory, operations, overview, purges, reconcile, servers, snapshot,
+    transaction,
+};
+use self::operator::{agent_commands, maintenance, process, quota, teardown, weights};
+use self::render::offers::Offers;
+use self::render::read_context::ReadContext;
+use self::render::respond;
+use self::render::v1_messages::rules;
+use self::request::error::{ApiError, ErrorFormat};
+use self::request::redirect::LeaderLocation;
+use self::request::route::{self, Route, ServedBy};
+use self::request::{ApiRequest, staleness};
+use self::unversioned::{forms, read};
 use self::write::execute;
-use operator::events::Feed;
-use render::offers::Offers;
-use render::read_context::{OwnedReadContext, ReadContext};
-use request::ApiRequest;
-use request::error::{ApiError, ErrorFormat};
-use request::redirect::{LeaderLocation, LeaderWatch};
-use request::route::{Route, ServedBy};
 
-pub(crate) use render::v1_messages::master_info;
-pub(crate) use request::ClientCertified;
-pub(crate) use server::service::Service;
-pub(crate) use server::{Runtimes, Server, bind, serve_stream};
-pub(crate) use write::audit_buffer::AuditBuffer;
-
-/// The state shared by all request handlers.
-pub(crate) struct App {
-    handle: Handle,
-    config: Arc<Config>,
-    leader_watch: LeaderWatch,
-    counters: Counters,
-    feed: Feed,
-    audit_buffer: Arc<AuditBuffer>,
-    started: Instant,
-}
-
-impl App {
-    /// Returns the buffer that records denied requests.
-    pub(crate) fn audit_buffer(&self) -> Arc<AuditBuffer> {
-        Arc::clone(&self.audit_buffer)
-    }
-
-    pub(crate) fn new(handle: Handle, config: Arc<Config>) -> Self {
-        Self {
-            leader_watch: LeaderWatch::new(handle.leadership_changes()),
-            feed: Feed::new(handle.clone(), config.subscribers_max),
-            handle,
-            config,
-            counters: Counters::default(),
-            audit_buffer: Arc::default(),
-            started: Instant::now(),
-        }
-    }
-
-    /// Authenticates the caller. Returns `None` if the realm requires no credentials.
-    async fn authenticate(
-        &self,
-        request: &ApiRequest,
-        realm: Realm,
-    ) -> Result<Option<Principal>, ApiError> {
-        let header = request.header(AUTHORIZATION);
-        let principal = self.config.authenticator.http(realm, header).await;
-        principal.map_err(|_| ApiError::Unauthenticated(realm))
-    }
-
-    /// Returns the caller's read permissions.
-    fn viewer<'a>(&'a self, request: &'a ApiRequest) -> Viewer<'a> {
-        Viewer::new(&self.config.authorizer, request.principal.as_ref())
-    }
-
-    /// Bundles the inputs of a read so that a streamed response can own them.
-    fn owned_context(&self, request: &ApiRequest, view: View, offers: Offers) -> OwnedReadContext {
-        let principal = request.principal.clone();
-        OwnedReadContext { view, offers, authorizer: self.config.authorizer.clone(), principal }
-    }
-
-    /// Fails with 503 until the feature level is active, as during a rolling upgrade.
-    fn check_level(&self, level: u32) -> Result<(), ApiError> {
-        if self.handle.level() >= level {
-            return Ok(());
-        }
-        Err(ApiError::Overloaded {
-            reason: "not all masters support this feature yet; finish the upgrade",
-            retry_after: Duration::from_secs(1),
-        })
-    }
-
-    /// Returns the state that a read is served from.
-    async fn view(&self, request: &ApiRequest, consistency: Consistency) -> Result<View, ApiError> {
-        self.read_with_retry(request, || self.handle.view(consistency)).await
-    }
-
-    /// Runs a read, and retries it if this master is the leader again after a leadership transfer.
-    async fn read_with_retry<T, F: Future<Output = Result<T, ReadFailure>>>(
-        &self,
-        request: &ApiRequest,
-        read: impl Fn() -> F,
-    ) -> Result<T, ApiError> {
-        loop {
-            let read_term = match self.leader_watch.leader_location() {
-                LeaderLocation::Local(term) => Some(term),
-                LeaderLocation::Remote(_) | LeaderLocation::Unknown => None,
-            };
-            match read().await {
-                Ok(read) => return Ok(read),
-                Err(ReadFailure::Quarantined) => return Err(ApiError::Quarantined),
-                Err(ReadFailure::NotLeader | ReadFailure::NoLeader) => {}
-            }
-            // Retrying is safe: the new term has its own read barrier.
-            let LeaderLocation::Local(_) = self.locate_leader(read_term).await else {
-                return Err(self.not_leader_error(request));
-            };
-        }
-    }
-
-    /// Locates the leader for a read, ignoring this master's own term `failed`.
-    async fn locate_leader(&self, failed: Option<Term>) -> LeaderLocation {
-        self.leader_watch.locate_for_read(failed, self.handle.handover_deadline()).await
-    }
-
-    /// Returns a redirect to the leader, or 503 if there is no other leader to redirect to.
-    fn not_leader_error(&self, request: &ApiRequest) -> ApiError {
-        match self.leader_watch.leader_location() {
-            LeaderLocation::Remote(advertise) => {
-                ApiError::Redirect { location: redirect::location(&advertise, &request.head.uri) }
-            }
-            // `Local` means that this master was re-elected; the failure belongs to the previous
-            // term.
-            LeaderLocation::Local(_) | LeaderLocation::Unknown => ApiError::NoLeader,
-        }
-    }
-}
+pub(crate) use self::app::App;
+pub(crate) use self::extension::acls::apply_acls;
+pub(crate) use self::extension::audit::audit_range;
+pub(crate) use self::server::service::Service;
+pub(crate) use self::server::{Runtimes, Server, bind, serve_stream};
 
 async fn handle_request(app: &App, mut request: ApiRequest) -> Response {
     let form = ErrorFormat::of(request.headers());
@@ -263,7 +138,7 @@ async fn dispatch_leader(
         Route::Operator => operator::call(app, request).await,
         Route::Scheduler => scheduler::call(app, request).await,
         Route::Servers => {
-            admit_read(app, request, consistency(request)?).await?;
+            admit_read(app, request, request.consistency()?).await?;
             check_method(route, request)?;
             servers::list(app, request)
         }
@@ -273,7 +148,7 @@ async fn dispatch_leader(
             snapshot::save(app, request).await
         }
         Route::Audit => {
-            admit_read(app, request, consistency(request)?).await?;
+            admit_read(app, request, request.consistency()?).await?;
             check_method(route, request)?;
             audit::list(app, request).await
         }
@@ -336,7 +211,7 @@ async fn dispatch_read(
     route: &Route,
     request: &ApiRequest,
 ) -> Result<Response, ApiError> {
-    let consistency = consistency(request)?;
+    let consistency = request.consistency()?;
     admit_read(app, request, consistency).await?;
     check_method(route, request)?;
     match route {
@@ -346,7 +221,8 @@ async fn dispatch_read(
         _ => {}
     }
     let view = app.view(request, consistency).await?;
-    let offers = if route.shows_offers() { Offers::fetch(app).await } else { Offers::default() };
+    let offers =
+        if route.shows_offers() { Offers::fetch(&app.handle).await } else { Offers::default() };
     let applied = view.applied;
     let source = Arc::new(app.owned_context(request, view, offers));
     let context = source.context();
@@ -356,11 +232,11 @@ async fn dispatch_read(
         Route::Slaves => read::slaves(&source, request)?,
         Route::MaintenanceStatus => {
             let answers = app.handle.inverse_offer_responses().await;
-            read::message(request, &maintenance::status(&context, &answers))?
+            respond::message(request, &rules::maintenance_status(&context, &answers))?
         }
         _ => render_state(app, route, &context, request)?,
     };
-    staleness::add_headers(app, consistency, applied, &mut response);
+    staleness::add_headers(&app.handle, consistency, applied, &mut response);
     Ok(response)
 }
 
@@ -408,23 +284,14 @@ fn render_state(
         Route::TransactionStatus(id) => transaction::get(app, view, request, id),
         Route::Purges => purges::list(app, &view.state, request),
         Route::Purge(id) => purges::show(app, &view.state, request, id),
-        Route::Quota => read::message(request, &quota::status(context)),
+        Route::Quota => respond::message(request, &rules::quota_status(context)),
         Route::Weights => weights::read(context, request),
         Route::Acls => acls::show(app, view, request),
         Route::Permission => acls::check_permission(app, request),
-        Route::MaintenanceSchedule => read::message(request, &maintenance::schedule(context)),
+        Route::MaintenanceSchedule => {
+            respond::message(request, &rules::maintenance_schedule(context))
+        }
         _ => unreachable!("dispatch_leader() passes only read routes"),
-    }
-}
-
-/// Parses the `consistency` query parameter.
-fn consistency(request: &ApiRequest) -> Result<Consistency, ApiError> {
-    match request.query()?.get("consistency").map(String::as_str) {
-        None | Some("linearizable") => Ok(Consistency::Linearizable),
-        Some("stale") => Ok(Consistency::Stale),
-        Some(other) => Err(ApiError::bad_request(format!(
-            "Expecting 'consistency' to be 'linearizable' or 'stale', found '{other}'"
-        ))),
     }
 }
 

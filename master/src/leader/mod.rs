@@ -5,9 +5,9 @@
 //! while it executes actions. All leader state is soft and is discarded when the term ends;
 //! anything that must survive a failover is proposed to the Raft log.
 //!
-//! - `types/`: events, actions, requests and replies (pure)
+//! - `types/`: events, actions, requests and views (pure)
 //! - `core/`: the decisions, as a function from state, event and time to actions (pure)
-//! - `runtime/`: the rest of the event loop: batching, clocks, queues and leadership changes
+//! - `runtime/`: the event loop: batching, clocks, queues and leadership changes
 //! - `handle/`: the interface that the API layer uses to reach the loop and to read the state
 
 pub mod core;
@@ -18,60 +18,27 @@ mod tests;
 pub mod types;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use parking_lot::Mutex;
-use raft::{AppliedBatch, ClusterIdError, Leadership as NodeLeadership, Node, ProposeError};
 use resources::cluster::weight::Weight;
-use resources::types::id::{ClusterId, StreamId, Term};
 use resources::types::role::Role;
-use resources::types::time::Timestamp;
-use tokio::sync::{mpsc, watch};
-use tokio::task::JoinSet;
-use tokio::time::{Interval, MissedTickBehavior};
-use tokio_util::sync::CancellationToken;
 
 pub use self::core::counters::{AgentCounts, Counts, OfferCounts, OperationCounts};
 pub use self::core::{AgentGcPolicy, Rate, RemovalPolicy, Share};
-use self::core::{Core, Pings, Settings};
 pub use self::handle::Handle;
 pub(crate) use self::handle::events::{EventPage, EventRecord};
-pub use self::handle::view::{
-    AgentView, Consistency, Leadership, MasterIdentity, ReadFailure, View,
-};
 pub(crate) use self::runtime::agent_outbox::Fenced;
-use self::runtime::clock::Clock;
 pub use self::runtime::clock::WallClock;
 pub use self::types::constraints::offer_constraints;
 pub use self::types::event::{SessionView, SessionViews};
 pub use self::types::request::{
     Caller, Mutation, ProposeFailure, Request, RequestError, WaitError,
 };
+pub use self::types::view::{
+    AgentView, Consistency, Leadership, MasterIdentity, ReadFailure, View,
+};
 
-use self::handle::{INBOX_MESSAGES_MAX, Inbox, Shared};
-use self::runtime::agent_outbox::Outboxes;
-use self::runtime::agent_reader::AgentReader;
-use self::runtime::inbox::applied_event;
-use self::runtime::proposer::{BatchResult, Proposer};
-use self::runtime::scheduler_streams::Streams;
-use self::runtime::term::QuorumCheck;
-use self::runtime::waiters::Waiters;
-use self::types::event::Event;
 use crate::allocator;
-use crate::machine::Replica;
-
-/// Interval between ticks, which drive all timers.
-const TICK: Duration = Duration::from_millis(100);
-/// Maximum number of events that one iteration collects, to keep the apply lock short.
-const DRAINED_MESSAGES_MAX: usize = 1_024;
-/// Maximum number of agent messages per iteration. A call takes several iterations and must not
-/// wait behind a thundering herd of agents.
-const DRAINED_AGENT_MESSAGES_MAX: usize = 128;
-
-/// Number of yields to other tasks before a batch is closed. Larger batches need fewer fsyncs.
-const BATCHING_YIELDS: usize = 2;
 
 /// Configuration of the leader.
 #[derive(Debug, Clone)]
@@ -100,249 +67,4 @@ pub struct Config {
     pub removal: RemovalPolicy,
     /// `--registry-gc-interval`, `--registry-max-agent-age`, `--registry-max-agent-count`.
     pub agent_gc: AgentGcPolicy,
-}
-
-/// The event loop.
-pub struct Leader {
-    node: Node<Replica>,
-    config: Config,
-    core: Core,
-    proposer: Proposer,
-    outboxes: Outboxes,
-    streams: Streams,
-    waiters: Waiters,
-    raft: watch::Receiver<NodeLeadership>,
-    applied_batches: Option<mpsc::UnboundedReceiver<AppliedBatch<Replica>>>,
-    /// The term for which this master is becoming leader.
-    assuming: Option<Term>,
-    has_quorum: bool,
-    quorum_check: QuorumCheck,
-    is_cluster_id_stored: bool,
-    sessions_revision: u64,
-    inbox: mpsc::Receiver<Inbox>,
-    /// A separate queue, because agents wait for capacity while calls are rejected when there is
-    /// none. In a shared queue, agents would starve calls.
-    agents_inbox: mpsc::Receiver<Inbox>,
-    jobs: JoinSet<Job>,
-    agent_reader: AgentReader,
-    /// The task behind `agent_reader`.
-    reader_task: JoinSet<()>,
-    /// One task per scheduler stream, which completes when the stream closes.
-    watchers: JoinSet<StreamId>,
-    leadership: watch::Sender<Leadership>,
-    sessions: watch::Sender<SessionViews>,
-    counts: watch::Sender<Arc<Counts>>,
-    shutdown: CancellationToken,
-}
-
-/// The result of a background task of the loop.
-pub(crate) enum Job {
-    BatchDone(BatchResult),
-    Barrier(Result<(), ProposeError>),
-    Assumed(Term, Result<Assumed, ProposeError>),
-    ClusterIdStored(Result<(), ClusterIdError>),
-}
-
-/// Cluster time at the election, and the stream of batches applied since.
-type Assumed = (Timestamp, mpsc::UnboundedReceiver<AppliedBatch<Replica>>);
-
-impl Leader {
-    /// Starts the event loop. It acts as leader whenever the Raft node is the leader.
-    #[must_use]
-    pub fn start(node: Node<Replica>, config: Config) -> Handle {
-        let (inbox_sender, inbox) = mpsc::channel(INBOX_MESSAGES_MAX);
-        let (agents_sender, agents_inbox) = mpsc::channel(INBOX_MESSAGES_MAX);
-        let (agent_reader, reader_task) = AgentReader::new(agents_sender.clone());
-        let (leadership, leadership_receiver) = watch::channel(Leadership::Unknown);
-        let (sessions, sessions_receiver) = watch::channel(SessionViews::default());
-        let (counts, counts_receiver) = watch::channel(Arc::default());
-        let shutdown = CancellationToken::new();
-        let identity = config.identity.clone();
-        let clock = Clock::default();
-        let leader = Self {
-            core: Core::new(settings(&config)),
-            proposer: Proposer::new(
-                (identity.id, identity.advertise.clone()),
-                clock.clone(),
-                config.wall.clone(),
-            ),
-            outboxes: Outboxes::default(),
-            streams: Streams::default(),
-            waiters: Waiters::default(),
-            raft: node.leadership(),
-            applied_batches: None,
-            assuming: None,
-            has_quorum: false,
-            quorum_check: QuorumCheck::default(),
-            is_cluster_id_stored: false,
-            sessions_revision: 0,
-            inbox,
-            agents_inbox,
-            jobs: JoinSet::new(),
-            agent_reader,
-            reader_task: JoinSet::from_iter([reader_task]),
-            watchers: JoinSet::new(),
-            leadership,
-            sessions,
-            counts,
-            shutdown: shutdown.clone(),
-            node: node.clone(),
-            config,
-        };
-        let event_loop = tokio::spawn(leader.run());
-        Handle::new(Shared {
-            clock,
-            node,
-            inbox: inbox_sender,
-            agents_inbox: agents_sender,
-            leadership: leadership_receiver,
-            sessions: sessions_receiver,
-            counts: counts_receiver,
-            identity,
-            shutdown,
-            event_loop: Mutex::new(Some(event_loop)),
-            next_session_id: AtomicU64::new(1),
-        })
-    }
-
-    async fn run(mut self) {
-        let mut ticks = ticks();
-        loop {
-            let mut events = Vec::new();
-            // Every arm is cancel-safe: receivers, join sets and intervals lose nothing.
-            tokio::select! {
-                () = self.shutdown.cancelled() => break,
-                changed = self.raft.changed() => {
-                    if changed.is_err() {
-                        break;
-                    }
-                    self.leadership_changed(&mut events);
-                }
-                Some(applied) = next(&mut self.applied_batches) => {
-                    events.push(applied_event(applied, self.core.term()));
-                }
-                Some(job) = self.jobs.join_next() => self.job_finished(job, &mut events),
-                Some(watcher) = self.watchers.join_next() => {
-                    self.stream_ended(watcher, &mut events);
-                }
-                message = self.inbox.recv() => {
-                    let Some(message) = message else { break };
-                    self.receive(message, &mut events);
-                }
-                Some(message) = self.agents_inbox.recv() => self.receive(message, &mut events),
-                _ = ticks.tick() => self.on_tick(&mut events),
-                // A new leader rebuilds the next slice of its allocator as soon as it is idle.
-                () = tokio::task::yield_now(), if self.core.is_rebuilding() => {}
-            }
-            self.collect_events(&mut events).await;
-            self.step(events).await;
-        }
-        self.shut_down().await;
-    }
-
-    /// Collects other pending input and yields briefly to let more arrive: a batch costs one fsync
-    /// regardless of its size.
-    async fn collect_events(&mut self, events: &mut Vec<Event>) {
-        let mut agent_messages = 0;
-        for round in 0..=BATCHING_YIELDS {
-            while let Some(applied) =
-                self.applied_batches.as_mut().and_then(|sink| sink.try_recv().ok())
-            {
-                events.push(applied_event(applied, self.core.term()));
-            }
-            while let Some(job) = self.jobs.try_join_next() {
-                self.job_finished(job, events);
-            }
-            while events.len() < DRAINED_MESSAGES_MAX
-                && let Ok(message) = self.inbox.try_recv()
-            {
-                self.receive(message, events);
-            }
-            while agent_messages < DRAINED_AGENT_MESSAGES_MAX
-                && let Ok(message) = self.agents_inbox.try_recv()
-            {
-                agent_messages += 1;
-                self.receive(message, events);
-            }
-            if round < BATCHING_YIELDS {
-                tokio::task::yield_now().await;
-            }
-        }
-    }
-
-    fn on_tick(&mut self, events: &mut Vec<Event>) {
-        let acknowledged = self.node.status().last_quorum_ack;
-        self.check_quorum(acknowledged);
-        events.extend(self.waiters.sweep());
-        self.counts.send_if_modified(|known| {
-            let has_changed = **known != *self.core.counts();
-            if has_changed {
-                *known = Arc::new(self.core.counts().clone());
-            }
-            has_changed
-        });
-        if self.core.term().is_some() {
-            events.push(Event::Tick { has_quorum: self.has_quorum });
-            events.push(Event::MastersKnown { addresses: self.master_addresses() });
-            let level = self.node.common_level();
-            if level > self.node.read(|replica| replica.state().level()) {
-                events.push(Event::LevelKnown { level });
-            }
-        } else {
-            self.assume();
-        }
-        self.store_cluster_id();
-    }
-
-    /// Returns the public addresses of all members. For a member that this master has not contacted
-    /// since it started, uses the address announced when that member last led, if any.
-    fn master_addresses(&self) -> Vec<String> {
-        let announced = |id| self.node.read(|it| it.state().advertised(id).map(str::to_owned));
-        let members = self.node.membership().into_iter();
-        members.filter_map(|member| member.advertise.or_else(|| announced(member.id))).collect()
-    }
-
-    /// Persists the cluster id, which every master needs to reject peers from another cluster.
-    fn store_cluster_id(&mut self) {
-        if self.is_cluster_id_stored {
-            return;
-        }
-        let known: Option<ClusterId> =
-            self.node.read(|replica| replica.state().cluster_id().cloned());
-        if let Some(cluster_id) = known {
-            self.is_cluster_id_stored = true;
-            let node = self.node.clone();
-            self.jobs.spawn(async move {
-                Job::ClusterIdStored(node.set_cluster_id(cluster_id.as_str()).await)
-            });
-        }
-    }
-}
-
-fn settings(config: &Config) -> Settings {
-    Settings {
-        pings: Pings {
-            interval: config.agent_ping_timeout,
-            missed_max: config.agent_pings_missed_max,
-        },
-        allocator: config.allocator.clone(),
-        offer_timeout: config.offer_timeout,
-        agent_reregister_timeout: config.agent_reregister_timeout,
-        weights: config.weights.clone(),
-        removal: config.removal,
-        agent_gc: config.agent_gc,
-    }
-}
-
-fn ticks() -> Interval {
-    let mut ticks = tokio::time::interval(TICK);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    ticks
-}
-
-async fn next<T>(receiver: &mut Option<mpsc::UnboundedReceiver<T>>) -> Option<T> {
-    match receiver {
-        Some(receiver) => receiver.recv().await,
-        None => std::future::pending().await,
-    }
 }

@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
-use raft::{AuditRange, EntryContent, LogEntry, Offline, ReplayError, Role};
+use raft::{EntryContent, LogEntry, Offline, ReplayError, Role};
 use resources::types::id::{LogIndex, MasterId};
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use crate::api::audit_range;
 use crate::machine::Replica;
 use crate::state::codec;
 use crate::state::command::Command;
@@ -99,11 +100,6 @@ pub async fn state(work_dir: &Path, at: Option<LogIndex>) -> Result<Dump, raft::
 /// Fails if it cannot be read or a master has it open.
 pub fn audit_log(work_dir: &Path) -> io::Result<Vec<Value>> {
     Ok(raft::verify_audit_log(work_dir)?.iter().map(audit_range).collect())
-}
-
-pub(crate) fn audit_range(range: &AuditRange) -> Value {
-    let digest = hex::encode(range.digest);
-    json!({"first": range.first.0, "last": range.last.0, "sha256": digest})
 }
 
 fn entry(entry: &LogEntry<Command>) -> Value {

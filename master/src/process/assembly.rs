@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use crate::api::grpc::agent;
 use crate::api::{App, Service};
 use crate::config::Config;
-use crate::leader::{Handle, Leader, MasterIdentity, WallClock};
+use crate::leader::{Handle, MasterIdentity, WallClock};
 use crate::machine::Replica;
 use crate::{api, leader};
 
@@ -52,7 +52,7 @@ impl Master {
     /// Fails if the Raft node cannot start.
     pub async fn start_in(config: Config, world: World) -> Result<Self, StartError> {
         let node = start_node(&config, world.clone()).await?;
-        let handle = Leader::start(node.clone(), leader_config(&config, world.wall));
+        let handle = Handle::start(node.clone(), leader_config(&config, world.wall));
         tokio::spawn(handle.clone().run_membership_worker());
         Ok(Self { node, service: service(&handle, &Arc::new(config)) })
     }

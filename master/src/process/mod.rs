@@ -4,10 +4,8 @@
 //! - `threads.rs`: the dedicated threads for consensus and the leader
 //! - `join.rs`: joins an existing cluster
 //! - `acl_sync.rs`: applies the replicated ACLs locally
-//! - `dns.rs`: resolves advertised host names
 
 pub(crate) mod acl_sync;
 pub(crate) mod assembly;
-pub(crate) mod dns;
 pub(crate) mod join;
 pub(crate) mod threads;

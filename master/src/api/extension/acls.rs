@@ -9,14 +9,13 @@ use resources::types::shared_str::SharedStr;
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::api::App;
+use crate::api::app::App;
+use crate::api::render::respond;
 use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
-use crate::api::unversioned::read;
 use crate::api::write::rules;
-use crate::auth::{Acls, Action, Forbidden};
+use crate::auth::{Acls, Action, Authorizer, Forbidden};
 use crate::leader::View;
-use crate::process::acl_sync;
 use crate::state::Rule;
 use crate::state::cluster::acls::AclUpdate;
 use crate::state::command::limits::ACL_BYTES_MAX;
@@ -40,7 +39,7 @@ pub(crate) fn show(app: &App, view: &View, request: &ApiRequest) -> Result<Respo
         (None, Some(text)) => ActiveAcls { source: "flags", acls: serde_json::from_str(text).ok() },
         (None, None) => ActiveAcls { source: "none", acls: None },
     };
-    read::json(request, &active)
+    respond::json(request, &active)
 }
 
 /// Handles `PUT /api/v1/acls`. A body of `null` reverts to the ACLs in each master's flags.
@@ -79,7 +78,7 @@ pub(crate) async fn write(app: &App, request: &mut ApiRequest) -> Result<Respons
     let update = AclUpdate { text: acls.is_some().then(|| SharedStr::new(text)) };
     let response = rules::set(app, request, Rule::Acls(update), permitted).await?;
     // Apply the new ACLs here before responding. Other masters do so when they apply the entry.
-    acl_sync::apply_acls(&app.config.authorizer, app.handle.acls().borrow().as_ref());
+    apply_acls(&app.config.authorizer, app.handle.acls().borrow().as_ref());
     Ok(response)
 }
 
@@ -103,5 +102,17 @@ pub(crate) fn check_permission(app: &App, request: &ApiRequest) -> Result<Respon
         Action::ManageAcls => authorizer.may_replace(subject),
         _ => authorizer.may(subject, *action, query.get("object").map(String::as_str)),
     };
-    read::json(request, &BTreeMap::from([("allowed", may)]))
+    respond::json(request, &BTreeMap::from([("allowed", may)]))
+}
+
+/// Activates the replicated ACLs, or those from the flags if the cluster has none.
+pub(crate) fn apply_acls(authorizer: &Authorizer, text: Option<&SharedStr>) {
+    let acls = text.map(|text| {
+        Acls::parse(text).unwrap_or_else(|error| {
+            // Fail closed: a newer version may have written rules that deny something.
+            tracing::error!(%error, "cannot parse the cluster's ACLs; denying all actions");
+            Acls::deny_all()
+        })
+    });
+    authorizer.replace(acls);
 }

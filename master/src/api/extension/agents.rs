@@ -12,12 +12,12 @@ use serde::Serialize;
 
 use super::reconcile;
 use super::reconcile::Discrepancy;
-use crate::api::App;
+use crate::api::app::App;
+use crate::api::render::respond::json;
+use crate::api::render::selection::Selection;
 use crate::api::render::unversioned;
 use crate::api::request::error::ApiError;
-use crate::api::request::selection::Selection;
 use crate::api::request::{ApiRequest, staleness};
-use crate::api::unversioned::read::json;
 use crate::auth::Viewer;
 use crate::leader::{AgentView, Consistency, Leadership, View};
 use crate::state::LEVEL;
@@ -110,7 +110,7 @@ pub(crate) fn server(app: &App, request: &ApiRequest) -> Result<Response, ApiErr
         last_log: index_or_zero(status.last_log),
         committed: index_or_zero(status.committed),
         applied: index_or_zero(status.applied),
-        digest: Digest { index: index.0, sha256: hex(&sha256) },
+        digest: Digest { index: index.0, sha256: hex::encode(sha256) },
         cluster_id: status.cluster_id,
         advertise: config.advertise.to_string(),
         disk_stalled_seconds: status.disk_stalled.map(|stalled| stalled.as_secs_f64()),
@@ -120,12 +120,12 @@ pub(crate) fn server(app: &App, request: &ApiRequest) -> Result<Response, ApiErr
         time: SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64(),
         quarantine: status.quarantine.map(|found| Quarantine {
             index: found.index.0,
-            sha256: hex(&found.ours),
-            majority_sha256: hex(&found.theirs),
+            sha256: hex::encode(found.ours),
+            majority_sha256: hex::encode(found.theirs),
         }),
         compared: status.comparisons.index.map(|index| index.0),
         divergences: status.comparisons.divergences,
-        version: crate::api::render::version::HOLDFAST_VERSION,
+        version: edge::version::HOLDFAST_VERSION,
         level: app.handle.level(),
         level_known: LEVEL,
     };
@@ -296,7 +296,7 @@ pub(crate) async fn agent(
     let agent = agent.ok_or_else(unknown)?;
     let entry = entry(&app.viewer(request), &agent, is_connected, now);
     let mut response = json(request, &entry)?;
-    staleness::add_headers(app, consistency, applied, &mut response);
+    staleness::add_headers(&app.handle, consistency, applied, &mut response);
     Ok(response)
 }
 
@@ -320,8 +320,4 @@ fn gone_entry<'a>(viewer: &Viewer<'_>, gone: &'a GoneAgent) -> GoneEntry<'a> {
 /// Returns the index as a number, or 0 if there is none.
 fn index_or_zero(index: Option<LogIndex>) -> u64 {
     index.map_or(0, |index| index.0)
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -5,18 +5,19 @@ use std::collections::VecDeque;
 use std::io;
 
 use axum::response::Response;
-use raft::AuditEntry;
+use raft::{AuditEntry, AuditRange};
 use resources::operation::Operation;
 use resources::types::id::{LogIndex, OperationId};
 use serde::Serialize;
+use serde_json::{Value, json};
 
-use crate::api::App;
+use crate::api::app::App;
+use crate::api::render::respond;
 use crate::api::render::unversioned;
 use crate::api::request::ApiRequest;
+use crate::api::request::audit_buffer::{TRANSACTION, command_name};
 use crate::api::request::error::ApiError;
-use crate::api::unversioned::read;
 use crate::auth::Action;
-use crate::offline::dump;
 use crate::state::Response as Outcome;
 use crate::state::command::audit_diff::AuditDiff;
 use crate::state::command::{Command, CommandKind, EdgeOutcome, EdgeRequest};
@@ -27,9 +28,6 @@ use crate::state::reservations::ownership::ReclaimOrder;
 const LIMIT_DEFAULT: usize = 100;
 /// The maximum value of `limit`.
 const LIMIT_MAX: usize = 10_000;
-
-/// The call name of a transaction in the audit log.
-pub(crate) const TRANSACTION: &str = "TRANSACTION";
 
 /// One audited request.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -77,7 +75,7 @@ pub(crate) async fn list(app: &App, request: &ApiRequest) -> Result<Response, Ap
         Some(after) => entries_after(app, LogIndex(after), limit.max(1)).await,
         None => latest_entries(app, limit).await,
     };
-    read::json(request, &entries.map_err(|error| read_error(&error))?)
+    respond::json(request, &entries.map_err(|error| read_error(&error))?)
 }
 
 /// Returns the latest `limit` requests.
@@ -128,7 +126,7 @@ pub(crate) async fn verify(app: &App, request: &ApiRequest) -> Result<Response, 
         }
     };
     let ranges = app.handle.verify_audit_log(upto).await.map_err(|error| read_error(&error))?;
-    read::json(request, &ranges.iter().map(dump::audit_range).collect::<Vec<_>>())
+    respond::json(request, &ranges.iter().map(audit_range).collect::<Vec<_>>())
 }
 
 fn authorize(app: &App, request: &ApiRequest) -> Result<(), ApiError> {
@@ -153,9 +151,9 @@ fn entries_of(recorded: &AppliedBatch) -> Vec<Entry> {
         let entry = || Entry::new(recorded, slot, command, response);
         match (&command.kind, response) {
             (CommandKind::RecordRequests { requests, omitted }, _) => {
-                let position = (recorded.index.0, slot);
+                let index = recorded.index.0;
                 let named =
-                    requests.iter().map(|request| Entry::from_edge_request(position, request));
+                    requests.iter().map(|request| Entry::from_edge_request(index, slot, request));
                 named.chain((*omitted > 0).then(|| entry().for_omitted(*omitted))).collect()
             }
             (_, Outcome::Reclaimed(orders)) => {
@@ -239,7 +237,7 @@ impl Entry {
         }
     }
 
-    fn from_edge_request((index, slot): (u64, usize), request: &EdgeRequest) -> Self {
+    fn from_edge_request(index: u64, slot: usize, request: &EdgeRequest) -> Self {
         let subject = request.subject.clone().unwrap_or_default();
         let (outcome, detail) = match &request.outcome {
             EdgeOutcome::DryRun => ("tried", String::new()),
@@ -275,12 +273,12 @@ fn call_and_operations(kind: &CommandKind) -> (String, Vec<(&OperationId, &Opera
             (TRANSACTION.to_owned(), operations.collect())
         }
         CommandKind::Accept { .. } => ("ACCEPT".to_owned(), Vec::new()),
-        other => (call_name(other), Vec::new()),
+        other => (command_name(other), Vec::new()),
     }
 }
 
-/// Returns a command's call name: the first word of its `Display` form, in upper case.
-pub(crate) fn call_name(command: &impl ToString) -> String {
-    let text = command.to_string();
-    text.split(' ').next().unwrap_or_default().to_uppercase().replace('-', "_")
+/// Describes a verified range of the audit log.
+pub(crate) fn audit_range(range: &AuditRange) -> Value {
+    let digest = hex::encode(range.digest);
+    json!({"first": range.first.0, "last": range.last.0, "sha256": digest})
 }

@@ -13,10 +13,10 @@ use resources::types::id::{AgentId, FrameworkId};
 use resources::types::time::Timestamp;
 use serde::Serialize;
 
-use crate::api::App;
+use crate::api::app::App;
+use crate::api::render::selection::{LABEL, Selection, SortKey};
 use crate::api::render::unversioned;
 use crate::api::request::error::ApiError;
-use crate::api::request::selection::{LABEL, Selection, SortKey};
 use crate::api::request::{ApiRequest, staleness};
 use crate::auth::Viewer;
 use crate::leader::Consistency;
@@ -209,7 +209,7 @@ async fn list<E: Entry>(
             (view.applied, filter.selection.respond(request, found)?)
         }
     };
-    staleness::add_headers(app, consistency, applied, &mut response);
+    staleness::add_headers(&app.handle, consistency, applied, &mut response);
     Ok(response)
 }
 

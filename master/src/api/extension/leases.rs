@@ -1,5 +1,5 @@
-//! Lease validation for RESERVE, and the RENEW_RESERVATIONS call, which requires the permission to
-//! reserve for the role. The leader handles expiry.
+//! The RENEW_RESERVATIONS call, which requires the permission to reserve for the role. The leader
+//! handles expiry.
 
 use axum::response::Response;
 use proto::convert;
@@ -8,22 +8,12 @@ use resources::operation::Operation;
 use resources::resource::lease::TTL_LABEL;
 use resources::resource::{Resource, lease};
 
-use crate::api::App;
-use crate::api::operator::agent_commands;
+use crate::api::app::App;
 use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
 use crate::api::request::options::Options;
-use crate::state::command::{CommandKind, level};
-
-/// Rejects a TTL that is invalid or not yet supported by all masters. It would be stored as an
-/// ordinary label and never expire.
-pub(crate) fn check(app: &App, operation: &Operation) -> Result<(), ApiError> {
-    match lease::is_requested_by(operation) {
-        Ok(false) => Ok(()),
-        Ok(true) => app.check_level(level::OWNERSHIP),
-        Err(invalid) => Err(ApiError::bad_request(format!("Invalid RESERVE operation: {invalid}"))),
-    }
-}
+use crate::api::write::admin;
+use crate::state::command::CommandKind;
 
 /// Handles RENEW_RESERVATIONS. Returns 200 once the renewal is committed and applied.
 pub(crate) async fn renew(
@@ -46,5 +36,5 @@ pub(crate) async fn renew(
     }
     let reserve = Operation::Reserve { resources, source: Vec::new() };
     app.config.authorizer.operation(request.principal.as_ref(), &reserve, |_| None)?;
-    agent_commands::execute(app, request, options, (agent_id, kind)).await
+    admin::execute(app, request, options, agent_id, kind).await
 }

@@ -7,12 +7,12 @@ use resources::resource::Resource;
 use resources::types::id::{OperationId, Principal};
 use serde::Serialize;
 
-use crate::api::App;
+use crate::api::app::App;
+use crate::api::render::respond::json;
+use crate::api::render::selection::{Selection, SortKey};
 use crate::api::render::unversioned;
 use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
-use crate::api::request::selection::{Selection, SortKey};
-use crate::api::unversioned::read::json;
 use crate::auth::Action;
 use crate::leader::View;
 use crate::state::cluster::members::MemberOperation;

@@ -10,13 +10,12 @@ use resources::types::role::Role;
 use serde::Serialize;
 
 use super::servers;
-use crate::api::App;
-use crate::api::operator::events;
-use crate::api::operator::events::EventSummary;
+use crate::api::app::App;
+use crate::api::render::feed::recent::{self, EventSummary};
 use crate::api::render::read_context::ReadContext;
+use crate::api::render::respond;
 use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
-use crate::api::unversioned::read;
 use crate::state::Agent;
 use crate::state::agents::presence::Presence;
 
@@ -98,9 +97,9 @@ pub(crate) fn read(
         orders_pending,
         roles_all: sums.len(),
         roles: largest(sums),
-        events: events::latest(app, &viewer, EVENTS_MAX),
+        events: recent::latest(&app.handle, &viewer, EVENTS_MAX),
     };
-    read::json(request, &overview)
+    respond::json(request, &overview)
 }
 
 impl AgentCounts {

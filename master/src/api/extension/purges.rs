@@ -13,15 +13,14 @@ use resources::types::id::{AgentId, FrameworkId, Principal};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::api::App;
-use crate::api::operator::agent_commands;
+use crate::api::app::App;
+use crate::api::render::respond;
+use crate::api::render::selection::{Selection, too_many_labels};
 use crate::api::render::unversioned;
 use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
 use crate::api::request::options::{Options, RunMode};
-use crate::api::request::selection::{Selection, too_many_labels};
-use crate::api::unversioned::read;
-use crate::api::write::rules;
+use crate::api::write::{admin, rules};
 use crate::auth::{Action, Forbidden, Viewer};
 use crate::leader::Consistency;
 use crate::state;
@@ -85,21 +84,21 @@ pub(crate) async fn start(app: &App, request: &mut ApiRequest) -> Result<Respons
     let state = app.view(request, Consistency::Linearizable).await?.state;
     let within =
         || state.agents().flat_map(|agent| agent.in_scope(&scope).map(move |it| (agent, it)));
-    if !within().all(|(agent, resource)| may_purge(app, request, (agent, &scope), resource)) {
+    if !within().all(|(agent, resource)| may_purge(app, request, agent, &scope, resource)) {
         let all = format!("all resources of {scope}");
         return Err(Forbidden::of(request.principal.as_ref(), "purge", &all).into());
     }
     if options.run_mode == RunMode::DryRun {
         let objects: Vec<PurgeItem<'_>> =
             within().map(|(agent, it)| PurgeItem::of(agent, it)).collect();
-        return read::json(request, &json!({"dry_run": true, "objects": objects}));
+        return respond::json(request, &json!({"dry_run": true, "objects": objects}));
     }
     let state::Response::PurgeStarted { purge_id: id } =
-        agent_commands::execute_cluster(app, request, options, kind).await?
+        admin::execute_cluster(app, request, options, kind).await?
     else {
         unreachable!("a purge command replies with a purge id");
     };
-    let mut response = read::json(request, &json!({"purge_id": id}))?;
+    let mut response = respond::json(request, &json!({"purge_id": id}))?;
     *response.status_mut() = StatusCode::ACCEPTED;
     Ok(response)
 }
@@ -116,7 +115,7 @@ pub(crate) async fn cancel(
     let kind = CommandKind::CancelPurge { purge_id: find(&state, id)?.id };
     request.set_command(&kind);
     if options.run_mode == RunMode::Real {
-        agent_commands::execute_cluster(app, request, options, kind).await?;
+        admin::execute_cluster(app, request, options, kind).await?;
         // A stale read suffices: the leader applies every write before it responds.
         state = app.view(request, Consistency::Stale).await?.state;
     }
@@ -140,7 +139,7 @@ pub(crate) fn show(
     id: &str,
 ) -> Result<Response, ApiError> {
     authorize(app, request)?;
-    read::json(request, &entries(state, [find(state, id)?], &app.viewer(request))[0])
+    respond::json(request, &entries(state, [find(state, id)?], &app.viewer(request))[0])
 }
 
 fn scope(body: &[u8]) -> Result<Scope, ApiError> {
@@ -182,7 +181,8 @@ fn authorize(app: &App, request: &ApiRequest) -> Result<(), Forbidden> {
 fn may_purge(
     app: &App,
     request: &ApiRequest,
-    (agent, scope): (&Agent, &Scope),
+    agent: &Agent,
+    scope: &Scope,
     resource: &Resource,
 ) -> bool {
     let may = |operation| {

@@ -11,13 +11,13 @@ use resources::resource::Resource;
 use resources::types::id::AgentId;
 use serde::{Deserialize, Serialize};
 
-use crate::api::App;
-use crate::api::operator::agent_commands;
+use crate::api::app::App;
+use crate::api::render::respond;
 use crate::api::render::unversioned;
 use crate::api::request::ApiRequest;
 use crate::api::request::error::{ApiError, ErrorBody, RejectionError};
 use crate::api::request::options::{Options, RunMode};
-use crate::api::unversioned::read;
+use crate::api::write::admin;
 use crate::auth::Viewer;
 use crate::leader::Consistency;
 use crate::state::agents::Agent;
@@ -234,11 +234,11 @@ pub(crate) async fn call(
             let (status, report) = (failure.status().as_u16(), failure.to_body());
             response.failing.push(CheckFailure { status, report });
         }
-        return read::json(request, &response);
+        return respond::json(request, &response);
     }
     let if_versions = options.if_versions(&agent_id);
-    agent_commands::propose(app, request, (options.key, if_versions), kind).await?;
-    read::json(request, &response)
+    admin::propose(app, request, options.key, if_versions, kind).await?;
+    respond::json(request, &response)
 }
 
 impl ReconcileResponse {

@@ -8,12 +8,11 @@ use proto::convert;
 use proto::mesos::v1::master::call::safeguard_volumes::Change;
 use proto::mesos::v1::master::call::{DestroyVolumes, SafeguardVolumes};
 
-use crate::api::App;
-use crate::api::operator::agent_commands;
+use crate::api::app::App;
 use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
 use crate::api::request::options::Options;
-use crate::api::write::{admission, force_destroy};
+use crate::api::write::{admin, admission, force_destroy};
 use crate::state::command::CommandKind;
 use crate::state::reservations::safeguards::SafeguardAction;
 
@@ -34,7 +33,7 @@ pub(crate) async fn call(
     if matches!(action, SafeguardAction::Trash { .. }) {
         force_destroy::check(app, request, std::slice::from_ref(&target)).await?;
     }
-    agent_commands::execute(app, request, options, (agent_id, kind)).await
+    admin::execute(app, request, options, agent_id, kind).await
 }
 
 fn parse_action(target: &SafeguardVolumes) -> Result<SafeguardAction, ApiError> {

@@ -11,14 +11,14 @@ use resources::types::id::MasterId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::api::App;
-use crate::api::operator::agent_commands;
+use crate::api::app::App;
+use crate::api::render::respond;
+use crate::api::request::audit_buffer;
 use crate::api::request::error::{ApiError, OPERATION_ID};
 use crate::api::request::options::{Options, RunMode};
 use crate::api::request::route::MemberCall;
 use crate::api::request::{ApiRequest, negotiate};
-use crate::api::unversioned::read;
-use crate::api::write::{audit_buffer, dry_run, execute};
+use crate::api::write::{admin, dry_run, execute};
 use crate::auth::Action;
 use crate::config::Address;
 use crate::leader::Leadership;
@@ -69,7 +69,7 @@ impl Entry {
 
 /// Lists the members as this master sees them.
 pub(crate) fn list(app: &App, request: &ApiRequest) -> Result<Response, ApiError> {
-    read::json(request, &entries(app))
+    respond::json(request, &entries(app))
 }
 
 pub(crate) fn entries(app: &App) -> Vec<Entry> {
@@ -135,7 +135,7 @@ pub(crate) async fn change(
         // Change membership without a log record. Raising the feature level needs every member,
         // including a lost one that this call may be removing.
         RunMode::Real => {
-            audit_buffer::record_begun(app, request, &change.to_string()).await;
+            audit_buffer::record_begun(&app.handle, request, &change.to_string()).await;
             app.handle.change_members(&change).await
         }
     };
@@ -163,7 +163,7 @@ async fn change_via_log(
     let removes_self = change.removed_member() == Some(app.config.id);
     let kind = CommandKind::ChangeMembers(change);
     let state::Response::MemberChangeAccepted { change_id: id } =
-        agent_commands::execute_cluster(app, request, options, kind).await?
+        admin::execute_cluster(app, request, options, kind).await?
     else {
         unreachable!("a membership command replies with a change id")
     };

@@ -9,7 +9,7 @@ use http::header::CONTENT_TYPE;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::api::App;
+use crate::api::app::App;
 use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
 use crate::auth::Action;

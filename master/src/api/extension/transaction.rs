@@ -17,12 +17,12 @@ use resources::types::id::AgentId;
 use serde::{Deserialize, Serialize};
 
 use super::operations::OperationEntry;
-use crate::api::App;
+use crate::api::app::App;
+use crate::api::render::respond;
 use crate::api::render::unversioned;
 use crate::api::request::error::ApiError;
 use crate::api::request::options::Options;
 use crate::api::request::{ApiRequest, negotiate};
-use crate::api::unversioned::read;
 use crate::api::write::admission::AgentOperation;
 use crate::api::write::execute;
 use crate::leader::View;
@@ -57,9 +57,8 @@ type DecodedTransaction = (Vec<AgentOperation>, BTreeMap<AgentId, u64>);
 
 fn decode(body: &[u8]) -> Result<DecodedTransaction, ApiError> {
     let mut decoder = ElementDecoder::new(body.len());
-    let body: Body<'_> = json::parse(body).map_err(|error| {
-        ApiError::from_json_list("Expecting {\"operations\":[…]}", (None, error))
-    })?;
+    let body: Body<'_> = json::parse(body)
+        .map_err(|error| ApiError::from_json_list("Expecting {\"operations\":[…]}", None, error))?;
     check_count(body.operations.len())?;
     let operations = body.operations.iter().enumerate().map(|(position, operation)| {
         decode_operation(&mut decoder, operation)
@@ -179,7 +178,7 @@ pub(crate) fn get(
         operation_ids: operation_ids.iter().map(String::as_str).collect(),
         operations: shown,
     };
-    read::json(request, &entry)
+    respond::json(request, &entry)
 }
 
 #[cfg(test)]

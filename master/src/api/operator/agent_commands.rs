@@ -1,12 +1,8 @@
 //! Operator commands for a whole agent: MARK_AGENT_GONE, DRAIN_AGENT, DEACTIVATE_AGENT,
-//! REACTIVATE_AGENT and changing its principal. Also proposes administrative commands for other
-//! endpoints.
+//! REACTIVATE_AGENT and changing its principal.
 
-use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use axum::body::Body;
 use axum::response::Response;
 use proto::mesos::v1;
 use proto::mesos::v1::master::Call;
@@ -14,18 +10,13 @@ use proto::mesos::v1::master::call::{Type, drain_agent};
 use resources::types::id::{AgentId, Principal};
 use serde::Deserialize;
 
-use crate::api::App;
+use crate::api::app::App;
 use crate::api::request::ApiRequest;
-use crate::api::request::error::{ApiError, RejectionError};
-use crate::api::request::options::{Options, RunMode};
-use crate::api::write::dry_run;
-use crate::api::write::execute::call_leader;
+use crate::api::request::error::ApiError;
+use crate::api::request::options::Options;
+use crate::api::write::admin::{self, UNKNOWN_AGENT, agent_not_found};
 use crate::auth::{Action, Forbidden};
-use crate::leader::{Consistency, Mutation, Request};
-use crate::state;
 use crate::state::command::CommandKind;
-use crate::state::command::rejection::Rejection;
-use crate::state::operations::idempotency::IdempotencyKey;
 
 /// Nanoseconds per second.
 const NANOS_PER_SECOND: i32 = 1_000_000_000;
@@ -48,7 +39,7 @@ pub(crate) async fn call(
     let command = AgentCommand::of(call)?;
     request.set_command(&command.kind);
     authorize(app, request, &command)?;
-    execute(app, request, options, (command.agent_id, command.kind)).await
+    admin::execute(app, request, options, command.agent_id, command.kind).await
 }
 
 /// The body of `POST /api/v1/agents/{id}/principal`.
@@ -81,53 +72,7 @@ pub(crate) async fn set_principal(
     let command = AgentCommand { agent_id, kind, permissions: &[(Action::MarkAgentGone, "move")] };
     request.set_command(&command.kind);
     authorize(app, request, &command)?;
-    execute(app, request, options, (command.agent_id, command.kind)).await
-}
-
-/// Executes or dry-runs an agent command that is already authorized.
-pub(crate) async fn execute(
-    app: &App,
-    request: &ApiRequest,
-    options: Options,
-    (agent_id, kind): (AgentId, CommandKind),
-) -> Result<Response, ApiError> {
-    app.check_level(kind.required_level())?;
-    let if_versions = options.if_versions(&agent_id);
-    if options.run_mode == RunMode::DryRun {
-        let view = app.view(request, Consistency::Linearizable).await?;
-        return dry_run::command(app, request, &view.state, (&if_versions, &kind));
-    }
-    let decided = propose(app, request, (options.key, if_versions), kind.clone());
-    decided.await.map_err(|failure| to_mesos_error(&kind, failure))?;
-    // An empty body has no content type.
-    Ok(Response::new(Body::empty()))
-}
-
-/// Executes a cluster-wide command that is already authorized.
-pub(crate) async fn execute_cluster(
-    app: &App,
-    request: &ApiRequest,
-    options: Options,
-    kind: CommandKind,
-) -> Result<state::Response, ApiError> {
-    app.check_level(kind.required_level())?;
-    propose(app, request, (options.key, BTreeMap::new()), kind).await
-}
-
-/// Proposes a command and waits for its result. A rejection is in the log, so it is already
-/// audited.
-pub(crate) async fn propose(
-    app: &App,
-    request: &ApiRequest,
-    (key, if_versions): (Option<IdempotencyKey>, BTreeMap<AgentId, u64>),
-    kind: CommandKind,
-) -> Result<state::Response, ApiError> {
-    let proposed =
-        Request { caller: request.caller(key), if_versions, kind: Mutation::Admin(kind) };
-    let decided = call_leader(app, request, || app.handle.execute(proposed.clone()));
-    decided.await.inspect_err(|failure| {
-        request.is_audited.store(matches!(failure, ApiError::Rejected(_)), Ordering::Relaxed);
-    })
+    admin::execute(app, request, options, command.agent_id, command.kind).await
 }
 
 impl AgentCommand {
@@ -137,7 +82,7 @@ impl AgentCommand {
         // Fields that do not belong to the call type are ignored.
         match (call.r#type(), call) {
             (Type::MarkAgentGone, Call { mark_agent_gone: Some(command), .. }) => {
-                let agent_id = agent_id(&command.agent_id).ok_or_else(not_found)?;
+                let agent_id = agent_id(&command.agent_id).ok_or_else(agent_not_found)?;
                 let kind = CommandKind::MarkGone { agent_id: agent_id.clone() };
                 Ok(Self { agent_id, kind, permissions: &[MARK_GONE] })
             }
@@ -180,33 +125,13 @@ fn authorize(app: &App, request: &ApiRequest, command: &AgentCommand) -> Result<
     Ok(())
 }
 
-/// Maps an unknown agent to 404 for MARK_AGENT_GONE, as Mesos does. Other calls return 400.
-pub(crate) fn to_mesos_error(kind: &CommandKind, failure: ApiError) -> ApiError {
-    let is_unknown = matches!(
-        &failure,
-        ApiError::Rejected(refused) if matches!(
-            **refused, RejectionError { rejection: Rejection::UnknownAgent { .. }, .. }
-        )
-    );
-    match kind {
-        CommandKind::MarkGone { .. } if is_unknown => not_found(),
-        _ => failure,
-    }
-}
-
 fn agent_id(id: &v1::AgentId) -> Option<AgentId> {
     AgentId::parse(&id.value).ok()
 }
 
 fn unknown() -> ApiError {
-    ApiError::bad_request(UNKNOWN)
+    ApiError::bad_request(UNKNOWN_AGENT)
 }
-
-fn not_found() -> ApiError {
-    ApiError::NotFound(UNKNOWN.to_owned())
-}
-
-const UNKNOWN: &str = "No agent found with specified ID";
 
 /// Converts a `google.protobuf.Duration`, rejecting negative values.
 fn grace(given: &drain_agent::Duration) -> Result<Duration, ApiError> {
@@ -286,8 +211,12 @@ mod tests {
             parse_command(&format!(r#"{{"type": "{name}", "{member}": {id}}}"#)).unwrap_err()
         };
         for name in ["DRAIN_AGENT", "DEACTIVATE_AGENT", "REACTIVATE_AGENT"] {
-            assert_eq!(refused(name), (StatusCode::BAD_REQUEST, UNKNOWN.to_owned()), "{name}");
+            assert_eq!(
+                refused(name),
+                (StatusCode::BAD_REQUEST, UNKNOWN_AGENT.to_owned()),
+                "{name}"
+            );
         }
-        assert_eq!(refused("MARK_AGENT_GONE"), (StatusCode::NOT_FOUND, UNKNOWN.to_owned()));
+        assert_eq!(refused("MARK_AGENT_GONE"), (StatusCode::NOT_FOUND, UNKNOWN_AGENT.to_owned()));
     }
 }

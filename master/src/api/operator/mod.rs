@@ -27,47 +27,21 @@ use proto::convert;
 use proto::mesos::v1::master::call::Type;
 use proto::mesos::v1::master::{self, Call};
 
-use self::maintenance::MachineMode;
-use super::App;
+use super::app::App;
 use super::extension::{explain, leases, safeguard};
 use super::render::offers::Offers;
 use super::render::read_context::ReadContext;
 use super::render::roles::Roles;
 use super::render::{v1_messages, v1_state};
+use super::request::call_kind::{Kind, is_mutating, kind_of};
 use super::request::error::ApiError;
 use super::request::options::Options;
 use super::request::redirect::LeaderLocation;
+use super::request::route::MachineMode;
 use super::request::{ApiRequest, negotiate};
 use super::unversioned::read;
 use super::write::{execute, rules};
 use crate::leader::{Consistency, View};
-
-/// The handler category of a call type.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Kind {
-    Read,
-    /// An operation on resources.
-    Mutating,
-    Teardown,
-    /// A rule for the whole cluster.
-    Rule,
-    /// A command about a whole agent.
-    Agent,
-    /// A change to volume protection or the trash.
-    Safeguard,
-    /// A lease renewal.
-    Renew,
-    /// The stream of events.
-    Subscribe,
-    /// An EXPLAIN query.
-    Explain,
-    /// Files of this process.
-    Files,
-    /// A change of this process's log level.
-    Logging,
-    /// The UNKNOWN call type.
-    Unknown,
-}
 
 /// Handles `POST /api/v1`.
 pub(crate) async fn call(app: &App, request: &mut ApiRequest) -> Result<Response, ApiError> {
@@ -116,16 +90,6 @@ pub(crate) async fn call(app: &App, request: &mut ApiRequest) -> Result<Response
             Err(ApiError::NotImplemented("Call type UNKNOWN is not supported".to_owned()))
         }
     }
-}
-
-/// Whether a call of this type is an operation on resources.
-pub(super) fn is_mutating(kind: Type) -> bool {
-    kind_of(kind) == Kind::Mutating
-}
-
-/// Whether a call of this type changes nothing.
-pub(super) fn is_read(kind: Type) -> bool {
-    matches!(kind_of(kind), Kind::Read | Kind::Subscribe | Kind::Explain | Kind::Files)
 }
 
 /// Executes an operation on resources.
@@ -182,7 +146,7 @@ async fn set_rule(
 /// Checks leadership before the body is validated. The body is decoded early only where the call
 /// type matters: any master serves a stale read, and a mutating call may wait briefly for a leader.
 async fn admit(app: &App, request: &mut ApiRequest) -> Result<(), ApiError> {
-    let is_stale = super::consistency(request)? == Consistency::Stale;
+    let is_stale = request.consistency()? == Consistency::Stale;
     let location = app.locate_leader(None).await;
     match location {
         LeaderLocation::Local(_) => return Ok(()),
@@ -280,60 +244,13 @@ fn check(kind: Type, call: &Call) -> Result<(), ApiError> {
     }
 }
 
-fn kind_of(kind: Type) -> Kind {
-    match kind {
-        Type::GetHealth
-        | Type::GetFlags
-        | Type::GetVersion
-        | Type::GetMetrics
-        | Type::GetLoggingLevel
-        | Type::GetState
-        | Type::GetAgents
-        | Type::GetOperations
-        | Type::GetFrameworks
-        | Type::GetExecutors
-        | Type::GetTasks
-        | Type::GetRoles
-        | Type::GetQuota
-        | Type::GetWeights
-        | Type::GetMaintenanceSchedule
-        | Type::GetMaintenanceStatus
-        | Type::GetMaster => Kind::Read,
-        Type::Teardown => Kind::Teardown,
-        Type::UpdateQuota
-        | Type::SetQuota
-        | Type::RemoveQuota
-        | Type::UpdateWeights
-        | Type::GuardRole
-        | Type::UpdateMaintenanceSchedule
-        | Type::StartMaintenance
-        | Type::StopMaintenance => Kind::Rule,
-        Type::MarkAgentGone | Type::DrainAgent | Type::DeactivateAgent | Type::ReactivateAgent => {
-            Kind::Agent
-        }
-        Type::SafeguardVolumes => Kind::Safeguard,
-        Type::RenewReservations => Kind::Renew,
-        Type::ReserveResources
-        | Type::UnreserveResources
-        | Type::CreateVolumes
-        | Type::DestroyVolumes
-        | Type::GrowVolume
-        | Type::ShrinkVolume => Kind::Mutating,
-        Type::Explain => Kind::Explain,
-        Type::ListFiles | Type::ReadFile => Kind::Files,
-        Type::SetLoggingLevel => Kind::Logging,
-        Type::Unknown => Kind::Unknown,
-        Type::Subscribe => Kind::Subscribe,
-    }
-}
-
 async fn serve_read(
     app: &App,
     request: &ApiRequest,
     kind: Type,
     media: Media,
 ) -> Result<Response, ApiError> {
-    let (consistency, viewer) = (super::consistency(request)?, app.viewer(request));
+    let (consistency, viewer) = (request.consistency()?, app.viewer(request));
     let mut read_view = None;
     let answer = match kind {
         Type::GetHealth => v1_messages::health(),
@@ -347,7 +264,7 @@ async fn serve_read(
         _ => {
             let view = app.view(request, consistency).await?;
             if let Type::GetState | Type::GetTasks | Type::GetAgents = kind {
-                return stream_large_read(app, request, view, (kind, media)).await;
+                return stream_large_read(app, request, view, kind, media).await;
             }
             let view = read_view.insert(view);
             let offers = match kind {
@@ -358,7 +275,7 @@ async fn serve_read(
                 | Type::GetMaintenanceSchedule
                 | Type::GetMaintenanceStatus
                 | Type::GetMaster => Offers::default(),
-                _ => Offers::fetch(app).await,
+                _ => Offers::fetch(&app.handle).await,
             };
             let context = ReadContext { view, offers: &offers, viewer };
             if kind == Type::GetMaintenanceStatus {
@@ -371,7 +288,12 @@ async fn serve_read(
     };
     let mut response = respond(&answer, media);
     if let Some(view) = &read_view {
-        super::request::staleness::add_headers(app, consistency, view.applied, &mut response);
+        super::request::staleness::add_headers(
+            &app.handle,
+            consistency,
+            view.applied,
+            &mut response,
+        );
     }
     Ok(response)
 }
@@ -391,10 +313,12 @@ async fn stream_large_read(
     app: &App,
     request: &ApiRequest,
     view: View,
-    (kind, media): (Type, Media),
+    kind: Type,
+    media: Media,
 ) -> Result<Response, ApiError> {
-    let (consistency, applied) = (super::consistency(request)?, view.applied);
-    let offers = if kind == Type::GetTasks { Offers::default() } else { Offers::fetch(app).await };
+    let (consistency, applied) = (request.consistency()?, view.applied);
+    let offers =
+        if kind == Type::GetTasks { Offers::default() } else { Offers::fetch(&app.handle).await };
     let source = Arc::new(app.owned_context(request, view, offers));
     let body = match kind {
         Type::GetState => v1_state::state(&source, media),
@@ -402,7 +326,7 @@ async fn stream_large_read(
         _ => v1_state::tasks(&source, media),
     };
     let mut response = body.respond(media.header());
-    super::request::staleness::add_headers(app, consistency, applied, &mut response);
+    super::request::staleness::add_headers(&app.handle, consistency, applied, &mut response);
     Ok(response)
 }
 

@@ -11,11 +11,11 @@ use proto::mesos::v1::master::call::SetLoggingLevel;
 use proto::mesos::v1::master::response::{ListFiles, ReadFile, Type};
 use proto::mesos::v1::master::{self, Call};
 
-use crate::api::App;
+use crate::api::app::App;
+use crate::api::render::respond;
 use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
 use crate::api::request::options::{Options, RunMode};
-use crate::api::unversioned::read;
 
 /// The virtual path at which Mesos clients expect the log.
 const LOG: &str = "/master/log";
@@ -65,7 +65,7 @@ pub(crate) async fn files(
     }
     let (exposed, query) = (exposed_files(app, request), request.query()?.clone());
     match run_blocking(move || serve_query(&exposed, endpoint, &query)).await? {
-        FileResponse::Value(value) => read::json(request, &value),
+        FileResponse::Value(value) => respond::json(request, &value),
         FileResponse::File(response) => Ok(response),
     }
 }

@@ -8,12 +8,11 @@ use edge::form;
 use http::Method;
 use proto::convert;
 use proto::mesos::v1::master::call::UpdateQuota;
-use proto::mesos::v1::quota::{QuotaRequest, QuotaStatus};
+use proto::mesos::v1::quota::QuotaRequest;
 use resources::cluster::quota::{Quota, QuotaConfig};
 use resources::types::role::Role;
 
-use crate::api::App;
-use crate::api::render::read_context::ReadContext;
+use crate::api::app::App;
 use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
 use crate::api::write::rules;
@@ -23,12 +22,6 @@ use crate::state::cluster::quota::{QuotaPrecondition, QuotaUpdate};
 
 /// Resource names in all quotas together. The allocator keeps a sum per role and name.
 const NAMES_MAX: usize = 256;
-
-/// Returns the quotas that the caller may view.
-pub(crate) fn status(context: &ReadContext<'_>) -> QuotaStatus {
-    let quotas = context.view.state.quotas();
-    convert::quota::status(quotas.filter(|(role, _)| context.viewer.can_view_quota(role.as_str())))
-}
 
 /// POST /quota and DELETE /quota/<role>.
 pub(crate) async fn write(app: &App, incoming: &mut ApiRequest) -> Result<Response, ApiError> {

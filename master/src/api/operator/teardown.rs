@@ -9,12 +9,11 @@ use edge::form;
 use proto::mesos::v1::master::call::Teardown;
 use resources::types::id::FrameworkId;
 
-use super::agent_commands;
-use crate::api::App;
+use crate::api::app::App;
 use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
 use crate::api::request::options::{Options, RunMode};
-use crate::api::write::dry_run;
+use crate::api::write::{admin, dry_run};
 use crate::auth::Action;
 use crate::leader::Consistency;
 use crate::state::State;
@@ -49,12 +48,12 @@ async fn remove(app: &App, request: &ApiRequest, id: &str) -> Result<Response, A
     let kind = CommandKind::RemoveFramework { framework_id: framework_id.clone(), expected: None };
     request.set_command(&kind);
     let state = app.view(request, Consistency::Linearizable).await?.state;
-    authorize(app, request, (&state, &framework_id), &options)?;
+    authorize(app, request, &state, &framework_id, &options)?;
     if options.run_mode == RunMode::DryRun {
-        return dry_run::command(app, request, &state, (&BTreeMap::new(), &kind));
+        return dry_run::command(app, request, &state, &BTreeMap::new(), &kind);
     }
     drop(state);
-    agent_commands::execute_cluster(app, request, options, kind).await?;
+    admin::execute_cluster(app, request, options, kind).await?;
     // An empty body has no content type.
     Ok(Response::new(Body::empty()))
 }
@@ -64,7 +63,8 @@ async fn remove(app: &App, request: &ApiRequest, id: &str) -> Result<Response, A
 fn authorize(
     app: &App,
     request: &ApiRequest,
-    (state, framework_id): (&State, &FrameworkId),
+    state: &State,
+    framework_id: &FrameworkId,
     options: &Options,
 ) -> Result<(), ApiError> {
     // A call with an idempotency key may be a retry of the one that removed the framework.

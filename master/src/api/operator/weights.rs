@@ -7,11 +7,12 @@ use proto::limits::Limit;
 use proto::mesos::v1::WeightInfo;
 use serde::Serialize;
 
-use crate::api::App;
+use crate::api::app::App;
 use crate::api::render::read_context::ReadContext;
+use crate::api::render::respond;
+use crate::api::render::v1_messages::rules::weight_infos;
 use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
-use crate::api::unversioned::read;
 use crate::api::write::rules;
 use crate::state::Rule;
 use crate::state::cluster::weights::WeightUpdate;
@@ -23,28 +24,21 @@ struct Entry<'a> {
     weight: f64,
 }
 
-/// Returns the explicitly set weights that the caller may view.
-pub(crate) fn infos(context: &ReadContext<'_>) -> Vec<WeightInfo> {
-    let weights = context.view.state.weights();
-    convert::quota::weights_to_wire(
-        weights.filter(|(role, _)| context.viewer.can_view_role(role.as_str())),
-    )
-}
-
 /// GET /weights.
 pub(crate) fn read(context: &ReadContext<'_>, request: &ApiRequest) -> Result<Response, ApiError> {
-    let infos = infos(context);
+    let infos = weight_infos(context);
     let entries = infos.iter().map(|info| Entry { role: info.role(), weight: info.weight });
-    read::json(request, &entries.collect::<Vec<_>>())
+    respond::json(request, &entries.collect::<Vec<_>>())
 }
 
 /// PUT /weights.
 pub(crate) async fn write(app: &App, request: &mut ApiRequest) -> Result<Response, ApiError> {
     let body = request.bytes().await?;
-    let infos =
-        ElementDecoder::new(body.len()).decode_list::<WeightInfo>(&body, Limit::Roles).map_err(
-            |error| ApiError::from_json_list("Failed to parse update weights request JSON", error),
-        )?;
+    let infos = ElementDecoder::new(body.len())
+        .decode_list::<WeightInfo>(&body, Limit::Roles)
+        .map_err(|(index, error)| {
+            ApiError::from_json_list("Failed to parse update weights request JSON", index, error)
+        })?;
     update(app, request, &infos).await
 }
 

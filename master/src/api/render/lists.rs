@@ -142,7 +142,8 @@ impl StreamedBody {
     /// Appends the given agents.
     pub(crate) fn agents<'a>(
         &mut self,
-        (source, agents): (&Arc<OwnedReadContext>, impl Iterator<Item = &'a Arc<Agent>>),
+        source: &Arc<OwnedReadContext>,
+        agents: impl Iterator<Item = &'a Arc<Agent>>,
         separator: Separator,
         print: impl for<'p> Fn(&ReadContext<'p>, &'p Agent, &mut Vec<u8>) + Copy + Send + 'static,
     ) {

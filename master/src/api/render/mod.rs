@@ -7,18 +7,24 @@
 //! - `v1_state/`: the large v1 responses, streamed
 //! - `unversioned/`: the JSON objects of the unversioned endpoints
 //! - `streamed_body/`, `lists.rs`, `prefetch.rs`: parallel rendering of large bodies
-//! - `records.rs`: RecordIO framing
-//! - `version.rs`: versions and capabilities
+//! - `respond.rs`: JSON and JSONP responses
+//! - `selection.rs`: filtering and pagination of lists
+//! - `feed/`: the encoded events that all subscribers share
+//! - `records.rs`: RecordIO and transport framing
+//! - `capabilities.rs`: the capabilities of masters and agents
 
+pub(super) mod capabilities;
+pub(super) mod feed;
 pub(super) mod lists;
 pub(super) mod offers;
 pub(super) mod prefetch;
 pub(super) mod read_context;
 pub(super) mod records;
+pub(super) mod respond;
 pub(super) mod roles;
+pub(super) mod selection;
 pub(super) mod streamed_body;
 pub(super) mod unversioned;
 pub(super) mod usage;
 pub(super) mod v1_messages;
 pub(super) mod v1_state;
-pub(super) mod version;

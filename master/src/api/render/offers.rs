@@ -8,7 +8,7 @@ use resources::set::Resources;
 use resources::types::id::{AgentId, FrameworkId};
 
 use super::usage::allocated_sum;
-use crate::api::App;
+use crate::leader::Handle;
 use crate::leader::types::scheduler::Offer;
 
 /// A snapshot of the outstanding offers.
@@ -21,8 +21,8 @@ pub(crate) struct Offers {
 
 impl Offers {
     /// Fetches the outstanding offers. A follower has none.
-    pub(crate) async fn fetch(app: &App) -> Self {
-        Self::from(app.handle.outstanding_offers().await)
+    pub(crate) async fn fetch(handle: &Handle) -> Self {
+        Self::from(handle.outstanding_offers().await)
     }
 
     /// Returns the offers made to a framework.

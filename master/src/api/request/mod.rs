@@ -4,17 +4,19 @@
 //! - `route.rs`: maps paths to endpoints
 //! - `negotiate.rs`: content negotiation
 //! - `options.rs`: options of mutating calls
-//! - `selection.rs`: filtering and pagination of lists
+//! - `call_kind.rs`: categories of v1 operator calls
+//! - `audit_buffer/`: audits requests that never reach the log
 //! - `redirect.rs`: locates the leader
 //! - `staleness.rs`: headers of stale reads
 //! - `error/`: errors and their status codes
 
+pub(super) mod audit_buffer;
+pub(super) mod call_kind;
 pub(super) mod error;
 pub(super) mod negotiate;
 pub(super) mod options;
 pub(super) mod redirect;
 pub(super) mod route;
-pub(super) mod selection;
 pub(super) mod staleness;
 
 use std::collections::BTreeMap;
@@ -36,7 +38,7 @@ use proto::mesos::v1::master::call::Type;
 use resources::types::id::Principal;
 
 use self::error::ApiError;
-use crate::leader::Caller;
+use crate::leader::{Caller, Consistency};
 use crate::state::command::{CommandKind, IdempotencyKey, SourceAddr};
 
 /// The maximum size of a request body.
@@ -128,6 +130,17 @@ impl ApiRequest {
         let read = || form::parse(self.head.uri.query().unwrap_or_default());
         let query = self.query.get_or_init(read).as_ref();
         query.map_err(|error| ApiError::bad_request(format!("Malformed query string: {error}")))
+    }
+
+    /// Parses the `consistency` query parameter.
+    pub(crate) fn consistency(&self) -> Result<Consistency, ApiError> {
+        match self.query()?.get("consistency").map(String::as_str) {
+            None | Some("linearizable") => Ok(Consistency::Linearizable),
+            Some("stale") => Ok(Consistency::Stale),
+            Some(other) => Err(ApiError::bad_request(format!(
+                "Expecting 'consistency' to be 'linearizable' or 'stale', found '{other}'"
+            ))),
+        }
     }
 
     /// Reads the whole body, within the size and time limits.

@@ -7,8 +7,14 @@ use edge::files::Endpoint;
 use edge::form;
 use http::Method;
 
-use crate::api::operator::maintenance::MachineMode;
 use crate::auth::Realm;
+
+/// The state that machines are moved to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum MachineMode {
+    Down,
+    Up,
+}
 
 /// An endpoint.
 #[derive(Debug, Clone, PartialEq, Eq)]

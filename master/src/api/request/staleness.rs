@@ -6,15 +6,14 @@ use axum::response::Response;
 use http::{HeaderName, HeaderValue};
 use resources::types::id::LogIndex;
 
-use crate::api::App;
-use crate::leader::Consistency;
+use crate::leader::{Consistency, Handle};
 
 const APPLIED_INDEX: HeaderName = HeaderName::from_static("holdfast-applied-index");
 const AGE_MS: HeaderName = HeaderName::from_static("holdfast-age-ms");
 
 /// Adds the headers to a stale response. A linearizable one gets none.
 pub(crate) fn add_headers(
-    app: &App,
+    handle: &Handle,
     consistency: Consistency,
     applied: LogIndex,
     response: &mut Response,
@@ -24,7 +23,7 @@ pub(crate) fn add_headers(
     }
     let headers = response.headers_mut();
     headers.insert(APPLIED_INDEX, HeaderValue::from(applied.0));
-    if let Some(age) = app.handle.status().age {
+    if let Some(age) = handle.status().age {
         let age = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
         headers.insert(AGE_MS, HeaderValue::from(age));
     }

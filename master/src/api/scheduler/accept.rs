@@ -20,7 +20,7 @@ use resources::task::{StatusReason, TaskInfo};
 use resources::types::id::{AgentId, FrameworkId, Principal};
 use resources::types::role::Role;
 
-use crate::api::App;
+use crate::api::app::App;
 use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
 use crate::auth::Authorizer;

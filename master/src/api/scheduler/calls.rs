@@ -13,7 +13,7 @@ use resources::types::raw_message::RawMessage;
 
 use super::framework::{self, Defaults, FrameworkDescription};
 use super::{STREAM_ID, accept, empty, to_api_error};
-use crate::api::App;
+use crate::api::app::App;
 use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
 use crate::leader::types::scheduler::{SchedulerCall, SchedulerError, SchedulerRequest};

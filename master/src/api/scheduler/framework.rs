@@ -10,7 +10,7 @@ use resources::task::framework_rules::InvalidFramework;
 use resources::types::id::Principal;
 
 use super::patterns;
-use crate::api::App;
+use crate::api::app::App;
 use crate::leader::types::constraints::offer_constraints;
 use crate::state::command::Subscription;
 

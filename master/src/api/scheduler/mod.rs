@@ -20,7 +20,7 @@ use axum::response::Response;
 use http::{HeaderName, Method, StatusCode};
 use proto::mesos::v1::scheduler::call::Type;
 
-use super::App;
+use super::app::App;
 use super::request::error::ApiError;
 use super::request::redirect::LeaderLocation;
 use super::request::{ApiRequest, negotiate};

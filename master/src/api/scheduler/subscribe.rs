@@ -15,11 +15,11 @@ use tokio::sync::mpsc;
 use super::encode::Encoder;
 use super::framework::{self, Defaults, FrameworkDescription};
 use super::{STREAM_ID, to_api_error};
-use crate::api::App;
+use crate::api::app::App;
+use crate::api::render::records::Framing;
 use crate::api::render::v1_messages;
 use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
-use crate::api::server::chunk_writer::Framing;
 use crate::leader::Consistency;
 use crate::leader::types::scheduler::{SchedulerEvent, SubscribeRequest};
 use crate::state::command::Notice;
@@ -125,7 +125,7 @@ fn fresh_stream_id() -> StreamId {
     let mut bytes = ((u128::from(random()) << 64) | u128::from(random())).to_be_bytes();
     bytes[6] = (bytes[6] & 0x0f) | 0x40;
     bytes[8] = (bytes[8] & 0x3f) | 0x80;
-    let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    let hex = hex::encode(bytes);
     let parts = [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]];
     StreamId::parse(parts.join("-")).expect("digits and dashes make an id")
 }

@@ -15,47 +15,17 @@ use std::task::{Context, Poll, ready};
 use axum::body::{Body, BodyDataStream, HttpBody as _};
 use axum::response::Response;
 use bytes::{Buf as _, Bytes};
-use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
-use http::Version;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use http::header::CONTENT_LENGTH;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::oneshot;
 
+use crate::api::render::records::Framing;
+
 /// The maximum bytes collected for one write, and so buffered for a slow client. The last slice may
 /// exceed it.
 const BUFFERED_BYTES_MAX: usize = 128 << 10;
-
-/// The transport framing of a response's records.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Framing {
-    /// Each record is one HTTP/1.1 chunk.
-    Chunks,
-    /// No framing: the protocol has no chunks.
-    Plain,
-}
-
-impl Framing {
-    pub(crate) fn of(version: Version) -> Self {
-        if version == Version::HTTP_11 { Self::Chunks } else { Self::Plain }
-    }
-
-    /// Returns a record with its framing, as byte slices.
-    pub(crate) fn frame(self, record: Bytes) -> Vec<Bytes> {
-        match self {
-            Self::Chunks => vec![format!("{:x}\r\n", record.len()).into(), record, "\r\n".into()],
-            Self::Plain => vec![record],
-        }
-    }
-
-    /// Builds a response from already framed records, which may be split or joined anywhere.
-    pub(crate) fn respond(self, pieces: impl Stream<Item = Bytes> + Send + 'static) -> Response {
-        let pieces = pieces.filter(|piece| std::future::ready(!piece.is_empty()));
-        let mut response = Response::new(Body::from_stream(pieces.map(Ok::<_, Infallible>)));
-        response.extensions_mut().insert(self);
-        response
-    }
-}
 
 /// The direct write path of one connection. Clones share it.
 #[derive(Clone, Default)]

@@ -9,10 +9,12 @@ use http::{Method, Request, Version};
 use proto::mesos::v1::master::Call;
 use proto::mesos::v1::master::call::Type;
 
+use crate::api::app::App;
+use crate::api::operator;
 use crate::api::request::ApiRequest;
+use crate::api::request::call_kind;
 use crate::api::request::error::ApiError;
 use crate::api::request::redirect::LeaderLocation;
-use crate::api::{App, operator};
 use crate::auth::Realm;
 
 /// The number of bytes peeked from a new connection.
@@ -54,7 +56,7 @@ pub(crate) async fn decode_mutating(
         return None;
     }
     let (kind, call) = operator::decode(request).await.ok()?;
-    if operator::is_mutating(kind) {
+    if call_kind::is_mutating(kind) {
         return Some((kind, call));
     }
     request.call = Some((kind, call));

@@ -295,7 +295,7 @@ impl Connection {
 
     async fn serve_any(self, stream: Stream) {
         let is_certified = stream.is_certified();
-        serve(stream, self.service, (self.peer, is_certified), self.signals).await;
+        serve(stream, self.service, self.peer, is_certified, self.signals).await;
     }
 }
 
@@ -305,13 +305,14 @@ pub(crate) async fn serve_stream(
     service: Service,
     peer: SocketAddr,
 ) {
-    serve(stream, service, (source_of(peer), false), ShutdownSignals::default()).await;
+    serve(stream, service, source_of(peer), false, ShutdownSignals::default()).await;
 }
 
 async fn serve(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     service: Service,
-    (peer, is_certified): (SourceAddr, bool),
+    peer: SourceAddr,
+    is_certified: bool,
     signals: ShutdownSignals,
 ) {
     let (guard, chunk_writer) = (SlowClientGuard::default(), ChunkWriter::default());

@@ -14,13 +14,14 @@ use tonic::server::NamedService;
 use tower::Service as _;
 
 use super::fast_path;
+use crate::api::app::App;
 use crate::api::grpc::agent::AgentGrpcService;
 use crate::api::grpc::operator;
 use crate::api::grpc::operator::OperatorGrpcService;
 use crate::api::request::ApiRequest;
+use crate::api::request::audit_buffer;
 use crate::api::request::error::ErrorFormat;
-use crate::api::write::audit_buffer;
-use crate::api::{App, finish, handle_request};
+use crate::api::{finish, handle_request};
 use crate::state::command::SourceAddr;
 
 /// Everything served on the public port: the agent and operator gRPC services and the HTTP API.
@@ -39,7 +40,7 @@ impl Service {
 
     /// Returns the task that flushes the audit buffer to the log. It never completes.
     pub(crate) fn flush_audit_buffer(&self) -> impl Future<Output = ()> + Send + use<> {
-        audit_buffer::flush_periodically(Arc::clone(&self.app))
+        audit_buffer::flush_periodically(self.app.audit_buffer(), self.app.handle.clone())
     }
 
     /// Handles a request from the client at `source`.

@@ -13,7 +13,7 @@ use resources::operation::Operation;
 use resources::resource::Resource;
 use resources::types::id::AgentId;
 
-use crate::api::App;
+use crate::api::app::App;
 use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
 use crate::api::request::options::Options;
@@ -65,9 +65,9 @@ fn resources(
     let text = fields.get(key).ok_or_else(|| missing(key))?;
     let wire = ElementDecoder::new(text.len())
         .decode_list::<v1::Resource>(text.as_bytes(), Limit::Resources)
-        .map_err(|error| {
+        .map_err(|(index, error)| {
             let context = format!("Error parsing '{key}' query parameter in the request body");
-            ApiError::from_json_list(&context, error)
+            ApiError::from_json_list(&context, index, error)
         })?;
     Ok(convert::resource::list_from_wire(key, wire)?)
 }

@@ -5,16 +5,16 @@
 use std::sync::Arc;
 
 use resources::operation::{Operation, validate};
-use resources::resource::Resource;
+use resources::resource::{Resource, lease};
 use resources::types::id::{AgentId, Principal};
 
-use crate::api::App;
-use crate::api::extension::leases;
+use crate::api::app::App;
 use crate::api::request::ApiRequest;
 use crate::api::request::error::{ApiError, RejectionError};
 use crate::api::request::options::RunMode;
 use crate::leader::Consistency;
 use crate::state::StateSnapshot;
+use crate::state::command::level;
 use crate::state::command::rejection::Rejection;
 use crate::state::operations::name;
 
@@ -59,7 +59,7 @@ fn check(
     if run_mode == RunMode::Real {
         validate_operation(app, request, agent_id, operation)?;
     }
-    leases::check(app, operation)?;
+    check_lease(app, operation)?;
     let creator = |volume: &Resource| -> Option<Option<Principal>> {
         let agent = state?.agent(agent_id)?;
         let stored = agent.total.find_volume(volume.reservation_role()?, volume.volume_id()?)?;
@@ -97,5 +97,15 @@ async fn state_for_authorization(
         // A stale read suffices: the leader applies every write before it responds.
         true => Ok(Some(Box::pin(app.view(request, Consistency::Stale)).await?.state)),
         false => Ok(None),
+    }
+}
+
+/// Rejects a TTL that is invalid or not yet supported by all masters. It would be stored as an
+/// ordinary label and never expire.
+fn check_lease(app: &App, operation: &Operation) -> Result<(), ApiError> {
+    match lease::is_requested_by(operation) {
+        Ok(false) => Ok(()),
+        Ok(true) => app.check_level(level::OWNERSHIP),
+        Err(invalid) => Err(ApiError::bad_request(format!("Invalid RESERVE operation: {invalid}"))),
     }
 }

@@ -3,7 +3,7 @@
 
 use resources::operation::Operation;
 
-use crate::api::App;
+use crate::api::app::App;
 use crate::api::request::error::ApiError;
 
 /// Rejects operations that add resources while the disks are full.

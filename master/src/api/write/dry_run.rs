@@ -10,12 +10,12 @@ use resources::resource::Resource;
 use resources::types::id::AgentId;
 use serde::Serialize;
 
-use crate::api::App;
-use crate::api::operator::agent_commands;
+use super::admin;
+use crate::api::app::App;
+use crate::api::render::respond;
 use crate::api::render::unversioned;
 use crate::api::request::ApiRequest;
 use crate::api::request::error::{ApiError, ErrorBody, RejectionError};
-use crate::api::unversioned::read;
 use crate::auth::Viewer;
 use crate::leader::{Consistency, Mutation, ReadFailure, Request};
 use crate::state::State;
@@ -111,9 +111,9 @@ pub(crate) async fn answer(
             // A stale read suffices: the dry run has passed a read barrier.
             let view = app.view(incoming, Consistency::Stale).await?;
             let amendment = view.state.dry_run_rule(rule);
-            read::json(incoming, &RuleResponse { answer, amendment })
+            respond::json(incoming, &RuleResponse { answer, amendment })
         }
-        _ => read::json(incoming, &answer),
+        _ => respond::json(incoming, &answer),
     }
 }
 
@@ -144,7 +144,7 @@ pub(crate) fn verdict(
         failing: error.into_iter().map(CheckFailure::from).collect(),
         failing_omitted: None,
     };
-    read::json(request, &answer)
+    respond::json(request, &answer)
 }
 
 /// Dry-runs a command on one agent or framework.
@@ -152,17 +152,15 @@ pub(crate) fn command(
     app: &App,
     request: &ApiRequest,
     state: &State,
-    (if_versions, kind): (&BTreeMap<AgentId, u64>, &CommandKind),
+    if_versions: &BTreeMap<AgentId, u64>,
+    kind: &CommandKind,
 ) -> Result<Response, ApiError> {
     let viewer = app.viewer(request);
     let ((change, amendment), failing) = match state.dry_run_command(if_versions, kind) {
         Ok(changed) => (changed, Vec::new()),
         Err(rejection) => {
             let rejected = ApiError::Rejected(Box::new(RejectionError::new(rejection, &viewer)));
-            (
-                Default::default(),
-                vec![CheckFailure::from(&agent_commands::to_mesos_error(kind, rejected))],
-            )
+            (Default::default(), vec![CheckFailure::from(&admin::to_mesos_error(kind, rejected))])
         }
     };
     let tasks = match kind {
@@ -182,7 +180,7 @@ pub(crate) fn command(
         failing,
         failing_omitted: None,
     };
-    read::json(request, &CommandResponse { answer, amendment, tasks })
+    respond::json(request, &CommandResponse { answer, amendment, tasks })
 }
 
 impl Change {

@@ -14,15 +14,14 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use super::admission::AgentOperation;
-use super::audit_buffer::AuditMode;
 use super::{admission, disk_full, dry_run, force_destroy};
-use crate::api::App;
-use crate::api::extension::audit;
+use crate::api::app::App;
+use crate::api::render::respond;
 use crate::api::request::ApiRequest;
+use crate::api::request::audit_buffer::{AuditMode, TRANSACTION};
 use crate::api::request::error::{ApiError, OPERATION_ID, RejectionError};
 use crate::api::request::options::{Options, RunMode, Wait};
 use crate::api::request::redirect::{LEADER_WAIT_MAX, LeaderLocation};
-use crate::api::unversioned::read;
 use crate::leader::{Mutation, ProposeFailure, Request, RequestError, WaitError};
 use crate::state;
 use crate::state::codec::encoded_bytes;
@@ -73,8 +72,8 @@ pub(crate) async fn operate(
 ) -> Result<Outcome, ApiError> {
     let audit_mode = AuditMode::of(&options);
     let outcome = execute_operation(app, request, options, &target).await;
-    let subject = (name(&target.1), std::slice::from_ref(&target));
-    app.audit_buffer.record_operations((request, audit_mode), subject, outcome.as_ref().err());
+    let (operations, failure) = (std::slice::from_ref(&target), outcome.as_ref().err());
+    app.audit_buffer.record_operations(request, audit_mode, name(&target.1), operations, failure);
     outcome
 }
 
@@ -103,7 +102,7 @@ async fn execute_operation(
     if let Wait::Checkpointed { timeout } = options.wait
         && let state::Response::Accepted { operation_id, .. } = &applied
     {
-        Box::pin(wait_for_checkpoint(app, (operation_id, Some(agent_id)), timeout)).await?;
+        Box::pin(wait_for_checkpoint(app, operation_id, Some(agent_id), timeout)).await?;
     }
     Ok(Outcome::Applied(applied))
 }
@@ -136,7 +135,7 @@ fn respond(request: &ApiRequest, outcome: Outcome) -> Result<Response, ApiError>
                 operation_ids: operation_ids.iter().map(OperationId::as_str).collect(),
                 resource_versions: versions.iter().map(|(id, it)| (id.as_str(), *it)).collect(),
             };
-            let mut response = read::json(request, &body)?;
+            let mut response = respond::json(request, &body)?;
             set_header(response.headers_mut(), TRANSACTION_ID, transaction_id.as_str());
             response
         }
@@ -167,8 +166,8 @@ pub(crate) async fn transact(
 ) -> Result<Outcome, ApiError> {
     let audit_mode = AuditMode::of(&options);
     let outcome = execute_transaction(app, request, options, if_versions, &operations).await;
-    let subject = (audit::TRANSACTION, &operations[..]);
-    app.audit_buffer.record_operations((request, audit_mode), subject, outcome.as_ref().err());
+    let failure = outcome.as_ref().err();
+    app.audit_buffer.record_operations(request, audit_mode, TRANSACTION, &operations, failure);
     outcome
 }
 
@@ -203,7 +202,7 @@ async fn execute_transaction(
     if let Wait::Checkpointed { timeout } = options.wait
         && let state::Response::Transacted { operation_ids, .. } = &applied
     {
-        let each = operation_ids.iter().map(|id| wait_for_checkpoint(app, (id, None), timeout));
+        let each = operation_ids.iter().map(|id| wait_for_checkpoint(app, id, None, timeout));
         future::try_join_all(each).await?;
     }
     Ok(Outcome::Applied(applied))
@@ -249,7 +248,8 @@ pub(crate) async fn call_leader<T, F: Future<Output = Result<T, RequestError>>>(
 
 async fn wait_for_checkpoint(
     app: &App,
-    (operation_id, agent_id): (&OperationId, Option<&AgentId>),
+    operation_id: &OperationId,
+    agent_id: Option<&AgentId>,
     timeout: Duration,
 ) -> Result<(), ApiError> {
     match app.handle.wait_for_operation(operation_id, timeout).await {

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use resources::operation::Operation;
 
 use super::admission::AgentOperation;
-use crate::api::App;
+use crate::api::app::App;
 use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
 use crate::leader::Consistency;

@@ -6,11 +6,11 @@
 //! - `force_destroy.rs`, `disk_full.rs`: further checks before a proposal
 //! - `execute.rs`: executes operations and transactions
 //! - `rules.rs`: executes cluster-wide rules
+//! - `admin.rs`: executes administrative commands
 //! - `dry_run.rs`: responses to `?dry_run=true`
-//! - `audit_buffer/`: audits requests that never reach the log
 
+pub(super) mod admin;
 pub(super) mod admission;
-pub(super) mod audit_buffer;
 pub(super) mod disk_full;
 pub(super) mod dry_run;
 pub(super) mod execute;

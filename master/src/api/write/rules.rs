@@ -6,10 +6,10 @@ use axum::response::Response;
 use proto::mesos::v1::master::call::GuardRole;
 use resources::types::role::Role;
 
-use super::audit_buffer::AuditMode;
 use super::{dry_run, execute};
-use crate::api::App;
+use crate::api::app::App;
 use crate::api::request::ApiRequest;
+use crate::api::request::audit_buffer::AuditMode;
 use crate::api::request::error::{ApiError, RejectionError};
 use crate::api::request::options::{Options, RunMode};
 use crate::auth::{Action, Forbidden};
@@ -27,7 +27,7 @@ pub(crate) async fn set(
     let options = Options::for_cluster(request)?;
     let audit_mode = AuditMode::of(&options);
     let outcome = execute_rule(app, request, options, rule.clone(), permitted).await;
-    app.audit_buffer.record_rule((request, audit_mode), &rule, outcome.as_ref().err());
+    app.audit_buffer.record_rule(request, audit_mode, &rule, outcome.as_ref().err());
     outcome
 }
 

@@ -7,10 +7,10 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::tree::Leader;
-use crate::api::master_info;
+use crate::api::dns;
+use crate::api::render::v1_messages::master_info;
 use crate::config::Address;
 use crate::leader::{Handle, Leadership};
-use crate::process::dns;
 
 /// The interval for polling whether the first leader has formed the cluster.
 const FORMING_PAUSE: Duration = Duration::from_millis(20);

@@ -84,7 +84,7 @@ async fn accept(listener: TcpListener, tls: Option<Tls>, handle: Handle, stop: C
                     };
                     let (tls, handle, leader) = (tls.clone(), handle.clone(), leader.clone());
                     tasks.spawn(async move {
-                        if let Err(error) = serve((stream, peer), tls, &handle, leader).await {
+                        if let Err(error) = serve(stream, peer, tls, &handle, leader).await {
                             tracing::debug!(%peer, %error, "a connection for zk:// ended");
                         }
                         drop(permit);
@@ -104,7 +104,8 @@ async fn accept(listener: TcpListener, tls: Option<Tls>, handle: Handle, stop: C
 
 /// Serves a connection until it closes.
 async fn serve(
-    (stream, peer): (TcpStream, SocketAddr),
+    stream: TcpStream,
+    peer: SocketAddr,
     tls: Option<Tls>,
     handle: &Handle,
     mut leader: watch::Receiver<Option<Leader>>,

@@ -136,7 +136,8 @@ impl Core {
         &mut self,
         framework_id: &FrameworkId,
         ids: &[OfferId],
-        (is_accepted, refuse): (bool, Duration),
+        is_accepted: bool,
+        refuse: Duration,
         now: Timestamp,
     ) {
         let at = self.wall(now);

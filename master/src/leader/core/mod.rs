@@ -226,7 +226,7 @@ impl Core {
             }
             Event::SteppedDown => self.step_down(),
             Event::CallArrived { call_id, request } => {
-                self.call_arrived(state, (call_id, request), now)
+                self.call_arrived(state, call_id, request, now)
             }
             Event::WaitArrived { waiter_id, operation_id } => {
                 self.wait_arrived(state, waiter_id, operation_id)
@@ -235,7 +235,7 @@ impl Core {
                 self.wait_ended(waiter_id, &operation_id);
                 Vec::new()
             }
-            Event::Decided { origin, response } => self.decided(state, (origin, response), now),
+            Event::Decided { origin, response } => self.decided(state, origin, response, now),
             Event::Undecided { origin, failure } => self.undecided(state, origin, failure),
             Event::Applied { effects } => self.applied(state, effects, now),
             Event::BarrierEnded { passed } => self.barrier_ended(state, passed, now),
@@ -247,7 +247,7 @@ impl Core {
                 Vec::new()
             }
             Event::AgentMessage { session_id, message } => {
-                self.on_agent_message(state, (session_id, message), now)
+                self.on_agent_message(state, session_id, message, now)
             }
             Event::SessionClosed { session_id } => {
                 self.sessions.closed(session_id);
@@ -257,10 +257,10 @@ impl Core {
                 self.subscribe_arrived(request_id, subscribing)
             }
             Event::SchedulerCallArrived { request_id, call } => {
-                self.scheduler_call_arrived(state, (request_id, call), now)
+                self.scheduler_call_arrived(state, request_id, call, now)
             }
             Event::ExplainArrived { request_id, request: question } => {
-                vec![self.explain_arrived(state, (request_id, question), now)]
+                vec![self.explain_arrived(state, request_id, question, now)]
             }
             Event::StreamEnded { stream_id } => self.stream_ended(&stream_id),
             Event::InboxDrained => self.inbox_drained(state),

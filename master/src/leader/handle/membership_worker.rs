@@ -7,8 +7,8 @@ use raft::{MemberChange, MembershipError};
 use resources::types::id::MasterId;
 
 use super::Handle;
-use super::view::Leadership;
 use crate::leader::types::request::Request;
+use crate::leader::types::view::Leadership;
 use crate::state::State;
 use crate::state::cluster::members::{ChangeId, MemberOperation, Outcome};
 use crate::state::command::CommandKind;
@@ -63,7 +63,7 @@ impl Handle {
         // Never retry a transfer: a target that cannot win would depose one leader after another.
         if let MemberChange::TransferLeader { to } = operation.change {
             let from = operation.accepted_by.map(|(id, _)| id);
-            return transfer_outcome((from, to), self.identity().id);
+            return transfer_outcome(from, to, self.identity().id);
         }
         match (&operation.change, self.change_members(&operation.change).await) {
             (MemberChange::Remove { .. }, Err(MembershipError::NotAMember { .. })) => Ok(()),
@@ -87,7 +87,7 @@ impl Handle {
 }
 
 /// Derives the outcome of a leadership transfer from the current leader.
-fn transfer_outcome((from, to): (Option<MasterId>, Option<MasterId>), leader: MasterId) -> Outcome {
+fn transfer_outcome(from: Option<MasterId>, to: Option<MasterId>, leader: MasterId) -> Outcome {
     if to.map_or(from != Some(leader), |to| to == leader) {
         Ok(())
     } else {
@@ -116,8 +116,8 @@ mod tests {
     #[test]
     fn transfer_succeeds_when_the_target_leads() {
         let is_done = |to: Option<u64>| {
-            let transfer = (Some(MasterId(1)), to.map(MasterId));
-            [1, 2, 3].map(|leader| transfer_outcome(transfer, MasterId(leader)).is_ok())
+            let (from, to) = (Some(MasterId(1)), to.map(MasterId));
+            [1, 2, 3].map(|leader| transfer_outcome(from, to, MasterId(leader)).is_ok())
         };
         assert_eq!(is_done(None), [false, true, true]);
         assert_eq!(is_done(Some(1)), [true, false, false]);

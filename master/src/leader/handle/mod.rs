@@ -3,7 +3,7 @@
 //! Mutations are sent to the event loop through a bounded inbox and fail at once when it is full.
 //! Reads go directly to the replica and do not involve the loop.
 //!
-//! - `reads.rs`, `view.rs`: linearizable and stale reads, and their results
+//! - `reads.rs`: linearizable and stale reads
 //! - `events.rs`: pages of the event history
 //! - `members.rs`: cluster membership, ACLs, the audit log and backups
 //! - `membership_worker.rs`: executes membership changes
@@ -14,68 +14,38 @@ mod forwarding;
 mod members;
 mod membership_worker;
 mod reads;
-pub(super) mod view;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures::channel::mpsc::{Receiver, Sender};
-use parking_lot::Mutex;
+use futures::channel::mpsc::Receiver;
 use raft::Node;
-use resources::cluster::message::AgentMessage;
 use resources::types::id::{
     AgentId, ClusterId, FrameworkId, Incarnation, OfferId, OperationId, Principal,
 };
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::task::JoinHandle;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
-use self::view::{Leadership, MasterIdentity};
+use super::Config;
 use super::core::RETRY_AFTER;
 use super::core::counters::Counts;
-use super::core::handlers::explain::{AGENTS_PER_EXPLAIN_MAX, ExplainRequest, Findings};
+use super::core::handlers::explain::AGENTS_PER_EXPLAIN_MAX;
 use super::runtime::agent_outbox;
 use super::runtime::agent_outbox::Fenced;
 use super::runtime::agent_reader::AgentStream;
-use super::runtime::clock::Clock;
-use super::runtime::waiters::SubscribeResult;
-use super::types::event::{SessionId, SessionViews};
+use super::runtime::event_loop::{Leader, Shared};
+use super::runtime::inbox::{Inbox, NewSession};
+use super::types::event::SessionId;
 use super::types::request::{ProposeFailure, Request, RequestError, WaitError};
 use super::types::scheduler::{
-    InverseOfferResponse, Offer, SchedulerCall, SchedulerError, SchedulerEvent, SubscribeRequest,
+    ExplainRequest, Findings, InverseOfferResponse, Offer, SchedulerCall, SchedulerError,
+    SchedulerEvent, SubscribeRequest,
 };
+use super::types::view::{Leadership, MasterIdentity};
 use crate::machine::Replica;
 use crate::state::command::{Response, SourceAddr};
 use crate::state::operations::OperationRecord;
-
-/// Capacity of the inbox. Calls are rejected when it is full.
-pub(super) const INBOX_MESSAGES_MAX: usize = 8_192;
-
-/// A message to the event loop.
-pub(crate) enum Inbox {
-    Call(Box<Request>, oneshot::Sender<Result<Response, RequestError>>),
-    Wait(OperationId, oneshot::Sender<Result<OperationRecord, WaitError>>),
-    Subscribe(Box<SubscribeRequest>, oneshot::Sender<SubscribeResult>),
-    Schedule(Box<SchedulerCall>, oneshot::Sender<Result<(), SchedulerError>>),
-    Explain(Box<ExplainRequest>, oneshot::Sender<Findings>),
-    Offers(Vec<OfferId>, oneshot::Sender<Vec<Option<Offer>>>),
-    AllOffers(oneshot::Sender<Vec<Offer>>),
-    InverseOfferResponses(oneshot::Sender<Vec<InverseOfferResponse>>),
-    OpenSession(Box<NewSession>),
-    AgentMessage(SessionId, Box<AgentMessage>),
-    SessionEnded(SessionId),
-}
-
-/// A stream that an agent opened.
-pub(crate) struct NewSession {
-    pub(super) session_id: SessionId,
-    pub(super) principal: Option<Principal>,
-    pub(super) address: SourceAddr,
-    pub(super) sender: Sender<Fenced>,
-    pub(super) stream: AgentStream,
-}
 
 /// A handle to the leader. Cheap to clone.
 #[derive(Clone)]
@@ -83,23 +53,12 @@ pub struct Handle {
     pub(super) shared: Arc<Shared>,
 }
 
-pub(super) struct Shared {
-    pub(super) clock: Clock,
-    pub(super) node: Node<Replica>,
-    pub(super) inbox: mpsc::Sender<Inbox>,
-    pub(super) agents_inbox: mpsc::Sender<Inbox>,
-    pub(super) leadership: watch::Receiver<Leadership>,
-    pub(super) sessions: watch::Receiver<SessionViews>,
-    pub(super) counts: watch::Receiver<Arc<Counts>>,
-    pub(super) identity: MasterIdentity,
-    pub(super) shutdown: CancellationToken,
-    pub(super) event_loop: Mutex<Option<JoinHandle<()>>>,
-    pub(super) next_session_id: AtomicU64,
-}
-
 impl Handle {
-    pub(super) fn new(shared: Shared) -> Self {
-        Self { shared: Arc::new(shared) }
+    /// Starts the event loop and returns a handle to it. The loop acts as leader whenever the Raft
+    /// node is the leader.
+    #[must_use]
+    pub fn start(node: Node<Replica>, config: Config) -> Self {
+        Self { shared: Arc::new(Leader::start(node, config)) }
     }
 
     pub(super) fn node(&self) -> &Node<Replica> {

@@ -7,9 +7,9 @@ use raft::ProposeError;
 use resources::types::id::AgentId;
 
 use super::Handle;
-use super::view::{AgentView, Consistency, ReadFailure, View};
 use crate::leader::types::event::SessionViews;
 use crate::leader::types::request::Request;
+use crate::leader::types::view::{AgentView, Consistency, ReadFailure, View};
 use crate::state::DryRun;
 
 impl Handle {

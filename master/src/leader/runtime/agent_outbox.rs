@@ -76,8 +76,8 @@ mod tests {
     use resources::types::id::{ClusterId, Incarnation, Term};
 
     use super::*;
-    use crate::leader::handle::Inbox;
     use crate::leader::runtime::agent_reader::AgentReader;
+    use crate::leader::runtime::inbox::Inbox;
 
     #[tokio::test]
     async fn overflow_closes_the_stream_and_keeps_queued_messages() {

@@ -10,7 +10,7 @@ use futures::{Stream, StreamExt as _};
 use resources::cluster::message::AgentMessage;
 use tokio::sync::mpsc;
 
-use crate::leader::handle::Inbox;
+use super::inbox::Inbox;
 use crate::leader::types::event::SessionId;
 
 /// The inbound messages of one agent.

@@ -1,17 +1,54 @@
-//! Converts the loop's input into events: inbox messages, finished jobs, closed streams and applied
-//! entries.
+//! Defines the messages to the loop, and converts its input into events: those messages, finished
+//! jobs, closed streams and applied entries.
 
+use futures::channel::mpsc::Sender;
 use raft::AppliedBatch;
+use resources::cluster::message::AgentMessage;
 use resources::operation::Operation;
-use resources::types::id::{StreamId, Term};
+use resources::types::id::{OfferId, OperationId, Principal, StreamId, Term};
+use tokio::sync::oneshot;
 use tokio::task::JoinError;
 
-use super::waiters::SchedulerReply;
-use crate::leader::handle::Inbox;
-use crate::leader::types::event::Event;
-use crate::leader::{Job, Leader, handle};
+use super::agent_outbox::Fenced;
+use super::agent_reader::AgentStream;
+use super::event_loop::{Job, Leader};
+use super::waiters::{SchedulerReply, SubscribeResult};
+use crate::leader::types::event::{Event, SessionId};
+use crate::leader::types::request::{Request, RequestError, WaitError};
+use crate::leader::types::scheduler::{
+    ExplainRequest, Findings, InverseOfferResponse, Offer, SchedulerCall, SchedulerError,
+    SubscribeRequest,
+};
 use crate::machine::Replica;
-use crate::state::command::{Change, Effect};
+use crate::state::command::{Change, Effect, Response, SourceAddr};
+use crate::state::operations::OperationRecord;
+
+/// Capacity of the inbox. Calls are rejected when it is full.
+pub(super) const INBOX_MESSAGES_MAX: usize = 8_192;
+
+/// A message to the event loop.
+pub(crate) enum Inbox {
+    Call(Box<Request>, oneshot::Sender<Result<Response, RequestError>>),
+    Wait(OperationId, oneshot::Sender<Result<OperationRecord, WaitError>>),
+    Subscribe(Box<SubscribeRequest>, oneshot::Sender<SubscribeResult>),
+    Schedule(Box<SchedulerCall>, oneshot::Sender<Result<(), SchedulerError>>),
+    Explain(Box<ExplainRequest>, oneshot::Sender<Findings>),
+    Offers(Vec<OfferId>, oneshot::Sender<Vec<Option<Offer>>>),
+    AllOffers(oneshot::Sender<Vec<Offer>>),
+    InverseOfferResponses(oneshot::Sender<Vec<InverseOfferResponse>>),
+    OpenSession(Box<NewSession>),
+    AgentMessage(SessionId, Box<AgentMessage>),
+    SessionEnded(SessionId),
+}
+
+/// A stream that an agent opened.
+pub(crate) struct NewSession {
+    pub(crate) session_id: SessionId,
+    pub(crate) principal: Option<Principal>,
+    pub(crate) address: SourceAddr,
+    pub(crate) sender: Sender<Fenced>,
+    pub(crate) stream: AgentStream,
+}
 
 impl Leader {
     pub(crate) fn receive(&mut self, message: Inbox, events: &mut Vec<Event>) {
@@ -46,9 +83,8 @@ impl Leader {
             }
             Inbox::AllOffers(reply) => drop(reply.send(self.core.outstanding_offers())),
             Inbox::OpenSession(session) => {
-                let handle::NewSession { session_id, principal, address, sender, stream: said } =
-                    *session;
-                self.outboxes.open(session_id, sender, self.agent_reader.open(session_id, said));
+                let NewSession { session_id, principal, address, sender, stream } = *session;
+                self.outboxes.open(session_id, sender, self.agent_reader.open(session_id, stream));
                 events.push(Event::SessionOpened { session_id, principal, address });
             }
             Inbox::AgentMessage(session_id, message) => {

@@ -1,6 +1,7 @@
 //! The I/O shell around the core: turns input into events and executes actions. It makes no
 //! decisions.
 //!
+//! - `event_loop.rs`: the loop's state, and the wait for input
 //! - `inbox.rs`: converts messages, finished jobs and applied entries into events
 //! - `step.rs`: runs the core and executes its actions, in time slices
 //! - `term.rs`: leadership changes, the quorum check and shutdown
@@ -13,9 +14,10 @@
 pub(super) mod agent_outbox;
 pub(super) mod agent_reader;
 pub(super) mod clock;
+pub(super) mod event_loop;
 pub(super) mod inbox;
-pub(super) mod proposer;
-pub(super) mod scheduler_streams;
+mod proposer;
+mod scheduler_streams;
 mod step;
-pub(super) mod term;
+mod term;
 pub(super) mod waiters;

@@ -83,7 +83,8 @@ impl InFlightBatch {
 
 impl Proposer {
     pub(crate) fn new(
-        (master_id, advertise): (MasterId, String),
+        master_id: MasterId,
+        advertise: String,
         clock: Clock,
         wall: WallClock,
     ) -> Self {
@@ -137,7 +138,7 @@ impl Proposer {
             return undecided(origin, ProposeFailure::Overloaded { retry_after: RETRY_AFTER });
         }
         let (command, operation_id) =
-            stamp(active_term, (self.master_id, &self.advertise), &self.own_source, proposal);
+            stamp(active_term, self.master_id, &self.advertise, &self.own_source, proposal);
         let bytes = encoded_bytes(&command);
         if bytes > COMMAND_BYTES_MAX {
             let rejection = Rejection::TooLarge { bytes, bytes_max: COMMAND_BYTES_MAX };
@@ -213,7 +214,8 @@ impl Ticket {
 /// Builds the command for a proposal and assigns its ids.
 fn stamp(
     active_term: &mut ActiveTerm,
-    (master_id, advertise): (MasterId, &str),
+    master_id: MasterId,
+    advertise: &str,
     own_source: &SourceAddr,
     proposal: Proposal,
 ) -> (Command, Option<OperationId>) {

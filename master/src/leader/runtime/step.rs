@@ -9,8 +9,8 @@ use resources::cluster::message::Fence;
 use resources::types::id::Term;
 use tokio::time::Instant;
 
+use super::event_loop::{Job, Leader};
 use crate::leader::types::event::{Action, Event};
-use crate::leader::{Job, Leader};
 use crate::state::State;
 
 /// Time for which one slice may hold the apply lock and the thread.

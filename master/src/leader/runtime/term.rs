@@ -6,9 +6,9 @@ use std::time::Duration;
 use raft::{Leadership as NodeLeadership, ProposeError};
 use resources::types::id::Term;
 
-use crate::leader::handle::view::Leadership;
+use super::event_loop::{Assumed, Job, Leader};
 use crate::leader::types::event::Event;
-use crate::leader::{Assumed, Job, Leader};
+use crate::leader::types::view::Leadership;
 use crate::machine::Replica;
 
 /// Time to wait for batches in flight at shutdown.

@@ -8,10 +8,9 @@ use resources::types::id::OperationId;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-use crate::leader::core::handlers::explain::Findings;
 use crate::leader::types::event::{CallId, Event, Origin, RequestId, WaiterId};
 use crate::leader::types::request::{ProposeFailure, RequestError, WaitError};
-use crate::leader::types::scheduler::{SchedulerError, SchedulerEvent};
+use crate::leader::types::scheduler::{Findings, SchedulerError, SchedulerEvent};
 use crate::state::command::Response;
 use crate::state::operations::OperationRecord;
 

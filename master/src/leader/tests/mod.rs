@@ -9,7 +9,7 @@ use std::path::Path;
 
 use futures::StreamExt as _;
 use futures::channel::mpsc::Receiver;
-use raft::NodeConfig;
+use raft::{Node, NodeConfig};
 use resources::cluster::message::{AgentInfo, AgentMessage, MasterMessage, Order, Registration};
 use resources::operation::Operation;
 use resources::resource::value::{Scalar, Value};
@@ -17,9 +17,13 @@ use resources::resource::{Labels, Reservation, ReservationKind, Resource};
 use resources::set::Resources;
 use resources::types::id::{AgentId, CheckpointId, MasterId, OperationId, Principal, Seq};
 use resources::types::role::Role;
+use resources::types::time::Timestamp;
+use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
+use super::runtime::event_loop::TICK;
 use super::*;
+use crate::machine::Replica;
 use crate::state::command::rejection::Rejection;
 use crate::state::command::{IdempotencyKey, Response, SourceAddr};
 use crate::state::operations::OperationState;
@@ -76,7 +80,7 @@ impl Master {
             removal: RemovalPolicy::default(),
             agent_gc: AgentGcPolicy::default(),
         };
-        let handle = Leader::start(node.clone(), config);
+        let handle = Handle::start(node.clone(), config);
         Self { node, handle }
     }
 

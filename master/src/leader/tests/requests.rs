@@ -1,6 +1,6 @@
 //! Tests idempotency keys, preconditions, transactions and dry runs against a real Raft node.
 
-use resources::types::id::OperationId;
+use resources::types::id::{OperationId, Term};
 
 use super::*;
 use crate::state::operations::transactions::TransactionState;
@@ -117,7 +117,7 @@ async fn rejections_and_dry_runs_write_nothing() {
 /// The leader proposes a call that breaks an invariant, so that `apply` raises the alarm.
 #[test]
 fn call_that_breaks_an_invariant_is_proposed() {
-    use crate::leader::core::Core;
+    use crate::leader::core::{Core, Pings, Settings};
     use crate::leader::types::event::{Action, CallId, Event, Origin, Proposal};
     use crate::state::tests::{agent_id, corrupted, invariant_breaking_operation};
 

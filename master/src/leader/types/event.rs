@@ -11,8 +11,9 @@ use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::request::{ProposeFailure, Request, RequestError, WaitError};
-use super::scheduler::{SchedulerCall, SchedulerError, SchedulerEvent, SubscribeRequest};
-use crate::leader::core::handlers::explain::{ExplainRequest, Findings};
+use super::scheduler::{
+    ExplainRequest, Findings, SchedulerCall, SchedulerError, SchedulerEvent, SubscribeRequest,
+};
 use crate::state::agents::reconcile::DiskState;
 use crate::state::command::accept::Accept;
 use crate::state::command::{CommandKind, Effect, Response, SourceAddr};

@@ -3,6 +3,7 @@
 //! - `event.rs`: the core's events, actions and proposals
 //! - `request.rs`: operator requests and their errors
 //! - `scheduler.rs`: scheduler calls, events and offers
+//! - `view.rs`: the leadership and the results of reads
 //! - `constraints.rs`: decodes offer constraints
 //! - `display.rs`: one-line formatting for logs and golden scripts
 #![deny(
@@ -18,3 +19,4 @@ mod display;
 pub mod event;
 pub mod request;
 pub mod scheduler;
+pub mod view;

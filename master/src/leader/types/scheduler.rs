@@ -19,6 +19,7 @@ use resources::types::time::Timestamp;
 use thiserror::Error;
 
 use super::request::ProposeFailure;
+use crate::allocator::obstacle::Finding;
 use crate::state::command::accept::Step;
 use crate::state::command::{Notice, SourceAddr, Subscription};
 
@@ -238,3 +239,15 @@ pub struct InverseOfferResponse {
     /// Wall time of the response.
     pub at: Timestamp,
 }
+
+/// A request to explain why a framework gets no offers.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ExplainRequest {
+    /// The framework to check.
+    pub framework_id: FrameworkId,
+    /// The agents to check.
+    pub agents: Vec<AgentId>,
+}
+
+/// The allocator's findings, or the reason why this master cannot answer.
+pub type Findings = Result<Vec<Finding>, ProposeFailure>;

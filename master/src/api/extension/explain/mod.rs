@@ -17,7 +17,7 @@ use resources::operation::Operation;
 use resources::types::id::AgentId;
 
 use super::agents;
-use crate::api::App;
+use crate::api::app::App;
 use crate::api::render::v1_messages;
 use crate::api::request::ApiRequest;
 use crate::api::request::error::{ApiError, ErrorBody, RejectionError};
@@ -46,8 +46,7 @@ pub(crate) async fn call(
     let agents = agents(&view, agent_id.as_ref())?;
     let findings = match &framework_id {
         Some(framework_id) if operations.is_empty() => {
-            let input = (framework_id, role.as_deref());
-            offers::explain(app, request, &view, input, &agents).await?
+            offers::explain(app, request, &view, framework_id, role.as_deref(), &agents).await?
         }
         None if !operations.is_empty() => {
             explain(app, request, &view, parse_operations(operations)?, &agents).await?

@@ -12,7 +12,7 @@ use resources::types::role::Role;
 
 use super::with_agent;
 use crate::allocator::obstacle::{Bound, Evidence, Finding, Holder, Obstacle};
-use crate::api::App;
+use crate::api::app::App;
 use crate::api::request::ApiRequest;
 use crate::api::request::error::{ApiError, capitalize};
 use crate::api::write::execute;
@@ -25,7 +25,8 @@ pub(super) async fn explain(
     app: &App,
     request: &ApiRequest,
     view: &View,
-    (id, role): (&v1::FrameworkId, Option<&str>),
+    id: &v1::FrameworkId,
+    role: Option<&str>,
     agents: &[&Agent],
 ) -> Result<Vec<Told>, ApiError> {
     let (state, viewer) = (&view.state, app.viewer(request));

@@ -7,7 +7,7 @@ use resources::cluster::message::Registration;
 use resources::types::id::Principal;
 use tonic::Status;
 
-use crate::api::AuditBuffer;
+use crate::api::request::audit_buffer::AuditBuffer;
 use crate::auth::{Authenticator, Authorizer};
 use crate::config::Config;
 use crate::leader::Handle;

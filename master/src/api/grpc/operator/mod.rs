@@ -20,7 +20,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataValue;
 use tonic::{Response, Status, Streaming};
 
-use crate::api::App;
+use crate::api::app::App;
 use crate::api::grpc::agent;
 use crate::api::grpc::agent::{LEADER, authorization, unauthenticated};
 use crate::api::request::error::ApiError;

@@ -1,18 +1,8 @@
 //! Operator SUBSCRIBE: streams the state, then every change in log order. A client can opt in to
 //! Holdfast's own events and resume from any cursor that is still retained.
 //!
-//! - `feed.rs`: the event window shared by all subscribers
-//! - `cache.rs`: event batches, encoded once per audience
-//! - `encode.rs`: converts events to wire messages
-//! - `stream.rs`: one subscriber's stream
-//! - `limit.rs`: the limit on subscribers
-//! - `recent.rs`: short summaries of the latest events
+//! `stream.rs` is one subscriber's stream. It reads the shared window in `render/feed/`.
 
-mod cache;
-mod encode;
-mod feed;
-mod limit;
-mod recent;
 mod stream;
 
 use std::sync::Arc;
@@ -20,19 +10,18 @@ use std::sync::Arc;
 use axum::response::Response;
 use edge::media::Media;
 
-use crate::api::App;
+use crate::api::app::App;
 use crate::api::render::offers::Offers;
+use crate::api::render::records::Framing;
 use crate::api::render::{records, v1_state};
 use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
-use crate::api::server::chunk_writer::Framing;
 use crate::history::EventCursor;
 use crate::leader::{Consistency, Leadership};
 
-use self::cache::{EventSet, SubscriberProfile};
-pub(crate) use self::feed::Feed;
-pub(crate) use self::recent::{EventSummary, latest};
 use self::stream::StreamParams;
+use crate::api::render::feed::cache::{EventSet, SubscriberProfile};
+use crate::api::render::feed::encode;
 
 /// The query parameters of SUBSCRIBE.
 struct SubscribeOptions {
@@ -98,7 +87,8 @@ pub(crate) async fn open(
     let subscribed = encode::subscribed(from, event_set);
     let first = match start {
         StartAt::State => {
-            let source = Arc::new(app.owned_context(request, view, Offers::fetch(app).await));
+            let source =
+                Arc::new(app.owned_context(request, view, Offers::fetch(&app.handle).await));
             v1_state::subscribed(&source, media, &subscribed).record().await
         }
         StartAt::After(_) | StartAt::Now => records::frame(media, &subscribed),

@@ -12,10 +12,10 @@ use resources::types::id::Term;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::cache::SubscriberProfile;
-use super::encode::{self, HEARTBEAT_SECONDS};
-use super::feed::{Feed, FeedRead, LiveWindow};
-use super::limit::SubscriberSlot;
+use crate::api::render::feed::cache::SubscriberProfile;
+use crate::api::render::feed::encode::{self, HEARTBEAT_SECONDS};
+use crate::api::render::feed::limit::SubscriberSlot;
+use crate::api::render::feed::{Feed, FeedRead, LiveWindow};
 use crate::api::render::records;
 use crate::config::Config;
 use crate::history::EventCursor;

@@ -9,9 +9,9 @@ use resources::types::id::AgentId;
 use serde::Serialize;
 
 use super::{Amount, Summary, forms, pid, seconds};
+use crate::api::render::capabilities::AGENT_CAPABILITIES;
 use crate::api::render::read_context::ReadContext;
 use crate::api::render::usage;
-use crate::api::render::version::AGENT_CAPABILITIES;
 use crate::state::agents::Agent;
 use crate::state::agents::activation::Activation;
 

@@ -6,7 +6,7 @@ use resources::set::Resources;
 use resources::types::role::Role;
 
 use crate::api::render::read_context::ReadContext;
-use crate::api::render::{unversioned, usage, version};
+use crate::api::render::{capabilities, unversioned, usage};
 use crate::auth::Viewer;
 use crate::state::agents::Agent;
 use crate::state::agents::activation::Activation;
@@ -31,7 +31,7 @@ pub(crate) fn from_state<'a>(agent: &'a Agent, viewer: &Viewer<'_>) -> RenderedA
         total: agent.total.iter().filter(|resource| viewer.can_view(resource)).collect(),
         allocated: visible(agent.used_by.iter().map(|((_, role), used)| (role, used)), viewer),
         offered: Vec::new(),
-        capabilities: version::AGENT_CAPABILITIES_V1,
+        capabilities: capabilities::AGENT_CAPABILITIES_V1,
         deactivated: !agent.activation.is_active(),
         drain_info: drain_info(agent),
         draining_since: agent.activation.drain().map(|drain| drain.since),

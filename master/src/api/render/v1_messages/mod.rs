@@ -1,23 +1,23 @@
 //! Builds the response messages of the v1 operator API, independent of their encoding. `agents.rs`,
-//! `frameworks.rs`, `tasks.rs` and `operations.rs` each convert one kind of object.
+//! `frameworks.rs`, `tasks.rs`, `operations.rs` and `rules.rs` each convert one kind of object.
 
 pub(crate) mod agents;
 pub(crate) mod frameworks;
 pub(crate) mod operations;
+pub(crate) mod rules;
 pub(crate) mod tasks;
 
 use std::net::IpAddr;
 use std::time::Duration;
 
+use edge::version;
 use proto::convert;
 use proto::mesos::v1::master::Response;
 use proto::mesos::v1::master::response::{
     GetFlags, GetHealth, GetLoggingLevel, GetMaintenanceSchedule, GetMaintenanceStatus, GetMaster,
     GetMetrics, GetQuota, GetRoles, GetVersion, GetWeights, Type,
 };
-use proto::mesos::v1::{
-    self, Address, Flag, MasterInfo, Metric, TimeInfo, VersionInfo, master_info,
-};
+use proto::mesos::v1::{self, Address, Flag, MasterInfo, Metric, TimeInfo, master_info};
 use resources::format::wire::Format;
 use resources::set::Resources;
 use resources::types::id::{AgentId, ClusterId, FrameworkId, MasterId};
@@ -25,8 +25,8 @@ use resources::types::time::Timestamp;
 
 use super::read_context::ReadContext;
 use super::roles::Roles;
+use super::unversioned;
 use super::usage::Usage;
-use super::{unversioned, version};
 use crate::config::{self, Config};
 use crate::leader::View;
 use crate::leader::types::scheduler::InverseOfferResponse;
@@ -41,15 +41,7 @@ pub(crate) fn health() -> Response {
 }
 
 pub(crate) fn version() -> Response {
-    let about = version::version();
-    let version_info = VersionInfo {
-        version: about.version.to_owned(),
-        build_date: Some(about.build_date),
-        build_time: Some(about.build_time),
-        build_user: Some(about.build_user.to_owned()),
-        holdfast_version: Some(about.holdfast_version.to_owned()),
-        ..VersionInfo::default()
-    };
+    let version_info = version::version_info();
     Response { get_version: Some(GetVersion { version_info }), ..of(Type::GetVersion) }
 }
 
@@ -98,7 +90,7 @@ pub(crate) fn master_info(
         port: u32::from(advertise.port()),
         pid: Some(unversioned::master_pid(advertise)),
         hostname: Some(advertise.host().to_owned()),
-        version: Some(version::VERSION.to_owned()),
+        version: Some(version::MESOS_VERSION.to_owned()),
         address: Some(Address {
             hostname: Some(advertise.host().to_owned()),
             ip: ip.map(|ip| ip.to_string()),
@@ -149,12 +141,12 @@ pub(crate) fn roles(roles: &Roles<'_>) -> Response {
 }
 
 pub(crate) fn quota(context: &ReadContext<'_>) -> Response {
-    let get_quota = GetQuota { status: crate::api::operator::quota::status(context) };
+    let get_quota = GetQuota { status: rules::quota_status(context) };
     Response { get_quota: Some(get_quota), ..of(Type::GetQuota) }
 }
 
 pub(crate) fn maintenance_schedule(context: &ReadContext<'_>) -> Response {
-    let schedule = crate::api::operator::maintenance::schedule(context);
+    let schedule = rules::maintenance_schedule(context);
     Response {
         get_maintenance_schedule: Some(GetMaintenanceSchedule { schedule }),
         ..of(Type::GetMaintenanceSchedule)
@@ -165,7 +157,7 @@ pub(crate) fn maintenance_status(
     context: &ReadContext<'_>,
     answers: &[InverseOfferResponse],
 ) -> Response {
-    let status = crate::api::operator::maintenance::status(context, answers);
+    let status = rules::maintenance_status(context, answers);
     Response {
         get_maintenance_status: Some(GetMaintenanceStatus { status }),
         ..of(Type::GetMaintenanceStatus)
@@ -173,7 +165,7 @@ pub(crate) fn maintenance_status(
 }
 
 pub(crate) fn weights(context: &ReadContext<'_>) -> Response {
-    let get_weights = GetWeights { weight_infos: crate::api::operator::weights::infos(context) };
+    let get_weights = GetWeights { weight_infos: rules::weight_infos(context) };
     Response { get_weights: Some(get_weights), ..of(Type::GetWeights) }
 }
 

@@ -43,7 +43,7 @@ fn agents_come_in_the_endpoint_form() {
 fn version_has_mesos_and_holdfast_versions() {
     let version = &to_json(&version())["get_version"]["version_info"];
     assert_eq!(version["version"], "1.11.0");
-    assert_eq!(version["holdfast_version"], crate::api::render::version::HOLDFAST_VERSION);
+    assert_eq!(version["holdfast_version"], edge::version::HOLDFAST_VERSION);
 }
 
 #[test]

@@ -192,13 +192,13 @@ impl<'a> StateWriter<'a> {
         let (separator, listed) = self.list_format(within, number::AGENTS);
         let all =
             || prefetch::records(view.state.shared_agents()).filter(|agent| agent.is_counted());
-        self.body.agents((source, all()), separator, move |context, agent, out| {
+        self.body.agents(source, all(), separator, move |context, agent, out| {
             agents::agent(context, agent).append(listed, out);
         });
         self.json_text(r#"],"recovered_agents":["#);
         let (separator, listed) = self.list_format(within, number::RECOVERED_AGENTS);
         let recovered = all().filter(|agent| !view.has_returned(&agent.id));
-        self.body.agents((source, recovered), separator, move |context, agent, out| {
+        self.body.agents(source, recovered, separator, move |context, agent, out| {
             agents::info(agent, &context.viewer).append(listed, out);
         });
         self.json_text("]}");

@@ -134,10 +134,7 @@ impl ApiError {
     }
 
     /// Like `from_json`, for an array, with the position of the invalid element if known.
-    pub(crate) fn from_json_list(
-        context: &str,
-        (index, error): (Option<usize>, JsonError),
-    ) -> Self {
+    pub(crate) fn from_json_list(context: &str, index: Option<usize>, error: JsonError) -> Self {
         match (index, error) {
             (_, JsonError::Syntax(reason)) => Self::bad_request(format!("{context}: {reason}")),
             (None, error) | (_, error @ JsonError::Limit(_)) => Self::from_json(context, error),

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use axum::response::Response;
 use proto::convert::render::unversioned::append_tasks;
 
-use super::{open_object, streamed};
 use crate::api::render::lists::Tasks;
 use crate::api::render::read_context::{OwnedReadContext, ReadContext};
+use crate::api::render::respond::{open_object, streamed};
 use crate::api::render::streamed_body::{Separator, StreamedBody};
 use crate::api::render::unversioned::framework::{FrameworkJson, FrameworkState};
 use crate::api::render::usage::Usage;

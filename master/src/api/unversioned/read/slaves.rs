@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use super::write_json;
 use crate::api::render::prefetch;
 use crate::api::render::read_context::{OwnedReadContext, ReadContext};
+use crate::api::render::respond::write_json;
 use crate::api::render::streamed_body::{Separator, StreamedBody};
 use crate::api::render::unversioned::{Detail, RecoveredSlave, Slave};
 use crate::state::Agent;
@@ -25,15 +25,15 @@ pub(super) fn lists(
         write_json(&Slave::of(context, agent, detail), out);
     };
     body.text(r#""slaves":["#);
-    body.agents((source, counted()), Separator::Comma, slave);
+    body.agents(source, counted(), Separator::Comma, slave);
     body.text(r#"],"recovered_slaves":["#);
-    body.agents((source, recovered), Separator::Comma, |_, agent, out| {
+    body.agents(source, recovered, Separator::Comma, |_, agent, out| {
         write_json(&RecoveredSlave::of(agent), out)
     });
     if detail == Detail::Full {
         body.text(r#"],"unreachable_slaves":["#);
         let unreachable = wanted().filter(|agent| agent.presence.unreachable_since().is_some());
-        body.agents((source, unreachable), Separator::Comma, slave);
+        body.agents(source, unreachable, Separator::Comma, slave);
     }
     body.text("]");
     body

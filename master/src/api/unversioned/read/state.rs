@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::response::Response;
+use edge::version::{self, Version};
 use serde::Serialize;
 
-use super::{frameworks, open_object, slaves, streamed};
-use crate::api::App;
+use super::{frameworks, slaves};
+use crate::api::app::App;
 use crate::api::render::read_context::{OwnedReadContext, ReadContext};
+use crate::api::render::respond::{open_object, streamed};
 use crate::api::render::unversioned::Detail;
-use crate::api::render::version::Version;
-use crate::api::render::{prefetch, unversioned, version};
+use crate::api::render::{capabilities, prefetch, unversioned};
 use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
 use crate::api::request::redirect::LeaderLocation as Leading;
@@ -103,7 +104,7 @@ fn head<'a>(app: &'a App, context: &ReadContext<'a>) -> Head<'a> {
         elected_time: view.elected_at.map(unversioned::seconds),
         leader: leader_info.as_ref().map(|leader| leader.pid.clone()),
         leader_info,
-        capabilities: version::MASTER_CAPABILITIES,
+        capabilities: capabilities::MASTER_CAPABILITIES,
         activated_slaves: metrics::number(active),
         deactivated_slaves: metrics::number(counted - active),
         unreachable_slaves: metrics::number(unreachable),

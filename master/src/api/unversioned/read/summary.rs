@@ -7,9 +7,9 @@ use resources::types::id::{AgentId, FrameworkId};
 use serde::ser::SerializeMap as _;
 use serde::{Serialize, Serializer};
 
-use super::json;
-use crate::api::App;
+use crate::api::app::App;
 use crate::api::render::read_context::ReadContext;
+use crate::api::render::respond::json;
 use crate::api::render::unversioned::framework::{FrameworkJson, FrameworkState};
 use crate::api::render::unversioned::task::Counts;
 use crate::api::render::unversioned::{Detail, Slave, lazily};

@@ -6,8 +6,8 @@ use axum::response::Response;
 use proto::convert::render::unversioned::append_tasks;
 use resources::types::time::Timestamp;
 
-use super::streamed;
 use crate::api::render::read_context::ReadContext;
+use crate::api::render::respond::streamed;
 use crate::api::render::v1_messages::tasks::view;
 use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;

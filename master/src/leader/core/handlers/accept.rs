@@ -21,7 +21,8 @@ impl Core {
         &mut self,
         state: &State,
         framework: &Framework,
-        (request_id, call): (RequestId, Box<SchedulerCall>),
+        request_id: RequestId,
+        call: Box<SchedulerCall>,
         now: Timestamp,
     ) -> Vec<Action> {
         let SchedulerRequest::Accept { offer_ids, steps, refuse } = &call.request else {
@@ -35,7 +36,7 @@ impl Core {
             TakeResult::Invalid { reason, discarded } => {
                 self.count_declined(&framework.id, discarded);
                 let reason = AcceptFailure::InvalidOffers(&reason);
-                let mut actions = self.fail_accept(state, framework, (None, steps), reason, now);
+                let mut actions = self.fail_accept(state, framework, None, steps, reason, now);
                 actions.push(Action::AnswerScheduler(request_id, Ok(())));
                 actions
             }
@@ -46,11 +47,12 @@ impl Core {
             }
             TakeResult::TakenOffers(taken) if !self.sessions.is_live(&taken.agent_id) => {
                 self.offers.discard(&taken.offers);
-                let target = (Some(&taken.agent_id), &steps[..]);
+                let agent_id = Some(&taken.agent_id);
                 let mut actions = self.fail_accept(
                     state,
                     framework,
-                    target,
+                    agent_id,
+                    steps,
                     AcceptFailure::AgentDisconnected,
                     now,
                 );
@@ -58,7 +60,7 @@ impl Core {
                 actions
             }
             TakeResult::TakenOffers(taken) => {
-                self.propose_accept(state, framework, (request_id, call), taken, now)
+                self.propose_accept(state, framework, request_id, call, taken, now)
             }
         }
     }
@@ -67,7 +69,8 @@ impl Core {
         &mut self,
         state: &State,
         framework: &Framework,
-        (request_id, call): (RequestId, Box<SchedulerCall>),
+        request_id: RequestId,
+        call: Box<SchedulerCall>,
         taken: TakenOffers,
         now: Timestamp,
     ) -> Vec<Action> {
@@ -96,7 +99,8 @@ impl Core {
     pub(super) fn accept_decided(
         &mut self,
         state: &State,
-        (request_id, response): (RequestId, Response),
+        request_id: RequestId,
+        response: Response,
         now: Timestamp,
     ) -> Vec<Action> {
         let mut actions = vec![Action::AnswerScheduler(request_id, Ok(()))];
@@ -113,9 +117,10 @@ impl Core {
                 let framework = first.and_then(|offer| state.framework(&offer.framework_id));
                 if let Some(framework) = framework {
                     let message = rejection.to_string();
-                    let target = (first.map(|offer| &offer.agent_id), &hold.steps[..]);
+                    let (agent_id, steps) = (first.map(|offer| &offer.agent_id), &hold.steps);
                     let reason = AcceptFailure::InvalidOffers(&message);
-                    actions.extend(self.fail_accept(state, framework, target, reason, now));
+                    actions
+                        .extend(self.fail_accept(state, framework, agent_id, steps, reason, now));
                 }
             }
             Response::Done
@@ -130,7 +135,7 @@ impl Core {
             | Response::Subscribed { .. } => self.offers.discard(&hold.offers),
         }
         for (request_id, call) in hold.retries {
-            actions.extend(self.scheduler_call_arrived(state, (request_id, call), now));
+            actions.extend(self.scheduler_call_arrived(state, request_id, call, now));
         }
         actions
     }
@@ -177,13 +182,14 @@ impl Core {
         &mut self,
         state: &State,
         framework: &Framework,
-        (agent_id, steps): (Option<&AgentId>, &[Step]),
+        agent_id: Option<&AgentId>,
+        steps: &[Step],
         reason: AcceptFailure<'_>,
         now: Timestamp,
     ) -> Vec<Action> {
         let wall = self.wall(now);
         let Some(stream) = self.frameworks.stream(&framework.id) else { return Vec::new() };
-        let notices = failed_accept_notices(state, framework, agent_id, steps, (reason, wall));
+        let notices = failed_accept_notices(state, framework, agent_id, steps, reason, wall);
         notices.into_iter().map(|notice| stream.notice(notice)).collect()
     }
 

@@ -19,12 +19,13 @@ impl Core {
     pub(crate) fn on_agent_message(
         &mut self,
         state: &State,
-        (session_id, message): (SessionId, AgentMessage),
+        session_id: SessionId,
+        message: AgentMessage,
         now: Timestamp,
     ) -> Vec<Action> {
         let Some(term) = self.term() else { return vec![Action::Close(session_id)] };
         if let AgentMessage::Register(registration) = message {
-            return self.sessions.register(state, term, (session_id, registration), now);
+            return self.sessions.register(state, term, session_id, registration, now);
         }
         match self.sessions.on_message(state, session_id, message) {
             MessageOutcome::Done(actions) => actions,

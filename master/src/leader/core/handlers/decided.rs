@@ -14,7 +14,8 @@ impl Core {
     pub(crate) fn decided(
         &mut self,
         state: &State,
-        (origin, response): (Origin, Response),
+        origin: Origin,
+        response: Response,
         now: Timestamp,
     ) -> Vec<Action> {
         match origin {
@@ -30,14 +31,14 @@ impl Core {
             }
             Origin::Call(call_id) => vec![self.call_decided(call_id, response)],
             Origin::Subscribe(request_id) => {
-                self.subscribe_decided(state, (request_id, response), now)
+                self.subscribe_decided(state, request_id, response, now)
             }
             Origin::Scheduler(request_id) => vec![answer(request_id, &response)],
             Origin::Suppress(request_id, framework_id) => {
                 self.suppress_ended(state, &framework_id);
                 vec![answer(request_id, &response)]
             }
-            Origin::Accept(request_id) => self.accept_decided(state, (request_id, response), now),
+            Origin::Accept(request_id) => self.accept_decided(state, request_id, response, now),
             Origin::Disconnects => {
                 self.frameworks.disconnects_ended();
                 Vec::new()

@@ -62,7 +62,8 @@ impl Core {
     pub(crate) fn call_arrived(
         &mut self,
         state: &State,
-        (call_id, request): (CallId, Box<Request>),
+        call_id: CallId,
+        request: Box<Request>,
         now: Timestamp,
     ) -> Vec<Action> {
         if self.term().is_none() {
@@ -78,7 +79,7 @@ impl Core {
             return if is_rejected {
                 self.park(ParkedCall::Request(call_id, request))
             } else {
-                self.propose_request(state, (call_id, request), now)
+                self.propose_request(state, call_id, request, now)
             };
         }
         // The outcome for an idempotency key is in the log, so only a malformed call is rejected
@@ -89,7 +90,7 @@ impl Core {
             Ok(()) if is_rejected => {
                 vec![Action::Propose(Origin::Call(call_id), Proposal::Request(request))]
             }
-            Ok(()) => self.propose_request(state, (call_id, request), now),
+            Ok(()) => self.propose_request(state, call_id, request, now),
         }
     }
 
@@ -97,12 +98,13 @@ impl Core {
     fn propose_request(
         &mut self,
         state: &State,
-        (call_id, request): (CallId, Box<Request>),
+        call_id: CallId,
+        request: Box<Request>,
         now: Timestamp,
     ) -> Vec<Action> {
         self.report_batching =
             ReportBatching { has_call_in_batch: true, has_call_since_tick: true };
-        let voided = self.offers.rescind_for(state, (call_id, &request), now);
+        let voided = self.offers.rescind_for(state, call_id, &request, now);
         let mut actions = self.notify_rescinded(voided);
         actions.push(Action::Propose(Origin::Call(call_id), Proposal::Request(request)));
         actions
@@ -148,12 +150,10 @@ impl Core {
             }
             actions.extend(match call {
                 ParkedCall::Request(id, request) => match early_rejection(state, &request) {
-                    None => self.propose_request(state, (id, request), now),
+                    None => self.propose_request(state, id, request, now),
                     Some(rejection) => vec![self.reject(id, &request, rejection)],
                 },
-                ParkedCall::Scheduler(id, call) => {
-                    self.handle_scheduler_call(state, (id, call), now)
-                }
+                ParkedCall::Scheduler(id, call) => self.handle_scheduler_call(state, id, call, now),
             });
         }
         actions.extend(self.start_barrier());

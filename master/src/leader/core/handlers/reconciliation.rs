@@ -16,7 +16,8 @@ use crate::state::{OperationState, Presence, State};
 pub(crate) fn task(
     state: &State,
     framework: &Framework,
-    (task_id, agent_id): (&TaskId, Option<&AgentId>),
+    task_id: &TaskId,
+    agent_id: Option<&AgentId>,
     wall: Timestamp,
 ) -> TaskStatus {
     if let Some(task) = framework.tasks.get(task_id) {
@@ -46,7 +47,8 @@ pub(crate) fn task(
 pub(crate) fn operation(
     state: &State,
     framework: &Framework,
-    (operation_id, agent_id): (&OperationId, Option<&AgentId>),
+    operation_id: &OperationId,
+    agent_id: Option<&AgentId>,
 ) -> OperationStatus {
     let record = state.operation_of(&framework.id, operation_id);
     if let Some(status) = record.and_then(|record| record.status()) {
@@ -91,14 +93,15 @@ pub(super) fn failed_accept_notices(
     framework: &Framework,
     agent_id: Option<&AgentId>,
     steps: &[Step],
-    (cause, wall): (AcceptFailure<'_>, Timestamp),
+    cause: AcceptFailure<'_>,
+    wall: Timestamp,
 ) -> Vec<Notice> {
     let mut notices = Vec::new();
     for step in steps {
         let tasks: Vec<&TaskId> = match step {
             Step::Operate { framework_operation_id: Some(operation_id), .. } => {
                 let status = match state.operation_of(&framework.id, operation_id) {
-                    Some(_) => operation(state, framework, (operation_id, None)),
+                    Some(_) => operation(state, framework, operation_id, None),
                     None => failed_operation_status(operation_id, agent_id, cause),
                 };
                 notices.push(Notice::Operation(status));
@@ -110,7 +113,7 @@ pub(super) fn failed_accept_notices(
         };
         let update = tasks.into_iter().map(|task_id| match framework.tasks.get(task_id) {
             Some(task) => task.current_status(wall),
-            None => dropped_task_status(framework, (task_id, agent_id), cause, wall),
+            None => dropped_task_status(framework, task_id, agent_id, cause, wall),
         });
         notices.extend(update.map(Notice::Task));
     }
@@ -138,7 +141,8 @@ fn failed_operation_status(
 
 fn dropped_task_status(
     framework: &Framework,
-    (task_id, agent_id): (&TaskId, Option<&AgentId>),
+    task_id: &TaskId,
+    agent_id: Option<&AgentId>,
     cause: AcceptFailure<'_>,
     wall: Timestamp,
 ) -> TaskStatus {

@@ -45,7 +45,8 @@ impl Core {
     pub(crate) fn scheduler_call_arrived(
         &mut self,
         state: &State,
-        (request_id, call): (RequestId, Box<SchedulerCall>),
+        request_id: RequestId,
+        call: Box<SchedulerCall>,
         now: Timestamp,
     ) -> Vec<Action> {
         if self.term().is_none() {
@@ -56,14 +57,15 @@ impl Core {
             // Another leader may have subscribed the framework. Only a read barrier rules that out.
             return self.park_scheduler_call(request_id, call);
         }
-        self.handle_scheduler_call(state, (request_id, call), now)
+        self.handle_scheduler_call(state, request_id, call, now)
     }
 
     /// Handles a call whose framework is known or that has passed a read barrier.
     pub(super) fn handle_scheduler_call(
         &mut self,
         state: &State,
-        (request_id, call): (RequestId, Box<SchedulerCall>),
+        request_id: RequestId,
+        call: Box<SchedulerCall>,
         now: Timestamp,
     ) -> Vec<Action> {
         let Some(framework) = state.framework(&call.framework_id) else {
@@ -77,7 +79,7 @@ impl Core {
         }
         self.counts.record_call(call.request.name());
         if matches!(call.request, SchedulerRequest::Accept { .. }) {
-            return self.accept(state, framework, (request_id, call), now);
+            return self.accept(state, framework, request_id, call, now);
         }
         let SchedulerCall { principal, source, request, .. } = *call;
         let (origin, kind) = match self.process_call(state, framework, request, now) {
@@ -108,12 +110,7 @@ impl Core {
                 CallOutcome::Done(Vec::new())
             }
             SchedulerRequest::RespondToInverseOffers { offer_ids, is_accepted, refuse } => {
-                self.respond_to_inverse_offers(
-                    &framework_id,
-                    &offer_ids,
-                    (is_accepted, refuse),
-                    now,
-                );
+                self.respond_to_inverse_offers(&framework_id, &offer_ids, is_accepted, refuse, now);
                 CallOutcome::Done(Vec::new())
             }
             SchedulerRequest::Teardown => {
@@ -134,7 +131,7 @@ impl Core {
                 CallOutcome::suppress(self.suppress(framework, &roles))
             }
             SchedulerRequest::Kill { task_id, agent_id, grace } => {
-                self.kill(state, framework, (task_id, agent_id, grace), now)
+                self.kill(state, framework, task_id, agent_id, grace, now)
             }
             SchedulerRequest::Shutdown { agent_id, executor_id } => {
                 let name = ExecutorName { framework_id, executor_id };
@@ -147,10 +144,10 @@ impl Core {
                 CallOutcome::done(self.sessions.instruct(&agent_id, message))
             }
             SchedulerRequest::Acknowledge { agent_id, task_id, uuid } => {
-                self.acknowledge(framework, (agent_id, task_id, uuid))
+                self.acknowledge(framework, agent_id, task_id, uuid)
             }
             SchedulerRequest::AcknowledgeOperation { framework_operation_id, uuid } => {
-                self.acknowledge_operation(state, framework, (framework_operation_id, uuid))
+                self.acknowledge_operation(state, framework, framework_operation_id, uuid)
             }
             SchedulerRequest::Reconcile(tasks) => {
                 CallOutcome::Done(self.reconcile(state, framework, tasks, now))
@@ -221,7 +218,9 @@ impl Core {
         &mut self,
         state: &State,
         framework: &Framework,
-        (task_id, agent_id, grace): (TaskId, Option<AgentId>, Option<Duration>),
+        task_id: TaskId,
+        agent_id: Option<AgentId>,
+        grace: Option<Duration>,
         now: Timestamp,
     ) -> CallOutcome {
         let framework_id = framework.id.clone();
@@ -250,7 +249,9 @@ impl Core {
     fn acknowledge(
         &mut self,
         framework: &Framework,
-        (agent_id, task_id, uuid): (AgentId, TaskId, UpdateId),
+        agent_id: AgentId,
+        task_id: TaskId,
+        uuid: UpdateId,
     ) -> CallOutcome {
         let framework_id = framework.id.clone();
         self.tasks.acknowledged(&framework_id, &task_id, uuid);
@@ -269,7 +270,8 @@ impl Core {
         &mut self,
         state: &State,
         framework: &Framework,
-        (framework_operation_id, uuid): (OperationId, UpdateId),
+        framework_operation_id: OperationId,
+        uuid: UpdateId,
     ) -> CallOutcome {
         let record = state.operation_of(&framework.id, &framework_operation_id);
         let status = record.and_then(|record| record.status());

@@ -46,7 +46,8 @@ impl Core {
     pub(super) fn subscribe_decided(
         &mut self,
         state: &State,
-        (request_id, response): (RequestId, Response),
+        request_id: RequestId,
+        response: Response,
         now: Timestamp,
     ) -> Vec<Action> {
         let Some((request, is_open)) = self.frameworks.subscribe_ended(request_id) else {
@@ -152,12 +153,15 @@ impl Core {
         for item in stream.backlog.take() {
             let notice = match item {
                 BacklogItem::Task(task_id, agent_id) => {
-                    let target = (&task_id, agent_id.as_ref());
-                    Some(Notice::Task(reconciliation::task(state, framework, target, wall)))
+                    let status =
+                        reconciliation::task(state, framework, &task_id, agent_id.as_ref(), wall);
+                    Some(Notice::Task(status))
                 }
                 BacklogItem::Operation(operation_id, agent_id) => {
-                    let target = (&operation_id, agent_id.as_ref());
-                    Some(Notice::Operation(reconciliation::operation(state, framework, target)))
+                    let agent_id = agent_id.as_ref();
+                    let status =
+                        reconciliation::operation(state, framework, &operation_id, agent_id);
+                    Some(Notice::Operation(status))
                 }
                 BacklogItem::Status(task_id) => {
                     let kept = self.tasks.unacknowledged(framework_id, &task_id).cloned();

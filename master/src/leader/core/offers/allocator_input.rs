@@ -14,9 +14,8 @@ use crate::allocator::obstacle::Finding;
 use crate::allocator::types::{
     Activity, AgentProfile, AgentResources, Capabilities, FrameworkView, MinAllocatable,
 };
-use crate::leader::core::handlers::explain::ExplainRequest;
 use crate::leader::types::constraints::offer_constraints;
-use crate::leader::types::scheduler::Offer;
+use crate::leader::types::scheduler::{ExplainRequest, Offer};
 use crate::state::frameworks::Framework;
 use crate::state::{Agent, AgentStatus, State};
 

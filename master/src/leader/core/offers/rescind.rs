@@ -19,7 +19,8 @@ impl Offers {
     pub(crate) fn rescind_for(
         &mut self,
         state: &State,
-        (call_id, request): (CallId, &Request),
+        call_id: CallId,
+        request: &Request,
         now: Timestamp,
     ) -> Vec<Offer> {
         if !self.may_have_offers() {

@@ -145,7 +145,7 @@ impl Sessions {
             };
         }
         let (winner, loser) = if new < connected { (id, holder) } else { (holder, id) };
-        let mut actions = self.report_duplicate(&agent.id, (winner, loser));
+        let mut actions = self.report_duplicate(&agent.id, winner, loser);
         let reason = format!(
             "another agent, connected from {}, runs on a copy of this work directory",
             self.source(winner)
@@ -165,7 +165,8 @@ impl Sessions {
     fn report_duplicate(
         &mut self,
         agent_id: &AgentId,
-        (winner, loser): (SessionId, SessionId),
+        winner: SessionId,
+        loser: SessionId,
     ) -> Vec<Action> {
         let Some(session) = self.by_id.get_mut(&winner) else { return Vec::new() };
         if std::mem::replace(&mut session.has_reported_duplicate, true) {

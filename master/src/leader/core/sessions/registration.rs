@@ -21,7 +21,8 @@ impl Sessions {
         &mut self,
         state: &State,
         term: Term,
-        (id, registration): (SessionId, Box<Registration>),
+        id: SessionId,
+        registration: Box<Registration>,
         now: Timestamp,
     ) -> Vec<Action> {
         let Some(session) = self.by_id.get_mut(&id) else { return Vec::new() };
@@ -56,11 +57,11 @@ impl Sessions {
         actions.extend(match compare(state, &registration) {
             // An unchanged agent needs no log entry, which keeps failover cheap.
             Comparison::Unchanged { agent_id, sync_status } => {
-                self.go_live(state, id, (agent_id, sync_status), now)
+                self.go_live(state, id, agent_id, sync_status, now)
             }
             Comparison::Confirm { agent_id, upto, exceptions } => {
                 self.report(agent_id.clone(), upto, exceptions);
-                self.go_live(state, id, (agent_id, SyncStatus::InSync), now)
+                self.go_live(state, id, agent_id, SyncStatus::InSync, now)
             }
             // Rejections also go through the log: this master may have been deposed.
             found @ (Comparison::Admit | Comparison::Change(_) | Comparison::Refuse(_)) => {
@@ -130,7 +131,7 @@ impl Sessions {
         }
         match response {
             Response::Registered { agent_id, sync_status } => {
-                self.go_live(state, id, (agent_id, sync_status), now)
+                self.go_live(state, id, agent_id, sync_status, now)
             }
             Response::Rejected(Rejection::Registration(refusal)) => {
                 self.reject(id, refusal.to_string(), RetryAdvice::from(&refusal))
@@ -163,7 +164,8 @@ impl Sessions {
         &mut self,
         state: &State,
         id: SessionId,
-        (agent_id, sync_status): (AgentId, SyncStatus),
+        agent_id: AgentId,
+        sync_status: SyncStatus,
         now: Timestamp,
     ) -> Vec<Action> {
         let Some(session) = self.by_id.get_mut(&id) else { return Vec::new() };

@@ -1,6 +1,16 @@
 //! The event feed shared by all subscribers. While there are any, one task copies this replica's
 //! history into a window, which each stream reads from its own cursor. Streams have no queue, so a
 //! slow one uses no memory; it ends when the window moves past its cursor.
+//!
+//! - `cache.rs`: event batches, encoded once per audience
+//! - `encode.rs`: converts events to wire messages
+//! - `limit.rs`: the limit on subscribers
+//! - `recent.rs`: short summaries of the latest events
+
+pub(crate) mod cache;
+pub(crate) mod encode;
+pub(crate) mod limit;
+pub(crate) mod recent;
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -12,8 +22,8 @@ use resources::set::Resources;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::cache::{Batch, FeedEvent, SubscriberProfile};
-use super::limit::SubscriberLimit;
+use self::cache::{Batch, FeedEvent, SubscriberProfile};
+use self::limit::SubscriberLimit;
 use crate::api::render::usage;
 use crate::api::request::error::ApiError;
 use crate::auth::Authorizer;
@@ -35,7 +45,7 @@ const READ_BATCHES_MAX: usize = 32;
 pub(crate) struct Feed {
     handle: Handle,
     live: Mutex<Weak<LiveWindow>>,
-    pub(super) limit: Arc<SubscriberLimit>,
+    pub(crate) limit: Arc<SubscriberLimit>,
 }
 
 impl Feed {
@@ -44,7 +54,7 @@ impl Feed {
     }
 
     /// Checks that all events after a cursor are still retained.
-    pub(super) fn check_cursor(&self, cursor: EventCursor) -> Result<EventCursor, ApiError> {
+    pub(crate) fn check_cursor(&self, cursor: EventCursor) -> Result<EventCursor, ApiError> {
         let (applied, since) = self.handle.history_range();
         match since {
             Some(since) if since <= cursor && cursor.index <= applied => Ok(cursor),
@@ -60,7 +70,7 @@ impl Feed {
     }
 
     /// Returns a window that covers `from`, provided that the history still does.
-    pub(super) fn join(&self, from: EventCursor) -> Arc<LiveWindow> {
+    pub(crate) fn join(&self, from: EventCursor) -> Arc<LiveWindow> {
         let mut current = self.live.lock();
         if let Some(live) = current.upgrade().filter(|live| live.shared.covers(from)) {
             return live;
@@ -74,20 +84,20 @@ impl Feed {
 }
 
 /// A window that follows the history for as long as a subscriber holds it.
-pub(super) struct LiveWindow {
+pub(crate) struct LiveWindow {
     shared: Arc<Shared>,
     /// The reader task, aborted on drop.
     _reading: JoinSet<()>,
 }
 
 /// The result of one read of the window.
-pub(super) struct FeedRead {
+pub(crate) struct FeedRead {
     /// The subscriber's records from each batch, possibly empty.
-    pub(super) records: Vec<Bytes>,
+    pub(crate) records: Vec<Bytes>,
     /// Every event up to this cursor is included or filtered out.
-    pub(super) upto: EventCursor,
+    pub(crate) upto: EventCursor,
     /// Whether the read reached the end of the window.
-    pub(super) is_caught_up: bool,
+    pub(crate) is_caught_up: bool,
 }
 
 struct Shared {
@@ -114,7 +124,7 @@ impl LiveWindow {
     }
 
     /// Returns a receiver that signals new events.
-    pub(super) fn changes(&self) -> watch::Receiver<()> {
+    pub(crate) fn changes(&self) -> watch::Receiver<()> {
         self.shared.changed.subscribe()
     }
 
@@ -123,7 +133,7 @@ impl LiveWindow {
     /// # Errors
     ///
     /// Fails if the window has moved past the cursor.
-    pub(super) fn after(
+    pub(crate) fn after(
         &self,
         cursor: EventCursor,
         listener: &SubscriberProfile,

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 /// The slots of all subscribers.
-pub(super) struct SubscriberLimit {
+pub(crate) struct SubscriberLimit {
     limit: usize,
     active: Mutex<ActiveSlots>,
 }
@@ -19,18 +19,18 @@ struct ActiveSlots {
 }
 
 /// A subscriber's slot, held until it is dropped or evicted.
-pub(super) struct SubscriberSlot {
+pub(crate) struct SubscriberSlot {
     number: u64,
-    pub(super) evicted: CancellationToken,
+    pub(crate) evicted: CancellationToken,
     limit: Arc<SubscriberLimit>,
 }
 
 impl SubscriberLimit {
-    pub(super) fn new(limit: usize) -> Arc<Self> {
+    pub(crate) fn new(limit: usize) -> Arc<Self> {
         Arc::new(Self { limit: limit.max(1), active: Mutex::default() })
     }
 
-    pub(super) fn acquire(self: &Arc<Self>) -> SubscriberSlot {
+    pub(crate) fn acquire(self: &Arc<Self>) -> SubscriberSlot {
         let mut active = self.active.lock();
         let (number, evicted) = (active.next, CancellationToken::new());
         active.next += 1;
@@ -45,7 +45,7 @@ impl SubscriberLimit {
 
 impl SubscriberSlot {
     /// Returns the current number of subscribers.
-    pub(super) fn subscriber_count(&self) -> usize {
+    pub(crate) fn subscriber_count(&self) -> usize {
         self.limit.active.lock().by_number.len()
     }
 }

@@ -30,21 +30,21 @@ use crate::state::reservations::ownership::leases::LeaseWarning;
 use crate::state::reservations::safeguards::{SafeguardAction, SafeguardChange};
 
 /// The heartbeat interval announced to clients.
-pub(super) const HEARTBEAT_SECONDS: u8 = 15;
+pub(crate) const HEARTBEAT_SECONDS: u8 = 15;
 
 fn of(kind: Type) -> Message {
     Message { r#type: Some(kind.into()), ..Message::default() }
 }
 
 /// Builds the SUBSCRIBED event, without the state.
-pub(super) fn subscribed(from: EventCursor, event_set: EventSet) -> Message {
+pub(crate) fn subscribed(from: EventCursor, event_set: EventSet) -> Message {
     let heartbeat_interval_seconds = Some(f64::from(HEARTBEAT_SECONDS));
     let subscribed = Subscribed { get_state: None, heartbeat_interval_seconds };
     with_cursor(Message { subscribed: Some(subscribed), ..of(Type::Subscribed) }, from, event_set)
 }
 
 /// Builds a heartbeat that carries the stream's current cursor.
-pub(super) fn heartbeat(upto: EventCursor, event_set: EventSet) -> Message {
+pub(crate) fn heartbeat(upto: EventCursor, event_set: EventSet) -> Message {
     with_cursor(of(Type::Heartbeat), upto, event_set)
 }
 
@@ -56,7 +56,7 @@ fn with_cursor(message: Message, cursor: EventCursor, event_set: EventSet) -> Me
 }
 
 /// Converts an event, or returns `None` if this subscriber must not receive it.
-pub(super) fn event(
+pub(crate) fn event(
     entry: &FeedEvent,
     viewer: &Viewer<'_>,
     event_set: EventSet,

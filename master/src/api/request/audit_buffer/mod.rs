@@ -17,23 +17,23 @@ use edge::form;
 use http::header::AUTHORIZATION;
 use http::{HeaderName, Method, StatusCode};
 use parking_lot::Mutex;
+use resources::operation::Operation;
 use resources::types::id::{AgentId, Principal};
 use resources::types::shared_str::SharedStr;
 use resources::types::time::Timestamp;
 
 use self::queue::AuditQueue;
 use self::warnings::Warnings;
-use super::admission::AgentOperation;
-use crate::api::extension::audit;
 use crate::api::request::error::ApiError;
 use crate::api::request::options::{Options, RunMode};
-use crate::api::request::{ApiRequest, route};
-use crate::api::{App, operator};
-use crate::leader::Request;
+use crate::api::request::{ApiRequest, call_kind, route};
+use crate::leader::{Handle, Request};
 use crate::state::Rule;
 use crate::state::command::audit::Subject;
 use crate::state::command::{CommandKind, EdgeOutcome, EdgeRequest, SourceAddr, level};
 
+/// The call name of a transaction in the audit log.
+pub(crate) const TRANSACTION: &str = "TRANSACTION";
 /// The minimum time between flushes.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 /// Recorded texts are truncated to this length.
@@ -94,7 +94,7 @@ impl AuditBuffer {
         };
         let Some(outcome) = mode.outcome(failure) else { return };
         if let Some(kind) = request.command() {
-            self.add_command(request, (kind, kind.agent_id()), outcome);
+            self.add_command(request, kind, kind.agent_id(), outcome);
         } else if let Some(call) = call_name(request) {
             self.queue.lock().add(audit_record(request, call, outcome));
         }
@@ -127,10 +127,12 @@ impl AuditBuffer {
     }
 
     /// Records an operation or a transaction.
-    pub(super) fn record_operations(
+    pub(crate) fn record_operations(
         &self,
-        (request, mode): (&ApiRequest, AuditMode),
-        (call, operations): (&str, &[AgentOperation]),
+        request: &ApiRequest,
+        mode: AuditMode,
+        call: &str,
+        operations: &[(AgentId, Operation)],
         failure: Option<&ApiError>,
     ) {
         request.is_audited.store(true, Ordering::Relaxed);
@@ -145,15 +147,16 @@ impl AuditBuffer {
     }
 
     /// Records a rule.
-    pub(super) fn record_rule(
+    pub(crate) fn record_rule(
         &self,
-        (request, mode): (&ApiRequest, AuditMode),
+        request: &ApiRequest,
+        mode: AuditMode,
         rule: &Rule,
         failure: Option<&ApiError>,
     ) {
         request.is_audited.store(true, Ordering::Relaxed);
         if let Some(outcome) = mode.outcome(failure) {
-            self.add_command(request, (rule, None), outcome);
+            self.add_command(request, rule, None, outcome);
         }
     }
 
@@ -161,30 +164,31 @@ impl AuditBuffer {
     fn add_command(
         &self,
         incoming: &ApiRequest,
-        (command, agent_id): (&impl Display, Option<&AgentId>),
+        command: &impl Display,
+        agent_id: Option<&AgentId>,
         outcome: EdgeOutcome,
     ) {
         let (agent_id, after) = (agent_id.cloned(), vec![truncate(command)]);
         let subject = Some(Subject { agent_id, before: Vec::new(), after });
-        let entry = audit_record(incoming, &audit::call_name(command), outcome);
+        let entry = audit_record(incoming, &command_name(command), outcome);
         self.queue.lock().add(EdgeRequest { subject, ..entry });
     }
 }
 
 /// Periodically proposes the buffered requests, through the leader if this is a follower. Never
 /// returns.
-pub(crate) async fn flush_periodically(app: Arc<App>) {
-    let queue = &app.audit_buffer.queue;
+pub(crate) async fn flush_periodically(buffer: Arc<AuditBuffer>, handle: Handle) {
+    let queue = &buffer.queue;
     loop {
         tokio::time::sleep(FLUSH_INTERVAL).await;
-        app.handle.take_relayed().for_each(|kind| queue.lock().add_all(kind));
-        let level = app.handle.level();
+        handle.take_relayed().for_each(|kind| queue.lock().add_all(kind));
+        let level = handle.level();
         if level < level::SECURITY {
             continue;
         }
         let Some(kind) = queue.lock().take(level) else { continue };
         // Requeue on failure: a duplicate record is better than a lost one.
-        if let Err(error) = app.handle.propose_or_relay(kind.clone()).await {
+        if let Err(error) = handle.propose_or_relay(kind.clone()).await {
             tracing::debug!(%error, "cannot flush the audit buffer; will retry");
             queue.lock().add_all(kind);
         }
@@ -193,11 +197,11 @@ pub(crate) async fn flush_periodically(app: Arc<App>) {
 
 /// Records an action that bypasses the log. It is recorded first, because this master may no longer
 /// lead afterwards.
-pub(crate) async fn record_begun(app: &App, request: &ApiRequest, call: &str) {
+pub(crate) async fn record_begun(handle: &Handle, request: &ApiRequest, call: &str) {
     let requests = vec![audit_record(request, call, EdgeOutcome::Started)];
     let kind = CommandKind::RecordRequests { requests, omitted: 0 };
-    if app.handle.level() >= kind.required_level()
-        && let Err(error) = app.handle.execute(Request::internal(kind)).await
+    if handle.level() >= kind.required_level()
+        && let Err(error) = handle.execute(Request::internal(kind)).await
     {
         tracing::info!(%error, "cannot record the request in the audit log");
     }
@@ -231,7 +235,7 @@ fn call_name(request: &ApiRequest) -> Option<&str> {
         return None;
     }
     match request.call_type {
-        Some(kind) => (!operator::is_read(kind)).then(|| kind.as_str_name()),
+        Some(kind) => (!call_kind::is_read(kind)).then(|| kind.as_str_name()),
         None => Some(request.head.uri.path()).filter(|path| route::resolve(path).is_some()),
     }
 }
@@ -245,4 +249,10 @@ fn first_few(mut all: impl Iterator<Item: Display>) -> Vec<SharedStr> {
 fn truncate(text: impl Display) -> SharedStr {
     let text = text.to_string();
     text[..text.floor_char_boundary(TEXT_BYTES_MAX)].into()
+}
+
+/// Returns a command's call name: the first word of its `Display` form, in upper case.
+pub(crate) fn command_name(command: &impl ToString) -> String {
+    let text = command.to_string();
+    text.split(' ').next().unwrap_or_default().to_uppercase().replace('-', "_")
 }

@@ -10,15 +10,14 @@ use resources::set::Resources;
 use resources::types::id::Principal;
 
 use super::encode;
-use crate::api::render::records;
-use crate::api::server::chunk_writer::Framing;
+use crate::api::render::records::{self, Framing};
 use crate::auth::{AclSnapshot, Authorizer, Viewer};
 use crate::history::{EventCursor, Record};
 use crate::state::operations::OperationRecord;
 
 /// The event types that a client understands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum EventSet {
+pub(crate) enum EventSet {
     /// Only Mesos events.
     Mesos,
     /// Holdfast events too, each with its cursor.
@@ -27,16 +26,16 @@ pub(super) enum EventSet {
 
 /// A subscriber's principal and encoding.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct SubscriberProfile {
-    pub(super) media: Media,
-    pub(super) event_set: EventSet,
-    pub(super) framing: Framing,
-    pub(super) principal: Option<Principal>,
+pub(crate) struct SubscriberProfile {
+    pub(crate) media: Media,
+    pub(crate) event_set: EventSet,
+    pub(crate) framing: Framing,
+    pub(crate) principal: Option<Principal>,
 }
 
 /// Subscribers that receive identical bytes. An ACL change creates new audiences.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Audience {
+pub(crate) struct Audience {
     /// The shared profile. It has no principal if there are no ACLs.
     profile: SubscriberProfile,
     acls: AclSnapshot,
@@ -44,7 +43,7 @@ pub(super) struct Audience {
 
 impl SubscriberProfile {
     /// Returns this subscriber's audience under the current ACLs.
-    pub(super) fn audience(&self, authorizer: &Authorizer) -> Audience {
+    pub(crate) fn audience(&self, authorizer: &Authorizer) -> Audience {
         let acls = authorizer.snapshot();
         let principal = self.principal.clone().filter(|_| !acls.is_none());
         Audience { profile: Self { principal, ..*self }, acls }
@@ -52,16 +51,16 @@ impl SubscriberProfile {
 }
 
 /// An event with the state needed to encode it.
-pub(super) struct FeedEvent {
-    pub(super) record: Record,
+pub(crate) struct FeedEvent {
+    pub(crate) record: Record,
     /// The operation that the event refers to.
-    pub(super) operation: Option<Arc<OperationRecord>>,
+    pub(crate) operation: Option<Arc<OperationRecord>>,
     /// The resources allocated to the event's framework.
-    pub(super) allocated: Resources,
+    pub(crate) allocated: Resources,
 }
 
 /// One or more consecutive events.
-pub(super) struct Batch {
+pub(crate) struct Batch {
     events: Vec<FeedEvent>,
     cache: Mutex<EncodedCache>,
 }
@@ -74,17 +73,17 @@ enum EncodedCache {
 }
 
 impl Batch {
-    pub(super) const fn new(entry: Vec<FeedEvent>) -> Self {
+    pub(crate) const fn new(entry: Vec<FeedEvent>) -> Self {
         Self { events: entry, cache: Mutex::new(EncodedCache::Cached(Vec::new())) }
     }
 
     /// Returns the cursors of the first and last event.
-    pub(super) fn cursor_range(&self) -> (EventCursor, EventCursor) {
+    pub(crate) fn cursor_range(&self) -> (EventCursor, EventCursor) {
         (self.events[0].record.cursor, self.events[self.events.len() - 1].record.cursor)
     }
 
     /// Returns the records of all events visible to an audience.
-    pub(super) fn encoded(&self, audience: &Audience) -> Bytes {
+    pub(crate) fn encoded(&self, audience: &Audience) -> Bytes {
         let mut cache = self.cache.lock();
         let EncodedCache::Cached(cached) = &mut *cache else {
             drop(cache);
@@ -99,13 +98,13 @@ impl Batch {
     }
 
     /// Encodes the events after a cursor, for a subscriber that resumes inside the batch.
-    pub(super) fn encoded_after(&self, cursor: EventCursor, audience: &Audience) -> Bytes {
+    pub(crate) fn encoded_after(&self, cursor: EventCursor, audience: &Audience) -> Bytes {
         let begin = self.events.partition_point(|entry| entry.record.cursor <= cursor);
         encode_events(&self.events[begin..], audience)
     }
 
     /// Drops the cached records.
-    pub(super) fn evict_cache(&self) {
+    pub(crate) fn evict_cache(&self) {
         *self.cache.lock() = EncodedCache::Evicted;
     }
 }

@@ -12,9 +12,9 @@ use resources::resource::Label;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::ApiRequest;
-use super::error::ApiError;
-use crate::api::unversioned::read;
+use super::respond;
+use crate::api::request::ApiRequest;
+use crate::api::request::error::ApiError;
 
 /// Query parameters that are not field filters.
 const NON_FILTER_PARAMS: [&str; 4] = ["limit", "after", "consistency", "jsonp"];
@@ -108,7 +108,7 @@ impl Selection {
             last = Some(key);
             entry
         });
-        let mut response = read::list(request, page)?;
+        let mut response = respond::list(request, page)?;
         if let Some(last) = last.filter(|_| entries.next().is_some())
             && let Ok(link) = HeaderValue::from_str(&next_link(request, &last)?)
         {

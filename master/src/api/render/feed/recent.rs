@@ -5,10 +5,9 @@ use serde::Serialize;
 
 use super::cache::{EventSet, FeedEvent};
 use super::encode;
-use crate::api::App;
 use crate::auth::Viewer;
 use crate::history::Event;
-use crate::leader::EventRecord;
+use crate::leader::{EventRecord, Handle};
 use crate::state::operations::name;
 
 /// A one-line summary of an event.
@@ -25,9 +24,9 @@ pub(crate) struct EventSummary {
 }
 
 /// Returns the latest events that the caller may view, oldest first.
-pub(crate) fn latest(app: &App, viewer: &Viewer<'_>, count: usize) -> Vec<EventSummary> {
+pub(crate) fn latest(handle: &Handle, viewer: &Viewer<'_>, count: usize) -> Vec<EventSummary> {
     // Read twice as many: an operation also emits a resource event, which is dropped below.
-    let records = app.handle.recent_events(count * 2).into_iter();
+    let records = handle.recent_events(count * 2).into_iter();
     let entry = records.map(|EventRecord { record, operation }| FeedEvent {
         record,
         operation,

@@ -1,0 +1,137 @@
+//! The state that all request handlers share, with helpers to authenticate a caller and to read
+//! from the leader.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use http::header::AUTHORIZATION;
+use resources::types::id::{Principal, Term};
+
+use super::render::feed::Feed;
+use super::render::offers::Offers;
+use super::render::read_context::OwnedReadContext;
+use super::request::ApiRequest;
+use super::request::audit_buffer::AuditBuffer;
+use super::request::error::ApiError;
+use super::request::redirect::{self, LeaderLocation, LeaderWatch};
+use crate::auth::{Realm, Viewer};
+use crate::config::Config;
+use crate::leader::{Consistency, Handle, ReadFailure, View};
+use crate::metrics::Counters;
+
+/// The state shared by all request handlers.
+pub(crate) struct App {
+    pub(super) handle: Handle,
+    pub(super) config: Arc<Config>,
+    pub(super) leader_watch: LeaderWatch,
+    pub(super) counters: Counters,
+    pub(super) feed: Feed,
+    pub(super) audit_buffer: Arc<AuditBuffer>,
+    pub(super) started: Instant,
+}
+
+impl App {
+    /// Returns the buffer that records denied requests.
+    pub(crate) fn audit_buffer(&self) -> Arc<AuditBuffer> {
+        Arc::clone(&self.audit_buffer)
+    }
+
+    pub(crate) fn new(handle: Handle, config: Arc<Config>) -> Self {
+        Self {
+            leader_watch: LeaderWatch::new(handle.leadership_changes()),
+            feed: Feed::new(handle.clone(), config.subscribers_max),
+            handle,
+            config,
+            counters: Counters::default(),
+            audit_buffer: Arc::default(),
+            started: Instant::now(),
+        }
+    }
+
+    /// Authenticates the caller. Returns `None` if the realm requires no credentials.
+    pub(super) async fn authenticate(
+        &self,
+        request: &ApiRequest,
+        realm: Realm,
+    ) -> Result<Option<Principal>, ApiError> {
+        let header = request.header(AUTHORIZATION);
+        let principal = self.config.authenticator.http(realm, header).await;
+        principal.map_err(|_| ApiError::Unauthenticated(realm))
+    }
+
+    /// Returns the caller's read permissions.
+    pub(super) fn viewer<'a>(&'a self, request: &'a ApiRequest) -> Viewer<'a> {
+        Viewer::new(&self.config.authorizer, request.principal.as_ref())
+    }
+
+    /// Bundles the inputs of a read so that a streamed response can own them.
+    pub(super) fn owned_context(
+        &self,
+        request: &ApiRequest,
+        view: View,
+        offers: Offers,
+    ) -> OwnedReadContext {
+        let principal = request.principal.clone();
+        OwnedReadContext { view, offers, authorizer: self.config.authorizer.clone(), principal }
+    }
+
+    /// Fails with 503 until the feature level is active, as during a rolling upgrade.
+    pub(super) fn check_level(&self, level: u32) -> Result<(), ApiError> {
+        if self.handle.level() >= level {
+            return Ok(());
+        }
+        Err(ApiError::Overloaded {
+            reason: "not all masters support this feature yet; finish the upgrade",
+            retry_after: Duration::from_secs(1),
+        })
+    }
+
+    /// Returns the state that a read is served from.
+    pub(super) async fn view(
+        &self,
+        request: &ApiRequest,
+        consistency: Consistency,
+    ) -> Result<View, ApiError> {
+        self.read_with_retry(request, || self.handle.view(consistency)).await
+    }
+
+    /// Runs a read, and retries it if this master is the leader again after a leadership transfer.
+    pub(super) async fn read_with_retry<T, F: Future<Output = Result<T, ReadFailure>>>(
+        &self,
+        request: &ApiRequest,
+        read: impl Fn() -> F,
+    ) -> Result<T, ApiError> {
+        loop {
+            let read_term = match self.leader_watch.leader_location() {
+                LeaderLocation::Local(term) => Some(term),
+                LeaderLocation::Remote(_) | LeaderLocation::Unknown => None,
+            };
+            match read().await {
+                Ok(read) => return Ok(read),
+                Err(ReadFailure::Quarantined) => return Err(ApiError::Quarantined),
+                Err(ReadFailure::NotLeader | ReadFailure::NoLeader) => {}
+            }
+            // Retrying is safe: the new term has its own read barrier.
+            let LeaderLocation::Local(_) = self.locate_leader(read_term).await else {
+                return Err(self.not_leader_error(request));
+            };
+        }
+    }
+
+    /// Locates the leader for a read, ignoring this master's own term `failed`.
+    pub(super) async fn locate_leader(&self, failed: Option<Term>) -> LeaderLocation {
+        self.leader_watch.locate_for_read(failed, self.handle.handover_deadline()).await
+    }
+
+    /// Returns a redirect to the leader, or 503 if there is no other leader to redirect to.
+    pub(super) fn not_leader_error(&self, request: &ApiRequest) -> ApiError {
+        match self.leader_watch.leader_location() {
+            LeaderLocation::Remote(advertise) => {
+                ApiError::Redirect { location: redirect::location(&advertise, &request.head.uri) }
+            }
+            // `Local` means that this master was re-elected; the failure belongs to the previous
+            // term.
+            LeaderLocation::Local(_) | LeaderLocation::Unknown => ApiError::NoLeader,
+        }
+    }
+}

@@ -1,0 +1,300 @@
+//! The event loop: owns the core and all queues, waits for input and collects it into batches.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use raft::{AppliedBatch, ClusterIdError, Leadership as NodeLeadership, Node, ProposeError};
+use resources::types::id::{ClusterId, StreamId, Term};
+use resources::types::time::Timestamp;
+use tokio::sync::{mpsc, watch};
+use tokio::task::{JoinHandle, JoinSet};
+use tokio::time::{Interval, MissedTickBehavior};
+use tokio_util::sync::CancellationToken;
+
+use super::agent_outbox::Outboxes;
+use super::agent_reader::AgentReader;
+use super::clock::Clock;
+use super::inbox::{INBOX_MESSAGES_MAX, Inbox, applied_event};
+use super::proposer::{BatchResult, Proposer};
+use super::scheduler_streams::Streams;
+use super::term::QuorumCheck;
+use super::waiters::Waiters;
+use crate::leader::Config;
+use crate::leader::core::counters::Counts;
+use crate::leader::core::{Core, Pings, Settings};
+use crate::leader::types::event::{Event, SessionViews};
+use crate::leader::types::view::{Leadership, MasterIdentity};
+use crate::machine::Replica;
+
+/// Interval between ticks, which drive all timers.
+pub(crate) const TICK: Duration = Duration::from_millis(100);
+/// Maximum number of events that one iteration collects, to keep the apply lock short.
+const DRAINED_MESSAGES_MAX: usize = 1_024;
+/// Maximum number of agent messages per iteration. A call takes several iterations and must not
+/// wait behind a thundering herd of agents.
+const DRAINED_AGENT_MESSAGES_MAX: usize = 128;
+
+/// Number of yields to other tasks before a batch is closed. Larger batches need fewer fsyncs.
+const BATCHING_YIELDS: usize = 2;
+
+/// The event loop.
+pub(crate) struct Leader {
+    pub(super) node: Node<Replica>,
+    pub(super) config: Config,
+    pub(super) core: Core,
+    pub(super) proposer: Proposer,
+    pub(super) outboxes: Outboxes,
+    pub(super) streams: Streams,
+    pub(super) waiters: Waiters,
+    pub(super) raft: watch::Receiver<NodeLeadership>,
+    pub(super) applied_batches: Option<mpsc::UnboundedReceiver<AppliedBatch<Replica>>>,
+    /// The term for which this master is becoming leader.
+    pub(super) assuming: Option<Term>,
+    pub(super) has_quorum: bool,
+    pub(super) quorum_check: QuorumCheck,
+    pub(super) is_cluster_id_stored: bool,
+    pub(super) sessions_revision: u64,
+    pub(super) inbox: mpsc::Receiver<Inbox>,
+    /// A separate queue, because agents wait for capacity while calls are rejected when there is
+    /// none. In a shared queue, agents would starve calls.
+    pub(super) agents_inbox: mpsc::Receiver<Inbox>,
+    pub(super) jobs: JoinSet<Job>,
+    pub(super) agent_reader: AgentReader,
+    /// The task behind `agent_reader`.
+    pub(super) reader_task: JoinSet<()>,
+    /// One task per scheduler stream, which completes when the stream closes.
+    pub(super) watchers: JoinSet<StreamId>,
+    pub(super) leadership: watch::Sender<Leadership>,
+    pub(super) sessions: watch::Sender<SessionViews>,
+    pub(super) counts: watch::Sender<Arc<Counts>>,
+    pub(super) shutdown: CancellationToken,
+}
+
+/// The ends of the loop's channels, which all handles share.
+pub(crate) struct Shared {
+    pub(crate) clock: Clock,
+    pub(crate) node: Node<Replica>,
+    pub(crate) inbox: mpsc::Sender<Inbox>,
+    pub(crate) agents_inbox: mpsc::Sender<Inbox>,
+    pub(crate) leadership: watch::Receiver<Leadership>,
+    pub(crate) sessions: watch::Receiver<SessionViews>,
+    pub(crate) counts: watch::Receiver<Arc<Counts>>,
+    pub(crate) identity: MasterIdentity,
+    pub(crate) shutdown: CancellationToken,
+    pub(crate) event_loop: Mutex<Option<JoinHandle<()>>>,
+    pub(crate) next_session_id: AtomicU64,
+}
+
+/// The result of a background task of the loop.
+pub(crate) enum Job {
+    BatchDone(BatchResult),
+    Barrier(Result<(), ProposeError>),
+    Assumed(Term, Result<Assumed, ProposeError>),
+    ClusterIdStored(Result<(), ClusterIdError>),
+}
+
+/// Cluster time at the election, and the stream of batches applied since.
+pub(super) type Assumed = (Timestamp, mpsc::UnboundedReceiver<AppliedBatch<Replica>>);
+
+impl Leader {
+    /// Starts the event loop. It acts as leader whenever the Raft node is the leader.
+    pub(crate) fn start(node: Node<Replica>, config: Config) -> Shared {
+        let (inbox_sender, inbox) = mpsc::channel(INBOX_MESSAGES_MAX);
+        let (agents_sender, agents_inbox) = mpsc::channel(INBOX_MESSAGES_MAX);
+        let (agent_reader, reader_task) = AgentReader::new(agents_sender.clone());
+        let (leadership, leadership_receiver) = watch::channel(Leadership::Unknown);
+        let (sessions, sessions_receiver) = watch::channel(SessionViews::default());
+        let (counts, counts_receiver) = watch::channel(Arc::default());
+        let shutdown = CancellationToken::new();
+        let identity = config.identity.clone();
+        let clock = Clock::default();
+        let leader = Self {
+            core: Core::new(settings(&config)),
+            proposer: Proposer::new(
+                identity.id,
+                identity.advertise.clone(),
+                clock.clone(),
+                config.wall.clone(),
+            ),
+            outboxes: Outboxes::default(),
+            streams: Streams::default(),
+            waiters: Waiters::default(),
+            raft: node.leadership(),
+            applied_batches: None,
+            assuming: None,
+            has_quorum: false,
+            quorum_check: QuorumCheck::default(),
+            is_cluster_id_stored: false,
+            sessions_revision: 0,
+            inbox,
+            agents_inbox,
+            jobs: JoinSet::new(),
+            agent_reader,
+            reader_task: JoinSet::from_iter([reader_task]),
+            watchers: JoinSet::new(),
+            leadership,
+            sessions,
+            counts,
+            shutdown: shutdown.clone(),
+            node: node.clone(),
+            config,
+        };
+        let event_loop = tokio::spawn(leader.run());
+        Shared {
+            clock,
+            node,
+            inbox: inbox_sender,
+            agents_inbox: agents_sender,
+            leadership: leadership_receiver,
+            sessions: sessions_receiver,
+            counts: counts_receiver,
+            identity,
+            shutdown,
+            event_loop: Mutex::new(Some(event_loop)),
+            next_session_id: AtomicU64::new(1),
+        }
+    }
+
+    async fn run(mut self) {
+        let mut ticks = ticks();
+        loop {
+            let mut events = Vec::new();
+            // Every arm is cancel-safe: receivers, join sets and intervals lose nothing.
+            tokio::select! {
+                () = self.shutdown.cancelled() => break,
+                changed = self.raft.changed() => {
+                    if changed.is_err() {
+                        break;
+                    }
+                    self.leadership_changed(&mut events);
+                }
+                Some(applied) = next(&mut self.applied_batches) => {
+                    events.push(applied_event(applied, self.core.term()));
+                }
+                Some(job) = self.jobs.join_next() => self.job_finished(job, &mut events),
+                Some(watcher) = self.watchers.join_next() => {
+                    self.stream_ended(watcher, &mut events);
+                }
+                message = self.inbox.recv() => {
+                    let Some(message) = message else { break };
+                    self.receive(message, &mut events);
+                }
+                Some(message) = self.agents_inbox.recv() => self.receive(message, &mut events),
+                _ = ticks.tick() => self.on_tick(&mut events),
+                // A new leader rebuilds the next slice of its allocator as soon as it is idle.
+                () = tokio::task::yield_now(), if self.core.is_rebuilding() => {}
+            }
+            self.collect_events(&mut events).await;
+            self.step(events).await;
+        }
+        self.shut_down().await;
+    }
+
+    /// Collects other pending input and yields briefly to let more arrive: a batch costs one fsync
+    /// regardless of its size.
+    async fn collect_events(&mut self, events: &mut Vec<Event>) {
+        let mut agent_messages = 0;
+        for round in 0..=BATCHING_YIELDS {
+            while let Some(applied) =
+                self.applied_batches.as_mut().and_then(|sink| sink.try_recv().ok())
+            {
+                events.push(applied_event(applied, self.core.term()));
+            }
+            while let Some(job) = self.jobs.try_join_next() {
+                self.job_finished(job, events);
+            }
+            while events.len() < DRAINED_MESSAGES_MAX
+                && let Ok(message) = self.inbox.try_recv()
+            {
+                self.receive(message, events);
+            }
+            while agent_messages < DRAINED_AGENT_MESSAGES_MAX
+                && let Ok(message) = self.agents_inbox.try_recv()
+            {
+                agent_messages += 1;
+                self.receive(message, events);
+            }
+            if round < BATCHING_YIELDS {
+                tokio::task::yield_now().await;
+            }
+        }
+    }
+
+    fn on_tick(&mut self, events: &mut Vec<Event>) {
+        let acknowledged = self.node.status().last_quorum_ack;
+        self.check_quorum(acknowledged);
+        events.extend(self.waiters.sweep());
+        self.counts.send_if_modified(|known| {
+            let has_changed = **known != *self.core.counts();
+            if has_changed {
+                *known = Arc::new(self.core.counts().clone());
+            }
+            has_changed
+        });
+        if self.core.term().is_some() {
+            events.push(Event::Tick { has_quorum: self.has_quorum });
+            events.push(Event::MastersKnown { addresses: self.master_addresses() });
+            let level = self.node.common_level();
+            if level > self.node.read(|replica| replica.state().level()) {
+                events.push(Event::LevelKnown { level });
+            }
+        } else {
+            self.assume();
+        }
+        self.store_cluster_id();
+    }
+
+    /// Returns the public addresses of all members. For a member that this master has not contacted
+    /// since it started, uses the address announced when that member last led, if any.
+    fn master_addresses(&self) -> Vec<String> {
+        let announced = |id| self.node.read(|it| it.state().advertised(id).map(str::to_owned));
+        let members = self.node.membership().into_iter();
+        members.filter_map(|member| member.advertise.or_else(|| announced(member.id))).collect()
+    }
+
+    /// Persists the cluster id, which every master needs to reject peers from another cluster.
+    fn store_cluster_id(&mut self) {
+        if self.is_cluster_id_stored {
+            return;
+        }
+        let known: Option<ClusterId> =
+            self.node.read(|replica| replica.state().cluster_id().cloned());
+        if let Some(cluster_id) = known {
+            self.is_cluster_id_stored = true;
+            let node = self.node.clone();
+            self.jobs.spawn(async move {
+                Job::ClusterIdStored(node.set_cluster_id(cluster_id.as_str()).await)
+            });
+        }
+    }
+}
+
+fn settings(config: &Config) -> Settings {
+    Settings {
+        pings: Pings {
+            interval: config.agent_ping_timeout,
+            missed_max: config.agent_pings_missed_max,
+        },
+        allocator: config.allocator.clone(),
+        offer_timeout: config.offer_timeout,
+        agent_reregister_timeout: config.agent_reregister_timeout,
+        weights: config.weights.clone(),
+        removal: config.removal,
+        agent_gc: config.agent_gc,
+    }
+}
+
+fn ticks() -> Interval {
+    let mut ticks = tokio::time::interval(TICK);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    ticks
+}
+
+async fn next<T>(receiver: &mut Option<mpsc::UnboundedReceiver<T>>) -> Option<T> {
+    match receiver {
+        Some(receiver) => receiver.recv().await,
+        None => std::future::pending().await,
+    }
+}
