@@ -106,14 +106,7 @@ fn convert_stateless(kind: Type, call: &mut Call) -> Result<SchedulerRequest, In
             call.suppress.take().map(|suppress| suppress.roles),
             SchedulerRequest::Suppress,
         ),
-        Type::Kill => {
-            let kill = required("kill", call.kill.take())?;
-            SchedulerRequest::Kill {
-                task_id: parts::task_id(&kill.task_id)?,
-                agent_id: parts::optional_agent_id(kill.agent_id.as_ref())?,
-                grace: parts::grace(kill.kill_policy.as_ref()),
-            }
-        }
+        Type::Kill => kill(&required("kill", call.kill.take())?)?,
         Type::Shutdown => {
             let shutdown = required("shutdown", call.shutdown.take())?;
             SchedulerRequest::Shutdown {
@@ -161,6 +154,14 @@ fn convert_stateless(kind: Type, call: &mut Call) -> Result<SchedulerRequest, In
         Type::Request | Type::Unknown | Type::Subscribe | Type::Accept | Type::UpdateFramework => {
             SchedulerRequest::Request
         }
+    })
+}
+
+fn kill(kill: &v1::scheduler::call::Kill) -> Result<SchedulerRequest, InvalidWire> {
+    Ok(SchedulerRequest::Kill {
+        task_id: parts::task_id(&kill.task_id)?,
+        agent_id: parts::optional_agent_id(kill.agent_id.as_ref())?,
+        grace: parts::grace(kill.kill_policy.as_ref()),
     })
 }
 

@@ -93,11 +93,11 @@ async fn state_for_authorization(
     target: &[AgentOperation],
 ) -> Result<Option<Arc<StateSnapshot>>, ApiError> {
     let authorizer = &app.config.authorizer;
-    match target.iter().any(|(_, operation)| authorizer.needs_creators(operation)) {
-        // A stale read suffices: the leader applies every write before it responds.
-        true => Ok(Some(Box::pin(app.view(request, Consistency::Stale)).await?.state)),
-        false => Ok(None),
+    if !target.iter().any(|(_, operation)| authorizer.needs_creators(operation)) {
+        return Ok(None);
     }
+    // A stale read suffices: the leader applies every write before it responds.
+    Ok(Some(Box::pin(app.view(request, Consistency::Stale)).await?.state))
 }
 
 /// Rejects a TTL that is invalid or not yet supported by all masters. It would be stored as an

@@ -101,6 +101,7 @@ pub(crate) async fn scheduler_call(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[expect(clippy::too_many_lines, reason = "a table of cases")]
 async fn calls_are_checked_in_their_order() {
     let cluster = Cluster::start(1, 1, &[]).await;
     let leader = cluster.leader().await;

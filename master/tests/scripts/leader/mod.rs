@@ -185,7 +185,7 @@ impl Runner {
         let mut events = Vec::new();
         let mut effects = Vec::new();
         for (origin, proposal) in std::mem::take(&mut self.proposed) {
-            let command = self.to_command(proposal);
+            let command = self.build_command(proposal);
             let (response, of_command) = self.apply(&command);
             effects.extend(of_command);
             events.push(Event::Decided { origin, response });
@@ -197,7 +197,7 @@ impl Runner {
     fn unknown(&mut self) -> Vec<Event> {
         let proposed = std::mem::take(&mut self.proposed);
         let events = proposed.into_iter().map(|(origin, proposal)| {
-            self.to_command(proposal);
+            self.build_command(proposal);
             let id = format!("{}-{}", self.term, self.operations);
             let operation_id = OperationId::parse(id).unwrap();
             Event::Undecided {
@@ -216,7 +216,7 @@ impl Runner {
         proposed.map(undecided).collect()
     }
 
-    fn to_command(&mut self, proposal: Proposal) -> Command {
+    fn build_command(&mut self, proposal: Proposal) -> Command {
         let kind = match proposal {
             Proposal::FormCluster => {
                 CommandKind::FormCluster { cluster_id: ClusterId::parse("c").unwrap() }

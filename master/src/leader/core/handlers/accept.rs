@@ -60,7 +60,7 @@ impl Core {
                 actions
             }
             TakeResult::TakenOffers(taken) => {
-                self.propose_accept(state, framework, request_id, call, taken, now)
+                self.propose_accept(state, framework, request_id, *call, taken, now)
             }
         }
     }
@@ -70,11 +70,11 @@ impl Core {
         state: &State,
         framework: &Framework,
         request_id: RequestId,
-        call: Box<SchedulerCall>,
+        call: SchedulerCall,
         taken: TakenOffers,
         now: Timestamp,
     ) -> Vec<Action> {
-        let SchedulerCall { principal, source, stream_id, request, .. } = *call;
+        let SchedulerCall { principal, source, stream_id, request, .. } = call;
         let SchedulerRequest::Accept { offer_ids: _, steps, refuse } = request else {
             return Vec::new();
         };

@@ -63,6 +63,18 @@ impl Core {
         actions
     }
 
+    fn framework_removed(&mut self, state: &State, framework_id: &FrameworkId) -> Vec<Action> {
+        self.offers.framework_removed(framework_id);
+        let owed = self.tasks.framework_removed(framework_id).into_iter();
+        let owed = owed.filter(|_| state.defers_release());
+        let mut actions: Vec<Action> =
+            owed.filter_map(|(id, ack)| self.sessions.instruct(&id, ack)).collect();
+        self.status_retries.remove_framework(framework_id);
+        self.counts.by_framework.remove(framework_id);
+        actions.extend(self.frameworks.removed(framework_id));
+        actions
+    }
+
     fn on_change(&mut self, state: &State, change: Change, now: Timestamp) -> Vec<Action> {
         self.counts.record_change(&change, |agent_id| self.sessions.has_returned(agent_id));
         match change {
@@ -100,17 +112,7 @@ impl Core {
                 actions
             }
             Change::FrameworkUpdated(framework_id) => self.framework_updated(state, &framework_id),
-            Change::FrameworkRemoved(framework_id) => {
-                self.offers.framework_removed(&framework_id);
-                let owed = self.tasks.framework_removed(&framework_id).into_iter();
-                let owed = owed.filter(|_| state.defers_release());
-                let mut actions: Vec<Action> =
-                    owed.filter_map(|(id, ack)| self.sessions.instruct(&id, ack)).collect();
-                self.status_retries.remove_framework(&framework_id);
-                self.counts.by_framework.remove(&framework_id);
-                actions.extend(self.frameworks.removed(&framework_id));
-                actions
-            }
+            Change::FrameworkRemoved(framework_id) => self.framework_removed(state, &framework_id),
             Change::TaskUpdated(task) => {
                 self.counts.record_task_state(task.state);
                 Vec::new()
