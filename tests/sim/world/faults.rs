@@ -73,15 +73,9 @@ impl World {
             Fault::FollowersPowerCut => {
                 self.peers(id).iter().for_each(|it| self.power_off(it, until))
             }
-            Fault::MasterPartitioned => {
-                self.partition(&machine, &self.peers(id), Direction::Both, until)
-            }
-            Fault::MasterOutboundDropped => {
-                self.partition(&machine, &self.peers(id), Direction::Outbound, until)
-            }
-            Fault::MasterInboundDropped => {
-                self.partition(&machine, &self.peers(id), Direction::Inbound, until)
-            }
+            Fault::MasterPartitioned => self.cut_off(id, Direction::Both, until),
+            Fault::MasterOutboundDropped => self.cut_off(id, Direction::Outbound, until),
+            Fault::MasterInboundDropped => self.cut_off(id, Direction::Inbound, until),
             Fault::MasterIsolated => {
                 let mut all = self.peers(id);
                 all.extend(self.agents.keys().map(|id| agent::name(*id)));
@@ -105,7 +99,7 @@ impl World {
                     other.faults.cut();
                 }
                 // The master that is presumed dead must not learn of its successor.
-                self.partition(&machine, &self.peers(id), Direction::Both, until);
+                self.cut_off(id, Direction::Both, until);
             }
             Fault::Handover => self.transfer_leadership(),
             Fault::MasterReplaced => self.replace(id),
@@ -123,6 +117,11 @@ impl World {
                 self.partition(&agent_machine, &all, Direction::Both, until);
             }
         }
+    }
+
+    /// Partitions a master from the other masters.
+    fn cut_off(&mut self, id: u64, direction: Direction, until: Duration) {
+        self.partition(&master::name(id), &self.peers(id), direction, until);
     }
 
     /// Returns the host names of the other masters.

@@ -89,8 +89,10 @@ impl Framework {
                 let ended = Arc::make_mut(&mut task);
                 ended.state = TaskState::Killed;
                 let mut status = master_status(
-                    (ended.task_id.clone(), ended.state),
-                    (StatusReason::FrameworkRemoved, "its framework was removed".to_owned()),
+                    ended.task_id.clone(),
+                    ended.state,
+                    StatusReason::FrameworkRemoved,
+                    "its framework was removed".to_owned(),
                     now.wall,
                 );
                 status.agent_id = Some(ended.agent_id.clone());

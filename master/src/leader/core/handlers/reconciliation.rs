@@ -36,9 +36,8 @@ pub(crate) fn task(
         }
     };
     let unreachable_at = agent.and_then(|agent| agent.presence.unreachable_since());
-    let cause = (StatusReason::Reconciliation, message.to_owned());
-    let update = (task_id.clone(), framework.lost_as(found));
-    let status = master_status(update, cause, wall);
+    let (state, reason) = (framework.lost_as(found), StatusReason::Reconciliation);
+    let status = master_status(task_id.clone(), state, reason, message.to_owned(), wall);
     TaskStatus { agent_id: agent_id.cloned(), unreachable_at, ..status }
 }
 
@@ -152,7 +151,7 @@ fn dropped_task_status(
             (StatusReason::AgentDisconnected, "the agent is disconnected")
         }
     };
-    let update = (task_id.clone(), framework.lost_as(TaskState::Dropped));
-    let status = master_status(update, (reason, message.to_owned()), wall);
+    let state = framework.lost_as(TaskState::Dropped);
+    let status = master_status(task_id.clone(), state, reason, message.to_owned(), wall);
     TaskStatus { agent_id: agent_id.cloned(), ..status }
 }

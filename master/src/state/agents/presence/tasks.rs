@@ -107,11 +107,12 @@ impl State {
             | TaskState::Unknown => state,
         };
         let Some(task) = framework.tasks.get(&name.task_id) else { return Vec::new() };
+        let (reason, message) = why;
         let status = TaskStatus {
             agent_id: Some(task.agent_id.clone()),
             executor_id: task.executor_id.clone(),
             unreachable_at: (state == TaskState::Unreachable).then_some(now.wall),
-            ..master_status((name.task_id.clone(), visible_state), why, now.wall)
+            ..master_status(name.task_id.clone(), visible_state, reason, message, now.wall)
         };
         let changed = self.change_task(name, |task| {
             task.state = state;

@@ -267,14 +267,7 @@ fn compare_known(
     }
     agent.status = if is_regressed {
         found.push(format!("at order {applied_seq}, had confirmed {}", known.confirmed_seq));
-        match &known.status {
-            AgentStatus::Regressed(previous) if previous.applied_seq == applied_seq => {
-                known.status.clone()
-            }
-            AgentStatus::Registered | AgentStatus::Regressed(_) | AgentStatus::Diverged(_) => {
-                AgentStatus::regressed(applied_seq)
-            }
-        }
+        regressed_status(&known.status, applied_seq)
     } else if found.is_empty() {
         AgentStatus::Registered
     } else {
@@ -308,6 +301,19 @@ fn compare_known(
         alarm,
         process_diff,
     })
+}
+
+/// Returns the status of an agent that is behind its confirmed orders. The previous status is kept
+/// if the agent is still at the same order.
+fn regressed_status(previous: &AgentStatus, applied_seq: Seq) -> AgentStatus {
+    match previous {
+        AgentStatus::Regressed(regressed) if regressed.applied_seq == applied_seq => {
+            previous.clone()
+        }
+        AgentStatus::Registered | AgentStatus::Regressed(_) | AgentStatus::Diverged(_) => {
+            AgentStatus::regressed(applied_seq)
+        }
+    }
 }
 
 fn lost_entries_alarm(known: &Agent, applied_seq: Seq) -> String {

@@ -251,7 +251,8 @@ impl AcceptApplier<'_> {
         state: TaskState,
         why: (StatusReason, String),
     ) {
-        let mut status = master_status((task_id.clone(), state), why, self.now.wall);
+        let (reason, message) = why;
+        let mut status = master_status(task_id.clone(), state, reason, message, self.now.wall);
         status.agent_id = Some(self.agent.id.clone());
         status.executor_id = executor.map(|executor| executor.executor_id.clone());
         let notice = Box::new(Notice::Task(status));

@@ -96,8 +96,10 @@ impl NoticeBuilder<'_> {
             return Notice::Task(known.current_status(self.wall));
         }
         let mut status = master_status(
-            (info.task_id.clone(), self.framework.lost_as(self.void.state)),
-            (self.void.reason, self.void.message.to_owned()),
+            info.task_id.clone(),
+            self.framework.lost_as(self.void.state),
+            self.void.reason,
+            self.void.message.to_owned(),
             self.wall,
         );
         status.agent_id = self.agent_id.cloned();

@@ -104,7 +104,7 @@ impl State {
             task.current_status(wall)
         } else {
             let state = framework.lost_as(state);
-            master_status((name.task_id.clone(), state), (reason, message), wall)
+            master_status(name.task_id.clone(), state, reason, message, wall)
         };
         status.agent_id = Some(task.agent_id.clone());
         status.executor_id.clone_from(&task.executor_id);

@@ -103,8 +103,10 @@ impl Task {
             wire: known.map(|known| known.wire.into()).unwrap_or_default(),
             message: None,
             ..master_status(
-                (self.task_id.clone(), self.known_state()),
-                (StatusReason::Reconciliation, String::new()),
+                self.task_id.clone(),
+                self.known_state(),
+                StatusReason::Reconciliation,
+                String::new(),
                 wall,
             )
         }
@@ -146,8 +148,10 @@ impl Executor {
 /// Builds a master-generated task status. It has no UUID and is sent only once.
 #[must_use]
 pub fn master_status(
-    (task_id, state): (TaskId, TaskState),
-    (reason, message): (StatusReason, String),
+    task_id: TaskId,
+    state: TaskState,
+    reason: StatusReason,
+    message: String,
     wall: Timestamp,
 ) -> TaskStatus {
     TaskStatus {
