@@ -3,11 +3,13 @@
 //! up failover. They also double the memory of a small process, so every process starts without
 //! them.
 
+use std::env;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 use std::time::Duration;
-use std::{env, fs};
 
+use procfs::ProcResult;
+use procfs::process::Process;
 use rustix::thread::{disable_transparent_huge_pages, transparent_huge_pages_are_disabled};
 
 /// Anonymous memory, in KiB, above which a master enables huge pages.
@@ -58,19 +60,40 @@ pub(crate) fn begin_small(later: PageSize) {
 /// Enables huge pages once the process has grown, or if its size cannot be read.
 pub(crate) async fn enable_when_grown() {
     let mut ticks = tokio::time::interval(POLL_INTERVAL);
-    while kibibytes("self", "RssAnon").is_ok_and(|own| own < THRESHOLD_KIB) {
+    while Memory::own().is_ok_and(|own| own.anonymous_kib < THRESHOLD_KIB) {
         ticks.tick().await;
     }
     PageSize::Large.apply();
 }
 
-/// Reads a memory field, in KiB, from `/proc/<process>/status`.
-pub(crate) fn kibibytes(process: &str, name: &str) -> Result<u64, String> {
-    let path = format!("/proc/{process}/status");
-    let bytes = fs::read(&path).map_err(|error| format!("{path}: {error}"))?;
-    // The name of the process need not be UTF-8.
-    let text = String::from_utf8_lossy(&bytes);
-    let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-    let number = line.and_then(|line| line.split_whitespace().next()?.parse().ok());
-    number.ok_or_else(|| format!("{path} has no {name} field"))
+/// The resident memory of a process.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Memory {
+    pub(crate) resident_kib: u64,
+    /// The part that no file backs.
+    anonymous_kib: u64,
+}
+
+impl Memory {
+    /// Reads the memory of this process.
+    pub(crate) fn own() -> Result<Self, String> {
+        Self::read(Process::myself())
+    }
+
+    /// Reads the memory of a local process.
+    pub(crate) fn of(pid: u32) -> Result<Self, String> {
+        Self::read(Process::new(pid.cast_signed()))
+    }
+
+    fn read(process: ProcResult<Process>) -> Result<Self, String> {
+        // `status` would fail to parse if the name of the process is not UTF-8.
+        let pages = process.and_then(|process| process.statm());
+        let pages =
+            pages.map_err(|error| format!("cannot read the memory of a process: {error}"))?;
+        let page_kib = procfs::page_size() / 1024;
+        Ok(Self {
+            resident_kib: pages.resident * page_kib,
+            anonymous_kib: pages.resident.saturating_sub(pages.shared) * page_kib,
+        })
+    }
 }

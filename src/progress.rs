@@ -1,14 +1,12 @@
 //! A progress line on standard error, redrawn in place and cleared at the end. It appears only on a
 //! terminal and after 500 ms. Other output must go through [`above`].
 
-use std::io::{self, IsTerminal as _, Write};
-use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
-use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
+use std::fmt;
+use std::io::{self, Write};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
-use crossterm::cursor::MoveToColumn;
-use crossterm::terminal::{Clear, ClearType};
+use indicatif::{ProgressBar, ProgressState, ProgressStyle, WeakProgressBar};
 
 use crate::cli::output::escape;
 
@@ -17,69 +15,60 @@ const INITIAL_DELAY: Duration = Duration::from_millis(500);
 /// Fallback terminal width.
 const COLUMNS: u16 = 80;
 /// Redraw interval.
-const INTERVAL: Duration = Duration::from_millis(200);
+const INTERVAL: Duration = Duration::from_millis(250);
 
-/// Whether the line is on screen. The lock also serializes writes to the terminal.
-static IS_DRAWN: Mutex<bool> = Mutex::new(false);
+/// The most recent progress line. A command shows at most one at a time.
+static CURRENT: Mutex<Option<WeakProgressBar>> = Mutex::new(None);
 
 /// Shows a progress line until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Progress {
-    drawer: Option<(Sender<String>, JoinHandle<()>)>,
+    bar: ProgressBar,
+    text: Arc<Mutex<String>>,
 }
 
 impl Progress {
     /// Starts showing `text`, followed by the elapsed time.
     pub(crate) fn begin(text: impl Into<String>) -> Self {
-        let text = text.into();
-        let drawer = io::stderr().is_terminal().then(|| {
-            let (sender, receiver) = mpsc::channel();
-            (sender, thread::spawn(move || draw_loop(text, &receiver)))
-        });
-        Self { drawer }
+        let (bar, text) = (ProgressBar::new_spinner(), Arc::new(Mutex::new(text.into())));
+        if !bar.is_hidden() {
+            bar.set_style(style(Arc::clone(&text)));
+            bar.enable_steady_tick(INTERVAL);
+            *lock(&CURRENT) = Some(bar.downgrade());
+        }
+        Self { bar, text }
     }
 
     /// Replaces the text.
     pub(crate) fn set_text(&self, text: impl FnOnce() -> String) {
-        if let Some((sender, _)) = &self.drawer {
-            // The receiver lives as long as `self`.
-            let _ = sender.send(text());
+        if !self.bar.is_hidden() {
+            *lock(&self.text) = text();
         }
     }
 }
 
 impl Drop for Progress {
     fn drop(&mut self) {
-        let Some((sender, thread)) = self.drawer.take() else { return };
-        drop(sender);
-        // The thread does not panic.
-        let _ = thread.join();
+        self.bar.finish_and_clear();
     }
 }
 
-/// Redraws the line until the sender is dropped.
-fn draw_loop(mut text: String, receiver: &Receiver<String>) {
-    let begun = Instant::now();
-    let mut next = begun + INITIAL_DELAY;
-    loop {
-        match receiver.recv_timeout(next.saturating_duration_since(Instant::now())) {
-            Ok(newer) => text = newer,
-            Err(RecvTimeoutError::Disconnected) => break,
-            Err(RecvTimeoutError::Timeout) => {
-                // Some terminals report no width.
-                let columns = crossterm::terminal::size().map_or(0, |(columns, _)| columns);
-                let columns = if columns == 0 { COLUMNS } else { columns };
-                let line = line(&text, begun.elapsed(), columns.into());
-                let mut is_drawn = lock();
-                *is_drawn = write!(io::stderr(), "{}{line}", cleared()).is_ok();
-                next = Instant::now() + INTERVAL;
-            }
+/// Builds a style that draws nothing during the initial delay, which `indicatif` does not offer.
+fn style(text: Arc<Mutex<String>>) -> ProgressStyle {
+    let draw = move |state: &ProgressState, out: &mut dyn fmt::Write| {
+        if state.elapsed() < INITIAL_DELAY {
+            return;
         }
-    }
-    clear(&mut lock());
+        // Some terminals report no width.
+        let columns = crossterm::terminal::size().map_or(0, |(columns, _)| columns);
+        let columns = if columns == 0 { COLUMNS } else { columns };
+        // The target is a string, so the write cannot fail.
+        let _ = out.write_str(&line(&lock(&text), state.elapsed(), columns.into()));
+    };
+    ProgressStyle::with_template("{line}").expect("the template is valid").with_key("line", draw)
 }
 
-/// Formats the line to fit the terminal, since a wrapped line could not be cleared.
+/// Formats the line to fit the terminal, so that it never wraps.
 fn line(text: &str, elapsed: Duration, columns: usize) -> String {
     let time = format!(" ({} s)", elapsed.as_secs());
     let width = columns.saturating_sub(time.len() + 1);
@@ -92,26 +81,18 @@ fn line(text: &str, elapsed: Duration, columns: usize) -> String {
     text + &time
 }
 
-fn cleared() -> String {
-    format!("{}{}", MoveToColumn(0), Clear(ClearType::CurrentLine))
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn lock() -> MutexGuard<'static, bool> {
-    IS_DRAWN.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-fn clear(is_drawn: &mut bool) {
-    if std::mem::take(is_drawn) {
-        // A failed write to the terminal is harmless.
-        let _ = write!(io::stderr(), "{}", cleared());
-    }
-}
-
-/// Clears the progress line and runs `write`, whose output then appears above it.
+/// Hides the progress line while `write` runs. The output must end with a newline, or the next
+/// redraw erases its last line.
 pub(crate) fn above<T>(write: impl FnOnce() -> T) -> T {
-    let mut is_drawn = lock();
-    clear(&mut is_drawn);
-    write()
+    let bar = lock(&CURRENT).as_ref().and_then(WeakProgressBar::upgrade);
+    match bar {
+        Some(bar) => bar.suspend(write),
+        None => write(),
+    }
 }
 
 /// A standard error writer that goes through [`above`].
@@ -120,7 +101,12 @@ pub(crate) struct Above;
 
 impl Write for Above {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        above(|| io::stderr().write(bytes))
+        above(|| io::stderr().write_all(bytes)).map(|()| bytes.len())
+    }
+
+    /// Writes all parts at once, so that the progress line is not redrawn between them.
+    fn write_fmt(&mut self, arguments: fmt::Arguments<'_>) -> io::Result<()> {
+        self.write_all(arguments.to_string().as_bytes())
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -1,21 +1,13 @@
 //! Reads the CPU time of local processes from `/proc`.
 
-use std::fs;
 use std::time::Duration;
 
-/// The unit of CPU times in `/proc` (Linux's `USER_HZ`).
-const TICK: Duration = Duration::from_millis(10);
+use procfs::process::Process;
 
 /// Returns a process's user and system time, or `None` if it has exited.
 pub(super) fn spent(pid: u32) -> Option<Duration> {
-    let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
-    let stat = String::from_utf8_lossy(&stat);
-    // The parenthesized name may contain anything, so count fields from the last `)`.
-    let (_, fields) = stat.rsplit_once(')')?;
-    let mut fields = fields.split_ascii_whitespace().skip(11);
-    let user: u32 = fields.next()?.parse().ok()?;
-    let kernel: u32 = fields.next()?.parse().ok()?;
-    Some(TICK * (user + kernel))
+    let stat = Process::new(pid.try_into().ok()?).ok()?.stat().ok()?;
+    Some(Duration::from_millis((stat.utime + stat.stime) * 1000 / procfs::ticks_per_second()))
 }
 
 /// Returns the total CPU time of several processes, or `None` if one has exited.

@@ -103,7 +103,7 @@ enum Part<'a> {
     Text(&'a str),
 }
 
-/// Compares cells in natural order: S2 before S10, cpus:0.5 before cpus:4, 10.0.0.9 before
+/// Compares cells in natural order: S2 before S10, cpus 0.5 before cpus 4, 10.0.0.9 before
 /// 10.0.0.10.
 fn compare(one: &str, other: &str) -> Ordering {
     parts(one).partial_cmp(&parts(other)).unwrap_or(Ordering::Equal)
@@ -154,7 +154,7 @@ mod tests {
     fn cells_sort_in_natural_order() {
         for ascending in [
             &["", "2", "10", "S2", "S10"][..],
-            &["cpus:0.25", "cpus:0.5", "cpus:4"],
+            &["cpus 0.25", "cpus 0.5", "cpus 4"],
             &["10.0.0.9:5050", "10.0.0.10:5050"],
             &["0.9.1", "0.10.0"],
             &["a", "a.b", "b"],

@@ -7,7 +7,7 @@
 //! - `output/`: output formats, tables and escaping
 //! - `listing.rs`, `watch.rs`, `selection.rs`: sorting, `--watch` and filters of list commands
 //! - `mutation.rs`: flags and results shared by mutating commands
-//! - `resolve.rs`: abbreviated ids and names
+//! - `resolve/`: abbreviated ids and names
 //! - `resource.rs`: parsing and display of resources
 
 use std::path::PathBuf;
@@ -33,12 +33,12 @@ pub(crate) use commands::completion::{COMPLETE_COMMAND, complete};
 pub(crate) use listing::Listing;
 pub(crate) use output::{Output, print};
 
-use self::client::context;
 use self::commands::agent;
 use self::commands::apply;
 use self::commands::audit;
 use self::commands::auth;
 use self::commands::completion;
+use self::commands::context;
 use self::commands::debug;
 use self::commands::doctor;
 use self::commands::events;
@@ -255,7 +255,7 @@ fn parse_invocation(argv: &[String]) -> Result<Invocation, Failure> {
     let mut matches = command.clone().try_get_matches_from(argv).map_err(|e| to_failure(&e))?;
     let mut origins = Origins::default();
     if !matches.subcommand_name().is_some_and(|name| WITHOUT_CLUSTER.contains(&name)) {
-        let (mut args, from) = context::flags(&matches)?;
+        let (mut args, from) = client::context::flags(&matches)?;
         if !args.is_empty() {
             args.extend_from_slice(argv);
             matches = command

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::client::call::{Key, MutatingCall};
 use super::client::{Client, error};
-use super::output::{Output, escape, print, print_data, print_line};
+use super::output::{Output, escape, human, print, print_data, print_line};
 use super::resource;
 use crate::exit::{DETAIL, Failure};
 use crate::progress::Progress;
@@ -184,7 +184,7 @@ pub(super) fn show_dry_run(response: &Value, output: Output) -> Result<(), Failu
         }
         for (sign, lines) in [('-', &response["before"]), ('+', &response["after"])] {
             for line in lines.as_array().into_iter().flatten().filter_map(Value::as_str) {
-                print_line(&format!("{sign} {line}"))?;
+                print_line(&format!("{sign} {}", human::translate(line)))?;
             }
         }
     }
@@ -217,7 +217,8 @@ fn format_change(change: &Value) -> Result<String, Failure> {
     let mut text = format!("agent {agent}, version {}\n", change["resource_version"]);
     for (key, sign) in [("removed", '-'), ("added", '+')] {
         for form in change[key].as_array().into_iter().flatten() {
-            text = format!("{text}{DETAIL}{sign} {}\n", escape::line(resource::read(form)?));
+            text =
+                format!("{text}{DETAIL}{sign} {}\n", escape::line(resource::read(form)?.human()));
         }
     }
     Ok(text)
@@ -263,6 +264,6 @@ mod tests {
     fn changes_are_shown_with_their_reservations() {
         let change = json!({"agent_id": "c-S0", "resource_version": 7, "removed": [
             {"name": "cpus", "type": "SCALAR", "scalar": {"value": 1.0}}], "added": []});
-        assert_eq!(format_change(&change).unwrap(), "agent c-S0, version 7\n  - cpus:1\n");
+        assert_eq!(format_change(&change).unwrap(), "agent c-S0, version 7\n  - cpus 1\n");
     }
 }

@@ -8,7 +8,7 @@ use resources::resource::{Label, Labels, Reservation, Resource};
 use resources::types::role::Role;
 use serde_json::{Value, json};
 
-use super::output::text;
+use super::output::{human, text};
 use crate::exit::Failure;
 
 /// A reserved resource of an agent.
@@ -52,7 +52,7 @@ pub(super) fn parse_reserved(json: &Value) -> Result<ReservedResource, Failure> 
     Ok(ReservedResource {
         role: resource.reservation_role().map(ToString::to_string).unwrap_or_default(),
         volume_id: resource.volume_id().map(ToString::to_string),
-        text: resource.to_unreserved().to_string(),
+        text: resource.to_unreserved().human().to_string(),
         json: json.clone(),
         resource,
     })
@@ -66,6 +66,11 @@ pub(super) fn read(json: &Value) -> Result<Resource, Failure> {
     let form: ResourceForm =
         serde_json::from_value(json.clone()).map_err(|error| unreadable(&error))?;
     Resource::try_from(form).map_err(|error| unreadable(&error))
+}
+
+/// Formats a resource from the master's JSON, or returns the JSON if it does not parse.
+pub(super) fn describe(json: &Value) -> String {
+    read(json).map_or_else(|_| json.to_string(), |resource| resource.human().to_string())
 }
 
 /// Reads `cpus:1;mem:128`.
@@ -125,14 +130,16 @@ pub(super) fn wire(resources: &[Resource]) -> Result<Vec<Value>, Failure> {
 /// Formats a Mesos summary such as `{"cpus": 4.0, …}` on one line, omitting zeros.
 pub(super) fn summary(summary: &Value) -> String {
     let entries = summary.as_object().into_iter().flatten();
-    let texts: Vec<String> = entries
-        .filter(|(_, amount)| amount.as_f64() != Some(0.0))
-        .map(|(name, amount)| match amount.as_str() {
-            Some(text) => format!("{name}:{text}"),
-            None => format!("{name}:{}", amount.to_string().trim_end_matches(".0")),
-        })
-        .collect();
-    texts.join(" ")
+    amounts(entries.filter(|(_, amount)| amount.as_f64() != Some(0.0)))
+}
+
+/// Formats named amounts as `cpus 1, mem 0 MB`. Zeros are kept, because zero is a valid limit.
+pub(super) fn amounts<'a>(entries: impl Iterator<Item = (&'a String, &'a Value)>) -> String {
+    let texts = entries.map(|(name, amount)| match amount.as_f64() {
+        Some(number) => human::amount(name, &format!("{number:.3}")),
+        None => human::amount(name, &text(amount)),
+    });
+    texts.collect::<Vec<_>>().join(", ")
 }
 
 /// An amount of a scalar resource as `{"value": …}`.
@@ -153,7 +160,7 @@ mod tests {
     #[test]
     fn summaries_leave_zeros_out() {
         let value = json!({"cpus": 4.0, "gpus": 0.0, "mem": 0.5, "ports": "[1-2]"});
-        assert_eq!(summary(&value), "cpus:4 mem:0.5 ports:[1-2]");
+        assert_eq!(summary(&value), "cpus 4, mem 0.5 MB, ports 1-2");
         assert_eq!(summary(&Value::Null), "");
     }
 
@@ -181,6 +188,6 @@ mod tests {
         assert_eq!(held[0].role, "ads");
         assert_eq!(held[0].principal(), "ops");
         assert_eq!(held[0].volume_id.as_deref(), Some("v1"));
-        assert_eq!(held[0].text, "disk[v1:data]:512");
+        assert_eq!(held[0].text, "disk 512 MB (volume v1)");
     }
 }

@@ -6,9 +6,11 @@ use clap::Args;
 
 use super::client::Client;
 use super::client::call::query;
-use super::commands::{agent, operation};
+use super::resolve::agent;
 use crate::exit::Failure;
 
+/// The operations endpoint, whose `state` filter accepts short names.
+pub(super) const OPERATIONS: &str = "/api/v1/operations";
 /// The field that holds an entry's agent id.
 const AGENT_ID: &str = "agent_id";
 
@@ -53,7 +55,7 @@ impl Fields {
             let value = match name.as_str() {
                 AGENT_ID => agent::resolve(client, value).await?,
                 "id" if path == agent::PATH => agent::resolve(client, value).await?,
-                "state" if path == operation::PATH => operation::full_state(value),
+                "state" if path == OPERATIONS => full_state(value),
                 _ => value.clone(),
             };
             if wanted.insert(name.as_str(), value).is_some() {
@@ -65,6 +67,13 @@ impl Fields {
         }
         Ok(query(path, wanted.iter().map(|(name, value)| (*name, value.as_str()))))
     }
+}
+
+/// Expands a state given on the command line: `pending` becomes `OPERATION_PENDING`.
+fn full_state(typed: &str) -> String {
+    let state = typed.to_uppercase();
+    let is_full = ["OPERATION_", "TRANSACTION_"].iter().any(|prefix| state.starts_with(prefix));
+    if is_full { state } else { format!("OPERATION_{state}") }
 }
 
 #[cfg(test)]

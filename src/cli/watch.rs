@@ -7,9 +7,10 @@ use anstream::adapter::strip_str;
 use clap::Args;
 use crossterm::cursor::MoveTo;
 use crossterm::terminal::{Clear, ClearType};
+use resources::format::parse;
 
 use super::client::Client;
-use super::mutation;
+
 use super::output::{Pipe, Screen, escape, print, print_raw, printable};
 use crate::exit::Failure;
 
@@ -27,7 +28,7 @@ pub(super) struct Watch {
 
 /// Parses a polling interval.
 pub(super) fn interval(text: &str) -> Result<Duration, String> {
-    let interval = mutation::duration(text)?;
+    let interval = parse::duration(text).map_err(|error| error.to_string())?;
     if interval >= INTERVAL_MIN {
         Ok(interval)
     } else {

@@ -1,7 +1,7 @@
 //! Stops the tasks of dead agents. Supervisors outlive their agent and only an agent can stop them
 //! cleanly, so it is restarted once with `--recover=cleanup`.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
@@ -38,10 +38,8 @@ pub(super) async fn end(cluster: &Cluster) -> Result<(), Failure> {
 /// Returns whether a supervisor of this agent is running, judging by working directories.
 fn has_supervisor(work_dir: &Path) -> bool {
     let Ok(runs) = work_dir.join("meta/runs").canonicalize() else { return false };
-    let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let directories =
-        processes.filter_map(|process| fs::read_link(process.path().join("cwd")).ok());
-    directories.into_iter().any(|directory| directory.starts_with(&runs))
+    let processes = procfs::process::all_processes().into_iter().flatten().flatten();
+    processes.filter_map(|process| process.cwd().ok()).any(|cwd| cwd.starts_with(&runs))
 }
 
 async fn clean_up(argv: &[String], log: &Path) -> Result<(), String> {

@@ -51,7 +51,7 @@ pub(crate) async fn reservations(
         let (client, masters) = (client.clone(), masters.to_vec());
         let body = json!({"operations": operations});
         calls.spawn(async move {
-            commit(&client, (&masters, &masters[0]), "/api/v1/transaction", &body).await.map(drop)
+            commit(&client, &masters, &masters[0], "/api/v1/transaction", &body).await.map(drop)
         });
     }
     while let Some(ended) = calls.join_next().await {
@@ -70,7 +70,8 @@ pub(crate) fn joined(ended: Option<Ended>) -> Result<(), String> {
 /// its leader. Returns the address that answered.
 async fn commit(
     client: &Client,
-    (masters, first): (&[String], &str),
+    masters: &[String],
+    first: &str,
     path: &str,
     body: &Value,
 ) -> Result<String, String> {
@@ -163,7 +164,7 @@ async fn reserve_on(
         calls.spawn(async move {
             let begun = begin.elapsed();
             let known = leader.borrow().clone();
-            leader.send_replace(commit(&client, (&masters, &known), "/api/v1", &body).await?);
+            leader.send_replace(commit(&client, &masters, &known, "/api/v1", &body).await?);
             Ok((begun, begin.elapsed().saturating_sub(begun)))
         });
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::bench::cpu_time;
-use crate::huge_pages;
+use crate::huge_pages::Memory;
 
 /// A process's usage before a step.
 pub(crate) struct Meter {
@@ -15,7 +15,7 @@ pub(crate) struct Meter {
 
 impl Meter {
     pub(crate) fn start(pid: u32) -> Result<Self, String> {
-        let kibibytes = huge_pages::kibibytes(&pid.to_string(), "VmRSS")?;
+        let kibibytes = Memory::of(pid)?.resident_kib;
         let spent = cpu_time::spent(pid).ok_or_else(|| format!("process {pid} has ended"))?;
         Ok(Self { pid, kibibytes, spent })
     }

@@ -346,7 +346,7 @@ impl Bench {
     /// Returns this process's resident bytes per agent.
     fn emulator_bytes(&self) -> Result<u64, String> {
         let count = u64::try_from(self.count.max(1)).unwrap_or(u64::MAX);
-        Ok(huge_pages::kibibytes("self", "VmRSS")? * 1024 / count)
+        Ok(huge_pages::Memory::own()?.resident_kib * 1024 / count)
     }
 
     fn meter(&self, master: usize) -> Result<Meter, String> {

@@ -46,19 +46,28 @@ impl Bench {
                 let begin = Instant::now();
                 // Read on a worker thread, or this thread would be woken for every chunk.
                 let (client, address, call) = (self.client.clone(), address.clone(), call.cloned());
-                let read =
-                    async move { client.drain((&address, path), call.as_ref(), accept).await };
+                let read = async move { client.drain(&address, path, call.as_ref(), accept).await };
                 let read = tokio::spawn(read).await.map_err(|error| error.to_string())?;
-                size = read.map_err(|error| format!("{name}: {error}"))? >> 20;
+                size = read.map_err(|error| format!("{name}: {error}"))?;
                 times.push(begin.elapsed());
                 more = more.max(self.resident(leader)?.saturating_sub(before));
             }
             times.sort_unstable();
             print_line(&format!(
-                "{name}: {size} MiB, {}; up to {more} KiB more",
+                "{name}: {}, {}; up to {more} KiB more",
+                format_size(size),
                 format_latencies(&times)
             ))?;
         }
         Ok(())
+    }
+}
+
+/// Formats a size in the largest unit that does not round it down to zero.
+fn format_size(bytes: usize) -> String {
+    match (bytes >> 20, bytes >> 10) {
+        (0, 0) => format!("{bytes} B"),
+        (0, kibibytes) => format!("{kibibytes} KiB"),
+        (mebibytes, _) => format!("{mebibytes} MiB"),
     }
 }

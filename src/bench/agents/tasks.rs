@@ -173,7 +173,7 @@ async fn at_leader(
     let mut addresses = masters.iter().cycle();
     let waited = wait::until("a framework is subscribed", STALL_TIMEOUT, async || {
         let address = addresses.next().ok_or("no master")?;
-        subscribe(client, address, (ROLE, id), FAILOVER_SECONDS).await
+        subscribe(client, address, ROLE, id, FAILOVER_SECONDS).await
     });
     waited.await.map_err(|error| format!("{error:#}"))
 }
@@ -182,7 +182,8 @@ async fn at_leader(
 pub(crate) async fn subscribe(
     client: &Client,
     address: &str,
-    (role, id): (&str, Option<&str>),
+    role: &str,
+    id: Option<&str>,
     failover_seconds: u32,
 ) -> Result<(String, Box<Subscription>), String> {
     let mut call = json!({"type": "SUBSCRIBE", "subscribe": {"framework_info": {

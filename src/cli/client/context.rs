@@ -14,8 +14,6 @@ use super::target::is_on_command_line;
 use crate::exit::Failure;
 use crate::flags::{Origins, texts};
 
-pub(crate) use crate::cli::commands::context::{Command, run};
-
 /// Flags that a context may store. Secrets belong in a credential file.
 pub(crate) const FLAGS: [&str; 6] =
     ["master", "principal", "credential", "tls-ca", "tls-cert", "tls-key"];

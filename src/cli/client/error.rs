@@ -4,7 +4,7 @@
 use reqwest::StatusCode;
 use serde_json::{Map, Value};
 
-use crate::cli::output::escape;
+use crate::cli::output::{escape, human};
 use crate::exit::{DETAIL, Failure};
 
 /// Keys of the JSON form of an error that carry more than the message, with their labels.
@@ -55,11 +55,11 @@ pub(crate) fn report(status: u16, error: &Map<String, Value>) -> String {
     text
 }
 
-/// Formats a string, number or list; returns `None` if it is empty.
+/// Formats a string, number or list for people; returns `None` if it is empty.
 pub(crate) fn detail(value: &Value) -> Option<String> {
     let text = match value {
         Value::Null => return None,
-        Value::String(text) => text.clone(),
+        Value::String(text) => human::translate(text),
         Value::Array(list) => list.iter().filter_map(detail).collect::<Vec<_>>().join(", "),
         other => other.to_string(),
     };
@@ -68,6 +68,7 @@ pub(crate) fn detail(value: &Value) -> Option<String> {
 
 /// Joins a server's message into one line, so that it cannot forge a detail line.
 fn one_line(message: &str) -> String {
+    let message = human::translate(message);
     escape::line(message.trim().lines().map(str::trim).collect::<Vec<_>>().join(" "))
 }
 
@@ -108,7 +109,7 @@ mod tests {
             "wanted": ["cpus:2", "mem:1"], "available": null, "blocked_by": [], "hint": "wait",
             "index": 1}"#;
         let expected =
-            "not enough (409)\n  element: 1\n  wanted: cpus:2, mem:1\n  next: wait".to_owned();
+            "not enough (409)\n  element: 1\n  wanted: cpus 2, mem 1 MB\n  next: wait".to_owned();
         check(409, body, Failure::Conflict(expected));
     }
 }

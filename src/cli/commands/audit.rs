@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::cli::client::Client;
 use crate::cli::listing::{ListFlags, Listing};
-use crate::cli::output::{Output, print_data, print_line, text};
+use crate::cli::output::{Output, human, print_data, print_line, text, time};
 use crate::exit::Failure;
 
 /// The subcommands.
@@ -71,7 +71,7 @@ fn list(entries: &[Value]) -> Listing {
     let cells = |entry: &Value| {
         let lines = |key: &str| -> String {
             let lines = entry[key].as_array().into_iter().flatten().filter_map(Value::as_str);
-            lines.collect::<Vec<_>>().join("; ")
+            lines.map(human::translate).collect::<Vec<_>>().join("; ")
         };
         let times = entry["times"].as_u64().unwrap_or(1);
         let outcome = text(&entry["outcome"]);
@@ -81,9 +81,10 @@ fn list(entries: &[Value]) -> Listing {
             text(&entry["source"]),
             text(&entry["call"]),
             if times > 1 { format!("{outcome} ×{times}") } else { outcome },
-            text(&entry["detail"]),
+            human::translate(&text(&entry["detail"])),
             lines("before"),
             lines("after"),
+            time::date(&entry["time"]),
         ]
     };
     Listing {
@@ -96,6 +97,7 @@ fn list(entries: &[Value]) -> Listing {
             "DETAIL",
             "BEFORE",
             "AFTER",
+            "TIME",
         ],
         narrow: 6,
         rows: entries.iter().map(cells).collect(),

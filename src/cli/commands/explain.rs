@@ -120,7 +120,7 @@ enum Subject {
     Offers,
 }
 
-/// Columns that come from the keys of a finding as they are. Only offers have the first.
+/// Columns and the keys of a finding that fill them. Only offers have the first.
 static COLUMNS: [(&str, &str); 9] = [
     ("ROLE", "role"),
     ("STATE", "agent_state"),
@@ -167,10 +167,10 @@ mod tests {
         assert_eq!(listing.headers.len(), listing.rows[0].len());
         assert_eq!(listing.rows[0][..3], ["all", "FRAMEWORK", "ads"]);
         assert_eq!(listing.rows[1][..2], ["c-S0", "none"]);
-        assert_eq!(listing.rows[1][5], "cpus:1, mem:2");
+        assert_eq!(listing.rows[1][5], "cpus 1, mem 2 MB");
         let listing = list(&findings, Subject::Operations);
         assert_eq!(listing.headers.len(), listing.rows[0].len());
-        assert_eq!(listing.rows[1][4], "cpus:1, mem:2");
+        assert_eq!(listing.rows[1][4], "cpus 1, mem 2 MB");
         assert_eq!(list(&Value::Null, Subject::Offers).json, json!([]));
     }
 }

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use crate::cli::client::Client;
 use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::mutation::{Mutation, confirm};
-use crate::cli::output::{Output, print, print_data, print_line, table, text};
+use crate::cli::output::{Output, print, print_data, print_line, table, text, time};
 use crate::cli::{resolve, resource};
 use crate::exit::Failure;
 
@@ -156,7 +156,7 @@ fn cells(framework: &Value) -> Vec<String> {
         text(&framework["user"]),
         text(&framework["principal"]),
         text(&framework["hostname"]),
-        text(&framework["registered_time"]),
+        time::date(&framework["registered_time"]),
     ]
 }
 

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::cli::client::Client;
 use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::mutation::{Mutation, confirm};
-use crate::cli::output::Output;
+use crate::cli::output::{Output, time};
 use crate::exit::Failure;
 
 /// The subcommands.
@@ -131,10 +131,6 @@ fn name(machine: &Value) -> String {
     }
 }
 
-fn seconds(nanoseconds: &Value) -> String {
-    nanoseconds.as_i64().map(|ns| format!("{}s", ns / 1_000_000_000)).unwrap_or_default()
-}
-
 fn windows(schedule: &Value) -> Listing {
     let windows = schedule["windows"].as_array().map_or(&[][..], Vec::as_slice);
     let mut rows = Vec::new();
@@ -143,8 +139,8 @@ fn windows(schedule: &Value) -> Listing {
         let when = &window["unavailability"];
         rows.push(vec![
             machines.map(name).collect::<Vec<_>>().join(", "),
-            seconds(&when["start"]["nanoseconds"]),
-            seconds(&when["duration"]["nanoseconds"]),
+            when["start"]["nanoseconds"].as_i64().map(time::date_of_nanos).unwrap_or_default(),
+            when["duration"]["nanoseconds"].as_i64().map(time::duration).unwrap_or_default(),
         ]);
     }
     let headers = vec!["MACHINES", "START", "DURATION"];

@@ -7,13 +7,12 @@ use serde_json::{Value, json};
 
 use crate::cli::client::Client;
 use crate::cli::listing::{ListFlags, Listing};
-use crate::cli::mutation;
-use crate::cli::output::{Output, escape, print_data, table, text};
-use crate::cli::selection::Fields;
+use crate::cli::output::{Output, escape, human, print_data, table, text, time};
+use crate::cli::selection::{Fields, OPERATIONS};
+use crate::cli::{mutation, resource};
 use crate::exit::Failure;
 use crate::progress::Progress;
 
-pub(crate) const PATH: &str = "/api/v1/operations";
 const TRANSACTIONS: &str = "/api/v1/transactions";
 
 /// Polling interval of `operation wait`.
@@ -56,7 +55,7 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     match command {
         Command::List { fields, view } => {
-            let path = fields.path(client, PATH).await?;
+            let path = fields.path(client, OPERATIONS).await?;
             let fetch = async |client: &mut Client| Ok(list(&client.list(&path).await?));
             view.show(client, output, fetch).await
         }
@@ -93,7 +92,7 @@ async fn find(client: &mut Client, id: &str) -> Result<Value, Failure> {
     if id.is_empty() || !id.chars().all(is_plain) {
         return Err(Failure::Usage(format!("'{id}' is not a valid operation id")));
     }
-    if let Some(operation) = client.find(&format!("{PATH}/{id}")).await? {
+    if let Some(operation) = client.find(&format!("{OPERATIONS}/{id}")).await? {
         return Ok(operation);
     }
     let transaction = client.find(&format!("{TRANSACTIONS}/{id}")).await?;
@@ -106,7 +105,8 @@ async fn find(client: &mut Client, id: &str) -> Result<Value, Failure> {
 fn reasons(operation: &Value) -> String {
     let members = operation["operations"].as_array().into_iter().flatten();
     let messages = std::iter::once(operation).chain(members).map(|entry| text(&entry["message"]));
-    messages.filter(|message| !message.is_empty()).collect::<Vec<_>>().join("; ")
+    let messages: Vec<String> = messages.filter(|message| !message.is_empty()).collect();
+    human::translate(&messages.join("; "))
 }
 
 /// `OPERATION_PENDING` as `PENDING`, `TRANSACTION_PARTIAL` as `PARTIAL`.
@@ -115,31 +115,19 @@ fn state(operation: &Value) -> &str {
     state.split_once('_').map_or(state, |(_, state)| state)
 }
 
-/// Expands a state given on the command line: `pending` becomes `OPERATION_PENDING`.
-pub(crate) fn full_state(typed: &str) -> String {
-    let state = typed.to_uppercase();
-    let is_full = ["OPERATION_", "TRANSACTION_"].iter().any(|prefix| state.starts_with(prefix));
-    if is_full { state } else { format!("OPERATION_{state}") }
-}
-
 fn cells(operation: &Value) -> Vec<String> {
     let resources = operation["resources"].as_array().into_iter().flatten();
-    let resources: Vec<String> = resources
-        .map(|resource| {
-            let amount = text(&resource["scalar"]["value"]);
-            format!("{}:{}", text(&resource["name"]), amount.trim_end_matches(".0"))
-        })
-        .collect();
+    let resources: Vec<String> = resources.map(resource::describe).collect();
     vec![
         text(&operation["operation_id"]),
         text(&operation["type"]),
         state(operation).to_owned(),
         text(&operation["agent_id"]),
-        text(&operation["message"]),
+        human::translate(&text(&operation["message"])),
         text(&operation["principal"]),
-        text(&operation["submitted_at"]),
-        text(&operation["settled_at"]),
-        resources.join(" "),
+        time::date(&operation["submitted_at"]),
+        time::date(&operation["settled_at"]),
+        resources.join(", "),
     ]
 }
 

@@ -11,7 +11,7 @@ use super::framework;
 use crate::cli::client::{Client, call};
 use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::mutation::Mutation;
-use crate::cli::output::{Output, print, print_data, print_line, text};
+use crate::cli::output::{Output, human, print, print_data, print_line, text};
 use crate::cli::{mutation, resource};
 use crate::exit::Failure;
 use crate::progress::Progress;
@@ -204,11 +204,12 @@ fn objects(purge: &Value) -> Result<Listing, Failure> {
         let resource = resource::read(&object["resource"])?;
         let what = match resource.volume_id() {
             Some(id) => format!("volume {id}, {} MB", resource.value),
-            None => format!("{}:{}", resource.name, resource.value),
+            None => human::amount(&resource.name, &resource.value.to_string()),
         };
         let role = resource.reservation_role().map(ToString::to_string).unwrap_or_default();
         let [agent, action, reason] = ["agent_id", "action", "reason"].map(|it| text(&object[it]));
-        rows.push(vec![agent, role, what, action, reason, resource.to_string()]);
+        let reason = human::translate(&reason);
+        rows.push(vec![agent, role, what, action, reason, resource.human().to_string()]);
     }
     let headers = vec!["AGENT", "ROLE", "WHAT", "ACTION", "NOTE", "RESOURCE"];
     Ok(Listing { headers, narrow: 5, rows, json: purge.clone() })

@@ -4,12 +4,12 @@ use clap::{Args, Subcommand};
 use resources::resource::quantity::{InvalidQuantities, Limits, Quantities};
 use resources::resource::value::Scalar;
 use resources::types::role::Role;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use crate::cli::client::Client;
 use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::mutation::{Mutation, confirm};
-use crate::cli::output::{Output, escape, text};
+use crate::cli::output::{Output, escape, human, text};
 use crate::cli::resource;
 use crate::exit::Failure;
 
@@ -133,10 +133,12 @@ pub(super) async fn warn_above_limits(client: &mut Client, roles: &[&str]) {
         for (name, limit) in role["quota"]["limit"].as_object().into_iter().flatten() {
             let amounts = role["quota"]["consumed"][name].as_f64().zip(limit.as_f64());
             if let Some((consumed, limit)) = amounts.filter(|(consumed, limit)| consumed > limit) {
-                let (role, name) = (escape::line(text(&role["name"])), escape::line(name));
+                let role = escape::line(text(&role["name"]));
+                let [consumed, limit] = [consumed, limit]
+                    .map(|amount| escape::line(human::amount(name, &amount.to_string())));
                 eprintln!(
-                    "warning: role {role} now consumes {name}:{consumed}, above its limit of \
-                     {name}:{limit}; reserve less, or raise the limit with `holdfast quota set`"
+                    "warning: role {role} now consumes {consumed}, above its limit of {limit}; \
+                     reserve less, or raise the limit with `holdfast quota set`"
                 );
             }
         }
@@ -164,13 +166,10 @@ fn list(quotas: &Value, roles: &Value) -> Listing {
     Listing { headers: HEADERS.to_vec(), narrow: 4, rows, json: json!(configs) }
 }
 
-/// Formats amounts as `cpus:1; mem:0`. Zeros are kept, because zero is a valid limit.
+/// Formats a map of `{"value": …}` scalars.
 fn amounts(scalars: &Value) -> String {
-    let entries: Map<String, Value> = scalars.as_object().cloned().unwrap_or_default();
-    let texts = entries.iter().map(|(name, scalar)| {
-        format!("{name}:{}", scalar["value"].to_string().trim_end_matches(".0"))
-    });
-    texts.collect::<Vec<_>>().join("; ")
+    let entries = scalars.as_object().into_iter().flatten();
+    resource::amounts(entries.map(|(name, scalar)| (name, &scalar["value"])))
 }
 
 #[cfg(test)]
@@ -183,7 +182,7 @@ mod tests {
             "limits": {"cpus": {"value": 2.0}, "mem": {"value": 0.0}}}]});
         let roles = json!({"roles": [{"name": "web"},
             {"name": "ads", "quota": {"consumed": {"cpus": 1.0}}}]});
-        let expected = ["ads", "cpus:1.5", "cpus:2; mem:0", "cpus:1"];
+        let expected = ["ads", "cpus 1.5", "cpus 2, mem 0 MB", "cpus 1"];
         assert_eq!(list(&quotas, &roles).rows, [expected.map(str::to_owned)]);
     }
 }

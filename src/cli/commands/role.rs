@@ -80,20 +80,12 @@ fn list(roles: &[Value]) -> Listing {
             resource::summary(&role["allocated"]),
             resource::summary(&role["offered"]),
             resource::summary(&role["quota"]["guarantee"]),
-            limits(&role["quota"]["limit"]),
+            resource::amounts(role["quota"]["limit"].as_object().into_iter().flatten()),
             if role["guarded"] == true { "yes" } else { "no" }.to_owned(),
         ]
     };
     let rows = roles.iter().map(cells).collect();
     Listing { headers: HEADERS.to_vec(), narrow: 5, rows, json: json!(roles) }
-}
-
-/// Formats limits. Zeros are kept, because zero is a valid limit.
-fn limits(limits: &Value) -> String {
-    let entries = limits.as_object().into_iter().flatten();
-    let texts =
-        entries.map(|(name, limit)| format!("{name}:{}", limit.to_string().trim_end_matches(".0")));
-    texts.collect::<Vec<_>>().join("; ")
 }
 
 #[cfg(test)]
@@ -105,7 +97,7 @@ mod tests {
         let role = json!({"name": "ads", "weight": 1.0, "frameworks": ["c-0001"],
             "reserved": {"disk": 100.0}, "allocated": {}, "offered": {"cpus": 1.5},
             "quota": {"limit": {"mem": 0.0}}});
-        let expected = ["ads", "1", "1", "disk:100", "", "cpus:1.5", "", "mem:0", "no"];
+        let expected = ["ads", "1", "1", "disk 100 MB", "", "cpus 1.5", "", "mem 0 MB", "no"];
         assert_eq!(list(&[role]).rows[0], expected);
     }
 }

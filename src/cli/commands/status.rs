@@ -105,9 +105,10 @@ fn row(address: &str, status: &Result<Value, String>) -> Vec<String> {
                 address.to_owned(),
                 server["term"].to_string(),
                 server["applied"].to_string(),
-                match server["quarantine"].is_object() {
-                    true => "(diverged, rebuilding)".to_owned(),
-                    false => digest.chars().take(12).collect(),
+                if server["quarantine"].is_object() {
+                    "(diverged, rebuilding)".to_owned()
+                } else {
+                    digest.chars().take(12).collect()
                 },
             ]
         }

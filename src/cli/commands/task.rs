@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::framework;
 use crate::cli::client::Client;
 use crate::cli::listing::{ListFlags, Listing};
-use crate::cli::output::{Output, text};
+use crate::cli::output::{Output, text, time};
 use crate::cli::resource;
 use crate::exit::Failure;
 
@@ -88,7 +88,7 @@ fn list(tasks: &[Value]) -> Listing {
             text(&task["role"]),
             text(&task["executor_id"]),
             text(&task["user"]),
-            text(&task["statuses"][0]["timestamp"]),
+            time::date(&task["statuses"][0]["timestamp"]),
         ]
     };
     let rows = tasks.iter().map(cells).collect();
@@ -104,7 +104,7 @@ mod tests {
         let task = json!({"id": "t1", "state": "TASK_RUNNING", "framework_id": "c-0001",
             "slave_id": "c-S0", "resources": {"cpus": 1.0, "disk": 0.0}, "statuses": []});
         let listing = list(&[task]);
-        assert_eq!(listing.rows[0][..5], ["t1", "RUNNING", "c-0001", "c-S0", "cpus:1"]);
+        assert_eq!(listing.rows[0][..5], ["t1", "RUNNING", "c-0001", "c-S0", "cpus 1"]);
         assert_eq!(listing.rows[0].len(), HEADERS.len());
         assert_eq!(listing.rows[0][9], "");
     }

@@ -4,10 +4,16 @@
 //! - `table.rs`: tables
 //! - `color.rs`: colours of states
 //! - `escape.rs`: escaping
+//! - `abbreviate.rs`: short ids
+//! - `human.rs`: rewrites Mesos' resource notation in the masters' texts
+//! - `time.rs`: dates and durations
 
+pub(super) mod abbreviate;
 mod color;
 pub(crate) mod escape;
+pub(super) mod human;
 pub(crate) mod table;
+pub(super) mod time;
 
 use std::borrow::Cow;
 use std::io::{self, IsTerminal as _, Write as _};

@@ -2,8 +2,7 @@
 
 use comfy_table::{Cell, ContentArrangement, Table, presets};
 
-use super::{Screen, color, escape};
-use crate::cli::resolve;
+use super::{Screen, abbreviate, color, escape};
 
 /// Blanks between two columns.
 const GAP: usize = 2;
@@ -64,7 +63,7 @@ pub(crate) fn fit(headers: &[&str], rows: &mut [Vec<String>], columns_max: usize
         return;
     }
     for cell in rows.iter_mut().flatten() {
-        if let Some(short) = resolve::short(cell).map(str::to_owned) {
+        if let Some(short) = abbreviate::short(cell).map(str::to_owned) {
             *cell = short;
         }
     }

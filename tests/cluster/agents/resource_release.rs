@@ -98,7 +98,7 @@ async fn reservations_of_an_agent_that_left_count_and_the_cli_warns_above_the_li
     assert_eq!(run(&[&create[..], &[&first, "--wait"]].concat()), "");
     dev.cluster.signal(Member::Agent(0), Signal::USR1).unwrap();
     dev.cluster.wait_for_exit(&[Member::Agent(0)], DEADLINE).await.unwrap();
-    let warning = "role a now consumes cpus:4, above its limit of cpus:2";
+    let warning = "role a now consumes cpus 4, above its limit of cpus 2";
     let stderr = run(&[&create[..], &[&second]].concat());
     assert!(stderr.contains(warning), "{stderr}");
 
@@ -107,5 +107,5 @@ async fn reservations_of_an_agent_that_left_count_and_the_cli_warns_above_the_li
     let file = dev.dir().join("plan.json");
     fs::write(&file, json!({"operations": [operation]}).to_string()).unwrap();
     let stderr = run(&["apply", "-f", file.to_str().unwrap()]);
-    assert!(stderr.contains("consumes cpus:5"), "{stderr}");
+    assert!(stderr.contains("consumes cpus 5"), "{stderr}");
 }

@@ -9,12 +9,13 @@ use std::process::{Command, Stdio};
 use chaos::client::wait;
 use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
-use raft_test_support::harness::{DEADLINE, DevCluster, assert_success, without_holdfast_env};
-use raft_test_support::request::send_once;
-use raft_test_support::scheduler::{Framework, info, launch, unreserved};
 use reqwest::Method;
 use serde_json::{Value, json};
 use test_support::authority::{Age, Authority};
+
+use crate::support::harness::{DEADLINE, DevCluster, assert_success, without_holdfast_env};
+use crate::support::request::send_once;
+use crate::support::scheduler::{Framework, info, launch, unreserved};
 
 /// Sends the operation that `make` builds from a LAUNCH of the task `id`, on the next offer.
 async fn send(framework: &mut Framework, id: &str, line: &str, make: impl Fn(Value) -> Value) {

@@ -54,10 +54,11 @@ async fn followers_redirect_and_a_lone_master_serves_nothing() {
         let response = response.map_err(|error| error.to_string())?;
         let (status, headers) = (response.status(), response.headers().clone());
         let text = response.text().await.unwrap_or_default();
-        match status == StatusCode::SERVICE_UNAVAILABLE && headers.contains_key("retry-after") {
-            true if text == "No leader elected" => Ok(()),
-            _ => Err(format!("{status} {text}")),
-        }
+        let is_retryable =
+            status == StatusCode::SERVICE_UNAVAILABLE && headers.contains_key("retry-after");
+        (is_retryable && text == "No leader elected")
+            .then_some(())
+            .ok_or_else(|| format!("{status} {text}"))
     })
     .await
     .unwrap();

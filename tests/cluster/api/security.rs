@@ -7,13 +7,14 @@ use std::path::Path;
 use chaos::client::{Outcome, wait};
 use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
-use raft_test_support::harness::{
-    DEADLINE, DevCluster, assert_success, holdfast, reserved, stderr_of, volume,
-};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use test_support::authority::{Age, Authority, Pair};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+use crate::support::harness::{
+    DEADLINE, DevCluster, assert_success, holdfast, reserved, stderr_of, volume,
+};
 
 /// Only `ops` may change anything. `other` may only view roles.
 const ACLS: &str = r#"{
@@ -102,7 +103,8 @@ impl SecurityFiles {
 fn run_as(
     dev: &DevCluster,
     ca: &Path,
-    principal: &str, secret: &str,
+    principal: &str,
+    secret: &str,
     args: &[&str],
 ) -> (i32, String) {
     let (masters, ca) = (dev.cluster.masters().join(","), ca.display().to_string());

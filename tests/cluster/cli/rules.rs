@@ -29,7 +29,7 @@ async fn quota_and_weights_by_command_line() {
     assert_eq!(run("-o json quota list").unwrap().trim(), "[]");
     assert_eq!(run(set).unwrap().trim(), "committed");
     let listed = run("quota list").unwrap();
-    for text in ["ads", "cpus:1", "cpus:2; mem:0", "disk:100"] {
+    for text in ["ads", "cpus 1", "cpus 2, mem 0 MB", "disk 100 MB"] {
         assert!(listed.contains(text), "'{listed}' lacks '{text}'");
     }
     assert_eq!(run("quota set ads --limit disk:99"), Err(1));
@@ -91,7 +91,7 @@ async fn maintenance_by_command_line() {
     assert_eq!(run(&format!("maintenance start {host} --yes")), Err(1));
     assert_eq!(run(&format!("maintenance set -f {}", file.display())).unwrap().trim(), "committed");
     let listed = run("maintenance schedule").unwrap();
-    assert!(listed.contains(&host) && listed.contains("5s"), "{listed}");
+    assert!(listed.contains(&host) && listed.contains("1970-01-01T00:00:05Z"), "{listed}");
     assert!(run("maintenance status").unwrap().contains("draining"));
     assert_eq!(run(&format!("maintenance start {host}")), Err(2), "must not prompt on a pipe");
     assert_eq!(run(&format!("maintenance start {host} --yes")).unwrap().trim(), "committed");

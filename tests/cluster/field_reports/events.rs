@@ -235,9 +235,7 @@ const OPERATIONS: usize = 2_500;
 const GROWTH_MAX_KB: u64 = 50_000;
 
 fn resident_kb(pid: u32) -> u64 {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap();
-    line.split_whitespace().next().unwrap().parse().unwrap()
+    procfs::process::Process::new(pid.cast_signed()).unwrap().status().unwrap().vmrss.unwrap()
 }
 
 fn open_files(pid: u32) -> usize {
@@ -264,11 +262,8 @@ async fn make_events(dev: &DevCluster, leader: &str) {
 async fn h05_stalled_subscribers_are_dropped_and_use_no_memory() {
     // Transparent huge pages would add tens of megabytes at unpredictable times.
     let small_pages = [("MIMALLOC_ALLOW_THP", "0")];
-    let dev = DevCluster::start_with_env(
-        &small_pages,
-        (1, 1),
-        &["--agent-resources", "cpus:100;mem:1024"],
-    );
+    let dev =
+        DevCluster::start_with_env(&small_pages, 1, 1, &["--agent-resources", "cpus:100;mem:1024"]);
     let (leader, pid) = (dev.leader_address().await, dev.cluster.pid(Member::Master(0)));
     let call = r#"{"type":"SUBSCRIBE"}"#;
     let head = format!(

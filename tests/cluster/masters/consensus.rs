@@ -7,14 +7,15 @@ use std::path::{Path, PathBuf};
 use chaos::client::{Outcome, wait};
 use chaos::cluster::process::Signal;
 use chaos::cluster::{MasterEntry, Member};
-use raft_test_support::harness::{
-    DEADLINE, DevCluster, assert_success, holdfast, reserved, stderr_of,
-};
 use serde_json::Value;
 use test_support::authority::{Age, Authority, Pair};
 use tls::{ClientAuth, Files, Tls};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
+
+use crate::support::harness::{
+    DEADLINE, DevCluster, assert_success, holdfast, reserved, stderr_of,
+};
 
 const FIRST: Member = Member::Master(0);
 

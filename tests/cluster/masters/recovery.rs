@@ -79,6 +79,21 @@ fn check_dumps(work_dir: &str) {
     assert!(stderr_of(&output).contains("contains no master data"), "{}", stderr_of(&output));
 }
 
+/// Restarts the lost masters one at a time. Each must be rejected.
+async fn check_lost_masters_are_rejected(dev: &mut DevCluster, lost: &[Member]) {
+    for member in lost {
+        dev.cluster.start(*member).unwrap();
+        wait::until("a refusal", DEADLINE, async || {
+            let log = fs::read_to_string(dev.cluster.log(*member)).unwrap_or_default();
+            let is_rejected = log.contains("the cluster was restored or recovered without");
+            is_rejected.then_some(()).ok_or_else(|| "not told".to_owned())
+        })
+        .await
+        .unwrap();
+        dev.cluster.stop_members(&[*member]).await.unwrap();
+    }
+}
+
 #[tokio::test]
 async fn survivor_of_three_masters_becomes_the_cluster() {
     let mut dev = DevCluster::start(3, 1);
@@ -141,18 +156,7 @@ async fn survivor_of_three_masters_becomes_the_cluster() {
     for id in ["4", "5"] {
         retry_until_success(&dev, &at, &["promote", id]).await;
     }
-    // Restart the lost masters one at a time. Each must be rejected.
-    for member in &lost {
-        dev.cluster.start(*member).unwrap();
-        wait::until("a refusal", DEADLINE, async || {
-            let log = fs::read_to_string(dev.cluster.log(*member)).unwrap_or_default();
-            let is_rejected = log.contains("the cluster was restored or recovered without");
-            is_rejected.then_some(()).ok_or_else(|| "not told".to_owned())
-        })
-        .await
-        .unwrap();
-        dev.cluster.stop_members(&[*member]).await.unwrap();
-    }
+    check_lost_masters_are_rejected(&mut dev, &lost).await;
     let listed = holdfast(&["--master", &at, "-o", "json", "server", "list"]);
     let members: Vec<Value> = serde_json::from_slice(&listed.stdout).unwrap();
     let ids: Vec<u64> = members.iter().map(|member| member["id"].as_u64().unwrap()).collect();

@@ -91,13 +91,14 @@ impl DevCluster {
 
     /// Like `start`, with extra flags for `holdfast dev`.
     pub(crate) fn start_with(masters: u16, agents: u16, extra_flags: &[&str]) -> Self {
-        Self::start_with_env(&[], (masters, agents), extra_flags)
+        Self::start_with_env(&[], masters, agents, extra_flags)
     }
 
     /// Like `start_with`, with extra environment variables for all processes.
     pub(crate) fn start_with_env(
         environment: &[(&str, &str)],
-        (masters, agents): (u16, u16),
+        masters: u16,
+        agents: u16,
         extra_flags: &[&str],
     ) -> Self {
         let folder = tempfile::tempdir().unwrap();

@@ -108,7 +108,7 @@ pub(super) async fn gone(
     }
     command
         .change
-        .execute(client, Some(output), &agent, ("MARK_AGENT_GONE", agent_id_body(&agent), "gone"))
+        .execute(client, Some(output), &agent, "MARK_AGENT_GONE", agent_id_body(&agent), "gone")
         .await
 }
 
@@ -118,8 +118,8 @@ pub(super) async fn deactivate(
     change: Change,
 ) -> Result<(), Failure> {
     let agent = find_agent(client, &change.agent).await?;
-    let call = ("DEACTIVATE_AGENT", agent_id_body(&agent), "deactivated");
-    change.execute(client, Some(output), &agent, call).await
+    let body = agent_id_body(&agent);
+    change.execute(client, Some(output), &agent, "DEACTIVATE_AGENT", body, "deactivated").await
 }
 
 pub(super) async fn reactivate(
@@ -128,8 +128,8 @@ pub(super) async fn reactivate(
     change: Change,
 ) -> Result<(), Failure> {
     let agent = find_agent(client, &change.agent).await?;
-    let call = ("REACTIVATE_AGENT", agent_id_body(&agent), "active");
-    change.execute(client, Some(output), &agent, call).await
+    let body = agent_id_body(&agent);
+    change.execute(client, Some(output), &agent, "REACTIVATE_AGENT", body, "active").await
 }
 
 pub(super) async fn drain(
@@ -155,7 +155,7 @@ pub(super) async fn drain(
     let mutation = &command.change.mutation;
     let timeout = mutation.wait_timeout().filter(|_| !mutation.is_dry_run());
     let shown = timeout.is_none().then_some(output);
-    command.change.execute(client, shown, &agent, ("DRAIN_AGENT", body, "draining")).await?;
+    command.change.execute(client, shown, &agent, "DRAIN_AGENT", body, "draining").await?;
     if let Some(timeout) = timeout {
         let id = id(&agent)?;
         let state = wait_until_drained(client, id, timeout).await?;
@@ -176,7 +176,9 @@ impl Change {
         client: &mut Client,
         output: Option<Output>,
         agent: &Value,
-        (kind, body, state): (&str, Value, &str),
+        kind: &str,
+        body: Value,
+        state: &str,
     ) -> Result<(), Failure> {
         let body = json!({"type": kind, kind.to_lowercase(): body});
         // The master never waits for the agent on these calls.

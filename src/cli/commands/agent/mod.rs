@@ -1,4 +1,4 @@
-//! `holdfast agent list|inspect`, and the resolution of agent names.
+//! `holdfast agent list|inspect`.
 //!
 //! - `lifecycle.rs`: drain, deactivate, reactivate, gone and set-principal
 //! - `reconcile.rs`: resolves differences between an agent's disk and the masters' state
@@ -13,15 +13,13 @@ use serde_json::{Value, json};
 
 use crate::cli::client::Client;
 use crate::cli::listing::{ListFlags, Listing};
-use crate::cli::output::{Output, Screen, print_data, table, text};
+use crate::cli::output::{Output, Screen, print_data, table, text, time};
+use crate::cli::resource;
 use crate::cli::selection::Fields;
-use crate::cli::{resolve, resource};
 use crate::exit::Failure;
 
 use self::reconcile::Reconcile;
-
-/// The agent registry endpoint.
-pub(crate) const PATH: &str = "/api/v1/agents";
+pub(crate) use crate::cli::resolve::agent::{PATH, all, find, id, resolve};
 
 /// Subcommands that make `holdfast agent` an operator command rather than the agent process.
 pub(crate) const SUBCOMMANDS: [&str; 8] =
@@ -152,48 +150,6 @@ fn state(entry: &Value) -> String {
     if words.is_empty() { "active".to_owned() } else { words.join(", ") }
 }
 
-/// Every agent that the leader knows, with a key `state` added.
-pub(crate) async fn all(client: &mut Client) -> Result<Vec<Value>, Failure> {
-    let mut answer = client.get("/slaves").await?;
-    let mut agents = Vec::new();
-    for (key, unlisted) in [("slaves", None), ("unreachable_slaves", Some("unreachable"))] {
-        let Some(list) = answer[key].as_array_mut() else { continue };
-        for mut agent in list.drain(..) {
-            let state = unlisted.unwrap_or_else(|| match agent["active"].as_bool() {
-                Some(true) => "active",
-                _ if agent["deactivated"] == true => "deactivated",
-                _ => "away",
-            });
-            agent["state"] = json!(state);
-            agents.push(agent);
-        }
-    }
-    Ok(agents)
-}
-
-/// Finds an agent by id, unique id suffix or unique hostname.
-pub(crate) fn find<'a>(agents: &'a [Value], name: &str) -> Result<&'a Value, Failure> {
-    resolve::unique("agent", agents, "id", name, |id, agent| {
-        resolve::is_suffix(id, name) || agent["hostname"] == name
-    })
-}
-
-/// Resolves `name` to an agent id. An unknown full id passes, since the agent may be gone.
-pub(crate) async fn resolve(client: &mut Client, name: &str) -> Result<String, Failure> {
-    match find(&all(client).await?, name) {
-        Ok(agent) => Ok(id(agent)?.to_owned()),
-        Err(Failure::Refused(_)) if resolve::short(name).is_some() => Ok(name.to_owned()),
-        Err(failure) => Err(failure),
-    }
-}
-
-/// The id of an agent.
-pub(crate) fn id(agent: &Value) -> Result<&str, Failure> {
-    agent["id"]
-        .as_str()
-        .ok_or_else(|| Failure::Refused("the master lists an agent without an id".to_owned()))
-}
-
 /// Returns the agent's address.
 pub(crate) fn address(agent: &Value) -> &str {
     agent["pid"].as_str().and_then(|pid| pid.rsplit_once('@')).map_or("", |(_, address)| address)
@@ -247,7 +203,7 @@ async fn inspect(client: &mut Client, agent: &Value, output: Output) -> Result<(
         facts.push([format!("reserved for {}", held.role), held.text]);
     }
     for form in entry["unavailable"].as_array().into_iter().flatten() {
-        let text = format!("{}; see the agent's own /state for why", resource::read(form)?);
+        let text = format!("{}; see the agent's own /state for why", resource::read(form)?.human());
         facts.push(["unavailable".to_owned(), text]);
     }
     let facts = table::facts(&facts, Screen::of_output());
@@ -263,8 +219,8 @@ fn absence(agent: &Value) -> Vec<[String; 2]> {
     if let Some(seconds) = agent["unreachable_in"].as_f64() {
         facts.push(["unreachable".to_owned(), format!("in {seconds:.0} s, unless it comes back")]);
     }
-    if let Some(since) = agent["absent_since"].as_f64() {
-        facts.push(["absent since".to_owned(), format!("{since:.0} (Unix time)")]);
+    if agent["absent_since"].is_number() {
+        facts.push(["absent since".to_owned(), time::date(&agent["absent_since"])]);
     }
     let drain = &agent["drain"];
     if drain.is_object() {
@@ -279,10 +235,14 @@ fn absence(agent: &Value) -> Vec<[String; 2]> {
 fn list_gone(gone: Vec<Value>) -> Listing {
     let rows = gone.iter().map(|agent| {
         let held = agent["held"].as_array().map_or(0, Vec::len);
-        let keys = ["id", "hostname", "address", "absent_since", "checkpoint_id"];
-        let mut row: Vec<String> = keys.iter().map(|key| text(&agent[*key])).collect();
-        row.insert(4, held.to_string());
-        row
+        vec![
+            text(&agent["id"]),
+            text(&agent["hostname"]),
+            text(&agent["address"]),
+            time::date(&agent["absent_since"]),
+            held.to_string(),
+            text(&agent["checkpoint_id"]),
+        ]
     });
     let headers = ["ID", "HOST", "ADDRESS", "SINCE", "HELD", "CHECKPOINT"];
     let rows = rows.collect();

@@ -102,7 +102,7 @@ impl Reconcile {
         } else {
             for key in ["adopted", "forgotten", "recreated"] {
                 for form in answer[key].as_array().into_iter().flatten() {
-                    print_line(&format!("{key}: {}", resource::read(form)?))?;
+                    print_line(&format!("{key}: {}", resource::read(form)?.human()))?;
                 }
             }
         }
@@ -141,7 +141,7 @@ pub(super) fn text(discrepancy: &Value) -> Result<String, Failure> {
         for object in discrepancy[key].as_array().into_iter().flatten() {
             let (name, form) = (&object["name"], &object["resource"]);
             let name = escape::line(name.as_str().unwrap_or_default());
-            let resource = escape::line(resource::read(form)?);
+            let resource = escape::line(resource::read(form)?.human());
             text.push_str(&format!("{name}: {resource}\n{DETAIL}{what}\n"));
             let step = escape::line(object["next_step"].as_str().unwrap_or_default());
             text.push_str(&format!("{DETAIL}{step}\n"));
@@ -177,7 +177,7 @@ mod tests {
                 {"name": "cpus", "type": "SCALAR", "scalar": {"value": 1.0}}}],
         });
         let expected = format!(
-            "REGRESSED\nmissing-1: cpus:1\n{DETAIL}the masters know it, the agent does not hold \
+            "REGRESSED\nmissing-1: cpus 1\n{DETAIL}the masters know it, the agent does not hold \
              it\n{DETAIL}--forget\nnext: choose\n"
         );
         assert_eq!(text(&discrepancy).unwrap(), expected);

@@ -11,8 +11,8 @@ use serde_json::Value;
 
 use crate::cli::client::target::Target;
 use crate::cli::client::{Client, context};
-use crate::cli::output::{escape, text};
-use crate::cli::{parse_invocation, resolve};
+use crate::cli::output::{abbreviate, escape, text};
+use crate::cli::parse_invocation;
 use crate::exit::Failure;
 
 /// Timeout of the query.
@@ -152,7 +152,7 @@ async fn fetch(noun: Noun, client: &mut Client) -> Result<Vec<Entry>, Failure> {
 
 fn described(noun: Noun, entry: &Value) -> Entry {
     let [id, name, role] = ["id", "name", "role"].map(|key| text(&entry[key]));
-    let short = |id: &str| resolve::short(id).unwrap_or_default().to_owned();
+    let short = |id: &str| abbreviate::short(id).unwrap_or_default().to_owned();
     match noun {
         Noun::Agent => {
             let (host, presence) = (text(&entry["hostname"]), text(&entry["presence"]));
@@ -176,5 +176,5 @@ fn described(noun: Noun, entry: &Value) -> Entry {
 
 fn location(role: &str, entry: &Value) -> String {
     let agent = text(&entry["agent_id"]);
-    format!("{role} on {}", resolve::short(&agent).unwrap_or(&agent))
+    format!("{role} on {}", abbreviate::short(&agent).unwrap_or(&agent))
 }

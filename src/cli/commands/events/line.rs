@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::cli::output::text;
+use crate::cli::output::{human, text, time};
 use crate::cli::resource;
 
 /// Formats an event, without a trailing newline.
@@ -12,15 +12,9 @@ pub(super) fn format(event: &Value) -> String {
     let kind = event["type"].as_str().unwrap_or("UNKNOWN");
     let (object, details) = describe(kind, &event[kind.to_lowercase()]);
     let cursor = text(&event["place"]);
-    let time = event["time"]["nanoseconds"].as_u64().unwrap_or_default();
-    let time = clock(time / 1_000_000_000);
+    let nanos = event["time"]["nanoseconds"].as_u64().unwrap_or_default();
+    let time = time::clock(nanos / 1_000_000_000);
     format!("{cursor:<10} {time} {kind:<20} {object}  {details}").trim_end().to_owned()
-}
-
-/// Formats Unix seconds as a UTC time of day.
-pub(crate) fn clock(second: u64) -> String {
-    let second = second % 86_400;
-    format!("{:02}:{:02}:{:02}", second / 3600, second / 60 % 60, second % 60)
 }
 
 /// Returns the event's object and details.
@@ -34,26 +28,27 @@ fn describe(kind: &str, body: &Value) -> (String, String) {
         }
         "TASK_UPDATED" => {
             let status = &body["status"];
-            let details = format!("{} {}", text(&body["state"]), text(&status["message"]));
+            let message = human::translate(&text(&status["message"]));
+            let details = format!("{} {message}", text(&body["state"]));
             (text(&status["task_id"]["value"]), details)
         }
         "AGENT_ADDED" | "AGENT_UPDATED" => {
             let agent = &body["agent"];
-            let standing = match (agent["active"].as_bool(), agent["deactivated"].as_bool()) {
+            let state = match (agent["active"].as_bool(), agent["deactivated"].as_bool()) {
                 (Some(true), _) => "active",
                 (_, Some(true)) => "deactivated",
                 _ => "away",
             };
             let hostname = text(&agent["agent_info"]["hostname"]);
-            (text(&agent["agent_info"]["id"]["value"]), format!("{standing} {hostname}"))
+            (text(&agent["agent_info"]["id"]["value"]), format!("{state} {hostname}"))
         }
         "AGENT_REMOVED" => (text(&body["agent_id"]["value"]), String::new()),
         "FRAMEWORK_ADDED" | "FRAMEWORK_UPDATED" => {
             let framework = &body["framework"];
             let is_connected = framework["connected"] == true;
-            let standing = if is_connected { "connected" } else { "disconnected" };
+            let state = if is_connected { "connected" } else { "disconnected" };
             let name = text(&framework["framework_info"]["name"]);
-            (text(&framework["framework_info"]["id"]["value"]), format!("{standing} {name}"))
+            (text(&framework["framework_info"]["id"]["value"]), format!("{state} {name}"))
         }
         "FRAMEWORK_REMOVED" => {
             let info = &body["framework_info"];
@@ -91,10 +86,7 @@ fn describe(kind: &str, body: &Value) -> (String, String) {
 
 fn signed<'a>(sign: &'a str, resources: &'a Value) -> impl Iterator<Item = String> + 'a {
     let resources = resources.as_array().into_iter().flatten();
-    resources.map(move |json| match resource::read(json) {
-        Ok(resource) => format!("{sign}{resource}"),
-        Err(_) => format!("{sign}{json}"),
-    })
+    resources.map(move |json| format!("{sign}{}", resource::describe(json)))
 }
 
 #[cfg(test)]
@@ -122,7 +114,7 @@ mod tests {
             (
                 json!({"type": "RESERVATION_UPDATED", "place": "8-2",
                     "reservation_updated": removed}),
-                "8-2        00:00:00 RESERVATION_UPDATED  S0  -cpus:1",
+                "8-2        00:00:00 RESERVATION_UPDATED  S0  -cpus 1",
             ),
             (
                 json!({"type": "NEW", "new": {"a": 1}}),

@@ -3,8 +3,6 @@
 
 mod line;
 
-pub(crate) use self::line::clock;
-
 use std::time::{Duration, Instant};
 
 use clap::Args;

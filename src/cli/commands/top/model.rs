@@ -7,11 +7,10 @@ use ratatui::style::Stylize as _;
 use ratatui::text::{Line, Text};
 use serde_json::Value;
 
-use crate::cli::commands::events::clock;
 use crate::cli::commands::server;
 use crate::cli::listing::Listing;
-use crate::cli::output::{Output, Screen, escape, text};
-use crate::cli::{resolve, resource};
+use crate::cli::output::{Output, Screen, abbreviate, escape, human, text, time};
+use crate::cli::resource;
 use crate::exit::Failure;
 
 /// Maximum number of role rows, to leave space for events.
@@ -119,10 +118,10 @@ impl Model {
     fn events(&self) -> Listing {
         let events = self.overview["events"].as_array().into_iter().flatten().rev();
         let cells = |event: &Value| {
-            let detail = text(&event["detail"]);
-            let detail = detail.split(' ').map(|word| resolve::short(word).unwrap_or(word));
+            let detail = human::translate(&text(&event["detail"]));
+            let detail = detail.split(' ').map(|word| abbreviate::short(word).unwrap_or(word));
             vec![
-                clock(event["time"].as_u64().unwrap_or_default()),
+                time::clock(event["time"].as_u64().unwrap_or_default()),
                 text(&event["type"]),
                 text(&event["about"]),
                 detail.collect::<Vec<_>>().join(" "),
@@ -196,8 +195,8 @@ ID  ROLE   STATE      PEER           ADDRESS        LAG
 2   voter  answering  10.0.0.2:6050  10.0.0.2:5050  3
 
 ROLE      RESERVED
-ads       cpus:1 disk:2048
-web       mem:128
+ads       cpus 1, disk 2048 MB
+web       mem 128 MB
 (1 more)  -
 
 TIME      EVENT              ABOUT  DETAIL

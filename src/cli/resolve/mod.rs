@@ -1,32 +1,15 @@
 //! Resolves command-line names: a full id, an unambiguous abbreviation of one, or a name.
+//! `agent.rs` looks up agents.
+
+pub(super) mod agent;
 
 use serde_json::Value;
 
+use super::output::abbreviate::RESERVATION;
 use crate::exit::Failure;
 
-/// Length of a cluster id, which prefixes agent and framework ids.
-const CLUSTER_ID_LEN: usize = 19;
-/// Prefix of reservation ids.
-const RESERVATION: &str = "rsv-";
-/// Length of an abbreviated reservation id in narrow tables.
-const RESERVATION_SHORT_LEN: usize = RESERVATION.len() + 8;
 /// Shortest accepted prefix; with fewer characters a typo could match another reservation.
 const RESERVATION_PREFIX_MIN: usize = RESERVATION.len() + 4;
-
-/// Returns the abbreviation of an id that commands accept, or `None` if `id` has no known form.
-pub(super) fn short(id: &str) -> Option<&str> {
-    if let Some(digits) = id.strip_prefix(RESERVATION) {
-        let is_id = digits.bytes().all(|byte| byte.is_ascii_hexdigit());
-        return id.get(..RESERVATION_SHORT_LEN).filter(|_| is_id);
-    }
-    let (cluster, rest) = id.split_once('-')?;
-    let number = rest.strip_prefix('S').unwrap_or(rest);
-    let is_id = cluster.len() == CLUSTER_ID_LEN
-        && cluster.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit())
-        && !number.is_empty()
-        && number.bytes().all(|byte| byte.is_ascii_digit());
-    is_id.then_some(rest)
-}
 
 /// Returns whether `name` is a suffix of `id` that follows a dash.
 pub(super) fn is_suffix(id: &str, name: &str) -> bool {
@@ -68,6 +51,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::cli::output::abbreviate::short;
 
     #[test]
     fn short_ids_match_full_ids() {
