@@ -9,7 +9,9 @@
 //! - `core/`: the decisions, as a function from state, event and time to actions (pure)
 //! - `runtime/`: the event loop: batching, clocks, queues and leadership changes
 //! - `handle/`: the interface that the API layer uses to reach the loop and to read the state
+//! - `constraints.rs`: decodes offer constraints for the allocator
 
+pub mod constraints;
 pub mod core;
 mod handle;
 mod runtime;
@@ -23,13 +25,13 @@ use std::time::Duration;
 use resources::cluster::weight::Weight;
 use resources::types::role::Role;
 
+pub use self::constraints::offer_constraints;
 pub use self::core::counters::{AgentCounts, Counts, OfferCounts, OperationCounts};
 pub use self::core::{AgentGcPolicy, Rate, RemovalPolicy, Share};
 pub use self::handle::Handle;
 pub(crate) use self::handle::events::{EventPage, EventRecord};
 pub(crate) use self::runtime::agent_outbox::Fenced;
 pub use self::runtime::clock::WallClock;
-pub use self::types::constraints::offer_constraints;
 pub use self::types::event::{SessionView, SessionViews};
 pub use self::types::request::{
     Caller, Mutation, ProposeFailure, Request, RequestError, WaitError,

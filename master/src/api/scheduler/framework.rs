@@ -11,7 +11,7 @@ use resources::types::id::Principal;
 
 use super::patterns;
 use crate::api::app::App;
-use crate::leader::types::constraints::offer_constraints;
+use crate::leader::constraints::offer_constraints;
 use crate::state::command::Subscription;
 
 /// The fields common to SUBSCRIBE and UPDATE_FRAMEWORK.

@@ -4,7 +4,6 @@
 //! - `request.rs`: operator requests and their errors
 //! - `scheduler.rs`: scheduler calls, events and offers
 //! - `view.rs`: the leadership and the results of reads
-//! - `constraints.rs`: decodes offer constraints
 //! - `display.rs`: one-line formatting for logs and golden scripts
 #![deny(
     clippy::disallowed_types,
@@ -14,7 +13,6 @@
     clippy::match_wildcard_for_single_variants
 )]
 
-pub mod constraints;
 mod display;
 pub mod event;
 pub mod request;

@@ -14,7 +14,7 @@ use crate::allocator::obstacle::Finding;
 use crate::allocator::types::{
     Activity, AgentProfile, AgentResources, Capabilities, FrameworkView, MinAllocatable,
 };
-use crate::leader::types::constraints::offer_constraints;
+use crate::leader::constraints::offer_constraints;
 use crate::leader::types::scheduler::{ExplainRequest, Offer};
 use crate::state::frameworks::Framework;
 use crate::state::{Agent, AgentStatus, State};
