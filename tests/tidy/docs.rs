@@ -1,30 +1,30 @@
-//! What the pages and the packaging name exists: commands and flags as the built program's own
-//! manual has them, metrics as the sources publish them, alerts as the guide explains them. (That
-//! every command has an example, and takes it, is checked beside the definitions.)
+//! The docs and the packaging name only commands, flags, metrics, alerts and files that exist, and
+//! every command and flag of the release is still there.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use regex::Regex;
 use serde_json::Value;
 
 use super::{assert_none, root};
 
-const CONTRACT: &str = include_str!("../data/design/contract.md");
+const RELEASED_FLAGS: &str = include_str!("../data/release-28d7c57/flags.txt");
 const GUIDE: &str = "docs/operations.md";
 const RULES: &str = "packaging/prometheus/alerts.yml";
 const CASES: &str = "packaging/prometheus/alerts.test.yml";
 const DASHBOARD: &str = "packaging/grafana/holdfast.json";
 
-/// Flags of one command, and whether the word behind each is its value.
+/// Flags of one command, and whether each takes a value.
 type Flags = BTreeMap<String, bool>;
 
-/// Every command by its words, such as `holdfast server add`.
+/// The flags of every command, keyed by its full name, such as `holdfast server add`.
 struct Manual(BTreeMap<String, Flags>);
 
 impl Manual {
-    fn of_the_program() -> Self {
+    fn generate() -> Self {
         let folder = tempfile::tempdir().unwrap();
         let mut command = Command::new(env!("CARGO_BIN_EXE_holdfast"));
         let output = command.args(["man", "--dir"]).arg(folder.path()).output().unwrap();
@@ -37,9 +37,9 @@ impl Manual {
         self.0.keys().any(|known| known.starts_with(&format!("{words} ")))
     }
 
-    /// What is wrong with a command line. `words` stand behind `holdfast`; one with a capital is a
-    /// placeholder.
-    fn mistake(&self, words: &[&str]) -> Option<String> {
+    /// Checks the words after `holdfast` and returns the first error. A word with a capital letter
+    /// is a placeholder.
+    fn error(&self, words: &[&str]) -> Option<String> {
         let mut command = "holdfast".to_owned();
         let mut words = words.iter();
         while let Some(word) = words.next() {
@@ -66,12 +66,12 @@ impl Manual {
     }
 }
 
-/// `--wait[=STATE]` as `--wait`, and underscores as dashes.
+/// Normalizes a flag: `--wait[=STATE]` becomes `--wait`, and underscores become dashes.
 fn flag_of(word: &str) -> String {
     word.split(['=', '[']).next().unwrap().replace('_', "-")
 }
 
-/// The words of a command and its flags, from its page.
+/// Parses a man page into the command's name and flags.
 fn read_page(page: &str) -> (String, Flags) {
     let (_, synopsis) = page.split_once(".SH SYNOPSIS\n\\fB").unwrap();
     let words = synopsis.split("\\fR").next().unwrap().replace("\\-", "-");
@@ -96,8 +96,8 @@ fn files(folder: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// The pages and what is packaged, with a line that goes on below as one line.
-fn texts() -> BTreeMap<String, String> {
+/// Reads the docs and the packaging files, with continuation lines joined.
+pub(crate) fn texts() -> BTreeMap<String, String> {
     let mut paths = vec![root().join("README.md")];
     paths.extend(files(&root().join("docs")));
     paths.extend(files(&root().join("packaging")));
@@ -108,8 +108,7 @@ fn texts() -> BTreeMap<String, String> {
     paths.into_iter().map(read).collect()
 }
 
-/// Pieces of code in a page: lines of its blocks, and what stands between backticks. The second
-/// value says which.
+/// Returns the code in a page: the lines of its blocks (`false`) and its inline spans (`true`).
 fn code(text: &str) -> Vec<(&str, bool)> {
     let mut pieces = Vec::new();
     for (place, block) in text.split("```").enumerate() {
@@ -122,14 +121,14 @@ fn code(text: &str) -> Vec<(&str, bool)> {
     pieces
 }
 
-/// The words behind each `holdfast` that is called in a line of a shell.
+/// Returns the arguments of each `holdfast` invocation in a shell line.
 fn calls(line: &str) -> Vec<Vec<&str>> {
-    let goes_on = |word: &&str| !word.starts_with(['|', '&', '<', '>']);
+    let is_argument = |word: &&str| !word.starts_with(['|', '&', '<', '>']);
     let words: Vec<&str> = line.split_whitespace().take_while(|word| *word != "#").collect();
     let mut calls = Vec::new();
     for (place, word) in words.iter().enumerate() {
         let is_program = *word == "holdfast" || word.ends_with("bin/holdfast");
-        let rest = words[place + 1..].iter().copied().take_while(goes_on);
+        let rest = words[place + 1..].iter().copied().take_while(is_argument);
         let rest: Vec<&str> = rest.map(|word| word.trim_end_matches([';', ')'])).collect();
         let is_called = rest
             .first()
@@ -143,15 +142,13 @@ fn calls(line: &str) -> Vec<Vec<&str>> {
 
 #[test]
 fn commands_and_flags_of_the_pages_exist() {
-    let manual = Manual::of_the_program();
+    let manual = Manual::generate();
     let all: BTreeSet<&String> = manual.0.values().flat_map(BTreeMap::keys).collect();
     let mut found = Vec::new();
     for (name, text) in texts() {
         let is_page = name.ends_with(".md");
-        let pieces = match is_page {
-            true => code(&text),
-            false => text.lines().map(|line| (line, false)).collect(),
-        };
+        let pieces =
+            if is_page { code(&text) } else { text.lines().map(|line| (line, false)).collect() };
         for (piece, is_span) in pieces {
             let mut calls = calls(piece);
             let words: Vec<&str> = piece.split_whitespace().collect();
@@ -160,8 +157,8 @@ fn commands_and_flags_of_the_pages_exist() {
             if is_short && manual.0.contains_key(&format!("holdfast {}", words[0])) {
                 calls.push(words.clone());
             }
-            let mistakes = calls.iter().filter_map(|words| manual.mistake(words));
-            found.extend(mistakes.map(|mistake| format!("{name}: {mistake}: {piece}")));
+            let errors = calls.iter().filter_map(|words| manual.error(words));
+            found.extend(errors.map(|error| format!("{name}: {error}: {piece}")));
             let flag = words.first().filter(|word| is_span && word.starts_with("--"));
             let unknown = flag.map(|word| flag_of(word)).filter(|flag| !all.contains(flag));
             found.extend(unknown.map(|flag| format!("{name}: no command has {flag}")));
@@ -170,58 +167,46 @@ fn commands_and_flags_of_the_pages_exist() {
     assert_none("commands and flags", &found);
 }
 
-/// The flags that a text names; `--tls-*` stands for all that begin so.
-fn flags_in(text: &str) -> Vec<&str> {
-    let words = text.split(|c: char| !(c.is_ascii_lowercase() || "-*".contains(c)));
-    words.filter(|word| word.starts_with("--") && !word.starts_with("---")).collect()
+/// Each line of the list is a command of the release, a colon, and its flags.
+#[test]
+fn commands_and_flags_of_the_release_exist() {
+    let manual = Manual::generate();
+    let mut found = Vec::new();
+    for line in RELEASED_FLAGS.lines() {
+        let (command, released) = line.split_once(':').unwrap();
+        let Some(flags) = manual.0.get(command) else {
+            found.push(command.to_owned());
+            continue;
+        };
+        let missing = released.split_whitespace().filter(|flag| !flags.contains_key(*flag));
+        found.extend(missing.map(|flag| format!("{command} {flag}")));
+    }
+    assert_none("removed since the release", &found);
 }
 
 #[test]
-fn commands_and_flags_of_the_contract_exist() {
-    let manual = Manual::of_the_program();
-    let part = |heading| CONTRACT.split("\n## ").find(|part| part.starts_with(heading)).unwrap();
-    let mut promised = Vec::new();
-    for (heading, command) in [("`holdfast master", "master"), ("`holdfast agent", "agent")] {
-        let cells =
-            part(heading).lines().filter_map(|row| row.strip_prefix("| ")?.split(" | ").next());
-        promised.extend(cells.flat_map(flags_in).map(|flag| (command.to_owned(), flag)));
+fn links_and_source_paths_of_the_pages_exist() {
+    let link = Regex::new(r"\]\(([^):#]+)[)#]").unwrap();
+    let path = Regex::new(r"`((?:agent|chaos|common|master|proto|raft|tests)/[\w./-]+[\w/])`");
+    let path = path.unwrap();
+    let mut found = Vec::new();
+    for (name, text) in texts().into_iter().filter(|(name, _)| name.ends_with(".md")) {
+        let folder = root().join(&name).with_file_name("");
+        let links = link.captures_iter(&text).map(|link| folder.join(&link[1]));
+        // Metric names look like paths, but have no extension and no trailing slash.
+        let paths = path.captures_iter(&text).map(|path| path[1].to_owned());
+        let paths = paths.filter(|path| path.ends_with('/') || path.contains('.'));
+        let missing = links.chain(paths.map(|path| root().join(path))).filter(|it| !it.exists());
+        found.extend(missing.map(|target| format!("{name}: {}", target.display())));
     }
-    let synopsis = part("`holdfast dev").lines().nth(1).unwrap();
-    promised.extend(flags_in(synopsis).into_iter().map(|flag| ("dev".to_owned(), flag)));
-    let (_, commands) = part("Operator commands").split_once(".\n`status` · ").unwrap();
-    let (commands, of_mutating) = commands.split_once("Every mutating command").unwrap();
-    for (span, _) in code(commands) {
-        let (noun, rest) = span.split_once(' ').unwrap_or((span, ""));
-        let verbs = rest.split('|').filter(|verb| verb.starts_with(char::is_lowercase));
-        promised.extend(verbs.map(|verb| (format!("{noun} {verb}"), "--help")));
-        promised.push((noun.to_owned(), flags_in(rest).pop().unwrap_or("--help")));
-    }
-    for destructive in [
-        "volume destroy",
-        "agent drain",
-        "agent gone",
-        "agent reconcile",
-        "framework teardown",
-        "purge role",
-        "server remove",
-        "server replace",
-    ] {
-        promised.extend(flags_in(of_mutating).into_iter().map(|it| (destructive.to_owned(), it)));
-    }
-    assert!(promised.len() > 100, "the contract is not as this test reads it: {promised:?}");
-    promised.retain(|(command, flag)| {
-        let mut known =
-            manual.0.get(&format!("holdfast {command}")).into_iter().flat_map(Flags::keys);
-        !known.any(|it| flag.strip_suffix('*').map_or(it == flag, |begin| it.starts_with(begin)))
-    });
-    assert_eq!(promised, [], "the contract has these, and the program has not");
+    assert_none("links and paths", &found);
 }
 
-/// Both are made of the same definitions, by different ways.
+/// The man pages and `--help` come from the same definitions through different code.
 #[test]
 fn help_names_the_flags_of_the_manual() {
     let mut found = Vec::new();
-    for (command, flags) in &Manual::of_the_program().0 {
+    for (command, flags) in &Manual::generate().0 {
         let mut program = Command::new(env!("CARGO_BIN_EXE_holdfast"));
         let help = program.args(command.split(' ').skip(1)).arg("--help").output().unwrap().stdout;
         let help = String::from_utf8(help).unwrap();
@@ -234,13 +219,13 @@ fn help_names_the_flags_of_the_manual() {
 
 #[test]
 fn example_configurations_have_known_keys() {
-    let manual = Manual::of_the_program();
+    let manual = Manual::generate();
     let mut found = Vec::new();
     for process in ["master", "agent"] {
         let name = format!("packaging/{process}.toml");
         let text = fs::read_to_string(root().join(&name)).unwrap();
         let flags = &manual.0[&format!("holdfast {process}")];
-        // Lines that are to be taken in by whoever needs them count, too.
+        // Commented-out settings are checked too.
         let lines = text.lines().map(|line| line.strip_prefix("# ").unwrap_or(line));
         let table: String =
             lines.filter(|line| line.contains(" = ")).map(|l| format!("{l}\n")).collect();
@@ -252,7 +237,7 @@ fn example_configurations_have_known_keys() {
     assert_none("keys of configurations", &found);
 }
 
-/// Expressions of the alert rules and of the dashboard, with the place of each.
+/// Expressions of the alert rules and of the dashboard, each with its file.
 fn expressions() -> Vec<(&'static str, String)> {
     fn collect(value: &Value, found: &mut Vec<(&'static str, String)>) {
         match value {
@@ -270,7 +255,7 @@ fn expressions() -> Vec<(&'static str, String)> {
     let mut found: Vec<_> = rules.map(|text| (RULES, text.to_owned())).collect();
     let dashboard = fs::read_to_string(root().join(DASHBOARD)).unwrap();
     collect(&serde_json::from_str(&dashboard).unwrap(), &mut found);
-    assert!(found.len() > 20, "the expressions are not where this test looks");
+    assert!(found.len() > 20, "found too few expressions");
     found
 }
 
@@ -299,7 +284,7 @@ fn metrics_of_alerts_and_dashboard_are_published() {
 }
 
 #[test]
-fn every_alert_has_its_section_in_the_guide_and_its_case() {
+fn every_alert_has_a_docs_section_and_a_test_case() {
     let [rules, guide, cases] =
         [RULES, GUIDE, CASES].map(|path| fs::read_to_string(root().join(path)).unwrap());
     let (_, sections) = guide.split_once("\n## Alerts\n").unwrap();
@@ -308,7 +293,7 @@ fn every_alert_has_its_section_in_the_guide_and_its_case() {
         names.map(str::to_owned).collect()
     };
     let alerts = named(&rules, "- alert: ");
-    assert!(!alerts.is_empty(), "the alerts are not where this test looks");
+    assert!(!alerts.is_empty(), "found no alerts");
     for (place, there) in [(GUIDE, named(sections, "### ")), (CASES, named(&cases, "alertname: "))]
     {
         let apart: Vec<String> = alerts.symmetric_difference(&there).cloned().collect();
@@ -316,7 +301,7 @@ fn every_alert_has_its_section_in_the_guide_and_its_case() {
     }
 }
 
-/// Only where Prometheus' own tool is installed; without it a run says so in one line.
+/// Runs the alert rules' unit tests with `promtool`.
 #[test]
 fn alerts_fire_and_end() {
     match Command::new("promtool").args(["test", "rules"]).arg(root().join(CASES)).output() {

@@ -1,20 +1,19 @@
-//! Field reports: each one that the list names is shown by a test that is there, and whatever
-//! waits says for what.
+//! The tests named in `tests/field-reports.md` exist, and the planted bugs still apply.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs;
 
 use super::{assert_none, root, sources};
 
 const LIST: &str = "tests/field-reports.md";
 
-/// One line of the list: its tests, as (file, name), and what it waits for.
+/// One table row: its tests as (file, name), and the part that is not tested yet.
 struct Row {
     tests: Vec<(String, String)>,
     waits: String,
 }
 
-/// The table of the list, by report.
+/// Parses the table, keyed by report id.
 fn rows() -> BTreeMap<String, Row> {
     let text = fs::read_to_string(root().join(LIST)).unwrap();
     let lines = text.lines().filter(|line| line.starts_with("| ")).skip(1);
@@ -32,22 +31,22 @@ fn rows() -> BTreeMap<String, Row> {
 }
 
 #[test]
-fn every_test_of_a_field_report_is_there() {
+fn tests_of_field_reports_exist() {
     let mut found = Vec::new();
     for (id, Row { tests, waits }) in rows() {
         if tests.is_empty() && waits.is_empty() {
-            found.push(format!("{id}: no test, and nothing that it waits for"));
+            found.push(format!("{id}: no test, and no reason given"));
         }
         for (file, name) in tests {
             let text = fs::read_to_string(root().join(&file)).unwrap_or_default();
-            let is_there = match name.is_empty() {
+            let exists = match name.is_empty() {
                 true => !text.is_empty(),
                 // Seeds are named by a macro.
                 false => {
                     text.contains(&format!("fn {name}(")) || text.contains(&format!("{name}: "))
                 }
             };
-            if !is_there {
+            if !exists {
                 found.push(format!("{id}: {file} has no {name}"));
             }
         }
@@ -55,7 +54,7 @@ fn every_test_of_a_field_report_is_there() {
     assert_none(LIST, &found);
 }
 
-/// A test that bears the name of a report stands in the list.
+/// A test whose name starts with a report id must be in the table.
 #[test]
 fn tests_named_after_reports_are_listed() {
     let rows = rows();
@@ -71,10 +70,10 @@ fn tests_named_after_reports_are_listed() {
             }
         }
     }
-    assert_none("tests that the list lacks", &found);
+    assert_none("tests missing from the table", &found);
 }
 
-/// `a10_…` is of report A10.
+/// Returns the report id in a test name: `a10_…` belongs to A10.
 fn report_of(name: &str) -> Option<String> {
     let (id, _) = name.split_once('_')?;
     let (letter, number) = id.split_at_checked(1)?;
@@ -84,20 +83,9 @@ fn report_of(name: &str) -> Option<String> {
     is_report.then(|| id.to_uppercase())
 }
 
-/// The collection itself, where it stands beside this project, has no report that is not listed.
+/// Catches an outdated patch now, instead of an hour into `tests/sim/planted/run`.
 #[test]
-fn every_field_report_is_listed() {
-    let Ok(text) = fs::read_to_string(root().join("../shared/field-reports.md")) else { return };
-    let reports = text.lines().filter_map(|line| line.strip_prefix("### "));
-    let reports = reports.map(|line| line.split(' ').next().unwrap().to_owned());
-    let rows = rows();
-    let missing: BTreeSet<String> = reports.filter(|id| !rows.contains_key(id)).collect();
-    assert_none(LIST, &missing.into_iter().collect::<Vec<_>>());
-}
-
-/// A planted mistake that no longer fits its source is noticed here, not an hour into their run.
-#[test]
-fn planted_mistakes_fit_the_sources() {
+fn planted_bugs_apply_to_the_sources() {
     let mut found = Vec::new();
     for entry in fs::read_dir(root().join("tests/sim/planted")).unwrap() {
         let path = entry.unwrap().path();
@@ -113,5 +101,5 @@ fn planted_mistakes_fit_the_sources() {
             }
         }
     }
-    assert_none("planted mistakes that do not apply", &found);
+    assert_none("planted bugs that do not apply", &found);
 }

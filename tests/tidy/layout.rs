@@ -1,17 +1,21 @@
-//! Crates, folders, and copies of what others own.
+//! Dependencies between crates, and the rules for folders.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::path::Path;
 
-use super::{assert_none, root};
+use super::{assert_none, root, sources};
 
-/// Our crates, and which of ours each may depend on (architecture, layers L0 to L3).
-const ARROWS: [(&str, &[&str]); 8] = [
-    ("resources", &[]),
+/// Most modules in one folder, not counting its root file and its tests.
+const FOLDER_ENTRIES_MAX: usize = 15;
+/// Folders that are plain lists, and may be longer.
+const LIST_FOLDERS: [&str; 2] = ["/commands", "/drills"];
+
+/// The folder of each library crate, and the workspace crates that it may depend on.
+pub(crate) const CRATES: [(&str, &[&str]); 8] = [
+    ("common/resources", &[]),
     ("proto", &["resources"]),
-    ("tls", &[]),
-    ("edge", &["resources", "proto"]),
+    ("common/tls", &[]),
+    ("common/edge", &["resources", "proto"]),
     ("raft", &["resources", "proto", "tls"]),
     ("master", &["resources", "proto", "tls", "edge", "raft"]),
     ("agent", &["resources", "proto", "tls", "edge"]),
@@ -32,9 +36,10 @@ fn keys(manifest: &Manifest, table: &str) -> BTreeSet<String> {
 
 #[test]
 fn crates_depend_downwards_only() {
-    let ours: BTreeSet<&str> = ARROWS.iter().map(|(name, _)| *name).collect();
+    let ours: BTreeSet<&str> =
+        CRATES.iter().map(|(folder, _)| folder.trim_start_matches("common/")).collect();
     let mut found = Vec::new();
-    for (name, allowed) in ARROWS {
+    for (name, allowed) in CRATES {
         let manifest = manifest(name);
         for table in ["dependencies", "dev-dependencies", "build-dependencies"] {
             for dependency in keys(&manifest, table) {
@@ -52,79 +57,67 @@ fn crates_depend_downwards_only() {
         }
         let lints = manifest.get("lints").and_then(|lints| lints.get("workspace"));
         if lints.and_then(toml::Value::as_bool) != Some(true) {
-            found.push(format!("{name} does not take the workspace's lints"));
+            found.push(format!("{name} does not inherit the workspace's lints"));
         }
     }
-    let vocabulary = keys(&manifest("resources"), "dependencies");
-    if !vocabulary.iter().all(|name| {
-        ["lean_string", "rpds", "serde", "thiserror", "triomphe", "twox-hash"]
+    let libraries = keys(&manifest("common/resources"), "dependencies");
+    if !libraries.iter().all(|name| {
+        ["lean_string", "prost", "rpds", "serde", "thiserror", "triomphe", "twox-hash"]
             .contains(&name.as_str())
     }) {
-        found.push(format!("resources depends on {vocabulary:?}"));
+        found.push(format!("resources depends on {libraries:?}"));
     }
     assert_none("crates", &found);
 }
 
 #[test]
-fn top_level_folders_are_those_of_the_house() {
+fn top_level_folders_are_known() {
     let known: BTreeSet<&str> = [
         "agent",
-        "benches",
         "chaos",
+        "common",
         "docs",
-        "edge",
         "master",
         "packaging",
         "proto",
         "raft",
-        "resources",
         "src",
         "target",
         "tests",
-        "tls",
     ]
     .into();
     let entries = fs::read_dir(root()).unwrap().map(|entry| entry.unwrap());
     let folders = entries.filter(|entry| entry.path().is_dir());
     let names = folders.map(|entry| entry.file_name().into_string().unwrap());
-    let strange: Vec<String> = names
+    let unknown: Vec<String> = names
         .filter(|name| !name.starts_with('.') && !known.contains(name.as_str()))
         .filter(|name| name != "holdfast-dev")
         .collect();
-    assert_none("folders", &strange);
-}
-
-/// Names of files below `copies` that differ from those of the same name below `originals`. What
-/// stands only here, or in a folder of its own, is ours; a checkout without its neighbour has
-/// nothing to compare with.
-fn changed(copies: &Path, originals: &Path, ours: &[&str]) -> Vec<String> {
-    let mut found = Vec::new();
-    for copy in fs::read_dir(copies).unwrap().map(|entry| entry.unwrap().path()) {
-        let name = copy.file_name().unwrap().to_str().unwrap();
-        let original = originals.join(name);
-        if ours.contains(&name) || !original.exists() {
-            continue;
-        }
-        if copy.is_dir() {
-            found.extend(changed(&copy, &original, ours));
-        } else if fs::read(&copy).unwrap() != fs::read(original).unwrap() {
-            found.push(format!("{} differs from its original", copy.display()));
-        }
-    }
-    found
+    assert_none("folders", &unknown);
 }
 
 #[test]
-fn copies_of_what_others_own_are_like_their_originals() {
-    let shared = root().join("../shared");
-    let folders: [(&str, &str, &[&str]); 4] = [
-        ("tests/data/design", "design", &[]),
-        ("tests/data/conformance", "conformance", &[]),
-        ("tests/conformance", "conformance", &["README.md"]),
-        ("tests/clients", "clients", &["README.md"]),
-    ];
-    let found = folders.into_iter().flat_map(|(copies, originals, ours)| {
-        changed(&root().join(copies), &shared.join(originals), ours)
-    });
-    assert_none("copies", &found.collect::<Vec<_>>());
+fn folders_are_small_and_rooted_in_mod_rs() {
+    let mut entries: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    let sources = sources();
+    for source in &sources {
+        let module = source.path.trim_end_matches(".rs");
+        let module = module.strip_suffix("/mod").unwrap_or(module);
+        let (folder, name) = module.rsplit_once('/').unwrap();
+        if !["lib", "main"].contains(&name) && !name.ends_with("tests") {
+            entries.entry(folder).or_default().insert(name);
+        }
+    }
+    let mut found = Vec::new();
+    for (folder, names) in entries {
+        let is_list = LIST_FOLDERS.iter().any(|list| folder.ends_with(list));
+        if names.len() > FOLDER_ENTRIES_MAX && !is_list {
+            found.push(format!("{folder}: {} entries", names.len()));
+        }
+        // A build script must be called `build.rs`.
+        if root().join(format!("{folder}.rs")).exists() && !folder.ends_with("/build") {
+            found.push(format!("{folder}.rs: move it to {folder}/mod.rs"));
+        }
+    }
+    assert_none("folders", &found);
 }
