@@ -68,7 +68,7 @@ impl Process {
         let config = Arg::new(CONFIG_FLAG)
             .long(CONFIG_FLAG)
             .value_name("FILE")
-            .help("TOML file with flags: `work-dir = \"/var/lib/holdfast\"`");
+            .help("TOML file with values for this command's flags, named without the leading --");
         // Otherwise the doc comment of `F` would replace the description.
         let command = F::augment_args(self.group().arg(config));
         command.about(self.about).long_about(None)

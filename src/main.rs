@@ -46,7 +46,8 @@ pub(crate) const MASTER: Process = Process {
 
 pub(crate) const AGENT: Process = Process {
     name: "agent",
-    about: "Runs the agent of one machine; subcommands such as `holdfast agent list` manage agents",
+    about: "Runs the agent of one machine. To manage agents, use the subcommands list, inspect, \
+            drain, deactivate, reactivate, gone, reconcile and set-principal",
     example: "--config /etc/holdfast/agent.toml",
 };
 

@@ -105,8 +105,8 @@ pub enum StartError {
         /// Description of the problem.
         reason: String,
     },
-    /// The configuration is inconsistent.
-    #[error("invalid timing: {reason}")]
+    /// The configuration is invalid, or the initial Raft state or store ids could not be written.
+    #[error("cannot initialize consensus: {reason}")]
     Config {
         /// Description of the problem.
         reason: String,
@@ -141,7 +141,7 @@ pub struct Wiped {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum ProposeError {
     /// This node is not the leader. Nothing was proposed.
-    #[error("this master does not lead")]
+    #[error("this master is not the leader")]
     NotLeader {
         /// The leader, if one is known.
         leader: Option<MasterId>,
@@ -237,9 +237,9 @@ pub enum FatalError {
     TooNew {
         /// Description of the data, such as `entry 17`.
         what: String,
-        /// The required version.
+        /// The required feature level or format version.
         needs: u32,
-        /// The highest version that this build supports.
+        /// The highest feature level or format version that this build supports.
         known: u32,
     },
     /// The cluster knows this node with another data directory.

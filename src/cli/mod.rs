@@ -120,7 +120,8 @@ enum Command {
     },
     /// Apply several operations, on one or more agents, as one atomic transaction
     Apply(apply::Apply),
-    /// Remove all volumes and reservations of a role, framework or label, even on offline agents
+    /// Destroy the unprotected volumes and release the dynamic reservations of a role, framework or
+    /// label; waits for unreachable agents
     Purge {
         #[command(subcommand)]
         command: purge::Command,

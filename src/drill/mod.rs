@@ -71,6 +71,9 @@ Usage: holdfast drill list
 
 Example: holdfast drill run all --minutes 20 --report drills.html
 
+These drills run only with `drill run`: storm, partitions, kill-storm, leader-hunt,
+dropped-packets, lost-answers and large-state.
+
 Drills, with the duration of a round and the injected fault:
 ";
 

@@ -72,8 +72,8 @@ pub struct Flags {
     /// Mesos access control lists: inline JSON, or a file as `path` or `file://path`
     #[arg(long, value_name = "JSON|FILE")]
     pub acls: Option<String>,
-    /// Size limit of this master's audit log in megabytes; 0 disables it, and denied requests are
-    /// then not replicated either
+    /// Size limit of this master's audit log in megabytes; 0 disables it, and this master then
+    /// reports no denied requests to the other masters' audit logs
     #[arg(long, value_name = "N", default_value_t = 64)]
     pub audit_trail_mb: u32,
     /// Roles allowed for frameworks, quota and weights, in addition to `*` [default: any role]

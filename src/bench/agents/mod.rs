@@ -50,7 +50,7 @@ const DEADLINE: Duration = Duration::from_secs(600);
 const BENCH: Process = Process {
     name: "bench agents",
     about: "Registers many emulated agents, gives them reservations and tasks, and forces a \
-         failover; the agents stay in the registry afterwards",
+         failover; the agents remain in the cluster's state afterwards",
     example: "--count 2000",
 };
 

@@ -23,7 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The subcommands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Destroy all volumes of a role and release its dynamic reservations
+    /// Destroy a role's unprotected volumes and release its dynamic reservations
     #[command(after_help = "Example: holdfast purge role ads --dry-run")]
     Role {
         /// The role; its child roles are not affected
@@ -32,7 +32,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         start: Start,
     },
-    /// Destroy the volumes that a framework created and release what only it reserved
+    /// Destroy the unprotected volumes that a framework created and release what only it reserved
     #[command(after_help = "Example: holdfast purge framework cassandra --wait")]
     Framework {
         /// Framework id, id suffix or name; the framework may already be removed
@@ -40,7 +40,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         start: Start,
     },
-    /// Release the reservations that have all of these labels and destroy their volumes
+    /// Release the reservations that have all of these labels and destroy their unprotected volumes
     #[command(after_help = "Example: holdfast purge label env=test --yes")]
     Label {
         /// Labels to match; a key without a value matches any value
@@ -58,7 +58,7 @@ pub(crate) enum Command {
         /// Purge number
         number: u64,
     },
-    /// Cancel a purge; objects whose removal has not been ordered yet remain
+    /// Cancel a purge; operations already issued still run
     #[command(after_help = "Example: holdfast purge cancel 1")]
     Cancel {
         /// Purge number

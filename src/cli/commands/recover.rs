@@ -21,7 +21,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Flags of `recover`.
 #[derive(Debug, Args)]
 pub(crate) struct Recover {
-    /// Work directory of the surviving master; if several survive, the one with the longest log
+    /// Work directory of the surviving master; if several survive, the one whose last log entry has
+    /// the highest term, then the highest index (see --dry-run)
     #[arg(long, value_name = "DIR")]
     work_dir: PathBuf,
     /// Skip the commands of this log entry because they cannot be applied; a last resort

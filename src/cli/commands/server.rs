@@ -29,7 +29,7 @@ pub(crate) enum Command {
     /// Show each master's own view of its role, term and digest
     #[command(after_help = "Example: holdfast server status")]
     Status(ListFlags),
-    /// Add a master as a learner; it must be running with --join or an empty --work-dir
+    /// Add a running master as a learner; starting it with --join does this automatically
     #[command(after_help = "Example: holdfast server add 4 10.0.0.4:6050")]
     Add {
         /// Master id, never used before in this cluster
@@ -79,7 +79,7 @@ pub(crate) enum Command {
     /// Transfer leadership to another voter
     #[command(after_help = "Example: holdfast server transfer-leader 2")]
     TransferLeader {
-        /// Id of the new leader [default: the voter with the longest log]
+        /// Id of the new leader [default: the most up-to-date voter]
         to: Option<u64>,
         #[command(flatten)]
         mutation: Mutation,

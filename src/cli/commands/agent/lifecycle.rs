@@ -39,7 +39,11 @@ pub(crate) struct Gone {
 
 /// Flags of `agent drain`.
 #[derive(Debug, Args)]
-#[command(mut_arg("wait", |wait| wait.help("Wait until the agent is drained")))]
+#[command(mut_arg("wait", |wait| {
+    wait.help("With a bare --wait, wait until the agent is drained")
+        .hide_possible_values(true)
+        .hide_default_value(true)
+}))]
 #[command(mut_arg("timeout", |timeout| timeout.default_value("10mins")))]
 pub(crate) struct Drain {
     #[command(flatten)]

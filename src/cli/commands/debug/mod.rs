@@ -31,7 +31,7 @@ pub(crate) enum Command {
         #[arg(long, value_name = "INDEX", default_value_t = u64::MAX, hide_default_value = true)]
         to: u64,
     },
-    /// Dump a stopped master's state as snapshot rows
+    /// Dump a stopped master's state as JSON lines
     #[command(after_help = "Example: holdfast debug state --work-dir m1")]
     State {
         /// Work directory of a stopped master

@@ -164,7 +164,8 @@ pub(crate) struct Destroy {
     /// Keep the data for this long, during which `volume restore` can bring it back
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     grace: Option<Duration>,
-    /// Destroy even if its directory is missing; any data in it becomes inaccessible
+    /// Destroy an unavailable volume (directory missing or replaced); files at its path are not
+    /// deleted
     #[arg(long)]
     force: bool,
     #[command(flatten)]
