@@ -62,10 +62,8 @@ pub(super) fn start(
 }
 
 /// Checks one volume.
-pub(crate) fn check_volume(
-    volumes: &Volumes,
-    (volume, record): &RecordedVolume,
-) -> Option<VolumeCheck> {
+pub(crate) fn check_volume(volumes: &Volumes, recorded: &RecordedVolume) -> Option<VolumeCheck> {
+    let (volume, record) = recorded;
     let problem = volumes.verify(volume, record).err();
     Some(VolumeCheck { key: VolumeKey::of(volume)?, record: *record, problem })
 }

@@ -63,7 +63,7 @@ pub trait Directories: Send + Sync + 'static {
     /// # Errors
     ///
     /// Returns the reason for the user. Nothing has changed in that case.
-    fn make(&self, order: (Seq, CreateSource), volume: &Resource) -> Result<u64, String>;
+    fn make(&self, seq: Seq, attempt: CreateSource, volume: &Resource) -> Result<u64, String>;
     /// Durably removes a volume's directory if it has this inode number.
     ///
     /// # Errors
@@ -190,7 +190,7 @@ impl EmulatedStorage {
         match step {
             VolumeStep::Create { seq, volumes, attempt } => {
                 let made = volumes.iter().map(|volume| {
-                    let inode = self.directories.make((seq, attempt), volume)?;
+                    let inode = self.directories.make(seq, attempt, volume)?;
                     Ok(Marker::new(1, inode))
                 });
                 Ok(Event::VolumesCreated(seq, made.collect()))
