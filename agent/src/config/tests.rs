@@ -13,14 +13,14 @@ struct Cli {
     flags: Flags,
 }
 
-fn read(more: &[&str]) -> Result<Config, ConfigError> {
+fn parse_flags(extra_args: &[&str]) -> Result<Config, ConfigError> {
     let base = ["agent", "--master", "h1:5050,h2:5050", "--work-dir", "/w"];
-    Cli::try_parse_from(base.iter().chain(more)).unwrap().flags.into_config()
+    Cli::try_parse_from(base.iter().chain(extra_args)).unwrap().flags.into_config()
 }
 
 #[test]
 fn defaults() {
-    let config = read(&[]).unwrap();
+    let config = parse_flags(&[]).unwrap();
     assert_eq!(config.masters.len(), 2);
     assert_eq!(config.hostname, "127.0.0.1");
     assert_eq!(config.advertise.to_string(), "127.0.0.1:5051");
@@ -30,17 +30,17 @@ fn defaults() {
 
 #[test]
 fn booleans_and_empty_values() {
-    assert_eq!(read(&["--strict"]).unwrap().ignored_flags, Vec::<&str>::new());
-    assert_eq!(read(&["--strict=false"]).unwrap().ignored_flags, ["strict"]);
-    assert_eq!(read(&["--hostname", ""]).unwrap().hostname, "127.0.0.1");
+    assert_eq!(parse_flags(&["--strict"]).unwrap().ignored_flags, Vec::<&str>::new());
+    assert_eq!(parse_flags(&["--strict=false"]).unwrap().ignored_flags, ["strict"]);
+    assert_eq!(parse_flags(&["--hostname", ""]).unwrap().hostname, "127.0.0.1");
 }
 
 #[test]
 fn zero_counts_as_named() {
-    let config = read(&["--resources", "cpus:0;mem(ads):64"]).unwrap();
+    let config = parse_flags(&["--resources", "cpus:0;mem(ads):64"]).unwrap();
     assert_eq!(config.resource_names, BTreeSet::from(["cpus".to_owned(), "mem".to_owned()]));
     let config =
-        read(&["--resources", r#"[{"name":"disk","type":"SCALAR","scalar":{"value":0}}]"#]);
+        parse_flags(&["--resources", r#"[{"name":"disk","type":"SCALAR","scalar":{"value":0}}]"#]);
     assert_eq!(config.unwrap().resource_names, BTreeSet::from(["disk".to_owned()]));
 }
 
@@ -62,7 +62,7 @@ fn invalid_flag_gives_one_line_naming_it() {
         (&["--recover", "maybe"], "recover"),
         (&["--strict=perhaps"], "strict"),
     ] {
-        let error = read(flags).expect_err(flag);
+        let error = parse_flags(flags).expect_err(flag);
         assert_eq!(error.flag, flag, "{error}");
         assert_eq!(error.to_string().lines().count(), 1, "{error}");
     }
@@ -75,17 +75,17 @@ fn secret_is_not_shown() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("credential");
     std::fs::File::create(&path)
-        .and_then(|mut f| std::io::Write::write_all(&mut f, br#"{"principal":"p","secret":"s3"}"#))
+        .and_then(|mut f| std::io::Write::write_all(&mut f, br#"{"principal":"p","secret":"s 3"}"#))
         .unwrap();
-    let config = read(&["--credential", path.to_str().unwrap()]).unwrap();
-    assert!(!format!("{config:?}").contains("s3"));
-    assert_eq!(config.credential.unwrap().header(), "Basic cDpzMw==");
+    let config = parse_flags(&["--credential", path.to_str().unwrap()]).unwrap();
+    assert!(!format!("{config:?}").contains("s 3"));
+    assert_eq!(config.credential.unwrap().header(), "Basic cDpzIDM=");
 }
 
 #[test]
 fn each_exposure_names_the_flag_that_closes_it() {
-    let flags = |more: &[&str]| -> Vec<&str> {
-        let exposures = read(more).unwrap().exposures();
+    let flags = |extra_args: &[&str]| -> Vec<&str> {
+        let exposures = parse_flags(extra_args).unwrap().exposures();
         exposures.into_iter().map(|text| text.split_once("; set ").unwrap().1).collect()
     };
     let all = [
