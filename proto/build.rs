@@ -13,7 +13,7 @@ use tonic_prost_build::FileDescriptorSet;
 
 const PROTO_DIR: &str = "proto";
 /// Rarely used, large fields that are boxed.
-const RARE: [&str; 9] = [
+const BOXED_FIELDS: [&str; 9] = [
     ".mesos.v1.Resource.disk",
     ".mesos.v1.Offer.Operation.grow_volume",
     ".mesos.v1.Offer.Operation.shrink_volume",
@@ -34,11 +34,11 @@ fn main() -> Result<(), Box<dyn Error>> {
 
     let out_dir = PathBuf::from(env::var("OUT_DIR")?);
     let pool = DescriptorPool::from_file_descriptor_set(descriptors.clone())?;
-    fs::write(out_dir.join("tables.rs"), tables::print(&pool, &RARE))?;
+    fs::write(out_dir.join("tables.rs"), tables::print(&pool, &BOXED_FIELDS))?;
 
     let mut config = prost_build::Config::new();
     // Inline, these would enlarge every call and every resource.
-    for field in RARE {
+    for field in BOXED_FIELDS {
         config.boxed(field);
     }
     config.bytes(["."]).btree_map(["."]).enable_type_names().include_file("packages.rs");

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use crate::cli::output::escape;
 
 /// Indentation that marks a detail line.
-pub(crate) const DETAIL: &str = "  ";
+pub(crate) const DETAIL_INDENT: &str = "  ";
 
 /// The reason that a command exits early.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -59,7 +59,7 @@ pub(crate) fn code(result: Result<(), Failure>) -> ExitCode {
 /// Joins the message into one line, followed by the detail lines.
 fn format_failure(text: &str) -> String {
     let (details, message): (Vec<&str>, Vec<&str>) =
-        text.lines().filter(|l| !l.trim().is_empty()).partition(|l| l.starts_with(DETAIL));
+        text.lines().filter(|l| !l.trim().is_empty()).partition(|l| l.starts_with(DETAIL_INDENT));
     let message: Vec<&str> = message.into_iter().map(str::trim).collect();
     std::iter::once(message.join(" "))
         .chain(details.into_iter().map(str::to_owned))
@@ -69,7 +69,7 @@ fn format_failure(text: &str) -> String {
 }
 
 /// An error with its causes as one line, each cause once.
-pub(crate) fn chain(error: impl std::error::Error) -> String {
+pub(crate) fn error_chain(error: impl std::error::Error) -> String {
     let mut line = error.to_string();
     let mut source = error.source();
     while let Some(cause) = source {

@@ -26,8 +26,8 @@ impl Origins {
     pub(crate) fn explain(&self, message: &str) -> String {
         for (name, origin) in &self.0 {
             let flag = format!("--{name}");
-            let mentions = message.match_indices(&flag).any(|(at, _)| {
-                let next = message[at + flag.len()..].chars().next();
+            let mentions = message.match_indices(&flag).any(|(index, _)| {
+                let next = message[index + flag.len()..].chars().next();
                 !next.is_some_and(|next| next.is_alphanumeric() || next == '-')
             });
             if mentions {
@@ -85,7 +85,7 @@ impl Process {
         lookup: impl Fn(&str) -> Option<std::ffi::OsString>,
     ) -> Result<(F, Origins), Failure> {
         let mut command = self.command::<F>().no_binary_name(true);
-        let argv: Vec<String> = argv.iter().map(|argument| dashed(argument)).collect();
+        let argv: Vec<String> = argv.iter().map(|argument| with_dashes(argument)).collect();
         let mut sources = Sources { argv, origins: Origins::default(), process: self.name };
         let file = sources.file(&lookup)?;
         sources.merge(&command, &lookup, file)?;
@@ -124,7 +124,7 @@ impl Sources {
         }
         let Some(path) = path else { return Ok(None) };
         let usage =
-            |what: &str| Failure::Usage(format!("{}: --config {path}: {what}", self.process));
+            |reason: &str| Failure::Usage(format!("{}: --config {path}: {reason}", self.process));
         let text = fs::read_to_string(&path).map_err(|error| usage(&error.to_string()))?;
         let table = text.parse::<toml::Table>().map_err(|error| {
             let line = error.span().map_or(1, |span| text[..span.start].lines().count().max(1));
@@ -167,7 +167,7 @@ impl Sources {
                 let origin = format!("environment variable {}", variable(name));
                 self.add(name, &[value], origin);
             } else if let Some((key, value)) = in_file {
-                let values = texts(&value).ok_or_else(|| {
+                let values = to_arg_values(&value).ok_or_else(|| {
                     let kind = value.type_str();
                     Failure::Usage(format!(
                         "{}: {path}: key '{key}' is a {kind}; expected a string, number, boolean \
@@ -201,7 +201,7 @@ impl Sources {
 }
 
 /// Normalizes `--flag_name=value` to `--flag-name=value`.
-fn dashed(argument: &str) -> String {
+fn with_dashes(argument: &str) -> String {
     let Some(rest) = argument.strip_prefix("--") else { return argument.to_owned() };
     match rest.split_once('=') {
         Some((name, value)) => format!("--{}={value}", name.replace('_', "-")),
@@ -214,7 +214,7 @@ fn variable(name: &str) -> String {
 }
 
 /// Converts a TOML value to command-line values.
-pub(crate) fn texts(value: &toml::Value) -> Option<Vec<String>> {
+pub(crate) fn to_arg_values(value: &toml::Value) -> Option<Vec<String>> {
     match value {
         toml::Value::String(text) => Some(vec![text.clone()]),
         toml::Value::Integer(number) => Some(vec![number.to_string()]),
@@ -272,10 +272,10 @@ mod tests {
         file: Option<&str>,
     ) -> Result<Sample, String> {
         let mut argv: Vec<String> = argv.iter().map(|a| (*a).to_owned()).collect();
-        let mut holder = tempfile::NamedTempFile::new().unwrap();
+        let mut temp_file = tempfile::NamedTempFile::new().unwrap();
         if let Some(text) = file {
-            holder.write_all(text.as_bytes()).unwrap();
-            argv.push(format!("--config={}", holder.path().display()));
+            temp_file.write_all(text.as_bytes()).unwrap();
+            argv.push(format!("--config={}", temp_file.path().display()));
         }
         let lookup = |name: &str| {
             environment.iter().find(|(n, _)| *n == name).map(|(_, v)| OsString::from(v))
@@ -284,7 +284,7 @@ mod tests {
         match sample.parse_with::<Sample>(&argv, lookup) {
             Ok((flags, _)) => Ok(flags),
             Err(Failure::Usage(line)) => {
-                Err(line.replace(&holder.path().display().to_string(), "FILE"))
+                Err(line.replace(&temp_file.path().display().to_string(), "FILE"))
             }
             Err(other) => panic!("{other:?}"),
         }

@@ -28,7 +28,7 @@ pub(crate) enum PageSize {
     /// Ordinary pages.
     Small,
     /// Transparent huge pages, where the kernel grants them.
-    Large,
+    Huge,
 }
 
 impl PageSize {
@@ -40,9 +40,9 @@ impl PageSize {
 }
 
 /// Disables huge pages and re-executes the program, because the allocator has already touched two
-/// huge pages before `main` (a sixth of an idle master). `later` is the page size that the process
-/// may switch to.
-pub(crate) fn begin_small(later: PageSize) {
+/// huge pages before `main` (a sixth of an idle master). `target_size` is the page size that the
+/// process may switch to.
+pub(crate) fn restart_with_small_pages(target_size: PageSize) {
     let is_small = || transparent_huge_pages_are_disabled() == Ok(true);
     if is_small() {
         return;
@@ -50,8 +50,8 @@ pub(crate) fn begin_small(later: PageSize) {
     PageSize::Small.apply();
     let mut argv = env::args_os();
     if let (true, Ok(program), Some(name)) = (is_small(), env::current_exe(), argv.next()) {
-        let is_ours = later == PageSize::Large && env::var_os(WHOLE_PAGES.0).is_none();
-        let setting = is_ours.then_some(WHOLE_PAGES);
+        let needs_setting = target_size == PageSize::Huge && env::var_os(WHOLE_PAGES.0).is_none();
+        let setting = needs_setting.then_some(WHOLE_PAGES);
         // If exec fails, continue in the current image.
         let _error = Command::new(program).arg0(name).args(argv).envs(setting).exec();
     }
@@ -60,10 +60,10 @@ pub(crate) fn begin_small(later: PageSize) {
 /// Enables huge pages once the process has grown, or if its size cannot be read.
 pub(crate) async fn enable_when_grown() {
     let mut ticks = tokio::time::interval(POLL_INTERVAL);
-    while Memory::own().is_ok_and(|own| own.anonymous_kib < THRESHOLD_KIB) {
+    while Memory::current().is_ok_and(|memory| memory.anonymous_kib < THRESHOLD_KIB) {
         ticks.tick().await;
     }
-    PageSize::Large.apply();
+    PageSize::Huge.apply();
 }
 
 /// The resident memory of a process.
@@ -76,12 +76,12 @@ pub(crate) struct Memory {
 
 impl Memory {
     /// Reads the memory of this process.
-    pub(crate) fn own() -> Result<Self, String> {
+    pub(crate) fn current() -> Result<Self, String> {
         Self::read(Process::myself())
     }
 
     /// Reads the memory of a local process.
-    pub(crate) fn of(pid: u32) -> Result<Self, String> {
+    pub(crate) fn of_process(pid: u32) -> Result<Self, String> {
         Self::read(Process::new(pid.cast_signed()))
     }
 

@@ -57,7 +57,7 @@ const SUPERVISE: &str = "supervise";
 fn main() -> ExitCode {
     if std::env::args_os().nth(1).is_some_and(|word| word == SUPERVISE) {
         // Tasks must not inherit the agent's huge page setting.
-        PageSize::Large.apply();
+        PageSize::Huge.apply();
         return agent::supervise();
     }
     telemetry::abort_on_panic();
@@ -92,7 +92,7 @@ fn run() -> Result<(), Failure> {
 }
 
 fn master(argv: &[String]) -> Result<(), Failure> {
-    huge_pages::begin_small(PageSize::Large);
+    huge_pages::restart_with_small_pages(PageSize::Huge);
     let (flags, origins) = MASTER.parse::<master::config::Flags>(argv)?;
     let config = flags.into_config().map_err(|error| usage("master", &origins, error))?;
     let filter = telemetry::start(&telemetry::server_default())?;
@@ -112,11 +112,11 @@ fn master(argv: &[String]) -> Result<(), Failure> {
     runtime.spawn(huge_pages::enable_when_grown());
     runtime
         .block_on(master::run(config))
-        .map_err(|error| Failure::Refused(format!("master: {}", exit::chain(error))))
+        .map_err(|error| Failure::Refused(format!("master: {}", exit::error_chain(error))))
 }
 
 fn agent(argv: &[String]) -> Result<(), Failure> {
-    huge_pages::begin_small(PageSize::Small);
+    huge_pages::restart_with_small_pages(PageSize::Small);
     let (flags, origins) = AGENT.parse::<agent::config::Flags>(argv)?;
     let config = flags.into_config().map_err(|error| usage("agent", &origins, error))?;
     let filter = telemetry::start(&telemetry::server_default())?;
@@ -125,14 +125,14 @@ fn agent(argv: &[String]) -> Result<(), Failure> {
     runtime.spawn(verbosity.follow(move |level| filter.raise(level)));
     runtime.block_on(agent::run(config)).map_err(|error| {
         // The service manager does not restart after a usage error.
-        let stays_down = matches!(error, agent::RunError::Duplicate { .. });
-        let text = format!("agent: {}", exit::chain(error));
-        if stays_down { Failure::Usage(text) } else { Failure::Refused(text) }
+        let is_permanent = matches!(error, agent::RunError::Duplicate { .. });
+        let text = format!("agent: {}", exit::error_chain(error));
+        if is_permanent { Failure::Usage(text) } else { Failure::Refused(text) }
     })
 }
 
 fn usage(process: &str, origins: &Origins, error: impl std::error::Error) -> Failure {
-    Failure::Usage(origins.explain(&format!("{process}: {}", exit::chain(error))))
+    Failure::Usage(origins.explain(&format!("{process}: {}", exit::error_chain(error))))
 }
 
 fn runtime(builder: &mut Builder) -> Result<Runtime, Failure> {

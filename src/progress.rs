@@ -1,5 +1,5 @@
 //! A progress line on standard error, redrawn in place and cleared at the end. It appears only on a
-//! terminal and after 500 ms. Other output must go through [`above`].
+//! terminal and after 500 ms. Other output must go through [`suspend`].
 
 use std::fmt;
 use std::io::{self, Write};
@@ -29,7 +29,7 @@ pub(crate) struct Progress {
 
 impl Progress {
     /// Starts showing `text`, followed by the elapsed time.
-    pub(crate) fn begin(text: impl Into<String>) -> Self {
+    pub(crate) fn start(text: impl Into<String>) -> Self {
         let (bar, text) = (ProgressBar::new_spinner(), Arc::new(Mutex::new(text.into())));
         if !bar.is_hidden() {
             bar.set_style(style(Arc::clone(&text)));
@@ -87,7 +87,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// Hides the progress line while `write` runs. The output must end with a newline, or the next
 /// redraw erases its last line.
-pub(crate) fn above<T>(write: impl FnOnce() -> T) -> T {
+pub(crate) fn suspend<T>(write: impl FnOnce() -> T) -> T {
     let bar = lock(&CURRENT).as_ref().and_then(WeakProgressBar::upgrade);
     match bar {
         Some(bar) => bar.suspend(write),
@@ -95,13 +95,13 @@ pub(crate) fn above<T>(write: impl FnOnce() -> T) -> T {
     }
 }
 
-/// A standard error writer that goes through [`above`].
+/// A standard error writer that goes through [`suspend`].
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Above;
+pub(crate) struct StderrWriter;
 
-impl Write for Above {
+impl Write for StderrWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        above(|| io::stderr().write_all(bytes)).map(|()| bytes.len())
+        suspend(|| io::stderr().write_all(bytes)).map(|()| bytes.len())
     }
 
     /// Writes all parts at once, so that the progress line is not redrawn between them.

@@ -11,7 +11,7 @@ use tracing_subscriber::{EnvFilter, Layer as _, Registry, fmt, reload};
 
 use crate::cli::output::escape;
 use crate::exit::Failure;
-use crate::progress::Above;
+use crate::progress::StderrWriter;
 
 /// Returns the default filter of masters and agents: INFO, without the Raft library's messages that
 /// duplicate ours.
@@ -41,7 +41,7 @@ impl Filter {
         let mut directives = self.directives.clone();
         if level > self.level {
             let word = if level == 1 { "debug" } else { "trace" };
-            directives.extend(CRATES.map(|part| format!(",{part}={word}")));
+            directives.extend(CRATES.map(|name| format!(",{name}={word}")));
         }
         if let Err(error) = self.handle.reload(EnvFilter::new(directives)) {
             tracing::warn!(%error, "cannot change the log level");
@@ -63,7 +63,7 @@ pub(crate) fn start(default: &str) -> Result<Filter, Failure> {
     let lines = fmt::layer();
     let lines = match std::env::var(FORMAT_VARIABLE).unwrap_or_default().as_str() {
         "" | "text" => {
-            let lines = lines.compact().fmt_fields(EscapedFields).with_writer(|| Above);
+            let lines = lines.compact().fmt_fields(EscapedFields).with_writer(|| StderrWriter);
             lines.with_ansi(io::stderr().is_terminal()).boxed()
         }
         "json" => lines
@@ -100,11 +100,11 @@ struct EscapedJson;
 impl Write for EscapedJson {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
         let line = escape::line(String::from_utf8_lossy(event).trim_end_matches('\n')) + "\n";
-        Above.write_all(line.as_bytes()).map(|()| event.len())
+        StderrWriter.write_all(line.as_bytes()).map(|()| event.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        Above.flush()
+        StderrWriter.flush()
     }
 }
 

@@ -36,7 +36,7 @@ use resources::types::role::Role;
 /// Orders per measurement.
 const ORDERS: u64 = 800;
 /// Orders per message while populating the agent.
-const FILL: usize = 1_024;
+const FILL_BATCH_SIZE: usize = 1_024;
 const VOLUMES: u64 = 5_000;
 const RESOURCES: &str = "cpus:1000000;mem:1000000;disk:1000000;ports:[1-9]";
 const FAILOVERS: u64 = 40;
@@ -123,11 +123,15 @@ impl MockMaster {
     async fn follow(term: u64, address: SocketAddr) -> Self {
         let listener = TcpListener::bind(address).await.unwrap();
         let address = listener.local_addr().unwrap();
-        let (heard_tx, received) = mpsc::unbounded_channel();
+        let (received_tx, received) = mpsc::unbounded_channel();
         let (elected, elected_rx) = watch::channel(false);
-        let (asked_tx, early_attempts) = mpsc::unbounded_channel();
-        let master =
-            Master { term, elected: elected_rx, early_attempts: asked_tx, received: heard_tx };
+        let (attempts_tx, early_attempts) = mpsc::unbounded_channel();
+        let master = Master {
+            term,
+            elected: elected_rx,
+            early_attempts: attempts_tx,
+            received: received_tx,
+        };
         let service = AgentServiceServer::new(master)
             .max_decoding_message_size(64 << 20)
             .max_encoding_message_size(64 << 20);
@@ -247,7 +251,7 @@ impl Bench {
     }
 
     async fn fill(&mut self, count: u64, make: impl Fn(u64) -> Order) {
-        for orders in self.orders(count, make).chunks(FILL) {
+        for orders in self.orders(count, make).chunks(FILL_BATCH_SIZE) {
             let last = orders.last().unwrap().seq;
             self.master.send(MasterMessage::Orders(orders.to_vec())).await;
             self.master.reported(last).await;
@@ -266,9 +270,9 @@ impl Bench {
         for (n, orders) in messages.iter().enumerate() {
             self.master.send(MasterMessage::Orders(orders.to_vec())).await;
             if n + 1 - reported >= window {
-                let waited = Instant::now();
+                let wait_start = Instant::now();
                 self.master.reported(ends[reported]).await;
-                longest = longest.max(waited.elapsed());
+                longest = longest.max(wait_start.elapsed());
                 reported += 1;
             }
         }
@@ -339,24 +343,26 @@ async fn failover(folder: &Path) {
     let mut master = MockMaster::start(1, addresses[0]).await;
     let _agent = Process::start(&folder.join("failover"), &addresses);
     master.registered().await;
-    let mut found = Vec::new();
+    let mut durations = Vec::new();
     for n in 1..=FAILOVERS {
         master.server.abort();
-        let gone = master.replies.take().unwrap().send(Err(Status::unavailable("gone"))).await;
-        assert!(gone.is_ok(), "the session was open");
+        let sent = master.replies.take().unwrap().send(Err(Status::unavailable("gone"))).await;
+        assert!(sent.is_ok(), "the session was open");
         drop(master);
-        let at = usize::try_from(n).unwrap() % addresses.len();
-        master = MockMaster::follow(n + 1, addresses[at]).await;
+        let index = usize::try_from(n).unwrap() % addresses.len();
+        master = MockMaster::follow(n + 1, addresses[index]).await;
         master.early_attempts.recv().await.unwrap();
         master.elected.send_replace(true);
         let started_at = Instant::now();
         master.registered().await;
-        found.push(started_at.elapsed());
+        durations.push(started_at.elapsed());
     }
-    found.sort();
-    let half = found[found.len() / 2];
-    let most = &found[found.len() - 4..];
-    println!("{FAILOVERS:>8} failovers: new leader found in {half:?} (median), {most:?} (most)");
+    durations.sort();
+    let median = durations[durations.len() / 2];
+    let slowest = &durations[durations.len() - 4..];
+    println!(
+        "{FAILOVERS:>8} failovers: new leader found in {median:?} (median), {slowest:?} (most)"
+    );
 }
 
 #[tokio::main]
@@ -369,8 +375,9 @@ async fn main() {
         return;
     }
     let folder = tempfile::tempdir().unwrap();
-    let named: Vec<&String> = arguments[1..].iter().filter(|name| !name.starts_with('-')).collect();
-    let is_wanted = |part: &str| named.is_empty() || named.iter().any(|name| *name == part);
+    let filters: Vec<&String> =
+        arguments[1..].iter().filter(|name| !name.starts_with('-')).collect();
+    let is_wanted = |part: &str| filters.is_empty() || filters.iter().any(|name| *name == part);
     if is_wanted("throughput") {
         throughput(folder.path()).await;
     }

@@ -162,7 +162,7 @@ pub enum RunError {
     },
     /// A master rejected the agent permanently, or an order cannot be applied.
     #[error("{0}")]
-    Ended(String),
+    Fatal(String),
 }
 
 impl RunError {
@@ -195,10 +195,10 @@ async fn run_agent(config: Config) -> Result<(), RunError> {
         info!("--{flag} is accepted but ignored");
     }
     let listen = config.listen.to_string();
-    let failed = |source| RunError::Listen { address: listen.clone(), source };
+    let listen_error = |source| RunError::Listen { address: listen.clone(), source };
     let listener = TcpListener::bind((config.listen.host.as_str(), config.listen.port)).await;
-    let listener = listener.map_err(failed)?;
-    let bound = listener.local_addr().map_err(failed)?;
+    let listener = listener.map_err(listen_error)?;
+    let bound = listener.local_addr().map_err(listen_error)?;
     let config = with_bound_port(config, bound.port());
     info!(listen = %config.listen, advertise = %config.advertise, "agent starts");
     if !bound.ip().to_canonical().is_loopback() {
@@ -224,8 +224,8 @@ async fn run_agent(config: Config) -> Result<(), RunError> {
         verbosity: config.verbosity.clone(),
     });
     let identity = config.identity.clone();
-    let serving = identity.as_ref().filter(|own| own.serves_https).map(|own| own.tls.clone());
-    let server = tokio::spawn(http::serve(listener, serving, server, stopped.clone()));
+    let server_tls = identity.as_ref().filter(|own| own.serves_https).map(|own| own.tls.clone());
+    let server = tokio::spawn(http::serve(listener, server_tls, server, stopped.clone()));
     let mut renewals = JoinSet::new();
     if let Some(identity) = identity {
         renewals.spawn(identity.tls.renew());
@@ -296,12 +296,12 @@ async fn serve_orders(
             info!("cleanup finished: the executors of earlier runs have exited");
             Ok(())
         }
-        reason = exit_reason(&mut state) => Err(RunError::Ended(reason)),
+        reason = exit_reason(&mut state) => Err(RunError::Fatal(reason)),
         ended = &mut session => match ended {
-            Ok(Err(Stop::Refused(reason))) => Err(RunError::Ended(reason)),
+            Ok(Err(Stop::Refused(reason))) => Err(RunError::Fatal(reason)),
             Ok(Err(Stop::Duplicate(reason))) => Err(duplicate::mark(&work_dir, reason)),
             Ok(Ok(())) => Ok(()),
-            Err(error) => Err(RunError::Ended(error.to_string())),
+            Err(error) => Err(RunError::Fatal(error.to_string())),
         },
     };
     stop.send_replace(true);
@@ -361,13 +361,13 @@ async fn retire(handle: &Handle) {
         warn!("timed out waiting for executors to exit");
         return;
     }
-    let mut left = handle.state();
-    let mut left = pin!(left.wait_for(|state| *state == State::Unregistered));
-    if timeout(FINAL_ACK_TIMEOUT, &mut left).await.is_ok() {
+    let mut unregistered = handle.state();
+    let mut unregistered = pin!(unregistered.wait_for(|state| *state == State::Unregistered));
+    if timeout(FINAL_ACK_TIMEOUT, &mut unregistered).await.is_ok() {
         return;
     }
     handle.unregister().await;
-    if timeout_at(deadline, &mut left).await.is_err() {
+    if timeout_at(deadline, &mut unregistered).await.is_err() {
         warn!("timed out unregistering; the masters treat this agent as lost until it returns");
     }
 }
@@ -386,12 +386,12 @@ fn wait_for_signal() -> Result<impl Future<Output = &'static str>, RunError> {
     let listen = |kind| signal(kind).map_err(|source| RunError::io(Path::new("signals"), source));
     let mut terminate = listen(SignalKind::terminate())?;
     let mut interrupt = listen(SignalKind::interrupt())?;
-    let mut user = listen(SignalKind::user_defined1())?;
+    let mut sigusr1 = listen(SignalKind::user_defined1())?;
     Ok(async move {
         tokio::select! {
             _ = terminate.recv() => "SIGTERM",
             _ = interrupt.recv() => "SIGINT",
-            _ = user.recv() => SIGUSR1,
+            _ = sigusr1.recv() => SIGUSR1,
         }
     })
 }

@@ -71,12 +71,13 @@ fn samples(uptime: Duration, progress: &Progress, view: Option<&View>) -> Vec<Sa
         })
         .mesos("slave/recovery_errors"),
     ];
-    samples.extend(usage(std::process::id()).into_iter().flat_map(|(_, own)| {
+    samples.extend(usage(std::process::id()).into_iter().flat_map(|(_, process_usage)| {
         let help = "Processor time of this process, without its executors.";
-        let seconds = (own.user + own.system).as_secs_f64();
+        let seconds = (process_usage.user + process_usage.system).as_secs_f64();
         let seconds = fractional_counter("process_cpu_seconds_total", help, seconds);
         let help = "Resident memory of this process, without its executors.";
-        let memory = gauge("process_resident_memory_bytes", help, number(own.resident_bytes));
+        let memory =
+            gauge("process_resident_memory_bytes", help, number(process_usage.resident_bytes));
         [seconds, memory]
     }));
     if let Some(view) = view {
@@ -118,7 +119,7 @@ fn orders(view: &View) -> Vec<Sample> {
             number(view.pending.len() as u64)
         }),
         gauge("agent_orders_unacknowledged", "Orders whose outcome is not acknowledged.", {
-            number(view.ended.len() as u64)
+            number(view.completed.len() as u64)
         }),
         gauge(
             "agent_applied_seq",
@@ -166,8 +167,8 @@ fn tasks(view: &View) -> Vec<Sample> {
             let sample = counter("agent_tasks_ended_total", help, ended);
             samples.push(sample.label("state", name).mesos(format!("slave/tasks_{short}")));
         } else if !matches!(state, TaskState::Unreachable | TaskState::Unknown) {
-            let here = view.tasks.iter().filter(|task| task.status.state == *state).count();
-            let sample = gauge("agent_tasks", "Tasks by state.", number(here as u64));
+            let count = view.tasks.iter().filter(|task| task.status.state == *state).count();
+            let sample = gauge("agent_tasks", "Tasks by state.", number(count as u64));
             samples.push(sample.label("state", name).mesos(format!("slave/tasks_{short}")));
         }
     }
@@ -176,7 +177,7 @@ fn tasks(view: &View) -> Vec<Sample> {
 
 /// Returns the volume usage metrics from the latest measurement.
 fn volumes(view: &View) -> Vec<Sample> {
-    let sum = |of: fn(&VolumeUsage) -> u64| number(view.disk.values().map(of).sum());
+    let sum = |field: fn(&VolumeUsage) -> u64| number(view.disk_usage.values().map(field).sum());
     vec![
         gauge(
             "agent_volumes_used_bytes",
@@ -187,7 +188,7 @@ fn volumes(view: &View) -> Vec<Sample> {
             sum(|used| used.limit_bytes)
         }),
         gauge("agent_volumes_over_size", "Volumes that hold more than their size.", {
-            number(view.disk.values().filter(|used| used.is_over()).count() as u64)
+            number(view.disk_usage.values().filter(|used| used.is_over_limit()).count() as u64)
         }),
         gauge("agent_volume_leftovers", "Directories of earlier volumes that were moved aside.", {
             number(view.leftovers as u64)

@@ -65,7 +65,7 @@ pub struct Plan {
 
 /// The result of a drill run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Result {
+pub struct DrillSummary {
     /// Number of completed rounds.
     pub rounds: usize,
     /// Number of operations whose responses were checked.
@@ -192,12 +192,12 @@ impl Drill {
     ///
     /// # Errors
     /// Fails if the drill cannot start, for example because no cluster is running.
-    pub async fn run(self, plan: &Plan) -> anyhow::Result<Result> {
+    pub async fn run(self, plan: &Plan) -> anyhow::Result<DrillSummary> {
         let fault_mix = match self {
             Self::Storm => storm::FaultMix::Storm,
             Self::Partitions => storm::FaultMix::Partitions,
             Self::KillStorm => storm::FaultMix::Kills,
-            Self::LeaderHunt => storm::FaultMix::Hunt,
+            Self::LeaderHunt => storm::FaultMix::LeaderHunt,
             _ => return self.run_rounds(plan).await,
         };
         let Plan { dir, time, record, .. } = plan.clone();
@@ -205,30 +205,32 @@ impl Drill {
         Ok(from_report(storm::run(options).await?))
     }
 
-    async fn run_rounds(self, plan: &Plan) -> anyhow::Result<Result> {
+    async fn run_rounds(self, plan: &Plan) -> anyhow::Result<DrillSummary> {
         let rounds = plan.time.as_secs() / self.round_time().as_secs();
         // `dropped-packets` needs one round for each of the leader's two ports.
-        let least = if self == Self::DroppedPackets { 2 } else { 1 };
-        let rounds = usize::try_from(rounds.max(least)).unwrap_or(usize::MAX);
+        let rounds_min = if self == Self::DroppedPackets { 2 } else { 1 };
+        let rounds = usize::try_from(rounds.max(rounds_min)).unwrap_or(usize::MAX);
         let Plan { dir, record, .. } = plan.clone();
         let seed = Some(plan.seed);
-        let masters =
+        let master_options =
             leader_kill::Options { dir: dir.clone(), rounds, seed, record: record.clone() };
-        let agents = fixture::Options { dir: dir.clone(), rounds, seed, record: record.clone() };
+        let agent_options =
+            fixture::Options { dir: dir.clone(), rounds, seed, record: record.clone() };
         Ok(match self {
             Self::LeaderKill => {
-                let report = leader_kill::run(masters).await?;
-                let answers = report.rounds.iter().map(|round| round.acknowledged + round.unknown);
-                Result {
+                let report = leader_kill::run(master_options).await?;
+                let responses =
+                    report.rounds.iter().map(|round| round.acknowledged + round.unknown);
+                DrillSummary {
                     rounds: report.rounds.len(),
-                    operations: answers.sum(),
+                    operations: responses.sum(),
                     violations: report.violations().cloned().collect(),
                     skipped: Vec::new(),
                 }
             }
             Self::ReplaceMembers => {
-                let report = replace_members::run(masters).await?;
-                Result {
+                let report = replace_members::run(master_options).await?;
+                DrillSummary {
                     rounds,
                     operations: report.acknowledged + report.unknown,
                     violations: report.violations,
@@ -239,7 +241,7 @@ impl Drill {
                 let options =
                     framework_failover::Options { dir, rounds, tasks: rounds * 4, seed, record };
                 let report = framework_failover::run(options).await?;
-                Result {
+                DrillSummary {
                     rounds: report.rounds.len(),
                     operations: report.operations,
                     violations: report.violations().cloned().collect(),
@@ -250,31 +252,31 @@ impl Drill {
                 let options = quiet_leader::Options { dir, time: plan.time, hogs: 2, record };
                 let report = quiet_leader::run(options).await?;
                 let elections = report.elections.iter();
-                Result {
+                DrillSummary {
                     rounds: 1,
                     operations: report.acknowledged,
                     violations: elections.map(|e| format!("term {} began", e.term)).collect(),
                     skipped: Vec::new(),
                 }
             }
-            Self::LargeState => from_report(large_state::run(agents, plan.time).await?),
-            Self::AgentKill => from_report(agent_kill::run(agents).await?),
-            Self::AgentReboot => from_report(agent_reboot::run(agents).await?),
-            Self::AgentPartition => from_report(agent_partition::run(agents).await?),
-            Self::StaleCheckpoint => from_report(stale_checkpoint::run(agents).await?),
-            Self::MastersWiped => from_report(masters_wiped::run(agents).await?),
-            Self::DiskFull => from_report(disk_full::run(agents).await?),
-            Self::DroppedPackets => from_report(dropped_packets::run(agents).await?),
-            Self::LostAnswers => from_report(lost_answers::run(agents).await?),
+            Self::LargeState => from_report(large_state::run(agent_options, plan.time).await?),
+            Self::AgentKill => from_report(agent_kill::run(agent_options).await?),
+            Self::AgentReboot => from_report(agent_reboot::run(agent_options).await?),
+            Self::AgentPartition => from_report(agent_partition::run(agent_options).await?),
+            Self::StaleCheckpoint => from_report(stale_checkpoint::run(agent_options).await?),
+            Self::MastersWiped => from_report(masters_wiped::run(agent_options).await?),
+            Self::DiskFull => from_report(disk_full::run(agent_options).await?),
+            Self::DroppedPackets => from_report(dropped_packets::run(agent_options).await?),
+            Self::LostAnswers => from_report(lost_answers::run(agent_options).await?),
             Self::Storm | Self::Partitions | Self::KillStorm | Self::LeaderHunt => {
-                Result::default()
+                DrillSummary::default()
             }
         })
     }
 }
 
-fn from_report(report: outcome::Report) -> Result {
-    Result {
+fn from_report(report: outcome::Report) -> DrillSummary {
+    DrillSummary {
         rounds: report.rounds.len(),
         operations: report.rounds.iter().map(|round| round.accepted + round.calls).sum(),
         violations: report.violations().cloned().collect(),

@@ -21,7 +21,7 @@ pub async fn sleep(time: Duration) {
 ///
 /// # Errors
 /// Fails after `deadline`, with the last such description.
-pub async fn until<T, F>(what: &str, deadline: Duration, mut probe: F) -> anyhow::Result<T>
+pub async fn until<T, F>(description: &str, deadline: Duration, mut probe: F) -> anyhow::Result<T>
 where
     F: AsyncFnMut() -> Result<T, String>,
 {
@@ -30,7 +30,7 @@ where
         match probe().await {
             Ok(value) => return Ok(value),
             Err(missing) if begin.elapsed() > deadline => {
-                bail!("{what}: not within {} s: {missing}", deadline.as_secs())
+                bail!("{description}: not within {} s: {missing}", deadline.as_secs())
             }
             Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
         }

@@ -47,10 +47,10 @@ impl Cluster {
     fn cycle(&mut self) -> Duration {
         self.now = self.now + Duration::from_secs(1);
         let start = Clock::now();
-        let given = self.allocator.allocate(self.now);
-        let took = start.elapsed();
-        self.allocations.extend(given);
-        took
+        let offered = self.allocator.allocate(self.now);
+        let elapsed = start.elapsed();
+        self.allocations.extend(offered);
+        elapsed
     }
     /// Declines all offers, so that the next cycle allocates the whole cluster.
     fn decline_all(&mut self, refuse: Duration) -> usize {
@@ -58,13 +58,13 @@ impl Cluster {
         for allocation in std::mem::take(&mut self.allocations) {
             for part in &allocation.parts {
                 parts += 1;
-                let given = Offered {
+                let offered = Offered {
                     framework_id: &allocation.framework_id,
                     role: &allocation.role,
                     agent_id: &part.agent_id,
                     resources: &part.resources,
                 };
-                self.allocator.decline(given, refuse, self.now);
+                self.allocator.decline(offered, refuse, self.now);
             }
         }
         parts
@@ -95,9 +95,9 @@ fn median(mut times: Vec<Duration>) -> Duration {
 fn full_cycle(agents: usize, frameworks: usize, roles: usize, reserved: usize) -> Duration {
     let mut cluster = Cluster::new(agents, frameworks, roles, reserved);
     let times = (0..9).map(|_| {
-        let took = cluster.cycle();
+        let elapsed = cluster.cycle();
         assert_eq!(cluster.decline_all(Duration::ZERO), agents);
-        took
+        elapsed
     });
     median(times.collect())
 }
@@ -107,11 +107,11 @@ fn full_cycle(agents: usize, frameworks: usize, roles: usize, reserved: usize) -
 fn one_operation(reserved: usize) -> Duration {
     let mut cluster = Cluster::new(1, 1, 1, reserved);
     let agent_id = AgentId::parse("c-S0").unwrap();
-    let mut own = AgentResources { total: total(reserved), ..AgentResources::default() };
+    let mut resources = AgentResources { total: total(reserved), ..AgentResources::default() };
     let times = (0..1_001).map(|_| {
         let part = parse::resources_text("cpus:0.001", &Role::star()).unwrap();
-        own.total.subtract_all(&part);
-        let updated = own.clone();
+        resources.total.subtract_all(&part);
+        let updated = resources.clone();
         let start = Clock::now();
         cluster.allocator.agent_resources(&agent_id, updated);
         start.elapsed()
@@ -135,9 +135,9 @@ fn print_table() {
     println!("All agents offered in one cycle (median of 9)");
     for (agents, frameworks) in [(10_000, 200), (10_000, 1_000), (50_000, 1_000)] {
         for roles in [1, 50] {
-            let took = full_cycle(agents, frameworks, roles, 0);
+            let elapsed = full_cycle(agents, frameworks, roles, 0);
             println!(
-                "  {agents:>6} agents {frameworks:>5} frameworks {roles:>3} roles {took:>10.1?}"
+                "  {agents:>6} agents {frameworks:>5} frameworks {roles:>3} roles {elapsed:>10.1?}"
             );
         }
     }
@@ -146,9 +146,9 @@ fn print_table() {
         let mut cluster = Cluster::new(agents, frameworks, 1, 0);
         let times: Vec<Duration> = (0..20)
             .map(|_| {
-                let took = cluster.cycle();
+                let elapsed = cluster.cycle();
                 cluster.decline_all(Duration::from_secs(3_600));
-                took
+                elapsed
             })
             .collect();
         let (first, last) = (times[0], times[19]);
@@ -198,9 +198,9 @@ fn print_rebuild() {
         cluster.allocator.rebuild(usize::MAX);
         slices.push(start.elapsed());
     }
-    let (whole, longest) = (begin.elapsed(), slices.iter().max().copied().unwrap_or_default());
+    let (total_time, longest) = (begin.elapsed(), slices.iter().max().copied().unwrap_or_default());
     println!(
-        "  50000 agents {whole:.1?}, median slice {:.1?}, longest {longest:.1?}",
+        "  50000 agents {total_time:.1?}, median slice {:.1?}, longest {longest:.1?}",
         median(slices)
     );
 }
@@ -222,11 +222,11 @@ fn main() {
         let name = format!("{agents}x{frameworks}");
         group.bench_function(name, |bencher| {
             bencher.iter_custom(|rounds| {
-                let one = |_| {
+                let run_cycle = |_| {
                     cluster.decline_all(Duration::ZERO);
                     cluster.cycle()
                 };
-                (0..rounds).map(one).sum()
+                (0..rounds).map(run_cycle).sum()
             });
         });
     }

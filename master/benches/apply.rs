@@ -96,8 +96,8 @@ impl Bench {
     }
 
     /// Reserves and unreserves once, which keeps the agent's size constant.
-    fn round(&mut self, touched: AccessPattern) {
-        let number = match touched {
+    fn round(&mut self, pattern: AccessPattern) {
+        let number = match pattern {
             AccessPattern::Few => self.rounds % 8 * STRIDE,
             AccessPattern::Scattered => self.rounds * STRIDE,
         };
@@ -192,13 +192,13 @@ fn ratios(_: &mut Criterion) {
     const SLICES: usize = 100;
     const ROUNDS: u32 = 500;
     let mut benches = SIZES.map(Bench::new);
-    for touched in [AccessPattern::Few, AccessPattern::Scattered] {
+    for pattern in [AccessPattern::Few, AccessPattern::Scattered] {
         let mut times = SIZES.map(|_| Vec::new());
         for _ in 0..SLICES {
             for (bench, times) in benches.iter_mut().zip(&mut times) {
                 let start = Instant::now();
                 for _ in 0..ROUNDS {
-                    bench.round(touched);
+                    bench.round(pattern);
                 }
                 times.push(start.elapsed() / (2 * ROUNDS));
             }
@@ -210,7 +210,7 @@ fn ratios(_: &mut Criterion) {
         for (size, median) in SIZES.into_iter().zip(medians) {
             let percent = median.as_nanos() * 100 / medians[0].as_nanos();
             eprintln!(
-                "ratio/{touched:?}/{size}: median {median:?}, {percent} % of that of an empty agent"
+                "ratio/{pattern:?}/{size}: median {median:?}, {percent} % of that of an empty agent"
             );
         }
     }
@@ -221,23 +221,23 @@ fn ratios(_: &mut Criterion) {
 /// between RESERVE and UNRESERVE of the same amount.
 fn follower(_: &mut Criterion) {
     const OPERATIONS: u64 = 200_000;
-    for at_once in [1, 16, 256] {
+    for batch_size in [1, 16, 256] {
         let mut follower = Follower::default();
         let declared = Resource::plain("cpus", Value::Scalar(Scalar::from_milli(1_000_000)));
         follower.prepare(declared);
         let entries: Vec<Vec<u8>> =
-            (0..OPERATIONS / at_once).map(|entry| encoded_entry(entry, at_once)).collect();
+            (0..OPERATIONS / batch_size).map(|entry| encoded_entry(entry, batch_size)).collect();
         let bytes: usize = entries.iter().map(Vec::len).sum();
         let (warm, measured) = entries.split_at(entries.len() / 2);
         warm.iter().for_each(|entry| follower.apply_entry(entry));
-        follower.spent = Timings::default();
+        follower.timings = Timings::default();
         measured.iter().for_each(|entry| follower.apply_entry(entry));
-        let operations = u32::try_from(measured.len() as u64 * at_once).unwrap();
-        let Timings { decoding, applying, digesting } = follower.spent;
+        let operations = u32::try_from(measured.len() as u64 * batch_size).unwrap();
+        let Timings { decoding, applying, digesting } = follower.timings;
         let sum = (decoding + applying + digesting) / operations;
-        let bytes = bytes as u64 / (entries.len() as u64 * at_once);
+        let bytes = bytes as u64 / (entries.len() as u64 * batch_size);
         eprintln!(
-            "follower/{at_once} operations an entry: {sum:?} an operation (decode {:?}, apply \
+            "follower/{batch_size} operations an entry: {sum:?} an operation (decode {:?}, apply \
              {:?}, digest {:?}), {bytes} bytes of the log",
             decoding / operations,
             applying / operations,
@@ -251,7 +251,7 @@ struct Follower {
     replica: Replica,
     index: u64,
     digest: [u8; 32],
-    spent: Timings,
+    timings: Timings,
 }
 
 #[derive(Default)]
@@ -282,18 +282,18 @@ impl Follower {
         hash.update(entry);
         hash.update(rmp_serde::to_vec_named(&responses).unwrap());
         self.digest = hash.finalize().into();
-        self.spent.decoding += decoded - start;
-        self.spent.applying += applied - decoded;
-        self.spent.digesting += applied.elapsed();
+        self.timings.decoding += decoded - start;
+        self.timings.applying += applied - decoded;
+        self.timings.digesting += applied.elapsed();
         let is_refused = |response: &Response| matches!(response, Response::Rejected(_));
         assert!(!responses.iter().any(is_refused));
     }
 }
 
 /// Encodes an entry with `at_once` operations and the confirmation of the previous entry's.
-fn encoded_entry(entry: u64, at_once: u64) -> Vec<u8> {
-    let first = entry * at_once;
-    let numbers = first + 1..=first + at_once;
+fn encoded_entry(entry: u64, batch_size: u64) -> Vec<u8> {
+    let first = entry * batch_size;
+    let numbers = first + 1..=first + batch_size;
     let operations = numbers.map(|number| {
         let resources = vec![reserved(0)];
         let operation = match number % 2 {

@@ -29,21 +29,21 @@ static ALLOCATOR: MiMalloc = MiMalloc;
 
 const AGENTS: u64 = 20_000;
 /// Number of reservations, and of volumes, per agent.
-const EACH: u64 = 10;
+const PER_AGENT: u64 = 10;
 /// The page size in which `statm` reports, in bytes.
-const PAGE: u64 = 4_096;
+const PAGE_BYTES: u64 = 4_096;
 
 /// Returns this process's resident size in bytes.
 fn resident() -> u64 {
     let statm = fs::read_to_string("/proc/self/statm").unwrap();
-    statm.split(' ').nth(1).unwrap().parse::<u64>().unwrap() * PAGE
+    statm.split(' ').nth(1).unwrap().parse::<u64>().unwrap() * PAGE_BYTES
 }
 
 /// Runs `make`, which creates `count` items, and prints the bytes per item.
-fn measure(what: &str, count: u64, make: impl FnOnce()) {
+fn measure(label: &str, count: u64, make: impl FnOnce()) {
     let before = resident();
     make();
-    println!("{:>6} B  {what}", (resident().saturating_sub(before)) / count);
+    println!("{:>6} B  {label}", (resident().saturating_sub(before)) / count);
 }
 
 struct Cluster {
@@ -118,9 +118,9 @@ fn main() {
     measure("an idle agent", AGENTS, || (0..AGENTS).for_each(|number| cluster.register(number)));
 
     // Fill the table of settled operations first, so that it does not grow in later measurements.
-    let remembered = limits::SETTLED_OPERATIONS_MAX as u64;
-    measure("an ended operation on record", remembered, || {
-        for number in 0..remembered / 2 {
+    let retained = limits::SETTLED_OPERATIONS_MAX as u64;
+    measure("an ended operation on record", retained, || {
+        for number in 0..retained / 2 {
             let resources = vec![reserved("mem", number)];
             let reserve = Operation::Reserve { resources: resources.clone(), source: Vec::new() };
             cluster.operate(number % AGENTS, reserve);
@@ -128,8 +128,8 @@ fn main() {
         }
     });
 
-    measure("a reservation", AGENTS * EACH, || {
-        for number in 0..AGENTS * EACH {
+    measure("a reservation", AGENTS * PER_AGENT, || {
+        for number in 0..AGENTS * PER_AGENT {
             let resources = vec![reserved("cpus", number)];
             let reserve = Operation::Reserve { resources, source: Vec::new() };
             cluster.operate(number % AGENTS, reserve);
@@ -141,14 +141,14 @@ fn main() {
         disk.value = Value::Scalar(Scalar::from_milli(1_000_000));
         cluster.operate(number, Operation::Reserve { resources: vec![disk], source: Vec::new() });
     }
-    measure("a volume", AGENTS * EACH, || {
-        for number in 0..AGENTS * EACH {
+    measure("a volume", AGENTS * PER_AGENT, || {
+        for number in 0..AGENTS * PER_AGENT {
             let create = Operation::Create { volumes: vec![volume(number)] };
             cluster.operate(number % AGENTS, create);
         }
     });
     let state = &cluster.log.state;
     let ended = state.operations().filter(|record| record.state == OperationState::Finished);
-    assert_eq!(ended.count() as u64, remembered);
+    assert_eq!(ended.count() as u64, retained);
     println!("{:>6} MiB in all", resident() >> 20);
 }

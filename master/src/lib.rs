@@ -59,7 +59,7 @@ use crate::process::threads::Thread;
 pub use raft::LOG_FILTER as CONSENSUS_LOG_FILTER;
 
 /// Maximum time to wait for a leadership transfer at shutdown.
-const HANDOVER_TIME_MAX: Duration = Duration::from_secs(2);
+const LEADERSHIP_TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The reason why a master failed to start. The exit status is 1.
 #[derive(Debug, Error)]
@@ -151,9 +151,9 @@ async fn serve(mut config: Config) -> Result<(), RunError> {
     if config.audit_bytes > 0 {
         background.spawn(service.flush_audit_buffer());
     }
-    let threads = Runtimes { calls: leader.runtime().clone(), others: Runtime::current() };
+    let threads = Runtimes { leader: leader.runtime().clone(), general: Runtime::current() };
     let server = Server::start(listener, config.identities.public.clone(), service, threads);
-    let zk_tls = config.identities.public.clone().filter(|_| config.identities.covers_zk);
+    let zk_tls = config.identities.public.clone().filter(|_| config.identities.zk_uses_tls);
     let zk = zk_listener.map(|listener| zk::Server::start(listener, zk_tls, handle.clone()));
     tracing::info!(id = config.id.0, listen = %config.listen, "master is listening");
 
@@ -207,7 +207,7 @@ async fn transfer_leadership(node: &Node<Replica>) -> bool {
             }
         }
     };
-    let result = tokio::time::timeout(HANDOVER_TIME_MAX, transfer).await;
+    let result = tokio::time::timeout(LEADERSHIP_TRANSFER_TIMEOUT, transfer).await;
     result.unwrap_or_else(|_| {
         tracing::info!("leadership transfer timed out");
         false
@@ -224,7 +224,7 @@ async fn start(
     if let Some(identity) = &config.identities.peer {
         let network = TlsNetwork::new(
             identity.clone(),
-            config.identities.has_peer_authority,
+            config.identities.has_separate_peer_ca,
             Runtime::current(),
         );
         world.environment.network = Arc::new(network);

@@ -12,15 +12,15 @@ struct CommandLine {
 
 const REQUIRED_FLAGS: &[&str] = &["--id", "1", "--work-dir", "d", "--peers", "1=127.0.0.1:6050"];
 
-fn config(more: &[&str]) -> Result<Config, String> {
-    let line = REQUIRED_FLAGS.iter().chain(more);
-    let flags = CommandLine::try_parse_from(line).map_err(|error| error.to_string())?.flags;
+fn config(extra_flags: &[&str]) -> Result<Config, String> {
+    let args = REQUIRED_FLAGS.iter().chain(extra_flags);
+    let flags = CommandLine::try_parse_from(args).map_err(|error| error.to_string())?.flags;
     flags.into_config().map_err(|error| error.to_string())
 }
 
-fn check_rejected(more: &[&str], expected: &str) {
-    let error = config(more).err().unwrap_or_else(|| panic!("{more:?} is accepted"));
-    assert!(error.contains(expected), "{more:?}: {error}");
+fn check_rejected(extra_flags: &[&str], expected: &str) {
+    let error = config(extra_flags).err().unwrap_or_else(|| panic!("{extra_flags:?} is accepted"));
+    assert!(error.contains(expected), "{extra_flags:?}: {error}");
 }
 
 #[test]
@@ -143,9 +143,9 @@ fn errors_name_the_flag_and_the_expected_value() {
 #[test]
 fn peers_contain_this_master_once() {
     let peers = |text: &str| {
-        let line = ["--id=2", "--work-dir=d", "--peers", text];
+        let args = ["--id=2", "--work-dir=d", "--peers", text];
         let flags =
-            CommandLine::try_parse_from(line).unwrap_or_else(|error| panic!("{error}")).flags;
+            CommandLine::try_parse_from(args).unwrap_or_else(|error| panic!("{error}")).flags;
         flags.into_config().map(|config| config.peers.len()).map_err(|error| error.to_string())
     };
     assert_eq!(peers("1=h:1,2=h:2,3=h:3"), Ok(3));
@@ -163,9 +163,9 @@ fn peers_contain_this_master_once() {
         let error = peers(text).unwrap_err();
         assert!(error.contains(expected), "{text}: {error}");
     }
-    let line =
+    let args =
         CommandLine::try_parse_from(["--id=1", "--work-dir=d"]).unwrap_or_else(|e| panic!("{e}"));
-    assert!(line.flags.into_config().unwrap_err().to_string().starts_with("--peers: expected"));
+    assert!(args.flags.into_config().unwrap_err().to_string().starts_with("--peers: expected"));
 }
 
 #[test]
@@ -190,11 +190,11 @@ fn access_control_lists_come_inline_or_from_a_file() {
         [rules.to_owned(), file.display().to_string(), format!("file://{}", file.display())]
     {
         let config = config(&[&format!("--acls={value}")]).unwrap();
-        let may = |name: &str| {
+        let may_register = |name: &str| {
             let principal = resources::types::id::Principal::new(name);
             config.authorizer.may(Some(&principal), master::auth::Action::RegisterAgent, None)
         };
-        assert!(may("a") && !may("b"), "{value}");
+        assert!(may_register("a") && !may_register("b"), "{value}");
         assert_eq!(config.flags["acls"], value);
         assert!(config.ignored.is_empty());
     }

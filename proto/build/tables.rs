@@ -119,8 +119,8 @@ impl Scope<'_> {
             Kind::Bool => "Bool".into(),
             Kind::String => "String".into(),
             Kind::Bytes => "Bytes".into(),
-            Kind::Enum(it) => format!("Enum(EnumIndex({}))", place(&self.enums, it)),
-            Kind::Message(it) => format!("Message(MessageIndex({}))", place(&self.messages, it)),
+            Kind::Enum(it) => format!("Enum(EnumIndex({}))", index_of(&self.enums, it)),
+            Kind::Message(it) => format!("Message(MessageIndex({}))", index_of(&self.messages, it)),
             other => panic!("the tables support no field of type {other:?}"),
         }
     }
@@ -132,8 +132,8 @@ fn enumeration(descriptor: &EnumDescriptor) -> String {
     format!("EnumTable(&{values:?}),\n")
 }
 
-fn place<T: PartialEq>(all: &[T], one: &T) -> usize {
-    all.iter().position(|known| known == one).expect("the pool has every type that it uses")
+fn index_of<T: PartialEq>(all: &[T], target: &T) -> usize {
+    all.iter().position(|known| known == target).expect("the pool has every type that it uses")
 }
 
 /// An expression for the `Option<Limit>` of a field.

@@ -21,12 +21,12 @@ const BATCH_BYTES: usize = 32 << 10;
 /// Protobuf, with small buffers.
 #[derive(Debug, Clone)]
 pub struct SmallBuffers<T, U> {
-    both: PhantomData<(T, U)>,
+    marker: PhantomData<(T, U)>,
 }
 
 impl<T, U> Default for SmallBuffers<T, U> {
     fn default() -> Self {
-        Self { both: PhantomData }
+        Self { marker: PhantomData }
     }
 }
 

@@ -76,18 +76,18 @@ impl<'a> Iterator for DelimitedFields<'a> {
             (content, self.0) = rest.split_at_checked(length.into())?;
             return Some((u32::from(key >> 3), content));
         }
-        if self.0.is_empty() { None } else { self.next_of_any_form() }
+        if self.0.is_empty() { None } else { self.next_slow() }
     }
 }
 
 impl<'a> DelimitedFields<'a> {
     /// Returns the first field with this number.
     #[inline(always)]
-    pub(crate) fn at(mut self, number: u32) -> Option<&'a [u8]> {
+    pub(crate) fn get(mut self, number: u32) -> Option<&'a [u8]> {
         self.find(|(found, _)| *found == number).map(|(_, content)| content)
     }
 
-    fn next_of_any_form(&mut self) -> Option<(u32, &'a [u8])> {
+    fn next_slow(&mut self) -> Option<(u32, &'a [u8])> {
         let mut rest = Fields(self.0);
         loop {
             if let (number, Raw::Delimited(content)) = rest.next()?.ok()? {
@@ -105,18 +105,18 @@ fn truncated() -> DecodeError {
 
 #[inline(always)]
 pub(crate) fn put_varint(number: u32, value: u64, out: &mut Vec<u8>) {
-    put_numbers([key(number, WireType::Varint), value], out);
+    put_varints([key(number, WireType::Varint), value], out);
 }
 
 #[inline(always)]
 pub(crate) fn put_fixed64(number: u32, bits: u64, out: &mut Vec<u8>) {
-    put_numbers([key(number, WireType::SixtyFourBit)], out);
+    put_varints([key(number, WireType::SixtyFourBit)], out);
     out.extend_from_slice(&bits.to_le_bytes());
 }
 
 #[inline(always)]
 pub(crate) fn put_delimited(number: u32, payload: &[u8], out: &mut Vec<u8>) {
-    put_numbers([key(number, WireType::LengthDelimited), payload.len() as u64], out);
+    put_varints([key(number, WireType::LengthDelimited), payload.len() as u64], out);
     out.extend_from_slice(payload);
 }
 
@@ -126,7 +126,7 @@ pub(crate) fn put_wrapped(number: u32, payload: &[u8], out: &mut Vec<u8>) {
     let length = payload.len();
     let wrapped = key_len(1) + prost::length_delimiter_len(length) + length;
     let [outer, inner] = [number, 1].map(|number| key(number, WireType::LengthDelimited));
-    put_numbers([outer, wrapped as u64, inner, length as u64], out);
+    put_varints([outer, wrapped as u64, inner, length as u64], out);
     out.extend_from_slice(payload);
 }
 
@@ -150,7 +150,7 @@ pub(crate) fn put_sized<O: AsMut<Vec<u8>>, T>(
     write: impl FnOnce(&mut O) -> T,
 ) -> T {
     let reserved = prost::length_delimiter_len(bytes);
-    put_numbers([key(number, WireType::LengthDelimited)], out.as_mut());
+    put_varints([key(number, WireType::LengthDelimited)], out.as_mut());
     out.as_mut().extend(iter::repeat_n(0, reserved));
     let begin = out.as_mut().len();
     let written = write(out);
@@ -183,16 +183,16 @@ const fn key(number: u32, wire_type: WireType) -> u64 {
 
 /// Writes varints, with a fast path if each fits into one byte.
 #[inline(always)]
-fn put_numbers<const N: usize>(numbers: [u64; N], out: &mut Vec<u8>) {
+fn put_varints<const N: usize>(numbers: [u64; N], out: &mut Vec<u8>) {
     if numbers.iter().all(|number| *number < 0x80) {
         out.extend_from_slice(&numbers.map(|short| short.to_le_bytes()[0]))
     } else {
-        put_long_numbers(&numbers, out)
+        put_varints_slow(&numbers, out)
     }
 }
 
 #[inline(never)]
-fn put_long_numbers(numbers: &[u64], out: &mut Vec<u8>) {
+fn put_varints_slow(numbers: &[u64], out: &mut Vec<u8>) {
     numbers.iter().for_each(|number| encode_varint(*number, out));
 }
 
@@ -218,10 +218,10 @@ mod tests {
         let sizes = [0, 1, 127, 128, 16_383, 16_384];
         for (expected, size) in sizes.into_iter().flat_map(|one| sizes.map(|other| (one, other))) {
             let content: Vec<u8> = (1..=u8::MAX).cycle().take(size).collect();
-            let (mut ours, mut theirs) = (vec![9], vec![9]);
-            put_sized(17, expected, &mut ours, |out| out.extend(&content));
-            prost::encoding::bytes::encode(17, &content, &mut theirs);
-            assert!(ours == theirs, "{size} bytes, where {expected} were expected");
+            let (mut actual, mut prost_bytes) = (vec![9], vec![9]);
+            put_sized(17, expected, &mut actual, |out| out.extend(&content));
+            prost::encoding::bytes::encode(17, &content, &mut prost_bytes);
+            assert!(actual == prost_bytes, "{size} bytes, where {expected} were expected");
         }
     }
 }

@@ -189,8 +189,8 @@ impl Meter {
         let table = TABLES.message(index);
         for field in Fields(wire) {
             let (number, raw) = field?;
-            let Some(at) = table.by_number(number) else { continue };
-            let field = &table.fields[at];
+            let Some(position) = table.by_number(number) else { continue };
+            let field = &table.fields[position];
             self.add_field(field, raw);
             if let (FieldKind::Message(nested), Raw::Delimited(payload)) = (field.kind, raw) {
                 self.walk(nested, payload, depth + 1)?;

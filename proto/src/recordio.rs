@@ -36,7 +36,7 @@ pub enum RecordError {
 /// An incremental decoder that accepts input split at any point.
 #[derive(Debug)]
 pub struct Decoder {
-    unread: BytesMut,
+    buffer: BytesMut,
     /// The length of the current record, once its header has been read.
     record_bytes: Option<usize>,
     record_bytes_max: usize,
@@ -46,7 +46,7 @@ impl Decoder {
     /// Records longer than `record_bytes_max` are an error.
     #[must_use]
     pub fn new(record_bytes_max: usize) -> Self {
-        Self { unread: BytesMut::new(), record_bytes: None, record_bytes_max }
+        Self { buffer: BytesMut::new(), record_bytes: None, record_bytes_max }
     }
 
     /// Appends input and returns the records that it completes.
@@ -55,7 +55,7 @@ impl Decoder {
     /// Fails on malformed framing or an oversized record. Records completed earlier in this call
     /// are lost.
     pub fn push(&mut self, bytes: &[u8]) -> Result<Vec<Bytes>, RecordError> {
-        self.unread.extend_from_slice(bytes);
+        self.buffer.extend_from_slice(bytes);
         let mut records = Vec::new();
         while let Some(record) = self.next_record()? {
             records.push(record);
@@ -66,7 +66,7 @@ impl Decoder {
     /// Returns whether no partial record is buffered.
     #[must_use]
     pub fn is_between_records(&self) -> bool {
-        self.unread.is_empty() && self.record_bytes.is_none()
+        self.buffer.is_empty() && self.record_bytes.is_none()
     }
 
     fn next_record(&mut self) -> Result<Option<Bytes>, RecordError> {
@@ -77,16 +77,16 @@ impl Decoder {
                 None => return Ok(None),
             },
         };
-        if self.unread.len() < length {
+        if self.buffer.len() < length {
             self.record_bytes = Some(length);
             return Ok(None);
         }
         self.record_bytes = None;
-        Ok(Some(self.unread.split_to(length).freeze()))
+        Ok(Some(self.buffer.split_to(length).freeze()))
     }
 
     fn next_length(&mut self) -> Result<Option<usize>, RecordError> {
-        let header = &self.unread[..self.unread.len().min(DIGITS_MAX + 1)];
+        let header = &self.buffer[..self.buffer.len().min(DIGITS_MAX + 1)];
         let end = header.iter().position(|byte| *byte == b'\n');
         let digits = &header[..end.unwrap_or(header.len())];
         if !digits.iter().all(u8::is_ascii_digit) || digits.len() > DIGITS_MAX {
@@ -99,7 +99,7 @@ impl Decoder {
             .ok()
             .and_then(|digits| digits.parse().ok())
             .ok_or(RecordError::Length)?;
-        self.unread.advance(end + 1);
+        self.buffer.advance(end + 1);
         match usize::try_from(length) {
             Ok(fits) if fits <= self.record_bytes_max => Ok(Some(fits)),
             _ => Err(RecordError::TooLong { length, bytes_max: self.record_bytes_max }),

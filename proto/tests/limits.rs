@@ -21,21 +21,21 @@ use serde_json::{Value, json};
 static MEMORY: PeakAlloc = PeakAlloc;
 
 /// Keeps other tests from allocating while one measures.
-fn alone() -> MutexGuard<'static, ()> {
-    static TURN: Mutex<()> = Mutex::new(());
-    TURN.lock().unwrap_or_else(PoisonError::into_inner)
+fn serialize_tests() -> MutexGuard<'static, ()> {
+    static LOCK: Mutex<()> = Mutex::new(());
+    LOCK.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Asserts that `decode` takes at most `factor` times the size of `input`.
 #[track_caller]
-fn within<T>(factor: usize, input: &[u8], decode: impl FnOnce(&[u8]) -> T) -> T {
+fn with_memory_bound<T>(factor: usize, input: &[u8], decode: impl FnOnce(&[u8]) -> T) -> T {
     /// For the test harness, which runs on other threads.
     const SLACK: usize = 256 << 10;
     let before = MEMORY.current_usage();
     MEMORY.reset_peak_usage();
     let result = decode(input);
-    let taken = MEMORY.peak_usage().saturating_sub(before);
-    assert!(taken <= factor * input.len() + SLACK, "{taken} bytes for {} of input", input.len());
+    let peak = MEMORY.peak_usage().saturating_sub(before);
+    assert!(peak <= factor * input.len() + SLACK, "{peak} bytes for {} of input", input.len());
     result
 }
 
@@ -57,24 +57,27 @@ fn nested(path: &[u32], payload: &[u8]) -> Vec<u8> {
 }
 
 /// `count` empty entries in the list at the end of `path`.
-fn empties(path: &[u32], count: usize) -> Vec<u8> {
+fn empty_entries(path: &[u32], count: usize) -> Vec<u8> {
     let (list, parents) = path.split_last().unwrap();
     nested(parents, &nested(&[*list], &[]).repeat(count))
 }
 
 /// The list at `path` may have `limit.max()` entries and no more.
 #[track_caller]
-fn check_list<M: Message + Name + Default>(path: &[u32], limit: Limit, what: &str) {
+fn check_list<M: Message + Name + Default>(path: &[u32], limit: Limit, noun: &str) {
     let max = limit.max();
-    let expected = format!("Found {} {what} in the request; the limit is {max}.", max + 1);
-    assert_refused(within(0, &empties(path, max + 1), json::decode_binary::<M>), &expected);
-    let full = json::decode_binary::<M>(&empties(path, max)).err();
+    let expected = format!("Found {} {noun} in the request; the limit is {max}.", max + 1);
+    assert_refused(
+        with_memory_bound(0, &empty_entries(path, max + 1), json::decode_binary::<M>),
+        &expected,
+    );
+    let full = json::decode_binary::<M>(&empty_entries(path, max)).err();
     assert!(full.is_none_or(|error| !error.to_string().starts_with("Found")), "{path:?}");
 }
 
 #[test]
 fn each_list_is_refused_above_its_limit_without_allocating() {
-    let _alone = alone();
+    let _guard = serialize_tests();
     check_list::<master::Call>(&[7, 2], Limit::Resources, "resources");
     check_list::<master::Call>(&[7, 2, 4, 1], Limit::RangesAndItems, "ranges and set items");
     check_list::<master::Call>(&[7, 2, 5, 1], Limit::RangesAndItems, "ranges and set items");
@@ -94,7 +97,7 @@ fn each_list_is_refused_above_its_limit_without_allocating() {
 
 #[test]
 fn regular_expressions_are_limited_in_number_and_length() {
-    let _alone = alone();
+    let _guard = serialize_tests();
     for predicate in ["text_matches", "text_not_matches"] {
         let decode = |count: usize, length: usize| {
             let constraint = json!({"selector": {"attribute_name": "rack"},
@@ -111,32 +114,41 @@ fn regular_expressions_are_limited_in_number_and_length() {
 
 #[test]
 fn a_few_empty_entries_cannot_take_megabytes() {
-    let _alone = alone();
-    let operations = empties(&[4, 2], Limit::Operations.max());
-    let result = within(0, &operations, json::decode_binary::<scheduler::Call>);
+    let _guard = serialize_tests();
+    let operations = empty_entries(&[4, 2], Limit::Operations.max());
+    let result = with_memory_bound(0, &operations, json::decode_binary::<scheduler::Call>);
     assert_refused(result, "bytes of memory; the limit for that size is");
 }
 
 #[test]
 fn a_field_that_overruns_its_message_is_not_decoded() {
-    let _alone = alone();
+    let _guard = serialize_tests();
     // An ACCEPT whose length covers only the key and length of its one operation.
-    let operation = empties(&[2, 3, 1], 100_000);
+    let operation = empty_entries(&[2, 3, 1], 100_000);
     let wire = [&[(4 << 3) | 2, 4][..], &operation].concat();
-    assert_refused(within(0, &wire, json::decode_binary::<scheduler::Call>), "Failed to parse");
+    assert_refused(
+        with_memory_bound(0, &wire, json::decode_binary::<scheduler::Call>),
+        "Failed to parse",
+    );
 }
 
 #[test]
 fn naming_missing_fields_takes_little_memory() {
-    let _alone = alone();
+    let _guard = serialize_tests();
     // The same singular field over and over, and an agent id without its value.
     let repeated = [[8, 19].repeat(500_000), nested(&[7, 1], &[])].concat();
-    assert_refused(within(2, &repeated, json::decode_binary::<master::Call>), "agent_id.value");
+    assert_refused(
+        with_memory_bound(2, &repeated, json::decode_binary::<master::Call>),
+        "agent_id.value",
+    );
     // A message in two parts at each of 90 levels.
     let deep = (0..90).fold(nested(&[1], &vec![b'c'; 500_000]), |inner, _| {
         [nested(&[2], &[]), nested(&[2], &inner)].concat()
     });
-    assert_refused(within(4, &deep, json::decode_binary::<v1::ContainerId>), "Missing required");
+    assert_refused(
+        with_memory_bound(4, &deep, json::decode_binary::<v1::ContainerId>),
+        "Missing required",
+    );
 }
 
 fn json_list(before: &str, entry: &str, count: usize, after: &str) -> Vec<u8> {
@@ -145,21 +157,24 @@ fn json_list(before: &str, entry: &str, count: usize, after: &str) -> Vec<u8> {
 
 #[test]
 fn json_bodies_are_refused_in_proportionate_memory() {
-    let _alone = alone();
+    let _guard = serialize_tests();
     let call =
         |entry, count| json_list(r#"{"reserve_resources":{"resources":"#, entry, count, "}}");
     let decode = json::decode::<master::Call>;
     let too_many = "JSON values in the request; the limit is 1048576";
-    assert_refused(within(0, &call("{}", 2_000_000), decode), too_many);
-    assert_refused(within(0, &call("[[0]]", 400_000), decode), too_many);
-    assert_refused(within(32, &call("{}", 200_000), decode), "200000 resources");
+    assert_refused(with_memory_bound(0, &call("{}", 2_000_000), decode), too_many);
+    assert_refused(with_memory_bound(0, &call("[[0]]", 400_000), decode), too_many);
+    assert_refused(with_memory_bound(32, &call("{}", 200_000), decode), "200000 resources");
 
     let list = |body: &[u8]| {
         let decoded = ElementDecoder::new(body.len()).decode_list(body, Limit::Resources);
         decoded.map(|_: Vec<v1::Resource>| ()).map_err(|(_, error)| error)
     };
-    assert_refused(within(0, &json_list("", r#"{"":0}"#, 600_000, ""), list), too_many);
-    assert_refused(within(32, &json_list("", r#"{"":0}"#, 100_000, ""), list), "100000 resources");
+    assert_refused(with_memory_bound(0, &json_list("", r#"{"":0}"#, 600_000, ""), list), too_many);
+    assert_refused(
+        with_memory_bound(32, &json_list("", r#"{"":0}"#, 100_000, ""), list),
+        "100000 resources",
+    );
     // The elements of a list share the limits.
     let items = String::from_utf8(json_list("", r#""i""#, 40_000, "")).unwrap();
     let set = format!(r#"{{"name":"s","type":"SET","set":{{"item":{items}}}}}"#);
@@ -168,15 +183,15 @@ fn json_bodies_are_refused_in_proportionate_memory() {
 
 #[track_caller]
 fn check_stream<M: Message + Name + Default + Debug>(path: &[u32]) {
-    let wire = Bytes::from(empties(path, 2_000_000));
-    let status = within(0, &wire, |_| codec::decode::<M>(wire.clone())).unwrap_err();
+    let wire = Bytes::from(empty_entries(path, 2_000_000));
+    let status = with_memory_bound(0, &wire, |_| codec::decode::<M>(wire.clone())).unwrap_err();
     assert_eq!(status.code(), tonic::Code::ResourceExhausted, "{status}");
     assert!(status.message().contains("the limit for that size is"), "{status}");
 }
 
 #[test]
 fn grpc_messages_of_empty_entries_are_refused_without_allocating() {
-    let _alone = alone();
+    let _guard = serialize_tests();
     check_stream::<AgentEnvelope>(&[4, 2]);
     check_stream::<AgentEnvelope>(&[1, 11]);
     check_stream::<AgentEnvelope>(&[6, 1]);
@@ -194,7 +209,7 @@ fn from_json<M: Message + Name + Default>(value: &Value) -> M {
 
 #[test]
 fn an_agent_may_report_100_000_reservations_or_tasks() {
-    let _alone = alone();
+    let _guard = serialize_tests();
     let mut reserved = cpus();
     reserved["reservations"] = json!([{"type": "DYNAMIC", "role": "r"}]);
     let total = Total { applied_seq: 1, resources: vec![from_json(&reserved); 100_000] };
@@ -210,7 +225,7 @@ fn an_agent_may_report_100_000_reservations_or_tasks() {
 
 #[test]
 fn a_framework_may_reconcile_100_000_tasks_and_launch_4_096() {
-    let _alone = alone();
+    let _guard = serialize_tests();
     let agent_id = json!({"value": "kujwiq3orafhw3rapke-S0"});
     let task = json!({"task_id": {"value": "t1"}, "agent_id": agent_id}).to_string();
     let reconcile = json_list(r#"{"reconcile":{"tasks":"#, &task, 100_000, "}}");
@@ -226,13 +241,13 @@ fn a_framework_may_reconcile_100_000_tasks_and_launch_4_096() {
 
 #[test]
 fn announced_lengths_reserve_no_memory() {
-    let _alone = alone();
+    let _guard = serialize_tests();
     let records = |bytes: &[u8]| recordio::Decoder::new(1 << 30).push(bytes);
-    assert_eq!(within(0, b"1000000000\nx", records), Ok(Vec::new()));
-    assert_refused(within(0, b"2000000000\nx", records), "longer than 1073741824");
+    assert_eq!(with_memory_bound(0, b"1000000000\nx", records), Ok(Vec::new()));
+    assert_refused(with_memory_bound(0, b"2000000000\nx", records), "longer than 1073741824");
 
     // ZooKeeper's SetWatches with a count of 2^31 - 1 paths, of which 4,000 are there.
     let head = [-8, 101, 0, 0, i32::MAX].map(i32::to_be_bytes).concat();
     let watches = [head, vec![0; 16_000]].concat();
-    assert_refused(within(12, &watches, zk::Call::decode), "ends too early");
+    assert_refused(with_memory_bound(12, &watches, zk::Call::decode), "ends too early");
 }

@@ -16,10 +16,10 @@ use raft::{Batch, Chunk, CorruptSnapshot, Leadership, Limits, Machine, Node, Nod
 use resources::types::id::{LogIndex, MasterId};
 use resources::types::time::Timestamp;
 
-const TIME: Duration = Duration::from_secs(3);
-const HISTORY: u64 = 1_000_000;
+const RUN_TIME: Duration = Duration::from_secs(3);
+const LOG_ENTRIES: u64 = 1_000_000;
 /// Size of a typical command.
-const BYTES: usize = 200;
+const COMMAND_BYTES: usize = 200;
 
 /// A machine that keeps the last value of each of a thousand keys.
 #[derive(Debug, Default, Clone)]
@@ -41,9 +41,9 @@ impl Machine for LastValues {
     fn snapshot(&self) -> LastValues {
         self.clone()
     }
-    fn chunks(frozen: &LastValues) -> impl Iterator<Item = Chunk> {
+    fn chunks(snapshot: &LastValues) -> impl Iterator<Item = Chunk> {
         let text: Vec<String> =
-            frozen.0.iter().map(|(key, value)| format!("{key} {value}")).collect();
+            snapshot.0.iter().map(|(key, value)| format!("{key} {value}")).collect();
         std::iter::once(Chunk(text.join("\n").into_bytes()))
     }
     fn from_chunks(chunks: impl Iterator<Item = Chunk>) -> Result<Self, CorruptSnapshot> {
@@ -73,33 +73,33 @@ async fn start(dir: &Path) -> Node<LastValues> {
     Node::start(config).await.unwrap()
 }
 
-async fn lead(node: &Node<LastValues>) {
+async fn wait_until_leader(node: &Node<LastValues>) {
     let mut leadership = node.leadership();
     leadership.wait_for(|now| matches!(now, Leadership::Leading { .. })).await.unwrap();
 }
 
 fn batch(key: u64) -> Batch<(u64, String)> {
     let (at, wall) = (Timestamp::from_nanos(1), Timestamp::from_nanos(1));
-    Batch { at, wall, commands: vec![(key, "x".repeat(BYTES))] }
+    Batch { at, wall, commands: vec![(key, "x".repeat(COMMAND_BYTES))] }
 }
 
 /// Proposes `keys` with at most `in_flight` proposals outstanding.
 async fn write(node: &Node<LastValues>, keys: impl Iterator<Item = u64>, in_flight: usize) {
     let proposals = futures::stream::iter(keys.map(|key| node.propose(batch(key))));
-    let answers = proposals.buffer_unordered(in_flight);
-    let answered = |answer: Result<_, raft::ProposeError>| async move {
-        answer.unwrap();
+    let results = proposals.buffer_unordered(in_flight);
+    let check = |result: Result<_, raft::ProposeError>| async move {
+        result.unwrap();
     };
-    answers.for_each(answered).await;
+    results.for_each(check).await;
 }
 
 async fn groups() {
     let dir = tempfile::tempdir().unwrap();
     let node = start(dir.path()).await;
-    lead(&node).await;
+    wait_until_leader(&node).await;
     for in_flight in [1, 8, 64, 512] {
         let (began, mut written) = (Instant::now(), 0);
-        while began.elapsed() < TIME {
+        while began.elapsed() < RUN_TIME {
             write(&node, written..written + 1000, in_flight).await;
             written += 1000;
         }
@@ -118,10 +118,10 @@ async fn groups() {
 async fn restart() {
     let dir = tempfile::tempdir().unwrap();
     let node = start(dir.path()).await;
-    lead(&node).await;
+    wait_until_leader(&node).await;
     let began = Instant::now();
-    write(&node, 0..HISTORY, 512).await;
-    println!("{HISTORY} entries written in {:.1?}", began.elapsed());
+    write(&node, 0..LOG_ENTRIES, 512).await;
+    println!("{LOG_ENTRIES} entries written in {:.1?}", began.elapsed());
     // This flushes the database, so it is nearly idle when the files are copied.
     node.set_cluster_id("bench").await.unwrap();
     write(&node, 0..5_000, 512).await;
@@ -137,7 +137,7 @@ async fn restart() {
     let node = start(copy.path()).await;
     let started = began.elapsed();
     let status = node.status();
-    lead(&node).await;
+    wait_until_leader(&node).await;
     let leading = began.elapsed();
     node.propose(batch(0)).await.unwrap();
     println!(
@@ -152,8 +152,10 @@ async fn restart() {
 
 #[tokio::main(flavor = "multi_thread", worker_threads = 2)]
 async fn main() {
-    let named: Vec<String> = std::env::args().skip(1).filter(|arg| !arg.starts_with('-')).collect();
-    let is_wanted = |name: &str| named.is_empty() || named.iter().any(|wanted| wanted == name);
+    let selected: Vec<String> =
+        std::env::args().skip(1).filter(|arg| !arg.starts_with('-')).collect();
+    let is_wanted =
+        |name: &str| selected.is_empty() || selected.iter().any(|wanted| wanted == name);
     if is_wanted("groups") {
         groups().await;
     }

@@ -164,16 +164,16 @@ mod tests {
     /// writes each.
     #[test]
     fn restarted_leader_never_resumes_its_term() {
-        let consensus = config().openraft_config().unwrap();
-        assert_eq!(consensus.enable_leader_restore, Some(false));
-        assert_eq!(consensus.enable_pre_vote, Some(true));
+        let raft_config = config().openraft_config().unwrap();
+        assert_eq!(raft_config.enable_leader_restore, Some(false));
+        assert_eq!(raft_config.enable_pre_vote, Some(true));
     }
 
     #[test]
     fn default_timeouts() {
-        let consensus = config().openraft_config().unwrap();
-        assert_eq!(consensus.heartbeat_interval, 100);
-        assert!(consensus.max_in_snapshot_log_to_keep > 0);
+        let raft_config = config().openraft_config().unwrap();
+        assert_eq!(raft_config.heartbeat_interval, 100);
+        assert!(raft_config.max_in_snapshot_log_to_keep > 0);
     }
 
     #[test]
@@ -185,9 +185,9 @@ mod tests {
                 election_timeout: ms(election_timeout),
                 ..config()
             };
-            let consensus = config.openraft_config().unwrap();
-            assert!(consensus.election_timeout_min > election_timeout);
-            assert!(ms(consensus.election_timeout_max) < config.election_timeout_max());
+            let raft_config = config.openraft_config().unwrap();
+            assert!(raft_config.election_timeout_min > election_timeout);
+            assert!(ms(raft_config.election_timeout_max) < config.election_timeout_max());
         }
     }
 }

@@ -77,8 +77,8 @@ fn messages() -> Vec<Vec<u8>> {
         committed: Some(id(4)),
     };
     let conflict = append_response::Result::Conflict(id(4));
-    let behind = wire::NotFlushed { expected: Some(id(4)), actual: None };
-    let behind = transfer_response::Result::NotFlushed(behind);
+    let not_flushed = wire::NotFlushed { expected: Some(id(4)), actual: None };
+    let not_flushed = transfer_response::Result::NotFlushed(not_flushed);
     vec![
         append.encode_to_vec(),
         wire::AppendResponse { result: Some(conflict) }.encode_to_vec(),
@@ -87,7 +87,7 @@ fn messages() -> Vec<Vec<u8>> {
         wire::VoteResponse { vote: Some(vote()), granted: true, last_log: Some(id(9)) }
             .encode_to_vec(),
         wire::TransferRequest { from: Some(vote()), to: 3, last_log: Some(id(9)) }.encode_to_vec(),
-        wire::TransferResponse { result: Some(behind) }.encode_to_vec(),
+        wire::TransferResponse { result: Some(not_flushed) }.encode_to_vec(),
         head(&[vec![1; 8]]).encode_to_vec(),
     ]
 }
@@ -106,8 +106,8 @@ fn archive() -> Vec<u8> {
         let chunk = wire::SnapshotChunk { number, data: data.clone().into(), checksum };
         put(&mut bytes, &chunk.encode_to_vec());
     }
-    let whole = Sha256::digest(&bytes);
-    put(&mut bytes, &whole);
+    let digest = Sha256::digest(&bytes);
+    put(&mut bytes, &digest);
     bytes
 }
 

@@ -126,15 +126,15 @@ pub enum StartError {
 /// and entries that others rely on, so it must not participate under this id again.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error(
-    "master {id} is known to master {by} with another data directory: its disk was wiped or \
-     replaced. Restore the old directory, or start a master with a new id, an empty directory and \
-     --join, and replace master {id} with it"
+    "master {id} is known to master {reported_by} with another data directory: its disk was wiped \
+     or replaced. Restore the old directory, or start a master with a new id, an empty directory \
+     and --join, and replace master {id} with it"
 )]
 pub struct Wiped {
     /// The node that was started.
     pub id: MasterId,
     /// The member that has another directory on record.
-    pub by: MasterId,
+    pub reported_by: MasterId,
 }
 
 /// Failure of a proposal, a linearizable read or a leadership transfer.
@@ -247,14 +247,14 @@ pub enum FatalError {
     Wiped(Wiped),
     /// The cluster has committed a membership without this node.
     #[error(
-        "master {id} was removed from the cluster, as master {by} reports. To use this machine \
-         again, start a master with a new --id, an empty --work-dir and --join"
+        "master {id} was removed from the cluster, as master {reported_by} reports. To use this \
+         machine again, start a master with a new --id, an empty --work-dir and --join"
     )]
     Removed {
         /// This node.
         id: MasterId,
         /// The member that reported the removal.
-        by: MasterId,
+        reported_by: MasterId,
     },
     /// The consensus core stopped unexpectedly.
     #[error("consensus stopped: {0}")]

@@ -63,7 +63,7 @@ pub trait Machine: Default + Send + Sync + 'static {
 
     /// Serializes a snapshot. The bytes must be identical on every replica at the same index, and
     /// each chunk holds at most [`CHUNK_BYTES_MAX`] bytes.
-    fn chunks(frozen: &Self::Snapshot) -> impl Iterator<Item = Chunk>;
+    fn chunks(snapshot: &Self::Snapshot) -> impl Iterator<Item = Chunk>;
 
     /// Rebuilds the state from its chunks.
     ///

@@ -105,8 +105,8 @@ impl<M: Machine> Node<M> {
             return Err(ProposeError::Stopped);
         }
         self.check_not_quarantined()?;
-        let known = self.common_level();
-        levels::check::<M>(&batch, self.read(Machine::level), known)?;
+        let supported = self.common_level();
+        levels::check::<M>(&batch, self.read(Machine::level), supported)?;
         let bytes = levels::encode::<M>(&batch);
         let limit = self.inner.config.limits.batch_bytes;
         if bytes.len() > limit {
@@ -125,20 +125,20 @@ impl<M: Machine> Node<M> {
             }
             // A new leader rejects proposals until a quorum has acknowledged it, so retry briefly.
             let acknowledged = metrics.borrow_watched().last_quorum_acked;
-            let is_lost =
+            let is_quorum_lost =
                 acknowledged.is_some_and(|at| at.elapsed() > config.election_timeout_max());
-            let pause = deadline.min(Instant::now() + config.heartbeat);
-            if is_lost || Instant::now() >= deadline {
+            let retry_at = deadline.min(Instant::now() + config.heartbeat);
+            if is_quorum_lost || Instant::now() >= deadline {
                 return written;
             }
             // Every attempt changes some metric, so retry only on a new acknowledgement.
-            let acknowledging = async {
+            let next_ack = async {
                 while metrics.borrow_and_update().last_quorum_acked == before {
                     metrics.changed().await?;
                 }
                 Ok::<_, openraft::async_runtime::watch::RecvError>(())
             };
-            if let Ok(Err(_)) = tokio::time::timeout_at(pause, acknowledging).await {
+            if let Ok(Err(_)) = tokio::time::timeout_at(retry_at, next_ack).await {
                 return Err(ProposeError::Stopped);
             }
         }
@@ -334,10 +334,10 @@ impl<M: Machine> Node<M> {
             .await
             .map_err(|_| ProposeError::Stopped)?;
         let timeout = self.inner.config.election_timeout_max() * 2;
-        let is_gone = |now: &Leadership| *now != Leadership::Leading { term };
+        let has_lost_leadership = |now: &Leadership| *now != Leadership::Leading { term };
         // The watch guard must not be held across an await.
-        let gone = async { leadership.wait_for(is_gone).await.map(drop) };
-        match tokio::time::timeout(timeout, gone).await {
+        let stepped_down = async { leadership.wait_for(has_lost_leadership).await.map(drop) };
+        match tokio::time::timeout(timeout, stepped_down).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) => Err(ProposeError::Stopped),
             Err(_) => {
@@ -372,8 +372,8 @@ impl<M: Machine> Node<M> {
         let metrics = metrics.borrow_watched();
         let others = metrics.membership_config.nodes().map(|(id, _)| *id);
         let others = others.filter(|id| *id != self.inner.config.id.0);
-        let known = others.map(|id| self.inner.handshake.level_of(id)).min();
-        known.map_or(M::LEVEL, |known| known.min(M::LEVEL))
+        let supported = others.map(|id| self.inner.handshake.level_of(id)).min();
+        supported.map_or(M::LEVEL, |supported| supported.min(M::LEVEL))
     }
 
     /// Returns the cluster id, once it is stored.
@@ -451,7 +451,7 @@ impl<M: Machine> Node<M> {
             commit_p50: inner.log.commit_p50(),
             commit_p99: inner.log.commit_p99(),
             last_quorum_ack,
-            age: if is_leading {
+            staleness: if is_leading {
                 last_quorum_ack
             } else {
                 inner.leader_contact.last().map(|at| at.elapsed())
@@ -460,8 +460,8 @@ impl<M: Machine> Node<M> {
             timing: inner.timing,
             failover: inner.failover.read(),
             disk_stalled: inner.stall.since().map(|since| since.elapsed()),
-            chunks: inner.download.counts(),
-            is_full: inner.disk_reserve.is_full(),
+            snapshot_chunks: inner.download.counts(),
+            is_disk_full: inner.disk_reserve.is_full(),
             quarantine: inner.digests.divergence(),
             comparisons: inner.digests.stats(),
             follower_losses: inner.members.acknowledged.losses(),

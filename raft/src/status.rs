@@ -39,7 +39,7 @@ pub struct Status {
     pub last_quorum_ack: Option<Duration>,
     /// Upper bound on staleness: the time since a quorum acknowledged this leader, or since this
     /// follower's last message from a leader. `None` if there was neither.
-    pub age: Option<Duration>,
+    pub staleness: Option<Duration>,
     /// The cluster id, once known.
     pub cluster_id: Option<String>,
     /// The timing in effect.
@@ -50,9 +50,9 @@ pub struct Status {
     /// stalled node neither leads nor votes.
     pub disk_stalled: Option<Duration>,
     /// Snapshot chunks received since startup, and chunks skipped by resuming a transfer.
-    pub chunks: (u64, u64),
+    pub snapshot_chunks: (u64, u64),
     /// Whether the disk is full. If so, this node leads only if no other can.
-    pub is_full: bool,
+    pub is_disk_full: bool,
     /// The divergence from the majority, if one was detected. Until its state is rebuilt, this node
     /// serves no reads and neither leads nor votes.
     pub quarantine: Option<Divergence>,

@@ -8,9 +8,9 @@ use super::target::ClusterApi;
 /// Role of everything that a bench reserves.
 pub(super) const ROLE: &str = "bench";
 /// Memory reserved by one operation, in MB.
-const AMOUNT: f64 = 0.01;
+const AMOUNT_MB: f64 = 0.01;
 /// Operations per transaction during setup and teardown.
-const OPERATIONS: usize = 500;
+const OPERATIONS_PER_TRANSACTION: usize = 500;
 
 /// A reservation that is repeatedly made and released.
 #[derive(Debug, Clone)]
@@ -56,7 +56,7 @@ impl Reservation {
         if let Some(label) = &self.label {
             stack["labels"] = json!({"labels": [{"key": ROLE, "value": label}]});
         }
-        json!([{"name": "mem", "type": "SCALAR", "scalar": {"value": AMOUNT},
+        json!([{"name": "mem", "type": "SCALAR", "scalar": {"value": AMOUNT_MB},
             "reservations": [stack]}])
     }
 
@@ -87,16 +87,24 @@ impl Reservation {
 }
 
 /// Makes or releases many reservations, unmeasured.
-pub(super) async fn all(api: &ClusterApi, verb: Verb, many: &[Reservation]) -> Result<(), String> {
-    for some in many.chunks(OPERATIONS) {
-        let operations: Vec<Value> = some.iter().map(|each| each.member(verb)).collect();
+pub(super) async fn apply_all(
+    api: &ClusterApi,
+    verb: Verb,
+    reservations: &[Reservation],
+) -> Result<(), String> {
+    for chunk in reservations.chunks(OPERATIONS_PER_TRANSACTION) {
+        let operations: Vec<Value> = chunk.iter().map(|each| each.member(verb)).collect();
         api.post("/api/v1/transaction", &json!({"operations": operations})).await?;
     }
     Ok(())
 }
 
 /// Builds `count` reservations with distinct labels, round-robin over the agents.
-pub(super) fn distinct(agents: &[String], count: usize, api: &ClusterApi) -> Vec<Reservation> {
+pub(super) fn distinct_reservations(
+    agents: &[String],
+    count: usize,
+    api: &ClusterApi,
+) -> Vec<Reservation> {
     let each = |number: usize| Reservation {
         agent_id: agents[number % agents.len()].clone(),
         label: Some(format!("kept-{number}")),

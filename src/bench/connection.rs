@@ -62,7 +62,7 @@ pub(super) struct HttpResponse<'a> {
     /// The status.
     pub(super) status: u16,
     /// Whether the server closes the connection after it.
-    pub(super) is_last: bool,
+    pub(super) closes_connection: bool,
     head: &'a [u8],
     /// The body.
     pub(super) body: &'a [u8],
@@ -120,9 +120,9 @@ impl Connection {
             return Err(invalid("unexpected data after the response"));
         }
         let (head, body) = self.buffer.split_at(head);
-        let is_last =
+        let closes_connection =
             header(head, "connection").is_some_and(|value| value.eq_ignore_ascii_case(b"close"));
-        Ok(HttpResponse { status, is_last, head, body })
+        Ok(HttpResponse { status, closes_connection, head, body })
     }
 
     async fn read_more(&mut self) -> io::Result<()> {
@@ -162,8 +162,8 @@ fn parse_head(head: &[u8]) -> io::Result<(u16, usize)> {
 fn header<'a>(head: &'a [u8], name: &str) -> Option<&'a [u8]> {
     head.split(|byte| *byte == b'\n').find_map(|line| {
         let (found, value) = line.split_at_checked(name.len())?;
-        let is_it = value.first() == Some(&b':') && found.eq_ignore_ascii_case(name.as_bytes());
-        is_it.then(|| value[1..].trim_ascii())
+        let is_match = value.first() == Some(&b':') && found.eq_ignore_ascii_case(name.as_bytes());
+        is_match.then(|| value[1..].trim_ascii())
     })
 }
 
@@ -173,7 +173,7 @@ mod tests {
 
     use super::*;
 
-    async fn answered(text: &'static str) -> io::Result<(u16, bool, Option<String>, Vec<u8>)> {
+    async fn exchange_with(text: &'static str) -> io::Result<(u16, bool, Option<String>, Vec<u8>)> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let server = tokio::spawn(async move {
@@ -190,24 +190,23 @@ mod tests {
         let mut connection = Connection::open(&address).await.unwrap();
         let identity = Identity { authorization: Some("Basic eDp5".to_owned()) };
         let request = identity.post(&address, "/x", Some("k"), "{}");
-        let answer = connection
-            .exchange(&request)
-            .await
-            .map(|answer| (answer.status, answer.is_last, answer.leader(), answer.body.to_vec()));
+        let response = connection.exchange(&request).await.map(|response| {
+            (response.status, response.closes_connection, response.leader(), response.body.to_vec())
+        });
         let sent = server.await.unwrap();
         assert!(sent.ends_with("\r\nAuthorization: Basic eDp5\r\n\r\n{}"), "{sent}");
         assert!(sent.contains("\r\nContent-Length: 2\r\nIdempotency-Key: k\r\n"), "{sent}");
-        answer
+        response
     }
 
     #[tokio::test]
     async fn responses_are_parsed() {
         let accepted = "HTTP/1.1 202 Accepted\r\netag: \"5\"\r\nContent-Length: 0\r\n\r\n";
-        assert_eq!(answered(accepted).await.unwrap(), (202, false, None, Vec::new()));
+        assert_eq!(exchange_with(accepted).await.unwrap(), (202, false, None, Vec::new()));
         let moved = "HTTP/1.1 307 Temporary Redirect\r\nlocation: //a:1/master/x\r\n\
                      connection: close\r\ncontent-length: 3\r\n\r\nabc";
         let leader = Some("a:1".to_owned());
-        assert_eq!(answered(moved).await.unwrap(), (307, true, leader, b"abc".to_vec()));
+        assert_eq!(exchange_with(moved).await.unwrap(), (307, true, leader, b"abc".to_vec()));
     }
 
     #[tokio::test]
@@ -218,7 +217,7 @@ mod tests {
             ("HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\nabc", io::ErrorKind::UnexpectedEof),
             ("HTTP/1.1 200 OK\r\n", io::ErrorKind::UnexpectedEof),
         ] {
-            assert_eq!(answered(text).await.unwrap_err().kind(), expected, "{text}");
+            assert_eq!(exchange_with(text).await.unwrap_err().kind(), expected, "{text}");
         }
     }
 }

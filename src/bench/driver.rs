@@ -53,65 +53,72 @@ async fn run(
         let connection = Connection::open(&client.address).await;
         let connection = connection.map_err(|error| format!("{}: {error}", client.address))?;
         let samples = Samples::default();
-        loops.push(Loop { client, connection: Some(connection), position: 0, samples });
+        loops.push(ClientLoop { client, connection: Some(connection), position: 0, samples });
     }
     let meter = Meter::start(pids);
     let deadline = Instant::now() + time;
-    let mut running: JoinSet<Loop> = loops.into_iter().map(|each| each.until(deadline)).collect();
+    let mut running: JoinSet<ClientLoop> =
+        loops.into_iter().map(|client_loop| client_loop.run_until(deadline)).collect();
     let mut ended = Vec::new();
     while let Some(joined) = running.join_next().await {
         ended.push(joined.map_err(|error| error.to_string())?);
     }
-    let spent = meter.end();
+    let usage = meter.stop();
     let mut samples = Samples::default();
-    for each in ended {
-        samples.add(each.end().await);
+    for client_loop in ended {
+        samples.add(client_loop.finish().await);
     }
-    Ok(spent.figures(count, batch, samples))
+    Ok(usage.into_result(count, batch, samples))
 }
 
 /// Measures wall-clock and CPU time.
 pub(super) struct Meter<'a> {
     pids: &'a [u32],
-    begin: Instant,
-    servers: Option<Duration>,
-    own: Option<Duration>,
+    started_at: Instant,
+    server_cpu: Option<Duration>,
+    client_cpu: Option<Duration>,
 }
 
 /// Elapsed wall-clock and CPU time.
-pub(super) struct Spent {
+pub(super) struct Usage {
     elapsed: Duration,
-    servers: Option<Duration>,
-    own: Option<Duration>,
+    server_cpu: Option<Duration>,
+    client_cpu: Option<Duration>,
 }
 
 impl<'a> Meter<'a> {
     /// Starts measuring; `pids` are the servers', if they run on this machine.
     pub(super) fn start(pids: &'a [u32]) -> Self {
-        let (servers, own) = (cpu_time::spent_by(pids), cpu_time::spent(std::process::id()));
-        Self { pids, begin: Instant::now(), servers, own }
+        let (server_cpu, client_cpu) =
+            (cpu_time::total(pids), cpu_time::of_process(std::process::id()));
+        Self { pids, started_at: Instant::now(), server_cpu, client_cpu }
     }
 
     /// Stops measuring.
-    pub(super) fn end(self) -> Spent {
-        let elapsed = self.begin.elapsed();
+    pub(super) fn stop(self) -> Usage {
+        let elapsed = self.started_at.elapsed();
         let since = |before: Option<Duration>, after: Option<Duration>| after?.checked_sub(before?);
-        let servers = since(self.servers, cpu_time::spent_by(self.pids));
-        let own = since(self.own, cpu_time::spent(std::process::id()));
-        Spent { elapsed, servers: servers.filter(|_| !self.pids.is_empty()), own }
+        let server_cpu = since(self.server_cpu, cpu_time::total(self.pids));
+        let client_cpu = since(self.client_cpu, cpu_time::of_process(std::process::id()));
+        Usage { elapsed, server_cpu: server_cpu.filter(|_| !self.pids.is_empty()), client_cpu }
     }
 }
 
-impl Spent {
+impl Usage {
     /// Combines the times with the clients' samples.
-    pub(super) fn figures(self, clients: usize, batch: usize, mut samples: Samples) -> RunResult {
-        let Self { elapsed, servers, own } = self;
-        samples.times.sort_unstable();
-        RunResult { clients, batch, elapsed, samples, servers, client: own }
+    pub(super) fn into_result(
+        self,
+        clients: usize,
+        batch: usize,
+        mut samples: Samples,
+    ) -> RunResult {
+        let Self { elapsed, server_cpu, client_cpu } = self;
+        samples.latencies.sort_unstable();
+        RunResult { clients, batch, elapsed, samples, server_cpu, client_cpu }
     }
 }
 
-struct Loop {
+struct ClientLoop {
     client: Client,
     /// `None` after a connection error.
     connection: Option<Connection>,
@@ -119,26 +126,26 @@ struct Loop {
     samples: Samples,
 }
 
-impl Loop {
-    async fn until(mut self, deadline: Instant) -> Self {
+impl ClientLoop {
+    async fn run_until(mut self, deadline: Instant) -> Self {
         let mut now = Instant::now();
         while now < deadline {
-            let is_answered = self.call().await;
-            let then = Instant::now();
-            match is_answered {
-                Ok(()) => self.samples.times.push(then - now),
+            let result = self.call().await;
+            let finished_at = Instant::now();
+            match result {
+                Ok(()) => self.samples.latencies.push(finished_at - now),
                 Err(error) => {
                     self.samples.fail(|| error);
                     tokio::time::sleep(ERROR_DELAY).await;
                 }
             }
-            now = then;
+            now = finished_at;
         }
         self
     }
 
     /// Completes the current cycle, so that nothing stays reserved.
-    async fn end(mut self) -> Samples {
+    async fn finish(mut self) -> Samples {
         while self.position != 0 {
             if let Err(error) = self.call().await {
                 self.samples.fail(|| error);
@@ -158,15 +165,15 @@ impl Loop {
         };
         let request = &self.client.cycle[self.position];
         let exchange = tokio::time::timeout(CALL_TIMEOUT, connection.exchange(request));
-        let answer = exchange.await.map_err(|_| "no answer".to_owned())?;
-        let answer = answer.map_err(|error| error.to_string())?;
-        let is_last = answer.is_last;
+        let response = exchange.await.map_err(|_| "no answer".to_owned())?;
+        let response = response.map_err(|error| error.to_string())?;
+        let closes_connection = response.closes_connection;
         let outcome =
-            if answer.status == self.client.expected { Ok(()) } else { Err(answer.text()) };
+            if response.status == self.client.expected { Ok(()) } else { Err(response.text()) };
         if outcome.is_ok() {
             self.position = (self.position + 1) % self.client.cycle.len();
         }
-        if !is_last {
+        if !closes_connection {
             self.connection = Some(connection);
         }
         outcome

@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
-use super::agents::load::joined;
+use super::agents::load::flatten_join;
 use super::calls::{CYCLE, Reservation};
 use super::connection::Connection;
 use super::cpu_time;
@@ -31,7 +31,7 @@ const CALLS_PER_CONNECTION: u32 = 10;
 /// Read buffer size of a subscriber.
 const READ_BYTES: usize = 96 << 10;
 /// The JSON that precedes an event's timestamp.
-const TIME: &[u8] = b"\"time\":{\"nanoseconds\":";
+const TIME_PREFIX: &[u8] = b"\"time\":{\"nanoseconds\":";
 
 const BENCH: Process = Process {
     name: "bench events",
@@ -66,7 +66,7 @@ struct Flags {
 }
 
 impl Flags {
-    fn events_of_a_call(&self) -> u32 {
+    fn events_per_call(&self) -> u32 {
         EVENTS_PER_OPERATION * u32::from(self.batch)
     }
 }
@@ -74,8 +74,8 @@ impl Flags {
 /// Runs the bench.
 pub(super) async fn run(argv: &[String]) -> Result<(), Failure> {
     let (flags, _) = BENCH.parse::<Flags>(argv)?;
-    let is_nothing = flags.subscribers == 0 || flags.batch == 0 || flags.seconds == 0;
-    if is_nothing || flags.rate < flags.events_of_a_call() {
+    let has_zero = flags.subscribers == 0 || flags.batch == 0 || flags.seconds == 0;
+    if has_zero || flags.rate < flags.events_per_call() {
         let text = "bench events: --subscribers, --batch and --seconds must be at least 1, and \
              --rate at least three times --batch";
         return Err(Failure::Usage(text.to_owned()));
@@ -102,22 +102,22 @@ struct Delivery {
     /// Sorted.
     delays: Vec<Duration>,
     /// Masters' CPU time per delivered event, in microseconds.
-    cost: Option<f64>,
+    cpu_us: Option<f64>,
 }
 
 impl Delivery {
     fn listing(&self, subscribers: usize) -> Listing {
-        let at = |share| quantile(&self.delays, share).map_or(0.0, milliseconds);
-        let [half, most, worst] = [500, 990, 1000].map(at);
+        let at = |permille| quantile(&self.delays, permille).map_or(0.0, milliseconds);
+        let [p50, p99, worst] = [500, 990, 1000].map(at);
         let row = vec![
             subscribers.to_string(),
             self.events.to_string(),
             format!("{:.0}", self.rate),
-            format!("{half:.1}"),
-            format!("{most:.1}"),
+            format!("{p50:.1}"),
+            format!("{p99:.1}"),
             format!("{worst:.1}"),
             self.lost.to_string(),
-            self.cost.map(|cost| format!("{cost:.2}")).unwrap_or_default(),
+            self.cpu_us.map(|cost| format!("{cost:.2}")).unwrap_or_default(),
         ];
         Listing {
             headers: vec![
@@ -130,11 +130,11 @@ impl Delivery {
                 "LOST",
                 "SERVER US/EVENT",
             ],
-            narrow: 8,
+            default_columns: 8,
             rows: vec![row],
             json: json!({"subscribers": subscribers, "events": self.events,
-                "events_per_second": self.rate, "p50_ms": half, "p99_ms": most, "worst_ms": worst,
-                "lost": self.lost, "server_us_per_event": self.cost}),
+                "events_per_second": self.rate, "p50_ms": p50, "p99_ms": p99, "worst_ms": worst,
+                "lost": self.lost, "server_us_per_event": self.cpu_us}),
         }
     }
 }
@@ -144,22 +144,22 @@ async fn measure(flags: &Flags) -> Result<Delivery, String> {
     let (agents, leader) = api.agents(1).await?;
     let mut subscribers = Vec::new();
     // Dropping the set stops the subscribers.
-    let mut listening = JoinSet::new();
+    let mut listeners = JoinSet::new();
     for number in 0..flags.subscribers {
         let stream = subscribe(&api, &leader).await.map_err(|error| error.to_string())?;
         let subscriber = Arc::<Subscriber>::default();
-        listening.spawn(listen(stream, Arc::clone(&subscriber), number % SAMPLE_EVERY == 0));
+        listeners.spawn(listen(stream, Arc::clone(&subscriber), number % SAMPLE_EVERY == 0));
         subscribers.push(subscriber);
     }
-    let (before, begin) = (cpu_time::spent_by(&api.pids), Instant::now());
+    let (before, begin) = (cpu_time::total(&api.pids), Instant::now());
     let events = load(flags, &api, &leader, &agents[0]).await?;
     // Count the last call's full interval, even if it returned early.
     let planned = f64::from(events) / f64::from(flags.rate);
     let rate = f64::from(events) / begin.elapsed().as_secs_f64().max(planned);
     let expected = u64::from(events);
-    if listening.try_join_next().is_some() {
-        let why = "the leader changed, it lagged too far, or the subscriber limit was hit";
-        return Err(format!("a stream has ended: {why}"));
+    if listeners.try_join_next().is_some() {
+        let reason = "the leader changed, it lagged too far, or the subscriber limit was hit";
+        return Err(format!("a stream has ended: {reason}"));
     }
     let missing = |subscriber: &Arc<Subscriber>| {
         expected.saturating_sub(subscriber.events.load(Ordering::Relaxed))
@@ -169,7 +169,7 @@ async fn measure(flags: &Flags) -> Result<Delivery, String> {
     {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    let spent = cpu_time::spent_by(&api.pids).zip(before).map(|(now, then)| now - then);
+    let cpu = cpu_time::total(&api.pids).zip(before).map(|(now, then)| now - then);
     let delays = |subscriber: &Arc<Subscriber>| {
         std::mem::take(&mut *subscriber.delays.lock().unwrap_or_else(PoisonError::into_inner))
     };
@@ -183,7 +183,7 @@ async fn measure(flags: &Flags) -> Result<Delivery, String> {
         rate,
         lost: subscribers.iter().map(missing).sum(),
         delays,
-        cost: spent.map(|spent| spent.as_secs_f64() * 1e6 / f64::from(delivered)),
+        cpu_us: cpu.map(|cpu| cpu.as_secs_f64() * 1e6 / f64::from(delivered)),
     })
 }
 
@@ -208,12 +208,12 @@ async fn subscribe(api: &ClusterApi, leader: &str) -> std::io::Result<TcpStream>
 /// Counts events until the stream ends. Each record is one HTTP chunk, so counting needs no JSON
 /// parsing.
 async fn listen(mut stream: TcpStream, subscriber: Arc<Subscriber>, is_sampling: bool) {
-    let mut begun = Vec::new();
+    let mut partial = Vec::new();
     while stream.readable().await.is_ok() {
         // A fresh buffer reuses memory that is in the CPU cache; a thousand kept ones would not
         // fit.
-        let mut bytes = Vec::with_capacity(begun.len() + READ_BYTES);
-        bytes.append(&mut begun);
+        let mut bytes = Vec::with_capacity(partial.len() + READ_BYTES);
+        bytes.append(&mut partial);
         let Ok(1..) = stream.read_buf(&mut bytes).await else { return };
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let (mut unread, mut events, mut delays) = (bytes.as_slice(), 0, Vec::new());
@@ -228,7 +228,7 @@ async fn listen(mut stream: TcpStream, subscriber: Arc<Subscriber>, is_sampling:
             }
             unread = rest;
         }
-        begun.extend_from_slice(unread);
+        partial.extend_from_slice(unread);
         subscriber.delays.lock().unwrap_or_else(PoisonError::into_inner).extend(delays);
         subscriber.events.fetch_add(events, Ordering::Relaxed);
     }
@@ -248,7 +248,8 @@ fn next_chunk(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
 /// Parses an event's timestamp, which is its last field.
 fn time_of(record: &[u8]) -> Option<Duration> {
     let (before, last) = record.split_at(record.iter().rposition(|byte| *byte == b':')? + 1);
-    let digits = last.split(|byte| *byte == b'}').next().filter(|_| before.ends_with(TIME))?;
+    let digits =
+        last.split(|byte| *byte == b'}').next().filter(|_| before.ends_with(TIME_PREFIX))?;
     std::str::from_utf8(digits).ok()?.parse().ok().map(Duration::from_nanos)
 }
 
@@ -265,33 +266,34 @@ async fn load(
         let (path, body) = reservation.request(verb, flags.batch);
         api.identity.post(leader, path, None, &body.to_string())
     });
-    let events = flags.events_of_a_call();
+    let events = flags.events_per_call();
     let connections = (flags.rate / events).div_ceil(CALLS_PER_CONNECTION);
-    let all = flags.rate.saturating_mul(flags.seconds) / events;
-    let each = all.div_ceil(connections).next_multiple_of(2);
+    let calls_total = flags.rate.saturating_mul(flags.seconds) / events;
+    let calls_each = calls_total.div_ceil(connections).next_multiple_of(2);
     let (begin, gap) = (Instant::now(), Duration::from_secs(1) * events / flags.rate);
-    let mut calling = JoinSet::new();
+    let mut callers = JoinSet::new();
     for number in 0..connections {
         let mut connection = Connection::open(leader).await.map_err(|error| error.to_string())?;
-        let mut pace = tokio::time::interval_at(begin + gap * number, gap * connections);
+        let mut ticks = tokio::time::interval_at(begin + gap * number, gap * connections);
         // Catch up on missed ticks, to keep the average rate.
-        pace.set_missed_tick_behavior(MissedTickBehavior::Burst);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Burst);
         let calls = calls.clone();
-        calling.spawn(async move {
-            for (_, call) in (0..each).zip(calls.iter().cycle()) {
-                pace.tick().await;
-                let answer = connection.exchange(call).await.map_err(|error| error.to_string())?;
-                if answer.status != 202 {
-                    return Err(answer.text());
+        callers.spawn(async move {
+            for (_, call) in (0..calls_each).zip(calls.iter().cycle()) {
+                ticks.tick().await;
+                let response =
+                    connection.exchange(call).await.map_err(|error| error.to_string())?;
+                if response.status != 202 {
+                    return Err(response.text());
                 }
             }
             Ok(())
         });
     }
-    while let Some(ended) = calling.join_next().await {
-        joined(Some(ended))?;
+    while let Some(ended) = callers.join_next().await {
+        flatten_join(Some(ended))?;
     }
-    Ok(each * connections * events)
+    Ok(calls_each * connections * events)
 }
 
 #[cfg(test)]

@@ -78,7 +78,7 @@ pub(crate) async fn run(argv: &[String]) -> Result<(), Failure> {
 }
 
 /// Fails the benchmark if any call failed.
-fn end(name: &str, runs: &[RunResult]) -> Result<(), Failure> {
+fn check_errors(name: &str, runs: &[RunResult]) -> Result<(), Failure> {
     let errors: u64 = runs.iter().map(|run| run.samples.errors).sum();
     match runs.iter().find_map(|run| run.samples.first_error.as_ref()) {
         Some(first) => Err(Failure::Refused(format!("{name}: {errors} calls failed: {first}"))),

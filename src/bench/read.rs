@@ -50,14 +50,14 @@ pub(super) async fn run(argv: &[String]) -> Result<(), Failure> {
     let refused = |error: String| Failure::Refused(format!("bench read: {error}"));
     let runs = measure(&flags).await.map_err(refused)?;
     results::listing(&runs).print(flags.target.output)?;
-    super::end("bench read", &runs)
+    super::check_errors("bench read", &runs)
 }
 
 async fn measure(flags: &Flags) -> Result<Vec<RunResult>, String> {
     let api = flags.target.api()?;
     let (agents, _) = api.agents(1).await?;
-    let kept = calls::distinct(&agents, flags.reservations.into(), &api);
-    calls::all(&api, Verb::Reserve, &kept).await?;
+    let background = calls::distinct_reservations(&agents, flags.reservations.into(), &api);
+    calls::apply_all(&api, Verb::Reserve, &background).await?;
     let runs = async {
         let mut runs = Vec::new();
         for clients in &flags.clients {
@@ -66,7 +66,7 @@ async fn measure(flags: &Flags) -> Result<Vec<RunResult>, String> {
         Ok(runs)
     };
     let runs = runs.await;
-    calls::all(&api, Verb::Unreserve, &kept).await?;
+    calls::apply_all(&api, Verb::Unreserve, &background).await?;
     runs
 }
 

@@ -76,15 +76,15 @@ pub(super) async fn run(argv: &[String]) -> Result<(), Failure> {
     let refused = |error: String| Failure::Refused(format!("bench reserve: {error}"));
     let runs = measure(&flags).await.map_err(refused)?;
     results::listing(&runs).print(flags.target.output)?;
-    super::end("bench reserve", &runs)
+    super::check_errors("bench reserve", &runs)
 }
 
 async fn measure(flags: &Flags) -> Result<Vec<RunResult>, String> {
     let api = flags.target.api()?;
     let (agents, _) = api.agents(flags.agents.into()).await?;
     let count = usize::try_from(flags.reservations).map_err(|error| error.to_string())?;
-    let kept = calls::distinct(&agents, count, &api);
-    calls::all(&api, Verb::Reserve, &kept).await?;
+    let background = calls::distinct_reservations(&agents, count, &api);
+    calls::apply_all(&api, Verb::Reserve, &background).await?;
     let runs = async {
         let mut runs = Vec::new();
         for clients in &flags.clients {
@@ -93,7 +93,7 @@ async fn measure(flags: &Flags) -> Result<Vec<RunResult>, String> {
         Ok(runs)
     };
     let runs = runs.await;
-    calls::all(&api, Verb::Unreserve, &kept).await?;
+    calls::apply_all(&api, Verb::Unreserve, &background).await?;
     runs
 }
 

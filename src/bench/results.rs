@@ -23,7 +23,7 @@ const HEADERS: [&str; 9] = [
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Samples {
     /// Latencies of the successful calls.
-    pub(super) times: Vec<Duration>,
+    pub(super) latencies: Vec<Duration>,
     /// Number of failed calls.
     pub(super) errors: u64,
     /// The first error message.
@@ -39,7 +39,7 @@ impl Samples {
 
     /// Merges another client's samples.
     pub(super) fn add(&mut self, other: Self) {
-        self.times.extend(other.times);
+        self.latencies.extend(other.latencies);
         self.errors += other.errors;
         self.first_error = self.first_error.take().or(other.first_error);
     }
@@ -57,14 +57,14 @@ pub(super) struct RunResult {
     /// The clients' samples, with latencies sorted.
     pub(super) samples: Samples,
     /// CPU time of all masters; `None` if they are remote.
-    pub(super) servers: Option<Duration>,
+    pub(super) server_cpu: Option<Duration>,
     /// CPU time of this process.
-    pub(super) client: Option<Duration>,
+    pub(super) client_cpu: Option<Duration>,
 }
 
 impl RunResult {
     fn operations(&self) -> usize {
-        self.samples.times.len() * self.batch
+        self.samples.latencies.len() * self.batch
     }
 
     /// Returns operations per second.
@@ -73,25 +73,27 @@ impl RunResult {
     }
 
     /// Returns CPU microseconds per operation.
-    fn cpu_per_operation(&self, spent: Option<Duration>) -> Option<f64> {
+    fn cpu_per_operation(&self, cpu: Option<Duration>) -> Option<f64> {
         let operations = self.operations();
-        (operations > 0).then(|| Some(spent?.as_secs_f64() * 1e6 / as_float(operations))).flatten()
+        (operations > 0).then(|| Some(cpu?.as_secs_f64() * 1e6 / as_float(operations))).flatten()
     }
 
     fn row(&self) -> Vec<String> {
-        let times = &self.samples.times;
-        let cost = |each: Option<f64>| each.map(|each| format!("{each:.1}")).unwrap_or_default();
-        let time = |share| quantile(times, share).map(|time| format!("{:.2}", milliseconds(time)));
+        let times = &self.samples.latencies;
+        let cost =
+            |micros: Option<f64>| micros.map(|micros| format!("{micros:.1}")).unwrap_or_default();
+        let time =
+            |permille| quantile(times, permille).map(|time| format!("{:.2}", milliseconds(time)));
         let mut row = vec![self.clients.to_string(), format!("{:.0}", self.rate())];
-        row.extend([500, 990, 999, 1000].map(|share| time(share).unwrap_or_default()));
+        row.extend([500, 990, 999, 1000].map(|permille| time(permille).unwrap_or_default()));
         row.push(self.samples.errors.to_string());
-        row.extend([self.servers, self.client].map(|spent| cost(self.cpu_per_operation(spent))));
+        row.extend([self.server_cpu, self.client_cpu].map(|cpu| cost(self.cpu_per_operation(cpu))));
         row
     }
 
     fn json(&self) -> Value {
-        let times = &self.samples.times;
-        let time = |share| quantile(times, share).map(milliseconds);
+        let times = &self.samples.latencies;
+        let time = |permille| quantile(times, permille).map(milliseconds);
         json!({
             "clients": self.clients,
             "batch": self.batch,
@@ -105,8 +107,8 @@ impl RunResult {
             "worst_ms": time(1000),
             "errors": self.samples.errors,
             "first_error": self.samples.first_error,
-            "server_cpu_us": self.cpu_per_operation(self.servers),
-            "client_cpu_us": self.cpu_per_operation(self.client),
+            "server_cpu_us": self.cpu_per_operation(self.server_cpu),
+            "client_cpu_us": self.cpu_per_operation(self.client_cpu),
         })
     }
 }
@@ -115,15 +117,15 @@ impl RunResult {
 pub(super) fn listing(runs: &[RunResult]) -> Listing {
     Listing {
         headers: HEADERS.to_vec(),
-        narrow: HEADERS.len(),
+        default_columns: HEADERS.len(),
         rows: runs.iter().map(RunResult::row).collect(),
         json: runs.iter().map(RunResult::json).collect(),
     }
 }
 
 /// Returns a quantile, given in thousandths, of sorted durations.
-pub(super) fn quantile(sorted: &[Duration], of_thousand: usize) -> Option<Duration> {
-    let index = (sorted.len() * of_thousand).div_ceil(1000).saturating_sub(1);
+pub(super) fn quantile(sorted: &[Duration], permille: usize) -> Option<Duration> {
+    let index = (sorted.len() * permille).div_ceil(1000).saturating_sub(1);
     sorted.get(index).copied()
 }
 
@@ -148,8 +150,8 @@ mod tests {
     #[test]
     fn quantiles() {
         let times: Vec<Duration> = (1..=200).map(ms).collect();
-        for (of_thousand, expected) in [(0, 1), (500, 100), (990, 198), (999, 200), (1000, 200)] {
-            assert_eq!(quantile(&times, of_thousand), Some(ms(expected)), "{of_thousand}");
+        for (permille, expected) in [(0, 1), (500, 100), (990, 198), (999, 200), (1000, 200)] {
+            assert_eq!(quantile(&times, permille), Some(ms(expected)), "{permille}");
         }
         assert_eq!(quantile(&[], 500), None);
         assert_eq!(quantile(&[ms(7)], 500), Some(ms(7)));
@@ -158,20 +160,20 @@ mod tests {
     #[test]
     fn rates_and_costs_count_operations() {
         let samples =
-            Samples { times: vec![ms(1); 50], errors: 2, first_error: Some("409".to_owned()) };
-        let figures = RunResult {
+            Samples { latencies: vec![ms(1); 50], errors: 2, first_error: Some("409".to_owned()) };
+        let result = RunResult {
             clients: 4,
             batch: 10,
             elapsed: Duration::from_secs(2),
             samples,
-            servers: Some(ms(5)),
-            client: None,
+            server_cpu: Some(ms(5)),
+            client_cpu: None,
         };
-        let json = figures.json();
+        let json = result.json();
         assert_eq!(json["operations_per_second"], 250.0);
         assert_eq!(json["server_cpu_us"], 10.0);
         assert_eq!(json["client_cpu_us"], Value::Null);
-        assert_eq!(figures.row()[1..], ["250", "1.00", "1.00", "1.00", "1.00", "2", "10.0", ""]);
+        assert_eq!(result.row()[1..], ["250", "1.00", "1.00", "1.00", "1.00", "2", "10.0", ""]);
     }
 
     #[test]

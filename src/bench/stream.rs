@@ -23,7 +23,7 @@ use super::driver::{ERROR_DELAY, Meter};
 use super::results::{RunResult, Samples};
 
 /// Capacity of a client's send queue.
-const MESSAGES: usize = 1;
+const QUEUE_CAPACITY: usize = 1;
 /// HTTP/2 window size, large enough not to limit throughput.
 const WINDOW: u32 = 4 << 20;
 /// Timeout of a message.
@@ -44,7 +44,7 @@ pub(super) struct Load {
     pub(super) address: String,
     /// The caller's credentials.
     pub(super) identity: Identity,
-    /// One reservation a client.
+    /// One reservation per client.
     pub(super) reservations: Vec<Reservation>,
     /// Connections that they share.
     pub(super) connections: usize,
@@ -80,17 +80,17 @@ async fn run(load: Load, time: Duration, pids: &[u32]) -> Result<RunResult, Stri
     let meter = Meter::start(pids);
     let deadline = Instant::now() + time;
     let mut running: JoinSet<Client> =
-        clients.into_iter().map(|client| client.until(deadline)).collect();
+        clients.into_iter().map(|client| client.run_until(deadline)).collect();
     let mut ended = Vec::new();
     while let Some(joined) = running.join_next().await {
         ended.push(joined.map_err(|error| error.to_string())?);
     }
-    let spent = meter.end();
+    let usage = meter.stop();
     let mut samples = Samples::default();
     for client in ended {
-        samples.add(client.end().await);
+        samples.add(client.finish().await);
     }
-    Ok(spent.figures(count, load.batch.into(), samples))
+    Ok(usage.into_result(count, load.batch.into(), samples))
 }
 
 async fn connect(address: &str) -> Result<Channel, String> {
@@ -119,7 +119,7 @@ impl Client {
         reservation: &Reservation,
         load: &Load,
     ) -> Result<Self, String> {
-        let (requests, outbound) = mpsc::channel(MESSAGES);
+        let (requests, outbound) = mpsc::channel(QUEUE_CAPACITY);
         let mut request = tonic::Request::new(ReceiverStream::new(outbound));
         if let Some(authorization) = &load.identity.authorization {
             let value =
@@ -137,25 +137,25 @@ impl Client {
         Ok(Self { requests, answers, cycle, position: 0, samples, is_broken: false })
     }
 
-    async fn until(mut self, deadline: Instant) -> Self {
+    async fn run_until(mut self, deadline: Instant) -> Self {
         let mut now = Instant::now();
         while now < deadline && !self.is_broken {
-            let is_answered = self.exchange().await;
-            let then = Instant::now();
-            match is_answered {
-                Ok(()) => self.samples.times.push(then - now),
+            let result = self.exchange().await;
+            let finished_at = Instant::now();
+            match result {
+                Ok(()) => self.samples.latencies.push(finished_at - now),
                 Err(error) => {
                     self.samples.fail(|| error);
                     tokio::time::sleep(ERROR_DELAY).await;
                 }
             }
-            now = then;
+            now = finished_at;
         }
         self
     }
 
     /// Completes the current cycle, so that nothing stays reserved.
-    async fn end(mut self) -> Samples {
+    async fn finish(mut self) -> Samples {
         if self.position != 0
             && !self.is_broken
             && let Err(error) = self.exchange().await
@@ -168,10 +168,10 @@ impl Client {
     /// Sends one message and waits for all of its answers; fails on any rejection.
     async fn exchange(&mut self) -> Result<(), String> {
         let message = self.cycle[self.position].clone();
-        let mut left = message.calls.len();
+        let mut unanswered = message.calls.len();
         let sent = self.requests.send(message).await;
         let mut refused = None;
-        while left > 0 && sent.is_ok() {
+        while unanswered > 0 && sent.is_ok() {
             let answers = tokio::time::timeout(CALL_TIMEOUT, self.answers.message()).await;
             let answers = match answers {
                 Ok(Ok(Some(response))) => response.answers,
@@ -185,7 +185,7 @@ impl Client {
                     return Err("no answer".to_owned());
                 }
             };
-            left = left.saturating_sub(answers.len());
+            unanswered = unanswered.saturating_sub(answers.len());
             for answer in answers {
                 match answer.outcome {
                     Some(Outcome::Accepted(_) | Outcome::Transaction(_)) => {}
@@ -199,7 +199,7 @@ impl Client {
                 }
             }
         }
-        if left > 0 {
+        if unanswered > 0 {
             self.is_broken = true;
             return Err("the stream has ended".to_owned());
         }

@@ -92,9 +92,9 @@ impl ClusterApi {
             _ if target.master.is_empty() => vec![MASTER_DEFAULT.to_owned()],
             _ => target.master.clone(),
         };
-        let own = |member: &Member| matches!(member, Member::Master(_));
+        let is_master = |member: &Member| matches!(member, Member::Master(_));
         let pids = cluster.map(|cluster| {
-            let masters = cluster.members().filter(own);
+            let masters = cluster.members().filter(is_master);
             masters.map(|member| cluster.pid(member)).collect()
         });
         let authorization = credential.as_ref().map(|credential| {
@@ -120,14 +120,14 @@ impl ClusterApi {
         let begin = Instant::now();
         let mut address = self.masters[0].clone();
         for attempt in 1.. {
-            let answered = async {
+            let result = async {
                 let mut connection = Connection::open(&address).await?;
-                let answer = connection.exchange(&request(&address)).await?;
-                let summary = (answer.status, answer.leader(), answer.text());
-                std::io::Result::Ok((summary, answer.body.to_vec()))
+                let response = connection.exchange(&request(&address)).await?;
+                let summary = (response.status, response.leader(), response.text());
+                std::io::Result::Ok((summary, response.body.to_vec()))
             };
-            let answered = tokio::time::timeout(ATTEMPT_TIMEOUT, answered).await;
-            let (next, why) = match answered {
+            let result = tokio::time::timeout(ATTEMPT_TIMEOUT, result).await;
+            let (next, reason) = match result {
                 Ok(Ok(((status, ..), body))) if status == expected => return Ok((body, address)),
                 Ok(Ok(((307, leader, text), _))) => (leader, text),
                 Ok(Ok(((503 | 504, _, text), _))) => (None, text),
@@ -136,7 +136,7 @@ impl ClusterApi {
                 Err(_) => (None, format!("no answer within {} s", ATTEMPT_TIMEOUT.as_secs())),
             };
             if begin.elapsed() > RETRY_TIMEOUT {
-                return Err(format!("no leader: {address}: {why}"));
+                return Err(format!("no leader: {address}: {reason}"));
             }
             if next.is_none() {
                 wait::pause().await;

@@ -16,7 +16,7 @@ pub(crate) struct Listing {
     /// Names of the columns.
     pub(crate) headers: Vec<&'static str>,
     /// Number of leading columns shown without `-o wide`.
-    pub(crate) narrow: usize,
+    pub(crate) default_columns: usize,
     /// The rows, with one cell per column.
     pub(crate) rows: Vec<Vec<String>>,
     /// The list as JSON; usually an array with one entry per row.
@@ -39,8 +39,8 @@ impl Listing {
             return output.data(&self.json);
         }
         if output == Output::Table {
-            self.headers.truncate(self.narrow);
-            self.rows.iter_mut().for_each(|row| row.truncate(self.narrow));
+            self.headers.truncate(self.default_columns);
+            self.rows.iter_mut().for_each(|row| row.truncate(self.default_columns));
             if let Some(screen) = screen {
                 table::fit(&self.headers, &mut self.rows, screen.columns);
             }
@@ -140,7 +140,7 @@ mod tests {
         let row = |id: &str, text: &str, more: &str| [id, text, more].map(str::to_owned).to_vec();
         Listing {
             headers: vec!["ID", "TEXT", "MORE"],
-            narrow: 2,
+            default_columns: 2,
             rows: vec![
                 row("S10", "x", "1"),
                 row("S2", &"long ".repeat(30), "3"),

@@ -12,7 +12,7 @@ use super::client::call::{Key, MutatingCall};
 use super::client::{Client, error};
 use super::output::{Output, escape, human, print, print_data, print_line};
 use super::resource;
-use crate::exit::{DETAIL, Failure};
+use crate::exit::{DETAIL_INDENT, Failure};
 use crate::progress::Progress;
 
 /// The state that a mutating command waits for.
@@ -132,8 +132,8 @@ impl Mutation {
         if_version: Option<u64>,
     ) -> Result<(), Failure> {
         let call = MutatingCall { if_version, ..self.call(path, body) };
-        let is_long = self.wait == Wait::Checkpointed && !self.dry_run;
-        let _progress = is_long.then(|| Progress::begin("waiting for the agent"));
+        let waits_for_agent = self.wait == Wait::Checkpointed && !self.dry_run;
+        let _progress = waits_for_agent.then(|| Progress::start("waiting for the agent"));
         let accepted = client.execute(&call).await?;
         if self.dry_run {
             return show_dry_run(&accepted.body.unwrap_or_default(), output);
@@ -200,7 +200,7 @@ pub(super) fn show_dry_run(response: &Value, output: Output) -> Result<(), Failu
     let text = format!(
         "dry run: {} of the checks would fail: {}",
         failing.len(),
-        reports.join(&format!("\n{DETAIL}and: "))
+        reports.join(&format!("\n{DETAIL_INDENT}and: "))
     );
     Err(match status(first) {
         409 | 412 | 422 => Failure::Conflict(text),
@@ -216,9 +216,11 @@ fn format_change(change: &Value) -> Result<String, Failure> {
     let agent = escape::line(change["agent_id"].as_str().unwrap_or_default());
     let mut text = format!("agent {agent}, version {}\n", change["resource_version"]);
     for (key, sign) in [("removed", '-'), ("added", '+')] {
-        for form in change[key].as_array().into_iter().flatten() {
-            text =
-                format!("{text}{DETAIL}{sign} {}\n", escape::line(resource::read(form)?.human()));
+        for json in change[key].as_array().into_iter().flatten() {
+            text = format!(
+                "{text}{DETAIL_INDENT}{sign} {}\n",
+                escape::line(resource::read(json)?.human())
+            );
         }
     }
     Ok(text)
@@ -252,8 +254,8 @@ mod tests {
 
     #[test]
     fn dry_run_fails_like_the_real_call() {
-        let fine = json!({"changes": [], "failing": []});
-        assert_eq!(show_dry_run(&fine, Output::Table), Ok(()));
+        let passing = json!({"changes": [], "failing": []});
+        assert_eq!(show_dry_run(&passing, Output::Table), Ok(()));
         let check = |status: u16| json!({"failing": [{"status": status, "message": "m"}]});
         let conflict = show_dry_run(&check(409), Output::Table);
         assert!(matches!(conflict, Err(Failure::Conflict(_))));

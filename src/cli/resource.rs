@@ -118,11 +118,11 @@ pub(super) fn listed_labels(labels: &Value) -> String {
 }
 
 /// Serializes resources for an operator call.
-pub(super) fn wire(resources: &[Resource]) -> Result<Vec<Value>, Failure> {
-    let broken = |error: &dyn std::fmt::Display| Failure::Usage(error.to_string());
+pub(super) fn to_json(resources: &[Resource]) -> Result<Vec<Value>, Failure> {
+    let invalid = |error: &dyn std::fmt::Display| Failure::Usage(error.to_string());
     let forms = resources.iter().map(|resource| {
-        let form = resource.to_form(Format::Post).map_err(|error| broken(&error))?;
-        serde_json::to_value(form).map_err(|error| broken(&error))
+        let form = resource.to_form(Format::Post).map_err(|error| invalid(&error))?;
+        serde_json::to_value(form).map_err(|error| invalid(&error))
     });
     forms.collect()
 }
@@ -184,10 +184,10 @@ mod tests {
              "disk": {"persistence": {"id": "v1", "principal": "ops"},
                       "volume": {"mode": "RW", "container_path": "data"}}},
         ]}});
-        let held = reserved(&agent).unwrap();
-        assert_eq!(held[0].role, "ads");
-        assert_eq!(held[0].principal(), "ops");
-        assert_eq!(held[0].volume_id.as_deref(), Some("v1"));
-        assert_eq!(held[0].text, "disk 512 MB (volume v1)");
+        let resources = reserved(&agent).unwrap();
+        assert_eq!(resources[0].role, "ads");
+        assert_eq!(resources[0].principal(), "ops");
+        assert_eq!(resources[0].volume_id.as_deref(), Some("v1"));
+        assert_eq!(resources[0].text, "disk 512 MB (volume v1)");
     }
 }

@@ -66,7 +66,7 @@ async fn repeat(
             Ok(text) => {
                 let text = printable(&text);
                 let text = match Screen::of_output() {
-                    Some(screen) => redrawn(&text, screen).into(),
+                    Some(screen) => redraw(&text, screen).into(),
                     None => text,
                 };
                 if print_raw(&text)? == Pipe::Closed {
@@ -83,15 +83,15 @@ async fn repeat(
 
 /// Returns the terminal output that replaces the screen with `text`, dropping lines that do not
 /// fit.
-fn redrawn(text: &str, screen: Screen) -> String {
+fn redraw(text: &str, screen: Screen) -> String {
     let mut drawn = MoveTo(0, 0).to_string();
     // The last line is for the cursor.
     let mut free_lines = screen.lines.saturating_sub(1);
     for line in text.lines() {
         let width = strip_str(line).to_string().chars().count();
         let needed = width.div_ceil(screen.columns).max(1);
-        let Some(left) = free_lines.checked_sub(needed) else { break };
-        free_lines = left;
+        let Some(remaining) = free_lines.checked_sub(needed) else { break };
+        free_lines = remaining;
         drawn = format!("{drawn}{}{line}\n", Clear(ClearType::UntilNewLine));
     }
     format!("{drawn}{}", Clear(ClearType::FromCursorDown))
@@ -113,7 +113,7 @@ mod tests {
     fn redraw_drops_lines_that_do_not_fit() {
         let screen = Screen { columns: 10, lines: 4 };
         let shown = |text: &str| {
-            let drawn = redrawn(text, screen);
+            let drawn = redraw(text, screen);
             let plain = drawn.replace(&Clear(ClearType::UntilNewLine).to_string(), "");
             let plain = plain.strip_prefix(&MoveTo(0, 0).to_string()).unwrap().to_owned();
             plain.strip_suffix(&Clear(ClearType::FromCursorDown).to_string()).unwrap().to_owned()

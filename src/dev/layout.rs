@@ -45,7 +45,7 @@ pub(super) fn layout(dir: &Path, flags: &Flags) -> Result<Layout, Failure> {
     for id in masters {
         let work_dir = path(&format!("master{id}"))?;
         let log = path(&format!("master{id}.log"))?;
-        let own = [
+        let defaults = [
             ("id", id.to_string()),
             ("listen", http(id)),
             ("peer-listen", peer(id)),
@@ -54,7 +54,7 @@ pub(super) fn layout(dir: &Path, flags: &Flags) -> Result<Layout, Failure> {
             ("work-dir", work_dir.clone()),
             ("external-log-file", log.clone()),
         ];
-        let arguments = arguments(&own, &flags.master_flag);
+        let arguments = arguments(&defaults, &flags.master_flag);
         MASTER.parse::<master::config::Flags>(&arguments)?;
         layout.masters.push(MasterEntry {
             id: id.into(),
@@ -71,14 +71,14 @@ pub(super) fn layout(dir: &Path, flags: &Flags) -> Result<Layout, Failure> {
         let http = format!("{HOST}:{}", port + AGENT_OFFSET + number - 1);
         let work_dir = path(&name)?;
         let log = path(&format!("{name}.log"))?;
-        let own = [
+        let defaults = [
             ("master", every_master.join(",")),
             ("listen", http.clone()),
             ("work-dir", work_dir.clone()),
             ("resources", flags.agent_resources.clone()),
             ("external-log-file", log.clone()),
         ];
-        let arguments = arguments(&own, &flags.agent_flag);
+        let arguments = arguments(&defaults, &flags.agent_flag);
         AGENT.parse::<agent::config::Flags>(&arguments)?;
         layout.agents.push(AgentEntry {
             name,
@@ -93,7 +93,7 @@ pub(super) fn layout(dir: &Path, flags: &Flags) -> Result<Layout, Failure> {
 }
 
 /// Merges default and extra flags; an extra flag replaces the default of the same name.
-fn arguments(own: &[(&str, String)], extra: &[String]) -> Vec<String> {
+fn arguments(defaults: &[(&str, String)], extra: &[String]) -> Vec<String> {
     let extra: Vec<String> = extra
         .iter()
         .map(|flag| {
@@ -109,7 +109,8 @@ fn arguments(own: &[(&str, String)], extra: &[String]) -> Vec<String> {
     let is_replaced = |name: &str| {
         extra.iter().any(|flag| flag[2..].split('=').next().is_some_and(|given| given == name))
     };
-    own.iter()
+    defaults
+        .iter()
         .filter(|(name, _)| !is_replaced(name))
         .map(|(name, value)| format!("--{name}={value}"))
         .chain(extra.iter().cloned())
@@ -126,10 +127,10 @@ mod tests {
 
     #[test]
     fn extra_flags_replace_and_extend() {
-        let own = [("listen", "a:1".to_owned()), ("work-dir", "d".to_owned())];
+        let defaults = [("listen", "a:1".to_owned()), ("work-dir", "d".to_owned())];
         let extra = ["strict".to_owned(), "--listen=b:2".to_owned(), "a_b=c d".to_owned()];
         assert_eq!(
-            arguments(&own, &extra),
+            arguments(&defaults, &extra),
             ["--work-dir=d", "--strict", "--listen=b:2", "--a-b=c d"]
         );
     }

@@ -18,7 +18,7 @@ const CLEANUP: &str = "--recover=cleanup";
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Kills the tasks of all agents that are not running.
-pub(super) async fn end(cluster: &Cluster) -> Result<(), Failure> {
+pub(super) async fn kill_tasks(cluster: &Cluster) -> Result<(), Failure> {
     for (number, agent) in cluster.layout().agents.iter().enumerate() {
         let member = Member::Agent(number);
         if cluster.is_alive(member) || !has_supervisor(Path::new(&agent.work_dir)) {

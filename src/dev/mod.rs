@@ -131,7 +131,7 @@ async fn start(dir: &Path, flags: &Flags) -> Result<Cluster, Failure> {
         Cluster::new(dir.to_owned(), layout::layout(dir, flags)?)
     };
     // Wait for recently killed processes to exit, or they would count as running.
-    let ended = async || match cluster.members().find(|member| cluster.is_ending(*member)) {
+    let ended = async || match cluster.members().find(|member| cluster.is_exiting(*member)) {
         Some(member) => Err(format!("{} is still ending", cluster.name(member))),
         None => Ok(()),
     };
@@ -140,7 +140,7 @@ async fn start(dir: &Path, flags: &Flags) -> Result<Cluster, Failure> {
     // A recently killed process may not have released its ports yet.
     let timeout = if is_resumed { PORT_TIMEOUT } else { Duration::ZERO };
     for member in &dead {
-        for address in cluster.listens(*member) {
+        for address in cluster.listen_addresses(*member) {
             let bind = async || TcpListener::bind(address).map(drop).map_err(|e| e.to_string());
             let is_free = until(address, timeout, bind).await.is_ok();
             if !is_free {
@@ -211,9 +211,9 @@ async fn stop_all(dir: &Path, keep_tasks: bool) -> Result<(), Failure> {
         (masters, &[Signal::TERM, Signal::KILL]),
     ] {
         let is_agents = members.iter().any(|member| matches!(member, Member::Agent(_)));
-        cluster.end(&members, signals).await.map_err(|error| refused(&error))?;
+        cluster.terminate(&members, signals).await.map_err(|error| refused(&error))?;
         if is_agents && !keep_tasks {
-            leftovers::end(&cluster).await?;
+            leftovers::kill_tasks(&cluster).await?;
         }
     }
     Ok(())

@@ -55,7 +55,7 @@ pub(super) async fn wait(cluster: &Cluster, started: &[Member]) -> Result<Ready,
 }
 
 async fn probe(client: &Client, cluster: &Cluster) -> Result<Ready, String> {
-    let mut missing = String::new();
+    let mut last_error = String::new();
     for (leader, master) in cluster.layout().masters.iter().enumerate() {
         match client.get(&master.http, "/slaves").await {
             Ok(slaves) => {
@@ -68,10 +68,10 @@ async fn probe(client: &Client, cluster: &Cluster) -> Result<Ready, String> {
                     None => Ok(Ready { leader, slaves }),
                 };
             }
-            Err(error) => missing = error,
+            Err(error) => last_error = error,
         }
     }
-    Err(missing)
+    Err(last_error)
 }
 
 fn last_line(log: &Path) -> String {
@@ -104,14 +104,14 @@ pub(super) fn describe(cluster: &Cluster, ready: &Ready) -> String {
     let table = table::render(&["ID", "ROLE", "ADDRESS", "PID", "LOG"], &rows);
     let argv = cluster.argv(Member::Master(0));
     let program = argv.first().map_or("holdfast", String::as_str);
-    let (ours, curl) = match trusted_file(argv) {
+    let (tls_flag, curl) = match trusted_file(argv) {
         None => (String::new(), "curl -s http".to_owned()),
         Some(ca) => (format!(" --tls-ca {ca}"), format!("curl -s --cacert {ca} https")),
     };
     format!(
         "{table}\n\
          Try next:\n  \
-         {program} --master {}{ours} status\n  \
+         {program} --master {}{tls_flag} status\n  \
          {curl}://{}/slaves\n  \
          {program} drill leader-kill --dir {}\n",
         cluster.masters().join(","),

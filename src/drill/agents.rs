@@ -57,14 +57,14 @@ impl AgentDrill {
     }
 
     fn name(self) -> &'static str {
-        &self.words()["drill ".len()..]
+        &self.command_path()["drill ".len()..]
     }
 
     const fn process(self) -> Process {
-        Process { name: self.words(), about: self.about(), example: "--rounds 50" }
+        Process { name: self.command_path(), about: self.about(), example: "--rounds 50" }
     }
 
-    const fn words(self) -> &'static str {
+    const fn command_path(self) -> &'static str {
         match self {
             Self::AgentKill => "drill agent-kill-mid-operation",
             Self::AgentReboot => "drill agent-reboot",
@@ -119,6 +119,6 @@ impl AgentDrill {
         let name = self.name();
         let report =
             report.map_err(|error| Failure::Refused(format!("drill {name}: {error:#}")))?;
-        super::end(name, &report, report.violations().count())
+        super::print_report(name, &report, report.violations().count())
     }
 }

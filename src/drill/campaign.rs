@@ -7,7 +7,7 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use chaos::catalog::{Drill, Plan, Result as DrillResult};
+use chaos::catalog::{Drill, DrillSummary, Plan};
 use chaos::client::Client;
 use chaos::client::monitor::Monitor;
 use chaos::cluster::{Cluster, Member};
@@ -65,10 +65,10 @@ struct Flags {
 
 /// A line for each drill.
 pub(super) fn list() -> String {
-    let wide = Drill::ALL.iter().map(|drill| drill.name().len()).max().unwrap_or_default();
+    let width = Drill::ALL.iter().map(|drill| drill.name().len()).max().unwrap_or_default();
     let line = |drill: &Drill| {
         let (name, time) = (drill.name(), drill.round_time().as_secs());
-        format!("  {name:wide$}  {time:>3} s  {}\n", drill.description())
+        format!("  {name:width$}  {time:>3} s  {}\n", drill.description())
     };
     Drill::ALL.iter().map(line).collect()
 }
@@ -76,16 +76,16 @@ pub(super) fn list() -> String {
 /// Runs the drills that `argv` names.
 pub(super) async fn run(argv: &[String]) -> Result<(), Failure> {
     let (flags, _) = RUN.parse::<Flags>(argv)?;
-    let drills = chosen(&flags.names)?;
+    let drills = select_drills(&flags.names)?;
     let dir = std::path::absolute(&flags.dir).map_err(|error| refused(&error))?;
     let interrupts = Interrupts::new().map_err(|error| refused(&error))?;
-    let is_own = start(&dir).await?;
+    let is_started_here = start(&dir).await?;
     let record = Record::default();
     let run = tokio::select! {
-        run = all(&flags, &drills, &dir, &record) => run,
+        run = run_all(&flags, &drills, &dir, &record) => run,
         Err(failure) = handle_interrupts(interrupts, &record) => Err(failure),
     };
-    if is_own {
+    if is_started_here {
         dev::run(&["stop".to_owned(), format!("--dir={}", dir.display())]).await?;
     }
     let run = run?;
@@ -95,7 +95,7 @@ pub(super) async fn run(argv: &[String]) -> Result<(), Failure> {
         })?;
         cli::print(&format!("report: {}\n", path.display()))?;
     }
-    end(&run)
+    print_totals(&run)
 }
 
 /// Cancels the run on the first signal, and aborts it on the second.
@@ -110,7 +110,7 @@ async fn handle_interrupts(
     Err(refused(&"interrupted twice: faults may still be active; see: holdfast dev stop"))
 }
 
-fn chosen(names: &[String]) -> Result<Vec<Drill>, Failure> {
+fn select_drills(names: &[String]) -> Result<Vec<Drill>, Failure> {
     if names == ["all"] {
         return Ok(Drill::ALL.into_iter().filter(|drill| drill.is_in_all()).collect());
     }
@@ -150,7 +150,12 @@ async fn start(dir: &Path) -> Result<bool, Failure> {
     Ok(true)
 }
 
-async fn all(flags: &Flags, drills: &[Drill], dir: &Path, record: &Record) -> Result<Run, Failure> {
+async fn run_all(
+    flags: &Flags,
+    drills: &[Drill],
+    dir: &Path,
+    record: &Record,
+) -> Result<Run, Failure> {
     let seed = flags.seed.unwrap_or_else(|| rand::rng().random());
     let cluster = Cluster::open(dir).map_err(|error| refused(&error))?;
     let members = cluster.members().map(|member| cluster.name(member)).collect();
@@ -158,25 +163,25 @@ async fn all(flags: &Flags, drills: &[Drill], dir: &Path, record: &Record) -> Re
         .and_then(|client| client.with_timeout(MONITOR_TIMEOUT))
         .map_err(|error| refused(&error))?;
     drop(cluster);
-    let (begun, began) = (SystemTime::now(), record.now());
+    let (started_at, start_offset) = (SystemTime::now(), record.now());
     let monitor = Monitor::start(dir, client, record.clone());
-    let mut parts = Vec::new();
+    let mut drill_runs = Vec::new();
     let weights: u32 = drills.iter().map(|drill| drill.weight()).sum();
     for drill in drills.iter().take_while(|_| record.is_running()) {
         let time = flags.minutes * drill.weight() / weights.max(1);
         let plan = Plan { dir: dir.to_owned(), seed, time, record: record.clone() };
         cli::print(&format!("{}: about {} s\n", drill.name(), time.as_secs()))?;
         let from = record.now();
-        let progress = Progress::begin(format!("running {}", drill.name()));
-        let result = drill.run(&plan).await.unwrap_or_else(|error| DrillResult {
+        let progress = Progress::start(format!("running {}", drill.name()));
+        let result = drill.run(&plan).await.unwrap_or_else(|error| DrillSummary {
             violations: vec![format!("the drill could not start: {error:#}")],
-            ..DrillResult::default()
+            ..DrillSummary::default()
         });
         drop(progress);
-        let part = part(*drill, result, Span { from, until: record.now() }, &plan);
-        cli::print(&line(&part))?;
-        let is_broken = !part.violations.is_empty();
-        parts.push(part);
+        let drill_run = to_drill_run(*drill, result, Span { from, until: record.now() }, &plan);
+        cli::print(&line(&drill_run))?;
+        let is_broken = !drill_run.violations.is_empty();
+        drill_runs.push(drill_run);
         if is_broken {
             // The cluster may be damaged, so later drills would only repeat the violation.
             break;
@@ -187,15 +192,15 @@ async fn all(flags: &Flags, drills: &[Drill], dir: &Path, record: &Record) -> Re
     let minutes = flags.minutes.as_secs_f64() / 60.0;
     Ok(Run {
         command: format!("holdfast drill run {names} --minutes {minutes} --seed {seed}"),
-        begun,
-        took: record.now() - began,
+        started_at,
+        duration: record.now() - start_offset,
         members,
-        drills: parts,
-        notes: record.snapshot(),
+        drills: drill_runs,
+        recording: record.snapshot(),
     })
 }
 
-fn part(drill: Drill, result: DrillResult, span: Span, plan: &Plan) -> DrillRun {
+fn to_drill_run(drill: Drill, result: DrillSummary, span: Span, plan: &Plan) -> DrillRun {
     let minutes = plan.time.as_secs_f64() / 60.0;
     let rerun_command =
         format!("holdfast drill run {} --minutes {minutes:.1} --seed {}", drill.name(), plan.seed);
@@ -212,31 +217,31 @@ fn part(drill: Drill, result: DrillResult, span: Span, plan: &Plan) -> DrillRun 
 }
 
 /// Formats the result of one drill.
-fn line(part: &DrillRun) -> String {
+fn line(drill_run: &DrillRun) -> String {
     let mut text = format!(
         "  {} rounds, {} operations checked in {:.0} s, {} violations\n",
-        part.rounds,
-        part.operations,
-        part.span.length().as_secs_f64(),
-        part.violations.len()
+        drill_run.rounds,
+        drill_run.operations,
+        drill_run.span.length().as_secs_f64(),
+        drill_run.violations.len()
     );
-    for violation in &part.violations {
+    for violation in &drill_run.violations {
         text += &format!("  violation: {violation}\n");
     }
-    for skipped in &part.skipped {
+    for skipped in &drill_run.skipped {
         text += &format!("  skipped: {skipped}\n");
     }
     text
 }
 
 /// Prints the totals; fails if there was a violation.
-fn end(run: &Run) -> Result<(), Failure> {
+fn print_totals(run: &Run) -> Result<(), Failure> {
     let violations = run.violations();
     let operations = run.operations();
-    let (faults, count) = (run.notes.faults.len(), violations.len());
+    let (faults, count) = (run.recording.faults.len(), violations.len());
     cli::print(&format!("{faults} faults, {operations} operations checked, {count} violations\n"))?;
     match violations.first() {
-        None if run.notes.is_cancelled => Err(refused(&"interrupted")),
+        None if run.recording.is_cancelled => Err(refused(&"interrupted")),
         None => Ok(()),
         Some(first) => Err(Failure::Refused(format!(
             "drill run: {} violations; the first: {first}; to reproduce: {}",
@@ -247,10 +252,10 @@ fn end(run: &Run) -> Result<(), Failure> {
 }
 
 fn minutes(text: &str) -> Result<Duration, String> {
-    let wrong = || format!("'{text}' is not a positive number of minutes");
-    let minutes: f64 = text.parse().map_err(|_| wrong())?;
-    let time = Duration::try_from_secs_f64(minutes * 60.0).map_err(|_| wrong())?;
-    if time.is_zero() { Err(wrong()) } else { Ok(time) }
+    let invalid = || format!("'{text}' is not a positive number of minutes");
+    let minutes: f64 = text.parse().map_err(|_| invalid())?;
+    let time = Duration::try_from_secs_f64(minutes * 60.0).map_err(|_| invalid())?;
+    if time.is_zero() { Err(invalid()) } else { Ok(time) }
 }
 
 fn refused(error: &dyn std::fmt::Display) -> Failure {

@@ -67,7 +67,7 @@ pub(super) async fn replace(argv: &[String]) -> Result<(), Failure> {
     let report = replace_members::run(options)
         .await
         .map_err(|error| Failure::Refused(format!("drill replace-members: {error:#}")))?;
-    super::end("replace-members", &report, report.violations.len())
+    super::print_report("replace-members", &report, report.violations.len())
 }
 
 pub(super) async fn quiet(argv: &[String]) -> Result<(), Failure> {
@@ -81,7 +81,7 @@ pub(super) async fn quiet(argv: &[String]) -> Result<(), Failure> {
     let report = quiet_leader::run(options)
         .await
         .map_err(|error| Failure::Refused(format!("drill quiet-leader: {error:#}")))?;
-    super::end("quiet-leader", &report, report.elections.len())
+    super::print_report("quiet-leader", &report, report.elections.len())
 }
 
 fn number(count: u32) -> usize {

@@ -147,7 +147,7 @@ async fn leader_kill(argv: &[String]) -> Result<(), Failure> {
     let report = chaos::drills::leader_kill::run(options)
         .await
         .map_err(|error| Failure::Refused(format!("drill leader-kill: {error:#}")))?;
-    end("leader-kill", &report, report.violations().count())
+    print_report("leader-kill", &report, report.violations().count())
 }
 
 async fn framework_failover(argv: &[String]) -> Result<(), Failure> {
@@ -163,11 +163,11 @@ async fn framework_failover(argv: &[String]) -> Result<(), Failure> {
     let report = chaos::drills::framework_failover::run(options)
         .await
         .map_err(|error| Failure::Refused(format!("drill framework-failover: {error:#}")))?;
-    end("framework-failover", &report, report.violations().count())
+    print_report("framework-failover", &report, report.violations().count())
 }
 
 /// Prints the table; a violation is a failure.
-fn end(name: &str, report: &dyn Display, violations: usize) -> Result<(), Failure> {
+fn print_report(name: &str, report: &dyn Display, violations: usize) -> Result<(), Failure> {
     cli::print(&format!("{report}\n"))?;
     match violations {
         0 => Ok(()),

@@ -51,10 +51,10 @@ impl Framework {
         panic!("no master accepted SUBSCRIBE");
     }
 
-    async fn next(&mut self, wanted: impl Fn(&Value) -> bool) -> Value {
+    async fn next(&mut self, is_wanted: impl Fn(&Value) -> bool) -> Value {
         loop {
             let event = self.stream.next().await.unwrap().expect("the stream is open");
-            if wanted(&event) {
+            if is_wanted(&event) {
                 return event;
             }
         }
@@ -157,14 +157,15 @@ fn free_port() -> u16 {
         .expect("a free block of ports")
 }
 
-fn print_percentiles(what: &str, mut times: Vec<Duration>) {
+fn print_percentiles(label: &str, mut times: Vec<Duration>) {
     times.sort_unstable();
-    let at = |percent: usize| times[(times.len() - 1) * percent / 100].as_secs_f64() * 1e3;
+    let percentile_ms =
+        |percent: usize| times[(times.len() - 1) * percent / 100].as_secs_f64() * 1e3;
     println!(
-        "{what}: p50 {:.1} ms, p95 {:.1} ms, worst {:.1} ms ({} times)",
-        at(50),
-        at(95),
-        at(100),
+        "{label}: p50 {:.1} ms, p95 {:.1} ms, worst {:.1} ms ({} times)",
+        percentile_ms(50),
+        percentile_ms(95),
+        percentile_ms(100),
         times.len()
     );
 }
@@ -182,9 +183,9 @@ async fn first_offers(cluster: &mut Cluster, framework: &mut Framework) -> Vec<D
         framework.next(|event| event["rescind"]["offer_id"] == id).await;
         let begin = Instant::now();
         cluster.start(agent).unwrap();
-        let again = framework.offer().await;
+        let new_offer = framework.offer().await;
         times.push(begin.elapsed());
-        framework.accept(&again, json!([])).await;
+        framework.accept(&new_offer, json!([])).await;
     }
     times
 }

@@ -58,7 +58,7 @@ pub(crate) enum Fault {
     /// master is partitioned from its peers.
     FalseLivenessProbes,
     /// The leader transfers leadership.
-    Handover,
+    LeadershipTransfer,
     /// The spare machine replaces a master. Happens at most once per run.
     MasterReplaced,
     /// An agent loses power between two simulation steps.
@@ -89,7 +89,7 @@ impl Fault {
         Self::MasterHighLatency,
         Self::ClockJumps,
         Self::FalseLivenessProbes,
-        Self::Handover,
+        Self::LeadershipTransfer,
         Self::MasterReplaced,
         Self::AgentPowerCut,
         Self::AgentPowerCutInWrite,

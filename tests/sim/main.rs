@@ -55,7 +55,7 @@ fn cpu_time() -> Duration {
 /// Runs the seed in `SIM_SEED` (default 1) and prints its trace.
 #[test]
 fn replay() {
-    let seed = env_number(seeds::SEED, 1);
+    let seed = env_number(seeds::SEED_VAR, 1);
     let profile = FaultProfile::from_seed(seed);
     println!("trace {profile:?}");
     let mut world = World::new(seed, profile);

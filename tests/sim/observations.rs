@@ -18,7 +18,7 @@ pub(crate) struct Removal {
     /// The volume, as `role/id`.
     pub(crate) volume: String,
     /// The last order that the agent had completed. It identifies the batch that was running.
-    pub(crate) after: Seq,
+    pub(crate) last_completed: Seq,
 }
 
 /// The observed durable state of one agent.
@@ -39,7 +39,7 @@ pub(crate) struct Observations {
     /// Removed volume directories.
     pub(crate) removals: Vec<Removal>,
     /// Number of volume creations that failed for lack of space.
-    pub(crate) failures: usize,
+    pub(crate) create_failures: usize,
     /// The two masters that currently act as leader, if there are two.
     pub(crate) dual_leaders: Option<DualLeaders>,
     /// Whether the leadership probe has queried a deposed leader since this flag was cleared.
@@ -74,9 +74,9 @@ impl Observations {
     }
 
     /// Records the completed orders found on an agent's disk at startup.
-    pub(crate) fn record_recovered(&mut self, agent: u64, ends: Vec<(Seq, OperationId)>) {
+    pub(crate) fn record_recovered(&mut self, agent: u64, results: Vec<(Seq, OperationId)>) {
         let observed = self.agents.entry(agent).or_default();
-        for (seq, operation_id) in ends {
+        for (seq, operation_id) in results {
             observed.completed.entry(seq).or_insert(operation_id);
         }
     }
@@ -86,11 +86,11 @@ impl Observations {
         let outcome = match event {
             EmulatedEvent::Registered | EmulatedEvent::Lost => Ok(()),
             EmulatedEvent::Fenced(fence) => self.fence_never_decreases(agent, fence),
-            EmulatedEvent::Ended(end) => self.order_completes_once(agent, end),
-            EmulatedEvent::Reported(upto) => {
+            EmulatedEvent::Completed(result) => self.order_completes_once(agent, result),
+            EmulatedEvent::Reported(seq) => {
                 let observed = self.agents.entry(agent).or_default();
                 if !observed.is_restored {
-                    observed.reported = Some(upto);
+                    observed.reported = Some(seq);
                 }
                 Ok(())
             }
@@ -108,8 +108,8 @@ impl Observations {
             // An old disk copy legitimately holds an old fence.
             return Ok(());
         }
-        if let Some(known) = observed.fence.as_ref().filter(|known| **known > fence) {
-            return Err(format!("agent {agent} lowered its fence from {known} to {fence}"));
+        if let Some(previous) = observed.fence.as_ref().filter(|previous| **previous > fence) {
+            return Err(format!("agent {agent} lowered its fence from {previous} to {fence}"));
         }
         observed.fence = Some(fence);
         Ok(())
@@ -117,19 +117,19 @@ impl Observations {
 
     /// Checks that no order runs twice and that no sequence number is used for two operations. A
     /// repeated DESTROY could remove the directory of a volume that was created since.
-    fn order_completes_once(&mut self, agent: u64, end: OrderResult) -> Result<(), Violation> {
+    fn order_completes_once(&mut self, agent: u64, result: OrderResult) -> Result<(), Violation> {
         let observed = self.agents.entry(agent).or_default();
         if observed.is_restored {
-            return Self::no_new_order_on_old_disk(agent, observed, &end);
+            return Self::no_new_order_on_old_disk(agent, observed, &result);
         }
-        Self::fence_is_stored_before_execution(agent, observed, &end)?;
-        Self::stored_before_it_is_reported(agent, observed, &end)?;
-        let known = observed.completed.insert(end.seq, end.operation_id.clone());
-        match known {
+        Self::fence_is_stored_before_execution(agent, observed, &result)?;
+        Self::stored_before_it_is_reported(agent, observed, &result)?;
+        let previous = observed.completed.insert(result.seq, result.operation_id.clone());
+        match previous {
             None => Ok(()),
-            Some(known) => Err(format!(
-                "agent {agent} executed order {} as {known}, and then as {}",
-                end.seq, end.operation_id
+            Some(previous) => Err(format!(
+                "agent {agent} executed order {} as {previous}, and then as {}",
+                result.seq, result.operation_id
             )),
         }
     }
@@ -140,12 +140,13 @@ impl Observations {
     fn fence_is_stored_before_execution(
         agent: u64,
         observed: &AgentObservations,
-        end: &OrderResult,
+        result: &OrderResult,
     ) -> Result<(), Violation> {
-        let term = end.operation_id.as_str().split('-').next().and_then(|term| term.parse().ok());
+        let term =
+            result.operation_id.as_str().split('-').next().and_then(|term| term.parse().ok());
         let stored = observed.fence.as_ref().map_or(0, |fence| fence.term.0);
         if term.is_some_and(|term: u64| term > stored) {
-            let id = &end.operation_id;
+            let id = &result.operation_id;
             return Err(format!(
                 "agent {agent} executed {id} with a stored fence of term {stored}"
             ));
@@ -158,10 +159,10 @@ impl Observations {
     fn stored_before_it_is_reported(
         agent: u64,
         observed: &AgentObservations,
-        end: &OrderResult,
+        result: &OrderResult,
     ) -> Result<(), Violation> {
-        if observed.reported >= Some(end.seq) {
-            Err(format!("agent {agent} reported order {} before it was stored", end.seq))
+        if observed.reported >= Some(result.seq) {
+            Err(format!("agent {agent} reported order {} before it was stored", result.seq))
         } else {
             Ok(())
         }
@@ -172,11 +173,11 @@ impl Observations {
     fn no_new_order_on_old_disk(
         agent: u64,
         observed: &AgentObservations,
-        end: &OrderResult,
+        result: &OrderResult,
     ) -> Result<(), Violation> {
-        match observed.completed.get(&end.seq) {
-            Some(known) if *known == end.operation_id => Ok(()),
-            _ => Err(format!("agent {agent} executed {} on an old disk", end.operation_id)),
+        match observed.completed.get(&result.seq) {
+            Some(previous) if *previous == result.operation_id => Ok(()),
+            _ => Err(format!("agent {agent} executed {} on an old disk", result.operation_id)),
         }
     }
 }

@@ -6,9 +6,9 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 /// The environment variable that passes the seed to the child process.
-pub(crate) const SEED: &str = "SIM_SEED";
+pub(crate) const SEED_VAR: &str = "SIM_SEED";
 /// Prefix of the line that a child process prints if all invariants held.
-const PASSED: &str = "passed after ";
+const PASSED_PREFIX: &str = "passed after ";
 
 /// The output of one seed's process.
 pub(crate) struct SeedRun {
@@ -24,7 +24,7 @@ impl SeedRun {
 
     /// Returns simulated time and CPU time in milliseconds, or `None` if the seed failed.
     pub(crate) fn times_ms(&self) -> Option<(u64, u64)> {
-        let line = self.output.lines().find_map(|line| line.strip_prefix(PASSED))?;
+        let line = self.output.lines().find_map(|line| line.strip_prefix(PASSED_PREFIX))?;
         let mut numbers = line.split(' ').filter_map(|word| word.parse().ok());
         Some((numbers.next()?, numbers.next()?))
     }
@@ -37,29 +37,29 @@ impl SeedRun {
         // For any other panic, show the first one: later panics are usually its consequences.
         let from_panic = messages.iter().skip_while(|line| !line.contains("panicked at"));
         let panic: Vec<&str> = from_panic.take(2).copied().collect();
-        let why = match (failed, &panic[..]) {
+        let reason = match (failed, &panic[..]) {
             (Some(failed), _) => failed.to_owned(),
             (None, [location, message]) => format!("{message}\n  {location}"),
             (None, _) => messages.join("\n"),
         };
-        format!("seed {}: {why}\n  again: {}", self.seed, replay_command(self.seed))
+        format!("seed {}: {reason}\n  again: {}", self.seed, replay_command(self.seed))
     }
 }
 
 /// Returns the command that replays `seed`.
 fn replay_command(seed: u64) -> String {
-    format!("{SEED}={seed} cargo test --test sim -- --exact replay --nocapture")
+    format!("{SEED_VAR}={seed} cargo test --test sim -- --exact replay --nocapture")
 }
 
 /// Prints the line that tells the parent process that the seed passed.
 pub(crate) fn print_passed(simulated: Duration, cpu: Duration) {
-    println!("{PASSED}{} ms simulated in {} ms", simulated.as_millis(), cpu.as_millis());
+    println!("{PASSED_PREFIX}{} ms simulated in {} ms", simulated.as_millis(), cpu.as_millis());
 }
 
 fn start(seed: u64) -> Child {
     Command::new(std::env::current_exe().unwrap())
         .args(["replay", "--exact", "--nocapture", "--test-threads", "1"])
-        .env(SEED, seed.to_string())
+        .env(SEED_VAR, seed.to_string())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
@@ -80,9 +80,9 @@ pub(crate) fn run(seeds: impl IntoIterator<Item = u64>, jobs: usize) -> Vec<Seed
     let (sender, messages) = std::sync::mpsc::channel();
     let mut running = 0;
     loop {
-        let is_over = !keep_going && runs.iter().any(|end: &SeedRun| end.times_ms().is_none());
+        let should_stop = !keep_going && runs.iter().any(|run: &SeedRun| run.times_ms().is_none());
         while running < jobs
-            && !is_over
+            && !should_stop
             && let Some(seed) = seeds.next()
         {
             let (sender, process) = (sender.clone(), start(seed));
@@ -100,7 +100,7 @@ pub(crate) fn run(seeds: impl IntoIterator<Item = u64>, jobs: usize) -> Vec<Seed
 /// Prints the simulation speed, and panics with a report for each seed that failed.
 pub(crate) fn assert_passed(runs: &[SeedRun]) {
     let times: BTreeMap<u64, (u64, u64)> =
-        runs.iter().filter_map(|end| Some((end.seed, end.times_ms()?))).collect();
+        runs.iter().filter_map(|run| Some((run.seed, run.times_ms()?))).collect();
     let (simulated, cpu) =
         times.values().fold((0, 0), |sum, times| (sum.0 + times.0, sum.1 + times.1));
     println!(
@@ -111,6 +111,6 @@ pub(crate) fn assert_passed(runs: &[SeedRun]) {
         simulated / cpu.max(1),
     );
     let failed: Vec<String> =
-        runs.iter().filter(|end| end.times_ms().is_none()).map(SeedRun::failure_report).collect();
+        runs.iter().filter(|run| run.times_ms().is_none()).map(SeedRun::failure_report).collect();
     assert!(failed.is_empty(), "{}", failed.join("\n"));
 }

@@ -39,12 +39,11 @@ fn tests_of_field_reports_exist() {
         }
         for (file, name) in tests {
             let text = fs::read_to_string(root().join(&file)).unwrap_or_default();
-            let exists = match name.is_empty() {
-                true => !text.is_empty(),
+            let exists = if name.is_empty() {
+                !text.is_empty()
+            } else {
                 // Seeds are named by a macro.
-                false => {
-                    text.contains(&format!("fn {name}(")) || text.contains(&format!("{name}: "))
-                }
+                text.contains(&format!("fn {name}(")) || text.contains(&format!("{name}: "))
             };
             if !exists {
                 found.push(format!("{id}: {file} has no {name}"));

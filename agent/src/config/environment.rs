@@ -34,9 +34,9 @@ pub(super) fn redacted(flag: &str) -> String {
 
 /// Parses the flag. Errors never quote a value.
 fn parse(flag: &str) -> Result<BTreeMap<String, String>, ConfigError> {
-    let fail = |why: String| {
+    let fail = |reason: String| {
         let expected = r#"a JSON object of strings such as {"NAME":"value"}, or a file of it"#;
-        invalid_flag(FLAG, format!("{}: {why}", redacted(flag)), expected)
+        invalid_flag(FLAG, format!("{}: {reason}", redacted(flag)), expected)
     };
     let text = edge::flag_value::content(flag).map_err(|error| fail(error.to_string()))?;
     let variables: BTreeMap<String, String> = serde_json::from_str(&text)

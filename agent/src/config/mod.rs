@@ -152,15 +152,15 @@ impl Credential {
     ///
     /// Fails if the file is unreadable or invalid. The error never contains the secret.
     pub fn read(path: &str) -> Result<Self, ConfigError> {
-        const FORM: &str = "JSON with a non-empty 'principal' and a 'secret'";
+        const EXPECTED_FORMAT: &str = "JSON with a non-empty 'principal' and a 'secret'";
         let path = path.strip_prefix("file://").unwrap_or(path);
         let text = read_file("credential", path)?;
         // The parser's own message could quote the secret.
         let credential: Self = serde_json::from_str(&text).map_err(|error| {
-            invalid_flag("credential", format!("{path}: line {}", error.line()), FORM)
+            invalid_flag("credential", format!("{path}: line {}", error.line()), EXPECTED_FORMAT)
         })?;
         if credential.principal.is_empty() || credential.principal.contains(':') {
-            return Err(invalid_flag("credential", format!("{path}: principal"), FORM));
+            return Err(invalid_flag("credential", format!("{path}: principal"), EXPECTED_FORMAT));
         }
         Ok(credential)
     }
@@ -264,7 +264,7 @@ impl Config {
                 "HTTP is not encrypted; set --tls-cert and --tls-key",
             ),
         ];
-        checks.into_iter().filter(|(is_closed, _)| !is_closed).map(|(_, text)| text).collect()
+        checks.into_iter().filter(|(is_protected, _)| !is_protected).map(|(_, text)| text).collect()
     }
 }
 

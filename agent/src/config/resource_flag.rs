@@ -12,7 +12,8 @@ use resources::types::role::Role;
 use crate::config::{ConfigError, invalid_flag, read_file};
 
 const FLAG: &str = "resources";
-const FORM: &str = "'name:value;name(role):value', a JSON array of resources, or file:///path";
+const EXPECTED_FORMAT: &str =
+    "'name:value;name(role):value', a JSON array of resources, or file:///path";
 
 /// Returns the resources and all names in the flag, including those with an amount of zero.
 pub(crate) fn parse(
@@ -26,10 +27,12 @@ pub(crate) fn parse(
     }
     let (resources, names) = match serde_json::from_str::<serde_json::Value>(text) {
         Ok(json) => from_json(json, default_role)?,
-        Err(error) if text.starts_with('[') => return Err(invalid_flag(FLAG, error, FORM)),
+        Err(error) if text.starts_with('[') => {
+            return Err(invalid_flag(FLAG, error, EXPECTED_FORMAT));
+        }
         Err(_) => {
             let resources = grammar::resources_text(text, default_role)
-                .map_err(|error| invalid_flag(FLAG, error, FORM))?;
+                .map_err(|error| invalid_flag(FLAG, error, EXPECTED_FORMAT))?;
             (resources, names_in_text(text))
         }
     };
@@ -44,10 +47,10 @@ fn from_json(
     default_role: &Role,
 ) -> Result<(Resources, BTreeSet<String>), ConfigError> {
     let forms: Vec<ResourceForm> =
-        serde_json::from_value(json).map_err(|error| invalid_flag(FLAG, error, FORM))?;
+        serde_json::from_value(json).map_err(|error| invalid_flag(FLAG, error, EXPECTED_FORMAT))?;
     let names = forms.iter().filter_map(|form| form.name.clone()).collect();
     let resources = grammar::resources_forms(forms, default_role)
-        .map_err(|error| invalid_flag(FLAG, error, FORM))?;
+        .map_err(|error| invalid_flag(FLAG, error, EXPECTED_FORMAT))?;
     Ok((resources, names))
 }
 

@@ -43,7 +43,7 @@ impl TlsFlags {
         }
         let serves_https = files.cert.is_some();
         let tls = Tls::load(files, ClientAuth::Optional).map_err(|error| {
-            let flag = match error.part {
+            let flag = match error.kind {
                 FileKind::Cert => "tls-cert",
                 FileKind::Key => "tls-key",
                 FileKind::Ca => "tls-ca",

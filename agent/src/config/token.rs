@@ -97,12 +97,12 @@ impl Tokens {
 /// Writes a new key atomically and durably.
 fn generate(path: &Path) -> io::Result<Vec<u8>> {
     let key: [u8; KEY_BYTES] = rand::random();
-    let draft = path.with_extension("new");
+    let temp_path = path.with_extension("new");
     let mut file =
-        File::options().write(true).create(true).truncate(true).mode(0o600).open(&draft)?;
+        File::options().write(true).create(true).truncate(true).mode(0o600).open(&temp_path)?;
     file.write_all(&key)?;
     file.sync_all()?;
-    fs::rename(&draft, path)?;
+    fs::rename(&temp_path, path)?;
     File::open(path.parent().unwrap_or(path))?.sync_all()?;
     Ok(key.to_vec())
 }

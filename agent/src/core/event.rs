@@ -127,7 +127,7 @@ pub(crate) enum Write {
         put: Vec<(Resource, u64)>,
     },
     /// The outcome of an order.
-    Settle(Box<CompletedOrder>),
+    Complete(Box<CompletedOrder>),
     /// Deletes the outcomes up to this number, which the master has replicated.
     Forget(Seq),
     /// The last executed order and the last failure that later orders may depend on.
@@ -149,7 +149,7 @@ pub(crate) enum Write {
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct CompletedOrder {
     /// The outcome.
-    pub(crate) settled: OrderResult,
+    pub(crate) result: OrderResult,
     /// The operation; `None` in rows of checkpoint format 1.
     pub(crate) operation: Option<Operation>,
 }
@@ -237,7 +237,7 @@ pub(crate) enum VolumeStep {
         /// The volumes to create.
         volumes: Vec<Resource>,
         /// The source of the order.
-        attempt: CreateSource,
+        source: CreateSource,
     },
     /// Remove each directory, but only if it matches its record.
     Destroy {
@@ -274,7 +274,7 @@ pub(crate) struct DurableState {
     /// Last CREATE that failed.
     pub(crate) failed_seq: Seq,
     /// Outcomes not acknowledged.
-    pub(crate) settled: BTreeMap<Seq, CompletedOrder>,
+    pub(crate) completed: BTreeMap<Seq, CompletedOrder>,
     /// Orders that are started but not settled.
     pub(crate) intents: Vec<Order>,
     /// The records of all volume directories.
@@ -321,8 +321,8 @@ fn outcome(outcome: &Outcome) -> String {
     }
 }
 
-pub(super) fn settled(settled: &OrderResult) -> String {
-    format!("{}={}={}", settled.seq, settled.operation_id, outcome(&settled.outcome))
+pub(super) fn settled(result: &OrderResult) -> String {
+    format!("{}={}={}", result.seq, result.operation_id, outcome(&result.outcome))
 }
 
 fn order(order: &Order) -> String {
@@ -371,7 +371,7 @@ impl fmt::Display for Write {
                 });
                 write!(f, "entries less ({}) plus ({})", list(removed), list(put))
             }
-            Self::Settle(end) => write!(f, "settled {}", settled(&end.settled)),
+            Self::Complete(completed) => write!(f, "settled {}", settled(&completed.result)),
             Self::Forget(upto) => write!(f, "forget up to {upto}"),
             Self::Applied { seq, failed } => write!(f, "applied {seq}, last failed {failed}"),
             Self::Volume(key, record) => write!(f, "volume {key} {record}"),

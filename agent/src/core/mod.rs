@@ -100,31 +100,31 @@ enum Session {
 }
 
 impl Core {
-    /// Creates a core from recovered state. `total` must correspond to `memory.applied_seq`.
+    /// Creates a core from recovered state. `total` must correspond to `durable.applied_seq`.
     pub(crate) fn new(
         identity: Identity,
         settings: Settings,
-        memory: DurableState,
+        durable: DurableState,
         total: Resources,
         unavailable: BTreeMap<VolumeKey, UnavailableVolume>,
     ) -> Self {
         let nonce = settings.nonce;
-        let tasks = Tasks::new(settings, memory.agent_id.clone(), memory.tasks);
+        let tasks = Tasks::new(settings, durable.agent_id.clone(), durable.tasks);
         Self {
             identity,
-            agent_id: memory.agent_id,
-            fence: memory.fence,
-            masters: memory.masters,
+            agent_id: durable.agent_id,
+            fence: durable.fence,
+            masters: durable.masters,
             nonce,
             total,
-            applied_seq: memory.applied_seq,
-            failed_seq: memory.failed_seq,
-            completed: memory.settled,
+            applied_seq: durable.applied_seq,
+            failed_seq: durable.failed_seq,
+            completed: durable.completed,
             forget_upto: None,
-            volumes: memory.volumes,
+            volumes: durable.volumes,
             unavailable,
             is_disk_full: false,
-            intents: memory.intents,
+            intents: durable.intents,
             queue: VecDeque::new(),
             batch: None,
             session: Session::Closed,
@@ -161,7 +161,7 @@ impl Core {
                 self.on_volumes_created(seq, markers, &mut actions)
             }
             Event::VolumesRemoved(seq) => self.on_volumes_removed(seq, &mut actions),
-            Event::VolumesChecked(looks) => self.on_volumes_checked(looks, &mut actions),
+            Event::VolumesChecked(checks) => self.on_volumes_checked(checks, &mut actions),
             Event::DiskFull(is_full) => self.is_disk_full = is_full,
             Event::Unregister => self.shutdown.is_forced = true,
             Event::Tasks(events) => events.into_iter().for_each(|event| self.tasks.step(event)),
@@ -249,8 +249,12 @@ impl Core {
                 let reason = format!("the master's fence {fence} is lower than {own}");
                 // A deposed leader soon steps down; masters from before a restore never do, so back
                 // off longer.
-                let is_former = fence.incarnation < own.incarnation;
-                self.close(reason, if is_former { Pause::Long } else { Pause::Short }, actions);
+                let is_old_incarnation = fence.incarnation < own.incarnation;
+                self.close(
+                    reason,
+                    if is_old_incarnation { Pause::Long } else { Pause::Short },
+                    actions,
+                );
                 false
             }
             Some(_) | None => true,
@@ -261,8 +265,8 @@ impl Core {
     /// fence: an agent that a new incarnation rejects must return with its old fence, or the
     /// masters could not detect that it executed orders of an earlier incarnation.
     fn advance_fence(&mut self, fence: Fence, message: &MasterMessage, actions: &mut Vec<Action>) {
-        let is_refusal = matches!(message, MasterMessage::Refused { .. });
-        if is_refusal || self.fence.as_ref() == Some(&fence) {
+        let is_rejection = matches!(message, MasterMessage::Refused { .. });
+        if is_rejection || self.fence.as_ref() == Some(&fence) {
             return;
         }
         actions.push(Action::Checkpoint(vec![Write::Fence(fence.clone())]));
@@ -332,11 +336,11 @@ impl Core {
             self.close(reason, Pause::Short, actions);
             return;
         };
-        let mut is_repeated = false;
+        let mut has_duplicate = false;
         for order in orders {
             let expected = self.expected_seq();
             if order.seq < expected {
-                is_repeated |= order.seq <= self.applied_seq;
+                has_duplicate |= order.seq <= self.applied_seq;
                 if self.check_discrepancy(&order, actions) {
                     return;
                 }
@@ -354,7 +358,7 @@ impl Core {
         }
         // A duplicate order suggests that its report was lost. If orders are pending, the next
         // report follows anyway.
-        if is_repeated && self.queue.is_empty() && self.batch.is_none() {
+        if has_duplicate && self.queue.is_empty() && self.batch.is_none() {
             self.report(actions);
         }
     }
@@ -370,13 +374,13 @@ impl Core {
     /// operation. Confirming by number would then be wrong; the next registration reports each
     /// outcome with its operation id.
     fn check_discrepancy(&mut self, order: &Order, actions: &mut Vec<Action>) -> bool {
-        let Some(CompletedOrder { settled, .. }) = self.completed.get(&order.seq) else {
+        let Some(CompletedOrder { result, .. }) = self.completed.get(&order.seq) else {
             return false;
         };
-        if settled.operation_id == order.operation_id {
+        if result.operation_id == order.operation_id {
             return false;
         }
-        let (seq, local) = (order.seq, settled.operation_id.clone());
+        let (seq, local) = (order.seq, result.operation_id.clone());
         actions.push(Action::Discrepancy { seq, local, remote: order.operation_id.clone() });
         self.close("orders differ from those carried out".to_owned(), Pause::Long, actions);
         true
@@ -426,8 +430,8 @@ impl Core {
             info: self.identity.info.clone(),
             applied_seq: self.applied_seq,
             resources_digest: self.total.reported_digest(),
-            settled: self.completed.values().map(|ended| ended.settled.clone()).collect(),
-            unavailable: self.unavailable.values().map(|found| found.volume.clone()).collect(),
+            settled: self.completed.values().map(|completed| completed.result.clone()).collect(),
+            unavailable: self.unavailable.values().map(|entry| entry.volume.clone()).collect(),
             tasks: self.tasks.report(),
             executors: self.tasks.named_executors(),
         }

@@ -82,11 +82,11 @@ impl ActiveBatch {
                 continue;
             }
             // A recreated entry may differ in more than its amount, for example in its creator.
-            let stays = |old: &Resource, new: &Resource| {
+            let is_same_entry = |old: &Resource, new: &Resource| {
                 Resource { value: new.value.clone(), ..old.clone() } == *new
             };
             match (old, &new) {
-                (Some((old, _)), Some((new, _))) if stays(&old, new) => {}
+                (Some((old, _)), Some((new, _))) if is_same_entry(&old, new) => {}
                 (old, _) => removed.extend(old.map(|(old, _)| old)),
             }
             put.extend(new);
@@ -171,20 +171,20 @@ impl Core {
 
     fn advance(&mut self, actions: &mut Vec<Action>) {
         while let Some(order) = self.batch.as_mut().and_then(|batch| batch.orders.pop_front()) {
-            if let Err(why) = self.total.check(&order.operation) {
+            if let Err(error) = self.total.check(&order.operation) {
                 // The master checked this order against its copy of the total, so the two copies
                 // have diverged. Continuing could destroy data.
                 if !self.may_fail(&order) {
                     self.ended = true;
                     actions.push(Action::Exit(format!(
-                        "order {} ({} {}) does not fit the resources of this agent: {why}",
+                        "order {} ({} {}) does not fit the resources of this agent: {error}",
                         order.seq,
                         operation_name(&order.operation),
                         order.operation_id,
                     )));
                     return;
                 }
-                self.fail_order(order, why.to_string());
+                self.fail_order(order, error.to_string());
                 continue;
             }
             if let Some(reason) = self.failure_reason(&order) {
@@ -227,11 +227,11 @@ impl Core {
             Operation::Launch(launch) => {
                 let needed = launch.needed();
                 let mut keys = needed.volumes().filter_map(VolumeKey::of);
-                let broken = keys.find_map(|key| self.unavailable.get(&key));
-                let broken = broken.map(|found| {
-                    format!("volume {} is unavailable: {}", found.volume, found.reason)
+                let unavailable = keys.find_map(|key| self.unavailable.get(&key));
+                let unavailable = unavailable.map(|entry| {
+                    format!("volume {} is unavailable: {}", entry.volume, entry.reason)
                 });
-                broken.or_else(|| self.tasks.rejection_reason(launch))
+                unavailable.or_else(|| self.tasks.rejection_reason(launch))
             }
             // The master normally rejects this before it becomes an order.
             Operation::Destroy { volumes } => {
@@ -252,16 +252,17 @@ impl Core {
     /// CREATE or a launch always may. So may an order that was committed before the master could
     /// know of an earlier failure, which is at most `PENDING_ORDERS_MAX` orders later.
     fn may_fail(&self, order: &Order) -> bool {
-        let depends = self.failed_seq > Seq::default()
+        let may_depend_on_failure = self.failed_seq > Seq::default()
             && order.seq.0 <= self.failed_seq.0.saturating_add(PENDING_ORDERS_MAX);
-        depends || matches!(order.operation, Operation::Create { .. } | Operation::Launch(_))
+        may_depend_on_failure
+            || matches!(order.operation, Operation::Create { .. } | Operation::Launch(_))
     }
 
     fn volume_step(&self, order: &Order) -> Option<VolumeStep> {
         let is_replayed = self.batch.as_ref().is_some_and(|batch| batch.origin == Origin::Recovery);
         // Masters give this id only to the orders of `agent reconcile --recreate`.
         let recreation = self.agent_id.as_ref().map(|agent_id| format!("{agent_id}.{}", order.seq));
-        let attempt = match is_replayed {
+        let source = match is_replayed {
             _ if recreation.as_deref() == Some(order.operation_id.as_str()) => {
                 CreateSource::Recreated
             }
@@ -270,7 +271,7 @@ impl Core {
         };
         match &order.operation {
             Operation::Create { volumes } => {
-                Some(VolumeStep::Create { seq: order.seq, volumes: volumes.clone(), attempt })
+                Some(VolumeStep::Create { seq: order.seq, volumes: volumes.clone(), source })
             }
             Operation::Destroy { volumes } => {
                 let record = |volume| Some(*self.volumes.get(&VolumeKey::of(volume)?)?);
@@ -309,7 +310,7 @@ impl Core {
             batch.touched.extend(order.operation.consumed());
             batch.touched.extend(order.operation.converted());
         }
-        self.settle(order, Outcome::Finished);
+        self.complete_order(order, Outcome::Finished);
     }
 
     fn fail_order(&mut self, order: Order, reason: String) {
@@ -317,16 +318,16 @@ impl Core {
         if matches!(order.operation, Operation::Create { .. }) {
             self.failed_seq = order.seq;
         }
-        self.settle(order, Outcome::Failed { reason });
+        self.complete_order(order, Outcome::Failed { reason });
     }
 
-    fn settle(&mut self, order: Order, outcome: Outcome) {
+    fn complete_order(&mut self, order: Order, outcome: Outcome) {
         let Order { seq, operation_id, operation } = order;
-        let settled = OrderResult { seq, operation_id, outcome };
-        let ended = CompletedOrder { settled, operation: Some(strip_payload(operation)) };
-        self.completed.insert(seq, ended.clone());
+        let result = OrderResult { seq, operation_id, outcome };
+        let completed = CompletedOrder { result, operation: Some(strip_payload(operation)) };
+        self.completed.insert(seq, completed.clone());
         if let Some(batch) = &mut self.batch {
-            batch.writes.push(Write::Settle(Box::new(ended)));
+            batch.writes.push(Write::Complete(Box::new(completed)));
         }
     }
 
@@ -343,9 +344,9 @@ impl Core {
         batch.writes.push(Write::Applied { seq: self.applied_seq, failed: self.failed_seq });
         let mut runs = Vec::new();
         if batch.has_launch {
-            let (rows, begun) = self.tasks.release();
+            let (rows, released_runs) = self.tasks.release();
             batch.writes.extend(rows.into_iter().map(Write::Tasks));
-            runs = begun;
+            runs = released_runs;
         }
         actions.push(Action::Checkpoint(batch.writes));
         actions.extend(runs.into_iter().map(Action::Run));
@@ -362,9 +363,9 @@ impl Core {
 
     /// Returns the failed orders that the master has not acknowledged.
     pub(super) fn exceptions(&self) -> BTreeMap<Seq, String> {
-        let failed = |CompletedOrder { settled, .. }: &CompletedOrder| match &settled.outcome {
+        let failed = |CompletedOrder { result, .. }: &CompletedOrder| match &result.outcome {
             Outcome::Finished => None,
-            Outcome::Failed { reason } => Some((settled.seq, reason.clone())),
+            Outcome::Failed { reason } => Some((result.seq, reason.clone())),
         };
         self.completed.values().filter_map(failed).collect()
     }

@@ -68,8 +68,8 @@ impl Core {
     /// Returns the framework's tasks that already have a kill queued.
     pub(super) fn pending_kills(&self, framework_id: &FrameworkId) -> BTreeSet<TaskId> {
         let killed = self.instructions.iter().filter_map(|instruction| match instruction {
-            Instruction::Kill { framework_id: of, task_id, .. } => {
-                (of == framework_id).then(|| task_id.clone())
+            Instruction::Kill { framework_id: owner, task_id, .. } => {
+                (owner == framework_id).then(|| task_id.clone())
             }
             Instruction::ShutDownExecutor(_)
             | Instruction::ShutDownFramework(_)

@@ -9,11 +9,11 @@ use super::{Core, Session};
 impl Core {
     /// Returns all volumes with their checkpoint records.
     pub(crate) fn recorded_volumes(&self) -> Vec<(Resource, VolumeRecord)> {
-        let made = self.volumes.iter().filter_map(|(key, record)| {
+        let recorded = self.volumes.iter().filter_map(|(key, record)| {
             let volume = self.total.find_volume(&key.role, &key.id)?;
             Some((volume.clone(), *record))
         });
-        made.collect()
+        recorded.collect()
     }
 
     /// Applies the result of a volume check. Ignores volumes destroyed or recreated since the

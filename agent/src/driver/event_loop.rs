@@ -82,19 +82,19 @@ impl EventLoop {
                     next_input = coalesce_events(&mut inbox, &mut events);
                     self.step(Event::Tasks(events));
                 }
-                Input::Subscribe(subscription, answer) => {
+                Input::Subscribe(subscription, reply) => {
                     // An error means that the executor has disconnected.
-                    let _gone = answer.send(self.subscribe(*subscription));
+                    let _ignored = reply.send(self.subscribe(*subscription));
                 }
-                Input::Call(name, event, answer) => {
-                    let found = self.find_executor(&name).and_then(|()| {
+                Input::Call(name, event, reply) => {
+                    let result = self.find_executor(&name).and_then(|()| {
                         let is_open = self.runner.has_stream(&name);
                         if is_open { Ok(()) } else { Err(ExecutorCallError::NotSubscribed) }
                     });
-                    if found.is_ok() {
+                    if result.is_ok() {
                         self.step(Event::Tasks(vec![event]));
                     }
-                    let _gone = answer.send(found);
+                    let _ignored = reply.send(result);
                 }
                 Input::Tick => {
                     self.alarm_at = None;
@@ -121,10 +121,10 @@ impl EventLoop {
                         self.step(Event::Closed);
                     }
                 }
-                Input::View(answer) => {
+                Input::View(reply) => {
                     self.check_disk();
                     // An error means that the caller has dropped the receiver.
-                    let _unread = answer.send(self.view());
+                    let _unread = reply.send(self.view());
                 }
                 Input::Stop => {
                     self.step(Event::Tasks(vec![TaskEvent::FlushAll]));
@@ -185,7 +185,8 @@ impl EventLoop {
         if !self.core.frameworks().contains_key(&name.framework_id) {
             return Err(ExecutorCallError::UnknownFramework);
         }
-        let is_match = |(of, row): (&ExecutorName, &ExecutorRow)| of == name && is_custom(row);
+        let is_match =
+            |(other, row): (&ExecutorName, &ExecutorRow)| other == name && is_custom(row);
         let exists = self.core.executors().any(is_match);
         if exists { Ok(()) } else { Err(ExecutorCallError::UnknownExecutor) }
     }
@@ -205,8 +206,8 @@ impl EventLoop {
 
     /// Returns the volumes that the core considers unavailable.
     fn unavailable_volumes(&self) -> UnavailableVolumes {
-        let missing = self.core.unavailable();
-        missing.filter_map(|it| Some((VolumeKey::of(&it.volume)?, it.reason.clone()))).collect()
+        let unavailable = self.core.unavailable();
+        unavailable.filter_map(|it| Some((VolumeKey::of(&it.volume)?, it.reason.clone()))).collect()
     }
 
     /// Sends the current volumes and containers to the background threads.
@@ -232,7 +233,8 @@ impl EventLoop {
                 }
                 if writes.iter().any(ends_executor) {
                     let core = &self.core;
-                    self.runner.retain_streams(|name| core.executors().any(|(of, _)| of == name));
+                    self.runner
+                        .retain_streams(|name| core.executors().any(|(other, _)| other == name));
                 }
             }
             Action::Volumes(step) => {
@@ -301,7 +303,7 @@ impl EventLoop {
     fn signal(&self, signal: Signal) {
         if let Some(stream) = &self.stream {
             // An error means that the stream has ended, which arrives as a separate input.
-            let _ended = stream.signals.send(signal);
+            let _ignored = stream.signals.send(signal);
         }
     }
 
@@ -312,7 +314,7 @@ impl EventLoop {
             total: self.core.total().clone(),
             applied_seq: self.core.applied_seq(),
             unavailable: self.core.unavailable().cloned().collect(),
-            ended: self.core.ended().cloned().collect(),
+            completed: self.core.ended().cloned().collect(),
             pending: self.core.pending().cloned().collect(),
             is_registered: self.is_registered,
             counters: self.counters,
@@ -333,7 +335,7 @@ impl EventLoop {
                 })
                 .collect(),
             completed_tasks: self.core.completed_tasks().map(TaskView::from).collect(),
-            disk: self.usage.borrow().clone(),
+            disk_usage: self.usage.borrow().clone(),
             is_disk_full: self.headroom.is_full(),
             leftovers: self.volumes.leftovers(),
         }
@@ -374,8 +376,8 @@ fn coalesce_orders(
 ) -> Option<Input> {
     while orders.len() < ORDERS_MAX {
         match inbox.try_recv().ok()? {
-            Input::Received(of, under, MasterMessage::Orders(more))
-                if of == id && under == *fence && is_contiguous(orders, &more) =>
+            Input::Received(of, other_fence, MasterMessage::Orders(more))
+                if of == id && other_fence == *fence && is_contiguous(orders, &more) =>
             {
                 orders.extend(more);
             }

@@ -150,8 +150,8 @@ fn change_volumes(
 ) {
     while let Ok(step) = steps.recv() {
         let event = match step {
-            VolumeStep::Create { seq, volumes: wanted, attempt } => {
-                Event::VolumesCreated(seq, volumes.create(seq, &wanted, attempt))
+            VolumeStep::Create { seq, volumes: requested, source } => {
+                Event::VolumesCreated(seq, volumes.create(seq, &requested, source))
             }
             VolumeStep::Destroy { seq, volumes: destroyed } => {
                 if let Err(failure) = volumes.destroy(seq, &destroyed) {

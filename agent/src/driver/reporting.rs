@@ -57,8 +57,8 @@ pub(super) fn ends_executor(write: &Write) -> bool {
 /// Logs and counts order outcomes, volume changes and launches.
 fn report_writes(write: &Write, counters: &mut Counters) {
     match write {
-        Write::Settle(ended) => {
-            let OrderResult { seq, operation_id, outcome } = &ended.settled;
+        Write::Complete(completed) => {
+            let OrderResult { seq, operation_id, outcome } = &completed.result;
             match outcome {
                 Outcome::Failed { reason } => {
                     counters.orders_failed += 1;

@@ -28,7 +28,7 @@ pub(crate) struct View {
     /// Volumes whose directory cannot be used.
     pub(crate) unavailable: Vec<UnavailableVolume>,
     /// Orders whose outcome is not acknowledged.
-    pub(crate) ended: Vec<CompletedOrder>,
+    pub(crate) completed: Vec<CompletedOrder>,
     /// Orders that are received but not settled.
     pub(crate) pending: Vec<Order>,
     /// Whether the agent is registered with the leader.
@@ -46,7 +46,7 @@ pub(crate) struct View {
     /// Recently completed tasks, oldest first.
     pub(crate) completed_tasks: Vec<TaskView>,
     /// The latest measured disk usage of the volumes.
-    pub(crate) disk: Usage,
+    pub(crate) disk_usage: Usage,
     /// Whether the work directory's disk is full.
     pub(crate) is_disk_full: bool,
     /// Directories of earlier volumes that were moved aside.

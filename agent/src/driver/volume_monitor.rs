@@ -38,12 +38,12 @@ pub(super) fn start(
     volumes: Volumes,
     inputs: mpsc::Sender<Input>,
 ) -> std::io::Result<VolumeMonitor> {
-    let (wanted_tx, wanted) = thread_channel::channel();
+    let (updates_tx, updates) = thread_channel::channel();
     super::spawn("agent-lookout", move || {
         let mut recorded: Vec<RecordedVolume> = Vec::new();
         let mut next_at = Instant::now() + INTERVAL;
         loop {
-            match wanted.recv_timeout(next_at.saturating_duration_since(Instant::now())) {
+            match updates.recv_timeout(next_at.saturating_duration_since(Instant::now())) {
                 Ok(next) => recorded = next,
                 Err(RecvTimeoutError::Timeout) => {
                     volumes.count_leftovers();
@@ -58,7 +58,7 @@ pub(super) fn start(
             }
         }
     })?;
-    Ok(VolumeMonitor(wanted_tx))
+    Ok(VolumeMonitor(updates_tx))
 }
 
 /// Checks one volume.
@@ -73,11 +73,11 @@ pub(super) type UnavailableVolumes = BTreeMap<VolumeKey, String>;
 
 /// Logs changes in availability. It takes the core's state, not the raw check, so that a volume
 /// which was just being destroyed raises no error.
-pub(super) fn log_changes(before: &UnavailableVolumes, now: &UnavailableVolumes) {
-    for (volume, reason) in now.iter().filter(|(volume, _)| !before.contains_key(*volume)) {
+pub(super) fn log_changes(before: &UnavailableVolumes, after: &UnavailableVolumes) {
+    for (volume, reason) in after.iter().filter(|(volume, _)| !before.contains_key(*volume)) {
         error!(%volume, reason, "the volume is unavailable");
     }
-    for volume in before.keys().filter(|volume| !now.contains_key(*volume)) {
+    for volume in before.keys().filter(|volume| !after.contains_key(*volume)) {
         info!(%volume, "the volume is back");
     }
 }

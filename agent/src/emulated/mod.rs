@@ -50,7 +50,7 @@ pub enum EmulatedEvent {
     /// This fence was checkpointed.
     Fenced(Fence),
     /// This outcome was checkpointed.
-    Ended(OrderResult),
+    Completed(OrderResult),
     /// The agent reported all orders up to this one to a master.
     Reported(Seq),
 }
@@ -94,7 +94,7 @@ pub async fn emulate(
     };
     let runner = machine.as_ref().map(|machine| Runner::new(machine.processes.clone()));
     let (core, storage) = match machine {
-        None => (fresh(&config, info), None),
+        None => (new_core(&config, info), None),
         Some(machine) => {
             let (storage, core) = EmulatedStorage::open(machine, info, &config)?;
             (core, Some(storage))
@@ -102,13 +102,13 @@ pub async fn emulate(
     };
     let event_loop =
         EventLoop { runner, ..EventLoop::new(core, storage, observer, state_tx, masters_tx) };
-    let mut over = handle.state();
+    let mut exit_state = handle.state();
     let session = async {
         tokio::select! {
             result = crate::run_sessions(&config, &pool, seed, handle, stop) => {
                 result.map_err(|stop| stop.to_string())
             }
-            reason = crate::exit_reason(&mut over) => Err(reason),
+            reason = crate::exit_reason(&mut exit_state) => Err(reason),
         }
     };
     // The loop ends when the session drops the last handle. Both share one task because there are
@@ -118,7 +118,7 @@ pub async fn emulate(
 }
 
 /// Creates the core of a new agent that stores nothing.
-fn fresh(config: &Config, info: AgentInfo) -> Core {
+fn new_core(config: &Config, info: AgentInfo) -> Core {
     let checkpoint_id = CheckpointId::parse(recovery::random_hex());
     let checkpoint_id = checkpoint_id.expect("hexadecimal digits are an id");
     let identity = Identity { checkpoint_id, boot_counter: 1, info };
@@ -133,14 +133,14 @@ struct EventLoop<T> {
     /// Only in a simulation; without it tasks start and end at once.
     runner: Option<Runner>,
     /// Whether the disk has failed, after which nothing may be sent.
-    is_dead: bool,
+    is_aborted: bool,
     stream: Option<Stream>,
     is_registered: bool,
     state: watch::Sender<State>,
     masters: watch::Sender<Vec<String>>,
     started_at: Instant,
     /// Follow-up events produced by the current step.
-    next: VecDeque<Event>,
+    follow_ups: VecDeque<Event>,
     /// The number of each executor's last event.
     event_numbers: BTreeMap<ExecutorName, u64>,
     observer: T,
@@ -158,13 +158,13 @@ impl<T: Fn(EmulatedEvent) + Send> EventLoop<T> {
             core,
             storage,
             runner: None,
-            is_dead: false,
+            is_aborted: false,
             stream: None,
             is_registered: false,
             state,
             masters,
             started_at: Instant::now(),
-            next: VecDeque::new(),
+            follow_ups: VecDeque::new(),
             event_numbers: BTreeMap::new(),
             observer,
         }
@@ -249,11 +249,11 @@ impl<T: Fn(EmulatedEvent) + Send> EventLoop<T> {
     fn step(&mut self, event: Event) {
         let wall = self.runner.as_ref().map_or_else(wall_time, |runner| runner.processes.now());
         let clock = Clock { elapsed: self.started_at.elapsed(), wall };
-        self.next.push_back(Event::Tasks(vec![TaskEvent::Tick(clock)]));
-        self.next.push_back(event);
-        while let Some(event) = self.next.pop_front() {
+        self.follow_ups.push_back(Event::Tasks(vec![TaskEvent::Tick(clock)]));
+        self.follow_ups.push_back(event);
+        while let Some(event) = self.follow_ups.pop_front() {
             for action in self.core.step(event) {
-                if !self.is_dead {
+                if !self.is_aborted {
                     self.execute(action);
                 }
             }
@@ -262,7 +262,7 @@ impl<T: Fn(EmulatedEvent) + Send> EventLoop<T> {
 
     /// Emulates an abort. Messages that were already sent may still arrive.
     fn abort(&mut self, reason: String) {
-        self.is_dead = true;
+        self.is_aborted = true;
         self.storage = None;
         self.state.send_replace(State::Exit(reason));
     }
@@ -289,7 +289,7 @@ impl<T: Fn(EmulatedEvent) + Send> EventLoop<T> {
                         "the outbox of an emulated agent is full or closed; dropping the session"
                     );
                     self.drop_stream();
-                    self.next.push_back(Event::Closed);
+                    self.follow_ups.push_back(Event::Closed);
                 }
             }
             Action::Registered { agent_id, ping_interval, .. } => {
@@ -312,7 +312,7 @@ impl<T: Fn(EmulatedEvent) + Send> EventLoop<T> {
                 self.state.send_replace(State::Unregistered);
             }
             Action::Run(run) => match &mut self.runner {
-                Some(runner) => self.next.push_back(Event::Tasks(runner.run(run))),
+                Some(runner) => self.follow_ups.push_back(Event::Tasks(runner.run(run))),
                 None => self.fake_supervisor(run),
             },
             Action::Recovered => {
@@ -326,7 +326,7 @@ impl<T: Fn(EmulatedEvent) + Send> EventLoop<T> {
         if let Some(storage) = &mut self.storage {
             return storage.begin(step);
         }
-        self.next.push_back(match step {
+        self.follow_ups.push_back(match step {
             VolumeStep::Create { seq, volumes, .. } => {
                 let marker = Marker::new(0, 0);
                 Event::VolumesCreated(seq, Ok(volumes.iter().map(|_| marker).collect()))
@@ -345,8 +345,8 @@ impl<T: Fn(EmulatedEvent) + Send> EventLoop<T> {
     /// Generates the events of a supervisor that always succeeds immediately.
     fn fake_supervisor(&mut self, run: RunnerAction) {
         match run {
-            RunnerAction::Launch(start) => {
-                let ExecutorLaunch { name, tasks, .. } = *start;
+            RunnerAction::Launch(launch) => {
+                let ExecutorLaunch { name, tasks, .. } = *launch;
                 self.accept(&name, tasks.into_iter().map(|task| task.task_id).collect());
             }
             RunnerAction::Add { executor, tasks, .. } => {
@@ -382,7 +382,7 @@ impl<T: Fn(EmulatedEvent) + Send> EventLoop<T> {
         if matches!(event.kind, SupervisorEventKind::Ended(_)) {
             self.event_numbers.remove(name);
         }
-        self.next
+        self.follow_ups
             .push_back(Event::Tasks(vec![TaskEvent::SupervisorEvents(name.clone(), vec![event])]));
     }
 }

@@ -56,18 +56,19 @@ impl Runner {
 
     /// Executes a request of the core, and returns its immediate results.
     pub(super) fn run(&mut self, run: RunnerAction) -> Vec<TaskEvent> {
-        let mut found = None;
+        let mut recovered = None;
         match run {
-            RunnerAction::Launch(start) => {
-                let resources = start.row.info.as_ref().map(|info| &info.resources[..]);
-                self.processes.start(&start.name, resources.unwrap_or_default(), &start.tasks);
-                self.seen.insert(start.name, 0);
+            RunnerAction::Launch(launch) => {
+                let resources = launch.row.info.as_ref().map(|info| &info.resources[..]);
+                self.processes.start(&launch.name, resources.unwrap_or_default(), &launch.tasks);
+                self.seen.insert(launch.name, 0);
             }
             RunnerAction::Recover(name, _, seen) => {
                 let exists = self.processes.history(&name).is_some();
                 self.seen.insert(name.clone(), seen);
-                let how = if exists { ExecutorRecovery::Alive } else { ExecutorRecovery::Vanished };
-                found = Some(TaskEvent::ExecutorRecovery(name, how));
+                let recovery =
+                    if exists { ExecutorRecovery::Alive } else { ExecutorRecovery::Vanished };
+                recovered = Some(TaskEvent::ExecutorRecovery(name, recovery));
             }
             RunnerAction::Add { executor, tasks, .. } => {
                 self.processes.start(&executor, &[], &tasks)
@@ -78,7 +79,7 @@ impl Runner {
             // There are no custom executors.
             RunnerAction::ExecutorCommand(..) | RunnerAction::Retired => {}
         }
-        self.poll_events().into_iter().chain(found).collect()
+        self.poll_events().into_iter().chain(recovered).collect()
     }
 
     /// Returns the events that the core has not seen yet.

@@ -43,12 +43,12 @@ impl SimulatedMachine {
         directories: Arc<dyn Directories>,
         processes: Arc<dyn Processes>,
     ) -> Result<Self, String> {
-        let fresh = || {
+        let new_id = || {
             let name = format!("{:032x}", StdRng::seed_from_u64(seed).random::<u128>());
             CheckpointId::parse(name).expect("hexadecimal digits are an id")
         };
         let opened =
-            Checkpoint::open_backend(file, fresh).map_err(|failure| failure.to_string())?;
+            Checkpoint::open_backend(file, new_id).map_err(|failure| failure.to_string())?;
         let (checkpoint, stored) = opened;
         Ok(Self { seed, processes, checkpoint, stored, directories })
     }
@@ -63,13 +63,13 @@ pub trait Directories: Send + Sync + 'static {
     /// # Errors
     ///
     /// Returns the reason for the user. Nothing has changed in that case.
-    fn make(&self, seq: Seq, attempt: CreateSource, volume: &Resource) -> Result<u64, String>;
+    fn make(&self, seq: Seq, source: CreateSource, volume: &Resource) -> Result<u64, String>;
     /// Durably removes a volume's directory if it has this inode number.
     ///
     /// # Errors
     ///
     /// Fails if the machine has lost power, which ends the agent.
-    fn remove(&self, volume: &Resource, number: Option<u64>) -> Result<(), String>;
+    fn remove(&self, volume: &Resource, inode: Option<u64>) -> Result<(), String>;
     /// Returns whether the volume's directory was created by an order after `seq`.
     fn is_created_after(&self, volume: &Resource, seq: Seq) -> bool;
     /// Returns the inode number of the volume's directory, if it exists.
@@ -100,19 +100,19 @@ impl CheckpointSummary {
     ///
     /// Fails if the file is not a readable checkpoint.
     pub fn read(file: impl Storage) -> Result<Self, String> {
-        let nobody = || CheckpointId::parse("nobody").expect("letters are an id");
-        let opened =
-            Checkpoint::open_backend(file, nobody).map_err(|failure| failure.to_string())?;
+        let placeholder_id = || CheckpointId::parse("nobody").expect("letters are an id");
+        let opened = Checkpoint::open_backend(file, placeholder_id)
+            .map_err(|failure| failure.to_string())?;
         let stored = opened.1;
-        let begun = stored.memory.intents.last().map(|order| order.seq);
-        let settled = stored.memory.settled.into_values().map(|ended| ended.settled);
+        let last_intent = stored.durable.intents.last().map(|order| order.seq);
+        let results = stored.durable.completed.into_values().map(|completed| completed.result);
         Ok(Self {
             checkpoint_id: stored.checkpoint_id,
-            applied_seq: stored.memory.applied_seq,
-            begun_seq: begun.unwrap_or(stored.memory.applied_seq),
-            fence: stored.memory.fence,
+            applied_seq: stored.durable.applied_seq,
+            begun_seq: last_intent.unwrap_or(stored.durable.applied_seq),
+            fence: stored.durable.fence,
             total: stored.total,
-            unacknowledged: settled.map(|end| (end.seq, end.operation_id)).collect(),
+            unacknowledged: results.map(|result| (result.seq, result.operation_id)).collect(),
         })
     }
 }
@@ -145,21 +145,21 @@ impl EmulatedStorage {
             forgets_agent_id: false,
         };
         checkpoint.start(&start).map_err(|failure| failure.to_string())?;
-        let (checkpoint_id, mut memory) = (stored.checkpoint_id, stored.memory);
+        let (checkpoint_id, mut durable) = (stored.checkpoint_id, stored.durable);
         let is_created_after = |volume: &Resource, seq| directories.is_created_after(volume, seq);
-        recovery::drop_stale_intents(is_created_after, &mut memory, &checkpoint)
+        recovery::drop_stale_intents(is_created_after, &mut durable, &checkpoint)
             .map_err(|error| error.to_string())?;
         let check = |volume: &Resource, record: &VolumeRecord| match directories.find(volume) {
-            Some(number) if number == record.marker.inode => Ok(()),
+            Some(inode) if inode == record.marker.inode => Ok(()),
             Some(_) => Err("another directory than the one made".to_owned()),
             None => Err("missing".to_owned()),
         };
         let progress = Progress::default();
-        let unavailable = recovery::find_unavailable(check, &memory, &total, &progress);
-        recovery::decode_launch_facts(&mut memory);
+        let unavailable = recovery::find_unavailable(check, &durable, &total, &progress);
+        recovery::decode_launch_facts(&mut durable);
         let identity = Identity { checkpoint_id, boot_counter, info };
         let settings = recovery::settings(config, seed);
-        let core = Core::new(identity, settings, memory, total, unavailable);
+        let core = Core::new(identity, settings, durable, total, unavailable);
         Ok((Self { checkpoint, directories, steps: Vec::new() }, core))
     }
 
@@ -168,7 +168,7 @@ impl EmulatedStorage {
         self.checkpoint.commit(writes).map_err(|failure| failure.to_string())?;
         let events = writes.iter().filter_map(|row| match row {
             Write::Fence(fence) => Some(EmulatedEvent::Fenced(fence.clone())),
-            Write::Settle(ended) => Some(EmulatedEvent::Ended(ended.settled.clone())),
+            Write::Complete(completed) => Some(EmulatedEvent::Completed(completed.result.clone())),
             _ => None,
         });
         Ok(events.collect())
@@ -188,12 +188,12 @@ impl EmulatedStorage {
         sleep_until(at).await;
         let (_, step) = self.steps.remove(index);
         match step {
-            VolumeStep::Create { seq, volumes, attempt } => {
-                let made = volumes.iter().map(|volume| {
-                    let inode = self.directories.make(seq, attempt, volume)?;
+            VolumeStep::Create { seq, volumes, source } => {
+                let markers = volumes.iter().map(|volume| {
+                    let inode = self.directories.make(seq, source, volume)?;
                     Ok(Marker::new(1, inode))
                 });
-                Ok(Event::VolumesCreated(seq, made.collect()))
+                Ok(Event::VolumesCreated(seq, markers.collect()))
             }
             VolumeStep::Destroy { seq, volumes } => {
                 for (volume, record) in &volumes {

@@ -31,8 +31,8 @@ pub(super) async fn authenticate(
 ) -> Result<Option<Principal>, Box<Response>> {
     let Some(realm) = realm(path) else { return Ok(None) };
     let header = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok());
-    let known = server.access.authenticator.http(realm, header).await;
-    known.map_err(|error| {
+    let principal = server.access.authenticator.http(realm, header).await;
+    principal.map_err(|error| {
         let challenge = [(WWW_AUTHENTICATE, realm.challenge("agent"))];
         Box::new((StatusCode::UNAUTHORIZED, challenge, error.to_string()).into_response())
     })
@@ -50,9 +50,9 @@ pub(super) fn may_read(path: &str, viewer: &Viewer<'_>) -> bool {
     }
 }
 
-/// Returns a 403 response. `what` completes the sentence "Not authorized to …".
-pub(super) fn forbidden(what: &str) -> Response {
-    plain(StatusCode::FORBIDDEN, format!("Not authorized to {what}"))
+/// Returns a 403 response. `action` completes the sentence "Not authorized to …".
+pub(super) fn forbidden(action: &str) -> Response {
+    plain(StatusCode::FORBIDDEN, format!("Not authorized to {action}"))
 }
 
 /// Removes from the view what the viewer may not see. The resource total is not filtered.
@@ -61,28 +61,29 @@ pub(super) fn filter_view(mut view: View, viewer: &Viewer<'_>) -> View {
         return view;
     }
     let users = Users::of(&view);
-    let sees = |id: &FrameworkId| viewer.may(Action::ViewFramework, users.framework(id));
-    let sees_executor = |executor: &ExecutorView| {
-        sees(&executor.name.framework_id)
+    let can_view_framework =
+        |id: &FrameworkId| viewer.may(Action::ViewFramework, users.framework(id));
+    let can_view_executor = |executor: &ExecutorView| {
+        can_view_framework(&executor.name.framework_id)
             && viewer.may(Action::ViewExecutor, users.executor(executor))
     };
-    let sees_task = |task: &TaskView| {
-        let own = user(task);
-        let user = own.as_deref().or_else(|| users.framework(&task.name.framework_id));
-        sees(&task.name.framework_id) && viewer.may(Action::ViewTask, user)
+    let can_view_task = |task: &TaskView| {
+        let task_user = user(task);
+        let user = task_user.as_deref().or_else(|| users.framework(&task.name.framework_id));
+        can_view_framework(&task.name.framework_id) && viewer.may(Action::ViewTask, user)
     };
-    view.frameworks.retain(|id, _| sees(id));
-    view.executors.retain(sees_executor);
-    view.completed_executors.retain(sees_executor);
-    view.tasks.retain(sees_task);
-    view.completed_tasks.retain(sees_task);
+    view.frameworks.retain(|id, _| can_view_framework(id));
+    view.executors.retain(can_view_executor);
+    view.completed_executors.retain(can_view_executor);
+    view.tasks.retain(can_view_task);
+    view.completed_tasks.retain(can_view_task);
     let declared = &mut view.identity.info.resources;
     *declared = declared.iter().filter(|resource| viewer.can_view(resource)).cloned().collect();
-    view.unavailable.retain(|found| viewer.can_view(&found.volume));
-    view.disk.retain(|key, _| viewer.can_view_role(key.role.as_str()));
+    view.unavailable.retain(|entry| viewer.can_view(&entry.volume));
+    view.disk_usage.retain(|key, _| viewer.can_view_role(key.role.as_str()));
     view.pending.retain(|order| viewer.can_view_operation(&order.operation));
-    view.ended.retain(|ended| {
-        ended.operation.as_ref().is_some_and(|operation| viewer.can_view_operation(operation))
+    view.completed.retain(|completed| {
+        completed.operation.as_ref().is_some_and(|operation| viewer.can_view_operation(operation))
     });
     view
 }
@@ -129,11 +130,11 @@ impl Users {
 
     /// Returns an executor's own user, or else its framework's.
     pub(super) fn executor(&self, executor: &ExecutorView) -> Option<&str> {
-        let named = match executor.row.kind {
+        let user = match executor.row.kind {
             ExecutorKind::Command => self.commands.get(&executor.name),
             _ => self.executors.get(&executor.name),
         };
-        named.map(String::as_str).or_else(|| self.framework(&executor.name.framework_id))
+        user.map(String::as_str).or_else(|| self.framework(&executor.name.framework_id))
     }
 }
 

@@ -122,34 +122,35 @@ fn flags(server: &Server) -> Vec<v1::Flag> {
 
 /// Builds the response to a call, or `None` if the call is not supported.
 fn respond(kind: Type, view: &View, server: &Server) -> Option<Response> {
-    let of = |kind: response::Type| Response { r#type: Some(kind.into()), ..Response::default() };
+    let of_type =
+        |kind: response::Type| Response { r#type: Some(kind.into()), ..Response::default() };
     let response = match kind {
         Type::GetHealth => Response {
             get_health: Some(response::GetHealth { healthy: true }),
-            ..of(response::Type::GetHealth)
+            ..of_type(response::Type::GetHealth)
         },
         Type::GetVersion => Response {
             get_version: Some(response::GetVersion { version_info: version::version_info() }),
-            ..of(response::Type::GetVersion)
+            ..of_type(response::Type::GetVersion)
         },
         Type::GetMetrics => Response {
             get_metrics: Some(metrics_of(view, server)),
-            ..of(response::Type::GetMetrics)
+            ..of_type(response::Type::GetMetrics)
         },
         Type::GetFlags => Response {
             get_flags: Some(response::GetFlags { flags: flags(server) }),
-            ..of(response::Type::GetFlags)
+            ..of_type(response::Type::GetFlags)
         },
         Type::GetLoggingLevel => Response {
             get_logging_level: Some(response::GetLoggingLevel { level: server.verbosity.level() }),
-            ..of(response::Type::GetLoggingLevel)
+            ..of_type(response::Type::GetLoggingLevel)
         },
         Type::GetAgent => Response {
             get_agent: Some(response::GetAgent {
                 agent_info: Some(agent_info(&view.identity, view.agent_id.as_ref())),
                 ..Default::default()
             }),
-            ..of(response::Type::GetAgent)
+            ..of_type(response::Type::GetAgent)
         },
         Type::GetState => Response {
             get_state: Some(response::GetState {
@@ -157,30 +158,30 @@ fn respond(kind: Type, view: &View, server: &Server) -> Option<Response> {
                 get_executors: Some(render::executors(view)),
                 get_frameworks: Some(render::frameworks(view)),
             }),
-            ..of(response::Type::GetState)
+            ..of_type(response::Type::GetState)
         },
         Type::GetOperations => Response {
             get_operations: Some(response::GetOperations { operations: operations(view) }),
-            ..of(response::Type::GetOperations)
+            ..of_type(response::Type::GetOperations)
         },
         Type::GetFrameworks => Response {
             get_frameworks: Some(render::frameworks(view)),
-            ..of(response::Type::GetFrameworks)
+            ..of_type(response::Type::GetFrameworks)
         },
         Type::GetExecutors => Response {
             get_executors: Some(render::executors(view)),
-            ..of(response::Type::GetExecutors)
+            ..of_type(response::Type::GetExecutors)
         },
         Type::GetTasks => {
-            Response { get_tasks: Some(render::tasks(view)), ..of(response::Type::GetTasks) }
+            Response { get_tasks: Some(render::tasks(view)), ..of_type(response::Type::GetTasks) }
         }
         Type::GetContainers => Response {
             get_containers: Some(render::containers(view)),
-            ..of(response::Type::GetContainers)
+            ..of_type(response::Type::GetContainers)
         },
         Type::GetResourceProviders => Response {
             get_resource_providers: Some(response::GetResourceProviders::default()),
-            ..of(response::Type::GetResourceProviders)
+            ..of_type(response::Type::GetResourceProviders)
         },
         _ => return None,
     };
@@ -195,11 +196,12 @@ fn operations(view: &View) -> Vec<v1::Operation> {
         .iter()
         .filter(|order| is_shown(&order.operation))
         .map(|order| operation(view, &order.operation_id, Some(&order.operation), None));
-    let ended = view.ended.iter().filter(|ended| ended.operation.as_ref().is_none_or(is_shown));
-    let ended = ended.map(|CompletedOrder { settled, operation: done }| {
-        operation(view, &settled.operation_id, done.as_ref(), Some(&settled.outcome))
+    let completed =
+        view.completed.iter().filter(|completed| completed.operation.as_ref().is_none_or(is_shown));
+    let completed = completed.map(|CompletedOrder { result, operation: done }| {
+        operation(view, &result.operation_id, done.as_ref(), Some(&result.outcome))
     });
-    ended.chain(pending).collect()
+    completed.chain(pending).collect()
 }
 
 fn operation(

@@ -87,7 +87,7 @@ fn executor_statistics(
 /// Renders a volume's disk usage, if it has been measured.
 fn volume(view: &View, volume: &Resource) -> Option<Value> {
     let persistence = volume.disk.as_ref()?.persistence.as_ref()?;
-    let used = view.disk.get(&VolumeKey::of(volume)?)?;
+    let used = view.disk_usage.get(&VolumeKey::of(volume)?)?;
     let principal = persistence.principal.as_ref().map(ToString::to_string);
     Some(json!({
         "persistence": {"id": persistence.id.to_string(), "principal": principal},

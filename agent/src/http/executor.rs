@@ -46,7 +46,7 @@ pub(super) async fn call(
     };
     let call: Call = match decode(headers, body) {
         Ok(call) => call,
-        Err(refusal) => return *refusal,
+        Err(rejection) => return *rejection,
     };
     let Some(kind) = call.r#type.and_then(|kind| Type::try_from(kind).ok()) else {
         return invalid("Expecting 'type' to be present");
@@ -74,7 +74,7 @@ pub(super) async fn call(
             };
             match driver.subscribe(subscription).await {
                 Ok(events) => stream(events, media),
-                Err(refusal) => error_response(refusal),
+                Err(rejection) => error_response(rejection),
             }
         }
         Type::Update => {
@@ -122,15 +122,15 @@ fn invalid(reason: &str) -> Response {
     bad_request(format!("Failed to validate executor::Call: {reason}"))
 }
 
-fn call_response(done: Result<(), ExecutorCallError>) -> Response {
-    match done {
+fn call_response(result: Result<(), ExecutorCallError>) -> Response {
+    match result {
         Ok(()) => StatusCode::ACCEPTED.into_response(),
-        Err(refusal) => error_response(refusal),
+        Err(rejection) => error_response(rejection),
     }
 }
 
-fn error_response(refusal: ExecutorCallError) -> Response {
-    match refusal {
+fn error_response(rejection: ExecutorCallError) -> Response {
+    match rejection {
         ExecutorCallError::UnknownFramework => bad_request("Framework cannot be found"),
         ExecutorCallError::UnknownExecutor => bad_request("Executor cannot be found"),
         ExecutorCallError::NotSubscribed => {

@@ -28,8 +28,8 @@ pub(super) async fn serve_files(
         Ok(query) => query,
         Err(error) => return api::bad_request(error.to_string()),
     };
-    let shown = served_files(&view, server, viewer);
-    match run_blocking(move || serve_query(&shown, endpoint, &query)).await {
+    let files = served_files(&view, server, viewer);
+    match run_blocking(move || serve_query(&files, endpoint, &query)).await {
         Ok(FileResponse::Value(value)) => json_response(&value),
         Ok(FileResponse::File(response)) => response,
         Err(rejection) => *rejection,
@@ -48,23 +48,23 @@ pub(super) fn served_files(view: &View, server: &Server, viewer: &Viewer<'_>) ->
     });
     let mut attachments: Vec<Attachment> = log.into_iter().collect();
     let users = Users::of(view);
-    let ended = view.completed_executors.iter().map(|executor| (executor, Vec::new()));
+    let completed = view.completed_executors.iter().map(|executor| (executor, Vec::new()));
     let live = view.executors.iter();
     let live = live.map(|executor| (executor, volumes(view, executor, &server.work_dir)));
     // If an executor has several runs, the latest one gets the alias.
-    for (executor, linked) in ended.chain(live) {
+    for (executor, link_targets) in completed.chain(live) {
         let ExecutorView { name, directory, .. } = executor;
         let alias =
             format!("/framework/{}/executor/{}/latest", name.framework_id, name.executor_id);
         attachments.retain(|other| other.name != alias);
         let is_permitted = viewer.may(Action::AccessSandbox, users.executor(executor));
-        let of = |name| Attachment {
+        let attachment = |name| Attachment {
             name,
             path: directory.clone(),
-            link_targets: linked.clone(),
+            link_targets: link_targets.clone(),
             is_permitted,
         };
-        attachments.extend([directory.display().to_string(), alias].map(of));
+        attachments.extend([directory.display().to_string(), alias].map(attachment));
     }
     Files { attachments }
 }
@@ -82,9 +82,9 @@ fn volumes(view: &View, executor: &ExecutorView, work_dir: &Path) -> Vec<PathBuf
 
 /// Runs a file operation on a blocking thread and maps its error to a response.
 pub(super) async fn run_blocking<T: Send + 'static>(
-    look: impl FnOnce() -> Result<T, FileError> + Send + 'static,
+    operation: impl FnOnce() -> Result<T, FileError> + Send + 'static,
 ) -> Result<T, Box<Response>> {
-    let refused = |error: FileError| {
+    let to_response = |error: FileError| {
         let status = match error {
             FileError::NotFound => StatusCode::NOT_FOUND,
             FileError::Forbidden => StatusCode::FORBIDDEN,
@@ -92,8 +92,8 @@ pub(super) async fn run_blocking<T: Send + 'static>(
         };
         Box::new(plain(status, error.to_string()))
     };
-    match tokio::task::spawn_blocking(look).await {
-        Ok(found) => found.map_err(refused),
+    match tokio::task::spawn_blocking(operation).await {
+        Ok(result) => result.map_err(to_response),
         Err(error) => Err(Box::new(plain(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))),
     }
 }

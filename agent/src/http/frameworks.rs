@@ -24,8 +24,9 @@ pub(super) fn frameworks(view: &View) -> Value {
 
 /// Renders the frameworks that have only completed executors.
 pub(super) fn completed_frameworks(view: &View) -> Value {
-    let ended = view.completed_executors.iter().map(|executor| &executor.name.framework_id);
-    let mut ids: Vec<&FrameworkId> = ended.filter(|id| !view.frameworks.contains_key(id)).collect();
+    let completed = view.completed_executors.iter().map(|executor| &executor.name.framework_id);
+    let mut ids: Vec<&FrameworkId> =
+        completed.filter(|id| !view.frameworks.contains_key(id)).collect();
     ids.sort();
     ids.dedup();
     let framework = |id: &FrameworkId| {
@@ -66,8 +67,8 @@ fn executors(view: &View, id: &FrameworkId, list: &[ExecutorView]) -> Value {
 
 fn executor(view: &View, executor: &ExecutorView) -> Value {
     let info = executor_info(executor);
-    let own = |list: &[TaskView], wanted: &dyn Fn(&TaskView) -> bool| -> Value {
-        let owned = list.iter().filter(|task| executor.owns(task) && wanted(task));
+    let own = |list: &[TaskView], predicate: &dyn Fn(&TaskView) -> bool| -> Value {
+        let owned = list.iter().filter(|task| executor.owns(task) && predicate(task));
         owned.map(|found| task_value(view, found)).collect()
     };
     let is_custom = executor.row.kind == ExecutorKind::Custom;
@@ -146,14 +147,14 @@ fn task_value(view: &View, found: &TaskView) -> Value {
 
 /// Renders the latest measured usage of each volume.
 pub(super) fn volumes(view: &View) -> Value {
-    let volumes = view.disk.iter().map(|(key, used)| {
+    let volumes = view.disk_usage.iter().map(|(key, used)| {
         json!({
             "role": key.role.to_string(),
             "id": key.id.to_string(),
             "limit_bytes": used.limit_bytes,
             "used_bytes": used.bytes,
             "is_partial": used.is_partial,
-            "is_over_limit": used.is_over(),
+            "is_over_limit": used.is_over_limit(),
         })
     });
     volumes.collect()

@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Duration, timeout};
 use tracing::{debug, warn};
 
-use super::{Server, answer, route};
+use super::{Server, dispatch, route};
 
 /// Time for open requests to finish at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
@@ -99,8 +99,8 @@ async fn open(stream: TcpStream, peer: SocketAddr, tls: Option<Tls>) -> Option<(
 
 impl Client {
     /// Classifies a local client by its first bytes.
-    fn of(opening: &[u8]) -> Self {
-        let path = opening.split(|byte| b" ?".contains(byte)).nth(1);
+    fn of(first_bytes: &[u8]) -> Self {
+        let path = first_bytes.split(|byte| b" ?".contains(byte)).nth(1);
         match path.and_then(|path| str::from_utf8(path).ok()).map(route) {
             Some("/api/v1/executor") => Self::Executor,
             Some(_) | None => Self::Other,
@@ -121,8 +121,8 @@ async fn serve_connection(
         let (server, request_guard, version) =
             (Arc::clone(&server), request_guard.clone(), request.version());
         async move {
-            let answer = answer(&server, request.map(Body::new)).await;
-            Ok::<_, Infallible>(request_guard.watch(answer, version))
+            let response = dispatch(&server, request.map(Body::new)).await;
+            Ok::<_, Infallible>(request_guard.watch(response, version))
         }
     });
     let mut builder = timeouts::server();
@@ -130,11 +130,11 @@ async fn serve_connection(
         builder.http1().header_read_timeout(None);
     }
     let connection = builder.serve_connection(TokioIo::new(stream), service).into_owned();
-    let ended = tokio::select! {
-        ended = watcher.watch(connection) => ended,
+    let result = tokio::select! {
+        result = watcher.watch(connection) => result,
         why = guard.timed_out() => Err(why.into()),
     };
-    if let Err(error) = ended {
+    if let Err(error) = result {
         debug!(%error, "connection ended");
     }
 }
@@ -148,13 +148,16 @@ mod tests {
     /// Sends `request` and returns the response once the server closes the connection, or `None` if
     /// it is still open after an hour of paused time.
     async fn response_until_closed(request: &str) -> Option<String> {
-        let (mut near, far) = tokio::io::duplex(1 << 16);
-        near.write_all(request.as_bytes()).await.unwrap();
+        let (mut client_end, server_end) = tokio::io::duplex(1 << 16);
+        client_end.write_all(request.as_bytes()).await.unwrap();
         let (graceful, server) = (GracefulShutdown::new(), super::super::tests::server(None));
         let client = Client::of(request.as_bytes());
-        tokio::spawn(serve_connection(far, client, Arc::new(server), graceful.watcher()));
+        tokio::spawn(serve_connection(server_end, client, Arc::new(server), graceful.watcher()));
         let mut received = Vec::new();
-        timeout(Duration::from_secs(3_600), near.read_to_end(&mut received)).await.ok()?.unwrap();
+        timeout(Duration::from_secs(3_600), client_end.read_to_end(&mut received))
+            .await
+            .ok()?
+            .unwrap();
         Some(String::from_utf8_lossy(&received).into_owned())
     }
 

@@ -82,7 +82,7 @@ impl Server {
     }
 }
 
-async fn answer(server: &Server, request: Request) -> Response {
+async fn dispatch(server: &Server, request: Request) -> Response {
     let (parts, body) = request.into_parts();
     let path = route(parts.uri.path());
     let principal = match access::authenticate(server, path, &parts.headers).await {
@@ -158,7 +158,7 @@ async fn metrics_snapshot(server: &Server, query: Option<&str>) -> Response {
 /// Renders container statistics on a blocking thread, because it scans `/proc`.
 async fn render_containers(view: View, render: fn(&View) -> Value) -> Response {
     match tokio::task::spawn_blocking(move || render(&view)).await {
-        Ok(found) => json_response(&found),
+        Ok(value) => json_response(&value),
         Err(error) => plain(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
     }
 }
@@ -168,9 +168,9 @@ async fn v1_executor(
     parts: &axum::http::request::Parts,
     body: &Bytes,
 ) -> Response {
-    match recovered(server) {
+    match ready_driver(server) {
         None => recovering(),
-        Some(_) if parts.method != Method::POST => not_post(&parts.method),
+        Some(_) if parts.method != Method::POST => method_not_allowed(&parts.method),
         Some(driver) => {
             let tokens = server.access.executor_tokens.as_deref();
             executor::call(&parts.headers, body, &driver, tokens).await
@@ -178,7 +178,7 @@ async fn v1_executor(
     }
 }
 
-fn not_post(method: &Method) -> Response {
+fn method_not_allowed(method: &Method) -> Response {
     let text = format!("Expecting one of {{ 'POST' }}, but received '{method}'.");
     let text = format!("405 Method Not Allowed. {text}");
     (StatusCode::METHOD_NOT_ALLOWED, [(ALLOW, "POST")], text).into_response()
@@ -192,7 +192,7 @@ async fn v1(
 ) -> Response {
     let Some(view) = current_view(server).await else { return recovering() };
     if parts.method != Method::POST {
-        return not_post(&parts.method);
+        return method_not_allowed(&parts.method);
     }
     api::call(parts, body, view, server, viewer).await
 }
@@ -219,23 +219,23 @@ fn route(path: &str) -> &'static str {
     ];
     let stripped = PREFIXES.iter().find_map(|prefix| path.strip_prefix(prefix));
     let path = stripped.filter(|rest| rest.starts_with('/')).unwrap_or(path);
-    let begins = |known: &&str| {
+    let is_prefix = |known: &&str| {
         path.strip_prefix(*known).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     };
-    KNOWN.into_iter().filter(begins).max_by_key(|known| known.len()).unwrap_or_default()
+    KNOWN.into_iter().filter(is_prefix).max_by_key(|known| known.len()).unwrap_or_default()
 }
 
 async fn current_view(server: &Server) -> Option<View> {
-    let driver = recovered(server)?;
+    let driver = ready_driver(server)?;
     driver.view().await
 }
 
 fn is_ready(server: &Server) -> bool {
-    recovered(server).is_some()
+    ready_driver(server).is_some()
 }
 
 /// Returns the driver once recovery has finished.
-fn recovered(server: &Server) -> Option<Handle> {
+fn ready_driver(server: &Server) -> Option<Handle> {
     let driver = server.driver.borrow().clone()?;
     let is_recovering = *driver.state().borrow() == State::Recovering;
     (!is_recovering).then_some(driver)
@@ -293,7 +293,7 @@ pub(crate) mod testing {
     }
 
     pub(crate) async fn handle_request(driver: &Handle, request: Request) -> Response {
-        super::answer(&server(driver), request).await
+        super::dispatch(&server(driver), request).await
     }
 
     pub(crate) async fn get(driver: &Handle, path: &str) -> Value {

@@ -26,28 +26,34 @@ pub(super) async fn call(
     server: &Server,
     viewer: &Viewer<'_>,
 ) -> Result<Option<Response>, Box<Answer>> {
-    let of = |kind: response::Type| Response { r#type: Some(kind.into()), ..Response::default() };
+    let of_type =
+        |kind: response::Type| Response { r#type: Some(kind.into()), ..Response::default() };
     match call {
         Call { set_logging_level: Some(request), .. } if kind == Type::SetLoggingLevel => {
             let nanoseconds = u64::try_from(request.duration.nanoseconds);
             let nanoseconds = nanoseconds
                 .map_err(|_| Box::new(bad_request("Expecting 'duration' not to be negative")))?;
             let duration = Duration::from_nanos(nanoseconds);
-            raise(server, LevelChange { level: request.level, duration }, &parse(query)?, viewer)?;
+            raise_log_level(
+                server,
+                LevelChange { level: request.level, duration },
+                &parse_query(query)?,
+                viewer,
+            )?;
             Ok(None)
         }
         Call { list_files: Some(request), .. } if kind == Type::ListFiles => {
-            let shown = served_files(view, server, viewer);
-            let file_infos = run_blocking(move || shown.list(&request.path)).await?;
+            let files = served_files(view, server, viewer);
+            let file_infos = run_blocking(move || files.list(&request.path)).await?;
             let list_files = Some(response::ListFiles { file_infos });
-            Ok(Some(Response { list_files, ..of(response::Type::ListFiles) }))
+            Ok(Some(Response { list_files, ..of_type(response::Type::ListFiles) }))
         }
         Call { read_file: Some(request), .. } if kind == Type::ReadFile => {
-            let shown = served_files(view, server, viewer);
-            let read = move || shown.read(&request.path, request.offset, request.length);
+            let files = served_files(view, server, viewer);
+            let read = move || files.read(&request.path, request.offset, request.length);
             let FileChunk { size, data } = run_blocking(read).await?;
             let read_file = Some(response::ReadFile { size, data: data.into() });
-            Ok(Some(Response { read_file, ..of(response::Type::ReadFile) }))
+            Ok(Some(Response { read_file, ..of_type(response::Type::ReadFile) }))
         }
         _ => {
             let member = kind.as_str_name().to_lowercase();
@@ -60,16 +66,18 @@ pub(super) async fn call(
 
 /// `/logging/toggle`: returns the log level, or raises it temporarily.
 pub(super) fn toggle(server: &Server, query: Option<&str>, viewer: &Viewer<'_>) -> Answer {
-    let answer = parse(query).and_then(|query| {
+    let response = parse_query(query).and_then(|query| {
         match LevelChange::from_query(&query).map_err(bad_request)? {
             None => Ok(plain(StatusCode::OK, format!("{}\n", server.verbosity.level()))),
-            Some(request) => raise(server, request, &query, viewer).map(|()| ().into_response()),
+            Some(request) => {
+                raise_log_level(server, request, &query, viewer).map(|()| ().into_response())
+            }
         }
     });
-    answer.unwrap_or_else(|rejection| *rejection)
+    response.unwrap_or_else(|rejection| *rejection)
 }
 
-fn raise(
+fn raise_log_level(
     server: &Server,
     request: LevelChange,
     query: &BTreeMap<String, String>,
@@ -84,6 +92,6 @@ fn raise(
     Ok(())
 }
 
-fn parse(query: Option<&str>) -> Result<BTreeMap<String, String>, Box<Answer>> {
+fn parse_query(query: Option<&str>) -> Result<BTreeMap<String, String>, Box<Answer>> {
     Ok(form::parse(query.unwrap_or_default()).map_err(|error| bad_request(error.to_string()))?)
 }

@@ -57,21 +57,22 @@ pub(super) fn task(task: &TaskView, view: &View) -> v1::Task {
 /// `GET_TASKS`: the tasks, grouped by lifecycle stage.
 pub(super) fn tasks(view: &View) -> response::GetTasks {
     let mut tasks = response::GetTasks::default();
-    for found in &view.tasks {
+    for task_view in &view.tasks {
         let is_custom = view
             .executors
             .iter()
-            .any(|executor| executor.row.kind == ExecutorKind::Custom && executor.owns(found));
-        let list = if found.status.state.is_terminal() {
+            .any(|executor| executor.row.kind == ExecutorKind::Custom && executor.owns(task_view));
+        let list = if task_view.status.state.is_terminal() {
             &mut tasks.terminated_tasks
-        } else if is_custom && !found.status.is_delivered {
+        } else if is_custom && !task_view.status.is_delivered {
             &mut tasks.queued_tasks
         } else {
             &mut tasks.launched_tasks
         };
-        list.push(task(found, view));
+        list.push(task(task_view, view));
     }
-    tasks.completed_tasks = view.completed_tasks.iter().map(|found| task(found, view)).collect();
+    tasks.completed_tasks =
+        view.completed_tasks.iter().map(|task_view| task(task_view, view)).collect();
     tasks
 }
 
@@ -80,12 +81,12 @@ pub(super) fn executor_info(executor: &ExecutorView) -> v1::ExecutorInfo {
     let ExecutorView { name, row, .. } = executor;
     let info = row.info.as_ref();
     let wire: v1::ExecutorInfo = info.map(|info| decode_stored(&info.wire)).unwrap_or_default();
-    let own = info.map(|info| allocated(&info.resources, &row.role));
+    let resources = info.map(|info| allocated(&info.resources, &row.role));
     let is_command = row.kind == ExecutorKind::Command;
     v1::ExecutorInfo {
         executor_id: v1::ExecutorId { value: name.executor_id.to_string() },
         framework_id: Some(v1::FrameworkId { value: name.framework_id.to_string() }),
-        resources: own.unwrap_or_default(),
+        resources: resources.unwrap_or_default(),
         name: if is_command { Some("Command Executor".to_owned()) } else { wire.name.clone() },
         source: if is_command { Some(name.executor_id.to_string()) } else { wire.source.clone() },
         ..wire

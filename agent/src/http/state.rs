@@ -36,8 +36,8 @@ pub(super) fn state(view: View, server: &Server, viewer: &Viewer<'_>) -> Value {
     let total = &view.total;
     let by_role = |set: &Resources, value: &dyn Fn(&Resources) -> Value| -> Value {
         let reservations = set.reservations();
-        let seen = reservations.iter().filter(|(role, _)| viewer.can_view_role(role.as_str()));
-        let entries = seen.map(|(role, set)| (role.to_string(), value(set)));
+        let visible = reservations.iter().filter(|(role, _)| viewer.can_view_role(role.as_str()));
+        let entries = visible.map(|(role, set)| (role.to_string(), value(set)));
         Value::Object(entries.collect())
     };
     let unreserved = total.unreserved();
@@ -64,7 +64,7 @@ pub(super) fn state(view: View, server: &Server, viewer: &Viewer<'_>) -> Value {
         "boot_counter": view.identity.boot_counter,
         "applied_seq": view.applied_seq,
         "resource_version": view.applied_seq,
-        "unacknowledged": view.ended.iter().map(|end| end.settled.seq).collect::<Vec<_>>(),
+        "unacknowledged": view.completed.iter().map(|end| end.result.seq).collect::<Vec<_>>(),
         "unavailable": unavailable(&view.unavailable),
     });
     if let (Value::Object(state), Value::Object(rest)) = (&mut state, rest) {
@@ -123,8 +123,8 @@ fn form(resource: &Resource) -> Value {
 }
 
 /// Renders the unavailable volumes in endpoint format, each with its reason.
-fn unavailable(found: &[UnavailableVolume]) -> Value {
-    let volumes = found.iter().map(|UnavailableVolume { volume, reason }| {
+fn unavailable(entries: &[UnavailableVolume]) -> Value {
+    let volumes = entries.iter().map(|UnavailableVolume { volume, reason }| {
         let mut volume = form(volume);
         if let Value::Object(volume) = &mut volume {
             volume.insert("reason".to_owned(), json!(reason));

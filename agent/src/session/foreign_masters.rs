@@ -38,7 +38,7 @@ impl ForeignMasters {
     }
 
     /// Returns whether all of `masters` are confirmed to belong to another cluster.
-    pub(super) fn covers(&self, masters: &[Address]) -> bool {
+    pub(super) fn are_all_foreign(&self, masters: &[Address]) -> bool {
         masters.iter().all(|master| {
             self.seen.get(master).is_some_and(|(first, last)| *last - *first >= CONFIRMATION_TIME)
         })

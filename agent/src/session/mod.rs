@@ -45,7 +45,7 @@ const MESSAGE_BYTES_MAX: usize = 16 << 20;
 /// Time from opening the stream until the master must answer the registration.
 const WELCOME_TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of ping intervals without a ping after which the agent searches for another master.
-const SILENT_INTERVALS: u32 = 2;
+const MISSED_PINGS_MAX: u32 = 2;
 
 /// A reason why the agent must exit.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -69,22 +69,22 @@ pub(crate) async fn run(
 ) -> Result<(), Stop> {
     let mut finder = LeaderFinder::new(config.masters.clone(), seed);
     let header = authorization(config);
-    let mut streams = 0;
+    let mut stream_count = 0;
     loop {
-        streams += 1;
+        stream_count += 1;
         finder.update_masters(&driver.masters());
         let target = finder.target();
-        let id = StreamId(streams);
+        let id = StreamId(stream_count);
         let attempt = Attempt { driver: &driver, pool, header: header.as_ref(), id };
-        let end = tokio::select! {
-            end = attempt.run(&target, &mut finder) => end,
+        let outcome = tokio::select! {
+            outcome = attempt.run(&target, &mut finder) => outcome,
             () = stopped(&mut stop) => {
-                driver.closed(StreamId(streams)).await;
+                driver.closed(StreamId(stream_count)).await;
                 return Ok(());
             }
         };
-        driver.closed(StreamId(streams)).await;
-        let pause = finder.next(&target, end, Instant::now())?;
+        driver.closed(StreamId(stream_count)).await;
+        let pause = finder.next(&target, outcome, Instant::now())?;
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
             () = stopped(&mut stop) => return Ok(()),
@@ -94,7 +94,7 @@ pub(crate) async fn run(
 
 /// Returns when a stop is requested or the sender is dropped.
 async fn stopped(stop: &mut watch::Receiver<bool>) {
-    let _gone = stop.wait_for(|is_stopped| *is_stopped).await;
+    let _ignored = stop.wait_for(|is_stopped| *is_stopped).await;
 }
 
 fn authorization(config: &Config) -> Option<MetadataValue<Ascii>> {
@@ -117,15 +117,15 @@ impl Attempt<'_> {
         let timeouts = finder.timeouts();
         let connection = match self.pool.get(target, timeouts).await {
             Ok(connection) => connection,
-            Err(end) => return end,
+            Err(outcome) => return outcome,
         };
-        let end = self.open_session(connection.channel.clone(), timeouts, target, finder).await;
+        let outcome = self.open_session(connection.channel.clone(), timeouts, target, finder).await;
         // An agent that was asked to retry later returns to the same master, so keep the
         // connection.
-        if !matches!(end, AttemptOutcome::RetryLater(..)) {
+        if !matches!(outcome, AttemptOutcome::RetryLater(..)) {
             self.pool.evict(target, &connection).await;
         }
-        end
+        outcome
     }
 
     /// Opens a session on the connection and runs it until it ends.
@@ -145,7 +145,7 @@ impl Attempt<'_> {
         let mut client = AgentServiceClient::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
-        let incoming = match timeout(timeouts.answer, client.session(request)).await {
+        let incoming = match timeout(timeouts.response, client.session(request)).await {
             Err(_) => return AttemptOutcome::Unanswered,
             Ok(Err(status)) => return classify_status(&status),
             Ok(Ok(response)) => {
@@ -167,9 +167,9 @@ impl Attempt<'_> {
         finder: &mut LeaderFinder,
     ) -> AttemptOutcome {
         // None until the agent is registered.
-        let mut silence_max = None;
-        let deadline_after = |most: Option<_>| Instant::now() + most.unwrap_or(WELCOME_TIMEOUT);
-        let mut deadline = deadline_after(silence_max);
+        let mut ping_timeout = None;
+        let deadline_after = |limit: Option<_>| Instant::now() + limit.unwrap_or(WELCOME_TIMEOUT);
+        let mut deadline = deadline_after(ping_timeout);
         // The master closes the stream right after a rejection or `Unregistered`. Stop reading
         // then, so that the core's signal decides the outcome and not the end of the stream.
         let mut is_finished = false;
@@ -179,8 +179,8 @@ impl Attempt<'_> {
                 biased;
                 signal = signals.recv() => match signal {
                     Some(Signal::Registered { agent_id, ping_interval }) => {
-                        silence_max = Some(ping_interval.saturating_mul(SILENT_INTERVALS));
-                        deadline = deadline_after(silence_max);
+                        ping_timeout = Some(ping_interval.saturating_mul(MISSED_PINGS_MAX));
+                        deadline = deadline_after(ping_timeout);
                         finder.registered(target, agent_id.as_str(), term);
                     }
                     Some(Signal::Close { reason, pause: Pause::Short }) => {
@@ -211,7 +211,7 @@ impl Attempt<'_> {
                         }
                         Ok((fence, message)) => {
                             if matches!(message, MasterMessage::Ping | MasterMessage::Masters(_)) {
-                                deadline = deadline_after(silence_max);
+                                deadline = deadline_after(ping_timeout);
                             }
                             (term, is_finished) = (fence.term, is_last(&message));
                             self.driver.received(self.id, fence, message).await;
@@ -220,8 +220,8 @@ impl Attempt<'_> {
                     }
                 }
                 () = tokio::time::sleep_until(deadline) => {
-                    let silent = |time| AttemptOutcome::Lost(format!("no ping for {time:?}"));
-                    return silence_max.map_or(AttemptOutcome::Unanswered, silent);
+                    let timed_out = |time| AttemptOutcome::Lost(format!("no ping for {time:?}"));
+                    return ping_timeout.map_or(AttemptOutcome::Unanswered, timed_out);
                 }
             }
         }
@@ -253,7 +253,7 @@ fn classify_status(status: &Status) -> AttemptOutcome {
             let leader = status.metadata().get("holdfast-leader");
             let leader = leader.and_then(|value| Address::parse_lenient(value.to_str().ok()?));
             match leader {
-                Some(leader) => AttemptOutcome::NotLeading(leader),
+                Some(leader) => AttemptOutcome::NotLeader(leader),
                 None => AttemptOutcome::Lost(loss_reason(status)),
             }
         }

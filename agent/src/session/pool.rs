@@ -35,7 +35,7 @@ type Connecting = BoxFuture<'static, io::Result<Box<dyn Transport>>>;
 pub struct ConnectionPool {
     open: Mutex<PoolState>,
     /// A custom connector for TLS or a simulated network.
-    network: Option<Arc<dyn Fn(String) -> Connecting + Send + Sync>>,
+    connector: Option<Arc<dyn Fn(String) -> Connecting + Send + Sync>>,
 }
 
 impl fmt::Debug for ConnectionPool {
@@ -61,7 +61,7 @@ pub(super) struct Connection {
 impl ConnectionPool {
     /// Creates a pool that opens connections with `connect`, which receives `host:port`.
     pub fn with_connector(connect: impl Fn(String) -> Connecting + Send + Sync + 'static) -> Self {
-        Self { open: Mutex::default(), network: Some(Arc::new(connect)) }
+        Self { open: Mutex::default(), connector: Some(Arc::new(connect)) }
     }
 
     /// Creates a pool that uses TLS.
@@ -85,7 +85,7 @@ impl ConnectionPool {
         timeouts: Timeouts,
     ) -> Result<Connection, AttemptOutcome> {
         // Tonic's connect timeout does not cover the DNS lookup, so an outer one is needed.
-        let got = async {
+        let get_or_connect = async {
             let mut open = self.open.lock().await;
             if let Some(connection) = open.connections.get(target) {
                 return Ok(connection.clone());
@@ -96,8 +96,8 @@ impl ConnectionPool {
             open.connections.insert(target.clone(), connection.clone());
             Ok(connection)
         };
-        let late = || Err(AttemptOutcome::Unreachable("connection timed out".to_owned()));
-        timeout(timeouts.connect * 2, got).await.unwrap_or_else(|_| late())
+        let timed_out = || Err(AttemptOutcome::Unreachable("connection timed out".to_owned()));
+        timeout(timeouts.connect * 2, get_or_connect).await.unwrap_or_else(|_| timed_out())
     }
 
     /// Removes a connection from the pool. It closes when its last session ends.
@@ -121,12 +121,12 @@ impl ConnectionPool {
             .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
             .keep_alive_timeout(KEEPALIVE_TIMEOUT)
             .keep_alive_while_idle(true);
-        let connected = match self.network.clone() {
+        let connected = match self.connector.clone() {
             None => endpoint.connect().await,
-            Some(network) => {
+            Some(connector) => {
                 let address = target.to_string();
                 let connect = service_fn(move |_: Uri| {
-                    let connecting = network(address.clone());
+                    let connecting = connector(address.clone());
                     async move { connecting.await.map(TokioIo::new) }
                 });
                 endpoint.connect_with_connector(connect).await

@@ -61,9 +61,10 @@ impl AgentService for Master {
         let mut is_dropped = false;
         let term = match behaviour.clone() {
             Behaviour::Lead(term) => term,
-            Behaviour::Drop(left) => {
+            Behaviour::Drop(remaining) => {
                 is_dropped = true;
-                *behaviour = if left > 1 { Behaviour::Drop(left - 1) } else { Behaviour::Lead(1) };
+                *behaviour =
+                    if remaining > 1 { Behaviour::Drop(remaining - 1) } else { Behaviour::Lead(1) };
                 1
             }
             Behaviour::Deny => return Err(Status::unauthenticated("unknown principal")),
@@ -165,9 +166,11 @@ impl Agent {
         let folder = tempfile::tempdir().unwrap();
         let mut config = harness::config(folder.path(), &["--resources", resources]);
         config.masters = masters;
-        let driver =
-            Driver::start(recover(&config, &Progress::default()).unwrap(), harness::program())
-                .unwrap();
+        let driver = Driver::start(
+            recover(&config, &Progress::default()).unwrap(),
+            harness::supervisor_command(),
+        )
+        .unwrap();
         let (stop, stopped) = watch::channel(false);
         let handle = driver.handle();
         let session = tokio::spawn(async move {
@@ -176,7 +179,7 @@ impl Agent {
         Self { _folder: folder, stop, session, driver }
     }
 
-    async fn end(self) -> Result<(), Stop> {
+    async fn shut_down(self) -> Result<(), Stop> {
         self.stop.send_replace(true);
         let result = self.session.await.unwrap();
         self.driver.stop().await;
@@ -220,22 +223,22 @@ async fn follows_the_leader_through_a_change() {
     assert_eq!(registration.applied_seq, Seq(1));
     assert_eq!(registration.settled.len(), 1);
     assert_eq!(registration.fence.map(|fence| fence.term), Some(Term(1)));
-    assert_eq!(agent.end().await, Ok(()));
+    assert_eq!(agent.shut_down().await, Ok(()));
 }
 
 #[tokio::test]
 async fn waits_for_a_leader() {
-    let mut only = MockMaster::start(Behaviour::Follow(None)).await;
-    let agent = Agent::start(vec![only.address.clone()]);
-    *only.behaviour.lock() = Behaviour::Lead(1);
-    only.registration().await;
-    assert_eq!(agent.end().await, Ok(()));
+    let mut master = MockMaster::start(Behaviour::Follow(None)).await;
+    let agent = Agent::start(vec![master.address.clone()]);
+    *master.behaviour.lock() = Behaviour::Lead(1);
+    master.registration().await;
+    assert_eq!(agent.shut_down().await, Ok(()));
 }
 
 #[tokio::test]
 async fn wrong_secret_ends_the_agent() {
-    let only = MockMaster::start(Behaviour::Deny).await;
-    let agent = Agent::start(vec![only.address.clone()]);
+    let master = MockMaster::start(Behaviour::Deny).await;
+    let agent = Agent::start(vec![master.address.clone()]);
     let reason = agent.session.await.unwrap().unwrap_err().to_string();
     assert!(reason.contains("unknown principal"), "{reason}");
     agent.driver.stop().await;
@@ -245,18 +248,18 @@ async fn wrong_secret_ends_the_agent() {
 /// registration, so it is not admitted twice.
 #[tokio::test]
 async fn a10_lost_registrations_are_repeated() {
-    let mut only = MockMaster::start(Behaviour::Drop(10)).await;
-    let agent = Agent::start(vec![only.address.clone()]);
-    let first = only.registration().await.0;
+    let mut master = MockMaster::start(Behaviour::Drop(10)).await;
+    let agent = Agent::start(vec![master.address.clone()]);
+    let first = master.registration().await.0;
     assert_eq!(first.agent_id, None);
     for _ in 1..10 {
-        assert_eq!(only.registration().await.0, first);
+        assert_eq!(master.registration().await.0, first);
     }
-    let (last, replies) = only.registration().await;
+    let (last, replies) = master.registration().await;
     assert_eq!(last, first);
     replies.send(Ok(envelope_of(1, &reserve(1)))).await.unwrap();
-    assert!(matches!(only.next().await.0, AgentMessage::Report { upto: Seq(1), .. }));
-    assert_eq!(agent.end().await, Ok(()));
+    assert!(matches!(master.next().await.0, AgentMessage::Report { upto: Seq(1), .. }));
+    assert_eq!(agent.shut_down().await, Ok(()));
 }
 
 /// Followers keep redirecting to a dead leader. That costs one refused connection each time, and
@@ -273,21 +276,21 @@ async fn hint_to_a_dead_leader_does_not_hold_up_the_search() {
     let agent = Agent::start(masters);
     *first.behaviour.lock() = Behaviour::Lead(2);
     first.registration().await;
-    assert_eq!(agent.end().await, Ok(()));
+    assert_eq!(agent.shut_down().await, Ok(()));
 }
 
 /// Many small messages become few checkpoints, and every order is reported.
 #[tokio::test]
 async fn orders_that_come_together_are_checkpointed_together() {
     const ORDERS: u64 = 400;
-    let mut only = MockMaster::start(Behaviour::Lead(1)).await;
-    let agent = Agent::start_with(vec![only.address.clone()], "cpus:1000;mem:64;disk:64");
-    let (_, replies) = only.registration().await;
+    let mut master = MockMaster::start(Behaviour::Lead(1)).await;
+    let agent = Agent::start_with(vec![master.address.clone()], "cpus:1000;mem:64;disk:64");
+    let (_, replies) = master.registration().await;
     for seq in 1..=ORDERS {
         replies.send(Ok(envelope_of(1, &reserve(seq)))).await.unwrap();
     }
     loop {
-        let AgentMessage::Report { upto, exceptions } = only.next().await.0 else { panic!() };
+        let AgentMessage::Report { upto, exceptions } = master.next().await.0 else { panic!() };
         assert!(exceptions.is_empty());
         if upto == Seq(ORDERS) {
             break;
@@ -297,7 +300,7 @@ async fn orders_that_come_together_are_checkpointed_together() {
     assert_eq!(view.counters.orders_finished, ORDERS);
     assert!(view.counters.checkpoints <= ORDERS + 2, "{:?}", view.counters);
     assert!(view.is_registered);
-    assert_eq!(agent.end().await, Ok(()));
+    assert_eq!(agent.shut_down().await, Ok(()));
 }
 
 /// Emulated agents share one connection to save sockets, and all reconnect to the next leader.

@@ -20,32 +20,33 @@ const GB_IN_MB: u64 = 1_024;
 
 /// A detected amount within 1/20 of the previous one counts as unchanged. A new kernel or file
 /// system version reports slightly different capacities.
-const DRIFT_PARTS: i64 = 20;
+const DRIFT_DIVISOR: i64 = 20;
 
 /// Returns the resources from the flag plus the detected ones for omitted names. Small drifts from
 /// the amounts of the last start are ignored.
 pub(crate) fn resources(config: &Config, last: &[Resource]) -> Result<Vec<Resource>, RunError> {
     let mut resources: Vec<Resource> = config.resources.iter().cloned().collect();
     let is_absent = |name: &str| !config.resource_names.contains(name);
-    let mut found = Vec::new();
+    let mut detected = Vec::new();
     if is_absent("cpus") {
-        found.push(format!("cpus:{}", std::thread::available_parallelism().map_or(1, usize::from)));
+        detected
+            .push(format!("cpus:{}", std::thread::available_parallelism().map_or(1, usize::from)));
     }
     if is_absent("mem") {
-        found.push(format!("mem:{}", usable_mb(memory_mb(), GB_IN_MB, 2 * GB_IN_MB)));
+        detected.push(format!("mem:{}", usable_mb(memory_mb(), GB_IN_MB, 2 * GB_IN_MB)));
     }
     if is_absent("disk") {
         let total = file_system_mb(&config.work_dir)
             .map_err(|source| RunError::io(&config.work_dir, source))?;
-        found.push(format!("disk:{}", usable_mb(total, 5 * GB_IN_MB, 10 * GB_IN_MB)));
+        detected.push(format!("disk:{}", usable_mb(total, 5 * GB_IN_MB, 10 * GB_IN_MB)));
     }
     if is_absent("ports") {
-        found.push(format!("ports:{PORTS}"));
+        detected.push(format!("ports:{PORTS}"));
     }
-    let found = parse::resources_text(&found.join(";"), &config.default_role)
+    let detected = parse::resources_text(&detected.join(";"), &config.default_role)
         .map_err(|error| RunError::Detection(error.to_string()))?;
-    let found = found.iter().cloned().collect();
-    resources.extend(ignore_drift(found, last, config.reconfiguration_policy));
+    let detected = detected.iter().cloned().collect();
+    resources.extend(ignore_drift(detected, last, config.reconfiguration_policy));
     Ok(resources)
 }
 
@@ -61,7 +62,7 @@ fn ignore_drift(
         let Some((old, new)) = amounts.map(|(old, new)| (old.milli(), new.milli())) else {
             continue;
         };
-        let is_drift = old != new && (old - new).abs() <= old / DRIFT_PARTS;
+        let is_drift = old != new && (old - new).abs() <= old / DRIFT_DIVISOR;
         if is_drift && (new < old || policy == ReconfigurationPolicy::Equal) {
             info!(
                 detected = %resource.human(), counts_as = %before.human(),
@@ -73,10 +74,10 @@ fn ignore_drift(
     found
 }
 
-/// Leaves `reserve` to the system if the total is at least `plenty`, and half otherwise, as Mesos
+/// Leaves `reserve` to the system if the total reaches `threshold`, and half otherwise, as Mesos
 /// does.
-fn usable_mb(total: u64, reserve: u64, plenty: u64) -> u64 {
-    if total >= plenty { total - reserve } else { total / 2 }
+fn usable_mb(total: u64, reserve: u64, threshold: u64) -> u64 {
+    if total >= threshold { total - reserve } else { total / 2 }
 }
 
 fn memory_mb() -> u64 {
@@ -121,13 +122,13 @@ mod tests {
             parse::resources_text(text, &Role::star()).unwrap().iter().cloned().collect()
         };
         let last = set("cpus:4;mem:10000;disk:1000000;ports:[1-9]");
-        for (policy, found, expected) in [
+        for (policy, detected, expected) in [
             (ReconfigurationPolicy::Equal, "mem:9990;disk:1000100", "mem:10000;disk:1000000"),
             (ReconfigurationPolicy::Equal, "mem:9400;disk:1060000", "mem:9400;disk:1060000"),
             (ReconfigurationPolicy::Additive, "mem:9990;disk:1050000", "mem:10000;disk:1050000"),
             (ReconfigurationPolicy::Equal, "cpus:5;ports:[1-8]", "cpus:5;ports:[1-8]"),
         ] {
-            assert_eq!(ignore_drift(set(found), &last, policy), set(expected), "{found}");
+            assert_eq!(ignore_drift(set(detected), &last, policy), set(expected), "{detected}");
         }
     }
 }

@@ -64,10 +64,10 @@ pub(crate) fn check(
         return Ok(BTreeSet::new());
     }
     let known = roots(DiskSourceKind::Mount, known);
-    let points = mount_points().map_err(|source| RunError::io(Path::new(MOUNTINFO), source))?;
+    let mounted = mount_points().map_err(|source| RunError::io(Path::new(MOUNTINFO), source))?;
     let mut unmounted = BTreeSet::new();
     for root in mounts {
-        let is_mounted = fs::canonicalize(&root).is_ok_and(|real| points.contains(&real));
+        let is_mounted = fs::canonicalize(&root).is_ok_and(|real| mounted.contains(&real));
         if is_mounted {
             continue;
         }
@@ -124,7 +124,7 @@ fn find_conflict(work_dir: &Path, paths: &[PathBuf], mounts: &[PathBuf]) -> Opti
 }
 
 fn is_inside_volumes(root: &Path, owner: &Path) -> bool {
-    MANAGED_DIRECTORIES.iter().any(|own| root.starts_with(owner.join(own)))
+    MANAGED_DIRECTORIES.iter().any(|managed| root.starts_with(owner.join(managed)))
 }
 
 /// Detects a root inside another agent's volumes by the `volumes/roles` path components.
@@ -133,22 +133,22 @@ fn owner_by_name(root: &Path) -> Option<PathBuf> {
     let is_volume = |window: &[Component<'_>]| {
         window[0].as_os_str() == "volumes" && window[1].as_os_str() == "roles"
     };
-    let at = components.windows(4).position(is_volume)?;
-    Some(components[..at].iter().collect())
+    let index = components.windows(4).position(is_volume)?;
+    Some(components[..index].iter().collect())
 }
 
 /// Resolves symbolic links in the part of the path that exists.
 fn resolve(path: &Path) -> PathBuf {
     let mut missing = Vec::new();
-    let mut there = path;
+    let mut ancestor = path;
     loop {
-        if let Ok(found) = fs::canonicalize(there) {
+        if let Ok(found) = fs::canonicalize(ancestor) {
             return missing.iter().rev().fold(found, |path, name| path.join(name));
         }
-        match (there.parent(), there.file_name()) {
+        match (ancestor.parent(), ancestor.file_name()) {
             (Some(parent), Some(name)) => {
                 missing.push(name);
-                there = parent;
+                ancestor = parent;
             }
             _ => return path.to_owned(),
         }
@@ -178,12 +178,12 @@ mod tests {
         ] {
             let found = find_conflict(Path::new("/w"), &paths(path_roots), &paths(mount_roots));
             let found = found.map(|conflict| conflict.to_string());
-            let is_right = match (&found, expected) {
+            let is_expected = match (&found, expected) {
                 (None, None) => true,
                 (Some(found), Some(expected)) => found.contains(expected),
                 _ => false,
             };
-            assert!(is_right, "{path_roots:?} {mount_roots:?}: {found:?}");
+            assert!(is_expected, "{path_roots:?} {mount_roots:?}: {found:?}");
         }
     }
 }

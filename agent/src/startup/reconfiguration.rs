@@ -71,18 +71,18 @@ pub(crate) fn compare(
 /// work directory identifies the agent.
 fn difference(
     last: &AgentInfo,
-    now: &AgentInfo,
+    current: &AgentInfo,
     policy: ReconfigurationPolicy,
 ) -> Option<Difference> {
-    if last.hostname != now.hostname {
+    if last.hostname != current.hostname {
         return Some(Difference {
             flag: "hostname",
             expected: last.hostname.clone(),
-            found: now.hostname.clone(),
+            found: current.hostname.clone(),
             is_addition: false,
         });
     }
-    let (before, after) = (&last.attributes, &now.attributes);
+    let (before, after) = (&last.attributes, &current.attributes);
     if !attributes_fit(before, after, policy) {
         return Some(Difference {
             flag: "attributes",
@@ -92,7 +92,7 @@ fn difference(
         });
     }
     let before: Resources = last.resources.iter().collect();
-    let after: Resources = now.resources.iter().collect();
+    let after: Resources = current.resources.iter().collect();
     let is_addition = after.contains(&before);
     let fits = match policy {
         ReconfigurationPolicy::Equal => before == after,
@@ -126,21 +126,25 @@ pub(crate) fn describe_mismatch(mismatch: &CheckpointMismatch) -> String {
     }
 }
 
-fn attributes_fit(last: &[Attribute], now: &[Attribute], policy: ReconfigurationPolicy) -> bool {
+fn attributes_fit(
+    last: &[Attribute],
+    current: &[Attribute],
+    policy: ReconfigurationPolicy,
+) -> bool {
     let sorted = |attributes: &[Attribute]| {
         let mut attributes = attributes.to_vec();
         attributes.sort();
         attributes
     };
     match policy {
-        ReconfigurationPolicy::Equal => sorted(last) == sorted(now),
-        ReconfigurationPolicy::Additive => {
-            last.iter().all(|old| now.iter().any(|new| new.name == old.name && grew(old, new)))
-        }
+        ReconfigurationPolicy::Equal => sorted(last) == sorted(current),
+        ReconfigurationPolicy::Additive => last.iter().all(|old| {
+            current.iter().any(|new| new.name == old.name && is_same_or_extended(old, new))
+        }),
     }
 }
 
-fn grew(old: &Attribute, new: &Attribute) -> bool {
+fn is_same_or_extended(old: &Attribute, new: &Attribute) -> bool {
     match (&old.value, &new.value) {
         (AttributeValue::Ranges(old), AttributeValue::Ranges(new)) => new.contains(old),
         (old, new) => old == new,
@@ -196,12 +200,12 @@ mod tests {
             (LAST.0, "rack:a;n:two;r:[1-5]", false, false),
             (LAST.0, "rack:a;n:2", false, false),
         ] {
-            let (last, now) = (info(LAST.0, LAST.1), info(resources, attributes));
+            let (last, current) = (info(LAST.0, LAST.1), info(resources, attributes));
             for (policy, expected) in [
                 (ReconfigurationPolicy::Equal, is_equal),
                 (ReconfigurationPolicy::Additive, is_additive),
             ] {
-                let found = difference(&last, &now, policy);
+                let found = difference(&last, &current, policy);
                 assert_eq!(found.is_none(), expected, "{resources} {attributes}: {found:?}");
             }
         }

@@ -64,7 +64,7 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
             Stored::fresh(CheckpointId::parse(random_hex()).expect("hexadecimal digits are an id"))
         }
     };
-    progress.expect(stored.memory.volumes.len());
+    progress.expect(stored.durable.volumes.len());
     progress.step();
     let last = stored.last_start.as_ref().map(|(_, info)| info);
     let known = last.map_or(&[][..], |info| &info.resources);
@@ -98,35 +98,35 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
     checkpoint.start(&start).map_err(|failure| RunError::Storage(failure.to_string()))?;
     progress.step();
 
-    let Stored { checkpoint_id, mut memory, .. } = stored;
+    let Stored { checkpoint_id, mut durable, .. } = stored;
     if forgets_agent_id {
-        memory.agent_id = None;
+        durable.agent_id = None;
     }
     if let Some(cluster_id) = &config.join_cluster {
-        join_cluster(cluster_id, &mut memory, &checkpoint)?;
+        join_cluster(cluster_id, &mut durable, &checkpoint)?;
     }
     let volumes =
         Volumes::new(work_dir, &checkpoint_id, &*info.resources, |root| unmounted.contains(root));
     drop_stale_intents(
         |volume, seq| volumes.is_created_after(volume, seq),
-        &mut memory,
+        &mut durable,
         &checkpoint,
     )?;
-    refresh_records(&volumes, &total, &mut memory, &checkpoint)?;
+    refresh_records(&volumes, &total, &mut durable, &checkpoint)?;
     volumes.count_leftovers();
     let check = |volume: &Resource, record: &VolumeRecord| volumes.verify(volume, record);
-    let unavailable = find_unavailable(check, &memory, &total, progress);
+    let unavailable = find_unavailable(check, &durable, &total, progress);
     info!(
-        %checkpoint_id, boot_counter, applied_seq = %memory.applied_seq,
-        volumes = memory.volumes.len(), unavailable = unavailable.len(), "checkpoint read"
+        %checkpoint_id, boot_counter, applied_seq = %durable.applied_seq,
+        volumes = durable.volumes.len(), unavailable = unavailable.len(), "checkpoint read"
     );
     let identity = Identity { checkpoint_id, boot_counter, info };
-    let site = launch_context(config, work_dir, boot_id, &memory, &volumes);
+    let context = launch_context(config, work_dir, boot_id, &durable, &volumes);
     let settings = settings(config, rand::rng().random());
-    decode_launch_facts(&mut memory);
-    let core = Core::new(identity, settings, memory, total, unavailable);
+    decode_launch_facts(&mut durable);
+    let core = Core::new(identity, settings, durable, total, unavailable);
     let gc_delay = config.executors.gc_delay;
-    Ok(Recovered { core, checkpoint, volumes, launch_context: site, gc_delay })
+    Ok(Recovered { core, checkpoint, volumes, launch_context: context, gc_delay })
 }
 
 /// Moves the work directory to another cluster, unless it already belongs to it. Incarnation 0 is
@@ -134,10 +134,10 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
 /// agent as diverged, and an operator adopts its resources.
 fn join_cluster(
     cluster_id: &ClusterId,
-    memory: &mut DurableState,
+    durable: &mut DurableState,
     checkpoint: &Checkpoint,
 ) -> Result<(), RunError> {
-    let former = memory.fence.as_ref().map(|fence| &fence.cluster_id);
+    let former = durable.fence.as_ref().map(|fence| &fence.cluster_id);
     if former == Some(cluster_id) {
         return Ok(());
     }
@@ -145,7 +145,7 @@ fn join_cluster(
     let fence =
         Fence { cluster_id: cluster_id.clone(), incarnation: Incarnation(0), term: Term(0) };
     let stored = checkpoint.commit(&[Write::Fence(fence.clone()), Write::Masters(Vec::new())]);
-    (memory.fence, memory.masters) = (Some(fence), Vec::new());
+    (durable.fence, durable.masters) = (Some(fence), Vec::new());
     stored.map_err(|failure| RunError::Storage(failure.to_string()))
 }
 
@@ -154,11 +154,11 @@ fn join_cluster(
 /// resends them.
 pub(crate) fn drop_stale_intents(
     is_created_after: impl Fn(&Resource, Seq) -> bool,
-    memory: &mut DurableState,
+    durable: &mut DurableState,
     checkpoint: &Checkpoint,
 ) -> Result<(), RunError> {
-    let Some(begun) = memory.intents.last().map(|order| order.seq) else { return Ok(()) };
-    let mut volumes = memory.intents.iter().flat_map(|order| accessed_volumes(&order.operation));
+    let Some(begun) = durable.intents.last().map(|order| order.seq) else { return Ok(()) };
+    let mut volumes = durable.intents.iter().flat_map(|order| accessed_volumes(&order.operation));
     let Some(volume) = volumes.find(|volume| is_created_after(volume, begun)) else {
         return Ok(());
     };
@@ -166,9 +166,9 @@ pub(crate) fn drop_stale_intents(
         volume = %volume.human(), %begun,
         "a newer volume exists; skipping replay until a master resends"
     );
-    memory.intents.clear();
-    let forgotten = checkpoint.commit(&[Write::Intents(Vec::new())]);
-    forgotten.map_err(|failure| RunError::Storage(failure.to_string()))
+    durable.intents.clear();
+    let committed = checkpoint.commit(&[Write::Intents(Vec::new())]);
+    committed.map_err(|failure| RunError::Storage(failure.to_string()))
 }
 
 /// Updates stamps and records to match the directories after a reboot, restore or upgrade. Stamps
@@ -176,15 +176,15 @@ pub(crate) fn drop_stale_intents(
 fn refresh_records(
     volumes: &Volumes,
     total: &Resources,
-    memory: &mut DurableState,
+    durable: &mut DurableState,
     checkpoint: &Checkpoint,
 ) -> Result<(), RunError> {
-    let tasks = memory.tasks.tasks.values().flat_map(|(row, _)| &row.info.resources);
-    let executors = memory.tasks.executors.values().filter_map(|(row, _)| row.info.as_ref());
+    let tasks = durable.tasks.tasks.values().flat_map(|(row, _)| &row.info.resources);
+    let executors = durable.tasks.executors.values().filter_map(|(row, _)| row.info.as_ref());
     let used = tasks.chain(executors.flat_map(|info| &info.resources));
     let used: BTreeSet<VolumeKey> = used.filter_map(VolumeKey::of).collect();
     let mut writes = Vec::new();
-    for (key, record) in &mut memory.volumes {
+    for (key, record) in &mut durable.volumes {
         let volume = total.find_volume(&key.role, &key.id);
         let marker = volume.and_then(|volume| volumes.refresh(volume, record, used.contains(key)));
         if let Some(marker) = marker.filter(|marker| *marker != record.marker) {
@@ -209,12 +209,12 @@ fn accessed_volumes(operation: &Operation) -> Vec<Resource> {
 }
 
 /// Decodes the facts of the launches among the intents, which the core needs to replay them.
-pub(crate) fn decode_launch_facts(memory: &mut DurableState) {
-    let launches = memory.intents.iter().filter_map(|order| match &order.operation {
+pub(crate) fn decode_launch_facts(durable: &mut DurableState) {
+    let launches = durable.intents.iter().filter_map(|order| match &order.operation {
         Operation::Launch(launch) => Some((order.seq, plan::facts(launch))),
         _ => None,
     });
-    memory.tasks.launch_facts = launches.collect();
+    durable.tasks.launch_facts = launches.collect();
 }
 
 /// Builds the agent-wide settings for launching executors.
@@ -222,14 +222,14 @@ fn launch_context(
     config: &Config,
     work_dir: &Path,
     boot_id: String,
-    memory: &DurableState,
+    durable: &DurableState,
     volumes: &Volumes,
 ) -> LaunchContext {
     LaunchContext {
         work_dir: work_dir.to_owned(),
         boot_id,
         endpoint: config.advertise.to_string(),
-        agent_id: memory.agent_id.as_ref().map(ToString::to_string).unwrap_or_default(),
+        agent_id: durable.agent_id.as_ref().map(ToString::to_string).unwrap_or_default(),
         shutdown_grace: config.executors.shutdown_grace,
         reregistration_timeout: config.executors.reregistration_timeout,
         volumes: volumes.clone(),
@@ -252,13 +252,13 @@ pub(crate) fn settings(config: &Config, nonce: u64) -> Settings {
 /// Returns the volumes whose directory cannot be used, with the reason.
 pub(crate) fn find_unavailable(
     check: impl Fn(&Resource, &VolumeRecord) -> Result<(), String>,
-    memory: &DurableState,
+    durable: &DurableState,
     total: &Resources,
     progress: &Progress,
 ) -> BTreeMap<VolumeKey, UnavailableVolume> {
-    let begun: BTreeSet<VolumeKey> = memory.intents.iter().flat_map(destroyed).collect();
+    let begun: BTreeSet<VolumeKey> = durable.intents.iter().flat_map(destroyed_volumes).collect();
     let mut unavailable = BTreeMap::new();
-    for (key, record) in &memory.volumes {
+    for (key, record) in &durable.volumes {
         // A DESTROY that was begun may have moved the directory already.
         let volume = total.find_volume(&key.role, &key.id).filter(|_| !begun.contains(key));
         if let Some(volume) = volume
@@ -272,7 +272,7 @@ pub(crate) fn find_unavailable(
     unavailable
 }
 
-fn destroyed(order: &Order) -> Vec<VolumeKey> {
+fn destroyed_volumes(order: &Order) -> Vec<VolumeKey> {
     match &order.operation {
         Operation::Destroy { volumes } => volumes.iter().filter_map(VolumeKey::of).collect(),
         _ => Vec::new(),
@@ -287,8 +287,8 @@ pub(crate) fn apply_to_declared(
 ) -> Result<Resources, RunError> {
     let declared: Resources = info.resources.iter().collect();
     let Some((_, last)) = &stored.last_start else { return Ok(declared) };
-    let laid = apply_checkpointed(&declared, &stored.total.checkpointed());
-    laid.map_err(|source| RunError::IncompatibleResources {
+    let applied = apply_checkpointed(&declared, &stored.total.checkpointed());
+    applied.map_err(|source| RunError::IncompatibleResources {
         path: path.display().to_string(),
         source,
         earlier: reconfiguration::describe(&last.resources.iter().collect()),

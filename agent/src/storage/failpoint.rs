@@ -18,9 +18,9 @@ mod armed {
     struct Killed;
 
     struct Armed {
-        fuel: usize,
+        remaining: usize,
         passed: BTreeSet<&'static str>,
-        on_death: Box<dyn Fn()>,
+        on_kill: Box<dyn Fn()>,
     }
 
     thread_local! {
@@ -28,36 +28,36 @@ mod armed {
     }
 
     pub(crate) fn pass(name: &'static str) {
-        let is_dead = ARMED.with_borrow_mut(|armed| {
+        let is_killed = ARMED.with_borrow_mut(|armed| {
             let Some(armed) = armed else { return false };
             armed.passed.insert(name);
-            armed.fuel = armed.fuel.saturating_sub(1);
-            if armed.fuel == 0 {
-                (armed.on_death)();
+            armed.remaining = armed.remaining.saturating_sub(1);
+            if armed.remaining == 0 {
+                (armed.on_kill)();
             }
-            armed.fuel == 0
+            armed.remaining == 0
         });
-        if is_dead {
+        if is_killed {
             // Unwind without the panic hook, so that nothing is printed.
             resume_unwind(Box::new(Killed));
         }
     }
 
-    /// Runs `body` and kills it at failpoint number `fuel`, counted from 1; returns `None` if it
-    /// was killed. `on_death` runs before any destructor, because a killed process runs none. The
+    /// Runs `body` and kills it at failpoint `kill_at`, counted from 1; returns `None` if it
+    /// was killed. `on_kill` runs before any destructor, because a killed process runs none. The
     /// names of the passed failpoints are added to `failpoints`.
     pub(crate) fn run<T>(
-        fuel: usize,
+        kill_at: usize,
         failpoints: &mut BTreeSet<&'static str>,
-        on_death: impl Fn() + 'static,
+        on_kill: impl Fn() + 'static,
         body: impl FnOnce() -> T,
     ) -> Option<T> {
-        let on_death = Box::new(on_death);
-        ARMED.set(Some(Armed { fuel, passed: BTreeSet::new(), on_death }));
-        let end = catch_unwind(AssertUnwindSafe(body));
+        let on_kill = Box::new(on_kill);
+        ARMED.set(Some(Armed { remaining: kill_at, passed: BTreeSet::new(), on_kill }));
+        let result = catch_unwind(AssertUnwindSafe(body));
         let armed = ARMED.take();
         failpoints.extend(armed.into_iter().flat_map(|armed| armed.passed));
-        match end {
+        match result {
             Ok(value) => Some(value),
             Err(payload) if payload.is::<Killed>() => None,
             Err(payload) => resume_unwind(payload),

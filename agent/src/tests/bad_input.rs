@@ -9,7 +9,7 @@ use tokio::net::TcpListener;
 use resources::cluster::message::MasterMessage;
 
 use super::harness::{
-    Agent, DiskKind, Fixture, Mounted, config, folder, mount_at, snapshot_tree, unmount,
+    Agent, DiskKind, Fixture, Mounted, config, mount_at, snapshot_tree, temp_dir, unmount,
 };
 use crate::RunError;
 use crate::core::event::Write;
@@ -19,10 +19,10 @@ use crate::storage::checkpoint::Checkpoint;
 
 #[tokio::test]
 async fn port_in_use_gives_one_line_error() {
-    let folder = folder();
-    let taken = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let folder = temp_dir();
+    let occupied = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut config = config(folder.path(), &[]);
-    config.listen.port = taken.local_addr().unwrap().port();
+    config.listen.port = occupied.local_addr().unwrap().port();
     let error = crate::run(config).await.unwrap_err();
     assert!(matches!(error, RunError::Listen { .. }), "{error}");
     super::harness::one_line(&error);
@@ -30,7 +30,7 @@ async fn port_in_use_gives_one_line_error() {
 
 #[test]
 fn mount_disk_needs_a_mount() {
-    let root = folder();
+    let root = temp_dir();
     let fixture = Fixture::new(DiskKind::Mount(root.path().to_owned()));
     let error = recover(&fixture.config(&[]), &Progress::default()).unwrap_err();
     assert!(matches!(error, RunError::NotMounted { .. }), "{error}");
@@ -68,7 +68,7 @@ fn master_of_another_cluster_is_ignored() {
 fn read_only_disk_gives_one_line_error() {
     let Some(mounted) = Mounted::try_new("size=16m") else { return };
     let mut fixture = Fixture::new(DiskKind::Root);
-    fixture.folder = tempfile::tempdir_in(mounted.path()).unwrap();
+    fixture.temp_dir = tempfile::tempdir_in(mounted.path()).unwrap();
     fixture.start();
     mounted.mount("remount,ro");
     let text = fixture.start_error(&[]);
@@ -81,7 +81,7 @@ fn read_only_disk_gives_one_line_error() {
 fn full_disk_at_the_first_start() {
     let Some(mounted) = Mounted::try_new("size=16k") else { return };
     let mut fixture = Fixture::new(DiskKind::Root);
-    fixture.folder = tempfile::tempdir_in(mounted.path()).unwrap();
+    fixture.temp_dir = tempfile::tempdir_in(mounted.path()).unwrap();
     let text = fixture.start_error(&[]);
     assert!(text.contains("agent.redb") && text.contains("No space left"), "{text}");
     mounted.mount("remount,size=16m");
@@ -92,7 +92,7 @@ fn full_disk_at_the_first_start() {
 fn full_disk_while_running() {
     let Some(mounted) = Mounted::try_new("size=16m") else { return };
     let mut fixture = Fixture::new(DiskKind::Root);
-    fixture.folder = tempfile::tempdir_in(mounted.path()).unwrap();
+    fixture.temp_dir = tempfile::tempdir_in(mounted.path()).unwrap();
     let batch = vec![fixture.reserve(100), fixture.create(&[("v1", 64)])];
     let mut agent = fixture.start();
     agent.serve(&[batch]);
@@ -129,8 +129,8 @@ fn full_disk_fails_the_create() {
     assert!(failures.len() == 1 && failures[0].contains("No space left"), "{failures:?}");
     let directory = fixture.directory("w");
     assert!(directory.is_dir());
-    let made = fs::read_dir(directory.parent().unwrap()).unwrap().count();
-    assert_eq!(made, 1, "the failed ones are taken back");
+    let remaining = fs::read_dir(directory.parent().unwrap()).unwrap().count();
+    assert_eq!(remaining, 1, "the failed ones are taken back");
     assert!(agent.total().contains_one(&fixture.reserved(99)), "the reservation stands");
 }
 
@@ -142,10 +142,10 @@ fn with_two_volumes() -> Fixture {
 }
 
 /// Asserts that `v1`, replaced by something else, is unavailable and that destroying it succeeds.
-fn assert_left_alone(fixture: &mut Fixture, wrong: &str) {
+fn assert_left_alone(fixture: &mut Fixture, expected_reason: &str) {
     let mut agent = fixture.start();
     let reasons = agent.unavailable();
-    assert!(reasons.len() == 1 && reasons[0].ends_with(wrong), "{reasons:?}");
+    assert!(reasons.len() == 1 && reasons[0].ends_with(expected_reason), "{reasons:?}");
     agent.register();
     assert_eq!(agent.registration().unavailable, [fixture.volume("v1", 64)]);
     let batch = vec![fixture.destroy(&[("v1", 64)])];
@@ -167,7 +167,7 @@ fn volume_replaced_by_a_file() {
 #[test]
 fn volume_replaced_by_a_link() {
     let mut fixture = with_two_volumes();
-    let elsewhere = folder();
+    let elsewhere = temp_dir();
     fs::write(elsewhere.path().join("precious"), "x").unwrap();
     let moved = fixture.work_dir().join("moved");
     fs::rename(fixture.directory("v1"), &moved).unwrap();
@@ -229,7 +229,7 @@ fn mount_inside_a_mount_disk_stops_its_destroy() {
     let record = fixture.volume("v1", 64);
     drop(agent);
     let stored = Checkpoint::inspect(fixture.work_dir()).unwrap().unwrap();
-    let known = *stored.memory.volumes.values().next().unwrap();
+    let known = *stored.durable.volumes.values().next().unwrap();
     let volumes = fixture.start().recovered.volumes;
     let failure = volumes.destroy(destroy.seq, &[(record, Some(known))]).unwrap_err().to_string();
     assert!(failure.contains("inside: a file system is mounted there"), "{failure}");
@@ -253,7 +253,7 @@ fn disk_inside_a_volume_is_refused() {
             kind.to_uppercase()
         )
     };
-    let refused = |root: &str, kind: &str| {
+    let start_error = |root: &str, kind: &str| {
         let mut other = Fixture::new(DiskKind::Root);
         other.flags = vec!["--resources".to_owned(), disk(root, kind)];
         let config =
@@ -261,11 +261,11 @@ fn disk_inside_a_volume_is_refused() {
         super::harness::one_line(&Agent::try_start(&config).unwrap_err())
     };
     let inside = fixture.directory("v1").join("disk");
-    let text = refused(inside.to_str().unwrap(), "path");
+    let text = start_error(inside.to_str().unwrap(), "path");
     assert!(text.contains("lies inside the volumes of"), "{text}");
-    let text = refused("volumes/roles/web", "path");
+    let text = start_error("volumes/roles/web", "path");
     assert!(text.contains("lies inside the volumes of"), "{text}");
-    let text = refused(fixture.work_dir().parent().unwrap().to_str().unwrap(), "mount");
+    let text = start_error(fixture.work_dir().parent().unwrap().to_str().unwrap(), "mount");
     assert!(text.contains("holds the work directory"), "{text}");
     assert_eq!(snapshot_tree(fixture.work_dir()), before, "nothing is made or removed");
 }

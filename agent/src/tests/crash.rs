@@ -9,12 +9,12 @@ use std::path::Path;
 use resources::cluster::message::Order;
 use resources::set::Resources;
 
-use super::harness::{Agent, DiskKind, Fixture, Mounted, folder};
+use super::harness::{Agent, DiskKind, Fixture, Mounted, temp_dir};
 
 /// The setup batches and the batches during which the agent is killed. Each is one message.
 struct Scenario {
     fixture: Fixture,
-    before: Vec<Vec<Order>>,
+    setup: Vec<Vec<Order>>,
     batches: Vec<Vec<Order>>,
 }
 
@@ -32,13 +32,16 @@ fn stages(scenario: &Scenario, start: &Resources) -> Vec<Resources> {
 }
 
 /// Kills the scenario at each failpoint in turn, and each following recovery likewise.
-fn kill_everywhere(write: impl Fn() -> Scenario, keep: &[&str]) -> BTreeSet<&'static str> {
+fn kill_at_each_failpoint(
+    build_scenario: impl Fn() -> Scenario,
+    keep: &[&str],
+) -> BTreeSet<&'static str> {
     let mut failpoints = BTreeSet::new();
-    for fuel in 1.. {
-        let scenario = write();
+    for kill_at in 1.. {
+        let scenario = build_scenario();
         let fixture = &scenario.fixture;
         let mut agent = fixture.start();
-        agent.serve(&scenario.before);
+        agent.serve(&scenario.setup);
         let stages = stages(&scenario, agent.total());
         drop(agent);
         for volume in stages[0].volumes() {
@@ -47,28 +50,28 @@ fn kill_everywhere(write: impl Fn() -> Scenario, keep: &[&str]) -> BTreeSet<&'st
         }
         let kept: Vec<u64> = keep.iter().map(|id| inode(&fixture.directory(id))).collect();
 
-        let end =
-            fixture.run_until_killed(fuel, &mut failpoints, |agent| agent.serve(&scenario.batches));
+        let result = fixture
+            .run_until_killed(kill_at, &mut failpoints, |agent| agent.serve(&scenario.batches));
         let mut recoveries = 1;
         while fixture.run_until_killed(recoveries, &mut failpoints, |_| ()).is_none() {
             recoveries += 1;
         }
         let mut agent = fixture.start();
         let stage = stages.iter().position(|stage| stage == agent.total());
-        assert!(stage.is_some(), "killed at {fuel}: {}", agent.total());
-        check_directories(&agent, fixture, &stages, fuel);
+        assert!(stage.is_some(), "killed at {kill_at}: {}", agent.total());
+        check_directories(&agent, fixture, &stages, kill_at);
         agent.serve(&scenario.batches);
-        assert_eq!(agent.total(), stages.last().unwrap(), "killed at {fuel}");
-        assert_eq!(agent.failures(), Vec::<String>::new(), "killed at {fuel}");
-        check_directories(&agent, fixture, &stages, fuel);
-        assert_eq!(fixture.trash(), 0, "killed at {fuel}");
-        let now: Vec<u64> = keep.iter().map(|id| inode(&fixture.directory(id))).collect();
-        assert_eq!(now, kept, "killed at {fuel}");
+        assert_eq!(agent.total(), stages.last().unwrap(), "killed at {kill_at}");
+        assert_eq!(agent.failures(), Vec::<String>::new(), "killed at {kill_at}");
+        check_directories(&agent, fixture, &stages, kill_at);
+        assert_eq!(fixture.trash(), 0, "killed at {kill_at}");
+        let current: Vec<u64> = keep.iter().map(|id| inode(&fixture.directory(id))).collect();
+        assert_eq!(current, kept, "killed at {kill_at}");
         for id in keep {
-            assert!(fixture.directory(id).join("precious").exists(), "killed at {fuel}");
+            assert!(fixture.directory(id).join("precious").exists(), "killed at {kill_at}");
         }
-        if end.is_some() {
-            assert!(fuel > 3, "the agent was killed only {fuel} times");
+        if result.is_some() {
+            assert!(kill_at > 3, "the agent was killed only {kill_at} times");
             return failpoints;
         }
     }
@@ -80,8 +83,8 @@ fn inode(path: &Path) -> u64 {
 }
 
 /// Asserts that exactly the existing volumes have directories.
-fn check_directories(agent: &Agent, fixture: &Fixture, stages: &[Resources], fuel: usize) {
-    assert_eq!(agent.unavailable(), Vec::<String>::new(), "killed at {fuel}");
+fn check_directories(agent: &Agent, fixture: &Fixture, stages: &[Resources], kill_at: usize) {
+    assert_eq!(agent.unavailable(), Vec::<String>::new(), "killed at {kill_at}");
     if matches!(fixture.kind, DiskKind::Mount(_)) {
         return;
     }
@@ -90,15 +93,15 @@ fn check_directories(agent: &Agent, fixture: &Fixture, stages: &[Resources], fue
     };
     let volumes = ids(agent.total());
     for id in stages.iter().flat_map(ids) {
-        let is_there = fixture.directory(&id).is_dir();
-        assert_eq!(is_there, volumes.contains(&id), "{id}, killed at {fuel}");
+        let exists = fixture.directory(&id).is_dir();
+        assert_eq!(exists, volumes.contains(&id), "{id}, killed at {kill_at}");
     }
 }
 
 /// Several orders in one batch, and more than one batch.
-fn directories(kind: DiskKind) -> Scenario {
+fn directory_scenario(kind: DiskKind) -> Scenario {
     let mut fixture = Fixture::new(kind);
-    let before = vec![vec![fixture.reserve(300), fixture.create(&[("v1", 64), ("v2", 64)])]];
+    let setup = vec![vec![fixture.reserve(300), fixture.create(&[("v1", 64), ("v2", 64)])]];
     let batches = vec![
         vec![
             fixture.destroy(&[("v1", 64)]),
@@ -109,7 +112,7 @@ fn directories(kind: DiskKind) -> Scenario {
         ],
         vec![fixture.destroy(&[("v2", 64), ("v3", 32)]), fixture.unreserve(100)],
     ];
-    Scenario { fixture, before, batches }
+    Scenario { fixture, setup, batches }
 }
 
 const DIRECTORY_FAILPOINTS: [&str; 12] = [
@@ -129,50 +132,50 @@ const DIRECTORY_FAILPOINTS: [&str; 12] = [
 
 #[test]
 fn killed_anywhere_on_the_root_disk() {
-    let failpoints = kill_everywhere(|| directories(DiskKind::Root), &[]);
+    let failpoints = kill_at_each_failpoint(|| directory_scenario(DiskKind::Root), &[]);
     assert_eq!(Vec::from_iter(failpoints), DIRECTORY_FAILPOINTS);
 }
 
 #[test]
 fn killed_anywhere_on_a_path_disk() {
-    let disks = folder();
+    let disks = temp_dir();
     let n = std::cell::Cell::new(0);
     let fresh = || {
         n.set(n.get() + 1);
-        directories(DiskKind::Path(disks.path().join(n.get().to_string())))
+        directory_scenario(DiskKind::Path(disks.path().join(n.get().to_string())))
     };
-    let failpoints = kill_everywhere(fresh, &[]);
+    let failpoints = kill_at_each_failpoint(fresh, &[]);
     assert_eq!(Vec::from_iter(failpoints), DIRECTORY_FAILPOINTS);
 }
 
 #[test]
 fn killed_anywhere_on_a_mount_disk() {
     let Some(mounted) = Mounted::try_new("size=1m") else { return };
-    let write = || {
+    let build_scenario = || {
         for entry in fs::read_dir(mounted.path()).unwrap().flatten() {
             let path = entry.path();
             if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) }.unwrap();
         }
         let mut fixture = Fixture::new(DiskKind::Mount(mounted.path().to_owned()));
-        let before = vec![vec![fixture.reserve(64), fixture.create(&[("v1", 64)])]];
+        let setup = vec![vec![fixture.reserve(64), fixture.create(&[("v1", 64)])]];
         let batches = vec![
             vec![fixture.destroy(&[("v1", 64)]), fixture.create(&[("v2", 64)])],
             vec![fixture.destroy(&[("v2", 64)]), fixture.unreserve(64)],
         ];
         fs::create_dir(mounted.path().join("folder")).unwrap();
         fs::write(mounted.path().join("folder/file"), "x").unwrap();
-        Scenario { fixture, before, batches }
+        Scenario { fixture, setup, batches }
     };
-    let failpoints = kill_everywhere(write, &[]);
+    let failpoints = kill_at_each_failpoint(build_scenario, &[]);
     assert_eq!(fs::read_dir(mounted.path()).unwrap().count(), 0, "emptied in place");
     assert!(failpoints.contains("an emptied mount is synced"), "{failpoints:?}");
     assert!(failpoints.contains("an entry is removed"), "{failpoints:?}");
 }
 
 /// Builds a scenario with a single operation on a divisible disk.
-fn single(kind: DiskKind, name: &str) -> Scenario {
+fn single_operation(kind: DiskKind, name: &str) -> Scenario {
     let mut fixture = Fixture::new(kind);
-    let before = vec![vec![fixture.reserve(300), fixture.create(&[("v1", 64), ("v2", 64)])]];
+    let setup = vec![vec![fixture.reserve(300), fixture.create(&[("v1", 64), ("v2", 64)])]];
     let order = match name {
         "reserve" => fixture.reserve(50),
         "unreserve" => fixture.unreserve(50),
@@ -181,12 +184,12 @@ fn single(kind: DiskKind, name: &str) -> Scenario {
         "grow" => fixture.grow("v1", 64, 36),
         _ => fixture.shrink("v1", 64, 24),
     };
-    Scenario { fixture, before, batches: vec![vec![order]] }
+    Scenario { fixture, setup, batches: vec![vec![order]] }
 }
 
 #[test]
 fn killed_anywhere_in_each_operation() {
-    let disks = folder();
+    let disks = temp_dir();
     let n = std::cell::Cell::new(0);
     let path = || {
         n.set(n.get() + 1);
@@ -194,8 +197,8 @@ fn killed_anywhere_in_each_operation() {
     };
     for name in ["reserve", "unreserve", "create", "destroy", "grow", "shrink"] {
         let keep: &[&str] = if name == "destroy" { &["v1"] } else { &["v1", "v2"] };
-        kill_everywhere(|| single(DiskKind::Root, name), keep);
-        kill_everywhere(|| single(path(), name), keep);
+        kill_at_each_failpoint(|| single_operation(DiskKind::Root, name), keep);
+        kill_at_each_failpoint(|| single_operation(path(), name), keep);
     }
 }
 
@@ -204,7 +207,7 @@ fn killed_anywhere_in_each_operation() {
 fn killed_anywhere_in_each_operation_on_a_mount_disk() {
     let Some(mounted) = Mounted::try_new("size=1m") else { return };
     for name in ["reserve", "create", "destroy", "unreserve"] {
-        let write = || {
+        let build_scenario = || {
             for entry in fs::read_dir(mounted.path()).unwrap().flatten() {
                 fs::remove_file(entry.path()).unwrap();
             }
@@ -213,20 +216,20 @@ fn killed_anywhere_in_each_operation_on_a_mount_disk() {
             let (destroy, unreserve) = (fixture.destroy(&[("v1", 64)]), fixture.unreserve(64));
             let orders = [reserve, create, destroy, unreserve];
             let names = ["reserve", "create", "destroy", "unreserve"];
-            let at = names.iter().position(|of| *of == name).unwrap();
-            let before = vec![orders[..at].to_vec()];
-            Scenario { fixture, before, batches: vec![vec![orders[at].clone()]] }
+            let index = names.iter().position(|other| *other == name).unwrap();
+            let setup = vec![orders[..index].to_vec()];
+            Scenario { fixture, setup, batches: vec![vec![orders[index].clone()]] }
         };
-        kill_everywhere(write, &[]);
+        kill_at_each_failpoint(build_scenario, &[]);
     }
 }
 
 /// A batch without directories, and one with: grow and shrink never touch files (V04).
 #[test]
 fn v04_killed_anywhere_while_a_volume_is_resized() {
-    let write = || {
+    let build_scenario = || {
         let mut fixture = Fixture::new(DiskKind::Root);
-        let before = vec![vec![fixture.reserve(300), fixture.create(&[("v1", 64), ("v2", 64)])]];
+        let setup = vec![vec![fixture.reserve(300), fixture.create(&[("v1", 64), ("v2", 64)])]];
         let batches = vec![
             vec![
                 fixture.grow("v1", 64, 100),
@@ -240,69 +243,69 @@ fn v04_killed_anywhere_while_a_volume_is_resized() {
             ],
             vec![fixture.destroy(&[("v3", 16)]), fixture.shrink("v1", 100, 36)],
         ];
-        Scenario { fixture, before, batches }
+        Scenario { fixture, setup, batches }
     };
-    kill_everywhere(write, &["v1", "v2"]);
+    kill_at_each_failpoint(build_scenario, &["v1", "v2"]);
 }
 
 /// The checkpoint is created only once, wherever the first start is killed.
 #[test]
 fn killed_anywhere_at_the_first_start() {
     let mut failpoints = BTreeSet::new();
-    for fuel in 1.. {
+    for kill_at in 1.. {
         let mut fixture = Fixture::new(DiskKind::Root);
         let orders = [vec![fixture.reserve(64)], vec![fixture.create(&[("v1", 64)])]];
         let mut known = None;
-        let mut ended = false;
-        for fuel in [fuel, fuel / 2, fuel / 3] {
-            let end = fixture.run_until_killed(fuel.max(1), &mut failpoints, |agent| {
+        let mut is_complete = false;
+        for kill_at in [kill_at, kill_at / 2, kill_at / 3] {
+            let result = fixture.run_until_killed(kill_at.max(1), &mut failpoints, |agent| {
                 agent.serve(&orders);
                 known = Some(agent.recovered.core.identity().checkpoint_id.clone());
             });
-            ended |= end.is_some();
+            is_complete |= result.is_some();
         }
         let mut agent = fixture.start();
         let id = agent.recovered.core.identity().checkpoint_id.clone();
-        assert!(known.is_none_or(|known| known == id), "killed at {fuel}");
+        assert!(known.is_none_or(|known| known == id), "killed at {kill_at}");
         agent.serve(&orders);
         assert!(fixture.directory("v1").is_dir());
         assert_eq!(agent.total().volumes().count(), 1);
-        if ended {
+        if is_complete {
             break;
         }
     }
-    for place in [
+    for failpoint in [
         "the checkpoint is made under another name",
         "the checkpoint has its name",
         "the id file is written",
     ] {
-        assert!(failpoints.contains(place), "{failpoints:?}");
+        assert!(failpoints.contains(failpoint), "{failpoints:?}");
     }
 }
 
 /// Tries every pair of a crash and a second crash during the following recovery.
 #[test]
 fn v02_killed_twice_anywhere() {
-    let write = || {
+    let build_scenario = || {
         let mut fixture = Fixture::new(DiskKind::Root);
-        let before = vec![vec![fixture.reserve(300), fixture.create(&[("v1", 64)])]];
+        let setup = vec![vec![fixture.reserve(300), fixture.create(&[("v1", 64)])]];
         let batches = vec![vec![fixture.destroy(&[("v1", 64)]), fixture.create(&[("v1", 64)])]];
-        Scenario { fixture, before, batches }
+        Scenario { fixture, setup, batches }
     };
     let mut failpoints = BTreeSet::new();
     for first in 1.. {
-        let mut is_over = false;
+        let mut is_complete = false;
         for second in 1.. {
-            let scenario = write();
+            let scenario = build_scenario();
             let mut agent = scenario.fixture.start();
-            agent.serve(&scenario.before);
+            agent.serve(&scenario.setup);
             let expected = agent.total().clone();
             drop(agent);
             fs::write(scenario.fixture.directory("v1").join("old"), "x").unwrap();
             let first_run = scenario
                 .fixture
                 .run_until_killed(first, &mut failpoints, |agent| agent.serve(&scenario.batches));
-            is_over = first_run.is_some();
+            is_complete = first_run.is_some();
             let recovery = scenario.fixture.run_until_killed(second, &mut failpoints, |_| ());
             let mut agent = scenario.fixture.start();
             assert_eq!(*agent.total(), expected, "killed at {first} and {second}");
@@ -315,7 +318,7 @@ fn v02_killed_twice_anywhere() {
                 break;
             }
         }
-        if is_over {
+        if is_complete {
             break;
         }
     }

@@ -34,10 +34,11 @@ fn state_of(agent: &Agent, id: &str) -> TaskState {
 #[test]
 fn killed_anywhere_while_tasks_are_launched() {
     let mut failpoints = BTreeSet::new();
-    for fuel in 1.. {
+    for kill_at in 1.. {
         let (fixture, batches) = scenario();
         drop(fixture.start());
-        let end = fixture.run_until_killed(fuel, &mut failpoints, |agent| agent.serve(&batches));
+        let result =
+            fixture.run_until_killed(kill_at, &mut failpoints, |agent| agent.serve(&batches));
         let mut recoveries = 1;
         while fixture.run_until_killed(recoveries, &mut failpoints, |_| ()).is_none() {
             recoveries += 1;
@@ -48,26 +49,26 @@ fn killed_anywhere_while_tasks_are_launched() {
         for id in TASKS {
             let starts = started.lines().filter(|line| *line == id).count();
             let state = state_of(&agent, id);
-            let is_true = match state {
+            let is_consistent = match state {
                 // The harness may have been killed between the claim and the start.
                 TaskState::Staging => starts <= 1,
                 TaskState::Lost => starts == 0,
                 _ => false,
             };
-            assert!(is_true, "{id} {state}, started {starts} times, killed at {fuel}");
+            assert!(is_consistent, "{id} {state}, started {starts} times, killed at {kill_at}");
         }
-        if end.is_some() {
+        if result.is_some() {
             assert_eq!(started.lines().count(), TASKS.len());
-            assert!(fuel > 8, "the agent was killed only {fuel} times");
+            assert!(kill_at > 8, "the agent was killed only {kill_at} times");
             break;
         }
     }
-    for place in [
+    for failpoint in [
         "an executor is looked for",
         "the directory of a run is made",
         "the next action",
         "the proof is there",
     ] {
-        assert!(failpoints.contains(place), "{failpoints:?}");
+        assert!(failpoints.contains(failpoint), "{failpoints:?}");
     }
 }

@@ -150,16 +150,16 @@ async fn one_executor_runs_many_tasks() {
     let message = json!({"type": "MESSAGE", "message": {"data": "eA=="}});
     assert_eq!(Api(&agent).status("e", message).await, 202);
     let is_message = |m: &AgentMessage| matches!(m, AgentMessage::FrameworkMessage { .. });
-    agent.until(|agent| agent.messages.iter().any(is_message)).await;
+    agent.wait_until(|agent| agent.messages.iter().any(is_message)).await;
     let data = b"y".to_vec().into();
     agent.instruct(Instruction::ExecutorMessage { executor: executor_name("e"), data }).await;
     assert_eq!(events.next("MESSAGE").await["data"], json!("eQ=="));
 
     let mut state = testing::get(&agent.handle, "/state").await;
-    let shown = state["frameworks"][0]["executors"][0].take();
-    assert_eq!(shown["id"], json!("e"));
-    assert_eq!(shown["tasks"][0]["id"], json!("t1"));
-    assert_eq!(shown["directory"], json!(sandbox.to_string()));
+    let rendered = state["frameworks"][0]["executors"][0].take();
+    assert_eq!(rendered["id"], json!("e"));
+    assert_eq!(rendered["tasks"][0]["id"], json!("t1"));
+    assert_eq!(rendered["directory"], json!(sandbox.to_string()));
     agent.instruct(Instruction::ShutDownExecutor(executor_name("e"))).await;
     events.next("SHUTDOWN").await;
     Api(&agent).update("e", "t1", "TASK_FINISHED", UUIDS[2]).await;
@@ -174,7 +174,7 @@ async fn wait_for_executor(fixture: &Fixture, id: &str) {
 }
 
 #[tokio::test]
-async fn an_executor_comes_back_to_a_restarted_agent() {
+async fn executor_resubscribes_after_agent_restart() {
     let fixture = Fixture::new(DiskKind::Root);
     let mut agent = LiveAgent::start(&fixture, &GRACE).await;
     let executors = [launch(1, &[task("t1")], Some((executor("e1"), true)), true), {
@@ -217,7 +217,7 @@ async fn an_executor_that_never_subscribes_is_killed() {
     agent.until_state("t1", TaskState::Failed).await;
     let reason = agent.statuses.last().unwrap().status.reason;
     assert_eq!(reason, Some(StatusReason::ExecutorRegistrationTimeout));
-    agent.until(|agent| agent.exits.len() == 1).await;
+    agent.wait_until(|agent| agent.exits.len() == 1).await;
     // A task killed before its executor subscribes never starts.
     let order = launch(2, &[task("t2")], Some((executor("late"), true)), true);
     agent.send(MasterMessage::Orders(vec![order])).await;
@@ -225,12 +225,12 @@ async fn an_executor_that_never_subscribes_is_killed() {
     agent.until_state("t2", TaskState::Killed).await;
     let reason = agent.statuses.last().unwrap().status.reason;
     assert_eq!(reason, Some(StatusReason::TaskKilledDuringLaunch));
-    agent.until(|agent| agent.exits.len() == 2).await;
+    agent.wait_until(|agent| agent.exits.len() == 2).await;
     agent.stop().await;
 }
 
 #[tokio::test]
-async fn the_volume_of_a_task_is_placed_before_its_executor_gets_it() {
+async fn volume_is_linked_before_the_task_is_delivered() {
     let mut fixture = Fixture::new(DiskKind::Root);
     let mut agent = LiveAgent::start(&fixture, &GRACE).await;
     let first = task("t1").with(fixture.volume("v1", 64));
@@ -247,7 +247,7 @@ async fn the_volume_of_a_task_is_placed_before_its_executor_gets_it() {
     let second = task("t2").with(fixture.volume("v2", 64));
     let order = launch(4, &[second], Some((executor("e"), false)), true);
     agent.send(MasterMessage::Orders(vec![order])).await;
-    assert_eq!(agent.end_of("t2").await, TaskState::Failed);
+    assert_eq!(agent.terminal_state("t2").await, TaskState::Failed);
     assert!(agent.message_of("t2").contains("'data' exists"), "{}", agent.message_of("t2"));
     assert_eq!(fs::read_link(&link).unwrap(), fixture.directory("v1"));
     agent.stop().await;

@@ -70,7 +70,7 @@ fn a01_damaged_files_are_named_and_nothing_is_removed() {
         if path.is_dir() {
             fs::remove_dir(&path).unwrap()
         } else {
-            let _gone = fs::remove_file(&path);
+            let _ignored = fs::remove_file(&path);
         }
         fs::write(&path, &good).unwrap();
         assert_eq!(fixture.start().total().volumes().count(), 1, "{name}: repaired");
@@ -99,23 +99,23 @@ fn a03_operations_and_resources_are_one_record() {
         let mut failpoints = BTreeSet::new();
         for _ in 0..12 {
             for _ in 0..rng.random_range(1..5) {
-                let at = rng.random_range(0..sizes.len());
-                let id = format!("v{at}");
-                let order = match (sizes[at], rng.random_range(0..4)) {
+                let index = rng.random_range(0..sizes.len());
+                let id = format!("v{index}");
+                let order = match (sizes[index], rng.random_range(0..4)) {
                     (None, _) => {
-                        sizes[at] = Some(20);
+                        sizes[index] = Some(20);
                         fixture.create(&[(&id, 20)])
                     }
                     (Some(mb), 0) => {
-                        sizes[at] = None;
+                        sizes[index] = None;
                         fixture.destroy(&[(&id, mb)])
                     }
                     (Some(mb), 1) if mb > 5 => {
-                        sizes[at] = Some(mb - 5);
+                        sizes[index] = Some(mb - 5);
                         fixture.shrink(&id, mb, 5)
                     }
                     (Some(mb), 2) if mb < 60 => {
-                        sizes[at] = Some(mb + 7);
+                        sizes[index] = Some(mb + 7);
                         fixture.grow(&id, mb, 7)
                     }
                     (Some(_), _) => fixture.reserve(1),
@@ -124,8 +124,8 @@ fn a03_operations_and_resources_are_one_record() {
                 orders.push(order);
             }
             let batch = [orders.clone()];
-            let fuel = rng.random_range(1..40);
-            fixture.run_until_killed(fuel, &mut failpoints, |agent| agent.serve(&batch));
+            let kill_at = rng.random_range(1..40);
+            fixture.run_until_killed(kill_at, &mut failpoints, |agent| agent.serve(&batch));
             fixture.run_until_killed(rng.random_range(1..10), &mut failpoints, |_| ());
         }
         let mut agent = fixture.start();
@@ -133,9 +133,9 @@ fn a03_operations_and_resources_are_one_record() {
         assert_eq!(*agent.total(), model, "seed {seed}");
         assert_eq!(agent.applied(), orders.last().unwrap().seq, "seed {seed}");
         assert_eq!(agent.failures(), Vec::<String>::new(), "seed {seed}");
-        for (at, size) in sizes.iter().enumerate() {
-            let is_there = fixture.directory(&format!("v{at}")).is_dir();
-            assert_eq!(is_there, size.is_some(), "seed {seed}");
+        for (index, size) in sizes.iter().enumerate() {
+            let exists = fixture.directory(&format!("v{index}")).is_dir();
+            assert_eq!(exists, size.is_some(), "seed {seed}");
         }
     }
 }
@@ -143,7 +143,7 @@ fn a03_operations_and_resources_are_one_record() {
 #[test]
 fn a04_orders_issued_while_offline_are_executed() {
     let mut fixture = with_volume(DiskKind::Root);
-    let away = vec![
+    let offline_orders = vec![
         fixture.destroy(&[("v1", 64)]),
         fixture.reserve(100),
         fixture.create(&[("v2", 128)]),
@@ -156,7 +156,7 @@ fn a04_orders_issued_while_offline_are_executed() {
         assert_eq!(agent.registration().applied_seq, Seq(2));
     }
     let mut agent = fixture.start();
-    agent.serve(&[away]);
+    agent.serve(&[offline_orders]);
     assert_eq!(agent.applied(), Seq(6));
     assert_eq!(agent.failures(), Vec::<String>::new());
     assert!(!fixture.directory("v1").exists() && fixture.directory("v2").is_dir());

@@ -45,7 +45,7 @@ impl LiveAgent {
     pub(crate) async fn start(fixture: &Fixture, flags: &[&str]) -> Self {
         let driver = Driver::start(
             recover(&fixture.config(flags), &Progress::default()).unwrap(),
-            harness::program(),
+            harness::supervisor_command(),
         )
         .unwrap();
         let handle = driver.handle();
@@ -57,7 +57,7 @@ impl LiveAgent {
         let (statuses, exits, messages) = (Vec::new(), Vec::new(), Vec::new());
         let mut agent = Self { driver, handle, outbox, stream, statuses, exits, messages };
         let is_register = |message: &AgentMessage| matches!(message, AgentMessage::Register(_));
-        agent.until(|agent| agent.messages.iter().any(is_register)).await;
+        agent.wait_until(|agent| agent.messages.iter().any(is_register)).await;
         let welcome = MasterMessage::Welcome {
             agent_id: AgentId::parse("S0").unwrap(),
             ping_interval: Duration::from_secs(15),
@@ -100,9 +100,9 @@ impl LiveAgent {
     }
 
     /// Receives messages and acknowledges statuses until the condition holds.
-    pub(crate) async fn until(&mut self, holds: impl Fn(&Self) -> bool) {
+    pub(crate) async fn wait_until(&mut self, condition: impl Fn(&Self) -> bool) {
         let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
-        while !holds(self) {
+        while !condition(self) {
             let message = tokio::time::timeout_at(deadline, self.outbox.recv()).await;
             let message =
                 message.unwrap_or_else(|_| panic!("{:?} {:?}", self.statuses, self.exits));
@@ -140,12 +140,12 @@ impl LiveAgent {
     }
 
     pub(crate) async fn until_state(&mut self, task: &str, state: TaskState) {
-        self.until(|agent| agent.states(task).contains(&state)).await;
+        self.wait_until(|agent| agent.states(task).contains(&state)).await;
     }
 
     /// Waits for the end of a task.
-    pub(crate) async fn end_of(&mut self, task: &str) -> TaskState {
-        self.until(|agent| agent.states(task).iter().any(|state| state.is_terminal())).await;
+    pub(crate) async fn terminal_state(&mut self, task: &str) -> TaskState {
+        self.wait_until(|agent| agent.states(task).iter().any(|state| state.is_terminal())).await;
         *self.states(task).last().unwrap()
     }
 

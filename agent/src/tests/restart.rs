@@ -28,7 +28,7 @@ impl Restarts {
     fn start(&self, flags: &[&str]) -> Agent {
         self.try_start(flags).unwrap()
     }
-    fn refusal(&self, flags: &[&str]) -> String {
+    fn start_error(&self, flags: &[&str]) -> String {
         let before = snapshot_tree(self.fixture.work_dir());
         let text = self.try_start(flags).unwrap_err();
         assert_eq!(snapshot_tree(self.fixture.work_dir()), before, "{text}");
@@ -45,7 +45,7 @@ fn id_of(agent: &Agent) -> Option<&str> {
 fn incompatible_flags_are_explained() {
     let restarts = Restarts::new();
     let same = ["--resources", RESOURCES, "--attributes", "rack:a"];
-    let text = restarts.refusal(&[&same[..], &["--hostname", "other"]].concat());
+    let text = restarts.start_error(&[&same[..], &["--hostname", "other"]].concat());
     for part in [
         "hostname was '127.0.0.1' at the last start, now 'other'",
         "first start again with the previous --hostname, which loses nothing",
@@ -55,16 +55,16 @@ fn incompatible_flags_are_explained() {
         assert!(text.contains(part), "{text}");
     }
     assert!(!text.contains("additive"), "no policy allows it: {text}");
-    let text = restarts.refusal(&["--resources", RESOURCES, "--attributes", "rack:a;more:b"]);
+    let text = restarts.start_error(&["--resources", RESOURCES, "--attributes", "rack:a;more:b"]);
     assert!(text.contains("attributes was 'rack:a' at the last start, now 'rack:a;more:b'"));
     assert!(text.contains("or with --reconfiguration-policy additive"), "{text}");
-    let text = restarts.refusal(&["--resources", "cpus:5;mem:64;disk:1000", same[2], same[3]]);
+    let text = restarts.start_error(&["--resources", "cpus:5;mem:64;disk:1000", same[2], same[3]]);
     assert!(text.contains("cpus 4") && text.contains("now 'cpus 5"), "{text}");
     assert!(text.contains("or with --reconfiguration-policy additive"), "{text}");
     let less = ["--resources", "cpus:3;mem:64;disk:1000", same[2], same[3]];
     for policy in ["equal", "additive"] {
         let flags = [&less[..], &["--reconfiguration-policy", policy]].concat();
-        let text = restarts.refusal(&flags);
+        let text = restarts.start_error(&flags);
         assert!(text.contains("now 'cpus 3") && !text.contains("or with"), "{text}");
     }
     assert_eq!(id_of(&restarts.start(&same)), Some("S0"));
@@ -88,7 +88,7 @@ fn growth_keeps_the_id() {
     assert_eq!((milli("cpus"), milli("disk"), milli("gpus")), (8_000, 2_000_000, 1_000));
     drop(agent);
     // The new flags are now the baseline.
-    restarts.refusal(&["--resources", RESOURCES, "--attributes", "rack:a"]);
+    restarts.start_error(&["--resources", RESOURCES, "--attributes", "rack:a"]);
     assert_eq!(id_of(&restarts.start(&more[..4])), Some("S0"));
 }
 
@@ -120,7 +120,7 @@ fn reservations_must_fit_under_any_policy() {
         &["--resources", "disk:50", "--reconfiguration-policy", "additive", "--boot-id", "b2"],
         &["--resources", "cpus:4;mem:64;disk(ads):1000", "--boot-id", "b2"],
     ] {
-        let text = restarts.refusal(flags);
+        let text = restarts.start_error(flags);
         assert!(text.contains("incompatible agent resources"), "{text}");
         assert!(text.contains("(role ads, principal ops"), "whose: {text}");
         assert!(

@@ -9,7 +9,7 @@ use rustix::fs::{XattrFlags, getxattr, setxattr};
 use resources::cluster::message::Order;
 use resources::types::id::Seq;
 
-use super::harness::{DiskKind, Fixture, Mounted, folder};
+use super::harness::{DiskKind, Fixture, Mounted, temp_dir};
 use crate::core::event::Write;
 use crate::storage::volumes::stamp;
 
@@ -31,7 +31,7 @@ fn with_volume(fixture: &mut Fixture) -> Vec<Order> {
 }
 
 fn has_stamps() -> bool {
-    let written = setxattr(folder().path(), stamp::attribute_name(), b"", XattrFlags::empty());
+    let written = setxattr(temp_dir().path(), stamp::attribute_name(), b"", XattrFlags::empty());
     written
         .inspect_err(|_| test_support::skip("needs a file system with extended attributes"))
         .is_ok()
@@ -44,7 +44,7 @@ fn mount() -> Option<(Mounted, Fixture)> {
 }
 
 /// Returns a copy of the checkpoint with `orders` as unexecuted intents.
-fn copy_with(fixture: &Fixture, orders: &[Order]) -> Vec<u8> {
+fn checkpoint_with_intents(fixture: &Fixture, orders: &[Order]) -> Vec<u8> {
     let own = fs::read(fixture.checkpoint()).unwrap();
     fixture.start().recovered.checkpoint.commit(&[Write::Intents(orders.to_vec())]).unwrap();
     let copy = fs::read(fixture.checkpoint()).unwrap();
@@ -58,12 +58,13 @@ fn assert_later_data_survives(kind: impl Fn() -> DiskKind) {
         return;
     }
     for (number, scenario) in SCENARIOS.iter().enumerate() {
-        for fuel in 1.. {
+        for kill_at in 1.. {
             let mut fixture = Fixture::new(kind());
             let batches = scenario(&mut fixture);
             fixture.start().serve(&batches[..1]);
-            let end = fixture
-                .run_until_killed(fuel, &mut BTreeSet::new(), |agent| agent.serve(&batches[..2]));
+            let result = fixture.run_until_killed(kill_at, &mut BTreeSet::new(), |agent| {
+                agent.serve(&batches[..2])
+            });
             let copy = fs::read(fixture.checkpoint()).unwrap();
 
             fixture.start().serve(&batches);
@@ -71,8 +72,8 @@ fn assert_later_data_survives(kind: impl Fn() -> DiskKind) {
             fs::write(&precious, "x").unwrap();
             fs::write(fixture.checkpoint(), copy).unwrap();
             drop(fixture.start());
-            assert!(fs::remove_file(precious).is_ok(), "plot {number}, copied at {fuel}");
-            if end.is_some() {
+            assert!(fs::remove_file(precious).is_ok(), "plot {number}, copied at {kill_at}");
+            if result.is_some() {
                 break;
             }
         }
@@ -86,7 +87,7 @@ fn on_the_root_disk() {
 
 #[test]
 fn on_a_path_disk() {
-    let disks = folder();
+    let disks = temp_dir();
     let own = || tempfile::tempdir_in(disks.path()).unwrap().keep();
     assert_later_data_survives(|| DiskKind::Path(own()));
 }
@@ -104,7 +105,7 @@ fn replay_is_skipped_if_a_later_volume_exists() {
     let batches =
         [with_volume(&mut fixture), vec![fixture.destroy(V1), fixture.create(&[("v2", 64)])]];
     fixture.start().serve(&[]);
-    let copy = copy_with(&fixture, &batches[0]);
+    let copy = checkpoint_with_intents(&fixture, &batches[0]);
     fixture.start().serve(&batches);
     fs::write(fixture.checkpoint(), copy).unwrap();
     assert_eq!(fixture.start().applied(), Seq(0));
@@ -134,7 +135,7 @@ fn former_work_directory_spares_the_volume_of_its_successor() {
     let Some((mounted, mut former)) = mount() else { return };
     let batches = [with_volume(&mut former), vec![former.destroy(V1)]];
     former.start().serve(&batches[..1]);
-    let copy = copy_with(&former, &batches[1]);
+    let copy = checkpoint_with_intents(&former, &batches[1]);
     let mut successor = Fixture::new(former.kind.clone());
     let batch = with_volume(&mut successor);
     successor.start().serve(&[batch]);
@@ -147,7 +148,7 @@ fn former_work_directory_spares_the_volume_of_its_successor() {
 
 /// `cp -a later/. earlier/` copies the stamp along with the files.
 #[test]
-fn stamp_that_was_copied_counts_as_none() {
+fn copied_stamp_is_ignored() {
     if !has_stamps() {
         return;
     }
@@ -174,7 +175,7 @@ fn stamp_that_was_copied_counts_as_none() {
 /// Otherwise a task could protect its data from a DESTROY. This needs root: without it, tasks run
 /// as the agent's user.
 #[test]
-fn stamp_that_a_task_can_write_counts_as_none() {
+fn stamp_writable_by_a_task_is_ignored() {
     if !rustix::process::geteuid().is_root() {
         return test_support::skip("needs root");
     }

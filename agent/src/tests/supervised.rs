@@ -18,7 +18,7 @@ use crate::driver::{Driver, State};
 use crate::startup::progress::Progress;
 use crate::startup::recovery::recover;
 
-/// Not a real test: `harness::program` runs it by name to start a supervisor.
+/// Not a real test: `harness::supervisor_command` runs it by name to start a supervisor.
 #[test]
 fn supervisor_process() {
     let name = "tests::supervised::supervisor_process";
@@ -36,7 +36,7 @@ fn stdin_is_socket() -> bool {
 async fn a_command_runs_in_its_sandbox() {
     let fixture = Fixture::new(DiskKind::Root);
     let mut live = LiveAgent::start(&fixture, &[]).await;
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let line = "echo out; echo err >&2; echo $MESOS_TASK_ID $MESOS_SANDBOX $X; pwd";
     let task = Task::shell("t1", line).change(|info| {
         let variable = v1::environment::Variable {
@@ -49,7 +49,7 @@ async fn a_command_runs_in_its_sandbox() {
     });
     live.send(MasterMessage::Orders(vec![launch(1, &[task], None, true)])).await;
     live.until_state("t1", TaskState::Finished).await;
-    eprintln!("launch to TASK_FINISHED: {:?}", begun.elapsed());
+    eprintln!("launch to TASK_FINISHED: {:?}", started_at.elapsed());
     let states = [TaskState::Starting, TaskState::Running, TaskState::Finished];
     assert_eq!(live.states("t1"), states);
     assert_eq!(live.message_of("t1"), "Command exited with status 0");
@@ -61,7 +61,7 @@ async fn a_command_runs_in_its_sandbox() {
     live.stop().await;
 }
 
-pub(super) fn mounted(volume: &Resource, mode: VolumeMode) -> Resource {
+pub(super) fn with_mode(volume: &Resource, mode: VolumeMode) -> Resource {
     let mut volume = volume.clone();
     let disk = Arc::make_mut(volume.disk.as_mut().unwrap());
     disk.volume.as_mut().unwrap().mode = mode;
@@ -78,11 +78,11 @@ async fn volumes_appear_at_their_container_path() {
     live.send(MasterMessage::Orders(orders)).await;
     live.until_state("t1", TaskState::Finished).await;
     assert_eq!(fs::read_to_string(fixture.directory("v1").join("file")).unwrap(), "here\n");
-    let read_only = mounted(&fixture.volume("v1", 64), VolumeMode::Ro);
+    let read_only = with_mode(&fixture.volume("v1", 64), VolumeMode::Ro);
     let line = "cat data/file && if touch data/new; then exit 7; fi";
     let read = Task::shell("t2", line).with(read_only);
     live.send(MasterMessage::Orders(vec![launch(4, &[read], None, true)])).await;
-    live.until(|live| live.states("t2").last().is_some_and(|s| s.is_terminal())).await;
+    live.wait_until(|live| live.states("t2").last().is_some_and(|s| s.is_terminal())).await;
     let out = fs::read_to_string(sandbox(&fixture, "t2").join("stdout")).unwrap();
     assert_eq!(out, "here\n");
     if live.states("t2").last() == Some(&TaskState::Failed) {
@@ -125,11 +125,11 @@ async fn launch_failure_reports_its_cause() {
 async fn kill_escalates_after_the_grace_period() {
     let fixture = Fixture::new(DiskKind::Root);
     let mut live = LiveAgent::start(&fixture, &[]).await;
-    let stubborn = "trap '' TERM; echo x > ready; while true; do sleep 0.01; done";
-    let polite = "trap 'exit 3' TERM; echo x > ready; while true; do sleep 0.01; done";
+    let ignores_term = "trap '' TERM; echo x > ready; while true; do sleep 0.01; done";
+    let exits_on_term = "trap 'exit 3' TERM; echo x > ready; while true; do sleep 0.01; done";
     let orders = vec![
-        launch(1, &[Task::shell("t1", stubborn)], None, true),
-        launch(2, &[Task::shell("t2", polite)], None, true),
+        launch(1, &[Task::shell("t1", ignores_term)], None, true),
+        launch(2, &[Task::shell("t2", exits_on_term)], None, true),
     ];
     live.send(MasterMessage::Orders(orders)).await;
     for task in ["t1", "t2"] {
@@ -149,11 +149,11 @@ async fn kill_escalates_after_the_grace_period() {
 async fn tasks_outlive_the_agent() {
     let fixture = Fixture::new(DiskKind::Root);
     let mut live = LiveAgent::start(&fixture, &[]).await;
-    let waits = "while ! test -e go; do sleep 0.01; done; exit 4";
-    let lives = "while ! test -e go; do sleep 0.01; done; exit 0";
+    let fails = "while ! test -e go; do sleep 0.01; done; exit 4";
+    let succeeds = "while ! test -e go; do sleep 0.01; done; exit 0";
     let orders = vec![
-        launch(1, &[Task::shell("t1", waits)], None, true),
-        launch(2, &[Task::shell("t2", lives)], None, true),
+        launch(1, &[Task::shell("t1", fails)], None, true),
+        launch(2, &[Task::shell("t2", succeeds)], None, true),
     ];
     live.send(MasterMessage::Orders(orders)).await;
     live.until_state("t1", TaskState::Running).await;
@@ -189,7 +189,7 @@ async fn task_reported_lost_is_never_started() {
 
 /// No process of a task survives the death of its supervisor.
 #[tokio::test]
-async fn a_killed_supervisor_takes_its_task_along() {
+async fn task_is_killed_when_its_supervisor_dies() {
     let fixture = Fixture::new(DiskKind::Root);
     let mut live = LiveAgent::start(&fixture, &[]).await;
     let line = "echo $$ > pid; mv pid ready; while true; do sleep 0.01; done";
@@ -245,7 +245,7 @@ async fn a_failed_task_kills_only_its_group() {
     fs::write(directory.join("t1/go"), "").unwrap();
     live.until_state("t1", TaskState::Failed).await;
     live.until_state("t2", TaskState::Killed).await;
-    live.until(|live| live.exits.len() == 1).await;
+    live.wait_until(|live| live.exits.len() == 1).await;
     assert_eq!(live.exits[0].executor, executor_name("e"));
     live.stop().await;
 }
@@ -302,7 +302,7 @@ async fn cleanup_recovery_kills_old_executors() {
     assert!(crate::exec::runner::process::is_alive(pid), "it outlives its agent");
     let recovered =
         recover(&fixture.config(&["--recover", "cleanup"]), &Progress::default()).unwrap();
-    let driver = Driver::start(recovered, harness::program()).unwrap();
+    let driver = Driver::start(recovered, harness::supervisor_command()).unwrap();
     let mut state = driver.handle().state();
     state.wait_for(|state| *state == State::Retired).await.unwrap();
     assert!(!crate::exec::runner::process::is_alive(pid));
@@ -332,7 +332,7 @@ async fn an_unhealthy_task_is_killed() {
         });
     });
     live.send(MasterMessage::Orders(vec![launch(1, &[task], None, true)])).await;
-    live.until(|live| live.statuses.iter().any(|u| u.status.healthy == Some(true))).await;
+    live.wait_until(|live| live.statuses.iter().any(|u| u.status.healthy == Some(true))).await;
     fs::remove_file(sandbox(&fixture, "t1").join("well")).unwrap();
     live.until_state("t1", TaskState::Killed).await;
     assert_eq!(live.statuses.last().unwrap().status.healthy, Some(false));
@@ -355,7 +355,7 @@ async fn max_completion_time_fails_the_task() {
 
 /// V05: the clean-up of old sandboxes leaves volumes alone.
 #[tokio::test]
-async fn v05_old_sandboxes_go_and_volumes_stay() {
+async fn v05_gc_removes_sandboxes_and_keeps_volumes() {
     let mut fixture = Fixture::new(DiskKind::Root);
     let mut live = LiveAgent::start(&fixture, &["--gc-delay", "1ms"]).await;
     let orders = vec![fixture.reserve(64), fixture.create(&[("v1", 64)])];

@@ -48,7 +48,7 @@ async fn a_process_whose_name_is_not_utf8_ends_with_its_task() {
     let pid = pid_in(&sandbox(&fixture, "t").join("daemon")).await;
     assert_eq!(fs::read(format!("/proc/{pid}/comm")).unwrap(), b"a) \xff\n");
     fs::write(sandbox(&fixture, "t").join("go"), "").unwrap();
-    assert_eq!(agent.end_of("t").await, TaskState::Finished);
+    assert_eq!(agent.terminal_state("t").await, TaskState::Finished);
     assert_gone(pid);
     agent.stop().await;
 }
@@ -66,11 +66,11 @@ async fn a_daemon_ends_with_its_own_task_of_a_group() {
     let (first, second) =
         (pid_in(&tasks.join("t1/daemon")).await, pid_in(&tasks.join("t2/daemon")).await);
     fs::write(tasks.join("t1/go"), "").unwrap();
-    assert_eq!(agent.end_of("t1").await, TaskState::Finished);
+    assert_eq!(agent.terminal_state("t1").await, TaskState::Finished);
     assert_gone(first);
     assert!(process::is_alive(second));
     agent.kill("t2", None).await;
-    assert_eq!(agent.end_of("t2").await, TaskState::Killed);
+    assert_eq!(agent.terminal_state("t2").await, TaskState::Killed);
     assert_gone(second);
     agent.stop().await;
 }
@@ -93,7 +93,7 @@ async fn a_daemon_ends_when_the_supervisor_is_killed() {
             process::kill_until_gone(|| vec![supervisor]);
             agent = LiveAgent::start(&fixture, &[]).await;
         }
-        assert_eq!(agent.end_of("t").await, TaskState::Failed);
+        assert_eq!(agent.terminal_state("t").await, TaskState::Failed);
         assert_gone(pid);
         agent.stop().await;
     }
@@ -112,12 +112,12 @@ async fn a_task_outlives_several_agents() {
         agent = LiveAgent::start(&fixture, &[]).await;
     }
     fs::write(sandbox(&fixture, "t").join("go"), "").unwrap();
-    assert_eq!(agent.end_of("t").await, TaskState::Finished);
+    assert_eq!(agent.terminal_state("t").await, TaskState::Finished);
     agent.stop().await;
 }
 
 #[tokio::test]
-async fn a_task_id_that_comes_again_gets_a_new_directory_and_can_be_killed() {
+async fn reused_task_id_gets_a_new_directory_and_can_be_killed() {
     let fixture = Fixture::new(DiskKind::Root);
     let mut agent = LiveAgent::start(&fixture, &[]).await;
     let group = |seq, id, line| {
@@ -126,13 +126,13 @@ async fn a_task_id_that_comes_again_gets_a_new_directory_and_can_be_killed() {
     };
     agent.send(group(1, "other", UNTIL_GO)).await;
     agent.send(group(2, "t", "touch go")).await;
-    assert_eq!(agent.end_of("t").await, TaskState::Finished);
+    assert_eq!(agent.terminal_state("t").await, TaskState::Finished);
     agent.statuses.clear();
     agent.send(group(3, "t", UNTIL_GO)).await;
     agent.until_state("t", TaskState::Running).await;
     assert!(sandbox(&fixture, "e").join("ended-task-1/go").exists());
     agent.kill("t", Some(Duration::ZERO)).await;
-    assert_eq!(agent.end_of("t").await, TaskState::Killed);
+    assert_eq!(agent.terminal_state("t").await, TaskState::Killed);
     agent.stop().await;
 }
 
@@ -148,10 +148,10 @@ async fn a_group_that_is_refused_leaves_the_others_running() {
         launch(2, &[limited], Some((default_executor("e"), false)), true),
     ];
     agent.send(MasterMessage::Orders(orders)).await;
-    assert_eq!(agent.end_of("t2").await, TaskState::Failed);
+    assert_eq!(agent.terminal_state("t2").await, TaskState::Failed);
     assert!(agent.message_of("t2").contains("'limits' is not"), "{}", agent.message_of("t2"));
     agent.until_state("t1", TaskState::Running).await;
     fs::write(sandbox(&fixture, "e").join("tasks/t1/go"), "").unwrap();
-    assert_eq!(agent.end_of("t1").await, TaskState::Finished);
+    assert_eq!(agent.terminal_state("t1").await, TaskState::Finished);
     agent.stop().await;
 }

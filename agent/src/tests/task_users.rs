@@ -27,7 +27,7 @@ fn uid(user: &str) -> u32 {
 }
 
 /// Owner and permission bits.
-fn access(path: &Path) -> (u32, u32) {
+fn owner_and_mode(path: &Path) -> (u32, u32) {
     let found = fs::metadata(path).unwrap();
     (found.uid(), found.mode() & 0o7777)
 }
@@ -42,7 +42,7 @@ struct TaskEnd {
 async fn run(agent: &mut LiveAgent, seq: u64, task: Task) -> TaskEnd {
     let id = task.info.task_id.value.clone();
     agent.send(MasterMessage::Orders(vec![launch(seq, &[task], None, true)])).await;
-    TaskEnd { state: agent.end_of(&id).await, message: agent.message_of(&id) }
+    TaskEnd { state: agent.terminal_state(&id).await, message: agent.message_of(&id) }
 }
 
 #[track_caller]
@@ -55,7 +55,7 @@ fn assert_failed(TaskEnd { state, message }: TaskEnd, text: &str) {
     assert!(state == TaskState::Failed && message.contains(text), "{state:?}: {message}");
 }
 
-fn fetching(task: Task, file: &Path) -> Task {
+fn with_uri(task: Task, file: &Path) -> Task {
     let uri = v1::command_info::Uri { value: file.display().to_string(), ..Default::default() };
     task.change(|info| info.command.as_mut().unwrap().uris.push(uri))
 }
@@ -124,15 +124,16 @@ async fn files_are_fetched_with_the_rights_of_the_task() {
     let secret = fixture.work_dir().join("secret");
     fs::write(&secret, "of root").unwrap();
     fs::set_permissions(&secret, Permissions::from_mode(0o600)).unwrap();
-    let task = fetching(Task::shell("t1", "true").run_as("nobody"), &secret);
+    let task = with_uri(Task::shell("t1", "true").run_as("nobody"), &secret);
     assert_failed(run(&mut agent, 1, task).await, "Permission denied");
     assert!(!sandbox(&fixture, "t1").join("secret").exists());
 
-    let packed = archive(&fixture, "a", "echo x > file && echo y | gzip > ../plain.gz");
-    let task = fetching(Task::shell("t2", "grep x file && grep y plain").run_as("nobody"), &packed);
-    assert_finished(run(&mut agent, 2, fetching(task, &fixture.work_dir().join("plain.gz"))).await);
-    assert_eq!(access(&sandbox(&fixture, "t2").join("file")).0, uid("nobody"));
-    assert_eq!(access(&sandbox(&fixture, "t2")), (uid("nobody"), 0o700));
+    let tarball = archive(&fixture, "a", "echo x > file && echo y | gzip > ../plain.gz");
+    let task =
+        with_uri(Task::shell("t2", "grep x file && grep y plain").run_as("nobody"), &tarball);
+    assert_finished(run(&mut agent, 2, with_uri(task, &fixture.work_dir().join("plain.gz"))).await);
+    assert_eq!(owner_and_mode(&sandbox(&fixture, "t2").join("file")).0, uid("nobody"));
+    assert_eq!(owner_and_mode(&sandbox(&fixture, "t2")), (uid("nobody"), 0o700));
     agent.stop().await;
 }
 
@@ -146,8 +147,8 @@ async fn an_archive_cannot_redirect_the_logs() {
     let cases = [(link.as_str(), "stdout"), (&link, "stderr"), ("mkfifo", "stdout")];
     for (seq, (make, log)) in (1..).zip(cases) {
         let id = format!("t{seq}");
-        let packed = archive(&fixture, &id, &format!("{make} {log}"));
-        let task = fetching(Task::shell(&id, "echo out; echo err >&2"), &packed);
+        let tarball = archive(&fixture, &id, &format!("{make} {log}"));
+        let task = with_uri(Task::shell(&id, "echo out; echo err >&2"), &tarball);
         assert_failed(run(&mut agent, seq, task).await, &format!("/{log}: "));
         assert_eq!(fs::read(&victim).unwrap(), b"");
     }
@@ -158,8 +159,8 @@ async fn an_archive_cannot_redirect_the_logs() {
 async fn an_archive_cannot_replace_a_volume() {
     let mut fixture = Fixture::new(DiskKind::Root);
     let (mut agent, volume) = with_volume(&mut fixture, false).await;
-    let packed = archive(&fixture, "a", "mkdir data && echo x > data/packed");
-    let task = fetching(Task::shell("t", "echo x > data/file").with(volume), &packed);
+    let tarball = archive(&fixture, "a", "mkdir data && echo x > data/packed");
+    let task = with_uri(Task::shell("t", "echo x > data/file").with(volume), &tarball);
     assert_failed(run(&mut agent, 3, task).await, "container path 'data' exists");
     assert_eq!(fs::read_dir(fixture.directory("v1")).unwrap().count(), 0);
     agent.stop().await;
@@ -174,7 +175,7 @@ async fn the_volume_of_a_default_executor_is_placed() {
     let Operation::Launch(launch) = &mut order.operation else { unreachable!() };
     launch.executor.as_mut().unwrap().resources.push(volume);
     agent.send(MasterMessage::Orders(vec![order])).await;
-    assert_eq!(agent.end_of("t").await, TaskState::Finished);
+    assert_eq!(agent.terminal_state("t").await, TaskState::Finished);
     assert_eq!(fs::read_to_string(fixture.directory("v1").join("file")).unwrap(), "x\n");
     agent.stop().await;
 }
@@ -189,12 +190,12 @@ async fn sandboxes_and_volumes_are_closed_to_other_users() {
     let task = Task::shell("t1", "echo x > $MESOS_SANDBOX/data/file").run_as("nobody");
     assert_finished(run(&mut agent, 3, task.with(volume.clone())).await);
     for path in [sandbox(&fixture, "t1"), fixture.directory("v1")] {
-        assert_eq!(access(&path), (uid("nobody"), 0o700), "{}", path.display());
+        assert_eq!(owner_and_mode(&path), (uid("nobody"), 0o700), "{}", path.display());
     }
-    assert_eq!(access(&fixture.work_dir().join("meta/runs")), (0, 0o700));
+    assert_eq!(owner_and_mode(&fixture.work_dir().join("meta/runs")), (0, 0o700));
     let next = Task::shell("t2", "cat data/file && touch data/more").run_as("daemon").with(volume);
     assert_finished(run(&mut agent, 4, next).await);
-    assert_eq!(access(&fixture.directory("v1")), (uid("daemon"), 0o700));
+    assert_eq!(owner_and_mode(&fixture.directory("v1")), (uid("daemon"), 0o700));
 
     let group = [
         Task::shell("g1", "touch $MESOS_SANDBOX/own").run_as("nobody"),
@@ -203,7 +204,7 @@ async fn sandboxes_and_volumes_are_closed_to_other_users() {
     let order = launch(5, &group, Some((default_executor("e"), true)), true);
     agent.send(MasterMessage::Orders(vec![order])).await;
     for task in ["g1", "g2"] {
-        assert_eq!(agent.end_of(task).await, TaskState::Finished, "{task}");
+        assert_eq!(agent.terminal_state(task).await, TaskState::Finished, "{task}");
     }
     agent.stop().await;
 }
@@ -219,12 +220,12 @@ async fn a_shared_volume_is_open_to_its_tasks_only() {
     let first = Task::shell("t1", line).run_as("nobody").with(volume.clone());
     agent.send(MasterMessage::Orders(vec![launch(3, &[first], None, true)])).await;
     wait_for(&fixture.directory("v1").join("first")).await;
-    let stranger = Task::shell("t2", &format!("! ls {}", fixture.directory("v1").display()));
-    assert_finished(run(&mut agent, 4, stranger.run_as("daemon")).await);
+    let unrelated = Task::shell("t2", &format!("! ls {}", fixture.directory("v1").display()));
+    assert_finished(run(&mut agent, 4, unrelated.run_as("daemon")).await);
     let second = Task::shell("t3", "cat data/first && touch data/go").run_as("daemon").with(volume);
     assert_finished(run(&mut agent, 5, second).await);
-    assert_eq!(agent.end_of("t1").await, TaskState::Finished);
-    assert_eq!(access(&fixture.directory("v1")), (uid("nobody"), 0o2770));
+    assert_eq!(agent.terminal_state("t1").await, TaskState::Finished);
+    assert_eq!(owner_and_mode(&fixture.directory("v1")), (uid("nobody"), 0o2770));
     agent.stop().await;
 }
 
@@ -235,7 +236,7 @@ async fn a_volume_that_was_read_only_goes_to_the_next_task_of_the_executor() {
     }
     let mut fixture = Fixture::new(DiskKind::Root);
     let (mut agent, volume) = with_volume(&mut fixture, false).await;
-    let read_only = super::supervised::mounted(&volume, VolumeMode::Ro);
+    let read_only = super::supervised::with_mode(&volume, VolumeMode::Ro);
     let group = |seq, task| {
         let executor = Some((default_executor("e"), seq == 3));
         MasterMessage::Orders(vec![launch(seq, &[task], executor, true)])
@@ -244,8 +245,8 @@ async fn a_volume_that_was_read_only_goes_to_the_next_task_of_the_executor() {
     agent
         .send(group(4, Task::shell("t1", "! touch data/x").run_as("nobody").with(read_only)))
         .await;
-    assert_eq!(agent.end_of("t1").await, TaskState::Finished);
+    assert_eq!(agent.terminal_state("t1").await, TaskState::Finished);
     agent.send(group(5, Task::shell("t2", "touch data/x").run_as("daemon").with(volume))).await;
-    assert_eq!(agent.end_of("t2").await, TaskState::Finished);
+    assert_eq!(agent.terminal_state("t2").await, TaskState::Finished);
     agent.stop().await;
 }

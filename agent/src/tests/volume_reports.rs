@@ -9,10 +9,10 @@ use resources::cluster::message::{MasterMessage, Retry};
 use resources::types::id::Seq;
 
 use super::field_reports::with_volume;
-use super::harness::{DiskKind, Fixture, Mounted, folder};
+use super::harness::{DiskKind, Fixture, Mounted, temp_dir};
 use crate::core::event::Event;
 
-fn plant(directory: &Path, outside: &Path) {
+fn populate(directory: &Path, outside: &Path) {
     for n in 0..3_000 {
         fs::write(directory.join(format!("file{n}")), "x").unwrap();
     }
@@ -34,15 +34,15 @@ fn plant(directory: &Path, outside: &Path) {
 
 #[test]
 fn v01_destroy_removes_all_data_and_nothing_else() {
-    let outside = folder();
+    let outside = temp_dir();
     fs::write(outside.path().join("precious"), "x").unwrap();
-    let disks = folder();
+    let disks = temp_dir();
     let mounted = Mounted::try_new("size=16m,nr_inodes=8k");
     let mount = mounted.as_ref().map(|mounted| DiskKind::Mount(mounted.path().to_owned()));
     let kinds = [DiskKind::Root, DiskKind::Path(disks.path().to_owned())];
     for kind in kinds.into_iter().chain(mount) {
         let mut fixture = with_volume(kind.clone());
-        plant(&fixture.directory("v1"), outside.path());
+        populate(&fixture.directory("v1"), outside.path());
         let destroy = fixture.destroy(&[("v1", 64)]);
         let mut agent = fixture.start();
         agent.serve(&[vec![destroy]]);
@@ -91,7 +91,7 @@ fn v08_agent_that_is_gone_ends_and_touches_nothing() {
 
 #[test]
 fn v10_new_volume_never_holds_files_of_a_former_one() {
-    let disks = folder();
+    let disks = temp_dir();
     let mounted = Mounted::try_new("size=1m");
     let mount = mounted.as_ref().map(|mounted| DiskKind::Mount(mounted.path().to_owned()));
     let kinds = [DiskKind::Root, DiskKind::Path(disks.path().to_owned())];
@@ -208,11 +208,11 @@ fn v17_missing_mount_is_unavailable_until_it_is_back() {
     let reasons = agent.unavailable();
     assert!(reasons.len() == 1 && reasons[0].contains("another file system"), "{reasons:?}");
     // The directory under the mount point is not the volume, so it is not modified.
-    let below = mounted.path().join("below");
-    fs::write(&below, "x").unwrap();
+    let hidden_file = mounted.path().join("below");
+    fs::write(&hidden_file, "x").unwrap();
     let batch = vec![fixture.destroy(&[("v1", 64)]), fixture.create(&[("v2", 64)])];
     agent.serve(&[batch]);
-    assert!(below.exists());
+    assert!(hidden_file.exists());
     let failures = agent.failures();
     assert!(failures.len() == 1 && failures[0].contains("not the file system"), "{failures:?}");
     drop(agent);

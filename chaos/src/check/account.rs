@@ -10,7 +10,7 @@ use crate::check::linearizability::Object;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Account {
     /// Reserved disk outside volumes.
-    pub plain: i64,
+    pub balance: i64,
     /// Volume sizes by volume number.
     pub volumes: BTreeMap<u8, i64>,
 }
@@ -60,7 +60,7 @@ pub enum AccountOp {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WriteResult {
     /// Accepted.
-    Done,
+    Accepted,
     /// Rejected because of the account's state.
     Refused,
     /// The outcome is unknown.
@@ -88,44 +88,44 @@ impl Account {
         let mut account = self.clone();
         let size = |volume: u8| self.volumes.get(&volume).copied();
         match by {
-            AccountOp::Reserve(milli) => account.plain += milli,
-            AccountOp::Unreserve(milli) => account.plain -= milli,
+            AccountOp::Reserve(milli) => account.balance += milli,
+            AccountOp::Unreserve(milli) => account.balance -= milli,
             AccountOp::Create { volume, milli } => {
                 if size(volume).is_some() {
                     return None;
                 }
-                account.plain -= milli;
+                account.balance -= milli;
                 account.volumes.insert(volume, milli);
             }
             AccountOp::Destroy { volume, milli } => {
                 if size(volume) != Some(milli) {
                     return None;
                 }
-                account.plain += milli;
+                account.balance += milli;
                 account.volumes.remove(&volume);
             }
             AccountOp::Grow { volume, milli, by } => {
                 if size(volume) != Some(milli) {
                     return None;
                 }
-                account.plain -= by;
+                account.balance -= by;
                 account.volumes.insert(volume, milli + by);
             }
             AccountOp::Shrink { volume, milli, by } => {
                 if size(volume) != Some(milli) || by >= milli {
                     return None;
                 }
-                account.plain += by;
+                account.balance += by;
                 account.volumes.insert(volume, milli - by);
             }
         }
-        (account.plain >= 0).then_some(account)
+        (account.balance >= 0).then_some(account)
     }
 
     /// Applies several operations, or returns `None` if any is invalid.
     #[must_use]
-    pub fn apply_all(&self, moves: &[AccountOp]) -> Option<Self> {
-        moves.iter().try_fold(self.clone(), |account, by| account.apply(*by))
+    pub fn apply_all(&self, ops: &[AccountOp]) -> Option<Self> {
+        ops.iter().try_fold(self.clone(), |account, by| account.apply(*by))
     }
 }
 
@@ -134,7 +134,7 @@ impl Object for Account {
 
     fn after(&self, call: &Call) -> Option<Self> {
         match call {
-            Call::Write { ops, result: WriteResult::Done | WriteResult::Unknown } => {
+            Call::Write { ops, result: WriteResult::Accepted | WriteResult::Unknown } => {
                 self.apply_all(ops)
             }
             Call::Write { ops, result: WriteResult::Refused } => match self.apply_all(ops) {
@@ -160,13 +160,13 @@ mod tests {
     use super::*;
     use crate::check::linearizability::{Entry, Verdict, linearize};
 
-    fn account(plain: i64, volumes: &[(u8, i64)]) -> Account {
-        Account { plain, volumes: volumes.iter().copied().collect() }
+    fn account(balance: i64, volumes: &[(u8, i64)]) -> Account {
+        Account { balance, volumes: volumes.iter().copied().collect() }
     }
 
     #[test]
-    fn moves() {
-        let held = account(5, &[(1, 3)]);
+    fn operations_change_the_account() {
+        let state = account(5, &[(1, 3)]);
         for (by, expected) in [
             (AccountOp::Reserve(2), Some(account(7, &[(1, 3)]))),
             (AccountOp::Unreserve(5), Some(account(0, &[(1, 3)]))),
@@ -181,7 +181,7 @@ mod tests {
             (AccountOp::Shrink { volume: 1, milli: 3, by: 2 }, Some(account(7, &[(1, 1)]))),
             (AccountOp::Shrink { volume: 1, milli: 3, by: 3 }, None),
         ] {
-            assert_eq!(held.apply(by), expected, "{by:?}");
+            assert_eq!(state.apply(by), expected, "{by:?}");
         }
     }
 
@@ -189,20 +189,20 @@ mod tests {
     #[test]
     fn forty_unknown_outcomes_are_linearized() {
         let mut rng = StdRng::seed_from_u64(1);
-        let mut held = Account::default();
+        let mut state = Account::default();
         let entry = |at: u64| {
             let (is_lost, milli) = (at % 200 < 4, rng.random_range(1..=16));
             let by =
                 if rng.random() { AccountOp::Reserve(milli) } else { AccountOp::Unreserve(milli) };
-            let asked = |result| Call::Write { ops: vec![by], result };
-            let call = match held.apply(by) {
-                _ if is_lost => asked(WriteResult::Unknown),
-                _ if rng.random() => Call::Read(held.clone()),
-                Some(_) => asked(WriteResult::Done),
-                None => asked(WriteResult::Refused),
+            let write = |result| Call::Write { ops: vec![by], result };
+            let call = match state.apply(by) {
+                _ if is_lost => write(WriteResult::Unknown),
+                _ if rng.random() => Call::Read(state.clone()),
+                Some(_) => write(WriteResult::Accepted),
+                None => write(WriteResult::Refused),
             };
-            if let Some(after) = held.after(&call).filter(|_| !is_lost || rng.random()) {
-                held = after;
+            if let Some(after) = state.after(&call).filter(|_| !is_lost || rng.random()) {
+                state = after;
             }
             let begun = Duration::from_millis(at - rng.random_range(0..4));
             let ended = Duration::from_millis(at + rng.random_range(0..4));
@@ -214,12 +214,12 @@ mod tests {
 
     #[test]
     fn results_must_match_the_state() {
-        let held = account(5, &[]);
-        let asked = |milli, result| Call::Write { ops: vec![AccountOp::Unreserve(milli)], result };
-        assert_eq!(held.after(&asked(5, WriteResult::Done)), Some(account(0, &[])));
-        assert_eq!(held.after(&asked(6, WriteResult::Done)), None, "more than there was");
-        assert_eq!(held.after(&asked(6, WriteResult::Refused)), Some(held.clone()));
-        assert_eq!(held.after(&asked(5, WriteResult::Refused)), None, "rejected without a reason");
-        assert_eq!(held.after(&Call::Read(account(4, &[]))), None);
+        let state = account(5, &[]);
+        let write = |milli, result| Call::Write { ops: vec![AccountOp::Unreserve(milli)], result };
+        assert_eq!(state.after(&write(5, WriteResult::Accepted)), Some(account(0, &[])));
+        assert_eq!(state.after(&write(6, WriteResult::Accepted)), None, "more than there was");
+        assert_eq!(state.after(&write(6, WriteResult::Refused)), Some(state.clone()));
+        assert_eq!(state.after(&write(5, WriteResult::Refused)), None, "rejected without a reason");
+        assert_eq!(state.after(&Call::Read(account(4, &[]))), None);
     }
 }

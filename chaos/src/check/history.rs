@@ -49,7 +49,7 @@ pub enum Expectation {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Change {
     /// RESERVE or CREATE.
-    Make,
+    Create,
     /// DESTROY or UNRESERVE.
     Remove,
 }
@@ -73,7 +73,7 @@ impl History {
     /// Records a completed call.
     pub fn record(&mut self, subject: &Subject, change: Change, outcome: &Outcome) {
         let expectation = match (outcome, change) {
-            (Outcome::Accepted, Change::Make) => {
+            (Outcome::Accepted, Change::Create) => {
                 self.acknowledged += 1;
                 Expectation::Present
             }
@@ -107,7 +107,7 @@ impl History {
     }
 
     /// Resolves unknown outcomes to the observed states.
-    pub fn settle(&mut self, settled: Vec<(Subject, Expectation)>) {
+    pub fn resolve_unknown(&mut self, settled: Vec<(Subject, Expectation)>) {
         self.expectations.extend(settled);
     }
 

@@ -31,7 +31,7 @@ fn check_object(object: &Object, expectation: Expectation, groups: &Groups) -> R
     }
     .unwrap_or(&empty);
     let found = format!("found {:?} and volumes {:?}", group.plain, group.volumes);
-    let (all, nothing) = match object {
+    let (is_present, is_absent) = match object {
         Object::Mark { .. } => {
             let wanted = MARK.map(|(name, milli)| (name.to_owned(), milli));
             (group.plain == wanted && group.volumes.is_empty(), is_empty(group))
@@ -42,15 +42,19 @@ fn check_object(object: &Object, expectation: Expectation, groups: &Groups) -> R
             (amounts.sum::<i64>() == POOL_MILLI, is_empty(group))
         }
         Object::Volume { id, milli, .. } => {
-            let sizes: Vec<i64> =
-                group.volumes.iter().filter(|(held, _)| held == id).map(|(_, s)| *s).collect();
+            let sizes: Vec<i64> = group
+                .volumes
+                .iter()
+                .filter(|(observed, _)| observed == id)
+                .map(|(_, s)| *s)
+                .collect();
             (sizes == [*milli], sizes.is_empty())
         }
     };
     let holds = match expectation {
-        Expectation::Present => all,
-        Expectation::Absent => nothing,
-        Expectation::Either => all || nothing,
+        Expectation::Present => is_present,
+        Expectation::Absent => is_absent,
+        Expectation::Either => is_present || is_absent,
     };
     if holds { Ok(()) } else { Err(found) }
 }
@@ -79,8 +83,8 @@ fn unexpected_objects(
         }
     }
     let unexpected_labels = groups.keys().filter(|label| !labels.contains(label.as_str()));
-    let held = groups.values().flat_map(|group| &group.volumes);
-    let unexpected_volumes = held.map(|(id, _)| id).filter(|id| !volumes.contains(id.as_str()));
+    let observed = groups.values().flat_map(|group| &group.volumes);
+    let unexpected_volumes = observed.map(|(id, _)| id).filter(|id| !volumes.contains(id.as_str()));
     unexpected_labels
         .chain(unexpected_volumes)
         .map(|name| format!("{location}: holds {name}, which was never requested"))
@@ -89,12 +93,12 @@ fn unexpected_objects(
 
 /// Resolves each unknown outcome to the state observed in `groups`.
 #[must_use]
-pub fn settle(history: &History, groups: &[Groups]) -> Vec<(Subject, Expectation)> {
+pub fn resolve_unknown(history: &History, groups: &[Groups]) -> Vec<(Subject, Expectation)> {
     let mut settled = Vec::new();
     for (subject, expectation) in history.iter() {
-        let Some(held) = groups.get(subject.0) else { continue };
+        let Some(observed) = groups.get(subject.0) else { continue };
         if expectation == Expectation::Either {
-            let now = match check_object(&subject.1, Expectation::Present, held) {
+            let now = match check_object(&subject.1, Expectation::Present, observed) {
                 Ok(()) => Expectation::Present,
                 Err(_) => Expectation::Absent,
             };
@@ -117,44 +121,46 @@ mod tests {
     type Amounts<'a> = &'a [(&'a str, i64)];
 
     fn groups(entries: &[(&str, Amounts<'_>, Amounts<'_>)]) -> Groups {
-        let own = |list: Amounts<'_>| list.iter().map(|(n, m)| ((*n).to_owned(), *m)).collect();
+        let to_owned =
+            |list: Amounts<'_>| list.iter().map(|(n, m)| ((*n).to_owned(), *m)).collect();
         entries
             .iter()
             .map(|(label, plain, volumes)| {
-                let group = Group { plain: own(plain), volumes: own(volumes), resources: vec![] };
+                let group =
+                    Group { plain: to_owned(plain), volumes: to_owned(volumes), resources: vec![] };
                 ((*label).to_owned(), group)
             })
             .collect()
     }
 
-    fn violations(history: &History, held: &Groups) -> usize {
-        check(history, "here", &[(0, held)]).len()
+    fn violations(history: &History, observed: &Groups) -> usize {
+        check(history, "here", &[(0, observed)]).len()
     }
 
     #[test]
     fn marks() {
         let mut history = History::default();
-        history.record(&mark("a"), Change::Make, &Outcome::Accepted);
+        history.record(&mark("a"), Change::Create, &Outcome::Accepted);
         let unknown = Outcome::Unknown { reason: "reset".into() };
-        history.record(&mark("b"), Change::Make, &unknown);
-        let whole: Amounts<'_> = &[("disk", 1), ("mem", 1)];
+        history.record(&mark("b"), Change::Create, &unknown);
+        let complete: Amounts<'_> = &[("disk", 1), ("mem", 1)];
         let half: Amounts<'_> = &[("disk", 1)];
         let twice: Amounts<'_> = &[("disk", 2), ("mem", 2)];
 
-        for (held, expected) in [
-            (groups(&[("a", whole, &[])]), 0),
-            (groups(&[("a", whole, &[]), ("b", whole, &[])]), 0),
+        for (observed, expected) in [
+            (groups(&[("a", complete, &[])]), 0),
+            (groups(&[("a", complete, &[]), ("b", complete, &[])]), 0),
             (groups(&[]), 1),
             (groups(&[("a", half, &[])]), 1),
-            (groups(&[("a", whole, &[]), ("b", half, &[])]), 1),
-            (groups(&[("a", whole, &[]), ("b", twice, &[])]), 1),
-            (groups(&[("a", whole, &[]), ("c", whole, &[])]), 1),
+            (groups(&[("a", complete, &[]), ("b", half, &[])]), 1),
+            (groups(&[("a", complete, &[]), ("b", twice, &[])]), 1),
+            (groups(&[("a", complete, &[]), ("c", complete, &[])]), 1),
         ] {
-            assert_eq!(violations(&history, &held), expected, "{held:?}");
+            assert_eq!(violations(&history, &observed), expected, "{observed:?}");
         }
         history.record(&mark("a"), Change::Remove, &Outcome::Accepted);
         assert_eq!(violations(&history, &groups(&[])), 0);
-        assert_eq!(violations(&history, &groups(&[("a", whole, &[])])), 1);
+        assert_eq!(violations(&history, &groups(&[("a", complete, &[])])), 1);
     }
 
     #[test]
@@ -162,17 +168,17 @@ mod tests {
         let mut history = History::default();
         let pool = (0, Object::Pool { label: "p".into() });
         let volume = (0, Object::Volume { pool: "p".into(), id: "v".into(), milli: 8000 });
-        history.record(&pool, Change::Make, &Outcome::Accepted);
-        history.record(&volume, Change::Make, &Outcome::Accepted);
+        history.record(&pool, Change::Create, &Outcome::Accepted);
+        history.record(&volume, Change::Create, &Outcome::Accepted);
         let plain: Amounts<'_> = &[("disk", 8000)];
-        for (held, expected) in [
+        for (observed, expected) in [
             (groups(&[("p", plain, &[("v", 8000)])]), 0),
             (groups(&[("p", &[("disk", 16000)], &[])]), 1),
             (groups(&[("p", &[("disk", 7999)], &[("v", 8000)])]), 1),
             (groups(&[("p", &[], &[("v", 8000), ("w", 8000)])]), 1),
             (groups(&[]), 2),
         ] {
-            assert_eq!(violations(&history, &held), expected, "{held:?}");
+            assert_eq!(violations(&history, &observed), expected, "{observed:?}");
         }
     }
 }

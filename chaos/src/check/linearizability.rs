@@ -53,27 +53,27 @@ struct Linearized {
     /// All calls with a lower index are in the set.
     first: usize,
     /// Members above `first`, sorted.
-    beyond: Vec<usize>,
+    members_above: Vec<usize>,
 }
 
 impl Linearized {
-    fn has(&self, answered: usize) -> bool {
-        answered < self.first || self.beyond.contains(&answered)
+    fn contains(&self, answered: usize) -> bool {
+        answered < self.first || self.members_above.contains(&answered)
     }
 
     fn with(&self, answered: usize) -> Self {
         let mut linearized = self.clone();
-        linearized.beyond.push(answered);
-        linearized.beyond.sort_unstable();
-        while linearized.beyond.first() == Some(&linearized.first) {
-            linearized.beyond.remove(0);
+        linearized.members_above.push(answered);
+        linearized.members_above.sort_unstable();
+        while linearized.members_above.first() == Some(&linearized.first) {
+            linearized.members_above.remove(0);
             linearized.first += 1;
         }
         linearized
     }
 
     fn count(&self) -> usize {
-        self.first + self.beyond.len()
+        self.first + self.members_above.len()
     }
 }
 
@@ -82,7 +82,7 @@ impl Linearized {
 struct SearchState<O> {
     linearized: Linearized,
     /// Calls with unknown outcome that are assumed to have taken effect.
-    open: Vec<usize>,
+    assumed: Vec<usize>,
     /// The cost of those assumptions, in units of completed calls.
     penalty: usize,
     object: O,
@@ -91,51 +91,52 @@ struct SearchState<O> {
 /// The calls on an object.
 struct History<'a, C> {
     /// Completed calls with their end times, sorted by start.
-    answered: Vec<(&'a Entry<C>, Duration)>,
+    completed: Vec<(&'a Entry<C>, Duration)>,
     /// Calls with unknown outcome, each with the number of completed calls that started earlier.
-    open: Vec<(&'a Entry<C>, usize)>,
+    unknown: Vec<(&'a Entry<C>, usize)>,
 }
 
 impl<'a, C> History<'a, C> {
     fn of(entries: &'a [Entry<C>]) -> Self {
-        let mut answered: Vec<_> =
+        let mut completed: Vec<_> =
             entries.iter().filter_map(|entry| Some((entry, entry.ended?))).collect();
-        answered.sort_by_key(|(entry, _)| entry.begun);
-        let before = |begun| answered.partition_point(|(entry, _)| entry.begun < begun);
+        completed.sort_by_key(|(entry, _)| entry.begun);
+        let before = |begun| completed.partition_point(|(entry, _)| entry.begun < begun);
         let open = entries.iter().filter(|entry| entry.ended.is_none());
-        Self { open: open.map(|entry| (entry, before(entry.begun))).collect(), answered }
+        Self { unknown: open.map(|entry| (entry, before(entry.begun))).collect(), completed }
     }
 
-    /// Returns the states that extend `attempt` by one call.
-    fn successors<O: Object<Call = C>>(&self, attempt: &SearchState<O>) -> Vec<SearchState<O>> {
-        let SearchState { linearized, open, penalty, object } = attempt;
-        let (next, latest) = next(&self.answered, linearized);
+    /// Returns the states that extend `state` by one call.
+    fn successors<O: Object<Call = C>>(&self, state: &SearchState<O>) -> Vec<SearchState<O>> {
+        let SearchState { linearized, assumed, penalty, object } = state;
+        let (next, latest) = next(&self.completed, linearized);
         let with = |index: &usize| {
-            let object = object.after(&self.answered[*index].0.call)?;
+            let object = object.after(&self.completed[*index].0.call)?;
             Some(SearchState {
                 linearized: linearized.with(*index),
-                open: open.clone(),
+                assumed: assumed.clone(),
                 penalty: *penalty,
                 object,
             })
         };
         // A read that is valid now cannot block other calls, so take it greedily.
-        let mut reads = next.iter().filter(|index| O::is_read_only(&self.answered[**index].0.call));
+        let mut reads =
+            next.iter().filter(|index| O::is_read_only(&self.completed[**index].0.call));
         if let Some(successors) = reads.find_map(with) {
             return vec![successors];
         }
         let mut successors: Vec<_> = next.iter().rev().filter_map(with).collect();
-        for (index, (entry, before)) in self.open.iter().enumerate() {
+        for (index, (entry, before)) in self.unknown.iter().enumerate() {
             if entry.begun <= latest
-                && !open.contains(&index)
+                && !assumed.contains(&index)
                 && let Some(object) = object.after(&entry.call)
             {
                 // Such a call usually takes effect soon or never, so late guesses cost more.
                 let age = linearized.count().saturating_sub(*before);
-                let (open, penalty) = ([open, &[index][..]].concat(), penalty + 1 + age);
+                let (assumed, penalty) = ([assumed, &[index][..]].concat(), penalty + 1 + age);
                 successors.push(SearchState {
                     linearized: linearized.clone(),
-                    open,
+                    assumed,
                     penalty,
                     object,
                 });
@@ -150,43 +151,43 @@ pub fn linearize<O: Object>(initial: &O, entries: &[Entry<O::Call>]) -> Verdict 
     let history = History::of(entries);
     let mut best = SearchState {
         linearized: Linearized::default(),
-        open: Vec::new(),
+        assumed: Vec::new(),
         penalty: 0,
         object: initial.clone(),
     };
     // Best-first search by remaining calls plus penalty; ties go to the newest state.
-    let mut waiting = BTreeMap::from([((0, Reverse(0)), best.clone())]);
-    let mut tried: HashMap<(Linearized, O), Vec<Vec<usize>>> = HashMap::new();
-    let mut made = 0;
-    while let Some((_, attempt)) = waiting.pop_first() {
-        if attempt.linearized.count() == history.answered.len() {
+    let mut frontier = BTreeMap::from([((0, Reverse(0)), best.clone())]);
+    let mut visited: HashMap<(Linearized, O), Vec<Vec<usize>>> = HashMap::new();
+    let mut generated = 0;
+    while let Some((_, state)) = frontier.pop_first() {
+        if state.linearized.count() == history.completed.len() {
             return Verdict::Linearizable;
         }
         // Prune if this state was reached with a subset of these open calls, which dominates it.
-        let others = tried.entry((attempt.linearized.clone(), attempt.object.clone())).or_default();
-        if others.iter().any(|other| other.iter().all(|index| attempt.open.contains(index))) {
+        let others = visited.entry((state.linearized.clone(), state.object.clone())).or_default();
+        if others.iter().any(|other| other.iter().all(|index| state.assumed.contains(index))) {
             continue;
         }
-        others.push(attempt.open.clone());
-        for successors in history.successors(&attempt) {
-            made += 1;
-            let left = history.answered.len() - successors.linearized.count();
-            waiting.insert((left + successors.penalty, Reverse(made)), successors);
+        others.push(state.assumed.clone());
+        for successors in history.successors(&state) {
+            generated += 1;
+            let remaining = history.completed.len() - successors.linearized.count();
+            frontier.insert((remaining + successors.penalty, Reverse(generated)), successors);
         }
-        if made > STATES_MAX {
+        if generated > STATES_MAX {
             return Verdict::Undecided;
         }
-        if attempt.linearized.count() > best.linearized.count() {
-            best = attempt;
+        if state.linearized.count() > best.linearized.count() {
+            best = state;
         }
     }
-    let (SearchState { linearized, object, .. }, History { answered, .. }) = (best, history);
-    let (next, _) = next(&answered, &linearized);
-    let next: Vec<&O::Call> = next.into_iter().map(|index| &answered[index].0.call).collect();
+    let (SearchState { linearized, object, .. }, History { completed, .. }) = (best, history);
+    let (next, _) = next(&completed, &linearized);
+    let next: Vec<&O::Call> = next.into_iter().map(|index| &completed[index].0.call).collect();
     Verdict::NotLinearizable(format!(
         "after {} of {} calls it is {object:?}, and none of these fits: {next:?}",
         linearized.count(),
-        answered.len()
+        completed.len()
     ))
 }
 
@@ -199,7 +200,7 @@ fn next<C>(answered: &[(&Entry<C>, Duration)], linearized: &Linearized) -> (Vec<
         if entry.begun > latest {
             break;
         }
-        if !linearized.has(index) {
+        if !linearized.contains(index) {
             latest = latest.min(*ended);
             next.push(index);
         }
@@ -269,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn long_histories_of_few_clients_are_quick() {
+    fn long_history_of_few_clients_is_decided() {
         let entries: Vec<Entry<Call>> = (0..20_000_u32)
             .map(|number| {
                 let begun = Duration::from_micros(u64::from(number) * 10);

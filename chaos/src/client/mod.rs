@@ -22,7 +22,7 @@ use crate::report::record::Record;
 pub use crate::wait;
 
 /// A call that takes longer counts as one with unknown outcome.
-const CALL_DEADLINE: Duration = Duration::from_secs(10);
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Header that names the operation of an accepted call.
 const OPERATION_ID: &str = "holdfast-operation-id";
@@ -57,8 +57,8 @@ impl Credential {
             serde_json::from_str(&text).with_context(|| format!("credentials {path}"))?;
         let has_any = !file.credentials.is_empty();
         let plain = file.credentials.into_iter().find(|it| !it.secret.starts_with("$argon2"));
-        let why = "every secret is hashed; a local cluster needs at least one plaintext secret";
-        anyhow::ensure!(plain.is_some() || !has_any, "credentials {path}: {why}");
+        let reason = "every secret is hashed; a local cluster needs at least one plaintext secret";
+        anyhow::ensure!(plain.is_some() || !has_any, "credentials {path}: {reason}");
         Ok(plain)
     }
 }
@@ -119,16 +119,16 @@ impl Client {
     }
 
     fn build(credential: Option<Credential>, roots: Vec<Certificate>) -> anyhow::Result<Self> {
-        let http = http(CALL_DEADLINE, &roots)?;
+        let http = http(CALL_TIMEOUT, &roots)?;
         Ok(Self { http, roots, credential, record: Record::default() })
     }
 
-    /// Returns a copy with its own connections and the timeout `deadline`.
+    /// Returns a copy with its own connections and the given `timeout`.
     ///
     /// # Errors
     /// Fails if the HTTP client cannot be built.
-    pub fn with_timeout(&self, deadline: Duration) -> anyhow::Result<Self> {
-        Ok(Self { http: http(deadline, &self.roots)?, ..self.clone() })
+    pub fn with_timeout(&self, timeout: Duration) -> anyhow::Result<Self> {
+        Ok(Self { http: http(timeout, &self.roots)?, ..self.clone() })
     }
 
     /// Makes the client record its outcomes in `record`.
@@ -155,7 +155,7 @@ impl Client {
         self.credential.as_ref().map(login)
     }
 
-    fn authorised(&self, request: reqwest::RequestBuilder) -> reqwest::RequestBuilder {
+    fn with_auth(&self, request: reqwest::RequestBuilder) -> reqwest::RequestBuilder {
         match &self.credential {
             Some(credential) => request.basic_auth(&credential.principal, Some(&credential.secret)),
             None => request,
@@ -176,7 +176,7 @@ impl Client {
     /// # Errors
     /// Describes any result other than a 200.
     pub async fn text(&self, address: &str, path: &str) -> Result<String, String> {
-        let request = self.authorised(self.http.get(self.url(address, path)));
+        let request = self.with_auth(self.http.get(self.url(address, path)));
         read(&format!("{address}{path}"), request).await
     }
 
@@ -224,7 +224,7 @@ impl Client {
     /// Describes any result other than a 200 with JSON.
     pub async fn read_call(&self, address: &str, call: &Value) -> Result<Value, String> {
         let request = self.http.post(self.url(address, "/api/v1")).json(call);
-        let text = read(address, self.authorised(request)).await?;
+        let text = read(address, self.with_auth(request)).await?;
         serde_json::from_str(&text).map_err(|error| format!("{address}: {error}"))
     }
 
@@ -241,7 +241,7 @@ impl Client {
     ) -> reqwest::Result<usize> {
         let url = self.url(address, path);
         let request = call.map_or_else(|| self.http.get(&url), |it| self.http.post(&url).json(it));
-        let request = self.authorised(request.header("accept", accept)).timeout(NO_TIMEOUT);
+        let request = self.with_auth(request.header("accept", accept)).timeout(NO_TIMEOUT);
         let (mut response, mut bytes) = (request.send().await?.error_for_status()?, 0);
         while let Some(chunk) = response.chunk().await? {
             bytes += chunk.len();
@@ -256,7 +256,7 @@ impl Client {
 
     /// Starts a POST without a timeout.
     pub(crate) fn post_without_timeout(&self, url: &str) -> reqwest::RequestBuilder {
-        self.authorised(self.http.post(url)).timeout(NO_TIMEOUT)
+        self.with_auth(self.http.post(url)).timeout(NO_TIMEOUT)
     }
 
     /// POSTs a call with an optional extra header.
@@ -271,13 +271,13 @@ impl Client {
 
     async fn reply(&self, url: &str, call: &Value, header: Option<(&str, &str)>) -> Reply {
         let reply = self.exchange(url, call, header).await;
-        self.record.answered(&reply.outcome);
+        self.record.record_outcome(&reply.outcome);
         reply
     }
 
     async fn exchange(&self, url: &str, call: &Value, header: Option<(&str, &str)>) -> Reply {
         let without_id = |outcome| Reply { outcome, operation_id: None };
-        let mut request = self.authorised(self.http.post(url).json(call));
+        let mut request = self.with_auth(self.http.post(url).json(call));
         if let Some((name, value)) = header {
             request = request.header(name, value);
         }
@@ -305,11 +305,11 @@ impl Client {
     }
 }
 
-fn http(deadline: Duration, roots: &[Certificate]) -> reqwest::Result<reqwest::Client> {
+fn http(timeout: Duration, roots: &[Certificate]) -> reqwest::Result<reqwest::Client> {
     let builder = reqwest::Client::builder()
         .redirect(reqwest::redirect::Policy::none())
         .no_proxy()
-        .timeout(deadline);
+        .timeout(timeout);
     roots.iter().fold(builder, |http, root| http.add_root_certificate(root.clone())).build()
 }
 

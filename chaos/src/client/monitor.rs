@@ -111,7 +111,7 @@ async fn poll_leaders(cluster: &Cluster, client: &Client, record: &Record) {
         if server["role"] == "leader" {
             let other = record.observe_leader(id, term);
             let other = other.map(|other| format!("masters {other} and {id} led term {term}"));
-            record.checked(Invariant::OneLeader, 1, other.as_slice());
+            record.record_checks(Invariant::OneLeader, 1, other.as_slice());
         }
     }
 }

@@ -89,13 +89,13 @@ pub async fn master(
     address: &str,
     run: &str,
 ) -> anyhow::Result<Vec<Groups>> {
-    let answer = client
+    let slaves = client
         .get(address, "/slaves?consistency=stale")
         .await
         .map_err(|error| anyhow::anyhow!("{error}"))?;
     let mut all = Vec::new();
     for agent in &cluster.layout().agents {
-        let entry = slave(&answer, &agent.http)
+        let entry = slave(&slaves, &agent.http)
             .with_context(|| format!("{address} does not list {}", agent.name))?;
         all.push(groups(&entry["reserved_resources_full"], run)?);
     }
@@ -105,19 +105,22 @@ pub async fn master(
 /// The entry of `/slaves` for the agent that listens on `http`.
 #[must_use]
 pub fn slave<'a>(slaves: &'a Value, http: &str) -> Option<&'a Value> {
-    listed(&slaves["slaves"], http)
+    find_by_address(&slaves["slaves"], http)
 }
 
 /// Like [`slave`], for unreachable agents.
 #[must_use]
 pub fn unreachable<'a>(slaves: &'a Value, http: &str) -> Option<&'a Value> {
-    listed(&slaves["unreachable_slaves"], http)
+    find_by_address(&slaves["unreachable_slaves"], http)
 }
 
-fn listed<'a>(entries: &'a Value, http: &str) -> Option<&'a Value> {
+fn find_by_address<'a>(entries: &'a Value, http: &str) -> Option<&'a Value> {
     let entries = entries.as_array()?;
     entries.iter().find(|entry| {
-        entry["pid"].as_str().and_then(|pid| pid.rsplit_once('@')).is_some_and(|(_, at)| at == http)
+        entry["pid"]
+            .as_str()
+            .and_then(|pid| pid.rsplit_once('@'))
+            .is_some_and(|(_, address)| address == http)
     })
 }
 

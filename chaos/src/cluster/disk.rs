@@ -28,7 +28,7 @@ pub enum Contents {
 
 /// Returns the directory of the drill role's volumes.
 #[must_use]
-pub fn folder(work_dir: &Path) -> PathBuf {
+pub fn volumes_dir(work_dir: &Path) -> PathBuf {
     work_dir.join("volumes/roles").join(ROLE)
 }
 
@@ -38,7 +38,7 @@ pub fn folder(work_dir: &Path) -> PathBuf {
 /// Fails if the disk cannot be read.
 pub fn volumes(work_dir: &Path, run: &str) -> io::Result<BTreeMap<String, Contents>> {
     let mut found = BTreeMap::new();
-    for path in entries(&folder(work_dir))? {
+    for path in entries(&volumes_dir(work_dir))? {
         let Some(id) = path.file_name().and_then(|name| name.to_str()) else { continue };
         if id.starts_with(run) {
             // A directory that is being removed concurrently counts as gone.
@@ -68,9 +68,9 @@ pub fn trash(work_dir: &Path) -> io::Result<Vec<PathBuf>> {
 ///
 /// # Errors
 /// Fails if it cannot be written.
-pub fn mark(work_dir: &Path, id: &str) -> io::Result<()> {
-    let mut file = File::create(folder(work_dir).join(id).join(MARKER))?;
-    file.write_all(text(id).as_bytes())?;
+pub fn write_marker(work_dir: &Path, id: &str) -> io::Result<()> {
+    let mut file = File::create(volumes_dir(work_dir).join(id).join(MARKER))?;
+    file.write_all(marker_text(id).as_bytes())?;
     file.sync_all()
 }
 
@@ -117,14 +117,14 @@ fn contents(path: &Path, id: &str) -> io::Result<Contents> {
         return Ok(Contents::Other(format!("file {}", only.display())));
     }
     let read = fs::read_to_string(only)?;
-    Ok(if read == text(id) {
+    Ok(if read == marker_text(id) {
         Contents::Marked
     } else {
         Contents::Other(format!("a marker of {} bytes that is not its own", read.len()))
     })
 }
 
-fn text(id: &str) -> String {
+fn marker_text(id: &str) -> String {
     (0..MARKER_LINES).map(|line| format!("{line} of {id}\n")).collect()
 }
 
@@ -146,12 +146,12 @@ mod tests {
         let work_dir = tempfile::tempdir().unwrap();
         let work_dir = work_dir.path();
         for id in ["r-a", "r-b", "r-c", "r-d", "other"] {
-            fs::create_dir_all(folder(work_dir).join(id)).unwrap();
+            fs::create_dir_all(volumes_dir(work_dir).join(id)).unwrap();
         }
-        mark(work_dir, "r-a").unwrap();
-        mark(work_dir, "r-b").unwrap();
-        fs::write(folder(work_dir).join("r-b/marker"), "cut").unwrap();
-        fs::write(folder(work_dir).join("r-d/else"), "").unwrap();
+        write_marker(work_dir, "r-a").unwrap();
+        write_marker(work_dir, "r-b").unwrap();
+        fs::write(volumes_dir(work_dir).join("r-b/marker"), "cut").unwrap();
+        fs::write(volumes_dir(work_dir).join("r-d/else"), "").unwrap();
         let found = volumes(work_dir, "r-").unwrap();
         assert_eq!(found.keys().map(String::as_str).collect::<String>(), "r-ar-br-cr-d");
         assert_eq!(found["r-a"], Contents::Marked);

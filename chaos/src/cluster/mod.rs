@@ -33,7 +33,7 @@ const CLUSTER_FILE: &str = "cluster.json";
 const STARTED_FILE: &str = "started.json";
 
 /// How long a process may take to exit after each signal, including an agent's task shutdown.
-const END_DEADLINE: Duration = Duration::from_secs(15);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// `cluster.json`: the processes of a local cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -94,7 +94,7 @@ pub enum Member {
 pub struct Cluster {
     dir: PathBuf,
     layout: Layout,
-    started: BTreeMap<u32, u64>,
+    start_times: BTreeMap<u32, u64>,
     children: Vec<Child>,
 }
 
@@ -102,7 +102,7 @@ impl Cluster {
     /// Creates a cluster in `dir` without starting anything.
     #[must_use]
     pub fn new(dir: PathBuf, layout: Layout) -> Self {
-        Self { dir, layout, started: BTreeMap::new(), children: Vec::new() }
+        Self { dir, layout, start_times: BTreeMap::new(), children: Vec::new() }
     }
 
     /// Whether `dir` holds a cluster.
@@ -122,11 +122,11 @@ impl Cluster {
         let layout = serde_json::from_str(&text)
             .with_context(|| format!("{} is not readable", path.display()))?;
         // Without valid start times, processes are identified by their arguments alone.
-        let started = fs::read_to_string(dir.join(STARTED_FILE))
+        let start_times = fs::read_to_string(dir.join(STARTED_FILE))
             .ok()
             .and_then(|text| serde_json::from_str(&text).ok())
             .unwrap_or_default();
-        Ok(Self { dir: dir.to_owned(), layout, started, children: Vec::new() })
+        Ok(Self { dir: dir.to_owned(), layout, start_times, children: Vec::new() })
     }
 
     /// Directory of the cluster.
@@ -191,7 +191,7 @@ impl Cluster {
 
     /// Addresses the process listens on.
     #[must_use]
-    pub fn listens(&self, member: Member) -> Vec<&str> {
+    pub fn listen_addresses(&self, member: Member) -> Vec<&str> {
         match member {
             Member::Master(index) => {
                 let master = &self.layout.masters[index];
@@ -274,8 +274,8 @@ impl Cluster {
     #[must_use]
     pub fn is_alive(&self, member: Member) -> bool {
         let pid = self.pid(member);
-        let Some(started) = process::started(pid) else { return false };
-        let known = self.started.get(&pid);
+        let Some(started) = process::start_time(pid) else { return false };
+        let known = self.start_times.get(&pid);
         if known.is_some_and(|known| *known != started) {
             return false;
         }
@@ -292,8 +292,8 @@ impl Cluster {
 
     /// Returns whether the process has been killed but has not finished exiting.
     #[must_use]
-    pub fn is_ending(&self, member: Member) -> bool {
-        self.is_alive(member) && process::is_ending(self.pid(member))
+    pub fn is_exiting(&self, member: Member) -> bool {
+        self.is_alive(member) && process::is_exiting(self.pid(member))
     }
 
     /// Starts the process with its stored arguments and saves its pid.
@@ -320,8 +320,8 @@ impl Cluster {
             Member::Master(index) => self.layout.masters[index].pid = pid,
             Member::Agent(index) => self.layout.agents[index].pid = pid,
         }
-        if let Some(started) = process::started(pid) {
-            self.started.insert(pid, started);
+        if let Some(started) = process::start_time(pid) {
+            self.start_times.insert(pid, started);
         }
         self.save()
     }
@@ -361,19 +361,19 @@ impl Cluster {
     /// # Errors
     /// Fails if one cannot be signalled or survives both.
     pub async fn stop_members(&self, members: &[Member]) -> anyhow::Result<()> {
-        self.end(members, &[Signal::TERM, Signal::KILL]).await
+        self.terminate(members, &[Signal::TERM, Signal::KILL]).await
     }
 
     /// Sends each of `signals` in turn until all `members` have exited.
     ///
     /// # Errors
     /// Fails if one cannot be signalled or survives them all.
-    pub async fn end(&self, members: &[Member], signals: &[Signal]) -> anyhow::Result<()> {
+    pub async fn terminate(&self, members: &[Member], signals: &[Signal]) -> anyhow::Result<()> {
         for signal in signals.iter().copied() {
             for member in members {
                 self.signal(*member, signal)?;
             }
-            if self.wait_for_exit(members, END_DEADLINE).await.is_ok() {
+            if self.wait_for_exit(members, EXIT_TIMEOUT).await.is_ok() {
                 return Ok(());
             }
         }
@@ -386,13 +386,16 @@ impl Cluster {
     /// Fails if the directory is not writable.
     pub fn save(&mut self) -> anyhow::Result<()> {
         let pids: Vec<u32> = self.members().map(|member| self.pid(member)).collect();
-        self.started.retain(|pid, _| pids.contains(pid));
-        replace(&self.dir.join(STARTED_FILE), &serde_json::to_vec_pretty(&self.started)?)?;
-        replace(&self.dir.join(CLUSTER_FILE), &serde_json::to_vec_pretty(&self.layout)?)
+        self.start_times.retain(|pid, _| pids.contains(pid));
+        write_atomically(
+            &self.dir.join(STARTED_FILE),
+            &serde_json::to_vec_pretty(&self.start_times)?,
+        )?;
+        write_atomically(&self.dir.join(CLUSTER_FILE), &serde_json::to_vec_pretty(&self.layout)?)
     }
 }
 
-fn replace(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
+fn write_atomically(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
     let new = path.with_extension("new");
     let write = || -> std::io::Result<()> {
         let mut file = File::create(&new)?;
@@ -439,7 +442,7 @@ mod tests {
 
         let again = Cluster::open(folder.path()).unwrap();
         assert_eq!(again.layout(), first.layout());
-        wait::until("runs", END_DEADLINE, async || {
+        wait::until("runs", EXIT_TIMEOUT, async || {
             again.is_alive(Member::Agent(0)).then_some(()).ok_or_else(|| "exec".to_owned())
         })
         .await
@@ -449,19 +452,19 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn process_that_is_not_yet_its_program_is_alive() {
+    async fn process_is_alive_before_exec() {
         let folder = tempfile::tempdir().unwrap();
         let mut cluster = cluster(folder.path());
-        let never_through = ["sh", "-c", "kill -STOP $$"].map(str::to_owned);
-        cluster.start_under(Member::Agent(0), &never_through).unwrap();
+        let stuck_wrapper = ["sh", "-c", "kill -STOP $$"].map(str::to_owned);
+        cluster.start_under(Member::Agent(0), &stuck_wrapper).unwrap();
         let pid = cluster.pid(Member::Agent(0));
         let is_stopped =
             async || process::is_stopped(pid).then_some(()).ok_or_else(|| "runs".into());
-        wait::until("it is stopped", END_DEADLINE, is_stopped).await.unwrap();
+        wait::until("it is stopped", EXIT_TIMEOUT, is_stopped).await.unwrap();
         let is_alive = cluster.is_alive(Member::Agent(0));
         process::signal(pid, Signal::KILL).unwrap();
         assert!(is_alive);
-        cluster.wait_for_exit(&[Member::Agent(0)], END_DEADLINE).await.unwrap();
+        cluster.wait_for_exit(&[Member::Agent(0)], EXIT_TIMEOUT).await.unwrap();
     }
 
     #[test]
@@ -472,7 +475,7 @@ mod tests {
         assert!(!cluster.is_alive(Member::Agent(0)), "other arguments");
         cluster.layout.agents[0].argv = process::arguments(std::process::id());
         assert!(cluster.is_alive(Member::Agent(0)), "the same arguments, start time not recorded");
-        cluster.started.insert(std::process::id(), 1);
+        cluster.start_times.insert(std::process::id(), 1);
         assert!(!cluster.is_alive(Member::Agent(0)), "started at another time");
     }
 

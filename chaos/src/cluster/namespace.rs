@@ -106,8 +106,8 @@ impl Namespace {
     /// Maps a path inside the namespace to one that is reachable from outside.
     #[must_use]
     pub fn path(&self, inside: &Path) -> PathBuf {
-        let below = inside.strip_prefix("/").unwrap_or(inside);
-        PathBuf::from(format!("/proc/{}/root", self.pid())).join(below)
+        let relative = inside.strip_prefix("/").unwrap_or(inside);
+        PathBuf::from(format!("/proc/{}/root", self.pid())).join(relative)
     }
 }
 
@@ -125,7 +125,7 @@ pub enum Space {
     /// Data blocks.
     Bytes,
     /// Inodes.
-    Entries,
+    Inodes,
 }
 
 /// Creates the directory `ballast` and fills its disk completely.
@@ -136,11 +136,11 @@ pub fn fill(ballast: &Path, space: Space) -> anyhow::Result<()> {
     fs::create_dir(ballast).context("cannot create the ballast directory")?;
     match space {
         Space::Bytes => fill_bytes(&ballast.join("bytes")),
-        Space::Entries => fill_entries(ballast),
+        Space::Inodes => fill_inodes(ballast),
     }
 }
 
-fn fill_entries(ballast: &Path) -> anyhow::Result<()> {
+fn fill_inodes(ballast: &Path) -> anyhow::Result<()> {
     for number in 0.. {
         match File::create(ballast.join(number.to_string())) {
             Ok(_) => {}
@@ -185,7 +185,7 @@ mod tests {
             Err(error) => return test_support::skip(format!("needs a mount namespace: {error:#}")),
         };
         let ballast = namespace.path(folder.path()).join("ballast");
-        fill(&ballast, Space::Entries).unwrap();
+        fill(&ballast, Space::Inodes).unwrap();
         assert!(fs::write(namespace.path(folder.path()).join("more"), "").is_err());
         free(&ballast).unwrap();
         fill(&ballast, Space::Bytes).unwrap();

@@ -15,7 +15,7 @@ use crate::cluster::{Cluster, Member, proxy};
 
 /// One end of a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum End {
+pub enum Endpoint {
     /// The host's own namespace, with the drill and any other clients.
     Outside,
     /// A process of the cluster.
@@ -35,7 +35,7 @@ const NO_FILTER: &str = "add table inet drill; delete table inet drill";
 pub struct Network {
     hosts: BTreeMap<Member, (Namespace, NetnsHandle)>,
     /// Link states by (caller, callee).
-    link_states: BTreeMap<(End, End), watch::Sender<LinkState>>,
+    link_states: BTreeMap<(Endpoint, Endpoint), watch::Sender<LinkState>>,
     proxies: JoinSet<()>,
     has_filter: bool,
 }
@@ -49,34 +49,39 @@ impl Network {
         let mut hosts = BTreeMap::new();
         for member in cluster.members() {
             let namespace = Namespace::with_own_network()?;
-            let handle = NetnsHandle::into(&namespace)?;
+            let handle = NetnsHandle::enter(&namespace)?;
             hosts.insert(member, (namespace, handle));
         }
         let (link_states, proxies) = (BTreeMap::new(), JoinSet::new());
         let mut network = Self { hosts, link_states, proxies, has_filter: false };
         network.has_filter = network.filter(NO_FILTER).is_ok();
-        let ends = cluster.members().map(End::Process).chain([End::Outside]);
+        let ends = cluster.members().map(Endpoint::Process).chain([Endpoint::Outside]);
         for from in ends {
-            for to in cluster.members().filter(|to| End::Process(*to) != from) {
+            for to in cluster.members().filter(|to| Endpoint::Process(*to) != from) {
                 network.add_link(from, to, &reachable_addresses(cluster, from, to)).await?;
             }
         }
         Ok(network)
     }
 
-    async fn add_link(&mut self, from: End, to: Member, called: &[&str]) -> anyhow::Result<()> {
-        let line = watch::Sender::new(LinkState::Open);
-        for address in called {
+    async fn add_link(
+        &mut self,
+        from: Endpoint,
+        to: Member,
+        addresses: &[&str],
+    ) -> anyhow::Result<()> {
+        let state = watch::Sender::new(LinkState::Open);
+        for address in addresses {
             let listener = match from {
-                End::Outside => {
+                Endpoint::Outside => {
                     TcpListener::bind(address).await.with_context(|| (*address).to_owned())?
                 }
-                End::Process(member) => self.hosts[&member].1.listen(address).await?,
+                Endpoint::Process(member) => self.hosts[&member].1.listen(address).await?,
             };
             let route = Upstream::Namespaced(self.hosts[&to].1.clone(), (*address).to_owned());
-            self.proxies.spawn(proxy::serve(listener, line.subscribe(), route));
+            self.proxies.spawn(proxy::serve(listener, state.subscribe(), route));
         }
-        self.link_states.insert((from, End::Process(to)), line);
+        self.link_states.insert((from, Endpoint::Process(to)), state);
         Ok(())
     }
 
@@ -88,10 +93,10 @@ impl Network {
 
     /// Sets the state of the link between two ends, as seen from `from`: with `CallerOnly` only its
     /// data passes, whichever end opened the connection.
-    pub fn set(&self, from: End, to: End, line: LinkState) {
-        for (route, line) in [((from, to), line), ((to, from), line.reversed())] {
-            if let Some(known) = self.link_states.get(&route) {
-                known.send_replace(line);
+    pub fn set(&self, from: Endpoint, to: Endpoint, state: LinkState) {
+        for (route, state) in [((from, to), state), ((to, from), state.reversed())] {
+            if let Some(sender) = self.link_states.get(&route) {
+                sender.send_replace(state);
             }
         }
     }
@@ -101,8 +106,8 @@ impl Network {
     /// # Errors
     /// Fails if the packet filter cannot be changed.
     pub fn heal(&self) -> anyhow::Result<()> {
-        for line in self.link_states.values() {
-            line.send_replace(LinkState::Open);
+        for state in self.link_states.values() {
+            state.send_replace(LinkState::Open);
         }
         if self.has_filter { self.filter(NO_FILTER) } else { Ok(()) }
     }
@@ -130,17 +135,17 @@ impl Network {
     }
 
     /// Closes all links and releases their addresses.
-    pub async fn end(mut self) {
+    pub async fn shutdown(mut self) {
         self.proxies.shutdown().await;
     }
 }
 
 /// Returns the addresses of `to` that `from` connects to.
-fn reachable_addresses(cluster: &Cluster, from: End, to: Member) -> Vec<&str> {
-    let listens = cluster.listens(to);
+fn reachable_addresses(cluster: &Cluster, from: Endpoint, to: Member) -> Vec<&str> {
+    let listens = cluster.listen_addresses(to);
     match (from, to) {
-        (End::Process(Member::Master(_)), Member::Master(_)) => listens,
-        (End::Process(_), Member::Agent(_)) => Vec::new(),
-        (End::Outside | End::Process(Member::Agent(_)), _) => listens[..1].to_vec(),
+        (Endpoint::Process(Member::Master(_)), Member::Master(_)) => listens,
+        (Endpoint::Process(_), Member::Agent(_)) => Vec::new(),
+        (Endpoint::Outside | Endpoint::Process(Member::Agent(_)), _) => listens[..1].to_vec(),
     }
 }

@@ -34,7 +34,7 @@ fn status(pid: u32) -> Option<Status> {
 /// a zombie. A zombie whose other threads are still exiting counts as running, because its sockets
 /// and files stay open until the last thread is gone.
 #[must_use]
-pub fn started(pid: u32) -> Option<u64> {
+pub fn start_time(pid: u32) -> Option<u64> {
     let stat = stat(pid)?;
     let is_zombie = matches!(stat.state, 'Z' | 'X' | 'x');
     (!is_zombie || stat.num_threads > 1).then_some(stat.starttime)
@@ -45,7 +45,7 @@ const PENDING_KILL: u64 = 1 << 8;
 
 /// Returns whether `pid` is exiting or has a pending SIGKILL.
 #[must_use]
-pub fn is_ending(pid: u32) -> bool {
+pub fn is_exiting(pid: u32) -> bool {
     stat(pid).is_some_and(|stat| stat.flags & StatFlags::PF_EXITING.bits() != 0)
         || status(pid).is_some_and(|status| (status.sigpnd | status.shdpnd) & PENDING_KILL != 0)
 }
@@ -121,17 +121,17 @@ mod tests {
     #[test]
     fn start_time_exists_only_for_live_processes() {
         let own = std::process::id();
-        assert!(started(own).is_some());
+        assert!(start_time(own).is_some());
         assert!(!arguments(own).is_empty());
-        assert!(status(own).is_some() && !is_ending(own) && !is_stopped(own));
+        assert!(status(own).is_some() && !is_exiting(own) && !is_stopped(own));
 
         let folder = tempfile::tempdir().unwrap();
         let argv = ["sleep", "60"].map(str::to_owned);
         let mut child = spawn(&argv, &folder.path().join("log")).unwrap();
-        assert!(started(child.id()).is_some());
+        assert!(start_time(child.id()).is_some());
         signal(child.id(), Signal::KILL).unwrap();
         child.wait().unwrap();
-        assert_eq!(started(child.id()), None);
+        assert_eq!(start_time(child.id()), None);
         signal(child.id(), Signal::KILL).unwrap();
     }
 }

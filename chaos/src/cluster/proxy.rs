@@ -33,7 +33,7 @@ pub enum LinkState {
     /// Forwards only the data of the side that connected.
     CallerOnly,
     /// Forwards only the data of the side that accepted.
-    CalledOnly,
+    CalleeOnly,
     /// Forwards data after this delay.
     Slow(Duration),
 }
@@ -42,7 +42,7 @@ pub enum LinkState {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Side {
     Caller,
-    Called,
+    Callee,
 }
 
 impl LinkState {
@@ -51,7 +51,7 @@ impl LinkState {
             Self::Open | Self::Slow(_) => true,
             Self::Cut | Self::Broken => false,
             Self::CallerOnly => side == Side::Caller,
-            Self::CalledOnly => side == Side::Called,
+            Self::CalleeOnly => side == Side::Callee,
         }
     }
 
@@ -59,8 +59,8 @@ impl LinkState {
     #[must_use]
     pub fn reversed(self) -> Self {
         match self {
-            Self::CallerOnly => Self::CalledOnly,
-            Self::CalledOnly => Self::CallerOnly,
+            Self::CallerOnly => Self::CalleeOnly,
+            Self::CalleeOnly => Self::CallerOnly,
             Self::Open | Self::Cut | Self::Broken | Self::Slow(_) => self,
         }
     }
@@ -81,7 +81,7 @@ impl NetnsHandle {
     ///
     /// # Errors
     /// Fails if the namespace cannot be entered.
-    pub fn into(namespace: &Namespace) -> anyhow::Result<Self> {
+    pub fn enter(namespace: &Namespace) -> anyhow::Result<Self> {
         let network = File::open(format!("/proc/{}/ns/net", namespace.pid()))?;
         let (requests, inbox) = thread_channel::channel();
         let (entered, has_entered) = thread_channel::channel();
@@ -89,8 +89,8 @@ impl NetnsHandle {
         thread::Builder::new().name("drill-door".to_owned()).spawn(move || {
             let moved =
                 move_into_link_name_space(network.as_fd(), Some(LinkNameSpaceType::Network));
-            let may_go_on = moved.is_ok();
-            if entered.send(moved).is_ok() && may_go_on {
+            let is_entered = moved.is_ok();
+            if entered.send(moved).is_ok() && is_entered {
                 serve_requests(&inbox);
             }
         })?;
@@ -100,16 +100,16 @@ impl NetnsHandle {
 
     /// Listens on an address of that network.
     pub(crate) async fn listen(&self, address: &str) -> anyhow::Result<TcpListener> {
-        let (answer, listener) = oneshot::channel();
-        self.0.send(SocketRequest::Listen(address.to_owned(), answer))?;
+        let (reply, listener) = oneshot::channel();
+        self.0.send(SocketRequest::Listen(address.to_owned(), reply))?;
         let listener = listener.await??;
         listener.set_nonblocking(true)?;
         Ok(TcpListener::from_std(listener)?)
     }
 
     async fn connect(&self, address: &str) -> anyhow::Result<TcpStream> {
-        let (answer, socket) = oneshot::channel();
-        self.0.send(SocketRequest::Connect(answer))?;
+        let (reply, socket) = oneshot::channel();
+        self.0.send(SocketRequest::Connect(reply))?;
         // Connect on this side, so that an unresponsive address does not block the thread.
         Ok(socket.await??.connect(address.parse()?).await?)
     }
@@ -119,8 +119,8 @@ fn serve_requests(inbox: &thread_channel::Receiver<SocketRequest>) {
     while let Ok(request) = inbox.recv() {
         // The requester may have dropped the receiver.
         match request {
-            SocketRequest::Listen(address, answer) => drop(answer.send(StdListener::bind(address))),
-            SocketRequest::Connect(answer) => drop(answer.send(TcpSocket::new_v4())),
+            SocketRequest::Listen(address, reply) => drop(reply.send(StdListener::bind(address))),
+            SocketRequest::Connect(reply) => drop(reply.send(TcpSocket::new_v4())),
         }
     }
 }
@@ -128,9 +128,9 @@ fn serve_requests(inbox: &thread_channel::Receiver<SocketRequest>) {
 /// Links between one network namespace and the host's; dropping this closes them.
 #[derive(Debug)]
 pub struct Links {
-    line: watch::Sender<LinkState>,
+    state: watch::Sender<LinkState>,
     /// Keeps the inbound link open.
-    _always: watch::Sender<LinkState>,
+    _inbound_state: watch::Sender<LinkState>,
     links: JoinSet<()>,
 }
 
@@ -163,26 +163,26 @@ impl Links {
         outside: &[String],
         inside: &str,
     ) -> anyhow::Result<Self> {
-        let line = watch::Sender::new(LinkState::Open);
+        let state = watch::Sender::new(LinkState::Open);
         let mut links = JoinSet::new();
         for address in outside {
             let listener = handle.listen(address).await?;
-            links.spawn(serve(listener, line.subscribe(), Upstream::Local(address.clone())));
+            links.spawn(serve(listener, state.subscribe(), Upstream::Local(address.clone())));
         }
         let listener = TcpListener::bind(inside).await.with_context(|| inside.to_owned())?;
-        let always = watch::Sender::new(LinkState::Open);
+        let inbound_state = watch::Sender::new(LinkState::Open);
         let upstream = Upstream::Namespaced(handle.clone(), inside.to_owned());
-        links.spawn(serve(listener, always.subscribe(), upstream));
-        Ok(Self { line, _always: always, links })
+        links.spawn(serve(listener, inbound_state.subscribe(), upstream));
+        Ok(Self { state, _inbound_state: inbound_state, links })
     }
 
     /// Sets the link's state, for existing and new connections.
-    pub fn set(&self, line: LinkState) {
-        self.line.send_replace(line);
+    pub fn set(&self, state: LinkState) {
+        self.state.send_replace(state);
     }
 
     /// Closes all links and releases their addresses.
-    pub async fn end(mut self) {
+    pub async fn shutdown(mut self) {
         self.links.shutdown().await;
     }
 }
@@ -190,30 +190,30 @@ impl Links {
 /// Proxies connections until it is dropped.
 pub(crate) async fn serve(
     listener: TcpListener,
-    line: watch::Receiver<LinkState>,
+    state: watch::Receiver<LinkState>,
     upstream: Upstream,
 ) {
     let mut connections = JoinSet::new();
     while let Ok((caller, _)) = listener.accept().await {
         while connections.try_join_next().is_some() {}
-        let (upstream, line) = (upstream.clone(), line.clone());
-        if *line.borrow() == LinkState::Broken {
+        let (upstream, state) = (upstream.clone(), state.clone());
+        if *state.borrow() == LinkState::Broken {
             continue;
         }
         connections.spawn(async move {
             // If the upstream connection fails, close the caller's too.
-            let Ok(called) = upstream.connect().await else { return };
+            let Ok(callee) = upstream.connect().await else { return };
             // Disable Nagle's algorithm, so that the proxy adds no delay.
-            let _set = (caller.set_nodelay(true), called.set_nodelay(true));
+            let _set = (caller.set_nodelay(true), callee.set_nodelay(true));
             let (from_caller, to_caller) = caller.into_split();
-            let (from_called, to_called) = called.into_split();
-            let there = forward(from_caller, to_called, Side::Caller, line.clone());
-            let back = forward(from_called, to_caller, Side::Called, line.clone());
-            let mut line = line;
+            let (from_callee, to_callee) = callee.into_split();
+            let requests = forward(from_caller, to_callee, Side::Caller, state.clone());
+            let responses = forward(from_callee, to_caller, Side::Callee, state.clone());
+            let mut state = state;
             // Dropping the copy futures loses data, as a connection reset does.
             tokio::select! {
-                _ = async { tokio::join!(there, back) } => {}
-                _ = line.wait_for(|line| *line == LinkState::Broken) => {}
+                _ = async { tokio::join!(requests, responses) } => {}
+                _ = state.wait_for(|state| *state == LinkState::Broken) => {}
             }
         });
     }
@@ -224,13 +224,13 @@ async fn forward(
     mut from: tokio::net::tcp::OwnedReadHalf,
     mut to: tokio::net::tcp::OwnedWriteHalf,
     side: Side,
-    mut line: watch::Receiver<LinkState>,
+    mut state: watch::Receiver<LinkState>,
 ) {
     let mut chunk = vec![0; CHUNK_BYTES];
     loop {
         let count = from.read(&mut chunk).await.unwrap_or_default();
         // The end of the stream is also held back while the link is blocked.
-        let passing = line.wait_for(|line| line.passes(side)).await.map(|line| *line);
+        let passing = state.wait_for(|state| state.passes(side)).await.map(|state| *state);
         match passing {
             Ok(LinkState::Slow(time)) => wait::sleep(time).await,
             Ok(_) => {}
@@ -248,33 +248,33 @@ mod tests {
 
     #[tokio::test]
     async fn blocked_data_is_delivered_after_healing() {
-        let called = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = called.local_addr().unwrap().to_string();
+        let callee = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = callee.local_addr().unwrap().to_string();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let between = listener.local_addr().unwrap();
-        let line = watch::Sender::new(LinkState::Open);
-        let _link = tokio::spawn(serve(listener, line.subscribe(), Upstream::Local(address)));
-        let mut caller = TcpStream::connect(between).await.unwrap();
-        let (mut other, _) = called.accept().await.unwrap();
+        let proxy_address = listener.local_addr().unwrap();
+        let state = watch::Sender::new(LinkState::Open);
+        let _link = tokio::spawn(serve(listener, state.subscribe(), Upstream::Local(address)));
+        let mut caller = TcpStream::connect(proxy_address).await.unwrap();
+        let (mut other, _) = callee.accept().await.unwrap();
         let mut byte = [0];
         caller.write_all(b"1").await.unwrap();
         other.read_exact(&mut byte).await.unwrap();
         assert_eq!(&byte, b"1");
 
         // One-way link: the response arrives, but the request does not.
-        line.send_replace(LinkState::CalledOnly);
+        state.send_replace(LinkState::CalleeOnly);
         caller.write_all(b"2").await.unwrap();
         other.write_all(b"3").await.unwrap();
         caller.read_exact(&mut byte).await.unwrap();
         assert_eq!(&byte, b"3");
         assert!(other.try_read(&mut byte).is_err());
-        line.send_replace(LinkState::Open);
+        state.send_replace(LinkState::Open);
         other.read_exact(&mut byte).await.unwrap();
         assert_eq!(&byte, b"2");
 
-        line.send_replace(LinkState::Broken);
+        state.send_replace(LinkState::Broken);
         assert_eq!(caller.read(&mut byte).await.unwrap_or_default(), 0);
-        let mut late = TcpStream::connect(between).await.unwrap();
+        let mut late = TcpStream::connect(proxy_address).await.unwrap();
         assert_eq!(late.read(&mut byte).await.unwrap_or_default(), 0);
     }
 }

@@ -28,7 +28,7 @@ const KILL_AFTER_MAX_US: u64 = 30_000;
 pub async fn run(options: Options) -> anyhow::Result<Report> {
     let mut fixture = Fixture::prepare(&options).await?;
     fixture.add_slots_everywhere(SLOTS);
-    Ok(fixture.drill(options.rounds, (), kill, async |_, ()| Ok(())).await)
+    Ok(fixture.run_rounds(options.rounds, (), kill, async |_, ()| Ok(())).await)
 }
 
 async fn kill(fixture: &mut Fixture, (): &mut (), round: usize) -> anyhow::Result<Round> {
@@ -46,9 +46,9 @@ async fn kill(fixture: &mut Fixture, (): &mut (), round: usize) -> anyhow::Resul
     let settled = fixture.settle(Failures::Allowed).await?;
     Ok(Round {
         round,
-        on: fixture.cluster.name(member),
-        what: format!("killed after {:.1} ms", pause.as_secs_f64() * 1_000.0),
-        healed_ms: killed_at.elapsed().as_millis(),
+        target: fixture.cluster.name(member),
+        fault: format!("killed after {:.1} ms", pause.as_secs_f64() * 1_000.0),
+        recovery_ms: killed_at.elapsed().as_millis(),
         ..settled
     })
 }

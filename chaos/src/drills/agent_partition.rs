@@ -52,7 +52,7 @@ enum AgentFault {
 const FAULTS: [AgentFault; 5] = [
     AgentFault::Stopped,
     AgentFault::On(LinkState::Cut),
-    AgentFault::On(LinkState::CalledOnly),
+    AgentFault::On(LinkState::CalleeOnly),
     AgentFault::On(LinkState::CallerOnly),
     AgentFault::On(LinkState::Slow(SLOW)),
 ];
@@ -70,22 +70,22 @@ struct AgentNetworks {
 /// Fails if no cluster is running in the directory, or its agent timeout is too long.
 pub async fn run(options: Options) -> anyhow::Result<Report> {
     let mut fixture = Fixture::prepare(&options).await?;
-    let patience = agent_timeout(fixture.cluster.argv(Member::Master(0)))?;
-    if patience > AGENT_TIMEOUT_MAX {
+    let timeout = agent_timeout(fixture.cluster.argv(Member::Master(0)))?;
+    if timeout > AGENT_TIMEOUT_MAX {
         bail!(
             "the masters wait {} s for an agent; start the cluster with: holdfast dev \
              --master-flag agent-ping-timeout=1secs --master-flag max-agent-ping-timeouts=2",
-            patience.as_secs()
+            timeout.as_secs()
         );
     }
     fixture.add_slots_everywhere(SLOTS);
-    let mut networks = AgentNetworks { agents: Vec::new(), agent_timeout: patience };
+    let mut networks = AgentNetworks { agents: Vec::new(), agent_timeout: timeout };
     if let Err(reason) = networks.set_up(&mut fixture).await {
         fixture.skipped.push(format!("cut and slow links: {reason:#}"));
         networks.tear_down(&mut fixture).await?;
     }
     Ok(fixture
-        .drill(options.rounds, networks, partition, async |fixture, networks| {
+        .run_rounds(options.rounds, networks, partition, async |fixture, networks| {
             networks.tear_down(fixture).await
         })
         .await)
@@ -112,8 +112,8 @@ async fn partition(
     let mut violations = Vec::new();
     let mut what = format!("{fault:?}").to_lowercase();
     match (fault, is_long) {
-        (AgentFault::Stopped | AgentFault::On(LinkState::Cut | LinkState::CalledOnly), true) => {
-            violations.extend(unreachable(fixture, agent, networks.agent_timeout).await?);
+        (AgentFault::Stopped | AgentFault::On(LinkState::Cut | LinkState::CalleeOnly), true) => {
+            violations.extend(check_unreachable(fixture, agent, networks.agent_timeout).await?);
             what += ", unreachable";
         }
         // Some of the agent's messages still arrive, so its state is not predictable.
@@ -131,9 +131,9 @@ async fn partition(
     violations.extend(settled.violations);
     Ok(Round {
         round,
-        on: fixture.cluster.name(Member::Agent(agent)),
-        what,
-        healed_ms: healed_at.elapsed().as_millis(),
+        target: fixture.cluster.name(Member::Agent(agent)),
+        fault: what,
+        recovery_ms: healed_at.elapsed().as_millis(),
         violations,
         ..settled
     })
@@ -171,7 +171,7 @@ async fn destroy_one(fixture: &mut Fixture, agent: usize) -> anyhow::Result<()> 
 }
 
 /// Waits until the agent is marked unreachable, then checks its state and that calls on it fail.
-async fn unreachable(
+async fn check_unreachable(
     fixture: &mut Fixture,
     agent: usize,
     agent_timeout: Duration,
@@ -195,17 +195,18 @@ async fn unreachable(
         violations.push(format!("its id changed to {}", entry["id"]));
     }
     // Settled slots must still be listed; those with pending steps are checked later.
-    let groups = observe::groups(&entry["reserved_resources_full"], &fixture.run)?;
-    let quiet: Vec<Slot> = fixture
+    let groups = observe::groups(&entry["reserved_resources_full"], &fixture.run_prefix)?;
+    let settled_slots: Vec<Slot> = fixture
         .slots
         .iter()
         .filter(|slot| slot.agent == agent && slot.pending.is_empty())
         .cloned()
         .collect();
-    let known = groups.into_iter().filter(|(label, _)| quiet.iter().any(|s| s.label == *label));
+    let known =
+        groups.into_iter().filter(|(label, _)| settled_slots.iter().any(|s| s.label == *label));
     violations.extend(verdict::check_state(
         "an unreachable agent",
-        &quiet,
+        &settled_slots,
         agent,
         &known.collect(),
     ));
@@ -234,7 +235,7 @@ impl AgentNetworks {
         let masters = fixture.cluster.masters();
         for agent in 0..fixture.workload.agents.len() {
             let namespace = Namespace::with_own_network()?;
-            let handle = NetnsHandle::into(&namespace)?;
+            let handle = NetnsHandle::enter(&namespace)?;
             let member = Member::Agent(agent);
             let http = fixture.cluster.layout().agents[agent].http.clone();
             fixture.cluster.signal(member, Signal::KILL)?;
@@ -254,7 +255,7 @@ impl AgentNetworks {
             fixture.cluster.signal(member, Signal::CONT)?;
             fixture.cluster.signal(member, Signal::KILL)?;
             fixture.cluster.wait_for_exit(&[member], DEADLINE).await?;
-            links.end().await;
+            links.shutdown().await;
             fixture.wrappers.remove(&member);
         }
         fixture.start_dead()?;
@@ -264,8 +265,8 @@ impl AgentNetworks {
     fn inject(&self, fixture: &Fixture, agent: usize, fault: AgentFault) -> anyhow::Result<()> {
         match fault {
             AgentFault::Stopped => fixture.cluster.signal(Member::Agent(agent), Signal::STOP),
-            AgentFault::On(line) => {
-                self.agents[agent].1.set(line);
+            AgentFault::On(state) => {
+                self.agents[agent].1.set(state);
                 Ok(())
             }
         }

@@ -11,7 +11,7 @@ use rand::Rng as _;
 
 use super::cleanup::remove_all;
 use super::fixture::{DEADLINE, Fixture, Options};
-use super::framework_failover::calls::STARTS;
+use super::framework_failover::calls::STARTS_FILE;
 use super::framework_failover::framework::{Framework, Stage};
 use super::outcome::{Report, Round};
 use crate::check::slots::verdict::Failures;
@@ -36,7 +36,7 @@ struct Tasks {
     framework: Framework,
     /// Prefix of its tasks, labels and volumes.
     prefix: String,
-    made: usize,
+    jobs_created: usize,
 }
 
 /// Runs the drill, cleans up, and returns a report with any violations.
@@ -46,13 +46,13 @@ struct Tasks {
 pub async fn run(options: Options) -> anyhow::Result<Report> {
     let mut fixture = Fixture::prepare(&options).await?;
     fixture.add_slots_everywhere(SLOTS);
-    let prefix = format!("t{}", fixture.run);
+    let prefix = format!("t{}", fixture.run_prefix);
     let masters = fixture.cluster.masters();
     let client = fixture.workload.client.clone();
     let mut framework = Framework::new(client, masters, &format!("drill {prefix}"));
     framework.subscribe().await?;
-    let tasks = Tasks { framework, prefix, made: 0 };
-    Ok(fixture.drill(options.rounds, tasks, reboot, end).await)
+    let tasks = Tasks { framework, prefix, jobs_created: 0 };
+    Ok(fixture.run_rounds(options.rounds, tasks, reboot, tear_down).await)
 }
 
 async fn reboot(fixture: &mut Fixture, tasks: &mut Tasks, round: usize) -> anyhow::Result<Round> {
@@ -80,18 +80,18 @@ async fn reboot(fixture: &mut Fixture, tasks: &mut Tasks, round: usize) -> anyho
     })
     .await?;
     fixture.cluster.wait_for_exit(&[member], DEADLINE).await?;
-    fixture.cluster.set_flag(member, "boot-id", &format!("{}boot-{round}", fixture.run));
+    fixture.cluster.set_flag(member, "boot-id", &format!("{}boot-{round}", fixture.run_prefix));
     fixture.cluster.start(member)?;
     fixture.collect(burst).await?;
     let mut settled = fixture.settle(Failures::Allowed).await?;
-    tasks.ended(&victims).await?;
+    tasks.wait_until_ended(&victims).await?;
     settled.violations.append(&mut tasks.framework.violations);
     settled.violations.extend(tasks.check(fixture, agent, &victims, &starts).await?);
     Ok(Round {
         round,
-        on: fixture.cluster.name(member),
-        what: format!("rebooted after {:.1} ms, {} tasks", ms(pause), victims.len()),
-        healed_ms: killed_at.elapsed().as_millis(),
+        target: fixture.cluster.name(member),
+        fault: format!("rebooted after {:.1} ms, {} tasks", ms(pause), victims.len()),
+        recovery_ms: killed_at.elapsed().as_millis(),
         volumes: settled.volumes + starts.len(),
         ..settled
     })
@@ -101,8 +101,8 @@ fn ms(time: Duration) -> f64 {
     time.as_secs_f64() * 1_000.0
 }
 
-async fn end(fixture: &mut Fixture, tasks: &mut Tasks) -> anyhow::Result<()> {
-    tasks.framework.is_ending = true;
+async fn tear_down(fixture: &mut Fixture, tasks: &mut Tasks) -> anyhow::Result<()> {
+    tasks.framework.is_tearing_down = true;
     let teardown = tasks.framework.identity.teardown();
     tasks.framework.send(&teardown).await?;
     for agent in 0..fixture.workload.agents.len() {
@@ -120,18 +120,18 @@ impl Tasks {
     /// Launches a round's tasks and returns the index of the agent that runs the last one.
     async fn launch(&mut self, fixture: &Fixture) -> anyhow::Result<usize> {
         for _ in 0..TASKS {
-            self.made += 1;
-            self.framework.add_job(format!("{}{}", self.prefix, self.made));
+            self.jobs_created += 1;
+            self.framework.add_job(format!("{}{}", self.prefix, self.jobs_created));
         }
         let revive = self.framework.identity.revive();
         self.framework.send(&revive).await?;
         self.framework
-            .until("all tasks run", DEADLINE, |framework| {
-                let open = framework.count(&Stage::Waiting) + framework.count(&Stage::Sent);
-                if open == 0 { Ok(()) } else { Err(format!("{open} do not")) }
+            .run_until("all tasks run", DEADLINE, |framework| {
+                let pending = framework.count(&Stage::Waiting) + framework.count(&Stage::Sent);
+                if pending == 0 { Ok(()) } else { Err(format!("{pending} do not")) }
             })
             .await?;
-        let last = self.framework.jobs.get(&format!("{}{}", self.prefix, self.made));
+        let last = self.framework.jobs.get(&format!("{}{}", self.prefix, self.jobs_created));
         let agent_id = last.and_then(|job| job.agent_id.clone()).context("a task just launched")?;
         let agents = &fixture.workload.agents;
         agents.iter().position(|id| *id == agent_id).context("an agent of this cluster")
@@ -144,8 +144,8 @@ impl Tasks {
         jobs.map(|(id, _)| id.clone()).collect()
     }
 
-    fn file(fixture: &Fixture, agent: usize, task_id: &str) -> PathBuf {
-        disk::folder(&fixture.work_dir(agent)).join(task_id).join(STARTS)
+    fn starts_file(fixture: &Fixture, agent: usize, task_id: &str) -> PathBuf {
+        disk::volumes_dir(&fixture.work_dir(agent)).join(task_id).join(STARTS_FILE)
     }
 
     /// Waits for the line that each task writes into its volume; a task may be running before it
@@ -158,7 +158,7 @@ impl Tasks {
     ) -> anyhow::Result<BTreeMap<String, String>> {
         let mut starts = BTreeMap::new();
         for id in task_ids {
-            let path = Self::file(fixture, agent, id);
+            let path = Self::starts_file(fixture, agent, id);
             let text = wait::until("the task's start marker", DEADLINE, async || {
                 let text = std::fs::read_to_string(&path);
                 let text = text.map_err(|error| format!("{}: {error}", path.display()))?;
@@ -170,9 +170,9 @@ impl Tasks {
     }
 
     /// Waits until the framework has received terminal statuses for the tasks.
-    async fn ended(&mut self, task_ids: &[String]) -> anyhow::Result<()> {
+    async fn wait_until_ended(&mut self, task_ids: &[String]) -> anyhow::Result<()> {
         self.framework
-            .until("the end of tasks", DEADLINE, |framework| {
+            .run_until("the end of tasks", DEADLINE, |framework| {
                 let alive = task_ids
                     .iter()
                     .find(|id| !matches!(framework.jobs[*id].stage, Stage::Ended(_)));
@@ -208,7 +208,7 @@ impl Tasks {
             if volumes != 1 {
                 violations.push(format!("/slaves has {volumes} volumes of {id}"));
             }
-            let now = std::fs::read_to_string(Self::file(fixture, agent, id));
+            let now = std::fs::read_to_string(Self::starts_file(fixture, agent, id));
             if now.as_ref().ok() != starts.get(id) {
                 violations.push(format!("the volume of {id} holds {now:?}"));
             }

@@ -32,23 +32,24 @@ async fn remove(client: &Client, cluster: &Cluster, run: &str, kind: &str) -> an
         let leader = leader.map_err(|error| format!("{error:#}"))?;
         let address = &cluster.masters()[leader];
         let groups = observe::master(client, cluster, address, run).await;
-        let mut left = 0;
+        let mut remaining = 0;
         let slaves = client.get(address, "/slaves").await?;
         for (index, groups) in groups.map_err(|error| format!("{error:#}"))?.iter().enumerate() {
             let all = groups.values().flat_map(|group| &group.resources);
-            let chosen = all.filter(|held| held["disk"]["persistence"].is_object() == are_volumes);
+            let chosen =
+                all.filter(|resource| resource["disk"]["persistence"].is_object() == are_volumes);
             let chosen: Vec<Value> = chosen.cloned().collect();
             if chosen.is_empty() {
                 continue;
             }
-            left += chosen.len();
+            remaining += chosen.len();
             let http = &cluster.layout().agents[index].http;
             let agent = observe::slave(&slaves, http).map(|entry| &entry["id"]);
             let call = json!({"type": kind, key: {"agent_id": {"value": agent}, list: chosen}});
             let outcome = client.call(address, &call).await;
             tracing::debug!(kind, ?outcome, "clean-up");
         }
-        if left == 0 { Ok(()) } else { Err(format!("{left} remain")) }
+        if remaining == 0 { Ok(()) } else { Err(format!("{remaining} remain")) }
     })
     .await
 }

@@ -55,7 +55,7 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
     if let Err(reason) = Namespace::with_small_disk(fixture.cluster.dir(), DISK_KILOBYTES) {
         fixture.skipped.push(format!("all rounds: {reason:#}"));
         let nothing = async |_: &mut Fixture, (): &mut (), _| Ok(Round::default());
-        return Ok(fixture.drill(0, (), nothing, async |_, ()| Ok(())).await);
+        return Ok(fixture.run_rounds(0, (), nothing, async |_, ()| Ok(())).await);
     }
     let mut disks = Disks::default();
     if let Err(error) = disks.set_up(&mut fixture).await {
@@ -67,61 +67,69 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
         disks.mark_agent_gone(fixture).await?;
         disks.tear_down(fixture).await
     };
-    Ok(fixture.drill(options.rounds, disks, run_full, end).await)
+    Ok(fixture.run_rounds(options.rounds, disks, fill_disk, end).await)
 }
 
-async fn run_full(fixture: &mut Fixture, disks: &mut Disks, round: usize) -> anyhow::Result<Round> {
+async fn fill_disk(
+    fixture: &mut Fixture,
+    disks: &mut Disks,
+    round: usize,
+) -> anyhow::Result<Round> {
     let leader = fixture.leader().await?;
     let masters = fixture.cluster.layout().masters.len();
     let (member, role, space) = match round % 4 {
         1 => (Member::Agent(disks.agent), "agent", Space::Bytes),
         2 if masters > 1 => (Member::Master((leader + 1) % masters), "follower", Space::Bytes),
-        3 => (Member::Agent(disks.agent), "agent without inodes", Space::Entries),
+        3 => (Member::Agent(disks.agent), "agent without inodes", Space::Inodes),
         _ => (Member::Master(leader), "leader", Space::Bytes),
     };
     let ballast = disks.path(member)?.join(BALLAST);
     fill(&ballast, space)?;
-    let mut round = Round { round, on: fixture.cluster.name(member), ..Round::default() };
+    let mut round = Round { round, target: fixture.cluster.name(member), ..Round::default() };
     let mut bursts = 0;
     while bursts < BURSTS_MAX && fixture.cluster.is_alive(member) {
         bursts += 1;
         fixture.plan(disks.agent, STEPS_MAX);
         let burst = fixture.send().await?;
         fixture.collect(burst).await?;
-        wait_for_end(fixture, disks.agent, member).await?;
+        wait_for_exit_or_idle(fixture, disks.agent, member).await?;
         if fixture.cluster.is_alive(member) {
             // The process survived; resolve these steps before sending more.
             let survived = fixture.settle_unmarked(Failures::Allowed).await?;
             round.add(survived);
         }
     }
-    let has_ended = !fixture.cluster.is_alive(member);
-    if has_ended && matches!(member, Member::Agent(_)) {
+    let has_exited = !fixture.cluster.is_alive(member);
+    if has_exited && matches!(member, Member::Agent(_)) {
         round.violations.push("the agent ended on its full disk".to_owned());
     }
     free(&ballast)?;
     let freed_at = Instant::now();
-    if has_ended {
+    if has_exited {
         fixture.start(member)?;
     }
     let settled = fixture.settle(Failures::Allowed).await?;
     round.volumes = settled.volumes;
     round.add(settled);
-    round.healed_ms = freed_at.elapsed().as_millis();
-    let end = if has_ended { "ended" } else { "survived" };
-    round.what = format!("{role}, {end} in burst {bursts}");
+    round.recovery_ms = freed_at.elapsed().as_millis();
+    let end = if has_exited { "ended" } else { "survived" };
+    round.fault = format!("{role}, {end} in burst {bursts}");
     Ok(round)
 }
 
 /// Waits until the process has exited or the agent has no pending orders.
-async fn wait_for_end(fixture: &Fixture, agent: usize, member: Member) -> anyhow::Result<()> {
+async fn wait_for_exit_or_idle(
+    fixture: &Fixture,
+    agent: usize,
+    member: Member,
+) -> anyhow::Result<()> {
     wait::until("an end, or nothing pending", DEADLINE, async || {
         if !fixture.cluster.is_alive(member) {
             return Ok(());
         }
         let address = fixture.leader_address().await.map_err(|error| format!("{error:#}"))?;
-        let known = fixture.agent_entry(agent, &address).await?;
-        match known["pending"].as_u64() {
+        let entry = fixture.agent_entry(agent, &address).await?;
+        match entry["pending"].as_u64() {
             Some(0) => Ok(()),
             pending => Err(format!("{pending:?} are pending")),
         }
@@ -150,21 +158,21 @@ impl Disks {
         let (agent, dir) = (self.agent, fixture.work_dir(self.agent));
         let namespace = Namespace::with_small_disk(&dir, DISK_KILOBYTES)?;
         fixture.wrappers.insert(member, namespace.wrapper());
-        fixture.roots.insert(agent, namespace.path(&dir));
+        fixture.work_dir_overrides.insert(agent, namespace.path(&dir));
         self.processes.push((member, namespace, dir));
         fixture.start(member)?;
-        let known = fixture
-            .wait_for_agent(agent, "the agent is registered", DEADLINE, |known| {
-                known["connected"] == true
+        let entry = fixture
+            .wait_for_agent(agent, "the agent is registered", DEADLINE, |entry| {
+                entry["connected"] == true
             })
             .await?;
-        fixture.add_agent_id(known["id"].as_str().context("an agent without id")?);
+        fixture.add_agent_id(entry["id"].as_str().context("an agent without id")?);
         Ok(())
     }
 
     /// Returns a process's work directory as reachable from outside its namespace.
     fn path(&self, member: Member) -> anyhow::Result<PathBuf> {
-        let found = self.processes.iter().find(|(of, _, _)| *of == member);
+        let found = self.processes.iter().find(|(owner, _, _)| *owner == member);
         let (_, namespace, dir) = found.context("a process without a small disk")?;
         Ok(namespace.path(dir))
     }
@@ -196,7 +204,7 @@ impl Disks {
                     fixture.all_masters_agree().await?;
                 }
                 Member::Agent(agent) => {
-                    fixture.roots.remove(&agent);
+                    fixture.work_dir_overrides.remove(&agent);
                     disk::remove(&dir)?;
                     fixture.cluster.remove_last_agent()?;
                 }
@@ -209,13 +217,13 @@ impl Disks {
 /// Adds a temporary agent with the flags of the first one.
 fn add_agent(fixture: &mut Fixture) -> anyhow::Result<usize> {
     let dir = fixture.cluster.dir().to_owned();
-    let own = |name: &str| {
+    let path_of = |name: &str| {
         let path = dir.join(name).into_os_string().into_string();
         path.map_err(|path| anyhow::anyhow!("{} is not UTF-8", path.display()))
     };
     let http = TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string();
     let first = fixture.cluster.layout().agents.first().context("an agent")?.clone();
-    let work_dir = own("drill-agent")?;
+    let work_dir = path_of("drill-agent")?;
     disk::remove(Path::new(&work_dir))?;
     fs::create_dir_all(&work_dir)?;
     let entry = AgentEntry {
@@ -223,7 +231,7 @@ fn add_agent(fixture: &mut Fixture) -> anyhow::Result<usize> {
         http: http.clone(),
         pid: 0,
         work_dir: work_dir.clone(),
-        log: own("drill-agent.log")?,
+        log: path_of("drill-agent.log")?,
         argv: first.argv,
     };
     let index = fixture.cluster.add_agent(entry)?;

@@ -25,7 +25,7 @@ const STEPS_MAX: usize = 3;
 const BLOCKED_MS: std::ops::Range<u64> = 3_000..9_000;
 
 /// A removal limit for masters without one: the default, as in Mesos, lets all agents go at once.
-const GUARD: &str = "HOLDFAST_RECOVERY_AGENT_REMOVAL_LIMIT=50%";
+const REMOVAL_LIMIT: &str = "HOLDFAST_RECOVERY_AGENT_REMOVAL_LIMIT=50%";
 
 /// The public and peer ports, which are a master's first two listeners.
 const PORTS: usize = 2;
@@ -40,7 +40,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub async fn run(options: Options) -> anyhow::Result<Report> {
     let mut fixture = Fixture::prepare(&options).await?;
     fixture.add_slots_everywhere(SLOTS);
-    let network = links::set_up_with(&mut fixture, &[GUARD]).await?;
+    let network = links::set_up_with(&mut fixture, &[REMOVAL_LIMIT]).await?;
     let has_filter = network.as_ref().is_some_and(Network::has_filter);
     if !has_filter {
         fixture.skipped.push("all rounds: no packet filter; install nftables".to_owned());
@@ -49,7 +49,7 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
     let end = async |fixture: &mut Fixture, network: &mut Option<Network>| {
         links::tear_down(fixture, network.take()).await
     };
-    Ok(fixture.drill(rounds, network, drop_packets, end).await)
+    Ok(fixture.run_rounds(rounds, network, drop_packets, end).await)
 }
 
 async fn drop_packets(
@@ -58,8 +58,8 @@ async fn drop_packets(
     round: usize,
 ) -> anyhow::Result<Round> {
     let leader = Member::Master(fixture.leader().await?);
-    let listens: Vec<String> =
-        fixture.cluster.listens(leader).into_iter().map(str::to_owned).collect();
+    let addresses: Vec<String> =
+        fixture.cluster.listen_addresses(leader).into_iter().map(str::to_owned).collect();
     let port = round % PORTS;
     for agent in 0..fixture.workload.agents.len() {
         fixture.plan(agent, STEPS_MAX);
@@ -70,10 +70,10 @@ async fn drop_packets(
     fixture.record.fault_started(&name, "port dropped");
     let blocked_at = Instant::now();
     if let Some(network) = network {
-        network.drop_packets_to(&listens[port])?;
+        network.drop_packets_to(&addresses[port])?;
     }
     let time = Duration::from_millis(fixture.rng.random_range(BLOCKED_MS));
-    let (what, violations) = match port {
+    let (fault, violations) = match port {
         0 => (
             "public port blocked",
             check_none_unreachable(fixture, leader, blocked_at + time).await,
@@ -88,16 +88,16 @@ async fn drop_packets(
     let healed_at = Instant::now();
     let mut settled = fixture.settle(Failures::Forbidden).await?;
     settled.violations.extend(violations);
-    let healed_ms = healed_at.elapsed().as_millis();
-    Ok(Round { round, on: name, what: what.to_owned(), healed_ms, ..settled })
+    let recovery_ms = healed_at.elapsed().as_millis();
+    Ok(Round { round, target: name, fault: fault.to_owned(), recovery_ms, ..settled })
 }
 
 /// Checks that some master accepts writes while the leader's peer port is blocked.
 async fn check_writes_succeed(fixture: &Fixture, round: usize) -> anyhow::Result<Vec<String>> {
-    let label = format!("deaf{round}-{}", fixture.run);
+    let label = format!("deaf{round}-{}", fixture.run_prefix);
     let mut target = fixture.workload.masters[0].clone();
     let mut violations = Vec::new();
-    for change in [Change::Make, Change::Remove] {
+    for change in [Change::Create, Change::Remove] {
         let call = fixture.workload.call(&(0, Object::Mark { label: label.clone() }), change);
         let key = format!("{label}{change:?}");
         let outcome = wait::until("an accepted call", DEADLINE, async || {
@@ -128,7 +128,7 @@ async fn check_none_unreachable(fixture: &Fixture, leader: Member, until: Instan
         .cluster
         .members()
         .filter(|member| *member != leader && matches!(member, Member::Master(_)))
-        .map(|member| fixture.cluster.listens(member)[0].to_owned())
+        .map(|member| fixture.cluster.listen_addresses(member)[0].to_owned())
         .collect();
     let mut unreachable = Vec::new();
     while Instant::now() < until && unreachable.is_empty() {

@@ -22,10 +22,10 @@ use crate::report::record::invariant::Invariant;
 /// Size of a large label. The state holds it twice: in the reservation and in its operation.
 const LABEL_BYTES: usize = 4_000;
 /// Reservations of one transaction.
-const AT_ONCE: usize = 100;
+const BATCH_SIZE: usize = 100;
 /// Transactions per minute of the drill (50 MB), and their overall limit.
-const STEPS_A_MINUTE: u64 = 62;
-const STEPS_MAX: u64 = 10 * STEPS_A_MINUTE;
+const STEPS_PER_MINUTE: u64 = 62;
+const STEPS_MAX: u64 = 10 * STEPS_PER_MINUTE;
 /// The throttled follower's duty cycle of pausing and running.
 const THROTTLE: [(Signal, Duration); 2] =
     [(Signal::STOP, Duration::from_millis(480)), (Signal::CONT, Duration::from_millis(20))];
@@ -45,8 +45,8 @@ pub async fn run(options: Options, time: Duration) -> anyhow::Result<Report> {
     let mut fixture = Fixture::prepare(&options).await?;
     ensure!(fixture.workload.masters.len() >= 3, "the drill needs at least three masters");
     fixture.has_many_operations = true;
-    let steps = usize::try_from((time.as_secs() * STEPS_A_MINUTE / 60).clamp(1, STEPS_MAX))?;
-    Ok(fixture.drill(1, 0..steps, grow_and_shrink, async |_, _| Ok(())).await)
+    let steps = usize::try_from((time.as_secs() * STEPS_PER_MINUTE / 60).clamp(1, STEPS_MAX))?;
+    Ok(fixture.run_rounds(1, 0..steps, grow_and_shrink, async |_, _| Ok(())).await)
 }
 
 async fn grow_and_shrink(
@@ -63,14 +63,15 @@ async fn grow_and_shrink(
     };
     fixture.cluster.signal(follower, Signal::CONT)?;
     let reserved = grown?;
-    agree(fixture).await?;
+    check_digests_agree(fixture).await?;
     let (_, now) = leader_and_term(fixture).await?;
     let mut violations = Vec::from_iter((now != term).then(|| format!("term {now} after {term}")));
 
-    let (healed_ms, peak) = (kill_all(fixture).await?.as_millis(), file_bytes(fixture)?);
-    let held = reserved_milli(fixture).await? - before;
-    let lost = (held != i64::try_from(reserved)?).then(|| format!("{held} of {reserved} are held"));
-    fixture.record.checked(Invariant::NoLostWrites, reserved, lost.as_slice());
+    let (recovery_ms, peak) = (kill_all(fixture).await?.as_millis(), file_bytes(fixture)?);
+    let observed = reserved_milli(fixture).await? - before;
+    let lost = (observed != i64::try_from(reserved)?)
+        .then(|| format!("{observed} of {reserved} are held"));
+    fixture.record.record_checks(Invariant::NoLostWrites, reserved, lost.as_slice());
     violations.extend(lost);
 
     let mut accepted = reserved + send(fixture, "UNRESERVE", steps.clone(), LABEL_BYTES).await?;
@@ -79,16 +80,16 @@ async fn grow_and_shrink(
             violations.push(format!("the files have not shrunk after {accepted} operations"));
             break;
         }
-        for kind in ["RESERVE", "UNRESERVE"].repeat(CHURN / (2 * 10 * AT_ONCE)) {
+        for kind in ["RESERVE", "UNRESERVE"].repeat(CHURN / (2 * 10 * BATCH_SIZE)) {
             accepted += send(fixture, kind, 0..10, 0).await?;
         }
         // Files are compacted at the start.
         kill_all(fixture).await?;
     }
-    agree(fixture).await?;
-    let what = format!("{} MiB of files, then {}", peak >> 20, file_bytes(fixture)? >> 20);
-    let on = "masters".to_owned();
-    Ok(Round { round, on, what, accepted, healed_ms, violations, ..Round::default() })
+    check_digests_agree(fixture).await?;
+    let fault = format!("{} MiB of files, then {}", peak >> 20, file_bytes(fixture)? >> 20);
+    let target = "masters".to_owned();
+    Ok(Round { round, target, fault, accepted, recovery_ms, violations, ..Round::default() })
 }
 
 /// Limits a process to 4 % of wall-clock time until this future is dropped.
@@ -112,12 +113,12 @@ async fn send(
     let mut target = workload.masters[leader_and_term(fixture).await?.0].clone();
     for step in steps.clone() {
         let operation = |number| {
-            let label = format!("{}{step}-{number:0label_bytes$}", fixture.run);
+            let label = format!("{}{step}-{number:0label_bytes$}", fixture.run_prefix);
             let what = json!({"resources": [workload.reserved("mem", 1, &label)]});
             let agent_id = &workload.agents[fixture.agent_of(step)];
             json!({"agent_id": agent_id, "type": kind, kind.to_lowercase(): what})
         };
-        let body = json!({"operations": (0..AT_ONCE).map(operation).collect::<Vec<Value>>()});
+        let body = json!({"operations": (0..BATCH_SIZE).map(operation).collect::<Vec<Value>>()});
         let outcome = wait::until(kind, DEADLINE, async || {
             match workload.client.send(&target, "/api/v1/transaction", &body).await {
                 Outcome::NotExecuted { leader } => {
@@ -132,22 +133,22 @@ async fn send(
             other => bail!("{kind} {step}: {other:?}"),
         }
     }
-    Ok(steps.len() * AT_ONCE)
+    Ok(steps.len() * BATCH_SIZE)
 }
 
 /// Kills and restarts all masters; returns the time until all are ready.
 async fn kill_all(fixture: &mut Fixture) -> anyhow::Result<Duration> {
     let masters: Vec<Member> = (0..fixture.workload.masters.len()).map(Member::Master).collect();
-    fixture.cluster.end(&masters, &[Signal::KILL]).await?;
+    fixture.cluster.terminate(&masters, &[Signal::KILL]).await?;
     let begin = Instant::now();
     fixture.start_dead()?;
     fixture.masters_ready().await?;
     Ok(begin.elapsed())
 }
 
-async fn agree(fixture: &Fixture) -> anyhow::Result<()> {
+async fn check_digests_agree(fixture: &Fixture) -> anyhow::Result<()> {
     observe::digests_agree(&fixture.workload.client, &fixture.workload.masters, DEADLINE).await?;
-    fixture.record.checked(Invariant::MastersAgree, 1, &[]);
+    fixture.record.record_checks(Invariant::MastersAgree, 1, &[]);
     Ok(())
 }
 
@@ -176,19 +177,20 @@ async fn reserved_milli(fixture: &Fixture) -> anyhow::Result<i64> {
         if active.len() < fixture.workload.agents.len() {
             return Err(format!("{} are active", active.len()));
         }
-        let held = active.iter().filter_map(|it| it["reserved_resources"][ROLE]["mem"].as_f64());
-        Ok(observe::thousandths(held.sum()))
+        let observed =
+            active.iter().filter_map(|it| it["reserved_resources"][ROLE]["mem"].as_f64());
+        Ok(observe::thousandths(observed.sum()))
     })
     .await?
 }
 
 /// Returns the largest combined size of log and snapshot on any master.
 fn file_bytes(fixture: &Fixture) -> anyhow::Result<u64> {
-    fixture.cluster.layout().masters.iter().try_fold(0, |most, master| {
+    fixture.cluster.layout().masters.iter().try_fold(0, |largest, master| {
         let length = |name| {
             let path = Path::new(&master.work_dir).join(name);
             fs::metadata(&path).map(|file| file.len()).with_context(|| path.display().to_string())
         };
-        Ok(most.max(length("raft-log.redb")? + length("raft-snapshot.redb")?))
+        Ok(largest.max(length("raft-log.redb")? + length("raft-snapshot.redb")?))
     })
 }

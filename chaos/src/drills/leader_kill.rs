@@ -66,7 +66,7 @@ pub(super) struct Drill {
     record: Record,
     rng: StdRng,
     /// Prefix of every label and volume id of this run.
-    run: String,
+    run_prefix: String,
 }
 
 /// Runs the drill, cleans up, and returns a report with any violations.
@@ -126,7 +126,7 @@ impl Drill {
         }
         // The timestamp distinguishes two runs with the same seed.
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let run = format!("{seed:x}-{:x}-", now.as_millis());
+        let run_prefix = format!("{seed:x}-{:x}-", now.as_millis());
         let workload = Workload { client, masters: cluster.masters(), agents };
         Ok(Self {
             cluster,
@@ -135,7 +135,7 @@ impl Drill {
             markers: Vec::new(),
             record: options.record.clone(),
             rng: StdRng::seed_from_u64(seed),
-            run,
+            run_prefix,
         })
     }
 
@@ -143,7 +143,7 @@ impl Drill {
         let (acknowledged, unknown) = (self.history.acknowledged, self.history.unknown);
         let refused = self.history.refused.len();
         let leader = observe::leader(&self.workload.client, &self.cluster, DEADLINE).await?;
-        let pool = self.make_volume(round, leader).await?;
+        let pool = self.create_volume(round, leader).await?;
         let (killed_at, calls) = self.kill_under_load(round, leader, pool).await?;
         let gap_ms = self.record_calls(&calls, leader, killed_at)?;
         let killed = Member::Master(leader);
@@ -170,28 +170,28 @@ impl Drill {
     }
 
     /// Reserves a pool on the round's agent, creates a volume from it, and writes the marker.
-    pub(super) async fn make_volume(
+    pub(super) async fn create_volume(
         &mut self,
         round: usize,
         leader: usize,
     ) -> anyhow::Result<(usize, String)> {
         let agent = round % self.workload.agents.len();
-        let label = format!("{}{round}-pool", self.run);
-        let id = format!("{}{round}", self.run);
+        let label = format!("{}{round}-pool", self.run_prefix);
+        let id = format!("{}{round}", self.run_prefix);
         let volume = Object::Volume { pool: label.clone(), id: id.clone(), milli: VOLUME_MILLI };
         let mut target = self.workload.masters[leader].clone();
         for object in [Object::Pool { label: label.clone() }, volume] {
             let subject = (agent, object);
-            let call = self.workload.call(&subject, Change::Make);
+            let call = self.workload.call(&subject, Change::Create);
             let answer = self.workload.attempt(&mut target, &call).await?;
-            self.history.record(&subject, Change::Make, &answer.outcome);
+            self.history.record(&subject, Change::Create, &answer.outcome);
             if answer.outcome != Outcome::Accepted {
                 bail!("{:?}: {:?}", subject.1, answer.outcome);
             }
             if matches!(subject.1, Object::Volume { .. }) {
                 let entry = &self.cluster.layout().agents[agent];
                 let folder = Path::new(&entry.work_dir).join("volumes/roles").join(ROLE).join(&id);
-                let text = format!("round {round} of {}", self.run);
+                let text = format!("round {round} of {}", self.run_prefix);
                 self.markers.push(Marker { subject, path: folder.join("marker"), text });
             }
         }
@@ -207,7 +207,7 @@ impl Drill {
     }
 
     /// Spawns callers that run until each has had a call accepted after the kill.
-    pub(super) fn callers(
+    pub(super) fn spawn_callers(
         &mut self,
         round: usize,
         leader: usize,
@@ -221,7 +221,7 @@ impl Drill {
                 Arc::clone(progress),
                 self.rng.random(),
                 self.workload.masters[leader].clone(),
-                format!("{}{round}-{number}", self.run),
+                format!("{}{round}-{number}", self.run_prefix),
                 pool.clone(),
             );
             callers.spawn(caller.run());
@@ -238,7 +238,7 @@ impl Drill {
         pool: (usize, String),
     ) -> anyhow::Result<(Instant, Vec<CompletedCall>)> {
         let progress = Arc::new(Progress::default());
-        let mut callers = self.callers(round, leader, pool, &progress);
+        let mut callers = self.spawn_callers(round, leader, pool, &progress);
         let enough = self.rng.random_range(20..80);
         wait::until("calls before the kill", DEADLINE, async || {
             let accepted = progress.accepted.load(Ordering::Relaxed);
@@ -247,7 +247,7 @@ impl Drill {
         .await?;
         let killed_at = Instant::now();
         self.cluster.signal(Member::Master(leader), Signal::KILL)?;
-        progress.killed.send_replace(Some(killed_at));
+        progress.killed_at.send_replace(Some(killed_at));
         let mut calls = Vec::new();
         while let Some(ended) = callers.join_next().await {
             calls.extend(ended.context("a caller panicked")??);
@@ -263,11 +263,11 @@ impl Drill {
         killed: Instant,
     ) -> anyhow::Result<u128> {
         for call in calls {
-            self.history.record(&call.subject, call.change, &call.answer.outcome);
+            self.history.record(&call.subject, call.change, &call.result.outcome);
         }
         let old = &self.workload.masters[leader];
-        let accepted = calls.iter().map(|call| &call.answer).filter(|answer| {
-            answer.outcome == Outcome::Accepted && answer.at > killed && answer.by != *old
+        let accepted = calls.iter().map(|call| &call.result).filter(|answer| {
+            answer.outcome == Outcome::Accepted && answer.at > killed && answer.master != *old
         });
         let first = accepted.map(|answer| answer.at).min();
         let first = first.context("no call was acknowledged by a new leader")?;
@@ -284,43 +284,44 @@ impl Drill {
         }
         let addresses: Vec<String> = alive.iter().map(|(_, address)| address.clone()).collect();
         observe::digests_agree(&self.workload.client, &addresses, DEADLINE).await?;
-        self.record.checked(Invariant::MastersAgree, 1, &[]);
+        self.record.record_checks(Invariant::MastersAgree, 1, &[]);
         let mut violations = Vec::new();
         let checked = self.history.len() * alive.len();
         for (name, address) in alive {
-            let held = self.on_master(&address).await?;
-            let by_agent: Vec<(usize, &Groups)> = held.iter().enumerate().collect();
+            let observed = self.groups_on_master(&address).await?;
+            let by_agent: Vec<(usize, &Groups)> = observed.iter().enumerate().collect();
             violations.extend(invariants::check(&self.history, &name, &by_agent));
             // From now on, all masters and agents must agree on the calls with unknown outcome.
-            self.history.settle(invariants::settle(&self.history, &held));
+            self.history.resolve_unknown(invariants::resolve_unknown(&self.history, &observed));
         }
-        self.record.checked(Invariant::NoLostWrites, checked, &violations);
+        self.record.record_checks(Invariant::NoLostWrites, checked, &violations);
         Ok(violations)
     }
 
-    async fn on_master(&self, address: &str) -> anyhow::Result<Vec<Groups>> {
-        observe::master(&self.workload.client, &self.cluster, address, &self.run).await
+    async fn groups_on_master(&self, address: &str) -> anyhow::Result<Vec<Groups>> {
+        observe::master(&self.workload.client, &self.cluster, address, &self.run_prefix).await
     }
 
     /// Checks every agent against the history, once it has caught up with the leader.
     pub(super) async fn check_agents(&self, leader: usize) -> anyhow::Result<Vec<String>> {
-        let wanted = self.on_master(&self.workload.masters[leader]).await?;
+        let wanted = self.groups_on_master(&self.workload.masters[leader]).await?;
         let mut violations = Vec::new();
         for (index, agent) in self.cluster.layout().agents.iter().enumerate() {
             let what = format!("{} holds what the leader has", agent.name);
-            let held = wait::until(&what, DEADLINE, async || {
-                let held = observe::agent(&self.workload.client, &agent.http, &self.run).await;
-                let held = held.map_err(|error| format!("{error:#}"))?;
-                if held == wanted[index] {
-                    Ok(held)
+            let observed = wait::until(&what, DEADLINE, async || {
+                let observed =
+                    observe::agent(&self.workload.client, &agent.http, &self.run_prefix).await;
+                let observed = observed.map_err(|error| format!("{error:#}"))?;
+                if observed == wanted[index] {
+                    Ok(observed)
                 } else {
-                    Err(difference(&held, &wanted[index]))
+                    Err(difference(&observed, &wanted[index]))
                 }
             })
             .await?;
-            violations.extend(invariants::check(&self.history, &agent.name, &[(index, &held)]));
+            violations.extend(invariants::check(&self.history, &agent.name, &[(index, &observed)]));
         }
-        self.record.checked(Invariant::AgentsAgree, self.history.len(), &violations);
+        self.record.record_checks(Invariant::AgentsAgree, self.history.len(), &violations);
         Ok(violations)
     }
 
@@ -337,7 +338,7 @@ impl Drill {
                 Err(error) => violations.push(format!("{path}: {error}")),
             }
         }
-        self.record.checked(Invariant::VolumesKeepData, self.markers.len(), &violations);
+        self.record.record_checks(Invariant::VolumesKeepData, self.markers.len(), &violations);
         violations
     }
 
@@ -352,11 +353,11 @@ impl Drill {
         let mut target = self.workload.masters[leader].clone();
         for is_volume in [true, false] {
             // Read the groups again, because a destroyed volume becomes plain reserved disk.
-            let held = self.on_master(&target).await?;
-            for (agent, groups) in held.iter().enumerate() {
+            let observed = self.groups_on_master(&target).await?;
+            for (agent, groups) in observed.iter().enumerate() {
                 let all = groups.values().flat_map(|group| &group.resources);
                 let of_kind: Vec<_> = all
-                    .filter(|held| held["disk"]["persistence"].is_object() == is_volume)
+                    .filter(|observed| observed["disk"]["persistence"].is_object() == is_volume)
                     .cloned()
                     .collect();
                 for chunk in of_kind.chunks(CLEANUP_CHUNK) {
@@ -387,9 +388,9 @@ impl Drill {
 }
 
 /// Lists up to three labels on which an agent and the leader differ.
-fn difference(held: &Groups, wanted: &Groups) -> String {
-    let labels = held.keys().chain(wanted.keys());
+fn difference(observed: &Groups, wanted: &Groups) -> String {
+    let labels = observed.keys().chain(wanted.keys());
     let differing: Vec<&String> =
-        labels.filter(|label| held.get(*label) != wanted.get(*label)).take(3).collect();
+        labels.filter(|label| observed.get(*label) != wanted.get(*label)).take(3).collect();
     format!("differs in {differing:?}")
 }

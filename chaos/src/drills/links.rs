@@ -47,7 +47,7 @@ pub(super) async fn tear_down(
     kill_all(fixture).await?;
     fixture.wrappers.clear();
     if let Some(network) = network {
-        network.end().await;
+        network.shutdown().await;
     }
     fixture.start_dead()?;
     fixture.settle(Failures::Forbidden).await.map(drop)
@@ -55,5 +55,5 @@ pub(super) async fn tear_down(
 
 async fn kill_all(fixture: &Fixture) -> anyhow::Result<()> {
     let members: Vec<Member> = fixture.cluster.members().collect();
-    fixture.cluster.end(&members, &[Signal::KILL]).await
+    fixture.cluster.terminate(&members, &[Signal::KILL]).await
 }

@@ -12,7 +12,7 @@ use super::outcome::{Report, Round};
 use crate::check::slots::verdict::Failures;
 use crate::client::wait;
 use crate::cluster::Member;
-use crate::cluster::network::{End, Network};
+use crate::cluster::network::{Endpoint, Network};
 use crate::cluster::process::Signal;
 use crate::cluster::proxy::LinkState;
 
@@ -23,7 +23,7 @@ const SLOTS: usize = 3;
 const STEPS_MAX: usize = 3;
 
 /// Duration of the blockage, in milliseconds.
-const LOST_MS: std::ops::Range<u64> = 500..6_000;
+const BLOCKED_MS: std::ops::Range<u64> = 500..6_000;
 
 /// Runs the drill, cleans up, and returns a report with any violations.
 ///
@@ -37,7 +37,7 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
     let end = async |fixture: &mut Fixture, network: &mut Option<Network>| {
         links::tear_down(fixture, network.take()).await
     };
-    Ok(fixture.drill(rounds, network, block_responses, end).await)
+    Ok(fixture.run_rounds(rounds, network, block_responses, end).await)
 }
 
 async fn block_responses(
@@ -52,25 +52,33 @@ async fn block_responses(
     fixture.cluster.signal(member, Signal::KILL)?;
     fixture.collect(burst).await?;
     fixture.cluster.wait_for_exit(&[member], DEADLINE).await?;
-    set(fixture, network.as_ref(), member, LinkState::CallerOnly);
+    set_links(fixture, network.as_ref(), member, LinkState::CallerOnly);
     fixture.record.fault_started(&name, "inbound blocked");
     fixture.start(member)?;
-    let time = Duration::from_millis(fixture.rng.random_range(LOST_MS));
+    let time = Duration::from_millis(fixture.rng.random_range(BLOCKED_MS));
     wait::sleep(time).await;
-    set(fixture, network.as_ref(), member, LinkState::Open);
+    set_links(fixture, network.as_ref(), member, LinkState::Open);
     fixture.record.fault_ended(&name, "inbound blocked");
     let healed_at = Instant::now();
     let mut settled = fixture.settle(Failures::Forbidden).await?;
     settled.violations.extend(check_registered_once(fixture).await?);
-    let what = format!("inbound blocked for {} ms after its start", time.as_millis());
-    Ok(Round { round, on: name, what, healed_ms: healed_at.elapsed().as_millis(), ..settled })
+    let fault = format!("inbound blocked for {} ms after its start", time.as_millis());
+    Ok(Round {
+        round,
+        target: name,
+        fault,
+        recovery_ms: healed_at.elapsed().as_millis(),
+        ..settled
+    })
 }
 
 /// Sets the state of the links between an agent and all masters.
-fn set(fixture: &Fixture, network: Option<&Network>, agent: Member, line: LinkState) {
+fn set_links(fixture: &Fixture, network: Option<&Network>, agent: Member, state: LinkState) {
     for master in 0..fixture.cluster.layout().masters.len() {
-        let master = End::Process(Member::Master(master));
-        network.into_iter().for_each(|network| network.set(End::Process(agent), master, line));
+        let master = Endpoint::Process(Member::Master(master));
+        network
+            .into_iter()
+            .for_each(|network| network.set(Endpoint::Process(agent), master, state));
     }
 }
 
@@ -80,10 +88,10 @@ async fn check_registered_once(fixture: &Fixture) -> anyhow::Result<Vec<String>>
     let agents = fixture.workload.client.get(&leader, "/api/v1/agents").await;
     let agents = agents.map_err(|error| anyhow::anyhow!("{error}"))?;
     let entries = || agents.as_array().into_iter().flatten();
-    let known = fixture.cluster.layout().agents.iter().map(|agent| {
-        let is_it = |entry: &&serde_json::Value| entry["address"] == agent.http.as_str();
-        (&agent.name, entries().filter(is_it).count())
+    let counts = fixture.cluster.layout().agents.iter().map(|agent| {
+        let is_match = |entry: &&serde_json::Value| entry["address"] == agent.http.as_str();
+        (&agent.name, entries().filter(is_match).count())
     });
-    let wrong = known.filter(|(_, count)| *count != 1);
+    let wrong = counts.filter(|(_, count)| *count != 1);
     Ok(wrong.map(|(name, count)| format!("{name} is registered {count} times")).collect())
 }

@@ -23,7 +23,7 @@ const SLOTS: usize = 4;
 const STEPS_MAX: usize = 3;
 
 /// Exit code of an agent that refuses to join another cluster.
-const REFUSED: i32 = 1;
+const WRONG_CLUSTER_EXIT_CODE: i32 = 1;
 
 /// Runs the drill, cleans up, and returns a report with any violations.
 ///
@@ -32,7 +32,7 @@ const REFUSED: i32 = 1;
 pub async fn run(options: Options) -> anyhow::Result<Report> {
     let mut fixture = Fixture::prepare(&options).await?;
     fixture.add_slots_everywhere(SLOTS);
-    Ok(fixture.drill(options.rounds, (), wipe, async |_, ()| Ok(())).await)
+    Ok(fixture.run_rounds(options.rounds, (), wipe, async |_, ()| Ok(())).await)
 }
 
 /// The state that the masters restart with.
@@ -90,14 +90,14 @@ async fn wipe(fixture: &mut Fixture, (): &mut (), round: usize) -> anyhow::Resul
         stop_masters(fixture).await?;
         start_masters(fixture)?;
     }
-    let back = fixture.settle(Failures::Forbidden).await?;
-    violations.extend(back.violations);
+    let restored = fixture.settle(Failures::Forbidden).await?;
+    violations.extend(restored.violations);
     Ok(Round {
         round,
-        on: "masters".to_owned(),
-        what: format!("{loss:?}").to_lowercase(),
-        healed_ms: begin.elapsed().as_millis(),
-        volumes: back.volumes,
+        target: "masters".to_owned(),
+        fault: format!("{loss:?}").to_lowercase(),
+        recovery_ms: begin.elapsed().as_millis(),
+        volumes: restored.volumes,
         violations,
         ..settled
     })
@@ -120,8 +120,8 @@ fn master_dirs(fixture: &Fixture) -> Vec<PathBuf> {
 }
 
 /// Returns a sibling path with the given extension.
-fn sibling(dir: &Path, ending: &str) -> PathBuf {
-    dir.with_extension(ending)
+fn sibling(dir: &Path, extension: &str) -> PathBuf {
+    dir.with_extension(extension)
 }
 
 async fn stop_masters(fixture: &Fixture) -> anyhow::Result<()> {
@@ -144,22 +144,22 @@ async fn check_agents_exit(fixture: &mut Fixture) -> anyhow::Result<Vec<String>>
     let agents: Vec<Member> =
         fixture.cluster.members().filter(|member| matches!(member, Member::Agent(_))).collect();
     fixture.cluster.wait_for_exit(&agents, DEADLINE).await.context("agents of another cluster")?;
-    let mut seen = Vec::new();
+    let mut log_offset = Vec::new();
     for member in &agents {
-        seen.push(fs::metadata(fixture.cluster.log(*member))?.len());
+        log_offset.push(fs::metadata(fixture.cluster.log(*member))?.len());
         fixture.cluster.start(*member)?;
     }
     fixture.cluster.wait_for_exit(&agents, DEADLINE).await.context("agents started again")?;
     let mut violations = Vec::new();
-    for (member, seen) in agents.iter().zip(seen) {
+    for (member, log_offset) in agents.iter().zip(log_offset) {
         let name = fixture.cluster.name(*member);
         let code = fixture.cluster.exit_code(*member);
-        if code != Some(REFUSED) {
+        if code != Some(WRONG_CLUSTER_EXIT_CODE) {
             violations.push(format!("{name} exited with {code:?} on another cluster"));
         }
         let log = fs::read(fixture.cluster.log(*member))?;
-        let since = log.get(usize::try_from(seen)?..).unwrap_or_default();
-        if !String::from_utf8_lossy(since).contains("belongs to cluster") {
+        let new_output = log.get(usize::try_from(log_offset)?..).unwrap_or_default();
+        if !String::from_utf8_lossy(new_output).contains("belongs to cluster") {
             violations.push(format!("{name} exited without logging the reason"));
         }
     }
@@ -191,11 +191,12 @@ async fn check_agents_wait(fixture: &Fixture) -> anyhow::Result<Vec<String>> {
         if !fixture.cluster.is_alive(Member::Agent(index)) {
             violations.push(format!("{} ended, though its masters may come back", agent.name));
         }
-        let known = fixture.agent_entry(index, &address).await;
-        if known.as_ref().is_ok_and(is_trusted) {
-            let held = observe::agent(client, &agent.http, &fixture.run).await?;
-            let here = observe::master(client, &fixture.cluster, &address, &fixture.run).await?;
-            if held != here[index] {
+        let entry = fixture.agent_entry(index, &address).await;
+        if entry.as_ref().is_ok_and(is_registered) {
+            let on_agent = observe::agent(client, &agent.http, &fixture.run_prefix).await?;
+            let on_leader =
+                observe::master(client, &fixture.cluster, &address, &fixture.run_prefix).await?;
+            if on_agent != on_leader[index] {
                 violations
                     .push(format!("{} was admitted with state missing from the log", agent.name));
             }
@@ -204,6 +205,6 @@ async fn check_agents_wait(fixture: &Fixture) -> anyhow::Result<Vec<String>> {
     Ok(violations)
 }
 
-fn is_trusted(known: &Value) -> bool {
-    known["connected"] == true && known["status"] == "REGISTERED"
+fn is_registered(entry: &Value) -> bool {
+    entry["connected"] == true && entry["status"] == "REGISTERED"
 }

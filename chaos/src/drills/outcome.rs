@@ -10,9 +10,9 @@ pub struct Round {
     /// Number of the round, from 1.
     pub round: usize,
     /// Name of the affected process.
-    pub on: String,
+    pub target: String,
     /// Description of the fault.
-    pub what: String,
+    pub fault: String,
     /// Number of calls checked for linearizability.
     pub calls: usize,
     /// Operations that were accepted.
@@ -22,7 +22,7 @@ pub struct Round {
     /// Operations that failed.
     pub failed: usize,
     /// Recovery time in milliseconds.
-    pub healed_ms: u128,
+    pub recovery_ms: u128,
     /// Volumes checked at the end of the round.
     pub volumes: usize,
     /// Invariant violations of this round.
@@ -44,9 +44,9 @@ impl fmt::Display for Round {
         write!(
             f,
             "{} {}, recovered after {} ms, {} accepted, {} finished, {} failed, {} violations",
-            self.on,
-            self.what,
-            self.healed_ms,
+            self.target,
+            self.fault,
+            self.recovery_ms,
             self.accepted,
             self.finished,
             self.failed,
@@ -92,12 +92,12 @@ impl fmt::Display for Report {
         for round in &self.rounds {
             table.add_row([
                 round.round.to_string(),
-                round.on.clone(),
-                round.what.clone(),
+                round.target.clone(),
+                round.fault.clone(),
                 round.accepted.to_string(),
                 round.finished.to_string(),
                 round.failed.to_string(),
-                round.healed_ms.to_string(),
+                round.recovery_ms.to_string(),
                 round.volumes.to_string(),
                 round.violations.len().to_string(),
             ]);
@@ -114,7 +114,7 @@ impl fmt::Display for Report {
         for skipped in &self.skipped {
             writeln!(f, "skipped: {skipped}")?;
         }
-        let mut times: Vec<u128> = self.rounds.iter().map(|round| round.healed_ms).collect();
+        let mut times: Vec<u128> = self.rounds.iter().map(|round| round.recovery_ms).collect();
         times.sort_unstable();
         if let (Some(worst), Some(median)) = (times.last(), times.get(times.len() / 2)) {
             writeln!(f, "recovery: median {median} ms, worst {worst} ms")?;

@@ -23,7 +23,7 @@ use crate::report::record::Record;
 const DEADLINE: Duration = Duration::from_secs(60);
 
 /// Bytes that the disk load writes between two syncs.
-const NOISE_BYTES: usize = 4 << 20;
+const LOAD_BYTES: usize = 4 << 20;
 
 /// The drill's options.
 #[derive(Debug, Clone)]
@@ -78,7 +78,7 @@ impl fmt::Display for Report {
             self.time.as_secs_f64(),
             self.hogs,
             self.syncs,
-            NOISE_BYTES >> 20,
+            LOAD_BYTES >> 20,
             self.acknowledged,
             self.gap_ms,
             self.elections.len(),
@@ -88,32 +88,32 @@ impl fmt::Display for Report {
 }
 
 /// CPU and disk load that runs until it is dropped.
-struct Noise {
-    is_over: Arc<AtomicBool>,
+struct BackgroundLoad {
+    should_stop: Arc<AtomicBool>,
     syncs: Arc<AtomicU64>,
     path: PathBuf,
     threads: Vec<thread::JoinHandle<()>>,
 }
 
-impl Noise {
-    fn make(hogs: usize, path: PathBuf) -> anyhow::Result<Self> {
-        let is_over = Arc::new(AtomicBool::new(false));
+impl BackgroundLoad {
+    fn start(hogs: usize, path: PathBuf) -> anyhow::Result<Self> {
+        let should_stop = Arc::new(AtomicBool::new(false));
         let syncs = Arc::<AtomicU64>::default();
         let mut threads = Vec::new();
         for _ in 0..hogs {
-            let is_over = Arc::clone(&is_over);
+            let should_stop = Arc::clone(&should_stop);
             threads.push(thread::Builder::new().name("drill-hog".to_owned()).spawn(move || {
-                while !is_over.load(Ordering::Relaxed) {
+                while !should_stop.load(Ordering::Relaxed) {
                     std::hint::spin_loop();
                 }
             })?);
         }
         let mut file = File::create(&path).with_context(|| path.display().to_string())?;
-        let (over, count) = (Arc::clone(&is_over), Arc::clone(&syncs));
+        let (stop, count) = (Arc::clone(&should_stop), Arc::clone(&syncs));
         threads.push(thread::Builder::new().name("drill-noise".to_owned()).spawn(move || {
-            let block = vec![0x5A; NOISE_BYTES];
+            let block = vec![0x5A; LOAD_BYTES];
             // A write error, such as a full disk, only ends the disk load.
-            while !over.load(Ordering::Relaxed)
+            while !stop.load(Ordering::Relaxed)
                 && file.rewind().is_ok()
                 && file.write_all(&block).is_ok()
                 && file.sync_all().is_ok()
@@ -121,13 +121,13 @@ impl Noise {
                 count.fetch_add(1, Ordering::Relaxed);
             }
         })?);
-        Ok(Self { is_over, syncs, path, threads })
+        Ok(Self { should_stop, syncs, path, threads })
     }
 }
 
-impl Drop for Noise {
+impl Drop for BackgroundLoad {
     fn drop(&mut self) {
-        self.is_over.store(true, Ordering::Relaxed);
+        self.should_stop.store(true, Ordering::Relaxed);
         for thread in self.threads.drain(..) {
             // A panicked thread only reduces the load.
             drop(thread.join());
@@ -154,11 +154,11 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
     let workload = Workload { client, masters: cluster.masters(), agents };
     let mut report = Report { hogs: options.hogs, ..Report::default() };
     report.term = term(&workload, &cluster).await?;
-    let noise = Noise::make(options.hogs, options.dir.join("noise"))?;
+    let load = BackgroundLoad::start(options.hogs, options.dir.join("noise"))?;
     let begun = Instant::now();
     let (mut last, mut acknowledged_at) = (report.term, begun);
     let subject = (0, Object::Mark { label: format!("quiet-{}", std::process::id()) });
-    let mut change = Change::Make;
+    let mut change = Change::Create;
     while (begun.elapsed() < options.time && options.record.is_running())
         || change == Change::Remove
     {
@@ -170,10 +170,10 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
                 let gap = answer.at.duration_since(acknowledged_at).as_millis();
                 report.gap_ms = report.gap_ms.max(gap);
                 acknowledged_at = answer.at;
-                change = other(change);
+                change = opposite(change);
             }
             // An earlier call with unknown outcome took effect, so continue with the opposite one.
-            Outcome::Refused { .. } => change = other(change),
+            Outcome::Refused { .. } => change = opposite(change),
             Outcome::Unknown { .. } | Outcome::NotExecuted { .. } => {}
         }
         let now = term(&workload, &cluster).await?;
@@ -184,14 +184,14 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
         }
     }
     report.time = begun.elapsed();
-    report.syncs = noise.syncs.load(Ordering::Relaxed);
+    report.syncs = load.syncs.load(Ordering::Relaxed);
     Ok(report)
 }
 
-const fn other(change: Change) -> Change {
+const fn opposite(change: Change) -> Change {
     match change {
-        Change::Make => Change::Remove,
-        Change::Remove => Change::Make,
+        Change::Create => Change::Remove,
+        Change::Remove => Change::Create,
     }
 }
 

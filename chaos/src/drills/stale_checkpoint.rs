@@ -30,7 +30,7 @@ const STEPS_MAX: usize = 3;
 pub async fn run(options: Options) -> anyhow::Result<Report> {
     let mut fixture = Fixture::prepare(&options).await?;
     fixture.add_slots_everywhere(SLOTS);
-    Ok(fixture.drill(options.rounds, (), roll_back, remove_orphans).await)
+    Ok(fixture.run_rounds(options.rounds, (), roll_back, remove_orphans).await)
 }
 
 /// The way that the agent is repaired.
@@ -53,8 +53,8 @@ async fn roll_back(fixture: &mut Fixture, (): &mut (), round: usize) -> anyhow::
     let work_dir = fixture.work_dir(agent);
     let meta = work_dir.join("meta");
     let (old, new) = (work_dir.join("meta.old"), work_dir.join("meta.new"));
-    let held: Vec<SlotState> = fixture.slots.iter().map(|slot| slot.state.clone()).collect();
-    copy_of_live(fixture, member, || disk::copy(&meta, &old))?;
+    let old_states: Vec<SlotState> = fixture.slots.iter().map(|slot| slot.state.clone()).collect();
+    copy_while_paused(fixture, member, || disk::copy(&meta, &old))?;
     // Run at least one more order, so that the copy is really stale.
     fixture.plan(agent, STEPS_MAX);
     let since = fixture.send_and_settle(Failures::Forbidden).await?;
@@ -64,13 +64,13 @@ async fn roll_back(fixture: &mut Fixture, (): &mut (), round: usize) -> anyhow::
     fs::rename(&meta, &new)?;
     fs::rename(&old, &meta)?;
     fixture.cluster.start(member)?;
-    let known =
+    let entry =
         fixture.wait_for_agent(agent, "the older checkpoint is seen", DEADLINE, is_regressed).await;
-    let known = known?;
+    let entry = entry?;
     let mut violations = fixture.lost_data(agent)?;
     violations.extend(check_rejected(fixture, agent).await?);
-    if known["id"] != fixture.workload.agents[agent].as_str() {
-        violations.push(format!("its id changed to {}", known["id"]));
+    if entry["id"] != fixture.workload.agents[agent].as_str() {
+        violations.push(format!("its id changed to {}", entry["id"]));
     }
 
     let begin = Instant::now();
@@ -82,23 +82,23 @@ async fn roll_back(fixture: &mut Fixture, (): &mut (), round: usize) -> anyhow::
                 return Err(error);
             }
             disk::remove(&new)?;
-            let is_trusted =
-                |known: &Value| known["connected"] == true && known["status"] == "REGISTERED";
+            let is_registered =
+                |entry: &Value| entry["connected"] == true && entry["status"] == "REGISTERED";
             fixture
-                .wait_for_agent(agent, "the agent is trusted again", DEADLINE, is_trusted)
+                .wait_for_agent(agent, "the agent is trusted again", DEADLINE, is_registered)
                 .await?;
-            reset_slots(fixture, agent, &held).await?;
+            reset_slots(fixture, agent, &old_states).await?;
         }
     }
     let settled = fixture.settle(Failures::Forbidden).await?;
     Ok(Round {
         round,
-        on: fixture.cluster.name(member),
-        what: format!("{} orders back, {remedy:?}", since.finished).to_lowercase(),
+        target: fixture.cluster.name(member),
+        fault: format!("{} orders back, {remedy:?}", since.finished).to_lowercase(),
         accepted: before.accepted + since.accepted,
         finished: before.finished + since.finished,
         failed: before.failed + since.failed,
-        healed_ms: begin.elapsed().as_millis(),
+        recovery_ms: begin.elapsed().as_millis(),
         violations: [before.violations, since.violations, violations, settled.violations].concat(),
         ..settled
     })
@@ -119,7 +119,7 @@ async fn restore_checkpoint(
 }
 
 /// Copies while the process is paused, which gives a crash-consistent copy.
-fn copy_of_live(
+fn copy_while_paused(
     fixture: &Fixture,
     member: Member,
     copy: impl FnOnce() -> std::io::Result<()>,
@@ -130,14 +130,14 @@ fn copy_of_live(
     copied.context("a copy of the work directory")
 }
 
-fn is_regressed(known: &Value) -> bool {
-    known["connected"] == true
-        && known["status"].as_str().is_some_and(|status| status.starts_with("REGRESSED"))
+fn is_regressed(entry: &Value) -> bool {
+    entry["connected"] == true
+        && entry["status"].as_str().is_some_and(|status| status.starts_with("REGRESSED"))
 }
 
 /// Checks that operations are rejected while the discrepancy exists.
 async fn check_rejected(fixture: &Fixture, agent: usize) -> anyhow::Result<Option<String>> {
-    let mut probe = Slot::new(agent, format!("{}probe", fixture.run));
+    let mut probe = Slot::new(agent, format!("{}probe", fixture.run_prefix));
     probe.plan_volume();
     let call = fixture.call(&probe, &probe.pending[0]);
     let mut target = fixture.leader_address().await?;
@@ -151,14 +151,14 @@ async fn check_rejected(fixture: &Fixture, agent: usize) -> anyhow::Result<Optio
 /// Reconciles by accepting the agent's state. The digest ensures that only the observed discrepancy
 /// is accepted.
 async fn accept(fixture: &Fixture, agent: usize) -> anyhow::Result<()> {
-    let known = fixture
-        .wait_for_agent(agent, "the agent reports its discrepancy", DEADLINE, |known| {
-            known["discrepancy"]["digest"].is_string()
+    let entry = fixture
+        .wait_for_agent(agent, "the agent reports its discrepancy", DEADLINE, |entry| {
+            entry["discrepancy"]["digest"].is_string()
         })
         .await?;
     let path = format!("/api/v1/agents/{}/reconcile", fixture.workload.agents[agent]);
     let address = fixture.leader_address().await?;
-    let body = json!({"accept": true, "digest": known["discrepancy"]["digest"]});
+    let body = json!({"accept": true, "digest": entry["discrepancy"]["digest"]});
     match fixture.workload.client.send(&address, &path, &body).await {
         Outcome::Accepted => Ok(()),
         other => bail!("{path}: {other:?}"),
@@ -170,11 +170,11 @@ async fn accept(fixture: &Fixture, agent: usize) -> anyhow::Result<()> {
 async fn reset_slots(
     fixture: &mut Fixture,
     agent: usize,
-    held: &[SlotState],
+    old_states: &[SlotState],
 ) -> anyhow::Result<()> {
-    let found = disk::volumes(&fixture.work_dir(agent), &fixture.run)?;
+    let found = disk::volumes(&fixture.work_dir(agent), &fixture.run_prefix)?;
     let address = fixture.leader_address().await?;
-    for (index, old) in held.iter().enumerate() {
+    for (index, old) in old_states.iter().enumerate() {
         if fixture.slots[index].agent != agent {
             continue;
         }
@@ -199,7 +199,7 @@ async fn reset_slots(
 /// Removes the orphaned volume directories, as an operator would.
 async fn remove_orphans(fixture: &mut Fixture, (): &mut ()) -> anyhow::Result<()> {
     for agent in 0..fixture.workload.agents.len() {
-        let folder = disk::folder(&fixture.work_dir(agent));
+        let folder = disk::volumes_dir(&fixture.work_dir(agent));
         for id in &fixture.orphans {
             disk::remove(&folder.join(id))?;
         }
@@ -207,6 +207,6 @@ async fn remove_orphans(fixture: &mut Fixture, (): &mut ()) -> anyhow::Result<()
     Ok(())
 }
 
-fn is_volume(holding: &SlotState, wanted: &str) -> bool {
-    matches!(holding, SlotState::Volume { id, .. } if id == wanted)
+fn is_volume(state: &SlotState, wanted: &str) -> bool {
+    matches!(state, SlotState::Volume { id, .. } if id == wanted)
 }

@@ -41,7 +41,7 @@ pub struct CallResult {
     /// The operation id, if the call was accepted.
     pub operation_id: Option<String>,
     /// Address of the last master that was tried.
-    pub by: String,
+    pub master: String,
     /// Time of the response.
     pub at: Instant,
 }
@@ -57,8 +57,8 @@ impl Workload {
         loop {
             let Reply { outcome, operation_id } = self.client.operate(target, call).await;
             let Outcome::NotExecuted { leader } = outcome else {
-                let (by, at) = (target.clone(), Instant::now());
-                return Ok(CallResult { outcome, operation_id, by, at });
+                let (master, at) = (target.clone(), Instant::now());
+                return Ok(CallResult { outcome, operation_id, master, at });
             };
             if begin.elapsed() > LEADERLESS_DEADLINE {
                 bail!("no master has executed a call for {} s", LEADERLESS_DEADLINE.as_secs());
@@ -93,8 +93,8 @@ impl Workload {
     #[must_use]
     pub fn resize(&self, subject: &Subject, by: Resize) -> Value {
         let (agent, _) = subject;
-        let made = self.call(subject, Change::Make);
-        let volume = &made["create_volumes"]["volumes"][0];
+        let create_call = self.call(subject, Change::Create);
+        let volume = &create_call["create_volumes"]["volumes"][0];
         let label = volume["reservations"][0]["labels"]["labels"][0]["value"].as_str();
         let agent_id = json!({"value": self.agents[*agent]});
         match by {
@@ -153,9 +153,9 @@ pub enum Resize {
 #[must_use]
 pub fn kind(is_volume: bool, change: Change) -> &'static str {
     match (is_volume, change) {
-        (false, Change::Make) => "RESERVE_RESOURCES",
+        (false, Change::Create) => "RESERVE_RESOURCES",
         (false, Change::Remove) => "UNRESERVE_RESOURCES",
-        (true, Change::Make) => "CREATE_VOLUMES",
+        (true, Change::Create) => "CREATE_VOLUMES",
         (true, Change::Remove) => "DESTROY_VOLUMES",
     }
 }
@@ -182,12 +182,12 @@ pub struct Progress {
     /// Calls acknowledged in this round.
     pub accepted: AtomicUsize,
     /// The time of the leader's kill, once it has happened.
-    pub killed: watch::Sender<Option<Instant>>,
+    pub killed_at: watch::Sender<Option<Instant>>,
 }
 
 impl Default for Progress {
     fn default() -> Self {
-        Self { accepted: AtomicUsize::new(0), killed: watch::Sender::new(None) }
+        Self { accepted: AtomicUsize::new(0), killed_at: watch::Sender::new(None) }
     }
 }
 
@@ -199,7 +199,7 @@ pub struct CompletedCall {
     /// Whether it was created or removed.
     pub change: Change,
     /// The call's result.
-    pub answer: CallResult,
+    pub result: CallResult,
 }
 
 /// A closed-loop caller: one call in flight at any time.
@@ -213,7 +213,7 @@ pub struct Caller {
     name: String,
     /// The agent and label whose disk its volumes are cut from.
     pool: (usize, String),
-    made: usize,
+    objects_created: usize,
     marks: Vec<Subject>,
     volumes: Vec<Subject>,
 }
@@ -236,7 +236,7 @@ impl Caller {
             target,
             name,
             pool,
-            made: 0,
+            objects_created: 0,
             marks: Vec::new(),
             volumes: Vec::new(),
         }
@@ -253,14 +253,14 @@ impl Caller {
             let (subject, change) = self.choose();
             let call = self.workload.call(&subject, change);
             let begun = Instant::now();
-            let answer = self.workload.attempt(&mut self.target, &call).await?;
-            let outcome = answer.outcome.clone();
-            calls.push(CompletedCall { subject: subject.clone(), change, answer });
+            let result = self.workload.attempt(&mut self.target, &call).await?;
+            let outcome = result.outcome.clone();
+            calls.push(CompletedCall { subject: subject.clone(), change, result });
             match outcome {
                 Outcome::Accepted => {
                     self.progress.accepted.fetch_add(1, Ordering::Relaxed);
-                    self.keep(subject, change);
-                    let killed = *self.progress.killed.borrow();
+                    self.track_created(subject, change);
+                    let killed = *self.progress.killed_at.borrow();
                     if killed.is_some_and(|killed| begun > killed) {
                         return Ok(calls);
                     }
@@ -281,19 +281,19 @@ impl Caller {
         if let Some(subject) = removed {
             return (subject, Change::Remove);
         }
-        self.made += 1;
-        let name = format!("{}-{}", self.name, self.made);
+        self.objects_created += 1;
+        let name = format!("{}-{}", self.name, self.objects_created);
         let (agent, pool) = self.pool.clone();
         if roll == 8 {
             let object = Object::Volume { pool, id: name, milli: SMALL_VOLUME_MILLI };
-            return ((agent, object), Change::Make);
+            return ((agent, object), Change::Create);
         }
         let agent = self.rng.random_range(0..self.workload.agents.len());
-        ((agent, Object::Mark { label: name }), Change::Make)
+        ((agent, Object::Mark { label: name }), Change::Create)
     }
 
-    fn keep(&mut self, subject: Subject, change: Change) {
-        if change == Change::Make {
+    fn track_created(&mut self, subject: Subject, change: Change) {
+        if change == Change::Create {
             match subject.1 {
                 Object::Volume { .. } => self.volumes.push(subject),
                 Object::Mark { .. } | Object::Pool { .. } => self.marks.push(subject),
@@ -314,7 +314,7 @@ mod tests {
             agents: vec!["c-S0".into()],
         };
         let volume = Object::Volume { pool: "p".into(), id: "v".into(), milli: 10 };
-        let call = workload.call(&(0, volume), Change::Make);
+        let call = workload.call(&(0, volume), Change::Create);
         assert_eq!(call["type"], "CREATE_VOLUMES");
         let volume = &call["create_volumes"]["volumes"][0];
         assert_eq!(volume["scalar"]["value"].to_string(), "0.01");

@@ -112,11 +112,11 @@ impl<const N: usize> fmt::Display for RoundTable<'_, N> {
         for violation in &self.violations {
             writeln!(f, "violation: {violation}")?;
         }
-        for (of, times) in &self.times {
+        for (name, times) in &self.times {
             let mut times = times.clone();
             times.sort_unstable();
             if let (Some(worst), Some(median)) = (times.last(), times.get(times.len() / 2)) {
-                writeln!(f, "{of}: median {median} ms, worst {worst} ms")?;
+                writeln!(f, "{name}: median {median} ms, worst {worst} ms")?;
             }
         }
         Ok(())

@@ -133,8 +133,8 @@ mod tests {
 
     #[test]
     fn lenient_parsing() {
-        for (text, shown) in [("h:0", "h:0"), (" [::1]:1 ", "[::1]:1"), ("::1:1", "[::1]:1")] {
-            assert_eq!(Address::parse_lenient(text).unwrap().to_string(), shown);
+        for (text, expected) in [("h:0", "h:0"), (" [::1]:1 ", "[::1]:1"), ("::1:1", "[::1]:1")] {
+            assert_eq!(Address::parse_lenient(text).unwrap().to_string(), expected);
         }
         for text in ["", "h", "h:", ":1", "h:70000", "a b:1", "a,b:1", "http://h:1"] {
             assert_eq!(Address::parse_lenient(text), None, "{text}");

@@ -61,7 +61,7 @@ pub fn of_response(headers: &HeaderMap) -> Option<Media> {
         .iter()
         .filter_map(|value| value.to_str().ok())
         .flat_map(|value| value.split(','))
-        .filter_map(range)
+        .filter_map(parse_range)
         .collect();
     if ranges.is_empty() {
         return Some(Media::Json);
@@ -70,7 +70,7 @@ pub fn of_response(headers: &HeaderMap) -> Option<Media> {
 }
 
 /// Parses a media range into its name and whether its quality is above zero.
-fn range(text: &str) -> Option<(String, bool)> {
+fn parse_range(text: &str) -> Option<(String, bool)> {
     let mut parts = text.split(';').map(str::trim);
     let name = parts.next().filter(|name| !name.is_empty())?.to_ascii_lowercase();
     let quality = parts.find_map(|part| part.strip_prefix("q=")).map(str::parse::<f32>);
@@ -82,8 +82,8 @@ fn range(text: &str) -> Option<(String, bool)> {
 fn is_acceptable(ranges: &[(String, bool)], name: &str) -> bool {
     [name, "application/*", "*/*"]
         .into_iter()
-        .find_map(|wanted| {
-            let mut matching = ranges.iter().filter(|(range, _)| range == wanted).peekable();
+        .find_map(|pattern| {
+            let mut matching = ranges.iter().filter(|(range, _)| range == pattern).peekable();
             matching.peek().is_some().then(|| matching.any(|(_, acceptable)| *acceptable))
         })
         .unwrap_or(false)
@@ -120,15 +120,15 @@ mod tests {
 
     #[test]
     fn content_types_are_exact() {
-        let of = |value: &str| {
+        let media_of = |value: &str| {
             let mut headers = HeaderMap::new();
             headers.insert(CONTENT_TYPE, value.parse().unwrap());
             of_request(&headers)
         };
-        assert_eq!(of("application/json"), Ok(Media::Json));
-        assert_eq!(of("application/x-protobuf"), Ok(Media::Protobuf));
+        assert_eq!(media_of("application/json"), Ok(Media::Json));
+        assert_eq!(media_of("application/x-protobuf"), Ok(Media::Protobuf));
         for other in ["application/json; charset=utf-8", "text/plain", "application/recordio"] {
-            assert_eq!(of(other), Err(ContentTypeError::Unsupported), "{other}");
+            assert_eq!(media_of(other), Err(ContentTypeError::Unsupported), "{other}");
         }
         assert_eq!(of_request(&HeaderMap::new()), Err(ContentTypeError::Missing));
     }

@@ -78,11 +78,11 @@ impl SlowClientGuard {
         {
             return response;
         }
-        let unread = Arc::<BlockedSince>::default();
+        let blocked_since = Arc::<BlockedSince>::default();
         let mut responses = self.0.responses.lock();
         responses.retain(|response| response.strong_count() > 0);
-        responses.push(Arc::downgrade(&unread));
-        response.map(|body| tracked_chunks(body, unread))
+        responses.push(Arc::downgrade(&blocked_since));
+        response.map(|body| tracked_chunks(body, blocked_since))
     }
 
     /// Resolves with the reason once the client has exceeded a timeout.
@@ -103,18 +103,21 @@ impl SlowClientGuard {
 
 /// Splits a body into chunks and timestamps each. hyper polls for the next chunk only after flow
 /// control has admitted the previous one.
-fn tracked_chunks(body: Body, unread: Arc<BlockedSince>) -> Body {
-    let begin = (body.into_data_stream(), Bytes::new(), unread);
-    Body::from_stream(stream::try_unfold(begin, |(mut body, mut rest, unread)| async move {
-        *unread.lock() = None;
-        if rest.is_empty() {
-            let Some(next) = body.try_next().await? else { return Ok(None) };
-            rest = next;
-        }
-        *unread.lock() = Some(Instant::now());
-        let chunk = rest.split_to(rest.len().min(CHUNK_BYTES_MAX));
-        Ok::<_, axum::Error>(Some((chunk, (body, rest, unread))))
-    }))
+fn tracked_chunks(body: Body, blocked_since: Arc<BlockedSince>) -> Body {
+    let initial = (body.into_data_stream(), Bytes::new(), blocked_since);
+    Body::from_stream(stream::try_unfold(
+        initial,
+        |(mut body, mut rest, blocked_since)| async move {
+            *blocked_since.lock() = None;
+            if rest.is_empty() {
+                let Some(next) = body.try_next().await? else { return Ok(None) };
+                rest = next;
+            }
+            *blocked_since.lock() = Some(Instant::now());
+            let chunk = rest.split_to(rest.len().min(CHUNK_BYTES_MAX));
+            Ok::<_, axum::Error>(Some((chunk, (body, rest, blocked_since))))
+        },
+    ))
 }
 
 #[cfg(test)]
@@ -127,7 +130,7 @@ mod tests {
     const HOUR: Duration = Duration::from_secs(3600);
 
     /// Returns a tracked body that yields `bytes` bytes at once and then stays pending.
-    fn watched(guard: &SlowClientGuard, bytes: usize) -> axum::body::BodyDataStream {
+    fn tracked_body(guard: &SlowClientGuard, bytes: usize) -> axum::body::BodyDataStream {
         let all = stream::iter([Ok::<_, axum::Error>(vec![0; bytes])]).chain(stream::pending());
         guard.record_request();
         let response = guard.watch(Response::new(Body::from_stream(all)), Version::HTTP_2);
@@ -137,7 +140,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn unread_response_times_out() {
         let guard = SlowClientGuard::default();
-        let mut body = watched(&guard, 1);
+        let mut body = tracked_body(&guard, 1);
         body.next().await.unwrap().unwrap();
         assert_eq!(
             timeout(HOUR, guard.timed_out()).await,
@@ -150,12 +153,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn slow_reader_and_idle_stream_do_not_time_out() {
         let (guard, mut read) = (SlowClientGuard::default(), 0);
-        let mut body = watched(&guard, 20 * CHUNK_BYTES_MAX);
+        let mut body = tracked_body(&guard, 20 * CHUNK_BYTES_MAX);
         let reading = async {
-            let mut pace = tokio::time::interval(UNREAD_TIME_MAX / 2);
+            let mut ticker = tokio::time::interval(UNREAD_TIME_MAX / 2);
             while let Some(chunk) = body.next().await {
                 read += chunk.unwrap().len();
-                pace.tick().await;
+                ticker.tick().await;
             }
         };
         tokio::select! {

@@ -121,8 +121,8 @@ mod tests {
     async fn level_reverts_after_its_duration() {
         let verbosity = Verbosity::default();
         let (sender, mut levels) = mpsc::unbounded_channel();
-        let following = verbosity.clone().follow(move |level| sender.send(level).unwrap());
-        let following = tokio::spawn(following);
+        let follower = verbosity.clone().follow(move |level| sender.send(level).unwrap());
+        let follower = tokio::spawn(follower);
         tokio::task::yield_now().await;
         let minutes = |minutes: u64| Duration::from_secs(60 * minutes);
         verbosity.raise(LevelChange { level: 3, duration: minutes(1) }, None);
@@ -137,7 +137,7 @@ mod tests {
         assert_eq!(verbosity.level(), 0);
         verbosity.raise(LevelChange { level: 2, duration: Duration::MAX }, None);
         assert_eq!(levels.recv().await, Some(2));
-        following.abort();
+        follower.abort();
     }
 
     #[test]
@@ -146,9 +146,10 @@ mod tests {
         assert_eq!(parse_query("jsonp=f"), Ok(None));
         let raise = LevelChange { level: 1, duration: Duration::from_secs(900) };
         assert_eq!(parse_query("level=1&duration=15mins"), Ok(Some(raise)));
-        for wrong in ["level=3", "duration=1mins", "level=-1&duration=1mins", "level=1&duration=x"]
+        for invalid in
+            ["level=3", "duration=1mins", "level=-1&duration=1mins", "level=1&duration=x"]
         {
-            assert!(parse_query(wrong).is_err(), "{wrong}");
+            assert!(parse_query(invalid).is_err(), "{invalid}");
         }
     }
 }

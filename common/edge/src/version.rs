@@ -42,7 +42,7 @@ pub fn version() -> Version {
     Version {
         version: MESOS_VERSION,
         holdfast_version: HOLDFAST_VERSION,
-        build_date: date(*BUILT_AT),
+        build_date: format_date(*BUILT_AT),
         build_time: BUILT_AT.as_second() as f64,
         build_user: option_env!("USER").unwrap_or("unknown"),
     }
@@ -62,7 +62,7 @@ pub fn version_info() -> VersionInfo {
     }
 }
 
-fn date(at: Timestamp) -> String {
+fn format_date(at: Timestamp) -> String {
     at.strftime("%Y-%m-%d %H:%M:%S").to_string()
 }
 
@@ -72,8 +72,11 @@ mod tests {
 
     #[test]
     fn dates_are_in_utc() {
-        assert_eq!(date(Timestamp::UNIX_EPOCH), "1970-01-01 00:00:00");
-        assert_eq!(date(Timestamp::from_second(1_606_232_317).unwrap()), "2020-11-24 15:38:37");
+        assert_eq!(format_date(Timestamp::UNIX_EPOCH), "1970-01-01 00:00:00");
+        assert_eq!(
+            format_date(Timestamp::from_second(1_606_232_317).unwrap()),
+            "2020-11-24 15:38:37"
+        );
     }
 
     #[test]

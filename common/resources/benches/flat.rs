@@ -28,7 +28,7 @@ fn reserved(number: usize) -> Resource {
     })
 }
 
-fn shortest(mut call: impl FnMut()) -> Duration {
+fn best_time(mut call: impl FnMut()) -> Duration {
     let timings = (0..TIMINGS).map(|_| {
         let start = Instant::now();
         (0..CALLS).for_each(|_| call());
@@ -37,7 +37,7 @@ fn shortest(mut call: impl FnMut()) -> Duration {
     timings.min().unwrap_or_default()
 }
 
-fn line(size: usize) -> String {
+fn measure_row(size: usize) -> String {
     let mut total = Resources::new();
     total.add(&Resource::plain("cpus", Value::Scalar(Scalar::from_milli(1 << 40))));
     // Insert in a scrambled order.
@@ -46,20 +46,20 @@ fn line(size: usize) -> String {
     let reserve = Operation::Reserve { resources: vec![resource.clone()], source: Vec::new() };
     let unreserve = Operation::Unreserve { resources: vec![resource.clone()] };
 
-    let add = shortest(|| total.add(&resource));
-    let subtract = shortest(|| total.subtract(&resource));
-    let contains = shortest(|| {
+    let add = best_time(|| total.add(&resource));
+    let subtract = best_time(|| total.subtract(&resource));
+    let contains = best_time(|| {
         black_box(total.contains_one(&resource));
     });
-    let check = shortest(|| {
+    let check = best_time(|| {
         black_box(total.check(&reserve).is_ok());
     });
-    let apply = shortest(|| {
+    let apply = best_time(|| {
         total.apply(&reserve).expect("enough is free");
         total.apply(&unreserve).expect("it is reserved");
     }) / 2;
     let mut snapshot = total.clone();
-    let freeze = shortest(|| {
+    let freeze = best_time(|| {
         let freeze = total.clone();
         total.apply(&reserve).expect("enough is free");
         snapshot = freeze;
@@ -74,6 +74,6 @@ fn line(size: usize) -> String {
 fn main() {
     println!("  size       add  subtract  contains     check     apply   freeze+apply");
     for size in SIZES {
-        println!("{}", line(size));
+        println!("{}", measure_row(size));
     }
 }

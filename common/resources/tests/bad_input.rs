@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 /// Maximum length of any error message, whatever it quotes.
 const MESSAGE_CHARS_MAX: usize = 1000;
 
-fn is_sane(message: &str) -> bool {
+fn is_bounded_text(message: &str) -> bool {
     message.chars().count() <= MESSAGE_CHARS_MAX && !message.contains(char::is_control)
 }
 
@@ -31,7 +31,7 @@ fn assert_rejected(object: &Value, expected: &str) {
     let list = validate::resources(ListField::Resources, [form(&good), form(object)]);
     let message = list.expect_err("refused").to_string();
     assert!(message.starts_with("resources[1]: ") && message.contains(expected), "{message}");
-    assert!(is_sane(&message), "{message}");
+    assert!(is_bounded_text(&message), "{message}");
 }
 
 fn cpus(more: &Value) -> Value {
@@ -105,7 +105,7 @@ fn ids() {
         (&"/".repeat(255), "… (255 bytes)'"),
     ] {
         assert_rejected(&volume(id, "data"), expected);
-        assert!(is_sane(&AgentId::parse(id).unwrap_err().to_string()));
+        assert!(is_bounded_text(&AgentId::parse(id).unwrap_err().to_string()));
     }
 }
 
@@ -161,22 +161,22 @@ fn formats_may_not_be_mixed() {
         &cpus(&json!({"role": "ads", "reservation": {"type": "DYNAMIC"}})),
         "belongs into",
     );
-    let apart = json!([{"type": "STATIC", "role": "eng"}, {"type": "DYNAMIC", "role": "web"}]);
+    let unrelated = json!([{"type": "STATIC", "role": "eng"}, {"type": "DYNAMIC", "role": "web"}]);
     assert_rejected(
-        &cpus(&json!({"reservations": apart})),
+        &cpus(&json!({"reservations": unrelated})),
         "'web' of a refined reservation is not below",
     );
 }
 
 #[track_caller]
-fn invalid(operation: &Operation, location: Option<(ListField, usize)>, expected: &str) {
+fn assert_invalid(operation: &Operation, location: Option<(ListField, usize)>, expected: &str) {
     let result = validate::operation(operation, Some(&Principal::new("ops")));
-    let wrong = result.expect_err("refused");
-    let message = wrong.to_string();
-    assert_eq!(wrong.location(), location, "{message}");
+    let error = result.expect_err("refused");
+    let message = error.to_string();
+    assert_eq!(error.location(), location, "{message}");
     assert!(message.contains(expected), "{message}");
-    assert!(!matches!(wrong.reason(), InvalidOperation::Element { .. }));
-    assert!(is_sane(&message), "{message}");
+    assert!(!matches!(error.reason(), InvalidOperation::Element { .. }));
+    assert!(is_bounded_text(&message), "{message}");
 }
 
 fn resource(object: &Value) -> Resource {
@@ -190,26 +190,30 @@ fn the_bad_element_of_an_operation_is_named() {
     for path in ["", "/abs", "a/b", "..", ".", "a\0b", &"x".repeat(300), &nested] {
         let volumes = vec![good(), resource(&volume("v1", path))];
         let expected = "volumes[1]: container path '";
-        invalid(&Operation::Create { volumes }, Some((ListField::Volumes, 1)), expected);
+        assert_invalid(&Operation::Create { volumes }, Some((ListField::Volumes, 1)), expected);
     }
     let volumes = vec![good(), resource(&volume("v1", "data")), resource(&volume("v0", "else"))];
     let expected = "volumes[2]: persistence ID 'v0' is not unique";
-    invalid(&Operation::Create { volumes }, Some((ListField::Volumes, 2)), expected);
-    invalid(&Operation::Destroy { volumes: Vec::new() }, None, "no resources are given");
+    assert_invalid(&Operation::Create { volumes }, Some((ListField::Volumes, 2)), expected);
+    assert_invalid(&Operation::Destroy { volumes: Vec::new() }, None, "no resources are given");
 
     let reserved = |principal: &str| {
         let stack = json!([{"type": "DYNAMIC", "role": "ads", "principal": principal}]);
         resource(&cpus(&json!({"reservations": stack})))
     };
-    let at = Some((ListField::Resources, 1));
+    let location = Some((ListField::Resources, 1));
     let resources = vec![reserved("ops"), reserved(&"p".repeat(5000))];
     let reserve = Operation::Reserve { resources, source: Vec::new() };
-    invalid(&reserve, at, "resources[1]: reservation of cpus");
+    assert_invalid(&reserve, location, "resources[1]: reservation of cpus");
     let resources = vec![reserved("ops"), resource(&cpus(&json!({})))];
-    invalid(&Operation::Unreserve { resources }, at, "resources[1]: resource cpus:1 is not dyn");
+    assert_invalid(
+        &Operation::Unreserve { resources },
+        location,
+        "resources[1]: resource cpus:1 is not dyn",
+    );
     let source = vec![resource(&cpus(&json!({"allocation_info": {"role": "ads"}})))];
     let reserve = Operation::Reserve { resources: vec![reserved("ops")], source };
-    invalid(&reserve, None, "differ in more than their reservations");
+    assert_invalid(&reserve, None, "differ in more than their reservations");
 }
 
 #[test]
@@ -224,8 +228,8 @@ fn framework_errors_name_the_element() {
     };
     let check = |operation: Operation, caller: &FrameworkCaller<'_>, expected: &str| {
         let result = validate::framework_operation(&operation, caller);
-        let message = result.map_or_else(|wrong| wrong.to_string(), |()| "ok".to_owned());
-        assert!(message.contains(expected) && is_sane(&message), "{message}");
+        let message = result.map_or_else(|error| error.to_string(), |()| "ok".to_owned());
+        assert!(message.contains(expected) && is_bounded_text(&message), "{message}");
     };
     let reserved = |role: &str| {
         let stack = json!([{"type": "DYNAMIC", "role": role, "principal": "ops"}]);
@@ -264,9 +268,9 @@ fn agent_flag_errors_are_truncated() {
         [&long, &format!("{long}:{long}"), &format!("cpus:{digits}"), "cpus:1e300", "a(b:\u{1}"]
     {
         let message = parse::resources_text(text, &Role::star()).unwrap_err().to_string();
-        assert!(is_sane(&message), "{message}");
+        assert!(is_bounded_text(&message), "{message}");
     }
     let message = parse::attributes(&format!("a:{digits}e-100")).unwrap_err().to_string();
-    assert!(is_sane(&message), "{message}");
-    assert!(is_sane(&parse::duration(&long).unwrap_err().to_string()));
+    assert!(is_bounded_text(&message), "{message}");
+    assert!(is_bounded_text(&parse::duration(&long).unwrap_err().to_string()));
 }

@@ -40,14 +40,15 @@ fn reserve(resources: Vec<Resource>) -> Operation {
 
 #[track_caller]
 fn check(operation: Operation, expected: &str) {
-    let judged = validate::operation(&operation, Some(&Principal::new("ops")));
-    let text = judged.map_or_else(|error| error.to_string(), |()| "ok".to_owned());
+    let result = validate::operation(&operation, Some(&Principal::new("ops")));
+    let text = result.map_or_else(|error| error.to_string(), |()| "ok".to_owned());
     assert!(text.contains(expected), "{text}");
 }
 
 #[test]
 fn reserve_and_unreserve() {
-    let ten = (0..65).map(|key| format!(r#"{{"key": "{key}"}}"#)).collect::<Vec<_>>().join(",");
+    let too_many =
+        (0..65).map(|key| format!(r#"{{"key": "{key}"}}"#)).collect::<Vec<_>>().join(",");
     let labels = |list: &str| {
         let stack = OPS.trim_end_matches('}');
         format!(r#"{stack}, "labels": {{"labels": [{list}]}}}}"#)
@@ -62,7 +63,7 @@ fn reserve_and_unreserve() {
     check(reserve(vec![resource("cpus", 1.0, OPS, r#", "revocable": {}"#)]), "cannot be revocable");
     let allocated = r#", "allocation_info": {"role": "ads"}"#;
     check(reserve(vec![resource("cpus", 1.0, OPS, allocated)]), "'allocation_info'");
-    check(reserve(vec![cpus(1.0, &labels(&ten))]), "65 labels");
+    check(reserve(vec![cpus(1.0, &labels(&too_many))]), "65 labels");
     let long = format!(r#"{{"key": "{}"}}"#, "x".repeat(4097));
     check(reserve(vec![cpus(1.0, &labels(&long))]), "4097 bytes");
     check(Operation::Unreserve { resources: vec![cpus(1.0, OPS)] }, "ok");
@@ -72,15 +73,15 @@ fn reserve_and_unreserve() {
 
 #[test]
 fn re_reserve() {
-    let with =
+    let from_source =
         |source: Vec<Resource>| Operation::Reserve { resources: vec![cpus(2.0, OPS)], source };
-    check(with(vec![cpus(2.0, "")]), "ok");
-    check(with(vec![cpus(1.0, ""), cpus(1.0, "")]), "ok");
-    check(with(vec![cpus(1.0, "")]), "differ in more than");
-    check(with(vec![cpus(1.0, ""), cpus(1.0, STATIC)]), "different reservations");
-    check(with(vec![cpus(2.0, &OPS.replace("ads", "web"))]), "ok");
+    check(from_source(vec![cpus(2.0, "")]), "ok");
+    check(from_source(vec![cpus(1.0, ""), cpus(1.0, "")]), "ok");
+    check(from_source(vec![cpus(1.0, "")]), "differ in more than");
+    check(from_source(vec![cpus(1.0, ""), cpus(1.0, STATIC)]), "different reservations");
+    check(from_source(vec![cpus(2.0, &OPS.replace("ads", "web"))]), "ok");
     // These would not match the agent's flags after a restart.
-    check(with(vec![cpus(2.0, STATIC)]), "STATIC reservation can only be");
+    check(from_source(vec![cpus(2.0, STATIC)]), "STATIC reservation can only be");
     let eng = STATIC.replace("ads", "eng");
     let refined = |role: &str| cpus(2.0, &format!("{eng}, {}", OPS.replace("ads", role)));
     let reserve = |source: Vec<Resource>, target: Resource| Operation::Reserve {
@@ -140,9 +141,9 @@ fn partial_failure_changes_nothing() {
     let before = total.clone();
     let third = cpus(2.0, OPS);
     let resources = vec![cpus(1.0, OPS), cpus(1.0, OPS), third];
-    let refused = total.apply(&Operation::Unreserve { resources }).unwrap_err();
+    let error = total.apply(&Operation::Unreserve { resources }).unwrap_err();
     assert_eq!(
-        refused.to_string(),
+        error.to_string(),
         "insufficient resources: wanted cpus(reservations: [(DYNAMIC,ads,ops)]):2, available \
          cpus(reservations: [(DYNAMIC,ads,ops)]):3"
     );
@@ -153,9 +154,9 @@ fn partial_failure_changes_nothing() {
 fn a_resized_volume_keeps_its_mount_and_creator() {
     let mut total: Resources =
         [volume("v", "data", ""), resource("disk", 5.0, OPS, "")].into_iter().collect();
-    let asked = volume("v", "elsewhere", "");
+    let requested = volume("v", "elsewhere", "");
     let addition = resource("disk", 5.0, OPS, "").into();
-    total.apply(&Operation::Grow { volume: asked.into(), addition }).unwrap();
+    total.apply(&Operation::Grow { volume: requested.into(), addition }).unwrap();
     let expected = Resource {
         value: resources::resource::value::Value::Scalar(Scalar::from_milli(15_000)),
         ..volume("v", "data", "")
@@ -164,7 +165,7 @@ fn a_resized_volume_keeps_its_mount_and_creator() {
 }
 
 #[test]
-fn two_equal_mount_disks_are_not_one() {
+fn one_mount_disk_cannot_be_reserved_twice() {
     let mount = r#", "disk": {"source": {"type": "MOUNT", "mount": {"root": "/m"}}}"#;
     let mut total: Resources = [resource("disk", 10.0, "", mount)].into_iter().collect();
     let before = total.clone();

@@ -41,7 +41,7 @@ struct OwnCertificate {
 }
 
 impl Configs {
-    pub(crate) fn load(files: &Files, clients: ClientAuth) -> Result<Self, LoadError> {
+    pub(crate) fn load(files: &Files, client_auth: ClientAuth) -> Result<Self, LoadError> {
         let identity = files.identity()?;
         let authorities = files.authorities()?;
         let roots = Arc::new(roots(files, identity.as_ref(), authorities.as_deref())?);
@@ -55,7 +55,7 @@ impl Configs {
                 Some(OwnCertificate { chain: identity.chain.clone(), verifier })
             }
         };
-        let client_verifier = match (&authorities, clients) {
+        let client_verifier = match (&authorities, client_auth) {
             (None, ClientAuth::Optional) => None,
             (_, ClientAuth::Required) => Some(verifier()),
             (Some(_), ClientAuth::Optional) => Some(verifier().allow_unauthenticated()),
@@ -71,8 +71,8 @@ impl Configs {
         let OwnCertificate { chain, verifier } = self.own.as_ref()?;
         let (leaf, intermediates) = chain.split_first()?;
         let now = Duration::from_secs(UnixTime::now().as_secs());
-        let then = UnixTime::since_unix_epoch(now + time);
-        match verifier.verify_client_cert(leaf, intermediates, then) {
+        let deadline = UnixTime::since_unix_epoch(now + time);
+        match verifier.verify_client_cert(leaf, intermediates, deadline) {
             Err(Error::InvalidCertificate(CertificateError::ExpiredContext {
                 not_after, ..
             })) => {
@@ -101,14 +101,14 @@ fn roots(
     identity: Option<&Identity>,
     authorities: Option<&[CertificateDer<'static>]>,
 ) -> Result<RootCertStore, LoadError> {
-    let (part, trusted) = match (authorities, identity) {
+    let (kind, trusted) = match (authorities, identity) {
         (Some(authorities), _) => (FileKind::Ca, authorities),
         (None, Some(own)) => (FileKind::Cert, own.chain.as_slice()),
         (None, None) => return Err(files.error(FileKind::Ca, "expected a CA certificate")),
     };
     let mut roots = RootCertStore::empty();
     for certificate in trusted {
-        roots.add(certificate.clone()).map_err(|error| files.error(part, error))?;
+        roots.add(certificate.clone()).map_err(|error| files.error(kind, error))?;
     }
     Ok(roots)
 }

@@ -37,7 +37,7 @@ pub enum FileKind {
 #[error("{}: {reason}", path.display())]
 pub struct LoadError {
     /// The affected file.
-    pub part: FileKind,
+    pub kind: FileKind,
     /// Its path, or empty if it was not configured.
     pub path: PathBuf,
     /// A description of the problem.
@@ -52,7 +52,9 @@ impl Files {
     #[must_use]
     pub fn has_disjoint_cas(&self, other: &Self) -> bool {
         match (self.authorities(), other.authorities()) {
-            (Ok(Some(ours)), Ok(Some(theirs))) => !ours.iter().any(|it| theirs.contains(it)),
+            (Ok(Some(own_cas)), Ok(Some(other_cas))) => {
+                !own_cas.iter().any(|it| other_cas.contains(it))
+            }
             _ => false,
         }
     }
@@ -66,8 +68,8 @@ impl Files {
 
     /// Reads the certificate chain and key, if configured.
     pub(crate) fn identity(&self) -> Result<Option<Identity>, LoadError> {
-        let missing = |part, reason: &str| {
-            Err(LoadError { part, path: PathBuf::new(), reason: reason.to_owned() })
+        let missing = |kind, reason: &str| {
+            Err(LoadError { kind, path: PathBuf::new(), reason: reason.to_owned() })
         };
         match (&self.cert, &self.key) {
             (None, None) => Ok(None),
@@ -88,21 +90,21 @@ impl Files {
     }
 
     /// Builds an error about one of the files.
-    pub(crate) fn error(&self, part: FileKind, reason: impl fmt::Display) -> LoadError {
-        let path = match part {
+    pub(crate) fn error(&self, kind: FileKind, reason: impl fmt::Display) -> LoadError {
+        let path = match kind {
             FileKind::Cert => &self.cert,
             FileKind::Key => &self.key,
             FileKind::Ca => &self.ca,
         };
-        LoadError { part, path: path.clone().unwrap_or_default(), reason: reason.to_string() }
+        LoadError { kind, path: path.clone().unwrap_or_default(), reason: reason.to_string() }
     }
 }
 
 impl fmt::Display for Files {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let named = [&self.cert, &self.ca].into_iter().flatten();
-        let named: Vec<String> = named.map(|path| path.display().to_string()).collect();
-        f.write_str(&named.join(" "))
+        let paths = [&self.cert, &self.ca].into_iter().flatten();
+        let paths: Vec<String> = paths.map(|path| path.display().to_string()).collect();
+        f.write_str(&paths.join(" "))
     }
 }
 
@@ -112,17 +114,17 @@ pub(crate) struct Identity {
     pub(crate) key: PrivateKeyDer<'static>,
 }
 
-fn certificates(part: FileKind, path: &Path) -> Result<Vec<CertificateDer<'static>>, LoadError> {
-    let failed = |error: &pem::Error| pem_error(part, path, error, "certificates");
-    let read = CertificateDer::pem_file_iter(path).map_err(|error| failed(&error))?;
-    let read: Vec<_> = read.collect::<Result<_, _>>().map_err(|error| failed(&error))?;
-    if read.is_empty() { Err(failed(&pem::Error::NoItemsFound)) } else { Ok(read) }
+fn certificates(kind: FileKind, path: &Path) -> Result<Vec<CertificateDer<'static>>, LoadError> {
+    let failed = |error: &pem::Error| pem_error(kind, path, error, "certificates");
+    let certs = CertificateDer::pem_file_iter(path).map_err(|error| failed(&error))?;
+    let certs: Vec<_> = certs.collect::<Result<_, _>>().map_err(|error| failed(&error))?;
+    if certs.is_empty() { Err(failed(&pem::Error::NoItemsFound)) } else { Ok(certs) }
 }
 
-fn pem_error(part: FileKind, path: &Path, error: &pem::Error, expected: &str) -> LoadError {
+fn pem_error(kind: FileKind, path: &Path, error: &pem::Error, expected: &str) -> LoadError {
     let reason = match error {
         pem::Error::Io(error) => error.to_string(),
         _ => format!("expected {expected} in PEM form"),
     };
-    LoadError { part, path: path.to_owned(), reason }
+    LoadError { kind, path: path.to_owned(), reason }
 }

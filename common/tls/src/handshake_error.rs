@@ -38,7 +38,7 @@ pub fn reason(error: &(dyn Error + 'static)) -> Option<String> {
 }
 
 fn alert_in(text: &str) -> Option<AlertDescription> {
-    const ABOUT_CERTIFICATES: [AlertDescription; 6] = [
+    const CERTIFICATE_ALERTS: [AlertDescription; 6] = [
         AlertDescription::CertificateRequired,
         AlertDescription::CertificateExpired,
         AlertDescription::UnknownCA,
@@ -48,7 +48,7 @@ fn alert_in(text: &str) -> Option<AlertDescription> {
     ];
     let is_mentioned =
         |alert: &AlertDescription| text.contains(&TlsError::AlertReceived(*alert).to_string());
-    ABOUT_CERTIFICATES.into_iter().find(is_mentioned)
+    CERTIFICATE_ALERTS.into_iter().find(is_mentioned)
 }
 
 fn describe(error: &TlsError) -> String {
@@ -123,9 +123,11 @@ impl RejectionLog {
     fn is_due(&self, address: IpAddr) -> bool {
         let (now, mut logged) = (Instant::now(), self.0.lock());
         if logged.len() >= ADDRESSES_MAX {
-            logged.retain(|_, at| now.duration_since(*at) < LOG_INTERVAL);
+            logged.retain(|_, logged_at| now.duration_since(*logged_at) < LOG_INTERVAL);
         }
-        let is_due = logged.get(&address).is_none_or(|at| now.duration_since(*at) >= LOG_INTERVAL);
+        let is_due = logged
+            .get(&address)
+            .is_none_or(|logged_at| now.duration_since(*logged_at) >= LOG_INTERVAL);
         // While the table is full, new addresses are not logged, so a flood cannot fill the log.
         if is_due && logged.len() < ADDRESSES_MAX {
             logged.insert(address, now);

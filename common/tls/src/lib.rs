@@ -59,7 +59,7 @@ pub struct Tls(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     files: Files,
-    clients: ClientAuth,
+    client_auth: ClientAuth,
     current: RwLock<Configs>,
     rejections: RejectionLog,
 }
@@ -69,9 +69,14 @@ impl Tls {
     ///
     /// # Errors
     /// Names the unusable file and the problem.
-    pub fn load(files: Files, clients: ClientAuth) -> Result<Self, LoadError> {
-        let current = RwLock::new(Configs::load(&files, clients)?);
-        Ok(Self(Arc::new(Shared { files, clients, current, rejections: RejectionLog::default() })))
+    pub fn load(files: Files, client_auth: ClientAuth) -> Result<Self, LoadError> {
+        let current = RwLock::new(Configs::load(&files, client_auth)?);
+        Ok(Self(Arc::new(Shared {
+            files,
+            client_auth,
+            current,
+            rejections: RejectionLog::default(),
+        })))
     }
 
     /// Runs the server side of a handshake. On failure, returns `None` and logs the reason, at most
@@ -86,16 +91,17 @@ impl Tls {
     /// [`Self::accept`].
     #[must_use]
     pub fn verify_peer(&self, stream: &Stream, peer: SocketAddr, hosts: &[&str]) -> bool {
-        let certificate = stream.certificate().and_then(|it| ParsedCertificate::try_from(it).ok());
+        let certificate =
+            stream.certificate().and_then(|cert| ParsedCertificate::try_from(cert).ok());
         let mut names = hosts.iter().filter_map(|host| ServerName::try_from(*host).ok());
-        let is_named =
-            certificate.is_some_and(|it| names.any(|name| verify_server_name(&it, &name).is_ok()));
-        if !is_named {
+        let matches_host = certificate
+            .is_some_and(|cert| names.any(|name| verify_server_name(&cert, &name).is_ok()));
+        if !matches_host {
             let hosts = hosts.join(", ");
             let reason = format!("its certificate matches no known peer ({hosts})");
             self.0.rejections.log_reason(peer, &reason);
         }
-        is_named
+        matches_host
     }
 
     async fn server_handshake(&self, mut stream: TcpStream) -> io::Result<Stream> {

@@ -31,7 +31,7 @@ impl Tls {
                 reloader
             });
             match polling.await {
-                Ok(after) => reloader = after,
+                Ok(returned) => reloader = returned,
                 // The runtime is shutting down.
                 Err(_) => return,
             }
@@ -59,15 +59,15 @@ impl Reloader {
         }
         self.polls_until_warning = self.polls_until_warning.saturating_sub(1);
         if self.polls_until_warning == 0
-            && let Some(end) = shared.current.read().expiry_within(EXPIRY_WARNING_PERIOD)
+            && let Some(expiry) = shared.current.read().expiry_within(EXPIRY_WARNING_PERIOD)
         {
             self.polls_until_warning = POLLS_BETWEEN_WARNINGS;
-            tracing::warn!(files = %shared.files, "our TLS certificate {end}; renew it");
+            tracing::warn!(files = %shared.files, "our TLS certificate {expiry}; renew it");
         }
     }
 
     fn reload(&mut self, shared: &Shared, stamp: Stamp) {
-        match Configs::load(&shared.files, shared.clients) {
+        match Configs::load(&shared.files, shared.client_auth) {
             Ok(configs) => {
                 *shared.current.write() = configs;
                 if self.stamp.replace(stamp).is_some() {

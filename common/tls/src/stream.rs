@@ -56,7 +56,7 @@ impl Stream {
 
     /// Returns whether the peer presented a trusted certificate.
     #[must_use]
-    pub fn is_certified(&self) -> bool {
+    pub fn has_peer_certificate(&self) -> bool {
         self.certificate().is_some()
     }
 
@@ -79,14 +79,14 @@ impl Stream {
             Kind::Accepted(stream) => {
                 std::future::poll_fn(|context| {
                     let buffered = ready!(Pin::new(&mut **stream).poll_fill_buf(context))?;
-                    Poll::Ready(Ok(copied(buffered, bytes)))
+                    Poll::Ready(Ok(copy_prefix(buffered, bytes)))
                 })
                 .await
             }
             Kind::Connected(stream) => {
                 std::future::poll_fn(|context| {
                     let buffered = ready!(Pin::new(&mut **stream).poll_fill_buf(context))?;
-                    Poll::Ready(Ok(copied(buffered, bytes)))
+                    Poll::Ready(Ok(copy_prefix(buffered, bytes)))
                 })
                 .await
             }
@@ -133,7 +133,7 @@ impl Socket {
     }
 }
 
-fn copied(buffered: &[u8], bytes: &mut [u8]) -> usize {
+fn copy_prefix(buffered: &[u8], bytes: &mut [u8]) -> usize {
     let length = buffered.len().min(bytes.len());
     bytes[..length].copy_from_slice(&buffered[..length]);
     length

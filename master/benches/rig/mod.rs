@@ -60,7 +60,7 @@ pub(crate) fn confirm(agent_id: AgentId, upto: u64) -> CommandKind {
 }
 
 pub(crate) fn registration(directory: &str, declared: Vec<Resource>) -> Registration {
-    let held: Resources = declared.iter().collect();
+    let total: Resources = declared.iter().collect();
     Registration {
         checkpoint_id: CheckpointId::parse(directory).unwrap(),
         boot_counter: 1,
@@ -76,7 +76,7 @@ pub(crate) fn registration(directory: &str, declared: Vec<Resource>) -> Registra
             resources: declared.into(),
         },
         applied_seq: Seq(0),
-        resources_digest: held.digest(),
+        resources_digest: total.digest(),
         settled: Vec::new(),
         unavailable: Vec::new(),
         tasks: Vec::new(),

@@ -92,9 +92,9 @@ impl<'a> Cycle<'a> {
         let mut pass = AgentPass::default();
         let quotas = &self.totals.quotas;
         let top = self.totals.clients.role(node).and_then(|role| quotas.quota_role(role));
-        let is_due = top.is_some_and(|top| !quotas.is_satisfied(top));
+        let has_unmet_guarantee = top.is_some_and(|top| !quotas.is_satisfied(top));
         let mut get = |stage| self.offer_for(index, agent, node, stage, &mut pass);
-        let guaranteed = if is_due { get(Stage::Guarantees).ok() } else { None };
+        let guaranteed = if has_unmet_guarantee { get(Stage::Guarantees).ok() } else { None };
         let offer = guaranteed.map_or_else(|| get(Stage::Fairness), Ok)?;
         Ok(offer.resources)
     }
@@ -182,7 +182,7 @@ impl<'a> Cycle<'a> {
         // The remainder can reach the minimum only with reserved resources. Those can go only to
         // the subtrees of their roles, which are disjoint.
         let left = agent.free.amounts(&mut self.totals.kinds);
-        if self.is_enough(&left) && !agent.free.is_plain() {
+        if self.is_enough(&left) && !agent.free.is_all_unreserved() {
             let tree = &self.totals.tree;
             let mut owners = agent.free.topmost_owners(|role| tree.role_node(role));
             owners.sort_by(|left, right| tree.compare_traversal_order(*left, *right));
@@ -206,7 +206,7 @@ impl<'a> Cycle<'a> {
             return false;
         }
         match &pass.free {
-            Some(free) if agent.free.is_plain() => self.is_enough(free),
+            Some(free) if agent.free.is_all_unreserved() => self.is_enough(free),
             Some(_) | None => {
                 let amounts = self.totals.kinds.amounts(&agent.free.unreserved);
                 self.is_enough(&amounts)
@@ -259,8 +259,8 @@ impl<'a> Cycle<'a> {
         let client = self.totals.clients.get(node).ok_or(Obstacle::Disconnected)?;
         // Frameworks with the same role and capabilities see the same resources.
         let class = (self.totals.tree.group_of(node), client.capabilities);
-        let mut is_ordinary = stage == Stage::Fairness && client.min_allocatable.is_none();
-        if is_ordinary && pass.unsatisfiable.contains(&class) {
+        let mut is_cacheable = stage == Stage::Fairness && client.min_allocatable.is_none();
+        if is_cacheable && pass.unsatisfiable.contains(&class) {
             return Err(Obstacle::Resources);
         }
         check_pair(self.settings, agent, client)?;
@@ -278,15 +278,15 @@ impl<'a> Cycle<'a> {
         let mut candidate = agent.free.candidate(&client.role, client.capabilities, allocated);
         let mut is_all = agent.free.is_supported_by(client.capabilities);
         let mut obstacle = Obstacle::Resources;
-        if let Some(own) = usable_part(&self.totals.guarded_roles, &candidate, client) {
-            (candidate, is_all, is_ordinary, obstacle) = (own, false, false, Obstacle::Owner);
+        if let Some(usable) = usable_part(&self.totals.guarded_roles, &candidate, client) {
+            (candidate, is_all, is_cacheable, obstacle) = (usable, false, false, Obstacle::Owner);
         }
         if !self.totals.quotas.is_empty() {
             let (quotas, kinds) = (&self.totals.quotas, &mut self.totals.kinds);
             let trimmed = match stage {
                 Stage::Guarantees => {
-                    let helpful = quotas.guarantee(kinds, &candidate, &client.role);
-                    helpful.ok_or(Obstacle::Quota)?
+                    let guaranteed = quotas.trim_for_guarantee(kinds, &candidate, &client.role);
+                    guaranteed.ok_or(Obstacle::Quota)?
                 }
                 Stage::Fairness => quotas.trim(kinds, candidate, &client.role),
             };
@@ -297,13 +297,13 @@ impl<'a> Cycle<'a> {
         }
         let minimum = client.minimum(self.settings);
         let amounts = match &pass.free {
-            Some(free) if is_all && agent.free.is_plain() => free.clone(),
+            Some(free) if is_all && agent.free.is_all_unreserved() => free.clone(),
             Some(_) | None => self.totals.kinds.amounts(&candidate),
         };
         let kinds = &self.totals.kinds;
         let amount_of = |name: &str| kinds.find(name).map_or(0, |kind| amounts.get(kind));
         if candidate.is_empty() || !minimum.is_reached(amount_of) {
-            if is_ordinary {
+            if is_cacheable {
                 pass.unsatisfiable.insert(class);
             }
             return Err(obstacle);
@@ -339,7 +339,7 @@ impl<'a> Cycle<'a> {
     }
 }
 
-/// Returns the part of a candidate that the client may use, or `None` if no owner guard restricts
+/// Returns the part of a candidate that the client may use, or `None` if no role guard restricts
 /// it.
 fn usable_part(
     guarded: &GuardedRoles,
@@ -356,7 +356,7 @@ fn check_pair(settings: &Settings, agent: &Agent, client: &Client) -> Result<(),
     let capabilities = client.capabilities;
     let has_gpus = agent.has_gpus && settings.filter_gpu_resources;
     let is_remote = match (&settings.region, &agent.profile.region) {
-        (Some(own), Some(region)) => region != own,
+        (Some(usable), Some(region)) => region != usable,
         (None, _) | (_, None) => false,
     };
     if has_gpus && !capabilities.gpu_resources {
@@ -365,7 +365,7 @@ fn check_pair(settings: &Settings, agent: &Agent, client: &Client) -> Result<(),
         Err(Obstacle::Region)
     } else if agent.profile.lacks_hierarchical_role && client.role.is_hierarchical() {
         Err(Obstacle::FlatRoles)
-    } else if client.constraints.as_ref().is_some_and(|wanted| !wanted.admit(&agent.profile)) {
+    } else if client.constraints.as_ref().is_some_and(|wanted| !wanted.matches(&agent.profile)) {
         Err(Obstacle::Constraints)
     } else {
         Ok(())

@@ -20,7 +20,7 @@ impl Kinds {
         Self { names: Vec::new(), numbers: BTreeMap::new(), excluded }
     }
     /// Returns the number of a name, interning it if it is new.
-    pub(super) fn number(&mut self, name: &str) -> usize {
+    pub(super) fn intern(&mut self, name: &str) -> usize {
         self.find(name).unwrap_or_else(|| {
             self.numbers.insert(name.to_owned(), self.names.len());
             self.names.push(name.to_owned());
@@ -34,7 +34,7 @@ impl Kinds {
         &self.names[kind]
     }
     /// Returns whether a kind counts towards fair shares.
-    pub(super) fn is_fair(&self, kind: usize) -> bool {
+    pub(super) fn counts_for_fairness(&self, kind: usize) -> bool {
         self.excluded.is_empty() || !self.excluded.contains(&self.names[kind])
     }
     /// Sums the scalars of a set, counting a shared volume once.
@@ -50,7 +50,7 @@ impl Kinds {
         let mut sum = Amounts::default();
         for resource in resources.iter().filter(|resource| wanted(resource)) {
             if let Some(scalar) = resource.value.as_scalar() {
-                sum.add_one(self.number(&resource.name), i128::from(scalar.milli()));
+                sum.add_one(self.intern(&resource.name), i128::from(scalar.milli()));
             }
         }
         sum
@@ -58,7 +58,7 @@ impl Kinds {
     pub(super) fn quantities(&mut self, quantities: &Quantities) -> Amounts {
         let mut sum = Amounts::default();
         for (name, amount) in quantities.iter() {
-            sum.add_one(self.number(name), i128::from(amount.milli()));
+            sum.add_one(self.intern(name), i128::from(amount.milli()));
         }
         sum
     }

@@ -21,41 +21,41 @@ impl Allocator {
         if self.queued.is_empty() || self.is_recovering(now) {
             return Vec::new();
         }
-        self.run += 1;
+        self.cycle_number += 1;
         self.totals.tree.sort(&self.totals.kinds);
-        let mut run = Cycle::new(&mut self.totals, &self.filters, &self.settings);
+        let mut cycle = Cycle::new(&mut self.totals, &self.filters, &self.settings);
         let queued = std::mem::take(&mut self.queued);
-        if run.totals.quotas.unsatisfied().next().is_some() {
-            for index in visit_order(&queued, self.run, Stage::Guarantees) {
+        if cycle.totals.quotas.unsatisfied().next().is_some() {
+            for index in visit_order(&queued, self.cycle_number, Stage::Guarantees) {
                 if let Some(agent) = &mut self.agents[index.0] {
-                    run.allocate_guarantees(index, agent);
+                    cycle.allocate_guarantees(index, agent);
                 }
             }
         }
-        for index in visit_order(&queued, self.run, Stage::Fairness) {
+        for index in visit_order(&queued, self.cycle_number, Stage::Fairness) {
             if let Some(agent) = &mut self.agents[index.0] {
-                run.allocate_fair_shares(index, agent);
+                cycle.allocate_fair_shares(index, agent);
             }
         }
-        let (allocated, allocated_shared) = (run.allocated, run.allocated_shared);
-        self.withheld.extend(run.withheld);
+        let (allocated, allocated_shared) = (cycle.allocated, cycle.allocated_shared);
+        self.withheld.extend(cycle.withheld);
         for index in allocated_shared.into_keys() {
             // Other frameworks may get a copy in later cycles. Recompute so that the totals count
             // it once.
             self.mark_stale(index);
             self.queue_for_all(index);
         }
-        self.grouped(allocated)
+        self.to_allocations(allocated)
     }
 
     /// Processes pending changes and queues the agents to visit.
     fn process_changes(&mut self, now: Timestamp) {
         self.expire_filters(now);
         self.rebuild(usize::MAX);
-        if !self.vacating.is_empty() {
+        if !self.retired_slots.is_empty() {
             let agents = &self.agents;
             self.queued.retain(|index| agents[index.0].is_some());
-            self.vacant.append(&mut self.vacating);
+            self.free_slots.append(&mut self.retired_slots);
         }
         for (client, framework_id, role) in self.totals.clients.sweep() {
             self.totals.tree.remove_client(&role, &framework_id);
@@ -71,9 +71,9 @@ impl Allocator {
         if changed.is_empty() {
             return;
         }
-        for at in 0..self.agents.len() {
-            let index = AgentIndex(at);
-            let Some(agent) = &mut self.agents[at] else { continue };
+        for slot in 0..self.agents.len() {
+            let index = AgentIndex(slot);
+            let Some(agent) = &mut self.agents[slot] else { continue };
             if agent.free.is_empty() && !agent.free.has_shared() {
                 continue;
             }
@@ -97,7 +97,7 @@ impl Allocator {
         }
     }
 
-    fn grouped(&self, allocated: Vec<Vec<Part>>) -> Vec<Allocation> {
+    fn to_allocations(&self, allocated: Vec<Vec<Part>>) -> Vec<Allocation> {
         let allocated = allocated.into_iter().enumerate().filter(|(_, parts)| !parts.is_empty());
         let allocation = |(slot, parts)| {
             let (framework_id, role) = self.totals.clients.key(NodeId(slot));
@@ -114,12 +114,12 @@ impl Allocator {
 /// Orders agents by slot, rotated by a hash of the cycle and stage, so that no agent is always
 /// first and the order is deterministic. Mesos shuffles instead, but visiting neighbours in memory
 /// is several times faster.
-fn visit_order(queued: &[AgentIndex], run: u64, stage: Stage) -> Vec<AgentIndex> {
+fn visit_order(queued: &[AgentIndex], cycle: u64, stage: Stage) -> Vec<AgentIndex> {
     let mut order = queued.to_vec();
     order.sort_unstable();
     order.dedup();
     let agents = u64::try_from(order.len().max(1)).unwrap_or(u64::MAX);
-    let first = mix(run << 1 | u64::from(stage == Stage::Guarantees)) % agents;
+    let first = mix(cycle << 1 | u64::from(stage == Stage::Guarantees)) % agents;
     order.rotate_left(usize::try_from(first).unwrap_or_default());
     order
 }

@@ -34,8 +34,9 @@ impl Allocator {
                 );
             match client {
                 Ok(client) => {
-                    let each = agents.iter().map(|id| self.explain_agent(id, client, &role, now));
-                    findings.extend(each);
+                    let per_agent =
+                        agents.iter().map(|id| self.explain_agent(id, client, &role, now));
+                    findings.extend(per_agent);
                 }
                 Err(obstacle) => findings.push(Finding {
                     role,
@@ -66,28 +67,28 @@ impl Allocator {
         // Unreachable and unregistered agents may be unknown to the allocator.
         let Some(index) = self.by_agent_id.get(agent_id).copied() else { return finding };
         let Some(agent) = self.agents[index.0].as_deref() else { return finding };
-        let mut run = Cycle::new(&mut self.totals, &self.filters, &self.settings);
-        let obstacle = match run.dry_run(index, agent, client) {
+        let mut cycle = Cycle::new(&mut self.totals, &self.filters, &self.settings);
+        let obstacle = match cycle.dry_run(index, agent, client) {
             Ok(resources) => {
                 (finding.obstacle, finding.free) = (None, resources);
                 return finding;
             }
             Err(obstacle) => obstacle,
         };
-        let Some(own) = self.totals.clients.get(client) else { return finding };
+        let Some(entry) = self.totals.clients.get(client) else { return finding };
         finding.obstacle = Some(obstacle);
-        finding.free = agent.free.candidate(role, own.capabilities, &Resources::new());
+        finding.free = agent.free.candidate(role, entry.capabilities, &Resources::new());
         finding.evidence = match obstacle {
             Obstacle::Refused => {
-                let ends = self.filters.filtered_until(index, client, &finding.free);
-                ends.map_or(Evidence::Nothing, |ends| Evidence::Filter(ends.since(now)))
+                let expiry = self.filters.filtered_until(index, client, &finding.free);
+                expiry.map_or(Evidence::Nothing, |expiry| Evidence::Filter(expiry.since(now)))
             }
             Obstacle::Quota => {
                 let (quotas, kinds) = (&self.totals.quotas, &mut self.totals.kinds);
                 Evidence::Quota(quotas.bounds_of(kinds, &finding.free, role))
             }
             Obstacle::Resources => Evidence::Resources {
-                minimum: own.minimum(&self.settings).clone(),
+                minimum: entry.minimum(&self.settings).clone(),
                 taken: holders(agent, role, &self.totals.clients),
             },
             Obstacle::Disconnected

@@ -63,9 +63,9 @@ pub struct Allocator {
     settings: Settings,
     /// Boxed so that growing the list after an election does not move the entries.
     agents: Vec<Option<Box<Agent>>>,
-    vacant: Vec<AgentIndex>,
+    free_slots: Vec<AgentIndex>,
     /// Slots of removed agents that work lists may still refer to.
-    vacating: Vec<AgentIndex>,
+    retired_slots: Vec<AgentIndex>,
     by_agent_id: BTreeMap<AgentId, AgentIndex>,
     active_agents: usize,
     frameworks: BTreeMap<FrameworkId, Framework>,
@@ -80,7 +80,7 @@ pub struct Allocator {
     /// Agents with resources that quota withheld.
     withheld: BTreeSet<AgentIndex>,
     recovery: Option<Recovery>,
-    run: u64,
+    cycle_number: u64,
 }
 
 impl Allocator {
@@ -97,8 +97,8 @@ impl Allocator {
         Self {
             settings,
             agents: Vec::new(),
-            vacant: Vec::new(),
-            vacating: Vec::new(),
+            free_slots: Vec::new(),
+            retired_slots: Vec::new(),
             by_agent_id: BTreeMap::new(),
             active_agents: 0,
             frameworks: BTreeMap::new(),
@@ -109,7 +109,7 @@ impl Allocator {
             changed_clients: BTreeSet::new(),
             withheld: BTreeSet::new(),
             recovery: None,
-            run: 0,
+            cycle_number: 0,
         }
     }
 
@@ -151,7 +151,7 @@ impl Allocator {
     }
     /// Returns whether the allocator knows the agent.
     #[must_use]
-    pub fn knows(&self, agent_id: &AgentId) -> bool {
+    pub fn has_agent(&self, agent_id: &AgentId) -> bool {
         self.by_agent_id.contains_key(agent_id)
     }
     /// Returns whether any framework is active.
@@ -176,7 +176,7 @@ impl Allocator {
     #[must_use]
     pub fn filtered_agents(&self, framework_id: &FrameworkId, role: &Role) -> usize {
         let client = self.totals.tree.find_client(role, framework_id);
-        client.map_or(0, |client| self.filters.count_of(client))
+        client.map_or(0, |client| self.filters.agent_count(client))
     }
 
     fn mark_stale(&mut self, index: AgentIndex) {
@@ -206,7 +206,7 @@ impl Allocator {
         if std::mem::take(&mut agent.is_stale) {
             let has_changed = agent.recompute_free(&mut self.totals.kinds);
             // Resources left by an ACCEPT are both free and filtered, so share their memory.
-            if let Some(refused) = self.filters.any_of(index) {
+            if let Some(refused) = self.filters.any_refused(index) {
                 agent.free.unreserved.share_entries(refused);
             }
             self.totals.update_agent(agent);

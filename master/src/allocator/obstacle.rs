@@ -142,7 +142,7 @@ pub struct Bound {
     /// The resource name.
     pub kind: String,
     /// The amount that the role may still get.
-    pub left: Scalar,
+    pub remaining: Scalar,
     /// The limit of the role's top-level ancestor, if any.
     pub limit: Option<Scalar>,
     /// The amount that this top-level role consumes.
@@ -150,5 +150,5 @@ pub struct Bound {
     /// The sum of all unmet guarantees.
     pub missing: Scalar,
     /// The amount that is free on all agents to meet them.
-    pub open: Scalar,
+    pub headroom: Scalar,
 }

@@ -134,7 +134,7 @@ pub struct Capabilities {
 /// The parts of a framework's subscription that affect allocation.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct FrameworkView {
-    /// The framework's principal, for the owner guard.
+    /// The framework's principal, for the role guard.
     pub principal: Option<Principal>,
     /// The subscribed roles.
     pub roles: BTreeSet<Role>,

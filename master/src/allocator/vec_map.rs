@@ -16,31 +16,31 @@ impl<K: Ord, V> VecMap<K, V> {
         self.0.is_empty()
     }
     pub(super) fn get(&self, key: &K) -> Option<&V> {
-        let at = self.find(key).ok()?;
-        Some(&self.0[at].1)
+        let index = self.find(key).ok()?;
+        Some(&self.0[index].1)
     }
     pub(super) fn get_mut(&mut self, key: &K) -> Option<&mut V> {
-        let at = self.find(key).ok()?;
-        Some(&mut self.0[at].1)
+        let index = self.find(key).ok()?;
+        Some(&mut self.0[index].1)
     }
     /// Returns the value for `key`, inserting `value` if there is none, and whether it was
     /// inserted.
     pub(super) fn get_or_insert(&mut self, key: K, value: V) -> (&mut V, bool) {
         match self.find(&key) {
-            Ok(at) => (&mut self.0[at].1, false),
-            Err(at) => {
+            Ok(index) => (&mut self.0[index].1, false),
+            Err(index) => {
                 // Most maps have one entry, and `Vec` would reserve four.
                 if self.is_empty() {
                     self.0.reserve_exact(1);
                 }
-                self.0.insert(at, (key, value));
-                (&mut self.0[at].1, true)
+                self.0.insert(index, (key, value));
+                (&mut self.0[index].1, true)
             }
         }
     }
     pub(super) fn remove(&mut self, key: &K) -> Option<V> {
-        let at = self.find(key).ok()?;
-        Some(self.0.remove(at).1)
+        let index = self.find(key).ok()?;
+        Some(self.0.remove(index).1)
     }
     pub(super) fn retain(&mut self, is_kept: impl Fn(&V) -> bool) {
         self.0.retain(|(_, value)| is_kept(value));
@@ -49,6 +49,6 @@ impl<K: Ord, V> VecMap<K, V> {
         self.0.iter().map(|(key, value)| (key, value))
     }
     fn find(&self, key: &K) -> Result<usize, usize> {
-        self.0.binary_search_by(|(own, _)| own.cmp(key))
+        self.0.binary_search_by(|(entry_key, _)| entry_key.cmp(key))
     }
 }

@@ -118,9 +118,9 @@ impl App {
         }
     }
 
-    /// Locates the leader for a read, ignoring this master's own term `failed`.
-    pub(super) async fn locate_leader(&self, failed: Option<Term>) -> LeaderLocation {
-        self.leader_watch.locate_for_read(failed, self.handle.handover_deadline()).await
+    /// Locates the leader for a read, ignoring this master's own `failed_term`.
+    pub(super) async fn locate_leader(&self, failed_term: Option<Term>) -> LeaderLocation {
+        self.leader_watch.locate_for_read(failed_term, self.handle.handover_deadline()).await
     }
 
     /// Returns a redirect to the leader, or 503 if there is no other leader to redirect to.

@@ -18,7 +18,7 @@ pub(crate) async fn ip(address: &Address) -> Option<IpAddr> {
     }
     let found = timeout(LOOKUP_TIME_MAX, lookup_host((address.host(), address.port()))).await;
     let found: Vec<IpAddr> = match found {
-        Ok(Ok(found)) => found.map(|address_found| address_found.ip()).collect(),
+        Ok(Ok(found)) => found.map(|socket_address| socket_address.ip()).collect(),
         Ok(Err(_)) | Err(_) => {
             tracing::warn!(%address, "cannot resolve a master's host name");
             Vec::new()

@@ -63,21 +63,21 @@ pub(crate) use self::server::service::Service;
 pub(crate) use self::server::{Runtimes, Server, bind, serve_stream};
 
 async fn handle_request(app: &App, mut request: ApiRequest) -> Response {
-    let form = ErrorFormat::of(request.headers());
+    let error_format = ErrorFormat::of(request.headers());
     let outcome = dispatch(app, &mut request).await;
     app.audit_buffer.record(&request, outcome.as_ref().err());
     request.discard().await;
-    finish(app, form, outcome)
+    finish(app, error_format, outcome)
 }
 
 /// Converts the outcome into a response and counts it in the metrics.
-fn finish(app: &App, form: ErrorFormat, outcome: Result<Response, ApiError>) -> Response {
+fn finish(app: &App, error_format: ErrorFormat, outcome: Result<Response, ApiError>) -> Response {
     let response = outcome.unwrap_or_else(|failure| {
         if let ApiError::Internal(reason) = &failure {
             tracing::error!(reason, "request failed with an internal error");
         }
         tracing::debug!(status = failure.status().as_u16(), ?failure, "request refused");
-        failure.into_response(form)
+        failure.into_response(error_format)
     });
     app.counters.count(response.status());
     response
@@ -231,8 +231,8 @@ async fn dispatch_read(
         Route::Frameworks => read::frameworks(&source, request)?,
         Route::Slaves => read::slaves(&source, request)?,
         Route::MaintenanceStatus => {
-            let answers = app.handle.inverse_offer_responses().await;
-            respond::message(request, &rules::maintenance_status(&context, &answers))?
+            let responses = app.handle.inverse_offer_responses().await;
+            respond::message(request, &rules::maintenance_status(&context, &responses))?
         }
         _ => render_state(app, route, &context, request)?,
     };
@@ -246,14 +246,14 @@ async fn dispatch_write(
     route: &Route,
     request: &mut ApiRequest,
 ) -> Result<Response, ApiError> {
-    execute::admit(app, request).await?;
+    execute::require_leader(app, request).await?;
     check_method(route, request)?;
     match route {
         Route::Legacy(call) => forms::call(app, request, *call).await,
         Route::Teardown => teardown::legacy(app, request).await,
         Route::Transaction => transaction::call(app, request).await,
         Route::Members(call) => servers::change(app, request, *call).await,
-        Route::Machine(way) => maintenance::write_machines(app, request, *way).await,
+        Route::Machine(mode) => maintenance::write_machines(app, request, *mode).await,
         Route::Reconcile(id) => reconcile::call(app, request, id).await,
         Route::AgentPrincipal(id) => agent_commands::set_principal(app, request, id).await,
         Route::Purges => purges::start(app, request).await,
@@ -296,8 +296,12 @@ fn render_state(
 }
 
 /// Admits a read, redirects it to the leader, or fails with 503. Does not wait for an election.
-async fn admit_read(app: &App, request: &ApiRequest, wanted: Consistency) -> Result<(), ApiError> {
-    if wanted == Consistency::Stale {
+async fn admit_read(
+    app: &App,
+    request: &ApiRequest,
+    consistency: Consistency,
+) -> Result<(), ApiError> {
+    if consistency == Consistency::Stale {
         return Ok(());
     }
     match app.locate_leader(None).await {

@@ -29,7 +29,7 @@ impl Config {
             ),
             (
                 public,
-                is_on("authenticate_agents") || identities.certifies_agents,
+                is_on("authenticate_agents") || identities.requires_agent_certs,
                 "anybody can register as an agent; set --authenticate-agents",
             ),
             (

@@ -31,16 +31,17 @@ fn peers(text: &str) -> Result<Peers, ConfigError> {
     let mut peers = Peers::new();
     for entry in text.split(',').map(str::trim).filter(|entry| !entry.is_empty()) {
         let fail = |reason: String| ConfigError::Peer { entry: entry.to_owned(), reason };
-        let (id, at) = entry.split_once('=').ok_or_else(|| fail("found no '='".to_owned()))?;
+        let (id, address) = entry.split_once('=').ok_or_else(|| fail("found no '='".to_owned()))?;
         let id = match id.trim().parse::<u64>() {
             Ok(id) if id > 0 => MasterId(id),
             _ => return Err(fail("the id must be a positive integer".to_owned())),
         };
-        let at: Address = at.trim().parse().map_err(|e: InvalidAddress| fail(e.to_string()))?;
-        if at.is_wildcard() {
+        let address: Address =
+            address.trim().parse().map_err(|e: InvalidAddress| fail(e.to_string()))?;
+        if address.is_wildcard() {
             return Err(fail("the address must be one that the peers can reach".to_owned()));
         }
-        if peers.insert(id, at).is_some() {
+        if peers.insert(id, address).is_some() {
             return Err(fail(format!("the id {id} is listed twice")));
         }
     }

@@ -90,7 +90,7 @@ pub struct Config {
     /// Initial role weights, used only if the cluster has none.
     pub weights: BTreeMap<Role, Weight>,
     /// Whether frameworks may run as root.
-    pub admits_root: bool,
+    pub allows_root: bool,
     /// Time between heartbeats of the leader.
     pub heartbeat: Duration,
     /// Shortest election timeout; the longest is twice it.
@@ -288,7 +288,7 @@ impl Flags {
             audit_bytes: u64::from(self.audit_trail_mb) << 20,
             weights: self.role_weights(whitelist.as_ref())?,
             whitelist,
-            admits_root: self.root_submissions,
+            allows_root: self.root_submissions,
             allocator: self.allocator()?,
             offer_timeout: self.offer_timeout,
             agent_reregister_timeout: self.agent_reregister_timeout,

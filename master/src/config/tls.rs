@@ -41,13 +41,13 @@ pub struct Identities {
     /// The identity for clients and agents; `None` without TLS.
     pub public: Option<Tls>,
     /// Whether agents must present a certificate.
-    pub certifies_agents: bool,
+    pub requires_agent_certs: bool,
     /// Whether the ZooKeeper listener uses the public identity.
-    pub covers_zk: bool,
+    pub zk_uses_tls: bool,
     /// The identity for peers; `None` without TLS.
     pub peer: Option<Tls>,
     /// Whether peers have a different CA from agents and clients.
-    pub has_peer_authority: bool,
+    pub has_separate_peer_ca: bool,
 }
 
 impl TlsFlags {
@@ -56,19 +56,19 @@ impl TlsFlags {
         let public = ["tls-cert", "tls-key", "tls-ca"];
         let given = [&self.tls_cert, &self.tls_key, &self.tls_ca];
         let peer = ["peer-tls-cert", "peer-tls-key", "peer-tls-ca"];
-        let given_of_peers = [&self.peer_tls_cert, &self.peer_tls_key, &self.peer_tls_ca];
+        let peer_paths = [&self.peer_tls_cert, &self.peer_tls_key, &self.peer_tls_ca];
         let authority = |given: &Option<String>| Files {
             cert: None,
             key: None,
             ca: given.as_deref().map(|it| PathBuf::from(path(it))),
         };
         Ok(Identities {
-            has_peer_authority: authority(&self.peer_tls_ca)
+            has_separate_peer_ca: authority(&self.peer_tls_ca)
                 .has_disjoint_cas(&authority(&self.tls_ca)),
             public: identity(public, given, ClientAuth::Optional)?,
-            certifies_agents: self.tls_ca.is_some(),
-            covers_zk: self.zk_tls,
-            peer: identity(peer, given_of_peers, ClientAuth::Required)?,
+            requires_agent_certs: self.tls_ca.is_some(),
+            zk_uses_tls: self.zk_tls,
+            peer: identity(peer, peer_paths, ClientAuth::Required)?,
         })
     }
 
@@ -106,7 +106,7 @@ fn identity(
     match Tls::load(Files { cert, key, ca }, clients) {
         Ok(tls) => Ok(Some(tls)),
         Err(error) => {
-            let flag = match error.part {
+            let flag = match error.kind {
                 FileKind::Cert => cert_flag,
                 FileKind::Key => key_flag,
                 FileKind::Ca => ca_flag,

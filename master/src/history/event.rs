@@ -37,24 +37,24 @@ pub enum Event {
     /// An operation was accepted or completed.
     OperationUpdated(OperationId, OperationState),
     /// An operation's resource conversion was applied on acceptance, or undone on failure.
-    Converted(OperationId, Outcome),
+    ResourcesConverted(OperationId, Outcome),
     /// A reservation or volume was lost because its agent was marked gone.
-    Lost(AgentId, Box<Resource>),
+    ResourceLost(AgentId, Box<Resource>),
     /// A role's quota was set or removed.
     QuotaUpdated(Role, Option<Box<Quota>>),
     /// A reservation's lease expires soon unless it is renewed.
-    Expiring(Box<LeaseWarning>),
+    LeaseExpiring(Box<LeaseWarning>),
     /// Volumes were protected, unprotected, trashed or restored.
-    Safeguarded(Box<SafeguardChange>),
+    SafeguardChanged(Box<SafeguardChange>),
 }
 
 /// The direction of an operation's resource conversion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
     /// The consumed resources were replaced by the produced ones.
-    Done,
+    Applied,
     /// The conversion was rolled back.
-    Undone,
+    RolledBack,
 }
 
 impl Event {
@@ -68,12 +68,12 @@ impl Event {
             | Self::FrameworkRemoved(_) => 16,
             Self::TaskAdded(..)
             | Self::TaskUpdated(..)
-            | Self::Lost(..)
-            | Self::Expiring(_)
-            | Self::Safeguarded(_) => 4,
+            | Self::ResourceLost(..)
+            | Self::LeaseExpiring(_)
+            | Self::SafeguardChanged(_) => 4,
             Self::AgentRemoved(_)
             | Self::OperationUpdated(..)
-            | Self::Converted(..)
+            | Self::ResourcesConverted(..)
             | Self::QuotaUpdated(..) => 1,
         }
     }
@@ -82,18 +82,18 @@ impl Event {
 /// Derives the events of one command. Failed operations are undone last and in reverse order,
 /// because an operation may have used the output of an earlier one.
 pub(super) fn from_effects(state: &State, effects: &[Effect]) -> Vec<Event> {
-    let (mut events, mut undone) = (Vec::new(), Vec::new());
+    let (mut events, mut rollbacks) = (Vec::new(), Vec::new());
     for effect in effects {
         match effect {
             Effect::Order(record) if !record.is_launch() => {
                 let id = &record.operation_id;
                 events.push(Event::OperationUpdated(id.clone(), OperationState::Pending));
-                events.push(Event::Converted(id.clone(), Outcome::Done));
+                events.push(Event::ResourcesConverted(id.clone(), Outcome::Applied));
             }
             Effect::Change(Change::OperationSettled(id, outcome)) => {
                 events.push(Event::OperationUpdated(id.clone(), *outcome));
                 if *outcome == OperationState::Failed {
-                    undone.push(Event::Converted(id.clone(), Outcome::Undone));
+                    rollbacks.push(Event::ResourcesConverted(id.clone(), Outcome::RolledBack));
                 }
             }
             Effect::Change(change) => push_change_events(state, change, &mut events),
@@ -105,14 +105,17 @@ pub(super) fn from_effects(state: &State, effects: &[Effect]) -> Vec<Event> {
             | Effect::CapacityChanged(_) => {}
         }
     }
-    events.extend(undone.into_iter().rev());
+    events.extend(rollbacks.into_iter().rev());
     events
 }
 
+#[expect(clippy::too_many_lines, reason = "one arm for each change")]
 fn push_change_events(state: &State, change: &Change, events: &mut Vec<Event>) {
     let agent = |id: &AgentId| state.shared_agent(id);
     let owner = |task: &Task| {
-        state.last_framework(&task.framework_id).map(|framework| Arc::clone(&framework.info))
+        state
+            .live_or_completed_framework(&task.framework_id)
+            .map(|framework| Arc::clone(&framework.info))
     };
     match change {
         Change::TaskAdded(task) => {
@@ -122,7 +125,7 @@ fn push_change_events(state: &State, change: &Change, events: &mut Vec<Event>) {
             events.extend(owner(task).map(|owner| Event::TaskUpdated(Arc::clone(task), owner)));
         }
         Change::AgentAdded(id, _) => events.extend(agent(id).map(Event::AgentAdded)),
-        Change::AgentReturned(id, was) if !was.is_counted() => {
+        Change::AgentReturned(id, previous) if !previous.is_counted() => {
             events.extend(agent(id).map(Event::AgentAdded));
         }
         Change::AgentUpdated(id) | Change::AgentAway(id) | Change::AgentReturned(id, _) => {
@@ -137,29 +140,32 @@ fn push_change_events(state: &State, change: &Change, events: &mut Vec<Event>) {
         }
         Change::ReservationGone { agent_id, resource }
         | Change::VolumeGone { agent_id, resource } => {
-            events.push(Event::Lost(agent_id.clone(), resource.clone()));
+            events.push(Event::ResourceLost(agent_id.clone(), resource.clone()));
         }
         Change::FrameworkSubscribed(id)
         | Change::FrameworkUpdated(id)
         | Change::FrameworkDisconnected(id) => {
             // A framework that the same command removes is reported only as removed.
             events.extend(state.framework(id).map(|framework| {
-                let outline = Arc::new(framework.without_tasks());
+                let without_tasks = Arc::new(framework.without_tasks());
                 match change {
                     Change::FrameworkSubscribed(_) if framework.epoch == 1 => {
-                        Event::FrameworkAdded(outline)
+                        Event::FrameworkAdded(without_tasks)
                     }
-                    _ => Event::FrameworkUpdated(outline),
+                    _ => Event::FrameworkUpdated(without_tasks),
                 }
             }));
         }
         Change::FrameworkRemoved(id) => {
-            let outline =
-                state.last_framework(id).map(|framework| Arc::new(framework.without_tasks()));
-            events.extend(outline.map(Event::FrameworkRemoved));
+            let without_tasks = state
+                .live_or_completed_framework(id)
+                .map(|framework| Arc::new(framework.without_tasks()));
+            events.extend(without_tasks.map(Event::FrameworkRemoved));
         }
-        Change::SafeguardChanged(what) => events.push(Event::Safeguarded(what.clone())),
-        Change::LeaseExpiring(warning) => events.push(Event::Expiring(warning.clone())),
+        Change::SafeguardChanged(safeguard) => {
+            events.push(Event::SafeguardChanged(safeguard.clone()))
+        }
+        Change::LeaseExpiring(warning) => events.push(Event::LeaseExpiring(warning.clone())),
         Change::QuotaUpdated(roles) | Change::QuotaSet(roles) => {
             let quotas = roles.iter().map(|role| (role.clone(), state.quota(role).cloned()));
             let to_event =

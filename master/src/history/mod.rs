@@ -59,9 +59,9 @@ impl FromStr for EventCursor {
     type Err = InvalidCursor;
     fn from_str(text: &str) -> Result<Self, InvalidCursor> {
         // Reject a leading `+`, which `parse` would accept.
-        let is_plain = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
+        let is_digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
         let (index, number) = text.split_once('-').map_or((text, None), |(i, n)| (i, Some(n)));
-        if !is_plain(index) || !number.is_none_or(is_plain) {
+        if !is_digits(index) || !number.is_none_or(is_digits) {
             return Err(InvalidCursor);
         }
         let index = LogIndex(index.parse().map_err(|_| InvalidCursor)?);
@@ -91,14 +91,14 @@ pub struct CursorExpired;
 pub struct History {
     records: VecDeque<Record>,
     /// All events after this cursor are retained. `None` between a snapshot and the next entry.
-    since: Option<EventCursor>,
+    oldest_cursor: Option<EventCursor>,
     weight: usize,
 }
 
 /// The history of a replica that starts at the beginning of the log.
 impl Default for History {
     fn default() -> Self {
-        Self { since: Some(EventCursor::end_of(LogIndex(0))), ..Self::from_snapshot() }
+        Self { oldest_cursor: Some(EventCursor::end_of(LogIndex(0))), ..Self::from_snapshot() }
     }
 }
 
@@ -106,12 +106,13 @@ impl History {
     /// Creates the history of a replica that starts from a snapshot.
     #[must_use]
     pub const fn from_snapshot() -> Self {
-        Self { records: VecDeque::new(), since: None, weight: 0 }
+        Self { records: VecDeque::new(), oldest_cursor: None, weight: 0 }
     }
 
     /// Records the events of one command. `state` is the state after the command.
     pub fn record(&mut self, state: &State, now: Moment, effects: &[Effect]) {
-        self.since.get_or_insert(EventCursor::end_of(LogIndex(now.index.0.saturating_sub(1))));
+        self.oldest_cursor
+            .get_or_insert(EventCursor::end_of(LogIndex(now.index.0.saturating_sub(1))));
         for event in event::from_effects(state, effects) {
             self.push(now, event);
         }
@@ -126,7 +127,7 @@ impl History {
         while self.weight > WEIGHT_MAX {
             let Some(oldest) = self.records.pop_front() else { return };
             self.weight -= oldest.event.weight();
-            self.since = Some(oldest.cursor);
+            self.oldest_cursor = Some(oldest.cursor);
         }
     }
 
@@ -138,7 +139,7 @@ impl History {
         &self,
         cursor: EventCursor,
     ) -> Result<impl Iterator<Item = &Record>, CursorExpired> {
-        if self.since.is_none_or(|since| cursor < since) {
+        if self.oldest_cursor.is_none_or(|since| cursor < since) {
             return Err(CursorExpired);
         }
         let begin = self.records.partition_point(|record| record.cursor <= cursor);
@@ -152,8 +153,8 @@ impl History {
 
     /// Returns the earliest valid cursor, if it is known yet.
     #[must_use]
-    pub const fn since(&self) -> Option<EventCursor> {
-        self.since
+    pub const fn oldest_cursor(&self) -> Option<EventCursor> {
+        self.oldest_cursor
     }
 }
 

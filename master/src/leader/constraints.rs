@@ -26,15 +26,16 @@ pub fn offer_constraints(encoded: &RawMessage) -> Result<BTreeMap<Role, Constrai
     let wire = OfferConstraints::decode(encoded.as_bytes()).map_err(|error| error.to_string())?;
     let mut constraints = BTreeMap::new();
     for (role, groups) in wire.role_constraints {
-        let of_role = |reason: String| format!("offer constraints of role '{role}': {reason}");
-        let name = Role::parse(role.clone()).map_err(|error| of_role(error.to_string()))?;
+        let in_role = |reason: String| format!("offer constraints of role '{role}': {reason}");
+        let name = Role::parse(role.clone()).map_err(|error| in_role(error.to_string()))?;
         let mut alternatives = Vec::new();
         for group in groups.groups {
             let parts = group.attribute_constraints.into_iter().map(constraint);
-            alternatives.push(parts.collect::<Result<Vec<_>, _>>().map_err(of_role)?);
+            alternatives.push(parts.collect::<Result<Vec<_>, _>>().map_err(in_role)?);
         }
-        let own = Constraints::try_new(alternatives).map_err(|error| of_role(error.to_string()))?;
-        constraints.insert(name, own);
+        let parsed =
+            Constraints::try_new(alternatives).map_err(|error| in_role(error.to_string()))?;
+        constraints.insert(name, parsed);
     }
     Ok(constraints)
 }

@@ -4,10 +4,10 @@ use super::inputs::MetricInputs;
 use super::{Sample, count, number};
 use crate::leader::AgentCounts;
 
-pub(super) fn samples(facts: &MetricInputs) -> Vec<Sample> {
-    let (all, counts) = (facts.state.agents, &facts.counts);
-    let connected = facts.agents_connected.min(all);
-    let active = facts.agents_active.min(connected);
+pub(super) fn samples(inputs: &MetricInputs) -> Vec<Sample> {
+    let (all, counts) = (inputs.state.agents, &inputs.counts);
+    let connected = inputs.agents_connected.min(all);
+    let active = inputs.agents_active.min(connected);
     let agents = &counts.agents;
     let gauge = |mesos: &'static str, state: &'static str, value: usize| {
         Sample::gauge("master_agents", "Agents by state.", number(value))
@@ -25,14 +25,14 @@ pub(super) fn samples(facts: &MetricInputs) -> Vec<Sample> {
         gauge("master/slaves_disconnected", "disconnected", all - connected),
         gauge("master/slaves_active", "active", active),
         gauge("master/slaves_inactive", "inactive", all - active),
-        gauge("master/slaves_unreachable", "unreachable", facts.state.unreachable_agents),
+        gauge("master/slaves_unreachable", "unreachable", inputs.state.unreachable_agents),
         registrations("master/slave_registrations", "new_or_changed", counts.agents_registered),
         registrations("master/slave_reregistrations", "unchanged", counts.agents_reregistered),
         Sample::only_mesos("master/messages_register_slave", count(counts.agents_registered)),
         Sample::only_mesos("master/messages_reregister_slave", count(counts.agents_reregistered)),
         Sample::only_mesos("master/messages_unregister_slave", count(agents.unregistered)),
-        transitions("departed", agents.departed).mesos("master/slave_unreachable_scheduled"),
-        transitions("back_in_time", agents.back_in_time).mesos("master/slave_unreachable_canceled"),
+        transitions("departed", agents.marked_away).mesos("master/slave_unreachable_scheduled"),
+        transitions("back_in_time", agents.reconnected).mesos("master/slave_unreachable_canceled"),
         transitions("returned", agents.returned),
         transitions("unreachable", agents.unreachable).mesos("master/slave_unreachable_completed"),
         transitions("unregistered", agents.unregistered)

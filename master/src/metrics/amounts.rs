@@ -6,20 +6,20 @@ use super::inputs::MetricInputs;
 use super::totals::Revocability;
 use super::{Sample, number};
 
-pub(super) fn samples(facts: &MetricInputs) -> Vec<Sample> {
-    let mut samples = plain(facts);
-    samples.extend(revocable(facts));
-    samples.extend(reserved(facts));
+pub(super) fn samples(inputs: &MetricInputs) -> Vec<Sample> {
+    let mut samples = non_revocable(inputs);
+    samples.extend(revocable(inputs));
+    samples.extend(reserved(inputs));
     samples
 }
 
-fn plain(facts: &MetricInputs) -> Vec<Sample> {
-    let [totals, used, offered] = [&facts.state.totals, &facts.state.used, &facts.state.offered]
-        .map(|a| a.iter(Revocability::Plain));
-    let each = totals.zip(used).zip(offered);
-    let samples = each.flat_map(|(((name, total), (_, used)), (_, offered))| {
+fn non_revocable(inputs: &MetricInputs) -> Vec<Sample> {
+    let [totals, used, offered] = [&inputs.state.totals, &inputs.state.used, &inputs.state.offered]
+        .map(|a| a.iter(Revocability::NonRevocable));
+    let rows = totals.zip(used).zip(offered);
+    let samples = rows.flat_map(|(((name, total), (_, used)), (_, offered))| {
         let taken = used.saturating_add(offered);
-        let allocator = |what: &str| format!("allocator/mesos/resources/{name}/{what}");
+        let allocator = |suffix: &str| format!("allocator/mesos/resources/{name}/{suffix}");
         let help = "Resources of all agents; mem and disk in megabytes.";
         let help_used = "Resources used by tasks and executors; mem and disk in megabytes.";
         let help_offered = "Resources that are offered now; mem and disk in megabytes.";
@@ -45,11 +45,11 @@ fn plain(facts: &MetricInputs) -> Vec<Sample> {
 
 /// Returns the revocable metrics, which Mesos dashboards expect although agents declare no
 /// revocable resources.
-fn revocable(facts: &MetricInputs) -> Vec<Sample> {
-    let (totals, used) = (&facts.state.totals, &facts.state.used);
-    let each = totals.iter(Revocability::Revocable).zip(used.iter(Revocability::Revocable));
-    let samples = each.flat_map(|((name, total), (_, used))| {
-        let named = |what: &str| format!("master/{name}_revocable_{what}");
+fn revocable(inputs: &MetricInputs) -> Vec<Sample> {
+    let (totals, used) = (&inputs.state.totals, &inputs.state.used);
+    let rows = totals.iter(Revocability::Revocable).zip(used.iter(Revocability::Revocable));
+    let samples = rows.flat_map(|((name, total), (_, used))| {
+        let named = |suffix: &str| format!("master/{name}_revocable_{suffix}");
         [
             Sample::only_mesos(named("total"), total.to_f64()),
             Sample::only_mesos(named("used"), used.to_f64()),
@@ -59,15 +59,15 @@ fn revocable(facts: &MetricInputs) -> Vec<Sample> {
     samples.collect()
 }
 
-fn reserved(facts: &MetricInputs) -> Vec<Sample> {
-    let reserved = facts.state.reserved.iter(Revocability::Plain).map(|(name, sum)| {
+fn reserved(inputs: &MetricInputs) -> Vec<Sample> {
+    let reserved = inputs.state.reserved.iter(Revocability::NonRevocable).map(|(name, sum)| {
         let help = "Reserved resources of all agents; mem and disk in megabytes.";
         Sample::gauge("master_resources_reserved", help, sum.to_f64()).label("resource", name)
     });
-    let disk = facts.state.volumes_disk.to_f64();
+    let disk = inputs.state.volumes_disk.to_f64();
     let help = "Disk of all persistent volumes, in megabytes.";
     let volumes = [
-        Sample::gauge("master_volumes", "Persistent volumes.", number(facts.state.volumes)),
+        Sample::gauge("master_volumes", "Persistent volumes.", number(inputs.state.volumes)),
         Sample::gauge("master_volumes_disk_megabytes", help, disk),
     ];
     reserved.chain(volumes).collect()

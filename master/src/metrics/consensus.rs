@@ -41,7 +41,7 @@ pub(super) fn samples(raft: &RaftStats) -> Vec<Sample> {
 }
 
 fn comparison(raft: &RaftStats) -> [Sample; 6] {
-    let compared = raft.compared.index.map_or(0, |index| index.0);
+    let compared = raft.comparisons.index.map_or(0, |index| index.0);
     [
         Sample::gauge(
             "master_raft_compared_index",
@@ -66,7 +66,7 @@ fn comparison(raft: &RaftStats) -> [Sample; 6] {
         Sample::counter(
             "master_raft_divergences_total",
             "Number of times this master's state diverged from the majority.",
-            raft.compared.divergences,
+            raft.comparisons.divergences,
         ),
         Sample::counter(
             "master_raft_follower_losses_total",

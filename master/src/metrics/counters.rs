@@ -50,8 +50,8 @@ impl Counters {
     /// Counts an operation that was answered with 202. An idempotent retry counts again.
     pub(crate) fn accepted(&self, operation: &Operation) {
         let kind = kind(operation);
-        if let Some(at) = OPERATIONS.iter().position(|known| Some(*known) == kind) {
-            self.accepted[at].fetch_add(1, Ordering::Relaxed);
+        if let Some(index) = OPERATIONS.iter().position(|known| Some(*known) == kind) {
+            self.accepted[index].fetch_add(1, Ordering::Relaxed);
         }
     }
 

@@ -46,20 +46,20 @@ const CALLS: [(&str, &str); 11] = [
     ("REQUEST", "master/messages_resource_request"),
 ];
 
-pub(super) fn samples(facts: &MetricInputs) -> Vec<Sample> {
-    let mut samples = connections(facts);
-    samples.extend(offers(facts));
-    samples.extend(tasks(facts));
-    samples.extend(calls(facts));
-    for framework in &facts.state.frameworks {
-        let offers = facts.counts.by_framework.get(&framework.id);
+pub(super) fn samples(inputs: &MetricInputs) -> Vec<Sample> {
+    let mut samples = connections(inputs);
+    samples.extend(offers(inputs));
+    samples.extend(tasks(inputs));
+    samples.extend(calls(inputs));
+    for framework in &inputs.state.frameworks {
+        let offers = inputs.counts.by_framework.get(&framework.id);
         framework_samples(framework, offers.copied().unwrap_or_default(), &mut samples);
     }
     samples
 }
 
-fn connections(facts: &MetricInputs) -> Vec<Sample> {
-    let frameworks = &facts.state.frameworks;
+fn connections(inputs: &MetricInputs) -> Vec<Sample> {
+    let frameworks = &inputs.state.frameworks;
     let connected = frameworks.iter().filter(|framework| framework.is_subscribed).count();
     let away = frameworks.len() - connected;
     let gauge = |mesos: &'static str, state: &'static str, value: usize| {
@@ -75,13 +75,13 @@ fn connections(facts: &MetricInputs) -> Vec<Sample> {
     ]
 }
 
-fn offers(facts: &MetricInputs) -> Vec<Sample> {
-    let outstanding = number(facts.state.offers);
+fn offers(inputs: &MetricInputs) -> Vec<Sample> {
+    let outstanding = number(inputs.state.offers);
     let mut samples = vec![
         Sample::gauge("master_offers_outstanding", "Outstanding offers.", outstanding)
             .mesos("master/outstanding_offers"),
     ];
-    samples.extend(offer_counts(facts.counts.offers).map(|(event, value)| {
+    samples.extend(offer_counts(inputs.counts.offers).map(|(event, value)| {
         let help = "Offers sent, accepted, declined and rescinded.";
         Sample::counter("master_offers_total", help, value).label("event", event)
     }));
@@ -97,15 +97,15 @@ fn offer_counts(offers: OfferCounts) -> [(&'static str, u64); 4] {
     ]
 }
 
-fn tasks(facts: &MetricInputs) -> Vec<Sample> {
+fn tasks(inputs: &MetricInputs) -> Vec<Sample> {
     let active = ACTIVE_STATES.into_iter().map(|(state, name)| {
-        let value = facts.state.tasks.get(&state).copied().unwrap_or_default();
+        let value = inputs.state.tasks.get(&state).copied().unwrap_or_default();
         Sample::gauge("master_tasks", "Tasks by state.", count(value))
             .label("state", name)
             .mesos(format!("master/tasks_{name}"))
     });
     let ended = TERMINAL_STATES.into_iter().map(|(state, name)| {
-        let value = facts.counts.tasks.get(&state).copied().unwrap_or_default();
+        let value = inputs.counts.tasks.get(&state).copied().unwrap_or_default();
         let help = "Tasks that terminated while this process was leader, by state.";
         Sample::counter("master_tasks_ended_total", help, value)
             .label("state", name)
@@ -114,20 +114,20 @@ fn tasks(facts: &MetricInputs) -> Vec<Sample> {
     active.chain(ended).collect()
 }
 
-fn calls(facts: &MetricInputs) -> Vec<Sample> {
-    let counts = &facts.counts;
-    let of = |name: &str| counts.calls.get(name).copied().unwrap_or_default();
+fn calls(inputs: &MetricInputs) -> Vec<Sample> {
+    let counts = &inputs.counts;
+    let calls_to = |name: &str| counts.calls.get(name).copied().unwrap_or_default();
     let mut samples: Vec<Sample> = CALLS
         .into_iter()
         .map(|(call, mesos)| {
-            Sample::counter("master_scheduler_calls_total", "Scheduler calls.", of(call))
+            Sample::counter("master_scheduler_calls_total", "Scheduler calls.", calls_to(call))
                 .label("call", call)
                 .mesos(mesos)
         })
         .collect();
     for call in ["ACCEPT", "SHUTDOWN", "UPDATE_FRAMEWORK"] {
         samples.push(
-            Sample::counter("master_scheduler_calls_total", "Scheduler calls.", of(call))
+            Sample::counter("master_scheduler_calls_total", "Scheduler calls.", calls_to(call))
                 .label("call", call),
         );
     }
@@ -154,7 +154,7 @@ fn calls(facts: &MetricInputs) -> Vec<Sample> {
 fn framework_samples(framework: &FrameworkStats, offers: OfferCounts, samples: &mut Vec<Sample>) {
     let prefix = format!("master/frameworks/{}/{}", escaped(&framework.name), framework.id);
     let mut put = |name: &str, value: f64| {
-        samples.push(Sample::of_tenant(format!("{prefix}/{name}"), value));
+        samples.push(Sample::for_tenant(format!("{prefix}/{name}"), value));
     };
     put("subscribed", flag(framework.is_subscribed));
     for (event, value) in offer_counts(offers) {

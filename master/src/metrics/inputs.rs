@@ -11,7 +11,7 @@ use super::StateTotals;
 use crate::leader::Counts;
 
 /// The resource names that have metrics.
-pub(super) const TOTALS: [&str; 4] = ["cpus", "gpus", "mem", "disk"];
+pub(super) const RESOURCE_NAMES: [&str; 4] = ["cpus", "gpus", "mem", "disk"];
 /// The operation names that Mesos uses in metrics.
 pub(super) const OPERATIONS: [&str; 6] =
     ["reserve", "unreserve", "create", "destroy", "grow_volume", "shrink_volume"];
@@ -51,30 +51,30 @@ pub(crate) struct RaftStats {
     pub(crate) is_disk_full: bool,
     /// Duration of the current disk stall, if any.
     pub(crate) disk_stalled: Option<Duration>,
-    pub(crate) compared: ComparisonStats,
+    pub(crate) comparisons: ComparisonStats,
     pub(crate) follower_losses: u64,
 }
 
 impl RaftStats {
-    pub(crate) fn of(status: &raft::Status) -> Self {
-        let at = |index: Option<LogIndex>| index.map_or(0, |index| index.0);
+    pub(crate) fn from_status(status: &raft::Status) -> Self {
+        let raw = |index: Option<LogIndex>| index.map_or(0, |index| index.0);
         Self {
             term: status.term.0,
-            last_log: at(status.last_log),
-            committed: at(status.committed),
-            applied: at(status.applied),
-            snapshot: at(status.snapshot),
-            purged: at(status.purged),
+            last_log: raw(status.last_log),
+            committed: raw(status.committed),
+            applied: raw(status.applied),
+            snapshot: raw(status.snapshot),
+            purged: raw(status.purged),
             masters: status.peers.len() + 1,
             commit_p50: status.commit_p50,
             commit_p99: status.commit_p99,
             last_quorum_ack: status.last_quorum_ack,
             timing: Some(status.timing),
             failover: status.failover,
-            is_disk_full: status.is_full,
+            is_disk_full: status.is_disk_full,
             disk_stalled: status.disk_stalled,
             is_quarantined: status.quarantine.is_some(),
-            compared: status.comparisons,
+            comparisons: status.comparisons,
             follower_losses: status.follower_losses,
         }
     }

@@ -57,7 +57,7 @@ impl Sample {
         Self { mesos: Some(name.into()), series: None, value, has_tenant_name: false }
     }
     /// Like `only_mesos`, for a name that contains a role or framework.
-    fn of_tenant(name: String, value: f64) -> Self {
+    fn for_tenant(name: String, value: f64) -> Self {
         Self { has_tenant_name: true, ..Self::only_mesos(name, value) }
     }
     fn mesos(self, name: impl Into<Cow<'static, str>>) -> Self {
@@ -72,16 +72,16 @@ impl Sample {
 }
 
 /// Returns the current value of every metric.
-pub(crate) fn samples(facts: &MetricInputs, counters: &Counters) -> Vec<Sample> {
-    let mut samples = process::samples(facts);
-    samples.extend(agents::samples(facts));
-    samples.extend(amounts::samples(facts));
-    samples.extend(roles::samples(facts));
-    samples.extend(frameworks::samples(facts));
-    samples.extend(quota::samples(facts));
-    samples.extend(operations::samples(facts));
+pub(crate) fn samples(inputs: &MetricInputs, counters: &Counters) -> Vec<Sample> {
+    let mut samples = process::samples(inputs);
+    samples.extend(agents::samples(inputs));
+    samples.extend(amounts::samples(inputs));
+    samples.extend(roles::samples(inputs));
+    samples.extend(frameworks::samples(inputs));
+    samples.extend(quota::samples(inputs));
+    samples.extend(operations::samples(inputs));
     samples.extend(counters.samples());
-    samples.extend(consensus::samples(&facts.raft));
+    samples.extend(consensus::samples(&inputs.raft));
     samples
 }
 

@@ -18,7 +18,7 @@ pub(super) fn samples(inputs: &MetricInputs) -> Vec<Sample> {
     let mut samples = Vec::new();
     let mut all = OperationStats::default();
     for kind in OPERATIONS {
-        let stats = OperationStats::of(inputs, kind);
+        let stats = OperationStats::for_kind(inputs, kind);
         all.add(&stats);
         let help = "Operations that their agent has not confirmed.";
         samples.push(
@@ -32,22 +32,22 @@ pub(super) fn samples(inputs: &MetricInputs) -> Vec<Sample> {
         );
         let help = "Operations that finished while this process was leader.";
         samples.push(
-            Sample::counter("master_operations_finished_total", help, stats.ended.finished)
+            Sample::counter("master_operations_finished_total", help, stats.outcomes.finished)
                 .label("operation", kind),
         );
         let help = "Operations that failed on their agent.";
         samples.push(
-            Sample::counter("master_operations_failed_total", help, stats.ended.failed)
+            Sample::counter("master_operations_failed_total", help, stats.outcomes.failed)
                 .label("operation", kind),
         );
         let help = "Operations that ended because their agents are gone.";
         samples.push(
-            Sample::counter("master_operations_gone_total", help, stats.ended.gone)
+            Sample::counter("master_operations_gone_total", help, stats.outcomes.gone)
                 .label("operation", kind),
         );
         let help = "Operations rejected by validation against the state.";
         samples.push(
-            Sample::counter("master_operations_refused_total", help, stats.ended.rejected)
+            Sample::counter("master_operations_refused_total", help, stats.outcomes.rejected)
                 .label("operation", kind),
         );
         stats.samples(&format!("master/operations/{kind}"), &mut samples);
@@ -81,32 +81,32 @@ fn oldest(submitted_at: Timestamp) -> Sample {
 struct OperationStats {
     pending: usize,
     unreachable: usize,
-    ended: OperationCounts,
+    outcomes: OperationCounts,
 }
 
 impl OperationStats {
-    fn of(inputs: &MetricInputs, kind: &str) -> Self {
+    fn for_kind(inputs: &MetricInputs, kind: &str) -> Self {
         let name = kind.to_uppercase();
-        let of = |counts: &BTreeMap<_, usize>| counts.get(kind).copied().unwrap_or_default();
+        let count_in = |counts: &BTreeMap<_, usize>| counts.get(kind).copied().unwrap_or_default();
         Self {
-            pending: of(&inputs.state.pending),
-            unreachable: of(&inputs.state.unreachable),
-            ended: inputs.counts.operations.get(name.as_str()).copied().unwrap_or_default(),
+            pending: count_in(&inputs.state.pending),
+            unreachable: count_in(&inputs.state.unreachable),
+            outcomes: inputs.counts.operations.get(name.as_str()).copied().unwrap_or_default(),
         }
     }
 
     fn add(&mut self, other: &Self) {
         self.pending += other.pending;
         self.unreachable += other.unreachable;
-        self.ended.finished += other.ended.finished;
-        self.ended.failed += other.ended.failed;
-        self.ended.gone += other.ended.gone;
-        self.ended.rejected += other.ended.rejected;
+        self.outcomes.finished += other.outcomes.finished;
+        self.outcomes.failed += other.outcomes.failed;
+        self.outcomes.gone += other.outcomes.gone;
+        self.outcomes.rejected += other.outcomes.rejected;
     }
 
     /// Appends the samples under their Mesos names. Mesos calls a rejected operation an error.
     fn samples(&self, prefix: &str, samples: &mut Vec<Sample>) {
-        let OperationCounts { finished, failed, gone, rejected } = self.ended;
+        let OperationCounts { finished, failed, gone, rejected } = self.outcomes;
         let (pending, unreachable) = (number(self.pending), number(self.unreachable));
         let mut put = |name: &str, value: f64| {
             samples.push(Sample::only_mesos(format!("{prefix}/{name}"), value));

@@ -9,14 +9,14 @@ use procfs::process::{LimitValue, Limits, Stat, StatM};
 use super::inputs::MetricInputs;
 use super::{Sample, count, flag, number};
 
-pub(super) fn samples(facts: &MetricInputs) -> Vec<Sample> {
-    let uptime = facts.uptime.as_secs_f64();
+pub(super) fn samples(inputs: &MetricInputs) -> Vec<Sample> {
+    let uptime = inputs.uptime.as_secs_f64();
     let mut samples = vec![
         Sample::gauge("master_uptime_seconds", "Time since the process started.", uptime)
             .mesos("master/uptime_secs"),
-        Sample::gauge("master_elected", "Whether this master leads.", flag(facts.is_leader))
+        Sample::gauge("master_elected", "Whether this master leads.", flag(inputs.is_leader))
             .mesos("master/elected"),
-        Sample::gauge("master_alarms", "Number of stored alarms.", number(facts.state.alarms)),
+        Sample::gauge("master_alarms", "Number of stored alarms.", number(inputs.state.alarms)),
     ];
     samples
         .extend(system::gauges().into_iter().map(|(name, value)| Sample::only_mesos(name, value)));

@@ -9,12 +9,12 @@ use super::Sample;
 use super::inputs::MetricInputs;
 use super::totals::QuotaUsage;
 
-pub(super) fn samples(facts: &MetricInputs) -> Vec<Sample> {
-    facts.state.quotas.iter().flat_map(of_role).collect()
+pub(super) fn samples(inputs: &MetricInputs) -> Vec<Sample> {
+    inputs.state.quotas.iter().flat_map(role_samples).collect()
 }
 
-fn of_role(facts: &QuotaUsage) -> Vec<Sample> {
-    let QuotaUsage { role, quota, consumed, offered } = facts;
+fn role_samples(inputs: &QuotaUsage) -> Vec<Sample> {
+    let QuotaUsage { role, quota, consumed, offered } = inputs;
     let limits = &quota.limits.0;
     let kinds = quota.guarantees.iter().map(|(name, _)| name);
     let kinds: BTreeSet<&str> = kinds.chain(limits.keys().map(String::as_str)).collect();
@@ -22,7 +22,7 @@ fn of_role(facts: &QuotaUsage) -> Vec<Sample> {
     for kind in kinds {
         let prefix = format!("allocator/mesos/quota/roles/{role}/resources/{kind}");
         let mut put = |name: &str, amount: Scalar| {
-            samples.push(Sample::of_tenant(format!("{prefix}/{name}"), amount.to_f64()));
+            samples.push(Sample::for_tenant(format!("{prefix}/{name}"), amount.to_f64()));
         };
         let consumed = consumed.get(kind);
         put("guarantee", quota.guarantees.get(kind));

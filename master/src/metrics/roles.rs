@@ -7,7 +7,7 @@ use resources::resource::{DiskSourceKind, Resource};
 use resources::types::role::Role;
 
 use super::Sample;
-use super::inputs::{MetricInputs, TOTALS};
+use super::inputs::{MetricInputs, RESOURCE_NAMES};
 
 /// Maximum number of roles with their own series, since frameworks choose role names freely.
 /// Further roles are summed in series without a `role` label.
@@ -15,7 +15,7 @@ const ROLES_MAX: usize = 1_000;
 
 /// The way in which a role holds a resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Hold {
+pub(super) enum Usage {
     Reserved,
     Used,
     Offered,
@@ -24,7 +24,7 @@ pub(super) enum Hold {
 /// The labels that distinguish one role's series.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Kind {
-    hold: Hold,
+    usage: Usage,
     resource: &'static str,
     /// The disk source type; empty for other resources.
     disk: &'static str,
@@ -32,17 +32,17 @@ struct Kind {
 
 /// Amounts by role. The key `None` sums the roles beyond [`ROLES_MAX`].
 #[derive(Debug, Clone, Default)]
-pub(super) struct Holdings(BTreeMap<Option<Role>, BTreeMap<Kind, Scalar>>);
+pub(super) struct RoleTotals(BTreeMap<Option<Role>, BTreeMap<Kind, Scalar>>);
 
-impl Holdings {
+impl RoleTotals {
     /// Adds a resource to a role's totals.
-    pub(super) fn add(&mut self, role: &Role, hold: Hold, resource: &Resource) {
-        let name = TOTALS.into_iter().find(|name| *name == resource.name);
+    pub(super) fn add(&mut self, role: &Role, usage: Usage, resource: &Resource) {
+        let name = RESOURCE_NAMES.into_iter().find(|name| *name == resource.name);
         let (Some(name), Value::Scalar(amount)) = (name, &resource.value) else { return };
-        let own = Some(role.clone());
-        let has_series = self.0.contains_key(&own) || self.0.len() < ROLES_MAX;
-        let sums = self.0.entry(own.filter(|_| has_series)).or_default();
-        let sum = sums.entry(Kind { hold, resource: name, disk: disk(resource) }).or_default();
+        let key = Some(role.clone());
+        let has_series = self.0.contains_key(&key) || self.0.len() < ROLES_MAX;
+        let sums = self.0.entry(key.filter(|_| has_series)).or_default();
+        let sum = sums.entry(Kind { usage, resource: name, disk: disk(resource) }).or_default();
         *sum = sum.saturating_add(*amount);
     }
 }
@@ -60,23 +60,23 @@ fn disk(resource: &Resource) -> &'static str {
     }
 }
 
-pub(super) fn samples(facts: &MetricInputs) -> Vec<Sample> {
-    let each = facts.state.holdings.0.iter();
-    let each = each.flat_map(|(role, sums)| sums.iter().map(move |(kind, sum)| (role, kind, sum)));
-    each.map(|(role, kind, sum)| sample(role.as_ref(), *kind, *sum)).collect()
+pub(super) fn samples(inputs: &MetricInputs) -> Vec<Sample> {
+    let rows = inputs.state.by_role.0.iter();
+    let rows = rows.flat_map(|(role, sums)| sums.iter().map(move |(kind, sum)| (role, kind, sum)));
+    rows.map(|(role, kind, sum)| sample(role.as_ref(), *kind, *sum)).collect()
 }
 
 fn sample(role: Option<&Role>, kind: Kind, sum: Scalar) -> Sample {
-    let (family, help) = match kind.hold {
-        Hold::Reserved => (
+    let (family, help) = match kind.usage {
+        Usage::Reserved => (
             "master_role_resources_reserved",
             "Resources reserved for a role itself; mem and disk in megabytes.",
         ),
-        Hold::Used => (
+        Usage::Used => (
             "master_role_resources_used",
             "Resources used by tasks and executors of a role; mem and disk in megabytes.",
         ),
-        Hold::Offered => (
+        Usage::Offered => (
             "master_role_resources_offered",
             "Resources offered to frameworks of a role; mem and disk in megabytes.",
         ),
@@ -95,8 +95,8 @@ mod tests {
     use super::super::{StateTotals, prometheus};
     use super::*;
 
-    fn text(holdings: Holdings) -> String {
-        let state = StateTotals { holdings, ..StateTotals::default() };
+    fn text(by_role: RoleTotals) -> String {
+        let state = StateTotals { by_role, ..StateTotals::default() };
         prometheus(&samples(&MetricInputs { state, ..MetricInputs::default() }))
     }
 
@@ -106,14 +106,14 @@ mod tests {
 
     #[test]
     fn by_role_and_kind() {
-        let mut holdings = Holdings::default();
+        let mut by_role = RoleTotals::default();
         let ads = Role::parse("ads").unwrap();
-        for hold in [Hold::Reserved, Hold::Reserved, Hold::Offered] {
-            holdings.add(&ads, hold, &amount("disk"));
+        for usage in [Usage::Reserved, Usage::Reserved, Usage::Offered] {
+            by_role.add(&ads, usage, &amount("disk"));
         }
-        holdings.add(&ads, Hold::Used, &amount("cpus"));
-        holdings.add(&ads, Hold::Used, &amount("something-else"));
-        let text = text(holdings);
+        by_role.add(&ads, Usage::Used, &amount("cpus"));
+        by_role.add(&ads, Usage::Used, &amount("something-else"));
+        let text = text(by_role);
         let lines: Vec<&str> = text.lines().filter(|line| !line.starts_with('#')).collect();
         let expected = [
             r#"master_role_resources_offered{role="ads",resource="disk",disk="root"} 1.5"#,
@@ -125,12 +125,12 @@ mod tests {
 
     #[test]
     fn number_of_series_is_bounded() {
-        let mut holdings = Holdings::default();
+        let mut by_role = RoleTotals::default();
         for number in 0..ROLES_MAX + 10 {
             let role = Role::parse(format!("r{number}")).unwrap();
-            holdings.add(&role, Hold::Reserved, &amount("cpus"));
+            by_role.add(&role, Usage::Reserved, &amount("cpus"));
         }
-        let text = text(holdings);
+        let text = text(by_role);
         assert!(text.contains("master_role_resources_reserved{resource=\"cpus\"} 15\n"), "{text}");
     }
 }

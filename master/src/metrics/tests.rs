@@ -14,15 +14,15 @@ fn each_family_has_one_help_and_type() {
     counters.count(StatusCode::ACCEPTED);
     counters.count(StatusCode::OK);
     let uptime = Duration::from_millis(1500);
-    let facts = MetricInputs { is_leader: true, uptime, ..MetricInputs::default() };
-    let text = prometheus(&samples(&facts, &counters));
+    let inputs = MetricInputs { is_leader: true, uptime, ..MetricInputs::default() };
+    let text = prometheus(&samples(&inputs, &counters));
     assert!(text.contains("# TYPE master_uptime_seconds gauge\nmaster_uptime_seconds 1.5\n"));
     assert!(text.contains("master_http_responses_total{class=\"2xx\"} 2\n"), "{text}");
     assert!(text.contains("master_elected 1\n"));
     counters.count(StatusCode::FORBIDDEN);
     counters.count(StatusCode::IM_A_TEAPOT);
     counters.accepted(&Operation::Destroy { volumes: Vec::new() });
-    let later = prometheus(&samples(&facts, &counters));
+    let later = prometheus(&samples(&inputs, &counters));
     for line in [
         "master_http_refusals_total{reason=\"forbidden\"} 1\n",
         "master_http_refusals_total{reason=\"other\"} 1\n",

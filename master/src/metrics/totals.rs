@@ -12,8 +12,8 @@ use resources::types::id::FrameworkId;
 use resources::types::role::Role;
 use resources::types::time::Timestamp;
 
-use super::inputs::{TOTALS, kind};
-use super::roles::{Hold, Holdings};
+use super::inputs::{RESOURCE_NAMES, kind};
+use super::roles::{RoleTotals, Usage};
 use crate::state::State;
 use crate::state::agents::Agent;
 use crate::state::frameworks::Framework;
@@ -31,7 +31,7 @@ pub(crate) struct StateTotals {
     pub(super) offers: usize,
     pub(super) offered: Amounts,
     pub(super) reserved: Amounts,
-    pub(super) holdings: Holdings,
+    pub(super) by_role: RoleTotals,
     pub(super) volumes: usize,
     pub(super) volumes_disk: Scalar,
     /// Pending operations, by their name in metrics.
@@ -54,14 +54,14 @@ pub(crate) struct StateTotals {
 /// Amounts by resource name, with revocable ones separate.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Amounts {
-    plain: [Scalar; TOTALS.len()],
-    revocable: [Scalar; TOTALS.len()],
+    non_revocable: [Scalar; RESOURCE_NAMES.len()],
+    revocable: [Scalar; RESOURCE_NAMES.len()],
 }
 
 /// Whether an amount is revocable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Revocability {
-    Plain,
+    NonRevocable,
     Revocable,
 }
 
@@ -87,16 +87,16 @@ fn quotas(state: &State) -> Vec<QuotaUsage> {
         return Vec::new();
     }
     let mut consumption = state.consumption(state.quotas().map(|(role, _)| role));
-    let facts = state.quotas().map(|(role, quota)| QuotaUsage {
+    let totals = state.quotas().map(|(role, quota)| QuotaUsage {
         role: role.clone(),
         quota: quota.clone(),
         consumed: consumption.remove(role).unwrap_or_default(),
         offered: Quantities::default(),
     });
-    facts.collect()
+    totals.collect()
 }
 
-fn is_plain(resource: &Resource) -> bool {
+fn counts_against_quota(resource: &Resource) -> bool {
     !resource.is_reserved() && !resource.revocable && resource.value.as_scalar().is_some()
 }
 
@@ -113,52 +113,52 @@ pub(super) struct FrameworkStats {
 
 impl StateTotals {
     /// Computes the totals that every master publishes.
-    pub(crate) fn of_follower(state: &State) -> Self {
+    pub(crate) fn for_follower(state: &State) -> Self {
         Self { alarms: state.alarms().count(), ..Self::default() }
     }
 
     /// Computes the totals of a state and its outstanding offers.
-    pub(crate) fn of_leader<'a>(
+    pub(crate) fn for_leader<'a>(
         state: &State,
         offered: impl Iterator<Item = (&'a Role, &'a Resources)>,
     ) -> Self {
-        let mut facts = Self::of_follower(state);
-        facts.quotas = quotas(state);
+        let mut totals = Self::for_follower(state);
+        totals.quotas = quotas(state);
         for (role, resources) in offered {
-            facts.offers += 1;
-            facts.offered.add_all(resources);
-            resources.iter().for_each(|r| facts.holdings.add(role, Hold::Offered, r));
-            let over = facts.quotas.iter_mut().find(|quota| quota.covers(role));
-            if let Some(quota) = over {
-                quota.offered.add(&Quantities::from(&resources.filter(is_plain)));
+            totals.offers += 1;
+            totals.offered.add_all(resources);
+            resources.iter().for_each(|r| totals.by_role.add(role, Usage::Offered, r));
+            let covering = totals.quotas.iter_mut().find(|quota| quota.covers(role));
+            if let Some(quota) = covering {
+                quota.offered.add(&Quantities::from(&resources.filter(counts_against_quota)));
             }
         }
         for agent in state.counted_agents() {
-            facts.agents += 1;
-            facts.totals.add_all(&agent.total);
-            facts.used.add_all(&agent.used);
-            agent.total.iter().for_each(|resource| facts.add_reserved(resource));
+            totals.agents += 1;
+            totals.totals.add_all(&agent.total);
+            totals.used.add_all(&agent.used);
+            agent.total.iter().for_each(|resource| totals.add_reserved(resource));
             for ((_, role), used) in &agent.used_by {
-                used.iter().for_each(|resource| facts.holdings.add(role, Hold::Used, resource));
+                used.iter().for_each(|resource| totals.by_role.add(role, Usage::Used, resource));
             }
         }
-        facts.unreachable_agents = state.unreachable_agents().count();
+        totals.unreachable_agents = state.unreachable_agents().count();
         for record in state.operations() {
             match record.state {
-                OperationState::Pending => facts.add_pending(state, record),
-                OperationState::Finished => facts.finished += 1,
-                OperationState::Failed => facts.failed += 1,
-                OperationState::GoneByOperator => facts.gone += 1,
+                OperationState::Pending => totals.add_pending(state, record),
+                OperationState::Finished => totals.finished += 1,
+                OperationState::Failed => totals.failed += 1,
+                OperationState::GoneByOperator => totals.gone += 1,
             }
         }
         for framework in state.frameworks() {
             let framework = FrameworkStats::of(framework);
             for (state, count) in &framework.tasks {
-                *facts.tasks.entry(*state).or_default() += count;
+                *totals.tasks.entry(*state).or_default() += count;
             }
-            facts.frameworks.push(framework);
+            totals.frameworks.push(framework);
         }
-        facts
+        totals
     }
 
     fn add_pending(&mut self, state: &State, record: &OperationRecord) {
@@ -174,7 +174,7 @@ impl StateTotals {
 
     fn add_reserved(&mut self, resource: &Resource) {
         let Some(role) = resource.reservation_role() else { return };
-        self.holdings.add(role, Hold::Reserved, resource);
+        self.by_role.add(role, Usage::Reserved, resource);
         self.reserved.add(resource);
         if let (true, Value::Scalar(amount)) = (resource.is_persistent_volume(), &resource.value) {
             self.volumes += 1;
@@ -190,9 +190,10 @@ impl Amounts {
     }
 
     fn add(&mut self, resource: &Resource) {
-        let index = TOTALS.iter().position(|name| *name == resource.name);
+        let index = RESOURCE_NAMES.iter().position(|name| *name == resource.name);
         if let (Some(index), Value::Scalar(amount)) = (index, &resource.value) {
-            let sums = if resource.revocable { &mut self.revocable } else { &mut self.plain };
+            let sums =
+                if resource.revocable { &mut self.revocable } else { &mut self.non_revocable };
             sums[index] = sums[index].saturating_add(*amount);
         }
     }
@@ -203,10 +204,10 @@ impl Amounts {
         revocability: Revocability,
     ) -> impl Iterator<Item = (&'static str, Scalar)> {
         let sums = match revocability {
-            Revocability::Plain => self.plain,
+            Revocability::NonRevocable => self.non_revocable,
             Revocability::Revocable => self.revocable,
         };
-        TOTALS.into_iter().zip(sums)
+        RESOURCE_NAMES.into_iter().zip(sums)
     }
 }
 

@@ -28,7 +28,7 @@ pub enum BackupError {
     },
     /// The file is corrupt or incomplete.
     #[error("{}", path.display())]
-    Bad {
+    Corrupt {
         /// The file.
         path: PathBuf,
         /// The defect in the archive.
@@ -95,11 +95,11 @@ impl Backup {
     /// # Errors
     /// Fails if the file is unreadable or corrupt.
     pub fn read(path: &Path) -> Result<Self, BackupError> {
-        let bad = |source| BackupError::Bad { path: path.to_owned(), source };
+        let corrupt = |source| BackupError::Corrupt { path: path.to_owned(), source };
         let file = File::open(path)
             .map_err(|source| BackupError::File { path: path.to_owned(), source })?;
-        let archive = Archive::read(BufReader::new(file)).map_err(bad)?;
-        let replica = archive.to_machine::<Replica>().map_err(bad)?;
+        let archive = Archive::read(BufReader::new(file)).map_err(corrupt)?;
+        let replica = archive.to_machine::<Replica>().map_err(corrupt)?;
         Ok(Self { archive, replica })
     }
 
@@ -137,8 +137,8 @@ impl Backup {
         let restored = self.replica.restored();
         let cluster_id = restored.cluster_id().map(ToString::to_string);
         let archive = self.archive.with_state::<Replica>(&restored.snapshot());
-        let into = RestoreTarget { id, peers, work_dir, cluster_id };
-        Ok(raft::restore::<Replica>(&archive, into).await?)
+        let target = RestoreTarget { id, peers, work_dir, cluster_id };
+        Ok(raft::restore::<Replica>(&archive, target).await?)
     }
 }
 

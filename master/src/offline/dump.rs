@@ -33,18 +33,18 @@ pub async fn log(work_dir: &Path, from: LogIndex, to: LogIndex) -> Result<Dump, 
         Ok(offline) => offline,
         Err(error) => return salvaged(work_dir, from, to, error),
     };
-    let facts = offline.summary();
+    let summary = offline.summary();
     let mut lines = vec![json!({
-        "master": facts.id.0,
-        "cluster_id": facts.cluster_id,
-        "term": facts.term.0,
-        "voted_for": facts.voted_for.map(|(id, _)| id.0),
-        "elected": facts.voted_for.map(|(_, is_elected)| is_elected),
-        "first": facts.first.0,
-        "last": facts.last.map(|(index, _)| index.0),
-        "committed": facts.committed.map(|index| index.0),
-        "snapshot": facts.snapshot.map(|index| index.0),
-        "members": members(&facts.members),
+        "master": summary.id.0,
+        "cluster_id": summary.cluster_id,
+        "term": summary.term.0,
+        "voted_for": summary.voted_for.map(|(id, _)| id.0),
+        "elected": summary.voted_for.map(|(_, is_elected)| is_elected),
+        "first": summary.first.0,
+        "last": summary.last.map(|(index, _)| index.0),
+        "committed": summary.committed.map(|index| index.0),
+        "snapshot": summary.snapshot.map(|index| index.0),
+        "members": members(&summary.members),
     })];
     let entries = offline.entries(from, to).await;
     let closed = offline.close().await;
@@ -65,7 +65,7 @@ fn salvaged(
     }
     let salvage = raft::salvage::<Command>(work_dir, from, to)?;
     let lines = salvage.entries.iter().map(entry).collect();
-    let damage = match salvage.end {
+    let damage = match salvage.damage {
         Some(end) => format!("{error}; the log can be read up to there: {end}"),
         None => error.to_string(),
     };
@@ -84,7 +84,9 @@ pub async fn state(work_dir: &Path, at: Option<LogIndex>) -> Result<Dump, raft::
     let lines = offline.read(|index, replica| {
         let snapshot = raft::Machine::snapshot(replica);
         let head = json!({"applied": index.0});
-        std::iter::once(head).chain(codec::lines(&snapshot).map(|row| json(&row))).collect()
+        std::iter::once(head)
+            .chain(codec::serializable_rows(&snapshot).map(|row| json(&row)))
+            .collect()
     });
     offline.close().await?;
     match replayed {
@@ -106,9 +108,9 @@ fn entry(entry: &LogEntry<Command>) -> Value {
     let mut line = json!({"index": entry.index.0, "term": entry.term.0, "bytes": entry.bytes});
     match &entry.content {
         EntryContent::Blank => line["kind"] = json!("blank"),
-        EntryContent::Membership(of) => {
+        EntryContent::Membership(nodes) => {
             line["kind"] = json!("membership");
-            line["members"] = members(of);
+            line["members"] = members(nodes);
         }
         EntryContent::Batch(batch) => {
             line["kind"] = json!("commands");
@@ -124,8 +126,9 @@ fn entry(entry: &LogEntry<Command>) -> Value {
     line
 }
 
-fn members(of: &[(MasterId, Role, String)]) -> Value {
-    of.iter()
+fn members(nodes: &[(MasterId, Role, String)]) -> Value {
+    nodes
+        .iter()
         .map(|(id, role, peer)| json!({"id": id.0, "role": role.to_string(), "peer": peer}))
         .collect()
 }

@@ -195,27 +195,29 @@ async fn read(
     offline: &Offline<Replica>,
     skip: &BTreeSet<LogIndex>,
 ) -> Result<Report, RecoveryError> {
-    let facts = offline.summary();
-    let first = facts.first.max(facts.snapshot.map_or(LogIndex(0), |last| LogIndex(last.0 + 1)));
-    let skipped = offline.replay(offline.end(), skip).await.map_err(|error| match error {
-        ReplayError::Entry(entry) => RecoveryError::Entry(entry),
-        ReplayError::Files(error) => RecoveryError::Directory(error),
-    })?;
+    let summary = offline.summary();
+    let first =
+        summary.first.max(summary.snapshot.map_or(LogIndex(0), |last| LogIndex(last.0 + 1)));
+    let skipped =
+        offline.replay(offline.last_index(), skip).await.map_err(|error| match error {
+            ReplayError::Entry(entry) => RecoveryError::Entry(entry),
+            ReplayError::Files(error) => RecoveryError::Directory(error),
+        })?;
     for index in skip {
         if !skipped.iter().any(|entry| entry.index == *index) {
-            let (index, last) = (*index, offline.end());
+            let (index, last) = (*index, offline.last_index());
             return Err(RecoveryError::NothingToSkip { index, first, last });
         }
     }
-    Ok(offline.read(|_, replica| report(&facts, replica.state(), &skipped)))
+    Ok(offline.read(|_, replica| report(&summary, replica.state(), &skipped)))
 }
 
-fn report(facts: &DirectorySummary, state: &State, skipped: &[LogEntry<Command>]) -> Report {
-    let (last, term) = facts.last.unwrap_or_default();
-    let committed = facts.committed.unwrap_or_default();
-    let own = facts.members.iter().find(|(id, ..)| *id == facts.id);
-    let left = facts.members.iter().filter(|(id, ..)| *id != facts.id);
-    let left_behind: Vec<RemovedMember> = left
+fn report(summary: &DirectorySummary, state: &State, skipped: &[LogEntry<Command>]) -> Report {
+    let (last, term) = summary.last.unwrap_or_default();
+    let committed = summary.committed.unwrap_or_default();
+    let own = summary.members.iter().find(|(id, ..)| *id == summary.id);
+    let removed = summary.members.iter().filter(|(id, ..)| *id != summary.id);
+    let left_behind: Vec<RemovedMember> = removed
         .map(|(id, role, peer)| RemovedMember {
             id: *id,
             peer: peer.clone(),
@@ -229,7 +231,7 @@ fn report(facts: &DirectorySummary, state: &State, skipped: &[LogEntry<Command>]
     let unconfirmed = last.0.saturating_sub(committed.0);
     let skipped: Vec<SkippedEntry> = skipped.iter().map(skipped_entry).collect();
     Report {
-        id: facts.id,
+        id: summary.id,
         peer: own.map(|(_, _, peer)| peer.clone()).unwrap_or_default(),
         cluster_id: state.cluster_id().cloned(),
         incarnation: state.incarnation(),
@@ -237,7 +239,7 @@ fn report(facts: &DirectorySummary, state: &State, skipped: &[LogEntry<Command>]
         term,
         committed,
         unconfirmed,
-        may_be_lost: losses(facts, unconfirmed, &left_behind, &skipped),
+        may_be_lost: losses(summary, unconfirmed, &left_behind, &skipped),
         left_behind,
         skipped,
         agents,
@@ -255,22 +257,22 @@ fn skipped_entry(entry: &LogEntry<Command>) -> SkippedEntry {
 
 /// Describes the data that may be missing from this log.
 fn losses(
-    facts: &DirectorySummary,
+    summary: &DirectorySummary,
     unconfirmed: u64,
-    left: &[RemovedMember],
+    removed: &[RemovedMember],
     skipped: &[SkippedEntry],
 ) -> Vec<String> {
-    let last = facts.last.unwrap_or_default().0;
+    let last = summary.last.unwrap_or_default().0;
     let mut losses = Vec::new();
-    let voters = left.iter().filter(|left| left.voter).count();
+    let voters = removed.iter().filter(|removed| removed.voter).count();
     let is_voter =
-        facts.members.iter().any(|(id, role, _)| *id == facts.id && *role == Role::Voter);
+        summary.members.iter().any(|(id, role, _)| *id == summary.id && *role == Role::Voter);
     // The other voters could have formed a quorum without this master.
     if voters > 1 || (voters > 0 && !is_voter) {
         losses.push(format!(
             "calls that the other masters acknowledged after entry {last}, with their results \
              and idempotency keys: {voters} voters could commit without master {}",
-            facts.id
+            summary.id
         ));
         losses.push(
             "agents that executed such calls will be ahead of the masters: they are shown as \

@@ -67,7 +67,7 @@ async fn attempt(client: &Client, join: &Join, body: &Value) -> Result<(), Strin
     let scheme = if join.is_secure == Some(true) { "https" } else { "http" };
     for _ in 0..=REDIRECTS_MAX {
         let request = with_credentials(client.post(&url).json(body), join);
-        let response = request.send().await.map_err(|error| chain(&error))?;
+        let response = request.send().await.map_err(|error| error_chain(&error))?;
         let location = response.headers().get(LOCATION).and_then(|value| value.to_str().ok());
         match (response.status(), location) {
             (StatusCode::OK, _) => return Ok(()),
@@ -99,7 +99,7 @@ fn with_credentials(request: RequestBuilder, join: &Join) -> RequestBuilder {
 }
 
 /// Formats an error and its sources on one line.
-fn chain(error: &dyn std::error::Error) -> String {
+fn error_chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
     while let Some(cause) = source {

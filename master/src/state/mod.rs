@@ -10,7 +10,7 @@
 //! - `queries.rs`: read-only access
 //! - `agents/`: registration, confirmation of orders, presence, draining and removal
 //! - `operations/`: resource operations, transactions, dry runs and idempotency keys
-//! - `reservations/`: volume safeguards, the owner guard, leases and purges
+//! - `reservations/`: volume safeguards, the role guard, leases and purges
 //! - `frameworks/`: subscriptions, ACCEPT and tasks
 //! - `cluster/`: quota, weights, maintenance, ACLs and membership changes
 //! - `codec/`: snapshot encoding
@@ -101,7 +101,7 @@ pub struct State {
     /// The public address that each master announced when it last led.
     masters: BTreeMap<MasterId, String>,
     agents: Trie<AgentId, Arc<Agent>>,
-    by_checkpoint: Trie<CheckpointId, AgentId>,
+    agents_by_checkpoint: Trie<CheckpointId, AgentId>,
     next_agent_number: u64,
     /// Agents that an operator marked gone. They are kept permanently.
     gone: PersistentMap<AgentId, Arc<GoneAgent>>,
@@ -180,7 +180,7 @@ impl Default for State {
             leader: None,
             masters: BTreeMap::new(),
             agents: Trie::default(),
-            by_checkpoint: Trie::default(),
+            agents_by_checkpoint: Trie::default(),
             next_agent_number: 0,
             gone: PersistentMap::default(),
             gone_checkpoints: PersistentMap::default(),
@@ -215,7 +215,7 @@ impl State {
     pub fn apply(&mut self, now: Moment, command: &Command) -> (Response, Vec<Effect>) {
         self.clock = self.clock.max(now.clock);
         let now = Moment { clock: self.clock, ..now };
-        self.keys.expire(now.clock, KeyLimits::at(self.level));
+        self.keys.expire(now.clock, KeyLimits::for_level(self.level));
         match &command.key {
             Some(key) => {
                 let (principal, key) = (command.principal.clone(), key.clone());
@@ -233,7 +233,7 @@ impl State {
         command: &Command,
         name: KeyName,
     ) -> (Response, Vec<Effect>) {
-        match self.keys.look_up(&name, command, KeyLimits::at(self.level)) {
+        match self.keys.look_up(&name, command, KeyLimits::for_level(self.level)) {
             Ok(KeyLookup::Repeat(response)) => (response, Vec::new()),
             Ok(KeyLookup::Fresh(digest)) => {
                 let (response, effects) = self.execute(now, command);
@@ -256,7 +256,7 @@ impl State {
             Err(rejection) => {
                 // A rejection carries no effects, so the event for its alarm is built here.
                 let effects = match rejection.alarm_action() {
-                    AlarmAction::Raise(what) => self.raise_alarm(now.index, what),
+                    AlarmAction::Raise(text) => self.raise_alarm(now.index, text),
                     AlarmAction::AlreadyRaised => self.alarm_effects(now.index),
                     AlarmAction::None => Vec::new(),
                 };
@@ -380,8 +380,8 @@ impl State {
     }
 
     fn form_cluster(&mut self, id: &ClusterId) -> Result<(Response, Vec<Effect>), Rejection> {
-        if let Some(known) = &self.cluster_id {
-            return Err(Rejection::ClusterFormed { cluster_id: known.clone() });
+        if let Some(existing) = &self.cluster_id {
+            return Err(Rejection::ClusterFormed { cluster_id: existing.clone() });
         }
         self.cluster_id = Some(id.clone());
         Ok((Response::Done, vec![Effect::Change(Change::ClusterFormed(id.clone()))]))

@@ -59,7 +59,7 @@ impl State {
     }
     /// Returns the public address that a master announced when it last led.
     #[must_use]
-    pub fn advertised(&self, master_id: MasterId) -> Option<&str> {
+    pub fn advertised_address(&self, master_id: MasterId) -> Option<&str> {
         self.masters.get(&master_id).map(String::as_str)
     }
     /// Returns all agents by id, including unreachable and unregistered ones.
@@ -89,7 +89,7 @@ impl State {
     }
     /// Looks up a gone agent by its work directory.
     #[must_use]
-    pub fn gone_agent_of(&self, checkpoint_id: &CheckpointId) -> Option<&GoneAgent> {
+    pub fn gone_agent_by_checkpoint(&self, checkpoint_id: &CheckpointId) -> Option<&GoneAgent> {
         self.gone_agent(self.gone_checkpoints.get(checkpoint_id)?)
     }
     /// Returns the number of agents, excluding gone and forgotten ones.
@@ -109,8 +109,8 @@ impl State {
     }
     /// Looks up an agent by its work directory.
     #[must_use]
-    pub fn agent_of(&self, checkpoint_id: &CheckpointId) -> Option<&Agent> {
-        self.agent(self.by_checkpoint.get(checkpoint_id)?)
+    pub fn agent_by_checkpoint(&self, checkpoint_id: &CheckpointId) -> Option<&Agent> {
+        self.agent(self.agents_by_checkpoint.get(checkpoint_id)?)
     }
     /// Returns pending and recently settled operations by id, excluding launches.
     pub fn operations(&self) -> impl Iterator<Item = &OperationRecord> {
@@ -164,9 +164,9 @@ impl State {
     }
     /// Looks up a framework, including the recently removed ones.
     #[must_use]
-    pub fn last_framework(&self, id: &FrameworkId) -> Option<&Framework> {
-        let ended = || self.completed_frameworks.get(self.tombstones.get(id)?);
-        self.frameworks.get(id).or_else(ended).map(Arc::as_ref)
+    pub fn live_or_completed_framework(&self, id: &FrameworkId) -> Option<&Framework> {
+        let completed = || self.completed_frameworks.get(self.tombstones.get(id)?);
+        self.frameworks.get(id).or_else(completed).map(Arc::as_ref)
     }
     /// Returns whether this framework was removed. Its id can never be used again.
     #[must_use]
@@ -192,7 +192,7 @@ impl State {
     }
     /// Looks up an operation by its framework-assigned id, until its final status is acknowledged.
     #[must_use]
-    pub fn operation_of(
+    pub fn framework_operation(
         &self,
         framework_id: &FrameworkId,
         framework_operation_id: &OperationId,
@@ -200,7 +200,10 @@ impl State {
         self.operation(self.framework(framework_id)?.operations.get(framework_operation_id)?)
     }
     /// Returns the final operation statuses that a framework has not acknowledged, for resending.
-    pub fn feedback(&self, framework_id: &FrameworkId) -> impl Iterator<Item = OperationStatus> {
+    pub fn unacknowledged_statuses(
+        &self,
+        framework_id: &FrameworkId,
+    ) -> impl Iterator<Item = OperationStatus> {
         let framework = self.framework(framework_id).into_iter();
         let records = framework.flat_map(|framework| framework.operations.values());
         let settled = records

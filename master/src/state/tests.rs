@@ -24,13 +24,13 @@ fn plain(text: &str) -> Vec<Resource> {
 }
 
 fn reserved(text: &str) -> Vec<Resource> {
-    let level = Reservation {
+    let reservation = Reservation {
         kind: ReservationKind::Dynamic,
         role: Role::parse("ads").unwrap(),
         principal: None,
         labels: Labels::default(),
     };
-    plain(text).into_iter().map(|resource| resource.push_reservation(level.clone())).collect()
+    plain(text).into_iter().map(|resource| resource.push_reservation(reservation.clone())).collect()
 }
 
 fn reserve(text: &str) -> Operation {
@@ -55,7 +55,7 @@ pub(crate) fn corrupted() -> State {
     let mut log = Log::new(plain("ports:[1-10]"));
     log.apply(operate("1-1", reserve("ports:[1-10]")));
     let agent = Arc::make_mut(log.state.agents.get_mut(&agent_id()).unwrap());
-    plain("ports:[5-15]").iter().for_each(|twice| agent.total.add(twice));
+    plain("ports:[5-15]").iter().for_each(|duplicate| agent.total.add(duplicate));
     log.state
 }
 
@@ -161,13 +161,13 @@ fn stored_responses_are_bounded_by_size() {
         key: command::IdempotencyKey::parse(format!("k{number}")).unwrap(),
     };
     let request = command(CommandKind::RaiseAlarm { agent_id: Some(agent_id()), text });
-    let bounds = &limits::KEYS_BEFORE_HARDENING;
+    let key_limits = &limits::KEYS_BEFORE_HARDENING;
     // Only the size of the response counts, not that of the command.
-    let lookup = table.look_up(&name(0, &principal), &request, bounds).unwrap();
+    let lookup = table.look_up(&name(0, &principal), &request, key_limits).unwrap();
     let KeyLookup::Fresh(digest) = lookup else { panic!("unknown key") };
     table.store(now, name(0, &principal), digest, &response);
-    let own = codec::encoded_bytes(table.iter().next().unwrap());
-    assert!(own < 512, "{own}");
+    let entry_bytes = codec::encoded_bytes(table.iter().next().unwrap());
+    assert!(entry_bytes < 512, "{entry_bytes}");
 
     let mut wanted = reserved("cpus:1");
     wanted[0].name = "x".repeat(1 << 20).into();
@@ -180,12 +180,12 @@ fn stored_responses_are_bounded_by_size() {
         tasks: Vec::new(),
     });
     let mut number = 1;
-    while table.look_up(&name(number, &principal), &request, bounds).is_ok() {
+    while table.look_up(&name(number, &principal), &request, key_limits).is_ok() {
         table.store(now, name(number, &principal), digest, &large);
         number += 1;
     }
     assert_eq!(number, 33, "outcomes of a megabyte");
-    match table.look_up(&name(number, &principal), &request, bounds) {
+    match table.look_up(&name(number, &principal), &request, key_limits) {
         Err(Rejection::KeyTableFull { quota, bytes, bytes_max, .. }) => {
             assert_eq!(quota, operations::idempotency::KeyQuota::Caller(principal.clone()));
             assert!(bytes >= bytes_max);
@@ -193,11 +193,11 @@ fn stored_responses_are_bounded_by_size() {
         other => panic!("{other:?}"),
     }
     assert!(
-        table.look_up(&name(number, &None), &request, bounds).is_ok(),
+        table.look_up(&name(number, &None), &request, key_limits).is_ok(),
         "other callers still fit"
     );
     assert!(
-        table.look_up(&name(1, &principal), &request, bounds).is_ok(),
+        table.look_up(&name(1, &principal), &request, key_limits).is_ok(),
         "a stored key is still answered"
     );
 }
@@ -228,9 +228,9 @@ fn identical_agents_share_declared_resources() {
     let decoded = codec::from_chunks(codec::chunks(&log.state.snapshot())).unwrap();
     assert_eq!(decoded, log.state);
     for state in [&log.state, &decoded] {
-        let [first, like, other] = state.agents().collect::<Vec<_>>()[..] else { panic!() };
-        assert!(first.base.iter().zip(like.total.iter()).all(|(a, b)| std::ptr::eq(a, b)));
-        assert_eq!(like.total.to_string(), "cpus:4; mem:64");
+        let [first, identical, other] = state.agents().collect::<Vec<_>>()[..] else { panic!() };
+        assert!(first.base.iter().zip(identical.total.iter()).all(|(a, b)| std::ptr::eq(a, b)));
+        assert_eq!(identical.total.to_string(), "cpus:4; mem:64");
         assert_eq!(other.total.to_string(), "cpus:2; mem:64");
     }
 }

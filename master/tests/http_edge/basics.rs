@@ -128,20 +128,21 @@ async fn reserve_create_destroy_unreserve() {
     let duplicate = form(&leader, "/create-volumes", &fields).await;
     assert_eq!(duplicate.status, 400);
     assert!(duplicate.text.contains("Persistence ID 'v1' is not unique"), "{}", duplicate.text);
-    let more = call(&leader, "", &reservation(&agent, 50.0)).await;
-    assert_eq!(more.status, 409);
-    assert!(more.text.contains(" does not contain "), "{}", more.text);
+    let too_much = call(&leader, "", &reservation(&agent, 50.0)).await;
+    assert_eq!(too_much.status, 409);
+    assert!(too_much.text.contains(" does not contain "), "{}", too_much.text);
     let fields = [("slaveId", "no-such"), ("resources", disk)];
     let unknown = form(&leader, "/reserve", &fields).await;
     assert_eq!((unknown.status, unknown.text.as_str()), (400, "No agent found with specified ID"));
     let fields = [("slaveId", id), ("resources", disk)];
-    let under = form(&leader, "/unreserve", &fields).await;
-    assert_eq!(under.status, 409, "{}", under.text);
+    let under_volume = form(&leader, "/unreserve", &fields).await;
+    assert_eq!(under_volume.status, 409, "{}", under_volume.text);
 
     // The JSON in `/slaves` is valid in a call.
-    let pasted: Vec<&Value> = full.iter().filter(|resource| resource["disk"].is_object()).collect();
-    let pasted = serde_json::to_string(&pasted).unwrap();
-    let fields = [("slaveId", id), ("volumes", pasted.as_str())];
+    let listed_volumes: Vec<&Value> =
+        full.iter().filter(|resource| resource["disk"].is_object()).collect();
+    let listed_volumes = serde_json::to_string(&listed_volumes).unwrap();
+    let fields = [("slaveId", id), ("volumes", listed_volumes.as_str())];
     assert_eq!(form(&leader, "/destroy-volumes", &fields).await.status, 202);
     let again = form(&leader, "/destroy-volumes", &fields).await;
     assert_eq!(again.status, 400);
@@ -222,15 +223,23 @@ async fn authentication_is_checked_first() {
         ("/api/v1/scheduler", "mesos-master-scheduler"),
     ] {
         let url = format!("http://{address}{path}");
-        let none = send(client().get(&url)).await;
-        assert_eq!((none.status, none.text.as_str()), (401, "401 Unauthorized."), "{path}");
+        let anonymous = send(client().get(&url)).await;
+        assert_eq!(
+            (anonymous.status, anonymous.text.as_str()),
+            (401, "401 Unauthorized."),
+            "{path}"
+        );
         let realm = format!("Basic realm=\"{realm}\"");
-        assert_eq!(none.header("www-authenticate"), Some(realm.as_str()));
+        assert_eq!(anonymous.header("www-authenticate"), Some(realm.as_str()));
         assert_eq!(send(client().get(&url).basic_auth("ops", Some("s"))).await.status, 401);
-        let right = send(client().get(&url).basic_auth("ops", Some("s:t"))).await;
+        let authenticated = send(client().get(&url).basic_auth("ops", Some("s:t"))).await;
         // Two of three masters are down. The leadership check comes before the method check.
-        assert_eq!((right.status, right.text.as_str()), (503, "No leader elected"), "{path}");
-        assert_eq!(right.header("retry-after"), Some("1"));
+        assert_eq!(
+            (authenticated.status, authenticated.text.as_str()),
+            (503, "No leader elected"),
+            "{path}"
+        );
+        assert_eq!(authenticated.header("retry-after"), Some("1"));
     }
 }
 

@@ -20,8 +20,8 @@ async fn responses_are_compatible_with_old_clients() {
     // mesos-go rejects a response that contains an unknown enum name.
     let agents = read("GET_AGENTS").await;
     let known = ["MULTI_ROLE", "HIERARCHICAL_ROLE", "RESERVATION_REFINEMENT"];
-    let named = known.map(|name| json!({"type": name}));
-    assert_eq!(agents["get_agents"]["agents"][0]["capabilities"], json!(named));
+    let expected = known.map(|name| json!({"type": name}));
+    assert_eq!(agents["get_agents"]["agents"][0]["capabilities"], json!(expected));
 
     // pymesos splits the version at its dots and parses each part as an integer.
     let version = read("GET_VERSION").await;
@@ -73,7 +73,7 @@ async fn every_call_of_a_framework_is_answered_202() {
     let mut stream = EventStream::open(&leader, &subscribe(&json!({}))).await;
     let id = stream.subscribed().await;
     let stream_id = stream.stream_id.clone().unwrap();
-    let (one, uuid) = (json!({"value": "x"}), "AAAAAAAAAAAAAAAAAAAAAA==");
+    let (any_id, uuid) = (json!({"value": "x"}), "AAAAAAAAAAAAAAAAAAAAAA==");
     let no_offers = json!({"offer_ids": []});
     let no_inverse_offers = json!({"inverse_offer_ids": []});
     for (kind, body) in [
@@ -83,16 +83,16 @@ async fn every_call_of_a_framework_is_answered_202() {
         ("DECLINE_INVERSE_OFFERS", no_inverse_offers),
         ("REVIVE", json!({"roles": ["ads"]})),
         ("SUPPRESS", json!({"roles": ["ads"]})),
-        ("KILL", json!({"task_id": one})),
-        ("SHUTDOWN", json!({"executor_id": one, "agent_id": one})),
-        ("ACKNOWLEDGE", json!({"agent_id": one, "task_id": one, "uuid": uuid})),
+        ("KILL", json!({"task_id": any_id})),
+        ("SHUTDOWN", json!({"executor_id": any_id, "agent_id": any_id})),
+        ("ACKNOWLEDGE", json!({"agent_id": any_id, "task_id": any_id, "uuid": uuid})),
         (
             "ACKNOWLEDGE_OPERATION_STATUS",
-            json!({"agent_id": one, "operation_id": one, "uuid": uuid}),
+            json!({"agent_id": any_id, "operation_id": any_id, "uuid": uuid}),
         ),
         ("RECONCILE", json!({"tasks": []})),
         ("RECONCILE_OPERATIONS", json!({"operations": []})),
-        ("MESSAGE", json!({"agent_id": one, "executor_id": one, "data": "aGk="})),
+        ("MESSAGE", json!({"agent_id": any_id, "executor_id": any_id, "data": "aGk="})),
         ("REQUEST", json!({"requests": []})),
         ("TEARDOWN", Value::Null),
     ] {
@@ -149,11 +149,11 @@ async fn resources_from_slaves_can_be_posted_back() {
     post("/reserve", "resources", &json!([disk])).await;
     post("/create-volumes", "volumes", &json!([volume])).await;
 
-    let shown = reservations().await["s"].clone();
+    let listed = reservations().await["s"].clone();
     for key in ["role", "reservation", "reservations", "disk"] {
-        assert!(shown[0][key] != Value::Null, "{key}: {shown}");
+        assert!(listed[0][key] != Value::Null, "{key}: {listed}");
     }
-    post("/destroy-volumes", "volumes", &shown).await;
+    post("/destroy-volumes", "volumes", &listed).await;
     post("/unreserve", "resources", &reservations().await["s"]).await;
     assert_eq!(reservations().await, json!({}));
 }

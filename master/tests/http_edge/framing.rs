@@ -21,11 +21,11 @@ impl RawConnection {
     /// Posts a body in two chunks, with `Connection: close`.
     async fn post(address: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Self {
         let mut socket = TcpStream::connect(address).await.unwrap();
-        let more: String =
+        let header_lines: String =
             headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
         let head = format!(
             "POST {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\
-             Transfer-Encoding: chunked\r\n{more}\r\n"
+             Transfer-Encoding: chunked\r\n{header_lines}\r\n"
         );
         socket.write_all(head.as_bytes()).await.unwrap();
         let (first, second) = body.split_at(body.len() / 2);
@@ -108,8 +108,10 @@ async fn batched_events_get_one_chunk_each_except_on_http_1_0() {
     let mut connection =
         RawConnection::post(&leader, path, &[("Content-Type", JSON)], body.as_bytes()).await;
     connection.head().await;
-    let old = client().post(format!("http://{leader}{path}")).version(reqwest::Version::HTTP_10);
-    let mut old = EventStream::from_request(old.header("Content-Type", JSON).body(body)).await;
+    let http_1_0 =
+        client().post(format!("http://{leader}{path}")).version(reqwest::Version::HTTP_10);
+    let mut http_1_0 =
+        EventStream::from_request(http_1_0.header("Content-Type", JSON).body(body)).await;
 
     let reserve = json!({"agent_id": {"value": agent.id.as_str()}, "type": "RESERVE",
         "reserve": {"resources": [reserved_cpus("ads", 0.01)]}});
@@ -121,7 +123,7 @@ async fn batched_events_get_one_chunk_each_except_on_http_1_0() {
     while cursors.len() < 600 {
         let event = connection.record().await;
         if kinds.iter().any(|kind| event["type"] == *kind) {
-            assert_eq!(events::next(&mut old, &kinds).await, event);
+            assert_eq!(events::next(&mut http_1_0, &kinds).await, event);
             assert!(cursors.insert(event["place"].to_string()), "twice: {event}");
         }
     }

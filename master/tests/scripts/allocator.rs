@@ -73,23 +73,23 @@ struct Runner {
 }
 
 struct Words<'a> {
-    plain: Vec<&'a str>,
+    positional: Vec<&'a str>,
     named: BTreeMap<&'a str, &'a str>,
 }
 
 impl<'a> Words<'a> {
     fn new(line: &'a str) -> Self {
-        let (mut plain, mut named) = (Vec::new(), BTreeMap::new());
+        let (mut positional, mut named) = (Vec::new(), BTreeMap::new());
         for word in line.split_whitespace() {
             // A static reservation has an equals sign too, after an `@`.
             match word.split_once('=') {
                 Some((name, value)) if name.chars().all(|c| c.is_ascii_lowercase()) => {
                     named.insert(name, value);
                 }
-                Some(_) | None => plain.push(word),
+                Some(_) | None => positional.push(word),
             }
         }
-        Self { plain, named }
+        Self { positional, named }
     }
     fn seconds(&self, name: &str) -> Option<Duration> {
         self.named.get(name).map(|text| {
@@ -166,38 +166,38 @@ impl Runner {
 
     fn line(&mut self, text: &str) -> Vec<String> {
         let words = Words::new(text);
-        match words.plain[0] {
+        match words.positional[0] {
             "settings" => self.settings(&words),
             "agent" | "total" | "use" | "on" | "off" | "remove" => self.agent(&words),
             "framework" | "come" | "go" | "end" => self.framework(&words),
             "revive" | "suppress" => return self.revive_or_suppress(&words),
             "run" => return self.run(&words),
             "why" => {
-                let framework_id = FrameworkId::parse(words.plain[1]).unwrap();
+                let framework_id = FrameworkId::parse(words.positional[1]).unwrap();
                 return self.explain(&framework_id).iter().map(line).collect();
             }
-            "decline" | "release" | "refuse" => self.settle(&words),
+            "decline" | "release" | "refuse" => self.return_offer(&words),
             "quota" => {
                 let text = |name| words.named.get(name).copied().unwrap_or("");
                 let quota = Quota {
                     guarantees: Quantities::parse(text("guarantee")).unwrap(),
                     limits: Limits::parse(text("limit")).unwrap(),
                 };
-                self.allocator.set_quota(&Role::parse(words.plain[1]).unwrap(), &quota);
+                self.allocator.set_quota(&Role::parse(words.positional[1]).unwrap(), &quota);
             }
             "weight" => {
-                let weight = words.plain[2].parse().unwrap();
-                self.allocator.set_weight(&Role::parse(words.plain[1]).unwrap(), Some(weight));
+                let weight = words.positional[2].parse().unwrap();
+                self.allocator.set_weight(&Role::parse(words.positional[1]).unwrap(), Some(weight));
             }
-            "recover" => self.allocator.recover(words.plain[1].parse().unwrap(), self.now),
+            "recover" => self.allocator.recover(words.positional[1].parse().unwrap(), self.now),
             "free" => {
-                let agent_id = AgentId::parse(words.plain[1]).unwrap();
+                let agent_id = AgentId::parse(words.positional[1]).unwrap();
                 return vec![format!("free {}", self.allocator.free(&agent_id))];
             }
             "share" => {
-                let role = Role::parse(words.plain[1]).unwrap();
-                let (part, whole) = self.allocator.dominant_share(&role).unwrap();
-                return vec![format!("share {part}/{whole}")];
+                let role = Role::parse(words.positional[1]).unwrap();
+                let (part, total) = self.allocator.dominant_share(&role).unwrap();
+                return vec![format!("share {part}/{total}")];
             }
             other => panic!("no such line: {other}"),
         }
@@ -221,10 +221,10 @@ impl Runner {
     }
 
     fn agent(&mut self, words: &Words<'_>) {
-        let name = words.plain[1];
+        let name = words.positional[1];
         let agent_id = AgentId::parse(name).unwrap();
-        let own = self.agents.entry(name.to_owned()).or_default();
-        match words.plain[0] {
+        let resources = self.agents.entry(name.to_owned()).or_default();
+        match words.positional[0] {
             "agent" => {
                 let text = |key| words.named.get(key).map(|text| (*text).to_owned());
                 let attribute = |pair: &str| {
@@ -240,22 +240,22 @@ impl Runner {
                         .unwrap_or_default(),
                     region: text("region").map(Into::into),
                     zone: text("zone").map(Into::into),
-                    lacks_hierarchical_role: words.plain.contains(&"flat"),
+                    lacks_hierarchical_role: words.positional.contains(&"flat"),
                 };
-                own.total = list(words.plain[2]);
+                resources.total = list(words.positional[2]);
                 self.allocator.agent_changed(&agent_id, profile);
                 self.allocator.set_agent_activity(&agent_id, Activity::Active);
             }
             "total" => {
-                own.total = list(words.plain[2]);
-                own.unconfirmed = list(words.named.get("unconfirmed").unwrap_or(&""));
+                resources.total = list(words.positional[2]);
+                resources.unconfirmed = list(words.named.get("unconfirmed").unwrap_or(&""));
             }
             "use" => {
-                let framework_id = FrameworkId::parse(words.plain[2]).unwrap();
-                let key = (framework_id, Role::parse(words.plain[3]).unwrap());
-                match words.plain[4] {
-                    "none" => _ = own.used.remove_mut(&key),
-                    text => own.used.insert_mut(key, list(text)),
+                let framework_id = FrameworkId::parse(words.positional[2]).unwrap();
+                let key = (framework_id, Role::parse(words.positional[3]).unwrap());
+                match words.positional[4] {
+                    "none" => _ = resources.used.remove_mut(&key),
+                    text => resources.used.insert_mut(key, list(text)),
                 }
             }
             "on" => return self.allocator.set_agent_activity(&agent_id, Activity::Active),
@@ -263,26 +263,26 @@ impl Runner {
             "remove" => return self.allocator.agent_removed(&agent_id),
             other => panic!("no such line: {other}"),
         }
-        self.allocator.agent_resources(&agent_id, own.clone());
+        self.allocator.agent_resources(&agent_id, resources.clone());
     }
 
     fn framework(&mut self, words: &Words<'_>) {
-        let framework_id = FrameworkId::parse(words.plain[1]).unwrap();
-        match words.plain[0] {
+        let framework_id = FrameworkId::parse(words.positional[1]).unwrap();
+        match words.positional[0] {
             "framework" => {
-                let can = |name| {
+                let has_capability = |name| {
                     words.named.get("can").is_some_and(|all| all.split(',').any(|one| one == name))
                 };
                 let view = FrameworkView {
                     principal: None,
-                    roles: roles(words.plain[2]),
+                    roles: roles(words.positional[2]),
                     suppressed: roles(words.named.get("suppressed").unwrap_or(&"")),
                     capabilities: Capabilities {
-                        revocable_resources: can("revocable"),
-                        gpu_resources: can("gpus"),
-                        shared_resources: can("shared"),
-                        reservation_refinement: can("refinement"),
-                        region_aware: can("regions"),
+                        revocable_resources: has_capability("revocable"),
+                        gpu_resources: has_capability("gpus"),
+                        shared_resources: has_capability("shared"),
+                        reservation_refinement: has_capability("refinement"),
+                        region_aware: has_capability("regions"),
                     },
                     min_allocatable: per_role(words, "min", minimum),
                     constraints: per_role(words, "want", constraints),
@@ -299,9 +299,9 @@ impl Runner {
     }
 
     fn revive_or_suppress(&mut self, words: &Words<'_>) -> Vec<String> {
-        let framework_id = FrameworkId::parse(words.plain[1]).unwrap();
-        let roles: Vec<Role> = roles(words.plain.get(2).unwrap_or(&""));
-        let done = match words.plain[0] {
+        let framework_id = FrameworkId::parse(words.positional[1]).unwrap();
+        let roles: Vec<Role> = roles(words.positional.get(2).unwrap_or(&""));
+        let done = match words.positional[0] {
             "revive" => self.allocator.revive(&framework_id, &roles),
             _ => self.allocator.suppress(&framework_id, &roles),
         };
@@ -309,7 +309,7 @@ impl Runner {
     }
 
     fn run(&mut self, words: &Words<'_>) -> Vec<String> {
-        let seconds = words.plain.get(1).map_or(1, |text| text.parse().unwrap());
+        let seconds = words.positional.get(1).map_or(1, |text| text.parse().unwrap());
         self.now = self.now + Duration::from_secs(seconds);
         let mut lines = Vec::new();
         let predicted = self.predict_offers();
@@ -362,8 +362,8 @@ impl Runner {
         predicted
     }
 
-    fn settle(&mut self, words: &Words<'_>) {
-        let number: usize = words.plain[1].strip_prefix('o').unwrap().parse().unwrap();
+    fn return_offer(&mut self, words: &Words<'_>) {
+        let number: usize = words.positional[1].strip_prefix('o').unwrap().parse().unwrap();
         let offer = &self.offers[number - 1];
         let refuse = words.seconds("refuse").unwrap_or(REFUSE_DEFAULT);
         let mut given = Offered {
@@ -372,11 +372,11 @@ impl Runner {
             agent_id: &offer.agent_id,
             resources: &offer.resources,
         };
-        match words.plain[0] {
+        match words.positional[0] {
             "decline" => self.allocator.decline(given, refuse, self.now),
             "release" => self.allocator.release(given),
             _ => {
-                let part = list(words.plain[2]);
+                let part = list(words.positional[2]);
                 given.resources = &part;
                 self.allocator.add_filter(given, refuse, self.now);
             }
@@ -399,7 +399,7 @@ fn line(finding: &Finding) -> String {
                 let limit = bound.limit.map_or_else(|| "none".to_owned(), |l| l.to_string());
                 format!(
                     ", {} of {}: limit {limit}, consumed {}, missing {}, open {}",
-                    bound.left, bound.kind, bound.consumed, bound.missing, bound.open
+                    bound.remaining, bound.kind, bound.consumed, bound.missing, bound.headroom
                 )
             });
             bound.collect()

@@ -103,10 +103,10 @@ impl World {
             allocator.set_framework_activity(&framework_id(framework), Activity::Active);
         }
         for (agent, text) in AGENTS.iter().enumerate() {
-            let own = AgentResources { total: resources(text), ..AgentResources::default() };
-            allocator.agent_resources(&agent_id(agent), own.clone());
+            let totals = AgentResources { total: resources(text), ..AgentResources::default() };
+            allocator.agent_resources(&agent_id(agent), totals.clone());
             allocator.set_agent_activity(&agent_id(agent), Activity::Active);
-            agents.push(own);
+            agents.push(totals);
         }
         let now = Timestamp::default();
         Self { allocator, agents, offers: Vec::new(), is_up: [true; 3], now }
@@ -115,42 +115,42 @@ impl World {
     fn sync_agent(&mut self, agent: usize) {
         self.allocator.agent_resources(&agent_id(agent), self.agents[agent].clone());
     }
-    fn settle(
+    fn return_offer(
         &mut self,
-        at: usize,
-        how: impl FnOnce(&mut Allocator, Offered<'_>),
+        index: usize,
+        action: impl FnOnce(&mut Allocator, Offered<'_>),
     ) -> Option<Offer> {
-        if at >= self.offers.len() {
+        if index >= self.offers.len() {
             return None;
         }
-        let offer = self.offers.swap_remove(at);
+        let offer = self.offers.swap_remove(index);
         let given = Offered {
             framework_id: &framework_id(offer.framework),
             role: &role(offer.framework),
             agent_id: &agent_id(offer.agent),
             resources: &offer.resources,
         };
-        how(&mut self.allocator, given);
+        action(&mut self.allocator, given);
         Some(offer)
     }
 
-    fn play(&mut self, step: &Step) {
+    fn apply(&mut self, step: &Step) {
         match *step {
             Step::Run => self.run(),
-            Step::Decline(at, seconds) => {
+            Step::Decline(index, seconds) => {
                 let now = self.now;
-                self.settle(at, |allocator, given| {
+                self.return_offer(index, |allocator, given| {
                     allocator.decline(given, Duration::from_secs(seconds), now);
                 });
             }
-            Step::Use(at) => {
-                let Some(offer) = self.offers.get(at).cloned() else { return };
+            Step::Use(index) => {
+                let Some(offer) = self.offers.get(index).cloned() else { return };
                 let key = (framework_id(offer.framework), role(offer.framework));
                 let mut used = self.agents[offer.agent].used.get(&key).cloned().unwrap_or_default();
                 used.add_all(&offer.resources);
                 self.agents[offer.agent].used.insert_mut(key, used);
                 self.sync_agent(offer.agent);
-                self.settle(at, Allocator::release);
+                self.return_offer(index, Allocator::release);
             }
             Step::End(agent) => {
                 self.agents[agent].used = Default::default();
@@ -217,21 +217,21 @@ impl World {
     /// Checks that used, offered and free resources add up to each agent's total.
     fn check(&mut self) {
         for agent in 0..AGENTS.len() {
-            let own = &self.agents[agent];
+            let totals = &self.agents[agent];
             let mut used = Resources::new();
-            own.used.values().for_each(|part| used.add_all(&unshared(part)));
-            let mut sum = unshared(&own.unconfirmed);
+            totals.used.values().for_each(|part| used.add_all(&unshared(part)));
+            let mut sum = unshared(&totals.unconfirmed);
             sum.subtract_all(&used);
             sum.add_all(&used);
             for offer in self.offers.iter().filter(|offer| offer.agent == agent) {
                 sum.add_all(&unshared(&offer.resources));
             }
-            let is_over = !unshared(&own.total).contains(&sum);
+            let is_overcommitted = !unshared(&totals.total).contains(&sum);
             let free = unshared(&self.allocator.free(&agent_id(agent)));
             sum.add_all(&free);
-            if is_over {
+            if is_overcommitted {
                 // Offers were outstanding when part of the agent became unconfirmed.
-                assert!(!own.unconfirmed.is_empty());
+                assert!(!totals.unconfirmed.is_empty());
             } else {
                 assert_eq!(sum, unshared(&self.agents[agent].total), "agent {agent}");
             }
@@ -262,21 +262,21 @@ proptest! {
     fn nothing_is_offered_twice_or_lost(steps in prop::collection::vec(step(), 1..60)) {
         let mut world = World::new();
         for step in &steps {
-            world.play(step);
+            world.apply(step);
         }
         // After all offers and tasks end, everything is free and is offered again.
         while !world.offers.is_empty() {
-            world.play(&Step::Decline(0, 0));
+            world.apply(&Step::Decline(0, 0));
         }
         for agent in 0..AGENTS.len() {
-            world.play(&Step::End(agent));
-            world.play(&Step::Confirm(agent, true));
-            world.play(&Step::SetActive(agent, true));
+            world.apply(&Step::End(agent));
+            world.apply(&Step::Confirm(agent, true));
+            world.apply(&Step::SetActive(agent, true));
             let free = world.allocator.free(&agent_id(agent));
             prop_assert_eq!(&free, &world.agents[agent].total);
         }
         for framework in 0..ROLES.len() {
-            world.play(&Step::Revive(framework));
+            world.apply(&Step::Revive(framework));
         }
         for top in ["ads", "eng"] {
             world.allocator.set_quota(&Role::parse(top).unwrap(), &Quota::default());
@@ -294,7 +294,7 @@ proptest! {
     fn runs_are_deterministic(steps in prop::collection::vec(step(), 1..40)) {
         let play = || {
             let mut world = World::new();
-            steps.iter().for_each(|step| world.play(step));
+            steps.iter().for_each(|step| world.apply(step));
             let offers = world.offers.iter();
             offers.map(|offer| (offer.framework, offer.agent, offer.resources.to_string()))
                 .collect::<Vec<_>>()
@@ -317,8 +317,8 @@ proptest! {
         }
         let whole = usize::try_from(weight).unwrap() + frameworks - 1;
         for agent in 0..whole * each {
-            let own = AgentResources { total: resources("cpus:1;mem:64"), ..Default::default() };
-            allocator.agent_resources(&agent_id(agent), own);
+            let totals = AgentResources { total: resources("cpus:1;mem:64"), ..Default::default() };
+            allocator.agent_resources(&agent_id(agent), totals);
             allocator.set_agent_activity(&agent_id(agent), Activity::Active);
         }
         let given = allocator.allocate(Timestamp::from_nanos(1));

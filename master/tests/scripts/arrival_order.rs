@@ -20,7 +20,7 @@ const FRAMEWORKS: usize = 3;
 
 /// Builds the cluster before the failover. Each framework has a confirmed, running task on each
 /// agent, and each agent has an unconfirmed reservation.
-fn before() -> Vec<String> {
+fn setup_lines() -> Vec<String> {
     let mut lines = vec!["form c".to_owned()];
     lines.extend((0..AGENTS).map(|agent| format!("register w{agent} declares=cpus:8;disk:100")));
     lines.extend((0..FRAMEWORKS).map(|f| format!("subscribe f{f} roles=r{f} timeout=600")));
@@ -42,24 +42,25 @@ fn before() -> Vec<String> {
 
 /// Returns one agent's messages in order, sometimes with a reconnect on a second stream.
 fn agent(number: usize, random: &mut StdRng) -> Vec<String> {
-    let held = "cpus:8;disk:100";
+    let declared = "cpus:8;disk:100";
     let tasks: Vec<String> =
         (0..FRAMEWORKS).map(|f| format!("c-000{f}/t{number}:TASK_RUNNING")).collect();
     let has_applied = random.random_bool(0.5);
-    let done = if has_applied {
+    let progress = if has_applied {
         format!("applied=4 settled=4:1-9{number} holds=cpus:8;disk:90;disk:10@ops")
     } else {
-        format!("applied=3 holds={held}")
+        format!("applied=3 holds={declared}")
     };
     let mut lines = Vec::new();
     let streams = if random.random_bool(0.3) { 2 } else { 1 };
     for stream in 0..streams {
         let session = format!("s{}", number * 10 + stream);
         lines.push(format!("open {session}"));
-        let known =
+        let id_argument =
             if random.random_bool(0.8) { format!("id=c-S{number} ") } else { String::new() };
         lines.push(format!(
-            "register {session} w{number} {known}declares={held} boot=1 {done} tasks={}",
+            "register {session} w{number} {id_argument}declares={declared} boot=1 {progress} \
+             tasks={}",
             tasks.join(",")
         ));
         if stream + 1 < streams {
@@ -88,7 +89,7 @@ fn framework(number: usize) -> Vec<String> {
 fn run_seed(seed: u64) {
     let mut random = StdRng::seed_from_u64(seed);
     let mut runner = Runner::new();
-    for line in before().iter().map(String::as_str).chain(["office 2", "commit"]) {
+    for line in setup_lines().iter().map(String::as_str).chain(["office 2", "commit"]) {
         runner.line(line);
     }
     let agents: Vec<Vec<String>> = (0..AGENTS).map(|number| agent(number, &mut random)).collect();

@@ -29,17 +29,17 @@ fn command(text: &str) -> Command {
     Command { source: SourceAddr("127.0.0.1:40000".into()), ..super::lines::command(text) }
 }
 
-fn golden(name: &str, written: impl FnOnce() -> Vec<u8>) -> Vec<u8> {
+fn golden(name: &str, encode: impl FnOnce() -> Vec<u8>) -> Vec<u8> {
     let path: PathBuf = Path::new(env!("CARGO_MANIFEST_DIR")).join("testscripts/compat").join(name);
     if !path.exists() && std::env::var_os("HOLDFAST_RECORD").is_some() {
         fs::create_dir_all(path.parent().unwrap()).unwrap();
-        fs::write(&path, written()).unwrap();
+        fs::write(&path, encode()).unwrap();
     }
     fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
 /// Resizing, keys, preconditions and transactions. The file numbers continue from `COMMANDS`.
-const LATER: [&str; 5] = [
+const EXTENDED_COMMANDS: [&str; 5] = [
     "grow c-S0 3-1 disk:10@=eng@eng/web~ops#v1 by=disk:1@=eng@eng/web~ops",
     "shrink c-S0 3-2 disk:11@=eng@eng/web~ops#v1 by=0.5",
     "reserve c-S1 3-3 cpus:1@ads~ops^x=1 as=ops key=k1 if=c-S0:7,c-S1:10",
@@ -82,14 +82,14 @@ const AGENTS: [&str; 9] = [
 
 #[test]
 fn commands_of_version_1() {
-    let all = COMMANDS.iter().chain(&LATER).chain(&FRAMEWORKS).chain(&AGENTS);
+    let all = COMMANDS.iter().chain(&EXTENDED_COMMANDS).chain(&FRAMEWORKS).chain(&AGENTS);
     check_commands("command-1", all);
 }
 
 fn check_commands<'a>(series: &str, commands: impl Iterator<Item = &'a &'a str>) {
-    for (at, text) in commands.enumerate() {
+    for (index, text) in commands.enumerate() {
         let command = command(text);
-        let name = format!("{series}-{at}.msgpack");
+        let name = format!("{series}-{index}.msgpack");
         let bytes = golden(&name, || rmp_serde::to_vec_named(&command).unwrap());
         let decoded: Command = rmp_serde::from_slice(&bytes).unwrap();
         assert_eq!(decoded, command, "{name}");
@@ -190,7 +190,7 @@ fn agent_principals_of_version_1() {
     check_snapshot("snapshot-1-agent-principals.msgpack", &commands);
 }
 
-/// Safeguards, the owner guard, leases and purges.
+/// Safeguards, the role guard, leases and purges.
 const OWNERSHIP: [&str; 10] = [
     "safeguard c-S0 protect disk:10@ads#v1",
     "safeguard c-S0 trash disk:10@ads#v2 for=60 as=ops",
@@ -207,7 +207,7 @@ const OWNERSHIP: [&str; 10] = [
 #[test]
 fn ownership_of_version_1() {
     check_commands("command-tenure-1", OWNERSHIP.iter());
-    let before = [
+    let setup = [
         "form c",
         "raise 5",
         "register w1 declares=cpus:4;disk:100",
@@ -217,7 +217,7 @@ fn ownership_of_version_1() {
         "reserve c-S0 1-2 cpus:1@ci^holdfast.ttl=1h",
         "confirm c-S0 3",
     ];
-    check_snapshot("snapshot-1-tenure.msgpack", &[&before[..], &OWNERSHIP].concat());
+    check_snapshot("snapshot-1-tenure.msgpack", &[&setup[..], &OWNERSHIP].concat());
 }
 
 /// Membership changes.
@@ -234,8 +234,8 @@ const MEMBERS: [&str; 7] = [
 #[test]
 fn members_of_version_1() {
     check_commands("command-members-1", MEMBERS.iter());
-    let before = ["form c", "office 1 h1:5050 2", "raise 6"];
-    check_snapshot("snapshot-1-members.msgpack", &[&before[..], &MEMBERS].concat());
+    let setup = ["form c", "office 1 h1:5050 2", "raise 6"];
+    check_snapshot("snapshot-1-members.msgpack", &[&setup[..], &MEMBERS].concat());
 }
 
 /// Applies the commands to an empty state and compares its snapshot with the golden file.
@@ -246,11 +246,11 @@ fn check_snapshot(name: &str, commands: &[&str]) {
         let now = Moment { index: LogIndex(index), clock: at, wall: at };
         state.apply(now, &command(text));
     }
-    let written = || codec::chunks(&state.snapshot()).flatten().collect();
-    let bytes = golden(name, written);
+    let encode = || codec::chunks(&state.snapshot()).flatten().collect();
+    let bytes = golden(name, encode);
     assert_eq!(codec::from_chunks(std::iter::once(bytes.clone())).unwrap(), state);
     // Encoding must be deterministic, because replicas compare the bytes.
-    assert_eq!(written(), bytes);
+    assert_eq!(encode(), bytes);
 }
 
 #[test]

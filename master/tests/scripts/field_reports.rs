@@ -28,29 +28,31 @@ fn r05_largest_amounts_are_refused() {
     runner.line("create c-S0 1-2 disk:4000000000000000@r#v1");
     let before = runner.line("show c-S0");
     let max = Scalar::from_milli(i64::MAX);
-    let with = |text: &str, amount: Scalar| {
+    let with_amount = |text: &str, amount: Scalar| {
         let mut resource = list(text).remove(0);
         resource.value = Value::Scalar(amount);
         resource
     };
     let volume = Box::new(list("disk:4000000000000000@r#v1").remove(0));
     let operations = [
-        Operation::Reserve { resources: vec![with("cpus:1@r", max)], source: Vec::new() },
-        Operation::Reserve { resources: vec![with("cpus:1@r", max); 3], source: Vec::new() },
-        Operation::Unreserve { resources: vec![with("disk:1@r", max)] },
-        Operation::Unreserve { resources: vec![with("disk:1@r", max); 3] },
-        Operation::Create { volumes: vec![with("disk:1@r#v2", max)] },
-        Operation::Create { volumes: vec![with("disk:1@r#v2", max), with("disk:1@r#v3", max)] },
-        Operation::Destroy { volumes: vec![with("disk:1@r#v1", max)] },
-        Operation::Grow { volume: volume.clone(), addition: with("disk:1@r", max).into() },
+        Operation::Reserve { resources: vec![with_amount("cpus:1@r", max)], source: Vec::new() },
+        Operation::Reserve { resources: vec![with_amount("cpus:1@r", max); 3], source: Vec::new() },
+        Operation::Unreserve { resources: vec![with_amount("disk:1@r", max)] },
+        Operation::Unreserve { resources: vec![with_amount("disk:1@r", max); 3] },
+        Operation::Create { volumes: vec![with_amount("disk:1@r#v2", max)] },
+        Operation::Create {
+            volumes: vec![with_amount("disk:1@r#v2", max), with_amount("disk:1@r#v3", max)],
+        },
+        Operation::Destroy { volumes: vec![with_amount("disk:1@r#v1", max)] },
+        Operation::Grow { volume: volume.clone(), addition: with_amount("disk:1@r", max).into() },
         Operation::Grow {
-            volume: with("disk:1@r#v1", max).into(),
-            addition: with("disk:1@r", max).into(),
+            volume: with_amount("disk:1@r#v1", max).into(),
+            addition: with_amount("disk:1@r", max).into(),
         },
         Operation::Shrink { volume: volume.clone(), subtract: max },
         Operation::Shrink { volume, subtract: Scalar::from_milli(i64::MIN) },
         Operation::Reserve {
-            resources: vec![with("cpus:1@r", Scalar::from_milli(i64::MIN))],
+            resources: vec![with_amount("cpus:1@r", Scalar::from_milli(i64::MIN))],
             source: Vec::new(),
         },
     ];
@@ -81,7 +83,7 @@ fn registrations() -> Vec<RegistrationRefusal> {
 }
 
 /// Returns rejections for blocking tasks, frameworks, quota and maintenance.
-fn about_frameworks() -> Vec<Rejection> {
+fn framework_rejections() -> Vec<Rejection> {
     let milli = Scalar::from_milli;
     let agent_id = || AgentId::parse("c-S0").unwrap();
     let framework_id = || FrameworkId::parse("c-0000").unwrap();
@@ -135,7 +137,7 @@ fn about_frameworks() -> Vec<Rejection> {
 }
 
 /// Returns a rejection of each kind, both alone and inside a transaction.
-fn refusals() -> Vec<Rejection> {
+fn all_rejections() -> Vec<Rejection> {
     let agent_id = || AgentId::parse("c-S0").unwrap();
     let cluster_id = || ClusterId::parse("c").unwrap();
     let operation_id = || OperationId::parse("2-1").unwrap();
@@ -199,7 +201,7 @@ fn refusals() -> Vec<Rejection> {
     ];
     let registrations = registrations().into_iter().map(Rejection::Registration);
     let plain: Vec<Rejection> =
-        kinds.into_iter().chain(registrations).chain(about_frameworks()).collect();
+        kinds.into_iter().chain(registrations).chain(framework_rejections()).collect();
     let member = |rejection: &Rejection| Rejection::Member {
         position: 3,
         rejection: Box::new(rejection.clone()),
@@ -211,7 +213,7 @@ fn refusals() -> Vec<Rejection> {
 /// next step in one sentence.
 #[test]
 fn u02_every_rejection_has_details_and_a_hint() {
-    let refusals = refusals();
+    let refusals = all_rejections();
     assert!(refusals.len() >= 60);
     for rejection in &refusals {
         let message = rejection.to_string();

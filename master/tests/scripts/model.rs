@@ -76,7 +76,7 @@ struct Simulation {
     /// Every issued order, with its outcome on the agent.
     orders: Vec<(OperationId, Operation, Option<Outcome>)>,
     /// The resources on the agent's disk.
-    held: Resources,
+    disk: Resources,
     acknowledged: usize,
 }
 
@@ -86,7 +86,7 @@ impl Simulation {
             state: State::default(),
             index: 0,
             orders: Vec::new(),
-            held: list(DECLARED).into_iter().collect(),
+            disk: list(DECLARED).into_iter().collect(),
             acknowledged: 0,
         };
         simulation.apply(CommandKind::FormCluster { cluster_id: ClusterId::parse("c").unwrap() });
@@ -148,8 +148,9 @@ impl Simulation {
                 self.orders.push((operation_id, operation, None));
             }
             Response::Rejected(rejection) => {
-                let is_form = matches!(rejection, master::state::Rejection::VolumeExists { .. });
-                assert!(!would_fit || is_form, "refused what fits: {rejection}");
+                let is_duplicate_volume =
+                    matches!(rejection, master::state::Rejection::VolumeExists { .. });
+                assert!(!would_fit || is_duplicate_volume, "refused what fits: {rejection}");
             }
             other => panic!("{other}"),
         }
@@ -163,7 +164,7 @@ impl Simulation {
         let failed = |reason: &str| Some(Outcome::Failed { reason: reason.to_owned() });
         *outcome = if fails && matches!(operation, Operation::Create { .. }) {
             failed("mkdir: No space left on device")
-        } else if self.held.apply(operation).is_ok() {
+        } else if self.disk.apply(operation).is_ok() {
             Some(Outcome::Finished)
         } else {
             failed("does not apply")
@@ -171,8 +172,8 @@ impl Simulation {
     }
 
     fn outcomes(&self) -> impl Iterator<Item = OrderResult> + '_ {
-        let given = self.orders.iter().enumerate().skip(self.acknowledged);
-        given.map_while(|(at, (operation_id, _, outcome))| {
+        let orders = self.orders.iter().enumerate().skip(self.acknowledged);
+        orders.map_while(|(at, (operation_id, _, outcome))| {
             let (operation_id, outcome) = (operation_id.clone(), outcome.clone()?);
             Some(OrderResult { seq: Seq(at as u64 + 1), operation_id, outcome })
         })
@@ -207,7 +208,7 @@ impl Simulation {
                 resources: list(DECLARED).into(),
             },
             applied_seq: Seq(self.executed() as u64),
-            resources_digest: self.held.digest(),
+            resources_digest: self.disk.digest(),
             settled: self.outcomes().collect(),
             unavailable: Vec::new(),
             tasks: Vec::new(),
@@ -252,9 +253,9 @@ proptest! {
         simulation.report();
         simulation.check();
         let agent = simulation.state.agent(&Simulation::agent_id()).unwrap();
-        prop_assert_eq!(&agent.total, &simulation.held);
-        prop_assert_eq!(agent.confirmed(), simulation.held.clone());
-        prop_assert_eq!(agent.total.digest(), simulation.held.digest());
+        prop_assert_eq!(&agent.total, &simulation.disk);
+        prop_assert_eq!(agent.confirmed(), simulation.disk.clone());
+        prop_assert_eq!(agent.total.digest(), simulation.disk.digest());
         prop_assert!(agent.pending.is_empty());
     }
 

@@ -61,13 +61,13 @@ fn rows_after_framework_churn(level: u32) -> [usize; 2] {
             runner.apply(&command("subscribe f"));
             runner.apply(&command(&format!("remove c-{number:04}")));
         }
-        codec::lines(&runner.state.snapshot()).count()
+        codec::serializable_rows(&runner.state.snapshot()).count()
     });
     for (id, is_removed) in
         [("own", true), ("c-0000", true), ("c-0299", true), ("c-0300", false), ("c-1", false)]
     {
-        let answer = runner.line(&format!("subscribe f id={id}")).remove(0);
-        assert_eq!(answer.contains("removed"), is_removed, "{id}: {answer}");
+        let response = runner.line(&format!("subscribe f id={id}")).remove(0);
+        assert_eq!(response.contains("removed"), is_removed, "{id}: {response}");
     }
     rows
 }
@@ -85,10 +85,11 @@ pub(crate) struct Runner {
     pub(crate) state: State,
     index: u64,
     clock: Timestamp,
-    refused: Option<Rejection>,
+    last_rejection: Option<Rejection>,
 }
 
 impl Runner {
+    #[expect(clippy::too_many_lines, reason = "one arm for each command")]
     pub(crate) fn line(&mut self, text: &str) -> Vec<String> {
         let line = Line::new(text);
         match line.words[0] {
@@ -104,10 +105,13 @@ impl Runner {
             "quotas" => return self.quotas(),
             "machines" => {
                 let maintenance = self.state.maintenance();
-                let machines = maintenance.machines().map(|(machine, when)| {
+                let machines = maintenance.machines().map(|(machine, unavailability)| {
                     let is_down = maintenance.down.contains(machine);
                     let state = if is_down { "down" } else { "draining" };
-                    format!("{machine} {state} from {} for {:?}", when.start_ns, when.duration_ns)
+                    format!(
+                        "{machine} {state} from {} for {:?}",
+                        unavailability.start_ns, unavailability.duration_ns
+                    )
                 });
                 return machines.collect();
             }
@@ -134,7 +138,7 @@ impl Runner {
             "tasks" => return self.tasks(&framework_id(line.words[1])),
             "feedback" => {
                 let id = framework_id(line.words[1]);
-                let statuses = self.state.feedback(&id);
+                let statuses = self.state.unacknowledged_statuses(&id);
                 return statuses.map(|status| status.to_string()).collect();
             }
             "instructions" => {
@@ -143,7 +147,7 @@ impl Runner {
                 return item.map(|item| item.to_string()).collect();
             }
             "completed" => return self.completed(&framework_id(line.words[1])),
-            "use" => return self.uses(&AgentId::parse(line.words[1]).unwrap()),
+            "use" => return self.usage_lines(&AgentId::parse(line.words[1]).unwrap()),
             "compare" => return self.compare(&line),
             "try" => return self.dry_run(text),
             "why" => return self.explain(text),
@@ -182,7 +186,7 @@ impl Runner {
             assert!(predicted.is_err() == refused || is_duplicate, "the early check disagrees");
         }
         if let Response::Rejected(rejection) = &response {
-            self.refused = Some(rejection.clone());
+            self.last_rejection = Some(rejection.clone());
             assert!(self.state.agents().eq(before.agents()), "a rejection changed an agent");
             assert!(self.state.operations().eq(before.operations()));
             assert!(self.state.transactions().eq(before.transactions()));
@@ -207,7 +211,8 @@ impl Runner {
     fn show(&self, id: &str) -> Vec<String> {
         let Some(agent) = self.state.agent(&AgentId::parse(id).unwrap()) else {
             let gone = self.state.gone_agent(&AgentId::parse(id).unwrap());
-            let description = gone.map(|gone| format!("gone at {}, held {}", gone.at, gone.held));
+            let description =
+                gone.map(|gone| format!("gone at {}, held {}", gone.at, gone.resources));
             return vec![description.unwrap_or_else(|| format!("no agent {id}"))];
         };
         let mut lines = vec![agent.to_string(), format!("  total {}", agent.total)];
@@ -224,7 +229,7 @@ impl Runner {
 
     fn reservations(&self, id: &str) -> Vec<String> {
         let agent = self.state.agent(&AgentId::parse(id).unwrap()).unwrap();
-        agent.reservations().map(|(id, _, held)| format!("{id} {held}")).collect()
+        agent.reservations().map(|(id, _, resources)| format!("{id} {resources}")).collect()
     }
 
     fn frameworks(&self) -> Vec<String> {
@@ -250,12 +255,13 @@ impl Runner {
         vec![format!("{} completed, {} to {}", kept.size(), first.task_id, last.task_id)]
     }
 
-    fn uses(&self, id: &AgentId) -> Vec<String> {
+    fn usage_lines(&self, id: &AgentId) -> Vec<String> {
         let agent = self.state.agent(id).unwrap();
-        let by = agent.used_by.iter().map(|((id, role), used)| format!("{id} as {role}: {used}"));
+        let usage =
+            agent.used_by.iter().map(|((id, role), used)| format!("{id} as {role}: {used}"));
         let executors = agent.executors.keys().map(|name| format!("executor {name}"));
         let stopping = agent.stopping.iter().map(|(process, _)| format!("stopping {process}"));
-        let mut lines: Vec<String> = by.chain(executors).chain(stopping).collect();
+        let mut lines: Vec<String> = usage.chain(executors).chain(stopping).collect();
         lines.push(format!("unconfirmed {}", agent.unconfirmed()));
         lines
     }
@@ -290,7 +296,7 @@ impl Runner {
     /// Recomputes consumption: a role's and its subroles' reservations, plus their unreserved
     /// usage.
     fn check_consumption(&self) {
-        let at = |role: &Role, top: &Role| role == top || role.is_strict_subrole_of(top);
+        let is_within = |role: &Role, top: &Role| role == top || role.is_strict_subrole_of(top);
         let tops: BTreeSet<Role> = self
             .state
             .agents()
@@ -301,13 +307,14 @@ impl Runner {
             let mut sum = Quantities::default();
             for agent in self.state.agents().filter(|it| it.is_counted() || self.state.level() > 9)
             {
-                let is_own = |r: &Resource| r.reservation_role().is_some_and(|role| at(role, &top));
+                let is_own =
+                    |r: &Resource| r.reservation_role().is_some_and(|role| is_within(role, &top));
                 let is_scalar = |r: &Resource| r.value.as_scalar().is_some();
                 let reserved = agent.total.filter(|r| is_scalar(r) && is_own(r));
                 sum.add(&Quantities::from(&reserved));
                 for ((_, role), used) in agent.used_by.iter() {
                     let plain = used.filter(|r| is_scalar(r) && !r.is_reserved() && !r.revocable);
-                    if !at(role, &top) || !agent.is_counted() {
+                    if !is_within(role, &top) || !agent.is_counted() {
                         continue;
                     }
                     sum.add(&Quantities::from(&plain));
@@ -318,7 +325,7 @@ impl Runner {
     }
 
     fn help(&self) -> Vec<String> {
-        let refused = self.refused.as_ref().unwrap();
+        let refused = self.last_rejection.as_ref().unwrap();
         vec![
             format!("{} wanted [{}]", refused.object(), refused.wanted().join("; ")),
             format!("  available [{}]", refused.available().join("; ")),
@@ -368,12 +375,12 @@ impl Runner {
 
     pub(crate) fn check(&self) {
         for agent in self.state.agents() {
-            let open = agent.pending.values().filter(|record| !record.is_settled());
-            let fold = fold(agent.confirmed(), open.map(|record| &record.operation));
+            let unsettled = agent.pending.values().filter(|record| !record.is_settled());
+            let fold = fold(agent.confirmed(), unsettled.map(|record| &record.operation));
             assert_eq!((&fold.total, fold.failed.as_slice()), (&agent.total, [].as_slice()));
             assert_eq!(agent.total.quantities(), agent.base.quantities());
-            let given = (agent.confirmed_seq.0 + 1..agent.next_seq.0).map(Seq);
-            assert!(agent.pending.keys().copied().eq(given), "orders are dense");
+            let issued = (agent.confirmed_seq.0 + 1..agent.next_seq.0).map(Seq);
+            assert!(agent.pending.keys().copied().eq(issued), "orders are dense");
             for (used, count) in agent.used.entries() {
                 let count = if used.shared { 1 } else { count };
                 let used: Resources = vec![(used.clone(), count)].into();

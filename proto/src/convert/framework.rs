@@ -78,11 +78,11 @@ fn filters(wire: &v1::FrameworkInfo) -> BTreeMap<String, Vec<BTreeMap<String, f6
     let amounts = |quantities: &v1::offer_filters::ResourceQuantities| {
         quantities.quantities.iter().map(|(name, amount)| (name.clone(), amount.value)).collect()
     };
-    let own = wire.offer_filters.iter().filter_map(|(role, filters)| {
+    let minimums = wire.offer_filters.iter().filter_map(|(role, filters)| {
         let minimum = filters.min_allocatable_resources.as_ref()?;
         Some((role.clone(), minimum.quantities.iter().map(amounts).collect()))
     });
-    own.collect()
+    minimums.collect()
 }
 
 #[cfg(test)]
@@ -122,16 +122,16 @@ mod tests {
 
     #[test]
     fn invalid_frameworks_are_rejected() {
-        let refused =
+        let error_of =
             |more: &str| read(&format!(r#"{{"user":"u","name":"n"{more}}}"#)).unwrap_err();
-        assert_eq!(refused(r#","roles":["a"]"#), InvalidFramework::RolesWithoutMultiRole);
-        assert!(matches!(refused(r#","role":"/a""#), InvalidFramework::Role(_)));
-        assert!(matches!(refused(r#","id":{"value":"a/b"}"#), InvalidFramework::Id(_)));
+        assert_eq!(error_of(r#","roles":["a"]"#), InvalidFramework::RolesWithoutMultiRole);
+        assert!(matches!(error_of(r#","role":"/a""#), InvalidFramework::Role(_)));
+        assert!(matches!(error_of(r#","id":{"value":"a/b"}"#), InvalidFramework::Id(_)));
         for timeout in ["1e300", r#""Infinity""#, r#""-Infinity""#] {
             let more = format!(r#","failover_timeout":{timeout}"#);
-            assert!(matches!(refused(&more), InvalidFramework::FailoverTimeout(_)));
+            assert!(matches!(error_of(&more), InvalidFramework::FailoverTimeout(_)));
         }
         let filters = r#","offer_filters":{"x":{"min_allocatable_resources":{"quantities":[{}]}}}"#;
-        assert!(matches!(refused(filters), InvalidFramework::NothingAllocatable(_)));
+        assert!(matches!(error_of(filters), InvalidFramework::NothingAllocatable(_)));
     }
 }

@@ -26,18 +26,18 @@ pub fn from_wire(wire: offer::Operation) -> Result<Operation, InvalidWire> {
     match kind {
         None | Some(Type::Unknown) => Err(InvalidWire::Absent("type")),
         Some(Type::Reserve) => {
-            let Reserve { resources, source } = present("reserve", wire.reserve)?;
+            let Reserve { resources, source } = require("reserve", wire.reserve)?;
             reserve(resources, source)
         }
-        Some(Type::Unreserve) => unreserve(present("unreserve", wire.unreserve)?.resources),
-        Some(Type::Create) => create(present("create", wire.create)?.volumes),
-        Some(Type::Destroy) => destroy(present("destroy", wire.destroy)?.volumes),
+        Some(Type::Unreserve) => unreserve(require("unreserve", wire.unreserve)?.resources),
+        Some(Type::Create) => create(require("create", wire.create)?.volumes),
+        Some(Type::Destroy) => destroy(require("destroy", wire.destroy)?.volumes),
         Some(Type::GrowVolume) => {
-            let GrowVolume { volume, addition } = *present("grow_volume", wire.grow_volume)?;
+            let GrowVolume { volume, addition } = *require("grow_volume", wire.grow_volume)?;
             grow(volume, addition)
         }
         Some(Type::ShrinkVolume) => {
-            let ShrinkVolume { volume, subtract } = *present("shrink_volume", wire.shrink_volume)?;
+            let ShrinkVolume { volume, subtract } = *require("shrink_volume", wire.shrink_volume)?;
             shrink(volume, subtract)
         }
         Some(kind @ (Type::Launch | Type::LaunchGroup | Type::CreateDisk | Type::DestroyDisk)) => {
@@ -111,20 +111,20 @@ pub fn from_call(call: Call) -> Result<Option<(AgentId, Operation)>, InvalidWire
     let kind = call.r#type.and_then(|kind| call::Type::try_from(kind).ok());
     let converted = match kind {
         Some(call::Type::ReserveResources) => {
-            from_reserve(present("reserve_resources", call.reserve_resources)?)?
+            from_reserve(require("reserve_resources", call.reserve_resources)?)?
         }
         Some(call::Type::UnreserveResources) => {
-            from_unreserve(present("unreserve_resources", call.unreserve_resources)?)?
+            from_unreserve(require("unreserve_resources", call.unreserve_resources)?)?
         }
         Some(call::Type::CreateVolumes) => {
-            from_create(present("create_volumes", call.create_volumes)?)?
+            from_create(require("create_volumes", call.create_volumes)?)?
         }
         Some(call::Type::DestroyVolumes) => {
-            from_destroy(present("destroy_volumes", call.destroy_volumes)?)?
+            from_destroy(require("destroy_volumes", call.destroy_volumes)?)?
         }
-        Some(call::Type::GrowVolume) => from_grow(*present("grow_volume", call.grow_volume)?)?,
+        Some(call::Type::GrowVolume) => from_grow(*require("grow_volume", call.grow_volume)?)?,
         Some(call::Type::ShrinkVolume) => {
-            from_shrink(*present("shrink_volume", call.shrink_volume)?)?
+            from_shrink(*require("shrink_volume", call.shrink_volume)?)?
         }
         _ => return Ok(None),
     };
@@ -168,7 +168,7 @@ pub fn from_destroy(call: call::DestroyVolumes) -> Result<(AgentId, Operation), 
 /// # Errors
 /// As [`from_call`].
 pub fn from_grow(call: call::GrowVolume) -> Result<(AgentId, Operation), InvalidWire> {
-    let agent_id = agent_id(&present("agent_id", call.agent_id)?)?;
+    let agent_id = agent_id(&require("agent_id", call.agent_id)?)?;
     Ok((agent_id, grow(call.volume, call.addition)?))
 }
 
@@ -177,11 +177,11 @@ pub fn from_grow(call: call::GrowVolume) -> Result<(AgentId, Operation), Invalid
 /// # Errors
 /// As [`from_call`].
 pub fn from_shrink(call: call::ShrinkVolume) -> Result<(AgentId, Operation), InvalidWire> {
-    let agent_id = agent_id(&present("agent_id", call.agent_id)?)?;
+    let agent_id = agent_id(&require("agent_id", call.agent_id)?)?;
     Ok((agent_id, shrink(call.volume, call.subtract)?))
 }
 
-fn present<T>(field: &'static str, value: Option<T>) -> Result<T, InvalidWire> {
+fn require<T>(field: &'static str, value: Option<T>) -> Result<T, InvalidWire> {
     value.ok_or(InvalidWire::Absent(field))
 }
 
@@ -210,7 +210,8 @@ fn destroy(volumes: Vec<v1::Resource>) -> Result<Operation, InvalidWire> {
 }
 
 fn grow(volume: v1::Resource, addition: v1::Resource) -> Result<Operation, InvalidWire> {
-    let (volume, addition) = (one("volume", volume)?, one("addition", addition)?);
+    let (volume, addition) =
+        (resource_field("volume", volume)?, resource_field("addition", addition)?);
     Ok(Operation::Grow { volume: volume.into(), addition: addition.into() })
 }
 
@@ -218,9 +219,9 @@ fn shrink(volume: v1::Resource, subtract: value::Scalar) -> Result<Operation, In
     let value = subtract.value;
     let subtract =
         Scalar::from_f64(value).ok_or(InvalidWire::Amount { field: "subtract", value })?;
-    Ok(Operation::Shrink { volume: one("volume", volume)?.into(), subtract })
+    Ok(Operation::Shrink { volume: resource_field("volume", volume)?.into(), subtract })
 }
 
-fn one(field: &'static str, wire: v1::Resource) -> Result<Resource, InvalidWire> {
+fn resource_field(field: &'static str, wire: v1::Resource) -> Result<Resource, InvalidWire> {
     resource_from_wire(wire).map_err(|source| InvalidWire::Resource { field, source })
 }

@@ -149,7 +149,7 @@ mod tests {
     fn check_config(text: &str, expected: Result<&str, &str>) {
         let config = json::decode::<wire::QuotaConfig>(text.as_bytes()).unwrap();
         let found = config_from_wire(&config).map(|config| config.quota.to_string());
-        let found = found.map_err(|why| why.to_string());
+        let found = found.map_err(|error| error.to_string());
         assert_eq!(found.as_deref().map_err(String::as_str), expected, "{text}");
     }
 
@@ -181,7 +181,7 @@ mod tests {
         let text = format!(r#"{{"role":"a","guarantee":[{guarantee}]}}"#);
         let request = json::decode::<wire::QuotaRequest>(text.as_bytes()).unwrap();
         let found = request_from_wire(request).map(|config| config.quota.to_string());
-        let found = found.map_err(|why| why.to_string());
+        let found = found.map_err(|error| error.to_string());
         assert_eq!(found.as_deref().map_err(String::as_str), expected, "{guarantee}");
     }
 
@@ -229,7 +229,7 @@ mod tests {
     fn weights() {
         let read = |text: &str| {
             let info = json::decode::<v1::WeightInfo>(text.as_bytes()).unwrap();
-            weights_from_wire(&[info]).map_err(|why| why.to_string())
+            weights_from_wire(&[info]).map_err(|error| error.to_string())
         };
         let good = read(r#"{"role":"a","weight":2.5}"#).unwrap();
         assert_eq!(good[&Role::parse("a").unwrap()].millionths(), 2_500_000);

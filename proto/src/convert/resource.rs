@@ -138,7 +138,7 @@ fn disk_to_form(disk: DiskInfo) -> DiskForm {
 fn from_form(form: ResourceForm) -> v1::Resource {
     v1::Resource {
         name: form.name.unwrap_or_default(),
-        r#type: number(form.kind.as_deref(), value::Type::from_str_name).unwrap_or_default(),
+        r#type: enum_number(form.kind.as_deref(), value::Type::from_str_name).unwrap_or_default(),
         scalar: form.scalar.map(|scalar| Scalar { value: scalar.value.unwrap_or_default() }),
         ranges: form.ranges.map(|ranges| value::Ranges {
             range: ranges
@@ -169,7 +169,7 @@ fn reservation_from_form(form: ReservationForm) -> ReservationInfo {
         principal: form.principal,
         labels: form.labels.map(labels_from_form),
         role: form.role,
-        r#type: number(form.kind.as_deref(), reservation_info::Type::from_str_name),
+        r#type: enum_number(form.kind.as_deref(), reservation_info::Type::from_str_name),
     }
 }
 
@@ -188,12 +188,14 @@ fn disk_from_form(form: DiskForm) -> DiskInfo {
         volume: form.volume.map(|volume| v1::Volume {
             container_path: volume.container_path.unwrap_or_default(),
             host_path: volume.host_path,
-            mode: number(volume.mode.as_deref(), volume::Mode::from_str_name).unwrap_or_default(),
+            mode: enum_number(volume.mode.as_deref(), volume::Mode::from_str_name)
+                .unwrap_or_default(),
             image: None,
             source: None,
         }),
         source: form.source.map(|source| Source {
-            r#type: number(source.kind.as_deref(), source::Type::from_str_name).unwrap_or_default(),
+            r#type: enum_number(source.kind.as_deref(), source::Type::from_str_name)
+                .unwrap_or_default(),
             path: source.path.map(|form| source::Path { root: form.root }),
             mount: source.mount.map(|form| source::Mount { root: form.root }),
             id: source.id,
@@ -204,6 +206,6 @@ fn disk_from_form(form: DiskForm) -> DiskInfo {
     }
 }
 
-fn number<E: Into<i32>>(name: Option<&str>, parse: impl Fn(&str) -> Option<E>) -> Option<i32> {
+fn enum_number<E: Into<i32>>(name: Option<&str>, parse: impl Fn(&str) -> Option<E>) -> Option<i32> {
     name.and_then(parse).map(Into::into)
 }

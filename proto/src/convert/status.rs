@@ -41,7 +41,7 @@ pub fn from_wire(wire: v1::TaskStatus) -> Result<TaskStatus, InvalidWire> {
             .map(|time| Timestamp::from_nanos(u64::try_from(time.nanoseconds).unwrap_or_default())),
         healthy: wire.healthy,
         data: RawMessage::from(wire.data.as_deref().unwrap_or_default().to_vec()),
-        wire: rest_of(wire),
+        wire: encode_other_fields(wire),
     })
 }
 
@@ -99,7 +99,7 @@ fn time_from_seconds(seconds: f64) -> Timestamp {
 }
 
 /// Encodes the fields that the domain type lacks.
-fn rest_of(wire: v1::TaskStatus) -> RawMessage {
+fn encode_other_fields(wire: v1::TaskStatus) -> RawMessage {
     let rest = v1::TaskStatus {
         labels: wire.labels,
         container_status: wire.container_status,

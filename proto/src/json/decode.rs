@@ -21,7 +21,7 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 );
 
 /// A message in wire form.
-pub(super) struct Written {
+pub(super) struct Transcoded {
     pub(super) wire: Vec<u8>,
     /// Whether every required field is there, at any depth.
     pub(super) is_complete: bool,
@@ -36,14 +36,14 @@ pub(super) fn to_wire(
     index: MessageIndex,
     value: &Node<'_>,
     capacity: usize,
-) -> Result<Written, JsonError> {
+) -> Result<Transcoded, JsonError> {
     let Node::Object(members) = value else {
         return Err(JsonError::NotObject);
     };
     let (mut wire, is_complete) = (Vec::with_capacity(capacity), Cell::new(true));
     let decoder = Decoder { tables, is_complete: &is_complete, depth: 0 };
     decoder.message(index, members, &mut wire)?;
-    Ok(Written { wire, is_complete: is_complete.get() })
+    Ok(Transcoded { wire, is_complete: is_complete.get() })
 }
 
 #[derive(Clone, Copy)]
@@ -65,11 +65,11 @@ impl Decoder<'_> {
         let mut found: u128 = 0;
         for (name, value) in members {
             match table.by_name(name) {
-                Some(at) if !value.is_null() => {
+                Some(position) if !value.is_null() => {
                     let before = out.len();
-                    self.field(&table.fields[at], value, out)?;
+                    self.field(&table.fields[position], value, out)?;
                     if out.len() > before {
-                        found |= MessageTable::bit(at);
+                        found |= MessageTable::bit(position);
                     }
                 }
                 Some(_) | None => {} // null is unset; unknown members are ignored
@@ -205,7 +205,7 @@ fn signed(field: &Field, value: &Node<'_>) -> Result<i64, JsonError> {
     let number = number(field, value)?;
     match number.as_i64() {
         Some(integer) => Ok(integer),
-        None => whole(&number)
+        None => as_integer(&number)
             .and_then(|integer| i64::try_from(integer).ok())
             .ok_or_else(|| out_of_range(field, &number)),
     }
@@ -215,7 +215,7 @@ fn unsigned(field: &Field, value: &Node<'_>) -> Result<u64, JsonError> {
     let number = number(field, value)?;
     match number.as_u64() {
         Some(integer) => Ok(integer),
-        None => whole(&number)
+        None => as_integer(&number)
             .and_then(|integer| u64::try_from(integer).ok())
             .ok_or_else(|| out_of_range(field, &number)),
     }
@@ -223,7 +223,7 @@ fn unsigned(field: &Field, value: &Node<'_>) -> Result<u64, JsonError> {
 
 /// Accepts `5051.0` as an integer, but not `5051.5`, which Mesos would truncate.
 #[expect(clippy::cast_possible_truncation, reason = "only whole doubles below 2^64 are cast")]
-fn whole(number: &Number) -> Option<i128> {
+fn as_integer(number: &Number) -> Option<i128> {
     const TWO_TO_THE_64TH: f64 = 18_446_744_073_709_551_616.0;
     let double = number.as_f64()?;
     (double.fract() == 0.0 && double.abs() < TWO_TO_THE_64TH).then_some(double as i128)

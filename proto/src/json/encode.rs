@@ -24,7 +24,7 @@ impl Encoder<'_> {
     /// Prints an encoded message. Its fields must be in number order, as prost writes them.
     pub(super) fn message(&self, index: MessageIndex, wire: &[u8], out: &mut Vec<u8>) {
         let mut values = Values::of(wire);
-        let mut object = Joined::open(b'{', out);
+        let mut object = Container::open(b'{', out);
         for field in self.tables.message(index).fields {
             if values.number == field.number {
                 self.field(field, &mut values, &mut object)
@@ -37,14 +37,14 @@ impl Encoder<'_> {
     }
 
     /// Prints the next field.
-    fn field(&self, field: &Field, values: &mut Values<'_>, object: &mut Joined<'_>) {
+    fn field(&self, field: &Field, values: &mut Values<'_>, object: &mut Container<'_>) {
         match field.shape {
             Shape::One => match values.take(field).filter(|raw| self.is_printable(field, *raw)) {
                 Some(raw) => self.value(field.kind, raw, object.member(field)),
                 None => self.absent(field, object),
             },
             Shape::List => {
-                let mut list = Joined::open(b'[', object.member(field));
+                let mut list = Container::open(b'[', object.member(field));
                 while let Some(raw) = values.take(field) {
                     if self.is_printable(field, raw) {
                         self.value(field.kind, raw, list.next());
@@ -53,7 +53,7 @@ impl Encoder<'_> {
                 list.close(b']');
             }
             Shape::Map => {
-                let mut map = Joined::open(b'{', object.member(field));
+                let mut map = Container::open(b'{', object.member(field));
                 while let Some(entry) = values.take(field) {
                     self.entry(field.kind, entry, &mut map);
                 }
@@ -65,7 +65,7 @@ impl Encoder<'_> {
     /// Prints the explicit default of an unset field. A required field is unset only in an all-zero
     /// map value that prost omitted, so it is printed as zero.
     #[inline(always)]
-    fn absent(&self, field: &Field, object: &mut Joined<'_>) {
+    fn absent(&self, field: &Field, object: &mut Container<'_>) {
         if let Some(default) = field.default {
             object.member(field).extend_from_slice(default.as_bytes());
         } else if field.is_required {
@@ -76,7 +76,7 @@ impl Encoder<'_> {
     }
 
     /// Prints a map entry. All supported maps have string keys.
-    fn entry(&self, kind: FieldKind, entry: Raw<'_>, map: &mut Joined<'_>) {
+    fn entry(&self, kind: FieldKind, entry: Raw<'_>, map: &mut Container<'_>) {
         let (FieldKind::Message(index), Raw::Delimited(wire)) = (kind, entry) else {
             unreachable!("{WRITTEN_BY_PROST}");
         };
@@ -162,12 +162,12 @@ impl<'w> Values<'w> {
 }
 
 /// An open array or object, which inserts commas between elements.
-struct Joined<'o> {
+struct Container<'o> {
     out: &'o mut Vec<u8>,
     is_empty: bool,
 }
 
-impl<'o> Joined<'o> {
+impl<'o> Container<'o> {
     fn open(bracket: u8, out: &'o mut Vec<u8>) -> Self {
         out.push(bracket);
         Self { out, is_empty: true }

@@ -31,11 +31,11 @@ impl ElementDecoder {
         limit: Limit,
     ) -> Result<M, JsonError> {
         let index = TABLES.index_of::<M>();
-        let written = decode::to_wire(&TABLES, index, element, 0)?;
+        let transcoded = decode::to_wire(&TABLES, index, element, 0)?;
         self.meter.add_element(limit, size_of::<M>());
-        self.meter.add_message(index, &written.wire).expect("this codec wrote the bytes");
+        self.meter.add_message(index, &transcoded.wire).expect("this codec wrote the bytes");
         self.meter.check()?;
-        build(index, written)
+        build(index, transcoded)
     }
 
     /// Decodes a JSON array of messages.
@@ -49,7 +49,9 @@ impl ElementDecoder {
     ) -> Result<Vec<M>, (Option<usize>, JsonError)> {
         let elements: Vec<Node<'_>> = parse(json).map_err(|error| (None, error))?;
         limit.check(elements.len()).map_err(|exceeded| (None, exceeded.into()))?;
-        let decode = |(at, element)| self.decode(element, limit).map_err(|error| (Some(at), error));
+        let decode = |(position, element)| {
+            self.decode(element, limit).map_err(|error| (Some(position), error))
+        };
         elements.iter().enumerate().map(decode).collect()
     }
 }

@@ -25,7 +25,7 @@ pub use crate::json::error::{BinaryError, JsonError};
 pub use crate::json::list::ElementDecoder;
 pub use crate::json::node::{Node, parse};
 
-use crate::json::decode::Written;
+use crate::json::decode::Transcoded;
 use crate::json::encode::{EmptyArrays, Encoder};
 use crate::json::tables::{MessageIndex, TABLES};
 use crate::limits;
@@ -60,16 +60,19 @@ fn print<M: Message + Name>(message: &M, arrays: EmptyArrays) -> Vec<u8> {
 /// exceeded limit (see [`limits`]).
 pub fn decode<M: Message + Name + Default>(json: &[u8]) -> Result<M, JsonError> {
     let index = TABLES.index_of::<M>();
-    let written = decode::to_wire(&TABLES, index, &parse(json)?, json.len())?;
-    if let Err(BinaryError::Limit(exceeded)) = limits::check(index, &written.wire, json.len()) {
+    let transcoded = decode::to_wire(&TABLES, index, &parse(json)?, json.len())?;
+    if let Err(BinaryError::Limit(exceeded)) = limits::check(index, &transcoded.wire, json.len()) {
         return Err(exceeded.into());
     }
-    build(index, written)
+    build(index, transcoded)
 }
 
 /// Builds the message from wire bytes that this codec wrote.
-fn build<M: Message + Default>(index: MessageIndex, written: Written) -> Result<M, JsonError> {
-    let Written { wire, is_complete } = written;
+fn build<M: Message + Default>(
+    index: MessageIndex,
+    transcoded: Transcoded,
+) -> Result<M, JsonError> {
+    let Transcoded { wire, is_complete } = transcoded;
     if !is_complete {
         let missing = required::missing(&TABLES, index, &wire).expect("this codec wrote the bytes");
         if !missing.is_empty() {

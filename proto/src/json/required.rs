@@ -37,14 +37,16 @@ fn is_surely_complete(
     let mut found: u128 = 0;
     for field in Fields(wire) {
         let (number, raw) = field?;
-        let Some(at) = table.by_number(number) else { continue };
-        let Some(bit) = u32::try_from(at).ok().and_then(|at| 1u128.checked_shl(at)) else {
+        let Some(position) = table.by_number(number) else { continue };
+        let Some(bit) =
+            u32::try_from(position).ok().and_then(|position| 1u128.checked_shl(position))
+        else {
             return Ok(false);
         };
-        let field = &table.fields[at];
+        let field = &table.fields[position];
         if let (FieldKind::Message(nested), Raw::Delimited(payload)) = (field.kind, raw) {
-            let is_in_parts = field.shape == Shape::One && found & bit != 0;
-            if is_in_parts || !is_surely_complete(tables, nested, payload)? {
+            let is_split = field.shape == Shape::One && found & bit != 0;
+            if is_split || !is_surely_complete(tables, nested, payload)? {
                 return Ok(false);
             }
         }
@@ -86,19 +88,19 @@ impl Check<'_> {
         let mut payloads: Vec<Vec<&[u8]>> = vec![Vec::new(); table.fields.len()];
         for field in parts.iter().copied().flat_map(Fields) {
             let (number, raw) = field?;
-            let Some(at) = table.by_number(number) else { continue };
-            let field = &table.fields[at];
+            let Some(position) = table.by_number(number) else { continue };
+            let field = &table.fields[position];
             if let (FieldKind::Message(_), Raw::Delimited(payload)) = (field.kind, raw) {
                 let is_empty_part = field.shape == Shape::One && payload.is_empty();
-                if !is_empty_part || payloads[at].is_empty() {
-                    payloads[at].push(payload);
+                if !is_empty_part || payloads[position].is_empty() {
+                    payloads[position].push(payload);
                 }
             }
-            is_present[at] |= is_set(self.tables, field, raw);
+            is_present[position] |= is_set(self.tables, field, raw);
         }
         for (field, is_present) in table.fields.iter().zip(is_present) {
             if field.is_required && !is_present {
-                self.note(path, field.name);
+                self.add_missing(path, field.name);
             }
         }
         for (field, payloads) in table.fields.iter().zip(&payloads) {
@@ -120,13 +122,15 @@ impl Check<'_> {
         match field.shape {
             Shape::One if payloads.is_empty() => Ok(()),
             Shape::One => self.message(index, payloads, &format!("{path}{}.", field.name)),
-            Shape::List | Shape::Map => payloads.chunks(1).enumerate().try_for_each(|(at, one)| {
-                self.message(index, one, &format!("{path}{}[{at}].", field.name))
-            }),
+            Shape::List | Shape::Map => {
+                payloads.chunks(1).enumerate().try_for_each(|(position, one)| {
+                    self.message(index, one, &format!("{path}{}[{position}].", field.name))
+                })
+            }
         }
     }
 
-    fn note(&mut self, path: &str, name: &str) {
+    fn add_missing(&mut self, path: &str, name: &str) {
         match self.missing.len() {
             0..NAMES_MAX => self.missing.push(format!("{path}{name}")),
             NAMES_MAX => self.missing.push("...".to_owned()),

@@ -30,7 +30,7 @@ pub(crate) fn unquoted_text(text: &[u8], out: &mut Vec<u8>) {
     let are_plain = |bytes: &[u8]| bytes.iter().fold(true, |so_far, byte| so_far & is_plain(*byte));
     let is_all_plain = match text.last_chunk::<16>() {
         Some(last) => {
-            are_plain(last) && text.as_chunks::<16>().0.iter().all(|some| are_plain(some))
+            are_plain(last) && text.as_chunks::<16>().0.iter().all(|chunk| are_plain(chunk))
         }
         None => are_plain(text),
     };

@@ -80,8 +80,8 @@ impl Tables {
     /// Returns the index of a message type.
     pub(crate) fn index_of<M: Name>(&self) -> MessageIndex {
         let found = self.messages.binary_search_by_key(&&*M::full_name(), |table| table.name);
-        let at = found.ok().and_then(|at| at.try_into().ok());
-        MessageIndex(at.expect("the tables have every generated message"))
+        let position = found.ok().and_then(|position| position.try_into().ok());
+        MessageIndex(position.expect("the tables have every generated message"))
     }
 
     pub(crate) fn message(&self, index: MessageIndex) -> &MessageTable {
@@ -100,9 +100,12 @@ impl MessageTable {
         self.fields.iter().position(|field| field.name == name)
     }
 
-    /// The bit of a field in [`MessageTable::required`]; 0 for one beyond them.
-    pub(crate) fn bit(at: usize) -> u128 {
-        u32::try_from(at).ok().and_then(|at| 1u128.checked_shl(at)).unwrap_or_default()
+    /// The bit of a field in [`MessageTable::required`]; 0 if it does not fit.
+    pub(crate) fn bit(position: usize) -> u128 {
+        u32::try_from(position)
+            .ok()
+            .and_then(|position| 1u128.checked_shl(position))
+            .unwrap_or_default()
     }
 
     /// The position in [`MessageTable::fields`].

@@ -10,10 +10,10 @@ fn bytes(text: &str) -> Vec<u8> {
 }
 
 #[test]
-fn first_records_of_a_real_client() {
+fn connect_frames_of_a_real_client() {
     let new = "000000000000000000000000000027100000000000000000000000100000000000000000000000000000\
                000000";
-    let again = "000000000000000300000001000027101122334455667788000000100001020304050607\
+    let reconnect = "000000000000000300000001000027101122334455667788000000100001020304050607\
                  08090a0b0c0d0e0f01";
     let connect = |last_zxid, session_id, password: Vec<u8>, accepts_read_only| Connect {
         last_zxid,
@@ -22,8 +22,8 @@ fn first_records_of_a_real_client() {
         password,
         accepts_read_only: Some(accepts_read_only),
     };
-    let known = connect(0x3_0000_0001, 0x1122_3344_5566_7788, (0..16).collect(), true);
-    for (frame, expected) in [(new, connect(0, 0, vec![0; 16], false)), (again, known)] {
+    let resumed = connect(0x3_0000_0001, 0x1122_3344_5566_7788, (0..16).collect(), true);
+    for (frame, expected) in [(new, connect(0, 0, vec![0; 16], false)), (reconnect, resumed)] {
         let frame = bytes(frame);
         assert_eq!(Connect::decode(&frame).as_ref(), Ok(&expected));
         assert_eq!(expected.encode(), frame);

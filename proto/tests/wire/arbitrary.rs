@@ -11,7 +11,7 @@ use protox::prost_reflect::{
 };
 use serde_json::{Value, json};
 
-/// Optional fields that a message has, on average, where it has twice as many.
+/// Average number of optional fields set in a message with at least twice as many fields.
 const OPTIONAL_FIELDS: usize = 4;
 
 const TEXTS: [&str; 16] = [
@@ -35,7 +35,7 @@ const TEXTS: [&str; 16] = [
 const DOUBLES: [f64; 10] = [1.0, 1.0, 64.0, 0.5, 0.0, -1.0, 0.0004, 9.3e15, 1.9e19, f64::MAX];
 const BYTES: [&str; 3] = ["BwcHBwcHBwcHBwcHBwcHBw==", "", "AQ=="];
 
-static DEFINITIONS: LazyLock<DescriptorPool> = LazyLock::new(|| {
+static DESCRIPTORS: LazyLock<DescriptorPool> = LazyLock::new(|| {
     let apis = ["master", "agent", "scheduler", "executor"];
     let files = apis.map(|api| format!("mesos/v1/{api}/{api}.proto"));
     let compiled = protox::compile(files, [concat!(env!("CARGO_MANIFEST_DIR"), "/proto")]);
@@ -44,12 +44,12 @@ static DEFINITIONS: LazyLock<DescriptorPool> = LazyLock::new(|| {
 
 /// The JSON of a message with all its required fields.
 pub(crate) fn text<M: Name>() -> impl Strategy<Value = Vec<u8>> + use<M> {
-    let definition = DEFINITIONS.get_message_by_name(&M::full_name()).unwrap();
+    let descriptor = DESCRIPTORS.get_message_by_name(&M::full_name()).unwrap();
     vec(any::<u8>(), 0..300)
-        .prop_map(move |choices| Choices(choices).message(&definition).to_string().into_bytes())
+        .prop_map(move |choices| Choices(choices).message(&descriptor).to_string().into_bytes())
 }
 
-/// The message itself.
+/// Like `text`, but decoded into the message.
 pub(crate) fn message<M: Name + Default + std::fmt::Debug>() -> impl Strategy<Value = M> + use<M> {
     text::<M>().prop_map(|text| proto::json::decode(&text).unwrap())
 }
@@ -58,39 +58,41 @@ pub(crate) fn message<M: Name + Default + std::fmt::Debug>() -> impl Strategy<Va
 struct Choices(Vec<u8>);
 
 impl Choices {
-    fn below(&mut self, count: usize) -> usize {
+    fn index_below(&mut self, count: usize) -> usize {
         usize::from(self.0.pop().unwrap_or_default()) % count
     }
 
     fn one_of<T: Into<Value> + Copy>(&mut self, values: &[T]) -> Value {
-        values[self.below(values.len())].into()
+        values[self.index_below(values.len())].into()
     }
 
-    fn message(&mut self, definition: &MessageDescriptor) -> Value {
-        let odds = (definition.fields().len() / OPTIONAL_FIELDS).max(2);
+    fn message(&mut self, descriptor: &MessageDescriptor) -> Value {
+        let odds = (descriptor.fields().len() / OPTIONAL_FIELDS).max(2);
         let is_set = |field: &FieldDescriptor| {
-            field.cardinality() == Cardinality::Required || self.below(odds) == 1
+            field.cardinality() == Cardinality::Required || self.index_below(odds) == 1
         };
-        let fields: Vec<_> = definition.fields().filter(is_set).collect();
+        let fields: Vec<_> = descriptor.fields().filter(is_set).collect();
         fields.iter().map(|field| (field.name(), self.field(field))).collect()
     }
 
     fn field(&mut self, field: &FieldDescriptor) -> Value {
         match field.kind() {
             Kind::Message(entry) if field.is_map() => {
-                let key = TEXTS[self.below(TEXTS.len())];
+                let key = TEXTS[self.index_below(TEXTS.len())];
                 json!({key: self.field(&entry.map_entry_value_field())})
             }
-            kind if field.is_list() => (0..=self.below(2)).map(|_| self.value(&kind)).collect(),
+            kind if field.is_list() => {
+                (0..=self.index_below(2)).map(|_| self.value(&kind)).collect()
+            }
             kind => self.value(&kind),
         }
     }
 
     fn value(&mut self, kind: &Kind) -> Value {
         match kind {
-            Kind::Message(definition) => self.message(definition),
+            Kind::Message(descriptor) => self.message(descriptor),
             Kind::Enum(known) => {
-                known.values().nth(self.below(known.values().len())).unwrap().name().into()
+                known.values().nth(self.index_below(known.values().len())).unwrap().name().into()
             }
             Kind::String => self.one_of(&TEXTS),
             Kind::Bytes => self.one_of(&BYTES),

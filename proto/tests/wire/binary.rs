@@ -20,7 +20,7 @@ fn field(number: u32, payload: &[u8]) -> Vec<u8> {
     out
 }
 
-fn missing<M: Message + Name + Default + Debug>(wire: &[u8], expected: &[&str]) {
+fn assert_missing<M: Message + Name + Default + Debug>(wire: &[u8], expected: &[&str]) {
     match decode_binary::<M>(wire) {
         Err(BinaryError::Missing(names)) => assert_eq!(names, expected),
         other => panic!("{other:?} where {expected:?} are missing"),
@@ -29,10 +29,10 @@ fn missing<M: Message + Name + Default + Debug>(wire: &[u8], expected: &[&str]) 
 
 #[test]
 fn required_fields() {
-    missing::<AgentId>(b"", &["value"]);
-    missing::<Resource>(b"", &["name", "type"]);
-    missing::<scheduler::Call>(&field(6, b""), &["kill.task_id"]);
-    missing::<master::Call>(
+    assert_missing::<AgentId>(b"", &["value"]);
+    assert_missing::<Resource>(b"", &["name", "type"]);
+    assert_missing::<scheduler::Call>(&field(6, b""), &["kill.task_id"]);
+    assert_missing::<master::Call>(
         &field(7, &[field(1, b""), field(2, &field(1, b"cpus"))].concat()),
         &["reserve_resources.agent_id.value", "reserve_resources.resources[0].type"],
     );
@@ -41,21 +41,21 @@ fn required_fields() {
 }
 
 #[test]
-fn required_enum_with_a_number_it_does_not_have() {
-    missing::<Value>(&[0x08, 99], &["type"]);
+fn unknown_number_in_required_enum_is_missing() {
+    assert_missing::<Value>(&[0x08, 99], &["type"]);
     assert!(decode_binary::<Value>(&[0x08, 3]).is_ok());
     let call = decode_binary::<master::Call>(&[0x08, 0xe7, 0x07]).unwrap();
     assert!(master::call::Type::try_from(call.r#type.unwrap()).is_err());
 }
 
 #[test]
-fn parts_of_one_message_count_together() {
+fn split_message_occurrences_are_merged() {
     let halves = [field(2, &field(1, b"cpus")), field(2, &[0x10, 0])].concat();
-    let whole = [field(2, &[field(1, b"cpus"), vec![0x10, 0]].concat()), Vec::new()].concat();
+    let merged = [field(2, &[field(1, b"cpus"), vec![0x10, 0]].concat()), Vec::new()].concat();
     let volume =
         |wire: &[u8]| [wire, &field(3, &[field(1, b"x"), vec![0x10, 0]].concat())].concat();
     let parsed = decode_binary::<master::call::GrowVolume>(&volume(&halves)).unwrap();
-    assert_eq!(parsed, decode_binary(&volume(&whole)).unwrap());
+    assert_eq!(parsed, decode_binary(&volume(&merged)).unwrap());
 }
 
 #[test]

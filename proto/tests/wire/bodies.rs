@@ -38,64 +38,64 @@ enum Encoding {
 }
 
 /// A message type, and the conversions to run after decoding it.
-trait Taken: Name + Default + Debug + 'static {
-    fn take(self) {}
+trait Convertible: Name + Default + Debug + 'static {
+    fn convert(self) {}
 }
 
-impl Taken for agent::Call {}
-impl Taken for executor::Call {}
-impl Taken for scheduler::Call {}
+impl Convertible for agent::Call {}
+impl Convertible for executor::Call {}
+impl Convertible for scheduler::Call {}
 
-impl Taken for master::Call {
-    fn take(self) {
+impl Convertible for master::Call {
+    fn convert(self) {
         drop(operation::from_call(self));
     }
 }
 
-impl Taken for scheduler::call::Accept {
-    fn take(self) {
-        let _whatever = convert::scheduler::refuse_duration(self.filters.as_ref());
+impl Convertible for scheduler::call::Accept {
+    fn convert(self) {
+        let _duration = convert::scheduler::refuse_duration(self.filters.as_ref());
         self.operations.into_iter().map(operation::from_wire).for_each(drop);
     }
 }
 
-impl Taken for v1::Resource {
-    fn take(self) {
+impl Convertible for v1::Resource {
+    fn convert(self) {
         drop(resource::from_wire(self));
     }
 }
 
-impl Taken for v1::FrameworkInfo {
-    fn take(self) {
+impl Convertible for v1::FrameworkInfo {
+    fn convert(self) {
         drop(framework::from_wire(self, None));
     }
 }
 
-impl Taken for v1::TaskInfo {
-    fn take(self) {
-        let under = LaunchContext {
+impl Convertible for v1::TaskInfo {
+    fn convert(self) {
+        let context = LaunchContext {
             framework_id: &"a".parse().unwrap(),
             agent_id: &"a".parse().unwrap(),
             role: &"a".parse().unwrap(),
         };
-        drop(RequestedTask::from_wire(self, &under).map(|task| task.check(&under)));
+        drop(RequestedTask::from_wire(self, &context).map(|task| task.check(&context)));
     }
 }
 
-impl Taken for v1::TaskStatus {
-    fn take(self) {
+impl Convertible for v1::TaskStatus {
+    fn convert(self) {
         drop(status::from_wire(self));
     }
 }
 
-impl Taken for v1::quota::QuotaConfig {
-    fn take(self) {
+impl Convertible for v1::quota::QuotaConfig {
+    fn convert(self) {
         drop(quota::config_from_wire(&self));
     }
 }
 
-impl Taken for v1::maintenance::Schedule {
-    fn take(self) {
+impl Convertible for v1::maintenance::Schedule {
+    fn convert(self) {
         drop(maintenance::schedule_from_wire(&self));
     }
 }
@@ -103,19 +103,19 @@ impl Taken for v1::maintenance::Schedule {
 /// A request body and its decoder.
 type Case = (Vec<u8>, fn(&[u8], Encoding));
 
-fn read<M: Taken>(body: &[u8], encoding: Encoding) {
+fn read<M: Convertible>(body: &[u8], encoding: Encoding) {
     let message: Option<M> = match encoding {
         Encoding::Json => decode(body).ok(),
         Encoding::Protobuf => decode_binary(body).ok(),
     };
     if let Some(message) = message {
         serde_json::from_slice::<serde::de::IgnoredAny>(&encode(&message)).unwrap();
-        message.take();
+        message.convert();
     }
 }
 
 /// Generates these messages, intact or corrupted.
-fn cases<M: Taken>(
+fn cases<M: Convertible>(
     texts: impl Strategy<Value = Vec<u8>> + 'static,
     encoding: Encoding,
 ) -> BoxedStrategy<Case> {
@@ -129,7 +129,7 @@ fn cases<M: Taken>(
         .boxed()
 }
 
-fn generated<M: Taken>(encoding: Encoding) -> BoxedStrategy<Case> {
+fn generated<M: Convertible>(encoding: Encoding) -> BoxedStrategy<Case> {
     cases::<M>(arbitrary::text::<M>(), encoding)
 }
 

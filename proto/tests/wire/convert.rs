@@ -9,7 +9,7 @@ use resources::types::id::OperationId;
 
 use crate::samples::{operations, refined, samples};
 
-const ANSWERS: &str = include_str!("../data/mesos-1.11-answers.json");
+const RESPONSES: &str = include_str!("../data/mesos-1.11-answers.json");
 
 #[test]
 fn resources_round_trip_in_every_format() {
@@ -33,10 +33,10 @@ fn resources_round_trip_in_every_format() {
 
 #[test]
 fn endpoint_format_is_that_of_mesos() {
-    let mut answers: serde_json::Value = serde_json::from_str(ANSWERS).unwrap();
-    let json = serde_json::to_vec(&answers["get_agents_after"].take()).unwrap();
-    let answer: master::Response = decode(&json).unwrap();
-    let agent = answer.get_agents.unwrap().agents.remove(0);
+    let mut responses: serde_json::Value = serde_json::from_str(RESPONSES).unwrap();
+    let json = serde_json::to_vec(&responses["get_agents_after"].take()).unwrap();
+    let response: master::Response = decode(&json).unwrap();
+    let agent = response.get_agents.unwrap().agents.remove(0);
     assert_eq!(agent.total_resources.len(), 11);
     let total = resource::list_from_wire("total", agent.total_resources.clone()).unwrap();
     assert_eq!(resource::list_to_wire(&total, Format::Endpoint), agent.total_resources);
@@ -68,7 +68,7 @@ fn check_operation(json: &str, expected: &str) {
 }
 
 #[test]
-fn operations_refused() {
+fn invalid_operations_are_rejected() {
     check_operation("{}", "Expecting 'type' to be present");
     check_operation(r#"{"type":"FROM_THE_FUTURE"}"#, "Expecting 'type' to be present");
     check_operation(r#"{"type":"RESERVE"}"#, "Expecting 'reserve' to be present");
@@ -93,7 +93,7 @@ fn operations_refused() {
 }
 
 /// Converts a JSON call and summarizes its operation in one line.
-fn called(json: &str) -> String {
+fn summarize_call(json: &str) -> String {
     let call: master::Call = decode(json.as_bytes()).unwrap();
     match operation::from_call(call) {
         Ok(None) => "none".into(),
@@ -106,7 +106,7 @@ fn called(json: &str) -> String {
 }
 
 #[test]
-fn calls_of_operators() {
+fn operator_calls() {
     let agent = r#""agent_id":{"value":"S0"}"#;
     let disk = r#"{"name":"disk","type":"SCALAR","scalar":{"value":1}}"#;
     for (name, members, expected) in [
@@ -129,18 +129,20 @@ fn calls_of_operators() {
     ] {
         let field = name.to_lowercase();
         let call = format!(r#"{{"type":"{name}","{field}":{{{agent},{members}}}}}"#);
-        assert_eq!(called(&call), expected, "{call}");
+        assert_eq!(summarize_call(&call), expected, "{call}");
         let missing = format!("Expecting '{field}' to be present");
-        assert_eq!(called(&format!(r#"{{"type":"{name}"}}"#)), missing);
+        assert_eq!(summarize_call(&format!(r#"{{"type":"{name}"}}"#)), missing);
     }
-    assert_eq!(called(r#"{"type":"GET_HEALTH"}"#), "none");
-    assert_eq!(called("{}"), "none");
+    assert_eq!(summarize_call(r#"{"type":"GET_HEALTH"}"#), "none");
+    assert_eq!(summarize_call("{}"), "none");
     assert_eq!(
-        called(r#"{"type":"DESTROY_VOLUMES","destroy_volumes":{"agent_id":{"value":"a/b"}}}"#),
+        summarize_call(
+            r#"{"type":"DESTROY_VOLUMES","destroy_volumes":{"agent_id":{"value":"a/b"}}}"#
+        ),
         "No agent found with specified ID",
     );
     assert_eq!(
-        called(&format!(
+        summarize_call(&format!(
             r#"{{"type":"GROW_VOLUME","grow_volume":{{"volume":{disk},"addition":{disk}}}}}"#
         )),
         "Expecting 'agent_id' to be present",

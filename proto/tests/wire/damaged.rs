@@ -18,7 +18,7 @@ static MEMORY: PeakAlloc = PeakAlloc;
 const SESSION: &str = include_str!("../data/agent-session-v1.hex");
 const OPERATOR: &str = include_str!("../data/operator-v1.hex");
 
-/// Longest record that the decoder of streams takes here.
+/// Maximum record size for the RecordIO decoder in these tests.
 const RECORD_BYTES_MAX: usize = 1 << 20;
 
 fn golden(lines: &str) -> Vec<Vec<u8>> {
@@ -52,17 +52,17 @@ proptest! {
             if let Ok(request) = ExecuteRequest::decode(&bytes[..]) {
                 assert_eq!(ExecuteRequest::decode(&request.encode_to_vec()[..]), Ok(request));
             }
-            let _whatever = ExecuteResponse::decode(&bytes[..]);
+            let _response = ExecuteResponse::decode(&bytes[..]);
         });
     }
 
     #[test]
     fn records(bytes in damaged(vec![b"5\nhello0\n12\n{\"a\": \"\\n\"}!".to_vec()])) {
-        let whole = bounded(|| Decoder::new(RECORD_BYTES_MAX).push(&bytes));
+        let unsplit = bounded(|| Decoder::new(RECORD_BYTES_MAX).push(&bytes));
         // Every split of the stream must give the same records.
         let mut decoder = Decoder::new(RECORD_BYTES_MAX);
         let parts: Result<Vec<Vec<Bytes>>, _> =
             bytes.chunks(3).map(|part| decoder.push(part)).collect();
-        prop_assert_eq!(parts.map(|parts| parts.concat()).ok(), whole.ok());
+        prop_assert_eq!(parts.map(|parts| parts.concat()).ok(), unsplit.ok());
     }
 }

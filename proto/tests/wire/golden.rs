@@ -12,18 +12,18 @@ use proto::mesos::v1::{
 fn check<M: Message + Name + Default>(input: &str, expected: &str) {
     let message: M = decode(input.as_bytes()).unwrap_or_else(|e| panic!("{input}: {e}"));
     assert_eq!(String::from_utf8(encode(&message)).unwrap(), expected, "{input}");
-    let again: M = decode(expected.as_bytes()).unwrap();
-    assert_eq!(encode(&again), expected.as_bytes(), "what is printed reads as the same");
+    let reparsed: M = decode(expected.as_bytes()).unwrap();
+    assert_eq!(encode(&reparsed), expected.as_bytes(), "what is printed reads as the same");
 }
 
-fn refuse<M: Message + Name + Default + Debug>(input: &str, expected: &str) {
+fn check_error<M: Message + Name + Default + Debug>(input: &str, expected: &str) {
     match decode::<M>(input.as_bytes()) {
         Ok(message) => panic!("{input} was taken for {message:?}"),
         Err(error) => assert_eq!(error.to_string(), expected, "{input}"),
     }
 }
 
-fn check_answer<M: Message + Name>(response: &M, expected: &str) {
+fn check_response<M: Message + Name>(response: &M, expected: &str) {
     assert_eq!(String::from_utf8(encode_response(response)).unwrap(), expected);
 }
 
@@ -51,20 +51,20 @@ fn numbers() {
 }
 
 #[test]
-fn numbers_refused() {
-    refuse::<Filters>(
+fn invalid_numbers_are_rejected() {
+    check_error::<Filters>(
         r#"{"refuse_seconds":"NaN"}"#,
         "Failed to parse 'NaN' as a JSON number for field 'refuse_seconds'",
     );
-    refuse::<Filters>(
+    check_error::<Filters>(
         r#"{"refuse_seconds":true}"#,
         "Not expecting a JSON boolean for field 'refuse_seconds'",
     );
-    refuse::<Filters>(
+    check_error::<Filters>(
         r#"{"refuse_seconds":[1]}"#,
         "Not expecting a JSON array for field 'refuse_seconds'",
     );
-    for (port, shown) in [
+    for (port, printed) in [
         ("2147483648", "2147483648"),
         ("-2147483649", "-2147483649"),
         ("1e400", ""),
@@ -75,10 +75,10 @@ fn numbers_refused() {
         let error = decode::<v1::Address>(format!(r#"{{"port":{port}}}"#).as_bytes())
             .expect_err(port)
             .to_string();
-        if shown.is_empty() {
+        if printed.is_empty() {
             assert!(error.starts_with("Failed to parse body into JSON: number out of"), "{error}");
         } else {
-            assert_eq!(error, format!("Number {shown} is out of range for field 'port'"));
+            assert_eq!(error, format!("Number {printed} is out of range for field 'port'"));
         }
     }
     for number in ["-1", "18446744073709551616", "1.8446744073709552e19"] {
@@ -97,11 +97,11 @@ fn booleans() {
     let health = r#"{"healthy":true}"#;
     check::<master::response::GetHealth>(r#"{"healthy":"true"}"#, health);
     check::<master::response::GetHealth>(r#"{"healthy":true}"#, health);
-    refuse::<master::response::GetHealth>(
+    check_error::<master::response::GetHealth>(
         r#"{"healthy":"yes"}"#,
         "Failed to parse 'yes' as a JSON boolean for field 'healthy'",
     );
-    refuse::<master::response::GetHealth>(
+    check_error::<master::response::GetHealth>(
         r#"{"healthy":1}"#,
         "Not expecting a JSON number for field 'healthy'",
     );
@@ -112,8 +112,8 @@ fn enums() {
     check::<master::Call>(r#"{"type":"GET_HEALTH"}"#, r#"{"type":"GET_HEALTH"}"#);
     check::<master::Call>(r#"{"type":"get_health"}"#, "{}");
     check::<master::Call>(r#"{"type":"FROM_THE_FUTURE"}"#, "{}");
-    refuse::<master::Call>(r#"{"type":1}"#, "Not expecting a JSON number for field 'type'");
-    refuse::<Value>(r#"{"type":"SCALE"}"#, "Failed to find enum for 'SCALE' of field 'type'");
+    check_error::<master::Call>(r#"{"type":1}"#, "Not expecting a JSON number for field 'type'");
+    check_error::<Value>(r#"{"type":"SCALE"}"#, "Failed to find enum for 'SCALE' of field 'type'");
     check::<v1::volume::source::SandboxPath>(
         r#"{"type":"SELF","path":"p"}"#,
         r#"{"type":"SELF","path":"p"}"#,
@@ -129,8 +129,8 @@ fn texts_and_bytes() {
     check::<v1::Uuid>(r#"{"value":"aGk="}"#, r#"{"value":"aGk="}"#);
     check::<v1::Uuid>(r#"{"value":"aGk"}"#, r#"{"value":"aGk="}"#);
     check::<v1::Uuid>(r#"{"value":""}"#, r#"{"value":""}"#);
-    refuse::<v1::Label>(r#"{"key":1}"#, "Not expecting a JSON number for field 'key'");
-    refuse::<scheduler::call::Acknowledge>(
+    check_error::<v1::Label>(r#"{"key":1}"#, "Not expecting a JSON number for field 'key'");
+    check_error::<scheduler::call::Acknowledge>(
         r#"{"agent_id":{"value":"a"},"task_id":{"value":"t"},"uuid":{"value":"aGk="}}"#,
         "Not expecting a JSON object for field 'uuid'",
     );
@@ -143,8 +143,8 @@ fn unknown_members_and_nulls() {
     check::<v1::Label>(r#"{"key":"k","value":null,"other":{"deep":[1]}}"#, r#"{"key":"k"}"#);
     check::<v1::TaskId>(r#"{"value":"t","slave_id":{"value":"S0"}}"#, r#"{"value":"t"}"#);
     check::<Labels>(r#"{"labels":[null,{"key":"k"}]}"#, r#"{"labels":[{"key":"k"}]}"#);
-    // Names are those of the .proto file alone.
-    refuse::<master::call::MarkAgentGone>(
+    // Only the field names of the .proto file are accepted, not camelCase.
+    check_error::<master::call::MarkAgentGone>(
         r#"{"agentId":{"value":"S0"}}"#,
         "Missing required fields: agent_id",
     );
@@ -163,15 +163,15 @@ fn lists_and_maps() {
         r#"{"role":"r","limits":{"mem":{"value":"1"},"cpus":{"value":0}}}"#,
         r#"{"role":"r","limits":{"cpus":{"value":0.0},"mem":{"value":1.0}}}"#,
     );
-    refuse::<quota::QuotaConfig>(
+    check_error::<quota::QuotaConfig>(
         r#"{"role":"r","limits":{"cpus":null}}"#,
         "Not expecting a JSON null for field 'limits'",
     );
-    refuse::<quota::QuotaConfig>(
+    check_error::<quota::QuotaConfig>(
         r#"{"role":"r","limits":{"cpus":{}}}"#,
         "Missing required fields: limits[0].value.value",
     );
-    refuse::<quota::QuotaConfig>(
+    check_error::<quota::QuotaConfig>(
         r#"{"role":"r","limits":"cpus"}"#,
         "Not expecting a JSON string for field 'limits'",
     );
@@ -216,8 +216,8 @@ fn oneofs() {
 
 #[test]
 fn missing_fields_are_named_at_any_depth() {
-    refuse::<MasterInfo>("{}", "Missing required fields: id, ip, port");
-    refuse::<master::Call>(
+    check_error::<MasterInfo>("{}", "Missing required fields: id, ip, port");
+    check_error::<master::Call>(
         r#"{"type":"RESERVE_RESOURCES","reserve_resources":{"agent_id":{},"resources":[
             {"name":"cpus","type":"SCALAR","scalar":{"value":1}},
             {"type":"SCALAR","scalar":{}},
@@ -239,11 +239,11 @@ fn invalid_json_is_rejected() {
         assert!(error.starts_with("Failed to parse body into JSON: "), "{broken}: {error}");
     }
     for other in ["[]", "null", "\"GET_HEALTH\"", "3"] {
-        refuse::<master::Call>(other, "Expecting a JSON object");
+        check_error::<master::Call>(other, "Expecting a JSON object");
     }
     let error = decode::<master::Call>(b"{\"type\":\"\xff\"}").unwrap_err().to_string();
     assert!(error.starts_with("Failed to parse body into JSON: "), "{error}");
-    refuse::<master::Call>(
+    check_error::<master::Call>(
         r#"{"type":"GET_HEALTH","get_metrics":"x"}"#,
         "Not expecting a JSON string for field 'get_metrics'",
     );
@@ -256,7 +256,7 @@ fn depth_is_bounded() {
         (1..depth).fold(inner, |inner, _| format!(r#"{{"value":"c","parent":{inner}}}"#))
     };
     assert!(decode::<ContainerId>(nested(65).as_bytes()).is_ok());
-    refuse::<ContainerId>(
+    check_error::<ContainerId>(
         &nested(66),
         "Messages are nested deeper than 64 levels at field 'parent'",
     );
@@ -277,7 +277,7 @@ fn responses_keep_empty_arrays() {
         get_state: Some(get_state.clone()),
         ..Default::default()
     };
-    check_answer(
+    check_response(
         &state,
         "{\"type\":\"GET_STATE\",\"get_state\":{\
          \"get_tasks\":{\"tasks\":[],\"completed_tasks\":[],\"unreachable_tasks\":[]},\
@@ -295,7 +295,7 @@ fn responses_keep_empty_arrays() {
          \"get_agents\":{}},\"heartbeat_interval_seconds\":15.0}",
         "events omit them",
     );
-    check_answer(
+    check_response(
         &master::Response {
             r#type: Some(master::response::Type::GetOperations.into()),
             get_operations: Some(Default::default()),
@@ -303,7 +303,7 @@ fn responses_keep_empty_arrays() {
         },
         r#"{"type":"GET_OPERATIONS","get_operations":{}}"#,
     );
-    check_answer(
+    check_response(
         &agent::Response {
             r#type: Some(agent::response::Type::GetTasks.into()),
             get_tasks: Some(Default::default()),
@@ -324,7 +324,7 @@ fn bodies_of_real_clients() {
         "{\"name\":\"t\",\"task_id\":{\"value\":\"t\"},\"agent_id\":{\"value\":\"S0\"},\
          \"data\":\"aGk=\",\"command\":{\"value\":\"true\",\"shell\":true}}",
     );
-    // Whatever this version leaves out of a message is skipped.
+    // Fields that Holdfast's .proto files omit are skipped.
     check::<v1::ContainerInfo>(
         r#"{"type":"DOCKER","docker":{"image":"busybox"}}"#,
         r#"{"type":"DOCKER","docker":{}}"#,

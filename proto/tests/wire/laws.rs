@@ -90,7 +90,7 @@ prop_compose! {
 
 proptest! {
     #[test]
-    fn printed_resources_read_as_the_same(resource in resource()) {
+    fn resources_round_trip(resource in resource()) {
         let json = encode(&resource);
         let read: Resource = decode(&json).unwrap();
         prop_assert_eq!(encode(&read), json);
@@ -99,7 +99,7 @@ proptest! {
     }
 
     #[test]
-    fn printed_bytes_read_as_the_same(data in vec(any::<u8>(), 0..64)) {
+    fn bytes_round_trip(data in vec(any::<u8>(), 0..64)) {
         let value = Some(secret::Value { data: Bytes::from(data) });
         let secret = Secret { value, ..Default::default() };
         prop_assert_eq!(decode::<Secret>(&encode(&secret)).unwrap(), secret);

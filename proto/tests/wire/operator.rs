@@ -14,7 +14,7 @@ const VERSION_1: &str = include_str!("../data/operator-v1.hex");
 
 fn requests() -> Vec<ExecuteRequest> {
     let operation = Operation { agent_id: "c-S0".into(), operation: vec![8, 2].into() };
-    let whole = Call {
+    let full = Call {
         tag: 7,
         what: Some(What::Operation(operation.clone())),
         idempotency_key: Some("k".into()),
@@ -24,8 +24,8 @@ fn requests() -> Vec<ExecuteRequest> {
         if_versions: [("c-S0".to_owned(), 12)].into(),
     };
     let transaction = Transaction { operations: vec![operation.clone(), operation] };
-    let bare = Call { what: Some(What::Transaction(transaction)), ..Call::default() };
-    vec![ExecuteRequest { calls: vec![whole, bare] }, ExecuteRequest::default()]
+    let minimal = Call { what: Some(What::Transaction(transaction)), ..Call::default() };
+    vec![ExecuteRequest { calls: vec![full, minimal] }, ExecuteRequest::default()]
 }
 
 fn responses() -> Vec<ExecuteResponse> {

@@ -5,7 +5,7 @@ use serde_json::Value;
 use proto::json::{decode, encode_response};
 use proto::mesos::v1::master;
 
-const ANSWERS: &str = include_str!("../data/mesos-1.11-answers.json");
+const RESPONSES: &str = include_str!("../data/mesos-1.11-answers.json");
 
 /// Mesos prints one key that its v1 messages do not have: it writes `AgentInfo` from the
 /// internal message of older versions.
@@ -24,14 +24,14 @@ fn without_checkpoint(value: &mut Value) {
 
 #[test]
 fn recorded_mesos_responses_round_trip() {
-    let mut answers: Value = serde_json::from_str(ANSWERS).unwrap();
-    let answers = answers.as_object_mut().unwrap();
-    assert_eq!(answers.len(), 5);
-    for (name, answer) in answers {
-        let json = serde_json::to_vec(answer).unwrap();
+    let mut responses: Value = serde_json::from_str(RESPONSES).unwrap();
+    let responses = responses.as_object_mut().unwrap();
+    assert_eq!(responses.len(), 5);
+    for (name, response) in responses {
+        let json = serde_json::to_vec(response).unwrap();
         let message: master::Response = decode(&json).unwrap_or_else(|e| panic!("{name}: {e}"));
         let printed: Value = serde_json::from_slice(&encode_response(&message)).unwrap();
-        without_checkpoint(answer);
-        assert_eq!(&printed, answer, "{name}");
+        without_checkpoint(response);
+        assert_eq!(&printed, response, "{name}");
     }
 }

@@ -32,7 +32,7 @@ fn task<M: prost::Name + Default>(members: &[&Value]) -> M {
 fn assert_rendered_as(expected: &v1::Task, info: &[u8], resources: &[Resource]) {
     let status = expected.statuses.first().map(|it| status::from_wire(it.clone()).unwrap());
     let executor_id = expected.executor_id.as_ref().map(|id| id.value.parse().unwrap());
-    let shown = RenderedTask {
+    let rendered = RenderedTask {
         name: "n",
         task_id: &"t".parse().unwrap(),
         framework_id: &"f".parse().unwrap(),
@@ -44,16 +44,20 @@ fn assert_rendered_as(expected: &v1::Task, info: &[u8], resources: &[Resource]) 
         status: status.as_ref().map(|status| status.view()),
         info,
     };
-    assert_eq!(shown.message(), *expected);
-    let (mut written, mut printed) = (Vec::new(), Vec::new());
-    let twice = || [shown; 2].into_iter();
-    RenderedTask::append_all(&mut twice(), ListFormat::Wire { within: &[], list: 2 }, &mut written);
-    RenderedTask::append_all(&mut twice(), ListFormat::Json, &mut printed);
+    assert_eq!(rendered.message(), *expected);
+    let (mut protobuf, mut json_bytes) = (Vec::new(), Vec::new());
+    let twice = || [rendered; 2].into_iter();
+    RenderedTask::append_all(
+        &mut twice(),
+        ListFormat::Wire { within: &[], list: 2 },
+        &mut protobuf,
+    );
+    RenderedTask::append_all(&mut twice(), ListFormat::Json, &mut json_bytes);
     let list =
         v1::master::response::GetTasks { tasks: vec![expected.clone(); 2], ..Default::default() };
-    assert_eq!(written, list.encode_to_vec());
+    assert_eq!(protobuf, list.encode_to_vec());
     let twice = [json::encode(expected), json::encode(expected)].join(&b',');
-    assert_eq!(String::from_utf8(printed), String::from_utf8(twice));
+    assert_eq!(String::from_utf8(json_bytes), String::from_utf8(twice));
 }
 
 #[test]
@@ -74,7 +78,7 @@ fn every_task_field_is_rendered() {
         "healthy": false, "source": "SOURCE_AGENT", "reason": "REASON_GC_ERROR", "uuid": uuid,
         "labels": labels, "container_status": {"executor_pid": 7}, "limitation": {},
         "unreachable_time": {"nanoseconds": 9}, "check_status": {"type": "TCP"}});
-    let known = json!({"user": "eve", "executor_id": {"value": "e"}, "statuses": [status],
+    let status_fields = json!({"user": "eve", "executor_id": {"value": "e"}, "statuses": [status],
         "status_update_state": "TASK_RUNNING", "status_update_uuid": uuid});
     let mut resources = samples();
     resources.push(Resource { provider_id: Some(Box::new("p".parse().unwrap())), ..refined() });
@@ -82,7 +86,7 @@ fn every_task_field_is_rendered() {
         let allocation_role = Role::parse("ads/web").ok().map(Box::new);
         resource::to_wire(&Resource { allocation_role, ..resource }, Format::Post)
     });
-    let expected = v1::Task { resources: allocated.collect(), ..task(&[&given, &known]) };
+    let expected = v1::Task { resources: allocated.collect(), ..task(&[&given, &status_fields]) };
     let executor = |user| json!({"executor_id": {"value": "e"}, "command": {"user": user}});
     for users in [
         json!({"command": {"user": "eve"}, "executor": executor("bob")}),
@@ -113,7 +117,7 @@ fn every_agent_field_is_rendered() {
     let (given, id, role) = (registration().info, "a".parse().unwrap(), "ads".parse().unwrap());
     let all: Resources = samples().into_iter().chain([refined()]).collect();
     let all = all.map(|it| Resource { allocation_role: None, ..it.clone() });
-    let shown = || RenderedAgent {
+    let rendered = || RenderedAgent {
         info: RenderedAgentInfo { id: &id, declared: &given, resources: all.iter().collect() },
         active: true,
         pid: "p".to_owned(),
@@ -155,9 +159,12 @@ fn every_agent_field_is_rendered() {
         drain_info: Some(v1::DrainInfo::default()),
         estimated_drain_start_time: time(3),
     };
-    let (mut written, mut printed) = (Vec::new(), Vec::new());
-    shown().append(ListFormat::Wire { within: &[], list: 1 }, &mut written);
-    shown().append(ListFormat::Json, &mut printed);
-    assert_eq!(String::from_utf8(printed), String::from_utf8(json::encode(&expected)));
-    assert_eq!(written, GetAgents { agents: vec![expected], ..Default::default() }.encode_to_vec());
+    let (mut protobuf, mut json_bytes) = (Vec::new(), Vec::new());
+    rendered().append(ListFormat::Wire { within: &[], list: 1 }, &mut protobuf);
+    rendered().append(ListFormat::Json, &mut json_bytes);
+    assert_eq!(String::from_utf8(json_bytes), String::from_utf8(json::encode(&expected)));
+    assert_eq!(
+        protobuf,
+        GetAgents { agents: vec![expected], ..Default::default() }.encode_to_vec()
+    );
 }

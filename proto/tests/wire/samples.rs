@@ -116,7 +116,7 @@ pub(super) fn fence() -> Fence {
 }
 
 pub(super) fn registration() -> Registration {
-    let settled = |seq, outcome| OrderResult {
+    let result = |seq, outcome| OrderResult {
         seq: Seq(seq),
         operation_id: OperationId::parse(format!("7-{seq}")).unwrap(),
         outcome,
@@ -146,8 +146,8 @@ pub(super) fn registration() -> Registration {
         applied_seq: Seq(2),
         resources_digest: u128::MAX - 1,
         settled: vec![
-            settled(1, Outcome::Finished),
-            settled(2, Outcome::Failed { reason: "mkdir".into() }),
+            result(1, Outcome::Finished),
+            result(2, Outcome::Failed { reason: "mkdir".into() }),
         ],
         unavailable: vec![volume()],
         tasks: Vec::new(),

@@ -102,31 +102,31 @@ fn encoding_matches_version_1() {
 }
 
 #[test]
-fn envelopes_refused() {
-    let refused = |break_it: &dyn Fn(&mut wire::Register)| {
+fn invalid_envelopes_are_rejected() {
+    let error_of = |corrupt: &dyn Fn(&mut wire::Register)| {
         let mut register = wire::Register::from(&registration());
-        break_it(&mut register);
+        corrupt(&mut register);
         Registration::try_from(register).unwrap_err()
     };
     assert_eq!(
-        refused(&|register| register.protocol_version = 2),
+        error_of(&|register| register.protocol_version = 2),
         InvalidWire::ProtocolVersion { found: 2 },
     );
-    assert_eq!(refused(&|register| register.info = None), InvalidWire::Absent("info"));
+    assert_eq!(error_of(&|register| register.info = None), InvalidWire::Absent("info"));
     assert_eq!(
-        refused(&|register| register.resources_digest = vec![1, 2].into()),
+        error_of(&|register| register.resources_digest = vec![1, 2].into()),
         InvalidWire::Digest { bytes: 2 },
     );
     assert_eq!(
-        refused(&|register| register.checkpoint_id.clear()).to_string(),
+        error_of(&|register| register.checkpoint_id.clear()).to_string(),
         "invalid 'checkpoint_id': id is empty",
     );
     assert_eq!(
-        refused(&|register| register.info.as_mut().unwrap().port = 65_536),
+        error_of(&|register| register.info.as_mut().unwrap().port = 65_536),
         InvalidWire::Port { found: 65_536 },
     );
     assert_eq!(
-        refused(&|register| register.info.as_mut().unwrap().attributes[1].r#type = 2).to_string(),
+        error_of(&|register| register.info.as_mut().unwrap().attributes[1].r#type = 2).to_string(),
         "invalid 'attributes[1]': type of attribute 'a' is not supported",
     );
     assert_eq!(

@@ -156,27 +156,27 @@ fn launches_and_instructions_round_trip() {
 
 #[test]
 fn invalid_statuses_are_rejected() {
-    let refused = |break_it: &dyn Fn(&mut wire::StatusUpdate)| {
+    let error_of = |corrupt: &dyn Fn(&mut wire::StatusUpdate)| {
         let update = StatusUpdate {
             framework_id: framework_id(),
             status: status(),
             latest: TaskState::Running,
         };
         let mut update = wire::StatusUpdate::from(&update);
-        break_it(&mut update);
+        corrupt(&mut update);
         StatusUpdate::try_from(update).unwrap_err()
     };
-    let of = |update: &mut wire::StatusUpdate, uuid: &'static [u8]| {
+    let set_uuid = |update: &mut wire::StatusUpdate, uuid: &'static [u8]| {
         update.status.as_mut().unwrap().uuid = Some(uuid.into());
     };
-    assert_eq!(refused(&|update| update.status = None), InvalidWire::Absent("status"));
+    assert_eq!(error_of(&|update| update.status = None), InvalidWire::Absent("status"));
     assert_eq!(
-        refused(&|update| update.latest = 99),
+        error_of(&|update| update.latest = 99),
         InvalidWire::Enumerator { field: "latest", found: 99 },
     );
-    assert_eq!(refused(&|update| of(update, &[1, 2])), InvalidWire::Uuid { bytes: 2 });
+    assert_eq!(error_of(&|update| set_uuid(update, &[1, 2])), InvalidWire::Uuid { bytes: 2 });
     assert!(matches!(
-        refused(&|update| update.framework_id = "a/b".to_owned()),
+        error_of(&|update| update.framework_id = "a/b".to_owned()),
         InvalidWire::Id { field: "framework_id", .. }
     ));
 }

@@ -331,9 +331,9 @@ pub(crate) fn transfer_response_from_wire<M: Machine>(
             expected: required_vote(changed.expected.as_ref())?,
             actual: required_vote(changed.actual.as_ref())?,
         }),
-        Answer::NotFlushed(behind) => Err(TransferLeaderError::LogNotFlushed {
-            expected: behind.expected.as_ref().map(log_id_from_wire),
-            actual: behind.actual.as_ref().map(log_id_from_wire),
+        Answer::NotFlushed(not_flushed) => Err(TransferLeaderError::LogNotFlushed {
+            expected: not_flushed.expected.as_ref().map(log_id_from_wire),
+            actual: not_flushed.actual.as_ref().map(log_id_from_wire),
         }),
     })
 }

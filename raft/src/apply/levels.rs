@@ -57,7 +57,7 @@ pub(crate) fn check<M: Machine>(
 ) -> Result<(), ProposeError> {
     for command in &batch.commands {
         let (needs, has) = match M::activated_level(command) {
-            Some(raised) => (raised, known),
+            Some(activated) => (activated, known),
             None => (M::required_level(command), level),
         };
         if needs > has {
@@ -77,8 +77,8 @@ mod tests {
     fn golden_bytes_of_a_leveled_batch() {
         let (at, wall) = (Timestamp::from_nanos(5), Timestamp::from_nanos(6));
         let golden = b"\x84\xa5needs\x03\xa2at\x05\xa4wall\x06\xa8commands\x91\x07";
-        let stamped = pack(&LeveledBatch { needs: 3, at, wall, commands: &[7_u64] });
-        assert_eq!(stamped, golden);
+        let encoded = pack(&LeveledBatch { needs: 3, at, wall, commands: &[7_u64] });
+        assert_eq!(encoded, golden);
         assert_eq!(encoded_level(golden), 3);
         let batch = Batch { at, wall, commands: vec![7] };
         assert_eq!(codec::decode_batch::<u64>(golden).unwrap(), batch);

@@ -39,9 +39,9 @@ impl ReadBarrier {
 
     /// Waits until everything committed before the call is applied locally.
     pub(crate) async fn wait(&self) -> ReadResult {
-        let (answer, passed) = oneshot::channel();
+        let (answer, response) = oneshot::channel();
         self.waiting.send(answer).map_err(|_| ProposeError::Stopped)?;
-        passed.await.map_err(|_| ProposeError::Stopped)?
+        response.await.map_err(|_| ProposeError::Stopped)?
     }
 }
 
@@ -52,15 +52,15 @@ async fn serve<M: Machine>(
     mut readers: mpsc::UnboundedReceiver<oneshot::Sender<ReadResult>>,
 ) {
     while let Some(first) = readers.recv().await {
-        let mut served = vec![first];
+        let mut batch = vec![first];
         while let Ok(reader) = readers.try_recv() {
-            served.push(reader);
+            batch.push(reader);
         }
         let answer = match tokio::time::timeout(timeout, read_index_round(&raft, &members)).await {
             Ok(answer) => answer,
             Err(_) => Err(ProposeError::NoQuorum),
         };
-        for reader in served {
+        for reader in batch {
             // The reader may have dropped its receiver.
             let _ = reader.send(answer.clone());
         }
@@ -79,14 +79,14 @@ async fn read_index_round<M: Machine>(raft: &Raft<M>, members: &Members) -> Read
         (ready.read_log_id().index(), ready.read_log_id().committed_leader_id().term);
     let mut metrics = raft.server_metrics();
     loop {
-        let now = metrics.borrow_and_update().clone();
-        if !now.state.is_leader() || now.vote.leader_id().term() > term {
-            return Err(ProposeError::NotLeader { leader: now.current_leader.map(MasterId) });
+        let current = metrics.borrow_and_update().clone();
+        if !current.state.is_leader() || current.vote.leader_id().term() > term {
+            return Err(ProposeError::NotLeader { leader: current.current_leader.map(MasterId) });
         }
-        let voters = now.membership_config.membership().get_joint_config();
+        let voters = current.membership_config.membership().get_joint_config();
         tokio::select! {
             biased;
-            () = members.confirmations.wait_for_quorum(now.id, voters, term, began) => {
+            () = members.confirmations.wait_for_quorum(current.id, voters, term, began) => {
                 return Ok(LogIndex(index));
             }
             changed = metrics.changed() => changed.map_err(|_| ProposeError::Stopped)?,

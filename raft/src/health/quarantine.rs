@@ -25,9 +25,9 @@ pub struct Divergence {
     pub index: LogIndex,
     /// The local digest: that of the chain of commands and responses or, if the chains are equal,
     /// that of the whole state.
-    pub ours: [u8; 32],
+    pub local: [u8; 32],
     /// The majority's corresponding digest.
-    pub theirs: [u8; 32],
+    pub majority: [u8; 32],
 }
 
 pub(crate) struct Quarantine {
@@ -60,7 +60,7 @@ impl Quarantine {
     /// Starts the quarantine in memory at once, then persists it.
     pub(crate) fn begin(&self, divergence: Divergence) {
         self.divergence.send_replace(Some(divergence));
-        let (ours, theirs) = (hex::encode(divergence.ours), hex::encode(divergence.theirs));
+        let (ours, theirs) = (hex::encode(divergence.local), hex::encode(divergence.majority));
         tracing::error!(
             index = divergence.index.0,
             ours,
@@ -114,7 +114,7 @@ fn parse(text: &str) -> Option<Divergence> {
     let (_, line) = text.split_once('\n').filter(|(magic, _)| *magic == MAGIC)?;
     let mut words = line.split_whitespace();
     let index = LogIndex(words.next()?.parse().ok()?);
-    Some(Divergence { index, ours: unhex(words.next()?)?, theirs: unhex(words.next()?)? })
+    Some(Divergence { index, local: unhex(words.next()?)?, majority: unhex(words.next()?)? })
 }
 
 fn unhex(text: &str) -> Option<Checksum> {
@@ -129,7 +129,7 @@ mod tests {
     fn quarantine_outlives_a_restart() {
         let (environment, dir) = (Environment::os(), tempfile::tempdir().unwrap());
         let open = || Quarantine::open(&environment, dir.path()).unwrap();
-        let divergence = Divergence { index: LogIndex(7), ours: [1; 32], theirs: [0xfe; 32] };
+        let divergence = Divergence { index: LogIndex(7), local: [1; 32], majority: [0xfe; 32] };
         let quarantine = open();
         assert!(!quarantine.is_active());
         quarantine.begin(divergence);

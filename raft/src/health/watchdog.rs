@@ -54,13 +54,13 @@ pub(crate) struct Watchdog<M: Machine> {
 struct PendingTransfer {
     term: u64,
     to: u64,
-    at: Instant,
+    started_at: Instant,
 }
 
 impl<M: Machine> Watchdog<M> {
     /// Checks the node's health periodically. Never returns.
     pub(crate) async fn run(self) {
-        let (mut resigned, mut was_eligible) = (None, true);
+        let (mut transfer, mut was_eligible) = (None, true);
         loop {
             let due = Instant::now() + self.heartbeat;
             tokio::time::sleep_until(due).await;
@@ -78,11 +78,11 @@ impl<M: Machine> Watchdog<M> {
                 was_eligible = is_eligible;
             }
             if !is_eligible {
-                resigned = self.resign(resigned).await;
+                transfer = self.resign(transfer).await;
             }
             // Stepping down writes a vote, which would block on a stalled disk.
             if since.is_none() {
-                resigned = self.step_down_if_overdue(resigned).await;
+                transfer = self.step_down_if_overdue(transfer).await;
             }
         }
     }
@@ -95,8 +95,8 @@ impl<M: Machine> Watchdog<M> {
     }
 
     fn update_stall(&self, since: Option<Instant>) {
-        let before = std::mem::replace(&mut *self.stall.0.lock(), since);
-        if before.is_some() == since.is_some() {
+        let previous = std::mem::replace(&mut *self.stall.0.lock(), since);
+        if previous.is_some() == since.is_some() {
             return;
         }
         match since {
@@ -116,34 +116,34 @@ impl<M: Machine> Watchdog<M> {
     }
 
     /// Starts a leadership transfer, once per term. A sole voter keeps leading.
-    async fn resign(&self, before: Option<PendingTransfer>) -> Option<PendingTransfer> {
-        let Some(term) = self.leader_term() else { return before };
-        if before.is_some_and(|before| before.term == term) {
-            return before;
+    async fn resign(&self, previous: Option<PendingTransfer>) -> Option<PendingTransfer> {
+        let Some(term) = self.leader_term() else { return previous };
+        if previous.is_some_and(|previous| previous.term == term) {
+            return previous;
         }
         let is_full = |id: u64| self.handshake.is_full(id);
         let to = best_successor(&self.raft, self.id, self.timeout, is_full);
-        let Some(to) = to else { return before };
+        let Some(to) = to else { return previous };
         // Stop reporting leadership first, since the transfer may block.
         self.leader_contact.resign(term);
         self.leader_contact.record_handover();
         if let Err(error) = self.raft.trigger().transfer_leader(to).await {
             tracing::debug!(%error, "the consensus core has stopped");
         }
-        Some(PendingTransfer { term, to, at: Instant::now() })
+        Some(PendingTransfer { term, to, started_at: Instant::now() })
     }
 
     /// Steps down if the successor has not taken over within the timeout.
     async fn step_down_if_overdue(
         &self,
-        resigned: Option<PendingTransfer>,
+        transfer: Option<PendingTransfer>,
     ) -> Option<PendingTransfer> {
-        let PendingTransfer { term, to, at } = resigned?;
+        let PendingTransfer { term, to, started_at } = transfer?;
         if self.leader_term() != Some(term) {
             return None;
         }
-        if at.elapsed() < self.timeout {
-            return resigned;
+        if started_at.elapsed() < self.timeout {
+            return transfer;
         }
         step_down(&self.raft, term, to).await;
         None

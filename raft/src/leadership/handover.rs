@@ -15,36 +15,36 @@ use crate::machine::Machine;
 /// known log. Returns `None` unless this node leads.
 pub(crate) fn best_successor<M: Machine>(
     raft: &Raft<M>,
-    me: u64,
+    own_id: u64,
     timeout: Duration,
     is_full: impl Fn(u64) -> bool,
 ) -> Option<u64> {
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();
     let matched = metrics.replication.as_ref()?;
-    let answered = metrics.heartbeat.as_ref()?;
-    let is_answering =
-        |id: &u64| answered.get(id).copied().flatten().is_some_and(|at| at.elapsed() < timeout);
+    let last_acks = metrics.heartbeat.as_ref()?;
+    let is_responsive =
+        |id: &u64| last_acks.get(id).copied().flatten().is_some_and(|at| at.elapsed() < timeout);
     metrics
         .membership_config
         .voter_ids()
-        .filter(|id| *id != me)
-        .max_by_key(|id| (is_answering(id), !is_full(*id), matched.get(id).copied().flatten()))
+        .filter(|id| *id != own_id)
+        .max_by_key(|id| (is_responsive(id), !is_full(*id), matched.get(id).copied().flatten()))
 }
 
 /// Returns whether another voter with free disk space can lead.
 pub(crate) fn has_successor_with_space<M: Machine>(
     raft: &Raft<M>,
-    me: u64,
+    own_id: u64,
     timeout: Duration,
     is_full: impl Fn(u64) -> bool,
 ) -> bool {
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();
-    let mut others = metrics.membership_config.voter_ids().filter(|id| *id != me);
+    let mut others = metrics.membership_config.voter_ids().filter(|id| *id != own_id);
     match metrics.heartbeat.as_ref() {
-        Some(answered) => others.any(|id| {
-            let at = answered.get(&id).copied().flatten();
+        Some(last_acks) => others.any(|id| {
+            let at = last_acks.get(&id).copied().flatten();
             at.is_some_and(|at| at.elapsed() < timeout) && !is_full(id)
         }),
         // A follower cannot tell which peers respond, so it defers as long as there is a leader.
@@ -59,16 +59,16 @@ pub(crate) fn has_successor_with_space<M: Machine>(
 /// for the successor in the next term, as if asked to, which makes it an ordinary follower. An
 /// unrequested vote is safe in Raft.
 pub(crate) async fn step_down<M: Machine>(raft: &Raft<M>, term: u64, to: u64) {
-    let (answer, found) = oneshot::channel();
+    let (sender, receiver) = oneshot::channel();
     let read = move |state: &RaftState<Types<M>>| {
         let last: Option<LogId> = state.log_ids.last().copied();
         // The receiver is gone only if the caller was cancelled.
-        let _ = answer.send((*state.vote_ref(), last));
+        let _ = sender.send((*state.vote_ref(), last));
     };
     if raft.external_request(read).await.is_err() {
         return;
     }
-    let Ok((vote, last_log_id)) = found.await else { return };
+    let Ok((vote, last_log_id)) = receiver.await else { return };
     if vote.leader_id().term() != term {
         return;
     }

@@ -85,9 +85,9 @@ pub(crate) struct LeaderContact {
     received: Notify,
     invalidated: Notify,
     /// The last term in which this node resigned as leader.
-    resigned: AtomicU64,
+    resigned_term: AtomicU64,
     /// Deadline of the last known leadership transfer.
-    handover: Mutex<Option<Instant>>,
+    handover_deadline: Mutex<Option<Instant>>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -155,23 +155,23 @@ impl LeaderContact {
 
     /// Records that this node no longer leads `term`, regardless of the consensus core's state.
     pub(crate) fn resign(&self, term: u64) {
-        self.resigned.fetch_max(term, Ordering::AcqRel);
+        self.resigned_term.fetch_max(term, Ordering::AcqRel);
         self.invalidated.notify_one();
     }
 
     /// Records that a leadership transfer has started. Called on the leader, the successor and the
     /// voters.
     pub(crate) fn record_handover(&self) {
-        *self.handover.lock() = Some(Instant::now() + HANDOVER_TIME_MAX);
+        *self.handover_deadline.lock() = Some(Instant::now() + HANDOVER_TIME_MAX);
     }
 
     /// Returns the deadline of an ongoing leadership transfer.
     pub(crate) fn handover_deadline(&self) -> Option<Instant> {
-        (*self.handover.lock()).filter(|deadline| *deadline > Instant::now())
+        (*self.handover_deadline.lock()).filter(|deadline| *deadline > Instant::now())
     }
 
     fn has_resigned(&self, term: u64) -> bool {
-        self.resigned.load(Ordering::Acquire) == term
+        self.resigned_term.load(Ordering::Acquire) == term
     }
 
     fn deadline(&self, vote: &Vote, timeout: Duration) -> Option<Instant> {
@@ -197,9 +197,9 @@ impl LeadershipWatcher {
         let leader_contact = &self.leader_contact;
         loop {
             leader_contact.is_watcher_waiting.store(true, Ordering::Release);
-            let (now, deadline) =
+            let (leadership, deadline) =
                 current_leadership(&metrics.borrow_and_update(), leader_contact, self.timeout);
-            self.publish(now);
+            self.publish(leadership);
             let expired = async {
                 match deadline {
                     Some(deadline) => tokio::time::sleep_until(deadline).await,
@@ -218,12 +218,12 @@ impl LeadershipWatcher {
         self.publish(Leadership::Unknown { term });
     }
 
-    fn publish(&self, now: Leadership) {
-        self.publisher.send_if_modified(|known| {
-            let is_changed = *known != now;
+    fn publish(&self, leadership: Leadership) {
+        self.publisher.send_if_modified(|published| {
+            let is_changed = *published != leadership;
             if is_changed {
-                tracing::info!(term = now.term().0, "{now}");
-                *known = now;
+                tracing::info!(term = leadership.term().0, "{leadership}");
+                *published = leadership;
             }
             is_changed
         });

@@ -42,16 +42,16 @@ impl<M: Machine> QuorumLoss<M> {
     pub(crate) async fn run(self) {
         // The term being led and its start, which stands for the last acknowledgement until there
         // is one.
-        let (mut known, mut since) = (0, Instant::now());
+        let (mut led_term, mut since) = (0, Instant::now());
         loop {
             tokio::time::sleep(self.heartbeat).await;
             let (term, acknowledged) = self.leader_state().unwrap_or_default();
-            if term != known {
-                (known, since) = (term, Instant::now());
+            if term != led_term {
+                (led_term, since) = (term, Instant::now());
             }
             let age = acknowledged.unwrap_or(Duration::MAX).min(since.elapsed());
-            let silent = if is_silent(age, self.period) { term } else { 0 };
-            self.silence.0.store(silent, Ordering::Relaxed);
+            let silent_term = if is_silent(age, self.period) { term } else { 0 };
+            self.silence.0.store(silent_term, Ordering::Relaxed);
         }
     }
 

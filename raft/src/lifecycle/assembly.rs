@@ -61,7 +61,7 @@ impl<M: Machine> Node<M> {
         config: NodeConfig,
         environment: Environment,
     ) -> Result<Self, StartError> {
-        Self::start_as(StartMode::Bootstrap, config, environment).await
+        Self::start_with_mode(StartMode::Bootstrap, config, environment).await
     }
 
     /// Starts a node that waits to be added to a cluster by [`Node::add_learner`] on the leader.
@@ -80,10 +80,10 @@ impl<M: Machine> Node<M> {
     /// See [`StartError`].
     pub async fn join_in(config: NodeConfig, environment: Environment) -> Result<Self, StartError> {
         let config = NodeConfig { peers: BTreeMap::new(), ..config };
-        Self::start_as(StartMode::Join, config, environment).await
+        Self::start_with_mode(StartMode::Join, config, environment).await
     }
 
-    async fn start_as(
+    async fn start_with_mode(
         mode: StartMode,
         config: NodeConfig,
         environment: Environment,
@@ -97,7 +97,8 @@ impl<M: Machine> Node<M> {
         disk_reserve.check();
         let log = LogStore::<M>::open(&environment, &files.log, &config.limits)?;
         let started =
-            Self::start_on(log.clone(), disk_reserve, mode, config, &environment, &files).await;
+            Self::start_with_log(log.clone(), disk_reserve, mode, config, &environment, &files)
+                .await;
         if started.is_err() {
             // Release the file lock before returning. The startup error matters more than one from
             // closing.
@@ -106,7 +107,7 @@ impl<M: Machine> Node<M> {
         started
     }
 
-    async fn start_on(
+    async fn start_with_log(
         log: LogStore<M>,
         disk_reserve: Arc<DiskReserve>,
         mode: StartMode,
@@ -119,15 +120,15 @@ impl<M: Machine> Node<M> {
         let config = NodeConfig { heartbeat, election_timeout, ..config };
         let snapshots = Arc::new(SnapshotStore::open(environment, &files.snapshot)?);
         files.check_snapshot_covers_purged(&log, &snapshots)?;
-        let download = partial(environment, &config.work_dir, &snapshots)?;
+        let download = open_download(environment, &config.work_dir, &snapshots)?;
         let audit_log = AuditLog::new(environment, &config.work_dir, config.limits.audit_log_bytes);
         let state = StateMachine::<M>::open(environment, snapshots.clone(), audit_log.clone())?;
-        let (identity, store) = bootstrap::claim(&log, &snapshots, &config, mode, files).await?;
+        let (identity, store) =
+            bootstrap::load_or_create_identity(&log, &snapshots, &config, mode, files).await?;
         let members = Arc::new(members(store, &config, &log, &snapshots));
         let (boot, advertise) = (runtime::random(), config.advertise.clone());
-        let reserve = disk_reserve.clone();
-        let handshake =
-            Handshake::new(boot, M::LEVEL, reserve, advertise, &identity, members.clone());
+        let (reserve, peers) = (disk_reserve.clone(), members.clone());
+        let handshake = Handshake::new(boot, M::LEVEL, reserve, advertise, &identity, peers);
         let handshake = Arc::new(handshake);
         let dialer = Dialer::<M>::new(
             log.clone(),
@@ -137,7 +138,7 @@ impl<M: Machine> Node<M> {
             config.limits.message_bytes,
             config.heartbeat,
         );
-        let raft = core(&config, dialer.clone(), log.clone(), state.clone()).await?;
+        let raft = start_core(&config, dialer.clone(), log.clone(), state.clone()).await?;
         // Bind only now, so that any peer that can connect gets a response.
         let listener = match listen(environment, &config.listen).await {
             Ok(listener) => listener,
@@ -278,7 +279,7 @@ fn members<M: Machine>(
 
 /// Opens the partial snapshot download, and discards it unless it is newer than the stored
 /// snapshot.
-fn partial(
+fn open_download(
     environment: &Environment,
     dir: &Path,
     snapshots: &SnapshotStore,
@@ -290,15 +291,15 @@ fn partial(
 }
 
 /// Starts the openraft core.
-async fn core<M: Machine>(
+async fn start_core<M: Machine>(
     config: &NodeConfig,
     dialer: Dialer<M>,
     log: LogStore<M>,
     state: StateMachine<M>,
 ) -> Result<Raft<M>, StartError> {
-    let consensus =
+    let raft_config =
         config.openraft_config().map_err(|e| StartError::Config { reason: e.to_string() })?;
-    Raft::<M>::new(config.id.0, Arc::new(consensus), dialer, log, state).await.map_err(|fatal| {
+    Raft::<M>::new(config.id.0, Arc::new(raft_config), dialer, log, state).await.map_err(|fatal| {
         StartError::Corrupt { path: config.work_dir.clone(), reason: fatal.to_string() }
     })
 }
@@ -373,7 +374,7 @@ impl<M: Machine> Parts<M> {
             leadership: leadership.clone(),
             environment: environment.clone(),
             work_dir: config.work_dir.clone(),
-            pause: config.election_timeout_max(),
+            poll_interval: config.election_timeout_max(),
         }
     }
 
@@ -421,7 +422,7 @@ impl<M: Machine> Parts<M> {
             dialer: self.dialer.clone(),
             download: self.download.clone(),
             leadership: leadership.clone(),
-            pause: config.heartbeat * 5,
+            retry_delay: config.heartbeat * 5,
         };
         (checker, repair)
     }

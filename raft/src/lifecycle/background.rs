@@ -36,9 +36,13 @@ impl<M: Machine> Maintenance<M> {
         let mut requested_at = None;
         loop {
             let (running, snapshot, applied) = {
-                let now = metrics.borrow_and_update();
+                let current = metrics.borrow_and_update();
                 let index = |id: Option<LogId>| id.map(|id| id.index);
-                (now.running_state.clone(), index(now.snapshot), index(now.last_applied))
+                (
+                    current.running_state.clone(),
+                    index(current.snapshot),
+                    index(current.last_applied),
+                )
             };
             if let Err(error) = running {
                 return self.on_core_stopped(&error);
@@ -67,21 +71,22 @@ impl<M: Machine> Maintenance<M> {
         applied: Option<u64>,
         requested_at: &mut Option<u64>,
     ) -> Result<(), Fatal<Types<M>>> {
-        let due = self.limits.snapshot_log_bytes.max(self.snapshots.length());
+        let size_limit = self.limits.snapshot_log_bytes.max(self.snapshots.length());
         // The first snapshot after a start ignores the previous snapshot's size. The state may have
         // shrunk, and a node that restarts often would replay the same long log each time.
-        let threshold = if requested_at.is_some() { due } else { self.limits.snapshot_log_bytes };
+        let threshold =
+            if requested_at.is_some() { size_limit } else { self.limits.snapshot_log_bytes };
         // Count from the last request too, since it may be declined while a peer downloads the
         // snapshot.
         if applied > snapshot && self.log.bytes_after(snapshot.max(*requested_at)) > threshold {
             *requested_at = applied;
             self.raft.trigger().snapshot().await?;
         }
-        if self.log.bytes_after(None) > due * LOG_SIZE_FACTOR
-            && let (Some(surplus), Some(snapshot)) =
-                (self.log.purge_index_for(due * LOG_SIZE_FACTOR / 2), snapshot)
+        if self.log.bytes_after(None) > size_limit * LOG_SIZE_FACTOR
+            && let (Some(purge_index), Some(snapshot)) =
+                (self.log.purge_index_for(size_limit * LOG_SIZE_FACTOR / 2), snapshot)
         {
-            self.raft.trigger().purge_log(surplus.min(snapshot)).await?;
+            self.raft.trigger().purge_log(purge_index.min(snapshot)).await?;
         }
         Ok(())
     }

@@ -80,7 +80,7 @@ pub(crate) enum StartMode {
 
 /// Returns the directory's identity and its store id, a random number that identifies the
 /// directory. Validates them if they exist and writes them otherwise.
-pub(crate) async fn claim<M: Machine>(
+pub(crate) async fn load_or_create_identity<M: Machine>(
     log: &LogStore<M>,
     snapshots: &SnapshotStore,
     config: &NodeConfig,
@@ -88,7 +88,7 @@ pub(crate) async fn claim<M: Machine>(
     files: &Files,
 ) -> Result<(wire::Identity, u64), StartError> {
     let io = |source| StartError::Io { path: files.log.clone(), source };
-    let identity = claim_identity(log, snapshots, config, mode)?;
+    let identity = resolve_identity(log, snapshots, config, mode)?;
     let store = match log.store_id() {
         Some(store) => store,
         None => {
@@ -104,7 +104,7 @@ pub(crate) async fn claim<M: Machine>(
     Ok((identity, store))
 }
 
-fn claim_identity<M: Machine>(
+fn resolve_identity<M: Machine>(
     log: &LogStore<M>,
     snapshots: &SnapshotStore,
     config: &NodeConfig,
@@ -150,11 +150,11 @@ fn claim_identity<M: Machine>(
 
 /// Returns whether the lists have no member in common. Partial differences are normal, since
 /// members move and join.
-fn is_other_cluster(known: &[wire::Member], given: &BTreeMap<MasterId, String>) -> bool {
+fn is_other_cluster(known: &[wire::Member], configured: &BTreeMap<MasterId, String>) -> bool {
     let is_known = |(id, address): (&MasterId, &String)| {
         known.iter().any(|peer| peer.node == id.0 && peer.address == *address)
     };
-    !known.is_empty() && !given.is_empty() && !given.iter().any(is_known)
+    !known.is_empty() && !configured.is_empty() && !configured.iter().any(is_known)
 }
 
 fn peers_text(peers: &BTreeMap<MasterId, String>) -> String {
@@ -202,14 +202,14 @@ mod tests {
             };
             list.iter().map(member).collect()
         };
-        let given = |list: &[(u64, &str)]| -> BTreeMap<MasterId, String> {
+        let configured = |list: &[(u64, &str)]| -> BTreeMap<MasterId, String> {
             list.iter().map(|(id, address)| (MasterId(*id), (*address).to_owned())).collect()
         };
         let ours = known(&[(1, "a:1"), (2, "b:1")]);
-        assert!(!is_other_cluster(&ours, &given(&[(1, "a:1"), (2, "b:1")])));
-        assert!(!is_other_cluster(&ours, &given(&[(1, "a:1"), (2, "moved:1")])));
-        assert!(!is_other_cluster(&ours, &given(&[])));
-        assert!(is_other_cluster(&ours, &given(&[(1, "x:1"), (2, "y:1")])));
-        assert!(is_other_cluster(&ours, &given(&[(2, "a:1")])), "an address has one node");
+        assert!(!is_other_cluster(&ours, &configured(&[(1, "a:1"), (2, "b:1")])));
+        assert!(!is_other_cluster(&ours, &configured(&[(1, "a:1"), (2, "moved:1")])));
+        assert!(!is_other_cluster(&ours, &configured(&[])));
+        assert!(is_other_cluster(&ours, &configured(&[(1, "x:1"), (2, "y:1")])));
+        assert!(is_other_cluster(&ours, &configured(&[(2, "a:1")])), "an address has one node");
     }
 }

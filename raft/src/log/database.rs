@@ -72,7 +72,7 @@ pub(crate) fn open(disk: &dyn Disk, path: &Path) -> Result<Database, StartError>
         closed.map_err(|error| to_start_error(&unfinished, error))?;
         disk.rename(&unfinished, path).map_err(io)?;
     }
-    let checked = |file| {
+    let open_checked = |file| {
         Builder::new()
             .set_cache_size(CACHE_BYTES)
             .set_check_integrity_on_open(true)
@@ -81,7 +81,7 @@ pub(crate) fn open(disk: &dyn Disk, path: &Path) -> Result<Database, StartError>
     };
     let file = open_file(disk, path)?;
     let length = file.len().map_err(io)?;
-    let mut database = checked(file)?;
+    let mut database = open_checked(file)?;
     if length <= COMPACT_MIN_BYTES {
         return Ok(database);
     }
@@ -90,7 +90,7 @@ pub(crate) fn open(disk: &dyn Disk, path: &Path) -> Result<Database, StartError>
         Err(redb::Error::Io(error)) if error.kind() == io::ErrorKind::StorageFull => {
             tracing::warn!(file = %path.display(), "not enough disk space to compact a file");
             drop(database);
-            checked(open_file(disk, path)?)
+            open_checked(open_file(disk, path)?)
         }
         Err(error) => Err(io(io::Error::other(error.to_string()))),
     }

@@ -10,7 +10,7 @@ use redb::{Database, Durability};
 use crate::adapter::env::Disk;
 use crate::error::StartError;
 use crate::log::database::corrupt;
-use crate::log::journal::{Checkpoint, Journal, Record, Segments};
+use crate::log::journal::{Journal, JournalCheckpoint, Record, Segments};
 use crate::log::rows::{IDENTITY, IDENTITY_VERSION, StoredLog};
 use crate::log::{database, journal, rows};
 use crate::machine::Machine;
@@ -19,7 +19,7 @@ use crate::machine::Machine;
 pub(crate) struct OpenedLog<M: Machine> {
     pub(crate) database: Database,
     pub(crate) journal: Journal,
-    pub(crate) checkpoint: Checkpoint,
+    pub(crate) checkpoint: JournalCheckpoint,
     pub(crate) stored: StoredLog<M>,
 }
 

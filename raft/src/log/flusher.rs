@@ -9,7 +9,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::adapter::env::{Disk, FatalHook};
 use crate::error::FatalError;
-use crate::log::journal::{Checkpoint, Record};
+use crate::log::journal::{JournalCheckpoint, Record};
 use crate::log::rows::Rows;
 
 /// Records to write to the database.
@@ -17,7 +17,7 @@ pub(crate) struct FlushRequest {
     pub(crate) records: Vec<Record>,
     /// Sequence number of the last group among the records.
     pub(crate) upto: u64,
-    pub(crate) then: AfterFlush,
+    pub(crate) after_flush: AfterFlush,
 }
 
 /// The action to take after the records are written.
@@ -35,7 +35,7 @@ pub(crate) enum AfterFlush {
 
 pub(crate) struct Flusher {
     pub(crate) rows: Arc<Rows>,
-    pub(crate) checkpoint: Checkpoint,
+    pub(crate) checkpoint: JournalCheckpoint,
     pub(crate) requests: mpsc::UnboundedReceiver<FlushRequest>,
     /// Sends the new generation of each released segment to the writer.
     pub(crate) recycled: mpsc::UnboundedSender<u64>,
@@ -67,9 +67,9 @@ impl Flusher {
         &mut self,
         request: FlushRequest,
     ) -> io::Result<Option<oneshot::Sender<io::Result<()>>>> {
-        let FlushRequest { records, upto, then } = request;
+        let FlushRequest { records, upto, after_flush } = request;
         self.checkpoint.applied = upto;
-        let durability = match &then {
+        let durability = match &after_flush {
             AfterFlush::Nothing => Durability::None,
             AfterFlush::Sync(_) | AfterFlush::Close(_) => Durability::Immediate,
             AfterFlush::Recycle { slot } => {
@@ -84,7 +84,7 @@ impl Flusher {
             }
         }
         self.rows.apply(&records, &self.checkpoint, durability)?;
-        match then {
+        match after_flush {
             AfterFlush::Nothing => {}
             AfterFlush::Recycle { slot } => {
                 _ = self.recycled.send(self.checkpoint.generations[slot]);

@@ -21,7 +21,7 @@ use crate::adapter::codec::DecodeError;
 use crate::adapter::types::{Entry, LogId, Vote};
 use crate::error::StartError;
 use crate::log::database::{corrupt, invalid_data, io_error};
-use crate::log::journal::{Checkpoint, Record};
+use crate::log::journal::{JournalCheckpoint, Record};
 use crate::machine::Machine;
 use crate::membership::peers::StoreIds;
 
@@ -63,7 +63,7 @@ impl Rows {
     pub(crate) fn apply(
         &self,
         records: &[Record],
-        checkpoint: &Checkpoint,
+        checkpoint: &JournalCheckpoint,
         durability: Durability,
     ) -> io::Result<()> {
         let database = self.database.read();
@@ -122,7 +122,7 @@ fn closed() -> io::Error {
 pub(crate) fn apply(
     database: &Database,
     records: &[Record],
-    checkpoint: &Checkpoint,
+    checkpoint: &JournalCheckpoint,
     durability: Durability,
 ) -> io::Result<()> {
     let mut transaction = database.begin_write().map_err(io_error)?;
@@ -190,15 +190,15 @@ pub(crate) fn read<M: Machine>(
     database: &Database,
     path: &Path,
 ) -> Result<StoredLog<M>, StartError> {
-    read_tables(database).map_err(|error| error.at(path))
+    read_tables(database).map_err(|error| error.into_start_error(path))
 }
 
 /// Reads the journal checkpoint, or `None` if the database has no journal.
 pub(crate) fn read_checkpoint(
     database: &Database,
     path: &Path,
-) -> Result<Option<Checkpoint>, StartError> {
-    let read = || -> Result<Option<Checkpoint>, ReadError> {
+) -> Result<Option<JournalCheckpoint>, StartError> {
+    let read = || -> Result<Option<JournalCheckpoint>, ReadError> {
         let transaction = database.begin_read().map_err(io_error)?;
         let meta = match transaction.open_table(META) {
             Ok(meta) => meta,
@@ -206,9 +206,9 @@ pub(crate) fn read_checkpoint(
             Err(error) => return Err(io_error(error).into()),
         };
         let Some(row) = meta.get(JOURNAL).map_err(io_error)? else { return Ok(None) };
-        Ok(Some(Checkpoint::decode(row.value())?))
+        Ok(Some(JournalCheckpoint::decode(row.value())?))
     };
-    read().map_err(|error| error.at(path))
+    read().map_err(|error| error.into_start_error(path))
 }
 
 enum ReadError {
@@ -217,7 +217,7 @@ enum ReadError {
 }
 
 impl ReadError {
-    fn at(self, path: &Path) -> StartError {
+    fn into_start_error(self, path: &Path) -> StartError {
         match self {
             Self::Disk(source) => StartError::Io { path: path.to_owned(), source },
             Self::Content(reason) => corrupt(path, reason),

@@ -22,7 +22,7 @@ use crate::apply::state_machine::StateMachine;
 use crate::config::Limits;
 use crate::log::store::LogStore;
 use crate::machine::{Batch, Chunk, CorruptSnapshot, Machine};
-use crate::snapshot::store::{Coverage, SnapshotStore};
+use crate::snapshot::store::{AppliedPosition, SnapshotStore};
 
 /// A machine that sums numbers.
 #[derive(Default)]
@@ -44,8 +44,8 @@ impl Machine for Sum {
     fn snapshot(&self) -> u64 {
         self.0
     }
-    fn chunks(frozen: &u64) -> impl Iterator<Item = Chunk> {
-        std::iter::once(Chunk(frozen.to_be_bytes().to_vec()))
+    fn chunks(snapshot: &u64) -> impl Iterator<Item = Chunk> {
+        std::iter::once(Chunk(snapshot.to_be_bytes().to_vec()))
     }
     fn from_chunks(mut chunks: impl Iterator<Item = Chunk>) -> Result<Self, CorruptSnapshot> {
         let Chunk(bytes) = chunks.next().ok_or_else(|| CorruptSnapshot::new("no chunk"))?;
@@ -164,9 +164,12 @@ async fn messages_are_bounded_by_bytes_but_never_empty() {
     assert_eq!(lengths, [2, 1, 1, 1]);
     assert_eq!(log.purge_index_for(200), Some(2));
     assert_eq!(log.purge_index_for(1 << 20), None);
-    let behind = |index| log.bytes_after(index);
-    assert_eq!(behind(None), behind(Some(0)) + 300 + (behind(Some(2)) - 10));
-    assert_eq!((behind(Some(1)) > 2000, behind(Some(3)), behind(Some(9))), (true, 0, 0));
+    let bytes_after = |index| log.bytes_after(index);
+    assert_eq!(bytes_after(None), bytes_after(Some(0)) + 300 + (bytes_after(Some(2)) - 10));
+    assert_eq!(
+        (bytes_after(Some(1)) > 2000, bytes_after(Some(3)), bytes_after(Some(9))),
+        (true, 0, 0)
+    );
 }
 
 /// A read that starts at a purged entry returns nothing, rather than the remaining entries.
@@ -230,14 +233,14 @@ async fn full_queue_suspends_and_loses_nothing() {
 async fn chunks_of_a_replaced_snapshot_are_not_served() {
     let dir = tempfile::tempdir().unwrap();
     let snapshots = open_snapshots(&dir);
-    let covers = |index| Coverage {
+    let position = |index| AppliedPosition {
         last: Some(LogId::new(CommittedLeaderId::new(1), index)),
-        ..Coverage::default()
+        ..AppliedPosition::default()
     };
     let chunks = |text: &str| vec![Chunk(text.as_bytes().to_vec()), Chunk(vec![])].into_iter();
-    let first = snapshots.replace(covers(1), chunks("one")).unwrap();
+    let first = snapshots.replace(position(1), chunks("one")).unwrap();
     assert_eq!(&snapshots.chunk(&first, 0).unwrap()[..], b"one");
-    let second = snapshots.replace(covers(2), chunks("two")).unwrap();
+    let second = snapshots.replace(position(2), chunks("two")).unwrap();
     assert_eq!(snapshots.chunk(&first, 0).unwrap_err().kind(), std::io::ErrorKind::NotFound);
     assert_eq!(&snapshots.chunk(&second, 0).unwrap()[..], b"two");
     assert!(snapshots.chunk(&second, 2).is_err());

@@ -216,9 +216,9 @@ impl<M: Machine> Writer<M> {
     }
 
     /// Sends the unflushed records to the flusher.
-    fn request_flush(&mut self, then: AfterFlush) -> io::Result<()> {
+    fn request_flush(&mut self, after_flush: AfterFlush) -> io::Result<()> {
         let Unflushed { records, .. } = std::mem::take(&mut self.unflushed);
-        let request = FlushRequest { records, upto: self.journal.sequence(), then };
+        let request = FlushRequest { records, upto: self.journal.sequence(), after_flush };
         self.flusher.send(request).map_err(|_| stopped())
     }
 
@@ -238,11 +238,11 @@ impl PendingChanges {
         &mut self,
         change: Change<M>,
     ) -> (RequiredSync, Option<IOFlushed<Types<M>>>) {
-        let mut flushed_later = None;
+        let mut callback = None;
         let required = match change {
             Change::Append { entries, flushed } => {
                 self.records.extend(entries);
-                flushed_later = Some(flushed);
+                callback = Some(flushed);
                 RequiredSync::Journal
             }
             Change::Vote(vote) => {
@@ -268,7 +268,7 @@ impl PendingChanges {
             }
             Change::Close => RequiredSync::Deferred,
         };
-        (required, flushed_later)
+        (required, callback)
     }
 
     fn take(&mut self) -> Vec<Record> {

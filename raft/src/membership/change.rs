@@ -56,7 +56,7 @@ impl<M: Machine> Node<M> {
             MemberChange::Replace { old, new, peer } if old == new => {
                 if view.check_member(*old)?.addr == *peer {
                     // The address is unchanged, so succeed only if the member responds there.
-                    let check = |view: &MembershipView| view.check_answering(*old);
+                    let check = |view: &MembershipView| view.check_responsive(*old);
                     return self
                         .wait_for_view(self.inner.config.election_timeout_max(), check)
                         .await
@@ -72,8 +72,8 @@ impl<M: Machine> Node<M> {
                 let is_reachable = self.check_new_member(&view, *new, peer).await?.is_some();
                 let check = |view: &MembershipView| {
                     let mut view = view.clone();
-                    view.answering.extend(is_reachable.then_some(new.0));
-                    view.check_answering(*new)?;
+                    view.responsive.extend(is_reachable.then_some(new.0));
+                    view.check_responsive(*new)?;
                     view.check_quorum(&view.voters_replacing(*old, *new))
                 };
                 self.wait_for_view(self.inner.config.election_timeout_max(), check).await.map(drop)

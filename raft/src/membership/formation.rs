@@ -56,7 +56,7 @@ enum RoundResult {
     /// A member with history has this node's store id. Holds all store ids that it knows.
     Known(StoreIds),
     /// A member with history has another store id for this node, or none.
-    Mismatch { by: u64 },
+    Mismatch { reported_by: u64 },
     /// No member has history. Holds the store ids of all.
     AllFresh(StoreIds),
     /// These members did not respond, and the others have no history.
@@ -73,7 +73,9 @@ impl<M: Machine> Formation<M> {
             return Ok(false);
         }
         match self.round().await {
-            RoundResult::Mismatch { by } => Err(StartError::Wiped(self.wiped(by))),
+            RoundResult::Mismatch { reported_by } => {
+                Err(StartError::Wiped(self.wiped(reported_by)))
+            }
             RoundResult::Known(stores) => self.admit(stores).await.map(|()| true),
             RoundResult::Absent(_) => Ok(false),
             RoundResult::AllFresh(stores) => {
@@ -119,7 +121,9 @@ impl<M: Machine> Formation<M> {
             let mismatch = rejected_by.wait_for(Option::is_some);
             match tokio::time::timeout(BACKOFF_STEP * BACKOFF_STEPS_MAX.min(round), mismatch).await
             {
-                Ok(Ok(by)) => return Err(StartError::Wiped(self.wiped(by.unwrap_or_default()))),
+                Ok(Ok(reported_by)) => {
+                    return Err(StartError::Wiped(self.wiped(reported_by.unwrap_or_default())));
+                }
                 Ok(Err(watch::error::RecvError { .. })) => break,
                 Err(_) => {}
             }
@@ -140,8 +144,8 @@ impl<M: Machine> Formation<M> {
         self.identity.peers.iter().filter(|peer| peer.node != self.identity.node).collect()
     }
 
-    fn wiped(&self, by: u64) -> Wiped {
-        Wiped { id: MasterId(self.identity.node), by: MasterId(by) }
+    fn wiped(&self, reported_by: u64) -> Wiped {
+        Wiped { id: MasterId(self.identity.node), reported_by: MasterId(reported_by) }
     }
 
     /// Polls all other initial members concurrently.
@@ -150,15 +154,16 @@ impl<M: Machine> Formation<M> {
             let (network, handshake) = (self.network.as_ref(), &*self.handshake);
             (peer.node, network::identify(network, handshake, peer.node, &peer.address).await)
         });
-        let answers: BTreeMap<u64, Result<wire::Hello, IdentifyError>> =
+        let responses: BTreeMap<u64, Result<wire::Hello, IdentifyError>> =
             join_all(calls).await.into_iter().collect();
-        for (peer, answer) in &answers {
-            if let Err(error) = answer {
+        for (peer, response) in &responses {
+            if let Err(error) = response {
                 tracing::debug!(peer, %error, "cannot reach an initial member");
             }
         }
-        let answers = answers.into_iter().map(|(peer, answer)| (peer, answer.ok())).collect();
-        evaluate(self.identity.node, self.members.own_store_id(), &answers)
+        let responses =
+            responses.into_iter().map(|(peer, response)| (peer, response.ok())).collect();
+        evaluate(self.identity.node, self.members.own_store_id(), &responses)
     }
 
     /// Persists all store ids, and only then lets this node participate.
@@ -171,29 +176,34 @@ impl<M: Machine> Formation<M> {
     }
 }
 
-/// Evaluates the peers' responses for node `me` with store id `own`.
-fn evaluate(me: u64, own: u64, answers: &BTreeMap<u64, Option<wire::Hello>>) -> RoundResult {
+/// Evaluates the peers' responses for node `own_id` with store id `own_store`.
+fn evaluate(
+    own_id: u64,
+    own_store: u64,
+    responses: &BTreeMap<u64, Option<wire::Hello>>,
+) -> RoundResult {
     let known = |hello: &wire::Hello| -> StoreIds {
         hello.stores.iter().map(|known| (known.node, known.store)).collect()
     };
-    let (mut fresh, mut knowing, mut absent) = (StoreIds::from([(me, own)]), None, Vec::new());
-    for (peer, answer) in answers {
-        match answer.as_ref().map_or(wire::Stake::Unknown, wire::Hello::stake) {
+    let (mut fresh, mut known_stores, mut absent) =
+        (StoreIds::from([(own_id, own_store)]), None, Vec::new());
+    for (peer, response) in responses {
+        match response.as_ref().map_or(wire::Stake::Unknown, wire::Hello::stake) {
             wire::Stake::Formed => {
-                let stores = answer.as_ref().map(known).unwrap_or_default();
-                if stores.get(&me) != Some(&own) {
-                    return RoundResult::Mismatch { by: *peer };
+                let stores = response.as_ref().map(known).unwrap_or_default();
+                if stores.get(&own_id) != Some(&own_store) {
+                    return RoundResult::Mismatch { reported_by: *peer };
                 }
-                knowing = Some(stores);
+                known_stores = Some(stores);
             }
             wire::Stake::Fresh => {
-                fresh.insert(*peer, answer.as_ref().map_or(0, |hello| hello.store));
+                fresh.insert(*peer, response.as_ref().map_or(0, |hello| hello.store));
             }
             // An older build does not report whether it has history.
             wire::Stake::Unknown => absent.push(*peer),
         }
     }
-    match (knowing, absent.is_empty()) {
+    match (known_stores, absent.is_empty()) {
         (Some(stores), _) => RoundResult::Known(stores),
         (None, true) => RoundResult::AllFresh(fresh),
         (None, false) => RoundResult::Absent(absent),
@@ -211,7 +221,7 @@ mod tests {
     }
 
     /// Evaluates two responses for node 1 with store id 10.
-    fn found(two: Option<wire::Hello>, three: Option<wire::Hello>) -> RoundResult {
+    fn evaluate_two(two: Option<wire::Hello>, three: Option<wire::Hello>) -> RoundResult {
         evaluate(1, 10, &BTreeMap::from([(2, two), (3, three)]))
     }
 
@@ -219,20 +229,26 @@ mod tests {
     fn no_member_has_history() {
         let fresh = |store| hello(store, wire::Stake::Fresh, &[]);
         let all = StoreIds::from([(1, 10), (2, 20), (3, 30)]);
-        assert_eq!(found(fresh(20), fresh(30)), RoundResult::AllFresh(all));
-        assert_eq!(found(fresh(20), None), RoundResult::Absent(vec![3]));
+        assert_eq!(evaluate_two(fresh(20), fresh(30)), RoundResult::AllFresh(all));
+        assert_eq!(evaluate_two(fresh(20), None), RoundResult::Absent(vec![3]));
         let older = hello(0, wire::Stake::Unknown, &[]);
-        assert_eq!(found(older, fresh(30)), RoundResult::Absent(vec![2]));
+        assert_eq!(evaluate_two(older, fresh(30)), RoundResult::Absent(vec![2]));
     }
 
     #[test]
     fn member_with_history_decides() {
         let formed = |stores: &[(u64, u64)]| hello(20, wire::Stake::Formed, stores);
         let ours = StoreIds::from([(1, 10), (2, 20)]);
-        assert_eq!(found(formed(&[(1, 10), (2, 20)]), None), RoundResult::Known(ours));
-        assert_eq!(found(formed(&[(1, 11)]), None), RoundResult::Mismatch { by: 2 });
-        assert_eq!(found(formed(&[]), None), RoundResult::Mismatch { by: 2 });
+        assert_eq!(evaluate_two(formed(&[(1, 10), (2, 20)]), None), RoundResult::Known(ours));
+        assert_eq!(
+            evaluate_two(formed(&[(1, 11)]), None),
+            RoundResult::Mismatch { reported_by: 2 }
+        );
+        assert_eq!(evaluate_two(formed(&[]), None), RoundResult::Mismatch { reported_by: 2 });
         let three = hello(30, wire::Stake::Formed, &[(1, 12)]);
-        assert_eq!(found(formed(&[(1, 10)]), three), RoundResult::Mismatch { by: 3 });
+        assert_eq!(
+            evaluate_two(formed(&[(1, 10)]), three),
+            RoundResult::Mismatch { reported_by: 3 }
+        );
     }
 }

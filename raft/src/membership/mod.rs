@@ -82,7 +82,7 @@ pub struct Member {
     /// The public address that it announced, if it has been in contact.
     pub advertise: Option<String>,
     /// Whether it responded within the longest election timeout. Only the leader knows this.
-    pub is_answering: Option<bool>,
+    pub is_responsive: Option<bool>,
     /// Last entry known to be on its disk. Only the leader knows this.
     pub matched: Option<LogIndex>,
     /// Number of the leader's entries not known to be on its disk. Only the leader knows this.
@@ -103,12 +103,12 @@ impl<M: Machine> Node<M> {
             id: MasterId(*id),
             role: view.role(*id),
             address: peer.addr.clone(),
-            advertise: if *id == view.me {
+            advertise: if *id == view.own_id {
                 Some(self.inner.config.advertise.clone())
             } else {
                 self.peer_advertise(MasterId(*id))
             },
-            is_answering: view.is_leading.then(|| view.answering.contains(id)),
+            is_responsive: view.is_leading.then(|| view.responsive.contains(id)),
             matched: view.matched(*id).map(|id| LogIndex(id.index)),
             lag: view.is_leading.then(|| view.lag(*id)),
             round_trip: self.inner.members.round_trips.median_of(*id),
@@ -281,8 +281,9 @@ impl<M: Machine> Node<M> {
         let known = self.inner.members.store_id_of(id.0);
         let hello = self.identify_peer(id, address).await?;
         // An earlier leader may have started to add it, with an entry that was later overwritten.
-        let is_begun = known == 0 && self.cluster_id().is_some_and(|own| own == hello.cluster_id);
-        if hello.stake() == wire::Stake::Formed && known != hello.store && !is_begun {
+        let is_partly_added =
+            known == 0 && self.cluster_id().is_some_and(|own| own == hello.cluster_id);
+        if hello.stake() == wire::Stake::Formed && known != hello.store && !is_partly_added {
             let reason = "its directory belongs to a cluster already".to_owned();
             return Err(MembershipError::Refused { id, address: address.to_owned(), reason });
         }
@@ -335,8 +336,8 @@ impl<M: Machine> Node<M> {
         self.transfer_leadership(None).await?;
         let timeout = self.inner.config.election_timeout_max() * 2;
         let mut leadership = self.leadership();
-        let follows = |now: &Leadership| matches!(now, Leadership::Following { .. });
-        let known = tokio::time::timeout(timeout, leadership.wait_for(follows)).await;
+        let is_following = |now: &Leadership| matches!(now, Leadership::Following { .. });
+        let known = tokio::time::timeout(timeout, leadership.wait_for(is_following)).await;
         let leader = match known.ok().and_then(Result::ok).map(|now| *now) {
             Some(Leadership::Following { leader, .. }) => Some(leader),
             _ => None,

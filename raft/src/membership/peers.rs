@@ -23,7 +23,7 @@ pub(crate) struct Members {
     history_flag: Arc<AtomicBool>,
     /// Whether formation found that the cluster has no other directory for this node id.
     admitted: AtomicBool,
-    known: Mutex<MemberTable>,
+    table: Mutex<MemberTable>,
     changed: Notify,
     /// The indexes that followers have acknowledged to this leader.
     pub(crate) acknowledged: AckTracker,
@@ -41,11 +41,11 @@ struct MemberTable {
 }
 
 impl Members {
-    /// Creates the table from the local store id `own`, the log's history flag and the persisted
+    /// Creates the table from the local store id, the log's history flag and the persisted
     /// store ids.
     pub(crate) fn new(own_store_id: u64, history_flag: Arc<AtomicBool>, stores: StoreIds) -> Self {
-        let known = Mutex::new(MemberTable { stores, ..MemberTable::default() });
-        Self { own_store_id, history_flag, known, ..Self::default() }
+        let table = Mutex::new(MemberTable { stores, ..MemberTable::default() });
+        Self { own_store_id, history_flag, table, ..Self::default() }
     }
 
     pub(crate) fn own_store_id(&self) -> u64 {
@@ -75,33 +75,33 @@ impl Members {
 
     /// Returns a member's store id, or 0 if it is unknown.
     pub(crate) fn store_id_of(&self, node: u64) -> u64 {
-        self.known.lock().stores.get(&node).copied().unwrap_or_default()
+        self.table.lock().stores.get(&node).copied().unwrap_or_default()
     }
 
     pub(crate) fn store_ids(&self) -> StoreIds {
-        self.known.lock().stores.clone()
+        self.table.lock().stores.clone()
     }
 
     /// Returns a member's peer address in the effective membership.
     pub(crate) fn address_of(&self, node: u64) -> Option<String> {
-        self.known.lock().addresses.get(&node).cloned()
+        self.table.lock().addresses.get(&node).cloned()
     }
 
     /// Records store ids, replacing earlier ones of the same nodes.
     pub(crate) fn record_store_ids(&self, stores: &StoreIds) {
-        let mut known = self.known.lock();
-        let before = known.stores.clone();
-        known.stores.extend(stores);
-        if known.stores != before {
+        let mut table = self.table.lock();
+        let before = table.stores.clone();
+        table.stores.extend(stores);
+        if table.stores != before {
             self.changed.notify_one();
         }
     }
 
     /// Records a member's store id on first contact. Ignores non-members.
     pub(crate) fn record_first_contact(&self, node: u64, store: u64) {
-        let mut known = self.known.lock();
-        if known.addresses.contains_key(&node) && !known.stores.contains_key(&node) {
-            known.stores.insert(node, store);
+        let mut table = self.table.lock();
+        if table.addresses.contains_key(&node) && !table.stores.contains_key(&node) {
+            table.stores.insert(node, store);
             self.changed.notify_one();
         }
     }
@@ -113,24 +113,24 @@ impl Members {
             .filter(|(_, peer)| peer.store != 0)
             .map(|(node, peer)| (*node, peer.store))
             .collect();
-        self.known.lock().addresses =
+        self.table.lock().addresses =
             nodes().map(|(node, peer)| (*node, peer.addr.clone())).collect();
         self.record_store_ids(&stores);
         self.remember(membership);
     }
 
     pub(crate) fn set_committed(&self, committed: Arc<StoredMembership>) {
-        self.known.lock().committed = committed;
+        self.table.lock().committed = committed;
     }
 
     /// Returns the last membership known to be committed.
     pub(crate) fn committed(&self) -> Arc<StoredMembership> {
-        self.known.lock().committed.clone()
+        self.table.lock().committed.clone()
     }
 
     /// Returns whether the effective membership has no other node.
     pub(crate) fn is_alone(&self) -> bool {
-        self.known.lock().addresses.len() <= 1
+        self.table.lock().addresses.len() <= 1
     }
 
     /// Records these nodes as current or former masters of the cluster.
@@ -140,19 +140,19 @@ impl Members {
 
     /// Records masters by id and address. Id 0 means unknown.
     pub(crate) fn remember_addresses(&self, masters: impl IntoIterator<Item = (u64, String)>) {
-        self.known.lock().seen.extend(masters);
+        self.table.lock().seen.extend(masters);
     }
 
     /// Returns the addresses of all known masters. Removed ones are included, so that they can
     /// connect and learn of their removal.
     pub(crate) fn seen_addresses(&self) -> Vec<String> {
-        self.known.lock().seen.iter().map(|(_, address)| address.clone()).collect()
+        self.table.lock().seen.iter().map(|(_, address)| address.clone()).collect()
     }
 
     /// Returns the ids of all known current and former members.
     pub(crate) fn all_known_ids(&self) -> BTreeSet<u64> {
-        let known = self.known.lock();
-        known.seen.iter().map(|(node, _)| node).chain(known.stores.keys()).copied().collect()
+        let table = self.table.lock();
+        table.seen.iter().map(|(node, _)| node).chain(table.stores.keys()).copied().collect()
     }
 
     /// Wakes the task that persists the table.

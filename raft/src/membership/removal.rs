@@ -43,7 +43,7 @@ pub(crate) struct RemovalWatcher<M: Machine> {
     pub(crate) environment: Environment,
     pub(crate) work_dir: PathBuf,
     /// Interval between polls.
-    pub(crate) pause: Duration,
+    pub(crate) poll_interval: Duration,
 }
 
 impl<M: Machine> RemovalWatcher<M> {
@@ -53,10 +53,12 @@ impl<M: Machine> RemovalWatcher<M> {
         let id = MasterId(self.id);
         let reason = tokio::select! {
             biased;
-            by = self.handshake.wiped_disk_reported_by() => {
-                FatalError::Wiped(Wiped { id, by: MasterId(by) })
+            peer = self.handshake.wiped_disk_reported_by() => {
+                FatalError::Wiped(Wiped { id, reported_by: MasterId(peer) })
             }
-            by = self.wait_until_removed() => FatalError::Removed { id, by: MasterId(by) },
+            peer = self.wait_until_removed() => {
+                FatalError::Removed { id, reported_by: MasterId(peer) }
+            }
         };
         // Without the marker, each restart would serve until it detects this again.
         if let Err(error) = write_marker(self.environment.disk.as_ref(), &self.work_dir, &reason) {
@@ -71,25 +73,25 @@ impl<M: Machine> RemovalWatcher<M> {
     /// itself, but those are older.
     async fn wait_until_removed(&self) -> u64 {
         // An initial member is in the first membership, even if it has not seen that committed.
-        let mut member_at = self.is_initial.then_some(0);
+        let mut member_index = self.is_initial.then_some(0);
         loop {
-            tokio::time::sleep(self.pause).await;
+            tokio::time::sleep(self.poll_interval).await;
             let committed = self.members.committed();
-            if self.is_in(&committed) {
-                member_at = member_at.max(index_of(&committed));
+            if self.is_member_of(&committed) {
+                member_index = member_index.max(index_of(&committed));
             }
             // A learner may have stopped before it saw its own addition committed.
             let newest = self.raft.server_metrics().borrow_watched().membership_config.clone();
-            if member_at.is_none() && self.is_in(&newest) {
-                member_at = index_of(&newest);
+            if member_index.is_none() && self.is_member_of(&newest) {
+                member_index = index_of(&newest);
             }
             if !matches!(*self.leadership.borrow(), Leadership::Unknown { .. }) {
                 continue;
             }
-            for (peer, theirs) in self.fetch_memberships().await {
-                self.members.remember(theirs.membership());
-                let is_newer = member_at.is_some() && index_of(&theirs) > member_at;
-                if is_newer && theirs.get_node(&self.id).is_none() {
+            for (peer, reported) in self.fetch_memberships().await {
+                self.members.remember(reported.membership());
+                let is_newer = member_index.is_some() && index_of(&reported) > member_index;
+                if is_newer && reported.get_node(&self.id).is_none() {
                     return peer;
                 }
             }
@@ -98,7 +100,7 @@ impl<M: Machine> RemovalWatcher<M> {
 
     /// Returns whether the membership has this node with this store id. The log may contain an
     /// earlier member with the same node id.
-    fn is_in(&self, membership: &StoredMembership) -> bool {
+    fn is_member_of(&self, membership: &StoredMembership) -> bool {
         membership.get_node(&self.id).is_some_and(|peer| match peer.store {
             0 => self.is_initial,
             store => store == self.members.own_store_id(),
@@ -109,12 +111,12 @@ impl<M: Machine> RemovalWatcher<M> {
     async fn fetch_memberships(&self) -> Vec<(u64, StoredMembership)> {
         let known = self.raft.server_metrics().borrow_watched().membership_config.clone();
         let others = known.nodes().filter(|(id, _)| **id != self.id);
-        let answers = others.map(|(id, peer)| async move {
+        let requests = others.map(|(id, peer)| async move {
             let network = self.environment.network.as_ref();
             let hello = network::identify(network, &self.handshake, *id, &peer.addr).await.ok()?;
             Some((*id, codec::stored_membership_from_wire(Some(hello.committed?)).ok()?))
         });
-        join_all(answers).await.into_iter().flatten().collect()
+        join_all(requests).await.into_iter().flatten().collect()
     }
 }
 

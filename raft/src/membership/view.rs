@@ -18,11 +18,11 @@ use crate::node::Node;
 /// The members as one node sees them.
 #[derive(Clone)]
 pub(super) struct MembershipView {
-    pub(super) me: u64,
+    pub(super) own_id: u64,
     pub(super) is_leading: bool,
     pub(super) membership: Arc<StoredMembership>,
     /// Members that responded recently, including this node.
-    pub(super) answering: BTreeSet<u64>,
+    pub(super) responsive: BTreeSet<u64>,
     matched: BTreeMap<u64, Option<LogId>>,
     last_log: Option<u64>,
     /// Ids of current and former members.
@@ -44,22 +44,22 @@ impl MembershipView {
         let metrics = metrics.borrow_watched();
         let timeout = inner.config.election_timeout_max();
         let age_max = begin.map_or(timeout, |begin| begin.elapsed().min(timeout));
-        let me = inner.config.id.0;
+        let own_id = inner.config.id.0;
         let acks = metrics.heartbeat.iter().flatten();
-        let answering = acks
+        let responsive = acks
             .filter(|(_, at)| at.is_some_and(|at| at.elapsed() < age_max))
             .map(|(id, _)| *id)
-            .chain([me])
+            .chain([own_id])
             .collect();
         let mut matched = metrics.replication.clone().unwrap_or_default();
         if is_leading {
-            matched.insert(me, *inner.state.applied().borrow());
+            matched.insert(own_id, *inner.state.applied().borrow());
         }
         Self {
-            me,
+            own_id,
             is_leading,
             membership: metrics.membership_config.clone(),
-            answering,
+            responsive,
             matched: if is_leading { matched } else { BTreeMap::new() },
             last_log: metrics.last_log_index,
             all_known_ids: inner.members.all_known_ids(),
@@ -136,14 +136,14 @@ impl MembershipView {
     /// Checks that `to`, or else some other voter, can take over leadership.
     pub(super) fn check_successor(&self, to: Option<MasterId>) -> Result<(), MembershipError> {
         let Some(id) = to else {
-            let is_alone = self.voters_with(&[], &[self.me]).is_disjoint(&self.answering);
+            let is_alone = self.voters_with(&[], &[self.own_id]).is_disjoint(&self.responsive);
             return if is_alone { Err(no_successor()) } else { Ok(()) };
         };
         if self.role_of_member(id)? == Role::Learner {
             let reason = format!("master {id} is a learner and cannot lead");
             return Err(MembershipError::Impossible { reason });
         }
-        self.check_answering(id)
+        self.check_responsive(id)
     }
 
     pub(super) fn check_member(&self, id: MasterId) -> Result<&Peer, MembershipError> {
@@ -167,11 +167,11 @@ impl MembershipView {
         if lag > LAG_MAX || self.matched(id.0).is_none() {
             return Err(MembershipError::NotCaughtUp { id, lag, limit: LAG_MAX });
         }
-        self.check_answering(id)
+        self.check_responsive(id)
     }
 
-    pub(super) fn check_answering(&self, id: MasterId) -> Result<(), MembershipError> {
-        if !self.answering.contains(&id.0) {
+    pub(super) fn check_responsive(&self, id: MasterId) -> Result<(), MembershipError> {
+        if !self.responsive.contains(&id.0) {
             return Err(MembershipError::NotAnswering { id });
         }
         Ok(())
@@ -179,7 +179,7 @@ impl MembershipView {
 
     /// Checks that a quorum of `voters` is responding.
     pub(super) fn check_quorum(&self, voters: &BTreeSet<u64>) -> Result<(), MembershipError> {
-        let answering = voters.intersection(&self.answering).count();
+        let answering = voters.intersection(&self.responsive).count();
         let needed = voters.len() / 2 + 1;
         if answering < needed {
             return Err(MembershipError::QuorumLost { voters: voters.len(), answering, needed });
@@ -200,11 +200,11 @@ mod tests {
         let membership = Membership::new(vec![BTreeSet::from([1, 2, 3])], nodes).unwrap();
         let at = |index| Some(LogId::new(CommittedLeaderId::new(1), index));
         MembershipView {
-            me: 1,
+            own_id: 1,
             is_leading: true,
             all_known_ids: (1..=5).collect(),
             membership: Arc::new(StoredMembership::new(at(7), membership)),
-            answering: answering.iter().copied().collect(),
+            responsive: answering.iter().copied().collect(),
             matched: BTreeMap::from([(2, at(500)), (3, at(399)), (4, at(398)), (5, None)]),
             last_log: Some(500),
         }

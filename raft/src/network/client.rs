@@ -191,8 +191,8 @@ impl<M: Machine> Connection<M> {
 
     pub(super) fn client(&self, lane: Lane) -> Result<Client, RpcError<M>> {
         // openraft keeps its clients when a member's address changes, so look it up each time.
-        let moved = self.shared.members.address_of(self.target);
-        let address = moved.as_ref().unwrap_or(&self.address);
+        let current_address = self.shared.members.address_of(self.target);
+        let address = current_address.as_ref().unwrap_or(&self.address);
         let channel =
             self.shared.channel(self.target, lane, address).map_err(|e| unreachable(&e))?;
         Ok(RaftServiceClient::new(channel)
@@ -209,14 +209,14 @@ impl<M: Machine> Connection<M> {
     /// Verifies the responder's hello and returns the response's message.
     pub(super) fn check_response<T>(
         &self,
-        answer: Result<Response<T>, Status>,
+        response: Result<Response<T>, Status>,
     ) -> Result<T, RpcError<M>> {
-        let answer = answer.map_err(|status| {
+        let response = response.map_err(|status| {
             self.shared.handshake.log_rejection(self.target, &status);
             unreachable(&status)
         })?;
-        self.shared.handshake.check(answer.metadata()).map_err(|status| unreachable(&status))?;
-        Ok(answer.into_inner())
+        self.shared.handshake.check(response.metadata()).map_err(|status| unreachable(&status))?;
+        Ok(response.into_inner())
     }
 
     fn check_not_silenced(&self, term: u64) -> Result<(), RpcError<M>> {
@@ -231,13 +231,13 @@ impl<M: Machine> Connection<M> {
     /// acknowledgements.
     fn ack_checker(&self, term: u64) -> impl Fn(&StreamAppendResult<Types<M>>) + use<M> {
         let (members, peer, lane) = (self.shared.members.clone(), self.target, self.lane);
-        let before = members.acknowledged.last_ack(peer, term);
-        move |answer| match answer {
+        let last_ack = members.acknowledged.last_ack(peer, term);
+        move |response| match response {
             Ok(Some(matched)) if lane == Lane::Log => {
                 members.acknowledged.record(peer, Ack { term, index: matched.index });
             }
             Err(StreamAppendError::Conflict(at)) => {
-                members.acknowledged.record_conflict(peer, at.index, before)
+                members.acknowledged.record_conflict(peer, at.index, last_ack)
             }
             Ok(_) | Err(StreamAppendError::HigherVote(_)) => {}
         }
@@ -248,19 +248,19 @@ impl<M: Machine> Connection<M> {
         let (term, members) = (heartbeat.vote.leader_id().term(), &self.shared.members);
         let (check_ack, mut client) = (self.ack_checker(term), self.client(Lane::Control)?);
         let request = self.request(stream::iter([codec::append_to_wire::<M>(&heartbeat)]));
-        let (moment, began) = (members.confirmations.now(), Instant::now());
-        let mut answers = self.check_response(client.stream_append(request).await)?;
+        let (sent_at, began) = (members.confirmations.now(), Instant::now());
+        let mut responses = self.check_response(client.stream_append(request).await)?;
         // Measure here: the peer opens the stream at once, but its response may wait for its disk.
         members.round_trips.record(self.target, began);
-        let answer = answers.message().await.map_err(|status| unreachable(&status))?;
-        let answer = answer.ok_or(DecodeError::Missing("answer"));
-        let result = decoded::<M, _>(answer.and_then(codec::append_response_from_wire::<M>))?;
+        let response = responses.message().await.map_err(|status| unreachable(&status))?;
+        let response = response.ok_or(DecodeError::Missing("answer"));
+        let result = decoded::<M, _>(response.and_then(codec::append_response_from_wire::<M>))?;
         check_ack(&result);
         if !matches!(result, Err(StreamAppendError::HigherVote(_))) {
-            members.confirmations.record(self.target, term, moment);
+            members.confirmations.record(self.target, term, sent_at);
         }
         // Read to the end, because dropping the stream earlier resets it.
-        drop(answers.message().await);
+        drop(responses.message().await);
         Ok(result)
     }
 
@@ -273,15 +273,15 @@ impl<M: Machine> Connection<M> {
         let mut client = self.client(Lane::Control)?;
         let request = self.request(codec::vote_request_to_wire::<M>(request));
         let began = Instant::now();
-        let answer = with_timeout::<M, _>(deadline.max(CALL_TIMEOUT), async {
+        let response = with_timeout::<M, _>(deadline.max(CALL_TIMEOUT), async {
             if is_pre_vote { client.pre_vote(request).await } else { client.vote(request).await }
         })
         .await?;
-        let answer = self.check_response(answer)?;
+        let response = self.check_response(response)?;
         if is_pre_vote {
             self.shared.members.round_trips.record(self.target, began);
         }
-        decoded::<M, _>(codec::vote_response_from_wire::<M>(&answer))
+        decoded::<M, _>(codec::vote_response_from_wire::<M>(&response))
     }
 }
 
@@ -343,10 +343,11 @@ impl<M: Machine> NetStreamAppend<Types<M>> for Connection<M> {
                 })
                 .map(|request| codec::append_to_wire::<M>(&request));
             let request = self.request(requests);
-            let answer = with_timeout::<M, _>(CALL_TIMEOUT, client.stream_append(request)).await?;
-            let results = self.check_response(answer)?.map(|answer| {
-                let answer = answer.map_err(|status| unreachable(&status))?;
-                decoded::<M, _>(codec::append_response_from_wire::<M>(answer))
+            let response =
+                with_timeout::<M, _>(CALL_TIMEOUT, client.stream_append(request)).await?;
+            let results = self.check_response(response)?.map(|response| {
+                let response = response.map_err(|status| unreachable(&status))?;
+                decoded::<M, _>(codec::append_response_from_wire::<M>(response))
             });
             Ok(Box::pin(results.inspect_ok(check_ack)) as AppendResults<'s, M>)
         })
@@ -384,8 +385,8 @@ impl<M: Machine> NetTransferLeader<Types<M>> for Connection<M> {
         let mut client = self.client(Lane::Control)?;
         let request = self.request(codec::transfer_to_wire::<M>(&request));
         let deadline = option.soft_ttl().max(CALL_TIMEOUT);
-        let answer = with_timeout::<M, _>(deadline, client.transfer_leader(request)).await?;
-        decoded::<M, _>(codec::transfer_response_from_wire::<M>(self.check_response(answer)?))
+        let response = with_timeout::<M, _>(deadline, client.transfer_leader(request)).await?;
+        decoded::<M, _>(codec::transfer_response_from_wire::<M>(self.check_response(response)?))
     }
 }
 
@@ -408,19 +409,20 @@ impl<M: Machine> NetSnapshot<Types<M>> for Connection<M> {
         self.check_not_silenced(vote.leader_id().term())?;
         let mut client = self.client(Lane::Bulk)?;
         let head = self.request(snapshot.snapshot.head.to_wire());
-        // A peer of an older program cannot say, and gets all of it.
+        // An older peer cannot report its progress, so it gets the whole snapshot.
         let progress = with_timeout::<M, _>(CALL_TIMEOUT, client.snapshot_offset(head)).await;
-        let progress = progress.and_then(|answer| self.check_response(answer)).unwrap_or_default();
+        let progress =
+            progress.and_then(|response| self.check_response(response)).unwrap_or_default();
         let from = transfer::first_chunk(&snapshot.snapshot, &progress);
         let request = self.request(transfer::parts(&vote, snapshot.snapshot, from));
         let sending = with_timeout::<M, _>(option.soft_ttl(), client.snapshot(request));
-        let answer = tokio::select! {
+        let response = tokio::select! {
             biased;
             closed = cancel => return Err(StreamingError::Closed(closed)),
-            answer = sending => answer?,
+            response = sending => response?,
         };
-        let answer = self.check_response(answer)?;
-        let vote = answer.vote.as_ref().ok_or(DecodeError::Missing("vote"));
+        let response = self.check_response(response)?;
+        let vote = response.vote.as_ref().ok_or(DecodeError::Missing("vote"));
         let vote = decoded::<M, _>(vote)?;
         Ok(SnapshotResponse::new(codec::vote_from_wire(vote)))
     }

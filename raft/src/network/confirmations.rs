@@ -36,17 +36,20 @@ impl Confirmations {
     }
 
     /// Waits until a majority of each set of voters has accepted a heartbeat of `term` that was
-    /// sent after `since`. The leader `me` counts without one.
+    /// sent after `since`. The leader counts without one.
     pub(crate) async fn wait_for_quorum(
         &self,
-        me: u64,
+        own_id: u64,
         voters: &[BTreeSet<u64>],
         term: u64,
         since: LogicalTime,
     ) {
         let is_quorum = |newest: &BTreeMap<u64, (u64, LogicalTime)>| {
             let has_confirmed = |id: &&u64| {
-                **id == me || newest.get(*id).is_some_and(|(of, at)| *of == term && *at > since)
+                **id == own_id
+                    || newest
+                        .get(*id)
+                        .is_some_and(|(ack_term, at)| *ack_term == term && *at > since)
             };
             voters.iter().all(|set| set.iter().filter(has_confirmed).count() > set.len() / 2)
         };

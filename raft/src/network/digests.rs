@@ -25,8 +25,8 @@ impl<M: Machine> Dialer<M> {
     ) -> io::Result<wire::DigestResponse> {
         let connection = self.member(target, Lane::Control)?;
         let mut client = connection.client(Lane::Control).map_err(io::Error::other)?;
-        let answer = client.digest(connection.request(request)).await;
-        connection.check_response(answer).map_err(io::Error::other)
+        let response = client.digest(connection.request(request)).await;
+        connection.check_response(response).map_err(io::Error::other)
     }
 
     /// Notifies a member that its state differs from the majority's.
@@ -38,34 +38,34 @@ impl<M: Machine> Dialer<M> {
         let connection = self.member(target, Lane::Control)?;
         let mut client = connection.client(Lane::Control).map_err(io::Error::other)?;
         let call = client.quarantine(connection.request(request));
-        let answer = tokio::time::timeout(CALL_TIMEOUT, call).await?;
-        connection.check_response(answer).map(drop).map_err(io::Error::other)
+        let response = tokio::time::timeout(CALL_TIMEOUT, call).await?;
+        connection.check_response(response).map(drop).map_err(io::Error::other)
     }
 
-    /// Downloads a snapshot that covers index `at_least` from the leader, resuming a partial
+    /// Downloads a snapshot that covers `min_index` from the leader, resuming a partial
     /// download.
     pub(crate) async fn fetch_snapshot(
         &self,
         target: u64,
-        at_least: u64,
+        min_index: u64,
         download: &Arc<SnapshotDownload>,
     ) -> io::Result<ReceivedSnapshot> {
         let connection = self.member(target, Lane::Bulk)?;
         let mut client = connection.client(Lane::Bulk).map_err(io::Error::other)?;
-        let found = download.current()?;
-        let progress = found.as_ref().map(|(_, progress)| wire::SnapshotReached {
+        let current = download.current()?;
+        let progress = current.as_ref().map(|(_, progress)| wire::SnapshotReached {
             chunks: progress.chunks,
             checksum: progress.checksum.to_vec().into(),
         });
         let request = wire::FetchRequest {
             version: divergence::VERSION,
-            at_least,
-            partial: found.map(|(head, _)| head.to_wire()),
+            at_least: min_index,
+            partial: current.map(|(head, _)| head.to_wire()),
             reached: progress,
         };
         let fetching = client.fetch_snapshot(connection.request(request));
-        let answer = tokio::time::timeout(SNAPSHOT_BUILD_TIMEOUT, fetching).await?;
-        let parts = connection.check_response(answer).map_err(io::Error::other)?;
+        let response = tokio::time::timeout(SNAPSHOT_BUILD_TIMEOUT, fetching).await?;
+        let parts = connection.check_response(response).map_err(io::Error::other)?;
         transfer::receive(download, parts).await.map_err(io::Error::other)
     }
 }

@@ -44,8 +44,8 @@ impl<M: Machine> Node<M> {
         let connection = self.inner.dialer.member(leader.0, Lane::Bulk)?;
         let mut client = connection.client(Lane::Bulk).map_err(io::Error::other)?;
         let request = connection.request(wire::Relayed { command: codec::pack(command).into() });
-        let answer = tokio::time::timeout(CALL_TIMEOUT, client.relay(request)).await?;
-        connection.check_response(answer).map(drop).map_err(io::Error::other)
+        let response = tokio::time::timeout(CALL_TIMEOUT, client.relay(request)).await?;
+        connection.check_response(response).map(drop).map_err(io::Error::other)
     }
 
     /// Takes the commands forwarded since the last call, dropping those that cannot be decoded.

@@ -26,7 +26,7 @@ struct FinishedHeartbeat<M: Machine> {
     /// The entry that the heartbeat expected the peer to have.
     previous: Option<LogId>,
     is_late: bool,
-    answer: HeartbeatResult<M>,
+    result: HeartbeatResult<M>,
 }
 
 impl<M: Machine> FinishedHeartbeat<M> {
@@ -34,7 +34,7 @@ impl<M: Machine> FinishedHeartbeat<M> {
     /// late one can, or on a fast link every response would stay one heartbeat behind.
     fn is_reusable_for(&self, previous: Option<LogId>) -> bool {
         self.is_late
-            && match &self.answer {
+            && match &self.result {
                 Ok(Ok(_) | Err(StreamAppendError::HigherVote(_))) => true,
                 // openraft assumes that a conflict refers to its current heartbeat's entry.
                 Ok(Err(StreamAppendError::Conflict(_))) => self.previous == previous,
@@ -58,19 +58,19 @@ impl<M: Machine> Heartbeats<M> {
         // Use only the newest finished call. A backlog would make a dead peer look alive for that
         // many heartbeats.
         let finished = std::iter::from_fn(|| self.0.try_join_next()).flatten();
-        let waiting = finished.filter(|finished| finished.is_reusable_for(previous)).last();
+        let reusable = finished.filter(|finished| finished.is_reusable_for(previous)).last();
         let began = Instant::now();
-        let own = self.0.spawn(async move {
-            let answer = call.await;
-            FinishedHeartbeat { previous, is_late: began.elapsed() >= late, answer }
+        let task = self.0.spawn(async move {
+            let result = call.await;
+            FinishedHeartbeat { previous, is_late: began.elapsed() >= late, result }
         });
-        if let Some(finished) = waiting {
-            return finished.answer;
+        if let Some(finished) = reusable {
+            return finished.result;
         }
         while let Some(joined) = self.0.join_next_with_id().await {
             let (id, finished) = joined.map_err(|error| unreachable::<M>(&error))?;
-            if id == own.id() || finished.is_reusable_for(previous) {
-                return finished.answer;
+            if id == task.id() || finished.is_reusable_for(previous) {
+                return finished.result;
             }
         }
         Err(unreachable::<M>(&io::Error::other("the heartbeat was cancelled")))

@@ -27,8 +27,8 @@ pub(crate) enum Mismatch {
     Missing,
     #[error("peer {node} uses protocol {protocol}, but this master supports {PROTOCOL}")]
     Protocol { node: u64, protocol: u32 },
-    #[error("peer {node} called master {to}, but this is master {me}")]
-    Address { node: u64, to: u64, me: u64 },
+    #[error("peer {node} called master {to}, but this is master {own_id}")]
+    Address { node: u64, to: u64, own_id: u64 },
     #[error("another process also runs as master {0}")]
     DuplicateId(u64),
     #[error("peer {node} belongs to cluster {theirs}, this master to {ours}")]
@@ -130,17 +130,20 @@ impl Handshake {
     /// Waits until a peer reveals that this node formed a second cluster on a member's wiped disk,
     /// and returns that peer.
     pub(crate) async fn wiped_disk_reported_by(&self) -> u64 {
-        let mut displaced = self.wiped_disk_reported_by.subscribe();
-        let by = displaced.wait_for(Option::is_some).await.expect("the sender is borrowed here");
-        by.unwrap_or_default()
+        let mut reports = self.wiped_disk_reported_by.subscribe();
+        let peer = reports.wait_for(Option::is_some).await.expect("the sender is borrowed here");
+        peer.unwrap_or_default()
     }
 
     /// Returns whether the caller expects this node id at this address with another store id. A
     /// node whose own cluster has grown holds data that others need, so it only rejects the caller.
     fn reveals_wiped_disk(&self, hello: &wire::Hello) -> bool {
         let is_addressed_here = hello.to == self.node && hello.node != self.node;
-        let is_other = hello.you != 0 && hello.you != self.members.own_store_id();
-        self.is_single_node_bootstrap && is_addressed_here && is_other && self.members.is_alone()
+        let is_other_store = hello.you != 0 && hello.you != self.members.own_store_id();
+        self.is_single_node_bootstrap
+            && is_addressed_here
+            && is_other_store
+            && self.members.is_alone()
     }
 
     /// Builds the hello for node `to`, which is 0 in a response.
@@ -324,7 +327,7 @@ impl Handshake {
             return Err(Mismatch::DuplicateId(node));
         }
         if hello.to != 0 && hello.to != self.node {
-            return Err(Mismatch::Address { node, to: hello.to, me: self.node });
+            return Err(Mismatch::Address { node, to: hello.to, own_id: self.node });
         }
         let ours = self.cluster.read();
         if !ours.id.is_empty() && !hello.cluster_id.is_empty() {

@@ -63,7 +63,7 @@ pub(crate) async fn greet(
         .map_err(unavailable)?;
     let mut request = Request::new(handshake.hello(node));
     handshake.attach_hello(request.metadata_mut(), node);
-    let answer = RaftServiceClient::new(channel).greet(request).await?;
-    handshake.check(answer.metadata())?;
-    Ok(answer.into_inner())
+    let response = RaftServiceClient::new(channel).greet(request).await?;
+    handshake.check(response.metadata())?;
+    Ok(response.into_inner())
 }

@@ -110,7 +110,7 @@ impl<M: Machine> PeerService<M> {
     }
 
     /// Validates the caller and attributes the connection to its process.
-    fn admit<T>(&self, request: &Request<T>) -> Result<Caller, Status> {
+    fn check_caller<T>(&self, request: &Request<T>) -> Result<Caller, Status> {
         let Origin { connection, is_known } = origin(request);
         if !is_known {
             return Err(self.handshake.reject_unknown(request.metadata()));
@@ -217,7 +217,7 @@ impl<M: Machine> RaftService for PeerService<M> {
         &self,
         request: Request<wire::Relayed>,
     ) -> Result<Response<wire::Empty>, Status> {
-        self.admit(&request)?;
+        self.check_caller(&request)?;
         self.mailbox.put(request.into_inner())?;
         Ok(self.respond(wire::Empty {}))
     }
@@ -229,20 +229,20 @@ impl<M: Machine> RaftService for PeerService<M> {
         &self,
         request: Request<Streaming<wire::AppendRequest>>,
     ) -> Result<Response<Self::StreamAppendStream>, Status> {
-        let caller = self.admit(&request)?;
+        let caller = self.check_caller(&request)?;
         let results = self.raft.stream_append(self.requests(request.into_inner(), caller));
-        let answers = results.map(|result| match result {
+        let responses = results.map(|result| match result {
             Ok(result) => Ok(codec::append_response_to_wire::<M>(&result)),
             Err(fatal) => Err(stopped(fatal)),
         });
-        Ok(self.respond(Box::pin(answers)))
+        Ok(self.respond(Box::pin(responses)))
     }
 
     async fn vote(
         &self,
         request: Request<wire::VoteRequest>,
     ) -> Result<Response<wire::VoteResponse>, Status> {
-        self.admit(&request)?;
+        self.check_caller(&request)?;
         self.check_healthy()?;
         let request = codec::vote_request_from_wire::<M>(request.get_ref()).map_err(invalid)?;
         // A transfer is authorised by a live leader, so no probe is needed.
@@ -259,7 +259,7 @@ impl<M: Machine> RaftService for PeerService<M> {
         &self,
         request: Request<wire::VoteRequest>,
     ) -> Result<Response<wire::VoteResponse>, Status> {
-        self.admit(&request)?;
+        self.check_caller(&request)?;
         self.check_healthy()?;
         let request = codec::vote_request_from_wire::<M>(request.get_ref()).map_err(invalid)?;
         self.failover.before_vote(request.vote.leader_id().term()).await;
@@ -271,7 +271,7 @@ impl<M: Machine> RaftService for PeerService<M> {
         &self,
         request: Request<wire::TransferRequest>,
     ) -> Result<Response<wire::TransferResponse>, Status> {
-        self.admit(&request)?;
+        self.check_caller(&request)?;
         let request = codec::transfer_from_wire::<M>(request.get_ref()).map_err(invalid)?;
         if *request.to_node_id() == self.handshake.node() {
             self.check_healthy()?;
@@ -285,7 +285,7 @@ impl<M: Machine> RaftService for PeerService<M> {
         &self,
         request: Request<wire::SnapshotHead>,
     ) -> Result<Response<wire::SnapshotReached>, Status> {
-        self.admit(&request)?;
+        self.check_caller(&request)?;
         let head = SnapshotHeader::from_wire(request.into_inner()).map_err(invalid)?;
         let DownloadProgress { chunks, checksum } =
             self.download.progress(&head).map_err(stopped)?;
@@ -296,13 +296,13 @@ impl<M: Machine> RaftService for PeerService<M> {
         &self,
         request: Request<Streaming<wire::SnapshotPart>>,
     ) -> Result<Response<wire::SnapshotResponse>, Status> {
-        let caller = self.admit(&request)?;
+        let caller = self.check_caller(&request)?;
         let received = transfer::receive(&self.download, request.into_inner()).await?;
-        let (vote, image) = (received.vote, received.image.clone());
+        let (vote, handle) = (received.vote, received.handle.clone());
         if caller.connection.is_open() {
             self.leader_contact.record(&vote, caller.boot);
         }
-        let snapshot = Snapshot { meta: image.head.meta(), snapshot: image };
+        let snapshot = Snapshot { meta: handle.head.meta(), snapshot: handle };
         let response = self.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?;
         received.discard();
         let vote = Some(codec::vote_to_wire(&response.vote));
@@ -314,7 +314,7 @@ impl<M: Machine> RaftService for PeerService<M> {
         request: Request<wire::DigestRequest>,
     ) -> Result<Response<wire::DigestResponse>, Status> {
         use wire::digest_response::Result as Answer;
-        self.admit(&request)?;
+        self.check_caller(&request)?;
         let request = request.get_ref();
         check_version(request.version, divergence::VERSION).map_err(invalid)?;
         self.check_leader(request.vote.as_ref())?;
@@ -330,13 +330,13 @@ impl<M: Machine> RaftService for PeerService<M> {
         &self,
         request: Request<wire::QuarantineRequest>,
     ) -> Result<Response<wire::Empty>, Status> {
-        self.admit(&request)?;
+        self.check_caller(&request)?;
         let request = request.get_ref();
         check_version(request.version, divergence::VERSION).map_err(invalid)?;
         self.check_leader(request.vote.as_ref())?;
-        let ours = digests_from_wire(request.yours.as_ref()).map_err(invalid)?;
-        let theirs = digests_from_wire(request.right.as_ref()).map_err(invalid)?;
-        self.digests.handle_verdict(&ours, &theirs);
+        let local = digests_from_wire(request.yours.as_ref()).map_err(invalid)?;
+        let majority = digests_from_wire(request.right.as_ref()).map_err(invalid)?;
+        self.digests.handle_verdict(&local, &majority);
         Ok(self.respond(wire::Empty {}))
     }
 
@@ -347,25 +347,26 @@ impl<M: Machine> RaftService for PeerService<M> {
         &self,
         request: Request<wire::FetchRequest>,
     ) -> Result<Response<Self::FetchSnapshotStream>, Status> {
-        self.admit(&request)?;
+        self.check_caller(&request)?;
         self.check_healthy()?;
         let request = request.into_inner();
         check_version(request.version, divergence::VERSION).map_err(invalid)?;
-        let reaches = |head: &SnapshotHeader| {
-            head.coverage.last.map_or(0, |last| last.index) >= request.at_least
+        let covers_index = |head: &SnapshotHeader| {
+            head.position.last.map_or(0, |last| last.index) >= request.at_least
         };
-        if !self.snapshots.head().as_ref().is_some_and(reaches) {
+        if !self.snapshots.head().as_ref().is_some_and(covers_index) {
             let state = &self.digests.state;
             builder::build(&self.raft, state, self.heartbeat).await.map_err(stopped)?;
         }
-        let head = self.snapshots.head().filter(reaches);
+        let head = self.snapshots.head().filter(covers_index);
         let head =
             head.ok_or_else(|| stopped("the snapshot does not cover the requested index yet"))?;
         let vote = self.raft.server_metrics().borrow_watched().vote;
-        let image = SnapshotHandle { head, source: SnapshotSource::Stored(self.snapshots.clone()) };
-        let is_resumable = request.partial.as_ref() == Some(&image.head.to_wire());
+        let handle =
+            SnapshotHandle { head, source: SnapshotSource::Stored(self.snapshots.clone()) };
+        let is_resumable = request.partial.as_ref() == Some(&handle.head.to_wire());
         let progress = request.reached.filter(|_| is_resumable).unwrap_or_default();
-        let from = transfer::first_chunk(&image, &progress);
-        Ok(self.respond(Box::pin(transfer::parts(&vote, image, from).map(Ok))))
+        let from = transfer::first_chunk(&handle, &progress);
+        Ok(self.respond(Box::pin(transfer::parts(&vote, handle, from).map(Ok))))
     }
 }

@@ -19,23 +19,23 @@ use crate::snapshot::store::{SnapshotHandle, SnapshotHeader, SnapshotSource};
 /// the receiver then rejects the incomplete snapshot.
 pub(super) fn parts(
     vote: &Vote,
-    image: SnapshotHandle,
+    handle: SnapshotHandle,
     from: u64,
 ) -> impl Stream<Item = wire::SnapshotPart> + Send + 'static {
     use wire::snapshot_part::Part;
     let opening = wire::SnapshotOpening {
         vote: Some(codec::vote_to_wire(vote)),
-        head: Some(image.head.to_wire()),
+        head: Some(handle.head.to_wire()),
         from,
     };
     let opening = wire::SnapshotPart { part: Some(Part::Opening(opening)) };
-    let mut lease = image.lease();
+    let mut lease = handle.lease();
     let chunks = stream::unfold(from, move |number| {
         // The transfer counts as started once a second chunk is requested, because the first was
         // then sent. If it is dropped after that, the snapshot is retained for a resume.
         lease.iter_mut().for_each(|lease| lease.set_incomplete(number > from));
         let lease = &mut lease;
-        let chunk = (number < image.head.chunks).then(|| image.chunk(number));
+        let chunk = (number < handle.head.chunks).then(|| handle.chunk(number));
         std::future::ready(match chunk {
             Some(Ok(data)) => {
                 let checksum = store::checksum(&data).to_vec().into();
@@ -58,7 +58,7 @@ pub(super) fn parts(
 /// A completely received snapshot. No other download starts until this is dropped.
 pub(crate) struct ReceivedSnapshot {
     pub(crate) vote: Vote,
-    pub(crate) image: SnapshotHandle,
+    pub(crate) handle: SnapshotHandle,
     download: Arc<SnapshotDownload>,
     _lock: OwnedMutexGuard<()>,
 }
@@ -66,7 +66,7 @@ pub(crate) struct ReceivedSnapshot {
 impl ReceivedSnapshot {
     /// Deletes the download, after it was installed or is no longer needed.
     pub(crate) fn discard(self) {
-        drop(self.image);
+        drop(self.handle);
         if let Err(error) = self.download.discard() {
             tracing::warn!(%error, "cannot remove the downloaded snapshot");
         }
@@ -94,15 +94,15 @@ pub(super) async fn receive(
         download.add(&chunk).map_err(invalid)?;
     }
     let head = download.finish().map_err(invalid)?;
-    let image = SnapshotHandle { head, source: SnapshotSource::Received(download.clone()) };
+    let handle = SnapshotHandle { head, source: SnapshotSource::Received(download.clone()) };
     let (vote, download) = (codec::vote_from_wire(&vote), download.clone());
-    Ok(ReceivedSnapshot { vote, image, download, _lock: lock })
+    Ok(ReceivedSnapshot { vote, handle, download, _lock: lock })
 }
 
 /// Returns the chunk at which to resume, or 0 if the peer's chunks are from another snapshot.
-pub(super) fn first_chunk(image: &SnapshotHandle, progress: &wire::SnapshotReached) -> u64 {
-    let is_prefix = progress.chunks <= image.head.chunks
-        && image
+pub(super) fn first_chunk(handle: &SnapshotHandle, progress: &wire::SnapshotReached) -> u64 {
+    let is_prefix = progress.chunks <= handle.head.chunks
+        && handle
             .checksum_of(progress.chunks)
             .is_ok_and(|checksum| checksum.as_slice() == &progress.checksum[..]);
     if is_prefix { progress.chunks } else { 0 }

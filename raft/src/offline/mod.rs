@@ -34,7 +34,7 @@ use crate::lifecycle::bootstrap::Files;
 use crate::log::store::LogStore;
 use crate::machine::{Batch, Machine};
 use crate::membership::Role;
-use crate::snapshot::store::{Coverage, SnapshotStore};
+use crate::snapshot::store::{AppliedPosition, SnapshotStore};
 
 pub use salvage::{Salvage, salvage};
 
@@ -204,8 +204,8 @@ impl<M: Machine> Offline<M> {
     }
 
     /// Returns the position replayed so far.
-    pub(crate) fn coverage(&self) -> Coverage {
-        self.state.coverage()
+    pub(crate) fn position(&self) -> AppliedPosition {
+        self.state.position()
     }
 
     /// Returns the retained entries from `from` to `to`, inclusive.
@@ -217,10 +217,10 @@ impl<M: Machine> Offline<M> {
         from: LogIndex,
         to: LogIndex,
     ) -> Result<Vec<LogEntry<M::Command>>, StartError> {
-        Ok(self.raw(from, to).await?.iter().map(entry::<M>).collect())
+        Ok(self.raw_entries(from, to).await?.iter().map(entry::<M>).collect())
     }
 
-    async fn raw(&self, from: LogIndex, to: LogIndex) -> Result<Vec<Entry<M>>, StartError> {
+    async fn raw_entries(&self, from: LogIndex, to: LogIndex) -> Result<Vec<Entry<M>>, StartError> {
         let entries = self.log.clone().try_get_log_entries(from.0..=to.0).await;
         entries.map_err(|source| StartError::Io { path: self.files.log.clone(), source })
     }
@@ -235,9 +235,9 @@ impl<M: Machine> Offline<M> {
         to: LogIndex,
         skip: &BTreeSet<LogIndex>,
     ) -> Result<Vec<LogEntry<M::Command>>, ReplayError> {
-        let from = self.coverage().last.map_or(0, |last| last.index + 1);
+        let from = self.position().last.map_or(0, |last| last.index + 1);
         let mut skipped = Vec::new();
-        for raw in &self.raw(LogIndex(from), to).await? {
+        for raw in &self.raw_entries(LogIndex(from), to).await? {
             let index = LogIndex(raw.log_id.index);
             if skip.contains(&index) && matches!(raw.payload, EntryPayload::Normal(_)) {
                 skipped.push(entry::<M>(raw));
@@ -256,7 +256,7 @@ impl<M: Machine> Offline<M> {
 
     /// Runs a function on the replayed state and its index.
     pub fn read<T>(&self, f: impl FnOnce(LogIndex, &M) -> T) -> T {
-        let last = self.coverage().last.map_or(0, |last| last.index);
+        let last = self.position().last.map_or(0, |last| last.index);
         self.state.read(|machine| f(LogIndex(last), machine))
     }
 

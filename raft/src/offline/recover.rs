@@ -24,7 +24,7 @@ use crate::log::{database, rows};
 use crate::machine::Machine;
 use crate::membership::peers::StoreIds;
 use crate::offline::{Offline, is_initialised};
-use crate::snapshot::store::{Coverage, SnapshotStore};
+use crate::snapshot::store::{AppliedPosition, SnapshotStore};
 
 /// Name of the marker file that exists while a recovery is in progress.
 const MARKER_FILE: &str = "recovery";
@@ -37,12 +37,12 @@ impl<M: Machine> Offline<M> {
     /// See [`StartError`].
     pub async fn recover(self, state: &M::Snapshot) -> Result<(), StartError> {
         let environment = Environment::os();
-        let covers = self.sole_member()?;
+        let position = self.sole_member_position()?;
         let mark = self.work_dir.join(MARKER_FILE);
         write_marker(environment.disk.as_ref(), &mark)
             .map_err(|source| StartError::Io { path: mark.clone(), source })?;
-        let (term, last) = (self.term(), covers.last);
-        let peers = covers.membership.membership().nodes().map(|(id, peer)| wire::Member {
+        let (term, last) = (self.term(), position.last);
+        let peers = position.membership.membership().nodes().map(|(id, peer)| wire::Member {
             node: *id,
             address: peer.addr.clone(),
             store: 0,
@@ -52,7 +52,7 @@ impl<M: Machine> Offline<M> {
             lineage: runtime::random().max(1),
             ..self.identity.clone()
         };
-        replace::<M>(&self.snapshots, covers, state)
+        replace::<M>(&self.snapshots, position, state)
             .map_err(|source| StartError::Io { path: self.files.snapshot.clone(), source })?;
         let written = rewrite(self.log.clone(), identity, term.0, last).await;
         let closed = self.log.close().await.and_then(|()| self.snapshots.close());
@@ -63,7 +63,7 @@ impl<M: Machine> Offline<M> {
     }
 
     /// Returns the replayed position with a membership of this node alone.
-    fn sole_member(&self) -> Result<Coverage, StartError> {
+    fn sole_member_position(&self) -> Result<AppliedPosition, StartError> {
         let id = self.identity.node;
         let membership = self.membership();
         let peer = membership.as_ref().and_then(|membership| membership.get_node(&id));
@@ -73,8 +73,11 @@ impl<M: Machine> Offline<M> {
         let nodes = BTreeMap::from([(id, Peer { addr: peer.addr.clone(), store: 0 })]);
         let membership = Membership::new(vec![BTreeSet::from([id])], nodes)
             .map_err(|error| StartError::Config { reason: error.to_string() })?;
-        let covers = self.coverage();
-        Ok(Coverage { membership: StoredMembership::new(covers.last, membership), ..covers })
+        let position = self.position();
+        Ok(AppliedPosition {
+            membership: StoredMembership::new(position.last, membership),
+            ..position
+        })
     }
 
     /// Writes a snapshot of `state` at the replayed position. For tests of divergence detection.
@@ -83,14 +86,14 @@ impl<M: Machine> Offline<M> {
     /// See [`StartError`].
     #[doc(hidden)]
     pub async fn overwrite_snapshot(self, state: &M::Snapshot) -> Result<(), StartError> {
-        replace::<M>(&self.snapshots, self.coverage(), state)
+        replace::<M>(&self.snapshots, self.position(), state)
             .map_err(|source| StartError::Io { path: self.files.snapshot.clone(), source })?;
         self.close().await
     }
 
     /// Returns the last log index.
     #[must_use]
-    pub fn end(&self) -> LogIndex {
+    pub fn last_index(&self) -> LogIndex {
         LogIndex(self.last().map_or(0, |last| last.index))
     }
 }
@@ -109,7 +112,7 @@ pub fn truncate_journal(work_dir: &Path) -> Result<Option<String>, StartError> {
     let database = database::open(disk.as_ref(), &path)?;
     let Some(mut mark) = rows::read_checkpoint(&database, &path)? else { return Ok(None) };
     let segments = Segments::open(disk.as_ref(), &path, Limits::default().journal_bytes)?;
-    let tail = segments.up_to_damage(&mark)?;
+    let tail = segments.read_until_damage(&mark)?;
     let Some(damage) = tail.damage else { return Ok(None) };
     mark.applied = tail.last;
     mark.recycle_all();
@@ -122,10 +125,10 @@ pub fn truncate_journal(work_dir: &Path) -> Result<Option<String>, StartError> {
 
 fn replace<M: Machine>(
     snapshots: &SnapshotStore,
-    covers: Coverage,
+    position: AppliedPosition,
     state: &M::Snapshot,
 ) -> io::Result<()> {
-    snapshots.replace(covers, M::chunks(state)).map(drop)
+    snapshots.replace(position, M::chunks(state)).map(drop)
 }
 
 /// Restarts the log after the snapshot, in a higher term. The directory gets a new store id, so

@@ -22,7 +22,7 @@ use crate::log::rows::IDENTITY_VERSION;
 use crate::log::store::LogStore;
 use crate::machine::Machine;
 use crate::snapshot::archive::Archive;
-use crate::snapshot::store::{Checksum, Coverage, SnapshotStore};
+use crate::snapshot::store::{AppliedPosition, Checksum, SnapshotStore};
 
 /// The target of a restore.
 #[derive(Debug, Clone)]
@@ -42,8 +42,11 @@ pub struct RestoreTarget {
 ///
 /// # Errors
 /// See [`StartError`].
-pub async fn restore<M: Machine>(archive: &Archive, into: RestoreTarget) -> Result<(), StartError> {
-    let work_dir = into.work_dir.clone();
+pub async fn restore<M: Machine>(
+    archive: &Archive,
+    target: RestoreTarget,
+) -> Result<(), StartError> {
+    let work_dir = target.work_dir.clone();
     let io = |source| StartError::Io { path: work_dir.clone(), source };
     if is_non_empty(&work_dir).map_err(io)? {
         return Err(StartError::AlreadyInitialised { dir: work_dir });
@@ -56,7 +59,7 @@ pub async fn restore<M: Machine>(archive: &Archive, into: RestoreTarget) -> Resu
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) => return Err(io(error)),
     }
-    write::<M>(archive, RestoreTarget { work_dir: unfinished.clone(), ..into }).await?;
+    write::<M>(archive, RestoreTarget { work_dir: unfinished.clone(), ..target }).await?;
     let moved = fs::rename(&unfinished, &work_dir).and_then(|()| match work_dir.parent() {
         Some(parent) if parent != Path::new("") => File::open(parent)?.sync_all(),
         _ => File::open(".")?.sync_all(),
@@ -72,25 +75,27 @@ fn is_non_empty(dir: &Path) -> io::Result<bool> {
     }
 }
 
-async fn write<M: Machine>(archive: &Archive, into: RestoreTarget) -> Result<(), StartError> {
+async fn write<M: Machine>(archive: &Archive, target: RestoreTarget) -> Result<(), StartError> {
     let environment = Environment::os();
-    let RestoreTarget { id, peers, work_dir, cluster_id } = into;
+    let RestoreTarget { id, peers, work_dir, cluster_id } = target;
     if !peers.contains_key(&id) {
         let peers: Vec<String> = peers.iter().map(|(id, at)| format!("{id}={at}")).collect();
         return Err(StartError::NotAMember { id, peers: peers.join(",") });
     }
     let files = Files::in_dir(&work_dir);
     files.prepare(&environment, &work_dir)?;
-    let covers =
-        Coverage { membership: membership(archive, &peers)?, ..archive.head.coverage.clone() };
-    let last = covers.last;
+    let position = AppliedPosition {
+        membership: membership(archive, &peers)?,
+        ..archive.head.position.clone()
+    };
+    let last = position.last;
     let io = |path: &Path| {
         let path = path.to_owned();
         move |source: io::Error| StartError::Io { path, source }
     };
     let snapshots = SnapshotStore::open(&environment, &files.snapshot)?;
     snapshots
-        .replace(covers, archive.chunks.iter().cloned())
+        .replace(position, archive.chunks.iter().cloned())
         .and_then(|_| snapshots.close())
         .map_err(io(&files.snapshot))?;
     let mut log = LogStore::<M>::open(&environment, &files.log, &Limits::default())?;
@@ -140,9 +145,10 @@ fn membership(
     peers: &BTreeMap<MasterId, String>,
 ) -> Result<StoredMembership, StartError> {
     let voters: BTreeSet<u64> = peers.keys().map(|id| id.0).collect();
-    let peer = |(id, at): (&MasterId, &String)| (id.0, Peer { addr: at.clone(), store: 0 });
+    let peer =
+        |(id, address): (&MasterId, &String)| (id.0, Peer { addr: address.clone(), store: 0 });
     let nodes: BTreeMap<u64, Peer> = peers.iter().map(peer).collect();
     let membership = Membership::new(vec![voters], nodes)
         .map_err(|error| StartError::Config { reason: error.to_string() })?;
-    Ok(StoredMembership::new(archive.head.coverage.last, membership))
+    Ok(StoredMembership::new(archive.head.position.last, membership))
 }

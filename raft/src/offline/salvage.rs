@@ -30,7 +30,7 @@ pub struct Salvage<C> {
     /// Entries before the damage.
     pub entries: Vec<LogEntry<C>>,
     /// Location and description of the damage, if it affects the entries.
-    pub end: Option<String>,
+    pub damage: Option<String>,
 }
 
 /// Reads entries `from` to `to` of a corrupt log, up to the damage.
@@ -57,7 +57,7 @@ pub fn salvage<C: DeserializeOwned>(
         .map_err(io_error)
         .and_then(|transaction| transaction.open_table(LOG).map_err(io_error));
     let rows = opened.map_err(|error| corrupt(&path, error))?;
-    let mut salvage = Salvage { entries: Vec::new(), end: None };
+    let mut salvage = Salvage { entries: Vec::new(), damage: None };
     let mut next = from;
     let range = rows.range(from.0..=to.0).map_err(|error| corrupt(&path, error))?;
     for row in range {
@@ -71,15 +71,15 @@ pub fn salvage<C: DeserializeOwned>(
                 salvage.entries.push(entry);
             }
             Err(error) => {
-                salvage.end = Some(format!("after {} entries, at {next}: {error}", {
+                salvage.damage = Some(format!("after {} entries, at {next}: {error}", {
                     salvage.entries.len()
                 }));
                 break;
             }
         }
     }
-    if let (None, Some(_)) = (&salvage.end, damage) {
-        salvage.end =
+    if let (None, Some(_)) = (&salvage.damage, damage) {
+        salvage.damage =
             Some(format!("after {} entries, at {next} in the journal", salvage.entries.len()));
     }
     Ok(salvage)
@@ -90,7 +90,7 @@ fn replay_journal(copy: &Database, path: &Path) -> Result<(), StartError> {
     let Some(checkpoint) = rows::read_checkpoint(copy, path)? else { return Ok(()) };
     let disk = Environment::os().disk;
     let tail = Segments::open(disk.as_ref(), path, Limits::default().journal_bytes)?
-        .up_to_damage(&checkpoint)?;
+        .read_until_damage(&checkpoint)?;
     rows::apply(copy, &tail.records, &checkpoint, Durability::None)
         .map_err(|source| StartError::Io { path: path.to_owned(), source })?;
     tail.damage.map_or(Ok(()), Err)

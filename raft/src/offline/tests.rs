@@ -37,8 +37,8 @@ impl Machine for Count {
     fn snapshot(&self) -> u64 {
         self.0
     }
-    fn chunks(frozen: &u64) -> impl Iterator<Item = Chunk> {
-        std::iter::once(Chunk(frozen.to_be_bytes().to_vec()))
+    fn chunks(snapshot: &u64) -> impl Iterator<Item = Chunk> {
+        std::iter::once(Chunk(snapshot.to_be_bytes().to_vec()))
     }
     fn from_chunks(mut chunks: impl Iterator<Item = Chunk>) -> Result<Self, CorruptSnapshot> {
         let Chunk(bytes) = chunks.next().ok_or_else(|| CorruptSnapshot::new("no chunk"))?;
@@ -78,10 +78,11 @@ async fn entry_that_cannot_be_applied_is_named_and_can_be_left_out() {
     let dir = tempfile::tempdir().unwrap();
     log(&dir, 6).await;
     let offline = Offline::<Count>::open(dir.path()).await.unwrap();
-    let failed = offline.replay(offline.end(), &BTreeSet::new()).await.unwrap_err();
+    let failed = offline.replay(offline.last_index(), &BTreeSet::new()).await.unwrap_err();
     let ReplayError::Entry(entry) = failed else { panic!("{failed}") };
     assert_eq!(entry.index, LogIndex(6));
-    let skipped = offline.replay(offline.end(), &BTreeSet::from([LogIndex(6)])).await.unwrap();
+    let skipped =
+        offline.replay(offline.last_index(), &BTreeSet::from([LogIndex(6)])).await.unwrap();
     assert!(matches!(skipped[0].content, EntryContent::Unreadable { .. }), "{skipped:?}");
     assert_eq!(offline.read(|index, count| (index, count.0)), (LogIndex(9), 9));
     offline.close().await.unwrap();
@@ -101,7 +102,7 @@ async fn damaged_log_is_read_up_to_the_damage() {
     let salvaged = salvage::<u64>(dir.path(), LogIndex(1), LogIndex(9)).unwrap();
     let indexes: Vec<u64> = salvaged.entries.iter().map(|entry| entry.index.0).collect();
     assert_eq!(indexes, [1, 2, 3]);
-    assert!(salvaged.end.unwrap().contains("entry 4"));
+    assert!(salvaged.damage.unwrap().contains("entry 4"));
 }
 
 #[tokio::test]

@@ -71,10 +71,10 @@ impl Archive {
     ///
     /// # Errors
     /// See [`ArchiveError`].
-    pub fn read(from: impl Read) -> Result<Self, ArchiveError> {
-        let mut from = HashingReader { from, hash: Sha256::new() };
+    pub fn read(inner: impl Read) -> Result<Self, ArchiveError> {
+        let mut inner = HashingReader { inner, hash: Sha256::new() };
         let mut magic = [0; MAGIC.len()];
-        match from.read_exact(&mut magic) {
+        match inner.read_exact(&mut magic) {
             Ok(()) if magic == *MAGIC => {}
             Ok(()) => return Err(ArchiveError::Magic),
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
@@ -82,27 +82,27 @@ impl Archive {
             }
             Err(error) => return Err(ArchiveError::Io(error)),
         }
-        let nothing = ArchiveError::Truncated { chunks: 0, expected: 0 };
-        let head = message(&mut from)?.ok_or(nothing)?;
+        let no_header = ArchiveError::Truncated { chunks: 0, expected: 0 };
+        let head = message(&mut inner)?.ok_or(no_header)?;
         let head = wire::SnapshotHead::decode(head.as_slice()).map_err(DecodeError::from);
         let head = head.and_then(SnapshotHeader::from_wire).map_err(undecodable)?;
         let (mut verifier, mut chunks) = (ChunkVerifier::default(), Vec::new());
         for found in 0..head.chunks {
             let truncated = ArchiveError::Truncated { chunks: found, expected: head.chunks };
-            let bytes = message(&mut from)?.ok_or(truncated)?;
+            let bytes = message(&mut inner)?.ok_or(truncated)?;
             let chunk = wire::SnapshotChunk::decode(bytes.as_slice()).map_err(DecodeError::from);
             let chunk = chunk.map_err(undecodable)?;
             verifier.add(chunk.number, &chunk.data, &chunk.checksum).map_err(damaged)?;
             chunks.push(Chunk(chunk.data.to_vec()));
         }
         verifier.finish(&head).map_err(damaged)?;
-        let whole = from.hash.clone().finalize();
+        let file_checksum = inner.hash.clone().finalize();
         let truncated = ArchiveError::Truncated { chunks: head.chunks, expected: head.chunks };
-        if message(&mut from)?.ok_or(truncated)?.as_slice() != whole.as_slice() {
+        if message(&mut inner)?.ok_or(truncated)?.as_slice() != file_checksum.as_slice() {
             let reason = "the file's checksum does not match".to_owned();
             return Err(ArchiveError::Damaged { reason });
         }
-        if try_read_exact(&mut from, &mut [0])? {
+        if try_read_exact(&mut inner, &mut [0])? {
             let reason = "unexpected data after the checksum".to_owned();
             return Err(ArchiveError::Damaged { reason });
         }
@@ -112,19 +112,19 @@ impl Archive {
     /// Returns the index of the last entry that the backup covers.
     #[must_use]
     pub fn index(&self) -> LogIndex {
-        LogIndex(self.head.coverage.last.map_or(0, |last| last.index))
+        LogIndex(self.head.position.last.map_or(0, |last| last.index))
     }
 
     /// Returns the term of the last entry that the backup covers.
     #[must_use]
     pub fn term(&self) -> Term {
-        Term(self.head.coverage.last.map_or(0, |last| last.committed_leader_id().term))
+        Term(self.head.position.last.map_or(0, |last| last.committed_leader_id().term))
     }
 
     /// Returns the members at the time of the backup, with their peer addresses.
     #[must_use]
     pub fn members(&self) -> Vec<(MasterId, String)> {
-        let membership = self.head.coverage.membership.membership();
+        let membership = self.head.position.membership.membership();
         membership.nodes().map(|(id, peer)| (MasterId(*id), peer.addr.clone())).collect()
     }
 
@@ -152,13 +152,13 @@ impl Archive {
 
 /// A reader that hashes the bytes it reads.
 struct HashingReader<R> {
-    from: R,
+    inner: R,
     hash: Sha256,
 }
 
 impl<R: Read> Read for HashingReader<R> {
     fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
-        let read = self.from.read(bytes)?;
+        let read = self.inner.read(bytes)?;
         self.hash.update(&bytes[..read]);
         Ok(read)
     }
@@ -219,7 +219,7 @@ impl Export {
     /// Returns the index of the last entry that the backup covers.
     #[must_use]
     pub fn index(&self) -> LogIndex {
-        LogIndex(self.head.coverage.last.map_or(0, |last| last.index))
+        LogIndex(self.head.position.last.map_or(0, |last| last.index))
     }
 
     /// Returns chunk `number`, or the checksum if there are no more chunks.
@@ -254,8 +254,8 @@ impl Iterator for Export {
                 self.next = self.chunk_or_end(number + 1);
             }
             Part::Checksum => {
-                let whole = std::mem::take(&mut self.hash).finalize();
-                put(&mut bytes, &whole);
+                let file_checksum = std::mem::take(&mut self.hash).finalize();
+                put(&mut bytes, &file_checksum);
                 self.next = Part::Done;
             }
         }

@@ -78,7 +78,7 @@ impl SnapshotDownload {
     /// Discards the download unless it is newer than `newest`, the stored snapshot.
     pub(crate) fn discard_if_stale(&self, newest: Option<LogId>) -> io::Result<()> {
         match self.current()? {
-            Some((head, _)) if head.coverage.last > newest => Ok(()),
+            Some((head, _)) if head.position.last > newest => Ok(()),
             Some(_) | None => self.discard(),
         }
     }
@@ -185,8 +185,8 @@ impl SnapshotDownload {
         let open = self.open.lock();
         let current = open.as_ref().filter(|current| current.head == *head);
         let current = current.ok_or(io::ErrorKind::NotFound)?;
-        let place = usize::try_from(number).ok().and_then(|at| current.chunks.get(at));
-        let (at, length) = *place.ok_or(io::ErrorKind::NotFound)?;
+        let position = usize::try_from(number).ok().and_then(|at| current.chunks.get(at));
+        let (at, length) = *position.ok_or(io::ErrorKind::NotFound)?;
         let mut part = vec![0; length];
         current.file.read(at, &mut part)?;
         let chunk = wire::SnapshotChunk::decode(part.as_slice()).map_err(invalid)?;
@@ -287,7 +287,7 @@ fn part(file: &dyn File, at: u64, length: u64) -> io::Result<Option<Vec<u8>>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::snapshot::store::{Coverage, checksum};
+    use crate::snapshot::store::{AppliedPosition, checksum};
 
     fn chunks(seed: u8) -> Vec<wire::SnapshotChunk> {
         let chunk = |number: u64| {
@@ -297,13 +297,13 @@ mod tests {
         (0..10).map(chunk).collect()
     }
 
-    fn head(of: &[wire::SnapshotChunk]) -> SnapshotHeader {
+    fn head(chunks: &[wire::SnapshotChunk]) -> SnapshotHeader {
         let mut verifier = ChunkVerifier::default();
-        for chunk in of {
+        for chunk in chunks {
             verifier.add(chunk.number, &chunk.data, &chunk.checksum).unwrap();
         }
-        let (coverage, checksum) = (Coverage::default(), verifier.running_checksum());
-        SnapshotHeader { coverage, chunks: 10, checksum, length: 10_000 }
+        let (position, checksum) = (AppliedPosition::default(), verifier.running_checksum());
+        SnapshotHeader { position, chunks: 10, checksum, length: 10_000 }
     }
 
     fn open(dir: &Path) -> SnapshotDownload {
@@ -364,13 +364,13 @@ mod tests {
         drop(download);
         let path = dir.path().join(FILE);
         let bytes = std::fs::read(&path).unwrap();
-        for place in 0..bytes.len() {
+        for position in 0..bytes.len() {
             let mut flipped = bytes.clone();
-            flipped[place] ^= 4;
+            flipped[position] ^= 4;
             std::fs::write(&path, &flipped).unwrap();
             let download = open(dir.path());
             let chunks = download.progress(&head(&other)).unwrap().chunks;
-            assert!(chunks < 3, "byte {place} was flipped but not detected");
+            assert!(chunks < 3, "byte {position} was flipped but not detected");
         }
     }
 }

@@ -44,7 +44,7 @@ pub(crate) type Checksum = [u8; CHECKSUM_BYTES];
 /// A snapshot's log position, size and checksum.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SnapshotHeader {
-    pub(crate) coverage: Coverage,
+    pub(crate) position: AppliedPosition,
     pub(crate) chunks: u64,
     /// SHA-256 over the checksums of all chunks.
     pub(crate) checksum: Checksum,
@@ -54,7 +54,7 @@ pub(crate) struct SnapshotHeader {
 
 /// The log position that a state or snapshot covers.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct Coverage {
+pub(crate) struct AppliedPosition {
     pub(crate) last: Option<LogId>,
     pub(crate) membership: StoredMembership,
     /// Digest chain at `last`.
@@ -64,17 +64,17 @@ pub(crate) struct Coverage {
 impl SnapshotHeader {
     pub(crate) fn meta(&self) -> SnapshotMeta {
         SnapshotMeta {
-            last_log_id: self.coverage.last,
-            last_membership: self.coverage.membership.clone(),
+            last_log_id: self.position.last,
+            last_membership: self.position.membership.clone(),
         }
     }
 
     pub(crate) fn to_wire(&self) -> wire::SnapshotHead {
         wire::SnapshotHead {
             version: HEAD_VERSION,
-            last: self.coverage.last.as_ref().map(codec::log_id_to_wire),
-            membership: Some(codec::stored_membership_to_wire(&self.coverage.membership)),
-            digest: self.coverage.digest.to_vec().into(),
+            last: self.position.last.as_ref().map(codec::log_id_to_wire),
+            membership: Some(codec::stored_membership_to_wire(&self.position.membership)),
+            digest: self.position.digest.to_vec().into(),
             chunks: self.chunks,
             checksum: self.checksum.to_vec().into(),
             length: self.length,
@@ -83,13 +83,13 @@ impl SnapshotHeader {
 
     pub(crate) fn from_wire(from: wire::SnapshotHead) -> Result<Self, DecodeError> {
         codec::check_version(from.version, HEAD_VERSION)?;
-        let coverage = Coverage {
+        let position = AppliedPosition {
             last: from.last.as_ref().map(codec::log_id_from_wire),
             membership: codec::stored_membership_from_wire(from.membership)?,
             digest: checksum_from_bytes(&from.digest)?,
         };
         let checksum = checksum_from_bytes(&from.checksum)?;
-        Ok(Self { coverage, chunks: from.chunks, checksum, length: from.length })
+        Ok(Self { position, chunks: from.chunks, checksum, length: from.length })
     }
 }
 
@@ -113,19 +113,19 @@ pub(crate) enum ChunkError {
     #[error("the snapshot has {expected} chunks, but {found} were found")]
     Count { expected: u64, found: u64 },
     #[error("the chunks do not belong to this snapshot")]
-    Whole,
+    OverallChecksum,
 }
 
 /// Verifies each chunk as it is added, and the overall checksum at the end.
 #[derive(Default, Clone)]
 pub(crate) struct ChunkVerifier {
-    whole: Sha256,
+    hasher: Sha256,
     chunks: u64,
 }
 
 impl ChunkVerifier {
     fn add_checksum(&mut self, checksum: &Checksum) {
-        self.whole.update(checksum);
+        self.hasher.update(checksum);
         self.chunks += 1;
     }
 
@@ -143,15 +143,15 @@ impl ChunkVerifier {
 
     /// Returns the SHA-256 over the checksums of the chunks added so far.
     pub(crate) fn running_checksum(&self) -> Checksum {
-        self.whole.clone().finalize().into()
+        self.hasher.clone().finalize().into()
     }
 
     pub(crate) fn finish(self, head: &SnapshotHeader) -> Result<(), ChunkError> {
         if self.chunks != head.chunks {
             return Err(ChunkError::Count { expected: head.chunks, found: self.chunks });
         }
-        let whole: Checksum = self.whole.finalize().into();
-        if whole == head.checksum { Ok(()) } else { Err(ChunkError::Whole) }
+        let overall: Checksum = self.hasher.finalize().into();
+        if overall == head.checksum { Ok(()) } else { Err(ChunkError::OverallChecksum) }
     }
 }
 
@@ -231,15 +231,15 @@ impl SnapshotStore {
 
     fn retain_for_resume(&self) {
         let Some(head) = self.head() else { return };
-        let mut held = self.retained.lock();
-        if held.is_none_or(|(of, _)| of != head.checksum) {
-            *held = Some((head.checksum, Instant::now() + RESUME_TIMEOUT));
+        let mut retained = self.retained.lock();
+        if retained.is_none_or(|(checksum, _)| checksum != head.checksum) {
+            *retained = Some((head.checksum, Instant::now() + RESUME_TIMEOUT));
         }
     }
 
     pub(crate) fn is_leased(&self) -> bool {
-        let is_held = self.retained.lock().is_some_and(|(_, until)| until > Instant::now());
-        is_held || self.leases.load(Ordering::Acquire) > 0
+        let is_retained = self.retained.lock().is_some_and(|(_, until)| until > Instant::now());
+        is_retained || self.leases.load(Ordering::Acquire) > 0
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -257,20 +257,20 @@ impl SnapshotStore {
 
     /// Returns the last entry that the snapshot covers.
     pub(crate) fn last(&self) -> Option<LogId> {
-        self.head.read().as_ref().and_then(|head| head.coverage.last)
+        self.head.read().as_ref().and_then(|head| head.position.last)
     }
 
     /// Returns the membership as of the snapshot.
     pub(crate) fn membership(&self) -> Option<Membership> {
         let head = self.head.read();
-        head.as_ref().map(|head| head.coverage.membership.membership().clone())
+        head.as_ref().map(|head| head.position.membership.membership().clone())
     }
 
     /// Replaces the snapshot durably. On failure the old one remains, but the file must not be
     /// written again.
     pub(crate) fn replace(
         &self,
-        coverage: Coverage,
+        position: AppliedPosition,
         chunks: impl Iterator<Item = Chunk>,
     ) -> io::Result<SnapshotHeader> {
         let guard = self.database.read();
@@ -291,8 +291,8 @@ impl SnapshotStore {
                 length += data.len() as u64;
             }
         }
-        let (chunks, checksum) = (verifier.chunks, verifier.whole.finalize().into());
-        let head = SnapshotHeader { coverage, chunks, checksum, length };
+        let (chunks, checksum) = (verifier.chunks, verifier.hasher.finalize().into());
+        let head = SnapshotHeader { position, chunks, checksum, length };
         {
             let mut heads = transaction.open_table(HEAD).map_err(io_error)?;
             let row = head.to_wire().encode_to_vec();

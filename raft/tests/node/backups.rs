@@ -36,10 +36,10 @@ async fn cluster_is_restored_into_three_empty_directories() {
         (1..=3).map(|id| (MasterId(id), new.address(id).to_owned())).collect();
     for id in 1..=3 {
         let work_dir = new.config(id).work_dir;
-        let into =
+        let target =
             RestoreTarget { id: MasterId(id), peers: peers.clone(), work_dir, cluster_id: None };
-        raft::restore::<Register>(&archive, into.clone()).await.unwrap();
-        let again = raft::restore::<Register>(&archive, into).await;
+        raft::restore::<Register>(&archive, target.clone()).await.unwrap();
+        let again = raft::restore::<Register>(&archive, target).await;
         assert!(matches!(again, Err(StartError::AlreadyInitialised { .. })), "{again:?}");
         new.start_node(id).await;
     }
@@ -72,10 +72,10 @@ async fn invalid_backups_are_rejected() {
     for length in 20..bytes.len() {
         assert!(matches!(read(&bytes[..length]), Err(ArchiveError::Truncated { .. })), "{length}");
     }
-    for place in 0..bytes.len() {
+    for offset in 0..bytes.len() {
         let mut flipped = bytes.clone();
-        flipped[place] ^= 0x10;
-        assert!(read(&flipped).is_err(), "byte {place} of {} was flipped undetected", bytes.len());
+        flipped[offset] ^= 0x10;
+        assert!(read(&flipped).is_err(), "byte {offset} of {} was flipped undetected", bytes.len());
     }
     let longer = [bytes.clone(), vec![0; 8]].concat();
     assert!(matches!(read(&longer), Err(ArchiveError::Damaged { .. })));

@@ -107,10 +107,10 @@ async fn log_of_large_batches_is_bounded_by_bytes() {
 async fn first_snapshot_after_a_start_does_not_wait_for_the_size_of_the_last() {
     let limits = Limits { snapshot_log_bytes: 2 << 10, ..Limits::default() };
     let mut cluster = Cluster::start(1, limits).await;
-    let mut many = put(0, 0);
-    many.commands.extend((1..5_000).flat_map(|key| put(key, key).commands));
+    let mut large_batch = put(0, 0);
+    large_batch.commands.extend((1..5_000).flat_map(|key| put(key, key).commands));
     let (leader, _) = cluster.leader().await;
-    leader.propose(many).await.unwrap();
+    leader.propose(large_batch).await.unwrap();
     let large = leader.build_snapshot().await.unwrap();
     cluster.stop_node(1).await;
     cluster.start_node(1).await;
@@ -129,9 +129,9 @@ async fn leadership_is_handed_over() {
     let (id, next) = cluster.leader_after(term.0).await;
     assert!(next > term);
     assert_ne!(MasterId(id), old.status().id);
-    let back = old.status().id;
-    cluster.nodes[&id].transfer_leadership(Some(back)).await.unwrap();
-    assert_eq!(cluster.leader_after(next.0).await.0, back.0);
+    let old_id = old.status().id;
+    cluster.nodes[&id].transfer_leadership(Some(old_id)).await.unwrap();
+    assert_eq!(cluster.leader_after(next.0).await.0, old_id.0);
     old.propose(put(1, 2)).await.unwrap();
 }
 
@@ -181,8 +181,9 @@ async fn sink_starts_right_after_the_state_that_was_read() {
     let cluster = Cluster::start(3, Limits::default()).await;
     let (leader, term) = cluster.leader().await;
     leader.propose(put(1, 1)).await.unwrap();
-    let look = |index, register: &raft_test_support::register::Register| (index, register.len());
-    let ((index, keys), mut sink) = leader.become_leader(term, look).await.unwrap();
+    let read_state =
+        |index, register: &raft_test_support::register::Register| (index, register.len());
+    let ((index, keys), mut sink) = leader.become_leader(term, read_state).await.unwrap();
     assert_eq!(keys, 1);
     let committed = leader.propose(put(2, 5)).await.unwrap();
     let applied = sink.recv().await.unwrap();
@@ -191,12 +192,12 @@ async fn sink_starts_right_after_the_state_that_was_read() {
     assert_eq!(applied.outcomes.len(), 1);
     assert_eq!(applied.outcomes[0].1, [2]);
 
-    let (_, mut fresh) = leader.become_leader(term, look).await.unwrap();
+    let (_, mut fresh) = leader.become_leader(term, read_state).await.unwrap();
     assert!(sink.recv().await.is_none(), "the former sink ends");
     leader.propose(put(3, 5)).await.unwrap();
     assert_eq!(fresh.recv().await.unwrap().outcomes[0].1, [3]);
 
-    let wrong = leader.become_leader(Term(term.0 + 1), look).await.unwrap_err();
+    let wrong = leader.become_leader(Term(term.0 + 1), read_state).await.unwrap_err();
     assert!(matches!(wrong, ProposeError::NotLeader { .. }));
     leader.transfer_leadership(None).await.unwrap();
     let (id, _) = cluster.leader_after(term.0).await;

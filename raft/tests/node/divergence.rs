@@ -92,8 +92,8 @@ async fn replica_is_repaired_under_load() {
     stop.send_replace(true);
     let written = load.await.unwrap() - 100;
     assert_equal(&cluster).await;
-    let held = cluster.nodes[&follower].read(|register| register.len());
-    assert_eq!(held as u64, 20 + written);
+    let keys = cluster.nodes[&follower].read(|register| register.len());
+    assert_eq!(keys as u64, 20 + written);
 }
 
 /// A quarantine survives a restart, and blocks reads and leadership until the state is rebuilt.

@@ -22,7 +22,7 @@ fn sum(counts: &[FailoverCounts], field: impl Fn(&FailoverCounts) -> u64) -> u64
 }
 
 /// Waits for a leader that all nodes follow, and commits one write.
-async fn settled(cluster: &Cluster) -> (u64, Term) {
+async fn stable_leader(cluster: &Cluster) -> (u64, Term) {
     let (leader, term) = cluster.leader_after(0).await;
     cluster.nodes[&leader].propose(put(1, 1)).await.unwrap();
     cluster.converge().await;
@@ -41,7 +41,7 @@ async fn assert_still_leads(cluster: &Cluster, leader: u64, term: Term) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn killed_leader_is_replaced_and_comes_back_as_a_follower() {
     let mut cluster = Cluster::start(3, Limits::default()).await;
-    let (leader, term) = settled(&cluster).await;
+    let (leader, term) = stable_leader(&cluster).await;
     cluster.kill(leader);
     let (next, next_term) = cluster.leader_after(term.0).await;
     assert!(next_term > term);
@@ -58,7 +58,7 @@ async fn killed_leader_is_replaced_and_comes_back_as_a_follower() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dead_leader_is_no_longer_reported() {
     let mut cluster = Cluster::start(3, Limits::default()).await;
-    let (leader, term) = settled(&cluster).await;
+    let (leader, term) = stable_leader(&cluster).await;
     let mut watches: Vec<_> = cluster
         .nodes
         .iter()
@@ -77,7 +77,7 @@ async fn dead_leader_is_no_longer_reported() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leaders_killed_in_a_row_are_all_replaced() {
     let mut cluster = Cluster::start(5, Limits::default()).await;
-    let (first, term) = settled(&cluster).await;
+    let (first, term) = stable_leader(&cluster).await;
     cluster.kill(first);
     let mut leadership = cluster.nodes.values().next().unwrap().leadership();
     let follows_another = |now: &Leadership| match now {
@@ -99,11 +99,11 @@ async fn leaders_killed_in_a_row_are_all_replaced() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lost_connections_of_a_living_leader_change_nothing() {
     let cluster = Cluster::start(3, Limits::default()).await;
-    let (leader, term) = settled(&cluster).await;
+    let (leader, term) = stable_leader(&cluster).await;
     eventually("probes of the living leader", || {
         for (id, faults) in &cluster.faults {
             if *id != leader {
-                faults.cut();
+                faults.close_connections();
             }
         }
         (sum(&cluster.failovers(), |counts| counts.found_alive) >= 3).then_some(())
@@ -121,13 +121,13 @@ async fn lost_connections_of_a_living_leader_change_nothing() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fooled_follower_changes_nothing() {
     let cluster = Cluster::start(3, Limits::default()).await;
-    let (leader, term) = settled(&cluster).await;
-    let fooled = cluster.follower().await;
-    cluster.faults[&fooled].refuse_probes();
-    let counts = || cluster.nodes[&fooled].status().failover;
+    let (leader, term) = stable_leader(&cluster).await;
+    let misled = cluster.follower().await;
+    cluster.faults[&misled].refuse_probes();
+    let counts = || cluster.nodes[&misled].status().failover;
     for elections in 1..=3 {
         eventually("an election that is rejected", || {
-            cluster.faults[&fooled].cut();
+            cluster.faults[&misled].close_connections();
             (counts().fast_elections >= elections).then_some(())
         })
         .await;
@@ -140,7 +140,7 @@ async fn fooled_follower_changes_nothing() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn silent_leader_is_left_to_the_election_timeout() {
     let mut cluster = Cluster::start(3, Limits::default()).await;
-    let (leader, term) = settled(&cluster).await;
+    let (leader, term) = stable_leader(&cluster).await;
     cluster.faults[&leader].pause();
     let next = eventually("another leader", || {
         let leads = |node: &Node<_>| match *node.leadership().borrow() {
@@ -161,7 +161,7 @@ async fn silent_leader_is_left_to_the_election_timeout() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_goes_to_a_voter_that_answers() {
     let mut cluster = Cluster::start(3, Limits::default()).await;
-    let (leader, term) = settled(&cluster).await;
+    let (leader, term) = stable_leader(&cluster).await;
     let [one, other] = [1, 2, 3].into_iter().filter(|id| *id != leader).collect::<Vec<_>>()[..]
     else {
         panic!("two followers")
@@ -223,8 +223,8 @@ async fn panicking_core_ends_the_process() {
     let at = Timestamp::from_nanos(0);
     let timeout = Duration::from_secs(60);
     let batch = Batch { at, wall: at, commands: vec![()] };
-    let answer = tokio::time::timeout(timeout, node.propose(batch)).await;
-    assert!(answer.unwrap().is_err());
-    eventually("a fatal error", || fatal.seen().first().cloned()).await;
+    let result = tokio::time::timeout(timeout, node.propose(batch)).await;
+    assert!(result.unwrap().is_err());
+    eventually("a fatal error", || fatal.errors().first().cloned()).await;
     node.shutdown().await;
 }

@@ -36,7 +36,7 @@ async fn start(disk: &SimDisk, fatal: &Recorder) -> Result<Node<Register>, Start
     Node::start_in(config, environment).await
 }
 
-async fn lead(node: &Node<Register>) -> bool {
+async fn wait_until_leader(node: &Node<Register>) -> bool {
     let mut leadership = node.leadership();
     let leading = leadership.wait_for(|now| matches!(now, Leadership::Leading { .. }));
     matches!(tokio::time::timeout(TIMEOUT, leading).await, Ok(Ok(_)))
@@ -46,8 +46,8 @@ async fn lead(node: &Node<Register>) -> bool {
 async fn write(node: &Node<Register>, keys: std::ops::Range<u64>) -> Vec<u64> {
     let mut acknowledged = Vec::new();
     for key in keys {
-        let answer = tokio::time::timeout(TIMEOUT, node.propose(put(key, key))).await;
-        match answer.expect("a proposal completes even if the disk fails") {
+        let result = tokio::time::timeout(TIMEOUT, node.propose(put(key, key))).await;
+        match result.expect("a proposal completes even if the disk fails") {
             Ok(_) => acknowledged.push(key),
             Err(_) => break,
         }
@@ -73,9 +73,9 @@ async fn slow_disk_raises_the_timeouts() {
     let raised = node.status().timing;
     assert_eq!(raised.sync_p99, slow);
     assert_eq!((raised.heartbeat, raised.election_timeout), (slow * 4 / 3, slow * 4));
-    assert!(lead(&node).await);
+    assert!(wait_until_leader(&node).await);
     node.shutdown().await;
-    assert_eq!(fatal.seen(), [""; 0]);
+    assert_eq!(fatal.errors(), [""; 0]);
 }
 
 /// Injects a fault at the n-th write, resize or sync, for every n. Checks that the fatal hook runs
@@ -88,18 +88,18 @@ async fn inject_at_every_step(inject: fn(&SimDisk, u64), has_fired: fn(&SimDisk)
         let mut acknowledged = Vec::new();
         let started = start(&disk, &fatal).await;
         if let Ok(node) = &started
-            && lead(node).await
+            && wait_until_leader(node).await
         {
             acknowledged = write(node, 0..6).await;
         }
         if !has_fired(&disk) {
-            assert!(fatal.seen().is_empty(), "{:?}", fatal.seen());
+            assert!(fatal.errors().is_empty(), "{:?}", fatal.errors());
             assert_eq!(acknowledged.len(), 6);
             break;
         }
         fired = n;
         if let Ok(node) = started {
-            assert!(!fatal.seen().is_empty(), "operation {n} failed unnoticed");
+            assert!(!fatal.errors().is_empty(), "operation {n} failed unnoticed");
             disk.cut_power(n);
             node.shutdown().await;
         }
@@ -107,7 +107,7 @@ async fn inject_at_every_step(inject: fn(&SimDisk, u64), has_fired: fn(&SimDisk)
 
         let fresh = Recorder::default();
         let node = start(&disk, &fresh).await.unwrap_or_else(|error| panic!("{n}: {error}"));
-        assert!(lead(&node).await, "{n}");
+        assert!(wait_until_leader(&node).await, "{n}");
         for key in acknowledged {
             assert!(node.read(|register| register.get(key)).is_some(), "{n}: lost {key}");
         }
@@ -135,7 +135,7 @@ async fn killed_node_keeps_every_acknowledged_write() {
     for round in 0..20_u64 {
         let fatal = Recorder::default();
         let node = start(&disk, &fatal).await.unwrap();
-        assert!(lead(&node).await);
+        assert!(wait_until_leader(&node).await);
         for key in &acknowledged {
             assert!(node.read(|register| register.get(*key)).is_some(), "{round}: lost {key}");
         }

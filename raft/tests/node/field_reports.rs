@@ -40,16 +40,17 @@ async fn change_until_done(
 /// F08: under repeated leadership transfers and load, no term has two leaders and no acknowledged
 /// write is lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn f08_leadership_handed_on_again_and_again_loses_nothing() {
+async fn f08_repeated_leadership_transfers_lose_no_write() {
     let cluster = Cluster::start(3, snapshots_every(200)).await;
     cluster.leader_after(0).await;
-    let led: Arc<Mutex<BTreeMap<u64, Vec<u64>>>> = Arc::default();
+    let leaders_by_term: Arc<Mutex<BTreeMap<u64, Vec<u64>>>> = Arc::default();
     let watching = cluster.nodes.iter().map(|(id, node)| {
-        let (id, mut leadership, led) = (*id, node.leadership(), led.clone());
+        let (id, mut leadership, leaders_by_term) =
+            (*id, node.leadership(), leaders_by_term.clone());
         tokio::spawn(async move {
             loop {
                 if let Leadership::Leading { term } = *leadership.borrow_and_update() {
-                    led.lock().entry(term.0).or_default().push(id);
+                    leaders_by_term.lock().entry(term.0).or_default().push(id);
                 }
                 if leadership.changed().await.is_err() {
                     return;
@@ -78,16 +79,18 @@ async fn f08_leadership_handed_on_again_and_again_loses_nothing() {
         assert_eq!(lost, None, "of {acknowledged}");
     }
     watching.iter().for_each(tokio::task::JoinHandle::abort);
-    let led = led.lock();
-    assert!(led.len() >= 60, "{} terms", led.len());
-    for (term, leaders) in led.iter() {
+    let leaders_by_term = leaders_by_term.lock();
+    assert!(leaders_by_term.len() >= 60, "{} terms", leaders_by_term.len());
+    for (term, leaders) in leaders_by_term.iter() {
         assert!(leaders.iter().all(|id| *id == leaders[0]), "term {term}: {leaders:?}");
     }
 }
 
 /// Isolates a leader after it has appended a fourth voter but before it has replicated that.
 /// Returns the old and the new leader, or `None` if the entry was replicated.
-async fn split(cluster: &mut Cluster) -> Option<(Node<Register>, Node<Register>)> {
+async fn partition_during_promotion(
+    cluster: &mut Cluster,
+) -> Option<(Node<Register>, Node<Register>)> {
     let (old, node) = leader(cluster).await;
     let (_, term) = cluster.leader_after(0).await;
     add(cluster, 4).await;
@@ -119,11 +122,11 @@ async fn split(cluster: &mut Cluster) -> Option<(Node<Register>, Node<Register>)
 
 /// L01: installing a snapshot discards an uncommitted membership in the replaced log.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn l01_a_snapshot_replaces_members_that_were_never_agreed_on() {
+async fn l01_snapshot_discards_an_uncommitted_membership() {
     let (mut cluster, node, next) = 'split: {
         for _ in 0..20 {
             let mut cluster = Cluster::start(3, snapshots_every(20)).await;
-            if let Some((node, next)) = split(&mut cluster).await {
+            if let Some((node, next)) = partition_during_promotion(&mut cluster).await {
                 break 'split (cluster, node, next);
             }
         }
@@ -138,13 +141,14 @@ async fn l01_a_snapshot_replaces_members_that_were_never_agreed_on() {
     change_until_done(&cluster, async |node| node.promote(MasterId(5)).await).await;
     change_until_done(&cluster, async |node| node.remove(MasterId(5)).await).await;
     cluster.stop_node(5).await;
-    let had = node.status().last_log;
+    let old_last_log = node.status().last_log;
     for key in 0..100 {
         cluster.write(key).await;
     }
-    eventually("a purge past the old log", || (next.status().purged > had).then_some(())).await;
+    eventually("a purge past the old log", || (next.status().purged > old_last_log).then_some(()))
+        .await;
     cluster.faults[&old].resume();
-    eventually("the snapshot", || (node.status().snapshot > had).then_some(())).await;
+    eventually("the snapshot", || (node.status().snapshot > old_last_log).then_some(())).await;
     cluster.leader_after(term.0).await;
     cluster.converge().await;
     for node in cluster.nodes.values() {
@@ -158,12 +162,12 @@ async fn l01_a_snapshot_replaces_members_that_were_never_agreed_on() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn l03_a_leader_that_dies_while_it_is_removed_leaves_a_cluster() {
     for size in [2, 3] {
-        for pauses in [0, 3, 10, 30, 100, 300] {
+        for yields in [0, 3, 10, 30, 100, 300] {
             let mut cluster = Cluster::start(size, Limits::default()).await;
             let (old, node) = leader(&cluster).await;
             node.propose(put(1, 1)).await.unwrap();
             let removal = tokio::spawn(async move { node.remove(MasterId(old)).await });
-            for _ in 0..pauses {
+            for _ in 0..yields {
                 tokio::task::yield_now().await;
             }
             cluster.kill(old);
@@ -192,7 +196,7 @@ async fn l03_a_leader_that_dies_while_it_is_removed_leaves_a_cluster() {
 
 /// L06: membership changes that involve unresponsive nodes end, and do not block the next change.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn l06_changes_around_members_that_hang_come_to_an_end() {
+async fn l06_changes_with_unresponsive_members_terminate() {
     let mut cluster = Cluster::start(3, Limits::default()).await;
     let (id, node) = leader(&cluster).await;
     let hanging = other_than(&cluster, &[id]);
@@ -201,8 +205,8 @@ async fn l06_changes_around_members_that_hang_come_to_an_end() {
     node.remove(MasterId(hanging)).await.unwrap();
     node.propose(put(2, 2)).await.unwrap();
     // One address accepts connections but never responds; nothing listens at the other.
-    let mute = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    for address in [mute.local_addr().unwrap().to_string(), free_address()] {
+    let silent_listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    for address in [silent_listener.local_addr().unwrap().to_string(), free_address()] {
         let error = node.add_learner(MasterId(9), &address).await.unwrap_err();
         assert!(matches!(error, MembershipError::Unreachable { .. }), "{address}: {error}");
     }
@@ -265,8 +269,8 @@ async fn l18_files_do_not_grow_from_kill_to_kill() {
 enum Stage {
     #[default]
     Idle,
-    Begun,
-    MayEnd,
+    Started,
+    Released,
 }
 
 static STAGE: (Gate<Stage>, Condvar) = (Gate::new(Stage::Idle), Condvar::new());
@@ -288,14 +292,14 @@ impl Machine for SlowSnapshots {
     fn snapshot(&self) -> u64 {
         self.0
     }
-    fn chunks(frozen: &u64) -> impl Iterator<Item = Chunk> {
-        let (stage, moved) = &STAGE;
+    fn chunks(snapshot: &u64) -> impl Iterator<Item = Chunk> {
+        let (stage, changed) = &STAGE;
         let mut now = stage.lock().unwrap_or_else(PoisonError::into_inner);
-        *now = Stage::Begun.max(std::mem::take(&mut *now));
-        while *now != Stage::MayEnd {
-            now = moved.wait(now).unwrap_or_else(PoisonError::into_inner);
+        *now = Stage::Started.max(std::mem::take(&mut *now));
+        while *now != Stage::Released {
+            now = changed.wait(now).unwrap_or_else(PoisonError::into_inner);
         }
-        std::iter::once(Chunk(frozen.to_le_bytes().to_vec()))
+        std::iter::once(Chunk(snapshot.to_le_bytes().to_vec()))
     }
     fn from_chunks(mut chunks: impl Iterator<Item = Chunk>) -> Result<Self, CorruptSnapshot> {
         let bytes = chunks.next().and_then(|chunk| chunk.0.try_into().ok());
@@ -319,24 +323,24 @@ async fn l11_a_slow_snapshot_changes_no_leader() {
     let write = || leader.propose(Batch { at, wall: at, commands: vec![()] });
     write().await.unwrap();
     let term = leader.status().term;
-    let making = tokio::spawn({
+    let building = tokio::spawn({
         let leader = leader.clone();
         async move { leader.build_snapshot().await }
     });
-    let (stage, moved) = &STAGE;
+    let (stage, changed) = &STAGE;
     eventually("the start of the snapshot", || {
-        (*stage.lock().unwrap() == Stage::Begun).then_some(())
+        (*stage.lock().unwrap() == Stage::Started).then_some(())
     })
     .await;
     let mut writes = 0;
-    let begun = std::time::Instant::now();
-    while begun.elapsed() < leader.status().timing.election_timeout * 3 {
+    let started = std::time::Instant::now();
+    while started.elapsed() < leader.status().timing.election_timeout * 3 {
         write().await.unwrap();
         writes += 1;
     }
-    *stage.lock().unwrap() = Stage::MayEnd;
-    moved.notify_all();
-    making.await.unwrap().unwrap();
+    *stage.lock().unwrap() = Stage::Released;
+    changed.notify_all();
+    building.await.unwrap().unwrap();
     assert!(writes > 0);
     assert_eq!(leader.status().term, term, "after {writes} writes");
     assert!(leader.status().snapshot.is_some());
@@ -356,8 +360,8 @@ async fn l24_a_removed_member_that_still_runs_disturbs_nobody() {
     // Make it repeatedly find the leader dead and request votes.
     cluster.faults[&removed].refuse_probes();
     for key in 0..200 {
-        cluster.faults[&removed].cut();
-        cluster.faults[&id].cut();
+        cluster.faults[&removed].close_connections();
+        cluster.faults[&id].close_connections();
         node.propose(put(key, key)).await.unwrap();
     }
     assert!(node.status().last_quorum_ack.is_some(), "it leads");

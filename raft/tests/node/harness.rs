@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use raft::adapter::env::{OsDisk, OsNetwork};
 use raft::{Environment, FailoverCounts, Leadership, Limits, Node, NodeConfig, StartError, Status};
-use raft_test_support::faulty::{Faults, Faulty};
+use raft_test_support::faulty::{Faults, FaultyNetwork};
 use raft_test_support::recorder::Recorder;
 use raft_test_support::register::{Register, put};
 use raft_test_support::stall::{Gate, StallingDisk};
@@ -132,7 +132,7 @@ impl Cluster {
         let (runtime, environment) = (runtime(), self.environment(id));
         let starting = runtime.spawn(Node::start_in(config, environment));
         let started = starting.await.unwrap();
-        self.keep(id, started, runtime)
+        self.register_started(id, started, runtime)
     }
 
     /// Starts a joining node with its own address and directory.
@@ -143,7 +143,7 @@ impl Cluster {
         let (runtime, environment) = (runtime(), self.environment(id));
         let starting = runtime.spawn(Node::join_in(self.config(id), environment));
         let started = starting.await.unwrap();
-        self.keep(id, started, runtime).unwrap();
+        self.register_started(id, started, runtime).unwrap();
     }
 
     /// Returns a node's peer address.
@@ -159,7 +159,7 @@ impl Cluster {
     }
 
     fn environment(&mut self, id: u64) -> Environment {
-        let network = Arc::new(Faulty::new(OsNetwork, &self.faults[&id]));
+        let network = Arc::new(FaultyNetwork::new(OsNetwork, &self.faults[&id]));
         let fatal = Recorder::default();
         self.fatal.insert(id, fatal.clone());
         let gate = self.gates.entry(id).or_default().clone();
@@ -167,7 +167,7 @@ impl Cluster {
         Environment { network, disk, fatal: Arc::new(fatal), ..Environment::os() }
     }
 
-    fn keep(
+    fn register_started(
         &mut self,
         id: u64,
         started: Result<Node<Register>, StartError>,
@@ -193,7 +193,7 @@ impl Cluster {
 
     /// Returns the fatal errors of a node's latest run.
     pub(crate) fn fatal(&self, id: u64) -> Vec<String> {
-        self.fatal[&id].seen()
+        self.fatal[&id].errors()
     }
 
     pub(crate) async fn stop_node(&mut self, id: u64) {
@@ -286,7 +286,7 @@ impl Cluster {
 }
 
 /// Polls until `poll` returns a value.
-pub(crate) async fn eventually<T>(what: &str, poll: impl Fn() -> Option<T>) -> T {
+pub(crate) async fn eventually<T>(description: &str, poll: impl Fn() -> Option<T>) -> T {
     let mut ticks = tokio::time::interval(Duration::from_millis(5));
     let waiting = async {
         loop {
@@ -296,13 +296,13 @@ pub(crate) async fn eventually<T>(what: &str, poll: impl Fn() -> Option<T>) -> T
             }
         }
     };
-    with_timeout(what, waiting).await
+    with_timeout(description, waiting).await
 }
 
 /// Awaits a future, and fails the test on timeout.
-pub(crate) async fn with_timeout<T>(what: &str, future: impl Future<Output = T>) -> T {
+pub(crate) async fn with_timeout<T>(description: &str, future: impl Future<Output = T>) -> T {
     match tokio::time::timeout(TIMEOUT, future).await {
         Ok(value) => value,
-        Err(_) => panic!("timed out waiting for {what}"),
+        Err(_) => panic!("timed out waiting for {description}"),
     }
 }

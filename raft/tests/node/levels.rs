@@ -71,8 +71,8 @@ impl Machine for Newer {
     fn snapshot(&self) -> Newer {
         self.clone()
     }
-    fn chunks(frozen: &Newer) -> impl Iterator<Item = Chunk> {
-        Register::chunks(&frozen.register)
+    fn chunks(snapshot: &Newer) -> impl Iterator<Item = Chunk> {
+        Register::chunks(&snapshot.register)
     }
     fn from_chunks(chunks: impl Iterator<Item = Chunk>) -> Result<Self, CorruptSnapshot> {
         Ok(Self { register: Register::from_chunks(chunks)?, level: 1 })
@@ -181,7 +181,7 @@ async fn new_commands_wait_until_all_members_know_them() {
     upgraded.stop().await;
     let older = members[2].start::<Register>().await;
     eventually("the old level of all", || (first.common_level() == 1).then_some(())).await;
-    assert!(older.fatal.seen().is_empty());
+    assert!(older.fatal.errors().is_empty());
     older.stop().await;
     let upgraded = members[2].start::<Newer>().await;
     eventually("the new level of all", || (first.common_level() == 2).then_some(())).await;
@@ -197,7 +197,7 @@ async fn new_commands_wait_until_all_members_know_them() {
     upgraded.stop().await;
     let message = match members[2].try_start::<Register>().await {
         Err(error) => error.to_string(),
-        Ok(older) => eventually("a refusal", || older.fatal.seen().into_iter().next()).await,
+        Ok(older) => eventually("a refusal", || older.fatal.errors().into_iter().next()).await,
     };
     assert!(message.contains("needs version ≥ 2, and this program supports 1"), "{message}");
 }

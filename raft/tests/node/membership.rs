@@ -45,7 +45,7 @@ pub(crate) async fn promote_when_ready(node: &Node<Register>, id: u64) {
             Ok(_) => return,
             Err(MembershipError::NotCaughtUp { .. } | MembershipError::NotAnswering { .. }) => {
                 let is_ready = |member: &raft::Member| {
-                    member.id.0 == id && member.lag == Some(0) && member.is_answering == Some(true)
+                    member.id.0 == id && member.lag == Some(0) && member.is_responsive == Some(true)
                 };
                 let caught_up = || node.membership().iter().any(is_ready).then_some(());
                 eventually("a learner that has caught up", caught_up).await;
@@ -193,7 +193,7 @@ async fn invalid_changes_are_rejected() {
     node.propose(put(1, 1)).await.unwrap();
     let refusal = eventually("silence", || {
         let members = node.membership();
-        let silent = members.iter().any(|m| m.id.0 == 5 && m.is_answering == Some(false));
+        let silent = members.iter().any(|m| m.id.0 == 5 && m.is_responsive == Some(false));
         silent.then_some(())
     });
     refusal.await;
@@ -203,7 +203,7 @@ async fn invalid_changes_are_rejected() {
     node.remove(MasterId(5)).await.unwrap();
     cluster.kill(last);
     eventually("the death of a voter", || {
-        let dead = |m: &raft::Member| m.id.0 == last && m.is_answering == Some(false);
+        let dead = |m: &raft::Member| m.id.0 == last && m.is_responsive == Some(false);
         node.membership().iter().any(dead).then_some(())
     })
     .await;

@@ -29,7 +29,7 @@ fn others(id: u64) -> impl Iterator<Item = u64> {
 async fn recover(cluster: &Cluster, id: u64, skip: &[LogIndex]) {
     let offline = Offline::<Register>::open(&cluster.config(id).work_dir).await.unwrap();
     let skip: BTreeSet<LogIndex> = skip.iter().copied().collect();
-    let skipped = offline.replay(offline.end(), &skip).await.unwrap();
+    let skipped = offline.replay(offline.last_index(), &skip).await.unwrap();
     assert_eq!(skipped.iter().map(|entry| entry.index).collect::<BTreeSet<_>>(), skip);
     let state = offline.read(|_, register| register.clone());
     offline.recover(&state).await.unwrap();
@@ -121,9 +121,9 @@ async fn recovery_can_skip_an_entry() {
     let summary = offline.summary();
     assert_eq!((summary.id, summary.cluster_id.as_deref()), (MasterId(id), Some("c1")));
     assert_eq!(summary.members.len(), 3);
-    let entries = offline.entries(LogIndex(0), offline.end()).await.unwrap();
+    let entries = offline.entries(LogIndex(0), offline.last_index()).await.unwrap();
     assert!(matches!(entries[0].content, EntryContent::Membership(_)));
-    let holds = |content: &EntryContent<_>, key: u64| match content {
+    let contains_key = |content: &EntryContent<_>, key: u64| match content {
         EntryContent::Batch(batch) => batch
             .commands
             .iter()
@@ -132,7 +132,7 @@ async fn recovery_can_skip_an_entry() {
             false
         }
     };
-    let bad = entries.iter().find(|entry| holds(&entry.content, 7)).unwrap().index;
+    let bad = entries.iter().find(|entry| contains_key(&entry.content, 7)).unwrap().index;
     offline.close().await.unwrap();
     recover(&cluster, id, &[bad]).await;
     cluster.start_node(id).await;

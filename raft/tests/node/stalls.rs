@@ -15,7 +15,7 @@ async fn stall(cluster: &Cluster, id: u64, proposer: &Node<Register>) {
     eventually("a stall", || node.status().disk_stalled).await;
 }
 
-async fn recovered(node: &Node<Register>) {
+async fn wait_until_unstalled(node: &Node<Register>) {
     eventually("the end of a stall", || node.status().disk_stalled.is_none().then_some(())).await;
 }
 
@@ -49,7 +49,7 @@ async fn leader_with_a_stalled_disk_is_replaced_and_comes_back() {
     let (_, last_term) = cluster.leader_after(term.0).await;
     assert_eq!(last_term, next_term, "its return disturbs nobody");
     cluster.converge().await;
-    recovered(stalled).await;
+    wait_until_unstalled(stalled).await;
     assert!(stalled.read(|register| register.get(2)).is_some());
     // It may lead again.
     let id = stalled.status().id;
@@ -80,7 +80,7 @@ async fn follower_with_a_stalled_disk_does_not_campaign() {
     let (next, _) = cluster.leader_after(term.0).await;
     cluster.nodes[&next].propose(put(2, 2)).await.unwrap();
     cluster.converge().await;
-    recovered(&node).await;
+    wait_until_unstalled(&node).await;
     assert!(node.read(|register| register.get(1)).is_some());
 }
 
@@ -94,7 +94,7 @@ async fn single_node_waits_for_its_disk() {
     node.propose(put(2, 2)).await.unwrap();
     assert!(node.read(|register| register.get(1000)).is_some());
     assert_eq!(cluster.leader_after(0).await, (1, term));
-    recovered(node).await;
+    wait_until_unstalled(node).await;
 }
 
 /// Both followers are down when the leader's disk stalls, so the transfer fails. The leader must
@@ -125,7 +125,7 @@ async fn leader_without_a_successor_steps_down_and_campaigns() {
 async fn full_disk_leads_only_if_nobody_else_can() {
     let cluster = Cluster::start(3, Limits::default()).await;
     let (old, term) = cluster.leader_after(0).await;
-    let full = |id: u64| cluster.nodes[&id].status().is_full;
+    let full = |id: u64| cluster.nodes[&id].status().is_disk_full;
     let reserve = cluster.config(old).work_dir.join("headroom");
     eventually("the disk reserve file", || reserve.exists().then_some(())).await;
     cluster.gates[&old].set_free_bytes(10);
@@ -139,9 +139,10 @@ async fn full_disk_leads_only_if_nobody_else_can() {
         gate.set_free_bytes(10);
     }
     eventually("full disks", || (1..=3).all(full).then_some(())).await;
-    let lacks = |node: &Node<Register>| leader_term(node).is_some() && node.is_out_of_space();
-    let leader_lacks = || cluster.nodes.values().any(lacks).then_some(());
-    eventually("a leader that is out of space", leader_lacks).await;
+    let is_full_leader =
+        |node: &Node<Register>| leader_term(node).is_some() && node.is_out_of_space();
+    let has_full_leader = || cluster.nodes.values().any(is_full_leader).then_some(());
+    eventually("a leader that is out of space", has_full_leader).await;
     cluster.write(2).await;
     for gate in cluster.gates.values() {
         gate.set_free_bytes(100 << 20);

@@ -9,7 +9,7 @@ use resources::types::id::MasterId;
 use crate::harness::{Cluster, eventually};
 
 /// Starts three nodes and commits a write. Returns the cluster, the leader and the followers.
-async fn formed() -> (Cluster, u64, [u64; 2]) {
+async fn formed_cluster() -> (Cluster, u64, [u64; 2]) {
     let cluster = Cluster::start(3, Limits::default()).await;
     let (leader, _) = cluster.leader_after(0).await;
     cluster.nodes[&leader].propose(put(1, 1)).await.unwrap();
@@ -25,7 +25,7 @@ fn has_history(node: &Node<Register>) -> bool {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wiped_follower_does_not_start_again() {
-    let (mut cluster, leader, [wiped, _]) = formed().await;
+    let (mut cluster, leader, [wiped, _]) = formed_cluster().await;
     cluster.stop_node(wiped).await;
     cluster.wipe(wiped);
     let error = cluster.try_start_node(wiped).await.unwrap_err();
@@ -38,7 +38,7 @@ async fn wiped_follower_does_not_start_again() {
 /// Simulates a restored disk backup or a rolled-back virtual machine.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_on_an_older_copy_is_reported_and_repaired() {
-    let (mut cluster, _, [behind, _]) = formed().await;
+    let (mut cluster, _, [behind, _]) = formed_cluster().await;
     cluster.stop_node(behind).await;
     let files = std::fs::read_dir(cluster.config(behind).work_dir).unwrap();
     let files = files.map(|file| file.unwrap().path()).filter(|path| path.is_file());
@@ -56,17 +56,17 @@ async fn follower_on_an_older_copy_is_reported_and_repaired() {
     copy.iter().for_each(|(bytes, path)| std::fs::write(path, bytes).unwrap());
     cluster.start_node(behind).await;
     cluster.write(3).await;
-    let ends = cluster.converge().await;
+    let statuses = cluster.converge().await;
     assert!(cluster.nodes[&behind].read(|register| register.get(2)).is_some());
     // On a busy machine a new leader may have been elected, which has no record of the loss.
-    assert!(ends.iter().any(|end| end.follower_losses > 0 || end.term != term), "{ends:?}");
+    assert!(statuses.iter().any(|end| end.follower_losses > 0 || end.term != term), "{statuses:?}");
 }
 
 /// The wiped node's vote could elect a node that lacks acknowledged entries. The other follower
 /// knows its store id only from cluster formation.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wiped_follower_elects_nobody_while_the_leader_is_away() {
-    let (mut cluster, leader, [wiped, other]) = formed().await;
+    let (mut cluster, leader, [wiped, other]) = formed_cluster().await;
     cluster.stop_node(wiped).await;
     cluster.stop_node(other).await;
     cluster.wipe(wiped);
@@ -94,7 +94,7 @@ async fn wiped_follower_elects_nobody_while_the_leader_is_away() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_wiped_of_three_form_no_cluster_of_their_own() {
-    let (mut cluster, leader, [one, two]) = formed().await;
+    let (mut cluster, leader, [one, two]) = formed_cluster().await;
     for id in 1..=3 {
         cluster.stop_node(id).await;
     }
@@ -131,7 +131,7 @@ async fn cluster_is_formed_when_all_have_met() {
 /// then on.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn older_directories_get_store_ids() {
-    let (mut cluster, _, [wiped, _]) = formed().await;
+    let (mut cluster, _, [wiped, _]) = formed_cluster().await;
     for id in 1..=3 {
         cluster.stop_node(id).await;
     }

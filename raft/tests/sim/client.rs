@@ -17,14 +17,14 @@ use crate::checks::{Acknowledged, Nodes, Running};
 pub(crate) struct Client {
     pub(crate) nodes: Arc<Mutex<Nodes>>,
     pub(crate) acknowledged: Arc<Mutex<Vec<Acknowledged>>>,
-    pub(crate) is_over: Arc<AtomicBool>,
+    pub(crate) is_stopped: Arc<AtomicBool>,
 }
 
 impl Client {
     pub(crate) async fn run(self, seed: u64) -> turmoil::Result {
         let mut random = StdRng::seed_from_u64(seed);
         let mut key = 0;
-        while !self.is_over.load(Ordering::Relaxed) {
+        while !self.is_stopped.load(Ordering::Relaxed) {
             let pause = Duration::from_millis(random.random_range(1..20));
             tokio::time::sleep(pause).await;
             let Some(node) = leader(&self.nodes, &mut random) else { continue };
@@ -60,8 +60,8 @@ impl Client {
     /// Checks that a write acknowledged before the read barrier is visible after it.
     async fn read(&self, node: &Running, timeout: Duration) -> turmoil::Result {
         let before = self.acknowledged.lock().last().copied();
-        let passed = tokio::time::timeout(timeout, node.read_barrier()).await;
-        if let (Some(write), Ok(Ok(_))) = (before, passed) {
+        let barrier = tokio::time::timeout(timeout, node.read_barrier()).await;
+        if let (Some(write), Ok(Ok(_))) = (before, barrier) {
             let found = node.read(|register| register.get(write.key));
             if found != Some((write.value, write.index)) {
                 return Err(format!("a read found {found:?} instead of {write:?}").into());

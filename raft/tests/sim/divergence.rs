@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use crate::world::{SIZE, World};
 
-fn until(world: &mut World, what: impl Fn(&World) -> bool) {
+fn until(world: &mut World, condition: impl Fn(&World) -> bool) {
     let deadline = world.elapsed() + Duration::from_secs(120);
-    while !what(world) {
+    while !condition(world) {
         assert!(world.elapsed() < deadline, "timed out");
         world.run(Duration::from_millis(10));
     }
@@ -28,13 +28,14 @@ fn flipped_bit_is_detected_and_repaired() {
         let (leader, term) = world.settle();
         // More entries than the log retains, so that snapshots are built.
         world.write(leader, 0..150);
-        let of_leader = seed % 2 == 0;
-        let victim = if of_leader { leader } else { (1..=SIZE).find(|id| *id != leader).unwrap() };
+        let targets_leader = seed % 2 == 0;
+        let victim =
+            if targets_leader { leader } else { (1..=SIZE).find(|id| *id != leader).unwrap() };
         world.flip_bit(victim, 7);
         until(&mut world, |world| was_detected(world, victim));
         until(&mut world, |world| is_healthy(world, victim));
         let (next, after) = world.settle();
-        assert_eq!(of_leader, (next, after) != (leader, term), "seed {seed}");
+        assert_eq!(targets_leader, (next, after) != (leader, term), "seed {seed}");
         world.write(next, 200..220);
         world.settle_and_check();
     }
@@ -44,7 +45,7 @@ fn flipped_bit_is_detected_and_repaired() {
 /// marker, the download and the snapshot installation.
 #[test]
 fn power_fails_while_a_state_is_rebuilt() {
-    let mut died = 0;
+    let mut crashes = 0;
     for step in (0..30).step_by(4) {
         let mut world = World::new(710 + step);
         let (leader, _) = world.settle();
@@ -54,10 +55,10 @@ fn power_fails_while_a_state_is_rebuilt() {
         let victim = (1..=SIZE).find(|id| *id != leader).unwrap();
         world.flip_bit(victim, 7);
         world.disk(victim).fail_power_after(step);
-        let is_over = |world: &World| was_detected(world, victim) && is_healthy(world, victim);
-        until(&mut world, |world| world.disk(victim).is_off() || is_over(world));
+        let is_repaired = |world: &World| was_detected(world, victim) && is_healthy(world, victim);
+        until(&mut world, |world| world.disk(victim).is_off() || is_repaired(world));
         if world.disk(victim).is_off() {
-            died += 1;
+            crashes += 1;
             world.crash(victim);
             world.restart(victim);
         }
@@ -66,5 +67,5 @@ fn power_fails_while_a_state_is_rebuilt() {
         until(&mut world, |world| is_healthy(world, victim));
         world.settle_and_check();
     }
-    assert!(died > 3, "{died} deaths");
+    assert!(crashes > 3, "{crashes} deaths");
 }

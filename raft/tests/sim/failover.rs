@@ -79,7 +79,7 @@ fn fooled_follower_changes_nothing() {
         let fooled = (1..=3).find(|id| *id != leader).unwrap();
         world.faults(fooled).refuse_probes();
         for _ in 0..20 {
-            world.faults(fooled).cut();
+            world.faults(fooled).close_connections();
             world.run(Duration::from_millis(400));
             assert_eq!(world.settle(), (leader, term), "seed {seed}");
         }
@@ -110,7 +110,7 @@ seeds! {
 /// Returns a fault profile with false probe results.
 pub(crate) fn false_probes() -> FaultProfile {
     let (duration, interval) = (Duration::from_secs(12), Duration::from_millis(500));
-    FaultProfile { duration, interval, probes_lie: true, ..FaultProfile::default() }
+    FaultProfile { duration, interval, falsifies_probes: true, ..FaultProfile::default() }
 }
 
 /// Validates the profile: false probe results must depose live leaders. Each real fault explains at

@@ -10,10 +10,10 @@ pub(crate) struct FaultProfile {
     /// Interval between crashes or partitions.
     pub(crate) interval: Duration,
     /// Whether disks ignore fsync.
-    pub(crate) disks_lie: bool,
+    pub(crate) ignores_fsync: bool,
     /// Whether connections are cut and probes get random false or late results, independently on
     /// each host.
-    pub(crate) probes_lie: bool,
+    pub(crate) falsifies_probes: bool,
 }
 
 impl Default for FaultProfile {
@@ -21,8 +21,8 @@ impl Default for FaultProfile {
         Self {
             duration: Duration::from_secs(15),
             interval: Duration::from_millis(1500),
-            disks_lie: false,
-            probes_lie: false,
+            ignores_fsync: false,
+            falsifies_probes: false,
         }
     }
 }

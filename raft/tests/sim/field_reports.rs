@@ -24,8 +24,8 @@ fn load(world: &mut World, leader: u64, rounds: u64, mut between: impl FnMut(&mu
 }
 
 /// Asserts that the leader and term are unchanged and that all nodes have all writes.
-fn assert_undisturbed(mut world: World, leader: (u64, Term), what: &str) {
-    assert_eq!(world.settle(), leader, "{what}");
+fn assert_undisturbed(mut world: World, leader: (u64, Term), context: &str) {
+    assert_eq!(world.settle(), leader, "{context}");
     world.settle_and_check();
 }
 
@@ -40,15 +40,18 @@ fn f06_leader_without_a_quorum_acknowledges_nothing() {
         let proposals: Vec<_> = (1000..1050).map(|key| world.try_write(leader, key)).collect();
         let (next, _) = world.settle_without(leader);
         world.write(next, 10..20);
-        let shown = (1000..1050).filter(|key| world.holds(leader, *key)).count();
+        let shown = (1000..1050).filter(|key| world.has_key(leader, *key)).count();
         assert_eq!(shown, 0, "seed {seed}: shown before it is committed");
         world.heal(leader);
         world.settle_and_check();
         for (key, proposals) in (1000..1050).zip(proposals) {
             let is_acknowledged = proposals.lock().as_ref().is_some_and(Result::is_ok);
-            let on = (1..=SIZE).filter(|id| world.holds(*id, key)).count() as u64;
-            assert!(on == 0 || on == SIZE, "seed {seed}: key {key} is on {on} of {SIZE}");
-            assert!(!is_acknowledged || on == SIZE, "seed {seed}: key {key} is lost");
+            let copies = (1..=SIZE).filter(|id| world.has_key(*id, key)).count() as u64;
+            assert!(
+                copies == 0 || copies == SIZE,
+                "seed {seed}: key {key} is on {copies} of {SIZE}"
+            );
+            assert!(!is_acknowledged || copies == SIZE, "seed {seed}: key {key} is lost");
         }
     }
 }
@@ -65,8 +68,8 @@ fn f13_leader_without_a_quorum_answers_no_reads() {
         let reads: Vec<_> = (0..20).map(|_| world.try_read(leader)).collect();
         world.run(10 * SECOND);
         for read in &reads {
-            let answer = read.lock();
-            assert!(!answer.as_ref().is_some_and(Result::is_ok), "seed {seed}: {answer:?}");
+            let result = read.lock();
+            assert!(!result.as_ref().is_some_and(Result::is_ok), "seed {seed}: {result:?}");
         }
         world.heal(leader);
         world.settle_and_check();
@@ -103,20 +106,20 @@ fn l10_leaders_killed_one_after_the_other_lose_nothing() {
 /// L24: a follower behind a one-way partition does not disturb the leader.
 #[test]
 fn l24_member_that_is_connected_one_way_changes_no_term() {
-    for (seed, is_deaf) in [(740, true), (741, false), (742, true), (743, false)] {
+    for (seed, drops_inbound) in [(740, true), (741, false), (742, true), (743, false)] {
         let mut world = World::new(seed);
         let (leader, term) = world.settle();
-        let half = follower_of(leader);
-        if is_deaf {
-            world.drop_inbound(half);
+        let follower = follower_of(leader);
+        if drops_inbound {
+            world.drop_inbound(follower);
         } else {
-            world.drop_outbound(half);
+            world.drop_outbound(follower);
         }
         load(&mut world, leader, 20, |world, _| {
             assert_eq!(world.status(leader).unwrap().term, term, "seed {seed}");
         });
-        world.heal(half);
-        assert_undisturbed(world, (leader, term), &format!("seed {seed}, deaf: {is_deaf}"));
+        world.heal(follower);
+        assert_undisturbed(world, (leader, term), &format!("seed {seed}, deaf: {drops_inbound}"));
     }
 }
 

@@ -31,8 +31,8 @@ fn late_acknowledgements_confirm_no_read() {
             world.run(Duration::from_millis(20));
             world.faults(old).deliver_responses_from(address(*follower));
         }
-        let answer = world.until(5 * SECOND, |_| read.lock().clone());
-        assert!(answer.is_err(), "seed {seed}: a stale read passed");
+        let result = world.until(5 * SECOND, |_| read.lock().clone());
+        assert!(result.is_err(), "seed {seed}: a stale read passed");
         assert!(matches!(*late.lock(), Some(Ok(_))), "seed {seed}: no late answer came");
     }
 }
@@ -61,18 +61,18 @@ fn majority_elects_while_the_old_leader_reaches_one_of_it() {
 
 /// Asserts that the leader stays, and that writes and reads after idle periods succeed at the first
 /// attempt.
-fn assert_serves(world: &mut World, what: &str) {
-    let (leader, term) = world.leader().expect(what);
+fn assert_serves(world: &mut World, context: &str) {
+    let (leader, term) = world.leader().expect(context);
     for key in 0..10 {
         // Vary the phase relative to the heartbeats.
         world.run(Duration::from_millis(1_000 + 37 * key));
         let write = world.try_write(leader, key);
-        world.until(2 * SECOND, |_| write.lock().clone()).expect(what);
+        world.until(2 * SECOND, |_| write.lock().clone()).expect(context);
         world.run(Duration::from_millis(500 + 23 * key));
         let read = world.try_read(leader);
-        world.until(2 * SECOND, |_| read.lock().clone()).expect(what);
+        world.until(2 * SECOND, |_| read.lock().clone()).expect(context);
     }
-    assert_eq!(world.leader(), Some((leader, term)), "{what}");
+    assert_eq!(world.leader(), Some((leader, term)), "{context}");
 }
 
 #[test]

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use raft::adapter::env::TaskExecutor;
 use raft::{Environment, Limits, Node, NodeConfig, StartError};
 use raft_test_support::disk::SimDisk;
-use raft_test_support::faulty::Faulty;
+use raft_test_support::faulty::FaultyNetwork;
 use raft_test_support::recorder::Recorder;
 use resources::types::id::MasterId;
 use tokio::runtime::Handle;
@@ -47,7 +47,7 @@ pub(crate) async fn run(
     id: u64,
     size: u64,
     disk: SimDisk,
-    network: Arc<Faulty>,
+    network: Arc<FaultyNetwork>,
     nodes: Arc<Mutex<Nodes>>,
     fatal: Recorder,
 ) -> turmoil::Result {
@@ -64,7 +64,7 @@ pub(crate) async fn run(
         }
         // The power failed during startup.
         Err(_) if disk.is_off() => {}
-        Err(error @ StartError::Wiped(_)) => fatal.note(error.to_string()),
+        Err(error @ StartError::Wiped(_)) => fatal.record(error.to_string()),
         Err(error) => return Err(error.into()),
     }
     std::future::pending::<()>().await;

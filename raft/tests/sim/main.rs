@@ -34,7 +34,7 @@ use world::World;
 /// Environment variable with the seed for `replay`.
 const SEED: &str = "HOLDFAST_SIM_SEED";
 /// Environment variable that makes `replay` falsify probe results.
-const LIES: &str = "HOLDFAST_SIM_LIES";
+const FALSE_PROBES: &str = "HOLDFAST_SIM_LIES";
 
 macro_rules! seeds {
     ($($name:ident: $seed:expr;)*) => { $(
@@ -85,8 +85,8 @@ fn isolated_leader_is_replaced_and_comes_back_as_follower() {
 
 /// Validates the simulator: with disks that ignore fsync, some seed must violate an invariant.
 #[test]
-fn disks_that_lie_are_noticed() {
-    let profile = FaultProfile { disks_lie: true, ..FaultProfile::default() };
+fn ignored_fsyncs_are_detected() {
+    let profile = FaultProfile { ignores_fsync: true, ..FaultProfile::default() };
     let noticed = (1..=3).any(|seed| {
         let outcome = std::panic::catch_unwind(|| World::new(seed).run_with_faults(&profile));
         !matches!(outcome, Ok(Ok(_)))
@@ -98,14 +98,14 @@ fn disks_that_lie_are_noticed() {
 /// order, threads or unseeded randomness.
 #[test]
 fn same_seed_same_trace() {
-    let start = |seed: u64, lies: bool| {
+    let start = |seed: u64, false_probes: bool| {
         let mut command = Command::new(std::env::current_exe().unwrap());
         command
             .args(["replay", "--exact", "--nocapture", "--test-threads", "1"])
             .env(SEED, seed.to_string())
             .stdout(Stdio::piped());
-        if lies {
-            command.env(LIES, "1");
+        if false_probes {
+            command.env(FALSE_PROBES, "1");
         }
         command.spawn().unwrap()
     };
@@ -118,8 +118,9 @@ fn same_seed_same_trace() {
         assert!(lines.len() > 100, "{text}");
         lines
     };
-    for lies in [false, true] {
-        let [first, second, other] = [start(11, lies), start(11, lies), start(12, lies)].map(trace);
+    for false_probes in [false, true] {
+        let [first, second, other] =
+            [start(11, false_probes), start(11, false_probes), start(12, false_probes)].map(trace);
         for (line, (one, two)) in first.iter().zip(&second).enumerate() {
             assert_eq!(one, two, "line {line}");
         }
@@ -132,7 +133,7 @@ fn same_seed_same_trace() {
 #[test]
 fn replay() {
     let seed = std::env::var(SEED).map_or(1, |seed| seed.parse().unwrap());
-    let profile = if std::env::var(LIES).is_ok() {
+    let profile = if std::env::var(FALSE_PROBES).is_ok() {
         failover::false_probes()
     } else {
         FaultProfile::default()

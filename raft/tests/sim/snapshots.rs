@@ -15,9 +15,9 @@ fn lagging_follower(seed: u64) -> (World, u64, u64) {
     world.write(leader, 0..10);
     world.isolate(follower);
     world.write(leader, 10..200);
-    let had = world.status(follower).unwrap().last_log;
+    let last_log = world.status(follower).unwrap().last_log;
     // The leader purges only after it has noticed that the follower is unreachable.
-    while world.status(leader).unwrap().purged <= had {
+    while world.status(leader).unwrap().purged <= last_log {
         world.run(Duration::from_millis(10));
     }
     (world, leader, follower)
@@ -29,14 +29,14 @@ fn lagging_follower(seed: u64) -> (World, u64, u64) {
 /// send the remaining entries as if there were no gap.
 #[test]
 fn receiver_dies_at_any_step() {
-    let mut died = 0;
+    let mut crashes = 0;
     for step in (0..14).step_by(2) {
         let (mut world, _, follower) = lagging_follower(600 + step);
         world.disk(follower).fail_power_after(step);
         world.heal(follower);
         world.run(Duration::from_secs(2));
         if world.disk(follower).is_off() {
-            died += 1;
+            crashes += 1;
             world.crash(follower);
             world.restart(follower);
         }
@@ -45,7 +45,7 @@ fn receiver_dies_at_any_step() {
         let installed = world.status(follower).unwrap().snapshot;
         assert!(installed > Some(LogIndex(50)), "step {step}: {installed:?}");
     }
-    assert!(died > 5, "{died} deaths");
+    assert!(crashes > 5, "{crashes} deaths");
 }
 
 /// The sender dies during the transfer, or just after it.

@@ -14,10 +14,10 @@ use tokio::task::JoinSet;
 use crate::bench::calls::{ROLE, Reservation, Verb};
 
 /// Operations in one transaction, below the limit of the masters.
-const OPERATIONS: usize = 500;
+const OPERATIONS_PER_TRANSACTION: usize = 500;
 
 /// Counter for idempotency keys.
-static KEYS: AtomicU64 = AtomicU64::new(0);
+static NEXT_KEY: AtomicU64 = AtomicU64::new(0);
 
 /// Transactions in flight.
 const IN_FLIGHT: usize = 8;
@@ -44,9 +44,9 @@ pub(crate) async fn reservations(
         .peekable();
     let mut calls = JoinSet::new();
     while all.peek().is_some() {
-        let operations: Vec<Value> = all.by_ref().take(OPERATIONS).collect();
+        let operations: Vec<Value> = all.by_ref().take(OPERATIONS_PER_TRANSACTION).collect();
         if calls.len() >= IN_FLIGHT {
-            joined(calls.join_next().await)?;
+            flatten_join(calls.join_next().await)?;
         }
         let (client, masters) = (client.clone(), masters.to_vec());
         let body = json!({"operations": operations});
@@ -55,14 +55,14 @@ pub(crate) async fn reservations(
         });
     }
     while let Some(ended) = calls.join_next().await {
-        joined(Some(ended))?;
+        flatten_join(Some(ended))?;
     }
     Ok(())
 }
 
-type Ended = Result<Result<(), String>, tokio::task::JoinError>;
+type JoinResult = Result<Result<(), String>, tokio::task::JoinError>;
 
-pub(crate) fn joined(ended: Option<Ended>) -> Result<(), String> {
+pub(crate) fn flatten_join(ended: Option<JoinResult>) -> Result<(), String> {
     ended.map_or(Ok(()), |ended| ended.map_err(|error| error.to_string())?)
 }
 
@@ -76,7 +76,7 @@ async fn commit(
     body: &Value,
 ) -> Result<String, String> {
     let begin = Instant::now();
-    let number = KEYS.fetch_add(1, Ordering::Relaxed);
+    let number = NEXT_KEY.fetch_add(1, Ordering::Relaxed);
     let key = format!("bench-{}-{number}", std::process::id());
     let mut target = first.to_owned();
     for attempt in 1.. {
@@ -102,7 +102,7 @@ async fn commit(
 const CALL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Maximum number of calls in flight.
-const CALLS_OPEN_MAX: usize = 1_000;
+const CALLS_IN_FLIGHT_MAX: usize = 1_000;
 
 /// A call's start time and latency.
 type Call = (Duration, Duration);
@@ -124,19 +124,19 @@ impl FailoverLoad {
             let client = client.map_err(|error| format!("{error:#}"))?;
             let runtime = Builder::new_current_thread().enable_all().build();
             let runtime = runtime.map_err(|error| error.to_string())?;
-            runtime.block_on(reserve_on(client, masters, ids, stopped))
+            runtime.block_on(reserve_until_stopped(client, masters, ids, stopped))
         });
         Self { calls, stop }
     }
 
     /// Stops the load and returns all calls, with start times relative to its start.
-    pub(crate) async fn end(self) -> Result<Vec<Call>, String> {
+    pub(crate) async fn stop(self) -> Result<Vec<Call>, String> {
         self.stop.send_replace(true);
         self.calls.await.map_err(|error| error.to_string())?
     }
 }
 
-async fn reserve_on(
+async fn reserve_until_stopped(
     client: Client,
     masters: Vec<String>,
     ids: Vec<String>,
@@ -154,7 +154,7 @@ async fn reserve_on(
         while let Some(call) = calls.try_join_next() {
             done.push(call.map_err(|error| error.to_string())??);
         }
-        if calls.len() >= CALLS_OPEN_MAX {
+        if calls.len() >= CALLS_IN_FLIGHT_MAX {
             continue;
         }
         let id = &ids[number * 7919 % ids.len()];
@@ -162,10 +162,10 @@ async fn reserve_on(
         let (client, masters, leader) = (client.clone(), masters.clone(), leader.clone());
         number += 1;
         calls.spawn(async move {
-            let begun = begin.elapsed();
+            let start = begin.elapsed();
             let known = leader.borrow().clone();
             leader.send_replace(commit(&client, &masters, &known, "/api/v1", &body).await?);
-            Ok((begun, begin.elapsed().saturating_sub(begun)))
+            Ok((start, begin.elapsed().saturating_sub(start)))
         });
     }
     while let Some(call) = calls.join_next().await {

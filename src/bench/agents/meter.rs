@@ -9,28 +9,28 @@ use crate::huge_pages::Memory;
 pub(crate) struct Meter {
     pid: u32,
     /// Its resident memory.
-    pub(super) kibibytes: u64,
-    spent: Duration,
+    pub(super) resident_kib: u64,
+    cpu: Duration,
 }
 
 impl Meter {
     pub(crate) fn start(pid: u32) -> Result<Self, String> {
-        let kibibytes = Memory::of(pid)?.resident_kib;
-        let spent = cpu_time::spent(pid).ok_or_else(|| format!("process {pid} has ended"))?;
-        Ok(Self { pid, kibibytes, spent })
+        let resident_kib = Memory::of_process(pid)?.resident_kib;
+        let cpu = cpu_time::of_process(pid).ok_or_else(|| format!("process {pid} has ended"))?;
+        Ok(Self { pid, resident_kib, cpu })
     }
 
     /// Returns the memory growth in KiB and the CPU time since the start.
     pub(crate) fn read(&self) -> Result<(u64, Duration), String> {
         let now = Self::start(self.pid)?;
-        Ok((now.kibibytes.saturating_sub(self.kibibytes), now.spent.saturating_sub(self.spent)))
+        Ok((now.resident_kib.saturating_sub(self.resident_kib), now.cpu.saturating_sub(self.cpu)))
     }
 
     /// Formats the cost per item, or returns `None` if `count` is zero.
     pub(super) fn per_item(&self, count: usize, noun: &str) -> Result<Option<String>, String> {
-        let (grown, spent) = self.read()?;
-        Ok((grown * 1024).checked_div(count as u64).map(|bytes| {
-            let micros = spent.as_micros() / count as u128;
+        let (growth_kib, cpu) = self.read()?;
+        Ok((growth_kib * 1024).checked_div(count as u64).map(|bytes| {
+            let micros = cpu.as_micros() / count as u128;
             format!("{bytes} B and {micros} µs per {noun}")
         }))
     }

@@ -132,12 +132,12 @@ impl Bench {
     async fn run(mut self) -> Result<(), String> {
         let leader = self.leader().await?;
         let meter = self.meter(leader)?;
-        print_line(&format!("leader: master {}, {} KiB resident", leader + 1, meter.kibibytes))?;
+        print_line(&format!("leader: master {}, {} KiB resident", leader + 1, meter.resident_kib))?;
 
         let begin = Instant::now();
         let mut swarm = Swarm::start(self.count, self.connections, &self.cluster.masters())
             .map_err(|failure| format!("{failure:?}"))?;
-        let times = swarm.registered(&vec![0; self.count], begin).await?;
+        let times = swarm.wait_until_registered(&vec![0; self.count], begin).await?;
         let shared = self.connections.min(self.count);
         print_line(&format!(
             "{} agents on {shared} connections registered: {}",
@@ -148,32 +148,32 @@ impl Bench {
         print_line(&format!("emulator: {} B for each agent", self.emulator_bytes()?))?;
         if let Some(idle) = self.idle {
             self.measure_idle(leader, idle).await?;
-            swarm.end().await;
+            swarm.shutdown().await;
             return Ok(());
         }
 
         let address = self.cluster.masters()[leader].clone();
         let ids = self.agent_ids(&address).await?;
-        self.offer(leader).await?;
+        self.measure_offers(leader).await?;
         self.reserve(leader, &ids).await?;
 
         let begin = Instant::now();
         let mut tasks = Tasks::subscribe(&self.client, self.cluster.masters()).await?;
         let leader = self.leader().await?;
         let meter = self.meter(leader)?;
-        let ends = tasks.launch(ids.len(), self.tasks).await?;
+        let failovers = tasks.launch(ids.len(), self.tasks).await?;
         let sum = ids.len() * self.tasks;
         print_line(&format!("{sum} tasks run after {:.2} s", begin.elapsed().as_secs_f64()))?;
-        match ends {
+        match failovers {
             0 => self.print_cost(leader, &meter, sum, "task")?,
-            _ => print_line(&format!("terms that ended meanwhile: {ends}"))?,
+            _ => print_line(&format!("terms that ended meanwhile: {failovers}"))?,
         }
         self.wait_until_idle().await?;
         let leader = self.leader().await?;
         self.read_state(leader).await?;
 
-        self.change_leader(leader, &mut swarm, &ids).await?;
-        swarm.end().await;
+        self.measure_failover(leader, &mut swarm, &ids).await?;
+        swarm.shutdown().await;
         Ok(())
     }
 
@@ -186,7 +186,7 @@ impl Bench {
         let at_half = self.resident(leader)?;
         load::reservations(&self.client, &masters, ids, half..self.reservations).await?;
         let committed = begin.elapsed();
-        self.nothing_pending().await?;
+        self.wait_until_confirmed().await?;
         let sum = self.count * self.reservations;
         print_line(&format!(
             "{sum} reservations: committed after {:.2} s, confirmed by all agents after {:.2} s",
@@ -194,14 +194,14 @@ impl Bench {
             begin.elapsed().as_secs_f64()
         ))?;
         let grown = self.resident(leader)?.saturating_sub(at_half) * 1024;
-        if let Some(each) = grown.checked_div((self.count * (self.reservations - half)) as u64) {
-            print_line(&format!("leader: {each} B for each reservation of the second half"))?;
+        if let Some(bytes) = grown.checked_div((self.count * (self.reservations - half)) as u64) {
+            print_line(&format!("leader: {bytes} B for each reservation of the second half"))?;
         }
         self.print_cost(leader, &meter, sum, "reservation")
     }
 
     /// Measures the leader's cost of one offer and its decline.
-    async fn offer(&self, leader: usize) -> Result<(), String> {
+    async fn measure_offers(&self, leader: usize) -> Result<(), String> {
         if self.frameworks == 0 {
             return Ok(());
         }
@@ -216,7 +216,7 @@ impl Bench {
     }
 
     /// Kills the leader, and measures agent reregistration and operator latency meanwhile.
-    async fn change_leader(
+    async fn measure_failover(
         &mut self,
         leader: usize,
         swarm: &mut Swarm,
@@ -228,12 +228,13 @@ impl Bench {
         let text = |error| format!("{error:#}");
         self.cluster.signal(Member::Master(leader), Signal::KILL).map_err(text)?;
         let load = FailoverLoad::start(&self.client, &self.cluster.masters(), ids);
-        let times = swarm.registered(&before, killed_at).await?;
-        let calls = load.end().await?;
+        let times = swarm.wait_until_registered(&before, killed_at).await?;
+        let calls = load.stop().await?;
         self.cluster.wait_for_exit(&[Member::Master(leader)], DEADLINE).await.map_err(text)?;
         let next = self.leader().await?;
         let address = self.cluster.masters()[next].clone();
-        let first = calls.iter().map(|(begun, took)| *begun + *took).min().unwrap_or_default();
+        let first =
+            calls.iter().map(|(start, latency)| *start + *latency).min().unwrap_or_default();
         print_line(&format!(
             "new leader: master {}, first RESERVE answered after {first:.0?}",
             next + 1
@@ -244,8 +245,8 @@ impl Bench {
             format_latencies(&times)
         ))?;
         let sorted = |from: Duration| {
-            let after = calls.iter().filter(|(begun, _)| *begun >= from);
-            let mut times: Vec<Duration> = after.map(|(_, took)| *took).collect();
+            let after = calls.iter().filter(|(start, _)| *start >= from);
+            let mut times: Vec<Duration> = after.map(|(_, latency)| *latency).collect();
             times.sort_unstable();
             times
         };
@@ -258,8 +259,8 @@ impl Bench {
                 format_latencies(&times)
             ))?;
         }
-        if let Some((begun, _)) = calls.iter().max_by_key(|(_, took)| *took) {
-            print_line(&format!("the slowest began {begun:.1?} after the kill"))?;
+        if let Some((start, _)) = calls.iter().max_by_key(|(_, latency)| *latency) {
+            print_line(&format!("the slowest began {start:.1?} after the kill"))?;
         }
         // The leader publishes its metrics only periodically.
         let waited = wait::until("the leader has counted all agents", DEADLINE, async || {
@@ -297,8 +298,8 @@ impl Bench {
     async fn measure_idle(&self, leader: usize, idle: Duration) -> Result<(), String> {
         let (meter, begin) = (self.meter(leader)?, Instant::now());
         wait::sleep(idle).await;
-        let (_, spent) = meter.read()?;
-        let percent = 100.0 * spent.div_duration_f64(begin.elapsed());
+        let (_, cpu) = meter.read()?;
+        let percent = 100.0 * cpu.div_duration_f64(begin.elapsed());
         print_line(&format!("leader: {percent:.1} % of a processor while all agents are idle"))?;
         print_line(&format!("leader: {} KiB resident", self.resident(leader)?))
     }
@@ -318,7 +319,7 @@ impl Bench {
         Ok(emulated.filter_map(|agent| agent["id"].as_str().map(str::to_owned)).collect())
     }
 
-    async fn nothing_pending(&self) -> Result<(), String> {
+    async fn wait_until_confirmed(&self) -> Result<(), String> {
         let waited = wait::until("all agents have confirmed", DEADLINE, async || {
             let address = &self.cluster.masters()[self.leader().await?];
             let is_pending = |name: &str| name.starts_with("master_operations_pending");
@@ -340,13 +341,13 @@ impl Bench {
 
     /// Returns a master's resident memory in KiB.
     fn resident(&self, master: usize) -> Result<u64, String> {
-        Ok(self.meter(master)?.kibibytes)
+        Ok(self.meter(master)?.resident_kib)
     }
 
     /// Returns this process's resident bytes per agent.
     fn emulator_bytes(&self) -> Result<u64, String> {
         let count = u64::try_from(self.count.max(1)).unwrap_or(u64::MAX);
-        Ok(huge_pages::Memory::own()?.resident_kib * 1024 / count)
+        Ok(huge_pages::Memory::current()?.resident_kib * 1024 / count)
     }
 
     fn meter(&self, master: usize) -> Result<Meter, String> {
@@ -368,16 +369,16 @@ impl Bench {
 /// Chooses the number of connections within the open file limit, which the masters share.
 fn connections(flags: &Flags) -> Result<usize, String> {
     let limit = fd_limit::raise_limit();
-    let possible = u32::try_from(limit - limit / RESERVED_FILES_DIVISOR).unwrap_or(u32::MAX);
-    let usual = if flags.count <= possible {
+    let available = u32::try_from(limit - limit / RESERVED_FILES_DIVISOR).unwrap_or(u32::MAX);
+    let default_count = if flags.count <= available {
         flags.count
     } else {
         flags.count.div_ceil(AGENTS_PER_CONNECTION)
     };
-    let wanted = flags.connections.unwrap_or(usual);
-    if wanted == 0 || wanted > possible {
+    let wanted = flags.connections.unwrap_or(default_count);
+    if wanted == 0 || wanted > available {
         return Err(format!(
-            "{wanted} connections: expected 1 to {possible}, given {limit} open files"
+            "{wanted} connections: expected 1 to {available}, given {limit} open files"
         ));
     }
     usize::try_from(wanted).map_err(|error| error.to_string())
@@ -385,7 +386,7 @@ fn connections(flags: &Flags) -> Result<usize, String> {
 
 /// Formats the median, p99 and maximum.
 fn format_latencies(sorted: &[Duration]) -> String {
-    let at = |share: usize| sorted.get(sorted.len() * share / 100).or(sorted.last());
+    let at = |percentile: usize| sorted.get(sorted.len() * percentile / 100).or(sorted.last());
     let text = |time: Option<&Duration>| match time {
         Some(time) => format!("{:.1} ms", time.as_secs_f64() * 1_000.0),
         None => "-".to_owned(),

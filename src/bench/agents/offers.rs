@@ -47,7 +47,7 @@ impl Decliners {
         while sum < offers {
             tokio::select! {
                 Some(count) = self.declined.recv() => sum += count,
-                Some(ended) = self.frameworks.join_next() => load::joined(Some(ended))?,
+                Some(ended) = self.frameworks.join_next() => load::flatten_join(Some(ended))?,
                 () = chaos::client::wait::sleep(load::STALL_TIMEOUT) => {
                     return Err("no more offers".into());
                 }

@@ -21,10 +21,10 @@ impl Bench {
             let masters = 0..self.cluster.masters().len();
             let meters: Vec<_> = masters.map(|it| self.meter(it)).collect::<Result<_, _>>()?;
             wait::sleep(IDLE_WINDOW).await;
-            let each = meters.iter().map(|meter| meter.read().map(|(_, spent)| spent));
-            match each.sum::<Result<Duration, _>>()? {
-                spent if spent > IDLE_WINDOW / 2 => {
-                    Err(format!("they took {spent:?} in {IDLE_WINDOW:?}"))
+            let cpu_times = meters.iter().map(|meter| meter.read().map(|(_, cpu)| cpu));
+            match cpu_times.sum::<Result<Duration, _>>()? {
+                cpu if cpu > IDLE_WINDOW / 2 => {
+                    Err(format!("they took {cpu:?} in {IDLE_WINDOW:?}"))
                 }
                 _ => Ok(()),
             }
@@ -41,7 +41,7 @@ impl Bench {
             ("GET_STATE as protobuf", "/api/v1", Some(&call), "application/x-protobuf"),
         ] {
             let before = self.resident(leader)?;
-            let (mut times, mut size, mut more) = (Vec::new(), 0, 0);
+            let (mut times, mut size, mut growth_kib) = (Vec::new(), 0, 0);
             for _ in 0..READS {
                 let begin = Instant::now();
                 // Read on a worker thread, or this thread would be woken for every chunk.
@@ -50,11 +50,11 @@ impl Bench {
                 let read = tokio::spawn(read).await.map_err(|error| error.to_string())?;
                 size = read.map_err(|error| format!("{name}: {error}"))?;
                 times.push(begin.elapsed());
-                more = more.max(self.resident(leader)?.saturating_sub(before));
+                growth_kib = growth_kib.max(self.resident(leader)?.saturating_sub(before));
             }
             times.sort_unstable();
             print_line(&format!(
-                "{name}: {}, {}; up to {more} KiB more",
+                "{name}: {}, {}; up to {growth_kib} KiB more",
                 format_size(size),
                 format_latencies(&times)
             ))?;

@@ -21,7 +21,7 @@ const DEADLINE: Duration = Duration::from_secs(600);
 
 /// One agent's registration counters.
 #[derive(Debug, Default)]
-struct Registration {
+struct RegistrationCounter {
     /// Number of registrations.
     registrations: AtomicU32,
     /// Time of the last one, in microseconds since the swarm started.
@@ -30,8 +30,8 @@ struct Registration {
 
 /// All emulated agents.
 pub(crate) struct Swarm {
-    seen: Arc<Vec<Registration>>,
-    begun: Instant,
+    counters: Arc<Vec<RegistrationCounter>>,
+    started_at: Instant,
     stop: watch::Sender<bool>,
     agents: JoinSet<Result<(), String>>,
 }
@@ -44,43 +44,46 @@ impl Swarm {
         masters: &[String],
     ) -> Result<Self, Failure> {
         let config = Arc::new(config(masters)?);
-        let sharing = count.div_ceil(connections.max(1)).max(1);
+        let per_connection = count.div_ceil(connections.max(1)).max(1);
         let mut pool = Arc::default();
-        let seen: Arc<Vec<Registration>> =
-            Arc::new((0..count).map(|_| Registration::default()).collect());
-        let begun = Instant::now();
+        let counters: Arc<Vec<RegistrationCounter>> =
+            Arc::new((0..count).map(|_| RegistrationCounter::default()).collect());
+        let started_at = Instant::now();
         let stop = watch::Sender::new(false);
         let mut agents = JoinSet::new();
         for number in 0..count {
-            if number % sharing == 0 {
+            if number % per_connection == 0 {
                 pool = Arc::default();
             }
-            let place = identity(number, Arc::clone(&pool));
-            let seen = Arc::clone(&seen);
+            let emulated = identity(number, Arc::clone(&pool));
+            let counters = Arc::clone(&counters);
             let on_event = move |event| match event {
                 EmulatedEvent::Registered => {
-                    let at = u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX);
-                    seen[number].at_us.store(at, Ordering::Relaxed);
-                    seen[number].registrations.fetch_add(1, Ordering::Release);
+                    let at = u64::try_from(started_at.elapsed().as_micros()).unwrap_or(u64::MAX);
+                    counters[number].at_us.store(at, Ordering::Relaxed);
+                    counters[number].registrations.fetch_add(1, Ordering::Release);
                 }
                 // These events only matter for agents with a disk.
                 EmulatedEvent::Lost
                 | EmulatedEvent::Fenced(_)
-                | EmulatedEvent::Ended(_)
+                | EmulatedEvent::Completed(_)
                 | EmulatedEvent::Reported(_) => {}
             };
-            agents.spawn(agent::emulate(Arc::clone(&config), place, on_event, stop.subscribe()));
+            agents.spawn(agent::emulate(Arc::clone(&config), emulated, on_event, stop.subscribe()));
         }
-        Ok(Self { seen, begun, stop, agents })
+        Ok(Self { counters, started_at, stop, agents })
     }
 
     /// Returns each agent's registration count.
     pub(super) fn registrations(&self) -> Vec<u32> {
-        self.seen.iter().map(|seen| seen.registrations.load(Ordering::Acquire)).collect()
+        self.counters
+            .iter()
+            .map(|counters| counters.registrations.load(Ordering::Acquire))
+            .collect()
     }
 
     /// Waits until every agent's count exceeds `before`; returns the sorted times from `since`.
-    pub(super) async fn registered(
+    pub(super) async fn wait_until_registered(
         &mut self,
         before: &[u32],
         since: Instant,
@@ -95,17 +98,20 @@ impl Swarm {
         })
         .await;
         waited.map_err(|error| format!("{error:#}"))??;
-        let at = |seen: &Registration| {
-            self.begun + Duration::from_micros(seen.at_us.load(Ordering::Relaxed))
+        let at = |counters: &RegistrationCounter| {
+            self.started_at + Duration::from_micros(counters.at_us.load(Ordering::Relaxed))
         };
-        let mut times: Vec<Duration> =
-            self.seen.iter().map(|seen| at(seen).saturating_duration_since(since)).collect();
+        let mut times: Vec<Duration> = self
+            .counters
+            .iter()
+            .map(|counters| at(counters).saturating_duration_since(since))
+            .collect();
         times.sort_unstable();
         Ok(times)
     }
 
     /// Ends all agents.
-    pub(crate) async fn end(mut self) {
+    pub(crate) async fn shutdown(mut self) {
         self.stop.send_replace(true);
         while self.agents.join_next().await.is_some() {}
     }

@@ -14,7 +14,7 @@ use super::load::STALL_TIMEOUT;
 use crate::bench::calls::ROLE;
 
 /// Calls of the framework in flight.
-const CALLS: usize = 64;
+const CALLS_IN_FLIGHT_MAX: usize = 64;
 
 /// Maximum launched but unacknowledged tasks: half of a stream's queue limit.
 const TASKS_IN_FLIGHT_MAX: usize = 8_000;
@@ -34,17 +34,21 @@ pub(crate) struct Tasks {
 impl Tasks {
     /// Subscribes a new framework at the leader.
     pub(crate) async fn subscribe(client: &Client, masters: Vec<String>) -> Result<Self, String> {
-        let (framework_id, stream) = at_leader(client, &masters, None).await?;
-        let permits = Arc::new(Semaphore::new(CALLS));
+        let (framework_id, stream) = subscribe_at_leader(client, &masters, None).await?;
+        let permits = Arc::new(Semaphore::new(CALLS_IN_FLIGHT_MAX));
         Ok(Self { client: client.clone(), masters, framework_id, stream, permits })
     }
 
-    /// Launches `each` tasks on each of `agents` agents and waits until all are running and
+    /// Launches `per_agent` tasks on `agents` agents and waits until all are running and
     /// acknowledged. Returns how often the stream ended meanwhile.
-    pub(super) async fn launch(&mut self, agents: usize, each: usize) -> Result<usize, String> {
-        let (mut progress, mut ends) = (Progress { each, ..Progress::default() }, 0);
+    pub(super) async fn launch(
+        &mut self,
+        agents: usize,
+        per_agent: usize,
+    ) -> Result<usize, String> {
+        let (mut progress, mut failovers) = (Progress { per_agent, ..Progress::default() }, 0);
         let mut calls: JoinSet<CallKind> = JoinSet::new();
-        while progress.acknowledged < agents * each {
+        while progress.acknowledged < agents * per_agent {
             tokio::select! {
                 event = next_or_end(&mut self.stream) => match event? {
                     Some(event) => {
@@ -54,9 +58,10 @@ impl Tasks {
                     }
                     None => {
                         let id = Some(self.framework_id.as_str());
-                        (_, self.stream) = at_leader(&self.client, &self.masters, id).await?;
-                        progress.lose_leader();
-                        ends += 1;
+                        (_, self.stream) =
+                            subscribe_at_leader(&self.client, &self.masters, id).await?;
+                        progress.on_failover();
+                        failovers += 1;
                     }
                 },
                 Some(kind) = calls.join_next() => match kind {
@@ -69,7 +74,7 @@ impl Tasks {
                 self.send(&mut calls, CallKind::Other, accept);
             }
         }
-        Ok(ends)
+        Ok(failovers)
     }
 
     fn send(&self, calls: &mut JoinSet<CallKind>, kind: CallKind, mut call: Value) {
@@ -98,12 +103,12 @@ enum CallKind {
 #[derive(Debug, Default)]
 struct Progress {
     /// Tasks for each agent.
-    each: usize,
+    per_agent: usize,
     offers: VecDeque<Value>,
     /// Agents whose tasks are running or requested.
-    done: BTreeSet<String>,
+    launched: BTreeSet<String>,
     /// Agents with at least one running task.
-    begun: BTreeSet<String>,
+    with_running_task: BTreeSet<String>,
     running: BTreeSet<String>,
     acknowledged: usize,
 }
@@ -111,20 +116,20 @@ struct Progress {
 impl Progress {
     /// Builds the ACCEPT for the oldest offer, unless too many tasks are in flight.
     fn next_accept(&mut self) -> Option<Value> {
-        if self.done.len() * self.each >= self.acknowledged + TASKS_IN_FLIGHT_MAX {
+        if self.launched.len() * self.per_agent >= self.acknowledged + TASKS_IN_FLIGHT_MAX {
             return None;
         }
         let offer = self.offers.pop_front()?;
         let agent_id = agent_of(&offer);
-        let tasks = if self.done.insert(agent_id.to_owned()) { self.each } else { 0 };
+        let tasks = if self.launched.insert(agent_id.to_owned()) { self.per_agent } else { 0 };
         Some(accept(&offer, agent_id, tasks))
     }
 
     /// Handles a failover: offers are void and any ACCEPT may be lost. Relaunching is safe, because
     /// an ACCEPT is atomic and duplicate task ids are rejected.
-    fn lose_leader(&mut self) {
+    fn on_failover(&mut self) {
         self.offers.clear();
-        self.done.clone_from(&self.begun);
+        self.launched.clone_from(&self.with_running_task);
     }
 
     /// Handles an event and returns the acknowledgement that it needs, if any.
@@ -146,8 +151,8 @@ impl Progress {
                 if status["state"] != "TASK_RUNNING" {
                     return Err(format!("a task is not running: {status}"));
                 }
-                if self.begun.insert(agent_of(status).to_owned()) {
-                    self.done.insert(agent_of(status).to_owned());
+                if self.with_running_task.insert(agent_of(status).to_owned()) {
+                    self.launched.insert(agent_of(status).to_owned());
                 }
                 let is_new = self.running.insert(status["task_id"]["value"].to_string());
                 let body = json!({"agent_id": status["agent_id"],
@@ -165,7 +170,7 @@ fn agent_of(message: &Value) -> &str {
 }
 
 /// Subscribes at the current leader, retrying through elections on a busy machine.
-async fn at_leader(
+async fn subscribe_at_leader(
     client: &Client,
     masters: &[String],
     id: Option<&str>,
@@ -263,14 +268,17 @@ mod tests {
 
     #[test]
     fn tasks_without_updates_are_relaunched_after_failover() {
-        let mut progress = Progress { each: 2, ..Progress::default() };
+        let mut progress = Progress { per_agent: 2, ..Progress::default() };
         assert_eq!(offer_all(&mut progress), [2, 2]);
         assert_eq!(offer_all(&mut progress), [0, 0]);
         progress.handle_event(&update("a", "TASK_RUNNING", "")).unwrap();
-        progress.lose_leader();
+        progress.on_failover();
         assert_eq!(offer_all(&mut progress), [0, 2]);
-        let twice = update("b", "TASK_ERROR", "task has the duplicate ID 'b-0'");
-        assert!(progress.handle_event(&twice).unwrap().is_none(), "the old leader had launched it");
+        let duplicate = update("b", "TASK_ERROR", "task has the duplicate ID 'b-0'");
+        assert!(
+            progress.handle_event(&duplicate).unwrap().is_none(),
+            "the old leader had launched it"
+        );
         assert!(progress.handle_event(&update("b", "TASK_ERROR", "too large")).is_err());
     }
 }

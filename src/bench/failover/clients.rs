@@ -46,7 +46,7 @@ impl Observers {
                 address: api.masters[number % api.masters.len()].clone(),
                 connection: None,
                 calls,
-                done: 0,
+                completed: 0,
                 stats: ClientStats::default(),
             };
             clients.spawn(observer.run(Arc::clone(&phase)));
@@ -60,7 +60,7 @@ impl Observers {
     }
 
     /// Stops the clients and returns their totals, with the longest gap of any client.
-    pub(super) async fn end(mut self) -> ClientStats {
+    pub(super) async fn stop(mut self) -> ClientStats {
         self.phase.is_over.store(true, Ordering::Release);
         let mut all = ClientStats::default();
         while let Some(ended) = self.clients.join_next().await {
@@ -95,20 +95,20 @@ impl Calls {
         Self::Writes { run: rand::random(), bodies }
     }
 
-    fn request(&self, identity: &Identity, address: &str, done: usize) -> Vec<u8> {
+    fn request(&self, identity: &Identity, address: &str, completed: usize) -> Vec<u8> {
         match self {
             Self::Writes { run, bodies } => {
-                let key = format!("witness-{run:016x}-{done}");
-                identity.post(address, "/api/v1", Some(&key), &bodies[done % bodies.len()])
+                let key = format!("witness-{run:016x}-{completed}");
+                identity.post(address, "/api/v1", Some(&key), &bodies[completed % bodies.len()])
             }
             Self::Reads(path) => identity.get(address, path),
         }
     }
 
     /// Returns whether every RESERVE has been followed by its UNRESERVE.
-    fn is_balanced(&self, done: usize) -> bool {
+    fn is_balanced(&self, completed: usize) -> bool {
         match self {
-            Self::Writes { bodies, .. } => done.is_multiple_of(bodies.len()),
+            Self::Writes { bodies, .. } => completed.is_multiple_of(bodies.len()),
             Self::Reads(_) => true,
         }
     }
@@ -129,14 +129,14 @@ struct Observer {
     connection: Option<Connection>,
     calls: Calls,
     /// Number of successful calls.
-    done: usize,
+    completed: usize,
     stats: ClientStats,
 }
 
 impl Observer {
     async fn run(mut self, phase: Arc<Phase>) -> ClientStats {
         let (mut last, mut longest) = (Instant::now(), Duration::ZERO);
-        while !phase.is_over.load(Ordering::Acquire) || !self.calls.is_balanced(self.done) {
+        while !phase.is_over.load(Ordering::Acquire) || !self.calls.is_balanced(self.completed) {
             if !self.call().await {
                 break;
             }
@@ -155,7 +155,7 @@ impl Observer {
         let begin = Instant::now();
         while begin.elapsed() < CALL_TIMEOUT {
             if self.attempt().await {
-                self.done += 1;
+                self.completed += 1;
                 self.stats.calls += 1;
                 return true;
             }
@@ -175,15 +175,15 @@ impl Observer {
                 }
             },
         };
-        let request = self.calls.request(&self.identity, &self.address, self.done);
-        let (status, leader, is_last, text) = match connection.exchange(&request).await {
-            Ok(answer) => (answer.status, answer.leader(), answer.is_last, answer.text()),
+        let request = self.calls.request(&self.identity, &self.address, self.completed);
+        let (status, leader, is_closing, text) = match connection.exchange(&request).await {
+            Ok(answer) => (answer.status, answer.leader(), answer.closes_connection, answer.text()),
             Err(_) => {
                 self.stats.retried += 1;
                 return false;
             }
         };
-        if !is_last {
+        if !is_closing {
             self.connection = Some(connection);
         }
         match (status, leader) {

@@ -33,7 +33,7 @@ const HEADERS: [&str; 8] =
 
 /// The way that the leader is removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum By {
+enum Method {
     /// `kill -9`
     Kill,
     /// SIGSTOP, which looks like a network partition
@@ -44,7 +44,7 @@ enum By {
     Transfer,
 }
 
-impl By {
+impl Method {
     const fn name(self) -> &'static str {
         match self {
             Self::Kill => "killed",
@@ -74,7 +74,7 @@ struct Flags {
     target: Target,
     /// Ways to remove the leader, measured in sequence
     #[arg(long, value_enum, value_delimiter = ',', default_value = "kill,freeze,stop,transfer")]
-    by: Vec<By>,
+    by: Vec<Method>,
     /// Rounds for each way
     #[arg(long, value_name = "N", default_value = "10")]
     rounds: u32,
@@ -93,8 +93,8 @@ pub(super) async fn run(argv: &[String]) -> Result<(), Failure> {
     let refused = |error: String| Failure::Refused(format!("bench failover: {error}"));
     let mut bench = Bench::open(&flags).map_err(refused)?;
     let mut all = Vec::new();
-    for by in &flags.by {
-        all.push(bench.rounds(*by, &flags).await.map_err(refused)?);
+    for method in &flags.by {
+        all.push(bench.rounds(*method, &flags).await.map_err(refused)?);
     }
     let failed: u64 = all.iter().map(|stats| stats.failed).sum();
     let first = all.iter().find_map(|stats| stats.first_failure.clone());
@@ -145,13 +145,15 @@ impl Bench {
         Ok(Self { api: ClusterApi::new(Some(&cluster), &flags.target)?, cluster, client })
     }
 
-    async fn rounds(&mut self, by: By, flags: &Flags) -> Result<ClientStats, String> {
+    async fn rounds(&mut self, method: Method, flags: &Flags) -> Result<ClientStats, String> {
         let mut all = ClientStats::default();
         for round in 1..=flags.rounds {
             let leader = self.wait_until_healthy().await?;
-            all.add(match by {
-                By::Kill | By::Freeze => self.crash_leader(by, leader, round).await?,
-                By::Stop | By::Transfer => self.hand_over(by, leader, flags.clients).await?,
+            all.add(match method {
+                Method::Kill | Method::Freeze => self.crash_leader(method, leader, round).await?,
+                Method::Stop | Method::Transfer => {
+                    self.step_down_leader(method, leader, flags.clients).await?
+                }
             });
         }
         self.wait_until_healthy().await?;
@@ -177,14 +179,14 @@ impl Bench {
     /// Kills or freezes the leader and measures the time to the next accepted write.
     async fn crash_leader(
         &mut self,
-        by: By,
+        method: Method,
         leader: usize,
         round: u32,
     ) -> Result<ClientStats, String> {
         let (agents, _) = self.api.agents(1).await?;
         let masters = self.cluster.masters().into_iter().enumerate();
         let survivors = masters.filter(|(index, _)| *index != leader).map(|(_, master)| master);
-        let (member, is_killed) = (Member::Master(leader), by == By::Kill);
+        let (member, is_killed) = (Member::Master(leader), method == Method::Kill);
         let signal =
             |signal| self.cluster.signal(member, signal).map_err(|error| format!("{error:#}"));
         let probes = probe::Probes::new(&self.api, survivors.collect(), &agents[0], round);
@@ -204,9 +206,9 @@ impl Bench {
     }
 
     /// Stops the leader or transfers leadership while clients are running.
-    async fn hand_over(
+    async fn step_down_leader(
         &mut self,
-        by: By,
+        method: Method,
         leader: usize,
         clients: u16,
     ) -> Result<ClientStats, String> {
@@ -215,12 +217,12 @@ impl Bench {
         let observers = Observers::start(&self.api, &agents[0], clients.into());
         wait::sleep(SETTLE_TIME).await;
         observers.start_measuring();
-        match by {
-            By::Stop => {
+        match method {
+            Method::Stop => {
                 self.cluster.signal(member, Signal::TERM).map_err(text)?;
                 self.cluster.wait_for_exit(&[member], DEADLINE).await.map_err(text)?;
             }
-            By::Kill | By::Freeze | By::Transfer => {
+            Method::Kill | Method::Freeze | Method::Transfer => {
                 let ids: Vec<u64> = self.cluster.layout().masters.iter().map(|m| m.id).collect();
                 let next = ids[(leader + 1) % ids.len()];
                 let path = "/api/v1/servers/transfer-leader";
@@ -232,22 +234,22 @@ impl Bench {
             }
         }
         wait::sleep(SETTLE_TIME).await;
-        Ok(observers.end().await)
+        Ok(observers.stop().await)
     }
 }
 
-fn listing(by: &[By], all: Vec<ClientStats>) -> Listing {
-    let time = |stats: &ClientStats, share| quantile(&stats.gaps, share).map(milliseconds);
-    let row = |(by, stats): (&By, &ClientStats)| {
-        let mut row = vec![by.name().to_owned(), stats.gaps.len().to_string()];
-        let times = [500, 990, 1000].map(|share| time(stats, share));
+fn listing(method: &[Method], all: Vec<ClientStats>) -> Listing {
+    let time = |stats: &ClientStats, permille| quantile(&stats.gaps, permille).map(milliseconds);
+    let row = |(method, stats): (&Method, &ClientStats)| {
+        let mut row = vec![method.name().to_owned(), stats.gaps.len().to_string()];
+        let times = [500, 990, 1000].map(|permille| time(stats, permille));
         row.extend(times.map(|time| time.map(|time| format!("{time:.1}")).unwrap_or_default()));
         row.extend([stats.calls, stats.retried, stats.failed].map(|count| count.to_string()));
         row
     };
-    let entry = |(by, stats): (&By, &ClientStats)| -> Value {
+    let entry = |(method, stats): (&Method, &ClientStats)| -> Value {
         json!({
-            "leader_is": by.name(),
+            "leader_is": method.name(),
             "rounds": stats.gaps.len(),
             "median_ms": time(stats, 500),
             "p99_ms": time(stats, 990),
@@ -261,8 +263,8 @@ fn listing(by: &[By], all: Vec<ClientStats>) -> Listing {
     };
     Listing {
         headers: HEADERS.to_vec(),
-        narrow: HEADERS.len(),
-        rows: by.iter().zip(&all).map(row).collect(),
-        json: by.iter().zip(&all).map(entry).collect(),
+        default_columns: HEADERS.len(),
+        rows: method.iter().zip(&all).map(row).collect(),
+        json: method.iter().zip(&all).map(entry).collect(),
     }
 }

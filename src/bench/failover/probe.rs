@@ -95,7 +95,7 @@ async fn accepts(address: &str, request: &[u8]) -> bool {
     loop {
         match connection.exchange(request).await {
             Ok(answer) if answer.status == 202 => return true,
-            Ok(answer) if answer.is_last => return false,
+            Ok(answer) if answer.closes_connection => return false,
             Ok(_) => wait::pause().await,
             Err(_) => return false,
         }

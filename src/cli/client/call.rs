@@ -53,17 +53,17 @@ pub(crate) struct Accepted {
 pub(crate) fn query<'a>(path: &str, pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
     let pairs = pairs.into_iter().map(|(name, value)| format!("{name}={}", encoded(value)));
     let pairs: Vec<String> = pairs.collect();
-    let mark = match path.contains('?') {
+    let separator = match path.contains('?') {
         _ if pairs.is_empty() => "",
         true => "&",
         false => "?",
     };
-    format!("{path}{mark}{}", pairs.join("&"))
+    format!("{path}{separator}{}", pairs.join("&"))
 }
 
 fn encoded(text: &str) -> String {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~/".contains(&byte);
-    let each =
+    let encode_byte =
         |byte| if plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") };
-    text.bytes().map(each).collect()
+    text.bytes().map(encode_byte).collect()
 }

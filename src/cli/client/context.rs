@@ -12,7 +12,7 @@ use toml::{Table, Value};
 
 use super::target::is_on_command_line;
 use crate::exit::Failure;
-use crate::flags::{Origins, texts};
+use crate::flags::{Origins, to_arg_values};
 
 /// Flags that a context may store. Secrets belong in a credential file.
 pub(crate) const FLAGS: [&str; 6] =
@@ -46,20 +46,23 @@ impl File {
     }
 
     pub(crate) fn parse(path: PathBuf, text: String) -> Result<Self, Failure> {
-        let at = path.display();
+        let location = path.display();
         let table = text.parse::<Table>().map_err(|error| {
             let line = error.span().map_or(1, |span| text[..span.start].lines().count().max(1));
-            Failure::Usage(format!("{at}: line {line} is not valid TOML: {}", error.message()))
+            Failure::Usage(format!(
+                "{location}: line {line} is not valid TOML: {}",
+                error.message()
+            ))
         })?;
-        let wrong = |key: &str, expected: &str| {
-            Err(Failure::Usage(format!("{at}, key '{key}': expected {expected}")))
+        let invalid = |key: &str, expected: &str| {
+            Err(Failure::Usage(format!("{location}, key '{key}': expected {expected}")))
         };
         for (key, value) in &table {
             match (key.as_str(), value) {
                 (CURRENT, Value::String(_)) | (CONTEXTS, Value::Table(_)) => {}
-                (CURRENT, _) => return wrong(CURRENT, "the name of a context"),
-                (CONTEXTS, _) => return wrong(CONTEXTS, "tables, as in [context.production]"),
-                (unknown, _) => return wrong(unknown, "'current' or [context.NAME]"),
+                (CURRENT, _) => return invalid(CURRENT, "the name of a context"),
+                (CONTEXTS, _) => return invalid(CONTEXTS, "tables, as in [context.production]"),
+                (unknown, _) => return invalid(unknown, "'current' or [context.NAME]"),
             }
         }
         Ok(Self { path, text, table })
@@ -80,25 +83,28 @@ impl File {
         name: &str,
         origin: &str,
     ) -> Result<Vec<(&'static str, Vec<String>)>, Failure> {
-        let at = self.path.display();
+        let location = self.path.display();
         let context = self.table.get(CONTEXTS).and_then(|contexts| contexts.get(name));
         let context = context.ok_or_else(|| {
             let known = match self.names().as_slice() {
                 [] => "none".to_owned(),
                 names => names.join(", "),
             };
-            Failure::Usage(format!("{origin}: there is no context '{name}'; {at} has {known}"))
+            Failure::Usage(format!(
+                "{origin}: there is no context '{name}'; {location} has {known}"
+            ))
         })?;
-        let wrong = |key: &str, expected: &str| {
-            Failure::Usage(format!("{at}, key '{CONTEXTS}.{name}{key}': expected {expected}"))
+        let invalid = |key: &str, expected: &str| {
+            Failure::Usage(format!("{location}, key '{CONTEXTS}.{name}{key}': expected {expected}"))
         };
-        let context = context.as_table().ok_or_else(|| wrong("", "a table"))?;
+        let context = context.as_table().ok_or_else(|| invalid("", "a table"))?;
         let flags = context.iter().map(|(key, value)| {
             let flag = FLAGS.into_iter().find(|flag| *flag == key.replace('_', "-"));
             let key = format!(".{key}");
-            let flag = flag.ok_or_else(|| wrong(&key, &format!("one of {}", FLAGS.join(", "))))?;
-            let values =
-                texts(value).ok_or_else(|| wrong(&key, "a string or a list of strings"))?;
+            let flag =
+                flag.ok_or_else(|| invalid(&key, &format!("one of {}", FLAGS.join(", "))))?;
+            let values = to_arg_values(value)
+                .ok_or_else(|| invalid(&key, "a string or a list of strings"))?;
             Ok((flag, values))
         });
         flags.collect()
@@ -130,22 +136,22 @@ pub(crate) fn flags(matches: &ArgMatches) -> Result<(Vec<String>, Origins), Fail
     }
     let file = File::read()?;
     let current = format!("{}, key '{CURRENT}'", file.path.display());
-    let (name, asker) = match (named, file.current()) {
+    let (name, source) = match (named, file.current()) {
         (Some(name), _) => (name.as_str(), "--context"),
         (None, Some(name)) => (name, current.as_str()),
         (None, None) => return Ok(Default::default()),
     };
-    let is_identified = IDENTITY.iter().any(|flag| is_on_command_line(matches, flag));
-    let (mut typed, mut origins) = (Vec::new(), Origins::default());
-    for (flag, values) in file.context(name, asker)? {
-        if is_on_command_line(matches, flag) || (is_identified && IDENTITY.contains(&flag)) {
+    let has_identity = IDENTITY.iter().any(|flag| is_on_command_line(matches, flag));
+    let (mut args, mut origins) = (Vec::new(), Origins::default());
+    for (flag, values) in file.context(name, source)? {
+        if is_on_command_line(matches, flag) || (has_identity && IDENTITY.contains(&flag)) {
             continue;
         }
         let origin = format!("{}, key '{CONTEXTS}.{name}.{flag}'", file.path.display());
         origins.add(flag, origin);
-        typed.extend(values.iter().map(|value| format!("--{flag}={value}")));
+        args.extend(values.iter().map(|value| format!("--{flag}={value}")));
     }
-    Ok((typed, origins))
+    Ok((args, origins))
 }
 
 /// Returns all context names, for shell completion.

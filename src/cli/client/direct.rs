@@ -26,8 +26,8 @@ impl Client {
     pub(crate) async fn read_at(&self, address: &str, path: &str) -> Result<Vec<u8>, String> {
         let url = self.url(address, path);
         match self.attempt(&url, &Request::get(path), Some(PROBE_TIMEOUT)).await {
-            Attempt::Answered(answer) if answer.status == StatusCode::OK => Ok(answer.body),
-            Attempt::Answered(answer) => Err(error::text(answer.status, &answer.body)),
+            Attempt::Response(response) if response.status == StatusCode::OK => Ok(response.body),
+            Attempt::Response(response) => Err(error::text(response.status, &response.body)),
             Attempt::Redirected(to) => Err(format!("redirects to {to}")),
             Attempt::NoLeader(text)
             | Attempt::Busy(text)

@@ -5,7 +5,7 @@ use reqwest::StatusCode;
 use serde_json::{Map, Value};
 
 use crate::cli::output::{escape, human};
-use crate::exit::{DETAIL, Failure};
+use crate::exit::{DETAIL_INDENT, Failure};
 
 /// Keys of the JSON form of an error that carry more than the message, with their labels.
 const DETAILS: [(&str, &str); 5] = [
@@ -49,7 +49,7 @@ pub(crate) fn report(status: u16, error: &Map<String, Value>) -> String {
     let mut text = format!("{} ({status})", one_line(message));
     for (key, label) in DETAILS {
         if let Some(detail) = error.get(key).and_then(detail) {
-            text = format!("{text}\n{DETAIL}{label}: {}", escape::line(detail));
+            text = format!("{text}\n{DETAIL_INDENT}{label}: {}", escape::line(detail));
         }
     }
     text
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_forges_no_detail() {
+    fn server_message_cannot_forge_detail_lines() {
         check(400, "a\x07\n  next: b", Failure::Refused(r"a\u0007 next: b (400)".to_owned()));
         let body = r#"{"message": "a", "wanted": "b\n  next: c"}"#;
         check(400, body, Failure::Refused("a (400)\n  wanted: b\\n  next: c".to_owned()));

@@ -29,7 +29,7 @@ pub(crate) use agent::config::Credential;
 
 use self::call::{Accepted, Key, MutatingCall};
 use crate::exit::Failure;
-use crate::progress::{Above, Progress};
+use crate::progress::{Progress, StderrWriter};
 
 /// Total time to look for a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -56,7 +56,7 @@ const OPERATION_ID: &str = "holdfast-operation-id";
 const TRANSACTION_ID: &str = "holdfast-transaction-id";
 const IDEMPOTENCY_KEY: &str = "idempotency-key";
 const IF_MATCH: &str = "if-match";
-const ERRORS: (&str, &str) = ("holdfast-errors", "json");
+const ERRORS_HEADER: (&str, &str) = ("holdfast-errors", "json");
 
 /// A client that remembers where the leader was.
 #[derive(Debug)]
@@ -66,7 +66,7 @@ pub(crate) struct Client {
     scheme: &'static str,
     masters: Vec<String>,
     credential: Option<Credential>,
-    /// Address that answered last, and its number when known.
+    /// Address that answered last, and its master id if known.
     leader: Option<(String, Option<u64>)>,
     /// Whether to report leader changes; true if standard error is a terminal.
     is_interactive: bool,
@@ -101,12 +101,12 @@ impl<'a> Request<'a> {
 
     /// Returns how long to wait for a response before trying another master, if that is safe.
     fn probe_timeout(&self) -> Option<Duration> {
-        let waits = if self.is_read {
+        let extra_wait = if self.is_read {
             Duration::ZERO
         } else {
             self.timeout.saturating_sub(ATTEMPT_TIMEOUT)
         };
-        self.is_repeatable().then(|| PROBE_TIMEOUT + waits)
+        self.is_repeatable().then(|| PROBE_TIMEOUT + extra_wait)
     }
 }
 
@@ -118,7 +118,7 @@ struct HttpResponse {
 
 /// The result of one attempt.
 enum Attempt {
-    Answered(HttpResponse),
+    Response(HttpResponse),
     /// A redirect to the leader, with the full URL.
     Redirected(String),
     /// Not executed: there is no leader, or the connection failed.
@@ -179,10 +179,10 @@ impl Client {
 
     /// GET of `path` from the leader.
     pub(crate) async fn get(&mut self, path: &str) -> Result<Value, Failure> {
-        let answer = self.send(&Request::get(path)).await?;
-        match answer.status {
-            StatusCode::OK => json(path, &answer),
-            status => Err(error::failure(status, &answer.body)),
+        let response = self.send(&Request::get(path)).await?;
+        match response.status {
+            StatusCode::OK => json(path, &response),
+            status => Err(error::failure(status, &response.body)),
         }
     }
 
@@ -190,20 +190,20 @@ impl Client {
     pub(crate) async fn read_call(&mut self, call: &Value) -> Result<Value, Failure> {
         let path = "/api/v1";
         let request = Request { method: Method::POST, body: Some(call), ..Request::get(path) };
-        let answer = self.send(&request).await?;
-        match answer.status {
-            StatusCode::OK => json(path, &answer),
-            status => Err(error::failure(status, &answer.body)),
+        let response = self.send(&request).await?;
+        match response.status {
+            StatusCode::OK => json(path, &response),
+            status => Err(error::failure(status, &response.body)),
         }
     }
 
     /// Like [`Self::get`], but returns `None` on 404.
     pub(crate) async fn find(&mut self, path: &str) -> Result<Option<Value>, Failure> {
-        let answer = self.send(&Request::get(path)).await?;
-        match answer.status {
-            StatusCode::OK => json(path, &answer).map(Some),
+        let response = self.send(&Request::get(path)).await?;
+        match response.status {
+            StatusCode::OK => json(path, &response).map(Some),
             StatusCode::NOT_FOUND => Ok(None),
-            status => Err(error::failure(status, &answer.body)),
+            status => Err(error::failure(status, &response.body)),
         }
     }
 
@@ -215,16 +215,16 @@ impl Client {
     ) -> Result<Vec<u8>, Failure> {
         let progress = Some(progress);
         let request = Request { timeout: DOWNLOAD_TIMEOUT, progress, ..Request::get(path) };
-        let answer = self.send(&request).await?;
-        match answer.status {
-            StatusCode::OK => Ok(answer.body),
-            status => Err(error::failure(status, &answer.body)),
+        let response = self.send(&request).await?;
+        match response.status {
+            StatusCode::OK => Ok(response.body),
+            status => Err(error::failure(status, &response.body)),
         }
     }
 
     /// Starts a request with the caller's credential.
     fn request(&self, method: Method, url: &str) -> reqwest::RequestBuilder {
-        let builder = self.http.request(method, url).header(ERRORS.0, ERRORS.1);
+        let builder = self.http.request(method, url).header(ERRORS_HEADER.0, ERRORS_HEADER.1);
         match &self.credential {
             Some(credential) => builder.basic_auth(&credential.principal, Some(&credential.secret)),
             None => builder,
@@ -243,36 +243,37 @@ impl Client {
             is_read: false,
             progress: None,
         };
-        let mut answer = self.send(&request).await?;
-        if answer.status == StatusCode::TOO_MANY_REQUESTS && matches!(call.key, Key::Generated(_)) {
+        let mut response = self.send(&request).await?;
+        if response.status == StatusCode::TOO_MANY_REQUESTS && matches!(call.key, Key::Generated(_))
+        {
             request.key = None;
-            answer = self.send(&request).await?;
+            response = self.send(&request).await?;
         }
         let id = |name: &str| {
-            answer.headers.get(name).and_then(|id| id.to_str().ok()).map(str::to_owned)
+            response.headers.get(name).and_then(|id| id.to_str().ok()).map(str::to_owned)
         };
         let operation_id = id(TRANSACTION_ID).or_else(|| id(OPERATION_ID));
-        match answer.status {
+        match response.status {
             StatusCode::OK | StatusCode::ACCEPTED => {
-                let body = serde_json::from_slice(&answer.body).ok();
+                let body = serde_json::from_slice(&response.body).ok();
                 Ok(Accepted { operation_id, body })
             }
             StatusCode::GATEWAY_TIMEOUT => {
-                let text = error::text(answer.status, &answer.body);
+                let text = error::text(response.status, &response.body);
                 let (text, details) = text.split_once('\n').unwrap_or((&text, ""));
                 let id = operation_id.map(|id| format!("; see: holdfast operation wait {id}"));
                 let text = format!("{text}{}{}", id.unwrap_or_default(), retry_hint(&request));
                 Err(Failure::Unknown(format!("{text}\n{details}")))
             }
-            status => Err(error::failure(status, &answer.body)),
+            status => Err(error::failure(status, &response.body)),
         }
     }
 
     /// Retries until a master responds, for at most `LEADER_TIMEOUT`.
     async fn send(&mut self, request: &Request<'_>) -> Result<HttpResponse, Failure> {
         let begin = Instant::now();
-        let mut in_turn = self.masters.clone().into_iter().cycle();
-        let mut next = move || in_turn.next().unwrap_or_default();
+        let mut rotation = self.masters.clone().into_iter().cycle();
+        let mut next = move || rotation.next().unwrap_or_default();
         // Whether some attempt may have been executed.
         let mut is_unknown = false;
         let mut url = match &self.leader {
@@ -286,9 +287,9 @@ impl Client {
             let attempt = self.attempt(&url, request, probe_timeout).await;
             let is_late = begin.elapsed() >= LEADER_TIMEOUT;
             let reason = match attempt {
-                Attempt::Answered(answer) => {
+                Attempt::Response(response) => {
                     self.remember_leader(&url, begin.elapsed()).await;
-                    return Ok(answer);
+                    return Ok(response);
                 }
                 Attempt::Redirected(location) if !is_late => {
                     url = location;
@@ -302,8 +303,8 @@ impl Client {
                 Attempt::NoResponse(reason) => {
                     is_unknown |= !request.is_read;
                     if is_late || !request.is_repeatable() {
-                        let again = retry_hint(request);
-                        let text = format!("the outcome is unknown: {url}: {reason}{again}");
+                        let hint = retry_hint(request);
+                        let text = format!("the outcome is unknown: {url}: {reason}{hint}");
                         return Err(Failure::Unknown(text));
                     }
                     reason
@@ -386,7 +387,7 @@ impl Client {
                 Attempt::Busy(text)
             };
         }
-        Attempt::Answered(answer)
+        Attempt::Response(answer)
     }
 
     /// Remembers the leader, and reports a change of leader on a terminal.
@@ -396,21 +397,19 @@ impl Client {
         if self.leader.as_ref().is_some_and(|(known, _)| *known == address) {
             return;
         }
-        let number = if self.is_interactive { self.number(&address).await } else { None };
-        let old = self.leader.replace((address.clone(), number));
+        let id = if self.is_interactive { self.master_id(&address).await } else { None };
+        let old = self.leader.replace((address.clone(), id));
         if let (true, Some((old_address, old_number))) = (self.is_interactive, old) {
-            let name = |number: Option<u64>, address: String| {
-                number.map_or(address, |number| number.to_string())
-            };
-            let (old, new) = (name(old_number, old_address), name(number, address));
+            let name = |id: Option<u64>, address: String| id.map_or(address, |id| id.to_string());
+            let (old, new) = (name(old_number, old_address), name(id, address));
             let message =
                 format!("leader changed {old}→{new}, resumed after {} ms", elapsed.as_millis());
             // A closed terminal is not an error.
-            let _ = writeln!(Above, "{message}");
+            let _ = writeln!(StderrWriter, "{message}");
         }
     }
 
-    async fn number(&self, address: &str) -> Option<u64> {
+    async fn master_id(&self, address: &str) -> Option<u64> {
         self.get_at(address, "/api/v1/server").await.ok()?["id"].as_u64()
     }
 }
@@ -461,8 +460,8 @@ fn absolute(scheme: &str, location: &str) -> Option<String> {
     location.starts_with("http").then(|| location.to_owned())
 }
 
-fn json(path: &str, answer: &HttpResponse) -> Result<Value, Failure> {
-    serde_json::from_slice(&answer.body).map_err(|error| {
+fn json(path: &str, response: &HttpResponse) -> Result<Value, Failure> {
+    serde_json::from_slice(&response.body).map_err(|error| {
         Failure::Refused(format!("{path}: the response is not valid JSON: {error}"))
     })
 }

@@ -9,23 +9,23 @@ use super::{Client, Request, error, json};
 use crate::exit::Failure;
 
 /// Entries per page.
-const PAGE: &str = "10000";
+const PAGE_SIZE: &str = "10000";
 
 impl Client {
     /// All entries of the list at `path`, which may have a query.
     pub(crate) async fn list(&mut self, path: &str) -> Result<Vec<Value>, Failure> {
         let mut entries = Vec::new();
-        let mut next = Some(query(path, [("limit", PAGE)]));
+        let mut next = Some(query(path, [("limit", PAGE_SIZE)]));
         while let Some(path) = next {
-            let answer = self.send(&Request::get(&path)).await?;
-            if answer.status != StatusCode::OK {
-                return Err(error::failure(answer.status, &answer.body));
+            let response = self.send(&Request::get(&path)).await?;
+            if response.status != StatusCode::OK {
+                return Err(error::failure(response.status, &response.body));
             }
-            let Value::Array(page) = json(&path, &answer)? else {
+            let Value::Array(page) = json(&path, &response)? else {
                 return Err(Failure::Refused(format!("{path}: the response is not a list")));
             };
             entries.extend(page);
-            next = next_page(&answer.headers);
+            next = next_page(&response.headers);
         }
         Ok(entries)
     }

@@ -27,8 +27,8 @@ impl Client {
                 match self.open_at(&url, body).await? {
                     OpenResult::Stream(response) => return Ok(response),
                     OpenResult::Redirect(location) => url = location,
-                    OpenResult::Unavailable(why) => {
-                        reason = why;
+                    OpenResult::Unavailable(cause_text) => {
+                        reason = cause_text;
                         break;
                     }
                 }
@@ -47,8 +47,8 @@ impl Client {
             }
             Ok(Err(error)) => return Ok(OpenResult::Unavailable(cause(&error))),
             Err(_) => {
-                let why = format!("{url}: no answer within {} s", PROBE_TIMEOUT.as_secs());
-                return Ok(OpenResult::Unavailable(why));
+                let cause_text = format!("{url}: no answer within {} s", PROBE_TIMEOUT.as_secs());
+                return Ok(OpenResult::Unavailable(cause_text));
             }
         };
         match response.status() {

@@ -58,9 +58,9 @@ impl Target {
     fn credential(&self, matches: &ArgMatches) -> Result<Option<Credential>, Failure> {
         // `--principal` on the command line overrides a credential file from the environment.
         let file = self.credential.as_ref().filter(|file| {
-            let is_meant = is_on_command_line(matches, "credential")
+            let is_selected = is_on_command_line(matches, "credential")
                 || !is_on_command_line(matches, "principal");
-            is_meant && !file.as_os_str().is_empty()
+            is_selected && !file.as_os_str().is_empty()
         });
         match (file, &self.principal, &self.secret) {
             (Some(file), ..) => {
@@ -86,7 +86,7 @@ impl Target {
         }
         let tls = Tls::load(files, ClientAuth::Optional);
         tls.map(Some).map_err(|error| {
-            let flag = match error.part {
+            let flag = match error.kind {
                 FileKind::Cert => "--tls-cert",
                 FileKind::Key => "--tls-key",
                 FileKind::Ca => "--tls-ca",

@@ -19,7 +19,7 @@ const OPERATIONS: &str = "operations";
 const VERSIONS: &str = "if_versions";
 
 /// Description of the file format, for `--help`.
-const FORM: &str = "\
+const FORMAT_HELP: &str = "\
 The file: {\"operations\": [{\"agent_id\": \"S0\", \"type\": \"RESERVE\",
            \"reserve\": {\"resources\": [...]}}, ...], \"if_versions\": {\"S0\": 12}}
 Each operation is Mesos' Offer.Operation plus an agent_id, which is an id, an id suffix or a
@@ -29,7 +29,7 @@ Example: holdfast apply -f changes.json --dry-run";
 
 /// Flags of `apply`.
 #[derive(Debug, Args)]
-#[command(after_help = FORM)]
+#[command(after_help = FORMAT_HELP)]
 pub(crate) struct Apply {
     /// File of operations: JSON, or YAML or TOML by file extension; - reads standard input
     #[arg(short = 'f', long = "file", value_name = "FILE")]
@@ -61,7 +61,7 @@ fn reserved_roles(body: &Value) -> Vec<&str> {
 
 /// Reads and parses the file.
 fn read(path: &Path) -> Result<Map<String, Value>, Failure> {
-    let usage = |what: String| Failure::Usage(format!("--file {}: {what}", path.display()));
+    let usage = |reason: String| Failure::Usage(format!("--file {}: {reason}", path.display()));
     let mut text = String::new();
     if path == Path::new("-") {
         io::stdin().read_to_string(&mut text).map_err(|error| usage(error.to_string()))?;

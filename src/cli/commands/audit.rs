@@ -53,8 +53,8 @@ pub(crate) async fn run(
             let after = after.map(|after| format!("&after={after}")).unwrap_or_default();
             let path = format!("/api/v1/audit?limit={limit}{after}");
             let fetch = async |client: &mut Client| {
-                let answer = client.get(&path).await?;
-                Ok(list(answer.as_array().map_or(&[], Vec::as_slice)))
+                let response = client.get(&path).await?;
+                Ok(list(response.as_array().map_or(&[], Vec::as_slice)))
             };
             view.show(client, output, fetch).await
         }
@@ -99,7 +99,7 @@ fn list(entries: &[Value]) -> Listing {
             "AFTER",
             "TIME",
         ],
-        narrow: 6,
+        default_columns: 6,
         rows: entries.iter().map(cells).collect(),
         json: Value::from(entries.to_vec()),
     }
@@ -108,53 +108,54 @@ fn list(entries: &[Value]) -> Listing {
 /// Verifies each master's audit log, and compares digests at the last entry that all have.
 async fn verify(client: &mut Client, output: Output) -> Result<(), Failure> {
     let masters = client.masters().to_vec();
-    let ask = async |query: &str| {
-        let mut answers = Vec::new();
+    let query_all = async |query: &str| {
+        let mut responses = Vec::new();
         for master in &masters {
-            let answer = client.get_at(master, &format!("/api/v1/audit/verify{query}")).await;
-            answers.push((master.clone(), answer));
+            let response = client.get_at(master, &format!("/api/v1/audit/verify{query}")).await;
+            responses.push((master.clone(), response));
         }
-        answers
+        responses
     };
-    let answers = ask("").await;
-    let ends =
-        answers.iter().filter_map(|(_, answer)| last(answer.as_ref().ok()?)?["last"].as_u64());
-    let Some(common) = ends.min() else { return report(output, &answers, None) };
-    let at_common = ask(&format!("?upto={common}")).await;
-    let digests = at_common.iter().filter_map(|(_, answer)| last(answer.as_ref().ok()?));
+    let responses = query_all("").await;
+    let ends = responses
+        .iter()
+        .filter_map(|(_, response)| last(response.as_ref().ok()?)?["last"].as_u64());
+    let Some(common) = ends.min() else { return report(output, &responses, None) };
+    let at_common = query_all(&format!("?upto={common}")).await;
+    let digests = at_common.iter().filter_map(|(_, response)| last(response.as_ref().ok()?));
     let mut digests: Vec<String> = digests.map(|end| text(&end["sha256"])).collect();
     digests.dedup();
-    report(output, &answers, Some((common, digests.len() == 1)))
+    report(output, &responses, Some((common, digests.len() == 1)))
 }
 
-fn last(answer: &Value) -> Option<&Value> {
-    answer.as_array()?.last()
+fn last(response: &Value) -> Option<&Value> {
+    response.as_array()?.last()
 }
 
 fn report(
     output: Output,
-    answers: &[(String, Result<Value, String>)],
+    responses: &[(String, Result<Value, String>)],
     common: Option<(u64, bool)>,
 ) -> Result<(), Failure> {
-    let is_intact = |answer: &Result<Value, String>| {
-        answer.as_ref().is_ok_and(|found| found.as_array().is_some_and(|all| all.len() <= 1))
+    let is_intact = |response: &Result<Value, String>| {
+        response.as_ref().is_ok_and(|ranges| ranges.as_array().is_some_and(|all| all.len() <= 1))
     };
     if output.is_data() {
-        let of = |(location, answer): &(String, Result<Value, String>)| match answer {
-            Ok(found) => json!({"at": location, "unbroken": found}),
+        let to_json = |(location, response): &(String, Result<Value, String>)| match response {
+            Ok(ranges) => json!({"at": location, "unbroken": ranges}),
             Err(error) => json!({"at": location, "error": error}),
         };
-        let each: Vec<Value> = answers.iter().map(of).collect();
+        let records: Vec<Value> = responses.iter().map(to_json).collect();
         let equal = common.map(|(_, is_equal)| is_equal);
-        print_data(output, &json!({"records": each, "equal": equal}))?;
+        print_data(output, &json!({"records": records, "equal": equal}))?;
     } else {
-        for (location, answer) in answers {
-            match answer {
+        for (location, response) in responses {
+            match response {
                 Err(error) => print_line(&format!("{location}: {error}"))?,
-                Ok(found) => {
-                    for part in found.as_array().into_iter().flatten() {
-                        let (first, last) = (&part["first"], &part["last"]);
-                        let digest = text(&part["sha256"]);
+                Ok(ranges) => {
+                    for range in ranges.as_array().into_iter().flatten() {
+                        let (first, last) = (&range["first"], &range["last"]);
+                        let digest = text(&range["sha256"]);
                         print_line(&format!(
                             "{location}: unbroken from {first} to {last}, {digest}"
                         ))?;
@@ -162,14 +163,14 @@ fn report(
                 }
             }
         }
-        if let Some((at, true)) = common {
-            print_line(&format!("all that answered agree at entry {at}"))?;
+        if let Some((index, true)) = common {
+            print_line(&format!("all that answered agree at entry {index}"))?;
         }
     }
-    if let Some((at, false)) = common {
-        return Err(Failure::Refused(format!("the masters disagree at entry {at}")));
+    if let Some((index, false)) = common {
+        return Err(Failure::Refused(format!("the masters disagree at entry {index}")));
     }
-    match answers.iter().find(|(_, answer)| !is_intact(answer)) {
+    match responses.iter().find(|(_, response)| !is_intact(response)) {
         None => Ok(()),
         Some((location, _)) => Err(Failure::Refused(format!(
             "{location}: the audit log has gaps, was modified or could not be read"

@@ -73,10 +73,10 @@ pub(crate) async fn run(
 }
 
 async fn can_i(client: &mut Client, output: Output, args: &CanI) -> Result<(), Failure> {
-    let answer = client.get(&can_i_path(args)).await?;
-    let is_allowed = answer["allowed"] == true;
+    let response = client.get(&can_i_path(args)).await?;
+    let is_allowed = response["allowed"] == true;
     if output.is_data() {
-        print_data(output, &answer)?
+        print_data(output, &response)?
     } else {
         print(if is_allowed { "yes\n" } else { "no\n" })?
     }
@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn questions() {
+    fn can_i_paths() {
         let ask = |action: &str, object: Option<&str>, other: Option<&str>| {
             let [object, other] = [object, other].map(|text| text.map(str::to_owned));
             can_i_path(&CanI { action: action.to_owned(), object, other })

@@ -98,8 +98,8 @@ fn context_json(file: &File, name: &str) -> Result<Value, Failure> {
     let flags = file.context(name, "context")?.into_iter();
     let flags = flags.map(|(flag, values)| (flag.to_owned(), json!(values.join(","))));
     let is_current = file.current() == Some(name);
-    let own = [("name".to_owned(), json!(name)), ("current".to_owned(), json!(is_current))];
-    Ok(Value::Object(own.into_iter().chain(flags).collect::<Map<_, _>>()))
+    let header = [("name".to_owned(), json!(name)), ("current".to_owned(), json!(is_current))];
+    Ok(Value::Object(header.into_iter().chain(flags).collect::<Map<_, _>>()))
 }
 
 fn list(file: &File) -> Result<Listing, Failure> {
@@ -114,7 +114,7 @@ fn list(file: &File) -> Result<Listing, Failure> {
     let rows = contexts.iter().map(cells).collect();
     let headers = ["NAME", "CURRENT", "MASTER", "PRINCIPAL", "CREDENTIAL", "TLS-CA", "TLS-CERT"];
     let headers = headers.into_iter().chain(["TLS-KEY"]).collect();
-    Ok(Listing { headers, narrow: 5, rows, json: json!(contexts) })
+    Ok(Listing { headers, default_columns: 5, rows, json: json!(contexts) })
 }
 
 fn show(output: Output, context: &Value) -> Result<(), Failure> {
@@ -122,8 +122,8 @@ fn show(output: Output, context: &Value) -> Result<(), Failure> {
         return print_data(output, context);
     }
     let keys = ["name", "current"].into_iter().chain(FLAGS);
-    let facts: Vec<[String; 2]> = keys.map(|key| [key.to_owned(), text(&context[key])]).collect();
-    print(&table::render(&["FIELD", "VALUE"], &facts))
+    let fields: Vec<[String; 2]> = keys.map(|key| [key.to_owned(), text(&context[key])]).collect();
+    print(&table::render(&["FIELD", "VALUE"], &fields))
 }
 
 /// Collects the connection flags on the command line into a TOML table.

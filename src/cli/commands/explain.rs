@@ -73,32 +73,32 @@ pub(crate) async fn run(
     principal: Option<&str>,
     command: Command,
 ) -> Result<(), Failure> {
-    let (mut request, place) = match command {
-        Command::Reservation(Reservation { wanted, place }) => {
-            let resources = resource::wire(&wanted.reserved(principal)?)?;
+    let (mut request, scope) = match command {
+        Command::Reservation(Reservation { wanted, place: scope }) => {
+            let resources = resource::to_json(&wanted.reserved(principal)?)?;
             let reserve = json!({"type": "RESERVE", "reserve": {"resources": resources}});
-            (json!({"operations": [reserve]}), place)
+            (json!({"operations": [reserve]}), scope)
         }
-        Command::Volume(Volume { wanted, place }) => {
+        Command::Volume(Volume { wanted, place: scope }) => {
             let agents = agent::all_detailed(client).await?;
             // The disk may be reserved on any agent.
-            let held: Result<Vec<_>, _> = agents.iter().map(resource::reserved).collect();
-            let volume = volume::volume(&held?.concat(), principal, &wanted)?;
-            let volumes = resource::wire(&[volume])?;
+            let reserved: Result<Vec<_>, _> = agents.iter().map(resource::reserved).collect();
+            let volume = volume::volume(&reserved?.concat(), principal, &wanted)?;
+            let volumes = resource::to_json(&[volume])?;
             let create = json!({"type": "CREATE", "create": {"volumes": volumes}});
-            (json!({"operations": [create]}), place)
+            (json!({"operations": [create]}), scope)
         }
-        Command::Offer(Offer { framework: name, role, place }) => {
+        Command::Offer(Offer { framework: name, role, place: scope }) => {
             let frameworks = framework::all(client).await?;
             let id = &framework::find(&frameworks, &name)?["id"];
             let mut request = json!({"framework_id": {"value": id}});
             if let Some(role) = role {
                 request["role"] = json!(role);
             }
-            (request, place)
+            (request, scope)
         }
     };
-    if let Some(name) = &place.agent {
+    if let Some(name) = &scope.agent {
         let agents = agent::all_detailed(client).await?;
         request["agent_id"] = json!({"value": agent::id(agent::find(&agents, name)?)?});
     }
@@ -106,10 +106,10 @@ pub(crate) async fn run(
         if request["framework_id"].is_null() { Subject::Operations } else { Subject::Offers };
     let call = json!({"type": "EXPLAIN", "explain": request});
     let fetch = async |client: &mut Client| {
-        let answer = client.read_call(&call).await?;
-        Ok(list(&answer["explain"]["findings"], subject))
+        let response = client.read_call(&call).await?;
+        Ok(list(&response["explain"]["findings"], subject))
     };
-    place.view.show(client, output, fetch).await
+    scope.view.show(client, output, fetch).await
 }
 
 /// The subject of an explanation.
@@ -149,8 +149,8 @@ fn list(findings: &Value, subject: Subject) -> Listing {
     });
     let headers = ["AGENT", "FAILS"].into_iter().chain(columns.iter().map(|(header, _)| *header));
     let json = if findings.is_null() { json!([]) } else { findings.clone() };
-    let narrow = columns.len() - 1;
-    Listing { headers: headers.collect(), narrow, rows: rows.collect(), json }
+    let default_columns = columns.len() - 1;
+    Listing { headers: headers.collect(), default_columns, rows: rows.collect(), json }
 }
 
 #[cfg(test)]

@@ -77,10 +77,11 @@ const COMPLETED: &str = "completed";
 
 /// Every framework that the leader knows, the removed ones last, with a key `state` added.
 pub(crate) async fn all(client: &mut Client) -> Result<Vec<Value>, Failure> {
-    let mut answer = client.get("/frameworks").await?;
+    let mut response = client.get("/frameworks").await?;
     let mut frameworks = Vec::new();
     for (key, removed) in [("frameworks", None), ("completed_frameworks", Some(COMPLETED))] {
-        for mut framework in answer[key].as_array_mut().into_iter().flat_map(|list| list.drain(..))
+        for mut framework in
+            response[key].as_array_mut().into_iter().flat_map(|list| list.drain(..))
         {
             let state = removed.unwrap_or_else(|| match framework["active"].as_bool() {
                 Some(true) => "active",
@@ -162,28 +163,28 @@ fn cells(framework: &Value) -> Vec<String> {
 
 fn list(frameworks: &[Value]) -> Listing {
     let rows = frameworks.iter().map(cells).collect();
-    Listing { headers: HEADERS.to_vec(), narrow: 6, rows, json: json!(frameworks) }
+    Listing { headers: HEADERS.to_vec(), default_columns: 6, rows, json: json!(frameworks) }
 }
 
 fn inspect(framework: &Value, output: Output) -> Result<(), Failure> {
     if output.is_data() {
         return print_data(output, framework);
     }
-    let mut facts: Vec<[String; 2]> =
+    let mut fields: Vec<[String; 2]> =
         HEADERS.iter().map(|h| h.to_lowercase()).zip(cells(framework)).map(Into::into).collect();
     let capabilities = framework["capabilities"].as_array().into_iter().flatten().map(text);
     let capabilities = capabilities.collect::<Vec<_>>().join(" ");
-    facts.push(["capabilities".to_owned(), capabilities]);
-    facts.push(["failover timeout".to_owned(), format!("{} s", framework["failover_timeout"])]);
+    fields.push(["capabilities".to_owned(), capabilities]);
+    fields.push(["failover timeout".to_owned(), format!("{} s", framework["failover_timeout"])]);
     for executor in framework["executors"].as_array().into_iter().flatten() {
         let (id, agent) = (text(&executor["executor_id"]), text(&executor["slave_id"]));
-        facts.push(["executor".to_owned(), format!("{id} on {agent}")]);
+        fields.push(["executor".to_owned(), format!("{id} on {agent}")]);
     }
     for offer in framework["offers"].as_array().into_iter().flatten() {
-        let (id, what) = (text(&offer["id"]), resource::summary(&offer["resources"]));
-        facts.push(["offer".to_owned(), format!("{id} {what}")]);
+        let (id, resources) = (text(&offer["id"]), resource::summary(&offer["resources"]));
+        fields.push(["offer".to_owned(), format!("{id} {resources}")]);
     }
-    print(&table::render(&["FIELD", "VALUE"], &facts))
+    print(&table::render(&["FIELD", "VALUE"], &fields))
 }
 
 #[cfg(test)]

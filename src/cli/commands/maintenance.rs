@@ -136,15 +136,21 @@ fn windows(schedule: &Value) -> Listing {
     let mut rows = Vec::new();
     for window in windows {
         let machines = window["machine_ids"].as_array().into_iter().flatten();
-        let when = &window["unavailability"];
+        let unavailability = &window["unavailability"];
         rows.push(vec![
             machines.map(name).collect::<Vec<_>>().join(", "),
-            when["start"]["nanoseconds"].as_i64().map(time::date_of_nanos).unwrap_or_default(),
-            when["duration"]["nanoseconds"].as_i64().map(time::duration).unwrap_or_default(),
+            unavailability["start"]["nanoseconds"]
+                .as_i64()
+                .map(time::date_of_nanos)
+                .unwrap_or_default(),
+            unavailability["duration"]["nanoseconds"]
+                .as_i64()
+                .map(time::duration)
+                .unwrap_or_default(),
         ]);
     }
     let headers = vec!["MACHINES", "START", "DURATION"];
-    Listing { headers, narrow: 3, rows, json: json!(windows) }
+    Listing { headers, default_columns: 3, rows, json: json!(windows) }
 }
 
 fn machines(status: &Value) -> Listing {
@@ -163,7 +169,7 @@ fn machines(status: &Value) -> Listing {
         rows.push(vec![name(&down), "down".to_owned(), String::new()]);
     }
     let headers = vec!["MACHINE", "STATE", "FRAMEWORKS"];
-    Listing { headers, narrow: 3, rows, json: status.clone() }
+    Listing { headers, default_columns: 3, rows, json: status.clone() }
 }
 
 #[cfg(test)]
@@ -174,8 +180,8 @@ mod tests {
     fn names_of_machines() {
         assert_eq!(machine(&[], "web1"), json!({"hostname": "web1"}));
         assert_eq!(machine(&[], "10.0.0.1"), json!({"ip": "10.0.0.1"}));
-        let called_so = json!({"hostname": "10.0.0.1"});
-        assert_eq!(machine(std::slice::from_ref(&called_so), "10.0.0.1"), called_so);
+        let ip_like_host = json!({"hostname": "10.0.0.1"});
+        assert_eq!(machine(std::slice::from_ref(&ip_like_host), "10.0.0.1"), ip_like_host);
         let both = machine(&[], "web1@10.0.0.1");
         assert_eq!(name(&both), "web1@10.0.0.1");
         let status = json!({"draining_machines": [{"id": both, "statuses": [

@@ -62,7 +62,7 @@ pub(crate) async fn run(
         Command::Inspect { id } => show(&find(client, &id).await?, output),
         Command::Wait { id, timeout } => {
             let begin = Instant::now();
-            let _progress = Progress::begin(format!("{id} is pending"));
+            let _progress = Progress::start(format!("{id} is pending"));
             loop {
                 let operation = find(client, &id).await?;
                 match state(&operation) {
@@ -136,7 +136,7 @@ const HEADERS: [&str; 9] =
 
 fn list(operations: &[Value]) -> Listing {
     let rows = operations.iter().map(cells).collect();
-    Listing { headers: HEADERS.to_vec(), narrow: 5, rows, json: json!(operations) }
+    Listing { headers: HEADERS.to_vec(), default_columns: 5, rows, json: json!(operations) }
 }
 
 fn show(operation: &Value, output: Output) -> Result<(), Failure> {
@@ -148,7 +148,7 @@ fn show(operation: &Value, output: Output) -> Result<(), Failure> {
         crate::cli::print(&format!("transaction {}: {}\n\n", escape::line(id), state(operation)))?;
         return list(members).print(output);
     }
-    let facts: Vec<[String; 2]> =
+    let fields: Vec<[String; 2]> =
         HEADERS.iter().map(|h| h.to_lowercase()).zip(cells(operation)).map(Into::into).collect();
-    crate::cli::print(&table::render(&["FIELD", "VALUE"], &facts))
+    crate::cli::print(&table::render(&["FIELD", "VALUE"], &fields))
 }

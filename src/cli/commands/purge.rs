@@ -102,8 +102,8 @@ pub(crate) async fn run(
         }
         Command::Cancel { number, mutation } => {
             let path = format!("{PATH}/{number}/cancel");
-            let answer = client.execute(&mutation.call(&path, &json!({}))).await?;
-            show(&answer.body.unwrap_or_default(), output)
+            let response = client.execute(&mutation.call(&path, &json!({}))).await?;
+            show(&response.body.unwrap_or_default(), output)
         }
     }
 }
@@ -145,7 +145,7 @@ impl Start {
 /// Polls a purge until it ends or `time` has passed, and returns its last state.
 async fn follow(client: &mut Client, number: &Value, time: Duration) -> Result<Value, Failure> {
     let begin = Instant::now();
-    let _progress = Progress::begin(format!("waiting for purge {number}"));
+    let _progress = Progress::start(format!("waiting for purge {number}"));
     loop {
         let purge = client.get(&format!("{PATH}/{number}")).await?;
         if purge["state"] != "RUNNING" || begin.elapsed() >= time {
@@ -159,8 +159,9 @@ async fn follow(client: &mut Client, number: &Value, time: Duration) -> Result<V
 /// of a framework that the masters no longer list.
 async fn framework_id(client: &mut Client, name: &str) -> Result<String, Failure> {
     for path in ["/api/v1/reservations", "/api/v1/volumes"] {
-        let made = client.get(&call::query(path, [("framework_id", name), ("limit", "1")])).await?;
-        if made[0]["framework_id"] == name {
+        let entries =
+            client.get(&call::query(path, [("framework_id", name), ("limit", "1")])).await?;
+        if entries[0]["framework_id"] == name {
             return Ok(name.to_owned());
         }
     }
@@ -172,15 +173,15 @@ fn show(purge: &Value, output: Output) -> Result<(), Failure> {
         return print_data(output, purge);
     }
     list(json!([purge])).print(output)?;
-    let left = objects(purge)?;
-    if left.rows.is_empty() {
+    let remaining = objects(purge)?;
+    if remaining.rows.is_empty() {
         let mut agents = purge["agents"].as_array().into_iter().flatten();
         return agents.try_for_each(|id| {
             print_line(&format!("removal ordered; waiting for agent {}", text(id)))
         });
     }
     print("\n")?;
-    left.print(output)
+    remaining.print(output)
 }
 
 fn list(purges: Value) -> Listing {
@@ -194,7 +195,7 @@ fn list(purges: Value) -> Listing {
     let rows = purges.as_array().into_iter().flatten().map(cells).collect();
     let headers =
         vec!["PURGE", "OF", "STATE", "DESTROYED", "UNRESERVED", "KEPT", "AGENTS LEFT", "PRINCIPAL"];
-    Listing { headers, narrow: 7, rows, json: purges }
+    Listing { headers, default_columns: 7, rows, json: purges }
 }
 
 /// Lists the action that a purge takes, or would take, for each object.
@@ -202,15 +203,15 @@ fn objects(purge: &Value) -> Result<Listing, Failure> {
     let mut rows = Vec::new();
     for object in purge["objects"].as_array().into_iter().flatten() {
         let resource = resource::read(&object["resource"])?;
-        let what = match resource.volume_id() {
+        let description = match resource.volume_id() {
             Some(id) => format!("volume {id}, {} MB", resource.value),
             None => human::amount(&resource.name, &resource.value.to_string()),
         };
         let role = resource.reservation_role().map(ToString::to_string).unwrap_or_default();
         let [agent, action, reason] = ["agent_id", "action", "reason"].map(|it| text(&object[it]));
         let reason = human::translate(&reason);
-        rows.push(vec![agent, role, what, action, reason, resource.human().to_string()]);
+        rows.push(vec![agent, role, description, action, reason, resource.human().to_string()]);
     }
     let headers = vec!["AGENT", "ROLE", "WHAT", "ACTION", "NOTE", "RESOURCE"];
-    Ok(Listing { headers, narrow: 5, rows, json: purge.clone() })
+    Ok(Listing { headers, default_columns: 5, rows, json: purge.clone() })
 }

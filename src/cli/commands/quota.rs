@@ -122,14 +122,16 @@ pub(super) async fn warn_above_limits(client: &mut Client, roles: &[&str]) {
     if roles.is_empty() {
         return;
     }
-    let is_meant = |name: &Value| roles.iter().any(|role| role.split('/').next() == name.as_str());
+    let is_affected =
+        |name: &Value| roles.iter().any(|role| role.split('/').next() == name.as_str());
     // `/roles` sums over all agents, so it is read only where there is a quota.
     let Ok(quotas) = client.get("/quota").await else { return };
-    if !quotas["configs"].as_array().into_iter().flatten().any(|it| is_meant(&it["role"])) {
+    if !quotas["configs"].as_array().into_iter().flatten().any(|it| is_affected(&it["role"])) {
         return;
     }
     let Ok(all) = client.get("/roles").await else { return };
-    for role in all["roles"].as_array().into_iter().flatten().filter(|it| is_meant(&it["name"])) {
+    for role in all["roles"].as_array().into_iter().flatten().filter(|it| is_affected(&it["name"]))
+    {
         for (name, limit) in role["quota"]["limit"].as_object().into_iter().flatten() {
             let amounts = role["quota"]["consumed"][name].as_f64().zip(limit.as_f64());
             if let Some((consumed, limit)) = amounts.filter(|(consumed, limit)| consumed > limit) {
@@ -163,7 +165,7 @@ fn list(quotas: &Value, roles: &Value) -> Listing {
         ]
     };
     let rows = configs.iter().map(cells).collect();
-    Listing { headers: HEADERS.to_vec(), narrow: 4, rows, json: json!(configs) }
+    Listing { headers: HEADERS.to_vec(), default_columns: 4, rows, json: json!(configs) }
 }
 
 /// Formats a map of `{"value": …}` scalars.

@@ -72,7 +72,7 @@ pub(crate) async fn run(output: Output, recover: Recover) -> Result<(), Failure>
 }
 
 fn refused(error: impl std::error::Error) -> Failure {
-    Failure::Refused(exit::chain(error))
+    Failure::Refused(exit::error_chain(error))
 }
 
 fn check_preconditions(recover: &Recover, report: &Report) -> Result<(), Failure> {
@@ -80,12 +80,12 @@ fn check_preconditions(recover: &Recover, report: &Report) -> Result<(), Failure
         return Ok(());
     }
     if !recover.ignore_members
-        && let Some(left) = report.left_behind.iter().find(|left| is_listening(&left.peer))
+        && let Some(removed) = report.left_behind.iter().find(|removed| is_listening(&removed.peer))
     {
         return Err(Failure::Refused(format!(
             "master {} answers at {}: stop it, or wipe it and let it join, before recovering \
              without it (use --ignore-members if that is another process)",
-            left.id, left.peer
+            removed.id, removed.peer
         )));
     }
     if recover.yes {
@@ -96,7 +96,7 @@ fn check_preconditions(recover: &Recover, report: &Report) -> Result<(), Failure
 
 fn is_listening(address: &str) -> bool {
     let addresses = address.to_socket_addrs().into_iter().flatten();
-    addresses.into_iter().any(|at| TcpStream::connect_timeout(&at, CONNECT_TIMEOUT).is_ok())
+    addresses.into_iter().any(|addr| TcpStream::connect_timeout(&addr, CONNECT_TIMEOUT).is_ok())
 }
 
 fn text(report: &Report) -> String {
@@ -110,8 +110,12 @@ fn text(report: &Report) -> String {
         report.committed,
         report.agents.len(),
     );
-    for left in &report.left_behind {
-        text = format!("{text}left behind: master {} at {}\n", left.id, escape::line(&left.peer));
+    for removed in &report.left_behind {
+        text = format!(
+            "{text}left behind: master {} at {}\n",
+            removed.id,
+            escape::line(&removed.peer)
+        );
     }
     for skipped in &report.skipped {
         text = format!(

@@ -149,7 +149,7 @@ pub(crate) async fn run(
             let agents = agent::all(client).await?;
             let agent = agent::id(agent::find(&agents, &create.agent)?)?;
             let wanted = create.wanted.reserved(principal)?;
-            let body = resource::body(agent, "resources", &resource::wire(&wanted)?);
+            let body = resource::body(agent, "resources", &resource::to_json(&wanted)?);
             let (version, kind) = (&create.version, "RESERVE_RESOURCES");
             create.mutation.execute(client, output, version, kind, body).await?;
             if !create.mutation.is_dry_run() {
@@ -158,14 +158,14 @@ pub(crate) async fn run(
             Ok(())
         }
         Command::Renew { id, version, mutation } => {
-            let (agent, reserved) = by_id(client, &id).await?;
+            let (agent, reserved) = find_by_id(client, &id).await?;
             let any: Vec<Value> =
                 reserved.into_iter().take(1).map(|reserved| reserved.json).collect();
             let body = resource::body(&agent, "resources", &any);
             mutation.execute(client, output, &version, "RENEW_RESERVATIONS", body).await
         }
         Command::Delete(delete) => {
-            let (agent, reserved) = of_reservation(client, &delete).await?;
+            let (agent, reserved) = find_target(client, &delete).await?;
             let body =
                 resource::body(&agent, "resources", &to_unreserve(&reserved, principal, &delete)?);
             let (version, kind) = (&delete.version, "UNRESERVE_RESOURCES");
@@ -176,7 +176,7 @@ pub(crate) async fn run(
 
 /// Returns the agent that `reservation delete` targets and its reserved resources, limited to one
 /// reservation if an id was given.
-async fn of_reservation(
+async fn find_target(
     client: &mut Client,
     delete: &Delete,
 ) -> Result<(String, Vec<ReservedResource>), Failure> {
@@ -185,14 +185,17 @@ async fn of_reservation(
         let agent = agent::find(&agents, delete.agent.as_deref().unwrap_or_default())?;
         return Ok((agent::id(agent)?.to_owned(), resource::reserved(agent)?));
     };
-    by_id(client, id).await
+    find_by_id(client, id).await
 }
 
 /// The agent of a reservation, and what the reservation holds.
-async fn by_id(client: &mut Client, id: &str) -> Result<(String, Vec<ReservedResource>), Failure> {
+async fn find_by_id(
+    client: &mut Client,
+    id: &str,
+) -> Result<(String, Vec<ReservedResource>), Failure> {
     let all = client.list(PATH).await?;
-    let fits = |long: &str, _: &Value| resolve::is_reservation(long, id);
-    let entry = resolve::unique("reservation", &all, "reservation_id", id, fits)?;
+    let matches = |full_id: &str, _: &Value| resolve::is_reservation(full_id, id);
+    let entry = resolve::unique("reservation", &all, "reservation_id", id, matches)?;
     let agent = entry["agent_id"].as_str().unwrap_or_default().to_owned();
     let resources = entry["resources"].as_array().into_iter().flatten();
     Ok((agent, resources.map(resource::parse_reserved).collect::<Result<_, _>>()?))
@@ -235,11 +238,11 @@ fn to_unreserve(
     let Some(text) = &delete.resources else {
         return Ok(matching.iter().map(|reserved| reserved.json.clone()).collect());
     };
-    let mut unwanted = resource::parse("--resources", text)?;
-    for resource in &mut unwanted {
+    let mut to_release = resource::parse("--resources", text)?;
+    for resource in &mut to_release {
         resource.reservations = stack.to_vec().into();
     }
-    resource::wire(&unwanted)
+    resource::to_json(&to_release)
 }
 
 const HEADERS: [&str; 12] = [
@@ -273,15 +276,18 @@ fn list(all: Vec<Value>) -> Result<Listing, Failure> {
             refined_roles(&entry["resources"][0])?,
             if entry["confirmed"] == true { "yes" } else { "no" }.to_owned(),
             text(&entry["framework_id"]),
-            entry["expires_in"].as_f64().map(|left| format!("{left:.0}s")).unwrap_or_default(),
+            entry["expires_in"]
+                .as_f64()
+                .map(|seconds| format!("{seconds:.0}s"))
+                .unwrap_or_default(),
         ]);
     }
-    Ok(Listing { headers: HEADERS.to_vec(), narrow: 6, rows, json: Value::Array(all) })
+    Ok(Listing { headers: HEADERS.to_vec(), default_columns: 6, rows, json: Value::Array(all) })
 }
 
 /// The roles that the reservation of this resource refines.
 fn refined_roles(resource: &Value) -> Result<String, Failure> {
     let stack = resource::read(resource)?.reservations;
-    let below = stack.iter().rev().skip(1).map(|below| below.role.to_string());
-    Ok(below.collect::<Vec<_>>().join(" < "))
+    let parent = stack.iter().rev().skip(1).map(|parent| parent.role.to_string());
+    Ok(parent.collect::<Vec<_>>().join(" < "))
 }

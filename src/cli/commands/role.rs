@@ -44,8 +44,8 @@ pub(crate) async fn run(
     match &command {
         Command::List(view) => {
             let fetch = async |client: &mut Client| {
-                let answer = client.get("/roles").await?;
-                Ok(list(answer["roles"].as_array().map_or(&[], Vec::as_slice)))
+                let response = client.get("/roles").await?;
+                Ok(list(response["roles"].as_array().map_or(&[], Vec::as_slice)))
             };
             view.show(client, output, fetch).await
         }
@@ -85,7 +85,7 @@ fn list(roles: &[Value]) -> Listing {
         ]
     };
     let rows = roles.iter().map(cells).collect();
-    Listing { headers: HEADERS.to_vec(), narrow: 5, rows, json: json!(roles) }
+    Listing { headers: HEADERS.to_vec(), default_columns: 5, rows, json: json!(roles) }
 }
 
 #[cfg(test)]

@@ -120,7 +120,7 @@ pub(crate) async fn run(
     if mutation.is_dry_run() {
         return mutation.send(client, output, &path, &body, None).await;
     }
-    let progress = Progress::begin(format!("server {verb}: waiting for the masters"));
+    let progress = Progress::start(format!("server {verb}: waiting for the masters"));
     let wait = mutation.wait_timeout().unwrap_or_default().max(CHANGE_TIMEOUT);
     change(client, &MutatingCall { wait, ..mutation.call(&path, &body) }).await?;
     drop(progress);
@@ -149,7 +149,7 @@ async fn change(client: &mut Client, call: &MutatingCall<'_>) -> Result<(), Fail
 pub(crate) fn list(members: &Value) -> Listing {
     let rows = members.as_array().into_iter().flatten().map(cells).collect();
     let headers = ["ID", "ROLE", "STATE", "PEER", "ADDRESS", "LAG", "MATCHED"];
-    Listing { headers: headers.to_vec(), narrow: 6, rows, json: members.clone() }
+    Listing { headers: headers.to_vec(), default_columns: 6, rows, json: members.clone() }
 }
 
 fn cells(member: &Value) -> Vec<String> {

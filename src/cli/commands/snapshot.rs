@@ -81,11 +81,11 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     match command {
         Command::Save { file } => {
-            let progress = Progress::begin("waiting for the leader's snapshot");
+            let progress = Progress::start("waiting for the leader's snapshot");
             let bytes = client.download("/api/v1/snapshot", &progress).await?;
             progress.set_text(|| format!("writing and verifying {}", file.display()));
             let summary = save(&file, &bytes)?;
-            done(output, "saved to", &file, &summary)
+            print_summary(output, "saved to", &file, &summary)
         }
         Command::Inspect { file, agents } => {
             let summary = read(&file)?.summary();
@@ -94,17 +94,17 @@ pub(crate) async fn run(
         }
         Command::Verify { file } => {
             let summary = read(&file)?.summary();
-            done(output, "is valid:", &file, &summary)
+            print_summary(output, "is valid:", &file, &summary)
         }
         Command::Restore(restore) => {
             let peers = distinct(restore.peers)?;
-            let progress = Progress::begin(format!("verifying {}", restore.file.display()));
+            let progress = Progress::start(format!("verifying {}", restore.file.display()));
             let backup = read(&restore.file)?;
             let summary = backup.summary();
             progress.set_text(|| format!("creating {}", restore.work_dir.display()));
             let restored = backup.restore(MasterId(restore.id), peers, restore.work_dir.clone());
             restored.await.map_err(refused)?;
-            done(output, "restored to", &restore.work_dir, &summary)
+            print_summary(output, "restored to", &restore.work_dir, &summary)
         }
     }
 }
@@ -114,7 +114,7 @@ fn read(file: &Path) -> Result<Backup, Failure> {
 }
 
 fn refused(error: impl std::error::Error) -> Failure {
-    Failure::Refused(exit::chain(error))
+    Failure::Refused(exit::error_chain(error))
 }
 
 /// Collects the peers, rejecting duplicate ids and addresses.
@@ -151,14 +151,14 @@ fn save(file: &Path, bytes: &[u8]) -> Result<Summary, Failure> {
     Ok(summary)
 }
 
-fn done(output: Output, what: &str, at: &Path, summary: &Summary) -> Result<(), Failure> {
+fn print_summary(output: Output, verb: &str, at: &Path, summary: &Summary) -> Result<(), Failure> {
     if output.is_data() {
         return print_data(output, &json!(summary));
     }
     let (index, agents) = (summary.index, summary.agents.len());
     let volumes: usize = summary.agents.iter().map(|agent| agent.volumes).sum();
     print(&format!(
-        "snapshot {what} {}: entry {index}, {agents} agents, {volumes} volumes, {} frameworks\n",
+        "snapshot {verb} {}: entry {index}, {agents} agents, {volumes} volumes, {} frameworks\n",
         at.display(),
         summary.frameworks
     ))
@@ -189,8 +189,8 @@ async fn compare(client: &Client, agents: &[AgentSummary]) -> Vec<AgentCompariso
     for agent in agents {
         let state = client.get_at(&agent.address, "/state").await;
         let applied = state.and_then(|state| {
-            let is_it = state["id"] == agent.id.as_str();
-            let applied = state["applied_seq"].as_u64().filter(|_| is_it);
+            let is_same_agent = state["id"] == agent.id.as_str();
+            let applied = state["applied_seq"].as_u64().filter(|_| is_same_agent);
             applied.ok_or_else(|| "a different agent is at this address".to_owned())
         });
         compared.push(AgentComparison { agent: agent.clone(), applied });
@@ -212,7 +212,7 @@ fn inspect(
     }
     let id = summary.cluster_id.as_ref().map(ToString::to_string).unwrap_or_default();
     let masters = summary.masters.iter().map(|(id, at)| format!("{id}={at}"));
-    let facts = [
+    let fields = [
         ["cluster", &id],
         ["incarnation", &summary.incarnation.to_string()],
         ["entry", &format!("{} of term {}", summary.index, summary.term)],
@@ -222,8 +222,8 @@ fn inspect(
         ["tasks", &summary.tasks.to_string()],
         ["pending", &summary.pending.to_string()],
     ];
-    let facts: Vec<[String; 2]> = facts.map(|fact| fact.map(str::to_owned)).into();
-    print(&table::render(&["FIELD", "VALUE"], &facts))?;
+    let fields: Vec<[String; 2]> = fields.map(|fact| fact.map(str::to_owned)).into();
+    print(&table::render(&["FIELD", "VALUE"], &fields))?;
     let mut headers = vec!["AGENT", "ADDRESS", "LAST", "RESERVED", "VOLUMES"];
     let mut rows: Vec<Vec<String>> = summary.agents.iter().map(cells).collect();
     if let Some(found) = found {
@@ -261,9 +261,13 @@ mod tests {
 
     #[test]
     fn peers_of_a_restore() {
-        let beside =
+        let with_second =
             |id, at: &str| distinct(vec![(MasterId(1), "a:1".into()), (MasterId(id), at.into())]);
-        assert!(beside(2, "b:1").is_ok() && beside(1, "b:1").is_err() && beside(2, "a:1").is_err());
+        assert!(
+            with_second(2, "b:1").is_ok()
+                && with_second(1, "b:1").is_err()
+                && with_second(2, "a:1").is_err()
+        );
         assert_eq!(peer("2=10.0.0.2:6050"), Ok((MasterId(2), "10.0.0.2:6050".to_owned())));
         for wrong in ["", "2", "0=a:1", "x=a:1", "1=a", "1=0.0.0.0:6050"] {
             assert!(peer(wrong).is_err(), "{wrong}");

@@ -33,10 +33,11 @@ pub(crate) async fn run(client: &mut Client, output: Output, watch: &Watch) -> R
 
 /// Whether some masters answer, and none of them knows a leader.
 fn is_leaderless(servers: &[ServerStatus]) -> bool {
-    answers(servers).next().is_some() && answers(servers).all(|server| server["leader"].is_null())
+    responses(servers).next().is_some()
+        && responses(servers).all(|server| server["leader"].is_null())
 }
 
-fn answers(servers: &[ServerStatus]) -> impl Iterator<Item = &Value> {
+fn responses(servers: &[ServerStatus]) -> impl Iterator<Item = &Value> {
     servers.iter().filter_map(|(_, status)| status.as_ref().ok())
 }
 
@@ -61,7 +62,7 @@ const HEADERS: [&str; 6] = ["ID", "ROLE", "ADDRESS", "TERM", "APPLIED", "DIGEST"
 /// The masters alone: `holdfast server status`.
 pub(crate) fn list(servers: &[ServerStatus]) -> Listing {
     let (headers, json) = (HEADERS.to_vec(), json(servers));
-    Listing { headers, narrow: HEADERS.len(), rows: rows(servers), json }
+    Listing { headers, default_columns: HEADERS.len(), rows: rows(servers), json }
 }
 
 /// Queries the configured masters and the members that they report.
@@ -70,7 +71,7 @@ pub(crate) async fn all(client: &mut Client) -> Vec<ServerStatus> {
     for index in 0.. {
         let Some(address) = client.masters().get(index).cloned() else { break };
         // A master may be configured under a name other than its advertised address.
-        if answers(&servers).any(|server| server["advertise"] == *address) {
+        if responses(&servers).any(|server| server["advertise"] == *address) {
             continue;
         }
         let status = client.get_at(&address, "/api/v1/server").await;
@@ -92,7 +93,7 @@ fn json(servers: &[ServerStatus]) -> Value {
 }
 
 fn rows(servers: &[ServerStatus]) -> Vec<Vec<String>> {
-    servers.iter().map(|(at, status)| row(at, status)).collect()
+    servers.iter().map(|(address, status)| row(address, status)).collect()
 }
 
 fn row(address: &str, status: &Result<Value, String>) -> Vec<String> {
@@ -130,9 +131,9 @@ fn counts(agents: &[Value]) -> Result<Value, Failure> {
     let mut roles = std::collections::BTreeSet::new();
     let mut volumes = 0;
     for agent in agents {
-        for held in resource::reserved(agent)? {
-            volumes += usize::from(held.volume_id.is_some());
-            roles.insert(held.role);
+        for reserved in resource::reserved(agent)? {
+            volumes += usize::from(reserved.volume_id.is_some());
+            roles.insert(reserved.role);
         }
     }
     let active = agents.iter().filter(|agent| agent["state"] == "active").count();

@@ -54,9 +54,9 @@ pub(crate) async fn run(
             }
             None => None,
         };
-        let mut answer = client.get("/tasks?limit=-1&order=asc").await?;
+        let mut response = client.get("/tasks?limit=-1&order=asc").await?;
         let mut tasks: Vec<Value> =
-            answer["tasks"].as_array_mut().map(std::mem::take).unwrap_or_default();
+            response["tasks"].as_array_mut().map(std::mem::take).unwrap_or_default();
         tasks.retain(|task| {
             let is_wanted = owner.as_ref().is_none_or(|owner| task["framework_id"] == *owner);
             is_wanted
@@ -92,7 +92,7 @@ fn list(tasks: &[Value]) -> Listing {
         ]
     };
     let rows = tasks.iter().map(cells).collect();
-    Listing { headers: HEADERS.to_vec(), narrow: 5, rows, json: json!(tasks) }
+    Listing { headers: HEADERS.to_vec(), default_columns: 5, rows, json: json!(tasks) }
 }
 
 #[cfg(test)]

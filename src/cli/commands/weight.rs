@@ -28,13 +28,13 @@ pub(crate) enum Command {
 #[derive(Debug, Args)]
 pub(crate) struct Set {
     /// Roles with their weights; `*` may have one, too
-    #[arg(required = true, value_name = "ROLE=WEIGHT", value_parser = weighted)]
+    #[arg(required = true, value_name = "ROLE=WEIGHT", value_parser = parse_weight)]
     weights: Vec<(Role, Weight)>,
     #[command(flatten)]
     mutation: Mutation,
 }
 
-fn weighted(text: &str) -> Result<(Role, Weight), String> {
+fn parse_weight(text: &str) -> Result<(Role, Weight), String> {
     let (role, weight) = text.rsplit_once('=').ok_or("expected role=weight")?;
     let role = Role::parse(role).map_err(|error| error.to_string())?;
     let weight = weight.parse::<Weight>().map_err(|error| error.to_string())?;
@@ -50,8 +50,8 @@ pub(crate) async fn run(
     match command {
         Command::List(view) => {
             let fetch = async |client: &mut Client| {
-                let answer = client.get("/weights").await?;
-                Ok(list(answer.as_array().map_or(&[], Vec::as_slice)))
+                let response = client.get("/weights").await?;
+                Ok(list(response.as_array().map_or(&[], Vec::as_slice)))
             };
             view.show(client, output, fetch).await
         }
@@ -82,7 +82,7 @@ fn list(weights: &[Value]) -> Listing {
         vec![text(&entry["role"]), weight.trim_end_matches(".0").to_owned()]
     };
     let rows = weights.iter().map(cells).collect();
-    Listing { headers: vec!["ROLE", "WEIGHT"], narrow: 2, rows, json: json!(weights) }
+    Listing { headers: vec!["ROLE", "WEIGHT"], default_columns: 2, rows, json: json!(weights) }
 }
 
 #[cfg(test)]
@@ -92,9 +92,9 @@ mod tests {
     #[test]
     fn arguments_become_a_call() {
         for bad in ["ads", "ads=", "ads=0", "ads=-1", "a//b=1", "=1"] {
-            assert!(weighted(bad).is_err(), "{bad}");
+            assert!(parse_weight(bad).is_err(), "{bad}");
         }
-        let weights = vec![weighted("ads=2.5").unwrap(), weighted("*=1").unwrap()];
+        let weights = vec![parse_weight("ads=2.5").unwrap(), parse_weight("*=1").unwrap()];
         let expected = json!([{"role": "*", "weight": 1.0}, {"role": "ads", "weight": 2.5}]);
         let call = update(weights.clone()).unwrap();
         assert_eq!(call["update_weights"]["weight_infos"], expected);

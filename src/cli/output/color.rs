@@ -53,12 +53,12 @@ const WORDS: [(Health, &[&str]); 3] = [
 pub(super) fn colour(header: &str, cell: &str) -> Option<Color> {
     // A cell in parentheses holds an error in place of a value.
     let is_error = cell.starts_with('(') && cell.ends_with(')');
-    let tone = match header == COLUMN {
+    let level = match header == COLUMN {
         _ if is_error => Health::Bad,
         true => cell.split(|c: char| !c.is_ascii_alphabetic()).filter_map(health).max()?,
         false => return None,
     };
-    Some(match tone {
+    Some(match level {
         Health::Good => Color::DarkGreen,
         Health::Waiting => Color::DarkYellow,
         Health::Bad => Color::DarkRed,
@@ -66,8 +66,8 @@ pub(super) fn colour(header: &str, cell: &str) -> Option<Color> {
 }
 
 fn health(word: &str) -> Option<Health> {
-    let is_it = |known: &&str| known.eq_ignore_ascii_case(word);
-    WORDS.iter().find(|(_, words)| words.iter().any(is_it)).map(|(tone, _)| *tone)
+    let is_match = |known: &&str| known.eq_ignore_ascii_case(word);
+    WORDS.iter().find(|(_, words)| words.iter().any(is_match)).map(|(level, _)| *level)
 }
 
 #[cfg(test)]

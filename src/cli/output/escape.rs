@@ -28,14 +28,14 @@ pub(crate) fn line(value: impl Display) -> String {
 
 /// Escapes formatted output, keeping line feeds, tabs and table colours. Values that may contain a
 /// line feed must go through [`line`] first.
-pub(crate) fn page(text: &str) -> Cow<'_, str> {
+pub(crate) fn multiline(text: &str) -> Cow<'_, str> {
     let is_layout = |character| matches!(character, '\n' | '\t');
     if !text.contains(|character| is_control(character) && !is_layout(character)) {
         return text.into();
     }
     let mut escaped = String::new();
-    for (at, character) in text.char_indices() {
-        let is_colour = || COLOURS.iter().any(|colour| text[at..].starts_with(colour));
+    for (index, character) in text.char_indices() {
+        let is_colour = || COLOURS.iter().any(|colour| text[index..].starts_with(colour));
         if is_layout(character) || (character == '\x1b' && is_colour()) {
             escaped.push(character);
         } else {
@@ -74,7 +74,7 @@ mod tests {
     #[test]
     fn a_page_keeps_its_layout_and_colours_only() {
         let kept = "a\tb\n\x1b[38;5;2mactive\x1b[39m\n";
-        assert_eq!(page(kept), kept);
-        assert_eq!(page("\r\x1b[2J\x1b[8m\u{9b}\n"), "\\r\\u001b[2J\\u001b[8m\\u009b\n");
+        assert_eq!(multiline(kept), kept);
+        assert_eq!(multiline("\r\x1b[2J\x1b[8m\u{9b}\n"), "\\r\\u001b[2J\\u001b[8m\\u009b\n");
     }
 }

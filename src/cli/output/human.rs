@@ -65,8 +65,8 @@ fn compile(pattern: &str) -> Regex {
 /// Rewrites every resource and maintenance window in `text`. Suggested commands keep the syntax of
 /// `--resources`. The result still has to be escaped.
 pub(crate) fn translate(text: &str) -> String {
-    let rewrite = |found: &Captures<'_>| {
-        window(found).or_else(|| resource(found)).unwrap_or_else(|| found[0].to_owned())
+    let rewrite = |captures: &Captures<'_>| {
+        window(captures).or_else(|| resource(captures)).unwrap_or_else(|| captures[0].to_owned())
     };
     NOTATION.replace_all(text, rewrite).into_owned()
 }
@@ -79,40 +79,40 @@ pub(crate) fn amount(name: &str, amount: &str) -> String {
     }
 }
 
-fn group<'a>(found: &Captures<'a>, name: &str) -> Option<&'a str> {
-    found.name(name).map(|group| group.as_str())
+fn group<'a>(captures: &Captures<'a>, name: &str) -> Option<&'a str> {
+    captures.name(name).map(|group| group.as_str())
 }
 
-fn window(found: &Captures<'_>) -> Option<String> {
-    let start = time::date_of_nanos(group(found, "start")?.parse().ok()?);
-    let length = match group(found, "length").or_else(|| group(found, "bare_length")) {
+fn window(captures: &Captures<'_>) -> Option<String> {
+    let start = time::date_of_nanos(group(captures, "start")?.parse().ok()?);
+    let length = match group(captures, "length").or_else(|| group(captures, "bare_length")) {
         Some(nanos) => format!(" for {}", time::duration(nanos.parse().ok()?)),
         None => String::new(),
     };
-    Some(format!(" from {start}{length}{}", group(found, "bracket").unwrap_or_default()))
+    Some(format!(" from {start}{length}{}", group(captures, "bracket").unwrap_or_default()))
 }
 
-fn resource(found: &Captures<'_>) -> Option<String> {
-    let (name, value) = (group(found, "name")?, value(group(found, "value")?)?);
-    let is_ambiguous = value.as_scalar().is_some() && found["details"].is_empty();
+fn resource(captures: &Captures<'_>) -> Option<String> {
+    let (name, value) = (group(captures, "name")?, value(group(captures, "value")?)?);
+    let is_ambiguous = value.as_scalar().is_some() && captures["details"].is_empty();
     if is_ambiguous && !STANDARD_SCALARS.contains(&name) {
         return None;
     }
     let mut resource = Resource::plain(name, value);
-    let mut rest = group(found, "reservations");
+    let mut rest = group(captures, "reservations");
     while let Some(list) = rest {
         let first = RESERVATION.captures(list)?;
         resource = resource.push_reservation(reservation(&first)?);
         rest = group(&first, "rest");
     }
-    if let Some(text) = group(found, "disk") {
+    if let Some(text) = group(captures, "disk") {
         resource.disk = Some(Arc::new(disk(text)?));
     }
-    resource.revocable = found.name("revocable").is_some();
-    resource.shared = found.name("shared").is_some();
-    let shares = group(found, "shares").filter(|shares| *shares != "1");
+    resource.revocable = captures.name("revocable").is_some();
+    resource.shared = captures.name("shared").is_some();
+    let shares = group(captures, "shares").filter(|shares| *shares != "1");
     let shares = shares.map(|shares| format!(" ×{shares}")).unwrap_or_default();
-    let separator = if found.name("separator").is_some() { "; " } else { "" };
+    let separator = if captures.name("separator").is_some() { "; " } else { "" };
     Some(format!("{}{shares}{separator}", resource.human()))
 }
 
@@ -128,37 +128,37 @@ fn value(text: &str) -> Option<Value> {
     (fraction.len() <= 3).then(|| Value::Scalar(Scalar::from_milli(milli)))
 }
 
-fn reservation(found: &Captures<'_>) -> Option<Reservation> {
+fn reservation(captures: &Captures<'_>) -> Option<Reservation> {
     let label = |text: &str| match text.split_once(": ") {
         Some((key, value)) => Label { key: key.into(), value: Some(value.into()) },
         None => Label { key: text.into(), value: None },
     };
-    let labels = group(found, "labels").into_iter().flat_map(|labels| labels.split(", "));
-    let is_static = &found["kind"] == "STATIC";
+    let labels = group(captures, "labels").into_iter().flat_map(|labels| labels.split(", "));
+    let is_static = &captures["kind"] == "STATIC";
     Some(Reservation {
         kind: if is_static { ReservationKind::Static } else { ReservationKind::Dynamic },
-        role: Role::parse(&found["role"]).ok()?,
-        principal: group(found, "principal").map(Principal::new),
+        role: Role::parse(&captures["role"]).ok()?,
+        principal: group(captures, "principal").map(Principal::new),
         labels: Labels::from(labels.map(label).collect::<Vec<_>>()),
     })
 }
 
 fn disk(text: &str) -> Option<Disk> {
-    let found = DISK.captures(text)?;
-    let source = group(&found, "kind").map(|kind| DiskSource {
+    let captures = DISK.captures(text)?;
+    let source = group(&captures, "kind").map(|kind| DiskSource {
         kind: match kind {
             "PATH" => DiskSourceKind::Path,
             "MOUNT" => DiskSourceKind::Mount,
             "BLOCK" => DiskSourceKind::Block,
             _ => DiskSourceKind::Raw,
         },
-        root: group(&found, "root").map(str::to_owned),
-        id: group(&found, "id").filter(|id| !id.is_empty()).map(str::to_owned),
+        root: group(&captures, "root").map(str::to_owned),
+        id: group(&captures, "id").filter(|id| !id.is_empty()).map(str::to_owned),
         metadata: Labels::default(),
         profile: None,
         vendor: None,
     });
-    let id = group(&found, "volume").map(VolumeId::parse).transpose().ok()?;
+    let id = group(&captures, "volume").map(VolumeId::parse).transpose().ok()?;
     let persistence = id.map(|id| Persistence { id, principal: None });
     Some(Disk { source: source.map(Box::new), persistence, volume: None })
 }

@@ -51,7 +51,7 @@ impl Output {
             Self::Table | Self::Wide | Self::Json => Ok(format!("{value:#}\n")),
             // Start with `---`, since `--watch` prints several documents.
             Self::Yaml => match serde_saphyr::to_string(value) {
-                Ok(text) if escape::page(&text) == text => Ok(format!("---\n{text}")),
+                Ok(text) if escape::multiline(&text) == text => Ok(format!("---\n{text}")),
                 // An escape would change a bare YAML string. JSON is YAML too, and quotes them all.
                 Ok(_) => Ok(format!("---\n{value:#}\n")),
                 Err(error) => Err(Failure::Refused(format!("cannot serialize as YAML: {error}"))),
@@ -77,7 +77,7 @@ pub(crate) fn print_data(output: Output, value: &Value) -> Result<(), Failure> {
 /// Escapes control characters. Colours are stripped if standard output is not a terminal or
 /// `NO_COLOR` is set, unless `CLICOLOR_FORCE` is set.
 pub(crate) fn printable(text: &str) -> Cow<'_, str> {
-    let text = escape::page(text);
+    let text = escape::multiline(text);
     let has_colours = text.contains('\x1b');
     match AutoStream::choice(&io::stdout()) {
         ColorChoice::Never if has_colours => strip_str(&text).to_string().into(),
@@ -113,7 +113,7 @@ pub(super) fn print_raw(text: &str) -> Result<Pipe, Failure> {
         let mut out = io::stdout().lock();
         out.write_all(text.as_bytes()).and_then(|()| out.flush())
     };
-    match progress::above(write) {
+    match progress::suspend(write) {
         Ok(()) => Ok(Pipe::Open),
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(Pipe::Closed),
         Err(error) => Err(Failure::Refused(format!("standard output: {error}"))),

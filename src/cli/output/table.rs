@@ -43,11 +43,11 @@ fn lines(mut table: Table) -> String {
 }
 
 /// Renders name-value pairs, wrapping long values on a terminal.
-pub(crate) fn facts(facts: &[[String; 2]], screen: Option<Screen>) -> String {
+pub(crate) fn render_fields(fields: &[[String; 2]], screen: Option<Screen>) -> String {
     let mut table = Table::new();
     table
         .load_style(presets::NOTHING)
-        .add_rows(facts.iter().map(|fact| fact.each_ref().map(escape::line)));
+        .add_rows(fields.iter().map(|field| field.each_ref().map(escape::line)));
     if let Some(columns) = screen.and_then(|screen| screen.columns.try_into().ok()) {
         table.set_content_arrangement(ContentArrangement::Dynamic).set_width(columns);
     }
@@ -106,8 +106,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_facts_are_wrapped_and_whole() {
-        let text = facts(&[["role".to_owned(), "x".repeat(200)]], Some(Screen::SMALLEST));
+    fn long_fields_are_wrapped_without_truncation() {
+        let text = render_fields(&[["role".to_owned(), "x".repeat(200)]], Some(Screen::SMALLEST));
         assert!(text.lines().all(|line| line.len() <= 80), "{text}");
         assert_eq!(text.matches('x').count(), 200);
     }
@@ -119,10 +119,10 @@ mod tests {
     }
 
     #[test]
-    fn a_cell_forges_no_row() {
+    fn cell_cannot_forge_a_row() {
         let row = ["a\r\nb".to_owned(), "\x1b[39m".to_owned()];
         assert_eq!(render(&["ID", "X"], &[&row]), "ID      X\na\\r\\nb  \\u001b[39m\n");
-        assert_eq!(facts(&[row], None), "a\\r\\nb  \\u001b[39m\n");
+        assert_eq!(render_fields(&[row], None), "a\\r\\nb  \\u001b[39m\n");
     }
 
     #[test]

@@ -12,10 +12,10 @@ pub(crate) const PATH: &str = "/api/v1/agents";
 
 /// Every agent that the leader knows, with a key `state` added.
 pub(crate) async fn all(client: &mut Client) -> Result<Vec<Value>, Failure> {
-    let mut answer = client.get("/slaves").await?;
+    let mut response = client.get("/slaves").await?;
     let mut agents = Vec::new();
     for (key, unlisted) in [("slaves", None), ("unreachable_slaves", Some("unreachable"))] {
-        let Some(list) = answer[key].as_array_mut() else { continue };
+        let Some(list) = response[key].as_array_mut() else { continue };
         for mut agent in list.drain(..) {
             let state = unlisted.unwrap_or_else(|| match agent["active"].as_bool() {
                 Some(true) => "active",

@@ -27,13 +27,13 @@ pub(super) fn unique<'a>(
     entries: &'a [Value],
     key: &str,
     name: &str,
-    fits: impl Fn(&str, &Value) -> bool,
+    matches: impl Fn(&str, &Value) -> bool,
 ) -> Result<&'a Value, Failure> {
     let id = |entry: &'a Value| entry[key].as_str().unwrap_or_default();
     if let Some(entry) = entries.iter().find(|entry| id(entry) == name) {
         return Ok(entry);
     }
-    let matching: Vec<&Value> = entries.iter().filter(|entry| fits(id(entry), entry)).collect();
+    let matching: Vec<&Value> = entries.iter().filter(|entry| matches(id(entry), entry)).collect();
     match matching.as_slice() {
         [entry] => Ok(entry),
         [] => {
@@ -77,8 +77,8 @@ mod tests {
     fn exact_id_wins_over_suffix_match() {
         let entries = [json!({"id": "a-1"}), json!({"id": "b-a-1"}), json!({"id": "c-2"})];
         let found = |name: &str| {
-            let fits = |id: &str, _: &Value| is_suffix(id, name);
-            unique("thing", &entries, "id", name, fits).map(|entry| entry["id"].clone())
+            let matches = |id: &str, _: &Value| is_suffix(id, name);
+            unique("thing", &entries, "id", name, matches).map(|entry| entry["id"].clone())
         };
         assert_eq!(found("a-1"), Ok(json!("a-1")));
         assert_eq!(found("2"), Ok(json!("c-2")));

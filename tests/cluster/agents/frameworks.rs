@@ -33,7 +33,7 @@ async fn task_on_volume(framework: &mut Framework, task_id: &str, command: &str)
     offer
 }
 
-fn volume_folder(dev: &DevCluster) -> PathBuf {
+fn volume_dir(dev: &DevCluster) -> PathBuf {
     dev.work_dir(0).join("volumes/roles/a/v1")
 }
 
@@ -153,7 +153,7 @@ async fn v05_cleaning_a_sandbox_leaves_the_volume() {
     let mut framework = Framework::subscribe(&dev, "a").await;
     let command = "echo kept > data/marker; ln -s \"$PWD/data\" second; sleep 1000";
     let offer = task_on_volume(&mut framework, "t1", command).await;
-    let marker = volume_folder(&dev).join("marker");
+    let marker = volume_dir(&dev).join("marker");
     wait::until("the marker", DEADLINE, async || match fs::read_to_string(&marker) {
         Ok(text) if text == "kept\n" => Ok(()),
         other => Err(format!("{other:?}")),

@@ -34,18 +34,18 @@ impl Process {
     fn agent_on(dev: &DevCluster, work_dir: &Path, extra_flags: &[&str]) -> Self {
         let work_dir = format!("--work-dir={}", work_dir.display());
         let listen = format!("--listen=127.0.0.1:{}", dev.port + 15);
-        let own = [&[work_dir.as_str(), listen.as_str()], extra_flags].concat();
+        let overrides = [&[work_dir.as_str(), listen.as_str()], extra_flags].concat();
         let name = |flag: &str| flag.split('=').next().unwrap().to_owned();
-        let kept = dev.cluster.argv(AGENT)[1..].iter().map(String::as_str);
-        let kept = kept.filter(|flag| own.iter().all(|it| name(it) != name(flag)));
-        Self::start(dev, "copy", &kept.chain(own.iter().copied()).collect::<Vec<_>>())
+        let inherited = dev.cluster.argv(AGENT)[1..].iter().map(String::as_str);
+        let inherited = inherited.filter(|flag| overrides.iter().all(|it| name(it) != name(flag)));
+        Self::start(dev, "copy", &inherited.chain(overrides.iter().copied()).collect::<Vec<_>>())
     }
 
     async fn exit_code(&mut self) -> Option<i32> {
-        let ended = wait::until("the process ends", DEADLINE, async || {
+        let exit_status = wait::until("the process ends", DEADLINE, async || {
             self.child.try_wait().unwrap().ok_or_else(|| "running".to_owned())
         });
-        ended.await.unwrap().code()
+        exit_status.await.unwrap().code()
     }
 }
 
@@ -81,8 +81,12 @@ fn stdout_of(output: &Output) -> String {
 }
 
 /// Waits until the only agent's entry satisfies `is_wanted`.
-async fn agent_entry(dev: &DevCluster, what: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
-    wait::until(what, DEADLINE, async || {
+async fn agent_entry(
+    dev: &DevCluster,
+    description: &str,
+    is_wanted: impl Fn(&Value) -> bool,
+) -> Value {
+    wait::until(description, DEADLINE, async || {
         let entry = dev.read("/api/v1/agents").await[0].clone();
         if is_wanted(&entry) { Ok(entry) } else { Err(entry.to_string()) }
     })
@@ -105,10 +109,10 @@ async fn run_suggested_reconcile(dev: &DevCluster, file: &Path) {
     let is_compared = |entry: &Value| entry["discrepancy"]["digest"].is_string();
     let entry = agent_entry(dev, "the differences", is_compared).await;
     assert!(!cli(dev, &["doctor"]).status.success(), "doctor did not report the agent");
-    let shown = stdout_of(&cli(dev, &["agent", "reconcile", entry["id"].as_str().unwrap()]));
-    let (_, advice) = shown.rsplit_once("holdfast ").unwrap();
-    let advice: Vec<&str> = advice.split_whitespace().chain(["--yes", "--wait"]).collect();
-    assert_success(&cli(dev, &advice));
+    let stdout = stdout_of(&cli(dev, &["agent", "reconcile", entry["id"].as_str().unwrap()]));
+    let (_, suggestion) = stdout.rsplit_once("holdfast ").unwrap();
+    let suggestion: Vec<&str> = suggestion.split_whitespace().chain(["--yes", "--wait"]).collect();
+    assert_success(&cli(dev, &suggestion));
 
     let volumes = dev.read("/api/v1/volumes").await;
     let found = [&volumes[0]["id"], &volumes[0]["confirmed"], &volumes[0]["unavailable"]];
@@ -125,7 +129,7 @@ fn master_dir(dev: &DevCluster) -> PathBuf {
 #[tokio::test]
 async fn volume_that_a_rolled_back_master_lost_can_be_adopted() {
     let mut dev = DevCluster::start(1, 1);
-    dev.last_log().await;
+    dev.last_log_index().await;
     let (dir, copy) = (master_dir(&dev), dev.dir().join("old-copy"));
     kill(&dev, MASTER).await;
     disk::copy(&dir, &copy).unwrap();
@@ -235,23 +239,23 @@ async fn agent_skips_masters_of_another_cluster() {
 #[tokio::test]
 async fn agent_follows_a_replacement_of_all_masters_also_after_a_restart() {
     let mut dev = DevCluster::start(1, 1);
-    dev.last_log().await;
+    dev.last_log_index().await;
     let old = dev.cluster.masters()[0].clone();
     let new = format!("127.0.0.1:{}", dev.port + 1);
     let dir = format!("--work-dir={}", dev.dir().join("m2").display());
     let _master =
         Process::start(&dev, "m2", &["master", "--id=2", "--listen", &new, "--join", &old, &dir]);
-    let both = format!("{old},{new}");
-    let change = async |arguments: &[&str]| {
+    let masters = format!("{old},{new}");
+    let change_membership = async |arguments: &[&str]| {
         let done = wait::until("a change of the members", DEADLINE, async || {
-            let output = holdfast(&[&["--master", &both, "server"], arguments].concat());
+            let output = holdfast(&[&["--master", &masters, "server"], arguments].concat());
             if output.status.success() { Ok(()) } else { Err(stderr_of(&output)) }
         });
         done.await.unwrap();
     };
-    change(&["promote", "2"]).await;
+    change_membership(&["promote", "2"]).await;
     wait_for_log_line(dev.cluster.log(AGENT), &new).await;
-    change(&["remove", "1", "--yes"]).await;
+    change_membership(&["remove", "1", "--yes"]).await;
     dev.cluster.stop_members(&[MASTER, AGENT]).await.unwrap();
 
     // The agent's flags name only the removed master.
@@ -292,25 +296,26 @@ async fn agent_stays_with_its_principal_until_an_operator_moves_it() {
         fs::write(keys.path().join(name), value.to_string()).unwrap();
         keys.path().join(name).display().to_string()
     };
-    let of = |principal, secret| json!({"principal": principal, "secret": secret});
-    let all = write("all", json!({"credentials": [of("alice", "a"), of("bob", "b")]}));
+    let credential = |principal, secret| json!({"principal": principal, "secret": secret});
+    let all =
+        write("all", json!({"credentials": [credential("alice", "a"), credential("bob", "b")]}));
     let flags = [
         format!("--master-flag=credentials={all}"),
-        format!("--agent-flag=credential={}", write("alice", of("alice", "a"))),
+        format!("--agent-flag=credential={}", write("alice", credential("alice", "a"))),
         "--master-flag=audit-trail-mb=8".to_owned(),
     ];
     let dev = DevCluster::start_with(1, 1, &flags.each_ref().map(String::as_str));
     agent_entry(&dev, "the binding", |entry| entry["principal"] == "alice").await;
     kill(&dev, AGENT).await;
 
-    let wrong = format!("--credential={}", write("wrong", of("alice", "x")));
+    let wrong = format!("--credential={}", write("wrong", credential("alice", "x")));
     assert_eq!(Process::agent_on(&dev, dev.work_dir(0), &[&wrong]).exit_code().await, Some(1));
     wait_for_log_line(dev.cluster.log(MASTER), "missing or wrong credential").await;
     // Omitting the credential must not bypass the binding.
     let anonymous = Process::agent_on(&dev, dev.work_dir(0), &["--credential="]);
     wait_for_log_line(&anonymous.log, "belongs to another principal").await;
     drop(anonymous);
-    let bob = format!("--credential={}", write("bob", of("bob", "b")));
+    let bob = format!("--credential={}", write("bob", credential("bob", "b")));
     let other = Process::agent_on(&dev, dev.work_dir(0), &[&bob]);
     wait_for_log_line(&other.log, "set-principal").await;
     wait::until("both kinds of refusal in the audit log", DEADLINE, async || {

@@ -19,8 +19,8 @@ const CHECKPOINTED: &str = "/api/v1?wait=checkpointed&timeout=30s";
 impl DevCluster {
     fn reconcile(&self, arguments: &[&str]) -> Output {
         let masters = self.cluster.masters().join(",");
-        let own = ["agent", "reconcile", "S0", "--master", masters.as_str()];
-        holdfast(&[&own[..], arguments].concat())
+        let base_args = ["agent", "reconcile", "S0", "--master", masters.as_str()];
+        holdfast(&[&base_args[..], arguments].concat())
     }
 
     async fn kill_agent(&self) {
@@ -33,8 +33,12 @@ impl DevCluster {
         let id = self.agent_id(0).await;
         let path = format!("/api/v1/agents/{id}");
         wait::until("what differs", DEADLINE, async || {
-            let found = self.read(&path).await["discrepancy"].clone();
-            if found["digest"].is_string() { Ok(found) } else { Err(found.to_string()) }
+            let discrepancy = self.read(&path).await["discrepancy"].clone();
+            if discrepancy["digest"].is_string() {
+                Ok(discrepancy)
+            } else {
+                Err(discrepancy.to_string())
+            }
         })
         .await
         .unwrap()
@@ -72,28 +76,35 @@ async fn cluster_with_restored_agent() -> DevCluster {
 #[tokio::test]
 async fn restored_disk_is_accepted_and_works_again() {
     let dev = cluster_with_restored_agent().await;
-    let found = dev.discrepancy().await;
-    assert_eq!(found["standing"], "REGRESSED", "{found:#}");
-    assert_eq!(found["missing"][0]["resource"]["disk"]["persistence"]["id"], "v1", "{found:#}");
-    assert_eq!(found["foreign"].as_array().unwrap().len(), 1, "{found:#}");
+    let discrepancy = dev.discrepancy().await;
+    assert_eq!(discrepancy["standing"], "REGRESSED", "{discrepancy:#}");
+    assert_eq!(
+        discrepancy["missing"][0]["resource"]["disk"]["persistence"]["id"], "v1",
+        "{discrepancy:#}"
+    );
+    assert_eq!(discrepancy["foreign"].as_array().unwrap().len(), 1, "{discrepancy:#}");
     dev.create("v2", 409, "is at order 1 and had confirmed 2").await;
     let masters = dev.cluster.masters().join(",");
-    let shown = holdfast(&["agent", "inspect", "S0", "--master", &masters]);
+    let inspected = holdfast(&["agent", "inspect", "S0", "--master", &masters]);
     assert!(
-        stdout_of(&shown).contains("missing-1: ") && stdout_of(&shown).contains("next: "),
-        "{shown:?}"
+        stdout_of(&inspected).contains("missing-1: ") && stdout_of(&inspected).contains("next: "),
+        "{inspected:?}"
     );
     assert!(stdout_of(&dev.reconcile(&[])).contains("--recreate"));
 
-    let partly = dev.reconcile(&["--adopt", "foreign-1", "--yes"]);
-    assert!(!partly.status.success() && stderr_of(&partly).contains("no choice"), "{partly:?}");
+    let incomplete = dev.reconcile(&["--adopt", "foreign-1", "--yes"]);
+    assert!(
+        !incomplete.status.success() && stderr_of(&incomplete).contains("no choice"),
+        "{incomplete:?}"
+    );
     let unconfirmed = dev.reconcile(&["--accept"]);
     assert!(stderr_of(&unconfirmed).contains("--yes"), "{unconfirmed:?}");
-    let dry = dev.reconcile(&["--accept", "--dry-run"]);
+    let dry_run = dev.reconcile(&["--accept", "--dry-run"]);
     assert!(
-        stdout_of(&dry).contains("forgotten: ") && stdout_of(&dry).contains("nothing was changed")
+        stdout_of(&dry_run).contains("forgotten: ")
+            && stdout_of(&dry_run).contains("nothing was changed")
     );
-    assert_eq!(dev.discrepancy().await, found, "nothing was done");
+    assert_eq!(dev.discrepancy().await, discrepancy, "nothing was done");
 
     assert_success(&dev.reconcile(&["--accept", "--yes"]));
     dev.create("v2", 202, "").await;
@@ -113,14 +124,14 @@ async fn restored_disk_is_accepted_and_works_again() {
 #[tokio::test]
 async fn missing_volume_is_recreated_on_request() {
     let mut dev = cluster_with_restored_agent().await;
-    let found = dev.discrepancy().await;
+    let discrepancy = dev.discrepancy().await;
     let id = dev.agent_id(0).await;
     let path = format!("/api/v1/agents/{id}/reconcile");
     let stale = json!({"digest": "0", "accept": true});
     dev.post(&path, &[], &stale).await.expect("another digest", 409, "");
     let unknown = json!({"recreate": ["ads/v9"], "accept": true});
     dev.post(&path, &[], &unknown).await.expect("no such object", 400, "ads/v9");
-    let body = json!({"digest": found["digest"], "recreate": ["ads/v1"], "accept": true});
+    let body = json!({"digest": discrepancy["digest"], "recreate": ["ads/v1"], "accept": true});
     dev.post(&path, &[], &body).await.expect("recreate", 200, "recreated");
     wait::until("v1", DEADLINE, async || {
         let volumes = dev.read("/api/v1/volumes").await;

@@ -24,7 +24,7 @@ fn has_volume(offer: &Value) -> bool {
     offer["resources"].as_array().unwrap().iter().any(|it| it["disk"]["persistence"].is_object())
 }
 
-/// Starts [`STUBBORN`] on a new volume, with a grace period that outlasts the test.
+/// Starts [`IGNORES_SIGTERM`] on a new volume, with a grace period that outlasts the test.
 async fn start_task_ignoring_sigterm(dev: &DevCluster, framework: &mut Framework) {
     let offer = framework.offers().await.remove(0);
     let volume = volume_for("a", "v1", 64.0);
@@ -55,7 +55,7 @@ async fn assert_volume_is_withheld(dev: &DevCluster, successor: &mut Framework) 
 async fn torn_down_task_keeps_its_volume_over_a_failover_and_an_agent_restart() {
     let mut dev = DevCluster::start_with(3, 1, &FLAGS);
     // Also waits for the highest feature level.
-    dev.last_log().await;
+    dev.last_log_index().await;
     let mut owner = Framework::subscribe(&dev, "a").await;
     start_task_ignoring_sigterm(&dev, &mut owner).await;
     owner.call("TEARDOWN", "teardown", Value::Null).await;

@@ -13,16 +13,16 @@ use crate::support::scheduler::{Framework, unreserved};
 
 const TASKS: [&str; 2] = ["t1", "t2"];
 
-/// Builds a LAUNCH_GROUP of both tasks. Each runs until the file `stop` exists.
-fn group(offer: &Value, stop: &str) -> Value {
-    let line = format!("until [ -e {stop} ]; do sleep 0.05; done");
+/// Builds a LAUNCH_GROUP of both tasks. Each runs until `stop_file` exists.
+fn launch_group(offer: &Value, stop_file: &str) -> Value {
+    let script = format!("until [ -e {stop_file} ]; do sleep 0.05; done");
     let tasks = TASKS.map(|id| {
         json!({
             "name": id,
             "task_id": {"value": id},
             "agent_id": offer["agent_id"],
             "resources": [unreserved("cpus", 0.1), unreserved("mem", 32.0)],
-            "command": {"value": line},
+            "command": {"value": script},
         })
     });
     let executor = json!({
@@ -59,17 +59,17 @@ async fn wait_for_all(framework: &mut Framework, state: &str) {
 #[tokio::test]
 async fn task_group_survives_an_agent_restart() {
     let mut dev = DevCluster::start(1, 1);
-    let stop = dev.dir().join("stop");
+    let stop_file = dev.dir().join("stop");
     let mut framework = Framework::subscribe(&dev, "pods").await;
     let offer = framework.offers().await[0].clone();
-    framework.accept(&[&offer], &[group(&offer, stop.to_str().unwrap())]).await;
+    framework.accept(&[&offer], &[launch_group(&offer, stop_file.to_str().unwrap())]).await;
     wait_for_all(&mut framework, "TASK_RUNNING").await;
 
     let agent = Member::Agent(0);
     dev.cluster.signal(agent, Signal::KILL).unwrap();
     dev.cluster.wait_for_exit(&[agent], DEADLINE).await.unwrap();
     assert_success(&dev.resume());
-    fs::write(stop, "").unwrap();
+    fs::write(stop_file, "").unwrap();
     wait_for_all(&mut framework, "TASK_FINISHED").await;
     let states =
         framework.received.iter().filter_map(|event| event["update"]["status"]["state"].as_str());

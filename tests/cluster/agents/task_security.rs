@@ -11,28 +11,28 @@ use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
 use reqwest::Method;
 use serde_json::{Value, json};
-use test_support::authority::{Age, Authority};
+use test_support::authority::{Authority, Validity};
 
 use crate::support::harness::{DEADLINE, DevCluster, assert_success, without_holdfast_env};
 use crate::support::request::send_once;
 use crate::support::scheduler::{Framework, info, launch, unreserved};
 
-/// Sends the operation that `make` builds from a LAUNCH of the task `id`, on the next offer.
-async fn send(framework: &mut Framework, id: &str, line: &str, make: impl Fn(Value) -> Value) {
+/// Sends the operation that `build` makes from a LAUNCH of the task `id`, on the next offer.
+async fn send(framework: &mut Framework, id: &str, line: &str, build: impl Fn(Value) -> Value) {
     let offer = framework.offers().await.remove(0);
     let mut operation = launch(id, &offer, &[unreserved("cpus", 0.1)], line);
-    framework.accept(&[&offer], &[make(operation["launch"]["task_infos"][0].take())]).await;
+    framework.accept(&[&offer], &[build(operation["launch"]["task_infos"][0].take())]).await;
 }
 
 /// Returns a function that builds a LAUNCH with these task fields replaced.
-fn launch_with(members: &Value) -> impl Fn(Value) -> Value {
+fn launch_with(fields: &Value) -> impl Fn(Value) -> Value {
     move |mut task| {
-        task.as_object_mut().unwrap().extend(members.as_object().unwrap().clone());
+        task.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
         json!({"type": "LAUNCH", "launch": {"task_infos": [task]}})
     }
 }
 
-async fn framework_of(dev: &DevCluster, user: &str) -> Framework {
+async fn subscribe_as_user(dev: &DevCluster, user: &str) -> Framework {
     let mut info = info("a");
     info["user"] = json!(user);
     Framework::subscribe_as(dev, info).await
@@ -70,7 +70,7 @@ async fn a_user_that_only_nss_knows_gets_its_ids_and_groups() {
         ("NSS_WRAPPER_GROUP", group.to_str().unwrap()),
     ];
     let dev = DevCluster::start_with_env(&environment, 1, 1, &[]);
-    let mut framework = framework_of(&dev, "remote").await;
+    let mut framework = subscribe_as_user(&dev, "remote").await;
     let line = "id -u; id -G; echo ${NSS_WRAPPER_GROUP-unset} ${HOME-unset}";
     send(&mut framework, "t", line, launch_with(&json!({}))).await;
     framework.wait_for_state("t", "TASK_FINISHED").await;
@@ -92,15 +92,15 @@ async fn the_master_refuses_images_and_root() {
         let group = json!({"executor": executor, "task_group": {"tasks": [task]}});
         json!({"type": "LAUNCH_GROUP", "launch_group": group})
     };
-    let (of_image, of_root) = (json!({"container": image}), json!({"command": as_root}));
+    let (image_fields, root_fields) = (json!({"container": image}), json!({"command": as_root}));
     let cases: [(&dyn Fn(Value) -> Value, &str); 3] = [
-        (&launch_with(&of_image), "'container.mesos.image' is not supported"),
-        (&launch_with(&of_root), "--root-submissions=false"),
+        (&launch_with(&image_fields), "'container.mesos.image' is not supported"),
+        (&launch_with(&root_fields), "--root-submissions=false"),
         (&root_executor, "--root-submissions=false"),
     ];
-    for (make, text) in cases {
-        let mut framework = framework_of(&dev, "nobody").await;
-        send(&mut framework, "t", "true", make).await;
+    for (build, text) in cases {
+        let mut framework = subscribe_as_user(&dev, "nobody").await;
+        send(&mut framework, "t", "true", build).await;
         let status = framework.status("t").await;
         assert_eq!(status["state"], "TASK_ERROR", "{status}");
         assert!(status["message"].as_str().unwrap().contains(text), "{status}");
@@ -163,9 +163,9 @@ fn packaged_flags(process: &str, dir: &Path) -> Vec<String> {
 }
 
 /// Writes the files that the packaged configurations name.
-fn packaged_files(dir: &Path) {
+fn write_packaged_files(dir: &Path) {
     for (authority, name) in [("ca", "host"), ("peer-ca", "peer")] {
-        let pair = Authority::new(dir, authority).issue(dir, name, Age::Fresh);
+        let pair = Authority::new(dir, authority).issue(dir, name, Validity::Valid);
         fs::rename(pair.cert, dir.join(format!("{name}.pem"))).unwrap();
         fs::rename(pair.key, dir.join(format!("{name}-key.pem"))).unwrap();
     }
@@ -185,7 +185,7 @@ fn packaged_files(dir: &Path) {
 #[tokio::test]
 async fn the_packaged_settings_close_every_port() {
     let folder = tempfile::tempdir().unwrap();
-    packaged_files(folder.path());
+    write_packaged_files(folder.path());
     let flags = ["master", "agent"].map(|process| {
         let flags = packaged_flags(process, folder.path());
         flags.iter().map(|flag| format!("--{process}-flag={flag}")).collect::<Vec<_>>()
@@ -199,12 +199,12 @@ async fn the_packaged_settings_close_every_port() {
     let http = reqwest::Client::builder().no_proxy().add_root_certificate(ca.unwrap());
     let http = http.build().unwrap();
     let (master, agent) = (dev.leader_address().await, &dev.cluster.layout().agents[0].http);
-    let both =
+    let common =
         ["/state", "/flags", "/metrics", "/files/download", "/files/read", "/logging/toggle"];
-    let of_master = (&master, &["/api/v1", "/api/v1/scheduler", "/reserve"][..]);
-    for (address, posted) in [of_master, (agent, &["/api/v1", "/api/v1/executor"])] {
-        let requests = both.iter().map(|path| (Method::GET, path));
-        for (method, path) in requests.chain(posted.iter().map(|path| (Method::POST, path))) {
+    let master_paths = (&master, &["/api/v1", "/api/v1/scheduler", "/reserve"][..]);
+    for (address, post_paths) in [master_paths, (agent, &["/api/v1", "/api/v1/executor"])] {
+        let requests = common.iter().map(|path| (Method::GET, path));
+        for (method, path) in requests.chain(post_paths.iter().map(|path| (Method::POST, path))) {
             let response = http.request(method, format!("https://{address}{path}")).send().await;
             assert_eq!(response.unwrap().status(), 401, "{address}{path}");
         }
@@ -213,18 +213,19 @@ async fn the_packaged_settings_close_every_port() {
 
 /// Starts a process on `host` in a network namespace without interfaces, and returns its warnings
 /// about open endpoints.
-fn warnings(process: &str, host: &str, more: &[String]) -> Vec<String> {
+fn open_endpoint_warnings(process: &str, host: &str, extra_flags: &[String]) -> Vec<String> {
     let folder = tempfile::tempdir().unwrap();
-    let (own, ready): (&[&str], _) = match process {
+    let (specific, ready): (&[&str], _) = match process {
         "master" => (&["--id=1", "--peers=1=127.0.0.1:6050"], "master is listening"),
         _ => (&["--master=127.0.0.1:5051"], "checkpoint read"),
     };
     let mut command = Command::new("unshare");
     without_holdfast_env(&mut command)
         .args(["--net", env!("CARGO_BIN_EXE_holdfast"), process])
-        .args(own);
+        .args(specific);
     command.args([&format!("--listen={host}:5050"), "--advertise=127.0.0.1:5050", "--work-dir"]);
-    let mut child = command.arg(folder.path()).args(more).stderr(Stdio::piped()).spawn().unwrap();
+    let mut child =
+        command.arg(folder.path()).args(extra_flags).stderr(Stdio::piped()).spawn().unwrap();
     let lines = BufReader::new(child.stderr.take().unwrap()).lines().map(Result::unwrap);
     let (mut before, mut is_ready) = (Vec::new(), false);
     for line in lines {
@@ -247,22 +248,23 @@ fn process_on_a_public_address_warns_about_open_endpoints() {
         return;
     }
     let folder = tempfile::tempdir().unwrap();
-    packaged_files(folder.path());
-    let both = ["--authenticate-http-readonly", "--authenticate-http-readwrite", "--tls-cert"];
-    for (process, own) in [
+    write_packaged_files(folder.path());
+    let common = ["--authenticate-http-readonly", "--authenticate-http-readwrite", "--tls-cert"];
+    for (process, specific) in [
         (
             "master",
             &["--authenticate-http-frameworks", "--authenticate-agents", "--peer-tls-cert"][..],
         ),
         ("agent", &["--authenticate-http-executors"]),
     ] {
-        let open = warnings(process, "0.0.0.0", &[]);
-        assert_eq!(open.len(), both.len() + own.len(), "{open:#?}");
-        for flag in both.iter().chain(own) {
+        let open = open_endpoint_warnings(process, "0.0.0.0", &[]);
+        assert_eq!(open.len(), common.len() + specific.len(), "{open:#?}");
+        for flag in common.iter().chain(specific) {
             assert!(open.iter().any(|line| line.contains(flag)), "{flag}: {open:#?}");
         }
-        let closed = warnings(process, "0.0.0.0", &packaged_flags(process, folder.path()));
+        let closed =
+            open_endpoint_warnings(process, "0.0.0.0", &packaged_flags(process, folder.path()));
         assert_eq!(closed, [""; 0]);
-        assert_eq!(warnings(process, "127.0.0.1", &[]), [""; 0]);
+        assert_eq!(open_endpoint_warnings(process, "127.0.0.1", &[]), [""; 0]);
     }
 }

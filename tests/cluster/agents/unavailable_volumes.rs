@@ -34,11 +34,11 @@ async fn v17_volume_is_unavailable_until_restored_or_force_destroyed() {
     dev.call(0, "RESERVE_RESOURCES", &[reserved("disk", 512.0)]).await.expect("disk", 202, "");
     dev.call(0, "CREATE_VOLUMES", &[volume("v1", 64.0)]).await.expect("v1", 202, "");
     let directory = dev.work_dir(0).join("volumes/roles").join(ROLE).join("v1");
-    let elsewhere = dev.dir().join("elsewhere");
+    let moved_dir = dev.dir().join("elsewhere");
     fs::write(directory.join("precious"), "x").unwrap();
     dev.wait_for_unavailable(false).await;
 
-    fs::rename(&directory, &elsewhere).unwrap();
+    fs::rename(&directory, &moved_dir).unwrap();
     let reasons = dev.wait_for_unavailable(true).await;
     assert!(reasons.to_string().contains("missing"), "{reasons}");
     let id = dev.agent_id(0).await;
@@ -46,19 +46,19 @@ async fn v17_volume_is_unavailable_until_restored_or_force_destroyed() {
     dev.post("/api/v1", &[], &destroy).await.expect("not forced", 400, "force=true");
     dev.post("/api/v1?force=maybe", &[], &destroy).await.expect("neither", 400, "'force'");
 
-    fs::rename(&elsewhere, &directory).unwrap();
+    fs::rename(&moved_dir, &directory).unwrap();
     dev.wait_for_unavailable(false).await;
     assert!(directory.join("precious").exists(), "the data was removed");
 
-    fs::rename(&directory, &elsewhere).unwrap();
+    fs::rename(&directory, &moved_dir).unwrap();
     dev.wait_for_unavailable(true).await;
     let masters = dev.cluster.masters().join(",");
-    let destroy = |more: &[&str]| {
-        let own = [
+    let destroy = |extra_flags: &[&str]| {
+        let base_args = [
             "volume", "destroy", "--id", "v1", "--role", ROLE, "--agent", "S0", "--yes",
             "--master", &masters,
         ];
-        holdfast(&[&own[..], more].concat())
+        holdfast(&[&base_args[..], extra_flags].concat())
     };
     let refused = destroy(&[]);
     assert!(
@@ -66,5 +66,5 @@ async fn v17_volume_is_unavailable_until_restored_or_force_destroyed() {
         "{refused:?}"
     );
     assert_success(&destroy(&["--force"]));
-    assert!(elsewhere.join("precious").exists(), "the moved directory was removed");
+    assert!(moved_dir.join("precious").exists(), "the moved directory was removed");
 }

@@ -14,7 +14,7 @@ use crate::support::scheduler::{Framework, launch, unreserved};
 const AGENT: Member = Member::Agent(0);
 
 /// Returns a cluster whose agent has the volume `v1`, and that volume's directory.
-async fn with_volume() -> (DevCluster, PathBuf) {
+async fn cluster_with_volume() -> (DevCluster, PathBuf) {
     let dev = DevCluster::start(1, 1);
     dev.call(0, "RESERVE_RESOURCES", &[reserved("disk", 512.0)]).await.expect("disk", 202, "");
     dev.call(0, "CREATE_VOLUMES", &[volume("v1", 64.0)]).await.expect("v1", 202, "");
@@ -37,7 +37,7 @@ async fn wait_for_metric(dev: &DevCluster, line: &str) {
 
 #[tokio::test]
 async fn volume_is_available_after_a_restore_of_the_work_directory() {
-    let (mut dev, directory) = with_volume().await;
+    let (mut dev, directory) = cluster_with_volume().await;
     fs::write(directory.join("precious"), "x").unwrap();
     dev.cluster.stop_members(&[AGENT]).await.unwrap();
     let original = dev.dir().join("original");
@@ -52,7 +52,7 @@ async fn volume_is_available_after_a_restore_of_the_work_directory() {
 
 #[tokio::test]
 async fn very_deep_volume_is_destroyed() {
-    let (dev, directory) = with_volume().await;
+    let (dev, directory) = cluster_with_volume().await;
     let flags = OFlags::DIRECTORY | OFlags::CLOEXEC;
     let mut level = rustix::fs::open(&directory, flags, Mode::empty()).unwrap();
     for _ in 0..10_000 {
@@ -72,7 +72,7 @@ async fn very_deep_volume_is_destroyed() {
 
 #[tokio::test]
 async fn agent_with_a_full_disk_rejects_create_but_allows_destroy() {
-    let (mut dev, directory) = with_volume().await;
+    let (mut dev, directory) = cluster_with_volume().await;
     let work_dir = dev.work_dir(0).to_owned();
     let namespace = match Namespace::with_small_disk(&work_dir, 16 << 10) {
         Ok(namespace) => namespace,

@@ -35,10 +35,10 @@ async fn reserve_create_destroy_unreserve() {
     assert!(entries.is_empty(), "users see an empty directory: {entries:?}");
     fs::write(folder.join("marker"), "kept").unwrap();
 
-    let whole = dev.operate(0, "UNRESERVE_RESOURCES", &[reserved("disk", 512.0)]).await;
-    assert_rejected(whole, 409, "");
-    let of_volume = dev.operate(0, "UNRESERVE_RESOURCES", &created).await;
-    assert_rejected(of_volume, 400, "Invalid UNRESERVE operation");
+    let unreserve_disk = dev.operate(0, "UNRESERVE_RESOURCES", &[reserved("disk", 512.0)]).await;
+    assert_rejected(unreserve_disk, 409, "");
+    let unreserve_volume = dev.operate(0, "UNRESERVE_RESOURCES", &created).await;
+    assert_rejected(unreserve_volume, 400, "Invalid UNRESERVE operation");
     let again = dev.operate(0, "CREATE_VOLUMES", &created).await;
     assert_rejected(again, 400, "Invalid CREATE operation");
     assert_eq!(fs::read_to_string(folder.join("marker")).unwrap(), "kept");

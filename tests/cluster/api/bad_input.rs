@@ -10,50 +10,50 @@ const JSON: &str = "application/json";
 const FORM: &str = "application/x-www-form-urlencoded";
 
 struct Case {
-    what: &'static str,
+    name: &'static str,
     method: Method,
     path: &'static str,
     content_type: Option<&'static str>,
     body: Vec<u8>,
     status: u16,
-    part: &'static str,
+    message: &'static str,
 }
 
-fn v1(what: &'static str, body: impl ToString, status: u16, part: &'static str) -> Case {
+fn v1(name: &'static str, body: impl ToString, status: u16, message: &'static str) -> Case {
     Case {
-        what,
+        name,
         method: Method::POST,
         path: "/api/v1",
         content_type: Some(JSON),
         body: body.to_string().into_bytes(),
         status,
-        part,
+        message,
     }
 }
 
 fn cases(agent: &str) -> Vec<Case> {
     let call = |kind: &str, resources: &[Value]| operator_call(agent, kind, resources);
     let reserve = |resource: Value| call("RESERVE_RESOURCES", &[resource]);
-    let with = |path: &[&str], value: Value| {
+    let with_field = |path: &[&str], value: Value| {
         let mut resource = reserved("cpus", 1.0);
         let (last, parents) = path.split_last().unwrap();
-        let mut at = &mut resource["reservations"][0];
+        let mut node = &mut resource["reservations"][0];
         for key in parents {
-            at = &mut at[*key];
+            node = &mut node[*key];
         }
-        at[*last] = value;
+        node[*last] = value;
         resource
     };
     let mut nameless = reserved("cpus", 1.0);
     nameless.as_object_mut().unwrap().remove("name");
     let unknown_agent = operator_call("nobody-S9", "RESERVE_RESOURCES", &[reserved("cpus", 1.0)]);
     let unreserved = json!({"name": "cpus", "type": "SCALAR", "scalar": {"value": 1}});
-    let mut bare = volume("v9", 1.0);
-    bare.as_object_mut().unwrap().remove("reservations");
-    let form = |what, path, body: String, part| Case {
+    let mut unreserved_volume = volume("v9", 1.0);
+    unreserved_volume.as_object_mut().unwrap().remove("reservations");
+    let form = |name, path, body: String, message| Case {
         content_type: Some(FORM),
         path,
-        ..v1(what, body, 400, part)
+        ..v1(name, body, 400, message)
     };
     let mut cases = vec![
         v1("broken JSON", "{\"type\":", 400, "JSON"),
@@ -66,12 +66,12 @@ fn cases(agent: &str) -> Vec<Case> {
         v1("unknown agent", unknown_agent, 400, "No agent found with specified ID"),
         v1("reserve what is no reservation", reserve(unreserved), 400, "Invalid RESERVE operation"),
         v1("empty list", call("RESERVE_RESOURCES", &[]), 400, ""),
-        v1("role *", reserve(with(&["role"], json!("*"))), 400, ""),
-        v1("role with a blank", reserve(with(&["role"], json!("a b"))), 400, ""),
-        v1("role ..", reserve(with(&["role"], json!(".."))), 400, ""),
+        v1("role *", reserve(with_field(&["role"], json!("*"))), 400, ""),
+        v1("role with a blank", reserve(with_field(&["role"], json!("a b"))), 400, ""),
+        v1("role ..", reserve(with_field(&["role"], json!(".."))), 400, ""),
         v1("negative", reserve(reserved("cpus", -1.0)), 400, ""),
         v1("too much", reserve(reserved("cpus", 1e6)), 409, ""),
-        v1("unreserved volume", call("CREATE_VOLUMES", &[bare]), 400, ""),
+        v1("unreserved volume", call("CREATE_VOLUMES", &[unreserved_volume]), 400, ""),
         v1("volume on nothing", call("CREATE_VOLUMES", &[volume("v9", 1.0)]), 409, ""),
         v1("volume id with a slash", call("CREATE_VOLUMES", &[volume("a/b", 1.0)]), 400, ""),
         v1("unknown volume", call("DESTROY_VOLUMES", &[volume("v9", 1.0)]), 400, "not found"),
@@ -128,10 +128,10 @@ async fn bad_input_is_rejected_and_changes_nothing() {
             request = request.header("content-type", content_type);
         }
         let (status, text) = send(&request).await;
-        if status != case.status || !text.contains(case.part) {
+        if status != case.status || !text.contains(case.message) {
             failures.push(format!(
                 "{}: {status} '{text}', expected {} with '{}'",
-                case.what, case.status, case.part
+                case.name, case.status, case.message
             ));
         }
     }

@@ -7,18 +7,18 @@ use serde_json::{Value, json};
 use crate::support::harness::{DevCluster, operator_call, reserved, volume};
 
 struct ErrorCase {
-    what: &'static str,
+    name: &'static str,
     path: &'static str,
     headers: Vec<(&'static str, &'static str)>,
     body: Value,
     status: u16,
 }
 
-fn error_case(what: &'static str, status: u16, body: Value) -> ErrorCase {
-    ErrorCase { what, path: "/api/v1", headers: Vec::new(), body, status }
+fn error_case(name: &'static str, status: u16, body: Value) -> ErrorCase {
+    ErrorCase { name, path: "/api/v1", headers: Vec::new(), body, status }
 }
 
-fn changed(mut resource: Value, pointer: &str, value: Value) -> Value {
+fn with_field(mut resource: Value, pointer: &str, value: Value) -> Value {
     *resource.pointer_mut(pointer).unwrap() = value;
     resource
 }
@@ -38,14 +38,14 @@ fn invalid_requests(agent: &str) -> Vec<ErrorCase> {
         error_case("negative", 400, reserve(reserved("cpus", -1.0))),
         error_case("rounds to nothing", 400, reserve(reserved("cpus", 0.0001))),
         error_case("no number can hold it", 400, reserve(reserved("cpus", 1e300))),
-        error_case("role *", 400, reserve(changed(cpus(), role, json!("*")))),
-        error_case("role ..", 400, reserve(changed(cpus(), role, json!("..")))),
+        error_case("role *", 400, reserve(with_field(cpus(), role, json!("*")))),
+        error_case("role ..", 400, reserve(with_field(cpus(), role, json!("..")))),
         error_case("unreserved", 400, reserve(unreserved)),
         error_case("reserve a volume", 400, reserve(volume("v1", 1.0))),
         error_case("id with a slash", 400, create(volume("a/b", 1.0))),
         error_case("id of dots", 400, create(volume("..", 1.0))),
-        error_case("absolute path", 400, create(changed(volume("v9", 1.0), path, json!("/x")))),
-        error_case("path upwards", 400, create(changed(volume("v9", 1.0), path, json!("..")))),
+        error_case("absolute path", 400, create(with_field(volume("v9", 1.0), path, json!("/x")))),
+        error_case("path upwards", 400, create(with_field(volume("v9", 1.0), path, json!("..")))),
         error_case(
             "id twice",
             400,
@@ -116,7 +116,7 @@ async fn u02_every_error_is_actionable() {
     let unknown = error_case("an unknown agent", 400, unknown);
     let (invalid, conflicting) = (invalid_requests(&agent), conflicting_requests(&agent));
     assert!(invalid.len() + conflicting.len() >= 30);
-    let index = dev.last_log().await;
+    let index = dev.last_log_index().await;
     let mut failures = Vec::new();
     for (is_conflict, case) in invalid
         .into_iter()
@@ -125,11 +125,11 @@ async fn u02_every_error_is_actionable() {
         .chain(conflicting.into_iter().map(|case| (true, case)))
     {
         if let Err(reason) = check(&dev, &agent, is_conflict, &case).await {
-            failures.push(format!("{}: {reason}", case.what));
+            failures.push(format!("{}: {reason}", case.name));
         }
     }
     assert!(failures.is_empty(), "{failures:#?}");
-    assert_eq!(dev.last_log().await, index, "a rejected request reached the log");
+    assert_eq!(dev.last_log_index().await, index, "a rejected request reached the log");
     dev.assert_no_errors();
 }
 
@@ -154,7 +154,7 @@ async fn check(
     }
     let error: Value = serde_json::from_str(&response.text).map_err(|e| format!("{e}: {text}"))?;
     let is_text = |key: &str| error[key].as_str().is_some_and(|text| !text.trim().is_empty());
-    let is_full = |key: &str| error[key].as_array().is_some_and(|list| !list.is_empty());
+    let is_nonempty = |key: &str| error[key].as_array().is_some_and(|list| !list.is_empty());
     for key in ["code", "message", "hint"] {
         if !is_text(key) || error[key].to_string().to_lowercase().contains("internal") {
             return Err(format!("'{key}' is empty or unhelpful: {text}"));
@@ -164,8 +164,8 @@ async fn check(
         return Err(format!("does not name the agent: {text}"));
     }
     // An empty list is valid: it means that nothing is available or blocking.
-    let is_known = error["available"].is_array() && error["blocked_by"].is_array();
-    if is_conflict && case.status == 409 && !(is_full("wanted") && is_known) {
+    let has_lists = error["available"].is_array() && error["blocked_by"].is_array();
+    if is_conflict && case.status == 409 && !(is_nonempty("wanted") && has_lists) {
         return Err(format!("lacks the quantities: {text}"));
     }
     Ok(())

@@ -17,38 +17,38 @@ use crate::support::load::load;
 const SUBSCRIBERS: usize = 100;
 const ROUNDS: usize = 2;
 /// The role of the final reservation, whose event stops the readers.
-const LAST: &str = "last";
+const FINAL_ROLE: &str = "last";
 
 /// An event subscriber that resumes from its cursor on the next leader.
 struct Reader {
     http: reqwest::Client,
     masters: Vec<String>,
-    after: String,
+    cursor: String,
     /// All events received so far.
     received: Vec<Value>,
 }
 
 impl Reader {
-    fn new(masters: Vec<String>, after: &str) -> Self {
+    fn new(masters: Vec<String>, cursor: &str) -> Self {
         let redirects = reqwest::redirect::Policy::limited(3);
         let http = reqwest::Client::builder().no_proxy().redirect(redirects).build().unwrap();
-        Self { http, masters, after: after.to_owned(), received: Vec::new() }
+        Self { http, masters, cursor: cursor.to_owned(), received: Vec::new() }
     }
 
     /// Reads events until the final reservation.
     async fn read(mut self) -> Vec<Value> {
         for master in self.masters.clone().iter().cycle() {
-            let url = format!("http://{master}/api/v1?holdfast_events=true&after={}", self.after);
+            let url = format!("http://{master}/api/v1?holdfast_events=true&after={}", self.cursor);
             let call = json!({"type": "SUBSCRIBE"});
             let Ok(stream) = self.http.post(url).json(&call).send().await else { continue };
             match stream.status().as_u16() {
                 200 => {
-                    if self.follow(stream).await {
+                    if self.read_stream(stream).await {
                         return self.received;
                     }
                 }
                 503 => {}
-                status => panic!("after {}: {status} {:?}", self.after, stream.text().await),
+                status => panic!("after {}: {status} {:?}", self.cursor, stream.text().await),
             }
             wait::pause().await;
         }
@@ -56,17 +56,17 @@ impl Reader {
     }
 
     /// Reads one stream to its end. Returns whether it contained the final event.
-    async fn follow(&mut self, mut stream: reqwest::Response) -> bool {
+    async fn read_stream(&mut self, mut stream: reqwest::Response) -> bool {
         let mut decoder = Decoder::new(1 << 20);
         while let Ok(Some(bytes)) = stream.chunk().await {
             for record in decoder.push(&bytes).unwrap() {
                 let event: Value = serde_json::from_slice(&record).unwrap();
-                event["place"].as_str().unwrap().clone_into(&mut self.after);
+                event["place"].as_str().unwrap().clone_into(&mut self.cursor);
                 if event["type"] == "SUBSCRIBED" || event["type"] == "HEARTBEAT" {
                     continue;
                 }
                 let is_last = event["type"] == "RESERVATION_UPDATED"
-                    && event.to_string().contains(&format!("\"role\":\"{LAST}\""));
+                    && event.to_string().contains(&format!("\"role\":\"{FINAL_ROLE}\""));
                 self.received.push(event);
                 if is_last {
                     return true;
@@ -112,10 +112,10 @@ async fn subscribers_receive_each_event_once_across_failovers() {
     stop.store(true, Ordering::Release);
     let acknowledged = calls.await.unwrap();
     let mut last = reserved("cpus", 0.001);
-    last["reservations"][0]["role"] = json!(LAST);
+    last["reservations"][0]["role"] = json!(FINAL_ROLE);
     let call = operator_call(&agent, "RESERVE_RESOURCES", &[last]);
     wait::until("the last call", DEADLINE, async || {
-        match dev.client.call_keyed(&dev.leader_address().await, LAST, &call).await {
+        match dev.client.call_keyed(&dev.leader_address().await, FINAL_ROLE, &call).await {
             Outcome::Accepted => Ok(()),
             other => Err(format!("{other:?}")),
         }

@@ -35,14 +35,14 @@ fn quota(role: &str, names: std::ops::Range<usize>) -> Value {
 async fn every_route_names_the_limit_that_a_request_exceeds() {
     let dev = DevCluster::start(1, 1);
     let agent = dev.agent_id(0).await;
-    let last_log = dev.last_log().await;
+    let last_log = dev.last_log_index().await;
 
     let reserve = |count| {
         let resources = ports(count);
         json!({"agent_id": agent, "type": "RESERVE", "reserve": {"resources": resources}})
     };
     let many_ports = operator_call(&agent, "RESERVE_RESOURCES", &ports(30_000));
-    let transaction = |each| json!({"operations": vec![reserve(each); 4]});
+    let transaction = |port_count| json!({"operations": vec![reserve(port_count); 4]});
     let explain = json!({"type": "EXPLAIN", "explain": {"operations": [reserve(1_000)]}});
     let accept = json!({"type": "ACCEPT", "framework_id": {"value": "f"},
         "accept": {"offer_ids": vec![json!({"value": "o"}); 8_193]}});
@@ -64,21 +64,21 @@ async fn every_route_names_the_limit_that_a_request_exceeds() {
         dev.post(path, &[], &body).await.expect(path, status, text);
     }
 
-    let empties = |count| format!("[{}]", vec!["{}"; count].join(","));
-    let form = format!("slaveId={agent}&resources={}", empties(16_385));
+    let empty_objects = |count| format!("[{}]", vec!["{}"; count].join(","));
+    let form = format!("slaveId={agent}&resources={}", empty_objects(16_385));
     let labels = format!("/api/v1/reservations?label={}", "k,".repeat(65));
     for (method, path, body, status, text) in [
         (Method::POST, "/reserve", form, 413, "16385 resources"),
         (Method::POST, "/teardown", "k&".repeat(1_025), 400, "1025 parameters; the limit is 1024"),
-        (Method::PUT, "/weights", empties(8_193), 413, "8193 roles"),
-        (Method::PUT, "/weights", empties(2_000_000), 413, "2000001 JSON values"),
-        (Method::PUT, "/api/v1/acls", empties(200_000), 413, "the limit is 524288"),
+        (Method::PUT, "/weights", empty_objects(8_193), 413, "8193 roles"),
+        (Method::PUT, "/weights", empty_objects(2_000_000), 413, "2000001 JSON values"),
+        (Method::PUT, "/api/v1/acls", empty_objects(200_000), 413, "the limit is 524288"),
         (Method::GET, &labels, String::new(), 400, "65 labels"),
     ] {
         dev.request(method, path, &[], &body).await.expect(path, status, text);
     }
 
-    assert_eq!(dev.last_log().await, last_log, "a refused request reached the log");
+    assert_eq!(dev.last_log_index().await, last_log, "a refused request reached the log");
     dev.assert_no_errors();
 }
 
@@ -176,7 +176,7 @@ async fn task_error_does_not_quote_the_whole_offer() {
     let dev =
         DevCluster::start_with(1, 1, &["--agent-resources", "cpus:4;mem:1024;ports:[1-20000]"]);
     // Waits for the newest feature level.
-    dev.last_log().await;
+    dev.last_log_index().await;
     dev.call(0, "RESERVE_RESOURCES", &ports(2_000)).await.expect("reserve", 202, "");
     let mut framework = Framework::subscribe(&dev, ROLE).await;
     let offer = framework.offers().await.remove(0);

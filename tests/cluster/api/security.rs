@@ -9,7 +9,7 @@ use chaos::cluster::Member;
 use chaos::cluster::process::Signal;
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use test_support::authority::{Age, Authority, Pair};
+use test_support::authority::{Authority, CertPair, Validity};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::support::harness::{
@@ -35,28 +35,28 @@ const ACLS: &str = r#"{
 struct SecurityFiles {
     dir: TempDir,
     authority: Authority,
-    server: Pair,
-    peer: Pair,
-    agent: Pair,
+    server: CertPair,
+    peer: CertPair,
+    agent: CertPair,
 }
 
 impl SecurityFiles {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let authority = Authority::new(dir.path(), "ca");
-        let issue = |name| authority.issue(dir.path(), name, Age::Fresh);
+        let issue = |name| authority.issue(dir.path(), name, Validity::Valid);
         let (server, peer, agent) = (issue("server"), issue("peer"), issue("agent"));
-        let keys = Self { dir, authority, server, peer, agent };
+        let security_files = Self { dir, authority, server, peer, agent };
         // The same hash that `holdfast auth hash` produces for the secret "o".
         let hashed = master::auth::hash("o");
         let credentials = json!({"credentials": [
             {"principal": "ops", "secret": "s3cret"},
             {"principal": "other", "secret": hashed},
             {"principal": "agent", "secret": "a"}]});
-        keys.write("credentials.json", &credentials.to_string());
-        keys.write("agent.json", r#"{"principal": "agent", "secret": "a"}"#);
-        keys.write("acls.json", ACLS);
-        keys
+        security_files.write("credentials.json", &credentials.to_string());
+        security_files.write("agent.json", r#"{"principal": "agent", "secret": "a"}"#);
+        security_files.write("acls.json", ACLS);
+        security_files
     }
 
     fn path(&self, name: &str) -> String {
@@ -108,8 +108,9 @@ fn run_as(
     args: &[&str],
 ) -> (i32, String) {
     let (masters, ca) = (dev.cluster.masters().join(","), ca.display().to_string());
-    let who = ["--master", &masters, "--tls-ca", &ca, "--principal", principal, "--secret", secret];
-    let output = holdfast(&[&who[..], args].concat());
+    let caller =
+        ["--master", &masters, "--tls-ca", &ca, "--principal", principal, "--secret", secret];
+    let output = holdfast(&[&caller[..], args].concat());
     let text = String::from_utf8_lossy(&output.stdout).into_owned() + &stderr_of(&output);
     (output.status.code().unwrap(), text)
 }
@@ -119,9 +120,9 @@ async fn zk_health(dev: &DevCluster, ca: &Path) -> String {
     let argv = dev.cluster.argv(Member::Master(0));
     let address = argv.iter().find_map(|word| word.strip_prefix("--zk-listen=")).unwrap();
     let files = tls::Files { cert: None, key: None, ca: Some(ca.to_owned()) };
-    let trust = tls::Tls::load(files, tls::ClientAuth::Optional).unwrap();
+    let client_tls = tls::Tls::load(files, tls::ClientAuth::Optional).unwrap();
     let stream = tokio::net::TcpStream::connect(address).await.unwrap();
-    let mut stream = trust.connect(stream, tls::host(address)).await.unwrap();
+    let mut stream = client_tls.connect(stream, tls::host(address)).await.unwrap();
     stream.write_all(b"ruok").await.unwrap();
     let mut reply = String::new();
     stream.read_to_string(&mut reply).await.unwrap();
@@ -143,9 +144,9 @@ async fn wait_for_renewal(dev: &DevCluster) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn volume_lifecycle_on_a_secured_cluster() {
-    let keys = SecurityFiles::new();
-    let dev = keys.start();
-    let ca = &keys.authority.ca;
+    let security_files = SecurityFiles::new();
+    let dev = security_files.start();
+    let ca = &security_files.authority.ca;
     assert!(holdfast_json(&dev, ca, &["-o", "json", "auth", "acls"])["acls"].is_object());
     assert_eq!(zk_health(&dev, ca).await, "imok");
     let operate = async |agent, kind, resource: Value| dev.operate(agent, kind, &[resource]).await;
@@ -155,24 +156,24 @@ async fn volume_lifecycle_on_a_secured_cluster() {
     let agent = dev.agent_id(0).await;
     let create =
         ["reservation", "create", "--agent", &agent, "--role", "ads", "--resources", "cpus:1"];
-    for ((who, secret), code, text) in [
+    for ((caller, secret), code, text) in [
         (("ops", "wrong"), 1, "(401)"),
         (("nobody", "o"), 1, "(401)"),
         (("other", "o"), 1, "may not reserve resources for role 'ads' (403)"),
         (("ops", "s3cret"), 0, ""),
     ] {
-        let (found, printed) = run_as(&dev, ca, who, secret, &create);
-        assert!(found == code && printed.contains(text), "{who}: {found} {printed}");
+        let (found, cli_output) = run_as(&dev, ca, caller, secret, &create);
+        assert!(found == code && cli_output.contains(text), "{caller}: {found} {cli_output}");
     }
-    let foreign = Authority::new(keys.dir.path(), "foreign");
-    let (code, printed) = run_as(&dev, &foreign.ca, "ops", "s3cret", &["status"]);
-    assert!(code == 1 && printed.contains("issued by an untrusted CA"), "{code} {printed}");
+    let foreign = Authority::new(security_files.dir.path(), "foreign");
+    let (code, cli_output) = run_as(&dev, &foreign.ca, "ops", "s3cret", &["status"]);
+    assert!(code == 1 && cli_output.contains("issued by an untrusted CA"), "{code} {cli_output}");
     let plain = holdfast(&["--master", &dev.cluster.masters()[0], "status"]);
     assert!(stderr_of(&plain).contains("This port speaks TLS"), "{}", stderr_of(&plain));
 
     // Renew all certificates while the cluster is running.
     for name in ["server", "peer", "agent"] {
-        keys.authority.issue(keys.dir.path(), name, Age::Fresh);
+        security_files.authority.issue(security_files.dir.path(), name, Validity::Valid);
     }
     wait_for_renewal(&dev).await;
     let leader = dev.leader().await;
@@ -202,27 +203,34 @@ fn holdfast_json(dev: &DevCluster, ca: &Path, args: &[&str]) -> Value {
 /// ACLs that were set at runtime survive a restart of all masters.
 #[tokio::test(flavor = "multi_thread")]
 async fn replaced_acls_survive_a_restart_of_all_masters() {
-    let keys = SecurityFiles::new();
-    let mut dev = keys.start();
-    let ca = &keys.authority.ca;
-    let may = |dev: &DevCluster| {
+    let security_files = SecurityFiles::new();
+    let mut dev = security_files.start();
+    let ca = &security_files.authority.ca;
+    let may_reserve = |dev: &DevCluster| {
         run_as(dev, ca, "other", "o", &["auth", "can-i", "reserve", "ads"]).1.starts_with("yes")
     };
-    assert!(!may(&dev));
-    keys.write("wider.json", &ACLS.replace("[\"ops\"]", "[\"ops\", \"other\"]"));
-    let (code, printed) =
-        run_as(&dev, ca, "ops", "s3cret", &["auth", "acls", "--set", &keys.path("wider.json")]);
-    assert_eq!(code, 0, "{printed}");
-    assert!(may(&dev));
+    assert!(!may_reserve(&dev));
+    security_files.write("wider.json", &ACLS.replace("[\"ops\"]", "[\"ops\", \"other\"]"));
+    let (code, cli_output) = run_as(
+        &dev,
+        ca,
+        "ops",
+        "s3cret",
+        &["auth", "acls", "--set", &security_files.path("wider.json")],
+    );
+    assert_eq!(code, 0, "{cli_output}");
+    assert!(may_reserve(&dev));
     for master in 0..3 {
         dev.cluster.signal(Member::Master(master), Signal::KILL).unwrap();
     }
     assert_success(&dev.resume());
-    assert!(may(&dev));
+    assert!(may_reserve(&dev));
     // Two masters are enough to serve, so the third may still be catching up.
     let verified = wait::until("all records", DEADLINE, async || {
-        let (code, printed) = run_as(&dev, ca, "ops", "s3cret", &["audit", "verify"]);
-        (code == 0 && printed.contains("all that answered agree")).then_some(()).ok_or(printed)
+        let (code, cli_output) = run_as(&dev, ca, "ops", "s3cret", &["audit", "verify"]);
+        (code == 0 && cli_output.contains("all that answered agree"))
+            .then_some(())
+            .ok_or(cli_output)
     });
     verified.await.unwrap();
 }

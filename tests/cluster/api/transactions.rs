@@ -31,23 +31,23 @@ async fn all_or_nothing_over_two_agents_and_a_killed_leader() {
     let [one, two] = &agents(&dev).await;
     let good = reserve(one, &[reserved("mem", 32.0)]);
     let before = [dev.slave(0).await, dev.slave(1).await];
-    let index = dev.last_log().await;
-    for (bad, status, what) in [
+    let index = dev.last_log_index().await;
+    for (bad, status, case) in [
         (reserve(two, &[reserved("cpus", 1e6)]), 409, "too much on the other agent"),
         (reserve(two, &[reserved("cpus", -1.0)]), 400, "a wrong form"),
         (reserve("nobody-S9", &[reserved("cpus", 1.0)]), 400, "an unknown agent"),
     ] {
         let body = json!({"operations": [good, bad]});
         let response = dev.post(PATH, &[("holdfast-errors", "json")], &body).await;
-        response.expect(what, status, "");
-        assert_eq!(response.json()["index"], 1, "{what}: {}", response.text);
+        response.expect(case, status, "");
+        assert_eq!(response.json()["index"], 1, "{case}: {}", response.text);
     }
     for (agent, before) in before.iter().enumerate() {
         let after = dev.slave(agent).await;
         assert_eq!(after["reserved_resources_full"], before["reserved_resources_full"]);
         assert_eq!(after["resource_version"], before["resource_version"]);
     }
-    assert_eq!(dev.last_log().await, index, "a rejected request reached the log");
+    assert_eq!(dev.last_log_index().await, index, "a rejected request reached the log");
 
     // Later operations see the results of earlier ones.
     let body = json!({"operations": [
@@ -129,7 +129,7 @@ async fn dry_run_reports_changes_and_writes_nothing() {
     let dev = DevCluster::start(1, 2);
     let [one, two] = &agents(&dev).await;
     let before = [dev.reserved_on(0).await, dev.reserved_on(1).await];
-    let index = dev.last_log().await;
+    let index = dev.last_log_index().await;
     let valid = json!({"operations": [
         reserve(one, &[reserved("disk", 64.0)]),
         create(one, &[volume("t1", 48.0)]),
@@ -157,7 +157,7 @@ async fn dry_run_reports_changes_and_writes_nothing() {
         assert_eq!(check["status"], 409, "{check}");
         assert!(!check["wanted"].as_array().unwrap().is_empty(), "{check}");
     }
-    assert_eq!(dev.last_log().await, index);
+    assert_eq!(dev.last_log_index().await, index);
     assert_eq!([dev.reserved_on(0).await, dev.reserved_on(1).await], before);
 }
 
@@ -172,10 +172,10 @@ async fn apply_takes_a_file() {
         let file = file.to_str().unwrap();
         holdfast(&[&["--master", &masters, "apply", "-f", file], extra_flags].concat())
     };
-    let short = |id: &str| id.rsplit('-').next().unwrap().to_owned();
+    let short_id = |id: &str| id.rsplit('-').next().unwrap().to_owned();
     let body = json!({"operations": [
-        reserve(&short(one), &[reserved("mem", 32.0)]),
-        reserve(&short(two), &[reserved("disk", 64.0)]),
+        reserve(&short_id(one), &[reserved("mem", 32.0)]),
+        reserve(&short_id(two), &[reserved("disk", 64.0)]),
     ]});
     fs::write(&file, body.to_string()).unwrap();
     let output = apply(&["--dry-run"]);

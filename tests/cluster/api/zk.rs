@@ -21,15 +21,15 @@ struct Client {
 }
 
 impl Client {
-    /// Opens a session, or resumes the session of `before`.
-    async fn connect(address: &str, before: Option<&Self>) -> std::io::Result<Self> {
+    /// Opens a session, or resumes the session of `previous`.
+    async fn connect(address: &str, previous: Option<&Self>) -> std::io::Result<Self> {
         let mut stream = TcpStream::connect(address).await?;
-        let last_zxid = before.map_or(0, |before| before.last_zxid);
+        let last_zxid = previous.map_or(0, |previous| previous.last_zxid);
         let connect = Connect {
             last_zxid,
             timeout_ms: 10_000,
-            session_id: before.map_or(0, |before| before.session.session_id),
-            password: before.map_or_else(|| vec![0; 16], |b| b.session.password.to_vec()),
+            session_id: previous.map_or(0, |previous| previous.session.session_id),
+            password: previous.map_or_else(|| vec![0; 16], |b| b.session.password.to_vec()),
             accepts_read_only: Some(false),
         };
         write(&mut stream, &connect.encode()).await?;
@@ -72,13 +72,13 @@ impl Client {
 
     /// Follows watch events until `address` is the leader.
     async fn wait_for_leader(&mut self, address: &str) {
-        let watching = async {
+        let watch_loop = async {
             while self.leader().await.unwrap().as_deref() != Some(address) {
                 let event = self.next(&Request::Ping).await.unwrap();
                 assert_eq!(event.xid, xid::EVENT);
             }
         };
-        tokio::time::timeout(DEADLINE, watching).await.unwrap();
+        tokio::time::timeout(DEADLINE, watch_loop).await.unwrap();
     }
 }
 
@@ -93,8 +93,8 @@ async fn read(stream: &mut TcpStream) -> std::io::Result<Vec<u8>> {
     Ok(record)
 }
 
-fn zk(dev: &DevCluster, master: usize) -> String {
-    dev.cluster.listens(Member::Master(master)).last().unwrap().to_string()
+fn zk_address(dev: &DevCluster, master: usize) -> String {
+    dev.cluster.listen_addresses(Member::Master(master)).last().unwrap().to_string()
 }
 
 #[tokio::test]
@@ -104,7 +104,7 @@ async fn clients_of_zk_learn_of_the_next_leader() {
     let masters = dev.cluster.masters();
     let mut clients = Vec::new();
     for master in 0..3 {
-        let mut client = Client::connect(&zk(&dev, master), None).await.unwrap();
+        let mut client = Client::connect(&zk_address(&dev, master), None).await.unwrap();
         client.wait_for_leader(&masters[leader]).await;
         clients.push(client);
     }
@@ -118,13 +118,13 @@ async fn clients_of_zk_learn_of_the_next_leader() {
         clients[master].wait_for_leader(&masters[next]).await;
     }
     // The dead leader's client resumes its session on another master, which sends the missed event.
-    let before = &clients[leader];
-    let mut client = Client::connect(&zk(&dev, next), Some(before)).await.unwrap();
-    assert_eq!(client.session, before.session);
+    let previous = &clients[leader];
+    let mut client = Client::connect(&zk_address(&dev, next), Some(previous)).await.unwrap();
+    assert_eq!(client.session, previous.session);
     let children = vec![GROUP.to_owned()];
     let last_zxid = client.last_zxid;
-    let again = Request::SetWatches(Watches { last_zxid, children, ..Watches::default() });
-    let call = Call { xid: xid::SET_WATCHES, request: again };
+    let set_watches = Request::SetWatches(Watches { last_zxid, children, ..Watches::default() });
+    let call = Call { xid: xid::SET_WATCHES, request: set_watches };
     write(&mut client.stream, &call.encode()).await.unwrap();
     assert_eq!(client.next(&call.request).await.unwrap().xid, xid::EVENT);
     assert_eq!(client.next(&call.request).await.unwrap().xid, xid::SET_WATCHES);
@@ -134,24 +134,24 @@ async fn clients_of_zk_learn_of_the_next_leader() {
     let survivor = 3 - leader - next;
     dev.cluster.signal(Member::Master(next), Signal::KILL).unwrap();
     let client = &mut clients[survivor];
-    let watching = async {
+    let watch_loop = async {
         while client.leader().await.unwrap().is_some() {
             client.next(&Request::Ping).await.unwrap();
         }
     };
-    tokio::time::timeout(DEADLINE, watching).await.unwrap();
+    tokio::time::timeout(DEADLINE, watch_loop).await.unwrap();
     dev.assert_no_errors();
 }
 
 #[tokio::test]
 async fn malformed_zk_input_affects_no_other_client() {
     let dev = DevCluster::start(1, 0);
-    let address = zk(&dev, 0);
+    let address = zk_address(&dev, 0);
     let mut idle = Vec::new();
     for _ in 0..100 {
         idle.push(TcpStream::connect(&address).await.unwrap());
     }
-    let mut known = Client::connect(&address, None).await.unwrap();
+    let mut established = Client::connect(&address, None).await.unwrap();
     for garbage in [
         &b"GET / HTTP/1.1\r\n\r\n"[..],
         &[0, 0, 0, 0],
@@ -167,7 +167,7 @@ async fn malformed_zk_input_affects_no_other_client() {
         client.stream.write_all(garbage).await.unwrap();
         let _ = client.stream.read_to_end(&mut Vec::new()).await;
     }
-    known.wait_for_leader(&dev.cluster.masters()[0]).await;
+    established.wait_for_leader(&dev.cluster.masters()[0]).await;
     for mut stream in idle {
         assert_eq!(
             stream.read_to_end(&mut Vec::new()).await.unwrap(),

@@ -42,8 +42,8 @@ async fn bundle_has_diagnostics_and_no_secrets() {
         String::from_utf8(output.stdout).unwrap()
     };
     let label = "db_password=hunter2";
-    let what = ["--role", ROLE, "--resources", "cpus:1", "--label", label, "--wait"];
-    run(&[&["reservation", "create", "--agent", "S0"][..], &what].concat());
+    let reserve_flags = ["--role", ROLE, "--resources", "cpus:1", "--label", label, "--wait"];
+    run(&[&["reservation", "create", "--agent", "S0"][..], &reserve_flags].concat());
     // Bundles are typically collected while a master is down.
     let follower = (dev.leader().await + 1) % 3;
     dev.cluster.signal(Member::Master(follower), Signal::KILL).unwrap();

@@ -12,7 +12,7 @@ fn run(home: &Path, line: &str) -> Output {
     command(&args).env("XDG_CONFIG_HOME", home).output().unwrap()
 }
 
-fn text(home: &Path, line: &str) -> String {
+fn stdout_of(home: &Path, line: &str) -> String {
     let output = run(home, line);
     assert_success(&output);
     String::from_utf8(output.stdout).unwrap()
@@ -38,26 +38,28 @@ async fn contexts_store_connection_settings() {
     fs::write(home.join("ops"), r#"{"principal": "ops", "secret": "word"}"#).unwrap();
 
     let credential = home.join("ops").display().to_string();
-    text(home, &format!("context set here --master {masters} --credential {credential}"));
-    text(home, "context set gone --master 127.0.0.1:1");
-    assert!(text(home, "--context here status").contains("leader"));
-    text(home, "context use here");
-    assert!(text(home, "status").contains("leader"));
+    stdout_of(home, &format!("context set here --master {masters} --credential {credential}"));
+    stdout_of(home, "context set gone --master 127.0.0.1:1");
+    assert!(stdout_of(home, "--context here status").contains("leader"));
+    stdout_of(home, "context use here");
+    assert!(stdout_of(home, "status").contains("leader"));
     // The context also supplies the principal.
-    text(home, "reservation create --agent S0 --role ads --resources cpus:1");
-    assert!(text(home, "-o json reservation list").contains("\"ops\""));
-    let list = text(home, "context list");
+    stdout_of(home, "reservation create --agent S0 --role ads --resources cpus:1");
+    assert!(stdout_of(home, "-o json reservation list").contains("\"ops\""));
+    let list = stdout_of(home, "context list");
     assert!(list.contains(&masters) && !list.contains("word"), "{list}");
     assert!(fs::read_to_string(&file).unwrap().contains("# Mine.\n"));
 
     // Flags override the context, and `--context` overrides the current context.
-    assert!(text(home, "--master 127.0.0.1:1 server status").contains("refused"));
-    assert!(text(home, "--context gone server status").contains("refused"));
-    assert!(text(home, &format!("--context gone --master {masters} status")).contains("leader"));
+    assert!(stdout_of(home, "--master 127.0.0.1:1 server status").contains("refused"));
+    assert!(stdout_of(home, "--context gone server status").contains("refused"));
+    assert!(
+        stdout_of(home, &format!("--context gone --master {masters} status")).contains("leader")
+    );
 
     let line = usage_error(home, "--context nowhere status");
     assert!(line.contains("'nowhere'") && line.contains("has gone, here"), "{line}");
-    text(home, "context remove here");
+    stdout_of(home, "context remove here");
     assert_eq!(run(home, "context show").status.code(), Some(1));
     fs::write(&file, "current = 'a'\n[context.a]\nmaster = 'b'\n").unwrap();
     let line = usage_error(home, "status");

@@ -11,11 +11,14 @@ use crate::support::harness::{DEADLINE, DevCluster, holdfast, reserved};
 /// Returns the exit code and findings, without findings about this machine's disk speed.
 fn doctor(masters: &str) -> (Option<i32>, Vec<String>) {
     let output = holdfast(&["--master", masters, "-o", "json", "doctor"]);
-    let printed: Value = serde_json::from_slice(&output.stdout).unwrap();
-    assert_eq!(printed["masters"].as_array().unwrap().len(), 3, "{printed:#}");
-    let findings = printed["findings"].as_array().unwrap().iter();
+    let report: Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(report["masters"].as_array().unwrap().len(), 3, "{report:#}");
+    let findings = report["findings"].as_array().unwrap().iter();
     let findings = findings.map(|finding| finding["what"].as_str().unwrap().to_owned());
-    (output.status.code(), findings.filter(|what| !what.contains("writes of master")).collect())
+    (
+        output.status.code(),
+        findings.filter(|message| !message.contains("writes of master")).collect(),
+    )
 }
 
 #[tokio::test]
@@ -36,8 +39,8 @@ async fn doctor_reports_a_dead_master() {
     dev.cluster.signal(member, Signal::KILL).unwrap();
     dev.cluster.wait_for_exit(&[member], DEADLINE).await.unwrap();
     let (code, findings) = doctor(&dev.cluster.masters()[leader]);
-    let silent = format!("{} does not answer", dev.cluster.masters()[follower]);
-    assert!(findings.iter().any(|what| what.starts_with(&silent)), "{findings:#?}");
+    let no_response = format!("{} does not answer", dev.cluster.masters()[follower]);
+    assert!(findings.iter().any(|message| message.starts_with(&no_response)), "{findings:#?}");
     assert_eq!(code, Some(1));
 }
 
@@ -45,15 +48,15 @@ async fn doctor_reports_a_dead_master() {
 async fn status_shows_dead_masters_that_were_not_listed() {
     let dev = DevCluster::start(3, 0);
     let leader = dev.leader().await;
-    let wait_for_status = async |code: i32, answering: [bool; 3]| {
+    let wait_for_status = async |code: i32, responding: [bool; 3]| {
         let probe = async || {
             let output =
                 holdfast(&["--master", &dev.cluster.masters()[leader], "-o", "json", "status"]);
-            let printed: Value = serde_json::from_slice(&output.stdout).unwrap();
+            let report: Value = serde_json::from_slice(&output.stdout).unwrap();
             let found =
-                printed["servers"].as_array().unwrap().iter().map(|it| it["error"].is_null());
-            let is_expected = output.status.code() == Some(code) && found.eq(answering);
-            is_expected.then_some(()).ok_or_else(|| format!("{}: {printed}", output.status))
+                report["servers"].as_array().unwrap().iter().map(|it| it["error"].is_null());
+            let is_expected = output.status.code() == Some(code) && found.eq(responding);
+            is_expected.then_some(()).ok_or_else(|| format!("{}: {report}", output.status))
         };
         wait::until("the status", DEADLINE, probe).await.unwrap();
     };
@@ -74,7 +77,7 @@ async fn metrics_report_reservations_by_role() {
         r#"master_resources_reserved{resource="disk"} 64"#,
         "master_raft_disk_stalled_seconds 0",
     ] {
-        assert!(text.lines().any(|printed| printed == line), "{outcome:?}\n{text}");
+        assert!(text.lines().any(|report| report == line), "{outcome:?}\n{text}");
     }
     assert!(text.contains("\nprocess_resident_memory_bytes "), "{text}");
 }

@@ -165,10 +165,10 @@ async fn unreserve_drill_disk(dev: &DevCluster) {
             let reserved = slaves["slaves"].as_array().into_iter().flatten().find_map(|slave| {
                 let all = slave["reserved_resources_full"]["drill"].as_array()?;
                 // Pick the large reservation of the bank workload, whose total must stay constant.
-                let plain = all.iter().find(|held| {
-                    held["disk"].is_null() && held["scalar"]["value"].as_f64() > Some(100.0)
+                let bank_disk = all.iter().find(|listed| {
+                    listed["disk"].is_null() && listed["scalar"]["value"].as_f64() > Some(100.0)
                 })?;
-                Some((slave["id"].as_str()?.to_owned(), plain.clone()))
+                Some((slave["id"].as_str()?.to_owned(), bank_disk.clone()))
             });
             let Some((agent, mut disk)) = reserved else { continue };
             disk["scalar"]["value"] = 1.into();
@@ -188,10 +188,10 @@ async fn unreserve_drill_disk(dev: &DevCluster) {
 async fn benchmarks_succeed_and_clean_up() {
     let dev = DevCluster::start(3, 2);
     let dir = dev.dir();
-    let measured = |arguments: &str| {
+    let run_bench = |arguments: &str| {
         let arguments: Vec<&str> = arguments.split(' ').collect();
-        let own = ["bench", arguments[0], "-o", "json", "--dir", dir.to_str().unwrap()];
-        let output = holdfast(&[&own[..], &arguments[1..]].concat());
+        let base_args = ["bench", arguments[0], "-o", "json", "--dir", dir.to_str().unwrap()];
+        let output = holdfast(&[&base_args[..], &arguments[1..]].concat());
         serde_json::from_slice::<Value>(&output.stdout)
             .unwrap_or_else(|_| panic!("{arguments:?}: {}", stderr_of(&output)))
     };
@@ -203,7 +203,7 @@ async fn benchmarks_succeed_and_clean_up() {
         "read --seconds 1 --clients 4",
         "read --seconds 1 --clients 4 --stale",
     ] {
-        let runs = measured(arguments);
+        let runs = run_bench(arguments);
         for run in runs.as_array().unwrap() {
             assert!(run["operations"].as_u64() > Some(0), "{arguments}: {run}");
             assert_eq!(run["errors"], 0, "{arguments}: {run}");
@@ -213,11 +213,11 @@ async fn benchmarks_succeed_and_clean_up() {
     }
     for batch in [1, 5] {
         let result =
-            measured(&format!("events --seconds 1 --subscribers 9 --rate 120 --batch {batch}"));
+            run_bench(&format!("events --seconds 1 --subscribers 9 --rate 120 --batch {batch}"));
         assert!(result["events"] == 120 && result["lost"] == 0, "{result}");
         assert!(result["p99_ms"].as_f64() > Some(0.0), "no event had a time: {result}");
     }
-    let runs = measured("failover --rounds 1");
+    let runs = run_bench("failover --rounds 1");
     let modes: Vec<&Value> = runs.as_array().unwrap().iter().map(|run| &run["leader_is"]).collect();
     assert_eq!(modes, ["killed", "frozen", "stopped", "transferred"]);
     for run in runs.as_array().unwrap() {
@@ -227,8 +227,8 @@ async fn benchmarks_succeed_and_clean_up() {
         assert!(run["failed"] == 0 || is_too_busy, "{run}");
     }
     let leader = dev.leader_address().await;
-    let held = dev.client.get(&leader, "/api/v1/reservations").await.unwrap();
-    assert_eq!(held, Value::Array(Vec::new()));
+    let listed = dev.client.get(&leader, "/api/v1/reservations").await.unwrap();
+    assert_eq!(listed, Value::Array(Vec::new()));
 }
 
 /// Emulated agents get their offers and tasks, and reregister with a new leader.
@@ -239,8 +239,8 @@ async fn s02_many_agents_reregister_without_a_log_entry() {
     let counts = ["--count=20", "--reservations=2", "--tasks=2", "--frameworks=3"];
     let output =
         holdfast(&[&["bench", "agents", "--dir", dir.to_str().unwrap()][..], &counts].concat());
-    let numbers = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "{numbers}{}", stderr_of(&output));
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{stdout}{}", stderr_of(&output));
     // On a busy machine an agent may reregister more than once, but none may count as changed.
     for line in [
         "offers to 3 frameworks",
@@ -248,7 +248,7 @@ async fn s02_many_agents_reregister_without_a_log_entry() {
         "20 agents registered again",
         "new_or_changed: 0",
     ] {
-        assert!(numbers.contains(line), "{line}: {numbers}");
+        assert!(stdout.contains(line), "{line}: {stdout}");
     }
 }
 
@@ -267,7 +267,7 @@ async fn the_framework_of_the_bench_follows_the_leader() {
     .unwrap();
     assert_success(&holdfast(&["--master", &masters, "server", "transfer-leader"]));
     let output = bench.wait_with_output().unwrap();
-    let numbers = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "{numbers}{}", stderr_of(&output));
-    assert!(numbers.contains("400 tasks run"), "{numbers}");
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{stdout}{}", stderr_of(&output));
+    assert!(stdout.contains("400 tasks run"), "{stdout}");
 }

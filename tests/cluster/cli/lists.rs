@@ -46,7 +46,7 @@ fn populate(operator: &Operator) -> Vec<PopulatedAgent> {
 #[tokio::test]
 async fn lists_are_selected_and_sorted() {
     let dev = DevCluster::start(1, 2);
-    let operator = Operator::of(&dev);
+    let operator = Operator::new(&dev);
     let populated = populate(&operator);
     let ids = |line: &str| -> Vec<Value> {
         let list = operator.json(line);
@@ -57,18 +57,18 @@ async fn lists_are_selected_and_sorted() {
     let agent = &populated[1].agent;
     assert_eq!(ids(&format!("volume list --field agent_id={agent}")), [json!("test")]);
     assert_eq!(ids("volume list --field role=nobody"), [] as [Value; 0]);
-    assert_eq!(operator.code("volume list --field rol=ads"), 1);
-    assert_eq!(operator.code("volume list --sort-by size"), 2);
-    let done = "operation list --field type=CREATE --field state=OPERATION_FINISHED";
-    assert_eq!(operator.json(done).as_array().unwrap().len(), 2);
+    assert_eq!(operator.exit_code("volume list --field rol=ads"), 1);
+    assert_eq!(operator.exit_code("volume list --sort-by size"), 2);
+    let list_finished = "operation list --field type=CREATE --field state=OPERATION_FINISHED";
+    assert_eq!(operator.json(list_finished).as_array().unwrap().len(), 2);
     assert_eq!(ids("operation list --field type=CREATE --field state=finished").len(), 2);
     assert_eq!(ids(&format!("agent list --field id={agent}")).len(), 1);
     let yaml = operator.text("-o yaml volume list --label env=prod");
     assert!(yaml.starts_with("---\n- ") && yaml.contains("\n  id: prod\n"), "{yaml}");
 
     // A prefix of a reservation id is enough.
-    let short = &populated[0].reservation[..12];
-    let stdout = operator.text(&format!("reservation delete {short} --dry-run"));
+    let id_prefix = &populated[0].reservation[..12];
+    let stdout = operator.text(&format!("reservation delete {id_prefix} --dry-run"));
     assert!(stdout.contains(&populated[0].agent) && stdout.contains("- disk"), "{stdout}");
 }
 
@@ -77,11 +77,11 @@ async fn a_list_is_watched_until_ctrl_c() {
     let dev = DevCluster::start(1, 1);
     let masters = dev.cluster.masters().join(",");
     let arguments = ["--master", &masters, "agent", "list", "--watch", "100ms"];
-    let mut watching = command(&arguments).stdout(Stdio::piped()).spawn().unwrap();
-    let lines = BufReader::new(watching.stdout.take().unwrap()).lines();
+    let mut watcher = command(&arguments).stdout(Stdio::piped()).spawn().unwrap();
+    let lines = BufReader::new(watcher.stdout.take().unwrap()).lines();
     // Keep the pipe open, because the command exits when its reader closes it.
     let mut headers = lines.map(Result::unwrap).filter(|line| line.starts_with("ID "));
     assert_eq!(headers.by_ref().take(3).count(), 3);
-    process::signal(watching.id(), Signal::INT).unwrap();
-    assert!(watching.wait().unwrap().success());
+    process::signal(watcher.id(), Signal::INT).unwrap();
+    assert!(watcher.wait().unwrap().success());
 }

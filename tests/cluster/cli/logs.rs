@@ -17,8 +17,9 @@ async fn lines_are_json_on_request_and_name_their_term() {
     let dir = format!("--dir={}", dev.dir().display());
     assert_success(&holdfast(&["dev", "stop", &dir]));
     dev.cluster.members().for_each(|member| fs::remove_file(dev.cluster.log(member)).unwrap());
-    let start =
-        |form| command(&["dev", "--detach", &dir]).env("HOLDFAST_LOG_FORMAT", form).output();
+    let start = |log_format| {
+        command(&["dev", "--detach", &dir]).env("HOLDFAST_LOG_FORMAT", log_format).output()
+    };
     let refused = start("xml").unwrap();
     assert_eq!(refused.status.code(), Some(2), "{}", stderr_of(&refused));
     assert_success(&start("json").unwrap());
@@ -26,10 +27,10 @@ async fn lines_are_json_on_request_and_name_their_term() {
     assert_success(&dev.resume());
     dev.call(0, "RESERVE_RESOURCES", &[reserved("disk", 64.0)]).await.expect("disk", 202, "");
     dev.call(0, "CREATE_VOLUMES", &[volume("v1", 64.0)]).await.expect("v1", 202, "");
-    let line = |member, words: &str| {
+    let line = |member, text: &str| {
         let log = fs::read_to_string(dev.cluster.log(member)).unwrap();
         let mut lines = log.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
-        lines.find(|line| line["message"].as_str().unwrap().contains(words)).expect(words)
+        lines.find(|line| line["message"].as_str().unwrap().contains(text)).expect(text)
     };
     let term = &dev.read("/api/v1/server").await["term"];
     assert_eq!(&line(Member::Master(0), "is back")["term"], term);
@@ -49,13 +50,13 @@ async fn graceful_agent_shutdown_logs_no_warning() {
     }
 }
 
-/// Waits until a process's log contains `words`, and returns the log.
-async fn log_with(dev: &DevCluster, member: Member, words: &str) -> String {
+/// Waits until a process's log contains `text`, and returns the log.
+async fn wait_for_log(dev: &DevCluster, member: Member, text: &str) -> String {
     let probe = async || {
         let log = fs::read_to_string(dev.cluster.log(member)).unwrap();
-        if log.contains(words) { Ok(log) } else { Err("not yet".to_owned()) }
+        if log.contains(text) { Ok(log) } else { Err("not yet".to_owned()) }
     };
-    wait::until(words, DEADLINE, probe).await.unwrap()
+    wait::until(text, DEADLINE, probe).await.unwrap()
 }
 
 #[tokio::test]
@@ -65,7 +66,7 @@ async fn leader_logs_the_loss_of_its_quorum() {
     for other in dev.cluster.members().filter(|member| *member != leader) {
         dev.cluster.signal(other, Signal::KILL).unwrap();
     }
-    log_with(&dev, leader, "lost contact with a quorum").await;
+    wait_for_log(&dev, leader, "lost contact with a quorum").await;
 }
 
 #[tokio::test]
@@ -77,6 +78,6 @@ async fn newline_in_a_label_is_escaped_in_the_log() {
         resource["reservations"][0]["labels"] = json!({"labels": [{"key": "a\nforged"}]});
         dev.call(0, kind, &[resource]).await.expect(kind, 202, "");
     }
-    let log = log_with(&dev, Member::Master(0), "forged").await;
+    let log = wait_for_log(&dev, Member::Master(0), "forged").await;
     assert!(log.contains(r"a\nforged") && !log.contains("\nforged"), "{log}");
 }

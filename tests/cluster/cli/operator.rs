@@ -12,7 +12,7 @@ pub(crate) struct Operator {
 }
 
 impl Operator {
-    pub(crate) fn of(dev: &DevCluster) -> Self {
+    pub(crate) fn new(dev: &DevCluster) -> Self {
         Self { masters: dev.cluster.masters().join(",") }
     }
 
@@ -34,7 +34,7 @@ impl Operator {
     }
 
     /// Runs a command and returns its exit code.
-    pub(crate) fn code(&self, line: &str) -> i32 {
+    pub(crate) fn exit_code(&self, line: &str) -> i32 {
         let output = self.run(line);
         // An error is one line, followed only by indented details from the master.
         let text = stderr_of(&output);
@@ -83,15 +83,19 @@ async fn volume_lifecycle_by_command_line() {
     assert_eq!(operator.json("volume list")[0]["id"], "v1");
     assert!(operator.text("-o wide volume list").contains("ROOT"));
     assert_eq!(operator.json("volume inspect v1")["agent_id"], id);
-    explain(&operator, id);
+    check_explain(&operator, id);
 
-    safeguards(&operator, &volume);
+    check_safeguards(&operator, &volume);
 
     let delete = format!("reservation delete --agent {agent} --role {ROLE}");
-    assert_eq!(operator.code(&format!("{delete} --resources disk:512")), 5);
-    assert_eq!(operator.code(&format!("volume create {volume} --size 1 --path data")), 1);
-    assert_eq!(operator.code(&format!("volume destroy {volume}")), 2, "must not prompt on a pipe");
-    resize(&operator, &volume);
+    assert_eq!(operator.exit_code(&format!("{delete} --resources disk:512")), 5);
+    assert_eq!(operator.exit_code(&format!("volume create {volume} --size 1 --path data")), 1);
+    assert_eq!(
+        operator.exit_code(&format!("volume destroy {volume}")),
+        2,
+        "must not prompt on a pipe"
+    );
+    check_resize(&operator, &volume);
     assert!(operator.text(&format!("volume destroy {volume} --dry-run")).contains("- disk"));
     operator.text(&format!("volume destroy {volume} --yes --wait"));
     assert!(!folder.exists());
@@ -100,16 +104,16 @@ async fn volume_lifecycle_by_command_line() {
     let version = version.as_array().unwrap().iter().find(|agent| agent["id"] == id).unwrap()
         ["resource_version"].as_u64().unwrap();
     let delete = format!("reservation delete {reservation}");
-    assert_eq!(operator.code(&format!("{delete} --if-version {}", version - 1)), 5);
+    assert_eq!(operator.exit_code(&format!("{delete} --if-version {}", version - 1)), 5);
     operator.text(&format!("{delete} --if-version {version} --key last --wait"));
     assert_eq!(operator.json("reservation list"), Value::Array(Vec::new()));
-    assert_eq!(operator.code("volume inspect v1"), 1);
-    assert_eq!(operator.code("agent inspect nobody"), 1);
-    assert_eq!(operator.code("operation inspect no-such-operation"), 1);
+    assert_eq!(operator.exit_code("volume inspect v1"), 1);
+    assert_eq!(operator.exit_code("agent inspect nobody"), 1);
+    assert_eq!(operator.exit_code("operation inspect no-such-operation"), 1);
 }
 
 /// Checks `explain` on two agents, of which `id` has the volume `v1`.
-fn explain(operator: &Operator, id: &str) {
+fn check_explain(operator: &Operator, id: &str) {
     let check = |finding: &Value| (finding["agent_id"]["value"] == id, finding["check"].clone());
     let checks = |line: &str| -> Vec<(bool, Value)> {
         operator.json(line).as_array().unwrap().iter().map(check).collect()
@@ -124,10 +128,10 @@ fn explain(operator: &Operator, id: &str) {
     assert!(found.contains(&(false, "RESOURCES".into())), "{found:?}");
     assert_eq!(checks(&format!("{volume} --agent {id}")).len(), 1);
     assert!(operator.text(&volume).contains("VOLUME"));
-    assert_eq!(operator.code("explain offer nobody"), 1);
+    assert_eq!(operator.exit_code("explain offer nobody"), 1);
 }
 
-fn resize(operator: &Operator, volume: &str) {
+fn check_resize(operator: &Operator, volume: &str) {
     let size = || operator.json("volume list")[0]["resource"]["scalar"]["value"].as_f64().unwrap();
     operator.text(&format!("volume grow {volume} --by 64 --wait"));
     assert_eq!(size(), 192.0);
@@ -154,17 +158,17 @@ fn no_leader_is_exit_3() {
 }
 
 /// Protects, unprotects, trashes and restores a volume.
-fn safeguards(operator: &Operator, volume: &str) {
+fn check_safeguards(operator: &Operator, volume: &str) {
     let state = || operator.text("-o wide volume list");
     operator.text(&format!("volume protect {volume}"));
     assert!(state().contains("protected"));
-    assert_eq!(operator.code(&format!("volume destroy {volume} --yes")), 5);
-    assert_eq!(operator.code(&format!("volume destroy {volume} --grace 1h")), 5);
+    assert_eq!(operator.exit_code(&format!("volume destroy {volume} --yes")), 5);
+    assert_eq!(operator.exit_code(&format!("volume destroy {volume} --grace 1h")), 5);
     operator.text(&format!("volume unprotect {volume}"));
     operator.text(&format!("volume destroy {volume} --grace 1h"));
     assert!(state().contains("trash"));
-    let left = operator.json("volume list")[0]["restorable_for"].as_f64().unwrap();
-    assert!((1.0..=3600.0).contains(&left), "{left}");
+    let seconds_left = operator.json("volume list")[0]["restorable_for"].as_f64().unwrap();
+    assert!((1.0..=3600.0).contains(&seconds_left), "{seconds_left}");
     operator.text(&format!("volume restore {volume}"));
     assert!(state().contains("ready"));
 }

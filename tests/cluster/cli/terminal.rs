@@ -54,9 +54,9 @@ impl Terminal {
 
     /// Reads until new output contains `text`. Returns false if the command exits first.
     fn wait_for(&mut self, text: &str) -> bool {
-        let begun = self.output.len();
+        let start = self.output.len();
         let mut bytes = [0; 4096];
-        while !self.output[begun..].contains(text) {
+        while !self.output[start..].contains(text) {
             let count = self.child.stdout.as_mut().unwrap().read(&mut bytes).unwrap();
             if count == 0 {
                 return false;
@@ -100,10 +100,10 @@ async fn colours_are_for_terminals() {
 #[tokio::test]
 async fn tables_fit_80_columns() {
     let dev = DevCluster::start_with(1, 1, &["--master-flag=audit-trail-mb=1"]);
-    let (operator, long) = (Operator::of(&dev), "long".repeat(25));
-    let wanted = format!("--role {long} --resources cpus:1;mem:64;disk:64");
+    let (operator, long) = (Operator::new(&dev), "long".repeat(25));
+    let reserve_flags = format!("--role {long} --resources cpus:1;mem:64;disk:64");
     let volume = format!("--agent S0 --role {long} --id {long}");
-    operator.text(&format!("reservation create --agent S0 {wanted}"));
+    operator.text(&format!("reservation create --agent S0 {reserve_flags}"));
     operator.text(&format!("volume create {volume} --size 8 --path {long} --wait"));
     operator.text(&format!("weight set {long}=2"));
     operator.text(&format!("purge label {long} --yes"));
@@ -117,10 +117,10 @@ async fn tables_fit_80_columns() {
     ];
     for line in nouns.split(' ').map(|noun| format!("{noun} list")).chain(others) {
         let master = &dev.cluster.masters()[0];
-        let typed = format!("stty cols 80 && NO_COLOR=1 holdfast --master {master} {line}");
-        let Some(mut terminal) = Terminal::open(&format!("{typed} && echo DONE")) else { return };
+        let script = format!("stty cols 80 && NO_COLOR=1 holdfast --master {master} {line}");
+        let Some(mut terminal) = Terminal::open(&format!("{script} && echo DONE")) else { return };
         assert!(terminal.wait_for("DONE"), "{line}: {}", terminal.output);
-        let widest = terminal.output.lines().map(|shown| shown.chars().count()).max();
+        let widest = terminal.output.lines().map(|row| row.chars().count()).max();
         assert!(widest <= Some(80), "{line}:\n{}", terminal.output);
     }
 }
@@ -129,7 +129,7 @@ async fn tables_fit_80_columns() {
 async fn slow_commands_show_progress_on_a_terminal() {
     let dev = DevCluster::start(1, 1);
     let agent = dev.agent_id(0).await;
-    let operator = Operator::of(&dev);
+    let operator = Operator::new(&dev);
     // Pause the agent so that the reservation stays pending.
     dev.cluster.signal(Member::Agent(0), Signal::STOP).unwrap();
     let line = format!("reservation create --agent {agent} --role {ROLE} --resources cpus:1");
@@ -149,7 +149,7 @@ async fn slow_commands_show_progress_on_a_terminal() {
 #[tokio::test]
 async fn shell_completes_ids_from_the_cluster() {
     let dev = DevCluster::start(1, 1);
-    let operator = Operator::of(&dev);
+    let operator = Operator::new(&dev);
     operator.text(&format!("reservation create --agent S0 --role {ROLE} --resources disk:64"));
     operator.text(&format!(
         "volume create --agent S0 --role {ROLE} --id v1 --size 32 --path data --wait"
@@ -171,8 +171,8 @@ async fn shell_completes_ids_from_the_cluster() {
     assert_eq!(completions("server promote "), ["1"]);
     let operations = operator.json("operation list");
     let operations = operations.as_array().unwrap().iter().map(|entry| &entry["operation_id"]);
-    let offered_operations = completions("operation wait ");
-    assert_eq!(offered_operations.iter().collect::<Vec<_>>(), operations.collect::<Vec<&Value>>());
+    let completed_ids = completions("operation wait ");
+    assert_eq!(completed_ids.iter().collect::<Vec<_>>(), operations.collect::<Vec<&Value>>());
     assert_eq!(completions("reservation delete rsv-").len(), 1);
     assert_eq!(completions("statu"), ["status"]);
     // If no master responds, completion prints nothing.
@@ -224,11 +224,11 @@ async fn control_characters_of_a_label_are_escaped_everywhere() {
     }
     for line in ["events --after 1", "events --after 1 -o json", "reservation list -o wide --watch"]
     {
-        let mut endless = Terminal { child: run(line).spawn().unwrap(), output: String::new() };
-        assert!(endless.wait_for("FORGED 1"), "{line}");
-        check(line, &endless.output);
+        let mut streaming = Terminal { child: run(line).spawn().unwrap(), output: String::new() };
+        assert!(streaming.wait_for("FORGED 1"), "{line}");
+        check(line, &streaming.output);
     }
-    let listed = Operator::of(&dev).json("reservation list");
+    let listed = Operator::new(&dev).json("reservation list");
     assert!(listed.to_string().contains(&json!(LABEL).to_string()), "{listed}");
     // The logging library uses its own escapes for some characters.
     let log = std::fs::read_to_string(dev.cluster.log(Member::Master(0))).unwrap();

@@ -40,7 +40,7 @@ const VOLATILE: [(&str, &str); 8] = [
 const IDS: &str = r"[a-z2-7]{19}-S\d+|rsv-[0-9a-f]{24}|\b\d+-\d+\b";
 
 /// Marker that the shell prints after each command.
-const END: &str = "--- the command has ended";
+const END_MARKER: &str = "--- the command has ended";
 
 /// A command on the page and its expected output.
 #[derive(Debug, PartialEq, Eq)]
@@ -73,14 +73,15 @@ struct Comparison {
     volatile: Vec<(Regex, &'static str)>,
     ids: Regex,
     /// Maps ids on the page to ids in the cluster.
-    known: BTreeMap<String, String>,
+    id_map: BTreeMap<String, String>,
 }
 
 impl Comparison {
     fn new(port: u16) -> Self {
-        let volatile = VOLATILE.map(|(form, word)| (Regex::new(form).unwrap(), word));
+        let volatile =
+            VOLATILE.map(|(pattern, replacement)| (Regex::new(pattern).unwrap(), replacement));
         let ids = Regex::new(IDS).unwrap();
-        Self { port, volatile: volatile.into(), ids, known: BTreeMap::new() }
+        Self { port, volatile: volatile.into(), ids, id_map: BTreeMap::new() }
     }
 
     /// Returns pairs of an address on the page and the matching address in the cluster.
@@ -105,7 +106,7 @@ impl Comparison {
             .fold(actual.to_owned(), |actual, (page, local)| actual.replace(&local, &page));
         let (expected, actual) = (self.normalize(&step.expected), self.normalize(&actual));
         for (page, local) in self.ids.find_iter(&expected).zip(self.ids.find_iter(&actual)) {
-            self.known.entry(page.as_str().to_owned()).or_insert(local.as_str().to_owned());
+            self.id_map.entry(page.as_str().to_owned()).or_insert(local.as_str().to_owned());
         }
         assert_eq!(actual, self.with_known_ids(&expected), "$ {}", step.command);
     }
@@ -113,14 +114,14 @@ impl Comparison {
     fn normalize(&self, text: &str) -> String {
         let text = text.replace('\r', "");
         let volatile = self.volatile.iter();
-        volatile.fold(text.trim().to_owned(), |text, (form, word)| {
-            form.replace_all(&text, *word).into_owned()
+        volatile.fold(text.trim().to_owned(), |text, (pattern, replacement)| {
+            pattern.replace_all(&text, *replacement).into_owned()
         })
     }
 
     fn with_known_ids(&self, text: &str) -> String {
         let local =
-            |id: &Captures<'_>| self.known.get(&id[0]).map_or(&id[0], String::as_str).to_owned();
+            |id: &Captures<'_>| self.id_map.get(&id[0]).map_or(&id[0], String::as_str).to_owned();
         self.ids.replace_all(text, local).into_owned()
     }
 }
@@ -158,13 +159,13 @@ impl Shell {
 
     /// Runs a command and returns its output.
     fn run(&mut self, command: &str) -> String {
-        writeln!(self.input, "{command}\nprintf '\\n%s\\n' '{END}'").unwrap();
+        writeln!(self.input, "{command}\nprintf '\\n%s\\n' '{END_MARKER}'").unwrap();
         let mut actual = String::new();
-        while !actual.ends_with(&format!("\n{END}\n")) {
+        while !actual.ends_with(&format!("\n{END_MARKER}\n")) {
             let count = self.output.read_line(&mut actual).unwrap();
             assert!(count > 0, "the shell has ended: $ {command}\n{actual}");
         }
-        actual.replace(END, "")
+        actual.replace(END_MARKER, "")
     }
 
     fn end(self) {

@@ -29,7 +29,7 @@ pub(crate) const FLAGS: [&str; 8] = [
     "cpus:4;mem:1024;disk:1024",
 ];
 
-const UNKNOWN: &str = "No agent found with specified ID";
+const UNKNOWN_AGENT: &str = "No agent found with specified ID";
 
 /// Builds an operator call whose only argument is an agent id.
 fn agent_call(kind: &str, agent_id: &str) -> Value {
@@ -39,10 +39,10 @@ fn agent_call(kind: &str, agent_id: &str) -> Value {
 /// Polls `/slaves` until `wanted` returns `Some`.
 async fn wait_for_slaves<T>(
     dev: &DevCluster,
-    what: &str,
+    description: &str,
     wanted: impl Fn(&Value) -> Option<T>,
 ) -> T {
-    wait::until(what, DEADLINE, async || {
+    wait::until(description, DEADLINE, async || {
         let slaves = dev.read("/slaves").await;
         wanted(&slaves).ok_or_else(|| slaves.to_string())
     })
@@ -70,7 +70,7 @@ pub(crate) async fn wait_until_active(dev: &DevCluster, agent_id: &str) -> Value
     .await
 }
 
-fn volume_folder(dev: &DevCluster) -> PathBuf {
+fn volume_dir(dev: &DevCluster) -> PathBuf {
     dev.work_dir(0).join("volumes/roles/ads/v1")
 }
 
@@ -92,17 +92,17 @@ async fn task_on_volume(framework: &mut Framework, task_id: &str, command: &str)
 async fn wait_for_volume_offer(framework: &mut Framework) {
     loop {
         let offers = framework.offers().await;
-        let holding = |offer: &Value| offer["resources"].to_string().matches("\"v1\"").count();
-        match offers.iter().map(holding).sum::<usize>() {
+        let volume_count = |offer: &Value| offer["resources"].to_string().matches("\"v1\"").count();
+        match offers.iter().map(volume_count).sum::<usize>() {
             0 => framework.decline(0.0, &offers).await,
-            times => return assert_eq!(times, 1, "{offers:?}"),
+            count => return assert_eq!(count, 1, "{offers:?}"),
         }
     }
 }
 
 /// Returns the `/proc` path of the pid that a task wrote into its volume.
 async fn process_of_task(dev: &DevCluster) -> PathBuf {
-    let file = volume_folder(dev).join("pid");
+    let file = volume_dir(dev).join("pid");
     wait::until("the task's process", DEADLINE, async || {
         let text = fs::read_to_string(&file).map_err(|error| error.to_string())?;
         let id: u32 = text.trim().parse().map_err(|_| format!("'{text}'"))?;
@@ -120,11 +120,11 @@ async fn v06_volumes_of_an_unreachable_agent_come_back_with_it() {
     let id = dev.agent_id(0).await;
     dev.call(0, "RESERVE_RESOURCES", &[reserved("disk", 64.0)]).await.operation_id();
     dev.call(0, "CREATE_VOLUMES", &[volume("v1", 64.0)]).await.operation_id();
-    fs::write(volume_folder(&dev).join("marker"), "kept").unwrap();
+    fs::write(volume_dir(&dev).join("marker"), "kept").unwrap();
 
     dev.cluster.signal(Member::Agent(0), Signal::STOP).unwrap();
-    let away = wait_until_unreachable(&dev, &id).await;
-    assert!(away["reserved_resources_full"].to_string().contains("\"v1\""), "{away}");
+    let unreachable = wait_until_unreachable(&dev, &id).await;
+    assert!(unreachable["reserved_resources_full"].to_string().contains("\"v1\""), "{unreachable}");
     let volumes = dev.read("/api/v1/volumes").await;
     assert_eq!(
         (&volumes[0]["id"], &volumes[0]["agent_state"]),
@@ -136,15 +136,15 @@ async fn v06_volumes_of_an_unreachable_agent_come_back_with_it() {
     assert!(String::from_utf8_lossy(&list.stdout).contains("unreachable"), "{list:?}");
     let destroy =
         chaos::drills::workload::operator_call(&id, "DESTROY_VOLUMES", &[volume("v1", 64.0)]);
-    dev.post("/api/v1", &[], &destroy).await.expect("DESTROY", 400, UNKNOWN);
+    dev.post("/api/v1", &[], &destroy).await.expect("DESTROY", 400, UNKNOWN_AGENT);
     assert_eq!(dev.read("/api/v1/volumes").await, volumes, "nothing changed");
 
     dev.cluster.signal(Member::Agent(0), Signal::CONT).unwrap();
-    let back = wait_until_active(&dev, &id).await;
-    assert_eq!(back["reserved_resources_full"], away["reserved_resources_full"]);
+    let returned = wait_until_active(&dev, &id).await;
+    assert_eq!(returned["reserved_resources_full"], unreachable["reserved_resources_full"]);
     let mut framework = Framework::subscribe(&dev, "ads").await;
     wait_for_volume_offer(&mut framework).await;
-    assert_eq!(fs::read_to_string(volume_folder(&dev).join("marker")).unwrap(), "kept");
+    assert_eq!(fs::read_to_string(volume_dir(&dev).join("marker")).unwrap(), "kept");
     dev.assert_no_errors();
 }
 
@@ -171,26 +171,26 @@ async fn v08_volumes_of_a_gone_agent_are_unlisted() {
     dev.cluster.signal(Member::Agent(1), Signal::KILL).unwrap();
     dev.cluster.wait_for_exit(&[Member::Agent(1)], DEADLINE).await.unwrap();
     let address = dev.leader_address().await;
-    let gone = |extra_flags: &[&str]| {
+    let mark_gone = |extra_flags: &[&str]| {
         holdfast(
             &[&["--master", address.as_str(), "agent", "gone", id.as_str()], extra_flags].concat(),
         )
     };
-    let unconfirmed = gone(&[]);
+    let unconfirmed = mark_gone(&[]);
     assert_eq!(
         unconfirmed.status.code(),
         Some(2),
         "must require --yes: {}",
         stderr_of(&unconfirmed)
     );
-    assert_success(&gone(&["--dry-run"]));
+    assert_success(&mark_gone(&["--dry-run"]));
     assert_eq!(dev.read("/api/v1/volumes").await.as_array().unwrap().len(), 100);
-    assert_success(&gone(&["--yes"]));
+    assert_success(&mark_gone(&["--yes"]));
     assert_eq!(dev.read("/api/v1/volumes").await, json!([]));
-    let kept = dev.read("/api/v1/agents?gone=true").await;
-    assert_eq!(kept[0]["id"], id.as_str());
-    let volumes = kept[0]["held"].as_array().unwrap();
-    assert_eq!(volumes.iter().filter(|held| held["disk"].is_object()).count(), 100);
+    let tombstones = dev.read("/api/v1/agents?gone=true").await;
+    assert_eq!(tombstones[0]["id"], id.as_str());
+    let volumes = tombstones[0]["held"].as_array().unwrap();
+    assert_eq!(volumes.iter().filter(|resource| resource["disk"].is_object()).count(), 100);
     dev.post("/api/v1", &[], &agent_call("MARK_AGENT_GONE", &id)).await.expect("again", 200, "");
     dev.call(0, "RESERVE_RESOURCES", &[reserved("cpus", 1.0)]).await.operation_id();
 
@@ -252,9 +252,12 @@ async fn a11_a_drain_outlives_absence_and_leader() {
     let leader = Member::Master(dev.leader().await);
     dev.cluster.signal(leader, Signal::KILL).unwrap();
     dev.cluster.wait_for_exit(&[leader], DEADLINE).await.unwrap();
-    let away = wait_until_unreachable(&dev, &id).await;
-    assert_eq!(away["drain_info"]["state"], "DRAINING", "{away}");
-    assert_eq!((&away["active"], &away["deactivated"]), (&json!(false), &json!(true)));
+    let unreachable = wait_until_unreachable(&dev, &id).await;
+    assert_eq!(unreachable["drain_info"]["state"], "DRAINING", "{unreachable}");
+    assert_eq!(
+        (&unreachable["active"], &unreachable["deactivated"]),
+        (&json!(false), &json!(true))
+    );
     let early = dev.post("/api/v1", &[], &agent_call("REACTIVATE_AGENT", &id)).await;
     assert_eq!(early.status, 400, "{}", early.text);
 
@@ -306,8 +309,8 @@ async fn a14_absence_and_return_converge_under_another_leader() {
     layout.agents[0].http.clone_from(&new);
     dev.cluster = Cluster::new(dev.dir(), layout);
     dev.cluster.start(agent).unwrap();
-    let back = wait_until_active(&dev, &id).await;
-    assert_eq!(back["pid"], format!("slave(1)@{new}"));
+    let returned = wait_until_active(&dev, &id).await;
+    assert_eq!(returned["pid"], format!("slave(1)@{new}"));
     let slaves = dev.read("/slaves").await;
     assert_eq!(slaves["slaves"].as_array().unwrap().len(), 1, "{slaves}");
     assert_eq!(slaves["unreachable_slaves"], json!([]));
@@ -337,7 +340,7 @@ async fn a15_tasks_of_removed_frameworks_end_when_their_agent_returns() {
     .unwrap();
     let mut next = Framework::subscribe(&dev, "ads").await;
     wait_for_volume_offer(&mut next).await;
-    assert_eq!(fs::read_to_string(volume_folder(&dev).join("marker")).unwrap(), "kept\n");
+    assert_eq!(fs::read_to_string(volume_dir(&dev).join("marker")).unwrap(), "kept\n");
 }
 
 /// A15: if the framework still exists, the task keeps running under the same id and the framework
@@ -359,8 +362,8 @@ async fn a15_tasks_run_on_when_their_agent_returns() {
     assert_eq!(frameworks["frameworks"][0]["unreachable_tasks"][0]["id"], "t1", "{frameworks}");
 
     dev.cluster.signal(Member::Agent(0), Signal::CONT).unwrap();
-    let back = framework.wait_for_state("t1", "TASK_RUNNING").await;
-    assert_eq!(back["agent_id"]["value"], id.as_str());
+    let returned = framework.wait_for_state("t1", "TASK_RUNNING").await;
+    assert_eq!(returned["agent_id"]["value"], id.as_str());
     wait_until_active(&dev, &id).await;
     assert!(process.exists(), "it is the same task");
     let frameworks = dev.read("/frameworks").await;

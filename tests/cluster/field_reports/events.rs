@@ -30,7 +30,7 @@ fn text(value: &Value) -> String {
     value.as_str().unwrap_or_else(|| panic!("no text: {value}")).to_owned()
 }
 
-fn set(list: &Value) -> Resources {
+fn parse_resources(list: &Value) -> Resources {
     let resources = list.as_array().into_iter().flatten().map(|json| {
         let form: ResourceForm = serde_json::from_value(json.clone()).unwrap();
         Resource::try_from(form).unwrap()
@@ -39,7 +39,7 @@ fn set(list: &Value) -> Resources {
 }
 
 impl Mirror {
-    fn of(state: &Value) -> Self {
+    fn from_state(state: &Value) -> Self {
         let mut mirror = Self::default();
         for agent in state["get_agents"]["agents"].as_array().unwrap() {
             mirror.upsert_agent(agent);
@@ -57,7 +57,7 @@ impl Mirror {
 
     fn upsert_agent(&mut self, agent: &Value) {
         let id = text(&agent["agent_info"]["id"]["value"]);
-        self.agents.insert(id, set(&agent["total_resources"]));
+        self.agents.insert(id, parse_resources(&agent["total_resources"]));
     }
 
     fn upsert_framework(&mut self, framework: &Value) {
@@ -91,8 +91,8 @@ impl Mirror {
             "RESERVATION_UPDATED" | "VOLUME_UPDATED" => {
                 let total = self.agents.get_mut(&text(&body["agent_id"]["value"]));
                 if let Some(total) = total {
-                    total.subtract_all(&set(&body["removed"]));
-                    total.add_all(&set(&body["added"]));
+                    total.subtract_all(&parse_resources(&body["removed"]));
+                    total.add_all(&parse_resources(&body["added"]));
                 }
             }
             _ => {}
@@ -103,16 +103,16 @@ impl Mirror {
 /// A mirror and its event stream, which resumes on the next leader after a failover.
 struct MirrorSubscriber {
     mirror: Mirror,
-    after: Option<String>,
+    cursor: Option<String>,
     stream: Option<(reqwest::Response, Decoder)>,
 }
 
 impl MirrorSubscriber {
     /// Applies events until the mirror equals the response to GET_STATE.
-    async fn wait_until_in_sync(&mut self, dev: &DevCluster, what: &str) {
-        let agreed = wait::until(what, DEADLINE, async || {
+    async fn wait_until_in_sync(&mut self, dev: &DevCluster, step: &str) {
+        let in_sync = wait::until(step, DEADLINE, async || {
             let state = dev.post("/api/v1", &[], &json!({"type": "GET_STATE"})).await.json();
-            let expected = Mirror::of(&state["get_state"]);
+            let expected = Mirror::from_state(&state["get_state"]);
             while self.mirror != expected {
                 let next = tokio::time::timeout(event_timeout(), self.receive(dev)).await;
                 if next.is_err() {
@@ -121,14 +121,14 @@ impl MirrorSubscriber {
             }
             Ok(())
         });
-        agreed.await.unwrap();
+        in_sync.await.unwrap();
     }
 
     async fn receive(&mut self, dev: &DevCluster) {
         let Some((stream, decoder)) = &mut self.stream else {
-            let after = self.after.as_ref().map(|after| format!("&after={after}"));
+            let cursor = self.cursor.as_ref().map(|cursor| format!("&after={cursor}"));
             let address = dev.leader_address().await;
-            let query = format!("?holdfast_events=true{}", after.unwrap_or_default());
+            let query = format!("?holdfast_events=true{}", cursor.unwrap_or_default());
             let call = json!({"type": "SUBSCRIBE"});
             let http = reqwest::Client::builder().no_proxy().build().unwrap();
             let url = format!("http://{address}/api/v1{query}");
@@ -145,10 +145,10 @@ impl MirrorSubscriber {
         };
         for record in decoder.push(&bytes).unwrap() {
             let event: Value = serde_json::from_slice(&record).unwrap();
-            self.after = Some(text(&event["place"]));
+            self.cursor = Some(text(&event["place"]));
             match &event["subscribed"]["get_state"] {
                 Value::Null => self.mirror.apply(&event),
-                state => self.mirror = Mirror::of(state),
+                state => self.mirror = Mirror::from_state(state),
             }
         }
     }
@@ -169,7 +169,7 @@ async fn h07_events_reconstruct_the_state() {
     }
     flags.extend(["--master-flag", "max-agent-ping-timeouts=2"]);
     let mut dev = DevCluster::start_with(3, 2, &flags);
-    let mut subscriber = MirrorSubscriber { mirror: Mirror::default(), after: None, stream: None };
+    let mut subscriber = MirrorSubscriber { mirror: Mirror::default(), cursor: None, stream: None };
     subscriber.wait_until_in_sync(&dev, "the first state").await;
 
     let disk = reserved_for("r", "disk", 100.0);
@@ -201,8 +201,8 @@ async fn h07_events_reconstruct_the_state() {
     dev.cluster.signal(agent, Signal::STOP).unwrap();
     wait::until("the agent is given up", DEADLINE, async || {
         let slaves = dev.read("/slaves").await;
-        let away = slaves["unreachable_slaves"].as_array().unwrap().len();
-        if away == 1 { Ok(()) } else { Err(format!("{away}")) }
+        let unreachable = slaves["unreachable_slaves"].as_array().unwrap().len();
+        if unreachable == 1 { Ok(()) } else { Err(format!("{unreachable}")) }
     })
     .await
     .unwrap();
@@ -218,15 +218,15 @@ async fn h07_events_reconstruct_the_state() {
     subscriber.wait_until_in_sync(&dev, "with the agent again").await;
     let teardown =
         json!({"type": "TEARDOWN", "teardown": {"framework_id": {"value": framework.id}}});
-    for what in ["teardown", "its repeat"] {
-        dev.post("/api/v1", &[("Idempotency-Key", "end")], &teardown).await.expect(what, 200, "");
+    for step in ["teardown", "its repeat"] {
+        dev.post("/api/v1", &[("Idempotency-Key", "end")], &teardown).await.expect(step, 200, "");
     }
     subscriber.wait_until_in_sync(&dev, "without the framework").await;
 }
 
 /// Number of subscribers that never read. Per-subscriber queues would be visible in memory at this
 /// count.
-const STALLED: usize = 30;
+const STALLED_COUNT: usize = 30;
 /// Number of operations, with three events each. They overflow the socket buffers of an unread
 /// connection.
 const OPERATIONS: usize = 2_500;
@@ -274,7 +274,7 @@ async fn h05_stalled_subscribers_are_dropped_and_use_no_memory() {
     // Warm up first, so that one-time allocations are not attributed to the subscribers.
     make_events(&dev, &leader).await;
     let (files, resident) = (open_files(pid), resident_kb(pid));
-    let stalled: Vec<TcpStream> = (0..STALLED)
+    let stalled: Vec<TcpStream> = (0..STALLED_COUNT)
         .map(|_| {
             let mut stream = TcpStream::connect(&leader).unwrap();
             stream.write_all(head.as_bytes()).unwrap();
@@ -285,16 +285,16 @@ async fn h05_stalled_subscribers_are_dropped_and_use_no_memory() {
             stream
         })
         .collect();
-    assert!(open_files(pid) >= files + STALLED);
+    assert!(open_files(pid) >= files + STALLED_COUNT);
     make_events(&dev, &leader).await;
-    let grown = resident_kb(pid).saturating_sub(resident);
-    assert!(grown < GROWTH_MAX_KB, "{grown} kB for {STALLED} subscribers that do not read");
+    let growth = resident_kb(pid).saturating_sub(resident);
+    assert!(growth < GROWTH_MAX_KB, "{growth} kB for {STALLED_COUNT} subscribers that do not read");
     wait::until("their connections are closed", DEADLINE, async || {
         let now = open_files(pid);
-        if now < files + STALLED / 2 {
+        if now < files + STALLED_COUNT / 2 {
             Ok(())
         } else {
-            Err(format!("{now} of {files} + {STALLED}"))
+            Err(format!("{now} of {files} + {STALLED_COUNT}"))
         }
     })
     .await

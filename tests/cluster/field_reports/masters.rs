@@ -37,8 +37,8 @@ async fn f06_without_a_quorum_nothing_is_acknowledged_or_shown() {
         wait::until("no answer without a quorum", DEADLINE, async || {
             let read = send_once(Method::GET, &address, "/slaves", &[], "").await;
             let read = read.map_err(|error| error.to_string())?;
-            let shown = &read.text;
-            assert!(read.status != 200 || !shown.contains("\"ads\""), "{shown}");
+            let body = &read.text;
+            assert!(read.status != 200 || !body.contains("\"ads\""), "{body}");
             if read.status == 503 { Ok(()) } else { Err(format!("{}", read.status)) }
         })
         .await
@@ -71,20 +71,20 @@ async fn f06_without_a_quorum_nothing_is_acknowledged_or_shown() {
 async fn f09_agent_that_dies_with_the_leader_becomes_unreachable() {
     let flags = [&FLAGS[..], &["--master-flag", "agent-reregister-timeout=3s"]].concat();
     let dev = DevCluster::start_with(3, 2, &flags);
-    let (dies, lives) = (dev.agent_id(0).await, dev.agent_id(1).await);
+    let (dead_id, live_id) = (dev.agent_id(0).await, dev.agent_id(1).await);
     let dead = [Member::Master(dev.leader().await), Member::Agent(0)];
     for member in dead {
         dev.cluster.signal(member, Signal::KILL).unwrap();
     }
     dev.cluster.wait_for_exit(&dead, DEADLINE).await.unwrap();
-    wait_until_unreachable(&dev, &dies).await;
-    let slaves = wait_until_active(&dev, &lives).await;
-    assert_eq!(slaves["id"], lives.as_str());
+    wait_until_unreachable(&dev, &dead_id).await;
+    let slaves = wait_until_active(&dev, &live_id).await;
+    assert_eq!(slaves["id"], live_id.as_str());
     // The event loop updates the counter, and may be one step behind a read.
     wait::until("one agent counted", DEADLINE, async || {
         let metrics = dev.read("/metrics/snapshot").await;
-        let counted = &metrics["master/slave_unreachable_completed"];
-        if *counted == 1.0 { Ok(()) } else { Err(counted.to_string()) }
+        let count = &metrics["master/slave_unreachable_completed"];
+        if *count == 1.0 { Ok(()) } else { Err(count.to_string()) }
     })
     .await
     .unwrap();
@@ -128,9 +128,9 @@ async fn first_event(dev: &DevCluster, info: &Value, id: &str) -> Value {
 #[tokio::test]
 async fn f15_removed_framework_is_rejected_and_its_role_keeps_reservations() {
     let dev = DevCluster::start_with(3, 1, &FLAGS);
-    let mut short = info("ads");
-    short["failover_timeout"] = json!(0.2);
-    let mut framework = Framework::subscribe_as(&dev, short.clone()).await;
+    let mut short_timeout_info = info("ads");
+    short_timeout_info["failover_timeout"] = json!(0.2);
+    let mut framework = Framework::subscribe_as(&dev, short_timeout_info.clone()).await;
     let offer = framework.offers().await.remove(0);
     let volume = volume_for("ads", "v1", 64.0);
     let operations = [reserve("r", &[reserved_for("ads", "disk", 64.0)]), create("c", &[volume])];
@@ -142,7 +142,7 @@ async fn f15_removed_framework_is_rejected_and_its_role_keeps_reservations() {
     drop(framework);
     wait_until_completed(&dev, &id).await;
     for _ in 0..2 {
-        let event = first_event(&dev, &short, &id).await;
+        let event = first_event(&dev, &short_timeout_info, &id).await;
         assert_eq!(event["type"], "ERROR", "{event}");
         assert_eq!(event["error"]["message"], "Framework has been removed");
         let leader = Member::Master(dev.leader().await);
@@ -179,8 +179,8 @@ async fn l25_paused_leader_does_not_block_the_cluster() {
     assert_success(&listed);
     assert!(String::from_utf8_lossy(&listed.stdout).contains(&id), "{}", stderr_of(&listed));
     let reserve = ["--agent", &id, "--role", "ads", "--resources", "cpus:1", "--wait"];
-    let made = [&["--master", &masters, "reservation", "create"], &reserve[..]].concat();
-    assert_success(&holdfast(&made));
+    let arguments = [&["--master", &masters, "reservation", "create"], &reserve[..]].concat();
+    assert_success(&holdfast(&arguments));
     dev.cluster.signal(Member::Master(paused), Signal::CONT).unwrap();
     framework.wait_for_end().await;
     framework.resubscribe().await;

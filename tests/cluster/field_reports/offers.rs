@@ -20,27 +20,30 @@ fn flags() -> Vec<&'static str> {
     [FAST_ALLOCATION, AGENT_RESOURCES].concat()
 }
 
-fn is_whole(resources: &Value) -> bool {
+fn is_entire_agent(resources: &Value) -> bool {
     (amount(resources, "cpus"), amount(resources, "mem"), amount(resources, "disk"))
         == (4.0, 1024.0, 1024.0)
 }
 
 /// Waits for an offer of an entire agent, and declines all others.
-async fn whole_offer(framework: &mut Framework) -> Value {
-    whole_offers(framework, 1).await.remove(0)
+async fn full_offer(framework: &mut Framework) -> Value {
+    full_offers(framework, 1).await.remove(0)
 }
 
 /// Waits for `count` offers of an entire agent each, and declines all others.
-async fn whole_offers(framework: &mut Framework, count: usize) -> Vec<Value> {
-    let mut whole = Vec::new();
-    while whole.len() < count {
-        let (fitting, others): (Vec<Value>, Vec<Value>) =
-            framework.offers().await.into_iter().partition(|offer| is_whole(&offer["resources"]));
+async fn full_offers(framework: &mut Framework, count: usize) -> Vec<Value> {
+    let mut full = Vec::new();
+    while full.len() < count {
+        let (matching, others): (Vec<Value>, Vec<Value>) = framework
+            .offers()
+            .await
+            .into_iter()
+            .partition(|offer| is_entire_agent(&offer["resources"]));
         framework.decline(0.0, &others).await;
-        whole.extend(fitting);
+        full.extend(matching);
     }
-    framework.decline(0.0, &whole.split_off(count)).await;
-    whole
+    framework.decline(0.0, &full.split_off(count)).await;
+    full
 }
 
 /// R02: RESERVE must be for the offer's role. Any other role gets OPERATION_ERROR, and the
@@ -50,7 +53,7 @@ async fn r02_reserve_is_for_the_role_of_the_offer() {
     let dev = DevCluster::start_with(1, 1, &flags());
     let mut framework = Framework::subscribe(&dev, "a").await;
     for role in ["b", "*", "", "a/b", "aa"] {
-        let offer = whole_offer(&mut framework).await;
+        let offer = full_offer(&mut framework).await;
         let id = format!("for '{}'", role.replace('/', " below "));
         let operation = reserve(&id, &[reserved_for(role, "cpus", 1.0)]);
         framework.accept(&[&offer], &[operation]).await;
@@ -58,12 +61,12 @@ async fn r02_reserve_is_for_the_role_of_the_offer() {
         assert_eq!(status["state"], "OPERATION_ERROR", "{status}");
         assert_eq!(status["uuid"], Value::Null, "the status needs no acknowledgement");
     }
-    let offer = whole_offer(&mut framework).await;
+    let offer = full_offer(&mut framework).await;
     framework.accept(&[&offer], &[reserve("for 'a'", &[reserved_for("a", "cpus", 1.0)])]).await;
     assert_eq!(framework.operation_status("for 'a'").await["state"], "OPERATION_FINISHED");
     let roles = dev.read("/roles").await;
-    let named = roles["roles"].as_array().unwrap().iter().map(|role| role["name"].clone());
-    assert!(!named.collect::<Vec<_>>().contains(&json!("b")), "{roles}");
+    let names = roles["roles"].as_array().unwrap().iter().map(|role| role["name"].clone());
+    assert!(!names.collect::<Vec<_>>().contains(&json!("b")), "{roles}");
 }
 
 /// O01: an ACCEPT that fails for any reason releases all its resources.
@@ -74,7 +77,7 @@ async fn o01_failed_accepts_release_all_resources() {
     let operation = |n: usize| reserve(&format!("op{n}"), &[reserved_for("a", "cpus", 1.0)]);
     let unknown = json!({"id": {"value": "nobody-O1-1"}});
     for round in 0..5 {
-        let mut offers = whole_offers(&mut framework, 2).await;
+        let mut offers = full_offers(&mut framework, 2).await;
         let (second, first) = (offers.remove(1), offers.remove(0));
         assert_ne!(first["agent_id"], second["agent_id"]);
         if round != 2 {
@@ -97,7 +100,7 @@ async fn o01_failed_accepts_release_all_resources() {
         let status = framework.operation_status(&format!("op{round}")).await;
         assert_eq!(status["state"], "OPERATION_ERROR", "{status}");
     }
-    for offer in whole_offers(&mut framework, 2).await {
+    for offer in full_offers(&mut framework, 2).await {
         framework.accept(&[&offer], &[]).await;
     }
     for agent in 0..2 {
@@ -128,7 +131,7 @@ async fn o01_failed_accepts_release_all_resources() {
     }
     // Anything reserved before the teardown is offered to the role, and no resources are lost.
     let mut last = Framework::subscribe(&dev, "b").await;
-    whole_offers(&mut last, 2).await;
+    full_offers(&mut last, 2).await;
     dev.assert_no_errors();
 }
 
@@ -142,10 +145,10 @@ fn amount_of(scalars: &Value, name: &str) -> f64 {
 async fn o02_offers_end_with_their_scheduler_or_agent() {
     let dev = DevCluster::start_with(1, 1, &flags());
     let mut holder = Framework::subscribe(&dev, "a").await;
-    whole_offer(&mut holder).await;
+    full_offer(&mut holder).await;
     let mut successor = Framework::subscribe(&dev, "b").await;
     drop(holder);
-    let offer = whole_offer(&mut successor).await;
+    let offer = full_offer(&mut successor).await;
 
     dev.cluster.signal(Member::Agent(0), Signal::KILL).unwrap();
     successor
@@ -161,7 +164,7 @@ async fn o02_offers_end_with_their_scheduler_or_agent() {
 async fn o03_pending_operations_hold_their_inputs() {
     let dev = DevCluster::start_with(3, 1, &flags());
     let mut framework = Framework::subscribe(&dev, "a").await;
-    let offer = whole_offer(&mut framework).await;
+    let offer = full_offer(&mut framework).await;
     dev.cluster.signal(Member::Agent(0), Signal::STOP).unwrap();
     framework.accept(&[&offer], &[reserve("all", &[reserved_for("a", "disk", 1024.0)])]).await;
 
@@ -210,22 +213,23 @@ async fn o05_reserved_resources_go_to_their_role() {
         dev.call(0, "RESERVE_RESOURCES", &wanted).await.expect("reserve", 202, "");
     }
     let roles = [("a", &["a"][..]), ("a/b", &["a", "a/b"]), ("c", &["c"]), ("d", &[])];
-    let frameworks = roles.map(|(role, may_see)| check_offers_of_role(&dev, role, may_see));
+    let frameworks =
+        roles.map(|(role, visible_roles)| check_offers_of_role(&dev, role, visible_roles));
     futures::future::join_all(frameworks).await;
 }
 
 /// Declines offers until the reservation of `role` was offered five times. Asserts that all offered
-/// reservations belong to `may_see`.
-async fn check_offers_of_role(dev: &DevCluster, role: &str, may_see: &[&str]) {
+/// reservations belong to `visible_roles`.
+async fn check_offers_of_role(dev: &DevCluster, role: &str, visible_roles: &[&str]) {
     let mut framework = Framework::subscribe(dev, role).await;
-    let mut own = 0;
-    while own < 5 {
+    let mut own_offers = 0;
+    while own_offers < 5 {
         let offers = framework.offers().await;
         let owners: Vec<&str> = offers.iter().flat_map(owners).collect();
         framework.decline(0.0, &offers).await;
-        assert!(owners.iter().all(|owner| may_see.contains(owner)), "{role}: {owners:?}");
-        if may_see.is_empty() || owners.contains(&role) {
-            own += 1;
+        assert!(owners.iter().all(|owner| visible_roles.contains(owner)), "{role}: {owners:?}");
+        if visible_roles.is_empty() || owners.contains(&role) {
+            own_offers += 1;
         }
     }
     // Release any outstanding offer for the other frameworks.
@@ -246,7 +250,7 @@ async fn o06_filters_cover_only_declined_resources() {
     let dev = DevCluster::start_with(1, 1, &flags());
     for seconds in [1e12, 1e300] {
         let mut framework = Framework::subscribe(&dev, "a").await;
-        let offer = whole_offer(&mut framework).await;
+        let offer = full_offer(&mut framework).await;
         framework.decline(seconds, std::slice::from_ref(&offer)).await;
         // Count allocation cycles with a second framework, which is offered the same resources.
         let mut observer = Framework::subscribe(&dev, "b").await;
@@ -263,7 +267,7 @@ async fn o06_filters_cover_only_declined_resources() {
         framework.wait_for_end().await;
     }
     // The filter does not apply once more is available than was declined.
-    let reservations = [reserved_as("a", 1000.0)];
+    let reservations = [reserved_disk("a", 1000.0)];
     dev.call(0, "RESERVE_RESOURCES", &reservations).await.expect("reserve", 202, "");
     let mut framework = Framework::subscribe(&dev, "b").await;
     let offers = framework.offers().await;
@@ -273,7 +277,7 @@ async fn o06_filters_cover_only_declined_resources() {
     assert_eq!(amount(&framework.offers().await[0]["resources"], "disk"), 1024.0);
 }
 
-fn reserved_as(role: &str, amount: f64) -> Value {
+fn reserved_disk(role: &str, amount: f64) -> Value {
     let mut resource = reserved("disk", amount);
     resource["reservations"][0]["role"] = json!(role);
     resource
@@ -285,11 +289,11 @@ async fn o08_calls_take_effect_in_order() {
     let dev = DevCluster::start_with(1, 1, &flags());
     let mut framework = Framework::subscribe(&dev, "a").await;
     for _ in 0..20 {
-        let offer = whole_offer(&mut framework).await;
-        framework.accept_refusing(3600.0, &[&offer], &[]).await;
+        let offer = full_offer(&mut framework).await;
+        framework.accept_with_filter(3600.0, &[&offer], &[]).await;
         framework.call("REVIVE", "revive", json!({})).await;
     }
-    let offer = whole_offer(&mut framework).await;
+    let offer = full_offer(&mut framework).await;
     let operation = reserve("last", &[reserved_for("a", "cpus", 1.0)]);
     framework.accept(&[&offer], &[operation]).await;
     framework.call("TEARDOWN", "teardown", json!({})).await;
@@ -302,7 +306,7 @@ async fn o08_calls_take_effect_in_order() {
 async fn h03_followers_redirect_schedulers() {
     let mut dev = DevCluster::start(3, 1);
     let call = json!({"type": "SUBSCRIBE", "subscribe": {"framework_info": info("a")}});
-    for is_after in [false, true] {
+    for is_after_failover in [false, true] {
         let leader = dev.leader().await;
         let masters = dev.cluster.masters();
         for (index, address) in masters.iter().enumerate() {
@@ -329,7 +333,7 @@ async fn h03_followers_redirect_schedulers() {
                 assert_eq!(response.header("location"), wanted);
             }
         }
-        if !is_after {
+        if !is_after_failover {
             let killed = Member::Master(leader);
             dev.cluster.signal(killed, Signal::KILL).unwrap();
             dev.cluster.wait_for_exit(&[killed], DEADLINE).await.unwrap();

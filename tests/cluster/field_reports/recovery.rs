@@ -29,8 +29,8 @@ async fn a10_hung_recovery_is_visible_and_times_out() {
     let (id, member) = (dev.agent_id(0).await, Member::Agent(0));
     dev.cluster.stop_members(&[member]).await.unwrap();
     let file = dev.work_dir(0).join("meta/checkpoint_id");
-    let kept = file.with_extension("kept");
-    fs::rename(&file, &kept).unwrap();
+    let backup = file.with_extension("kept");
+    fs::rename(&file, &backup).unwrap();
     assert!(Command::new("mkfifo").arg(&file).status().unwrap().success());
     dev.cluster.start(member).unwrap();
     wait_for_text(&dev, "/health", "recovering 0/3").await;
@@ -41,7 +41,7 @@ async fn a10_hung_recovery_is_visible_and_times_out() {
     dev.cluster.signal(member, Signal::KILL).unwrap();
     dev.cluster.wait_for_exit(&[member], DEADLINE).await.unwrap();
     fs::remove_file(&file).unwrap();
-    fs::rename(&kept, &file).unwrap();
+    fs::rename(&backup, &file).unwrap();
     dev.cluster.start(member).unwrap();
     wait_until_active(&dev, &id).await;
     wait_for_text(&dev, "/metrics", "\nagent_recovering 0\n").await;

@@ -13,7 +13,7 @@ use crate::support::harness::{
 use crate::support::request::CHECKPOINTED;
 
 /// The Basic authentication header for principal `p` with secret `s`.
-const BASIC: &str = "Basic cDpz";
+const BASIC_AUTH: &str = "Basic cDpz";
 
 /// Builds a reservation stack from `(type, role)` pairs. Dynamic reservations have the principal
 /// `ops`.
@@ -53,7 +53,7 @@ async fn amounts(dev: &DevCluster, name: &str) -> Vec<(String, f64)> {
 #[tokio::test]
 async fn r06_reservations_differ_by_principal_and_labels() {
     let dev = DevCluster::start(3, 1);
-    let of = |principal: &str, label: Option<&str>, amount: f64| {
+    let build = |principal: &str, label: Option<&str>, amount: f64| {
         let mut resource = reserved("cpus", amount);
         let top = &mut resource["reservations"][0];
         top["principal"] = json!(principal);
@@ -62,22 +62,24 @@ async fn r06_reservations_differ_by_principal_and_labels() {
         }
         resource
     };
-    let four = [
-        of("p1", None, 0.5),
-        of("p2", None, 0.5),
-        of("p1", Some("1"), 0.5),
-        of("p1", Some("2"), 0.5),
+    let distinct = [
+        build("p1", None, 0.5),
+        build("p2", None, 0.5),
+        build("p1", Some("1"), 0.5),
+        build("p1", Some("2"), 0.5),
     ];
-    for resource in &four {
+    for resource in &distinct {
         dev.call(0, "RESERVE_RESOURCES", std::slice::from_ref(resource)).await.expect("", 202, "");
     }
     assert_eq!(amounts(&dev, "cpus").await.len(), 4);
-    dev.call(0, "UNRESERVE_RESOURCES", &[of("p1", None, 1.0)]).await.expect(
+    dev.call(0, "UNRESERVE_RESOURCES", &[build("p1", None, 1.0)]).await.expect(
         "more than one identity has",
         409,
         "",
     );
-    dev.call(0, "UNRESERVE_RESOURCES", &[of("p1", Some("1"), 0.2)]).await.expect("part", 202, "");
+    dev.call(0, "UNRESERVE_RESOURCES", &[build("p1", Some("1"), 0.2)])
+        .await
+        .expect("part", 202, "");
     let before = amounts(&dev, "cpus").await;
     let mut values: Vec<f64> = before.iter().map(|(_, amount)| *amount).collect();
     values.sort_by(f64::total_cmp);
@@ -89,7 +91,7 @@ async fn r06_reservations_differ_by_principal_and_labels() {
     dev.cluster.wait_for_exit(&[leader], DEADLINE).await.unwrap();
     assert_eq!(amounts(&dev, "cpus").await, before);
     assert_eq!(reservation_ids(&dev).await, ids);
-    let again = of("p1", Some("1"), 0.2);
+    let again = build("p1", Some("1"), 0.2);
     dev.call(0, "RESERVE_RESOURCES", &[again]).await.expect("adds up", 202, "");
     assert_eq!(amounts(&dev, "cpus").await.len(), 4);
     assert_eq!(reservation_ids(&dev).await, ids, "an id names the identity, whatever its amount");
@@ -107,17 +109,17 @@ async fn reservation_ids(dev: &DevCluster) -> Vec<String> {
 #[tokio::test]
 async fn r08_unreserve_under_a_volume_names_the_volume() {
     let dev = DevCluster::start(1, 1);
-    let whole = [reserved("cpus", 2.0), reserved("disk", 100.0)];
-    dev.call(0, "RESERVE_RESOURCES", &whole).await.expect("reserve", 202, "");
+    let initial = [reserved("cpus", 2.0), reserved("disk", 100.0)];
+    dev.call(0, "RESERVE_RESOURCES", &initial).await.expect("reserve", 202, "");
     dev.call(0, "CREATE_VOLUMES", &[volume("v1", 100.0)]).await.expect("create", 202, "");
     let total = dev.slave(0).await["resources"].clone();
-    let call = operator_call(&dev.agent_id(0).await, "UNRESERVE_RESOURCES", &[whole[1].clone()]);
+    let call = operator_call(&dev.agent_id(0).await, "UNRESERVE_RESOURCES", &[initial[1].clone()]);
     let response = dev.post("/api/v1", &[("holdfast-errors", "json")], &call).await;
     response.expect("disk under the volume", 409, "");
     assert!(response.json()["blocked_by"].to_string().contains("v1"), "{}", response.text);
     dev.call(0, "UNRESERVE_RESOURCES", &[reserved("cpus", 1.0)]).await.expect("free", 202, "");
     dev.call(0, "DESTROY_VOLUMES", &[volume("v1", 100.0)]).await.expect("destroy", 202, "");
-    let rest = [reserved("cpus", 1.0), whole[1].clone()];
+    let rest = [reserved("cpus", 1.0), initial[1].clone()];
     dev.call(0, "UNRESERVE_RESOURCES", &rest).await.expect("the rest", 202, "");
     assert_eq!(dev.slave(0).await["resources"], total, "the total changed");
     assert_eq!(dev.reserved_on(0).await, json!({}));
@@ -129,11 +131,11 @@ async fn r09_unreserve_pops_the_top_and_a_restart_keeps_the_stack() {
     let mut dev = DevCluster::start_with(1, 1, &["--agent-resources=cpus:2;cpus(eng):2;mem:64"]);
     let eng = ("STATIC", "eng");
     let (db, pg) = (("DYNAMIC", "eng/db"), ("DYNAMIC", "eng/db/pg"));
-    let of = |layers: &[(&str, &str)]| [scalar("cpus", 1.0, stack(layers))];
-    dev.call(0, "RESERVE_RESOURCES", &of(&[eng, db])).await.expect("eng/db", 202, "");
-    dev.call(0, "RESERVE_RESOURCES", &of(&[eng, db, pg])).await.expect("eng/db/pg", 202, "");
-    dev.call(0, "UNRESERVE_RESOURCES", &of(&[eng])).await.expect("static", 400, "");
-    dev.call(0, "UNRESERVE_RESOURCES", &of(&[eng, db])).await.expect("not on top", 409, "");
+    let build = |layers: &[(&str, &str)]| [scalar("cpus", 1.0, stack(layers))];
+    dev.call(0, "RESERVE_RESOURCES", &build(&[eng, db])).await.expect("eng/db", 202, "");
+    dev.call(0, "RESERVE_RESOURCES", &build(&[eng, db, pg])).await.expect("eng/db/pg", 202, "");
+    dev.call(0, "UNRESERVE_RESOURCES", &build(&[eng])).await.expect("static", 400, "");
+    dev.call(0, "UNRESERVE_RESOURCES", &build(&[eng, db])).await.expect("not on top", 409, "");
 
     let before = amounts(&dev, "cpus").await;
     let member = Member::Agent(0);
@@ -142,14 +144,14 @@ async fn r09_unreserve_pops_the_top_and_a_restart_keeps_the_stack() {
     assert_success(&dev.resume());
     assert_eq!(amounts(&dev, "cpus").await, before);
 
-    dev.call(0, "UNRESERVE_RESOURCES", &of(&[eng, db, pg])).await.expect("pop", 202, "");
+    dev.call(0, "UNRESERVE_RESOURCES", &build(&[eng, db, pg])).await.expect("pop", 202, "");
     let roles =
         |amounts: Vec<(String, f64)>| amounts.into_iter().map(|(s, _)| s).collect::<Vec<_>>();
-    let left = roles(amounts(&dev, "cpus").await);
-    assert!(left.iter().any(|stack| stack.contains("\"eng/db\"")), "{left:?}");
-    assert!(!left.iter().any(|stack| stack.contains("eng/db/pg")), "{left:?}");
+    let stacks = roles(amounts(&dev, "cpus").await);
+    assert!(stacks.iter().any(|stack| stack.contains("\"eng/db\"")), "{stacks:?}");
+    assert!(!stacks.iter().any(|stack| stack.contains("eng/db/pg")), "{stacks:?}");
     assert_eq!(dev.slave(0).await["unreserved_resources"]["cpus"], 2.0);
-    dev.call(0, "UNRESERVE_RESOURCES", &of(&[eng, db])).await.expect("pop", 202, "");
+    dev.call(0, "UNRESERVE_RESOURCES", &build(&[eng, db])).await.expect("pop", 202, "");
     assert_eq!(amounts(&dev, "cpus").await.len(), 1);
     assert_eq!(dev.slave(0).await["reserved_resources"]["eng"]["cpus"], 2.0);
 }
@@ -159,25 +161,29 @@ async fn r09_unreserve_pops_the_top_and_a_restart_keeps_the_stack() {
 async fn r11_moving_a_reservation_is_atomic() {
     let dev = DevCluster::start(3, 1);
     let agent = dev.agent_id(0).await;
-    let of =
+    let build =
         |role: &str, name: &str, amount: f64| scalar(name, amount, stack(&[("DYNAMIC", role)]));
-    let moved = |name: &str, amount: f64| {
-        let mut call = operator_call(&agent, "RESERVE_RESOURCES", &[of("b", name, amount)]);
-        call["reserve_resources"]["source"] = json!([of("a", name, amount)]);
+    let move_call = |name: &str, amount: f64| {
+        let mut call = operator_call(&agent, "RESERVE_RESOURCES", &[build("b", name, amount)]);
+        call["reserve_resources"]["source"] = json!([build("a", name, amount)]);
         call
     };
-    let reservations = [of("a", "cpus", 1.0), of("a", "disk", 100.0)];
+    let reservations = [build("a", "cpus", 1.0), build("a", "disk", 100.0)];
     dev.call(0, "RESERVE_RESOURCES", &reservations).await.expect("a", 202, "");
-    let mut data = of("a", "disk", 100.0);
+    let mut data = build("a", "disk", 100.0);
     data["disk"] = volume("v1", 100.0)["disk"].clone();
     dev.call(0, "CREATE_VOLUMES", &[data]).await.expect("volume", 202, "");
     let before = dev.reserved_on(0).await;
     let free = dev.slave(0).await["unreserved_resources"].clone();
-    dev.post(CHECKPOINTED, &[], &moved("cpus", 2.0)).await.expect("more than there is", 409, "");
-    dev.post(CHECKPOINTED, &[], &moved("disk", 50.0)).await.expect("under a volume", 409, "");
+    dev.post(CHECKPOINTED, &[], &move_call("cpus", 2.0)).await.expect(
+        "more than there is",
+        409,
+        "",
+    );
+    dev.post(CHECKPOINTED, &[], &move_call("disk", 50.0)).await.expect("under a volume", 409, "");
     assert_eq!(dev.reserved_on(0).await, before);
 
-    dev.post("/api/v1", &[], &moved("cpus", 1.0)).await.expect("legal", 202, "");
+    dev.post("/api/v1", &[], &move_call("cpus", 1.0)).await.expect("legal", 202, "");
     let leader = Member::Master(dev.leader().await);
     dev.cluster.signal(leader, Signal::KILL).unwrap();
     dev.cluster.wait_for_exit(&[leader], DEADLINE).await.unwrap();
@@ -205,7 +211,7 @@ async fn r12_principal_mismatch_is_rejected_synchronously() {
     for (dev, caller, expected) in [
         (&open, None, [202, 202, 202]),
         (&strict, None, [401, 401, 401]),
-        (&strict, Some(BASIC), [400, 202, 400]),
+        (&strict, Some(BASIC_AUTH), [400, 202, 400]),
     ] {
         let agent = dev.agent_id(0).await;
         for (principal, expected) in [None, Some("p"), Some("q")].into_iter().zip(expected) {
@@ -221,8 +227,8 @@ async fn r12_principal_mismatch_is_rejected_synchronously() {
             let headers: Vec<(&str, &str)> =
                 caller.map(|caller| ("authorization", caller)).into_iter().collect();
             let response = dev.post("/api/v1", &headers, &call).await;
-            let cell = format!("{caller:?}, {principal:?}");
-            response.expect(&cell, expected, if expected == 400 { "principal" } else { "" });
+            let case = format!("{caller:?}, {principal:?}");
+            response.expect(&case, expected, if expected == 400 { "principal" } else { "" });
         }
     }
     assert!(open.reserved_on(0).await[ROLE].is_array());

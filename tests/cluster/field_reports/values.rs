@@ -26,8 +26,8 @@ async fn r01_one_bad_element_rejects_the_request_and_is_named() {
     let agent = dev.agent_id(0).await;
     dev.call(0, "RESERVE_RESOURCES", &[reserved("disk", 64.0)]).await.expect("disk", 202, "");
     let before = dev.slave(0).await;
-    let index = dev.last_log().await;
-    let of = |resource: &Value, pointer: &str, value: Value| {
+    let index = dev.last_log_index().await;
+    let with_field = |resource: &Value, pointer: &str, value: Value| {
         let mut bad = resource.clone();
         *bad.pointer_mut(pointer).unwrap() = value;
         bad
@@ -40,26 +40,26 @@ async fn r01_one_bad_element_rejects_the_request_and_is_named() {
             "volumes" => (0..3).map(|n| volume(&format!("v{n}"), 1.0)).collect(),
             _ => (0..3).map(|_| reserved("disk", 1.0)).collect(),
         };
-        let one = &good[1];
+        let element = &good[1];
         let role = "/reservations/0/role";
-        let mut payload = of(one, "/type", json!("RANGES"));
+        let mut payload = with_field(element, "/type", json!("RANGES"));
         payload["name"] = json!("other");
-        for (what, bad) in [
-            ("negative", of(one, "/scalar/value", json!(-1.0))),
+        for (case, bad) in [
+            ("negative", with_field(element, "/scalar/value", json!(-1.0))),
             ("another type than its payload", payload),
-            ("no name", of(one, "/name", json!(""))),
-            ("role with a blank", of(one, role, json!("a b"))),
-            ("role that begins with a dash", of(one, role, json!("-a"))),
-            ("role that begins with a slash", of(one, role, json!("/a"))),
-            ("role of nobody", of(one, role, json!("*"))),
-            ("empty role", of(one, role, json!(""))),
+            ("no name", with_field(element, "/name", json!(""))),
+            ("role with a blank", with_field(element, role, json!("a b"))),
+            ("role that begins with a dash", with_field(element, role, json!("-a"))),
+            ("role that begins with a slash", with_field(element, role, json!("/a"))),
+            ("role of nobody", with_field(element, role, json!("*"))),
+            ("empty role", with_field(element, role, json!(""))),
         ] {
             let all = [good[0].clone(), bad, good[2].clone()];
             for (kind, endpoint) in kinds {
                 let call = operator_call(&agent, kind, &all);
                 let response = dev.post("/api/v1", &[("holdfast-errors", "json")], &call).await;
-                response.expect(&format!("{kind}: {what}"), 400, "");
-                assert_eq!(response.json()["index"], 1, "{kind}: {what}: {}", response.text);
+                response.expect(&format!("{kind}: {case}"), 400, "");
+                assert_eq!(response.json()["index"], 1, "{kind}: {case}: {}", response.text);
                 let form = format!(
                     "slaveId={}&{list}={}",
                     percent_encode(&agent),
@@ -68,11 +68,11 @@ async fn r01_one_bad_element_rejects_the_request_and_is_named() {
                 let headers = [("content-type", "application/x-www-form-urlencoded")];
                 let path = format!("/master/{endpoint}");
                 let response = dev.request(Method::POST, &path, &headers, &form).await;
-                response.expect(&format!("{endpoint}: {what}"), 400, "[1]");
+                response.expect(&format!("{endpoint}: {case}"), 400, "[1]");
             }
         }
     }
-    assert_eq!(dev.last_log().await, index, "an invalid request reached the log");
+    assert_eq!(dev.last_log_index().await, index, "an invalid request reached the log");
     let after = dev.slave(0).await;
     assert_eq!(after["reserved_resources_full"], before["reserved_resources_full"]);
     assert_eq!(after["resource_version"], before["resource_version"]);
@@ -89,8 +89,8 @@ fn reserve(agent: &str, amount: &str) -> String {
 async fn check_rejected(dev: &DevCluster, body: &str) {
     let response =
         dev.request(Method::POST, "/api/v1", &[("content-type", "application/json")], body).await;
-    let begin: String = response.text.chars().take(300).collect();
-    assert!([400, 409].contains(&response.status), "{}: {begin}\n{body}", response.status);
+    let excerpt: String = response.text.chars().take(300).collect();
+    assert!([400, 409].contains(&response.status), "{}: {excerpt}\n{body}", response.status);
     assert!(response.text.len() < 2_000, "an answer of {} bytes", response.text.len());
 }
 
@@ -99,16 +99,16 @@ async fn check_rejected(dev: &DevCluster, body: &str) {
 async fn r04_amounts_that_round_to_zero_are_rejected() {
     let dev = DevCluster::start(1, 1);
     let agent = dev.agent_id(0).await;
-    let (index, server) = (dev.last_log().await, dev.read("/api/v1/server").await);
+    let (index, server) = (dev.last_log_index().await, dev.read("/api/v1/server").await);
     for amount in ["0.0001", "0.0004", "0.00049", "1e-30", "5e-324", "-0.0", "0", "0.0"] {
         let body = reserve(&agent, amount);
         let headers = [("content-type", "application/json")];
         dev.request(Method::POST, "/api/v1", &headers, &body).await.expect(amount, 400, "");
     }
-    assert_eq!(dev.last_log().await, index);
+    assert_eq!(dev.last_log_index().await, index);
     let headers = [("content-type", "application/json")];
-    let least = reserve(&agent, "0.001");
-    dev.request(Method::POST, "/api/v1", &headers, &least).await.expect("0.001", 202, "");
+    let smallest = reserve(&agent, "0.001");
+    dev.request(Method::POST, "/api/v1", &headers, &smallest).await.expect("0.001", 202, "");
     assert_eq!(dev.read("/api/v1/server").await["term"], server["term"]);
     dev.assert_no_errors();
 }
@@ -167,14 +167,14 @@ async fn r05_agent_does_not_start_with_invalid_amounts() {
             .stderr(Stdio::piped())
             .spawn()
             .unwrap();
-        let ended = wait::until("the agent ends", DEADLINE, async || {
+        let exit_status = wait::until("the agent ends", DEADLINE, async || {
             agent.try_wait().unwrap().ok_or_else(|| format!("it runs with cpus:{amount}"))
         })
         .await;
-        if ended.is_err() {
+        if exit_status.is_err() {
             agent.kill().unwrap();
         }
-        assert_eq!(ended.unwrap().code(), Some(2), "{amount}");
+        assert_eq!(exit_status.unwrap().code(), Some(2), "{amount}");
         let text = std::io::read_to_string(agent.stderr.take().unwrap()).unwrap();
         assert_eq!(text.trim().lines().count(), 1, "{amount}: {text}");
     }

@@ -21,10 +21,10 @@ async fn grow(dev: &DevCluster, volume: &Value, addition: &Value) -> HttpRespons
     dev.post(CHECKPOINTED, &[], &body).await
 }
 
-async fn shrink(dev: &DevCluster, volume: &Value, by: f64) -> HttpResponse {
+async fn shrink(dev: &DevCluster, volume: &Value, delta: f64) -> HttpResponse {
     let agent = dev.agent_id(0).await;
     let body = json!({"type": "SHRINK_VOLUME", "shrink_volume": {
-        "agent_id": {"value": agent}, "volume": volume, "subtract": {"value": by}}});
+        "agent_id": {"value": agent}, "volume": volume, "subtract": {"value": delta}}});
     dev.post(CHECKPOINTED, &[], &body).await
 }
 
@@ -39,17 +39,17 @@ async fn v04_resizing_keeps_the_data() {
     fs::write(folder.join("marker"), "kept").unwrap();
     let inode = fs::metadata(&folder).unwrap().ino();
     let mut size = 100.0;
-    for (by, kills_agent, kills_leader) in
+    for (delta, kills_agent, kills_leader) in
         [(100.0, true, false), (-50.0, false, true), (100.0, true, true)]
     {
         let before = volume("v1", size);
-        let response = if by > 0.0 {
-            grow(&dev, &before, &reserved("disk", by)).await
+        let response = if delta > 0.0 {
+            grow(&dev, &before, &reserved("disk", delta)).await
         } else {
-            shrink(&dev, &before, -by).await
+            shrink(&dev, &before, -delta).await
         };
         response.expect("resize", 202, "");
-        size += by;
+        size += delta;
         let leader = Member::Master(dev.leader().await);
         let killed: Vec<Member> = [(kills_agent, Member::Agent(0)), (kills_leader, leader)]
             .into_iter()
@@ -60,7 +60,7 @@ async fn v04_resizing_keeps_the_data() {
         }
         dev.cluster.wait_for_exit(&killed, DEADLINE).await.unwrap();
         assert_success(&dev.resume());
-        assert_size(&dev, size).await;
+        wait_for_size(&dev, size).await;
         assert_eq!(fs::read_to_string(folder.join("marker")).unwrap(), "kept");
         assert_eq!(fs::metadata(&folder).unwrap().ino(), inode);
     }
@@ -72,13 +72,13 @@ async fn v04_resizing_keeps_the_data() {
         "agent_id": {"value": dev.agent_id(0).await}, "subtract": {"value": 10.0}}});
     dev.post("/api/v1", &[], &body).await.expect("an agent that is away", 202, "");
     assert_success(&dev.resume());
-    assert_size(&dev, size - 10.0).await;
+    wait_for_size(&dev, size - 10.0).await;
     assert_eq!(fs::read_to_string(folder.join("marker")).unwrap(), "kept");
     assert_eq!(fs::metadata(&folder).unwrap().ino(), inode);
 }
 
 /// Waits until master and agent both report the volume with `size`.
-async fn assert_size(dev: &DevCluster, size: f64) {
+async fn wait_for_size(dev: &DevCluster, size: f64) {
     let http = dev.cluster.layout().agents[0].http.clone();
     chaos::client::wait::until("the size on both sides", DEADLINE, async || {
         let state = dev.client.get(&http, "/state").await?;
@@ -100,12 +100,12 @@ async fn assert_size(dev: &DevCluster, size: f64) {
 #[tokio::test]
 async fn v13_a_volume_id_is_unique_by_role_and_agent() {
     let dev = DevCluster::start(1, 2);
-    let of_role = |mut resource: Value, role: &str| {
+    let with_role = |mut resource: Value, role: &str| {
         resource["reservations"][0]["role"] = json!(role);
         resource
     };
     for agent in [0, 1] {
-        let disks = [reserved("disk", 64.0), of_role(reserved("disk", 64.0), "other")];
+        let disks = [reserved("disk", 64.0), with_role(reserved("disk", 64.0), "other")];
         dev.call(agent, "RESERVE_RESOURCES", &disks).await.expect("disk", 202, "");
     }
     let roles = |agent: usize| dev.work_dir(agent).join("volumes/roles");
@@ -114,17 +114,17 @@ async fn v13_a_volume_id_is_unique_by_role_and_agent() {
     let response = dev.post("/api/v1", &[("holdfast-errors", "json")], &call).await;
     response.expect("same role and agent", 400, "v1");
     assert!(response.text.contains(":8"), "it names the volume that is there: {}", response.text);
-    let other = of_role(volume("v1", 8.0), "other");
+    let other = with_role(volume("v1", 8.0), "other");
     dev.call(0, "CREATE_VOLUMES", &[other]).await.expect("another role", 202, "");
     dev.call(1, "CREATE_VOLUMES", &[volume("v1", 8.0)]).await.expect("another agent", 202, "");
     let twice = [volume("v2", 8.0), volume("v2", 4.0)];
     dev.call(0, "CREATE_VOLUMES", &twice).await.expect("twice in one call", 400, "v2");
-    assert_eq!(names(&roles(0).join(ROLE)), ["v1"]);
-    assert_eq!(names(&roles(0).join("other")), ["v1"]);
-    assert_eq!(names(&roles(1).join(ROLE)), ["v1"]);
+    assert_eq!(file_names(&roles(0).join(ROLE)), ["v1"]);
+    assert_eq!(file_names(&roles(0).join("other")), ["v1"]);
+    assert_eq!(file_names(&roles(1).join(ROLE)), ["v1"]);
 }
 
-fn names(folder: &Path) -> Vec<String> {
+fn file_names(folder: &Path) -> Vec<String> {
     let entries = fs::read_dir(folder).unwrap();
     let mut names: Vec<String> =
         entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
@@ -139,7 +139,7 @@ async fn v14_ids_and_paths_cannot_escape_their_directory() {
     let mut dev = DevCluster::start(1, 1);
     dev.call(0, "RESERVE_RESOURCES", &[reserved("disk", 512.0)]).await.expect("disk", 202, "");
     let work_dir = dev.work_dir(0).to_owned();
-    let around = names(work_dir.parent().unwrap());
+    let siblings = file_names(work_dir.parent().unwrap());
     let long = "é".repeat(300);
     let ids = ["../../../tmp/x", "a/b", "a\\b", ".", "..", "", &long, "a\u{0}b", "a\nb", "a\u{7f}"];
     for id in ids {
@@ -151,11 +151,11 @@ async fn v14_ids_and_paths_cannot_escape_their_directory() {
         dev.call(0, "CREATE_VOLUMES", &[with_path]).await.expect(path, 400, "");
     }
     for role in ["..", ".", "a/..", "a/../b", "/a", "a/", "a//b", "-a", "a b", "*"] {
-        let mut of_role = reserved("cpus", 1.0);
-        of_role["reservations"][0]["role"] = json!(role);
-        dev.call(0, "RESERVE_RESOURCES", &[of_role]).await.expect(role, 400, "");
+        let mut with_role = reserved("cpus", 1.0);
+        with_role["reservations"][0]["role"] = json!(role);
+        dev.call(0, "RESERVE_RESOURCES", &[with_role]).await.expect(role, 400, "");
     }
-    assert_eq!(names(work_dir.parent().unwrap()), around);
+    assert_eq!(file_names(work_dir.parent().unwrap()), siblings);
     let roles = work_dir.join("volumes/roles");
     assert!(!roles.join(ROLE).exists(), "nothing was made");
 
@@ -165,14 +165,14 @@ async fn v14_ids_and_paths_cannot_escape_their_directory() {
     dev.cluster.signal(member, Signal::KILL).unwrap();
     dev.cluster.wait_for_exit(&[member], DEADLINE).await.unwrap();
     assert_success(&dev.resume());
-    assert_eq!(names(&roles.join(ROLE)), [id]);
+    assert_eq!(file_names(&roles.join(ROLE)), [id]);
     let full = dev.reserved_on(0).await;
     let listed = full[ROLE].as_array().unwrap();
     let volumes: Vec<&Value> =
         listed.iter().filter(|resource| resource["disk"]["persistence"]["id"] == id).collect();
     assert_eq!(volumes.len(), 1, "{full}");
     dev.call(0, "DESTROY_VOLUMES", &[volumes[0].clone()]).await.expect("destroy", 202, "");
-    assert_eq!(names(&roles.join(ROLE)), Vec::<String>::new());
+    assert_eq!(file_names(&roles.join(ROLE)), Vec::<String>::new());
 }
 
 /// A tmpfs on a folder, unmounted when dropped.
@@ -223,16 +223,16 @@ async fn v15_mount_disk_is_indivisible() {
     };
     let dev =
         DevCluster::start_with(1, 1, &["--agent-resources", &with_disk("MOUNT", folder.path())]);
-    let on = |resource: Value| with_source(resource, "MOUNT", folder.path());
-    let half = [on(reserved("disk", 1024.0))];
+    let on_disk = |resource: Value| with_source(resource, "MOUNT", folder.path());
+    let half = [on_disk(reserved("disk", 1024.0))];
     dev.call(0, "RESERVE_RESOURCES", &half).await.expect("half of it", 409, "");
-    let whole = [on(reserved("disk", 2048.0))];
-    dev.call(0, "RESERVE_RESOURCES", &whole).await.expect("all of it", 202, "");
-    let part = [on(volume("m1", 1024.0))];
+    let entire_disk = [on_disk(reserved("disk", 2048.0))];
+    dev.call(0, "RESERVE_RESOURCES", &entire_disk).await.expect("all of it", 202, "");
+    let part = [on_disk(volume("m1", 1024.0))];
     dev.call(0, "CREATE_VOLUMES", &part).await.expect("half of it", 409, "");
-    let all = on(volume("m1", 2048.0));
+    let all = on_disk(volume("m1", 2048.0));
     dev.call(0, "CREATE_VOLUMES", std::slice::from_ref(&all)).await.expect("all of it", 202, "");
-    grow(&dev, &all, &on(reserved("disk", 1.0))).await.expect("grow", 400, "MOUNT");
+    grow(&dev, &all, &on_disk(reserved("disk", 1.0))).await.expect("grow", 400, "MOUNT");
     shrink(&dev, &all, 1.0).await.expect("shrink", 400, "MOUNT");
     dev.call(0, "DESTROY_VOLUMES", &[all]).await.expect("destroy", 202, "");
     assert!(folder.path().is_dir(), "the mount point stays");
@@ -244,12 +244,12 @@ async fn v15_a_path_disk_takes_several_volumes() {
     let folder = tempfile::tempdir().unwrap();
     let dev =
         DevCluster::start_with(1, 1, &["--agent-resources", &with_disk("PATH", folder.path())]);
-    let on = |resource: Value| with_source(resource, "PATH", folder.path());
-    let half = [on(reserved("disk", 1024.0))];
-    for time in ["first half", "second half"] {
-        dev.call(0, "RESERVE_RESOURCES", &half).await.expect(time, 202, "");
+    let on_disk = |resource: Value| with_source(resource, "PATH", folder.path());
+    let half = [on_disk(reserved("disk", 1024.0))];
+    for step in ["first half", "second half"] {
+        dev.call(0, "RESERVE_RESOURCES", &half).await.expect(step, 202, "");
     }
-    let two = [on(volume("p1", 1024.0)), on(volume("p2", 1024.0))];
+    let two = [on_disk(volume("p1", 1024.0)), on_disk(volume("p2", 1024.0))];
     dev.call(0, "CREATE_VOLUMES", &two).await.expect("two volumes", 202, "");
-    assert_eq!(names(&folder.path().join("volumes/roles").join(ROLE)), ["p1", "p2"]);
+    assert_eq!(file_names(&folder.path().join("volumes/roles").join(ROLE)), ["p1", "p2"]);
 }

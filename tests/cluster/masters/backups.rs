@@ -64,8 +64,8 @@ async fn lost_masters_are_restored_from_a_backup() {
     let file = save_backup(&dev);
     let summary = json_of(&snapshot(&dev, &["verify", file.to_str().unwrap()]));
     assert_eq!(summary["agents"][0]["volumes"], 1);
-    let shown = snapshot(&dev, &["inspect", file.to_str().unwrap(), "--agents"]);
-    assert_eq!(json_of(&shown)["compared"][0]["found"], "the same");
+    let inspected = snapshot(&dev, &["inspect", file.to_str().unwrap(), "--agents"]);
+    assert_eq!(json_of(&inspected)["compared"][0]["found"], "the same");
 
     restore(&mut dev, &file).await;
     let after = dev.slave(0).await;
@@ -83,8 +83,8 @@ async fn agents_ahead_of_a_backup_keep_their_data() {
     let old = make_volume(&dev, "old").await;
     let file = save_backup(&dev);
     let new = make_volume(&dev, "new").await;
-    let shown = snapshot(&dev, &["inspect", file.to_str().unwrap(), "--agents"]);
-    assert_eq!(json_of(&shown)["compared"][0]["found"], "2 orders newer");
+    let inspected = snapshot(&dev, &["inspect", file.to_str().unwrap(), "--agents"]);
+    assert_eq!(json_of(&inspected)["compared"][0]["found"], "2 orders newer");
 
     restore(&mut dev, &file).await;
     let id = dev.agent_id(0).await;
@@ -113,7 +113,7 @@ async fn agents_ahead_of_a_backup_keep_their_data() {
         assert_eq!(fs::read_to_string(directory.join("data")).unwrap(), data);
     }
     let volumes = dev.slave(0).await["reserved_resources_full"][ROLE].clone();
-    let ids: Vec<&Value> = volumes.as_array().unwrap().iter().map(id_of).collect();
+    let ids: Vec<&Value> = volumes.as_array().unwrap().iter().map(volume_id).collect();
     assert_eq!(ids.iter().filter(|id| **id == "old").count(), 1, "{volumes}");
     assert_eq!(ids.iter().filter(|id| **id == "new").count(), 1, "{volumes}");
     make_volume(&dev, "later").await;
@@ -129,35 +129,39 @@ async fn a_backup_under_load_restores_and_agents_are_newer() {
     let agent = dev.agent_id(0).await;
     let stop = Arc::new(AtomicBool::new(false));
     let masters = dev.cluster.masters();
-    let loading = tokio::spawn(load(dev.client.clone(), masters, agent.clone(), stop.clone()));
-    let held = async |dev: &DevCluster, more_than: u64| {
+    let load_task = tokio::spawn(load(dev.client.clone(), masters, agent.clone(), stop.clone()));
+    let applied_calls = async |dev: &DevCluster, more_than: u64| {
         wait::until("more load", DEADLINE, async || {
-            let held = applied_load_calls(&dev.slave(0).await);
-            if held > more_than { Ok(held) } else { Err(held.to_string()) }
+            let applied_calls = applied_load_calls(&dev.slave(0).await);
+            if applied_calls > more_than {
+                Ok(applied_calls)
+            } else {
+                Err(applied_calls.to_string())
+            }
         })
         .await
         .unwrap()
     };
-    let before = held(&dev, 20).await;
+    let before = applied_calls(&dev, 20).await;
     let file = dev.dir().join("backup");
-    let (to, all) = (file.to_str().unwrap().to_owned(), dev.cluster.masters().join(","));
-    let saving = tokio::task::spawn_blocking(move || {
-        holdfast(&["--master", &all, "-o", "json", "snapshot", "save", &to])
+    let (out_path, all) = (file.to_str().unwrap().to_owned(), dev.cluster.masters().join(","));
+    let save_task = tokio::task::spawn_blocking(move || {
+        holdfast(&["--master", &all, "-o", "json", "snapshot", "save", &out_path])
     });
-    assert_success(&saving.await.unwrap());
-    let after = held(&dev, before).await;
+    assert_success(&save_task.await.unwrap());
+    let after = applied_calls(&dev, before).await;
     // Continue the load, so that the agent gets ahead of the backup.
-    held(&dev, after + 20).await;
+    applied_calls(&dev, after + 20).await;
     stop.store(true, Ordering::Release);
-    let acknowledged = loading.await.unwrap();
-    let shown = snapshot(&dev, &["inspect", file.to_str().unwrap(), "--agents"]);
-    let found = json_of(&shown)["compared"][0]["found"].as_str().unwrap().to_owned();
+    let acknowledged = load_task.await.unwrap();
+    let inspected = snapshot(&dev, &["inspect", file.to_str().unwrap(), "--agents"]);
+    let found = json_of(&inspected)["compared"][0]["found"].as_str().unwrap().to_owned();
     assert!(found.ends_with("orders newer"), "{found}");
     let newer: u64 = found.split(' ').next().unwrap().parse().unwrap();
     assert!((20..=acknowledged - before).contains(&newer), "{newer} of {acknowledged}: {before}");
 
     restore(&mut dev, &file).await;
-    let kept = wait::until("what the backup holds", DEADLINE, async || {
+    let restored_calls = wait::until("what the backup holds", DEADLINE, async || {
         let agents = dev.client.get(&dev.leader_address().await, "/api/v1/agents").await?;
         let agents = agents.as_array().cloned().unwrap_or_default();
         let entry = agents.into_iter().find(|entry| entry["id"] == *agent);
@@ -171,8 +175,8 @@ async fn a_backup_under_load_restores_and_agents_are_newer() {
     })
     .await
     .unwrap();
-    assert!(kept >= before, "{kept} of {before} that were acknowledged before");
-    assert_eq!(kept + newer, acknowledged, "the rest is what the agent did since");
+    assert!(restored_calls >= before, "{restored_calls} of {before} that were acknowledged before");
+    assert_eq!(restored_calls + newer, acknowledged, "the rest is what the agent did since");
     assert_eq!(fs::read_to_string(volume.join("data")).unwrap(), "v1");
     let masters = dev.cluster.masters().join(",");
     let accept = ["--master", &masters, "agent", "reconcile", &agent, "--accept", "--yes"];
@@ -182,11 +186,11 @@ async fn a_backup_under_load_restores_and_agents_are_newer() {
     })
     .await
     .unwrap();
-    assert_eq!(held(&dev, acknowledged - 1).await, acknowledged, "adopted");
+    assert_eq!(applied_calls(&dev, acknowledged - 1).await, acknowledged, "adopted");
     assert_eq!(fs::read_to_string(volume.join("data")).unwrap(), "v1");
 }
 
-fn id_of(resource: &Value) -> &Value {
+fn volume_id(resource: &Value) -> &Value {
     &resource["disk"]["persistence"]["id"]
 }
 
@@ -198,7 +202,7 @@ async fn restore_rejects_invalid_files_and_used_directories() {
     let bad = dev.dir().join("bad");
     let peers = "1=127.0.0.1:6050";
     let empty = dev.dir().join("empty");
-    let target = |file: &Path, dir: &Path| {
+    let restore_error = |file: &Path, dir: &Path| {
         let (file, dir) = (file.to_str().unwrap(), dir.to_str().unwrap());
         let arguments = ["restore", file, "--id", "1", "--peers", peers, "--work-dir", dir];
         stderr_of(&snapshot(&dev, &arguments))
@@ -216,12 +220,12 @@ async fn restore_rejects_invalid_files_and_used_directories() {
         (b"{\"json\": true, \"and\": 7}".to_vec(), "not a Holdfast snapshot"),
     ] {
         fs::write(&bad, content).unwrap();
-        let stderr = target(&bad, &empty);
+        let stderr = restore_error(&bad, &empty);
         assert!(stderr.contains(text) && stderr.contains("bad"), "{stderr}");
         assert!(!empty.exists());
     }
     let used = dev.cluster.layout().masters[0].work_dir.clone();
-    let stderr = target(&file, Path::new(&used));
+    let stderr = restore_error(&file, Path::new(&used));
     assert!(stderr.contains("already contains data"), "{stderr}");
     let output = snapshot(&dev, &["verify", "/nowhere/at/all"]);
     assert_eq!(output.status.code(), Some(1));

@@ -8,7 +8,7 @@ use chaos::client::{Outcome, wait};
 use chaos::cluster::process::Signal;
 use chaos::cluster::{MasterEntry, Member};
 use serde_json::Value;
-use test_support::authority::{Age, Authority, Pair};
+use test_support::authority::{Authority, CertPair, Validity};
 use tls::{ClientAuth, Files, Tls};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
@@ -17,7 +17,7 @@ use crate::support::harness::{
     DEADLINE, DevCluster, assert_success, holdfast, reserved, stderr_of,
 };
 
-const FIRST: Member = Member::Master(0);
+const FIRST_MASTER: Member = Member::Master(0);
 
 fn work_dir(dev: &DevCluster) -> PathBuf {
     PathBuf::from(&dev.cluster.layout().masters[0].work_dir)
@@ -30,7 +30,7 @@ fn files(dir: &Path) -> Vec<PathBuf> {
 }
 
 /// Waits until a master that this test has started exits. Returns its status and its last line.
-async fn exit_of(dev: &mut DevCluster, member: Member) -> (i32, String) {
+async fn wait_for_exit(dev: &mut DevCluster, member: Member) -> (i32, String) {
     let exited = async || dev.cluster.exit_code(member).ok_or_else(|| "it runs".to_owned());
     let code = wait::until("the master's exit", DEADLINE, exited).await.unwrap();
     let log = fs::read_to_string(dev.cluster.log(member)).unwrap();
@@ -44,27 +44,27 @@ async fn truncated_journal_stops_the_master_until_it_is_recovered() {
         dev.operate(0, "RESERVE_RESOURCES", &[reserved("cpus", 1.0)]).await,
         Outcome::Accepted
     );
-    dev.cluster.end(&[FIRST], &[Signal::KILL]).await.unwrap();
+    dev.cluster.terminate(&[FIRST_MASTER], &[Signal::KILL]).await.unwrap();
     let dir = work_dir(&dev);
     let journal = dir.join("raft-log-0.journal");
     let original = fs::read(&journal).unwrap();
-    let cut = &original[..original.iter().rposition(|byte| *byte != 0).unwrap() - 100];
-    fs::write(&journal, cut).unwrap();
+    let truncated = &original[..original.iter().rposition(|byte| *byte != 0).unwrap() - 100];
+    fs::write(&journal, truncated).unwrap();
     let before = files(&dir);
 
-    dev.cluster.start(FIRST).unwrap();
-    let (code, printed) = exit_of(&mut dev, FIRST).await;
+    dev.cluster.start(FIRST_MASTER).unwrap();
+    let (code, printed) = wait_for_exit(&mut dev, FIRST_MASTER).await;
     assert_eq!(code, 1, "{printed}");
     for part in
         ["raft-log-0.journal is corrupt: it is truncated", "server replace", "--cut-journal"]
     {
         assert!(printed.contains(part), "{printed}");
     }
-    assert_eq!((files(&dir), fs::read(&journal).unwrap()), (before, cut.to_vec()));
+    assert_eq!((files(&dir), fs::read(&journal).unwrap()), (before, truncated.to_vec()));
 
     let dir = dir.to_str().unwrap();
     assert_success(&holdfast(&["recover", "--work-dir", dir, "--cut-journal", "--yes"]));
-    dev.cluster.start(FIRST).unwrap();
+    dev.cluster.start(FIRST_MASTER).unwrap();
     assert_eq!(dev.leader().await, 0);
 }
 
@@ -79,11 +79,11 @@ async fn removed_master_logs_its_removal_and_exits() {
     let masters = dev.cluster.masters().join(",");
     assert_success(&holdfast(&["--master", &masters, "server", "remove", &id, "--yes"]));
     let removed = format!("master {id} was removed from the cluster");
-    let (code, printed) = exit_of(&mut dev, member).await;
+    let (code, printed) = wait_for_exit(&mut dev, member).await;
     assert!(code == 0 && printed.contains(&removed), "{code}: {printed}");
 
     dev.cluster.start(member).unwrap();
-    let (code, printed) = exit_of(&mut dev, member).await;
+    let (code, printed) = wait_for_exit(&mut dev, member).await;
     assert!(code == 1 && printed.contains(&removed), "{code}: {printed}");
 }
 
@@ -114,33 +114,34 @@ async fn stores_are_private_to_their_owner() {
         Outcome::Accepted
     );
     let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
-    let open = |path: &Path, mode| fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
+    let chmod =
+        |path: &Path, mode| fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
     let (backup, left_over) = (dev.dir().join("a.snap"), dev.dir().join("a.snap.part"));
     fs::write(&left_over, "").unwrap();
-    open(&left_over, 0o644);
+    chmod(&left_over, 0o644);
     let master = dev.leader_address().await;
     assert_success(&holdfast(&["--master", &master, "snapshot", "save", backup.to_str().unwrap()]));
     assert_eq!(mode(&backup), 0o600);
 
     let dir = work_dir(&dev);
-    let assert_closed = || {
+    let assert_private = || {
         let files = files(&dir);
         assert!(files.contains(&dir.join("trail-0")), "{files:?}");
         assert_eq!(mode(&dir), 0o700);
         files.iter().for_each(|file| assert_eq!(mode(file), 0o600, "{}", file.display()));
     };
-    dev.cluster.stop_members(&[FIRST]).await.unwrap();
-    assert_closed();
+    dev.cluster.stop_members(&[FIRST_MASTER]).await.unwrap();
+    assert_private();
     // Older versions left these permissions.
-    open(&dir, 0o755);
-    files(&dir).iter().for_each(|file| open(file, 0o644));
-    dev.cluster.start(FIRST).unwrap();
+    chmod(&dir, 0o755);
+    files(&dir).iter().for_each(|file| chmod(file, 0o644));
+    dev.cluster.start(FIRST_MASTER).unwrap();
     dev.leader().await;
-    assert_closed();
+    assert_private();
 }
 
 /// Returns whether the Raft port starts HTTP/2 with a client that presents this certificate.
-async fn is_admitted(address: &str, authority: &Authority, pair: Option<&Pair>) -> bool {
+async fn is_admitted(address: &str, authority: &Authority, pair: Option<&CertPair>) -> bool {
     let (cert, key) = pair.map(|pair| (pair.cert.clone(), pair.key.clone())).unzip();
     let client =
         Tls::load(Files { cert, key, ca: Some(authority.ca.clone()) }, ClientAuth::Optional);
@@ -152,11 +153,11 @@ async fn is_admitted(address: &str, authority: &Authority, pair: Option<&Pair>) 
 
 #[tokio::test]
 async fn raft_port_admits_only_masters_and_one_that_joins() {
-    let keys = tempfile::tempdir().unwrap();
-    let authority = Authority::new(keys.path(), "ca");
-    let issue = |host| authority.issue_for(host, keys.path(), host, Age::Fresh);
+    let cert_dir = tempfile::tempdir().unwrap();
+    let authority = Authority::new(cert_dir.path(), "ca");
+    let issue = |host| authority.issue_for(host, cert_dir.path(), host, Validity::Valid);
     let (first, second, agent) = (issue("127.0.0.1"), issue("127.0.0.2"), issue("agent.example"));
-    let flags = |pair: &Pair, prefix: &str| {
+    let flags = |pair: &CertPair, prefix: &str| {
         let files = [("cert", &pair.cert), ("key", &pair.key), ("ca", &authority.ca)];
         files.map(|(name, path)| format!("{prefix}peer-tls-{name}={}", path.display()))
     };
@@ -190,7 +191,7 @@ fn add_master(dev: &mut DevCluster, id: u16, flags: Vec<String>) -> Member {
     let [http, peer] = [id, id + 1000].map(|offset| format!("127.0.0.{id}:{}", dev.port + offset));
     let path = |name: String| dev.dir().join(name).display().to_string();
     let (work_dir, log) = (path(format!("master{id}")), path(format!("master{id}.log")));
-    let mut argv = dev.cluster.argv(FIRST)[..2].to_vec();
+    let mut argv = dev.cluster.argv(FIRST_MASTER)[..2].to_vec();
     argv.extend([
         format!("--id={id}"),
         format!("--listen={http}"),
@@ -203,12 +204,17 @@ fn add_master(dev: &mut DevCluster, id: u16, flags: Vec<String>) -> Member {
 
 #[tokio::test]
 async fn wiped_and_removed_masters_exit_although_their_peers_do_not_know_their_names() {
-    let keys = tempfile::tempdir().unwrap();
-    let [peers, public] = ["peers", "public"].map(|name| Authority::new(keys.path(), name));
+    let cert_dir = tempfile::tempdir().unwrap();
+    let [peers, public] = ["peers", "public"].map(|name| Authority::new(cert_dir.path(), name));
     let flags = |id: u16, prefix: &str| {
         let host = format!("127.0.0.{id}");
         let both = [("peer-tls", &peers), ("tls", &public)].map(|(flag, authority)| {
-            let pair = authority.issue_for(&host, keys.path(), &format!("{flag}{id}"), Age::Fresh);
+            let pair = authority.issue_for(
+                &host,
+                cert_dir.path(),
+                &format!("{flag}{id}"),
+                Validity::Valid,
+            );
             [("cert", &pair.cert), ("key", &pair.key), ("ca", &authority.ca)]
                 .map(|(name, path)| format!("{prefix}{flag}-{name}={}", path.display()))
         });
@@ -238,13 +244,13 @@ async fn wiped_and_removed_masters_exit_although_their_peers_do_not_know_their_n
 
     dev.cluster.stop_members(&[fourth]).await.unwrap();
     server(&["remove", "4", "--yes"]).await;
-    dev.cluster.stop_members(&[FIRST, second, third]).await.unwrap();
+    dev.cluster.stop_members(&[FIRST_MASTER, second, third]).await.unwrap();
     fs::remove_dir_all(work_dir(&dev)).unwrap();
-    for member in [second, third, fourth, FIRST] {
+    for member in [second, third, fourth, FIRST_MASTER] {
         dev.cluster.start(member).unwrap();
     }
-    let (code, printed) = exit_of(&mut dev, FIRST).await;
+    let (code, printed) = wait_for_exit(&mut dev, FIRST_MASTER).await;
     assert!(code == 1 && printed.contains("with another data directory"), "{code}: {printed}");
-    let (code, printed) = exit_of(&mut dev, fourth).await;
+    let (code, printed) = wait_for_exit(&mut dev, fourth).await;
     assert!(code == 0 && printed.contains("master 4 was removed"), "{code}: {printed}");
 }

@@ -49,13 +49,13 @@ async fn wait_for_disk_full(dev: &DevCluster, master: usize, expected: bool) {
 /// Sends a call to the current leader. A master with a full disk transfers leadership to one with
 /// space.
 async fn call_leader(dev: &DevCluster, call: &Value) -> Outcome {
-    let answered = wait::until("a leader's answer", DEADLINE, async || {
+    let final_outcome = wait::until("a leader's answer", DEADLINE, async || {
         match dev.client.call(&dev.cluster.masters()[dev.leader().await], call).await {
             Outcome::NotExecuted { .. } => Err("no longer the leader".to_owned()),
             outcome => Ok(outcome),
         }
     });
-    answered.await.unwrap()
+    final_outcome.await.unwrap()
 }
 
 async fn check_full_disks(mut dev: DevCluster) {
@@ -84,8 +84,8 @@ async fn check_full_disks(mut dev: DevCluster) {
     let refused = call_leader(&dev, &call("RESERVE_RESOURCES")).await;
     assert!(matches!(refused, Outcome::Refused { status: 507, .. }), "{refused:?}");
     for path in ["/slaves", "/slaves?consistency=stale"] {
-        let at = &dev.cluster.masters()[dev.leader().await];
-        assert_eq!(dev.client.get(at, path).await.unwrap()["slaves"][0]["id"], *agent);
+        let address = &dev.cluster.masters()[dev.leader().await];
+        assert_eq!(dev.client.get(address, path).await.unwrap()["slaves"][0]["id"], *agent);
     }
     assert_eq!(call_leader(&dev, &call("UNRESERVE_RESOURCES")).await, Outcome::Accepted);
     for (master, dir, _) in disks.iter().rev() {

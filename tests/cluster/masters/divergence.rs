@@ -29,7 +29,7 @@ async fn wait_for_comparison(dev: &DevCluster, master: usize, after: u64) -> Val
 }
 
 /// Stops a master and replaces its state with a snapshot whose chunks were passed through `change`.
-async fn rewrite(dev: &DevCluster, master: usize, change: impl FnOnce(&mut Vec<Vec<u8>>)) {
+async fn rewrite_snapshot(dev: &DevCluster, master: usize, change: impl FnOnce(&mut Vec<Vec<u8>>)) {
     dev.cluster.stop_members(&[Member::Master(master)]).await.unwrap();
     let work_dir = dev.cluster.layout().masters[master].work_dir.clone();
     let offline = Offline::<Replica>::open(Path::new(&work_dir)).await.unwrap();
@@ -42,11 +42,11 @@ async fn rewrite(dev: &DevCluster, master: usize, change: impl FnOnce(&mut Vec<V
     offline.overwrite_snapshot(&replica.snapshot()).await.unwrap();
 }
 
-fn flip(chunks: &mut [Vec<u8>]) {
+fn corrupt_hostname(chunks: &mut [Vec<u8>]) {
     let (before, after) = (b"hostname\xa9127.0.0.1", b"hostname\xa9127.0.0.3");
     for chunk in chunks {
-        if let Some(at) = chunk.windows(before.len()).position(|bytes| bytes == before) {
-            chunk[at..at + after.len()].copy_from_slice(after);
+        if let Some(offset) = chunk.windows(before.len()).position(|bytes| bytes == before) {
+            chunk[offset..offset + after.len()].copy_from_slice(after);
             return;
         }
     }
@@ -65,10 +65,10 @@ async fn l13_corrupted_follower_is_detected_and_rebuilt() {
         index = index.max(server["compared"].as_u64().unwrap());
     }
     // Control: an unmodified snapshot has the same digest as the applied state.
-    rewrite(&dev, followers[0], |_| {}).await;
+    rewrite_snapshot(&dev, followers[0], |_| {}).await;
     dev.cluster.start(Member::Master(followers[0])).unwrap();
     wait_for_comparison(&dev, followers[0], 0).await;
-    rewrite(&dev, followers[1], |chunks| flip(chunks)).await;
+    rewrite_snapshot(&dev, followers[1], |chunks| corrupt_hostname(chunks)).await;
     dev.cluster.start(Member::Master(followers[1])).unwrap();
     wait::until("a follower that was rebuilt", DEADLINE, async || {
         let server = server(&dev, followers[1]).await?;

@@ -14,9 +14,9 @@ use chaos::drills::workload::Workload;
 
 use crate::support::harness::{DEADLINE, DevCluster, assert_success};
 
-const RUN: &str = "cut-";
+const LABEL_PREFIX: &str = "cut-";
 const CALLERS: usize = 4;
-const ACKNOWLEDGED_BEFORE: usize = 40;
+const ACKS_BEFORE_CUT: usize = 40;
 
 #[tokio::test]
 async fn all_five_killed_at_once_lose_no_acknowledged_call() {
@@ -27,23 +27,22 @@ async fn all_five_killed_at_once_lose_no_acknowledged_call() {
         masters: dev.cluster.masters(),
         agents: vec![dev.agent_id(0).await, dev.agent_id(1).await],
     });
-    let is_cut = Arc::new(AtomicBool::new(false));
+    let is_power_cut = Arc::new(AtomicBool::new(false));
     let acknowledged = Arc::new(AtomicUsize::new(0));
     let callers: Vec<_> = (0..CALLERS)
         .map(|caller| {
             let (workload, leader) = (Arc::clone(&workload), leader.clone());
-            let (is_cut, acknowledged) = (Arc::clone(&is_cut), Arc::clone(&acknowledged));
+            let (is_power_cut, count) = (Arc::clone(&is_power_cut), Arc::clone(&acknowledged));
             tokio::spawn(async move {
                 let mut calls = Vec::new();
                 for number in 0.. {
-                    let label = format!("{RUN}{caller}-{number}");
+                    let label = format!("{LABEL_PREFIX}{caller}-{number}");
                     let subject = (number % 2, Object::Mark { label });
-                    let call = workload.call(&subject, Change::Make);
+                    let call = workload.call(&subject, Change::Create);
                     let outcome = workload.client.call(&leader, &call).await;
-                    acknowledged
-                        .fetch_add(usize::from(outcome == Outcome::Accepted), Ordering::Relaxed);
+                    count.fetch_add(usize::from(outcome == Outcome::Accepted), Ordering::Relaxed);
                     calls.push((subject, outcome));
-                    if is_cut.load(Ordering::Relaxed) {
+                    if is_power_cut.load(Ordering::Relaxed) {
                         break;
                     }
                 }
@@ -53,7 +52,7 @@ async fn all_five_killed_at_once_lose_no_acknowledged_call() {
         .collect();
     wait::until("acknowledged calls", DEADLINE, async || {
         let count = acknowledged.load(Ordering::Relaxed);
-        if count >= ACKNOWLEDGED_BEFORE { Ok(()) } else { Err(count.to_string()) }
+        if count >= ACKS_BEFORE_CUT { Ok(()) } else { Err(count.to_string()) }
     })
     .await
     .unwrap();
@@ -61,11 +60,11 @@ async fn all_five_killed_at_once_lose_no_acknowledged_call() {
     for member in &members {
         dev.cluster.signal(*member, Signal::KILL).unwrap();
     }
-    is_cut.store(true, Ordering::Relaxed);
+    is_power_cut.store(true, Ordering::Relaxed);
     let mut history = History::default();
     for caller in callers {
         for (subject, outcome) in caller.await.unwrap() {
-            history.record(&subject, Change::Make, &outcome);
+            history.record(&subject, Change::Create, &outcome);
         }
     }
     assert!(history.refused.is_empty(), "{:?}", history.refused);
@@ -75,16 +74,17 @@ async fn all_five_killed_at_once_lose_no_acknowledged_call() {
     let masters = dev.cluster.masters();
     observe::digests_agree(&dev.client, &masters, DEADLINE).await.unwrap();
     for master in &masters {
-        let held = observe::master(&dev.client, &dev.cluster, master, RUN).await.unwrap();
-        let by_agent: Vec<(usize, &Groups)> = held.iter().enumerate().collect();
+        let observed =
+            observe::master(&dev.client, &dev.cluster, master, LABEL_PREFIX).await.unwrap();
+        let by_agent: Vec<(usize, &Groups)> = observed.iter().enumerate().collect();
         assert_eq!(invariants::check(&history, master, &by_agent), Vec::<String>::new());
-        history.settle(invariants::settle(&history, &held));
+        history.resolve_unknown(invariants::resolve_unknown(&history, &observed));
     }
-    for (place, agent) in dev.cluster.layout().agents.iter().enumerate() {
+    for (index, agent) in dev.cluster.layout().agents.iter().enumerate() {
         wait::until("the agent holds them too", DEADLINE, async || {
-            let held = observe::agent(&dev.client, &agent.http, RUN).await;
-            let held = held.map_err(|error| format!("{error:#}"))?;
-            let violations = invariants::check(&history, &agent.name, &[(place, &held)]);
+            let observed = observe::agent(&dev.client, &agent.http, LABEL_PREFIX).await;
+            let observed = observed.map_err(|error| format!("{error:#}"))?;
+            let violations = invariants::check(&history, &agent.name, &[(index, &observed)]);
             if violations.is_empty() { Ok(()) } else { Err(violations.join("; ")) }
         })
         .await

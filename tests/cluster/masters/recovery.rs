@@ -42,9 +42,9 @@ fn join(dev: &DevCluster, id: u16, cluster: &str) -> Process {
     Process(command.spawn().unwrap())
 }
 
-async fn retry_until_success(dev: &DevCluster, at: &str, arguments: &[&str]) {
+async fn retry_until_success(dev: &DevCluster, master: &str, arguments: &[&str]) {
     wait::until("a change of the members", DEADLINE, async || {
-        let command = [&["--master", at, "server"], arguments].concat();
+        let command = [&["--master", master, "server"], arguments].concat();
         let output = holdfast(&command);
         if output.status.success() { Ok(()) } else { Err(stderr_of(&output)) }
     })
@@ -52,27 +52,27 @@ async fn retry_until_success(dev: &DevCluster, at: &str, arguments: &[&str]) {
     .unwrap_or_else(|error| panic!("{error}: {}", dev.dir().display()));
 }
 
-fn lines(output: &std::process::Output) -> Vec<Value> {
+fn json_lines(output: &std::process::Output) -> Vec<Value> {
     assert_success(output);
     let text = String::from_utf8_lossy(&output.stdout);
     text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
 fn check_dumps(work_dir: &str) {
-    let log = lines(&holdfast(&["debug", "log", "--work-dir", work_dir]));
+    let log = json_lines(&holdfast(&["debug", "log", "--work-dir", work_dir]));
     assert_eq!(log[0]["members"].as_array().unwrap().len(), 3, "{}", log[0]);
     assert_eq!(log[1]["kind"], "membership");
     let is_create = |line: &Value| line["commands"].to_string().contains("\"Create");
     let create = log.iter().find(|line| is_create(line)).expect("the volume's command");
     let index = create["index"].to_string();
     let from = ["debug", "log", "--work-dir", work_dir, "--from", &index, "--to", &index];
-    assert_eq!(&lines(&holdfast(&from))[1..], std::slice::from_ref(create));
-    let state = lines(&holdfast(&["debug", "state", "--work-dir", work_dir]));
+    assert_eq!(&json_lines(&holdfast(&from))[1..], std::slice::from_ref(create));
+    let state = json_lines(&holdfast(&["debug", "state", "--work-dir", work_dir]));
     assert!(state[0]["applied"].as_u64() >= create["index"].as_u64());
     assert!(state.iter().any(|row| row.to_string().contains("\"v1\"")), "{state:#?}");
     assert_eq!(state[1]["Head"]["incarnation"], 1);
     let before = ["debug", "state", "--work-dir", work_dir, "--at", "2"];
-    let state = lines(&holdfast(&before));
+    let state = json_lines(&holdfast(&before));
     assert!(!state.iter().any(|row| row.to_string().contains("\"v1\"")), "{state:#?}");
     let output = holdfast(&["debug", "log", "--work-dir", "/nowhere"]);
     assert_eq!(output.status.code(), Some(1));
@@ -105,17 +105,17 @@ async fn survivor_of_three_masters_becomes_the_cluster() {
     let leader = dev.leader().await;
     let survivor = (leader + 1) % 3;
     let lost: Vec<Member> = (0..3).filter(|m| *m != survivor).map(Member::Master).collect();
-    dev.cluster.end(&lost, &[Signal::KILL]).await.unwrap();
+    dev.cluster.terminate(&lost, &[Signal::KILL]).await.unwrap();
 
-    let at = dev.cluster.masters()[survivor].clone();
-    let stale = dev.client.get(&at, "/slaves?consistency=stale").await.unwrap();
+    let master = dev.cluster.masters()[survivor].clone();
+    let stale = dev.client.get(&master, "/slaves?consistency=stale").await.unwrap();
     assert_eq!(stale["slaves"][0]["id"], *agent);
     let call = operator_call(&agent, "RESERVE_RESOURCES", &[reserved("cpus", 0.1)]);
-    let refused = dev.client.call(&at, &call).await;
+    let refused = dev.client.call(&master, &call).await;
     assert!(matches!(refused, Outcome::NotExecuted { .. }), "{refused:?}");
     let work_dir = dev.cluster.layout().masters[survivor].work_dir.clone();
-    let recover = |more: &[&str]| {
-        holdfast(&[&["-o", "json", "recover", "--work-dir", &work_dir], more].concat())
+    let recover = |extra_flags: &[&str]| {
+        holdfast(&[&["-o", "json", "recover", "--work-dir", &work_dir], extra_flags].concat())
     };
     let running = recover(&["--yes"]);
     assert_eq!(running.status.code(), Some(1));
@@ -130,17 +130,17 @@ async fn survivor_of_three_masters_becomes_the_cluster() {
         "{}",
         stderr_of(&unknown)
     );
-    let report = |more: &[&str]| {
-        let output = recover(more);
+    let report = |extra_flags: &[&str]| {
+        let output = recover(extra_flags);
         assert_success(&output);
         serde_json::from_slice::<Value>(&output.stdout).unwrap()
     };
-    let dry = report(&["--dry-run"]);
-    assert_eq!(dry["recovered"], false);
+    let dry_run = report(&["--dry-run"]);
+    assert_eq!(dry_run["recovered"], false);
     let recovered = report(&["--yes"]);
     assert_eq!(
         (&recovered["recovered"], &recovered["report"]),
-        (&Value::Bool(true), &dry["report"])
+        (&Value::Bool(true), &dry_run["report"])
     );
     assert_eq!(recovered["report"]["left_behind"].as_array().unwrap().len(), 2);
     assert!(!recovered["report"]["may_be_lost"].as_array().unwrap().is_empty());
@@ -152,12 +152,12 @@ async fn survivor_of_three_masters_becomes_the_cluster() {
     for key in ["id", "reserved_resources_full"] {
         assert_eq!(after[key], before[key], "{key}");
     }
-    let _newcomers = [4, 5].map(|id| join(&dev, id, &at));
+    let _newcomers = [4, 5].map(|id| join(&dev, id, &master));
     for id in ["4", "5"] {
-        retry_until_success(&dev, &at, &["promote", id]).await;
+        retry_until_success(&dev, &master, &["promote", id]).await;
     }
     check_lost_masters_are_rejected(&mut dev, &lost).await;
-    let listed = holdfast(&["--master", &at, "-o", "json", "server", "list"]);
+    let listed = holdfast(&["--master", &master, "-o", "json", "server", "list"]);
     let members: Vec<Value> = serde_json::from_slice(&listed.stdout).unwrap();
     let ids: Vec<u64> = members.iter().map(|member| member["id"].as_u64().unwrap()).collect();
     assert_eq!(ids, [survivor as u64 + 1, 4, 5]);
@@ -180,7 +180,7 @@ async fn flipped_bit_in_the_journal_loses_only_later_entries() {
         mem["reservations"][0]["role"] = role.into();
         dev.call(0, "RESERVE_RESOURCES", &[mem]).await.expect(role, 202, "");
     }
-    dev.cluster.end(&[Member::Master(0), Member::Agent(0)], &[Signal::KILL]).await.unwrap();
+    dev.cluster.terminate(&[Member::Master(0), Member::Agent(0)], &[Signal::KILL]).await.unwrap();
     let dir = dev.cluster.layout().masters[0].work_dir.clone();
     for path in [0, 1].map(|slot| format!("{dir}/raft-log-{slot}.journal")) {
         let mut bytes = fs::read(&path).unwrap();
@@ -189,14 +189,14 @@ async fn flipped_bit_in_the_journal_loses_only_later_entries() {
             fs::write(path, bytes).unwrap();
         }
     }
-    let is_cut = |text: &str| text.contains("\"before\"") && !text.contains("\"behind\"");
+    let is_truncated = |text: &str| text.contains("\"before\"") && !text.contains("\"behind\"");
     let dumped = holdfast(&["debug", "log", "--work-dir", &dir]);
-    assert!(is_cut(&String::from_utf8_lossy(&dumped.stdout)), "{}", stderr_of(&dumped));
+    assert!(is_truncated(&String::from_utf8_lossy(&dumped.stdout)), "{}", stderr_of(&dumped));
     assert_eq!(holdfast(&["recover", "--work-dir", &dir, "--yes"]).status.code(), Some(1));
 
     let recovered = holdfast(&["recover", "--work-dir", &dir, "--yes", "--cut-journal"]);
     assert_success(&recovered);
     assert!(String::from_utf8_lossy(&recovered.stdout).contains("all that its log held after"));
     dev.cluster.start(Member::Master(0)).unwrap();
-    assert!(is_cut(&dev.read("/api/v1/reservations").await.to_string()));
+    assert!(is_truncated(&dev.read("/api/v1/reservations").await.to_string()));
 }

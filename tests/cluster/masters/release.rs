@@ -88,7 +88,7 @@ async fn assert_recorded_responses(dev: &DevCluster, responses: &Value) {
     .unwrap();
 }
 
-fn directory(dev: &DevCluster, role: &str, id: &str) -> PathBuf {
+fn volume_dir(dev: &DevCluster, role: &str, id: &str) -> PathBuf {
     dev.work_dir(0).join("volumes/roles").join(role).join(id)
 }
 
@@ -113,7 +113,7 @@ async fn assert_intact(dev: &mut DevCluster, responses: &Value) {
     assert_success(&dev.resume());
     assert_recorded_responses(dev, responses).await;
     for role in ROLES {
-        let data = fs::read_to_string(directory(dev, role, "written").join("file")).unwrap();
+        let data = fs::read_to_string(volume_dir(dev, role, "written").join("file")).unwrap();
         assert_eq!(data, "writer\nloser\n", "{role}");
     }
 
@@ -126,8 +126,8 @@ async fn assert_intact(dev: &mut DevCluster, responses: &Value) {
     ] {
         assert_eq!(dev.operate(0, kind, &[resource]).await, Outcome::Accepted, "{kind}");
     }
-    assert!(!directory(dev, "in-log", "written").exists());
-    assert!(directory(dev, "ads", "new").is_dir());
+    assert!(!volume_dir(dev, "in-log", "written").exists());
+    assert!(volume_dir(dev, "ads", "new").is_dir());
     dev.assert_no_errors();
 }
 

@@ -64,8 +64,8 @@ fn members(dev: &DevCluster) -> Vec<Value> {
 
 /// Returns the ids of the members with `role`.
 fn ids(members: &[Value], role: &str) -> Vec<u64> {
-    let of_role = members.iter().filter(|member| member["role"] == role);
-    of_role.map(|member| member["id"].as_u64().unwrap()).collect()
+    let matching = members.iter().filter(|member| member["role"] == role);
+    matching.map(|member| member["id"].as_u64().unwrap()).collect()
 }
 
 fn leader(members: &[Value]) -> u64 {
@@ -108,9 +108,9 @@ async fn l23_every_master_is_replaced_under_load_and_the_leader_last() {
     })
     .await
     .unwrap();
-    let end = Arc::new(AtomicBool::new(false));
-    let loading = load(dev.client.clone(), masters, agent.clone(), Arc::clone(&end));
-    let loading = tokio::spawn(loading);
+    let stop = Arc::new(AtomicBool::new(false));
+    let load_task = load(dev.client.clone(), masters, agent.clone(), Arc::clone(&stop));
+    let load_task = tokio::spawn(load_task);
 
     let first = leader(&members(&dev));
     let others: Vec<u64> = (1..=3).filter(|id| *id != first).collect();
@@ -141,10 +141,10 @@ async fn l23_every_master_is_replaced_under_load_and_the_leader_last() {
     assert!([4, 5, 6].contains(&leader(&voters)), "{voters:?}");
     dev.cluster.stop_members(&[Member::Master(usize::try_from(first - 1).unwrap())]).await.unwrap();
 
-    end.store(true, Ordering::Release);
-    let acknowledged = loading.await.unwrap();
-    let [at, _] = addresses(&dev, u16::try_from(leader(&members(&dev))).unwrap());
-    let slaves = dev.client.get(&at, "/slaves").await.unwrap();
+    stop.store(true, Ordering::Release);
+    let acknowledged = load_task.await.unwrap();
+    let [address, _] = addresses(&dev, u16::try_from(leader(&members(&dev))).unwrap());
+    let slaves = dev.client.get(&address, "/slaves").await.unwrap();
     assert!(acknowledged > 0);
     let applied = applied_load_calls(&slaves["slaves"][0]);
     assert_eq!(applied, acknowledged, "each acknowledged call counts once");
@@ -154,19 +154,19 @@ async fn l23_every_master_is_replaced_under_load_and_the_leader_last() {
 async fn leadership_transfers_to_the_requested_master() {
     let dev = DevCluster::start_with(3, 0, &["--master-flag=audit-trail-mb=8"]);
     // Wait for the highest feature level. The audit log records these changes only from then on.
-    dev.last_log().await;
+    dev.last_log_index().await;
     let first = leader(&members(&dev));
-    let to = if first == 3 { 1 } else { 3 };
+    let target = if first == 3 { 1 } else { 3 };
     for _ in 0..2 {
         // The second transfer goes to the current leader.
-        assert_success(&server(&dev, &["transfer-leader", &to.to_string()]));
-        assert_eq!(leader(&members(&dev)), to);
+        assert_success(&server(&dev, &["transfer-leader", &target.to_string()]));
+        assert_eq!(leader(&members(&dev)), target);
     }
     assert_success(&server(&dev, &["transfer-leader"]));
-    assert_ne!(leader(&members(&dev)), to);
+    assert_ne!(leader(&members(&dev)), target);
     let audit_log = holdfast(&["--master", &addresses(&dev, 2)[0], "-o", "json", "audit", "list"]);
     let audit_log = String::from_utf8_lossy(&audit_log.stdout);
-    assert!(audit_log.contains(&format!("transfer leadership to master {to}")), "{audit_log}");
+    assert!(audit_log.contains(&format!("transfer leadership to master {target}")), "{audit_log}");
     dev.assert_no_errors();
 }
 
@@ -224,7 +224,7 @@ async fn operations(dev: &DevCluster) -> Vec<String> {
 #[tokio::test]
 async fn membership_changes_are_idempotent_operations() {
     let dev = DevCluster::start(3, 0);
-    dev.last_log().await;
+    dev.last_log_index().await;
     let successors = [(); 2].map(|()| {
         assert_success(&server(&dev, &["transfer-leader", "--key", "once"]));
         leader(&members(&dev))
@@ -245,17 +245,17 @@ async fn membership_changes_are_idempotent_operations() {
 #[tokio::test]
 async fn the_next_leader_finishes_a_change_whose_caller_is_gone() {
     let dev = DevCluster::start(3, 0);
-    dev.last_log().await;
+    dev.last_log_index().await;
     let first = leader(&members(&dev));
-    let [at, _] = addresses(&dev, u16::try_from(first).unwrap());
+    let [address, _] = addresses(&dev, u16::try_from(first).unwrap());
     // The caller is redirected to the next leader and does not follow the redirect.
     let client = reqwest::Client::builder().redirect(Policy::none()).no_proxy().build().unwrap();
     let call =
-        client.post(format!("http://{at}/api/v1/servers/remove")).json(&json!({"id": first}));
+        client.post(format!("http://{address}/api/v1/servers/remove")).json(&json!({"id": first}));
     assert_eq!(call.send().await.unwrap().status(), 307);
     let others: Vec<u64> = (1..=3).filter(|id| *id != first).collect();
-    let [at, _] = addresses(&dev, u16::try_from(others[0]).unwrap());
-    assert_success(&holdfast(&["--master", &at, "operation", "wait", "members-1"]));
+    let [address, _] = addresses(&dev, u16::try_from(others[0]).unwrap());
+    assert_success(&holdfast(&["--master", &address, "operation", "wait", "members-1"]));
     assert_eq!(ids(&members(&dev), "voter"), others);
     // Repeating the completed change succeeds.
     assert_success(&server(&dev, &["remove", &first.to_string(), "--yes"]));

@@ -19,7 +19,7 @@ pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
 /// Role that the tests reserve for.
 pub(crate) const ROLE: &str = "ads";
 
-static BLOCKS: AtomicU32 = AtomicU32::new(0);
+static NEXT_PORT_BLOCK: AtomicU32 = AtomicU32::new(0);
 /// Lock files of the port blocks that this process uses. They are held until it exits.
 static PORT_LOCKS: Mutex<Vec<File>> = Mutex::new(Vec::new());
 
@@ -28,7 +28,8 @@ static PORT_LOCKS: Mutex<Vec<File>> = Mutex::new(Vec::new());
 /// keeps the block reserved while its cluster is down.
 pub(crate) fn free_port() -> u16 {
     for _ in 0..1000 {
-        let block = (std::process::id() * 7 + BLOCKS.fetch_add(1, Ordering::Relaxed)) % 168;
+        let block =
+            (std::process::id() * 7 + NEXT_PORT_BLOCK.fetch_add(1, Ordering::Relaxed)) % 168;
         let port = u16::try_from(11_000 + block / 24 * 3_000 + block % 24 * 40).unwrap();
         let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
         let lock = std::env::temp_dir().join(format!("holdfast-test-ports-{port}"));

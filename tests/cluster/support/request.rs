@@ -37,10 +37,10 @@ impl HttpResponse {
     }
 
     /// Asserts that the response has `status` and that its body contains `part`.
-    pub(crate) fn expect(&self, what: &str, status: u16, part: &str) {
+    pub(crate) fn expect(&self, context: &str, status: u16, part: &str) {
         let text = &self.text;
-        assert_eq!(self.status, status, "{what}: {text}");
-        assert!(text.contains(part), "{what}: '{text}' lacks '{part}'");
+        assert_eq!(self.status, status, "{context}: {text}");
+        assert!(text.contains(part), "{context}: '{text}' lacks '{part}'");
     }
 }
 
@@ -115,7 +115,7 @@ impl DevCluster {
     }
 
     /// Waits until the feature level has been raised, then returns the leader's last log index.
-    pub(crate) async fn last_log(&self) -> u64 {
+    pub(crate) async fn last_log_index(&self) -> u64 {
         wait::until("the highest feature level", DEADLINE, async || {
             let server = self.read("/api/v1/server").await;
             let is_settled = server["level"] == server["level_known"];

@@ -56,14 +56,18 @@ impl Framework {
         (self.stream, self.received) = (stream, received);
     }
 
-    /// Waits for the next event for which `wanted` returns `Some`. Events that were already read
+    /// Waits for the next event where `extract` returns `Some`. Events that were already read
     /// are not considered.
-    pub(crate) async fn next<T>(&mut self, what: &str, wanted: impl Fn(&Value) -> Option<T>) -> T {
+    pub(crate) async fn next<T>(
+        &mut self,
+        description: &str,
+        extract: impl Fn(&Value) -> Option<T>,
+    ) -> T {
         let next = async {
             loop {
                 let event = self.stream.next().await.unwrap();
-                let event = event.unwrap_or_else(|| panic!("{what}: the stream has ended"));
-                let found = wanted(&event);
+                let event = event.unwrap_or_else(|| panic!("{description}: the stream has ended"));
+                let found = extract(&event);
                 self.received.push(event);
                 if let Some(found) = found {
                     return found;
@@ -72,7 +76,7 @@ impl Framework {
         };
         let found = tokio::time::timeout(DEADLINE, next).await;
         found.unwrap_or_else(|_| {
-            panic!("timed out waiting for {what}; received {:#?}", self.received)
+            panic!("timed out waiting for {description}; received {:#?}", self.received)
         })
     }
 
@@ -149,11 +153,11 @@ impl Framework {
 
     /// Accepts offers without a filter on the unused resources.
     pub(crate) async fn accept(&self, offers: &[&Value], operations: &[Value]) {
-        self.accept_refusing(0.0, offers, operations).await;
+        self.accept_with_filter(0.0, offers, operations).await;
     }
 
     /// Accepts offers and filters the unused resources for `refuse_seconds`.
-    pub(crate) async fn accept_refusing(
+    pub(crate) async fn accept_with_filter(
         &self,
         refuse_seconds: f64,
         offers: &[&Value],
@@ -206,8 +210,8 @@ async fn open(
 
 /// Sums a scalar resource over all reservations.
 pub(crate) fn amount(resources: &Value, name: &str) -> f64 {
-    let of_name = resources.as_array().unwrap().iter().filter(|resource| resource["name"] == name);
-    of_name.filter_map(|resource| resource["scalar"]["value"].as_f64()).sum()
+    let matching = resources.as_array().unwrap().iter().filter(|resource| resource["name"] == name);
+    matching.filter_map(|resource| resource["scalar"]["value"].as_f64()).sum()
 }
 
 /// Builds an unreserved scalar resource.

@@ -68,7 +68,7 @@ impl InvariantChecker {
             confirmed_orders_are_stored(state, observations)?;
             self.volumes_are_available(state)?;
             totals_are_conserved(state)?;
-            totals_are_folds(state)?;
+            totals_match_orders(state)?;
             orders_have_no_gaps(state)?;
             self.no_alarm_is_raised(state)?;
             state.operations().try_for_each(|record| self.terminal_state_is_final(record))
@@ -79,12 +79,12 @@ impl InvariantChecker {
     /// and elect two leaders (Raft paper, section 5.2).
     fn terms_never_decrease(&mut self, id: u64, leadership: Leadership) -> Result<(), Violation> {
         let term = leadership.term().0;
-        let seen = self.terms.entry(id).or_default();
+        let highest = self.terms.entry(id).or_default();
         // A node that has just started reports term 0.
-        if term < *seen && term != 0 {
-            return Err(format!("term of master {id} went from {seen} to {term}"));
+        if term < *highest && term != 0 {
+            return Err(format!("term of master {id} went from {highest} to {term}"));
         }
-        *seen = term.max(*seen);
+        *highest = term.max(*highest);
         Ok(())
     }
 
@@ -136,18 +136,19 @@ impl InvariantChecker {
             // A lagging master may not have applied the outcome yet.
             return Ok(());
         }
-        let end = *self.terminal_states.entry(record.operation_id.clone()).or_insert(record.state);
-        if end != record.state {
-            return Err(format!("{record} was already terminal with state {end}"));
+        let terminal =
+            *self.terminal_states.entry(record.operation_id.clone()).or_insert(record.state);
+        if terminal != record.state {
+            return Err(format!("{record} was already terminal with state {terminal}"));
         }
         Ok(())
     }
 
     /// Checks that the state machine has raised no alarm, except those that old disk copies cause.
     fn no_alarm_is_raised(&self, state: &State) -> Result<(), Violation> {
-        let of_old_disks = ["had confirmed", ": foreign "];
+        let old_disk_alarms = ["had confirmed", ": foreign "];
         let is_expected = |text: &str| {
-            self.disks_are_restored && of_old_disks.iter().any(|part| text.contains(part))
+            self.disks_are_restored && old_disk_alarms.iter().any(|part| text.contains(part))
         };
         match state.alarms().find(|alarm| !is_expected(&alarm.text)) {
             Some(alarm) => Err(format!("alarm at {}: {}", alarm.index, alarm.text)),
@@ -216,8 +217,8 @@ fn totals_are_conserved(state: &State) -> Result<(), Violation> {
     for agent in state.agents() {
         for name in ["cpus", "mem", "disk"] {
             let sum = |resources: &resources::set::Resources| -> i64 {
-                let of_name = resources.iter().filter(|resource| resource.name.as_str() == name);
-                of_name.map(|resource| resource.value.quantity().milli()).sum()
+                let matching = resources.iter().filter(|resource| resource.name.as_str() == name);
+                matching.map(|resource| resource.value.quantity().milli()).sum()
             };
             let (base, total) = (sum(&agent.base), sum(&agent.total));
             if base != total {
@@ -230,16 +231,19 @@ fn totals_are_conserved(state: &State) -> Result<(), Violation> {
 
 /// Checks that an agent's total equals its confirmed resources with the pending orders applied in
 /// sequence.
-fn totals_are_folds(state: &State) -> Result<(), Violation> {
+fn totals_match_orders(state: &State) -> Result<(), Violation> {
     for agent in state.agents() {
-        let mut folded = agent.confirmed();
+        let mut expected = agent.confirmed();
         for record in agent.pending.values().filter(|record| !record.is_settled()) {
-            if let Err(error) = folded.apply(&record.operation) {
+            if let Err(error) = expected.apply(&record.operation) {
                 return Err(format!("{record} cannot be applied on agent {}: {error}", agent.id));
             }
         }
-        if folded != agent.total {
-            return Err(format!("{} has {}, but its orders yield {folded}", agent.id, agent.total));
+        if expected != agent.total {
+            return Err(format!(
+                "{} has {}, but its orders yield {expected}",
+                agent.id, agent.total
+            ));
         }
     }
     Ok(())

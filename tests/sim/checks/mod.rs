@@ -11,7 +11,7 @@ mod quiescent;
 
 pub(crate) use always::InvariantChecker;
 pub(crate) use quiescent::{
-    FinalState, check_final_state, is_all_free, is_quiescent, masters_are_equal,
+    FinalState, are_all_resources_free, check_final_state, is_quiescent, masters_are_equal,
 };
 
 /// The description of an invariant violation.

@@ -52,7 +52,7 @@ pub(crate) fn is_quiescent(masters: &Masters, size: ClusterSize) -> bool {
 }
 
 /// Returns whether all frameworks are gone and all their resources are released, on every master.
-pub(crate) fn is_all_free(masters: &Masters) -> bool {
+pub(crate) fn are_all_resources_free(masters: &Masters) -> bool {
     masters.values().all(|running| {
         running.master.node().read(|replica| {
             let state = replica.state();
@@ -63,24 +63,24 @@ pub(crate) fn is_all_free(masters: &Masters) -> bool {
 }
 
 /// Checks all invariants of the final state.
-pub(crate) fn check_final_state(end: &FinalState<'_>) -> Result<(), Violation> {
-    snapshot_round_trips(end.state)?;
-    accepted_operations_exist(end)?;
-    operations_are_terminal(end.state)?;
-    checkpoints_match_the_log(end)?;
-    volumes_have_their_directories(end)?;
-    removals_have_a_destroy(end)?;
-    purges_began_once(end.state)?;
-    reservations_match_the_models(end)
+pub(crate) fn check_final_state(run: &FinalState<'_>) -> Result<(), Violation> {
+    snapshot_round_trips(run.state)?;
+    accepted_operations_exist(run)?;
+    operations_are_terminal(run.state)?;
+    checkpoints_match_the_log(run)?;
+    volumes_have_their_directories(run)?;
+    removals_have_a_destroy(run)?;
+    purges_are_unique(run.state)?;
+    reservations_match_the_models(run)
 }
 
 /// Checks that all masters have identical state, since any of them can serve a read.
 pub(crate) fn masters_are_equal(masters: &Masters) -> Result<(), Violation> {
     let snapshot = |running: &RunningMaster| running.master.node().state_snapshot().1;
     let mut states = masters.iter().map(|(id, running)| (id, snapshot(running)));
-    let Some((first, known)) = states.next() else { return Err("no master is up".to_owned()) };
+    let Some((first, reference)) = states.next() else { return Err("no master is up".to_owned()) };
     for (id, state) in states {
-        if *known != *state {
+        if *reference != *state {
             return Err(format!("masters {first} and {id} differ at the end of the run"));
         }
     }
@@ -100,29 +100,29 @@ fn snapshot_round_trips(state: &State) -> Result<(), Violation> {
 }
 
 /// Checks that every operation that was acknowledged with 202 is in the state.
-fn accepted_operations_exist(end: &FinalState<'_>) -> Result<(), Violation> {
-    let lost = end.observations.accepted.iter().find(|id| end.state.operation(id).is_none());
+fn accepted_operations_exist(run: &FinalState<'_>) -> Result<(), Violation> {
+    let lost = run.observations.accepted.iter().find(|id| run.state.operation(id).is_none());
     lost.map_or(Ok(()), |id| Err(format!("operation {id} was accepted but is not in the state")))
 }
 
 /// Checks that every operation has reached a terminal state.
 fn operations_are_terminal(state: &State) -> Result<(), Violation> {
-    let open = state.operations().find(|record| !record.is_settled());
-    open.map_or(Ok(()), |record| Err(format!("{record} never reached a terminal state")))
+    let pending = state.operations().find(|record| !record.is_settled());
+    pending.map_or(Ok(()), |record| Err(format!("{record} never reached a terminal state")))
 }
 
 /// Checks that each agent's checkpoint has the same last order and resources as the log.
-fn checkpoints_match_the_log(end: &FinalState<'_>) -> Result<(), Violation> {
-    for (machine, (checkpoint, _)) in end.disks {
-        let agent = end.state.agent_of(&checkpoint.checkpoint_id);
+fn checkpoints_match_the_log(run: &FinalState<'_>) -> Result<(), Violation> {
+    for (machine, (checkpoint, _)) in run.disks {
+        let agent = run.state.agent_by_checkpoint(&checkpoint.checkpoint_id);
         let agent = agent.ok_or_else(|| format!("no master knows the agent on a{machine}"))?;
         if (agent.confirmed_seq, agent.last_issued())
             != (checkpoint.applied_seq, checkpoint.applied_seq)
         {
-            let (confirmed, given) = (agent.confirmed_seq, agent.last_issued());
+            let (confirmed, issued) = (agent.confirmed_seq, agent.last_issued());
             let applied = checkpoint.applied_seq;
             return Err(format!(
-                "a{machine} applied order {applied}, but the log confirms {confirmed} of {given}"
+                "a{machine} applied order {applied}, but the log confirms {confirmed} of {issued}"
             ));
         }
         if agent.total != checkpoint.total {
@@ -136,8 +136,8 @@ fn checkpoints_match_the_log(end: &FinalState<'_>) -> Result<(), Violation> {
 }
 
 /// Checks that volumes and directories match one to one.
-fn volumes_have_their_directories(end: &FinalState<'_>) -> Result<(), Violation> {
-    for (machine, (checkpoint, directories)) in end.disks {
+fn volumes_have_their_directories(run: &FinalState<'_>) -> Result<(), Violation> {
+    for (machine, (checkpoint, directories)) in run.disks {
         let mut volumes: Vec<String> = checkpoint.total.volumes().map(volume_name).collect();
         volumes.sort();
         if volumes != *directories {
@@ -152,24 +152,27 @@ fn volumes_have_their_directories(end: &FinalState<'_>) -> Result<(), Violation>
 /// Checks that each removal of a volume directory has its own committed DESTROY. Removals count
 /// once per batch: an interrupted batch is replayed, and creates and destroys its unreported
 /// volumes again.
-fn removals_have_a_destroy(end: &FinalState<'_>) -> Result<(), Violation> {
+fn removals_have_a_destroy(run: &FinalState<'_>) -> Result<(), Violation> {
     let mut removals: BTreeMap<(u64, &str), BTreeSet<_>> = BTreeMap::new();
-    for removal in &end.observations.removals {
-        removals.entry((removal.agent, &removal.volume)).or_default().insert(removal.after);
+    for removal in &run.observations.removals {
+        removals
+            .entry((removal.agent, &removal.volume))
+            .or_default()
+            .insert(removal.last_completed);
     }
     for ((machine, volume), batches) in removals {
-        let checkpoint = &end.disks[&machine].0;
-        let agent = end.state.agent_of(&checkpoint.checkpoint_id).map(|agent| &agent.id);
-        let ordered = end.state.operations().filter(|record| match &record.operation {
+        let checkpoint = &run.disks[&machine].0;
+        let agent = run.state.agent_by_checkpoint(&checkpoint.checkpoint_id).map(|agent| &agent.id);
+        let destroys = run.state.operations().filter(|record| match &record.operation {
             Operation::Destroy { volumes } => {
                 Some(&record.agent_id) == agent
                     && volumes.iter().any(|destroyed| volume_name(destroyed) == volume)
             }
             _ => false,
         });
-        let (ordered, count) = (ordered.count(), batches.len());
-        if ordered < count {
-            return Err(format!("a{machine} removed {volume} {count} times, expected {ordered}"));
+        let (destroys, count) = (destroys.count(), batches.len());
+        if destroys < count {
+            return Err(format!("a{machine} removed {volume} {count} times, expected {destroys}"));
         }
     }
     Ok(())
@@ -177,17 +180,17 @@ fn removals_have_a_destroy(end: &FinalState<'_>) -> Result<(), Violation> {
 
 /// Checks that no scope was purged twice. A client retries if it is told that nothing was executed,
 /// and a second purge would remove what was created since the first.
-fn purges_began_once(state: &State) -> Result<(), Violation> {
+fn purges_are_unique(state: &State) -> Result<(), Violation> {
     let mut scopes = BTreeSet::new();
-    let again = state.purges().find(|purge| !scopes.insert(purge.scope.to_string()));
-    again.map_or(Ok(()), |purge| Err(format!("{} was purged twice", purge.scope)))
+    let duplicate = state.purges().find(|purge| !scopes.insert(purge.scope.to_string()));
+    duplicate.map_or(Ok(()), |purge| Err(format!("{} was purged twice", purge.scope)))
 }
 
 /// Checks that each role holds what its operator expects: a call that was retried with an
 /// idempotency key ran exactly once, and a rejected call did not run.
-fn reservations_match_the_models(end: &FinalState<'_>) -> Result<(), Violation> {
-    for model in end.models {
-        let total = &end.disks[&model.agent].0.total;
+fn reservations_match_the_models(run: &FinalState<'_>) -> Result<(), Violation> {
+    for model in run.models {
+        let total = &run.disks[&model.agent].0.total;
         let found = role_resources(total, &model.role);
         if !model.possible_states.contains(&found) {
             let (role, expected) = (&model.role, &model.possible_states);
@@ -200,10 +203,10 @@ fn reservations_match_the_models(end: &FinalState<'_>) -> Result<(), Violation> 
 /// Sums the resources that are reserved for `role`.
 fn role_resources(total: &Resources, role: &str) -> RoleResources {
     let mut found = RoleResources::default();
-    let of_role = |resource: &&resources::resource::Resource| {
+    let is_for_role = |resource: &&resources::resource::Resource| {
         resource.reservation_role().is_some_and(|owner| owner.as_str() == role)
     };
-    for resource in total.iter().filter(of_role) {
+    for resource in total.iter().filter(is_for_role) {
         let amount = resource.value.quantity().milli().unsigned_abs() / 1000;
         match (resource.volume_id(), resource.name.as_str()) {
             (Some(_), _) => found.volume = Some(amount),

@@ -34,9 +34,9 @@ impl HttpResponse {
     /// Returns the ids of the accepted operations, for a single call or a transaction.
     pub(crate) fn operation_ids(&self) -> Vec<String> {
         let body = self.json().unwrap_or_default();
-        let of_transaction = body["operation_ids"].as_array().into_iter().flatten();
-        let of_transaction = of_transaction.filter_map(|id| id.as_str().map(str::to_owned));
-        self.operation_id.clone().into_iter().chain(of_transaction).collect()
+        let transaction_ids = body["operation_ids"].as_array().into_iter().flatten();
+        let transaction_ids = transaction_ids.filter_map(|id| id.as_str().map(str::to_owned));
+        self.operation_id.clone().into_iter().chain(transaction_ids).collect()
     }
 
     /// Formats the status and body on one line.

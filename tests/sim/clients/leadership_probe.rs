@@ -32,12 +32,12 @@ pub(crate) struct DualLeaders {
 }
 
 /// Probes for as long as there are two leaders.
-pub(crate) async fn run(shared: ClientContext) -> turmoil::Result {
-    while !shared.is_over.load(Ordering::Relaxed) {
+pub(crate) async fn run(context: ClientContext) -> turmoil::Result {
+    while !context.should_stop.load(Ordering::Relaxed) {
         tokio::time::sleep(PAUSE).await;
-        let Some(leaders) = shared.observations.lock().dual_leaders.clone() else { break };
+        let Some(leaders) = context.observations.lock().dual_leaders.clone() else { break };
         let now = turmoil::sim_elapsed().unwrap_or_default();
-        check_deposed_leader(&shared, &leaders, &format!("w{}", now.as_millis())).await?;
+        check_deposed_leader(&context, &leaders, &format!("w{}", now.as_millis())).await?;
     }
     Ok(())
 }
@@ -45,7 +45,7 @@ pub(crate) async fn run(shared: ClientContext) -> turmoil::Result {
 /// Checks that a deposed leader neither serves a stale read nor rejects a call based on its stale
 /// state.
 async fn check_deposed_leader(
-    shared: &ClientContext,
+    context: &ClientContext,
     leaders: &DualLeaders,
     role: &str,
 ) -> Result<(), Violation> {
@@ -59,7 +59,7 @@ async fn check_deposed_leader(
     let Some(id) = accepted.and_then(|response| response.operation_id) else { return Ok(()) };
     let path = format!("/api/v1/operations/{id}");
     let read = HttpRequest { method: Method::GET, path, key: None, body: String::new() };
-    shared.observations.lock().is_deposed_queried = true;
+    context.observations.lock().is_deposed_queried = true;
     // The first request starts a leadership confirmation round, and the second waits for the next
     // one.
     let unreserve = async {

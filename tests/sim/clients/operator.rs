@@ -29,7 +29,7 @@ pub(crate) const MACHINE: &str = "clients";
 pub(crate) struct ClientContext {
     pub(crate) observations: Arc<Mutex<Observations>>,
     /// Tells clients to start no new calls.
-    pub(crate) is_over: Arc<AtomicBool>,
+    pub(crate) should_stop: Arc<AtomicBool>,
     /// Whether operators and schedulers must still wait before they start.
     pub(crate) is_idle: Arc<AtomicBool>,
     /// Models that are no longer in use. They are checked at the end of the run.
@@ -46,7 +46,7 @@ pub(crate) struct ClientContext {
 
 impl ClientContext {
     /// Waits until the liveness scenario on the idle cluster has ended.
-    pub(crate) async fn until_load_begins(&self) {
+    pub(crate) async fn wait_for_load_phase(&self) {
         while self.is_idle.load(Ordering::Relaxed) {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
@@ -95,7 +95,7 @@ pub(crate) struct Operator {
     /// Agent ids by machine number.
     agents: BTreeMap<u64, String>,
     models: Vec<RoleModel>,
-    keys: u64,
+    key_counter: u64,
 }
 
 impl Operator {
@@ -108,18 +108,28 @@ impl Operator {
         });
         let models = models.collect();
         let probabilities = Probabilities::new(&mut random);
-        Self { id, random, probabilities, shared, target, agents: BTreeMap::new(), models, keys: 0 }
+        Self {
+            id,
+            random,
+            probabilities,
+            shared,
+            target,
+            agents: BTreeMap::new(),
+            models,
+            key_counter: 0,
+        }
     }
 
     /// Makes calls until the fault phase ends, then retires all models.
     pub(crate) async fn run(mut self) -> turmoil::Result {
-        self.shared.until_load_begins().await;
-        while self.agents.len() < self.agent_count() && !self.shared.is_over.load(Ordering::Relaxed)
+        self.shared.wait_for_load_phase().await;
+        while self.agents.len() < self.agent_count()
+            && !self.shared.should_stop.load(Ordering::Relaxed)
         {
             self.pause().await;
             self.discover_agents().await;
         }
-        while !self.shared.is_over.load(Ordering::Relaxed) {
+        while !self.shared.should_stop.load(Ordering::Relaxed) {
             self.pause().await;
             if !self.shared.disks_are_restored && self.random.random_bool(self.probabilities.purges)
             {
@@ -143,9 +153,9 @@ impl Operator {
         let fresh = RoleModel::new(self.models[index].agent, format!("after-{}", models.len()));
         let mut model = std::mem::replace(&mut self.models[index], fresh);
         if model.is_volume_uncertain {
-            let without: Vec<_> =
-                model.possible_states.iter().map(|h| h.after(Change::Destroy)).collect();
-            model.possible_states.extend(without);
+            let destroyed: Vec<_> =
+                model.possible_states.iter().map(|state| state.after(Change::Destroy)).collect();
+            model.possible_states.extend(destroyed);
         }
         models.push(model);
     }
@@ -155,7 +165,7 @@ impl Operator {
         let index = self.random.random_range(0..self.models.len());
         let body = json!({"role": self.models[index].role}).to_string();
         let path = "/api/v1/purges".to_owned();
-        let request = HttpRequest { method: Method::POST, path, key: self.key(), body };
+        let request = HttpRequest { method: Method::POST, path, key: self.next_key(), body };
         match self.send_with_retry(&request).await {
             None => return Ok(()),
             Some(Outcome::Accepted(_)) => {
@@ -173,10 +183,10 @@ impl Operator {
     }
 
     /// Returns a new idempotency key, or randomly `None`.
-    fn key(&mut self) -> Option<String> {
-        self.keys += 1;
+    fn next_key(&mut self) -> Option<String> {
+        self.key_counter += 1;
         let has_key = !self.random.random_bool(self.probabilities.without_key);
-        has_key.then(|| format!("o{}-{}", self.id, self.keys))
+        has_key.then(|| format!("o{}-{}", self.id, self.key_counter))
     }
 
     fn agent_count(&self) -> usize {
@@ -225,7 +235,7 @@ impl Operator {
                 for (index, change) in &changes {
                     let model = &mut self.models[*index];
                     model.possible_states =
-                        model.possible_states.iter().map(|h| h.after(*change)).collect();
+                        model.possible_states.iter().map(|state| state.after(*change)).collect();
                     model.is_volume_uncertain = false;
                 }
                 self.check_accepted(&response, &changes).await
@@ -235,7 +245,7 @@ impl Operator {
                 for (index, change) in &changes {
                     let model = &mut self.models[*index];
                     let after: Vec<_> =
-                        model.possible_states.iter().map(|h| h.after(*change)).collect();
+                        model.possible_states.iter().map(|state| state.after(*change)).collect();
                     model.possible_states.extend(after);
                 }
                 Ok(())
@@ -255,12 +265,12 @@ impl Operator {
                 ("/api/v1", operator_model::call(agent_id, kind, body))
             }
             several => {
-                let members = several.iter().map(operation).collect();
-                ("/api/v1/transaction", operator_model::transaction(members))
+                let operations = several.iter().map(operation).collect();
+                ("/api/v1/transaction", operator_model::transaction(operations))
             }
         };
         let (path, body) = (path.to_owned(), body.to_string());
-        Some(HttpRequest { method: Method::POST, path, key: self.key(), body })
+        Some(HttpRequest { method: Method::POST, path, key: self.next_key(), body })
     }
 
     /// Records accepted operations and checks that a later read on any master finds them. A stale
@@ -359,7 +369,7 @@ impl Operator {
         {
             let model = &mut self.models[*index];
             model.possible_states =
-                model.possible_states.iter().map(|h| h.after(Change::Destroy)).collect();
+                model.possible_states.iter().map(|state| state.after(Change::Destroy)).collect();
             model.is_volume_uncertain = false;
             return Ok(());
         }
@@ -376,7 +386,7 @@ impl Operator {
         let is_repeatable = request.key.is_some() || request.method == Method::GET;
         let mut is_in_doubt = false;
         loop {
-            if !is_in_doubt && self.shared.is_over.load(Ordering::Relaxed) {
+            if !is_in_doubt && self.shared.should_stop.load(Ordering::Relaxed) {
                 return None;
             }
             let is_long = self.random.random_bool(self.probabilities.long_timeout);

@@ -39,11 +39,11 @@ impl RoleResources {
         let Self { cpus, disk, volume } = self;
         let size = volume.unwrap_or_default();
         match change {
-            Change::Reserve { cpus: more, disk: disk_mb } => {
-                Self { cpus: cpus + more, disk: disk + disk_mb, volume }
+            Change::Reserve { cpus: added, disk: disk_mb } => {
+                Self { cpus: cpus + added, disk: disk + disk_mb, volume }
             }
-            Change::Unreserve { cpus: less, disk: disk_mb } => {
-                Self { cpus: cpus - less, disk: disk - disk_mb, volume }
+            Change::Unreserve { cpus: removed, disk: disk_mb } => {
+                Self { cpus: cpus - removed, disk: disk - disk_mb, volume }
             }
             Change::Create { size } => Self { cpus, disk: disk - size, volume: Some(size) },
             Change::Destroy => Self { cpus, disk: disk + size, volume: None },
@@ -91,15 +91,15 @@ impl RoleModel {
         if self.is_volume_uncertain {
             return Some(Change::Destroy);
         }
-        let part = |random: &mut StdRng, of: u64| random.random_range(1..=of);
+        let up_to = |random: &mut StdRng, max: u64| random.random_range(1..=max);
         Some(match (random.random_range(0..10), volume) {
-            (0..3, None) if disk > 0 => Change::Create { size: part(random, disk) },
+            (0..3, None) if disk > 0 => Change::Create { size: up_to(random, disk) },
             (0..2, Some(_)) => Change::Destroy,
-            (2..4, Some(_)) if disk > 0 => Change::Grow { by: part(random, disk) },
-            (4..6, Some(size)) if size > 1 => Change::Shrink { by: part(random, size - 1) },
+            (2..4, Some(_)) if disk > 0 => Change::Grow { by: up_to(random, disk) },
+            (4..6, Some(size)) if size > 1 => Change::Shrink { by: up_to(random, size - 1) },
             (6..8, _) if cpus > 0 => {
                 let disk = random.random_range(0..=disk);
-                Change::Unreserve { cpus: part(random, cpus), disk }
+                Change::Unreserve { cpus: up_to(random, cpus), disk }
             }
             _ => {
                 // CPUs run out quickly. Reserving only disk keeps volume operations going.
@@ -123,8 +123,8 @@ impl RoleModel {
     pub(crate) fn operation(&self, change: Change) -> (&'static str, Value) {
         let amounts = |cpus, disk| {
             let all = [("cpus", cpus), ("disk", disk)];
-            let some = all.into_iter().filter(|(_, amount)| *amount > 0);
-            some.map(|(name, amount)| reserved(&self.role, name, amount)).collect::<Vec<_>>()
+            let nonzero = all.into_iter().filter(|(_, amount)| *amount > 0);
+            nonzero.map(|(name, amount)| reserved(&self.role, name, amount)).collect::<Vec<_>>()
         };
         let size = self.known_state().and_then(|state| state.volume).unwrap_or_default();
         let volume = self.volume(size);
@@ -172,12 +172,12 @@ pub(crate) fn call(agent_id: &str, kind: &str, mut body: Value) -> Value {
 }
 
 /// Builds the body of a transaction.
-pub(crate) fn transaction(members: Vec<(&str, (&str, Value))>) -> Value {
-    let members = members.into_iter().map(|(agent_id, (kind, body))| {
-        let mut member = Map::from_iter([(kind.to_lowercase(), body)]);
-        member.insert("type".to_owned(), json!(kind));
-        member.insert("agent_id".to_owned(), json!(agent_id));
-        Value::Object(member)
+pub(crate) fn transaction(operations: Vec<(&str, (&str, Value))>) -> Value {
+    let operations = operations.into_iter().map(|(agent_id, (kind, body))| {
+        let mut operation = Map::from_iter([(kind.to_lowercase(), body)]);
+        operation.insert("type".to_owned(), json!(kind));
+        operation.insert("agent_id".to_owned(), json!(agent_id));
+        Value::Object(operation)
     });
-    json!({"operations": members.collect::<Vec<_>>()})
+    json!({"operations": operations.collect::<Vec<_>>()})
 }

@@ -10,7 +10,7 @@ use crate::clients::operator_model;
 use crate::nodes::master::public_address;
 
 /// The time within which a connected majority must serve.
-pub(crate) const LIMIT: Duration = Duration::from_secs(15);
+pub(crate) const DEADLINE: Duration = Duration::from_secs(15);
 const PAUSE: Duration = Duration::from_millis(200);
 const TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -31,11 +31,11 @@ pub(crate) async fn run(masters: u64, agent_id: String) -> turmoil::Result {
 }
 
 async fn write_and_read(master: u64, write: &HttpRequest) -> Option<HttpResponse> {
-    let id = success(master, write).await?.operation_id?;
-    success(master, &HttpRequest::get(&format!("/api/v1/operations/{id}"))).await
+    let id = send_if_ok(master, write).await?.operation_id?;
+    send_if_ok(master, &HttpRequest::get(&format!("/api/v1/operations/{id}"))).await
 }
 
-async fn success(master: u64, request: &HttpRequest) -> Option<HttpResponse> {
+async fn send_if_ok(master: u64, request: &HttpRequest) -> Option<HttpResponse> {
     match send(&public_address(master), request, TIMEOUT).await {
         SendResult::Response(response) => response.status.is_success().then_some(response),
         SendResult::NotSent | SendResult::NoResponse => None,

@@ -33,7 +33,7 @@ pub(crate) struct Scheduler {
     /// The current framework's info, with its id once it has one.
     info: Value,
     /// The agents on which this scheduler has asked for a reservation.
-    reserved: BTreeSet<String>,
+    reserved_agents: BTreeSet<String>,
     /// Counter for task and volume names.
     name_counter: u64,
 }
@@ -48,15 +48,15 @@ impl Scheduler {
             shared,
             target,
             info: Value::Null,
-            reserved: BTreeSet::new(),
+            reserved_agents: BTreeSet::new(),
             name_counter: 0,
         }
     }
 
     /// Runs frameworks until the faults are over.
     pub(crate) async fn run(mut self) -> turmoil::Result {
-        self.shared.until_load_begins().await;
-        while !self.is_over() {
+        self.shared.wait_for_load_phase().await;
+        while !self.should_stop() {
             self.run_framework().await?;
         }
         // After a leader failover, frameworks have minutes to resubscribe. Tear them down instead
@@ -72,11 +72,11 @@ impl Scheduler {
         let leader = match send(&self.target, &HttpRequest::get("/frameworks"), TIMEOUT).await {
             SendResult::Response(response) if response.status.is_success() => {
                 let body = response.json().unwrap();
-                let left = body["frameworks"].as_array().unwrap();
-                for framework in left {
+                let remaining = body["frameworks"].as_array().unwrap();
+                for framework in remaining {
                     self.tear_down(json!({"value": framework["id"]})).await;
                 }
-                return left.is_empty();
+                return remaining.is_empty();
             }
             SendResult::Response(response) => response.leader,
             SendResult::NotSent | SendResult::NoResponse => None,
@@ -85,8 +85,8 @@ impl Scheduler {
         false
     }
 
-    fn is_over(&self) -> bool {
-        self.shared.is_over.load(Ordering::Relaxed)
+    fn should_stop(&self) -> bool {
+        self.shared.should_stop.load(Ordering::Relaxed)
     }
 
     async fn run_framework(&mut self) -> Result<(), Violation> {
@@ -100,17 +100,19 @@ impl Scheduler {
             "failover_timeout": f64::from(self.random.random_range(0..4)) * 0.25,
             "capabilities": capabilities.iter().map(|it| json!({"type": it})).collect::<Vec<_>>(),
         });
-        let end = Instant::now() + Duration::from_millis(self.random.random_range(500..2_500));
-        while Instant::now() < end && !self.is_over() {
+        let deadline = Instant::now() + Duration::from_millis(self.random.random_range(500..2_500));
+        while Instant::now() < deadline && !self.should_stop() {
             sleep(PAUSE).await;
             let Some(mut events) = self.subscribe().await? else { continue };
-            while !self.is_over() {
-                match timeout_at(end.min(Instant::now() + PAUSE), events.next()).await {
+            while !self.should_stop() {
+                match timeout_at(deadline.min(Instant::now() + PAUSE), events.next()).await {
                     // The framework was removed while it was disconnected.
                     Ok(Some(event)) if event["type"] == "ERROR" => return Ok(()),
                     Ok(Some(event)) => self.handle(&events, &event).await?,
                     Ok(None) => break,
-                    Err(_) if Instant::now() >= end => return self.end_framework(events).await,
+                    Err(_) if Instant::now() >= deadline => {
+                        return self.end_framework(events).await;
+                    }
                     Err(_) => {}
                 }
             }
@@ -234,7 +236,7 @@ impl Scheduler {
                 }
             }
             Some(_) => vec![create(&name)],
-            None if self.reserved.insert(offer["agent_id"].to_string()) => {
+            None if self.reserved_agents.insert(offer["agent_id"].to_string()) => {
                 let resources = [operator_model::reserved(ROLE, "disk", VOLUME_MB)];
                 vec![json!({"type": "RESERVE", "reserve": {"resources": resources}}), create(&name)]
             }
@@ -255,20 +257,21 @@ impl Scheduler {
                 "command": {"value": "serve"},
             })
         };
-        let needs = unreserved(offer, "cpus", 0.1).zip(unreserved(offer, "disk", 1.0));
-        let Some((cpus, disk)) = needs.filter(|_| self.random.random_bool(0.5)) else {
+        let executor_needs = unreserved(offer, "cpus", 0.1).zip(unreserved(offer, "disk", 1.0));
+        let Some((cpus, disk)) = executor_needs.filter(|_| self.random.random_bool(0.5)) else {
             let tasks = [task(&[&mem, volume])];
             return Some(json!({"type": "LAUNCH", "launch": {"task_infos": tasks}}));
         };
-        let (mut of_executor, mut of_task) = (vec![&cpus, &mem, &disk], vec![&mem]);
-        if self.random.random_bool(0.5) { &mut of_executor } else { &mut of_task }.push(volume);
+        let (mut executor_resources, mut task_resources) = (vec![&cpus, &mem, &disk], vec![&mem]);
+        if self.random.random_bool(0.5) { &mut executor_resources } else { &mut task_resources }
+            .push(volume);
         let executor = json!({
             "type": "DEFAULT",
             "executor_id": {"value": name},
             "framework_id": self.info["id"],
-            "resources": of_executor,
+            "resources": executor_resources,
         });
-        let group = json!({"executor": executor, "task_group": {"tasks": [task(&of_task)]}});
+        let group = json!({"executor": executor, "task_group": {"tasks": [task(&task_resources)]}});
         Some(json!({"type": "LAUNCH_GROUP", "launch_group": group}))
     }
 }

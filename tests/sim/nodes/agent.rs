@@ -42,7 +42,7 @@ pub(crate) struct Machine {
     pub(crate) disk: SimDisk,
     pub(crate) volume_dirs: Arc<VolumeDirs>,
     pub(crate) processes: Arc<ProcessTable>,
-    pub(crate) refusing: RefusedAddresses,
+    pub(crate) refused_addresses: RefusedAddresses,
     pub(crate) observations: Arc<Mutex<Observations>>,
 }
 
@@ -54,14 +54,14 @@ struct CommandLine {
 
 fn config(id: u64, masters: u64) -> agent::Config {
     let masters: Vec<String> = (1..=masters).map(public_address).collect();
-    let line = CommandLine::parse_from([
+    let command_line = CommandLine::parse_from([
         "agent",
         &format!("--master={}", masters.join(",")),
         &format!("--listen={}:5051", name(id)),
         "--work-dir=agent",
         &format!("--resources={RESOURCES}"),
     ]);
-    line.flags.into_config().unwrap()
+    command_line.flags.into_config().unwrap()
 }
 
 impl Machine {
@@ -71,12 +71,12 @@ impl Machine {
         let (volume_dirs, processes) = (self.volume_dirs.clone(), self.processes.clone());
         let opened =
             SimulatedMachine::open(self.volume_dirs.seed(), self.file(), volume_dirs, processes);
-        let home = match opened {
-            Ok(home) => home,
+        let machine = match opened {
+            Ok(machine) => machine,
             Err(_) if self.disk.is_off() => return std::future::pending().await,
             Err(reason) => return Err(format!("agent {}: {reason}", self.id).into()),
         };
-        let network = SimNetwork { refusing: self.refusing.clone() };
+        let network = SimNetwork { refused_addresses: self.refused_addresses.clone() };
         let connect = move |address: String| {
             let connecting = network.connect(address);
             let connected = async { Ok(Box::new(connecting.await?) as Box<dyn Transport>) };
@@ -86,17 +86,17 @@ impl Machine {
             hostname: name(self.id),
             advertise: Address { host: name(self.id), port: 5051 },
             pool: Arc::new(ConnectionPool::with_connector(connect)),
-            machine: Some(home),
+            machine: Some(machine),
         };
         let (id, observations) = (self.id, self.observations.clone());
         let on_event =
             move |event: EmulatedEvent| observations.lock().record_agent_event(id, event);
         let (_stop, stopped) = watch::channel(false);
-        let end = agent::emulate(Arc::new(config(id, masters)), setup, on_event, stopped).await;
+        let exit = agent::emulate(Arc::new(config(id, masters)), setup, on_event, stopped).await;
         if self.disk.is_off() {
             return std::future::pending().await;
         }
-        Err(format!("agent {id} ended: {end:?}").into())
+        Err(format!("agent {id} ended: {exit:?}").into())
     }
 
     /// Records commits that survived a power cut by chance, although they were never reported.
@@ -213,11 +213,11 @@ impl Directories for VolumeDirs {
         Duration::from_millis(self.state.lock().random.random_range(0..40))
     }
 
-    fn make(&self, seq: Seq, attempt: CreateSource, volume: &Resource) -> Result<u64, String> {
+    fn make(&self, seq: Seq, source: CreateSource, volume: &Resource) -> Result<u64, String> {
         let mut state = self.state.lock();
         let needs_space = !state.dirs.contains_key(&volume_name(volume));
         if self.is_low_on_disk && state.random.random_bool(0.2) && needs_space {
-            self.observations.lock().failures += 1;
+            self.observations.lock().create_failures += 1;
             return Err("no space left on device".to_owned());
         }
         state.created_count += 1;
@@ -226,7 +226,7 @@ impl Directories for VolumeDirs {
         let dir = state.dirs.entry(volume_name(volume)).or_insert(fresh);
         dir.is_stray &= is_stray;
         dir.created_by =
-            if attempt == CreateSource::Replayed { dir.created_by.max(seq) } else { seq };
+            if source == CreateSource::Replayed { dir.created_by.max(seq) } else { seq };
         Ok(dir.number)
     }
 
@@ -240,8 +240,8 @@ impl Directories for VolumeDirs {
         {
             self.processes.expect_unused(&name, "its removal");
             let mut observations = self.observations.lock();
-            let after = observations.last_completed(self.id);
-            observations.removals.push(Removal { agent: self.id, volume: name, after });
+            let last_completed = observations.last_completed(self.id);
+            observations.removals.push(Removal { agent: self.id, volume: name, last_completed });
         }
         Ok(())
     }

@@ -13,14 +13,14 @@ use parking_lot::Mutex;
 use raft::adapter::env::Network;
 use raft::{Environment, Limits, StartError};
 use raft_test_support::disk::SimDisk;
-use raft_test_support::faulty::{Faults, Faulty};
+use raft_test_support::faulty::{Faults, FaultyNetwork};
 use raft_test_support::network::{RefusedAddresses, SimNetwork};
 use raft_test_support::recorder::Recorder;
 use resources::types::time::Timestamp;
 use tokio::runtime::Handle;
 
 use crate::nodes::threads::DelayedThreadPool;
-use crate::world::delayed_acks::{Gate, Gated};
+use crate::world::delayed_acks::{Gate, GatedNetwork};
 
 /// Public port of masters.
 pub(crate) const PORT: u16 = 5050;
@@ -45,11 +45,11 @@ pub(crate) struct Machine {
     pub(crate) disk: SimDisk,
     pub(crate) threads: Arc<DelayedThreadPool>,
     pub(crate) faults: Arc<Faults>,
-    pub(crate) acks: Arc<Gate>,
+    pub(crate) ack_gate: Arc<Gate>,
     pub(crate) fatal: Recorder,
     /// Wall-clock skew, in seconds.
     pub(crate) skew: Arc<AtomicI64>,
-    pub(crate) refusing: RefusedAddresses,
+    pub(crate) refused_addresses: RefusedAddresses,
     pub(crate) masters: Arc<Mutex<Masters>>,
     /// Whether the machine runs a master. False for the spare machine until it is needed.
     pub(crate) is_enabled: Arc<AtomicBool>,
@@ -88,7 +88,7 @@ fn config(id: u64, size: u64) -> master::Config {
     } else {
         format!("--join={}", public_address(1))
     };
-    let line = CommandLine::parse_from([
+    let command_line = CommandLine::parse_from([
         "master",
         &format!("--id={id}"),
         &format!("--listen={}", public_address(id)),
@@ -99,7 +99,7 @@ fn config(id: u64, size: u64) -> master::Config {
         "--max-agent-ping-timeouts=3",
         "--allocation-interval=200ms",
     ]);
-    line.flags.into_config().unwrap()
+    command_line.flags.into_config().unwrap()
 }
 
 fn limits() -> Limits {
@@ -123,12 +123,12 @@ impl Machine {
     /// Runs the master process. Returns at once on a spare machine.
     pub(crate) async fn run(self, size: u64) -> turmoil::Result {
         if !self.is_enabled.load(Ordering::Relaxed) {
-            self.refusing.lock().insert(public_address(self.id));
+            self.refused_addresses.lock().insert(public_address(self.id));
             return Ok(());
         }
-        let network = SimNetwork { refusing: self.refusing.clone() };
-        let network = Gated { network, gate: self.acks.clone() };
-        let network: Arc<dyn Network> = Arc::new(Faulty::new(network, &self.faults));
+        let network = SimNetwork { refused_addresses: self.refused_addresses.clone() };
+        let network = GatedNetwork { network, gate: self.ack_gate.clone() };
+        let network: Arc<dyn Network> = Arc::new(FaultyNetwork::new(network, &self.faults));
         let environment = Environment {
             network: network.clone(),
             disk: Arc::new(self.disk.clone()),
@@ -145,7 +145,7 @@ impl Machine {
             Err(error)
                 if matches!(error, StartError::Wiped(_)) || is_removal(&error.to_string()) =>
             {
-                self.fatal.note(error.to_string());
+                self.fatal.record(error.to_string());
                 std::future::pending().await
             }
             Err(error) => Err(error.into()),

@@ -24,7 +24,7 @@ pub(crate) struct ProcessTable {
     observations: Arc<Mutex<Observations>>,
     random: Mutex<StdRng>,
     executors: Mutex<BTreeMap<ExecutorName, Executor>>,
-    started: Mutex<u64>,
+    started_count: Mutex<u64>,
 }
 
 #[derive(Default)]
@@ -54,8 +54,8 @@ impl Executor {
     }
 
     fn uses(&self, volume: &str) -> bool {
-        let of_tasks = self.tasks.values().flat_map(|task| &task.volumes);
-        self.is_alive() && self.volumes.iter().chain(of_tasks).any(|used| used == volume)
+        let from_tasks = self.tasks.values().flat_map(|task| &task.volumes);
+        self.is_alive() && self.volumes.iter().chain(from_tasks).any(|used| used == volume)
     }
 
     /// Ends the processes that are due at `now`.
@@ -81,7 +81,7 @@ impl ProcessTable {
             observations,
             random,
             executors: Mutex::default(),
-            started: Mutex::default(),
+            started_count: Mutex::default(),
         }
     }
 
@@ -97,18 +97,19 @@ impl ProcessTable {
     }
 
     /// Returns how many executors were ever started.
-    pub(crate) fn started(&self) -> u64 {
-        *self.started.lock()
+    pub(crate) fn started_count(&self) -> u64 {
+        *self.started_count.lock()
     }
 
     /// Records a violation if a live process uses `volume`: two writers would corrupt its data.
-    /// `next` describes what is about to happen to the volume.
-    pub(crate) fn expect_unused(&self, volume: &str, next: &str) {
+    /// `action` describes what is about to happen to the volume.
+    pub(crate) fn expect_unused(&self, volume: &str, action: &str) {
         let mut executors = self.executors.lock();
         executors.values_mut().for_each(|executor| executor.advance(self.now()));
         if let Some((user, _)) = executors.iter().find(|(_, executor)| executor.uses(volume)) {
             let machine = self.machine;
-            let violation = format!("volume {volume} of a{machine} is in use by {user} at {next}");
+            let violation =
+                format!("volume {volume} of a{machine} is in use by {user} at {action}");
             self.observations.lock().violation.get_or_insert(violation);
         }
     }
@@ -137,11 +138,11 @@ impl Processes for ProcessTable {
     }
 
     fn start(&self, name: &ExecutorName, resources: &[Resource], tasks: &[TaskInfo]) {
-        let of_tasks = tasks.iter().flat_map(|task| volumes(&task.resources));
-        for volume in volumes(resources).into_iter().chain(of_tasks) {
+        let from_tasks = tasks.iter().flat_map(|task| volumes(&task.resources));
+        for volume in volumes(resources).into_iter().chain(from_tasks) {
             self.expect_unused(&volume, &format!("the launch of {name}"));
         }
-        *self.started.lock() += 1;
+        *self.started_count.lock() += 1;
         // Schedulers use each executor id for one launch.
         let mut executor = Executor { volumes: volumes(resources), ..Executor::default() };
         if !resources.is_empty() {
@@ -157,10 +158,10 @@ impl Processes for ProcessTable {
         self.executors.lock().insert(name.clone(), executor);
     }
 
-    fn terminate(&self, name: &ExecutorName, only: Option<&TaskId>) {
+    fn terminate(&self, name: &ExecutorName, target: Option<&TaskId>) {
         let mut executors = self.executors.lock();
         let tasks = executors.get_mut(name).into_iter().flat_map(|executor| &mut executor.tasks);
-        for (_, task) in tasks.filter(|(id, _)| only.is_none_or(|only| only == *id)) {
+        for (_, task) in tasks.filter(|(id, _)| target.is_none_or(|target| target == *id)) {
             task.end.get_or_insert((self.now() + self.random_delay(1_000), TaskState::Killed));
         }
     }
@@ -182,8 +183,8 @@ impl Processes for ProcessTable {
     fn next_end(&self) -> Option<Duration> {
         let executors = self.executors.lock();
         let ends = executors.values().filter(|it| it.is_alive()).flat_map(|executor| {
-            let of_tasks = executor.tasks.values().filter_map(|task| Some(task.end?.0));
-            of_tasks.chain(executor.ends_at)
+            let from_tasks = executor.tasks.values().filter_map(|task| Some(task.end?.0));
+            from_tasks.chain(executor.ends_at)
         });
         ends.min().map(|at| at.since(self.now()))
     }

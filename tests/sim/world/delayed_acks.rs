@@ -50,23 +50,23 @@ impl Gate {
         std::mem::take(&mut state.waiting).into_values().for_each(Waker::wake);
     }
 
-    fn holds(&self, number: u64, context: &Context<'_>) -> bool {
+    fn is_blocked(&self, number: u64, context: &Context<'_>) -> bool {
         let mut state = self.0.lock();
-        let holds = state.is_closed && !state.released.contains(&number);
-        if holds {
+        let is_blocked = state.is_closed && !state.released.contains(&number);
+        if is_blocked {
             state.waiting.insert(number, context.waker().clone());
         }
-        holds
+        is_blocked
     }
 }
 
 /// A network whose outgoing connections are read through a gate.
-pub(crate) struct Gated {
+pub(crate) struct GatedNetwork {
     pub(crate) network: SimNetwork,
     pub(crate) gate: Arc<Gate>,
 }
 
-impl Network for Gated {
+impl Network for GatedNetwork {
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
         self.network.listen(address)
     }
@@ -94,7 +94,7 @@ impl AsyncRead for GatedSocket {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.gate.holds(self.number, context) {
+        if self.gate.is_blocked(self.number, context) {
             return Poll::Pending;
         }
         Pin::new(&mut self.inner).poll_read(context, buffer)

@@ -17,7 +17,7 @@ use crate::nodes::{agent, master};
 /// Maximum latency of the `MasterHighLatency` fault.
 const HIGH_LATENCY: Duration = Duration::from_millis(600);
 /// Largest clock jump, in seconds.
-const JUMP_MAX: i64 = 10 * 24 * 3_600;
+const CLOCK_JUMP_MAX: i64 = 10 * 24 * 3_600;
 
 /// The messages of a machine that a partition drops.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,6 +45,7 @@ impl World {
     }
 
     /// Injects one random fault of the profile, preferably at the leader.
+    #[expect(clippy::too_many_lines, reason = "one arm for each fault")]
     pub(super) fn inject_fault(&mut self) {
         let until = self.elapsed() + self.random_duration(self.profile.fault_duration_ms.clone());
         let id = match self.leader() {
@@ -73,9 +74,11 @@ impl World {
             Fault::FollowersPowerCut => {
                 self.peers(id).iter().for_each(|it| self.power_off(it, until))
             }
-            Fault::MasterPartitioned => self.cut_off(id, Direction::Both, until),
-            Fault::MasterOutboundDropped => self.cut_off(id, Direction::Outbound, until),
-            Fault::MasterInboundDropped => self.cut_off(id, Direction::Inbound, until),
+            Fault::MasterPartitioned => self.partition_from_peers(id, Direction::Both, until),
+            Fault::MasterOutboundDropped => {
+                self.partition_from_peers(id, Direction::Outbound, until)
+            }
+            Fault::MasterInboundDropped => self.partition_from_peers(id, Direction::Inbound, until),
             Fault::MasterIsolated => {
                 let mut all = self.peers(id);
                 all.extend(self.agents.keys().map(|id| agent::name(*id)));
@@ -90,18 +93,18 @@ impl World {
             Fault::LateAcks => self.delay_acks(),
             Fault::Bridge => self.bridge(id, until),
             Fault::ClockJumps => {
-                let skew = self.random.random_range(-JUMP_MAX..JUMP_MAX);
+                let skew = self.random.random_range(-CLOCK_JUMP_MAX..CLOCK_JUMP_MAX);
                 self.masters[&id].skew.store(skew, Ordering::Relaxed);
             }
             Fault::FalseLivenessProbes => {
                 for other in self.masters.values() {
                     other.faults.randomize_probes(self.random.random());
-                    other.faults.cut();
+                    other.faults.close_connections();
                 }
                 // The master that is presumed dead must not learn of its successor.
-                self.cut_off(id, Direction::Both, until);
+                self.partition_from_peers(id, Direction::Both, until);
             }
-            Fault::Handover => self.transfer_leadership(),
+            Fault::LeadershipTransfer => self.transfer_leadership(),
             Fault::MasterReplaced => self.replace(id),
             Fault::AgentRestored => self.restore(agent, until),
             Fault::AgentPowerCut => self.power_off(&agent_machine, until),
@@ -120,7 +123,7 @@ impl World {
     }
 
     /// Partitions a master from the other masters.
-    fn cut_off(&mut self, id: u64, direction: Direction, until: Duration) {
+    fn partition_from_peers(&mut self, id: u64, direction: Direction, until: Duration) {
         self.partition(&master::name(id), &self.peers(id), direction, until);
     }
 

@@ -11,7 +11,7 @@ use super::faults::Direction;
 use crate::nodes::master;
 
 /// How long the leader is cut off: longer than an election takes.
-const PARTITION: Duration = Duration::from_millis(1_400);
+const PARTITION_TIME: Duration = Duration::from_millis(1_400);
 
 /// The progress of one such fault.
 #[derive(Clone, Copy)]
@@ -25,9 +25,9 @@ enum Phase {
     /// Waits for the leader to have an uncommitted entry.
     Armed,
     /// Followers still get the leader's entries, and their acknowledgements pile up.
-    Holding { until: Duration },
+    Buffering { until: Duration },
     /// The leader is cut off. Waits for the leadership probe to read its successor's write from it.
-    CutOff { until: Duration },
+    Partitioned { until: Duration },
     /// The acknowledgements arrive, one connection at a time.
     Releasing { next: Duration },
 }
@@ -46,7 +46,7 @@ impl World {
         let Some(running) = self.running.lock().get(&leader).cloned() else {
             return self.stop_delaying_acks();
         };
-        let (now, gate) = (self.elapsed(), self.masters[&leader].acks.clone());
+        let (now, gate) = (self.elapsed(), self.masters[&leader].ack_gate.clone());
         let phase = match phase {
             Phase::Armed => {
                 let status = running.master.node().status();
@@ -54,19 +54,19 @@ impl World {
                     return;
                 }
                 gate.close();
-                Phase::Holding { until: now + self.random_duration(10..200) }
+                Phase::Buffering { until: now + self.random_duration(10..200) }
             }
-            Phase::Holding { until } if now >= until => {
-                let (machine, until) = (master::name(leader), now + PARTITION);
+            Phase::Buffering { until } if now >= until => {
+                let (machine, until) = (master::name(leader), now + PARTITION_TIME);
                 self.trace_event(&format!("{machine} is cut off with acknowledgements pending"));
                 self.partition(&machine, &self.peers(leader), Direction::Both, until);
                 if self.random.random_bool(0.75) {
                     self.simulate_crash_of(leader);
                 }
                 self.observations.lock().is_deposed_queried = false;
-                Phase::CutOff { until }
+                Phase::Partitioned { until }
             }
-            Phase::CutOff { until }
+            Phase::Partitioned { until }
                 if now >= until || self.observations.lock().is_deposed_queried =>
             {
                 self.trace_event(&format!("acknowledgements reach m{leader}"));
@@ -78,7 +78,7 @@ impl World {
                 }
                 Phase::Releasing { next: now + self.random_duration(1..40) }
             }
-            Phase::Holding { .. } | Phase::CutOff { .. } | Phase::Releasing { .. } => return,
+            Phase::Buffering { .. } | Phase::Partitioned { .. } | Phase::Releasing { .. } => return,
         };
         self.late_acks = Some(LateAcks { leader, phase });
     }
@@ -89,14 +89,14 @@ impl World {
     fn simulate_crash_of(&self, leader: u64) {
         for follower in self.masters.values().filter(|machine| machine.id != leader) {
             follower.faults.refuse_probes();
-            follower.faults.cut();
+            follower.faults.close_connections();
         }
     }
 
     /// Delivers everything that is still held back.
     pub(super) fn stop_delaying_acks(&mut self) {
         if let Some(LateAcks { leader, .. }) = self.late_acks.take() {
-            self.masters[&leader].acks.open();
+            self.masters[&leader].ack_gate.open();
             self.masters.values().for_each(|machine| machine.faults.restore_probes());
         }
     }

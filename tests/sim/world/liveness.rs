@@ -59,9 +59,9 @@ impl World {
         self.sim.host(machine.as_str(), move || probe::run(masters, agent_id.clone()));
         while self.sim.is_host_running(machine.as_str()) {
             self.tick()?;
-            if self.elapsed() > started + probe::LIMIT {
+            if self.elapsed() > started + probe::DEADLINE {
                 self.trace_status();
-                let limit = probe::LIMIT;
+                let limit = probe::DEADLINE;
                 return Err(format!(
                     "a connected majority served no request for {limit:?} {condition}"
                 ));

@@ -66,7 +66,7 @@ pub(crate) struct World {
     agents: BTreeMap<u64, agent::Machine>,
     running: Arc<Mutex<Masters>>,
     observations: Arc<Mutex<Observations>>,
-    refusing: RefusedAddresses,
+    refused_addresses: RefusedAddresses,
     shared: ClientContext,
     checker: InvariantChecker,
     trace: Vec<String>,
@@ -76,48 +76,48 @@ pub(crate) struct World {
     partitions: Vec<(Partition, Duration)>,
     /// Paused masters, with their resume times.
     paused: BTreeMap<u64, Duration>,
-    restored: DiskSwaps,
+    disk_swaps: DiskSwaps,
     previous: PreviousStep,
     late_acks: Option<LateAcks>,
     replacement: Option<Replacement>,
     /// Machines that have been replaced.
     retired: BTreeSet<String>,
-    _seeded: SeedGuard,
+    _seed_guard: SeedGuard,
 }
 
 impl World {
     pub(crate) fn new(seed: u64, profile: FaultProfile) -> Self {
-        let seeded = SeedGuard::new(seed);
+        let seed_guard = SeedGuard::new(seed);
         let mut random = StdRng::seed_from_u64(seed);
         let mut sim = simulator(seed);
         let (running, observations) =
             (Arc::<Mutex<Masters>>::default(), Arc::<Mutex<Observations>>::default());
-        let (refusing, size) = (RefusedAddresses::default(), profile.size);
+        let (refused_addresses, size) = (RefusedAddresses::default(), profile.size);
         let mut masters = BTreeMap::new();
         for id in 1..=size.masters + 1 {
             let machine = master::Machine {
                 id,
-                disk: SimDisk::default().slow(random.random()),
+                disk: SimDisk::default().with_latency(random.random()),
                 threads: Arc::new(DelayedThreadPool::new(random.random())),
                 faults: Arc::default(),
-                acks: Arc::default(),
+                ack_gate: Arc::default(),
                 fatal: Recorder::default(),
                 skew: Arc::default(),
-                refusing: refusing.clone(),
+                refused_addresses: refused_addresses.clone(),
                 masters: running.clone(),
                 is_enabled: Arc::new((id <= size.masters).into()),
             };
             masters.insert(id, machine.clone());
             sim.host(master::name(id), move || machine.clone().run(size.masters));
         }
-        let agents = agents(&mut sim, &mut random, &profile, &refusing, &observations);
+        let agents = agents(&mut sim, &mut random, &profile, &refused_addresses, &observations);
         let is_idle = matches!(
             profile.scenario,
             Some(LivenessScenario::SlowLinks { .. } | LivenessScenario::Bridge { is_idle: true })
         );
         let shared = ClientContext {
             observations: observations.clone(),
-            is_over: Arc::new(AtomicBool::new(false)),
+            should_stop: Arc::new(AtomicBool::new(false)),
             is_idle: Arc::new(is_idle.into()),
             models: Arc::default(),
             masters: size.masters,
@@ -133,20 +133,20 @@ impl World {
             agents,
             running,
             observations,
-            refusing,
+            refused_addresses,
             shared,
             checker: InvariantChecker::new(profile.faults.contains(&Fault::AgentRestored)),
             trace: Vec::new(),
             down: BTreeMap::new(),
             partitions: Vec::new(),
             paused: BTreeMap::new(),
-            restored: DiskSwaps::default(),
+            disk_swaps: DiskSwaps::default(),
             previous: PreviousStep::default(),
             late_acks: None,
             replacement: None,
             retired: BTreeSet::new(),
             profile,
-            _seeded: seeded,
+            _seed_guard: seed_guard,
         }
     }
 
@@ -162,7 +162,7 @@ impl World {
 
     /// Runs the fault phase, heals all faults, and checks that the cluster recovers.
     pub(crate) fn run(&mut self) -> Result<(), Violation> {
-        self.until_formed()?;
+        self.form_cluster()?;
         self.run_liveness_scenario()?;
         let end = self.elapsed() + self.profile.duration;
         let mut next = self.elapsed();
@@ -179,7 +179,7 @@ impl World {
             self.advance_replacement();
         }
         self.heal_all();
-        self.shared.is_over.store(true, Ordering::Relaxed);
+        self.shared.should_stop.store(true, Ordering::Relaxed);
         self.settle()?;
         self.check_final_state()
     }
@@ -190,7 +190,7 @@ impl World {
 
     /// Forms the cluster without faults. Power cuts during file creation are covered by the storage
     /// tests.
-    fn until_formed(&mut self) -> Result<(), Violation> {
+    fn form_cluster(&mut self) -> Result<(), Violation> {
         while !self.is_quiescent() {
             self.tick()?;
             if self.elapsed() > SETTLE_TIMEOUT {
@@ -202,14 +202,14 @@ impl World {
 
     /// Advances one step and checks the invariants. Returns whether all clients have finished.
     fn tick(&mut self) -> Result<bool, Violation> {
-        let have_ended = self.sim.step().map_err(|error| error.to_string())?;
+        let clients_done = self.sim.step().map_err(|error| error.to_string())?;
         if let Some(violation) = self.observations.lock().violation.take() {
             return Err(violation);
         }
         self.no_master_exits()?;
         let (running, observations) = (self.running.lock(), self.observations.lock());
         self.checker.check(&running, &observations, self.sim.elapsed())?;
-        Ok(have_ended)
+        Ok(clients_done)
     }
 
     /// Checks that a master exits only after a disk failure or its removal. Any other fatal error
@@ -217,7 +217,7 @@ impl World {
     fn no_master_exits(&self) -> Result<(), Violation> {
         for (id, machine) in self.masters.iter().filter(|(_, machine)| !machine.disk.is_off()) {
             let is_expected = |reason: &String| self.is_replaced(*id) && master::is_removal(reason);
-            if let Some(reason) = machine.fatal.seen().iter().find(|it| !is_expected(it)) {
+            if let Some(reason) = machine.fatal.errors().iter().find(|it| !is_expected(it)) {
                 return Err(format!("master {id} exited: {reason}"));
             }
         }
@@ -231,7 +231,7 @@ impl World {
     /// Once the schedulers are gone, every task must end and the masters must free what it used.
     fn have_tasks_ended(&self) -> bool {
         self.agents.values().all(|machine| machine.processes.running().is_empty())
-            && checks::is_all_free(&self.running.lock())
+            && checks::are_all_resources_free(&self.running.lock())
     }
 
     /// Runs until the cluster is quiescent.
@@ -239,9 +239,9 @@ impl World {
         let deadline = self.elapsed() + SETTLE_TIMEOUT;
         let mut idle_steps = 0;
         while idle_steps < QUIESCENT_STEPS {
-            let have_ended = self.tick()?;
+            let clients_done = self.tick()?;
             self.advance_replacement();
-            let is_idle = have_ended && self.is_quiescent() && self.have_tasks_ended();
+            let is_idle = clients_done && self.is_quiescent() && self.have_tasks_ended();
             idle_steps = if is_idle { idle_steps + 1 } else { 0 };
             if self.elapsed() > deadline {
                 self.trace_status();
@@ -283,7 +283,7 @@ impl World {
         end.push(format!("leaders {:?}", self.checker.leaders()));
         for (id, (checkpoint, _)) in &disks {
             end.push(format!("a{id} at {}: {}", checkpoint.applied_seq, checkpoint.total));
-            end.push(format!("a{id} ran {} executors", self.agents[id].processes.started()));
+            end.push(format!("a{id} ran {} executors", self.agents[id].processes.started_count()));
         }
         for (id, machine) in &self.masters {
             end.push(format!("m{id} {:?}", machine.disk.counts()));
@@ -334,7 +334,7 @@ fn agents(
     sim: &mut Sim<'static>,
     random: &mut StdRng,
     profile: &FaultProfile,
-    refusing: &RefusedAddresses,
+    refused_addresses: &RefusedAddresses,
     observations: &Arc<Mutex<Observations>>,
 ) -> BTreeMap<u64, agent::Machine> {
     let (masters, is_low_on_disk) = (profile.size.masters + 1, profile.is_low_on_disk);
@@ -349,8 +349,9 @@ fn agents(
             is_low_on_disk,
             random.random(),
         ));
-        let (refusing, observations) = (refusing.clone(), observations.clone());
-        let machine = agent::Machine { id, disk, volume_dirs, processes, refusing, observations };
+        let (refused_addresses, observations) = (refused_addresses.clone(), observations.clone());
+        let machine =
+            agent::Machine { id, disk, volume_dirs, processes, refused_addresses, observations };
         let host = machine.clone();
         sim.host(agent::name(id), move || host.clone().run(masters));
         (id, machine)

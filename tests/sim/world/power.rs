@@ -9,14 +9,14 @@ use super::World;
 use crate::nodes::{agent, master};
 
 /// Returns the master id in a host name, or `None` for other hosts.
-fn master_of(machine: &str) -> Option<u64> {
+fn master_id(machine: &str) -> Option<u64> {
     machine.strip_prefix('m')?.parse().ok()
 }
 
 impl World {
     fn disk(&self, machine: &str) -> &SimDisk {
         let id: u64 = machine[1..].parse().expect("a letter and a number");
-        match master_of(machine) {
+        match master_id(machine) {
             Some(id) => &self.masters[&id].disk,
             None => &self.agents[&id].disk,
         }
@@ -35,7 +35,7 @@ impl World {
         }
         self.crash(machine, until);
         if self.random.random_bool(0.7) {
-            self.refuse(machine);
+            self.refuse_connections(machine);
         }
     }
 
@@ -43,7 +43,7 @@ impl World {
     pub(super) fn kill(&mut self, machine: &str, until: Duration) {
         if self.is_up(machine) {
             self.crash(machine, until);
-            self.refuse(machine);
+            self.refuse_connections(machine);
         }
     }
 
@@ -57,7 +57,7 @@ impl World {
     /// Shuts the machine down permanently.
     pub(super) fn retire(&mut self, machine: &str) {
         self.crash(machine, Duration::MAX);
-        self.refuse(machine);
+        self.refuse_connections(machine);
         self.down.remove(machine);
         self.retired.insert(machine.to_owned());
     }
@@ -65,17 +65,17 @@ impl World {
     fn crash(&mut self, machine: &str, until: Duration) {
         self.trace_event(&format!("{machine} ends"));
         self.sim.crash(machine);
-        if let Some(id) = master_of(machine) {
-            self.masters[&id].fatal.forget();
+        if let Some(id) = master_id(machine) {
+            self.masters[&id].fatal.clear();
             self.running.lock().remove(&id);
         }
         self.down.insert(machine.to_owned(), until);
     }
 
-    fn refuse(&self, machine: &str) {
-        if let Some(id) = master_of(machine) {
+    fn refuse_connections(&self, machine: &str) {
+        if let Some(id) = master_id(machine) {
             let addresses = [master::peer_address(id), master::public_address(id)];
-            self.refusing.lock().extend(addresses);
+            self.refused_addresses.lock().extend(addresses);
         }
     }
 
@@ -94,10 +94,10 @@ impl World {
     /// Starts the machine's process and accepts connections again.
     pub(super) fn start(&mut self, machine: &str) {
         self.trace_event(&format!("{machine} starts"));
-        if let Some(id) = master_of(machine) {
-            let mut refusing = self.refusing.lock();
-            refusing.remove(&master::peer_address(id));
-            refusing.remove(&master::public_address(id));
+        if let Some(id) = master_id(machine) {
+            let mut refused = self.refused_addresses.lock();
+            refused.remove(&master::peer_address(id));
+            refused.remove(&master::public_address(id));
         }
         self.sim.bounce(machine);
     }

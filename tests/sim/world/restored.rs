@@ -10,21 +10,21 @@ use resources::types::id::Seq;
 use super::World;
 use crate::nodes::agent;
 
-type Image = BTreeMap<PathBuf, Vec<u8>>;
+type DiskImage = BTreeMap<PathBuf, Vec<u8>>;
 
 /// Old copies of agent disks, and the current disks that are swapped out.
 #[derive(Default)]
 pub(super) struct DiskSwaps {
     /// By agent, with the last order that the copy holds or will replay.
-    copies: BTreeMap<u64, (Seq, Image)>,
+    copies: BTreeMap<u64, (Seq, DiskImage)>,
     /// By agent: the current disk, and the time at which it is swapped back in.
-    originals: BTreeMap<u64, (Image, Duration)>,
+    originals: BTreeMap<u64, (DiskImage, Duration)>,
 }
 
 impl World {
     /// Returns whether the agent is running on an old disk copy.
     pub(super) fn is_restored(&self, machine: &str) -> bool {
-        self.restored.originals.keys().any(|id| agent::name(*id) == machine)
+        self.disk_swaps.originals.keys().any(|id| agent::name(*id) == machine)
     }
 
     /// Copies the agent's disk on the first call. The next call swaps the copy in, if later orders
@@ -34,10 +34,10 @@ impl World {
         if self.down.contains_key(&machine) || self.is_restored(&machine) || disk.is_off() {
             return;
         }
-        let Some((saved, copy)) = self.restored.copies.remove(&id) else {
+        let Some((saved, copy)) = self.disk_swaps.copies.remove(&id) else {
             let saved =
                 self.agents[&id].read_checkpoint_copy().expect("a synced checkpoint is readable");
-            self.restored.copies.insert(id, (saved.begun_seq, disk.image()));
+            self.disk_swaps.copies.insert(id, (saved.begun_seq, disk.image()));
             return;
         };
         if self.confirmed(id) <= saved {
@@ -47,7 +47,7 @@ impl World {
         disk.cancel_power_failure();
         disk.cut_power(0);
         self.sim.crash(machine.as_str());
-        self.restored.originals.insert(id, (disk.image(), until));
+        self.disk_swaps.originals.insert(id, (disk.image(), until));
         disk.restore_image(copy);
         self.agents[&id].processes.reboot();
         self.observations.lock().set_restored(id, true);
@@ -69,8 +69,8 @@ impl World {
 
     /// Swaps back the current disks that are due at `now`.
     pub(super) fn swap_disks_back(&mut self, now: Duration) {
-        let due: Vec<(u64, Image)> = self
-            .restored
+        let due: Vec<(u64, DiskImage)> = self
+            .disk_swaps
             .originals
             .extract_if(.., |_, (_, until)| *until <= now)
             .map(|(id, (image, _))| (id, image))

@@ -67,7 +67,7 @@ impl World {
 
     /// Returns the leader a few milliseconds after an agent failed to create a volume.
     fn leader_after_failure(&mut self) -> Option<u64> {
-        let failures = self.observations.lock().failures;
+        let failures = self.observations.lock().create_failures;
         (failures > self.previous.failures && self.random.random_ratio(1, 10)).then_some(())?;
         self.previous.failures = failures;
         self.leader()
@@ -77,9 +77,11 @@ impl World {
     /// restarted: it then needs no log entry to reconnect, so the deposed leader can accept it.
     fn bounce_agent_between(&mut self, leaders: &DualLeaders) {
         let agent = self.random.random_range(1..=self.profile.size.agents);
-        let has_left = self.observations.lock().fence_term(agent) == Some(leaders.term);
+        let has_new_fence = self.observations.lock().fence_term(agent) == Some(leaders.term);
         if self.random.random_ratio(1, 40) {
-            self.masters[if has_left { &leaders.leader } else { &leaders.deposed }].faults.cut();
+            self.masters[if has_new_fence { &leaders.leader } else { &leaders.deposed }]
+                .faults
+                .close_connections();
         }
     }
 

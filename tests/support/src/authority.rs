@@ -18,7 +18,7 @@ pub struct Authority {
 
 /// The paths of a certificate and its key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Pair {
+pub struct CertPair {
     /// The certificate file.
     pub cert: PathBuf,
     /// The private key file.
@@ -27,9 +27,9 @@ pub struct Pair {
 
 /// The validity of an issued certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Age {
+pub enum Validity {
     /// Valid now.
-    Fresh,
+    Valid,
     /// Expired in 2021.
     Expired,
 }
@@ -48,23 +48,23 @@ impl Authority {
 
     /// Issues a certificate for 127.0.0.1 and writes it and its key to `dir`, replacing any old
     /// files.
-    pub fn issue(&self, dir: &Path, name: &str, age: Age) -> Pair {
-        self.issue_for("127.0.0.1", dir, name, age)
+    pub fn issue(&self, dir: &Path, name: &str, validity: Validity) -> CertPair {
+        self.issue_for("127.0.0.1", dir, name, validity)
     }
 
     /// Like `issue`, for another host.
-    pub fn issue_for(&self, host: &str, dir: &Path, name: &str, age: Age) -> Pair {
+    pub fn issue_for(&self, host: &str, dir: &Path, name: &str, validity: Validity) -> CertPair {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::new([host.to_owned()]).unwrap();
         params.distinguished_name.push(DnType::CommonName, name);
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        if age == Age::Expired {
+        if validity == Validity::Expired {
             params.not_before = date_time_ymd(2020, 1, 1);
             params.not_after = date_time_ymd(2021, 1, 1);
         }
         let certificate = params.signed_by(&key, &self.issuer).unwrap();
-        let pair = Pair {
+        let pair = CertPair {
             cert: dir.join(format!("{name}.pem")),
             key: dir.join(format!("{name}-key.pem")),
         };

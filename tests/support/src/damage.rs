@@ -27,43 +27,43 @@ enum Edit {
     /// Replaces a byte.
     Flip(Index, u8),
     /// Truncates the input.
-    Cut(Index),
+    Truncate(Index),
     /// Deletes a few bytes.
     Remove(Index, usize),
     /// Inserts bytes.
     Insert(Index, Vec<u8>),
     /// Replaces a byte with the largest varint.
-    Largest(Index),
+    MaxVarint(Index),
     /// Duplicates a range.
     Repeat(Index, usize),
 }
 
 impl Edit {
-    fn make(&self, mut bytes: Vec<u8>) -> Vec<u8> {
-        let at = |index: &Index| index.index(bytes.len() + 1);
+    fn apply(&self, mut bytes: Vec<u8>) -> Vec<u8> {
+        let offset = |index: &Index| index.index(bytes.len() + 1);
         match self {
-            Self::Flip(place, with) => {
-                let place = at(place);
-                if let Some(byte) = bytes.get_mut(place) {
-                    *byte ^= with;
+            Self::Flip(pos, mask) => {
+                let pos = offset(pos);
+                if let Some(byte) = bytes.get_mut(pos) {
+                    *byte ^= mask;
                 }
             }
-            Self::Cut(place) => bytes.truncate(at(place)),
-            Self::Remove(place, count) => {
-                let (begin, end) = (at(place), bytes.len());
+            Self::Truncate(pos) => bytes.truncate(offset(pos)),
+            Self::Remove(pos, count) => {
+                let (begin, end) = (offset(pos), bytes.len());
                 bytes.drain(begin..(begin + count).min(end));
             }
-            Self::Insert(place, more) => {
-                let place = at(place);
-                bytes.splice(place..place, more.iter().copied());
+            Self::Insert(pos, data) => {
+                let pos = offset(pos);
+                bytes.splice(pos..pos, data.iter().copied());
             }
-            Self::Largest(place) => {
-                let (begin, end) = (at(place), bytes.len());
+            Self::MaxVarint(pos) => {
+                let (begin, end) = (offset(pos), bytes.len());
                 let largest = [[0xFF; 9].as_slice(), &[1]].concat();
                 bytes.splice(begin..(begin + 1).min(end), largest);
             }
-            Self::Repeat(place, count) => {
-                let (begin, end) = (at(place), bytes.len());
+            Self::Repeat(pos, count) => {
+                let (begin, end) = (offset(pos), bytes.len());
                 let piece = bytes[begin..(begin + count).min(end)].to_vec();
                 bytes.splice(begin..begin, piece);
             }
@@ -73,21 +73,21 @@ impl Edit {
 }
 
 fn edit() -> impl Strategy<Value = Edit> {
-    let place = any::<Index>;
+    let pos = any::<Index>;
     prop_oneof![
-        4 => (place(), 1..=u8::MAX).prop_map(|(place, with)| Edit::Flip(place, with)),
-        1 => place().prop_map(Edit::Cut),
-        1 => (place(), 1..12_usize).prop_map(|(place, count)| Edit::Remove(place, count)),
-        1 => (place(), vec(any::<u8>(), 1..12)).prop_map(|(place, more)| Edit::Insert(place, more)),
-        2 => place().prop_map(Edit::Largest),
-        1 => (place(), 1..60_usize).prop_map(|(place, count)| Edit::Repeat(place, count)),
+        4 => (pos(), 1..=u8::MAX).prop_map(|(pos, mask)| Edit::Flip(pos, mask)),
+        1 => pos().prop_map(Edit::Truncate),
+        1 => (pos(), 1..12_usize).prop_map(|(pos, count)| Edit::Remove(pos, count)),
+        1 => (pos(), vec(any::<u8>(), 1..12)).prop_map(|(pos, data)| Edit::Insert(pos, data)),
+        2 => pos().prop_map(Edit::MaxVarint),
+        1 => (pos(), 1..60_usize).prop_map(|(pos, count)| Edit::Repeat(pos, count)),
     ]
 }
 
 /// Generates valid bytes with a few mutations, or occasionally pure noise.
 pub fn damaged(valid: Vec<Vec<u8>>) -> impl Strategy<Value = Vec<u8>> {
     let changed = (select(valid), vec(edit(), 1..5))
-        .prop_map(|(bytes, edits)| edits.iter().fold(bytes, |bytes, edit| edit.make(bytes)));
+        .prop_map(|(bytes, edits)| edits.iter().fold(bytes, |bytes, edit| edit.apply(bytes)));
     prop_oneof![9 => changed, 1 => vec(any::<u8>(), 0..300)]
 }
 
@@ -97,7 +97,7 @@ pub fn bounded<T>(decode: impl FnOnce() -> T) -> T {
     assert!(before > 0, "the test binary must install PeakAlloc as its global allocator");
     PeakAlloc.reset_peak_usage();
     let decoded = decode();
-    let taken = PeakAlloc.peak_usage().saturating_sub(before);
-    assert!(taken < BYTES_MAX, "{taken} bytes of memory");
+    let used = PeakAlloc.peak_usage().saturating_sub(before);
+    assert!(used < BYTES_MAX, "{used} bytes of memory");
     decoded
 }

@@ -65,7 +65,7 @@ pub(crate) enum TaskEvent {
     /// The result of recovering an executor. Its logged events were delivered first.
     ExecutorRecovery(ExecutorName, ExecutorRecovery),
     /// A supervisor exited without logging a final event.
-    Vanished(ExecutorName),
+    SupervisorLost(ExecutorName),
     /// A custom executor opened its stream.
     Subscribed {
         /// The executor.
@@ -207,8 +207,8 @@ fn grace(f: &mut fmt::Formatter<'_>, grace: Option<&Duration>) -> fmt::Result {
 impl fmt::Display for RunnerAction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Launch(start) => {
-                let ExecutorLaunch { name, row, tasks, unshared, .. } = start.as_ref();
+            Self::Launch(launch) => {
+                let ExecutorLaunch { name, row, tasks, unshared, .. } = launch.as_ref();
                 write!(f, "launch {} {name} as {} [{}]", row.kind, row.container, ids(tasks))?;
                 if unshared.is_empty() { Ok(()) } else { write!(f, " own {}", unshared.len()) }
             }
@@ -216,9 +216,9 @@ impl fmt::Display for RunnerAction {
                 write!(f, "find {name} {} after {last_event}", row.container)
             }
             Self::Add { executor, tasks, .. } => write!(f, "add [{}] to {executor}", ids(tasks)),
-            Self::Kill(name, task_id, time) => {
+            Self::Kill(name, task_id, grace_period) => {
                 write!(f, "kill {task_id} of {name}")?;
-                grace(f, time.as_ref())
+                grace(f, grace_period.as_ref())
             }
             Self::ShutDown(name) => write!(f, "shut down {name}"),
             Self::Destroy(name) => write!(f, "destroy {name}"),
@@ -234,9 +234,9 @@ impl fmt::Display for ExecutorCommand {
             Self::Subscribed(..) => f.write_str("subscribed"),
             Self::Launch(task) => write!(f, "launch {}", task.task_id),
             Self::LaunchGroup(tasks) => write!(f, "launch together {}", ids(tasks)),
-            Self::Kill(task_id, time) => {
+            Self::Kill(task_id, grace_period) => {
                 write!(f, "kill {task_id}")?;
-                grace(f, time.as_ref())
+                grace(f, grace_period.as_ref())
             }
             Self::Acknowledged(task_id, uuid) => write!(f, "acknowledged {task_id} #{uuid}"),
             Self::Message(data) => write!(f, "message of {} bytes", data.as_bytes().len()),

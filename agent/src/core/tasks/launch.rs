@@ -1,4 +1,4 @@
-//! Executes launch orders. Their rows and actions are held until the batch is durable.
+//! Executes launch orders. Their rows and actions are staged until the batch is durable.
 
 use std::collections::BTreeSet;
 
@@ -21,17 +21,18 @@ impl Tasks {
     /// Drops the facts of launches after `upto`. The driver supplies them again when the orders are
     /// resent.
     pub(in crate::core) fn drop_launch_facts_after(&mut self, upto: Seq) {
-        let _gone = self.launch_facts.split_off(&upto.next());
+        let _dropped = self.launch_facts.split_off(&upto.next());
     }
 
     /// Returns the reason why the launch order must fail without any effect, if there is one.
     pub(in crate::core) fn rejection_reason(&self, launch: &Launch) -> Option<String> {
-        let known = launch.tasks.iter().find(|task| {
+        let duplicate = launch.tasks.iter().find(|task| {
             let framework_id = launch.framework_id.clone();
             self.tasks.contains_key(&TaskName { framework_id, task_id: task.task_id.clone() })
         });
-        let known = known.map(|task| format!("task {} already exists on this agent", task.task_id));
-        known.or_else(|| launch.needed().iter().find_map(|resource| self.conflict(resource)))
+        let duplicate =
+            duplicate.map(|task| format!("task {} already exists on this agent", task.task_id));
+        duplicate.or_else(|| launch.needed().iter().find_map(|resource| self.conflict(resource)))
     }
 
     /// Names the live user of a non-shared volume or port that a launch needs. Masters avoid such
@@ -80,7 +81,7 @@ impl Tasks {
             }
             // The master counts the executor's resources as used until it hears of an exit.
             if launch.is_executor_new && !self.executors.contains_key(&name) {
-                self.held_exits.push(ExecutorExit { executor: name, status: STATUS_UNKNOWN });
+                self.staged_exits.push(ExecutorExit { executor: name, status: STATUS_UNKNOWN });
             }
             return;
         }
@@ -97,12 +98,12 @@ impl Tasks {
                 } else {
                     ExecutorCommand::Launch(Box::new(launch.tasks[0].clone()))
                 };
-                self.held_runs.push(RunnerAction::ExecutorCommand(name, command));
+                self.staged_runs.push(RunnerAction::ExecutorCommand(name, command));
             }
             // It receives its tasks when it subscribes.
             Some((ExecutorKind::Custom, _)) => {}
             Some((ExecutorKind::Command | ExecutorKind::Default, _)) => {
-                self.held_runs.push(RunnerAction::Add {
+                self.staged_runs.push(RunnerAction::Add {
                     executor: name,
                     tasks: launch.tasks.clone(),
                     framework: launch.framework.clone(),
@@ -127,7 +128,7 @@ impl Tasks {
             let reason = StatusReason::AgentRemoved;
             return Some((TaskState::Dropped, reason, "the agent is shutting down"));
         }
-        let ended = Some((
+        let terminated = Some((
             TaskState::Dropped,
             StatusReason::ExecutorTerminated,
             "its executor has ended, or is about to",
@@ -136,11 +137,11 @@ impl Tasks {
             Some(executor)
                 if executor.phase == Phase::Terminating || executor.termination.is_some() =>
             {
-                ended
+                terminated
             }
             Some(_) => None,
             // The master would not account for the resources of a restarted executor.
-            None if launch.executor.is_some() && !launch.is_executor_new => ended,
+            None if launch.executor.is_some() && !launch.is_executor_new => terminated,
             None => None,
         }
     }
@@ -168,7 +169,7 @@ impl Tasks {
         let executor =
             Executor { row: row.clone(), last_event: 0, phase, deadline: None, termination: None };
         self.executors.insert(name.clone(), executor);
-        self.held.executors.insert(name.clone());
+        self.staged.executors.insert(name.clone());
         if phase == Phase::Starting {
             self.set_deadline(name, Some(self.settings.registration_timeout));
         }
@@ -177,7 +178,7 @@ impl Tasks {
             ExecutorKind::Command | ExecutorKind::Default => launch.tasks.clone(),
         };
         let (name, framework) = (name.clone(), launch.framework.clone());
-        self.held_runs.push(RunnerAction::Launch(Box::new(ExecutorLaunch {
+        self.staged_runs.push(RunnerAction::Launch(Box::new(ExecutorLaunch {
             name,
             row,
             framework,
@@ -191,7 +192,7 @@ impl Tasks {
             FrameworkRow { info: launch.framework.clone(), traits: facts.traits, is_gone: false };
         if self.frameworks.get(&launch.framework_id) != Some(&row) {
             self.frameworks.insert(launch.framework_id.clone(), row);
-            self.held.frameworks.insert(launch.framework_id.clone());
+            self.staged.frameworks.insert(launch.framework_id.clone());
         }
     }
 
@@ -207,14 +208,14 @@ impl Tasks {
         };
         let task = Task { row, status: StatusRow::new(), retry: None, kill: None };
         self.tasks.insert(name.clone(), task);
-        self.held.tasks.insert(name);
+        self.staged.tasks.insert(name);
     }
 
     /// Returns the launch's volumes that no other task or executor uses.
     fn unshared_volumes(&self, launch: &Launch) -> Vec<Resource> {
-        let own = launch.executor.iter().filter(|_| launch.is_executor_new);
-        let own = own.flat_map(|executor| &executor.resources);
-        let all = own.chain(launch.tasks.iter().flat_map(|task| &task.resources));
+        let executor_resources = launch.executor.iter().filter(|_| launch.is_executor_new);
+        let executor_resources = executor_resources.flat_map(|executor| &executor.resources);
+        let all = executor_resources.chain(launch.tasks.iter().flat_map(|task| &task.resources));
         let is_free = |resource: &&Resource| {
             VolumeKey::of(resource)
                 .is_some_and(|key| !resource.shared || self.user_of(&key).is_none())

@@ -25,7 +25,7 @@ impl Tasks {
             TaskEvent::Tick(clock) => {
                 self.clock = clock;
                 self.retry_due();
-                if self.lazy_at.is_some_and(|at| at <= self.clock.elapsed) {
+                if self.lazy_flush_at.is_some_and(|at| at <= self.clock.elapsed) {
                     self.store_lazy();
                 }
                 self.expire_deadlines();
@@ -39,7 +39,7 @@ impl Tasks {
                 self.apply_supervisor_events(&name, events)
             }
             TaskEvent::ExecutorRecovery(name, found) => self.on_recovered(&name, found),
-            TaskEvent::Vanished(name) => self.on_supervisor_lost(&name),
+            TaskEvent::SupervisorLost(name) => self.on_supervisor_lost(&name),
             TaskEvent::Subscribed { executor, tasks, updates } => {
                 self.on_subscribed(&executor, &tasks, updates);
             }
@@ -118,7 +118,7 @@ impl Tasks {
     }
 
     pub(in crate::core) fn shut_down_framework(&mut self, id: &FrameworkId) {
-        self.gone.insert(id.clone());
+        self.removed_frameworks.insert(id.clone());
         if let Some(row) = self.frameworks.get_mut(id) {
             row.is_gone = true;
             self.dirty.frameworks.insert(id.clone());
@@ -274,7 +274,7 @@ impl Tasks {
                 // A command is passed with its supervisor's first message, so only a later group
                 // can be missed.
                 if executor.row.kind == ExecutorKind::Default {
-                    self.drop_missed(name, traits.or_lost(TaskState::Dropped));
+                    self.drop_unaccepted_tasks(name, traits.or_lost(TaskState::Dropped));
                 }
                 if is_gone || self.is_retiring {
                     self.shut_down(name);
@@ -287,15 +287,16 @@ impl Tasks {
     /// supervisor may still have them queued, so it is told to kill them. Such a task could write
     /// to its volume before the kill arrives; if there is a volume, the whole executor is shut down
     /// instead.
-    fn drop_missed(&mut self, name: &ExecutorName, state: TaskState) {
-        let is_missed = |task: &super::Task| is_queued(task) && is_staging(task);
+    fn drop_unaccepted_tasks(&mut self, name: &ExecutorName, state: TaskState) {
+        let is_unaccepted = |task: &super::Task| is_queued(task) && is_staging(task);
         let has_volume = |task: &super::Task| {
-            is_missed(task) && task.row.info.resources.iter().any(Resource::is_persistent_volume)
+            is_unaccepted(task)
+                && task.row.info.resources.iter().any(Resource::is_persistent_volume)
         };
         if !self.tasks_of(name, has_volume).is_empty() {
             return self.shut_down(name);
         }
-        for task in self.tasks_of(name, is_missed) {
+        for task in self.tasks_of(name, is_unaccepted) {
             let message = "the agent was restarted before the task was started";
             self.queue_agent_status(&task, state, StatusReason::AgentRestarted, message);
             self.out.runs.push(RunnerAction::Kill(
@@ -338,7 +339,7 @@ impl Tasks {
     fn requeue_lost_tasks(&mut self, name: &ExecutorName, known: &[TaskId]) {
         for task in self.tasks_of(name, |task| task.status.is_delivered && is_staging(task)) {
             // A task whose batch is not durable has not been sent on any stream.
-            let is_lost = !known.contains(&task.task_id) && !self.held.tasks.contains(&task);
+            let is_lost = !known.contains(&task.task_id) && !self.staged.tasks.contains(&task);
             if let Some(found) = self.tasks.get_mut(&task).filter(|_| is_lost) {
                 found.status.is_delivered = false;
             }
@@ -350,7 +351,7 @@ impl Tasks {
         let mut launches: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for name in self.tasks_of(executor, is_queued) {
             // A task whose batch is not durable is sent when the batch is released.
-            if self.held.tasks.contains(&name) {
+            if self.staged.tasks.contains(&name) {
                 continue;
             }
             let Some(task) = self.tasks.get_mut(&name) else { continue };
@@ -429,8 +430,8 @@ impl Tasks {
     }
 
     pub(super) fn signal_if_retired(&mut self) {
-        let is_over = self.is_retiring || self.settings.is_cleanup;
-        if is_over && self.executors.is_empty() {
+        let is_stopping = self.is_retiring || self.settings.is_cleanup;
+        if is_stopping && self.executors.is_empty() {
             self.out.runs.push(RunnerAction::Retired);
         }
     }

@@ -110,7 +110,7 @@ impl Tasks {
         }
         task.status.queue.pop_front();
         self.dirty.lazy.insert(name.clone());
-        self.lazy_at.get_or_insert(self.clock.elapsed.saturating_add(ACK_WRITE_DELAY));
+        self.lazy_flush_at.get_or_insert(self.clock.elapsed.saturating_add(ACK_WRITE_DELAY));
         if let Some((at, _)) = task.retry.take() {
             self.retries.remove(&(at, name.clone()));
         }
@@ -148,19 +148,19 @@ impl Tasks {
     /// Takes the statuses to send now and starts their retry timers. Call only while registered.
     pub(in crate::core) fn outgoing(&mut self) -> Vec<StatusUpdate> {
         let mut updates = Vec::new();
-        let (now, held) = (self.clock.elapsed, &self.held.tasks);
-        let (later, unsent): (std::collections::BTreeSet<_>, _) =
-            std::mem::take(&mut self.unsent).into_iter().partition(|name| held.contains(name));
-        self.unsent = later;
+        let (now, staged) = (self.clock.elapsed, &self.staged.tasks);
+        let (deferred, unsent): (std::collections::BTreeSet<_>, _) =
+            std::mem::take(&mut self.unsent).into_iter().partition(|name| staged.contains(name));
+        self.unsent = deferred;
         for name in unsent {
             let Some(task) = self.tasks.get_mut(&name) else { continue };
             let Some(status) = task.status.queue.front().cloned() else { continue };
-            let pause = task.retry.map_or(RETRY_MIN, |(_, pause)| (pause * 2).min(RETRY_MAX));
+            let backoff = task.retry.map_or(RETRY_MIN, |(_, backoff)| (backoff * 2).min(RETRY_MAX));
             if let Some((at, _)) = task.retry {
                 self.retries.remove(&(at, name.clone()));
             }
-            let at = now.saturating_add(pause);
-            task.retry = Some((at, pause));
+            let at = now.saturating_add(backoff);
+            task.retry = Some((at, backoff));
             self.retries.insert((at, name.clone()));
             let (framework_id, latest) = (name.framework_id, task.status.state);
             updates.push(StatusUpdate { framework_id, status, latest });

@@ -20,11 +20,11 @@ use crate::storage::volumes::Volumes;
 /// Time between measurements.
 const INTERVAL: Duration = Duration::from_secs(15);
 /// Maximum delay before measuring after the list of volumes changes.
-const INTERVAL_FIRST: Duration = Duration::from_secs(1);
+const DELAY_AFTER_CHANGE: Duration = Duration::from_secs(1);
 /// Maximum number of entries visited per volume. Beyond it the result is a lower bound.
 const ENTRIES_MAX: usize = 1_000_000;
 /// Number of entries after which the walk pauses to leave I/O for tasks.
-const ENTRIES_AT_ONCE: usize = 4_096;
+const ENTRIES_PER_PAUSE: usize = 4_096;
 const PAUSE: Duration = Duration::from_millis(2);
 const BLOCK_BYTES: u64 = 512;
 const MEGABYTE: u64 = 1 << 20;
@@ -45,7 +45,7 @@ pub(crate) struct VolumeUsage {
 
 impl VolumeUsage {
     /// Returns whether the volume exceeds its declared size.
-    pub(crate) fn is_over(self) -> bool {
+    pub(crate) fn is_over_limit(self) -> bool {
         self.bytes > self.limit_bytes
     }
 }
@@ -65,16 +65,16 @@ impl UsageMonitor {
 
 /// Starts the measuring thread, which exits when the handle is dropped.
 pub(crate) fn start(volumes: Volumes) -> std::io::Result<(UsageMonitor, watch::Receiver<Usage>)> {
-    let (sender, wanted) = mpsc::channel();
+    let (sender, updates) = mpsc::channel();
     let (usage_tx, usage) = watch::channel(Usage::new());
     let run = move || {
         let mut list: Vec<Resource> = Vec::new();
         let mut next_at = Instant::now() + INTERVAL;
         loop {
-            match wanted.recv_timeout(next_at.saturating_duration_since(Instant::now())) {
+            match updates.recv_timeout(next_at.saturating_duration_since(Instant::now())) {
                 Ok(next) => {
                     list = next;
-                    next_at = next_at.min(Instant::now() + INTERVAL_FIRST);
+                    next_at = next_at.min(Instant::now() + DELAY_AFTER_CHANGE);
                 }
                 Err(RecvTimeoutError::Timeout) => {
                     let found = measure(&volumes, &list, &usage_tx.borrow());
@@ -104,8 +104,8 @@ fn measure(volumes: &Volumes, list: &[Resource], before: &Usage) -> Usage {
             limit_bytes,
             is_partial: counter.entries >= ENTRIES_MAX,
         };
-        let was_over = before.get(&key).is_some_and(|used| used.is_over());
-        if used.is_over() && !was_over {
+        let was_over = before.get(&key).is_some_and(|used| used.is_over_limit());
+        if used.is_over_limit() && !was_over {
             warn!(volume = %key, bytes = used.bytes, limit_bytes, "a volume is over its size");
         }
         usage.insert(key, used);
@@ -131,7 +131,7 @@ impl Counter {
                 if self.entries >= ENTRIES_MAX {
                     return;
                 }
-                if self.entries.is_multiple_of(ENTRIES_AT_ONCE) {
+                if self.entries.is_multiple_of(ENTRIES_PER_PAUSE) {
                     thread::sleep(PAUSE);
                 }
                 let Ok(found) = entry.metadata() else { continue };

@@ -46,8 +46,8 @@ impl Stream {
     }
 
     /// Sends an event. If the queue is full or closed, the event is dropped with a warning.
-    pub(super) fn send(&self, command: ExecutorCommand, site: &LaunchContext) {
-        match self.event(command, site) {
+    pub(super) fn send(&self, command: ExecutorCommand, context: &LaunchContext) {
+        match self.event(command, context) {
             Ok(event) => {
                 if self.events.try_send(event).is_err() {
                     warn!(executor = self.executor, "executor is not reading; event dropped");
@@ -59,8 +59,8 @@ impl Stream {
         }
     }
 
-    fn event(&self, command: ExecutorCommand, site: &LaunchContext) -> Result<Event, String> {
-        let of = |kind: event::Type| Event { r#type: Some(kind.into()), ..Event::default() };
+    fn event(&self, command: ExecutorCommand, context: &LaunchContext) -> Result<Event, String> {
+        let of_type = |kind: event::Type| Event { r#type: Some(kind.into()), ..Event::default() };
         let task_id = |id: resources::types::id::TaskId| v1::TaskId { value: id.to_string() };
         Ok(match command {
             ExecutorCommand::Subscribed(row, framework) => Event {
@@ -73,19 +73,19 @@ impl Stream {
                         parent: None,
                     }),
                 }),
-                ..of(event::Type::Subscribed)
+                ..of_type(event::Type::Subscribed)
             },
             ExecutorCommand::Launch(task) => Event {
-                launch: Some(event::Launch { task: task_info(&task, site)? }),
-                ..of(event::Type::Launch)
+                launch: Some(event::Launch { task: task_info(&task, context)? }),
+                ..of_type(event::Type::Launch)
             },
             ExecutorCommand::LaunchGroup(tasks) => {
-                let tasks = tasks.iter().map(|task| task_info(task, site));
+                let tasks = tasks.iter().map(|task| task_info(task, context));
                 let tasks = tasks.collect::<Result<_, _>>()?;
                 let task_group = v1::TaskGroupInfo { tasks };
                 Event {
                     launch_group: Some(event::LaunchGroup { task_group }),
-                    ..of(event::Type::LaunchGroup)
+                    ..of_type(event::Type::LaunchGroup)
                 }
             }
             ExecutorCommand::Kill(id, grace) => {
@@ -97,7 +97,7 @@ impl Stream {
                 });
                 Event {
                     kill: Some(event::Kill { task_id: task_id(id), kill_policy }),
-                    ..of(event::Type::Kill)
+                    ..of_type(event::Type::Kill)
                 }
             }
             ExecutorCommand::Acknowledged(id, uuid) => Event {
@@ -105,13 +105,13 @@ impl Stream {
                     task_id: task_id(id),
                     uuid: uuid.0.to_vec().into(),
                 }),
-                ..of(event::Type::Acknowledged)
+                ..of_type(event::Type::Acknowledged)
             },
             ExecutorCommand::Message(data) => Event {
                 message: Some(event::Message { data: data.as_bytes().to_vec().into() }),
-                ..of(event::Type::Message)
+                ..of_type(event::Type::Message)
             },
-            ExecutorCommand::ShutDown => of(event::Type::Shutdown),
+            ExecutorCommand::ShutDown => of_type(event::Type::Shutdown),
         })
     }
 
@@ -120,7 +120,7 @@ impl Stream {
         Ok(v1::ExecutorInfo {
             executor_id: v1::ExecutorId { value: self.executor.clone() },
             framework_id: Some(v1::FrameworkId { value: self.framework.clone() }),
-            resources: wire_of(&info.resources),
+            resources: resources_to_wire(&info.resources),
             ..decode(&info.wire)?
         })
     }
@@ -131,19 +131,19 @@ impl Stream {
     }
 }
 
-fn wire_of(resources: &[Resource]) -> Vec<v1::Resource> {
+fn resources_to_wire(resources: &[Resource]) -> Vec<v1::Resource> {
     list_to_wire(resources, Format::Post)
 }
 
 /// Builds the `TaskInfo` that an executor receives.
-pub(crate) fn task_info(task: &TaskInfo, site: &LaunchContext) -> Result<v1::TaskInfo, String> {
+pub(crate) fn task_info(task: &TaskInfo, context: &LaunchContext) -> Result<v1::TaskInfo, String> {
     let wire = v1::TaskInfo::decode(task.wire.as_bytes());
     let wire = wire.map_err(|error| format!("task {}: {error}", task.task_id))?;
     Ok(v1::TaskInfo {
         name: task.name.clone(),
         task_id: v1::TaskId { value: task.task_id.to_string() },
-        agent_id: v1::AgentId { value: site.agent_id.clone() },
-        resources: wire_of(&task.resources),
+        agent_id: v1::AgentId { value: context.agent_id.clone() },
+        resources: resources_to_wire(&task.resources),
         ..wire
     })
 }

@@ -40,25 +40,25 @@ impl SandboxGc {
 
 /// Starts the garbage collection thread, which exits when the handle is dropped.
 pub(crate) fn start(work_dir: &Path, delay: Duration) -> std::io::Result<SandboxGc> {
-    let (sweep, known) = mpsc::channel();
+    let (updates_tx, updates) = mpsc::channel();
     let work_dir = work_dir.to_owned();
     let run = move || {
         // No sandbox is known to be unused until the first set arrives.
-        let Ok(mut live) = known.recv() else { return };
+        let Ok(mut live) = updates.recv() else { return };
         loop {
             let wait = sweep_once(&work_dir, delay, &live);
-            match known.recv_timeout(wait.clamp(INTERVAL_MIN, INTERVAL_MAX)) {
+            match updates.recv_timeout(wait.clamp(INTERVAL_MIN, INTERVAL_MAX)) {
                 Ok(next) => live = next,
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
             }
-            while let Ok(next) = known.try_recv() {
+            while let Ok(next) = updates.try_recv() {
                 live = next;
             }
         }
     };
     thread::Builder::new().name("agent-gc".to_owned()).spawn(run)?;
-    Ok(SandboxGc(sweep))
+    Ok(SandboxGc(updates_tx))
 }
 
 /// Removes expired sandboxes and returns the time until the next one expires.
@@ -91,7 +91,8 @@ fn sweep_once(work_dir: &Path, delay: Duration, live: &BTreeSet<String>) -> Dura
 /// Closes the sandbox of an ended run to other users; older agents left them open. Running ones
 /// stay as they are, because their processes may depend on that.
 fn make_private(sandbox: &Path) {
-    let is_open = fs::metadata(sandbox).is_ok_and(|found| found.permissions().mode() & 0o066 != 0);
+    let is_open =
+        fs::metadata(sandbox).is_ok_and(|metadata| metadata.permissions().mode() & 0o066 != 0);
     if is_open && let Err(error) = fs::set_permissions(sandbox, fs::Permissions::from_mode(PRIVATE))
     {
         warn!(path = %sandbox.display(), %error, "a sandbox stays readable by other users");
@@ -101,9 +102,9 @@ fn make_private(sandbox: &Path) {
 /// Lists the sandboxes of all runs, excluding links such as `latest`.
 fn sandboxes(work_dir: &Path) -> Vec<PathBuf> {
     let mut level = vec![work_dir.join("slaves")];
-    for below in ["", "frameworks", "", "executors", "", "runs", ""] {
+    for component in ["", "frameworks", "", "executors", "", "runs", ""] {
         let next = level.iter().flat_map(|folder| {
-            if below.is_empty() { subdirectories(folder) } else { vec![folder.join(below)] }
+            if component.is_empty() { subdirectories(folder) } else { vec![folder.join(component)] }
         });
         level = next.collect();
     }
@@ -117,8 +118,8 @@ fn subdirectories(folder: &Path) -> Vec<PathBuf> {
 }
 
 fn age_of(path: &Path) -> Option<Duration> {
-    let changed = fs::symlink_metadata(path).ok()?.modified().ok()?;
-    SystemTime::now().duration_since(changed).ok()
+    let modified_at = fs::symlink_metadata(path).ok()?.modified().ok()?;
+    SystemTime::now().duration_since(modified_at).ok()
 }
 
 /// Unmounts everything below a directory and removes it recursively.
@@ -141,7 +142,7 @@ fn remove_tree(path: &Path) -> std::io::Result<()> {
 fn remove_empty_parents(sandbox: &Path) {
     let Some(runs) = sandbox.parent() else { return };
     if fs::read_link(runs.join("latest")).is_ok_and(|newest| newest == sandbox) {
-        let _gone = fs::remove_file(runs.join("latest"));
+        let _ignored = fs::remove_file(runs.join("latest"));
     }
     for folder in runs.ancestors().take(4) {
         if fs::remove_dir(folder).is_err() {

@@ -67,7 +67,7 @@ pub(crate) struct Runner {
     runtime: Runtime,
     events: EventSender,
     program: SupervisorCommand,
-    site: LaunchContext,
+    context: LaunchContext,
     executors: BTreeMap<ExecutorName, mpsc::UnboundedSender<JobOrder>>,
     streams: BTreeMap<ExecutorName, executor_stream::Stream>,
 }
@@ -77,31 +77,31 @@ impl Runner {
         runtime: Runtime,
         events: EventSender,
         program: SupervisorCommand,
-        site: LaunchContext,
+        context: LaunchContext,
     ) -> Self {
         let (executors, streams) = (BTreeMap::new(), BTreeMap::new());
-        Self { runtime, events, program, site, executors, streams }
+        Self { runtime, events, program, context, executors, streams }
     }
 
     /// Sets the agent id used in sandbox paths and task environments.
     pub(crate) fn set_agent_id(&mut self, agent_id: &str) {
-        agent_id.clone_into(&mut self.site.agent_id);
+        agent_id.clone_into(&mut self.context.agent_id);
     }
 
     /// Executes an action of the core.
     pub(crate) fn run(&mut self, run: RunnerAction, core: &Core) {
         match run {
-            RunnerAction::Launch(start) => self.launch(*start),
+            RunnerAction::Launch(launch) => self.launch(*launch),
             RunnerAction::Recover(name, row, last_event) => {
                 let monitor = self.new_monitor(name, *row, last_event);
                 self.runtime.spawn(monitor.recover());
             }
             RunnerAction::Add { executor, tasks, framework, unshared } => {
-                let Some(row) = find(core, &executor).cloned() else { return };
-                let start = ExecutorLaunch { name: executor, row, framework, tasks, unshared };
-                match plan::group_plans(&self.site, &start) {
-                    Ok(plans) => self.send_order(&start.name, JobOrder::Add(plans)),
-                    Err(reason) => self.fail(&start.name, &start.tasks, &reason),
+                let Some(row) = find_executor(core, &executor).cloned() else { return };
+                let launch = ExecutorLaunch { name: executor, row, framework, tasks, unshared };
+                match plan::group_plans(&self.context, &launch) {
+                    Ok(plans) => self.send_order(&launch.name, JobOrder::Add(plans)),
+                    Err(reason) => self.fail(&launch.name, &launch.tasks, &reason),
                 }
             }
             RunnerAction::Kill(name, task_id, grace) => {
@@ -118,7 +118,7 @@ impl Runner {
                 if let Err(reason) = tasks.iter().try_for_each(|it| self.prepare(&name, it, core)) {
                     self.fail(&name, tasks, &reason);
                 } else if let Some(stream) = self.streams.get(&name) {
-                    stream.send(command, &self.site);
+                    stream.send(command, &self.context);
                 }
             }
             // The driver handles this one.
@@ -130,10 +130,10 @@ impl Runner {
     fn prepare(&self, name: &ExecutorName, task: &TaskInfo, core: &Core) -> Result<(), String> {
         plan::check_forwarded(task)?;
         for resource in task.resources.iter().filter(|it| it.is_persistent_volume()) {
-            let row = find(core, name).ok_or("the executor has ended")?;
+            let row = find_executor(core, name).ok_or("the executor has ended")?;
             let sandbox = self.sandbox(name, row);
             let is_free = !resource.shared || !is_in_use(core, resource);
-            if let Some(plan) = plan::volume(&self.site, resource, &sandbox, is_free)? {
+            if let Some(plan) = plan::volume(&self.context, resource, &sandbox, is_free)? {
                 volume::attach_to_sandbox(&sandbox, &plan)?;
             }
         }
@@ -152,18 +152,18 @@ impl Runner {
         });
     }
 
-    fn launch(&mut self, start: ExecutorLaunch) {
-        if let Some(tokens) = &self.site.tokens {
-            tokens.admit(&start.name, &start.row.container);
+    fn launch(&mut self, launch: ExecutorLaunch) {
+        if let Some(tokens) = &self.context.tokens {
+            tokens.admit(&launch.name, &launch.row.container);
         }
         self.executors.retain(|_, orders| !orders.is_closed());
-        match plan::job(&self.site, &start) {
+        match plan::job(&self.context, &launch) {
             Ok(job) => {
-                let monitor = self.new_monitor(start.name, start.row, 0);
+                let monitor = self.new_monitor(launch.name, launch.row, 0);
                 self.runtime.spawn(monitor.launch(job));
             }
             Err(reason) => {
-                let (events, name) = (self.events.clone(), start.name);
+                let (events, name) = (self.events.clone(), launch.name);
                 self.runtime.spawn(async move {
                     events.send(TaskEvent::LaunchFailed(name, reason)).await;
                 });
@@ -180,10 +180,10 @@ impl Runner {
         let (orders_tx, orders) = mpsc::unbounded_channel();
         self.executors.insert(name.clone(), orders_tx);
         ExecutorMonitor {
-            run: plan::run_directory(&self.site.work_dir, &row.container),
-            boot_id: self.site.boot_id.clone(),
+            run_dir: plan::run_directory(&self.context.work_dir, &row.container),
+            boot_id: self.context.boot_id.clone(),
             program: self.program.clone(),
-            endpoint: self.site.endpoint.clone(),
+            endpoint: self.context.endpoint.clone(),
             events: self.events.clone(),
             name,
             row,
@@ -212,7 +212,7 @@ impl Runner {
     /// Closes the streams and revokes the tokens of executors that have ended.
     pub(crate) fn retain_streams(&mut self, is_live: impl Fn(&ExecutorName) -> bool) {
         self.streams.retain(|name, _| is_live(name));
-        if let Some(tokens) = &self.site.tokens {
+        if let Some(tokens) = &self.context.tokens {
             tokens.retain(is_live);
         }
     }
@@ -220,14 +220,14 @@ impl Runner {
     /// Returns the sandbox of this run of the executor.
     pub(crate) fn sandbox(&self, name: &ExecutorName, row: &ExecutorRow) -> PathBuf {
         let (framework, executor) = (name.framework_id.as_str(), name.executor_id.as_str());
-        let site = &self.site;
-        plan::runs_directory(&site.work_dir, &site.agent_id, framework, executor)
+        let context = &self.context;
+        plan::runs_directory(&context.work_dir, &context.agent_id, framework, executor)
             .join(&row.container)
     }
 }
 
-fn find<'c>(core: &'c Core, name: &ExecutorName) -> Option<&'c ExecutorRow> {
-    core.executors().find(|(of, _)| *of == name).map(|(_, row)| row)
+fn find_executor<'c>(core: &'c Core, name: &ExecutorName) -> Option<&'c ExecutorRow> {
+    core.executors().find(|(other, _)| *other == name).map(|(_, row)| row)
 }
 
 /// Returns whether a started task uses this volume.

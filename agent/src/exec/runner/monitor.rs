@@ -41,7 +41,7 @@ pub(super) struct ExecutorMonitor {
     pub(super) name: ExecutorName,
     pub(super) row: ExecutorRow,
     /// The run directory.
-    pub(super) run: PathBuf,
+    pub(super) run_dir: PathBuf,
     pub(super) boot_id: String,
     pub(super) program: SupervisorCommand,
     /// `host:port` of the agent.
@@ -55,8 +55,8 @@ pub(super) struct ExecutorMonitor {
 impl ExecutorMonitor {
     /// Starts the supervisor and monitors it until it exits.
     pub(super) async fn launch(mut self, job: Job) {
-        let (run, program) = (self.run.clone(), self.program.clone());
-        let spawned = spawn_blocking(move || spawn_supervisor(&run, &program, job)).await;
+        let (run_dir, program) = (self.run_dir.clone(), self.program.clone());
+        let spawned = spawn_blocking(move || spawn_supervisor(&run_dir, &program, job)).await;
         let spawned = spawned.unwrap_or_else(|error| Err(io::Error::other(error)));
         match spawned {
             Ok((child, stream)) => {
@@ -73,13 +73,14 @@ impl ExecutorMonitor {
 
     /// Recovers an executor of an earlier run of the agent.
     pub(super) async fn recover(mut self) {
-        let (run, boot_id) = (self.run.clone(), self.boot_id.clone());
+        let (run_dir, boot_id) = (self.run_dir.clone(), self.boot_id.clone());
         let claim = spawn_blocking(move || {
-            let claim = Claim::read_or_void(&run)?;
+            let claim = Claim::read_or_void(&run_dir)?;
             Ok::<_, io::Error>(match claim {
-                Claim::Supervisor(proof) if proof.boot_id == boot_id => {
-                    (is_claimant_running(&proof).then(|| connect(&run)).transpose()?, Some(proof))
-                }
+                Claim::Supervisor(identity) if identity.boot_id == boot_id => (
+                    is_claimant_running(&identity).then(|| connect(&run_dir)).transpose()?,
+                    Some(identity),
+                ),
                 Claim::Supervisor(_) => (None, Some(claim_of_another_boot())),
                 Claim::Void => (None, None),
             })
@@ -91,12 +92,12 @@ impl ExecutorMonitor {
                     .await;
                 return;
             }
-            Ok((stream, Some(proof))) => {
+            Ok((stream, Some(identity))) => {
                 let stream = stream.flatten().and_then(|stream| {
                     stream.set_nonblocking(true).ok()?;
                     UnixStream::from_std(stream).ok()
                 });
-                (stream, proof)
+                (stream, identity)
             }
             Err(error) => {
                 error!(executor = %self.name, %error, "cannot read the executor's run directory");
@@ -109,18 +110,18 @@ impl ExecutorMonitor {
             }
         };
         match found {
-            (Some(stream), proof) => {
+            (Some(stream), identity) => {
                 self.forward_events().await;
                 self.events
                     .send(TaskEvent::ExecutorRecovery(self.name.clone(), ExecutorRecovery::Alive))
                     .await;
                 info!(executor = %self.name, "executor recovered");
-                self.monitor(stream, None, proof.version).await;
+                self.monitor(stream, None, identity.version).await;
             }
-            (None, proof) => {
+            (None, identity) => {
                 if !self.forward_events().await {
-                    if proof.boot_id == self.boot_id {
-                        self.kill_leftovers(Some((proof.pid, Some(proof.started)))).await;
+                    if identity.boot_id == self.boot_id {
+                        self.kill_leftovers(Some((identity.pid, Some(identity.started)))).await;
                     }
                     self.events
                         .send(TaskEvent::ExecutorRecovery(self.name, ExecutorRecovery::Vanished))
@@ -150,7 +151,7 @@ impl ExecutorMonitor {
                     let Some(order) = order else { return };
                     if let JobOrder::Add(plans) = &order
                         && version < SUPERVISOR_VERSION
-                        && self.refuses_as_root(plans).await
+                        && self.reject_if_run_as_root(plans).await
                     {
                         continue;
                     }
@@ -169,18 +170,18 @@ impl ExecutorMonitor {
         }
         // An event may have been logged between the last read and the exit.
         if !has_ended && !self.forward_events().await {
-            let run = self.run.clone();
-            let supervisor = match spawn_blocking(move || Claim::read_or_void(&run)).await {
-                Ok(Ok(Claim::Supervisor(proof))) => Some((proof.pid, Some(proof.started))),
+            let run_dir = self.run_dir.clone();
+            let supervisor = match spawn_blocking(move || Claim::read_or_void(&run_dir)).await {
+                Ok(Ok(Claim::Supervisor(identity))) => Some((identity.pid, Some(identity.started))),
                 _ => session.map(|session| (session, None)),
             };
             self.kill_leftovers(supervisor).await;
-            self.events.send(TaskEvent::Vanished(self.name.clone())).await;
+            self.events.send(TaskEvent::SupervisorLost(self.name.clone())).await;
         }
     }
 
     /// Fails a group for which a supervisor of version 1 would act as root; true if it did.
-    async fn refuses_as_root(&self, plans: &[TaskPlan]) -> bool {
+    async fn reject_if_run_as_root(&self, plans: &[TaskPlan]) -> bool {
         let passwd = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
         let is_safe = |plan: &TaskPlan| is_safe_in_version_1(&plan.process, &passwd);
         if !rustix::process::geteuid().is_root() || plans.iter().all(is_safe) {
@@ -208,8 +209,8 @@ impl ExecutorMonitor {
 
     /// Forwards new events to the core. Returns true after the final event.
     async fn forward_events(&mut self) -> bool {
-        let (run, last_event) = (self.run.clone(), self.last_event);
-        let records = match events_after(&run, last_event) {
+        let (run_dir, last_event) = (self.run_dir.clone(), self.last_event);
+        let records = match events_after(&run_dir, last_event) {
             Ok(records) => records,
             Err(error) => {
                 error!(executor = %self.name, %error, "cannot read the supervisor's event log");
@@ -244,22 +245,29 @@ impl ExecutorMonitor {
         if !events.is_empty() {
             self.events.send(TaskEvent::SupervisorEvents(self.name.clone(), events)).await;
         }
-        let is_over = is_last || failure.is_some();
+        let has_ended = is_last || failure.is_some();
         if let Some(reason) = failure {
             self.events.send(TaskEvent::LaunchFailed(self.name.clone(), reason)).await;
         }
-        is_over
+        has_ended
     }
 
     fn status(&self, at: u64, kind: protocol::EventKind) -> Option<TaskStatus> {
-        let protocol::EventKind::Status { task_id, state, reason, message, pid, healthy, finding } =
-            kind
+        let protocol::EventKind::Status {
+            task_id,
+            state,
+            reason,
+            message,
+            pid,
+            healthy,
+            finding: result,
+        } = kind
         else {
             return None;
         };
         let wire = v1::TaskStatus {
             container_status: Some(container_status(&self.row.container, &self.endpoint, pid)),
-            check_status: finding.map(|finding| check_status(&finding)),
+            check_status: result.map(|result| check_status(&result)),
             ..Default::default()
         };
         Some(TaskStatus {
@@ -297,54 +305,54 @@ pub(super) fn container_status(
     }
 }
 
-fn check_status(finding: &ProbeResult) -> v1::CheckStatusInfo {
+fn check_status(result: &ProbeResult) -> v1::CheckStatusInfo {
     use v1::check_status_info::{Command, Http, Tcp};
-    let of = |kind: v1::check_info::Type| v1::CheckStatusInfo {
+    let of_type = |kind: v1::check_info::Type| v1::CheckStatusInfo {
         r#type: Some(kind.into()),
         ..Default::default()
     };
-    match finding {
+    match result {
         ProbeResult::Command(exit_code) => v1::CheckStatusInfo {
             command: Some(Command { exit_code: *exit_code }),
-            ..of(v1::check_info::Type::Command)
+            ..of_type(v1::check_info::Type::Command)
         },
         ProbeResult::Tcp(is_open) => v1::CheckStatusInfo {
             tcp: Some(Tcp { succeeded: Some(*is_open) }),
-            ..of(v1::check_info::Type::Tcp)
+            ..of_type(v1::check_info::Type::Tcp)
         },
         ProbeResult::Http(status_code) => v1::CheckStatusInfo {
             http: Some(Http { status_code: *status_code }),
-            ..of(v1::check_info::Type::Http)
+            ..of_type(v1::check_info::Type::Http)
         },
     }
 }
 
 /// Creates the run directory, starts the supervisor and sends it the job.
 fn spawn_supervisor(
-    run: &Path,
+    run_dir: &Path,
     program: &SupervisorCommand,
     job: Job,
 ) -> io::Result<(Child, UnixStream)> {
     use std::io::Write as _;
-    protocol::make_run_directory(run)?;
+    protocol::make_run_directory(run_dir)?;
     failpoint::pass("the directory of a run is made");
-    let (mut ours, theirs) = std::os::unix::net::UnixStream::pair()?;
+    let (mut agent_end, child_end) = std::os::unix::net::UnixStream::pair()?;
     let mut command = Command::new(&program.path);
-    command.arg0("holdfast").args(&program.arguments).stdin(Stdio::from(OwnedFd::from(theirs)));
+    command.arg0("holdfast").args(&program.arguments).stdin(Stdio::from(OwnedFd::from(child_end)));
     command.stdout(Stdio::null()).stderr(Stdio::null()).kill_on_drop(false);
     // The supervisor outlives the agent and must not keep inherited descriptors open. The agent's
     // own files are already close-on-exec, and the child's standard streams are set up afterwards.
     close_fds::set_fds_cloexec_threadsafe(3, &[]);
     let child = command.spawn()?;
     failpoint::pass("a supervisor is started");
-    ours.write_all(&encode_frame(&JobOrder::Begin(Box::new(job)))?)?;
-    ours.set_nonblocking(true)?;
-    Ok((child, UnixStream::from_std(ours)?))
+    agent_end.write_all(&encode_frame(&JobOrder::Begin(Box::new(job)))?)?;
+    agent_end.set_nonblocking(true)?;
+    Ok((child, UnixStream::from_std(agent_end)?))
 }
 
 /// Returns whether the claiming process is still running and its pid was not reused.
-fn is_claimant_running(proof: &SupervisorIdentity) -> bool {
-    process::start_time(proof.pid) == Some(proof.started)
+fn is_claimant_running(identity: &SupervisorIdentity) -> bool {
+    process::start_time(identity.pid) == Some(identity.started)
 }
 
 /// Returns a placeholder claim that matches no process of this boot.
@@ -354,13 +362,13 @@ fn claim_of_another_boot() -> SupervisorIdentity {
 
 /// Connects to a supervisor's socket; `None` if it has exited. The path may exceed the length limit
 /// of a socket address, so it goes through the directory's descriptor.
-fn connect(run: &Path) -> io::Result<Option<std::os::unix::net::UnixStream>> {
-    let directory = std::fs::File::open(run)?;
+fn connect(run_dir: &Path) -> io::Result<Option<std::os::unix::net::UnixStream>> {
+    let directory = std::fs::File::open(run_dir)?;
     let path = format!("/proc/self/fd/{}/{SOCKET}", directory.as_raw_fd());
     match std::os::unix::net::UnixStream::connect(path) {
         Ok(stream) => Ok(Some(stream)),
         Err(error) => {
-            debug!(%error, run = %run.display(), "cannot connect to the supervisor");
+            debug!(%error, run = %run_dir.display(), "cannot connect to the supervisor");
             Ok(None)
         }
     }

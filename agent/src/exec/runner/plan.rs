@@ -96,7 +96,7 @@ pub(crate) fn traits(framework: &RawMessage) -> FrameworkTraits {
 }
 
 fn has_capability(info: &v1::FrameworkInfo, capability: Capability) -> bool {
-    info.capabilities.iter().any(|has| has.r#type() == capability)
+    info.capabilities.iter().any(|declared| declared.r#type() == capability)
 }
 
 pub(super) fn decode<T: prost::Message + Default>(bytes: &RawMessage) -> Result<T, String> {
@@ -108,18 +108,18 @@ pub(super) fn duration(info: &v1::DurationInfo) -> Duration {
 }
 
 /// Builds the plan of an executor and its initial tasks.
-pub(crate) fn job(site: &LaunchContext, start: &ExecutorLaunch) -> Result<Job, String> {
-    let ExecutorLaunch { name, row, framework, tasks, unshared } = start;
+pub(crate) fn job(context: &LaunchContext, launch: &ExecutorLaunch) -> Result<Job, String> {
+    let ExecutorLaunch { name, row, framework, tasks, unshared } = launch;
     let framework: v1::FrameworkInfo = decode(framework)?;
     let runs = runs_directory(
-        &site.work_dir,
-        &site.agent_id,
+        &context.work_dir,
+        &context.agent_id,
         name.framework_id.as_str(),
         name.executor_id.as_str(),
     );
     let sandbox = runs.join(&row.container);
     let planner = Planner {
-        site,
+        context,
         framework: &framework,
         framework_id: name.framework_id.as_str(),
         executor_id: name.executor_id.as_str(),
@@ -138,9 +138,9 @@ pub(crate) fn job(site: &LaunchContext, start: &ExecutorLaunch) -> Result<Job, S
     };
     let tasks = tasks.iter().map(|task| planner.task(task, row.kind));
     Ok(Job {
-        run: run_directory(&site.work_dir, &row.container),
+        run: run_directory(&context.work_dir, &row.container),
         latest: runs.join("latest"),
-        boot_id: site.boot_id.clone(),
+        boot_id: context.boot_id.clone(),
         executor,
         group,
         tasks: tasks.collect::<Result<_, _>>()?,
@@ -150,7 +150,7 @@ pub(crate) fn job(site: &LaunchContext, start: &ExecutorLaunch) -> Result<Job, S
 
 /// Makes plans for one executor.
 struct Planner<'a> {
-    site: &'a LaunchContext,
+    context: &'a LaunchContext,
     framework: &'a v1::FrameworkInfo,
     framework_id: &'a str,
     executor_id: &'a str,
@@ -168,7 +168,8 @@ impl Planner<'_> {
         let command = wire.command.as_ref().ok_or("the executor has no command")?;
         let mut plan = self.process(command, None, self.sandbox)?;
         plan.volumes = self.volumes(&info.resources, wire.container.as_ref(), self.sandbox)?;
-        let grace = wire.shutdown_grace_period.as_ref().map_or(self.site.shutdown_grace, duration);
+        let grace =
+            wire.shutdown_grace_period.as_ref().map_or(self.context.shutdown_grace, duration);
         let is_checkpointing = self.framework.checkpoint();
         let mut add = |name: &str, value: String| {
             plan.environment.entry(name.to_owned()).or_insert(value);
@@ -180,10 +181,10 @@ impl Planner<'_> {
             // An executor with a longer backoff would miss the reregistration timeout.
             add(
                 "MESOS_SUBSCRIPTION_BACKOFF_MAX",
-                format_duration(self.site.reregistration_timeout),
+                format_duration(self.context.reregistration_timeout),
             );
         }
-        if let Some(tokens) = &self.site.tokens {
+        if let Some(tokens) = &self.context.tokens {
             let token = tokens.issue(self.framework_id, self.executor_id, self.container);
             let token = token.ok_or("the agent has no key for executor tokens")?;
             plan.environment.insert("MESOS_EXECUTOR_AUTHENTICATION_TOKEN".to_owned(), token);
@@ -234,16 +235,16 @@ impl Planner<'_> {
         task_id: Option<&str>,
         directory: &Path,
     ) -> Result<ProcessPlan, String> {
-        let site = self.site;
-        let mut all = site.environment.clone();
+        let context = self.context;
+        let mut all = context.environment.clone();
         let mut set = |name: &str, value: &str| all.insert(name.to_owned(), value.to_owned());
         set("MESOS_FRAMEWORK_ID", self.framework_id);
         set("MESOS_EXECUTOR_ID", self.executor_id);
         set("MESOS_CONTAINER_ID", self.container);
-        set("MESOS_AGENT_ENDPOINT", &site.endpoint);
-        set("MESOS_SLAVE_ID", &site.agent_id);
-        set("MESOS_AGENT_ID", &site.agent_id);
-        set("MESOS_SLAVE_PID", &format!("slave(1)@{}", site.endpoint));
+        set("MESOS_AGENT_ENDPOINT", &context.endpoint);
+        set("MESOS_SLAVE_ID", &context.agent_id);
+        set("MESOS_AGENT_ID", &context.agent_id);
+        set("MESOS_SLAVE_PID", &format!("slave(1)@{}", context.endpoint));
         set("MESOS_ALLOCATION_ROLE", self.role.as_str());
         if let Some(task_id) = task_id {
             set("MESOS_TASK_ID", task_id);
@@ -271,7 +272,12 @@ impl Planner<'_> {
     ) -> Result<Vec<VolumePlan>, String> {
         let mut plans = Vec::new();
         for resource in resources.iter().filter(|resource| resource.is_persistent_volume()) {
-            plans.extend(volume(self.site, resource, directory, self.unshared.contains(resource))?);
+            plans.extend(volume(
+                self.context,
+                resource,
+                directory,
+                self.unshared.contains(resource),
+            )?);
         }
         let Some(container) = container else { return Ok(plans) };
         for volume in &container.volumes {
@@ -293,7 +299,7 @@ impl Planner<'_> {
 
 /// The plan of a persistent volume; none if it has no container path.
 pub(super) fn volume(
-    site: &LaunchContext,
+    context: &LaunchContext,
     resource: &Resource,
     directory: &Path,
     changes_owner: bool,
@@ -301,7 +307,7 @@ pub(super) fn volume(
     let Some(mount) = resource.disk.as_ref().and_then(|disk| disk.volume.as_ref()) else {
         return Ok(None);
     };
-    let source = site.volumes.path_of(resource)?;
+    let source = context.volumes.path_of(resource)?;
     Ok(Some(VolumePlan {
         target: join_name(directory, &mount.container_path)?,
         is_read_only: mount.mode == VolumeMode::Ro,
@@ -355,10 +361,10 @@ fn environment(command: &v1::CommandInfo) -> Result<Vec<(String, String)>, Strin
         Ok((name, value))
     };
     let all: Result<Vec<_>, String> = variables.map(value).collect();
-    let is_bad = |(name, value): &&(String, String)| {
+    let is_invalid = |(name, value): &&(String, String)| {
         name.is_empty() || name.contains(['=', '\0']) || value.contains('\0')
     };
-    match all.as_ref().ok().and_then(|all| all.iter().find(is_bad)) {
+    match all.as_ref().ok().and_then(|all| all.iter().find(is_invalid)) {
         Some((name, _)) => Err(format!("environment variable {name:?} cannot be set")),
         None => all,
     }
@@ -373,10 +379,11 @@ fn file(uri: &v1::command_info::Uri) -> Result<FilePlan, String> {
         ));
     }
     let source = PathBuf::from(path);
-    let own = source.file_name().and_then(|name| name.to_str()).map(str::to_owned);
-    let name = uri.output_file.clone().or(own).filter(|name| !name.is_empty());
+    let source_name = source.file_name().and_then(|name| name.to_str()).map(str::to_owned);
+    let name = uri.output_file.clone().or(source_name).filter(|name| !name.is_empty());
     let name = name.ok_or_else(|| format!("cannot fetch {}: it names no file", uri.value))?;
-    join_name(Path::new(""), &name).map_err(|why| format!("cannot fetch {}: {why}", uri.value))?;
+    join_name(Path::new(""), &name)
+        .map_err(|reason| format!("cannot fetch {}: {reason}", uri.value))?;
     let is_executable = uri.executable();
     Ok(FilePlan { source, name, is_executable, is_extracted: uri.extract() && !is_executable })
 }
@@ -394,10 +401,10 @@ fn format_duration(duration: Duration) -> String {
 
 /// Builds the plans of an additional task group.
 pub(crate) fn group_plans(
-    site: &LaunchContext,
-    start: &ExecutorLaunch,
+    context: &LaunchContext,
+    launch: &ExecutorLaunch,
 ) -> Result<Vec<TaskPlan>, String> {
-    job(site, start).map(|job| job.tasks)
+    job(context, launch).map(|job| job.tasks)
 }
 
 #[cfg(test)]

@@ -75,7 +75,7 @@ pub(crate) fn pid_of(pid: u32) -> Option<Pid> {
 /// Sends SIGKILL, ignoring a process that has already exited.
 pub(crate) fn kill(pid: u32) {
     if let Some(pid) = pid_of(pid) {
-        let _gone = rustix::process::kill_process(pid, Signal::KILL);
+        let _ignored = rustix::process::kill_process(pid, Signal::KILL);
     }
 }
 
@@ -98,7 +98,7 @@ pub(crate) fn kill_until_gone(find: impl Fn() -> Vec<u32>) {
     let mut killed: BTreeMap<u32, Option<u64>> = BTreeMap::new();
     loop {
         killed.extend(find().into_iter().map(|pid| (pid, start_time(pid))));
-        killed.retain(|pid, since| is_alive(*pid) && start_time(*pid) == *since);
+        killed.retain(|pid, started| is_alive(*pid) && start_time(*pid) == *started);
         if killed.is_empty() {
             return;
         }

@@ -30,7 +30,7 @@ pub(crate) const EVENT_LOG_FILE: &str = "words";
 pub(crate) const SOCKET: &str = "s";
 /// Directory in the sandbox of a DEFAULT executor that holds those of its tasks.
 pub(crate) const TASKS: &str = "tasks";
-/// The version in the supervisor's proof file. Version 1 knows only the users in `/etc/passwd`,
+/// The version in the supervisor's claim file. Version 1 knows only the users in `/etc/passwd`,
 /// runs the tasks of others as root, and fetches as root.
 pub(crate) const SUPERVISOR_VERSION: u32 = 2;
 /// The content of a claim written by the agent.
@@ -282,20 +282,20 @@ pub(crate) enum Claim {
 
 impl Claim {
     /// Durably claims the run for this supervisor. Returns false if an agent has voided it.
-    pub(crate) fn acquire(run: &Path, proof: &SupervisorIdentity) -> io::Result<bool> {
-        let text = serde_json::to_string(proof).map_err(io::Error::other)?;
-        write_claim(run, &text)
+    pub(crate) fn acquire(run_dir: &Path, identity: &SupervisorIdentity) -> io::Result<bool> {
+        let text = serde_json::to_string(identity).map_err(io::Error::other)?;
+        write_claim(run_dir, &text)
     }
 
     /// Reads the claim of a run. If there is none, voids the run so that it can never start.
-    pub(crate) fn read_or_void(run: &Path) -> io::Result<Self> {
-        make_run_directory(run)?;
-        match fs::read_to_string(run.join(CLAIM_FILE)) {
+    pub(crate) fn read_or_void(run_dir: &Path) -> io::Result<Self> {
+        make_run_directory(run_dir)?;
+        match fs::read_to_string(run_dir.join(CLAIM_FILE)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                if write_claim(run, VOID)? {
+                if write_claim(run_dir, VOID)? {
                     return Ok(Self::Void);
                 }
-                Self::parse(&fs::read_to_string(run.join(CLAIM_FILE))?)
+                Self::parse(&fs::read_to_string(run_dir.join(CLAIM_FILE))?)
             }
             text => Self::parse(&text?),
         }
@@ -310,21 +310,21 @@ impl Claim {
 }
 
 /// Makes the directory of a run, closed to other users: its socket takes orders.
-pub(crate) fn make_run_directory(run: &Path) -> io::Result<()> {
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(run)
+pub(crate) fn make_run_directory(run_dir: &Path) -> io::Result<()> {
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(run_dir)
 }
 
 /// Syncs a temporary file and links it as the claim. Returns false if a claim already exists.
-fn write_claim(run: &Path, text: &str) -> io::Result<bool> {
-    let draft = run.join(format!("{CLAIM_FILE}.{}", std::process::id()));
-    let mut file = File::create(&draft)?;
+fn write_claim(run_dir: &Path, text: &str) -> io::Result<bool> {
+    let temp_path = run_dir.join(format!("{CLAIM_FILE}.{}", std::process::id()));
+    let mut file = File::create(&temp_path)?;
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
-    let linked = fs::hard_link(&draft, run.join(CLAIM_FILE));
-    fs::remove_file(&draft)?;
+    let linked = fs::hard_link(&temp_path, run_dir.join(CLAIM_FILE));
+    fs::remove_file(&temp_path)?;
     match linked {
         Ok(()) => {
-            File::open(run)?.sync_all()?;
+            File::open(run_dir)?.sync_all()?;
             Ok(true)
         }
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(false),
@@ -362,8 +362,8 @@ pub(crate) fn read_frame<T: DeserializeOwned>(stream: &mut impl Read) -> io::Res
 }
 
 /// Returns the complete records with a number above `last_event`.
-pub(crate) fn events_after(run: &Path, last_event: u64) -> io::Result<Vec<Record>> {
-    let mut file = match File::open(run.join(EVENT_LOG_FILE)) {
+pub(crate) fn events_after(run_dir: &Path, last_event: u64) -> io::Result<Vec<Record>> {
+    let mut file = match File::open(run_dir.join(EVENT_LOG_FILE)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         file => io::BufReader::new(file?),
     };
@@ -382,28 +382,32 @@ mod tests {
 
     #[test]
     fn first_claim_wins() {
-        let proof = SupervisorIdentity { version: 1, pid: 7, started: 8, boot_id: "b".to_owned() };
-        let run = tempfile::tempdir().unwrap();
-        assert!(Claim::acquire(run.path(), &proof).unwrap());
-        assert_eq!(Claim::read_or_void(run.path()).unwrap(), Claim::Supervisor(proof.clone()));
-        let run = tempfile::tempdir().unwrap();
-        assert_eq!(Claim::read_or_void(run.path()).unwrap(), Claim::Void);
-        assert!(!Claim::acquire(run.path(), &proof).unwrap());
-        assert_eq!(Claim::read_or_void(run.path()).unwrap(), Claim::Void);
-        assert_eq!(fs::read_dir(run.path()).unwrap().count(), 1, "no draft stays");
+        let identity =
+            SupervisorIdentity { version: 1, pid: 7, started: 8, boot_id: "b".to_owned() };
+        let run_dir = tempfile::tempdir().unwrap();
+        assert!(Claim::acquire(run_dir.path(), &identity).unwrap());
+        assert_eq!(
+            Claim::read_or_void(run_dir.path()).unwrap(),
+            Claim::Supervisor(identity.clone())
+        );
+        let run_dir = tempfile::tempdir().unwrap();
+        assert_eq!(Claim::read_or_void(run_dir.path()).unwrap(), Claim::Void);
+        assert!(!Claim::acquire(run_dir.path(), &identity).unwrap());
+        assert_eq!(Claim::read_or_void(run_dir.path()).unwrap(), Claim::Void);
+        assert_eq!(fs::read_dir(run_dir.path()).unwrap().count(), 1, "no draft stays");
     }
 
     #[test]
     fn partial_record_is_ignored() {
-        let run = tempfile::tempdir().unwrap();
+        let run_dir = tempfile::tempdir().unwrap();
         let record = |number| Record { number, at: 5, kind: EventKind::Ended(256) };
         let mut bytes = encode_frame(&record(1)).unwrap();
         bytes.extend(encode_frame(&record(2)).unwrap());
         for length in 0..=bytes.len() {
-            fs::write(run.path().join(EVENT_LOG_FILE), &bytes[..length]).unwrap();
-            let whole = events_after(run.path(), 0).unwrap();
-            assert_eq!(whole.len(), 2 * length / bytes.len(), "{length}");
+            fs::write(run_dir.path().join(EVENT_LOG_FILE), &bytes[..length]).unwrap();
+            let records = events_after(run_dir.path(), 0).unwrap();
+            assert_eq!(records.len(), 2 * length / bytes.len(), "{length}");
         }
-        assert_eq!(events_after(run.path(), 1).unwrap(), [record(2)]);
+        assert_eq!(events_after(run_dir.path(), 1).unwrap(), [record(2)]);
     }
 }

@@ -41,21 +41,21 @@ impl Owner {
 /// The group of a shared volume. It is derived from the path so that supervisors agree on it
 /// without coordination.
 pub(crate) fn group_of(volume: &Path) -> u32 {
-    group_under(&fs::read_to_string("/proc/self/gid_map").unwrap_or_default(), volume)
+    group_for_gid_map(&fs::read_to_string("/proc/self/gid_map").unwrap_or_default(), volume)
 }
 
 /// `gid_map` has one line for each range of usable ids: first id, its id outside, count.
-fn group_under(gid_map: &str, volume: &Path) -> u32 {
+fn group_for_gid_map(gid_map: &str, volume: &Path) -> u32 {
     let hash = digest(&SHA256, volume.as_os_str().as_bytes());
     let number = hash.as_ref().iter().take(4).fold(0, |sum, byte| sum << 8 | u32::from(*byte));
     let pick = |range: Range<u32>| range.start + number % (range.end - range.start);
     let high = pick(GROUPS);
-    let maps_it = |line: &str| {
+    let is_mapped = |line: &str| {
         let numbers: Vec<u32> = line.split_whitespace().filter_map(|it| it.parse().ok()).collect();
         matches!(numbers[..], [first, _, count] if high >= first && high - first < count)
     };
     // A kernel without user namespaces has no map.
-    if gid_map.is_empty() || gid_map.lines().any(maps_it) { high } else { pick(LOW_GROUPS) }
+    if gid_map.is_empty() || gid_map.lines().any(is_mapped) { high } else { pick(LOW_GROUPS) }
 }
 
 /// Sets the owner and mode of a directory if they differ.
@@ -130,8 +130,8 @@ pub(super) fn attach_to_sandbox(sandbox: &Path, plan: &VolumePlan) -> Result<(),
     Err(format!("volume {volume}: for a custom executor's task {problem}; use a command task"))
 }
 
-fn failure(plan: &VolumePlan, act: &str, error: &io::Error) -> String {
-    format!("volume {}: cannot {act}: {error}", plan.source.display())
+fn failure(plan: &VolumePlan, action: &str, error: &io::Error) -> String {
+    format!("volume {}: cannot {action}: {error}", plan.source.display())
 }
 
 #[cfg(test)]
@@ -143,7 +143,8 @@ mod tests {
         for (gid_map, range) in
             [("", GROUPS), ("  0  0 4294967295\n", GROUPS), ("  0 100000 65536\n", LOW_GROUPS)]
         {
-            let [one, other] = ["/v/1", "/v/2"].map(|path| group_under(gid_map, Path::new(path)));
+            let [one, other] =
+                ["/v/1", "/v/2"].map(|path| group_for_gid_map(gid_map, Path::new(path)));
             assert!(range.contains(&one) && range.contains(&other) && one != other, "{gid_map}");
         }
     }

@@ -12,7 +12,7 @@ use rustix::fs::FallocateFlags;
 use crate::exec::runner::protocol::{EVENT_LOG_FILE, EventKind, Record, encode_frame};
 
 /// Delay before retrying a failed write.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Space reserved for records, so that the end of a task that filled the disk can be reported.
 const RESERVED_BYTES: u64 = 16 << 10;
 
@@ -82,7 +82,7 @@ impl EventLog {
     /// Retries until all pending events are written. A full disk may get space again.
     pub(super) fn finish(&mut self) {
         while !self.pending.is_empty() {
-            std::thread::sleep(RETRY);
+            std::thread::sleep(RETRY_DELAY);
             self.write(true);
         }
     }
@@ -93,10 +93,10 @@ impl EventLog {
         if synced.is_err() {
             // A partial record would hide all later ones. If truncating fails, the next attempt may
             // succeed. It also frees the reserved space, so it is done only if needed.
-            if !self.file.metadata().is_ok_and(|found| found.len() == self.length) {
-                let _cut = self.file.set_len(self.length);
+            if !self.file.metadata().is_ok_and(|metadata| metadata.len() == self.length) {
+                let _truncated = self.file.set_len(self.length);
             }
-            self.retry_at = Some(Instant::now() + RETRY);
+            self.retry_at = Some(Instant::now() + RETRY_DELAY);
             return;
         }
         self.length += self.pending.len() as u64;

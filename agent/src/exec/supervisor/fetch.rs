@@ -10,7 +10,8 @@ use std::process::{Command, Stdio};
 use super::user::User;
 use crate::exec::runner::protocol::FilePlan;
 
-const TAR_ENDINGS: [&str; 7] = [".tar", ".tar.gz", ".tgz", ".tar.bz2", ".tbz2", ".tar.xz", ".txz"];
+const TAR_EXTENSIONS: [&str; 7] =
+    [".tar", ".tar.gz", ".tgz", ".tar.bz2", ".tbz2", ".tar.xz", ".txz"];
 
 /// Fetches one file. The error is for the framework.
 pub(super) fn fetch(plan: &FilePlan, directory: &Path, user: &User) -> Result<(), String> {
@@ -35,7 +36,7 @@ fn copy_and_extract(plan: &FilePlan, directory: &Path, user: &User) -> io::Resul
     }
     match plan.name.as_str() {
         _ if !plan.is_extracted => Ok(()),
-        name if TAR_ENDINGS.iter().any(|ending| name.ends_with(ending)) => {
+        name if TAR_EXTENSIONS.iter().any(|extension| name.ends_with(extension)) => {
             run("tar", &["--no-same-owner".as_ref(), "-xf".as_ref()])
         }
         name if name.ends_with(".zip") => run("unzip", &["-oq".as_ref()]),

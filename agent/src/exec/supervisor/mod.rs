@@ -42,7 +42,7 @@ use crate::exec::runner::protocol::{
 };
 
 /// Time between attempts to reap orphaned processes.
-const ORPHANS_INTERVAL: Duration = Duration::from_secs(30);
+const REAP_INTERVAL: Duration = Duration::from_secs(30);
 /// How long a new supervisor waits for its job.
 const JOB_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -55,7 +55,7 @@ enum Input {
     /// A process ended.
     Exited(Exit),
     /// A probe finished.
-    Probed { task: usize, check: usize, finding: ProbeResult },
+    Probed { task: usize, check: usize, result: ProbeResult },
 }
 
 /// Runs a supervisor. This implements the hidden `supervise` subcommand.
@@ -91,10 +91,10 @@ fn run() -> io::Result<()> {
     let mut log = EventLog::open(Path::new("."))?;
     log.add_listener(agent.try_clone()?);
     spawn(read_orders(orders, inputs.clone()))?;
-    let more = inputs.clone();
+    let listener_inputs = inputs.clone();
     spawn(move || {
         for stream in listener.incoming().flatten() {
-            if more.send(Input::Connected(stream)).is_err() {
+            if listener_inputs.send(Input::Connected(stream)).is_err() {
                 return;
             }
         }
@@ -125,7 +125,7 @@ fn run_job(
     inbox: &Receiver<Input>,
 ) -> io::Result<()> {
     let pid = std::process::id();
-    let proof = SupervisorIdentity {
+    let identity = SupervisorIdentity {
         version: SUPERVISOR_VERSION,
         pid,
         started: crate::exec::runner::process::start_time(pid).unwrap_or_default(),
@@ -135,17 +135,16 @@ fn run_job(
     let mut processes = ProcessSet::new(job, may_mount, inputs.clone());
     log.append(processes.accept(&job.tasks));
     // If a restarted agent voided the run first, it has reported the tasks as never started.
-    if !Claim::acquire(&run, &proof)? {
+    if !Claim::acquire(&run, &identity)? {
         return Ok(());
     }
     let events = processes.begin(job);
     processes.log_events(log, events);
-    let mut orphans_at = Instant::now() + ORPHANS_INTERVAL;
-    while !processes.is_over() {
-        let deadline = processes.deadline().into_iter().chain(log.retry_at()).chain([orphans_at]);
-        let wait = deadline
-            .min()
-            .map_or(ORPHANS_INTERVAL, |at| at.saturating_duration_since(Instant::now()));
+    let mut reap_at = Instant::now() + REAP_INTERVAL;
+    while !processes.has_ended() {
+        let deadline = processes.deadline().into_iter().chain(log.retry_at()).chain([reap_at]);
+        let wait =
+            deadline.min().map_or(REAP_INTERVAL, |at| at.saturating_duration_since(Instant::now()));
         match inbox.recv_timeout(wait) {
             Ok(Input::Order(order)) => {
                 // Fetching may take long, and an agent that restarts meanwhile reports tasks as
@@ -165,22 +164,22 @@ fn run_job(
                 let events = processes.exited(&exit);
                 processes.log_events(log, events);
             }
-            Ok(Input::Probed { task, check, finding }) => {
-                let events = processes.on_probe_result(task, check, finding);
+            Ok(Input::Probed { task, check, result }) => {
+                let events = processes.on_probe_result(task, check, result);
                 processes.log_events(log, events);
             }
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return Ok(()),
         }
-        if processes.is_over() {
+        if processes.has_ended() {
             break;
         }
         let events = processes.tick(Instant::now());
         processes.log_events(log, events);
         log.retry();
-        if Instant::now() >= orphans_at {
+        if Instant::now() >= reap_at {
             reap_orphans(&processes.pids());
-            orphans_at = Instant::now() + ORPHANS_INTERVAL;
+            reap_at = Instant::now() + REAP_INTERVAL;
         }
     }
     log.finish();

@@ -29,7 +29,7 @@ struct Check {
     /// The pid of the running command probe.
     pid: Option<u32>,
     is_running: bool,
-    since: Option<Instant>,
+    started_at: Option<Instant>,
     failures: u32,
     last: Option<ProbeResult>,
     is_healthy: Option<bool>,
@@ -37,7 +37,7 @@ struct Check {
 
 /// The consequence of a probe result.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum ProbeOutcome {
     /// The result of a check changed.
     Changed(ProbeResult),
     /// The health changed, or failed once more.
@@ -53,7 +53,7 @@ impl Probes {
             due: None,
             pid: None,
             is_running: false,
-            since: None,
+            started_at: None,
             failures: 0,
             last: None,
             is_healthy: None,
@@ -63,7 +63,7 @@ impl Probes {
 
     pub(super) fn start(&mut self, now: Instant) {
         for check in &mut self.checks {
-            check.since = Some(now);
+            check.started_at = Some(now);
             check.due = now.checked_add(check.plan.delay);
         }
     }
@@ -99,7 +99,7 @@ impl Probes {
         now: Instant,
         inputs: &Sender<Input>,
     ) {
-        for (number, check) in self.checks.iter_mut().enumerate() {
+        for (index, check) in self.checks.iter_mut().enumerate() {
             if check.due.is_none_or(|due| due > now) {
                 continue;
             }
@@ -116,17 +116,17 @@ impl Probes {
             match &check.plan.probe {
                 Probe::Command(program, environment) => {
                     let directory = &plan.process.directory;
-                    let begun = start_probe(program, environment, directory, user, inputs);
-                    check.pid = begun.ok();
+                    let started = start_probe(program, environment, directory, user, inputs);
+                    check.pid = started.ok();
                     if check.pid.is_none() {
-                        send_result(inputs, task, number, ProbeResult::Command(None));
+                        send_result(inputs, task, index, ProbeResult::Command(None));
                     }
                 }
                 Probe::Tcp(_) | Probe::Http { .. } => {
                     let (probe, timeout) = (check.plan.probe.clone(), check.plan.timeout);
                     let inputs = inputs.clone();
                     thread::spawn(move || {
-                        send_result(&inputs, task, number, probe_port(&probe, timeout));
+                        send_result(&inputs, task, index, probe_port(&probe, timeout));
                     });
                 }
             }
@@ -135,49 +135,49 @@ impl Probes {
 
     /// Returns the check and its result if the process was a command probe.
     pub(super) fn exited(&mut self, exit: &Exit) -> Option<(usize, ProbeResult)> {
-        let number = self.checks.iter().position(|check| check.pid == Some(exit.pid))?;
-        self.checks[number].pid = None;
+        let index = self.checks.iter().position(|check| check.pid == Some(exit.pid))?;
+        self.checks[index].pid = None;
         let code = (exit.status & 0x7f == 0).then_some((exit.status >> 8) & 0xff);
-        Some((number, ProbeResult::Command(code)))
+        Some((index, ProbeResult::Command(code)))
     }
 
     /// Evaluates a result and schedules the next probe. Returns `None` if there is nothing to
     /// report.
     pub(super) fn evaluate(
         &mut self,
-        number: usize,
+        index: usize,
         result: ProbeResult,
         now: Instant,
-    ) -> Option<Verdict> {
-        let check = &mut self.checks[number];
+    ) -> Option<ProbeOutcome> {
+        let check = &mut self.checks[index];
         check.is_running = false;
         check.due = now.checked_add(check.plan.interval);
         let Some(health) = &check.plan.health else {
             let is_new = check.last.as_ref() != Some(&result);
             check.last = Some(result.clone());
-            return is_new.then_some(Verdict::Changed(result));
+            return is_new.then_some(ProbeOutcome::Changed(result));
         };
         if is_success(&check.plan.probe, &result) {
             check.failures = 0;
-            let was = check.is_healthy.replace(true);
-            return (was != Some(true)).then_some(Verdict::Healthy(true));
+            let was_healthy = check.is_healthy.replace(true);
+            return (was_healthy != Some(true)).then_some(ProbeOutcome::Healthy(true));
         }
-        let age = check.since.map(|since| now.saturating_duration_since(since));
+        let age = check.started_at.map(|started_at| now.saturating_duration_since(started_at));
         if check.is_healthy.is_none() && age.is_some_and(|age| age < health.grace) {
             return None;
         }
         check.failures += 1;
         check.is_healthy = Some(false);
         if health.failures_max > 0 && check.failures >= health.failures_max {
-            return Some(Verdict::FailedTooOften);
+            return Some(ProbeOutcome::FailedTooOften);
         }
-        Some(Verdict::Healthy(false))
+        Some(ProbeOutcome::Healthy(false))
     }
 }
 
 fn send_result(inputs: &Sender<Input>, task: usize, check: usize, result: ProbeResult) {
     // An error means that the supervisor is exiting.
-    let _ended = inputs.send(Input::Probed { task, check, finding: result });
+    let _ended = inputs.send(Input::Probed { task, check, result });
 }
 
 fn is_success(probe: &Probe, result: &ProbeResult) -> bool {

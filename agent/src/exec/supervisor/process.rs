@@ -86,7 +86,7 @@ fn watch(mut child: Child, inputs: &Sender<Input>) -> io::Result<u32> {
 /// Signals a process group, ignoring one that no longer exists.
 pub(super) fn signal_group(group: u32, signal: Signal) {
     if let Some(group) = pid_of(group) {
-        let _gone = rustix::process::kill_process_group(group, signal);
+        let _ignored = rustix::process::kill_process_group(group, signal);
     }
 }
 
@@ -97,11 +97,11 @@ pub(super) fn signal_group(group: u32, signal: Signal) {
 /// stays in `/proc` until it is reaped here. A process that forks and exits faster than `/proc`
 /// is read therefore still leaves a child to be found.
 pub(super) fn kill_descendants_except(spared: &[u32]) {
-    let own = std::process::id();
+    let own_pid = std::process::id();
     let mut backoff = Backoff::default();
     while has_children() {
         let table = process::table();
-        let children = table.iter().filter(|it| it.parent == own && !spared.contains(&it.pid));
+        let children = table.iter().filter(|it| it.parent == own_pid && !spared.contains(&it.pid));
         let children: Vec<u32> = children.map(|it| it.pid).collect();
         // With nothing to spare the kernel decides: `/proc` may hide setuid processes.
         if children.is_empty() && !spared.is_empty() {
@@ -121,11 +121,11 @@ fn has_children() -> bool {
     !matches!(rustix::process::waitid(WaitId::All, options), Err(Errno::CHILD))
 }
 
-/// Reaps adopted processes that have ended; `kept` are waited for elsewhere.
-pub(super) fn reap_orphans(kept: &[u32]) {
-    let own = std::process::id();
+/// Reaps adopted processes that have ended; `excluded` are waited for elsewhere.
+pub(super) fn reap_orphans(excluded: &[u32]) {
+    let own_pid = std::process::id();
     for it in process::table() {
-        if it.parent == own && !kept.contains(&it.pid) {
+        if it.parent == own_pid && !excluded.contains(&it.pid) {
             reap(it.pid);
         }
     }

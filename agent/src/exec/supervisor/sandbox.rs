@@ -35,10 +35,10 @@ pub(super) fn enter_mount_namespace(job: &Job) -> bool {
         return false;
     }
     #[expect(deprecated, reason = "it is unsafe for file descriptors only, which stay shared")]
-    let separated = rustix::thread::unshare(UnshareFlags::NEWNS);
+    let unshared = rustix::thread::unshare(UnshareFlags::NEWNS);
     // Later host mounts propagate into this namespace, but not the other way.
     let flags = MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC;
-    separated.and_then(|()| mount_change("/", flags)).is_ok()
+    unshared.and_then(|()| mount_change("/", flags)).is_ok()
 }
 
 /// Creates sandboxes and tracks the volume mounts of one supervisor.
@@ -48,7 +48,7 @@ pub(super) struct SandboxBuilder {
     /// Volumes that are read-only here.
     read_only: BTreeSet<PathBuf>,
     /// Volumes that a task of this supervisor uses read-write.
-    written: BTreeSet<PathBuf>,
+    read_write: BTreeSet<PathBuf>,
     /// The number of task directories renamed because their task id was reused.
     renamed_count: usize,
     /// The volumes of a DEFAULT executor, which stay for its lifetime.
@@ -57,8 +57,8 @@ pub(super) struct SandboxBuilder {
 
 impl SandboxBuilder {
     pub(super) fn new(may_mount: bool) -> Self {
-        let (read_only, written) = (BTreeSet::new(), BTreeSet::new());
-        Self { may_mount, read_only, written, renamed_count: 0, executor_volumes: Vec::new() }
+        let (read_only, read_write) = (BTreeSet::new(), BTreeSet::new());
+        Self { may_mount, read_only, read_write, renamed_count: 0, executor_volumes: Vec::new() }
     }
 
     /// Forgets the volumes that no running task uses, and takes their read-only mounts off: a later
@@ -66,7 +66,7 @@ impl SandboxBuilder {
     pub(super) fn retain_volumes<'p>(&mut self, used: impl Iterator<Item = &'p VolumePlan>) {
         let mut used: BTreeSet<&PathBuf> = used.map(|plan| &plan.source).collect();
         used.extend(self.executor_volumes.iter().map(|plan| &plan.source));
-        self.written.retain(|source| used.contains(source));
+        self.read_write.retain(|source| used.contains(source));
         self.read_only.retain(|source| {
             used.contains(source) || rustix::mount::unmount(source, UnmountFlags::DETACH).is_err()
         });
@@ -106,8 +106,8 @@ impl SandboxBuilder {
     ) -> Result<(), String> {
         if directory.exists() {
             self.renamed_count += 1;
-            let aside = sandbox.join(format!("ended-task-{}", self.renamed_count));
-            fs::rename(directory, aside).map_err(failure("rename", directory))?;
+            let renamed = sandbox.join(format!("ended-task-{}", self.renamed_count));
+            fs::rename(directory, renamed).map_err(failure("rename", directory))?;
         }
         DirBuilder::new().mode(PRIVATE).create(directory).map_err(failure("make", directory))
     }
@@ -118,10 +118,10 @@ impl SandboxBuilder {
         let mut user = User::resolve(plan.user.as_deref())?;
         user.add_groups(plan.volumes.iter().filter_map(|volume| volume.group));
         let owner = user.owner();
-        let close = || {
+        let restrict = || {
             set_access(directory, owner, PRIVATE).map_err(failure("change the owner of", directory))
         };
-        close()?;
+        restrict()?;
         for name in ["stdout", "stderr"] {
             open_log(directory, name, &user).map_err(|error| error.to_string())?;
         }
@@ -131,7 +131,7 @@ impl SandboxBuilder {
         }
         let fetched = plan.files.iter().try_for_each(|file| fetch(file, directory, &user));
         // An archive's entry for "." changes the mode of the directory.
-        close()?;
+        restrict()?;
         fetched?;
         // Last, so that no archive can replace a link or write through it.
         for plan in &plan.volumes {
@@ -143,7 +143,7 @@ impl SandboxBuilder {
     fn link(&mut self, plan: &VolumePlan, directory: &Path, user: &User) -> Result<(), String> {
         volume::link(plan)?;
         if !plan.is_read_only {
-            self.written.insert(plan.source.clone());
+            self.read_write.insert(plan.source.clone());
         } else if !self.make_read_only(&plan.source) {
             let name = plan.target.file_name().unwrap_or_default().display().to_string();
             // Read-only mode is best effort: warn, and run the task anyway.
@@ -158,7 +158,7 @@ impl SandboxBuilder {
         if self.read_only.contains(source) {
             return true;
         }
-        if !self.may_mount || self.written.contains(source) {
+        if !self.may_mount || self.read_write.contains(source) {
             return false;
         }
         let flags = MountFlags::BIND | MountFlags::RDONLY;
@@ -174,13 +174,13 @@ impl SandboxBuilder {
 fn make_with_link(sandbox: &Path, latest: &Path) -> io::Result<()> {
     fs::create_dir_all(sandbox.parent().unwrap_or(sandbox))?;
     DirBuilder::new().mode(PRIVATE).create(sandbox)?;
-    let draft = latest.with_extension("new");
-    match fs::remove_file(&draft) {
+    let temp_path = latest.with_extension("new");
+    match fs::remove_file(&temp_path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         Ok(()) | Err(_) => {}
     }
-    symlink(sandbox, &draft)?;
-    fs::rename(&draft, latest)
+    symlink(sandbox, &temp_path)?;
+    fs::rename(&temp_path, latest)
 }
 
 /// Opens `stdout` or `stderr` for appending, as the user. A fetched archive may have put anything
@@ -203,6 +203,6 @@ pub(super) fn open_log(directory: &Path, name: &str, user: &User) -> io::Result<
     opened.map_err(|error| io::Error::other(failure("open", &path)(error)))
 }
 
-fn failure(act: &str, path: &Path) -> impl FnOnce(io::Error) -> String {
-    move |error| format!("cannot {act} {}: {error}", path.display())
+fn failure(action: &str, path: &Path) -> impl FnOnce(io::Error) -> String {
+    move |error| format!("cannot {action} {}: {error}", path.display())
 }

@@ -30,18 +30,18 @@ pub(super) fn start(
     user: &User,
     inputs: &Sender<Input>,
 ) -> io::Result<(u32, u32)> {
-    let (mut ours, theirs) = UnixStream::pair()?;
+    let (mut supervisor_end, keeper_end) = UnixStream::pair()?;
     // The same program and arguments as the supervisor. As the leader of a process group it
     // cannot start a session, and so stays in the supervisor's.
     let mut keeper = Command::new("/proc/self/exe")
         .arg0("holdfast")
         .args(std::env::args_os().skip(1))
-        .stdin(Stdio::from(OwnedFd::from(theirs)))
+        .stdin(Stdio::from(OwnedFd::from(keeper_end)))
         .process_group(0)
         .spawn()?;
-    ours.write_all(&encode_frame(&JobOrder::Keep)?)?;
-    ours.write_all(&encode_frame(&(plan, user))?)?;
-    let mut messages = BufReader::new(ours);
+    supervisor_end.write_all(&encode_frame(&JobOrder::Keep)?)?;
+    supervisor_end.write_all(&encode_frame(&(plan, user))?)?;
+    let mut messages = BufReader::new(supervisor_end);
     let started: Option<Started> = read_frame(&mut messages)?;
     let started = started.ok_or_else(|| io::Error::other("its keeper process was killed"))?;
     let (pid, keeper_pid, inputs) =

@@ -10,7 +10,7 @@ use rustix::process::Signal;
 
 use super::event_log::EventLog;
 use super::exit_text::describe_exit;
-use super::probe::{Probes, Verdict};
+use super::probe::{ProbeOutcome, Probes};
 use super::process::{Exit, kill_descendants_except, signal_group, start};
 use super::sandbox::SandboxBuilder;
 use super::user::User;
@@ -30,10 +30,10 @@ pub(super) struct ProcessSet {
     /// Upper bound of the tasks' grace periods when the executor is shut down.
     shutdown_grace: Option<Duration>,
     tasks: Vec<Task>,
-    groups: usize,
+    group_count: usize,
     executor: Option<Executor>,
     /// The final event, once the executor has ended.
-    end: Option<EventKind>,
+    final_event: Option<EventKind>,
 }
 
 struct Task {
@@ -81,9 +81,9 @@ impl ProcessSet {
             runs_groups: job.group.is_some(),
             shutdown_grace: job.group.as_ref().and_then(|group| group.shutdown_grace),
             tasks: Vec::new(),
-            groups: 0,
+            group_count: 0,
             executor: None,
-            end: None,
+            final_event: None,
         }
     }
 
@@ -98,27 +98,27 @@ impl ProcessSet {
         for plan in plans {
             let task = Task {
                 plan: plan.clone(),
-                group: self.groups,
+                group: self.group_count,
                 process: None,
                 probes: Probes::new(&plan.checks),
                 has_ended: false,
             };
             self.tasks.push(task);
         }
-        self.groups += 1;
+        self.group_count += 1;
         events
     }
 
     /// Starts the job, whose tasks must already be accepted.
     pub(super) fn begin(&mut self, job: &Job) -> Vec<EventKind> {
         if let Err(reason) = self.sandbox_builder.make_sandbox(job) {
-            self.end = Some(EventKind::Failed(reason));
+            self.final_event = Some(EventKind::Failed(reason));
             return Vec::new();
         }
         if let Some(plan) = &job.executor {
             match self.start(plan) {
                 Ok(Running { pid, .. }) => self.executor = Some(Executor { pid, kill_at: None }),
-                Err(reason) => self.end = Some(EventKind::Failed(reason)),
+                Err(reason) => self.final_event = Some(EventKind::Failed(reason)),
             }
         }
         self.start_group(0)
@@ -176,8 +176,8 @@ impl ProcessSet {
                 }
                 Err(reason) => {
                     let state = TaskState::Failed;
-                    let why = Some(StatusReason::ContainerLaunchFailed);
-                    events.push(self.tasks[index].status(state, why, Some(reason)));
+                    let reason_code = Some(StatusReason::ContainerLaunchFailed);
+                    events.push(self.tasks[index].status(state, reason_code, Some(reason)));
                     self.tasks[index].has_ended = true;
                     has_failed = true;
                     events.extend(self.kill_group(group));
@@ -192,7 +192,7 @@ impl ProcessSet {
     pub(super) fn execute(&mut self, order: JobOrder) -> Vec<EventKind> {
         match order {
             JobOrder::Begin(_) | JobOrder::Keep => Vec::new(),
-            JobOrder::Add(_) => self.start_group(self.groups.saturating_sub(1)),
+            JobOrder::Add(_) => self.start_group(self.group_count.saturating_sub(1)),
             JobOrder::Kill { task_id, grace } => {
                 // An ended task may have had the same id.
                 let position = self.tasks.iter().rposition(|task| task.plan.task_id == task_id);
@@ -206,15 +206,19 @@ impl ProcessSet {
                 }
                 let all = 0..self.tasks.len();
                 all.flat_map(|index| {
-                    let own = self.tasks[index].plan.kill_grace;
-                    self.stop(index, self.shutdown_grace.map(|max| max.min(own)), Cause::Requested)
+                    let task_grace = self.tasks[index].plan.kill_grace;
+                    self.stop(
+                        index,
+                        self.shutdown_grace.map(|max| max.min(task_grace)),
+                        Cause::Requested,
+                    )
                 })
                 .collect()
             }
             JobOrder::Destroy => {
                 self.pids().into_iter().for_each(|pid| signal_group(pid, Signal::KILL));
                 kill_descendants_except(&[]);
-                self.end = Some(EventKind::Ended(Signal::KILL.as_raw()));
+                self.final_event = Some(EventKind::Ended(Signal::KILL.as_raw()));
                 Vec::new()
             }
         }
@@ -258,7 +262,7 @@ impl ProcessSet {
         if self.executor.as_ref().is_some_and(|executor| executor.pid == exit.pid) {
             signal_group(exit.pid, Signal::KILL);
             kill_descendants_except(&[]);
-            self.end = Some(EventKind::Ended(exit.status));
+            self.final_event = Some(EventKind::Ended(exit.status));
             return Vec::new();
         }
         let is_match = |task: &Task| task.process.as_ref().is_some_and(|p| p.pid == exit.pid);
@@ -306,18 +310,18 @@ impl ProcessSet {
         let Some(running) = task.process.as_ref().filter(|running| running.cause.is_none()) else {
             return Vec::new();
         };
-        let Some(verdict) = task.probes.evaluate(check, finding, Instant::now()) else {
+        let Some(outcome) = task.probes.evaluate(check, finding, Instant::now()) else {
             return Vec::new();
         };
         let pid = Some(running.pid);
-        let (reason, healthy, finding) = match &verdict {
-            Verdict::Changed(finding) => {
+        let (reason, healthy, finding) = match &outcome {
+            ProbeOutcome::Changed(finding) => {
                 (StatusReason::TaskCheckStatusUpdated, None, Some(finding.clone()))
             }
-            Verdict::Healthy(is_healthy) => {
+            ProbeOutcome::Healthy(is_healthy) => {
                 (StatusReason::TaskHealthCheckStatusUpdated, Some(*is_healthy), None)
             }
-            Verdict::FailedTooOften => {
+            ProbeOutcome::FailedTooOften => {
                 (StatusReason::TaskHealthCheckStatusUpdated, Some(false), None)
             }
         };
@@ -330,7 +334,7 @@ impl ProcessSet {
             healthy,
             finding,
         }];
-        if verdict == Verdict::FailedTooOften {
+        if outcome == ProbeOutcome::FailedTooOften {
             events.extend(self.stop(index, None, Cause::Unhealthy));
         }
         events
@@ -353,9 +357,9 @@ impl ProcessSet {
                 running.kill_at = None;
                 signal_group(running.pid, Signal::KILL);
             }
-            let is_late = is_due(running.timeout_at) && running.cause.is_none();
+            let is_timed_out = is_due(running.timeout_at) && running.cause.is_none();
             task.probes.run_due(index, &task.plan, &running.user, now, &self.inputs);
-            if is_late {
+            if is_timed_out {
                 events.extend(self.stop(index, None, Cause::TimedOut));
             }
         }
@@ -366,8 +370,8 @@ impl ProcessSet {
     pub(super) fn deadline(&self) -> Option<Instant> {
         let tasks = self.tasks.iter().filter_map(|task| {
             let running = task.process.as_ref()?;
-            let late_at = running.timeout_at.filter(|_| running.cause.is_none());
-            [late_at, running.kill_at, task.probes.due()].into_iter().flatten().min()
+            let timeout_at = running.timeout_at.filter(|_| running.cause.is_none());
+            [timeout_at, running.kill_at, task.probes.due()].into_iter().flatten().min()
         });
         let executor = self.executor.as_ref().and_then(|executor| executor.kill_at);
         tasks.chain(executor).min()
@@ -385,17 +389,17 @@ impl ProcessSet {
 
     fn end_if_done(&mut self) {
         if self.executor.is_none() && self.tasks.iter().all(|task| task.has_ended) {
-            self.end.get_or_insert(EventKind::Ended(0));
+            self.final_event.get_or_insert(EventKind::Ended(0));
         }
     }
 
-    pub(super) fn is_over(&self) -> bool {
-        self.end.is_some()
+    pub(super) fn has_ended(&self) -> bool {
+        self.final_event.is_some()
     }
 
     /// Logs the events, and the final event if there is one, in a single write.
     pub(super) fn log_events(&self, log: &mut EventLog, mut events: Vec<EventKind>) {
-        events.extend(self.end.clone());
+        events.extend(self.final_event.clone());
         log.append(events);
     }
 }

@@ -29,31 +29,36 @@ struct SecuredServer(Server);
 impl SecuredServer {
     fn new(fixture: &Fixture, live: &LiveAgent) -> Self {
         let [credentials, log] =
-            ["credentials", "log"].map(|name| fixture.folder.path().join(name));
+            ["credentials", "log"].map(|name| fixture.temp_dir.path().join(name));
         std::fs::write(&credentials, CREDENTIALS).unwrap();
         std::fs::write(&log, "a line").unwrap();
         let flags = ["--acls", ACLS, "--http-credentials", credentials.to_str().unwrap()];
-        let on = ["--authenticate-http-readonly", "--authenticate-http-readwrite"];
+        let auth_flags = ["--authenticate-http-readonly", "--authenticate-http-readwrite"];
         Self(Server {
-            access: fixture.config(&[&flags[..], &on].concat()).access,
+            access: fixture.config(&[&flags[..], &auth_flags].concat()).access,
             work_dir: fixture.work_dir().to_owned(),
             log_file: Some(log),
             ..server(Some(live.handle.clone()))
         })
     }
 
-    async fn send(&self, who: &str, request: axum::http::request::Builder, body: Body) -> Response {
-        let header = format!("Basic {}", BASE64_STANDARD.encode(format!("{who}:s")));
-        answer(&self.0, request.header(AUTHORIZATION, header).body(body).unwrap()).await
+    async fn send(
+        &self,
+        principal: &str,
+        request: axum::http::request::Builder,
+        body: Body,
+    ) -> Response {
+        let header = format!("Basic {}", BASE64_STANDARD.encode(format!("{principal}:s")));
+        dispatch(&self.0, request.header(AUTHORIZATION, header).body(body).unwrap()).await
     }
 
-    async fn get(&self, who: &str, path: &str) -> (u16, String) {
-        text(self.send(who, Request::get(path), Body::empty()).await).await
+    async fn get(&self, principal: &str, path: &str) -> (u16, String) {
+        text(self.send(principal, Request::get(path), Body::empty()).await).await
     }
 
-    async fn call(&self, who: &str, call: &Value) -> (u16, String) {
+    async fn call(&self, principal: &str, call: &Value) -> (u16, String) {
         let request = Request::post("/api/v1").header(CONTENT_TYPE, "application/json");
-        text(self.send(who, request, Body::from(call.to_string())).await).await
+        text(self.send(principal, request, Body::from(call.to_string())).await).await
     }
 }
 
@@ -79,7 +84,7 @@ async fn acls_limit_what_each_principal_sees() {
 
     let directory = sandbox(&fixture, "t1").display().to_string();
     let read = |path: &str| format!("/files/read?offset=0&path={path}");
-    for (path, of_ops, of_eve) in [
+    for (path, ops_status, eve_status) in [
         (read(&format!("{directory}/stdout")), 403, 200),
         (read(&format!("{directory}/data/file")), 403, 200),
         (read("/framework/f/executor/t1/latest/stdout"), 403, 200),
@@ -94,9 +99,9 @@ async fn acls_limit_what_each_principal_sees() {
         ("/logging/toggle".to_owned(), 200, 403),
         ("/logging/toggle?level=1&duration=1mins".to_owned(), 200, 403),
     ] {
-        for (who, expected) in [("ops", of_ops), ("eve", of_eve)] {
-            let (status, text) = agent.get(who, &path).await;
-            assert_eq!(status, expected, "{who} {path}: {text}");
+        for (principal, expected) in [("ops", ops_status), ("eve", eve_status)] {
+            let (status, text) = agent.get(principal, &path).await;
+            assert_eq!(status, expected, "{principal} {path}: {text}");
         }
     }
     assert!(agent.get("eve", &read(&format!("{directory}/data/file"))).await.1.contains("kept"));
@@ -112,19 +117,19 @@ async fn acls_limit_what_each_principal_sees() {
         "read_file": {"path": format!("{directory}/stdout"), "offset": 0}});
     let level = json!({"level": 1, "duration": {"nanoseconds": 1_000_000_000}});
     let set = json!({"type": "SET_LOGGING_LEVEL", "set_logging_level": level});
-    for (call, of_ops, of_eve) in
+    for (call, ops_status, eve_status) in
         [(read, 403, 200), (set, 200, 403), (json!({"type": "GET_FLAGS"}), 200, 403)]
     {
-        assert_eq!(agent.call("ops", &call).await.0, of_ops, "{call}");
-        assert_eq!(agent.call("eve", &call).await.0, of_eve, "{call}");
+        assert_eq!(agent.call("ops", &call).await.0, ops_status, "{call}");
+        assert_eq!(agent.call("eve", &call).await.0, eve_status, "{call}");
     }
-    for (who, is_eve) in [("ops", false), ("eve", true)] {
-        let state: Value = serde_json::from_str(&agent.get(who, "/state").await.1).unwrap();
+    for (principal, is_eve) in [("ops", false), ("eve", true)] {
+        let state: Value = serde_json::from_str(&agent.get(principal, "/state").await.1).unwrap();
         assert_eq!(state["frameworks"][0]["executors"][0]["id"] == "t1", is_eve, "{state}");
         assert_eq!(state["flags"].is_null(), is_eve, "{state}");
         assert_eq!(state["reserved_resources"], json!({}), "nobody sees a role");
         assert!(state["resources"]["disk"].as_f64().unwrap() > 0.0, "totals are not filtered");
-        let tasks = agent.call(who, &json!({"type": "GET_TASKS"})).await.1;
+        let tasks = agent.call(principal, &json!({"type": "GET_TASKS"})).await.1;
         assert_eq!(tasks.contains("t1"), is_eve, "{tasks}");
     }
     live.stop().await;

@@ -57,19 +57,21 @@ async fn text(response: Response) -> (u16, String) {
 }
 
 async fn get(server: &Server, path: &str) -> (u16, String) {
-    text(answer(server, Request::get(path).body(Body::empty()).unwrap()).await).await
+    text(dispatch(server, Request::get(path).body(Body::empty()).unwrap()).await).await
 }
 
 async fn post(server: &Server, call: &str) -> (u16, String) {
     let request = Request::post("/slave(1)/api/v1").header(CONTENT_TYPE, "application/json");
-    text(answer(server, request.body(Body::from(call.to_owned())).unwrap()).await).await
+    text(dispatch(server, request.body(Body::from(call.to_owned())).unwrap()).await).await
 }
 
 #[tokio::test]
 async fn dry_run_does_not_change_the_log_level() {
     let server = server(None);
-    for (more, status, level) in [("&dry_run=true", 200, 0), ("&dryrun", 400, 0), ("", 200, 3)] {
-        let path = format!("/logging/toggle?level=3&duration=1days{more}");
+    for (extra_query, status, level) in
+        [("&dry_run=true", 200, 0), ("&dryrun", 400, 0), ("", 200, 3)]
+    {
+        let path = format!("/logging/toggle?level=3&duration=1days{extra_query}");
         assert_eq!((get(&server, &path).await.0, server.verbosity.level()), (status, level));
     }
 }
@@ -106,11 +108,11 @@ async fn state_and_calls() {
     let flags = ["--resources", resources, "--attributes", "rack:a;n:2"];
     let driver = Driver::start(
         recover(&harness::config(folder.path(), &flags), &Progress::default()).unwrap(),
-        harness::program(),
+        harness::supervisor_command(),
     )
     .unwrap();
-    let mut progress = driver.handle().state();
-    progress.wait_for(|state| *state == State::Ready).await.unwrap();
+    let mut driver_state = driver.handle().state();
+    driver_state.wait_for(|state| *state == State::Ready).await.unwrap();
     let server = server(Some(driver.handle()));
 
     let (status, state) = get(&server, "/slave(1)/state").await;
@@ -152,11 +154,11 @@ async fn state_and_calls() {
         assert!(status == 200 && text.contains(part), "{call}: {status} {text}");
     }
     let request = Request::post("/api/v1").header(CONTENT_TYPE, "text/plain");
-    let (status, _) = text(answer(&server, request.body(Body::empty()).unwrap()).await).await;
+    let (status, _) = text(dispatch(&server, request.body(Body::empty()).unwrap()).await).await;
     assert_eq!(status, 415);
     let request = Request::post("/api/v1").header(CONTENT_TYPE, "application/json");
     let request = request.header(ACCEPT, "text/html").body(Body::from(r#"{"type":"GET_HEALTH"}"#));
-    assert_eq!(text(answer(&server, request.unwrap()).await).await.0, 406);
+    assert_eq!(text(dispatch(&server, request.unwrap()).await).await.0, 406);
     driver.stop().await;
 }
 
@@ -168,14 +170,14 @@ async fn operations_and_metrics() {
         vec![fixture.reserve(100), fixture.create(&[("v1", 64)]), fixture.create(&[("v2", 64)])];
     let mut agent = fixture.start();
     agent.serve(&[batch]);
-    let driver = Driver::start(agent.recovered, harness::program()).unwrap();
-    let mut progress = driver.handle().state();
-    progress.wait_for(|state| *state == State::Ready).await.unwrap();
+    let driver = Driver::start(agent.recovered, harness::supervisor_command()).unwrap();
+    let mut driver_state = driver.handle().state();
+    driver_state.wait_for(|state| *state == State::Ready).await.unwrap();
     let server = server(Some(driver.handle()));
     let (status, text) = post(&server, r#"{"type":"GET_OPERATIONS"}"#).await;
     assert_eq!(status, 200);
-    let answer: Value = serde_json::from_str(&text).unwrap();
-    let operations = answer["get_operations"]["operations"].as_array().unwrap();
+    let response: Value = serde_json::from_str(&text).unwrap();
+    let operations = response["get_operations"]["operations"].as_array().unwrap();
     let outcomes: Vec<_> = operations
         .iter()
         .map(|operation| {

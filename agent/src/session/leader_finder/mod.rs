@@ -28,7 +28,7 @@ use crate::config::Address;
 const PAUSE_FAST_MIN: Duration = Duration::from_millis(10);
 const PAUSE_FAST_MAX: Duration = Duration::from_millis(30);
 /// How long the short pauses are used; an election should finish within this time.
-const FAST_FOR: Duration = Duration::from_secs(2);
+const FAST_RETRY_PERIOD: Duration = Duration::from_secs(2);
 const PAUSE_SLOW_MIN: Duration = Duration::from_millis(60);
 const PAUSE_SLOW_MAX: Duration = Duration::from_millis(500);
 /// Well below the masters' default of 75 s after which an agent is unreachable.
@@ -45,17 +45,17 @@ const HINTS_MAX: usize = 3;
 /// drops packets is skipped quickly while a slow network still works eventually.
 const CONNECT_MIN: Duration = Duration::from_millis(100);
 const CONNECT_MAX: Duration = Duration::from_secs(1);
-const ANSWER_MIN: Duration = Duration::from_secs(1);
-const ANSWER_MAX: Duration = Duration::from_secs(5);
+const RESPONSE_MIN: Duration = Duration::from_secs(1);
+const RESPONSE_MAX: Duration = Duration::from_secs(5);
 /// Minimum response timeout for a leader reached by redirect. It is known to be alive, and if it is
 /// slow, that is from load, which a retry would only increase.
-const ANSWER_REDIRECTED_MIN: Duration = Duration::from_secs(4);
+const RESPONSE_REDIRECTED_MIN: Duration = Duration::from_secs(4);
 
 /// The outcome of a connection attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum AttemptOutcome {
     /// This master is a follower and redirected to the given leader.
-    NotLeading(Address),
+    NotLeader(Address),
     /// The connection failed.
     Unreachable(String),
     /// The master accepted the call or registration but did not answer in time.
@@ -80,7 +80,7 @@ pub(super) struct Timeouts {
     /// Time to establish the connection.
     pub(super) connect: Duration,
     /// Time from connecting until the master responds.
-    pub(super) answer: Duration,
+    pub(super) response: Duration,
 }
 
 /// The state of the search for the leader.
@@ -97,12 +97,12 @@ pub(super) struct LeaderFinder {
     /// The current target, if it came from a redirect.
     redirect_target: Option<Address>,
     /// The master of the last session.
-    last: Option<Address>,
+    last_master: Option<Address>,
     /// The delay before reconnecting after that session is lost.
     reconnect_delay: Duration,
     hints_followed: usize,
     /// The start of the search; `None` during a session.
-    since: Option<Instant>,
+    search_started_at: Option<Instant>,
     failures: u32,
     slow_pauses: u32,
     refusals: u32,
@@ -114,27 +114,27 @@ pub(super) struct LeaderFinder {
     /// Whether the outage has been logged.
     is_outage_logged: bool,
     /// A master of another cluster was logged during this search.
-    has_met_foreign: bool,
+    is_foreign_logged: bool,
     is_first: bool,
-    random: StdRng,
+    rng: StdRng,
 }
 
 impl LeaderFinder {
     /// Starts a search at a random master. All randomness derives from `seed`.
     pub(super) fn new(masters: Vec<Address>, seed: u64) -> Self {
-        let mut random = StdRng::seed_from_u64(seed);
+        let mut rng = StdRng::seed_from_u64(seed);
         let mut order: VecDeque<usize> = (0..masters.len()).collect();
-        order.rotate_left(random.random_range(0..masters.len()));
+        order.rotate_left(rng.random_range(0..masters.len()));
         Self {
             configured: masters.clone(),
             masters,
             order,
             hint: None,
             redirect_target: None,
-            last: None,
+            last_master: None,
             reconnect_delay: Duration::ZERO,
             hints_followed: 0,
-            since: None,
+            search_started_at: None,
             failures: 0,
             slow_pauses: 0,
             refusals: 0,
@@ -143,9 +143,9 @@ impl LeaderFinder {
             foreign: ForeignMasters::default(),
             unreachable_in_row: 0,
             is_outage_logged: false,
-            has_met_foreign: false,
+            is_foreign_logged: false,
             is_first: true,
-            random,
+            rng,
         }
     }
 
@@ -174,12 +174,16 @@ impl LeaderFinder {
 
     /// Returns the timeouts for the current attempt.
     pub(super) fn timeouts(&self) -> Timeouts {
-        let rounds = self.failures / self.round();
-        let grown = |min: Duration, max| doubled(min, rounds, max);
+        let rounds = self.failures / self.master_count();
+        let scaled = |min: Duration, max| backoff(min, rounds, max);
         // Followers that have not noticed the failure still redirect to the lost leader.
-        let is_new_leader = self.redirect_target.is_some() && self.redirect_target != self.last;
-        let answer_min = if is_new_leader { ANSWER_REDIRECTED_MIN } else { ANSWER_MIN };
-        Timeouts { connect: grown(CONNECT_MIN, CONNECT_MAX), answer: grown(answer_min, ANSWER_MAX) }
+        let is_new_leader =
+            self.redirect_target.is_some() && self.redirect_target != self.last_master;
+        let response_min = if is_new_leader { RESPONSE_REDIRECTED_MIN } else { RESPONSE_MIN };
+        Timeouts {
+            connect: scaled(CONNECT_MIN, CONNECT_MAX),
+            response: scaled(response_min, RESPONSE_MAX),
+        }
     }
 
     /// Stores the reconnect delay that the master sent when it opened the session.
@@ -189,13 +193,14 @@ impl LeaderFinder {
 
     /// Ends the search after a successful registration.
     pub(super) fn registered(&mut self, target: &Address, agent_id: &str, term: Term) {
-        let after = self.since.map(|since| since.elapsed()).unwrap_or_default();
+        let after =
+            self.search_started_at.map(|started_at| started_at.elapsed()).unwrap_or_default();
         info!(agent_id, term = term.0, master = %target, ?after, "registered");
-        self.last = Some(target.clone());
+        self.last_master = Some(target.clone());
         self.is_first = false;
         self.is_outage_logged = false;
-        self.has_met_foreign = false;
-        self.since = None;
+        self.is_foreign_logged = false;
+        self.search_started_at = None;
         self.hints_followed = 0;
         self.failures = 0;
         self.slow_pauses = 0;
@@ -210,7 +215,8 @@ impl LeaderFinder {
     /// usually sorted by id, and the lowest id campaigns first. Each wrong guess costs a
     /// connection.
     fn deprioritize_last_master(&mut self) {
-        if let Some(lost) = self.masters.iter().position(|it| Some(it) == self.last.as_ref()) {
+        if let Some(lost) = self.masters.iter().position(|it| Some(it) == self.last_master.as_ref())
+        {
             let others = (0..self.masters.len()).filter(|position| *position != lost);
             self.order = others.chain([lost]).collect();
         }
@@ -227,10 +233,10 @@ impl LeaderFinder {
         if !matches!(end, AttemptOutcome::Unreachable(_)) {
             self.unreachable_in_row = 0;
         }
-        if let AttemptOutcome::NotLeading(leader) = &end
+        if let AttemptOutcome::NotLeader(leader) = &end
             && self.may_follow(leader, target, now)
         {
-            self.since.get_or_insert(now);
+            self.search_started_at.get_or_insert(now);
             self.hints_followed += 1;
             self.hint = Some(leader.clone());
             self.foreign.redirected_by(target);
@@ -238,47 +244,47 @@ impl LeaderFinder {
         }
         self.foreign.record(target, matches!(end, AttemptOutcome::Foreign(_)), now);
         match end {
-            AttemptOutcome::NotLeading(_) => Ok(self.search(target, "does not lead", now)),
-            AttemptOutcome::Foreign(reason) if self.foreign.covers(&self.masters) => {
+            AttemptOutcome::NotLeader(_) => Ok(self.record_failure(target, "does not lead", now)),
+            AttemptOutcome::Foreign(reason) if self.foreign.are_all_foreign(&self.masters) => {
                 Err(Stop::Refused(reason))
             }
             AttemptOutcome::Foreign(reason) => {
-                if !std::mem::replace(&mut self.has_met_foreign, true) {
+                if !std::mem::replace(&mut self.is_foreign_logged, true) {
                     warn!(master = %target, reason, "foreign cluster; trying the other masters");
                 }
                 // The redirect has worked: it does not count towards a loop of redirects.
                 self.hints_followed = 0;
-                Ok(self.search(target, &reason, now).max(PAUSE_FOREIGN_MIN))
+                Ok(self.record_failure(target, &reason, now).max(PAUSE_FOREIGN_MIN))
             }
             AttemptOutcome::Duplicate(reason) => Err(Stop::Duplicate(reason)),
             AttemptOutcome::Unreachable(reason) => {
                 self.unreachable.insert(target.clone(), now);
                 self.unreachable_in_row += 1;
-                let pause = self.search(target, &reason, now);
-                if self.unreachable_in_row < self.round() {
+                let pause = self.record_failure(target, &reason, now);
+                if self.unreachable_in_row < self.master_count() {
                     return Ok(Duration::ZERO);
                 }
                 self.unreachable_in_row = 0;
                 Ok(pause)
             }
             AttemptOutcome::Unanswered => {
-                let pause = self.search(target, "no answer", now);
+                let pause = self.record_failure(target, "no answer", now);
                 self.unanswered = self.unanswered.saturating_add(1);
-                let delay = doubled(self.reconnect_delay, self.unanswered, PAUSE_UNANSWERED_MAX);
+                let delay = backoff(self.reconnect_delay, self.unanswered, PAUSE_UNANSWERED_MAX);
                 Ok(pause.max(self.jitter(delay)))
             }
-            AttemptOutcome::Lost(reason) => Ok(self.search(target, &reason, now)),
+            AttemptOutcome::Lost(reason) => Ok(self.record_failure(target, &reason, now)),
             AttemptOutcome::Refused(reason) => {
                 self.log_outage(target, &reason);
                 self.refusals += 1;
-                let pause = doubled(PAUSE_REFUSED_MIN, self.refusals - 1, PAUSE_REFUSED_MAX);
+                let pause = backoff(PAUSE_REFUSED_MIN, self.refusals - 1, PAUSE_REFUSED_MAX);
                 Ok(self.jitter(pause))
             }
             AttemptOutcome::RetryLater(reason, wait) => {
                 self.log_outage(target, &reason);
                 // Return to the same master, which has reserved a slot for this agent.
                 self.hint = Some(target.clone());
-                Ok(wait.mul_f64(self.random.random_range(1.0..=1.5)))
+                Ok(wait.mul_f64(self.rng.random_range(1.0..=1.5)))
             }
             AttemptOutcome::WrongSecret(reason) => {
                 Err(Stop::Refused(format!("master {target} refused the credential: {reason}")))
@@ -294,29 +300,31 @@ impl LeaderFinder {
         leader != target && self.hints_followed < HINTS_MAX && !is_held_down
     }
 
-    fn search(&mut self, target: &Address, reason: &str, now: Instant) -> Duration {
-        let since = *self.since.get_or_insert(now);
+    fn record_failure(&mut self, target: &Address, reason: &str, now: Instant) -> Duration {
+        let started_at = *self.search_started_at.get_or_insert(now);
         self.failures = self.failures.saturating_add(1);
         let was_registered = self.failures == 1 && !self.is_first;
         if was_registered {
             info!(master = %target, reason, "the session has ended");
         }
         // A short election or leadership transfer needs no warning.
-        if self.failures >= self.round() && now.duration_since(since) >= FAST_FOR {
+        if self.failures >= self.master_count()
+            && now.duration_since(started_at) >= FAST_RETRY_PERIOD
+        {
             self.log_outage(target, reason);
         }
         if was_registered && !self.reconnect_delay.is_zero() {
             return self.reconnect_delay;
         }
-        if self.failures < self.round() {
+        if self.failures < self.master_count() {
             return Duration::ZERO;
         }
         self.hints_followed = 0;
-        if now.duration_since(since) < FAST_FOR {
-            return self.random.random_range(PAUSE_FAST_MIN..=PAUSE_FAST_MAX);
+        if now.duration_since(started_at) < FAST_RETRY_PERIOD {
+            return self.rng.random_range(PAUSE_FAST_MIN..=PAUSE_FAST_MAX);
         }
         self.slow_pauses = self.slow_pauses.saturating_add(1);
-        self.jitter(doubled(
+        self.jitter(backoff(
             PAUSE_SLOW_MIN,
             self.slow_pauses - 1,
             PAUSE_SLOW_MAX.max(self.reconnect_delay),
@@ -325,10 +333,10 @@ impl LeaderFinder {
 
     /// Returns a random duration between half of `pause` and all of it.
     fn jitter(&mut self, pause: Duration) -> Duration {
-        pause.mul_f64(self.random.random_range(0.5..=1.0))
+        pause.mul_f64(self.rng.random_range(0.5..=1.0))
     }
 
-    fn round(&self) -> u32 {
+    fn master_count(&self) -> u32 {
         u32::try_from(self.masters.len()).unwrap_or(u32::MAX)
     }
 
@@ -340,7 +348,7 @@ impl LeaderFinder {
     }
 }
 
-fn doubled(min: Duration, times: u32, max: Duration) -> Duration {
+fn backoff(min: Duration, times: u32, max: Duration) -> Duration {
     min.saturating_mul(2_u32.saturating_pow(times.min(16))).min(max)
 }
 

@@ -6,7 +6,7 @@ fn address(text: &str) -> Address {
     text.parse().unwrap()
 }
 
-fn finder(masters: &[&str]) -> LeaderFinder {
+fn new_finder(masters: &[&str]) -> LeaderFinder {
     LeaderFinder::new(masters.iter().map(|text| address(text)).collect(), 1)
 }
 
@@ -16,159 +16,155 @@ fn lost() -> AttemptOutcome {
 
 #[test]
 fn only_a_lasting_outage_logs_a_warning() {
-    let (mut seeker, master, lost_at) = (finder(&["a:1"]), address("a:1"), Instant::now());
-    seeker.registered(&master, "S0", Term(1));
-    let told = [Duration::ZERO, FAST_FOR / 2, FAST_FOR].map(|after| {
-        seeker.next(&master, lost(), lost_at + after).unwrap();
-        seeker.is_outage_logged
+    let (mut finder, master, lost_at) = (new_finder(&["a:1"]), address("a:1"), Instant::now());
+    finder.registered(&master, "S0", Term(1));
+    let told = [Duration::ZERO, FAST_RETRY_PERIOD / 2, FAST_RETRY_PERIOD].map(|after| {
+        finder.next(&master, lost(), lost_at + after).unwrap();
+        finder.is_outage_logged
     });
     assert_eq!(told, [false, false, true]);
 }
 
 /// The lowest remaining id campaigns first, so trying it first saves a redirect.
 #[test]
-fn the_likely_successor_is_asked_first_and_the_lost_one_last() {
-    let mut seeker = finder(&["a:1", "b:1", "c:1"]);
-    let asked = ["a:1", "b:1", "c:1"].map(|lost| {
-        seeker.registered(&address(lost), "S0", Term(1));
-        [(); 4].map(|()| seeker.target().to_string()).join(" ")
+fn likely_successor_is_tried_first_and_lost_leader_last() {
+    let mut finder = new_finder(&["a:1", "b:1", "c:1"]);
+    let targets = ["a:1", "b:1", "c:1"].map(|lost| {
+        finder.registered(&address(lost), "S0", Term(1));
+        [(); 4].map(|()| finder.target().to_string()).join(" ")
     });
-    assert_eq!(asked, ["b:1 c:1 a:1 b:1", "a:1 c:1 b:1 a:1", "a:1 b:1 c:1 a:1"]);
+    assert_eq!(targets, ["b:1 c:1 a:1 b:1", "a:1 c:1 b:1 a:1", "a:1 b:1 c:1 a:1"]);
 }
 
 #[test]
 fn all_masters_at_once_then_fast_then_slow() {
-    let mut seeker = finder(&["a:1", "b:1", "c:1"]);
+    let mut finder = new_finder(&["a:1", "b:1", "c:1"]);
     let begin = Instant::now();
-    let mut asked = Vec::new();
+    let mut targets = Vec::new();
     for _ in 0..3 {
-        let target = seeker.target();
-        let pause = seeker.next(&target, lost(), begin).unwrap();
-        asked.push(target.to_string());
-        assert_eq!(pause.is_zero(), asked.len() < 3);
+        let target = finder.target();
+        let pause = finder.next(&target, lost(), begin).unwrap();
+        targets.push(target.to_string());
+        assert_eq!(pause.is_zero(), targets.len() < 3);
     }
-    asked.sort();
-    assert_eq!(asked, ["a:1", "b:1", "c:1"]);
+    targets.sort();
+    assert_eq!(targets, ["a:1", "b:1", "c:1"]);
     let mut pause_at = |after: Duration| {
-        let target = seeker.target();
-        seeker.next(&target, lost(), begin + after).unwrap()
+        let target = finder.target();
+        finder.next(&target, lost(), begin + after).unwrap()
     };
     for _ in 0..50 {
         let pause = pause_at(Duration::from_millis(1_999));
         assert!((PAUSE_FAST_MIN..=PAUSE_FAST_MAX).contains(&pause), "{pause:?}");
     }
-    let slow: Vec<Duration> = (0..50).map(|_| pause_at(FAST_FOR)).collect();
+    let slow: Vec<Duration> = (0..50).map(|_| pause_at(FAST_RETRY_PERIOD)).collect();
     assert!((PAUSE_SLOW_MIN / 2..=PAUSE_SLOW_MIN).contains(&slow[0]), "{slow:?}");
-    let settled = PAUSE_SLOW_MAX / 2..=PAUSE_SLOW_MAX;
-    assert!(slow[10..].iter().all(|pause| settled.contains(pause)), "{slow:?}");
-    seeker.registered(&address("a:1"), "S0", Term(1));
-    assert_eq!(seeker.target(), address("b:1"), "the lost one comes last");
-    assert!(seeker.next(&address("b:1"), lost(), begin).unwrap().is_zero(), "anew");
+    let expected = PAUSE_SLOW_MAX / 2..=PAUSE_SLOW_MAX;
+    assert!(slow[10..].iter().all(|pause| expected.contains(pause)), "{slow:?}");
+    finder.registered(&address("a:1"), "S0", Term(1));
+    assert_eq!(finder.target(), address("b:1"), "the lost one comes last");
+    assert!(finder.next(&address("b:1"), lost(), begin).unwrap().is_zero(), "anew");
 }
 
 #[test]
 fn hints_are_followed_at_once() {
-    let mut seeker = finder(&["a:1", "b:1", "c:1"]);
+    let mut finder = new_finder(&["a:1", "b:1", "c:1"]);
     let now = Instant::now();
     let (first, leader) = (address("a:1"), address("elsewhere:9"));
-    assert!(
-        seeker.next(&first, AttemptOutcome::NotLeading(leader.clone()), now).unwrap().is_zero()
-    );
-    assert_eq!(seeker.target(), leader);
+    assert!(finder.next(&first, AttemptOutcome::NotLeader(leader.clone()), now).unwrap().is_zero());
+    assert_eq!(finder.target(), leader);
 
     // Redirects to the dead leader are ignored until the hold-down expires.
-    seeker.next(&leader, AttemptOutcome::Unreachable("refused".to_owned()), now).unwrap();
+    finder.next(&leader, AttemptOutcome::Unreachable("refused".to_owned()), now).unwrap();
     for _ in 0..5 {
-        seeker.next(&first, AttemptOutcome::NotLeading(leader.clone()), now).unwrap();
-        assert_ne!(seeker.target(), leader);
+        finder.next(&first, AttemptOutcome::NotLeader(leader.clone()), now).unwrap();
+        assert_ne!(finder.target(), leader);
     }
-    seeker.next(&first, AttemptOutcome::NotLeading(leader.clone()), now + HOLD_DOWN).unwrap();
-    assert_eq!(seeker.target(), leader);
+    finder.next(&first, AttemptOutcome::NotLeader(leader.clone()), now + HOLD_DOWN).unwrap();
+    assert_eq!(finder.target(), leader);
 }
 
 /// One dead master of three adds no pause. If all are dead, there is one pause per round.
 #[test]
 fn unreachable_masters_cost_no_pause() {
-    let mut seeker = finder(&["a:1", "b:1", "c:1"]);
+    let mut finder = new_finder(&["a:1", "b:1", "c:1"]);
     let now = Instant::now();
     let refused = || AttemptOutcome::Unreachable("refused".to_owned());
     let mut pauses = 0;
     for _ in 0..30 {
-        let target = seeker.target();
-        pauses += u32::from(!seeker.next(&target, refused(), now).unwrap().is_zero());
+        let target = finder.target();
+        pauses += u32::from(!finder.next(&target, refused(), now).unwrap().is_zero());
     }
     assert_eq!(pauses, 10, "one a round");
     for _ in 0..30 {
-        let target = seeker.target();
+        let target = finder.target();
         let is_dead = target == address("b:1");
-        let end = if is_dead { refused() } else { lost() };
-        let pause = seeker.next(&target, end, now).unwrap();
+        let outcome = if is_dead { refused() } else { lost() };
+        let pause = finder.next(&target, outcome, now).unwrap();
         assert_eq!(pause.is_zero(), is_dead, "{target}");
     }
 }
 
 #[test]
 fn masters_that_point_at_each_other_are_not_followed_without_pause() {
-    let mut seeker = finder(&["a:1", "b:1"]);
+    let mut finder = new_finder(&["a:1", "b:1"]);
     let now = Instant::now();
     let (a, b) = (address("a:1"), address("b:1"));
     let mut hops = 0;
-    while seeker.next(&a, AttemptOutcome::NotLeading(b.clone()), now).unwrap().is_zero() {
+    while finder.next(&a, AttemptOutcome::NotLeader(b.clone()), now).unwrap().is_zero() {
         hops += 1;
     }
     assert!(hops <= HINTS_MAX + 2, "{hops}");
-    assert!(seeker.next(&a, AttemptOutcome::NotLeading(b.clone()), now).unwrap().is_zero(), "anew");
-    assert!(
-        seeker.next(&a, AttemptOutcome::NotLeading(a.clone()), now).is_ok_and(|p| !p.is_zero())
-    );
+    assert!(finder.next(&a, AttemptOutcome::NotLeader(b.clone()), now).unwrap().is_zero(), "anew");
+    assert!(finder.next(&a, AttemptOutcome::NotLeader(a.clone()), now).is_ok_and(|p| !p.is_zero()));
 }
 
 #[test]
 fn timeouts_grow_with_each_round() {
-    let mut seeker = finder(&["a:1", "b:1"]);
+    let mut finder = new_finder(&["a:1", "b:1"]);
     let now = Instant::now();
-    assert_eq!(seeker.timeouts(), Timeouts { connect: CONNECT_MIN, answer: ANSWER_MIN });
+    assert_eq!(finder.timeouts(), Timeouts { connect: CONNECT_MIN, response: RESPONSE_MIN });
     for _ in 0..20 {
-        let target = seeker.target();
-        seeker.next(&target, lost(), now).unwrap();
+        let target = finder.target();
+        finder.next(&target, lost(), now).unwrap();
     }
-    assert_eq!(seeker.timeouts(), Timeouts { connect: CONNECT_MAX, answer: ANSWER_MAX });
+    assert_eq!(finder.timeouts(), Timeouts { connect: CONNECT_MAX, response: RESPONSE_MAX });
 }
 
 /// A new leader responds slowly while all agents connect. Early retries would overload it.
 #[test]
 fn new_leader_is_waited_for_and_the_lost_one_is_not() {
-    let mut seeker = finder(&["a:1", "b:1"]);
+    let mut finder = new_finder(&["a:1", "b:1"]);
     let (a, b, now) = (address("a:1"), address("b:1"), Instant::now());
-    seeker.registered(&a, "S0", Term(1));
-    assert_eq!(seeker.target(), b);
-    seeker.next(&b, AttemptOutcome::NotLeading(a.clone()), now).unwrap();
-    assert_eq!(seeker.target(), a);
-    assert_eq!(seeker.timeouts().answer, ANSWER_MIN, "it was lost a moment ago");
+    finder.registered(&a, "S0", Term(1));
+    assert_eq!(finder.target(), b);
+    finder.next(&b, AttemptOutcome::NotLeader(a.clone()), now).unwrap();
+    assert_eq!(finder.target(), a);
+    assert_eq!(finder.timeouts().response, RESPONSE_MIN, "it was lost a moment ago");
     let other = address("elsewhere:9");
-    seeker.next(&a, AttemptOutcome::NotLeading(other.clone()), now).unwrap();
-    assert_eq!(seeker.target(), other);
-    assert_eq!(seeker.timeouts().answer, ANSWER_REDIRECTED_MIN);
+    finder.next(&a, AttemptOutcome::NotLeader(other.clone()), now).unwrap();
+    assert_eq!(finder.target(), other);
+    assert_eq!(finder.timeouts().response, RESPONSE_REDIRECTED_MIN);
 }
 
 #[test]
 fn retry_after_is_honoured() {
-    let mut seeker = finder(&["a:1", "b:1"]);
+    let mut finder = new_finder(&["a:1", "b:1"]);
     let (told, now) = (Duration::from_secs(3), Instant::now());
     for _ in 0..20 {
-        let end = AttemptOutcome::RetryLater("many register".to_owned(), told);
-        let pause = seeker.next(&address("a:1"), end, now).unwrap();
+        let outcome = AttemptOutcome::RetryLater("many register".to_owned(), told);
+        let pause = finder.next(&address("a:1"), outcome, now).unwrap();
         assert!((told..=told.mul_f64(1.5)).contains(&pause), "{pause:?}");
-        assert_eq!(seeker.target(), address("a:1"));
+        assert_eq!(finder.target(), address("a:1"));
     }
 }
 
 #[test]
 fn refusals_back_off_to_a_minute() {
-    let mut seeker = finder(&["a:1"]);
+    let mut finder = new_finder(&["a:1"]);
     let refused = || AttemptOutcome::Refused("not authorized".to_owned());
     let now = Instant::now();
-    let mut pause = || seeker.next(&address("a:1"), refused(), now).unwrap();
+    let mut pause = || finder.next(&address("a:1"), refused(), now).unwrap();
     assert!(pause() <= PAUSE_REFUSED_MIN);
     let last = (0..20).map(|_| pause()).max().unwrap();
     assert!((PAUSE_REFUSED_MAX / 2..=PAUSE_REFUSED_MAX).contains(&last), "{last:?}");
@@ -180,27 +176,28 @@ fn reconnect_delay_applies_once() {
     let (mut finder, delay) = (LeaderFinder::new(masters.clone(), 1), Duration::from_secs(7));
     finder.set_reconnect_delay(delay);
     finder.registered(&masters[0], "c-S0", Term(1));
-    let pauses = [0, 1]
-        .map(|at| finder.next(&masters[at], AttemptOutcome::Lost(String::new()), Instant::now()));
+    let pauses = [0, 1].map(|index| {
+        finder.next(&masters[index], AttemptOutcome::Lost(String::new()), Instant::now())
+    });
     assert_eq!(pauses, [Ok(delay), Ok(Duration::ZERO)]);
 }
 
 /// Returns a finder that has lost its session and waited for its reconnect delay.
 fn after_reconnect_delay(delay: Duration, lost_at: Instant) -> LeaderFinder {
-    let (mut seeker, master) = (finder(&["a:1"]), address("a:1"));
-    seeker.set_reconnect_delay(delay);
-    seeker.registered(&master, "S0", Term(1));
-    seeker.next(&master, lost(), lost_at).unwrap();
-    seeker
+    let (mut finder, master) = (new_finder(&["a:1"]), address("a:1"));
+    finder.set_reconnect_delay(delay);
+    finder.registered(&master, "S0", Term(1));
+    finder.next(&master, lost(), lost_at).unwrap();
+    finder
 }
 
 #[test]
 fn large_cluster_backs_off_from_an_unresponsive_leader() {
     let (master, now) = (address("a:1"), Instant::now());
     let mut finder = after_reconnect_delay(Duration::from_secs(3), now);
-    for most in [6, 12, 24, 30, 30].map(Duration::from_secs) {
+    for limit in [6, 12, 24, 30, 30].map(Duration::from_secs) {
         let pause = finder.next(&master, AttemptOutcome::Unanswered, now).unwrap();
-        assert!((most / 2..=most).contains(&pause), "{pause:?}");
+        assert!((limit / 2..=limit).contains(&pause), "{pause:?}");
     }
     finder.registered(&master, "S0", Term(1));
     finder.next(&master, lost(), now).unwrap();
@@ -215,8 +212,9 @@ fn small_cluster_retries_quickly() {
     let now = Instant::now();
     let mut finder = after_reconnect_delay(Duration::ZERO, now);
     for _ in 0..20 {
-        let pause =
-            finder.next(&address("a:1"), AttemptOutcome::Unanswered, now + FAST_FOR).unwrap();
+        let pause = finder
+            .next(&address("a:1"), AttemptOutcome::Unanswered, now + FAST_RETRY_PERIOD)
+            .unwrap();
         assert!(pause <= PAUSE_SLOW_MAX, "{pause:?}");
     }
 }
@@ -232,20 +230,20 @@ fn pauses_grow_to_the_reconnect_delay_without_a_leader() {
 
 #[test]
 fn listed_masters_replace_earlier_ones_and_come_before_the_configured_ones() {
-    let mut seeker = finder(&["a:1", "b:1"]);
-    seeker.registered(&address("c:1"), "S0", Term(1));
-    seeker.update_masters(&["b:1".to_owned(), "x:1".to_owned()]);
-    seeker.update_masters(&["c:1".to_owned(), "d:1".to_owned(), "no address".to_owned()]);
-    assert_eq!([(); 4].map(|()| seeker.target().to_string()), ["d:1", "a:1", "b:1", "c:1"]);
+    let mut finder = new_finder(&["a:1", "b:1"]);
+    finder.registered(&address("c:1"), "S0", Term(1));
+    finder.update_masters(&["b:1".to_owned(), "x:1".to_owned()]);
+    finder.update_masters(&["c:1".to_owned(), "d:1".to_owned(), "no address".to_owned()]);
+    assert_eq!([(); 4].map(|()| finder.target().to_string()), ["d:1", "a:1", "b:1", "c:1"]);
 }
 
 /// Searches for a simulated minute. Returns why the agent exits, if it does.
-fn search_among(answer: impl Fn(&str) -> AttemptOutcome) -> Option<Stop> {
-    let (mut seeker, start) = (finder(&["a:1", "b:1", "c:1"]), Instant::now());
+fn search_among(outcome_of: impl Fn(&str) -> AttemptOutcome) -> Option<Stop> {
+    let (mut finder, start) = (new_finder(&["a:1", "b:1", "c:1"]), Instant::now());
     let mut now = start;
     while now - start < Duration::from_secs(60) {
-        let target = seeker.target();
-        match seeker.next(&target, answer(&target.host), now) {
+        let target = finder.target();
+        match finder.next(&target, outcome_of(&target.host), now) {
             Ok(pause) => now += pause + Duration::from_millis(1),
             Err(stop) => return Some(stop),
         }
@@ -259,7 +257,7 @@ fn agent_exits_only_when_every_master_leads_to_another_cluster() {
     let wiped_one = |host: &str| if host == "a" { foreign() } else { lost() };
     assert_eq!(search_among(wiped_one), None);
     let rebuilt = |host: &str| {
-        if host == "a" { foreign() } else { AttemptOutcome::NotLeading(address("a:1")) }
+        if host == "a" { foreign() } else { AttemptOutcome::NotLeader(address("a:1")) }
     };
     assert_eq!(search_among(rebuilt), Some(Stop::Refused("other cluster".to_owned())));
 }

@@ -30,7 +30,7 @@ fn order() -> Order {
 
 fn rows() -> Vec<Vec<u8>> {
     let Order { seq, operation_id, operation } = order();
-    let settled = OrderResult {
+    let result = OrderResult {
         seq,
         operation_id,
         outcome: Outcome::Failed { reason: "no space".to_owned() },
@@ -39,7 +39,7 @@ fn rows() -> Vec<Vec<u8>> {
     vec![
         encode(&fence()),
         encode(&order()),
-        encode(&SettledRow::from(&CompletedOrder { settled, operation: Some(operation) })),
+        encode(&SettledRow::from(&CompletedOrder { result, operation: Some(operation) })),
         encode(&VolumeRow::from(&VolumeRecord { create_seq: seq, marker })),
     ]
 }
@@ -50,10 +50,10 @@ proptest! {
     #[test]
     fn damaged_rows(bytes in damaged(rows())) {
         bounded(|| {
-            let _whatever = decode::<Fence>("fence", &bytes).is_ok();
-            let _whatever = decode::<Order>("journal", &bytes).is_ok();
-            let _whatever = decode::<SettledRow>("settled", &bytes).is_ok();
-            let _whatever = decode::<VolumeRow>("volumes", &bytes).is_ok();
+            let _ignored = decode::<Fence>("fence", &bytes).is_ok();
+            let _ignored = decode::<Order>("journal", &bytes).is_ok();
+            let _ignored = decode::<SettledRow>("settled", &bytes).is_ok();
+            let _ignored = decode::<VolumeRow>("volumes", &bytes).is_ok();
         });
     }
 }

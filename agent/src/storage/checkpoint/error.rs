@@ -79,7 +79,7 @@ impl StorageFailure {
     pub(super) fn unreadable(error: LoadError) -> Self {
         Self(match error {
             LoadError::Newer(found) => format!("format {found} is newer than {FORMAT_VERSION}"),
-            LoadError::Corrupt(what) => what,
+            LoadError::Corrupt(reason) => reason,
         })
     }
 }

@@ -92,7 +92,7 @@ impl Headroom {
                     "the disk is full: new tasks and volumes are refused until space is freed"
                 );
             }
-            Some(awaited) if free.covers(awaited) => {
+            Some(required) if free.covers(required) => {
                 self.required_free = None;
                 info!(free.bytes, "the disk has space again: new tasks and volumes are accepted");
             }

@@ -50,7 +50,7 @@ pub(super) fn load(database: &Database) -> Result<Stored, LoadError> {
     if version > FORMAT_VERSION {
         return Err(LoadError::Newer(version));
     }
-    let mut memory = DurableState {
+    let mut durable = DurableState {
         agent_id: optional("agent_id", row("agent_id")?)?,
         fence: optional("fence", row("fence")?)?,
         masters: optional("masters", row("masters")?)?.unwrap_or_default(),
@@ -60,23 +60,23 @@ pub(super) fn load(database: &Database) -> Result<Stored, LoadError> {
     };
     for entry in transaction.open_table(SETTLED)?.iter()? {
         let row: SettledRow = decode("settled", entry?.1.value())?;
-        let ended = CompletedOrder::from(row);
-        memory.settled.insert(ended.settled.seq, ended);
+        let order = CompletedOrder::from(row);
+        durable.completed.insert(order.result.seq, order);
     }
     for entry in transaction.open_table(INTENTS)?.iter()? {
-        memory.intents.push(decode("intents", entry?.1.value())?);
+        durable.intents.push(decode("intents", entry?.1.value())?);
     }
     for entry in transaction.open_table(VOLUMES)?.iter()? {
         let (key, value) = entry?;
         let (role, id) = key.value();
-        let bad = |what: String| LoadError::Corrupt(format!("volumes: {what}"));
-        let role = Role::parse(role).map_err(|error| bad(error.to_string()))?;
-        let id = VolumeId::parse(id).map_err(|error| bad(error.to_string()))?;
+        let invalid = |context: String| LoadError::Corrupt(format!("volumes: {context}"));
+        let role = Role::parse(role).map_err(|error| invalid(error.to_string()))?;
+        let id = VolumeId::parse(id).map_err(|error| invalid(error.to_string()))?;
         let row: VolumeRow = decode("volumes", value.value())?;
-        memory.volumes.insert(VolumeKey { role, id }, row.into());
+        durable.volumes.insert(VolumeKey { role, id }, row.into());
     }
     if version > VERSION_WITHOUT_TASKS {
-        memory.tasks = tasks(&transaction)?;
+        durable.tasks = tasks(&transaction)?;
     }
     let total = if version > VERSION_WITH_JOURNAL {
         resources(&transaction)?
@@ -90,7 +90,7 @@ pub(super) fn load(database: &Database) -> Result<Stored, LoadError> {
         checkpoint_id: required("checkpoint_id", row("checkpoint_id")?)?,
         boot_counter: optional("boot_counter", row("boot_counter")?)?.unwrap_or_default(),
         last_start: boot_id.zip(info),
-        memory,
+        durable,
         total,
         version,
     })
@@ -111,16 +111,16 @@ fn resources(transaction: &ReadTransaction) -> Result<Resources, LoadError> {
 
 /// Loads frameworks, executors and tasks. Their tables do not exist before the first start.
 fn tasks(transaction: &ReadTransaction) -> Result<DurableTasks, LoadError> {
-    let mut memory = DurableTasks::default();
+    let mut durable = DurableTasks::default();
     let table = match transaction.open_table(FRAMEWORKS) {
         Ok(table) => table,
-        Err(TableError::TableDoesNotExist(_)) => return Ok(memory),
+        Err(TableError::TableDoesNotExist(_)) => return Ok(durable),
         Err(error) => return Err(error.into()),
     };
     for entry in table.iter()? {
         let (key, value) = entry?;
         let id = framework_id("frameworks", key.value())?;
-        memory.frameworks.insert(id, decode("frameworks", value.value())?);
+        durable.frameworks.insert(id, decode("frameworks", value.value())?);
     }
     let last_events = transaction.open_table(LAST_EVENTS)?;
     for entry in transaction.open_table(EXECUTORS)?.iter()? {
@@ -131,8 +131,8 @@ fn tasks(transaction: &ReadTransaction) -> Result<DurableTasks, LoadError> {
             executor_id: ExecutorId::parse(executor)
                 .map_err(|error| corrupt("executors", &error))?,
         };
-        let upto = last_events.get((framework, executor))?.map_or(0, |number| number.value());
-        memory.executors.insert(name, (decode("executors", value.value())?, upto));
+        let last_event = last_events.get((framework, executor))?.map_or(0, |number| number.value());
+        durable.executors.insert(name, (decode("executors", value.value())?, last_event));
     }
     let statuses = transaction.open_table(STATUSES)?;
     for entry in transaction.open_table(TASKS)?.iter()? {
@@ -145,9 +145,9 @@ fn tasks(transaction: &ReadTransaction) -> Result<DurableTasks, LoadError> {
         let status = statuses.get((framework, task))?;
         let status = status.map(|row| decode("statuses", row.value())).transpose()?;
         let status = status.unwrap_or_else(StatusRow::new);
-        memory.tasks.insert(name, (decode("tasks", value.value())?, status));
+        durable.tasks.insert(name, (decode("tasks", value.value())?, status));
     }
-    Ok(memory)
+    Ok(durable)
 }
 
 fn framework_id(table: &str, text: &str) -> Result<FrameworkId, LoadError> {
@@ -177,17 +177,18 @@ fn with_journal(
     Ok(total)
 }
 
-pub(super) fn decode<T: DeserializeOwned>(what: &str, bytes: &[u8]) -> Result<T, LoadError> {
-    rmp_serde::from_slice(bytes).map_err(|error| LoadError::Corrupt(format!("{what}: {error}")))
+pub(super) fn decode<T: DeserializeOwned>(context: &str, bytes: &[u8]) -> Result<T, LoadError> {
+    rmp_serde::from_slice(bytes).map_err(|error| LoadError::Corrupt(format!("{context}: {error}")))
 }
 
 fn optional<T: DeserializeOwned>(
-    what: &str,
+    context: &str,
     bytes: Option<Vec<u8>>,
 ) -> Result<Option<T>, LoadError> {
-    bytes.map(|bytes| decode(what, &bytes)).transpose()
+    bytes.map(|bytes| decode(context, &bytes)).transpose()
 }
 
-fn required<T: DeserializeOwned>(what: &str, bytes: Option<Vec<u8>>) -> Result<T, LoadError> {
-    optional(what, bytes)?.ok_or_else(|| LoadError::Corrupt(format!("row '{what}' is missing")))
+fn required<T: DeserializeOwned>(context: &str, bytes: Option<Vec<u8>>) -> Result<T, LoadError> {
+    optional(context, bytes)?
+        .ok_or_else(|| LoadError::Corrupt(format!("row '{context}' is missing")))
 }

@@ -89,8 +89,8 @@ pub(crate) struct Stored {
     /// The host's boot id and the agent's info at the last start.
     pub(crate) last_start: Option<(String, AgentInfo)>,
     /// The core's durable state.
-    pub(crate) memory: DurableState,
-    /// All resources at `memory.applied_seq`.
+    pub(crate) durable: DurableState,
+    /// All resources at `durable.applied_seq`.
     pub(crate) total: Resources,
     /// The format version of the rows.
     version: u64,
@@ -103,7 +103,7 @@ impl Stored {
             checkpoint_id,
             boot_counter: 0,
             last_start: None,
-            memory: DurableState::default(),
+            durable: DurableState::default(),
             total: Resources::new(),
             version: FORMAT_VERSION,
         }
@@ -143,26 +143,30 @@ impl Checkpoint {
     /// directory.
     pub(crate) fn inspect(work_dir: &Path) -> Result<Option<Stored>, OpenError> {
         let path = path_of(work_dir);
-        let named = read_id_file(work_dir)?;
+        let recorded_id = read_id_file(work_dir)?;
         if is_absent(&path)? {
-            return match evidence_of_use(work_dir, named.as_deref()) {
-                Some(because) => Err(OpenError::Missing { path: text(&path), because }),
+            return match evidence_of_use(work_dir, recorded_id.as_deref()) {
+                Some(evidence) => {
+                    Err(OpenError::Missing { path: path_to_string(&path), because: evidence })
+                }
                 None => Ok(None),
             };
         }
         let file = open_file(&path)?;
-        let overlay = Overlay::new(file).map_err(|source| io(&path, source))?;
+        let overlay = Overlay::new(file).map_err(|source| io_error(&path, source))?;
         let mut builder = Builder::new();
         builder.set_cache_size(CACHE_BYTES).set_check_integrity_on_open(true);
         let database = builder.create_with_backend(overlay);
         let database = database.map_err(|error| open_error(&path, error))?;
         let stored = load::load(&database).map_err(|error| match error {
-            LoadError::Newer(found) => OpenError::Newer { path: text(&path), found },
-            LoadError::Corrupt(what) => OpenError::Corrupt { path: text(&path), what },
+            LoadError::Newer(found) => OpenError::Newer { path: path_to_string(&path), found },
+            LoadError::Corrupt(reason) => {
+                OpenError::Corrupt { path: path_to_string(&path), what: reason }
+            }
         })?;
-        match named {
+        match recorded_id {
             Some(expected) if expected != stored.checkpoint_id.as_str() => {
-                let (path, found) = (text(&path), stored.checkpoint_id.to_string());
+                let (path, found) = (path_to_string(&path), stored.checkpoint_id.to_string());
                 Err(OpenError::Foreign { path, expected, found })
             }
             Some(_) | None => Ok(Some(stored)),
@@ -180,17 +184,18 @@ impl Checkpoint {
         if is_absent(&name)? {
             // Rename into place: a crash must not leave an empty file, which would look like an id
             // mismatch.
-            let draft = name.with_extension("new");
-            fs::write(&draft, format!("{checkpoint_id}\n")).map_err(|source| io(&draft, source))?;
-            sync(&draft)?;
-            fs::rename(&draft, &name).map_err(|source| io(&name, source))?;
+            let temp_path = name.with_extension("new");
+            fs::write(&temp_path, format!("{checkpoint_id}\n"))
+                .map_err(|source| io_error(&temp_path, source))?;
+            sync(&temp_path)?;
+            fs::rename(&temp_path, &name).map_err(|source| io_error(&name, source))?;
             failpoint::pass("the id file is written");
             sync(&work_dir.join("meta"))?;
         }
         // Older agents left both files world-readable.
         for file in [&path, &name] {
-            let closed = fs::set_permissions(file, Permissions::from_mode(PRIVATE));
-            closed.map_err(|source| io(file, source))?;
+            let restricted = fs::set_permissions(file, Permissions::from_mode(PRIVATE));
+            restricted.map_err(|source| io_error(file, source))?;
         }
         Ok(Self { database })
     }
@@ -198,13 +203,13 @@ impl Checkpoint {
     /// Opens or creates a checkpoint on a custom storage backend.
     pub(crate) fn open_backend(
         file: impl Storage,
-        fresh: impl FnOnce() -> CheckpointId,
+        new_id: impl FnOnce() -> CheckpointId,
     ) -> Result<(Self, Stored), StorageFailure> {
         let mut builder = Builder::new();
         builder.set_cache_size(CACHE_BYTES).set_check_integrity_on_open(true);
         let database = builder.create_with_backend(file)?;
         if database.begin_read()?.list_tables()?.next().is_none() {
-            initialize(&database, &fresh())?;
+            initialize(&database, &new_id())?;
         }
         let stored = load::load(&database).map_err(StorageFailure::unreadable)?;
         Ok((Self { database }, stored))
@@ -275,13 +280,13 @@ pub(crate) fn read_id_file(work_dir: &Path) -> Result<Option<String>, OpenError>
     match fs::read(&path) {
         Ok(name) => Ok(Some(String::from_utf8_lossy(&name).trim().to_owned())),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        Err(source) => Err(io(&path, source)),
+        Err(source) => Err(io_error(&path, source)),
     }
 }
 
 /// Returns evidence that the work directory once had a checkpoint, if there is any.
-fn evidence_of_use(work_dir: &Path, named: Option<&str>) -> Option<String> {
-    if let Some(id) = named {
+fn evidence_of_use(work_dir: &Path, recorded_id: Option<&str>) -> Option<String> {
+    if let Some(id) = recorded_id {
         return Some(format!("{ID_FILE} names {id}"));
     }
     let volumes = work_dir.join("volumes/roles");
@@ -293,22 +298,22 @@ fn evidence_of_use(work_dir: &Path, named: Option<&str>) -> Option<String> {
 /// for a checkpoint. The file and its directories are durable on return.
 fn create(work_dir: &Path, path: &Path, checkpoint_id: &CheckpointId) -> Result<(), OpenError> {
     let directory = work_dir.join("meta");
-    fs::create_dir_all(&directory).map_err(|source| io(&directory, source))?;
-    let draft = directory.join("agent.redb.new");
-    match fs::remove_file(&draft) {
+    fs::create_dir_all(&directory).map_err(|source| io_error(&directory, source))?;
+    let temp_path = directory.join("agent.redb.new");
+    match fs::remove_file(&temp_path) {
         Ok(()) => {}
         Err(source) if source.kind() == ErrorKind::NotFound => {}
-        Err(source) => return Err(io(&draft, source)),
+        Err(source) => return Err(io_error(&temp_path, source)),
     }
-    let file = File::options().write(true).create_new(true).mode(PRIVATE).open(&draft);
-    file.map_err(|source| io(&draft, source))?;
-    let database = Database::create(&draft).map_err(|error| open_error(&draft, error))?;
+    let file = File::options().write(true).create_new(true).mode(PRIVATE).open(&temp_path);
+    file.map_err(|source| io_error(&temp_path, source))?;
+    let database = Database::create(&temp_path).map_err(|error| open_error(&temp_path, error))?;
     initialize(&database, checkpoint_id)
-        .map_err(|failure| io(&draft, std::io::Error::other(failure.to_string())))?;
-    database.close().map_err(|error| open_error(&draft, error))?;
-    sync(&draft)?;
+        .map_err(|failure| io_error(&temp_path, std::io::Error::other(failure.to_string())))?;
+    database.close().map_err(|error| open_error(&temp_path, error))?;
+    sync(&temp_path)?;
     failpoint::pass("the checkpoint is made under another name");
-    fs::rename(&draft, path).map_err(|source| io(path, source))?;
+    fs::rename(&temp_path, path).map_err(|source| io_error(path, source))?;
     failpoint::pass("the checkpoint has its name");
     sync(&directory)?;
     sync(work_dir)
@@ -332,7 +337,7 @@ fn initialize(database: &Database, checkpoint_id: &CheckpointId) -> Result<(), S
 
 fn sync(path: &Path) -> Result<(), OpenError> {
     let synced = File::open(path).and_then(|file| file.sync_all());
-    synced.map_err(|source| io(path, source))
+    synced.map_err(|source| io_error(path, source))
 }
 
 /// Returns whether nothing exists at `path`. A dangling link counts as present.
@@ -340,16 +345,17 @@ fn is_absent(path: &Path) -> Result<bool, OpenError> {
     match fs::symlink_metadata(path) {
         Ok(_) => Ok(false),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(true),
-        Err(source) => Err(io(path, source)),
+        Err(source) => Err(io_error(path, source)),
     }
 }
 
 /// Opens the file after checking its type, because a pipe or device could block forever.
 fn open_file(path: &Path) -> Result<File, OpenError> {
-    let corrupt = |what: &str| OpenError::Corrupt { path: text(path), what: what.to_owned() };
+    let corrupt =
+        |reason: &str| OpenError::Corrupt { path: path_to_string(path), what: reason.to_owned() };
     let found = fs::metadata(path).map_err(|source| match source.kind() {
         ErrorKind::NotFound => corrupt("a symbolic link to a file that does not exist"),
-        _ => io(path, source),
+        _ => io_error(path, source),
     })?;
     if !found.is_file() {
         return Err(corrupt("not a regular file"));
@@ -358,18 +364,19 @@ fn open_file(path: &Path) -> Result<File, OpenError> {
         return Err(corrupt("the file is empty"));
     }
     let file = File::options().read(true).write(true).open(path);
-    file.map_err(|source| io(path, source))
+    file.map_err(|source| io_error(path, source))
 }
 
 fn open_database(work_dir: &Path, path: &Path) -> Result<Database, OpenError> {
-    let file = Preallocated::new(open_file(path)?, work_dir).map_err(|source| io(path, source))?;
+    let file =
+        Preallocated::new(open_file(path)?, work_dir).map_err(|source| io_error(path, source))?;
     let mut builder = Builder::new();
     builder.set_cache_size(CACHE_BYTES);
     builder.create_with_backend(file).map_err(|error| open_error(path, error))
 }
 
 fn open_error(path: &Path, error: DatabaseError) -> OpenError {
-    let path = text(path);
+    let path = path_to_string(path);
     match error {
         DatabaseError::DatabaseAlreadyOpen | DatabaseError::LockProtocolMismatch => {
             OpenError::Locked { path }
@@ -384,11 +391,11 @@ fn open_error(path: &Path, error: DatabaseError) -> OpenError {
     }
 }
 
-fn io(path: &Path, source: std::io::Error) -> OpenError {
-    OpenError::Io { path: text(path), source }
+fn io_error(path: &Path, source: std::io::Error) -> OpenError {
+    OpenError::Io { path: path_to_string(path), source }
 }
 
-fn text(path: &Path) -> String {
+fn path_to_string(path: &Path) -> String {
     path.display().to_string()
 }
 

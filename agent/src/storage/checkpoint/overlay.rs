@@ -58,11 +58,11 @@ impl Overlay {
 
     /// Reads from the underlying file, with zeros beyond its visible prefix.
     fn read_file(&self, changes: &Changes, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        let there = changes.file_len.saturating_sub(offset);
-        let there = usize::try_from(there).unwrap_or(usize::MAX).min(out.len());
-        let (there, behind) = out.split_at_mut(there);
-        behind.fill(0);
-        if there.is_empty() { Ok(()) } else { self.file.read(offset, there) }
+        let available = changes.file_len.saturating_sub(offset);
+        let available = usize::try_from(available).unwrap_or(usize::MAX).min(out.len());
+        let (available, rest) = out.split_at_mut(available);
+        rest.fill(0);
+        if available.is_empty() { Ok(()) } else { self.file.read(offset, available) }
     }
 }
 
@@ -110,8 +110,8 @@ impl StorageBackend for Overlay {
         let changes = &mut *changes;
         changes.file_len = changes.file_len.min(len);
         // Truncated bytes must read as zeros if the length grows again.
-        let first_gone = len.div_ceil(PAGE_BYTES as u64);
-        changes.pages.split_off(&first_gone);
+        let first_truncated = len.div_ceil(PAGE_BYTES as u64);
+        changes.pages.split_off(&first_truncated);
         let start = usize::try_from(len % PAGE_BYTES as u64).unwrap_or_default();
         if let Some(page) = changes.pages.get_mut(&(len / PAGE_BYTES as u64)) {
             page[start..].fill(0);

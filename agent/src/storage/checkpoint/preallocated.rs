@@ -19,7 +19,7 @@ use super::free_space;
 use super::overlay::delegate_locks;
 
 /// Bytes allocated beyond the end of the file.
-const AHEAD_BYTES: u64 = 1 << 20;
+const PREALLOCATE_BYTES: u64 = 1 << 20;
 
 /// A redb backend that preallocates its blocks.
 #[derive(Debug)]
@@ -60,7 +60,7 @@ impl Preallocated {
     /// Preallocates blocks. On a full disk this is retried at the next sync; writes may still
     /// succeed.
     fn allocate(&self, extent: &mut Extent) {
-        let len = extent.physical + AHEAD_BYTES;
+        let len = extent.physical + PREALLOCATE_BYTES;
         let allocated = rustix::fs::fallocate(&self.descriptor, FallocateFlags::KEEP_SIZE, 0, len);
         extent.is_allocated = !matches!(allocated, Err(Errno::NOSPC | Errno::DQUOT | Errno::INTR));
     }

@@ -54,16 +54,16 @@ pub(super) struct SettledRow {
 }
 
 impl From<&CompletedOrder> for SettledRow {
-    fn from(ended: &CompletedOrder) -> Self {
-        let OrderResult { seq, operation_id, outcome } = ended.settled.clone();
-        Self { seq, operation_id, outcome, operation: ended.operation.clone() }
+    fn from(order: &CompletedOrder) -> Self {
+        let OrderResult { seq, operation_id, outcome } = order.result.clone();
+        Self { seq, operation_id, outcome, operation: order.operation.clone() }
     }
 }
 
 impl From<SettledRow> for CompletedOrder {
     fn from(row: SettledRow) -> Self {
         let SettledRow { seq, operation_id, outcome, operation } = row;
-        Self { settled: OrderResult { seq, operation_id, outcome }, operation }
+        Self { result: OrderResult { seq, operation_id, outcome }, operation }
     }
 }
 
@@ -117,10 +117,10 @@ pub(super) fn write(transaction: &WriteTransaction, row: &Write) -> Result<(), S
                 table.insert(order.seq.0, encode(order).as_slice())?;
             }
         }
-        Write::Settle(ended) => {
+        Write::Complete(ended) => {
             let mut table = transaction.open_table(SETTLED)?;
             let row = encode(&SettledRow::from(&**ended));
-            table.insert(ended.settled.seq.0, row.as_slice())?;
+            table.insert(ended.result.seq.0, row.as_slice())?;
         }
         Write::Forget(upto) => {
             transaction.open_table(SETTLED)?.retain_in(..=upto.0, |_, _| false)?;

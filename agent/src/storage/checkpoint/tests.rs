@@ -31,8 +31,8 @@ fn rows_survive_reopening() {
     drop(checkpoint);
     let (_checkpoint, stored) = open(folder.path(), "k2").unwrap();
     assert_eq!(stored.checkpoint_id.as_str(), "k1", "made once");
-    assert_eq!(stored.memory.fence, Some(fence(7)));
-    assert_eq!((stored.memory.applied_seq, stored.memory.failed_seq), (Seq(3), Seq(2)));
+    assert_eq!(stored.durable.fence, Some(fence(7)));
+    assert_eq!((stored.durable.applied_seq, stored.durable.failed_seq), (Seq(3), Seq(2)));
 }
 
 #[test]
@@ -123,7 +123,7 @@ fn version_1_is_read_and_the_next_start_writes_version_3() {
         operation_id: OperationId::parse("o1").unwrap(),
         operation: Operation::Reserve { resources: vec![reservation(3)], source: Vec::new() },
     };
-    let settled = OrderResult {
+    let result = OrderResult {
         seq: Seq(1),
         operation_id: OperationId::parse("o1").unwrap(),
         outcome: Outcome::Finished,
@@ -144,7 +144,7 @@ fn version_1_is_read_and_the_next_start_writes_version_3() {
         let mut journal = transaction.open_table(JOURNAL).unwrap();
         journal.insert(1, encode(&order).as_slice()).unwrap();
         let mut table = transaction.open_table(SETTLED).unwrap();
-        table.insert(1, encode(&settled).as_slice()).unwrap();
+        table.insert(1, encode(&result).as_slice()).unwrap();
         transaction.open_table(INTENTS).unwrap();
         transaction.open_table(VOLUMES).unwrap();
     }
@@ -158,7 +158,7 @@ fn version_1_is_read_and_the_next_start_writes_version_3() {
         assert_eq!(stored.checkpoint_id.as_str(), "k1");
         assert_eq!(stored.total, expected);
         assert_eq!(stored.version == FORMAT_VERSION, is_rewritten);
-        assert_eq!(stored.memory.settled[&Seq(1)].settled, settled);
+        assert_eq!(stored.durable.completed[&Seq(1)].result, result);
         let start = StartRecord {
             stored: &stored,
             boot_counter: 8,
@@ -222,7 +222,7 @@ fn inspect_does_not_modify_the_file() {
     drop(checkpoint);
     fs::write(path_of(folder.path()), &killed).unwrap();
     let stored = Checkpoint::inspect(folder.path()).unwrap().unwrap();
-    assert_eq!(stored.memory.fence, Some(fence(7)));
+    assert_eq!(stored.durable.fence, Some(fence(7)));
     assert_eq!(fs::read(path_of(folder.path())).unwrap(), killed);
 }
 
@@ -250,17 +250,17 @@ fn flipped_bits_are_found() {
     let header = 0..512;
     let pages = (512..good.len()).step_by(997);
     let (mut found, mut unused) = (0, 0);
-    for at in header.chain(pages) {
+    for offset in header.chain(pages) {
         let mut bytes = good.clone();
-        bytes[at] ^= 1 << (at % 8);
+        bytes[offset] ^= 1 << (offset % 8);
         fs::write(&path, &bytes).unwrap();
         match Checkpoint::inspect(folder.path()) {
             Err(OpenError::Corrupt { .. }) => found += 1,
-            Err(other) => panic!("byte {at}: {other}"),
+            Err(other) => panic!("byte {offset}: {other}"),
             Ok(stored) => {
-                let memory = stored.expect("the file is there").memory;
-                assert_eq!(memory.applied_seq, Seq(39), "byte {at}");
-                assert_eq!(memory.fence, Some(fence(39)), "byte {at}");
+                let durable = stored.expect("the file is there").durable;
+                assert_eq!(durable.applied_seq, Seq(39), "byte {offset}");
+                assert_eq!(durable.fence, Some(fence(39)), "byte {offset}");
                 unused += 1;
             }
         }
@@ -282,13 +282,13 @@ mod faulty {
     pub(super) struct Disk {
         pub(super) bytes: Arc<Mutex<Vec<u8>>>,
         /// The number of writes, syncs and resizes left before the failure.
-        pub(super) left: Arc<AtomicUsize>,
+        pub(super) remaining: Arc<AtomicUsize>,
     }
 
     impl Disk {
         fn change(&self) -> io::Result<()> {
-            let spend = |left: usize| left.checked_sub(1);
-            let spent = self.left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, spend);
+            let spend = |remaining: usize| remaining.checked_sub(1);
+            let spent = self.remaining.fetch_update(Ordering::SeqCst, Ordering::SeqCst, spend);
             spent.map(|_| ()).map_err(|_| io::ErrorKind::StorageFull.into())
         }
     }
@@ -332,7 +332,7 @@ fn full_disk_leaves_the_last_checkpoint() {
     let (checkpoint, _) = open(folder.path(), "k1").unwrap();
     checkpoint.commit(&[Write::Fence(fence(1))]).unwrap();
     drop(checkpoint);
-    let image = fs::read(path_of(folder.path())).unwrap();
+    let initial_bytes = fs::read(path_of(folder.path())).unwrap();
     let writes = [
         Write::Fence(fence(2)),
         Write::Applied { seq: Seq(5), failed: Seq(0) },
@@ -340,22 +340,22 @@ fn full_disk_leaves_the_last_checkpoint() {
     ];
     let mut failures = 0;
     for n in 0.. {
-        let bytes = Arc::new(Mutex::new(image.clone()));
-        let left = Arc::new(AtomicUsize::new(usize::MAX));
-        let disk = faulty::Disk { bytes: bytes.clone(), left: left.clone() };
+        let bytes = Arc::new(Mutex::new(initial_bytes.clone()));
+        let remaining = Arc::new(AtomicUsize::new(usize::MAX));
+        let disk = faulty::Disk { bytes: bytes.clone(), remaining: remaining.clone() };
         let database = Builder::new().create_with_backend(disk).unwrap();
         let checkpoint = Checkpoint { database };
-        left.store(n, std::sync::atomic::Ordering::SeqCst);
-        let end = checkpoint.commit(&writes);
+        remaining.store(n, std::sync::atomic::Ordering::SeqCst);
+        let result = checkpoint.commit(&writes);
         // A killed process writes nothing more.
-        let left_behind = bytes.lock().clone();
+        let after_crash = bytes.lock().clone();
         drop(checkpoint);
-        fs::write(path_of(folder.path()), &left_behind).unwrap();
+        fs::write(path_of(folder.path()), &after_crash).unwrap();
         let stored = Checkpoint::inspect(folder.path()).unwrap().unwrap();
-        let is_new = stored.memory.fence == Some(fence(2));
-        assert_eq!(stored.memory.applied_seq, Seq(if is_new { 5 } else { 0 }), "call {n}");
+        let is_new = stored.durable.fence == Some(fence(2));
+        assert_eq!(stored.durable.applied_seq, Seq(if is_new { 5 } else { 0 }), "call {n}");
         assert_eq!(stored.total.len(), usize::from(is_new), "call {n}");
-        if end.is_ok() {
+        if result.is_ok() {
             assert!(is_new, "call {n}");
             break;
         }

@@ -19,8 +19,8 @@ use resources::resource::Resource;
 use resources::types::id::Seq;
 
 use super::directory::{
-    IfMissing, free_name, list_entries, make_below, make_private, marker_of, open_below,
-    open_parent, open_root, reclaim, restrict_to_owner,
+    IfMissing, list_entries, make_child, make_private, marker_of, open_child, open_parent,
+    open_root, reclaim, restrict_to_owner, unused_name,
 };
 use super::stamp::{self, Stamp, StampedDirectory};
 use super::{LEFTOVERS, Root, VolumeLocation, Volumes, name_of};
@@ -30,7 +30,7 @@ use crate::storage::failpoint;
 /// One volume of a CREATE order.
 struct NewVolume {
     seq: Seq,
-    attempt: CreateSource,
+    source: CreateSource,
     /// Its position in the order.
     position: usize,
     name: String,
@@ -56,10 +56,10 @@ impl Volumes {
         &self,
         seq: Seq,
         volumes: &[Resource],
-        attempt: CreateSource,
+        source: CreateSource,
     ) -> Result<Vec<Marker>, String> {
         let mut created = Vec::new();
-        let markers = self.create_all(seq, volumes, attempt, &mut created);
+        let markers = self.create_all(seq, volumes, source, &mut created);
         if markers.is_err() {
             for (parent, name) in created.iter().rev() {
                 // Roll back only the directories that this call created, and only if they are
@@ -88,18 +88,18 @@ impl Volumes {
         &self,
         seq: Seq,
         volumes: &[Resource],
-        attempt: CreateSource,
+        source: CreateSource,
         created: &mut Vec<(OwnedFd, OsString)>,
     ) -> Result<Vec<Marker>, String> {
         let mut prepared = Vec::new();
         for (position, volume) in volumes.iter().enumerate() {
             let (name, location) = (name_of(volume), self.locate(volume)?);
-            let new_volume = NewVolume { seq, attempt, position, name, location };
+            let new_volume = NewVolume { seq, source, position, name, location };
             let existing = match &new_volume.location {
                 VolumeLocation::Mount(root) => self.prepare_mount(&new_volume, root)?,
-                VolumeLocation::Directory { root, below } => {
+                VolumeLocation::Directory { root, relative } => {
                     self.check_unclaimed(&new_volume.location)?;
-                    self.prepare_directory(&new_volume, root, below, created)
+                    self.prepare_directory(&new_volume, root, relative, created)
                         .map_err(new_volume.failure())?
                 }
             };
@@ -133,18 +133,18 @@ impl Volumes {
         &self,
         new_volume: &NewVolume,
         root: &Path,
-        below: &Path,
+        relative: &Path,
         created: &mut Vec<(OwnedFd, OsString)>,
     ) -> rustix::io::Result<Existing> {
-        let name = below.file_name().ok_or(Errno::INVAL)?;
-        let parent = open_parent(root, below, IfMissing::Make)?;
-        if !make_below(&parent, name, Mode::RWXU)? {
-            let existing = self.examine(new_volume, &open_below(&parent, name)?)?;
+        let name = relative.file_name().ok_or(Errno::INVAL)?;
+        let parent = open_parent(root, relative, IfMissing::Make)?;
+        if !make_child(&parent, name, Mode::RWXU)? {
+            let existing = self.examine(new_volume, &open_child(&parent, name)?)?;
             if existing != Existing::Leftover {
                 return Ok(existing);
             }
-            self.move_aside(new_volume, root, below, &parent)?;
-            make_below(&parent, name, Mode::RWXU)?;
+            self.move_aside(new_volume, root, relative, &parent)?;
+            make_child(&parent, name, Mode::RWXU)?;
         }
         created.push((parent, name.to_owned()));
         Ok(Existing::Adopted)
@@ -171,9 +171,9 @@ impl Volumes {
 
     fn examine(&self, new_volume: &NewVolume, directory: &OwnedFd) -> rustix::io::Result<Existing> {
         let found = StampedDirectory::read(&new_volume.location, directory)?;
-        let own = found.original().filter(|stamp| stamp.owner == self.owner);
+        let own_stamp = found.original().filter(|stamp| stamp.owner == self.owner);
         // Masters send a CREATE only once, so only a replay or recreation can find it already done.
-        match own.filter(|_| new_volume.attempt != CreateSource::Ordered) {
+        match own_stamp.filter(|_| new_volume.source != CreateSource::Ordered) {
             Some(stamp) if stamp.seq > new_volume.seq => return Ok(Existing::Later),
             Some(stamp) if stamp.seq == new_volume.seq => return Ok(Existing::Adopted),
             Some(_) | None => {}
@@ -186,7 +186,7 @@ impl Volumes {
         // A directory's path identifies its volume. For a mount, only the stamp does.
         let is_this_volume =
             |stamp: &Stamp| stamp.volume.as_ref().is_none_or(|v| *v == new_volume.name);
-        let is_recreated = new_volume.attempt == CreateSource::Recreated
+        let is_recreated = new_volume.source == CreateSource::Recreated
             && (!is_mount || found.stamps().all(is_this_volume));
         let was_emptied = found.original().is_some_and(|stamp| stamp.is_destroyed);
         // On a mount that cannot be stamped, an earlier volume's files are indistinguishable from
@@ -204,20 +204,21 @@ impl Volumes {
         &self,
         new_volume: &NewVolume,
         root: &Path,
-        below: &Path,
+        relative: &Path,
         parent: &OwnedFd,
     ) -> rustix::io::Result<()> {
         let leftovers = make_private(&open_root(root)?, OsStr::new(LEFTOVERS))?;
-        let entry = free_name(&leftovers, &format!("{}-{}", new_volume.seq, new_volume.position))?;
-        let mut aside = Path::new(LEFTOVERS).join(entry);
-        aside.extend(below.iter().skip(2));
-        let name = below.file_name().ok_or(Errno::INVAL)?;
-        let target = open_parent(root, &aside, IfMissing::MakePrivate)?;
+        let entry =
+            unused_name(&leftovers, &format!("{}-{}", new_volume.seq, new_volume.position))?;
+        let mut destination = Path::new(LEFTOVERS).join(entry);
+        destination.extend(relative.iter().skip(2));
+        let name = relative.file_name().ok_or(Errno::INVAL)?;
+        let target = open_parent(root, &destination, IfMissing::MakePrivate)?;
         rustix::fs::renameat(parent, name, &target, name)?;
         failpoint::pass("leftovers are moved aside");
         rustix::fs::fsync(&target)?;
         warn!(
-            volume = new_volume.name, moved_to = %root.join(aside).display(),
+            volume = new_volume.name, moved_to = %root.join(destination).display(),
             "the directory of a new volume held the data of an earlier one; it is kept until an \
              operator removes it"
         );

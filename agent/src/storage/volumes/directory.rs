@@ -33,7 +33,7 @@ pub(crate) fn open_root(root: &Path) -> rustix::io::Result<OwnedFd> {
     rustix::fs::open(root, DIRECTORY, Mode::empty())
 }
 
-pub(super) fn open_below(parent: &OwnedFd, name: &OsStr) -> rustix::io::Result<OwnedFd> {
+pub(super) fn open_child(parent: &OwnedFd, name: &OsStr) -> rustix::io::Result<OwnedFd> {
     match rustix::fs::openat2(parent, name, DIRECTORY, Mode::empty(), BELOW) {
         // Fallback for kernels before 5.6 and sandboxes that block `openat2`.
         Err(Errno::NOSYS | Errno::PERM) => {
@@ -68,26 +68,26 @@ pub(super) fn marker_of(file: &OwnedFd) -> rustix::io::Result<Marker> {
 /// Returns true only if the kernel confirms that this directory is not a mount root.
 pub(super) fn is_unmounted(directory: &OwnedFd) -> bool {
     let stat = rustix::fs::statx(directory, "", AtFlags::EMPTY_PATH, StatxFlags::empty());
-    let denied = stat.map(|stat| stat.stx_attributes_mask.difference(stat.stx_attributes));
-    denied.is_ok_and(|denied| denied.contains(StatxAttributes::MOUNT_ROOT))
+    let unset = stat.map(|stat| stat.stx_attributes_mask.difference(stat.stx_attributes));
+    unset.is_ok_and(|unset| unset.contains(StatxAttributes::MOUNT_ROOT))
 }
 
-/// Opens the parent of `below`, one component at a time.
+/// Opens the parent of `relative`, one component at a time.
 pub(super) fn open_parent(
     root: &Path,
-    below: &Path,
+    relative: &Path,
     missing: IfMissing,
 ) -> rustix::io::Result<OwnedFd> {
     let mut directory = open_root(root)?;
-    let parents = below.parent().unwrap_or(Path::new("")).components();
+    let parents = relative.parent().unwrap_or(Path::new("")).components();
     for (depth, component) in parents.enumerate() {
         let Component::Normal(name) = component else { return Err(Errno::INVAL) };
-        directory = match open_below(&directory, name) {
+        directory = match open_child(&directory, name) {
             Err(Errno::NOENT) if missing != IfMissing::Fail => {
                 // The first step may be `volumes`, which tasks pass through.
                 let is_private = missing == IfMissing::MakePrivate && depth > 0;
-                make_below(&directory, name, if is_private { Mode::RWXU } else { TRAVERSABLE })?;
-                open_below(&directory, name)?
+                make_child(&directory, name, if is_private { Mode::RWXU } else { TRAVERSABLE })?;
+                open_child(&directory, name)?
             }
             opened => opened?,
         };
@@ -95,26 +95,26 @@ pub(super) fn open_parent(
     Ok(directory)
 }
 
-/// Opens `below`. A symbolic link gives `LOOP` on every kernel.
-pub(super) fn open_path(root: &Path, below: &Path) -> rustix::io::Result<OwnedFd> {
-    let name = below.file_name().ok_or(Errno::INVAL)?;
-    let parent = open_parent(root, below, IfMissing::Fail)?;
+/// Opens `relative`. A symbolic link gives `LOOP` on every kernel.
+pub(super) fn open_path(root: &Path, relative: &Path) -> rustix::io::Result<OwnedFd> {
+    let name = relative.file_name().ok_or(Errno::INVAL)?;
+    let parent = open_parent(root, relative, IfMissing::Fail)?;
     match kind_of(&parent, name)? {
-        FileType::Directory => open_below(&parent, name),
+        FileType::Directory => open_child(&parent, name),
         FileType::Symlink => Err(Errno::LOOP),
         _ => Err(Errno::NOTDIR),
     }
 }
 
 /// Durably creates a directory with this mode, regardless of the umask. Returns whether it is new.
-pub(super) fn make_below(parent: &OwnedFd, name: &OsStr, mode: Mode) -> rustix::io::Result<bool> {
+pub(super) fn make_child(parent: &OwnedFd, name: &OsStr, mode: Mode) -> rustix::io::Result<bool> {
     let is_new = match rustix::fs::mkdirat(parent, name, mode) {
         Ok(()) => true,
         Err(Errno::EXIST) => false,
         Err(errno) => return Err(errno),
     };
     if is_new && mode != Mode::RWXU {
-        rustix::fs::fchmod(open_below(parent, name)?, mode)?;
+        rustix::fs::fchmod(open_child(parent, name)?, mode)?;
     }
     failpoint::pass("a directory is made");
     rustix::fs::fsync(parent)?;
@@ -124,8 +124,8 @@ pub(super) fn make_below(parent: &OwnedFd, name: &OsStr, mode: Mode) -> rustix::
 
 /// Opens a directory, creating it if needed, and sets its mode to 0700.
 pub(super) fn make_private(parent: &OwnedFd, name: &OsStr) -> rustix::io::Result<OwnedFd> {
-    make_below(parent, name, Mode::RWXU)?;
-    let directory = open_below(parent, name)?;
+    make_child(parent, name, Mode::RWXU)?;
+    let directory = open_child(parent, name)?;
     restrict_to_owner(&directory);
     Ok(directory)
 }
@@ -147,7 +147,7 @@ pub(super) fn reclaim(directory: &OwnedFd) {
 }
 
 /// Returns `name`, or `name.<n>` if that is taken.
-pub(super) fn free_name(directory: &OwnedFd, name: &str) -> rustix::io::Result<String> {
+pub(super) fn unused_name(directory: &OwnedFd, name: &str) -> rustix::io::Result<String> {
     let mut candidate = name.to_owned();
     let mut n = 0_u32;
     while exists(directory, OsStr::new(&candidate))? {

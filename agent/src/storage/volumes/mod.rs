@@ -35,7 +35,7 @@ use resources::resource::{DiskSource, DiskSourceKind, Resource};
 use resources::types::id::{CheckpointId, Seq};
 
 use self::directory::{is_unmounted, marker_of, open_path, open_root, reclaim, restrict_to_owner};
-use self::removal::empty;
+use self::removal::remove_contents;
 use self::stamp::{Stamp, StampedDirectory, Verdict};
 use crate::core::event::{Marker, VolumeKey, VolumeRecord};
 use crate::storage::failpoint;
@@ -86,7 +86,7 @@ enum Root {
 #[derive(Debug)]
 enum VolumeLocation {
     /// A directory below the disk's root.
-    Directory { root: PathBuf, below: PathBuf },
+    Directory { root: PathBuf, relative: PathBuf },
     /// The root of a mount.
     Mount(PathBuf),
 }
@@ -95,14 +95,14 @@ impl VolumeLocation {
     fn path(&self) -> PathBuf {
         match self {
             Self::Mount(root) => root.clone(),
-            Self::Directory { root, below } => root.join(below),
+            Self::Directory { root, relative } => root.join(relative),
         }
     }
 
     fn open(&self) -> rustix::io::Result<OwnedFd> {
         match self {
             Self::Mount(root) => open_root(root),
-            Self::Directory { root, below } => open_path(root, below),
+            Self::Directory { root, relative } => open_path(root, relative),
         }
     }
 }
@@ -148,8 +148,8 @@ impl Volumes {
         let Ok(location) = self.locate(volume) else { return false };
         let found =
             location.open().and_then(|directory| StampedDirectory::read(&location, &directory));
-        let is_since = |stamp: &Stamp| stamp.owner != self.owner || stamp.seq > seq;
-        found.is_ok_and(|found| found.original().is_some_and(is_since))
+        let is_later = |stamp: &Stamp| stamp.owner != self.owner || stamp.seq > seq;
+        found.is_ok_and(|found| found.original().is_some_and(is_later))
     }
 
     /// Removes the directories of a DESTROY, skipping any that do not match their record.
@@ -180,8 +180,8 @@ impl Volumes {
             let is_volume = |directory: &OwnedFd| verdict(directory).map(|it| it == Verdict::Same);
             match &location {
                 VolumeLocation::Mount(root) => clear_mount(root, is_volume)?,
-                VolumeLocation::Directory { root, below } => {
-                    self.discard(root, below, &format!("{seq}-{n}"), is_volume)?;
+                VolumeLocation::Directory { root, relative } => {
+                    self.discard(root, relative, &format!("{seq}-{n}"), is_volume)?;
                 }
             }
         }
@@ -248,10 +248,10 @@ impl Volumes {
     ) -> rustix::io::Result<(StampedDirectory, Verdict)> {
         let found = StampedDirectory::read(location, directory)?;
         // A backup restored onto the bare mount point is not on the volume's disk.
-        let is_beneath = matches!(location, VolumeLocation::Mount(_))
+        let is_bare_mount_point = matches!(location, VolumeLocation::Mount(_))
             && !found.marker.is_same(record.marker)
             && is_unmounted(directory);
-        let verdict = if is_beneath {
+        let verdict = if is_bare_mount_point {
             Verdict::Different
         } else {
             found.verdict(&self.owner, &name_of(volume), record)
@@ -266,17 +266,17 @@ impl Volumes {
     }
 
     fn locate(&self, volume: &Resource) -> Result<VolumeLocation, String> {
-        let none = || format!("volumes on this kind of disk are not supported: {volume}");
+        let unsupported = || format!("volumes on this kind of disk are not supported: {volume}");
         let work_dir = self.work_dir.to_str().ok_or("the work directory is no UTF-8 path")?;
-        let path = PathBuf::from(volume_path(work_dir, volume).ok_or_else(none)?);
+        let path = PathBuf::from(volume_path(work_dir, volume).ok_or_else(unsupported)?);
         let root = match root_of(&self.work_dir, volume) {
             None => self.work_dir.clone(),
             Some((DiskSourceKind::Path, root)) => root,
             Some((DiskSourceKind::Mount, root)) => return Ok(VolumeLocation::Mount(root)),
-            Some((DiskSourceKind::Block | DiskSourceKind::Raw, _)) => return Err(none()),
+            Some((DiskSourceKind::Block | DiskSourceKind::Raw, _)) => return Err(unsupported()),
         };
-        let below = path.strip_prefix(&root).map_err(|_| none())?.to_owned();
-        Ok(VolumeLocation::Directory { root, below })
+        let relative = path.strip_prefix(&root).map_err(|_| unsupported())?.to_owned();
+        Ok(VolumeLocation::Directory { root, relative })
     }
 }
 
@@ -308,7 +308,7 @@ fn clear_mount(
     }
     // Otherwise the last user could add files, which the next volume would adopt as an operator's.
     reclaim(&directory);
-    empty(&directory).map_err(fail("empty the mount"))?;
+    remove_contents(&directory).map_err(fail("empty the mount"))?;
     // Keep the stamp, in case a stale checkpoint is restored. `is_destroyed` marks files added
     // later as not being leftovers.
     let location = VolumeLocation::Mount(root.to_owned());

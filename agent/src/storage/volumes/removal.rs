@@ -10,11 +10,11 @@ use std::os::unix::ffi::OsStrExt as _;
 use rustix::fs::{AtFlags, Mode};
 use rustix::io::Errno;
 
-use super::directory::{DIRECTORY, inode_of, list_entries, open_below};
+use super::directory::{DIRECTORY, inode_of, list_entries, open_child};
 use crate::storage::failpoint;
 
 /// Entries of one directory that are listed at once.
-const LISTED_MAX: usize = 1_024;
+const LIST_BATCH_MAX: usize = 1_024;
 
 /// A directory that the walk has left for one of its subdirectories.
 struct Ancestor {
@@ -29,18 +29,18 @@ struct Ancestor {
 /// Removes an entry of `parent` with everything below it.
 pub(crate) fn remove(parent: &OwnedFd, name: &CStr) -> io::Result<()> {
     let Some(directory) = unlink_or_open(parent, name)? else { return Ok(()) };
-    empty(&directory)?;
+    remove_contents(&directory)?;
     remove_empty(parent, name)
 }
 
 /// Removes the contents of a directory.
-pub(super) fn empty(top: &OwnedFd) -> io::Result<()> {
+pub(super) fn remove_contents(top: &OwnedFd) -> io::Result<()> {
     let mut current = top.try_clone()?;
     let mut pending = Vec::new();
     let mut ancestors: Vec<Ancestor> = Vec::new();
     loop {
         if pending.is_empty() {
-            pending = with_access(&current, || list_entries(&current, LISTED_MAX))?;
+            pending = with_access(&current, || list_entries(&current, LIST_BATCH_MAX))?;
         }
         if let Some(name) = pending.pop() {
             if let Some(child) = unlink_or_open(&current, &name).map_err(with_name(&name))? {
@@ -67,7 +67,7 @@ fn unlink_or_open(parent: &OwnedFd, name: &CStr) -> io::Result<Option<OwnedFd>> 
         Err(Errno::ISDIR) => {}
         Err(errno) => return Err(errno.into()),
     }
-    let open = || open_below(parent, OsStr::from_bytes(name.to_bytes()));
+    let open = || open_child(parent, OsStr::from_bytes(name.to_bytes()));
     match open() {
         // The owner may lack permissions on its own directory. Root never gets here.
         Err(Errno::ACCESS) => {
@@ -103,7 +103,7 @@ fn with_access<T>(
             rustix::fs::fchmod(directory, Mode::RWXU)?;
             operation()
         }
-        end => end,
+        result => result,
     }
 }
 
@@ -121,14 +121,14 @@ mod tests {
     /// The tree is too deep for recursion and for the usual limit of 1,024 descriptors.
     #[test]
     fn removes_a_very_deep_tree_on_a_small_stack() {
-        let folder = crate::tests::harness::folder();
+        let folder = crate::tests::harness::temp_dir();
         let top = open_root(folder.path()).unwrap();
         let mut directory = top.try_clone().unwrap();
         for _ in 0..20_000 {
             for name in ["d", "sibling"] {
                 rustix::fs::mkdirat(&directory, name, Mode::RWXU).unwrap();
             }
-            directory = open_below(&directory, OsStr::new("d")).unwrap();
+            directory = open_child(&directory, OsStr::new("d")).unwrap();
         }
         drop(directory);
         let small = std::thread::Builder::new().stack_size(128 << 10);

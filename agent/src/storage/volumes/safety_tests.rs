@@ -16,7 +16,7 @@ use super::stamp;
 use crate::core::event::{Marker, VolumeRecord, Write};
 use crate::storage::checkpoint::Checkpoint;
 use crate::storage::checkpoint::free_space::Headroom;
-use crate::tests::harness::{Agent, DiskKind, Fixture, Mounted, folder};
+use crate::tests::harness::{Agent, DiskKind, Fixture, Mounted, temp_dir};
 
 const V1: &[(&str, i64)] = &[("v1", 64)];
 const NONE: [String; 0] = [];
@@ -74,8 +74,8 @@ impl LoopDevice {
         run(Command::new("losetup").args(["--find", "--show"]).arg(image)).map(Self)
     }
 
-    fn mount(&self, at: &Path) {
-        run(Command::new("mount").arg(&self.0).arg(at)).unwrap();
+    fn mount(&self, mount_point: &Path) {
+        run(Command::new("mount").arg(&self.0).arg(mount_point)).unwrap();
     }
 }
 
@@ -95,7 +95,7 @@ fn disk_comes_back_with_another_device_number() {
         let Some((first, second)) = devices else {
             return skip("needs mkfs.ext4 and the right to attach loop devices");
         };
-        let disk = Mounted(folder());
+        let disk = Mounted(temp_dir());
         first.mount(disk.path());
         let mut fixture = with_secret(Fixture::new(kind(disk.path().to_owned())));
         let device = fs::metadata(disk.path()).unwrap().dev();
@@ -113,15 +113,15 @@ fn restored_work_directory_keeps_its_volumes() {
         let mut fixture = with_secret(Fixture::new(DiskKind::Root));
         let restored = tempfile::tempdir().unwrap();
         copy(flag, fixture.work_dir(), restored.path());
-        fixture.folder = restored;
+        fixture.temp_dir = restored;
         assert_eq!(fixture.start().unavailable(), NONE, "cp {flag}");
 
         // The restore does not make the agent accept any directory from then on.
-        let (directory, away) = (fixture.directory("v1"), fixture.work_dir().join("away"));
-        fs::rename(&directory, &away).unwrap();
+        let (directory, moved) = (fixture.directory("v1"), fixture.work_dir().join("away"));
+        fs::rename(&directory, &moved).unwrap();
         fs::create_dir(&directory).unwrap();
         assert_unavailable(&fixture, "another directory than the one made");
-        fs::rename(&away, &directory).unwrap();
+        fs::rename(&moved, &directory).unwrap();
         assert_recognised(&mut fixture);
     }
 }
@@ -130,7 +130,7 @@ fn restored_work_directory_keeps_its_volumes() {
 fn restored_mount_disk_keeps_its_volume_and_a_blank_one_does_not() {
     let Some(disk) = Mounted::try_new("size=1m") else { return };
     let mut fixture = with_secret(Fixture::new(DiskKind::Mount(disk.path().to_owned())));
-    let backup = folder();
+    let backup = temp_dir();
     copy("-a", disk.path(), backup.path());
     disk.unmount();
     copy("-a", backup.path(), disk.path());
@@ -160,7 +160,7 @@ fn new_directory_with_the_same_inode_is_not_the_volume() {
 /// Changes the marker of the only volume in the checkpoint.
 fn rewrite_record(fixture: &Fixture, change: impl Fn(Marker) -> Marker) -> VolumeRecord {
     let stored = Checkpoint::inspect(fixture.work_dir()).unwrap().unwrap();
-    let (key, record) = stored.memory.volumes.into_iter().next().unwrap();
+    let (key, record) = stored.durable.volumes.into_iter().next().unwrap();
     let record = VolumeRecord { marker: change(record.marker), ..record };
     let checkpoint = Checkpoint::open(fixture.work_dir(), &stored.checkpoint_id).unwrap();
     checkpoint.commit(&[Write::Volume(key, record)]).unwrap();
@@ -202,9 +202,9 @@ fn volumes_of_the_previous_version_migrate() {
         assert_eq!(mode(&fixture.checkpoint()), 0o600);
         assert_eq!(mode(&fixture.work_dir().join("meta/checkpoint_id")), 0o600);
         assert_eq!(mode(&fixture.directory("v1")), 0o700);
-        let restored = folder();
+        let restored = temp_dir();
         copy("-r", fixture.work_dir(), restored.path());
-        fixture.folder = restored;
+        fixture.temp_dir = restored;
         assert_recognised(&mut fixture);
     }
 }
@@ -222,7 +222,7 @@ fn with_forgotten_volume(kind: DiskKind, change: impl Fn(&Fixture)) -> (Fixture,
     (fixture, Order { operation_id: OperationId::parse("another").unwrap(), ..create })
 }
 
-fn served(fixture: &Fixture, order: &Order) -> Agent {
+fn start_and_serve(fixture: &Fixture, order: &Order) -> Agent {
     let mut agent = fixture.start();
     agent.serve(&[vec![order.clone()]]);
     agent
@@ -241,7 +241,7 @@ fn data_of_a_forgotten_volume_is_moved_aside_and_kept() {
     ];
     for change in changes {
         let (mut fixture, create) = with_forgotten_volume(DiskKind::Root, change);
-        let mut agent = served(&fixture, &create);
+        let mut agent = start_and_serve(&fixture, &create);
         assert_eq!((agent.failures(), names(&fixture.directory("v1"))), (vec![], vec![]));
         assert_eq!(agent.recovered.volumes.leftovers(), 1);
         agent.serve(&[vec![fixture.destroy(V1)]]);
@@ -255,19 +255,20 @@ fn data_of_a_forgotten_volume_is_moved_aside_and_kept() {
 #[test]
 fn killed_anywhere_while_leftovers_are_moved_aside() {
     let mut failpoints = std::collections::BTreeSet::new();
-    for fuel in 1.. {
+    for kill_at in 1.. {
         // The earlier volume is another agent's, so no order number of this one can match it.
-        let disk = folder();
+        let disk = temp_dir();
         with_secret(Fixture::new(DiskKind::Path(disk.path().to_owned())));
         let mut fixture = Fixture::new(DiskKind::Path(disk.path().to_owned()));
         let batches = [vec![fixture.reserve(64), fixture.create(V1)]];
-        let end = fixture.run_until_killed(fuel, &mut failpoints, |agent| agent.serve(&batches));
+        let result =
+            fixture.run_until_killed(kill_at, &mut failpoints, |agent| agent.serve(&batches));
         fixture.start().serve(&batches);
-        assert_eq!(names(&fixture.directory("v1")), NONE, "killed at {fuel}");
+        assert_eq!(names(&fixture.directory("v1")), NONE, "killed at {kill_at}");
         let kept = fs::read_dir(disk.path().join(".leftovers")).unwrap().flatten();
         let kept = kept.filter(|entry| entry.path().join("ads/v1/secret").exists());
-        assert_eq!(kept.count(), 1, "killed at {fuel}");
-        if end.is_some() {
+        assert_eq!(kept.count(), 1, "killed at {kill_at}");
+        if result.is_some() {
             break;
         }
     }
@@ -279,54 +280,55 @@ fn mount_disk_with_data_of_a_forgotten_volume_is_refused() {
     let Some(disk) = Mounted::try_new("size=1m") else { return };
     let (mut fixture, create) =
         with_forgotten_volume(DiskKind::Mount(disk.path().to_owned()), |_| ());
-    let failures = served(&fixture, &create).failures();
+    let failures = start_and_serve(&fixture, &create).failures();
     assert!(failures[0].contains("the data of an earlier volume"), "{failures:?}");
     fs::remove_file(disk.path().join("secret")).unwrap();
     let (create, destroy, again) = (fixture.create(V1), fixture.destroy(V1), fixture.create(V1));
-    assert_eq!(served(&fixture, &create).total().volumes().count(), 1);
+    assert_eq!(start_and_serve(&fixture, &create).total().volumes().count(), 1);
 
     // The last user loses access to the emptied disk. An operator's files go to the next volume.
     std::os::unix::fs::chown(disk.path(), Some(65_534), Some(65_534)).unwrap();
     fs::set_permissions(disk.path(), Permissions::from_mode(0o2770)).unwrap();
-    served(&fixture, &destroy);
+    start_and_serve(&fixture, &destroy);
     assert_eq!((fs::metadata(disk.path()).unwrap().uid(), mode(disk.path())), (0, 0o700));
     fs::write(disk.path().join("seed"), "x").unwrap();
-    assert_eq!(served(&fixture, &again).total().volumes().count(), 1);
+    assert_eq!(start_and_serve(&fixture, &again).total().volumes().count(), 1);
     assert_eq!(names(disk.path()), ["seed"]);
 }
 
 #[test]
 fn mount_disk_that_takes_no_stamp_must_be_empty() {
-    let disk = Mounted(folder());
+    let disk = Mounted(temp_dir());
     if run(Command::new("mount").args(["-t", "ramfs", "none"]).arg(disk.path())).is_none() {
         return skip("needs the right to mount a ramfs");
     }
     let (fixture, create) = with_forgotten_volume(DiskKind::Mount(disk.path().to_owned()), |_| ());
-    let failures = served(&fixture, &create).failures();
+    let failures = start_and_serve(&fixture, &create).failures();
     assert!(failures[0].contains("the data of an earlier volume"), "{failures:?}");
     assert_eq!(names(disk.path()), ["secret"]);
 }
 
 #[test]
 fn volume_of_another_agent_on_a_shared_disk_stays_in_its_place() {
-    let disk = folder();
+    let disk = temp_dir();
     let mut first = with_secret(Fixture::new(DiskKind::Path(disk.path().to_owned())));
     let mut second = Fixture::new(first.kind.clone());
     let mut batch = vec![second.reserve(64), second.create(V1), second.create(V1)];
     batch[2].operation_id = OperationId::parse("S0.3").unwrap();
     let mut agent = second.start();
     agent.serve(&[batch]);
-    let refusals = agent.failures().into_iter().filter(|why| why.contains("of another agent"));
-    assert_eq!(refusals.count(), 2, "created and recreated");
+    let rejections =
+        agent.failures().into_iter().filter(|reason| reason.contains("of another agent"));
+    assert_eq!(rejections.count(), 2, "created and recreated");
     assert_recognised(&mut first);
 }
 
 #[test]
 fn restored_volume_survives_a_crash_between_its_stamp_and_its_record() {
     let mut fixture = with_secret(Fixture::new(DiskKind::Root));
-    let restored = folder();
+    let restored = temp_dir();
     copy("-r", fixture.work_dir(), restored.path());
-    fixture.folder = restored;
+    fixture.temp_dir = restored;
     let before = fs::read(fixture.checkpoint()).unwrap();
     drop(fixture.start());
     fs::write(fixture.checkpoint(), before).unwrap();
@@ -383,7 +385,7 @@ fn destroy_is_executed_on_a_full_disk() {
     for takes_inodes in [false, true] {
         let Some(disk) = Mounted::try_new("size=16m,nr_inodes=256") else { return };
         let mut fixture = Fixture::new(DiskKind::Root);
-        fixture.folder = tempfile::tempdir_in(disk.path()).unwrap();
+        fixture.temp_dir = tempfile::tempdir_in(disk.path()).unwrap();
         let mut fixture = with_secret(fixture);
         let mut headroom = Headroom::new(fixture.work_dir());
         headroom.check();
@@ -418,6 +420,6 @@ fn empty_volume_is_destroyed_when_no_inode_is_left_for_the_trash() {
     fixture.start().serve(&[batch]);
     fill(disk.path(), true);
     let destroy = fixture.destroy(V1);
-    served(&fixture, &destroy);
+    start_and_serve(&fixture, &destroy);
     assert!(!fixture.directory("v1").exists());
 }

@@ -110,7 +110,7 @@ impl StampedDirectory {
         volume: &str,
         record: &VolumeRecord,
     ) -> Verdict {
-        let names_record = |stamp: &Stamp| {
+        let matches_record = |stamp: &Stamp| {
             let is_volume = match &stamp.volume {
                 Some(name) => name == volume,
                 None => stamp.directory.is_same(record.marker),
@@ -120,7 +120,7 @@ impl StampedDirectory {
         let restored = self.file.iter().filter(|(_, is_copy)| *is_copy).map(|(stamp, _)| stamp);
         // The original counts too: a start renews the stamp before it updates the record.
         let mut stamps = self.attribute.iter().chain(restored).chain(self.original());
-        let has_matching_stamp = stamps.any(names_record);
+        let has_matching_stamp = stamps.any(matches_record);
         match self.original() {
             Some(stamp) if stamp.owner != *owner => Verdict::Foreign,
             Some(stamp) if stamp.seq > record.create_seq => Verdict::Later,
@@ -133,12 +133,12 @@ impl StampedDirectory {
     pub(super) fn is_current(&self, location: &VolumeLocation, stamp: &Stamp) -> bool {
         let matches_stamp =
             |found: &Stamp| Stamp { is_destroyed: false, ..found.clone() } == *stamp;
-        let is_filed =
+        let is_file_current =
             self.file.as_ref().is_some_and(|(found, is_copy)| matches_stamp(found) && !is_copy);
         match location {
             VolumeLocation::Mount(_) => self.attribute.as_ref().is_some_and(matches_stamp),
             VolumeLocation::Directory { .. } => {
-                is_filed && self.attribute.as_ref().is_none_or(matches_stamp)
+                is_file_current && self.attribute.as_ref().is_none_or(matches_stamp)
             }
         }
     }
@@ -179,8 +179,8 @@ impl Stamp {
 }
 
 /// Removes the stamp file of a volume whose directory is gone.
-pub(super) fn remove_file(root: &Path, below: &Path) {
-    let path = file_path(below);
+pub(super) fn remove_file(root: &Path, relative: &Path) {
+    let path = file_path(relative);
     let name = path.file_name().unwrap_or_default();
     let parent = open_parent(root, &path, IfMissing::Fail);
     match parent.and_then(|parent| rustix::fs::unlinkat(parent, name, AtFlags::empty())) {
@@ -206,8 +206,8 @@ pub(crate) fn attribute_name() -> &'static str {
 }
 
 /// `volumes/stamps/<role>/<id>` for `volumes/roles/<role>/<id>`.
-fn file_path(below: &Path) -> PathBuf {
-    Path::new("volumes/stamps").join(below.iter().skip(2).collect::<PathBuf>())
+fn file_path(relative: &Path) -> PathBuf {
+    Path::new("volumes/stamps").join(relative.iter().skip(2).collect::<PathBuf>())
 }
 
 fn open_file(
@@ -215,8 +215,8 @@ fn open_file(
     flags: OFlags,
     missing: IfMissing,
 ) -> rustix::io::Result<OwnedFd> {
-    let VolumeLocation::Directory { root, below } = location else { return Err(Errno::NOENT) };
-    let path = file_path(below);
+    let VolumeLocation::Directory { root, relative } = location else { return Err(Errno::NOENT) };
+    let path = file_path(relative);
     let parent = open_parent(root, &path, missing)?;
     let flags = flags | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
     rustix::fs::openat(

@@ -91,8 +91,8 @@ fn create_destroy_and_empty_trash() {
 
     fixture.destroy(2, &volume, Some(record));
     assert!(!fixture.directory().exists());
-    let wrong = fixture.volumes.verify(&volume, &record).unwrap_err();
-    assert!(wrong.ends_with("eng web/v1: missing"), "{wrong}");
+    let reason = fixture.volumes.verify(&volume, &record).unwrap_err();
+    assert!(reason.ends_with("eng web/v1: missing"), "{reason}");
     assert_eq!(fixture.trash(), ["2-0"]);
 
     fixture.volumes.empty_trash(Seq(1));
@@ -183,8 +183,8 @@ fn destroy_leaves_a_foreign_directory_alone() {
     fs::rename(fixture.directory(), fixture.folder.path().join("elsewhere")).unwrap();
     fs::create_dir(fixture.directory()).unwrap();
     fs::write(fixture.directory().join("precious"), "x").unwrap();
-    let wrong = fixture.volumes.verify(&volume, &record).unwrap_err();
-    assert!(wrong.ends_with("another directory than the one made"), "{wrong}");
+    let reason = fixture.volumes.verify(&volume, &record).unwrap_err();
+    assert!(reason.ends_with("another directory than the one made"), "{reason}");
     fixture.destroy(2, &volume, Some(record));
     fixture.destroy(3, &volume, None);
     assert!(fixture.directory().join("precious").exists());

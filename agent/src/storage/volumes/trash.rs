@@ -13,10 +13,10 @@ use tracing::{error, warn};
 use resources::types::id::Seq;
 
 use super::directory::{
-    IfMissing, exists, free_name, make_private, open_below, open_parent, open_path, open_root,
-    restrict_to_owner,
+    IfMissing, exists, make_private, open_child, open_parent, open_path, open_root,
+    restrict_to_owner, unused_name,
 };
-use super::removal::{empty, remove};
+use super::removal::{remove, remove_contents};
 use super::{Root, TRASH, VolumeFailure, Volumes, stamp};
 use crate::storage::checkpoint::free_space::is_short_of_space;
 use crate::storage::failpoint;
@@ -47,12 +47,12 @@ impl Volumes {
                 names.push(name);
             }
         }
-        let mut end = Ok(());
+        let mut result = Ok(());
         for name in &names {
-            end = end.and(remove(&trash, name));
+            result = result.and(remove(&trash, name));
             failpoint::pass("an entry of the trash is removed");
         }
-        end
+        result
     }
 
     fn trash_name(&self) -> &OsStr {
@@ -63,32 +63,32 @@ impl Volumes {
     pub(super) fn discard(
         &self,
         root: &Path,
-        below: &Path,
+        relative: &Path,
         entry: &str,
         is_volume: impl Fn(&OwnedFd) -> rustix::io::Result<bool>,
     ) -> Result<(), VolumeFailure> {
-        let path = root.join(below);
+        let path = root.join(relative);
         let fail = |action| {
             let path = path.display().to_string();
             move |errno: Errno| VolumeFailure { path, action, source: errno.into() }
         };
-        let found = find(root, below).map_err(fail("inspect the volume"))?;
+        let found = find(root, relative).map_err(fail("inspect the volume"))?;
         if let Some(directory) = &found
             && is_volume(directory).map_err(fail("inspect the volume"))?
         {
             // On a full disk, delete the data in place first: the trash and the next order both
             // need space.
             if is_short_of_space(directory)
-                && let Err(error) = empty(directory)
+                && let Err(error) = remove_contents(directory)
             {
                 warn!(path = %path.display(), %error, "cannot empty the volume in place");
             }
             let parent =
-                open_parent(root, below, IfMissing::Fail).map_err(fail("open the parent"))?;
-            let name = below.file_name().unwrap_or_default();
+                open_parent(root, relative, IfMissing::Fail).map_err(fail("open the parent"))?;
+            let name = relative.file_name().unwrap_or_default();
             match self.move_to_trash(root, &parent, name, entry) {
                 Err(Errno::NOSPC | Errno::DQUOT) => {
-                    let removed = match empty(directory) {
+                    let removed = match remove_contents(directory) {
                         Ok(()) => rustix::fs::unlinkat(&parent, name, AtFlags::REMOVEDIR),
                         Err(error) => Err(Errno::from_io_error(&error).unwrap_or(Errno::NOTEMPTY)),
                     };
@@ -98,7 +98,7 @@ impl Volumes {
             }
             rustix::fs::fsync(&parent).map_err(fail("sync the parent"))?;
             failpoint::pass("the volume's parent is synced");
-            stamp::remove_file(root, below);
+            stamp::remove_file(root, relative);
             return Ok(());
         }
         let trash = self.open_trash(root).ok();
@@ -106,12 +106,12 @@ impl Volumes {
             // An earlier attempt moved it but may not have synced.
             Some(trash) => {
                 rustix::fs::fsync(&trash).map_err(fail("sync the trash"))?;
-                if let Ok(parent) = open_parent(root, below, IfMissing::Fail) {
+                if let Ok(parent) = open_parent(root, relative, IfMissing::Fail) {
                     rustix::fs::fsync(&parent).map_err(fail("sync the parent"))?;
                 }
                 failpoint::pass("an earlier move is synced");
                 if found.is_none() {
-                    stamp::remove_file(root, below);
+                    stamp::remove_file(root, relative);
                 }
             }
             // Keep the stamp file in both cases, so that the data is recognised as a leftover if it
@@ -137,7 +137,7 @@ impl Volumes {
     ) -> rustix::io::Result<()> {
         let trash =
             make_private(&make_private(&open_root(root)?, OsStr::new(TRASH))?, self.trash_name())?;
-        rustix::fs::renameat(parent, name, &trash, free_name(&trash, entry)?)?;
+        rustix::fs::renameat(parent, name, &trash, unused_name(&trash, entry)?)?;
         failpoint::pass("a volume is moved to the trash");
         rustix::fs::fsync(&trash)?;
         failpoint::pass("the trash is synced");
@@ -146,7 +146,7 @@ impl Volumes {
 
     /// Opens this agent's trash directory at this root.
     fn open_trash(&self, root: &Path) -> rustix::io::Result<OwnedFd> {
-        open_below(&open_below(&open_root(root)?, OsStr::new(TRASH))?, self.trash_name())
+        open_child(&open_child(&open_root(root)?, OsStr::new(TRASH))?, self.trash_name())
     }
 }
 
@@ -155,8 +155,8 @@ fn trash_seq(name: &CString) -> Option<Seq> {
 }
 
 /// Opens the directory at this path, if there is one.
-fn find(root: &Path, below: &Path) -> rustix::io::Result<Option<OwnedFd>> {
-    match open_path(root, below) {
+fn find(root: &Path, relative: &Path) -> rustix::io::Result<Option<OwnedFd>> {
+    match open_path(root, relative) {
         Ok(directory) => Ok(Some(directory)),
         Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::XDEV) => Ok(None),
         Err(errno) => Err(errno),

@@ -41,17 +41,17 @@ struct Cli {
 pub(crate) const STARTED: &str = "started";
 
 /// Settings of an agent on `work_dir`.
-pub(crate) fn config(work_dir: &Path, more: &[&str]) -> Config {
+pub(crate) fn config(work_dir: &Path, extra_args: &[&str]) -> Config {
     let work_dir = work_dir.to_str().unwrap();
     let base = ["agent", "--master", "127.0.0.1:1", "--work-dir", work_dir, "--listen"];
-    let boot: &[&str] = if more.contains(&"--boot-id") { &[] } else { &["--boot-id", "b1"] };
+    let boot: &[&str] = if extra_args.contains(&"--boot-id") { &[] } else { &["--boot-id", "b1"] };
     let base = base.into_iter().chain(["127.0.0.1:0"]).chain(boot.iter().copied());
-    let cli = Cli::try_parse_from(base.chain(more.iter().copied())).unwrap();
+    let cli = Cli::try_parse_from(base.chain(extra_args.iter().copied())).unwrap();
     cli.flags.into_config().unwrap()
 }
 
 /// Returns the command that runs this test binary as a supervisor; see `tests/supervised.rs`.
-pub(crate) fn program() -> SupervisorCommand {
+pub(crate) fn supervisor_command() -> SupervisorCommand {
     let path = std::env::current_exe().unwrap();
     let arguments = ["tests::supervised::supervisor_process", "--exact", "--nocapture"];
     let arguments = arguments.into_iter().chain(["--test-threads", "1"]).map(str::to_owned);
@@ -59,9 +59,9 @@ pub(crate) fn program() -> SupervisorCommand {
 }
 
 /// Creates a temporary directory, in memory if possible: these tests check ordering, not the disk.
-pub(crate) fn folder() -> TempDir {
-    let memory = Path::new("/dev/shm");
-    if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() }.unwrap()
+pub(crate) fn temp_dir() -> TempDir {
+    let tmpfs = Path::new("/dev/shm");
+    if tmpfs.is_dir() { tempfile::tempdir_in(tmpfs) } else { tempfile::tempdir() }.unwrap()
 }
 
 /// A kind of disk to put volumes on.
@@ -74,7 +74,7 @@ pub(crate) enum DiskKind {
 
 /// A work directory with the flags that agents on it start with.
 pub(crate) struct Fixture {
-    pub(crate) folder: TempDir,
+    pub(crate) temp_dir: TempDir,
     pub(crate) kind: DiskKind,
     pub(crate) flags: Vec<String>,
     next_seq: u64,
@@ -102,25 +102,25 @@ impl Fixture {
             }
         };
         let flags = vec!["--resources".to_owned(), resources];
-        Self { folder: folder(), kind, flags, next_seq: 1 }
+        Self { temp_dir: temp_dir(), kind, flags, next_seq: 1 }
     }
 
     pub(crate) fn work_dir(&self) -> &Path {
-        self.folder.path()
+        self.temp_dir.path()
     }
     pub(crate) fn checkpoint(&self) -> PathBuf {
         self.work_dir().join("meta/agent.redb")
     }
-    pub(crate) fn config(&self, more: &[&str]) -> Config {
-        let flags = self.flags.iter().map(String::as_str).chain(more.iter().copied());
+    pub(crate) fn config(&self, extra_args: &[&str]) -> Config {
+        let flags = self.flags.iter().map(String::as_str).chain(extra_args.iter().copied());
         config(self.work_dir(), &flags.collect::<Vec<_>>())
     }
     pub(crate) fn start(&self) -> Agent {
         Agent::try_start(&self.config(&[])).unwrap()
     }
     /// Returns the one-line error of a start that must fail.
-    pub(crate) fn start_error(&self, more: &[&str]) -> String {
-        one_line(&Agent::try_start(&self.config(more)).expect_err("the start is refused"))
+    pub(crate) fn start_error(&self, extra_args: &[&str]) -> String {
+        one_line(&Agent::try_start(&self.config(extra_args)).expect_err("the start is refused"))
     }
     /// Returns the directory of a volume.
     pub(crate) fn directory(&self, id: &str) -> PathBuf {
@@ -141,32 +141,32 @@ impl Fixture {
     }
 
     /// Starts the agent and runs `body`. Returns `None` if it was killed at failpoint number
-    /// `fuel`.
+    /// `kill_at`.
     pub(crate) fn run_until_killed<T>(
         &self,
-        fuel: usize,
+        kill_at: usize,
         failpoints: &mut BTreeSet<&'static str>,
         body: impl FnOnce(&mut Agent) -> T,
     ) -> Option<T> {
-        let (file, image) = (self.checkpoint(), self.work_dir().join("killed"));
-        let on_death = {
-            let (file, image) = (file.clone(), image.clone());
+        let (file, snapshot) = (self.checkpoint(), self.work_dir().join("killed"));
+        let on_kill = {
+            let (file, snapshot) = (file.clone(), snapshot.clone());
             move || {
                 if file.exists() {
-                    std::fs::copy(&file, &image).unwrap();
+                    std::fs::copy(&file, &snapshot).unwrap();
                 }
             }
         };
         let config = self.config(&[]);
-        let end = failpoint::run(fuel, failpoints, on_death, || {
+        let result = failpoint::run(kill_at, failpoints, on_kill, || {
             body(&mut Agent::try_start(&config).unwrap())
         });
         // Dropping the database closed it cleanly. Restore the file as a killed process would leave
         // it.
-        if image.exists() {
-            std::fs::rename(&image, &file).unwrap();
+        if snapshot.exists() {
+            std::fs::rename(&snapshot, &file).unwrap();
         }
-        end
+        result
     }
 }
 
@@ -185,7 +185,7 @@ pub(crate) struct Agent {
     /// The exit reason, if it has exited.
     pub(crate) exit: Option<String>,
     /// Whether to skip launches, as if the agent crashed before them.
-    starts_nothing: bool,
+    skips_launches: bool,
 }
 
 impl Agent {
@@ -194,7 +194,7 @@ impl Agent {
             recovered: recover(config, &Progress::default())?,
             sent: Vec::new(),
             exit: None,
-            starts_nothing: false,
+            skips_launches: false,
         };
         agent.step(Event::Started);
         Ok(agent)
@@ -209,8 +209,8 @@ impl Agent {
                     Action::Checkpoint(writes) => {
                         self.recovered.checkpoint.commit(&writes).unwrap();
                     }
-                    Action::Volumes(VolumeStep::Create { seq, volumes, attempt }) => {
-                        let made = self.recovered.volumes.create(seq, &volumes, attempt);
+                    Action::Volumes(VolumeStep::Create { seq, volumes, source }) => {
+                        let made = self.recovered.volumes.create(seq, &volumes, source);
                         failpoint::pass("the volumes are made");
                         events.push(Event::VolumesCreated(seq, made));
                     }
@@ -222,7 +222,7 @@ impl Agent {
                     Action::EmptyTrash(upto) => self.recovered.volumes.empty_trash(upto),
                     Action::Send(message) => self.sent.push(message),
                     Action::Exit(reason) => self.exit = Some(reason),
-                    Action::Run(RunnerAction::Launch(start)) => self.fake_launch(&start),
+                    Action::Run(RunnerAction::Launch(launch)) => self.fake_launch(&launch),
                     Action::Run(RunnerAction::Recover(name, row, _)) => {
                         let work_dir = &self.recovered.launch_context.work_dir;
                         let run =
@@ -241,16 +241,17 @@ impl Agent {
     }
 
     /// Claims the run as a supervisor would, and appends the task ids to a file.
-    fn fake_launch(&mut self, start: &ExecutorLaunch) {
-        if self.starts_nothing {
+    fn fake_launch(&mut self, launch: &ExecutorLaunch) {
+        if self.skips_launches {
             return;
         }
         let work_dir = &self.recovered.launch_context.work_dir;
-        let run = crate::exec::runner::plan::run_directory(work_dir, &start.row.container);
+        let run = crate::exec::runner::plan::run_directory(work_dir, &launch.row.container);
         std::fs::create_dir_all(&run).unwrap();
         failpoint::pass("the directory of a run is made");
-        let proof = SupervisorIdentity { version: 1, pid: 1, started: 1, boot_id: "b1".to_owned() };
-        if !Claim::acquire(&run, &proof).unwrap() {
+        let identity =
+            SupervisorIdentity { version: 1, pid: 1, started: 1, boot_id: "b1".to_owned() };
+        if !Claim::acquire(&run, &identity).unwrap() {
             return;
         }
         failpoint::pass("the proof is there");
@@ -259,7 +260,7 @@ impl Agent {
             .append(true)
             .open(work_dir.join(STARTED))
             .unwrap();
-        for task in &start.tasks {
+        for task in &launch.tasks {
             std::io::Write::write_all(&mut started, format!("{}\n", task.task_id).as_bytes())
                 .unwrap();
         }
@@ -268,12 +269,12 @@ impl Agent {
     /// Checkpoints a launch without starting its supervisor.
     pub(crate) fn launch_without_runner(&mut self, order: Order) {
         self.register();
-        self.describe(std::slice::from_ref(&order));
-        self.starts_nothing = true;
+        self.send_launch_facts(std::slice::from_ref(&order));
+        self.skips_launches = true;
         self.receive(MasterMessage::Orders(vec![order]));
     }
 
-    fn describe(&mut self, orders: &[Order]) {
+    fn send_launch_facts(&mut self, orders: &[Order]) {
         for order in orders {
             if let Operation::Launch(launch) = &order.operation {
                 let facts = crate::exec::runner::plan::facts(launch);
@@ -305,7 +306,7 @@ impl Agent {
             let applied = self.applied();
             let missing: Vec<Order> = batch.iter().filter(|o| o.seq > applied).cloned().collect();
             if !missing.is_empty() {
-                self.describe(&missing);
+                self.send_launch_facts(&missing);
                 self.receive(MasterMessage::Orders(missing));
             }
         }
@@ -332,8 +333,8 @@ impl Agent {
     }
     /// Failures that no master has acknowledged.
     pub(crate) fn failures(&self) -> Vec<String> {
-        let ended = self.recovered.core.ended();
-        let failed = ended.filter_map(|ended| match &ended.settled.outcome {
+        let completed = self.recovered.core.ended();
+        let failed = completed.filter_map(|completed| match &completed.result.outcome {
             resources::cluster::message::Outcome::Finished => None,
             resources::cluster::message::Outcome::Failed { reason } => Some(reason.clone()),
         });
@@ -351,20 +352,20 @@ impl Agent {
 
 /// Returns all directories and file contents below a directory.
 pub(crate) fn snapshot_tree(folder: &Path) -> Vec<(PathBuf, Option<Vec<u8>>)> {
-    let mut image = Vec::new();
+    let mut snapshot = Vec::new();
     let mut folders = vec![folder.to_owned()];
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(folder).unwrap().flatten() {
             let path = entry.path();
             if entry.file_type().unwrap().is_dir() {
                 folders.push(path.clone());
-                image.push((path, None));
+                snapshot.push((path, None));
             } else {
                 let bytes = std::fs::read(&path).unwrap_or_default();
-                image.push((path, Some(bytes)));
+                snapshot.push((path, Some(bytes)));
             }
         }
     }
-    image.sort();
-    image
+    snapshot.sort();
+    snapshot
 }

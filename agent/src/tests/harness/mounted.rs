@@ -6,7 +6,7 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-use super::folder;
+use super::temp_dir;
 
 /// A temporary file system that is unmounted on drop.
 pub(crate) struct Mounted(pub(crate) TempDir);
@@ -14,7 +14,7 @@ pub(crate) struct Mounted(pub(crate) TempDir);
 impl Mounted {
     /// Mounts a tmpfs. Returns `None` if the process may not mount.
     pub(crate) fn try_new(options: &str) -> Option<Self> {
-        let mounted = Self(folder());
+        let mounted = Self(temp_dir());
         mounted.mount(options).then_some(mounted)
     }
     pub(crate) fn path(&self) -> &Path {

@@ -59,13 +59,13 @@ impl Fixture {
         let volumes = volumes.iter().map(|(id, mb)| self.volume(id, *mb)).collect();
         self.order(Operation::Destroy { volumes })
     }
-    pub(crate) fn grow(&mut self, id: &str, mb: i64, by: i64) -> Order {
-        let (volume, addition) = (self.volume(id, mb), self.reserved(by));
+    pub(crate) fn grow(&mut self, id: &str, mb: i64, delta_mb: i64) -> Order {
+        let (volume, addition) = (self.volume(id, mb), self.reserved(delta_mb));
         self.order(Operation::Grow { volume: volume.into(), addition: addition.into() })
     }
-    pub(crate) fn shrink(&mut self, id: &str, mb: i64, by: i64) -> Order {
+    pub(crate) fn shrink(&mut self, id: &str, mb: i64, delta_mb: i64) -> Order {
         let volume = self.volume(id, mb);
-        let subtract = Scalar::from_milli(by * 1_000);
+        let subtract = Scalar::from_milli(delta_mb * 1_000);
         self.order(Operation::Shrink { volume: volume.into(), subtract })
     }
 }

@@ -36,18 +36,18 @@ use crate::core::tasks::row::TaskName;
 /// The model of the checkpoint.
 #[derive(Default)]
 struct Model {
-    memory: DurableState,
+    durable: DurableState,
     total: Resources,
 }
 
 impl Model {
     fn write(&mut self, row: Write) {
-        let memory = &mut self.memory;
+        let durable = &mut self.durable;
         match row {
-            Write::Fence(fence) => memory.fence = Some(fence),
-            Write::AgentId(agent_id) => memory.agent_id = Some(agent_id),
-            Write::Masters(masters) => memory.masters = masters,
-            Write::Intents(orders) => memory.intents = orders,
+            Write::Fence(fence) => durable.fence = Some(fence),
+            Write::AgentId(agent_id) => durable.agent_id = Some(agent_id),
+            Write::Masters(masters) => durable.masters = masters,
+            Write::Intents(orders) => durable.intents = orders,
             Write::Entries { removed, put } => {
                 for resource in removed.iter().chain(put.iter().map(|(resource, _)| resource)) {
                     if let Some(entry) = self.total.counterpart(resource).cloned() {
@@ -58,20 +58,20 @@ impl Model {
                     (0..count).for_each(|_| self.total.add(&resource));
                 }
             }
-            Write::Settle(ended) => {
-                memory.settled.insert(ended.settled.seq, *ended);
+            Write::Complete(order) => {
+                durable.completed.insert(order.result.seq, *order);
             }
-            Write::Forget(upto) => memory.settled = memory.settled.split_off(&upto.next()),
+            Write::Forget(upto) => durable.completed = durable.completed.split_off(&upto.next()),
             Write::Applied { seq, failed } => {
-                (memory.applied_seq, memory.failed_seq) = (seq, failed);
+                (durable.applied_seq, durable.failed_seq) = (seq, failed);
             }
             Write::Volume(key, record) => {
-                memory.volumes.insert(key, record);
+                durable.volumes.insert(key, record);
             }
             Write::RemoveVolume(key) => {
-                memory.volumes.remove(&key);
+                durable.volumes.remove(&key);
             }
-            Write::Tasks(row) => tasks::write(&mut memory.tasks, row),
+            Write::Tasks(row) => tasks::write(&mut durable.tasks, row),
         }
     }
 
@@ -94,15 +94,15 @@ impl Model {
             shutdown_grace: Duration::from_secs(5),
             is_cleanup: false,
         };
-        Core::new(identity, settings, self.memory.clone(), total, BTreeMap::new())
+        Core::new(identity, settings, self.durable.clone(), total, BTreeMap::new())
     }
 }
 
 struct ScriptRunner {
     core: Core,
     model: Model,
-    boots: u64,
-    waiting: Seq,
+    boot_counter: u64,
+    pending_seq: Seq,
     clock: Clock,
     /// The UUID of the last status sent for each task.
     sent: BTreeMap<TaskName, UpdateId>,
@@ -112,7 +112,7 @@ impl ScriptRunner {
     fn new() -> Self {
         let model = Model::default();
         let (clock, sent) = (Clock::default(), BTreeMap::new());
-        Self { core: model.core(1), model, boots: 0, waiting: Seq(0), clock, sent }
+        Self { core: model.core(1), model, boot_counter: 0, pending_seq: Seq(0), clock, sent }
     }
 
     fn command(&mut self, line: &str) -> String {
@@ -169,8 +169,8 @@ impl ScriptRunner {
     }
 
     fn boot(&mut self) -> String {
-        self.boots += 1;
-        self.core = self.model.core(self.boots);
+        self.boot_counter += 1;
+        self.core = self.model.core(self.boot_counter);
         self.step(Event::Started)
     }
 
@@ -182,10 +182,10 @@ impl ScriptRunner {
                     let (device, inode) = text.split_once(':').unwrap();
                     Marker::new(device.parse().unwrap(), inode.parse().unwrap())
                 };
-                Event::VolumesCreated(self.waiting, Ok(rest.split(' ').map(marker).collect()))
+                Event::VolumesCreated(self.pending_seq, Ok(rest.split(' ').map(marker).collect()))
             }
-            "failed" => Event::VolumesCreated(self.waiting, Err(rest.to_owned())),
-            "removed" => Event::VolumesRemoved(self.waiting),
+            "failed" => Event::VolumesCreated(self.pending_seq, Err(rest.to_owned())),
+            "removed" => Event::VolumesRemoved(self.pending_seq),
             other => panic!("unknown result {other}"),
         };
         self.step(event)
@@ -201,7 +201,7 @@ impl ScriptRunner {
                 }
                 Action::Volumes(
                     VolumeStep::Create { seq, .. } | VolumeStep::Destroy { seq, .. },
-                ) => self.waiting = seq,
+                ) => self.pending_seq = seq,
                 Action::Send(AgentMessage::Statuses(updates)) => {
                     for StatusUpdate { framework_id, status, .. } in updates {
                         let name = TaskName { framework_id, task_id: status.task_id };
@@ -328,13 +328,13 @@ fn golden_scripts() {
     assert!(!scripts.is_empty(), "no script was found");
     for path in scripts {
         let script = std::fs::read_to_string(&path).unwrap();
-        let played = run_script(&script);
+        let actual = run_script(&script);
         if is_recording {
             std::fs::File::create(&path)
-                .and_then(|mut file| std::io::Write::write_all(&mut file, played.as_bytes()))
+                .and_then(|mut file| std::io::Write::write_all(&mut file, actual.as_bytes()))
                 .unwrap();
-        } else if script != played {
-            differing.push(format!("{}:\n{played}", path.display()));
+        } else if script != actual {
+            differing.push(format!("{}:\n{actual}", path.display()));
         }
     }
     assert!(

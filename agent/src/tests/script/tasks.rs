@@ -19,33 +19,33 @@ use crate::core::tasks::event::{
 };
 use crate::core::tasks::row::{ExecutorKind, FrameworkTraits, StatusRow, TaskName};
 
-pub(crate) fn write(memory: &mut DurableTasks, row: TaskWrite) {
+pub(crate) fn write(durable: &mut DurableTasks, row: TaskWrite) {
     match row {
         TaskWrite::Framework(id, Some(row)) => {
-            memory.frameworks.insert(id, row);
+            durable.frameworks.insert(id, row);
         }
         TaskWrite::Framework(id, None) => {
-            memory.frameworks.remove(&id);
+            durable.frameworks.remove(&id);
         }
         TaskWrite::Executor(name, Some(row)) => {
-            memory.executors.entry(name).or_insert((*row, 0));
+            durable.executors.entry(name).or_insert((*row, 0));
         }
         TaskWrite::Executor(name, None) => {
-            memory.executors.remove(&name);
+            durable.executors.remove(&name);
         }
         TaskWrite::LastEvent(name, number) => {
-            if let Some((_, last_event)) = memory.executors.get_mut(&name) {
+            if let Some((_, last_event)) = durable.executors.get_mut(&name) {
                 *last_event = number;
             }
         }
         TaskWrite::Task(name, Some(row)) => {
-            memory.tasks.insert(name, (*row, StatusRow::new()));
+            durable.tasks.insert(name, (*row, StatusRow::new()));
         }
         TaskWrite::Task(name, None) => {
-            memory.tasks.remove(&name);
+            durable.tasks.remove(&name);
         }
         TaskWrite::Status(name, row) => {
-            memory.tasks.get_mut(&name).expect("a status belongs to a task").1 = *row;
+            durable.tasks.get_mut(&name).expect("a status belongs to a task").1 = *row;
         }
     }
 }
@@ -151,7 +151,7 @@ pub(crate) fn event(word: &str, rest: &str) -> Option<TaskEvent> {
             TaskEvent::ExecutorRecovery(executor(name), found)
         }
         "failed" => TaskEvent::LaunchFailed(executor(name), rest.to_owned()),
-        "vanished" => TaskEvent::Vanished(executor(name)),
+        "vanished" => TaskEvent::SupervisorLost(executor(name)),
         "subscribed" => TaskEvent::Subscribed {
             executor: executor(name),
             tasks: list(rest),

@@ -19,7 +19,7 @@ const STEP_MILLI: i64 = 1_500;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SlotState {
     /// Nothing.
-    Nothing,
+    Empty,
     /// A pool without a volume.
     Pool,
     /// A pool with a volume.
@@ -75,14 +75,14 @@ pub struct Slot {
     /// Unresolved steps, in order.
     pub pending: Vec<PlannedStep>,
     /// Number of volumes created, for unique ids.
-    made: usize,
+    volumes_created: usize,
 }
 
 impl Slot {
     /// A slot that holds nothing.
     #[must_use]
     pub fn new(agent: usize, label: String) -> Self {
-        Self { agent, label, state: SlotState::Nothing, pending: Vec::new(), made: 0 }
+        Self { agent, label, state: SlotState::Empty, pending: Vec::new(), volumes_created: 0 }
     }
 
     /// Returns the state after all unresolved steps succeed.
@@ -96,7 +96,7 @@ impl Slot {
     pub fn volume(&self) -> Option<&str> {
         match &self.state {
             SlotState::Volume { id, .. } => Some(id),
-            SlotState::Nothing | SlotState::Pool => None,
+            SlotState::Empty | SlotState::Pool => None,
         }
     }
 
@@ -104,7 +104,7 @@ impl Slot {
     pub fn plan(&mut self, rng: &mut impl Rng) {
         let before = self.planned_state().clone();
         let step = match &before {
-            SlotState::Nothing => Step::Reserve,
+            SlotState::Empty => Step::Reserve,
             SlotState::Pool if rng.random_ratio(1, 4) => Step::Unreserve,
             SlotState::Pool => Step::Create,
             SlotState::Volume { milli, .. } => match rng.random_range(0..4) {
@@ -129,8 +129,8 @@ impl Slot {
 
     /// Plans the steps that leave the slot with a volume.
     pub fn plan_volume(&mut self) {
-        if *self.planned_state() == SlotState::Nothing {
-            self.add(Step::Reserve, SlotState::Nothing);
+        if *self.planned_state() == SlotState::Empty {
+            self.add(Step::Reserve, SlotState::Empty);
         }
         if *self.planned_state() == SlotState::Pool {
             self.add(Step::Create, SlotState::Pool);
@@ -147,10 +147,10 @@ impl Slot {
     fn add(&mut self, step: Step, before: SlotState) {
         let after = match (step, &before) {
             (Step::Reserve | Step::Destroy, _) => SlotState::Pool,
-            (Step::Unreserve, _) => SlotState::Nothing,
+            (Step::Unreserve, _) => SlotState::Empty,
             (Step::Create, _) => {
-                self.made += 1;
-                let id = format!("{}-v{}", self.label, self.made);
+                self.volumes_created += 1;
+                let id = format!("{}-v{}", self.label, self.volumes_created);
                 SlotState::Volume { id, milli: VOLUME_MILLI }
             }
             (Step::Grow, SlotState::Volume { id, milli }) => {
@@ -159,7 +159,7 @@ impl Slot {
             (Step::Shrink, SlotState::Volume { id, milli }) => {
                 SlotState::Volume { id: id.clone(), milli: milli - STEP_MILLI }
             }
-            (Step::Grow | Step::Shrink, SlotState::Nothing | SlotState::Pool) => before.clone(),
+            (Step::Grow | Step::Shrink, SlotState::Empty | SlotState::Pool) => before.clone(),
         };
         self.pending.push(PlannedStep { step, before, after, outcome: None, operation_id: None });
     }
@@ -177,7 +177,7 @@ impl Slot {
             SlotState::Volume { id, milli } => {
                 Object::Volume { pool: self.label.clone(), id: id.clone(), milli: *milli }
             }
-            SlotState::Nothing | SlotState::Pool => Object::Pool { label: self.label.clone() },
+            SlotState::Empty | SlotState::Pool => Object::Pool { label: self.label.clone() },
         };
         (self.agent, object)
     }
@@ -203,14 +203,14 @@ mod tests {
         for _ in 0..500 {
             slot.plan(&mut rng);
         }
-        let mut held = SlotState::Nothing;
+        let mut state = SlotState::Empty;
         let mut seen = Vec::new();
         for planned in &slot.pending {
-            assert_eq!(planned.before, held);
+            assert_eq!(planned.before, state);
             if let SlotState::Volume { milli, .. } = planned.after {
                 assert!((1..=POOL_MILLI).contains(&milli), "{planned:?}");
             }
-            held = planned.after.clone();
+            state = planned.after.clone();
             if !seen.contains(&planned.step) {
                 seen.push(planned.step);
             }
@@ -225,7 +225,7 @@ mod tests {
         assert!(slot.pending.is_empty());
         slot.plan_volume();
         slot.plan_cleanup();
-        assert_eq!(*slot.planned_state(), SlotState::Nothing);
+        assert_eq!(*slot.planned_state(), SlotState::Empty);
         let steps: Vec<Step> = slot.pending.iter().map(|planned| planned.step).collect();
         assert_eq!(steps, [Step::Reserve, Step::Create, Step::Destroy, Step::Unreserve]);
     }

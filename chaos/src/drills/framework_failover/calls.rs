@@ -12,10 +12,10 @@ const VOLUME_MB: u32 = 1;
 const MOUNT: &str = "data";
 
 /// File in the volume to which each start of the task adds its process id.
-pub(in crate::drills) const STARTS: &str = "starts";
+pub(in crate::drills) const STARTS_FILE: &str = "starts";
 
 /// The resources of one job: CPUs, and memory and disk in MB.
-pub(in crate::drills) const JOB: (f64, f64, f64) = (0.01, 1.0, 1.0);
+pub(in crate::drills) const JOB_RESOURCES: (f64, f64, f64) = (0.01, 1.0, 1.0);
 
 /// The framework's identity.
 #[derive(Debug, Clone)]
@@ -134,13 +134,13 @@ impl Identity {
             "persistence": persistence,
             "volume": {"container_path": MOUNT, "mode": "RW"},
         });
-        let (cpus, mem, _) = JOB;
+        let (cpus, mem, _) = JOB_RESOURCES;
         let task = json!({
             "name": task_id,
             "task_id": {"value": task_id},
             "agent_id": {"value": agent_id},
             "resources": [scalar("cpus", cpus), scalar("mem", mem), volume],
-            "command": {"value": format!("echo $$ >> {MOUNT}/{STARTS}; exec sleep 86400")},
+            "command": {"value": format!("echo $$ >> {MOUNT}/{STARTS_FILE}; exec sleep 86400")},
         });
         let id = |step: &str| json!({"value": operation_id(task_id, attempt, step)});
         vec![

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail};
 use serde_json::Value;
 
-use super::calls::{self, Identity, JOB};
+use super::calls::{self, Identity, JOB_RESOURCES};
 use crate::client::scheduler::{Subscribed, Subscription};
 use crate::client::{Client, Outcome, wait};
 
@@ -40,7 +40,7 @@ pub(in crate::drills) struct Job {
 
 /// An ACCEPT that is ready to be sent.
 #[derive(Debug)]
-pub(in crate::drills) struct Prepared {
+pub(in crate::drills) struct PreparedAccept {
     pub(in crate::drills) address: String,
     pub(in crate::drills) stream_id: String,
     pub(in crate::drills) call: Value,
@@ -65,7 +65,7 @@ pub(in crate::drills) struct Framework {
     masters: Vec<String>,
     stream: Option<Box<Subscription>>,
     /// Whether tasks are being ended on purpose.
-    pub(in crate::drills) is_ending: bool,
+    pub(in crate::drills) is_tearing_down: bool,
     /// Tasks that die with their agent and may end in any terminal state.
     pub(in crate::drills) expected_to_end: BTreeSet<String>,
 }
@@ -84,7 +84,7 @@ impl Framework {
             reconciled: BTreeMap::new(),
             masters,
             stream: None,
-            is_ending: false,
+            is_tearing_down: false,
             expected_to_end: BTreeSet::new(),
         }
     }
@@ -127,7 +127,7 @@ impl Framework {
                     Some(event) if event["type"] == "SUBSCRIBED" => {
                         self.subscribed_at = Instant::now();
                         self.stream = Some(stream);
-                        return self.subscribed(&event).await;
+                        return self.on_subscribed(&event).await;
                     }
                     Some(event) => bail!("SUBSCRIBE: {event}"),
                     None => wait::pause().await,
@@ -136,18 +136,19 @@ impl Framework {
         }
     }
 
-    async fn subscribed(&mut self, event: &Value) -> anyhow::Result<()> {
+    async fn on_subscribed(&mut self, event: &Value) -> anyhow::Result<()> {
         let id = event["subscribed"]["framework_id"]["value"].as_str().context("no id")?;
         match &self.identity.framework_id {
-            Some(own) if own != id => {
-                self.violations.push(format!("id changed from {own} to {id}"))
+            Some(current) if current != id => {
+                self.violations.push(format!("id changed from {current} to {id}"))
             }
             _ => self.identity.framework_id = Some(id.to_owned()),
         }
         let sent = self.jobs.iter().filter(|(_, job)| job.stage == Stage::Sent);
-        let asked: Vec<_> = sent.map(|(id, job)| (id.as_str(), job.agent_id.as_deref())).collect();
-        if !asked.is_empty() {
-            let call = self.identity.reconcile(&asked);
+        let unconfirmed: Vec<_> =
+            sent.map(|(id, job)| (id.as_str(), job.agent_id.as_deref())).collect();
+        if !unconfirmed.is_empty() {
+            let call = self.identity.reconcile(&unconfirmed);
             self.send(&call).await?;
         }
         Ok(())
@@ -173,21 +174,21 @@ impl Framework {
     }
 
     /// Handles events, resubscribing when the stream ends, until `done` succeeds.
-    pub(in crate::drills) async fn until(
+    pub(in crate::drills) async fn run_until(
         &mut self,
-        what: &str,
+        description: &str,
         deadline: Duration,
         done: impl Fn(&Self) -> Result<(), String>,
     ) -> anyhow::Result<()> {
         let begin = Instant::now();
         while let Err(missing) = done(self) {
-            let left = deadline.checked_sub(begin.elapsed());
-            let step = tokio::time::timeout(left.unwrap_or_default(), self.step()).await;
+            let remaining = deadline.checked_sub(begin.elapsed());
+            let step = tokio::time::timeout(remaining.unwrap_or_default(), self.step()).await;
             match step {
                 Ok(Ok(Some(prepared))) => self.post(prepared).await?,
                 Ok(Ok(None)) => {}
-                Ok(Err(error)) => return Err(error.context(format!("{what}: {missing}"))),
-                Err(_) => bail!("{what}: not within {} s: {missing}", deadline.as_secs()),
+                Ok(Err(error)) => return Err(error.context(format!("{description}: {missing}"))),
+                Err(_) => bail!("{description}: not within {} s: {missing}", deadline.as_secs()),
             }
         }
         Ok(())
@@ -197,7 +198,7 @@ impl Framework {
     pub(in crate::drills) async fn next_accept(
         &mut self,
         deadline: Duration,
-    ) -> anyhow::Result<Prepared> {
+    ) -> anyhow::Result<PreparedAccept> {
         let next = async {
             loop {
                 if let Some(prepared) = self.step().await? {
@@ -209,8 +210,8 @@ impl Framework {
         waited.unwrap_or_else(|_| bail!("no offer within {} s", deadline.as_secs()))
     }
 
-    async fn post(&mut self, prepared: Prepared) -> anyhow::Result<()> {
-        let Prepared { address, stream_id, call, task_ids } = prepared;
+    async fn post(&mut self, prepared: PreparedAccept) -> anyhow::Result<()> {
+        let PreparedAccept { address, stream_id, call, task_ids } = prepared;
         let outcome = self.client.schedule(&address, &stream_id, &call).await;
         self.handle_accept_outcome(&task_ids, &outcome)
     }
@@ -235,7 +236,7 @@ impl Framework {
     }
 
     /// Handles one event or the end of the stream.
-    async fn step(&mut self) -> anyhow::Result<Option<Prepared>> {
+    async fn step(&mut self) -> anyhow::Result<Option<PreparedAccept>> {
         let Some(stream) = &mut self.stream else {
             self.subscribe().await?;
             return Ok(None);
@@ -245,13 +246,13 @@ impl Framework {
             return Ok(None);
         };
         match event["type"].as_str().unwrap_or_default() {
-            "OFFERS" => return self.offers(&event["offers"]["offers"]).await,
-            "UPDATE" => self.update(&event["update"]["status"]).await?,
+            "OFFERS" => return self.on_offers(&event["offers"]["offers"]).await,
+            "UPDATE" => self.on_task_update(&event["update"]["status"]).await?,
             "UPDATE_OPERATION_STATUS" => {
-                self.operation(&event["update_operation_status"]["status"]).await?;
+                self.on_operation_update(&event["update_operation_status"]["status"]).await?;
             }
             "ERROR" => self.violations.push(format!("received {}", event["error"])),
-            "FAILURE" if !self.is_ending && self.expected_to_end.is_empty() => {
+            "FAILURE" if !self.is_tearing_down && self.expected_to_end.is_empty() => {
                 self.violations.push(format!("received {event}"))
             }
             _ => {}
@@ -260,7 +261,7 @@ impl Framework {
     }
 
     /// Uses the first offer that fits and declines the others.
-    async fn offers(&mut self, offers: &Value) -> anyhow::Result<Option<Prepared>> {
+    async fn on_offers(&mut self, offers: &Value) -> anyhow::Result<Option<PreparedAccept>> {
         self.offered_at.get_or_insert_with(Instant::now);
         let mut prepared = None;
         let mut unwanted = Vec::new();
@@ -283,12 +284,12 @@ impl Framework {
         Ok(prepared)
     }
 
-    fn prepare(&mut self, id: &str, offer: &Value) -> anyhow::Result<Option<Prepared>> {
+    fn prepare(&mut self, id: &str, offer: &Value) -> anyhow::Result<Option<PreparedAccept>> {
         let agent_id = offer["agent_id"]["value"].as_str().context("an offer without agent")?;
         let Some(stream) = &self.stream else { return Ok(None) };
         let wanted = self.jobs.iter_mut().filter(|(_, job)| job.stage == Stage::Waiting);
         let (mut operations, mut task_ids) = (Vec::new(), Vec::new());
-        for (task_id, job) in wanted.take(fitting(offer).min(JOBS_PER_ACCEPT)) {
+        for (task_id, job) in wanted.take(jobs_that_fit(offer).min(JOBS_PER_ACCEPT)) {
             job.stage = Stage::Sent;
             job.agent_id = Some(agent_id.to_owned());
             job.attempt += 1;
@@ -296,7 +297,7 @@ impl Framework {
             task_ids.push(task_id.clone());
         }
         let call = self.identity.accept(id, &operations);
-        Ok((!operations.is_empty()).then(|| Prepared {
+        Ok((!operations.is_empty()).then(|| PreparedAccept {
             address: stream.address.clone(),
             stream_id: stream.stream_id.clone(),
             call,
@@ -304,7 +305,7 @@ impl Framework {
         }))
     }
 
-    async fn update(&mut self, status: &Value) -> anyhow::Result<()> {
+    async fn on_task_update(&mut self, status: &Value) -> anyhow::Result<()> {
         let task_id = status["task_id"]["value"].as_str().context("a status without task")?;
         let state = status["state"].as_str().context("a status without state")?;
         if status["reason"] == "REASON_RECONCILIATION" {
@@ -324,8 +325,9 @@ impl Framework {
                 self.send(&self.identity.revive()).await?;
             }
             (state, stage) => {
-                let is_doomed = self.expected_to_end.contains(task_id) && *stage == Stage::Running;
-                if !(is_doomed || self.is_ending && state == "TASK_KILLED") {
+                let is_expected =
+                    self.expected_to_end.contains(task_id) && *stage == Stage::Running;
+                if !(is_expected || self.is_tearing_down && state == "TASK_KILLED") {
                     let text = format!("task {task_id} is {state} after {stage:?}: {status}");
                     self.violations.push(text);
                 }
@@ -339,7 +341,7 @@ impl Framework {
         Ok(())
     }
 
-    async fn operation(&mut self, status: &Value) -> anyhow::Result<()> {
+    async fn on_operation_update(&mut self, status: &Value) -> anyhow::Result<()> {
         let id = status["operation_id"]["value"].as_str().context("a status without operation")?;
         let state = status["state"].as_str().unwrap_or_default().to_owned();
         let uuid = status["uuid"]["value"].as_str().unwrap_or_default().to_owned();
@@ -353,26 +355,28 @@ impl Framework {
 
     /// Reports operations with several final statuses, and those of running tasks without one.
     pub(in crate::drills) fn check_operation_statuses(&self) -> Vec<String> {
-        let mut wrong = Vec::new();
-        for (id, told) in self.operations.iter().filter(|(_, told)| told.len() > 1) {
-            wrong.push(format!("operation {id} received several final statuses: {told:?}"));
+        let mut violations = Vec::new();
+        for (id, received) in self.operations.iter().filter(|(_, received)| received.len() > 1) {
+            violations
+                .push(format!("operation {id} received several final statuses: {received:?}"));
         }
         for (task_id, job) in self.jobs.iter().filter(|(_, job)| job.stage == Stage::Running) {
             for step in ["reserve", "create"] {
                 let id = calls::operation_id(task_id, job.attempt, step);
-                let told = self.operations.get(&id).and_then(BTreeSet::first);
-                if told.is_none_or(|(state, _)| state != "OPERATION_FINISHED") {
-                    wrong.push(format!("operation {id} of a running task received {told:?}"));
+                let received = self.operations.get(&id).and_then(BTreeSet::first);
+                if received.is_none_or(|(state, _)| state != "OPERATION_FINISHED") {
+                    violations
+                        .push(format!("operation {id} of a running task received {received:?}"));
                 }
             }
         }
-        wrong
+        violations
     }
 }
 
 /// Returns how many jobs fit into an offer.
-fn fitting(offer: &Value) -> usize {
-    let of = |name: &str| {
+fn jobs_that_fit(offer: &Value) -> usize {
+    let amount = |name: &str| {
         let resources = offer["resources"].as_array().into_iter().flatten();
         let plain = resources.filter(|resource| {
             resource["name"] == name
@@ -381,8 +385,8 @@ fn fitting(offer: &Value) -> usize {
         });
         plain.filter_map(|resource| resource["scalar"]["value"].as_f64()).sum::<f64>()
     };
-    let (cpus, mem, disk) = JOB;
-    let counts = [of("cpus") / cpus, of("mem") / mem, of("disk") / disk];
+    let (cpus, mem, disk) = JOB_RESOURCES;
+    let counts = [amount("cpus") / cpus, amount("mem") / mem, amount("disk") / disk];
     let fits = |jobs: &u32| counts.iter().all(|count| *count >= f64::from(*jobs));
     (1..).take_while(fits).take(JOBS_PER_ACCEPT).count()
 }

@@ -57,8 +57,8 @@ struct Drill {
     agents: BTreeMap<String, PathBuf>,
     rng: StdRng,
     /// Prefix of every task, label and volume of this run.
-    run: String,
-    made: usize,
+    run_prefix: String,
+    jobs_created: usize,
 }
 
 /// Runs the drill, cleans up, and returns a report with any violations.
@@ -73,25 +73,25 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
     let mut report = Report { seed, ..Report::default() };
     let mut drill = Drill::prepare(&options, seed).await?;
     drill.framework.subscribe().await?;
-    let each = options.tasks.checked_div(2 * options.rounds).unwrap_or_default().max(1);
-    drill.launch(options.tasks - each * options.rounds).await?;
+    let jobs_per_round = options.tasks.checked_div(2 * options.rounds).unwrap_or_default().max(1);
+    drill.launch(options.tasks - jobs_per_round * options.rounds).await?;
     for round in options.record.rounds(options.rounds) {
-        match drill.round(round, each).await {
+        match drill.round(round, jobs_per_round).await {
             Ok(done) => {
                 tracing::info!("round {round}/{}: {done}", options.rounds);
                 report.rounds.push(done);
             }
             Err(error) => {
-                report.cleanup.push(format!("round {round} did not end: {error:#}"));
+                report.other_violations.push(format!("round {round} did not end: {error:#}"));
                 break;
             }
         }
     }
     report.operations = drill.framework.operations.len();
     if let Err(error) = drill.clean_up().await {
-        report.cleanup.push(format!("clean-up: {error:#}"));
+        report.other_violations.push(format!("clean-up: {error:#}"));
     }
-    report.cleanup.append(&mut drill.framework.violations);
+    report.other_violations.append(&mut drill.framework.violations);
     Ok(report)
 }
 
@@ -115,15 +115,22 @@ impl Drill {
         }
         // The timestamp distinguishes two runs with the same seed.
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let run = format!("{seed:x}-{:x}-", now.as_millis());
-        let framework = Framework::new(client, cluster.masters(), &format!("drill {run}"));
-        Ok(Self { cluster, framework, agents, rng: StdRng::seed_from_u64(seed), run, made: 0 })
+        let run_prefix = format!("{seed:x}-{:x}-", now.as_millis());
+        let framework = Framework::new(client, cluster.masters(), &format!("drill {run_prefix}"));
+        Ok(Self {
+            cluster,
+            framework,
+            agents,
+            rng: StdRng::seed_from_u64(seed),
+            run_prefix,
+            jobs_created: 0,
+        })
     }
 
     fn add_jobs(&mut self, jobs: usize) {
         for _ in 0..jobs {
-            self.made += 1;
-            self.framework.add_job(format!("{}{}", self.run, self.made));
+            self.jobs_created += 1;
+            self.framework.add_job(format!("{}{}", self.run_prefix, self.jobs_created));
         }
     }
 
@@ -131,14 +138,14 @@ impl Drill {
         self.add_jobs(jobs);
         let revive = self.framework.identity.revive();
         self.framework.send(&revive).await?;
-        self.all_run().await
+        self.wait_until_all_running().await
     }
 
-    async fn all_run(&mut self) -> anyhow::Result<()> {
+    async fn wait_until_all_running(&mut self) -> anyhow::Result<()> {
         self.framework
-            .until("all tasks run", DEADLINE, |framework| {
-                let open = framework.count(&Stage::Waiting) + framework.count(&Stage::Sent);
-                if open == 0 { Ok(()) } else { Err(format!("{open} do not")) }
+            .run_until("all tasks run", DEADLINE, |framework| {
+                let pending = framework.count(&Stage::Waiting) + framework.count(&Stage::Sent);
+                if pending == 0 { Ok(()) } else { Err(format!("{pending} do not")) }
             })
             .await
     }
@@ -160,7 +167,7 @@ impl Drill {
         let killed_at = killed_at?;
         self.framework.handle_accept_outcome(&prepared.task_ids, &outcome)?;
         self.framework
-            .until("a new leader", DEADLINE, |framework| {
+            .run_until("a new leader", DEADLINE, |framework| {
                 let is_new = framework.subscribed_at > killed_at;
                 if is_new { Ok(()) } else { Err("the old stream is open".to_owned()) }
             })
@@ -168,12 +175,12 @@ impl Drill {
         let subscribed_ms = self.framework.subscribed_at.duration_since(killed_at).as_millis();
         self.framework.send(&revive).await?;
         self.framework
-            .until("an offer", DEADLINE, |framework| {
+            .run_until("an offer", DEADLINE, |framework| {
                 framework.offered_at.map(|_| ()).ok_or_else(|| "none came".to_owned())
             })
             .await?;
         let offered_at = self.framework.offered_at.context("an offer just came")?;
-        self.all_run().await?;
+        self.wait_until_all_running().await?;
         self.cluster.wait_for_exit(&[Member::Master(leader)], DEADLINE).await?;
         let next = self.master_index(self.framework.address()?)?;
         self.cluster.start(Member::Master(leader))?;
@@ -205,11 +212,11 @@ impl Drill {
     /// Waits for the final status of every running task's operations, which may follow the task's.
     async fn wait_for_operation_statuses(&mut self) -> anyhow::Result<()> {
         self.framework
-            .until("statuses of all operations", DEADLINE, |framework| {
+            .run_until("statuses of all operations", DEADLINE, |framework| {
                 match framework
                     .check_operation_statuses()
                     .into_iter()
-                    .find(|wrong| wrong.ends_with("None"))
+                    .find(|violations| violations.ends_with("None"))
                 {
                     Some(missing) => Err(missing),
                     None => Ok(()),
@@ -222,15 +229,17 @@ impl Drill {
     async fn check_reconciliation(&mut self) -> anyhow::Result<Vec<String>> {
         self.framework.reconcile_all().await?;
         self.framework
-            .until("a status of every task", DEADLINE, |framework| {
-                let silent =
+            .run_until("a status of every task", DEADLINE, |framework| {
+                let unreported =
                     framework.jobs.keys().find(|id| !framework.reconciled.contains_key(*id));
-                silent.map_or(Ok(()), |id| Err(format!("{id} is not named")))
+                unreported.map_or(Ok(()), |id| Err(format!("{id} is not named")))
             })
             .await?;
         let reconciled = &self.framework.reconciled;
-        let wrong = reconciled.iter().filter(|(_, state)| *state != "TASK_RUNNING");
-        Ok(wrong.map(|(id, state)| format!("task {id} is {state} by reconciliation")).collect())
+        let violations = reconciled.iter().filter(|(_, state)| *state != "TASK_RUNNING");
+        Ok(violations
+            .map(|(id, state)| format!("task {id} is {state} by reconciliation"))
+            .collect())
     }
 
     /// Checks that the leader lists every task and volume.
@@ -239,25 +248,25 @@ impl Drill {
         let client = &self.framework.client;
         let tasks = client.get(address, "/tasks?limit=-1").await;
         let tasks = tasks.map_err(|error| anyhow::anyhow!("{error}"))?;
-        let groups = observe::master(client, &self.cluster, address, &self.run).await?;
-        let mut wrong = Vec::new();
+        let groups = observe::master(client, &self.cluster, address, &self.run_prefix).await?;
+        let mut violations = Vec::new();
         for id in self.framework.jobs.keys() {
             let listed = tasks["tasks"].as_array().into_iter().flatten();
             let states: Vec<&Value> =
                 listed.filter(|task| task["id"] == json!(id)).map(|task| &task["state"]).collect();
             if states != [&json!("TASK_RUNNING")] {
-                wrong.push(format!("/tasks lists {id} as {states:?}"));
+                violations.push(format!("/tasks lists {id} as {states:?}"));
             }
             let holders = groups.iter().filter_map(|groups| groups.get(id));
             let volumes: usize = holders.map(|group| group.volumes.len()).sum();
             if volumes != 1 {
-                wrong.push(format!("/slaves has {volumes} volumes of {id}"));
+                violations.push(format!("/slaves has {volumes} volumes of {id}"));
             }
         }
-        Ok(wrong)
+        Ok(violations)
     }
 
-    fn folder(&self, task_id: &str) -> anyhow::Result<PathBuf> {
+    fn volume_dir(&self, task_id: &str) -> anyhow::Result<PathBuf> {
         let job = self.framework.jobs.get(task_id).context("a job of this run")?;
         let agent = job.agent_id.as_ref().and_then(|id| self.agents.get(id));
         let work_dir = agent.context("an agent of this cluster")?;
@@ -266,23 +275,23 @@ impl Drill {
 
     /// Checks that each running task was started exactly once and that its process is alive.
     fn check_starts(&self) -> Vec<String> {
-        let mut wrong = Vec::new();
+        let mut violations = Vec::new();
         let running = self.framework.jobs.iter().filter(|(_, job)| job.stage == Stage::Running);
         for (id, _) in running {
             match self.starts(id) {
-                Err(error) => wrong.push(format!("task {id}: {error:#}")),
+                Err(error) => violations.push(format!("task {id}: {error:#}")),
                 Ok(pids) => match pids.as_slice() {
-                    [pid] if process::started(*pid).is_some() => {}
-                    [pid] => wrong.push(format!("task {id}: process {pid} is gone")),
-                    pids => wrong.push(format!("task {id} was started as {pids:?}")),
+                    [pid] if process::start_time(*pid).is_some() => {}
+                    [pid] => violations.push(format!("task {id}: process {pid} is gone")),
+                    pids => violations.push(format!("task {id} was started as {pids:?}")),
                 },
             }
         }
-        wrong
+        violations
     }
 
     fn starts(&self, task_id: &str) -> anyhow::Result<Vec<u32>> {
-        let text = fs::read_to_string(self.folder(task_id)?.join(calls::STARTS))?;
+        let text = fs::read_to_string(self.volume_dir(task_id)?.join(calls::STARTS_FILE))?;
         text.lines().map(|line| line.parse().context("a line is not a process id")).collect()
     }
 
@@ -297,7 +306,7 @@ impl Drill {
         let running: Vec<String> = self.framework.jobs.keys().cloned().collect();
         let pids: Vec<u32> =
             running.iter().filter_map(|id| self.starts(id).ok()).flatten().collect();
-        self.framework.is_ending = true;
+        self.framework.is_tearing_down = true;
         let half = &running[..running.len() / 2];
         for id in half {
             let call = self.framework.identity.kill(id);
@@ -305,7 +314,7 @@ impl Drill {
         }
         let killed = Stage::Ended("TASK_KILLED".to_owned());
         self.framework
-            .until("killed tasks end", DEADLINE, |framework| {
+            .run_until("killed tasks end", DEADLINE, |framework| {
                 let alive = half.iter().find(|id| framework.jobs[*id].stage != killed);
                 alive.map_or(Ok(()), |id| Err(format!("{id} is {:?}", framework.jobs[id].stage)))
             })
@@ -313,14 +322,14 @@ impl Drill {
         let teardown = self.framework.identity.teardown();
         self.framework.send(&teardown).await?;
         wait::until("processes of tasks end", DEADLINE, async || {
-            let alive = pids.iter().find(|pid| process::started(**pid).is_some());
+            let alive = pids.iter().find(|pid| process::start_time(**pid).is_some());
             alive.map_or(Ok(()), |pid| Err(format!("process {pid} runs")))
         })
         .await?;
-        remove_all(&self.framework.client, &self.cluster, &self.run).await?;
+        remove_all(&self.framework.client, &self.cluster, &self.run_prefix).await?;
         wait::until("directories of volumes are gone", DEADLINE, async || {
             for id in &running {
-                let folder = self.folder(id).map_err(|error| error.to_string())?;
+                let folder = self.volume_dir(id).map_err(|error| error.to_string())?;
                 match fs::metadata(&folder) {
                     Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                     _ => return Err(format!("{} is there", folder.display())),

@@ -49,13 +49,13 @@ pub struct Report {
     /// Operations that received a final status.
     pub operations: usize,
     /// Violations outside the rounds, such as a failed cleanup.
-    pub cleanup: Vec<String>,
+    pub other_violations: Vec<String>,
 }
 
 impl Report {
     /// Returns all violations.
     pub fn violations(&self) -> impl Iterator<Item = &String> {
-        self.rounds.iter().flat_map(|round| &round.violations).chain(&self.cleanup)
+        self.rounds.iter().flat_map(|round| &round.violations).chain(&self.other_violations)
     }
 }
 
@@ -72,7 +72,7 @@ impl fmt::Display for Report {
                 round.violations.len().to_string(),
             ]
         };
-        let times = |of: fn(&Round) -> u128| self.rounds.iter().map(of).collect();
+        let times = |field: fn(&Round) -> u128| self.rounds.iter().map(field).collect();
         let rounds = RoundTable {
             header: [
                 "ROUND",

@@ -21,7 +21,7 @@ const PEER_OFFSET: u16 = 1000;
 const ZK_OFFSET: u16 = 2000;
 
 /// Flags that differ between masters.
-const OWN: [&str; 8] =
+const PER_MASTER_FLAGS: [&str; 8] =
     ["id", "listen", "peer-listen", "zk-listen", "peers", "join", "work-dir", "advertise"];
 
 /// Allocates addresses for new masters and changes the membership.
@@ -30,33 +30,34 @@ pub(super) struct Members {
     /// The host of all masters.
     host: String,
     /// Ports already in use.
-    taken: BTreeSet<u16>,
+    used_ports: BTreeSet<u16>,
 }
 
 impl Members {
     pub(super) fn of(cluster: &Cluster) -> anyhow::Result<Self> {
-        let mut taken = BTreeSet::new();
+        let mut used_ports = BTreeSet::new();
         let mut host = String::new();
         for member in cluster.members() {
-            for address in cluster.listens(member) {
-                let (at, port) = address.rsplit_once(':').context("an address without a port")?;
-                at.clone_into(&mut host);
-                taken.insert(port.parse()?);
+            for address in cluster.listen_addresses(member) {
+                let (address_host, port) =
+                    address.rsplit_once(':').context("an address without a port")?;
+                address_host.clone_into(&mut host);
+                used_ports.insert(port.parse()?);
             }
         }
-        Ok(Self { host, taken })
+        Ok(Self { host, used_ports })
     }
 
     /// Describes a new master, copying the shared flags of the existing ones.
     pub(super) fn entry(&mut self, cluster: &Cluster, id: u64) -> anyhow::Result<MasterEntry> {
-        let [http, peer, zk] = self.ports()?.map(|port| self.at(port));
+        let [http, peer, zk] = self.ports()?.map(|port| self.address(port));
         let path = |name: &str| {
             let path = cluster.dir().join(name);
             path.to_str().map(str::to_owned).context("the directory name is not UTF-8")
         };
         let work_dir = path(&format!("master{id}"))?;
         let join = cluster.masters().join(",");
-        let own = [
+        let own_flags = [
             format!("--id={id}"),
             format!("--listen={http}"),
             format!("--peer-listen={peer}"),
@@ -64,27 +65,31 @@ impl Members {
             format!("--work-dir={work_dir}"),
             format!("--join={}", join.split(',').next().unwrap_or_default()),
         ];
-        let like = cluster.argv(Member::Master(0)).iter();
-        let argv = like.filter(|argument| !is_own(argument)).cloned().chain(own).collect();
+        let template = cluster.argv(Member::Master(0)).iter();
+        let argv = template
+            .filter(|argument| !is_per_master(argument))
+            .cloned()
+            .chain(own_flags)
+            .collect();
         let log = path(&format!("master{id}.log"))?;
         Ok(MasterEntry { id, http, peer, pid: 0, work_dir, log, argv })
     }
 
-    fn at(&self, port: u16) -> String {
+    fn address(&self, port: u16) -> String {
         format!("{}:{port}", self.host)
     }
 
     /// Finds a free public port whose peer and ZooKeeper ports are also free.
     fn ports(&mut self) -> anyhow::Result<[u16; 3]> {
-        let first = self.taken.first().copied().unwrap_or_default();
+        let first = self.used_ports.first().copied().unwrap_or_default();
         let is_free = |port: u16| {
-            !self.taken.contains(&port) && TcpListener::bind((&*self.host, port)).is_ok()
+            !self.used_ports.contains(&port) && TcpListener::bind((&*self.host, port)).is_ok()
         };
         let mut blocks =
             (first..u16::MAX - ZK_OFFSET).map(|port| [port, port + PEER_OFFSET, port + ZK_OFFSET]);
         let ports = blocks.find(|ports| ports.iter().all(|port| is_free(*port)));
         let ports = ports.context("no three free ports")?;
-        self.taken.extend(ports);
+        self.used_ports.extend(ports);
         Ok(ports)
     }
 
@@ -120,8 +125,8 @@ impl Members {
         self.start(cluster, workload, entry)?;
         wait::until(&format!("master {id} is a member"), DEADLINE, async || {
             let members = members(workload).await?;
-            let is_there = members.iter().any(|member| member["id"] == id);
-            is_there.then_some(()).ok_or_else(|| format!("{members:?}"))
+            let is_member = members.iter().any(|member| member["id"] == id);
+            is_member.then_some(()).ok_or_else(|| format!("{members:?}"))
         })
         .await
     }
@@ -149,7 +154,11 @@ impl Members {
     }
 
     /// Stops a removed master and deletes it from `cluster.json`.
-    pub(super) async fn end(&self, cluster: &mut Cluster, id: u64) -> anyhow::Result<()> {
+    pub(super) async fn stop_and_forget(
+        &self,
+        cluster: &mut Cluster,
+        id: u64,
+    ) -> anyhow::Result<()> {
         let index = cluster.layout().masters.iter().position(|master| master.id == id);
         let index = index.with_context(|| format!("master {id} is not in the cluster's list"))?;
         cluster.stop_members(&[Member::Master(index)]).await?;
@@ -178,9 +187,9 @@ async fn members(workload: &Workload) -> Result<Vec<Value>, String> {
     Err(last)
 }
 
-fn is_own(argument: &str) -> bool {
+fn is_per_master(argument: &str) -> bool {
     let name = argument.strip_prefix("--").and_then(|flag| flag.split('=').next());
-    name.is_some_and(|name| OWN.contains(&name))
+    name.is_some_and(|name| PER_MASTER_FLAGS.contains(&name))
 }
 
 pub(super) fn promote(id: u64) -> Value {

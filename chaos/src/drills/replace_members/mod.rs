@@ -31,7 +31,7 @@ pub struct Step {
     /// The round number.
     pub round: usize,
     /// Description of the change.
-    pub what: String,
+    pub description: String,
     /// Duration in milliseconds.
     pub took_ms: u128,
     /// Id of the leader after the change.
@@ -67,7 +67,7 @@ impl fmt::Display for Report {
         for step in &self.steps {
             table.add_row([
                 step.round.to_string(),
-                step.what.clone(),
+                step.description.clone(),
                 step.took_ms.to_string(),
                 step.leader.to_string(),
                 step.acknowledged.to_string(),
@@ -142,17 +142,17 @@ async fn replace_all(drill: &mut Drill, round: usize, report: &mut Report) -> an
         Workload { client: client.clone(), masters: all.clone(), agents: agents.clone() };
     drill.workload = Arc::new(workload);
     update_agent_masters(drill, &all).await?;
-    let pool = drill.make_volume(round, leader).await?;
+    let pool = drill.create_volume(round, leader).await?;
     let progress = Arc::new(Progress::default());
-    let mut callers = drill.callers(round, leader, pool, &progress);
+    let mut callers = drill.spawn_callers(round, leader, pool, &progress);
 
     let mut steps = Vec::new();
     let mut entries = entries.into_iter();
-    let mut record_step = async |drill: &mut Drill, what: String, begun: Instant| {
+    let mut record_step = async |drill: &mut Drill, description: String, begun: Instant| {
         let leader = observe::leader(&drill.workload.client, &drill.cluster, DEADLINE).await?;
         let leader = drill.cluster.layout().masters[leader].id;
         let took_ms = begun.elapsed().as_millis();
-        steps.push((begun, Step { round, what, took_ms, leader, ..Step::default() }));
+        steps.push((begun, Step { round, description, took_ms, leader, ..Step::default() }));
         anyhow::Ok(())
     };
     for entry in entries.by_ref().take(VOTERS - 1) {
@@ -164,7 +164,7 @@ async fn replace_all(drill: &mut Drill, round: usize, report: &mut Report) -> an
     for id in old.iter().copied().filter(|id| *id != first) {
         let begun = Instant::now();
         members.change(&drill.workload, "remove", &members::remove(id)).await?;
-        members.end(&mut drill.cluster, id).await?;
+        members.stop_and_forget(&mut drill.cluster, id).await?;
         record_step(drill, format!("master {id} is removed"), begun).await?;
     }
     for entry in entries {
@@ -172,12 +172,12 @@ async fn replace_all(drill: &mut Drill, round: usize, report: &mut Report) -> an
         let body = members::replace(first, &entry);
         members.start(&mut drill.cluster, &drill.workload, entry)?;
         members.change(&drill.workload, "replace", &body).await?;
-        members.end(&mut drill.cluster, first).await?;
-        let what = format!("master {first}, the leader, is replaced by master {id}");
-        record_step(drill, what, begun).await?;
+        members.stop_and_forget(&mut drill.cluster, first).await?;
+        let description = format!("master {first}, the leader, is replaced by master {id}");
+        record_step(drill, description, begun).await?;
     }
 
-    progress.killed.send_replace(Some(Instant::now()));
+    progress.killed_at.send_replace(Some(Instant::now()));
     let mut calls = Vec::new();
     while let Some(ended) = callers.join_next().await {
         calls.extend(ended.context("a caller panicked")??);
@@ -187,7 +187,7 @@ async fn replace_all(drill: &mut Drill, round: usize, report: &mut Report) -> an
     let (client, agents) = (client.clone(), agents.clone());
     drill.workload = Arc::new(Workload { client, masters: drill.cluster.masters(), agents });
     for call in &calls {
-        drill.history.record(&call.subject, call.change, &call.answer.outcome);
+        drill.history.record(&call.subject, call.change, &call.result.outcome);
     }
     report.steps.extend(with_calls(steps, &calls));
     let is_new = members.voters(&drill.workload).await? == new;
@@ -206,7 +206,7 @@ async fn update_agent_masters(drill: &mut Drill, masters: &[String]) -> anyhow::
     for index in 0..drill.cluster.layout().agents.len() {
         let member = Member::Agent(index);
         // Stop before changing the flag, because a process is identified by its arguments.
-        drill.cluster.end(&[member], &[Signal::TERM, Signal::KILL]).await?;
+        drill.cluster.terminate(&[member], &[Signal::TERM, Signal::KILL]).await?;
         drill.cluster.set_flag(member, "master", &masters.join(","));
         drill.cluster.start(member)?;
     }
@@ -215,8 +215,8 @@ async fn update_agent_masters(drill: &mut Drill, masters: &[String]) -> anyhow::
 
 /// Adds to each step the calls acknowledged during it and their longest gap.
 fn with_calls(steps: Vec<(Instant, Step)>, calls: &[CompletedCall]) -> Vec<Step> {
-    let accepted = calls.iter().filter(|call| call.answer.outcome == Outcome::Accepted);
-    let mut accepted: Vec<Instant> = accepted.map(|call| call.answer.at).collect();
+    let accepted = calls.iter().filter(|call| call.result.outcome == Outcome::Accepted);
+    let mut accepted: Vec<Instant> = accepted.map(|call| call.result.at).collect();
     accepted.sort_unstable();
     let ends: Vec<Option<Instant>> =
         steps.iter().skip(1).map(|(begun, _)| Some(*begun)).chain([None]).collect();
@@ -238,8 +238,8 @@ mod tests {
 
     fn call(at: Instant, outcome: Outcome) -> CompletedCall {
         let object = Object::Mark { label: "m".to_owned() };
-        let answer = CallResult { outcome, operation_id: None, by: "a:1".to_owned(), at };
-        CompletedCall { subject: (0, object), change: Change::Make, answer }
+        let result = CallResult { outcome, operation_id: None, master: "a:1".to_owned(), at };
+        CompletedCall { subject: (0, object), change: Change::Create, result }
     }
 
     #[test]

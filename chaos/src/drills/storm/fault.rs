@@ -7,7 +7,7 @@ use rand::seq::{IndexedRandom as _, SliceRandom as _};
 
 use super::FaultMix;
 use crate::cluster::Member;
-use crate::cluster::network::{End, Network};
+use crate::cluster::network::{Endpoint, Network};
 use crate::cluster::process::Signal;
 use crate::cluster::proxy::LinkState;
 use crate::drills::fixture::Fixture;
@@ -27,9 +27,9 @@ pub(super) enum Fault {
         /// The fault's name in the report.
         what: &'static str,
         /// The isolated ends.
-        on: Vec<End>,
+        on: Vec<Endpoint>,
         /// The links, each with its state as seen from its first end.
-        lines: Vec<(End, End, LinkState)>,
+        lines: Vec<(Endpoint, Endpoint, LinkState)>,
     },
     /// All packets to this address of a process are dropped.
     PortBlocked(Member, String),
@@ -52,7 +52,7 @@ impl Targets {
         let members = || fixture.cluster.members();
         let masters: Vec<Member> = members().filter(|m| matches!(m, Member::Master(_))).collect();
         let listens = |member: &Member| {
-            let listens = fixture.cluster.listens(*member);
+            let listens = fixture.cluster.listen_addresses(*member);
             listens.into_iter().map(|address| (*member, address.to_owned())).collect::<Vec<_>>()
         };
         let blockable = masters.iter().filter(|_| network.is_some_and(Network::has_filter));
@@ -65,9 +65,9 @@ impl Targets {
         }
     }
 
-    fn everyone(&self) -> Vec<End> {
+    fn all_endpoints(&self) -> Vec<Endpoint> {
         let members = self.masters.iter().chain(&self.agents);
-        members.map(|member| End::Process(*member)).chain([End::Outside]).collect()
+        members.map(|member| Endpoint::Process(*member)).chain([Endpoint::Outside]).collect()
     }
 }
 
@@ -78,30 +78,30 @@ impl FaultMix {
             Self::Storm => rng.random_range(200..1_500),
             Self::Partitions => rng.random_range(1_000..4_000),
             Self::Kills => 1_500,
-            Self::Hunt => rng.random_range(0..40),
+            Self::LeaderHunt => rng.random_range(0..40),
         })
     }
 
     /// Chooses the next fault and its duration.
-    pub(super) fn choose_fault(self, rng: &mut impl Rng, view: &Targets) -> (Fault, Duration) {
+    pub(super) fn choose_fault(self, rng: &mut impl Rng, targets: &Targets) -> (Fault, Duration) {
         let fault = match self {
-            Self::Kills => Fault::Killed(one_of(&view.masters, rng)),
-            Self::Hunt => Fault::Killed(vec![view.leader]),
-            Self::Partitions if view.has_network => lines(rng, view),
-            Self::Storm if view.has_network && rng.random_ratio(1, 2) => {
+            Self::Kills => Fault::Killed(one_of(&targets.masters, rng)),
+            Self::LeaderHunt => Fault::Killed(vec![targets.leader]),
+            Self::Partitions if targets.has_network => lines(rng, targets),
+            Self::Storm if targets.has_network && rng.random_ratio(1, 2) => {
                 match rng.random_range(0..4) {
-                    0 => match view.addresses.choose(rng) {
+                    0 => match targets.addresses.choose(rng) {
                         Some((member, address)) => Fault::PortBlocked(*member, address.clone()),
-                        None => lines(rng, view),
+                        None => lines(rng, targets),
                     },
-                    _ => lines(rng, view),
+                    _ => lines(rng, targets),
                 }
             }
-            Self::Storm | Self::Partitions => processes(rng, view),
+            Self::Storm | Self::Partitions => process_fault(rng, targets),
         };
         let time = match (self, &fault) {
             (Self::Kills, _) => rng.random_range(0..500),
-            (Self::Hunt, _) => 0,
+            (Self::LeaderHunt, _) => 0,
             (Self::Partitions, _) => rng.random_range(5_000..30_000),
             (Self::Storm, Fault::Killed(_)) => rng.random_range(0..2_500),
             (Self::Storm, _) => rng.random_range(300..5_000),
@@ -114,50 +114,50 @@ fn one_of(members: &[Member], rng: &mut impl Rng) -> Vec<Member> {
     members.choose(rng).copied().into_iter().collect()
 }
 
-fn processes(rng: &mut impl Rng, view: &Targets) -> Fault {
+fn process_fault(rng: &mut impl Rng, targets: &Targets) -> Fault {
     match rng.random_range(0..12) {
-        0..4 => Fault::Killed(vec![view.leader]),
-        4 => Fault::Killed(one_of(&view.masters, rng)),
-        5 => Fault::Killed(view.masters.clone()),
-        6 | 7 => Fault::Killed(one_of(&view.agents, rng)),
-        8 => Fault::Killed(view.agents.clone()),
-        9 => Fault::Stopped(vec![view.leader]),
-        10 => Fault::Stopped(one_of(&view.masters, rng)),
-        _ => Fault::Stopped(one_of(&view.agents, rng)),
+        0..4 => Fault::Killed(vec![targets.leader]),
+        4 => Fault::Killed(one_of(&targets.masters, rng)),
+        5 => Fault::Killed(targets.masters.clone()),
+        6 | 7 => Fault::Killed(one_of(&targets.agents, rng)),
+        8 => Fault::Killed(targets.agents.clone()),
+        9 => Fault::Stopped(vec![targets.leader]),
+        10 => Fault::Stopped(one_of(&targets.masters, rng)),
+        _ => Fault::Stopped(one_of(&targets.agents, rng)),
     }
 }
 
 /// Chooses a network fault: one isolated end, two halves, two halves bridged by the leader, or a
 /// slow end.
-fn lines(rng: &mut impl Rng, view: &Targets) -> Fault {
-    let mut ends = view.everyone();
+fn lines(rng: &mut impl Rng, targets: &Targets) -> Fault {
+    let mut ends = targets.all_endpoints();
     ends.shuffle(rng);
     let shape = rng.random_range(0..6);
-    let few = match shape {
-        0 => vec![End::Process(view.leader)],
+    let isolated = match shape {
+        0 => vec![Endpoint::Process(targets.leader)],
         1 | 4 => ends[..1].to_vec(),
         _ => ends[..ends.len() / 2].to_vec(),
     };
-    let between = (shape == 3).then_some(End::Process(view.leader));
-    let (what, line) = match shape {
+    let bridge = (shape == 3).then_some(Endpoint::Process(targets.leader));
+    let (what, state) = match shape {
         4 => ("slow", LinkState::Slow(Duration::from_millis(rng.random_range(SLOW_MS)))),
         _ => *[
             ("partitioned", LinkState::Cut),
             ("cut off", LinkState::Broken),
-            ("outbound blocked", LinkState::CalledOnly),
+            ("outbound blocked", LinkState::CalleeOnly),
             ("inbound blocked", LinkState::CallerOnly),
         ]
         .choose(rng)
         .unwrap_or(&("partitioned", LinkState::Cut)),
     };
-    let others: Vec<End> = ends.into_iter().filter(|end| !few.contains(end)).collect();
-    let is_between = |end: &End| Some(*end) == between;
-    let lines = few
+    let others: Vec<Endpoint> = ends.into_iter().filter(|end| !isolated.contains(end)).collect();
+    let is_bridge = |end: &Endpoint| Some(*end) == bridge;
+    let lines = isolated
         .iter()
-        .flat_map(|one| others.iter().map(move |other| (*one, *other, line)))
-        .filter(|(one, other, _)| !is_between(one) && !is_between(other))
+        .flat_map(|one| others.iter().map(move |other| (*one, *other, state)))
+        .filter(|(one, other, _)| !is_bridge(one) && !is_bridge(other))
         .collect();
-    Fault::Links { what, on: few, lines }
+    Fault::Links { what, on: isolated, lines }
 }
 
 impl Fault {
@@ -177,8 +177,8 @@ impl Fault {
                 for end in on {
                     fixture.record.fault_started(&name(fixture, *end), what);
                 }
-                for (from, to, line) in lines {
-                    network.into_iter().for_each(|network| network.set(*from, *to, *line));
+                for (from, to, state) in lines {
+                    network.into_iter().for_each(|network| network.set(*from, *to, *state));
                 }
                 Ok(())
             }
@@ -217,10 +217,10 @@ impl Fault {
     }
 }
 
-fn name(fixture: &Fixture, end: End) -> String {
+fn name(fixture: &Fixture, end: Endpoint) -> String {
     match end {
-        End::Outside => "clients".to_owned(),
-        End::Process(member) => fixture.cluster.name(member),
+        Endpoint::Outside => "clients".to_owned(),
+        Endpoint::Process(member) => fixture.cluster.name(member),
     }
 }
 
@@ -231,7 +231,7 @@ mod tests {
 
     use super::*;
 
-    fn view() -> Targets {
+    fn targets() -> Targets {
         let masters: Vec<Member> = (0..3).map(Member::Master).collect();
         Targets {
             leader: masters[1],
@@ -246,16 +246,18 @@ mod tests {
     fn faults_are_deterministic_and_cover_all_kinds() {
         let draw = |seed| {
             let mut rng = StdRng::seed_from_u64(seed);
-            (0..300).map(|_| FaultMix::Storm.choose_fault(&mut rng, &view()).0).collect::<Vec<_>>()
+            (0..300)
+                .map(|_| FaultMix::Storm.choose_fault(&mut rng, &targets()).0)
+                .collect::<Vec<_>>()
         };
         let faults = draw(3);
         assert_eq!(faults, draw(3));
         assert_ne!(faults, draw(4));
-        for line in
-            [LinkState::Cut, LinkState::Broken, LinkState::CalledOnly, LinkState::CallerOnly]
+        for state in
+            [LinkState::Cut, LinkState::Broken, LinkState::CalleeOnly, LinkState::CallerOnly]
         {
             assert!(faults.iter().any(|fault| match fault {
-                Fault::Links { lines, .. } => lines.iter().any(|(_, _, found)| *found == line),
+                Fault::Links { lines, .. } => lines.iter().any(|(_, _, found)| *found == state),
                 _ => false,
             }));
         }
@@ -268,9 +270,9 @@ mod tests {
     fn restricted_mixes_choose_only_their_kind() {
         let mut rng = StdRng::seed_from_u64(1);
         for _ in 0..50 {
-            let (fault, _) = FaultMix::Kills.choose_fault(&mut rng, &view());
+            let (fault, _) = FaultMix::Kills.choose_fault(&mut rng, &targets());
             assert!(matches!(fault, Fault::Killed(dead) if dead.len() == 1));
-            let (fault, _) = FaultMix::Partitions.choose_fault(&mut rng, &view());
+            let (fault, _) = FaultMix::Partitions.choose_fault(&mut rng, &targets());
             assert!(matches!(fault, Fault::Links { .. }), "{fault:?}");
         }
     }

@@ -14,13 +14,13 @@ use crate::drills::fixture::Fixture;
 use crate::report::record::invariant::Invariant;
 
 /// Reserved amounts in thousandths, by agent and reservation identity.
-type Holdings = BTreeMap<(String, String), i64>;
+type ReservedAmounts = BTreeMap<(String, String), i64>;
 
 /// Log offsets and counter values from earlier rounds.
 #[derive(Debug, Default)]
 pub(super) struct Baseline {
     /// Bytes of each log that were read.
-    read: BTreeMap<String, u64>,
+    log_offsets: BTreeMap<String, u64>,
     /// Counters of each master, by its process id.
     counters: BTreeMap<(u32, String), f64>,
 }
@@ -30,7 +30,7 @@ pub(super) async fn compare(fixture: &Fixture) -> anyhow::Result<Vec<String>> {
     let client = &fixture.workload.client;
     let leader = fixture.leader_address().await?;
     let slaves = get(client, &leader, "/slaves").await?;
-    let wanted = of_agents(&slaves["slaves"], "reserved_resources_full")?;
+    let wanted = reserved_by_agent(&slaves["slaves"], "reserved_resources_full")?;
     let agents = get(client, &leader, "/api/v1/agents").await?;
     let reservations = get(client, &leader, "/api/v1/reservations").await?;
     let volumes = get(client, &leader, "/api/v1/volumes").await?;
@@ -41,31 +41,31 @@ pub(super) async fn compare(fixture: &Fixture) -> anyhow::Result<Vec<String>> {
     let mut violations = Vec::new();
     let mut count = 0;
     let lists = [
-        ("/api/v1/agents", of_agents(&agents, "total")?),
-        ("/api/v1/reservations", of_agents(&reservations, "resources")?),
-        ("GET_AGENTS", of_agents(v1, "total_resources")?),
+        ("/api/v1/agents", reserved_by_agent(&agents, "total")?),
+        ("/api/v1/reservations", reserved_by_agent(&reservations, "resources")?),
+        ("GET_AGENTS", reserved_by_agent(v1, "total_resources")?),
     ];
     for (name, found) in &lists {
         count += wanted.len();
         violations.extend(difference("/slaves", &wanted, name, found));
     }
     let is_volume = |key: &&(String, String)| key.1.contains("persistence");
-    let of_volumes: Holdings =
+    let of_volumes: ReservedAmounts =
         wanted.iter().filter(|(key, _)| is_volume(key)).map(|(key, n)| (key.clone(), *n)).collect();
-    let listed = of_agents(&volumes, "resource")?;
+    let listed = reserved_by_agent(&volumes, "resource")?;
     count += of_volumes.len();
     violations.extend(difference("/slaves", &of_volumes, "/api/v1/volumes", &listed));
-    fixture.record.checked(Invariant::ListsAgree, count, &violations);
+    fixture.record.record_checks(Invariant::ListsAgree, count, &violations);
 
     let metrics = client.text(&leader, "/metrics").await;
     let metrics = samples(&metrics.map_err(|error| anyhow::anyhow!("{error}"))?);
     let amount = |name: &str| {
         let of_name = format!("\"{name}\"");
-        let sums = wanted.iter().filter(|((_, what), _)| what.starts_with(&of_name));
+        let sums = wanted.iter().filter(|((_, identity), _)| identity.starts_with(&of_name));
         sums.map(|(_, milli)| milli).sum::<i64>()
     };
     let volumes = i64::try_from(of_volumes.len())?;
-    let mut wrong = Vec::new();
+    let mut mismatches = Vec::new();
     for (name, wanted) in [
         ("master_volumes", volumes * 1_000),
         ("master_resources_reserved{resource=\"disk\"}", amount("disk")),
@@ -74,11 +74,12 @@ pub(super) async fn compare(fixture: &Fixture) -> anyhow::Result<Vec<String>> {
     ] {
         let found = metrics.get(name).map(|value| observe::thousandths(*value)).transpose()?;
         if found.unwrap_or_default() != wanted {
-            wrong.push(format!("{name} is {found:?}, but the lists give {wanted} (thousandths)"));
+            mismatches
+                .push(format!("{name} is {found:?}, but the lists give {wanted} (thousandths)"));
         }
     }
-    fixture.record.checked(Invariant::MetricsAgree, 4, &wrong);
-    violations.extend(wrong);
+    fixture.record.record_checks(Invariant::MetricsAgree, 4, &mismatches);
+    violations.extend(mismatches);
     Ok(violations)
 }
 
@@ -87,11 +88,12 @@ async fn get(client: &Client, address: &str, path: &str) -> anyhow::Result<Value
 }
 
 /// The reserved resources in the field `name` of each entry: a list, one, or lists by role.
-fn of_agents(entries: &Value, name: &str) -> anyhow::Result<Holdings> {
-    let mut holdings = Holdings::new();
+fn reserved_by_agent(entries: &Value, name: &str) -> anyhow::Result<ReservedAmounts> {
+    let mut amounts = ReservedAmounts::new();
     for entry in entries.as_array().with_context(|| format!("no list with '{name}'"))? {
-        let own = [&entry["agent_id"], &entry["id"], &entry["agent_info"]["id"]["value"]];
-        let agent = own.into_iter().find_map(Value::as_str).context("an entry without an agent")?;
+        let candidates = [&entry["agent_id"], &entry["id"], &entry["agent_info"]["id"]["value"]];
+        let agent =
+            candidates.into_iter().find_map(Value::as_str).context("an entry without an agent")?;
         let resources: Vec<&Value> = match &entry[name] {
             Value::Array(list) => list.iter().collect(),
             Value::Object(one) if one.contains_key("scalar") => vec![&entry[name]],
@@ -103,15 +105,20 @@ fn of_agents(entries: &Value, name: &str) -> anyhow::Result<Holdings> {
             if reservations.as_array().is_none_or(Vec::is_empty) || resource["scalar"].is_null() {
                 continue;
             }
-            let what = format!("{} {reservations} {}", resource["name"], resource["disk"]);
+            let identity = format!("{} {reservations} {}", resource["name"], resource["disk"]);
             let milli = observe::milli(&resource["scalar"]["value"])?;
-            *holdings.entry((agent.to_owned(), what)).or_default() += milli;
+            *amounts.entry((agent.to_owned(), identity)).or_default() += milli;
         }
     }
-    Ok(holdings)
+    Ok(amounts)
 }
 
-fn difference(left: &str, wanted: &Holdings, right: &str, found: &Holdings) -> Vec<String> {
+fn difference(
+    left: &str,
+    wanted: &ReservedAmounts,
+    right: &str,
+    found: &ReservedAmounts,
+) -> Vec<String> {
     let keys = wanted.keys().chain(found.keys().filter(|key| !wanted.contains_key(*key)));
     let differing = keys.filter(|key| wanted.get(*key) != found.get(*key));
     let describe = |key: &(String, String)| {
@@ -140,13 +147,13 @@ fn counters(text: &str) -> BTreeSet<&str> {
 impl Baseline {
     /// Starts at the current end of each log.
     pub(super) fn begin(cluster: &Cluster) -> Self {
-        let mut memory = Self::default();
+        let mut baseline = Self::default();
         for member in cluster.members() {
             let log = cluster.log(member);
             let length = log.metadata().map(|file| file.len()).unwrap_or_default();
-            memory.read.insert(log.display().to_string(), length);
+            baseline.log_offsets.insert(log.display().to_string(), length);
         }
-        memory
+        baseline
     }
 
     /// Reports counters that decreased within one process, and newly logged errors.
@@ -157,7 +164,7 @@ impl Baseline {
     }
 
     async fn decreased_counters(&mut self, fixture: &Fixture) -> anyhow::Result<Vec<String>> {
-        let mut fallen = Vec::new();
+        let mut decreased = Vec::new();
         let mut count = 0;
         for (index, master) in fixture.cluster.layout().masters.iter().enumerate() {
             let pid = fixture.cluster.pid(Member::Master(index));
@@ -170,12 +177,12 @@ impl Baseline {
                 let before = self.counters.insert((pid, name.clone()), value);
                 if let Some(before) = before.filter(|before| *before > value) {
                     let id = master.id;
-                    fallen.push(format!("{name} of master {id} fell from {before} to {value}"));
+                    decreased.push(format!("{name} of master {id} fell from {before} to {value}"));
                 }
             }
         }
-        fixture.record.checked(Invariant::CountersMonotonic, count, &fallen);
-        Ok(fallen)
+        fixture.record.record_checks(Invariant::CountersMonotonic, count, &decreased);
+        Ok(decreased)
     }
 
     fn errors(&mut self, fixture: &Fixture) -> anyhow::Result<Vec<String>> {
@@ -183,7 +190,7 @@ impl Baseline {
         let mut count = 0;
         for member in fixture.cluster.members() {
             let path = fixture.cluster.log(member);
-            let read = self.read.entry(path.display().to_string()).or_default();
+            let read = self.log_offsets.entry(path.display().to_string()).or_default();
             let mut file = File::open(path).with_context(|| path.display().to_string())?;
             file.seek(SeekFrom::Start(*read))?;
             let mut bytes = Vec::new();
@@ -194,7 +201,7 @@ impl Baseline {
             let name = fixture.cluster.name(member);
             errors.extend(text.lines().filter(is_error).map(|line| format!("{name}: {line}")));
         }
-        fixture.record.checked(Invariant::NoErrors, count, &errors);
+        fixture.record.record_checks(Invariant::NoErrors, count, &errors);
         Ok(errors)
     }
 }
@@ -204,20 +211,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lists_of_any_shape_hold_the_same() {
+    fn all_list_shapes_give_the_same_amounts() {
         let disk =
             json!({"name": "disk", "scalar": {"value": 1.5}, "reservations": [{"role": "r"}]});
         let free = json!({"name": "disk", "scalar": {"value": 9}});
         let by_role = json!([{"id": "S0", "held": {"r": [disk]}}]);
         let listed = json!([{"agent_id": "S0", "held": [disk, free]}]);
         let single = json!([{"agent_id": "S0", "id": "v", "held": disk}]);
-        let holdings = of_agents(&by_role, "held").unwrap();
-        assert_eq!(holdings.values().copied().collect::<Vec<_>>(), [1_500]);
-        assert_eq!(of_agents(&listed, "held").unwrap(), holdings);
-        assert_eq!(of_agents(&single, "held").unwrap(), holdings);
-        assert_eq!(difference("a", &holdings, "b", &holdings), Vec::<String>::new());
-        assert_eq!(difference("a", &holdings, "b", &Holdings::new()).len(), 1);
-        assert_eq!(difference("a", &Holdings::new(), "b", &holdings).len(), 1);
+        let amounts = reserved_by_agent(&by_role, "held").unwrap();
+        assert_eq!(amounts.values().copied().collect::<Vec<_>>(), [1_500]);
+        assert_eq!(reserved_by_agent(&listed, "held").unwrap(), amounts);
+        assert_eq!(reserved_by_agent(&single, "held").unwrap(), amounts);
+        assert_eq!(difference("a", &amounts, "b", &amounts), Vec::<String>::new());
+        assert_eq!(difference("a", &amounts, "b", &ReservedAmounts::new()).len(), 1);
+        assert_eq!(difference("a", &ReservedAmounts::new(), "b", &amounts).len(), 1);
     }
 
     #[test]

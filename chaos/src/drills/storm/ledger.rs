@@ -14,7 +14,7 @@ use serde_json::Value;
 use tokio::sync::watch;
 
 use super::requests;
-use super::worker::{AccountAddress, Keys, Phase, RecordedCall, StormState};
+use super::worker::{AccountAddress, KeyBudget, Phase, RecordedCall, StormState};
 use crate::check::account::{Account, AccountOp, Call};
 use crate::check::linearizability;
 use crate::check::linearizability::{Entry, Verdict};
@@ -41,7 +41,7 @@ struct TrackedAccount {
     /// The state at the start of its active round.
     initial: Account,
     /// The state observed after the last recovery.
-    seen: Account,
+    observed: Account,
     /// The calls since the start of its active round.
     calls: Vec<Entry<Call>>,
 }
@@ -50,32 +50,32 @@ struct TrackedAccount {
 pub(super) struct Ledger {
     accounts: Vec<TrackedAccount>,
     prefix: String,
-    keys: Arc<Keys>,
+    keys: Arc<KeyBudget>,
     epoch: Instant,
 }
 
 impl Ledger {
     /// Creates empty accounts on every agent, for a run of duration `time`.
     pub(super) fn open(fixture: &Fixture, time: Duration) -> Self {
-        let prefix = format!("x{}", fixture.run);
+        let prefix = format!("x{}", fixture.run_prefix);
         let mut tracked = Vec::new();
         for shift in 0..2 {
             for agent in 0..fixture.workload.agents.len() {
                 for number in 0..=ACCOUNTS {
                     let label = format!("{prefix}{shift}{agent}{number}");
                     let address = AccountAddress { agent, label, is_bank: number == 0 };
-                    let (initial, seen) = (Account::default(), Account::default());
+                    let (initial, observed) = (Account::default(), Account::default());
                     tracked.push(TrackedAccount {
                         address,
                         shift,
                         initial,
-                        seen,
+                        observed,
                         calls: Vec::new(),
                     });
                 }
             }
         }
-        let keys = Arc::new(Keys::for_run(time));
+        let keys = Arc::new(KeyBudget::for_run(time));
         Self { accounts: tracked, prefix, keys, epoch: Instant::now() }
     }
 
@@ -83,15 +83,15 @@ impl Ledger {
     pub(super) async fn fill_bank(&mut self, fixture: &Fixture) -> anyhow::Result<()> {
         let mut target = fixture.leader_address().await?;
         for tracked in self.accounts.iter_mut().filter(|tracked| tracked.address.is_bank) {
-            let moves = [(0, vec![AccountOp::Reserve(BANK_MILLI)])];
-            let places = std::slice::from_ref(&tracked.address);
-            let (_, body) = requests::call(&fixture.workload, places, &moves);
+            let batch = [(0, vec![AccountOp::Reserve(BANK_MILLI)])];
+            let addresses = std::slice::from_ref(&tracked.address);
+            let (_, body) = requests::call(&fixture.workload, addresses, &batch);
             let answer = fixture.workload.attempt(&mut target, &body).await?;
             if answer.outcome != Outcome::Accepted {
                 bail!("disk for the bank: {:?}", answer.outcome);
             }
-            tracked.initial.plain = BANK_MILLI;
-            tracked.seen.plain = BANK_MILLI;
+            tracked.initial.balance = BANK_MILLI;
+            tracked.observed.balance = BANK_MILLI;
         }
         Ok(())
     }
@@ -124,20 +124,20 @@ impl Ledger {
         &mut self,
         fixture: &Fixture,
         round: usize,
-        done: Vec<RecordedCall>,
+        recorded: Vec<RecordedCall>,
     ) -> anyhow::Result<Vec<String>> {
-        let count = done.len();
-        let mut violations = self.check_bank(fixture, round, &done);
+        let count = recorded.len();
+        let mut violations = self.check_bank(fixture, round, &recorded);
         let used: Vec<usize> = (0..self.accounts.len())
             .filter(|place| self.accounts[*place].shift == round % 2)
             .collect();
-        for RecordedCall { calls, begun, ended } in done {
+        for RecordedCall { calls, begun, ended } in recorded {
             for (account, call) in calls {
                 self.accounts[used[account]].calls.push(Entry { call, begun, ended });
             }
         }
-        let (found, wrong) = self.observe_accounts(fixture).await?;
-        violations.extend(wrong);
+        let (found, mismatches) = self.observe_accounts(fixture).await?;
+        violations.extend(mismatches);
         let now = self.epoch.elapsed();
         let mut searches = Vec::new();
         for (tracked, found) in self.accounts.iter_mut().zip(found) {
@@ -146,20 +146,20 @@ impl Ledger {
                 begun: now,
                 ended: Some(now),
             });
-            let has_rested = tracked.shift != round % 2;
+            let was_idle = tracked.shift != round % 2;
             // An idle account that has not changed was already checked.
-            if !has_rested || found != tracked.seen {
-                let (held, calls) = (tracked.initial.clone(), tracked.calls.clone());
-                let search = move || (linearizability::linearize(&held, &calls), calls);
+            if !was_idle || found != tracked.observed {
+                let (state, calls) = (tracked.initial.clone(), tracked.calls.clone());
+                let search = move || (linearizability::linearize(&state, &calls), calls);
                 searches.push((tracked.address.label.clone(), tokio::task::spawn_blocking(search)));
             }
-            if has_rested {
+            if was_idle {
                 tracked.initial = found.clone();
                 tracked.calls.clear();
             }
-            tracked.seen = found;
+            tracked.observed = found;
         }
-        let mut impossible = Vec::new();
+        let mut not_linearizable = Vec::new();
         let mut undecided = 0;
         for (label, search) in searches {
             let (verdict, calls) = search.await.context("a search panicked")?;
@@ -167,31 +167,40 @@ impl Ledger {
                 continue;
             }
             let path = fixture.cluster.dir().join(format!("calls-{label}.txt"));
-            fs::write(&path, listing(&calls))?;
+            fs::write(&path, format_calls(&calls))?;
             if let Verdict::NotLinearizable(text) = verdict {
-                impossible.push(format!("{label}: {text}; all calls: {}", path.display()));
+                not_linearizable.push(format!("{label}: {text}; all calls: {}", path.display()));
             } else {
                 tracing::warn!("the linearizability search hit its limit: {}", path.display());
                 undecided += 1;
             }
         }
-        let is_judged = usize::from(undecided == 0);
-        fixture.record.checked(Invariant::Linearizable, count * is_judged, &impossible);
-        violations.extend(impossible);
+        let is_decided = usize::from(undecided == 0);
+        fixture.record.record_checks(
+            Invariant::Linearizable,
+            count * is_decided,
+            &not_linearizable,
+        );
+        violations.extend(not_linearizable);
         Ok(violations)
     }
 
     /// Checks that every read shows the same total across the bank accounts.
-    fn check_bank(&self, fixture: &Fixture, round: usize, done: &[RecordedCall]) -> Vec<String> {
+    fn check_bank(
+        &self,
+        fixture: &Fixture,
+        round: usize,
+        recorded: &[RecordedCall],
+    ) -> Vec<String> {
         let of_shift = self.accounts.iter().filter(|tracked| tracked.shift == round % 2);
         let is_bank: Vec<bool> = of_shift.map(|tracked| tracked.address.is_bank).collect();
         let banks = is_bank.iter().filter(|is_bank| **is_bank).count();
         let wanted = BANK_MILLI * i64::try_from(banks).unwrap_or(i64::MAX);
         let mut reads = 0;
         let mut violations = Vec::new();
-        for RecordedCall { calls, .. } in done {
+        for RecordedCall { calls, .. } in recorded {
             let seen = calls.iter().filter_map(|(account, call)| match call {
-                Call::Read(held) if is_bank[*account] => Some(held.plain),
+                Call::Read(state) if is_bank[*account] => Some(state.balance),
                 Call::Read(_) | Call::Write { .. } => None,
             });
             let seen: Vec<i64> = seen.collect();
@@ -203,7 +212,7 @@ impl Ledger {
                 violations.push(format!("a read shows {seen:?} in the bank, not {wanted} in all"));
             }
         }
-        fixture.record.checked(Invariant::TransfersAtomic, reads, &violations);
+        fixture.record.record_checks(Invariant::TransfersAtomic, reads, &violations);
         violations
     }
 
@@ -217,40 +226,43 @@ impl Ledger {
         let slaves = read(client, &leader).await?;
         let agents: Vec<String> =
             fixture.cluster.layout().agents.iter().map(|agent| agent.http.clone()).collect();
-        let places: Vec<AccountAddress> =
+        let addresses: Vec<AccountAddress> =
             self.accounts.iter().map(|tracked| tracked.address.clone()).collect();
-        let found = requests::read(&slaves, &agents, &places, &self.prefix)?;
+        let found = requests::read(&slaves, &agents, &addresses, &self.prefix)?;
         let mut differing = Vec::new();
         let mut mismatched = Vec::new();
         let mut volumes = 0;
         for (agent, http) in agents.iter().enumerate() {
             let name = &fixture.cluster.layout().agents[agent].name;
-            let there = observe::agent(client, http, &self.prefix).await?;
+            let on_agent = observe::agent(client, http, &self.prefix).await?;
             let mut wanted = BTreeSet::new();
-            for (place, held) in places.iter().zip(&found).filter(|(p, _)| p.agent == agent) {
-                let own = requests::account(there.get(&place.label), &place.label)?;
-                if own != *held {
-                    let text = format!("{name} holds {own:?} under {}, not {held:?}", place.label);
+            for (place, state) in addresses.iter().zip(&found).filter(|(p, _)| p.agent == agent) {
+                let agent_state = requests::account(on_agent.get(&place.label), &place.label)?;
+                if agent_state != *state {
+                    let text = format!(
+                        "{name} holds {agent_state:?} under {}, not {state:?}",
+                        place.label
+                    );
                     differing.push(text);
                 }
                 wanted
-                    .extend(held.volumes.keys().map(|number| format!("{}-{number}", place.label)));
+                    .extend(state.volumes.keys().map(|number| format!("{}-{number}", place.label)));
             }
             let on_disk = disk::volumes(&fixture.work_dir(agent), &self.prefix)?;
             volumes += wanted.len();
-            let tracked = on_disk.iter().filter(|(_, held)| **held == Contents::Empty);
+            let tracked = on_disk.iter().filter(|(_, state)| **state == Contents::Empty);
             let tracked: BTreeSet<String> = tracked.map(|(id, _)| id.clone()).collect();
-            let wrong = wanted.symmetric_difference(&tracked);
+            let mismatches = wanted.symmetric_difference(&tracked);
             mismatched
-                .extend(wrong.map(|id| format!("{name}: volume {id}: {:?}", on_disk.get(id))));
+                .extend(mismatches.map(|id| format!("{name}: volume {id}: {:?}", on_disk.get(id))));
         }
-        fixture.record.checked(Invariant::AgentsAgree, places.len(), &differing);
-        fixture.record.checked(Invariant::VolumesKeepData, volumes, &mismatched);
+        fixture.record.record_checks(Invariant::AgentsAgree, addresses.len(), &differing);
+        fixture.record.record_checks(Invariant::VolumesKeepData, volumes, &mismatched);
         differing.extend(mismatched);
         Ok((found, differing))
     }
 
-    /// Removes everything.
+    /// Removes the volumes and reservations of all accounts.
     pub(super) async fn close(&self, fixture: &Fixture) -> anyhow::Result<()> {
         remove_all(&fixture.workload.client, &fixture.cluster, &self.prefix).await
     }
@@ -261,7 +273,7 @@ async fn read(client: &Client, address: &str) -> anyhow::Result<Value> {
 }
 
 /// Formats an account's calls in the order in which they were sent.
-fn listing(calls: &[Entry<Call>]) -> String {
+fn format_calls(calls: &[Entry<Call>]) -> String {
     let mut calls: Vec<&Entry<Call>> = calls.iter().collect();
     calls.sort_by_key(|entry| entry.begun);
     let mut text = String::new();

@@ -59,7 +59,7 @@ pub enum FaultMix {
     /// Kills a master every two seconds.
     Kills,
     /// Kills each leader as soon as the previous one has restarted.
-    Hunt,
+    LeaderHunt,
 }
 
 /// The drill's options.
@@ -94,14 +94,14 @@ struct Storm {
 /// Fails if no cluster is running in the directory.
 pub async fn run(options: Options) -> anyhow::Result<Report> {
     let until = Instant::now() + options.time;
-    let own = fixture::Options {
+    let fixture_options = fixture::Options {
         dir: options.dir,
         rounds: usize::MAX,
         seed: options.seed,
         record: options.record,
     };
-    let mut fixture = Fixture::prepare(&own).await?;
-    fixture.until = Some(until);
+    let mut fixture = Fixture::prepare(&fixture_options).await?;
+    fixture.deadline = Some(until);
     fixture.has_many_operations = true;
     fixture.add_slots_everywhere(SLOTS);
     let mut storm = Storm {
@@ -112,12 +112,14 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
         baseline: Baseline::begin(&fixture.cluster),
     };
     // A proxy would hide the immediate connection failure that follows a kill.
-    if options.fault_mix != FaultMix::Hunt {
+    if options.fault_mix != FaultMix::LeaderHunt {
         storm.network = links::set_up(&mut fixture).await?;
     }
     storm.ledger.fill_bank(&fixture).await?;
     Ok(fixture
-        .drill(own.rounds, storm, run_round, async |fixture, storm| storm.end(fixture).await)
+        .run_rounds(fixture_options.rounds, storm, run_round, async |fixture, storm| {
+            storm.tear_down(fixture).await
+        })
         .await)
 }
 
@@ -139,21 +141,21 @@ async fn run_round(
     // Heal even after an error, because the cleanup needs a working network.
     storm.network.as_ref().map_or(Ok(()), Network::heal)?;
     state.set_phase(Phase::Stopped);
-    let done = join_workers(workers).await?;
+    let calls = join_workers(workers).await?;
     let faults = faults?;
 
-    let calm_at = Instant::now();
+    let faults_ended_at = Instant::now();
     let healed = fixture.settle(Failures::Forbidden).await;
     let missing = healed.as_ref().err().map(|error| format!("{error:#}"));
-    fixture.record.checked(Invariant::Heals, 1, missing.as_slice());
+    fixture.record.record_checks(Invariant::Heals, 1, missing.as_slice());
     let mut settled = healed?;
-    settled.healed_ms = calm_at.elapsed().as_millis();
-    settled.calls = done.len();
+    settled.recovery_ms = faults_ended_at.elapsed().as_millis();
+    settled.calls = calls.len();
     settled.violations.append(&mut state.violations.lock());
-    settled.violations.extend(storm.ledger.check(fixture, round, done).await?);
+    settled.violations.extend(storm.ledger.check(fixture, round, calls).await?);
     settled.violations.extend(final_checks::compare(fixture).await?);
     settled.violations.extend(storm.baseline.check(fixture).await?);
-    Ok(Round { round, on: "all".to_owned(), what: format!("{faults} faults"), ..settled })
+    Ok(Round { round, target: "all".to_owned(), fault: format!("{faults} faults"), ..settled })
 }
 
 fn spawn_workers(fixture: &mut Fixture, state: &Arc<StormState>) -> JoinSet<Vec<RecordedCall>> {
@@ -167,11 +169,11 @@ fn spawn_workers(fixture: &mut Fixture, state: &Arc<StormState>) -> JoinSet<Vec<
 async fn join_workers(
     mut workers: JoinSet<Vec<RecordedCall>>,
 ) -> anyhow::Result<Vec<RecordedCall>> {
-    let mut done = Vec::new();
-    while let Some(left) = workers.join_next().await {
-        done.extend(left.context("a worker panicked")?);
+    let mut calls = Vec::new();
+    while let Some(worker_calls) = workers.join_next().await {
+        calls.extend(worker_calls.context("a worker panicked")?);
     }
-    Ok(done)
+    Ok(calls)
 }
 
 impl Storm {
@@ -186,18 +188,18 @@ impl Storm {
         while Instant::now() < end && fixture.record.is_running() {
             // Start the quiet period only once there is a leader.
             fixture.leader().await?;
-            if self.fault_mix == FaultMix::Hunt {
+            if self.fault_mix == FaultMix::LeaderHunt {
                 // Pause the load, since calls between kills only lengthen the next restart.
                 state.set_phase(Phase::Paused);
                 fixture.masters_ready().await?;
                 state.set_phase(Phase::Running);
             }
-            let calm = self.fault_mix.quiet_period(&mut fixture.rng);
-            wait::sleep(calm).await;
-            let view = Targets::new(fixture, self.network.as_ref()).await;
-            let mut faults = vec![self.fault_mix.choose_fault(&mut fixture.rng, &view)];
+            let quiet_period = self.fault_mix.quiet_period(&mut fixture.rng);
+            wait::sleep(quiet_period).await;
+            let targets = Targets::new(fixture, self.network.as_ref()).await;
+            let mut faults = vec![self.fault_mix.choose_fault(&mut fixture.rng, &targets)];
             if self.fault_mix == FaultMix::Storm && fixture.rng.random_ratio(1, 4) {
-                faults.push(self.fault_mix.choose_fault(&mut fixture.rng, &view));
+                faults.push(self.fault_mix.choose_fault(&mut fixture.rng, &targets));
             }
             for (fault, _) in &faults {
                 fault.inject(fixture, self.network.as_ref())?;
@@ -228,21 +230,21 @@ impl Storm {
             .map(|member| format!("{} exited unexpectedly", fixture.cluster.name(*member)))
             .collect();
         let all = fixture.cluster.members().count();
-        fixture.record.checked(Invariant::NoCrashes, all, &crashed);
+        fixture.record.record_checks(Invariant::NoCrashes, all, &crashed);
         anyhow::ensure!(crashed.is_empty(), "{}", crashed.join("; "));
         let lost = killed.iter().filter(|member| matches!(member, Member::Master(_))).count();
         if lost * 2 < fixture.workload.masters.len() {
             // A majority is alive, so it must elect a leader before the others restart.
-            let led = fixture.leader().await;
-            let missing = led.as_ref().err().map(|error| format!("{error:#}"));
-            fixture.record.checked(Invariant::Heals, 1, missing.as_slice());
-            led.context("no leader although a majority is running")?;
+            let leader = fixture.leader().await;
+            let missing = leader.as_ref().err().map(|error| format!("{error:#}"));
+            fixture.record.record_checks(Invariant::Heals, 1, missing.as_slice());
+            leader.context("no leader although a majority is running")?;
         }
         fixture.start_dead()
     }
 
     /// Removes the accounts and restarts every process in the host's network.
-    async fn end(&mut self, fixture: &mut Fixture) -> anyhow::Result<()> {
+    async fn tear_down(&mut self, fixture: &mut Fixture) -> anyhow::Result<()> {
         self.ledger.close(fixture).await?;
         links::tear_down(fixture, self.network.take()).await
     }

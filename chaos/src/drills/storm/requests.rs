@@ -24,19 +24,19 @@ pub(super) fn call(
         && let [by] = only.as_slice()
     {
         let address = &accounts[*account];
-        let (kind, _, mut what) = operation(workload, &address.label, *by);
-        what["agent_id"] = json!({"value": workload.agents[address.agent]});
-        return (CALL_PATH, json!({"type": kind, kind.to_lowercase(): what}));
+        let (kind, _, mut body) = operation(workload, &address.label, *by);
+        body["agent_id"] = json!({"value": workload.agents[address.agent]});
+        return (CALL_PATH, json!({"type": kind, kind.to_lowercase(): body}));
     }
-    let each = moves.iter().flat_map(|(account, moves)| {
+    let operations = moves.iter().flat_map(|(account, moves)| {
         let address = &accounts[*account];
         moves.iter().map(|by| {
-            let (_, kind, what) = operation(workload, &address.label, *by);
+            let (_, kind, body) = operation(workload, &address.label, *by);
             let agent_id = &workload.agents[address.agent];
-            json!({"agent_id": agent_id, "type": kind, kind.to_lowercase(): what})
+            json!({"agent_id": agent_id, "type": kind, kind.to_lowercase(): body})
         })
     });
-    (TRANSACTION_PATH, json!({"operations": each.collect::<Vec<Value>>()}))
+    (TRANSACTION_PATH, json!({"operations": operations.collect::<Vec<Value>>()}))
 }
 
 /// Returns the operator call type, the operation type and their shared body.
@@ -45,14 +45,14 @@ fn operation(
     label: &str,
     by: AccountOp,
 ) -> (&'static str, &'static str, Value) {
-    let plain = |milli| workload.reserved("disk", milli, label);
+    let disk = |milli| workload.reserved("disk", milli, label);
     let volume = |number: u8, milli| workload.volume(label, &volume_id(label, number), milli);
     match by {
         AccountOp::Reserve(milli) => {
-            ("RESERVE_RESOURCES", "RESERVE", json!({"resources": [plain(milli)]}))
+            ("RESERVE_RESOURCES", "RESERVE", json!({"resources": [disk(milli)]}))
         }
         AccountOp::Unreserve(milli) => {
-            ("UNRESERVE_RESOURCES", "UNRESERVE", json!({"resources": [plain(milli)]}))
+            ("UNRESERVE_RESOURCES", "UNRESERVE", json!({"resources": [disk(milli)]}))
         }
         AccountOp::Create { volume: number, milli } => {
             ("CREATE_VOLUMES", "CREATE", json!({"volumes": [volume(number, milli)]}))
@@ -61,13 +61,13 @@ fn operation(
             ("DESTROY_VOLUMES", "DESTROY", json!({"volumes": [volume(number, milli)]}))
         }
         AccountOp::Grow { volume: number, milli, by } => {
-            let what = json!({"volume": volume(number, milli), "addition": plain(by)});
-            ("GROW_VOLUME", "GROW_VOLUME", what)
+            let body = json!({"volume": volume(number, milli), "addition": disk(by)});
+            ("GROW_VOLUME", "GROW_VOLUME", body)
         }
         AccountOp::Shrink { volume: number, milli, by } => {
             let subtract = json!({"value": decimal(by)});
-            let what = json!({"volume": volume(number, milli), "subtract": subtract});
-            ("SHRINK_VOLUME", "SHRINK_VOLUME", what)
+            let body = json!({"volume": volume(number, milli), "subtract": subtract});
+            ("SHRINK_VOLUME", "SHRINK_VOLUME", body)
         }
     }
 }
@@ -89,10 +89,10 @@ pub(super) fn read(
         let entry = entry.with_context(|| format!("{http} is on no list"))?;
         by_agent.push(observe::groups(&entry["reserved_resources_full"], prefix)?);
     }
-    let held = |address: &AccountAddress| {
+    let state_of = |address: &AccountAddress| {
         account(by_agent[address.agent].get(&address.label), &address.label)
     };
-    accounts.iter().map(held).collect()
+    accounts.iter().map(state_of).collect()
 }
 
 /// Converts the resources under a label into an account state.
@@ -102,10 +102,10 @@ pub(super) fn account(group: Option<&observe::Group>, label: &str) -> anyhow::Re
     for (id, milli) in &group.volumes {
         let number = id.strip_prefix(label).and_then(|rest| rest.strip_prefix('-')?.parse().ok());
         let number = number.with_context(|| format!("volume {id} under {label}"))?;
-        let twice = volumes.insert(number, *milli);
-        anyhow::ensure!(twice.is_none(), "volume {id} is there twice");
+        let previous = volumes.insert(number, *milli);
+        anyhow::ensure!(previous.is_none(), "volume {id} is there twice");
     }
-    Ok(Account { plain: group.plain.iter().map(|(_, milli)| milli).sum(), volumes })
+    Ok(Account { balance: group.plain.iter().map(|(_, milli)| milli).sum(), volumes })
 }
 
 #[cfg(test)]
@@ -114,7 +114,7 @@ mod tests {
     use crate::client::Client;
 
     #[test]
-    fn one_move_is_mesos_call_and_several_are_a_transaction() {
+    fn one_op_is_a_call_and_several_are_a_transaction() {
         let workload = Workload {
             client: Client::new(None).unwrap(),
             masters: vec!["a:1".into()],

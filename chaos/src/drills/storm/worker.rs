@@ -1,5 +1,5 @@
 //! A storm worker: a closed-loop client that writes to one account, transfers between two agents,
-//! or reads all accounts. It records every call for the linearizability checker.
+//! or reads all accounts. It records each call. See `check/account.rs` for what an account is.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -36,22 +36,22 @@ const NO_AGENT: &str = "No agent found with specified ID";
 const TOO_MANY_KEYS: u16 = 429;
 const DISK_FULL: u16 = 507;
 
-/// The idempotency key budget per run and per second. Masters keep 20,000 keys per principal for an
-/// hour, which must last for all drills of a campaign.
-const KEYS_A_RUN: f64 = 2_000.0;
-const KEYS_A_SECOND: f64 = 2.0;
+/// The idempotency key budget. Below feature level 10, masters keep 20,000 keys per principal for
+/// an hour, which must last for all drills of a campaign.
+const KEYS_PER_RUN: f64 = 2_000.0;
+const KEYS_PER_SECOND: f64 = 2.0;
 
 /// A rate limiter that spreads the key budget over a run.
 #[derive(Debug)]
-pub(super) struct Keys {
+pub(super) struct KeyBudget {
     /// Interval at which another key becomes available.
     interval: Duration,
     used: AtomicU32,
 }
 
-impl Keys {
+impl KeyBudget {
     pub(super) fn for_run(time: Duration) -> Self {
-        let keys = KEYS_A_RUN + KEYS_A_SECOND * time.as_secs_f64();
+        let keys = KEYS_PER_RUN + KEYS_PER_SECOND * time.as_secs_f64();
         Self { interval: time.div_f64(keys), used: AtomicU32::new(0) }
     }
 
@@ -96,7 +96,7 @@ pub(super) struct StormState {
     pub(super) prefix: String,
     /// The last known account states; used only to choose operations that are likely to be valid.
     pub(super) estimates: Mutex<Vec<Account>>,
-    pub(super) keys: Arc<Keys>,
+    pub(super) keys: Arc<KeyBudget>,
     pub(super) record: Record,
     pub(super) epoch: Instant,
     pub(super) phase: watch::Sender<Phase>,
@@ -116,8 +116,8 @@ impl StormState {
     pub(super) fn set_phase(&self, phase: Phase) {
         self.phase.send_replace(phase);
         match phase {
-            Phase::Running => self.record.load_begins(),
-            Phase::Paused | Phase::Stopped => self.record.load_ends(),
+            Phase::Running => self.record.load_started(),
+            Phase::Paused | Phase::Stopped => self.record.load_ended(),
         }
     }
 
@@ -151,12 +151,12 @@ pub(super) struct Worker {
     state: Arc<StormState>,
     rng: StdRng,
     target: String,
-    done: Vec<RecordedCall>,
-    receipt: Option<Receipt>,
+    recorded: Vec<RecordedCall>,
+    last_keyed: Option<KeyedCall>,
 }
 
 /// A keyed call and its response, kept to replay on the next leader.
-struct Receipt {
+struct KeyedCall {
     master: String,
     path: &'static str,
     key: String,
@@ -172,7 +172,7 @@ impl Worker {
         let mut rng = StdRng::seed_from_u64(seed);
         let masters = &state.workload.masters;
         let target = masters[rng.random_range(0..masters.len())].clone();
-        Self { state, rng, target, done: Vec::new(), receipt: None }
+        Self { state, rng, target, recorded: Vec::new(), last_keyed: None }
     }
 
     pub(super) async fn run(mut self) -> Vec<RecordedCall> {
@@ -184,7 +184,7 @@ impl Worker {
                 self.write(batch).await;
             }
         }
-        self.done
+        self.recorded
     }
 
     /// Reads all accounts in one call.
@@ -202,7 +202,7 @@ impl Worker {
                 self.state.record.read();
                 self.state.estimates.lock().clone_from(&found);
                 let calls = found.into_iter().map(Call::Read).enumerate().collect();
-                self.done.push(RecordedCall { calls, begun, ended });
+                self.recorded.push(RecordedCall { calls, begun, ended });
             }
             Err(error) => self.state.violations.lock().push(format!("/slaves: {error:#}")),
         }
@@ -212,48 +212,48 @@ impl Worker {
         let estimates = self.state.estimates.lock().clone();
         let of_kind = |is_bank: bool| {
             let accounts = self.state.accounts.iter().enumerate();
-            let places = accounts.filter(|(_, place)| place.is_bank == is_bank);
-            places.map(|(place, _)| place).collect::<Vec<usize>>()
+            let matching = accounts.filter(|(_, place)| place.is_bank == is_bank);
+            matching.map(|(place, _)| place).collect::<Vec<usize>>()
         };
         let bank = of_kind(true);
         if bank.len() > 1 && self.rng.random_ratio(1, 8) {
             let from = self.rng.random_range(0..bank.len());
             let to = (from + self.rng.random_range(1..bank.len())) % bank.len();
             let milli = UNIT_MILLI * self.rng.random_range(1..=16);
-            let out = vec![AccountOp::Unreserve(milli)];
-            return vec![(bank[from], out), (bank[to], vec![AccountOp::Reserve(milli)])];
+            let withdrawal = vec![AccountOp::Unreserve(milli)];
+            return vec![(bank[from], withdrawal), (bank[to], vec![AccountOp::Reserve(milli)])];
         }
         let others = of_kind(false);
         let account = others[self.rng.random_range(0..others.len())];
         let count = if self.rng.random_ratio(1, 8) { self.rng.random_range(2..=4) } else { 1 };
-        let mut held = estimates[account].clone();
-        let mut moves = Vec::new();
+        let mut account_state = estimates[account].clone();
+        let mut ops = Vec::new();
         for _ in 0..count {
-            let by = choose_op(&held, &mut self.rng);
-            held = held.apply(by).unwrap_or(held);
-            moves.push(by);
+            let op = choose_op(&account_state, &mut self.rng);
+            account_state = account_state.apply(op).unwrap_or(account_state);
+            ops.push(op);
         }
-        vec![(account, moves)]
+        vec![(account, ops)]
     }
 
     /// Sends a write, retrying while that is safe, and records its result.
     async fn write(&mut self, batch: WriteBatch) {
         let (path, body) = requests::call(&self.state.workload, &self.state.accounts, &batch);
         let key = self.state.key(&mut self.rng);
-        let mut unsure_since = None;
+        let mut unknown_since = None;
         loop {
             let sent = self.state.now();
             let client = self.state.client.clone();
             let reply = client.send_with_reply(&self.target, path, key.as_deref(), &body).await;
             let ended = self.state.now();
-            let begun = unsure_since.unwrap_or(sent);
+            let begun = unknown_since.unwrap_or(sent);
             let result = match &reply.outcome {
-                Outcome::Accepted => WriteResult::Done,
+                Outcome::Accepted => WriteResult::Accepted,
                 Outcome::Refused { status, text } if is_inconclusive(*status, text) => {
-                    return self.give_up(&batch, unsure_since);
+                    return self.record_if_unknown(&batch, unknown_since);
                 }
                 Outcome::Refused { text, .. } => {
-                    if !batch.iter().any(|(_, moves)| depends_on_state(moves)) {
+                    if !batch.iter().any(|(_, ops)| depends_on_state(ops)) {
                         let text = format!("{batch:?} was refused: {text}");
                         self.state.violations.lock().push(text);
                     }
@@ -261,79 +261,79 @@ impl Worker {
                 }
                 Outcome::NotExecuted { leader } => {
                     if self.state.is_stopped() {
-                        return self.give_up(&batch, unsure_since);
+                        return self.record_if_unknown(&batch, unknown_since);
                     }
                     self.switch_master(leader.clone()).await;
                     continue;
                 }
                 Outcome::Unknown { .. } => {
-                    unsure_since = Some(begun);
+                    unknown_since = Some(begun);
                     self.switch_master(None).await;
                     if key.is_some() && !self.state.is_stopped() {
                         continue;
                     }
-                    return self.give_up(&batch, unsure_since);
+                    return self.record_if_unknown(&batch, unknown_since);
                 }
             };
-            self.remember(&batch, result, begun, Some(ended));
-            let receipt = |key| Receipt { master: self.target.clone(), path, key, body, reply };
-            return self.compare_receipts(key.map(receipt)).await;
+            self.record_write(&batch, result, begun, Some(ended));
+            let keyed = |key| KeyedCall { master: self.target.clone(), path, key, body, reply };
+            return self.replay_keyed(key.map(keyed)).await;
         }
     }
 
     /// Replays the last keyed call if the master has changed, and sometimes the new one.
-    async fn compare_receipts(&mut self, new: Option<Receipt>) {
-        if let Some(old) = self.receipt.take_if(|old| old.master != self.target) {
+    async fn replay_keyed(&mut self, new: Option<KeyedCall>) {
+        if let Some(old) = self.last_keyed.take_if(|old| old.master != self.target) {
             self.replay(&old).await;
         }
         if let Some(new) = new {
             if self.rng.random_ratio(1, 4) {
                 self.replay(&new).await;
             }
-            self.receipt = Some(new);
+            self.last_keyed = Some(new);
         }
     }
 
     /// Checks that a replayed call gets the same response.
-    async fn replay(&self, receipt: &Receipt) {
-        let Receipt { path, key, body, reply: first, .. } = receipt;
+    async fn replay(&self, keyed: &KeyedCall) {
+        let KeyedCall { path, key, body, reply: first, .. } = keyed;
         let again = self.state.client.send_with_reply(&self.target, path, Some(key), body).await;
         if let Outcome::NotExecuted { .. } | Outcome::Unknown { .. } = again.outcome {
             return;
         }
         let differs = (again != *first).then(|| format!("key {key}: {first:?}, then {again:?}"));
-        self.state.record.checked(Invariant::IdempotentKeys, 1, differs.as_slice());
+        self.state.record.record_checks(Invariant::IdempotentKeys, 1, differs.as_slice());
         self.state.violations.lock().extend(differs);
     }
 
-    fn give_up(&mut self, batch: &WriteBatch, unsure_since: Option<Duration>) {
-        if let Some(begun) = unsure_since {
-            self.remember(batch, WriteResult::Unknown, begun, None);
+    fn record_if_unknown(&mut self, batch: &WriteBatch, unknown_since: Option<Duration>) {
+        if let Some(begun) = unknown_since {
+            self.record_write(batch, WriteResult::Unknown, begun, None);
         }
     }
 
-    fn remember(
+    fn record_write(
         &mut self,
         batch: &WriteBatch,
         result: WriteResult,
         begun: Duration,
         ended: Option<Duration>,
     ) {
-        if result == WriteResult::Done {
+        if result == WriteResult::Accepted {
             let mut estimates = self.state.estimates.lock();
-            for (account, moves) in batch {
-                if let Some(held) = estimates[*account].apply_all(moves) {
-                    estimates[*account] = held;
+            for (account, ops) in batch {
+                if let Some(account_state) = estimates[*account].apply_all(ops) {
+                    estimates[*account] = account_state;
                 }
             }
         }
         // Record a rejection only for the account whose state can have caused it.
         let calls = batch
             .iter()
-            .filter(|(_, moves)| result != WriteResult::Refused || depends_on_state(moves))
-            .map(|(account, moves)| (*account, Call::Write { ops: moves.clone(), result }))
+            .filter(|(_, ops)| result != WriteResult::Refused || depends_on_state(ops))
+            .map(|(account, ops)| (*account, Call::Write { ops: ops.clone(), result }))
             .collect();
-        self.done.push(RecordedCall { calls, begun, ended });
+        self.recorded.push(RecordedCall { calls, begun, ended });
     }
 
     /// Switches to the leader, or to the next master that responds.
@@ -355,30 +355,32 @@ impl Worker {
 }
 
 /// Returns whether an account's state can invalidate these operations; RESERVE always fits.
-fn depends_on_state(moves: &[AccountOp]) -> bool {
-    moves.iter().any(|by| !matches!(by, AccountOp::Reserve(_)))
+fn depends_on_state(ops: &[AccountOp]) -> bool {
+    ops.iter().any(|op| !matches!(op, AccountOp::Reserve(_)))
 }
 
 fn is_inconclusive(status: u16, text: &str) -> bool {
     matches!(status, TOO_MANY_KEYS | DISK_FULL) || text.contains(NO_AGENT)
 }
 
-/// Chooses an operation that is valid in the state `held`.
-fn choose_op(held: &Account, rng: &mut StdRng) -> AccountOp {
-    let amount = |rng: &mut StdRng, most: i64| {
-        UNIT_MILLI * rng.random_range(1..=(most / UNIT_MILLI).clamp(1, 16))
+/// Chooses an operation that is valid in `account_state`.
+fn choose_op(account_state: &Account, rng: &mut StdRng) -> AccountOp {
+    let amount = |rng: &mut StdRng, max: i64| {
+        UNIT_MILLI * rng.random_range(1..=(max / UNIT_MILLI).clamp(1, 16))
     };
     let volume = rng.random_range(1..=VOLUMES);
-    match (held.volumes.get(&volume), rng.random_range(0..6)) {
-        (_, 0 | 1) if held.plain < BALANCE_MAX_MILLI => {
+    match (account_state.volumes.get(&volume), rng.random_range(0..6)) {
+        (_, 0 | 1) if account_state.balance < BALANCE_MAX_MILLI => {
             AccountOp::Reserve(amount(rng, BALANCE_MAX_MILLI))
         }
-        (_, 0..=2) => AccountOp::Unreserve(amount(rng, held.plain)),
-        (None, _) => AccountOp::Create { volume, milli: amount(rng, held.plain) },
+        (_, 0..=2) => AccountOp::Unreserve(amount(rng, account_state.balance)),
+        (None, _) => AccountOp::Create { volume, milli: amount(rng, account_state.balance) },
         (Some(milli), 3) => AccountOp::Destroy { volume, milli: *milli },
         (Some(milli), 4) if *milli > UNIT_MILLI => {
             AccountOp::Shrink { volume, milli: *milli, by: amount(rng, milli - UNIT_MILLI) }
         }
-        (Some(milli), _) => AccountOp::Grow { volume, milli: *milli, by: amount(rng, held.plain) },
+        (Some(milli), _) => {
+            AccountOp::Grow { volume, milli: *milli, by: amount(rng, account_state.balance) }
+        }
     }
 }

@@ -19,15 +19,15 @@ pub struct Run {
     /// The command line of the run.
     pub command: String,
     /// Start time.
-    pub begun: SystemTime,
+    pub started_at: SystemTime,
     /// Total duration.
-    pub took: Duration,
+    pub duration: Duration,
     /// Names of all processes, masters first.
     pub members: Vec<String>,
     /// The drills that ran, in their order.
     pub drills: Vec<DrillRun>,
     /// The recorded responses, faults and checks.
-    pub notes: Recording,
+    pub recording: Recording,
 }
 
 /// One drill of a run.
@@ -56,11 +56,11 @@ impl Run {
     #[must_use]
     pub fn violations(&self) -> Vec<String> {
         let mut all: Vec<String> = Vec::new();
-        for part in &self.drills {
-            all.extend(part.violations.iter().map(|text| format!("{}: {text}", part.name)));
+        for drill in &self.drills {
+            all.extend(drill.violations.iter().map(|text| format!("{}: {text}", drill.name)));
         }
         let is_reported = |text: &String| all.iter().any(|known| known.contains(text.as_str()));
-        let others = self.notes.checks.values().flat_map(|checks| &checks.texts);
+        let others = self.recording.checks.values().flat_map(|checks| &checks.messages);
         let others: Vec<String> = others.filter(|text| !is_reported(text)).cloned().collect();
         all.extend(others);
         all
@@ -69,7 +69,7 @@ impl Run {
     /// Returns the number of operations whose responses were checked.
     #[must_use]
     pub fn operations(&self) -> usize {
-        self.drills.iter().map(|part| part.operations).sum()
+        self.drills.iter().map(|drill| drill.operations).sum()
     }
 
     /// Renders the HTML page.
@@ -96,8 +96,8 @@ impl Run {
              <p>{} operations were checked in {} with {} injected faults.</p></header>\n<main>\n",
             include_str!("style.css"),
             format_count(self.operations()),
-            format_duration(self.took),
-            format_count(self.notes.faults.len()),
+            format_duration(self.duration),
+            format_count(self.recording.faults.len()),
         )?;
         if !violations.is_empty() {
             page.push_str("<section class=\"wrong\"><h2>Violations</h2><ol>\n");
@@ -108,14 +108,14 @@ impl Run {
         }
         tables::totals(page, self)?;
         timeline::draw(page, self)?;
-        tables::invariants(page, &self.notes)?;
-        tables::faults(page, &self.notes)?;
+        tables::invariants(page, &self.recording)?;
+        tables::faults(page, &self.recording)?;
         tables::drills(page, &self.drills)?;
         write!(
             page,
             "<footer><p><code>{}</code></p><p>Began {}.</p></footer>\n</main>\n</html>\n",
             Escaped(&self.command),
-            httpdate::fmt_http_date(self.begun),
+            httpdate::fmt_http_date(self.started_at),
         )
     }
 }

@@ -10,16 +10,16 @@ use crate::report::record::invariant::Invariant;
 use crate::report::record::{Fault, Recording, Span};
 
 pub(super) fn totals(page: &mut String, run: &Run) -> fmt::Result {
-    let answers = run.notes.answers();
-    let mut gaps: Vec<Duration> = run.notes.gaps.iter().map(Span::length).collect();
+    let responses = run.recording.totals();
+    let mut gaps: Vec<Duration> = run.recording.gaps.iter().map(Span::length).collect();
     gaps.sort_unstable();
     let number = |count: u32| format_count(usize::try_from(count).unwrap_or(usize::MAX));
     let all = [
-        ("acknowledged", number(answers.accepted)),
-        ("read", number(answers.read)),
-        ("refused", number(answers.refused)),
-        ("unknown outcome", number(answers.unknown)),
-        ("terms", format_count(run.notes.leaderships.len())),
+        ("acknowledged", number(responses.accepted)),
+        ("read", number(responses.read)),
+        ("refused", number(responses.refused)),
+        ("unknown outcome", number(responses.unknown)),
+        ("terms", format_count(run.recording.leaderships.len())),
         (
             "median outage",
             gaps.get(gaps.len() / 2).map_or("none".to_owned(), |gap| format_duration(*gap)),
@@ -33,13 +33,13 @@ pub(super) fn totals(page: &mut String, run: &Run) -> fmt::Result {
     Ok(())
 }
 
-pub(super) fn invariants(page: &mut String, notes: &Recording) -> fmt::Result {
+pub(super) fn invariants(page: &mut String, recording: &Recording) -> fmt::Result {
     page.push_str(
         "<section><h2>Invariants</h2><table>\n<tr><th>Invariant</th>\
          <th class=\"number\">Checked</th><th></th></tr>\n",
     );
     for invariant in Invariant::ALL {
-        let checks = notes.checks.get(&invariant).cloned().unwrap_or_default();
+        let checks = recording.checks.get(&invariant).cloned().unwrap_or_default();
         let count = format_count(usize::try_from(checks.count).unwrap_or(usize::MAX));
         let (class, verdict) = match (checks.count, checks.violated) {
             (0, 0) => ("idle", "not exercised".to_owned()),
@@ -50,7 +50,7 @@ pub(super) fn invariants(page: &mut String, notes: &Recording) -> fmt::Result {
             page,
             "<tr><td>{}<small>{}</small></td><td class=\"number\">{count}</td>\
              <td class=\"{class}\">{verdict}</td></tr>",
-            invariant.claim(),
+            invariant.statement(),
             invariant.reason()
         )?;
     }
@@ -59,9 +59,9 @@ pub(super) fn invariants(page: &mut String, notes: &Recording) -> fmt::Result {
 }
 
 /// Writes the faults by kind, with the outages that overlapped them.
-pub(super) fn faults(page: &mut String, notes: &Recording) -> fmt::Result {
+pub(super) fn faults(page: &mut String, recording: &Recording) -> fmt::Result {
     let mut kinds: BTreeMap<(&str, &str), Vec<&Fault>> = BTreeMap::new();
-    for fault in &notes.faults {
+    for fault in &recording.faults {
         let target = match fault.target.split_once(' ') {
             Some(("master", _)) => "master",
             _ if fault.target.starts_with("agent") => "agent",
@@ -78,15 +78,15 @@ pub(super) fn faults(page: &mut String, notes: &Recording) -> fmt::Result {
          <th class=\"number\">Count</th><th class=\"number\">Median length</th>\
          <th class=\"number\">Median outage</th><th class=\"number\">Longest outage</th></tr>\n",
     );
-    for ((target, what), faults) in kinds {
+    for ((target, kind), faults) in kinds {
         let mut lengths: Vec<Duration> = faults.iter().map(|fault| fault.span.length()).collect();
         lengths.sort_unstable();
         let overlaps = |gap: &&Span| {
-            let began_in = |span: Span| span.from <= gap.until && gap.from <= span.until;
-            faults.iter().any(|fault| began_in(fault.span))
+            let intersects = |span: Span| span.from <= gap.until && gap.from <= span.until;
+            faults.iter().any(|fault| intersects(fault.span))
         };
         let mut gaps: Vec<Duration> =
-            notes.gaps.iter().filter(overlaps).map(Span::length).collect();
+            recording.gaps.iter().filter(overlaps).map(Span::length).collect();
         gaps.sort_unstable();
         let format =
             |time: Option<&Duration>| time.map_or("–".to_owned(), |time| format_duration(*time));
@@ -96,9 +96,9 @@ pub(super) fn faults(page: &mut String, notes: &Recording) -> fmt::Result {
              border-radius:.15rem;margin-right:.5rem\"></i>{} {}</td><td class=\"number\">{}</td>\
              <td class=\"number\">{}</td><td class=\"number\">{}</td><td class=\"number\">{}</td>\
              </tr>",
-            class(what),
+            class(kind),
             Escaped(target),
-            Escaped(what),
+            Escaped(kind),
             faults.len(),
             format(lengths.get(lengths.len() / 2)),
             format(gaps.get(gaps.len() / 2)),
@@ -109,35 +109,35 @@ pub(super) fn faults(page: &mut String, notes: &Recording) -> fmt::Result {
     Ok(())
 }
 
-pub(super) fn drills(page: &mut String, parts: &[DrillRun]) -> fmt::Result {
+pub(super) fn drills(page: &mut String, drills: &[DrillRun]) -> fmt::Result {
     page.push_str(
         "<section><h2>Drills</h2><p class=\"about\">The command below each one repeats it with \
          the same seed.</p><table>\n<tr><th></th><th class=\"number\">Rounds</th>\
          <th class=\"number\">Operations</th><th class=\"number\">Duration</th><th></th></tr>\n",
     );
-    for part in parts {
-        let (class, verdict) = match part.violations.len() {
-            0 if part.rounds == 0 => ("idle", "skipped".to_owned()),
+    for drill in drills {
+        let (class, verdict) = match drill.violations.len() {
+            0 if drill.rounds == 0 => ("idle", "skipped".to_owned()),
             0 => ("held", "held".to_owned()),
             count => ("broken", format!("{count} violations")),
         };
         write!(
             page,
             "<tr><td>{}<small>{}</small><small><code>{}</code></small>",
-            part.name,
-            Escaped(part.description),
-            Escaped(&part.rerun_command)
+            drill.name,
+            Escaped(drill.description),
+            Escaped(&drill.rerun_command)
         )?;
-        for skipped in &part.skipped {
+        for skipped in &drill.skipped {
             write!(page, "<small>Skipped: {}</small>", Escaped(skipped))?;
         }
         writeln!(
             page,
             "</td><td class=\"number\">{}</td><td class=\"number\">{}</td>\
              <td class=\"number\">{}</td><td class=\"{class}\">{verdict}</td></tr>",
-            part.rounds,
-            format_count(part.operations),
-            format_duration(part.span.length()),
+            drill.rounds,
+            format_count(drill.operations),
+            format_duration(drill.span.length()),
         )?;
     }
     page.push_str("</table></section>\n");

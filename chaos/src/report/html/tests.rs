@@ -9,15 +9,15 @@ use crate::report::record::invariant::Invariant;
 
 fn run(violations: &[&str]) -> Run {
     let record = Record::default();
-    record.load_begins();
-    record.answered(&Outcome::Accepted);
-    record.answered(&Outcome::Unknown { reason: "reset".to_owned() });
+    record.load_started();
+    record.record_outcome(&Outcome::Accepted);
+    record.record_outcome(&Outcome::Unknown { reason: "reset".to_owned() });
     record.fault_started("master 1", "killed");
     record.fault_started("clients", "cut off");
     record.fault_ended("clients", "cut off");
     record.observe_leader(2, 7);
-    record.checked(Invariant::MastersAgree, 12, &[]);
-    let part = DrillRun {
+    record.record_checks(Invariant::MastersAgree, 12, &[]);
+    let drill = DrillRun {
         name: "storm",
         description: "Everything",
         span: Span { from: Duration::ZERO, until: Duration::from_secs(90) },
@@ -28,14 +28,14 @@ fn run(violations: &[&str]) -> Run {
         rerun_command: "holdfast drill run storm --seed 7".to_owned(),
     };
     let second = Span { from: Duration::from_secs(90), until: Duration::from_secs(700) };
-    let drills = vec![part.clone(), DrillRun { name: "leader-kill", span: second, ..part }];
+    let drills = vec![drill.clone(), DrillRun { name: "leader-kill", span: second, ..drill }];
     Run {
         command: "holdfast drill run all --seed 7".to_owned(),
-        begun: UNIX_EPOCH,
-        took: Duration::from_secs(700),
+        started_at: UNIX_EPOCH,
+        duration: Duration::from_secs(700),
         members: vec!["master 1".to_owned(), "master 2".to_owned(), "agent1".to_owned()],
         drills,
-        notes: record.snapshot(),
+        recording: record.snapshot(),
     }
 }
 
@@ -45,8 +45,8 @@ fn page_is_self_contained() {
     assert!(page.contains("Nothing was lost"), "{page}");
     assert!(page.contains("24,690 operations"), "{page}");
     assert_eq!(page.matches("<svg").count(), 3, "700 s in strips of 234");
-    for foreign in ["http://", "https://", "<script", "src=", "@import", "NaN", "<namespace>"] {
-        assert!(!page.contains(foreign), "{foreign}");
+    for forbidden in ["http://", "https://", "<script", "src=", "@import", "NaN", "<namespace>"] {
+        assert!(!page.contains(forbidden), "{forbidden}");
     }
     for tag in ["svg", "section", "table", "tr", "td", "main", "title"] {
         let opened =
@@ -56,7 +56,7 @@ fn page_is_self_contained() {
 }
 
 #[test]
-fn a_violation_is_the_headline() {
+fn violations_appear_in_the_heading() {
     let page = run(&["lost <v1>"]).to_html();
     assert!(page.contains("<h1>2 violations</h1>"), "{page}");
     assert!(page.contains("lost &lt;v1&gt;"));

@@ -19,14 +19,14 @@ const STRIP_SECONDS: u64 = 300;
 const STRIPS_MAX: u64 = 5;
 
 /// Candidate tick intervals in seconds, and the maximum number of ticks per strip.
-const STEPS: [u64; 12] = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 1_800, 3_600];
-const MARKS_MAX: u64 = 12;
+const TICK_INTERVALS: [u64; 12] = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 1_800, 3_600];
+const TICKS_MAX: u64 = 12;
 
 /// Minimum visible width of a bar.
 const BAR_MIN: f64 = 1.6;
 
 /// CSS classes of leaders, by process index.
-const LEADERS: [&str; 5] = ["one", "two", "three", "four", "five"];
+const LEADER_CLASSES: [&str; 5] = ["one", "two", "three", "four", "five"];
 
 /// One strip of time.
 struct Strip<'a> {
@@ -40,16 +40,16 @@ struct Strip<'a> {
 }
 
 pub(super) fn draw(page: &mut String, run: &Run) -> fmt::Result {
-    let total = run.took.as_secs().max(1);
+    let total = run.duration.as_secs().max(1);
     let strips = total.div_ceil(STRIP_SECONDS).min(STRIPS_MAX);
     let length = total.div_ceil(strips);
     let mut lanes = run.members.clone();
-    for fault in &run.notes.faults {
+    for fault in &run.recording.faults {
         if !lanes.contains(&fault.target) {
             lanes.push(fault.target.clone());
         }
     }
-    let peak = run.notes.seconds.iter().map(served).max().unwrap_or_default().max(1);
+    let peak = run.recording.seconds.iter().map(served).max().unwrap_or_default().max(1);
     page.push_str(
         "<section><h2>Timeline</h2><p class=\"about\">The curve counts \
          operations that were acknowledged or read each second. Below it are the leader and the \
@@ -114,9 +114,9 @@ impl Strip<'_> {
     }
 
     fn axis(&self, page: &mut String, height: f64) -> fmt::Result {
-        let floor = HEAD + CURVE;
+        let baseline = HEAD + CURVE;
         let bottom = height - FOOT;
-        let step = STEPS.into_iter().find(|step| self.length / step <= MARKS_MAX);
+        let step = TICK_INTERVALS.into_iter().find(|step| self.length / step <= TICKS_MAX);
         let step = step.unwrap_or(self.length);
         let first = self.begin.next_multiple_of(step);
         for time in (first..=self.begin + self.length).step_by(usize::try_from(step).unwrap_or(1)) {
@@ -127,15 +127,15 @@ impl Strip<'_> {
             )?;
             let anchor = if WIDTH - x < 16.0 { "end" } else { "middle" };
             let y = height - 5.0;
-            let at = clock(time);
-            writeln!(page, "<text x=\"{x:.1}\" y=\"{y}\" text-anchor=\"{anchor}\">{at}</text>")?;
+            let label = clock(time);
+            writeln!(page, "<text x=\"{x:.1}\" y=\"{y}\" text-anchor=\"{anchor}\">{label}</text>")?;
         }
         let x = LEFT - 8.0;
-        for (share, y) in [(self.peak, HEAD + 9.0), (0, floor)] {
-            writeln!(page, "<text class=\"name\" x=\"{x}\" y=\"{y}\">{share}/s</text>")?;
+        for (rate, y) in [(self.peak, HEAD + 9.0), (0, baseline)] {
+            writeln!(page, "<text class=\"name\" x=\"{x}\" y=\"{y}\">{rate}/s</text>")?;
         }
-        for part in &self.run.drills {
-            let Some((left, width)) = self.bar(part.span) else { continue };
+        for drill in &self.run.drills {
+            let Some((left, width)) = self.bar(drill.span) else { continue };
             writeln!(
                 page,
                 "<line class=\"border\" x1=\"{left:.1}\" x2=\"{left:.1}\" y1=\"0\" \
@@ -143,18 +143,22 @@ impl Strip<'_> {
             )?;
             // About 6.6 units per character; a name that does not fit is only shown in the table.
             let label_width =
-                f64::from(u32::try_from(part.name.len()).unwrap_or(u32::MAX)) * 6.6 + 8.0;
+                f64::from(u32::try_from(drill.name.len()).unwrap_or(u32::MAX)) * 6.6 + 8.0;
             if label_width < width {
                 let x = left + 5.0;
-                writeln!(page, "<text class=\"drill\" x=\"{x:.1}\" y=\"11\">{}</text>", part.name)?;
+                writeln!(
+                    page,
+                    "<text class=\"drill\" x=\"{x:.1}\" y=\"11\">{}</text>",
+                    drill.name
+                )?;
             }
         }
         Ok(())
     }
 
     fn curve(&self, page: &mut String) -> fmt::Result {
-        let floor = HEAD + CURVE;
-        for gap in &self.run.notes.gaps {
+        let baseline = HEAD + CURVE;
+        for gap in &self.run.recording.gaps {
             if let Some((left, width)) = self.bar(*gap) {
                 writeln!(
                     page,
@@ -166,43 +170,47 @@ impl Strip<'_> {
         }
         let begin = usize::try_from(self.begin).unwrap_or(usize::MAX);
         let count = usize::try_from(self.length).unwrap_or(usize::MAX);
-        let all = self.run.notes.seconds.iter().zip(0_u64..).skip(begin).take(count);
-        let mut path = format!("M{:.1} {floor}", self.x(Duration::from_secs(self.begin)));
+        let all = self.run.recording.seconds.iter().zip(0_u64..).skip(begin).take(count);
+        let mut path = format!("M{:.1} {baseline}", self.x(Duration::from_secs(self.begin)));
         let mut end = self.begin;
         let mut unknown = String::new();
         for (second, number) in all {
             let (left, right) = (Duration::from_secs(number), Duration::from_secs(number + 1));
-            let y = floor - f64::from(served(second)) / f64::from(self.peak) * (CURVE - 12.0);
+            let y = baseline - f64::from(served(second)) / f64::from(self.peak) * (CURVE - 12.0);
             write!(path, "L{:.1} {y:.1}L{:.1} {y:.1}", self.x(left), self.x(right))?;
             if second.unknown > 0 {
-                let tall = f64::from(second.unknown).min(10.0);
+                let bar_height = f64::from(second.unknown).min(10.0);
                 writeln!(
                     unknown,
                     "<rect class=\"unknown\" x=\"{:.1}\" y=\"{:.1}\" width=\"2\" \
-                     height=\"{tall}\"><title>{} with unknown outcome</title></rect>",
+                     height=\"{bar_height}\"><title>{} with unknown outcome</title></rect>",
                     self.x(left),
-                    floor - tall,
+                    baseline - bar_height,
                     second.unknown
                 )?;
             }
             end = number + 1;
         }
         let x = self.x(Duration::from_secs(end));
-        writeln!(page, "<path class=\"served\" d=\"{path}L{x:.1} {floor}Z\"/>{unknown}")
+        writeln!(page, "<path class=\"served\" d=\"{path}L{x:.1} {baseline}Z\"/>{unknown}")
     }
 
     fn leaders(&self, page: &mut String) -> fmt::Result {
         let top = HEAD + CURVE + 8.0;
         lane(page, top, "leader")?;
-        for lead in &self.run.notes.leaderships {
-            let Some((left, width)) = self.bar(lead.span) else { continue };
-            let name = format!("master {}", lead.master);
+        for leadership in &self.run.recording.leaderships {
+            let Some((left, width)) = self.bar(leadership.span) else { continue };
+            let name = format!("master {}", leadership.master);
             let index = self.run.members.iter().position(|member| *member == name);
-            let class = LEADERS[index.unwrap_or(LEADERS.len() - 1).min(LEADERS.len() - 1)];
-            let title =
-                format!("{name} led term {}, {}", lead.term, format_duration(lead.span.length()));
+            let class = LEADER_CLASSES
+                [index.unwrap_or(LEADER_CLASSES.len() - 1).min(LEADER_CLASSES.len() - 1)];
+            let title = format!(
+                "{name} led term {}, {}",
+                leadership.term,
+                format_duration(leadership.span.length())
+            );
             rect(page, class, (left, width), top, &title)?;
-            let text = lead.master.to_string();
+            let text = leadership.master.to_string();
             if width > 12.0 {
                 let (x, y) = (left + 4.0, top + 10.5);
                 writeln!(page, "<text class=\"inside\" x=\"{x:.1}\" y=\"{y:.1}\">{text}</text>")?;
@@ -215,8 +223,8 @@ impl Strip<'_> {
         let mut top = HEAD + CURVE + 8.0 + LANE;
         for name in self.lanes {
             lane(page, top, name)?;
-            for fault in self.run.notes.faults.iter().filter(|fault| fault.target == *name) {
-                let until = if fault.is_active { self.run.took } else { fault.span.until };
+            for fault in self.run.recording.faults.iter().filter(|fault| fault.target == *name) {
+                let until = if fault.is_active { self.run.duration } else { fault.span.until };
                 let span = Span { until, ..fault.span };
                 let Some(bar) = self.bar(span) else { continue };
                 let title = format!("{name} {}, {}", fault.kind, format_duration(span.length()));
@@ -229,8 +237,8 @@ impl Strip<'_> {
 }
 
 /// Returns the CSS class of a fault.
-pub(super) fn class(what: &str) -> &'static str {
-    match what {
+pub(super) fn class(kind: &str) -> &'static str {
+    match kind {
         "killed" => "killed",
         "stopped" => "stopped",
         "slow" => "slow",

@@ -57,7 +57,7 @@ impl Invariant {
 
     /// Returns the statement of the invariant.
     #[must_use]
-    pub const fn claim(self) -> &'static str {
+    pub const fn statement(self) -> &'static str {
         match self {
             Self::Linearizable => "The responses for each account are linearizable",
             Self::TransfersAtomic => "A transfer between agents is atomic",

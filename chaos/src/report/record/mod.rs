@@ -17,7 +17,7 @@ use self::invariant::Invariant;
 const GAP_MIN: Duration = Duration::from_millis(100);
 
 /// Maximum number of violation messages kept per invariant.
-const TEXTS_MAX: usize = 20;
+const MESSAGES_MAX: usize = 20;
 
 /// A shared handle to a run's recording.
 #[derive(Debug, Clone)]
@@ -27,7 +27,7 @@ pub struct Record(Arc<Mutex<Recording>>);
 #[derive(Debug, Clone)]
 pub struct Recording {
     /// Start of the run.
-    pub begun: Instant,
+    pub started_at: Instant,
     /// Response counts for each second.
     pub seconds: Vec<Counts>,
     /// Outages: periods under load without an accepted call.
@@ -42,7 +42,7 @@ pub struct Recording {
     pub is_cancelled: bool,
     /// Time of the last accepted call; `None` without load.
     accepted_at: Option<Duration>,
-    /// Number of leading entries in `leads` from before the masters' directories were replaced.
+    /// Number of leading `leaderships` from before the masters' directories were replaced.
     obsolete_leaderships: usize,
 }
 
@@ -108,13 +108,13 @@ pub struct Checks {
     /// Number of failed checks.
     pub violated: u64,
     /// Messages of the first failures.
-    pub texts: Vec<String>,
+    pub messages: Vec<String>,
 }
 
 impl Default for Record {
     fn default() -> Self {
         Self(Arc::new(Mutex::new(Recording {
-            begun: Instant::now(),
+            started_at: Instant::now(),
             seconds: Vec::new(),
             gaps: Vec::new(),
             faults: Vec::new(),
@@ -137,7 +137,7 @@ impl Record {
     /// Returns the time since the start of the run.
     #[must_use]
     pub fn now(&self) -> Duration {
-        self.0.lock().begun.elapsed()
+        self.0.lock().started_at.elapsed()
     }
 
     /// Cancels the run: drills stop injecting faults, run their checks and clean up.
@@ -158,57 +158,57 @@ impl Record {
     }
 
     /// Records the outcome of a mutating call.
-    pub fn answered(&self, outcome: &Outcome) {
-        let mut notes = self.0.lock();
-        let now = notes.begun.elapsed();
+    pub fn record_outcome(&self, outcome: &Outcome) {
+        let mut recording = self.0.lock();
+        let now = recording.started_at.elapsed();
         match outcome {
             Outcome::Accepted => {
-                notes.second(now).accepted += 1;
-                notes.accepted(now);
+                recording.second(now).accepted += 1;
+                recording.accepted(now);
             }
-            Outcome::Refused { .. } => notes.second(now).refused += 1,
-            Outcome::Unknown { .. } => notes.second(now).unknown += 1,
+            Outcome::Refused { .. } => recording.second(now).refused += 1,
+            Outcome::Unknown { .. } => recording.second(now).unknown += 1,
             Outcome::NotExecuted { .. } => {}
         }
     }
 
     /// Records a successful read.
     pub fn read(&self) {
-        let mut notes = self.0.lock();
-        let now = notes.begun.elapsed();
-        notes.second(now).read += 1;
+        let mut recording = self.0.lock();
+        let now = recording.started_at.elapsed();
+        recording.second(now).read += 1;
     }
 
     /// Marks the start of continuous load; from now on, time without an accepted call is an outage.
-    pub fn load_begins(&self) {
-        let mut notes = self.0.lock();
-        notes.accepted_at = Some(notes.begun.elapsed());
+    pub fn load_started(&self) {
+        let mut recording = self.0.lock();
+        recording.accepted_at = Some(recording.started_at.elapsed());
     }
 
     /// Marks the end of the load.
-    pub fn load_ends(&self) {
-        let mut notes = self.0.lock();
-        let now = notes.begun.elapsed();
-        notes.accepted(now);
-        notes.accepted_at = None;
+    pub fn load_ended(&self) {
+        let mut recording = self.0.lock();
+        let now = recording.started_at.elapsed();
+        recording.accepted(now);
+        recording.accepted_at = None;
     }
 
     /// Records the start of a fault.
     pub fn fault_started(&self, target: &str, kind: &str) {
-        let mut notes = self.0.lock();
-        let now = notes.begun.elapsed();
+        let mut recording = self.0.lock();
+        let now = recording.started_at.elapsed();
         let (target, kind) = (target.to_owned(), kind.to_owned());
         let span = Span { from: now, until: now };
-        notes.faults.push(Fault { target, kind, span, is_active: true });
+        recording.faults.push(Fault { target, kind, span, is_active: true });
     }
 
     /// Records the end of the matching fault.
-    pub fn fault_ended(&self, on: &str, what: &str) {
-        let mut notes = self.0.lock();
-        let now = notes.begun.elapsed();
+    pub fn fault_ended(&self, target: &str, kind: &str) {
+        let mut recording = self.0.lock();
+        let now = recording.started_at.elapsed();
         let is_match =
-            |fault: &&mut Fault| fault.is_active && fault.target == on && fault.kind == what;
-        if let Some(fault) = notes.faults.iter_mut().rfind(is_match) {
+            |fault: &&mut Fault| fault.is_active && fault.target == target && fault.kind == kind;
+        if let Some(fault) = recording.faults.iter_mut().rfind(is_match) {
             fault.span.until = now;
             fault.is_active = false;
         }
@@ -216,31 +216,37 @@ impl Record {
 
     /// Records that the masters' directories were replaced, so that terms may repeat.
     pub fn reset_history(&self) {
-        let mut notes = self.0.lock();
-        notes.obsolete_leaderships = notes.leaderships.len();
+        let mut recording = self.0.lock();
+        recording.obsolete_leaderships = recording.leaderships.len();
     }
 
     /// Records that `master` leads `term`. Returns any other master seen leading the same term.
     pub fn observe_leader(&self, master: u64, term: u64) -> Option<u64> {
-        let mut notes = self.0.lock();
-        let now = notes.begun.elapsed();
-        let first = notes.obsolete_leaderships;
-        if let Some(lead) = notes.leaderships[first..].iter_mut().rfind(|lead| lead.term == term) {
-            lead.span.until = now;
-            return (lead.master != master).then_some(lead.master);
+        let mut recording = self.0.lock();
+        let now = recording.started_at.elapsed();
+        let first = recording.obsolete_leaderships;
+        if let Some(leadership) =
+            recording.leaderships[first..].iter_mut().rfind(|leadership| leadership.term == term)
+        {
+            leadership.span.until = now;
+            return (leadership.master != master).then_some(leadership.master);
         }
-        notes.leaderships.push(Leadership { master, term, span: Span { from: now, until: now } });
+        recording.leaderships.push(Leadership {
+            master,
+            term,
+            span: Span { from: now, until: now },
+        });
         None
     }
 
     /// Records `count` checks of an invariant, of which `violations` failed.
-    pub fn checked(&self, invariant: Invariant, count: usize, violations: &[String]) {
-        let mut notes = self.0.lock();
-        let checks = notes.checks.entry(invariant).or_default();
+    pub fn record_checks(&self, invariant: Invariant, count: usize, violations: &[String]) {
+        let mut recording = self.0.lock();
+        let checks = recording.checks.entry(invariant).or_default();
         checks.count += count as u64;
         checks.violated += violations.len() as u64;
-        let capacity = TEXTS_MAX.saturating_sub(checks.texts.len());
-        checks.texts.extend(violations.iter().take(capacity).cloned());
+        let capacity = MESSAGES_MAX.saturating_sub(checks.messages.len());
+        checks.messages.extend(violations.iter().take(capacity).cloned());
     }
 }
 
@@ -265,7 +271,7 @@ impl Recording {
 
     /// Returns the response counts of the whole run.
     #[must_use]
-    pub fn answers(&self) -> Counts {
+    pub fn totals(&self) -> Counts {
         self.seconds.iter().fold(Counts::default(), |sum, second| Counts {
             accepted: sum.accepted + second.accepted,
             refused: sum.refused + second.refused,
@@ -290,23 +296,23 @@ mod tests {
         assert_eq!(record.observe_leader(1, 5), None);
         assert_eq!(record.observe_leader(2, 5), Some(1));
         assert_eq!(record.observe_leader(2, 6), None);
-        let notes = record.snapshot();
-        let open: Vec<bool> = notes.faults.iter().map(|fault| fault.is_active).collect();
+        let recording = record.snapshot();
+        let open: Vec<bool> = recording.faults.iter().map(|fault| fault.is_active).collect();
         assert_eq!(open, [false, true]);
-        assert_eq!(notes.leaderships.len(), 2);
+        assert_eq!(recording.leaderships.len(), 2);
     }
 
     #[test]
     fn answers_and_violations_are_counted() {
         let record = Record::default();
-        record.answered(&Outcome::Accepted);
-        record.answered(&Outcome::NotExecuted { leader: None });
+        record.record_outcome(&Outcome::Accepted);
+        record.record_outcome(&Outcome::NotExecuted { leader: None });
         record.read();
-        let answers = record.snapshot().answers();
-        assert_eq!((answers.accepted, answers.read, answers.unknown), (1, 1, 0));
-        record.checked(Invariant::MastersAgree, 3, &["no".to_owned()]);
-        record.checked(Invariant::MastersAgree, 1, &[]);
+        let totals = record.snapshot().totals();
+        assert_eq!((totals.accepted, totals.read, totals.unknown), (1, 1, 0));
+        record.record_checks(Invariant::MastersAgree, 3, &["no".to_owned()]);
+        record.record_checks(Invariant::MastersAgree, 1, &[]);
         let checks = &record.snapshot().checks[&Invariant::MastersAgree];
-        assert_eq!((checks.count, checks.violated, checks.texts.len()), (4, 1, 1));
+        assert_eq!((checks.count, checks.violated, checks.messages.len()), (4, 1, 1));
     }
 }

@@ -118,7 +118,7 @@ actions! {
     ManageServers "manage_servers" "servers" Whole;
     /// Replace the ACLs (Holdfast extension).
     ManageAcls "manage_acls" "acls" Whole;
-    /// Enable or disable the owner guard of a role (Holdfast extension).
+    /// Enable or disable the role guard of a role (Holdfast extension).
     GuardRole "guard_roles" "roles" Roles;
 }
 

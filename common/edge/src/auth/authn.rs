@@ -125,14 +125,14 @@ impl Authenticator {
     }
 
     async fn check(&self, authorization: Option<&str>) -> Result<Principal, Unauthenticated> {
-        let (principal, secret) = authorization.and_then(basic).ok_or(Unauthenticated)?;
+        let (principal, secret) = authorization.and_then(parse_basic).ok_or(Unauthenticated)?;
         let (principal, presented) = (Principal::new(principal), digest(&secret));
         let is_valid = match self.credentials.check(&principal, &presented) {
             SecretCheck::Valid => true,
             SecretCheck::Invalid => false,
             SecretCheck::Hashed { hash, is_own } => {
                 match self.verifier.cached(&principal, &presented) {
-                    Some(known) => known,
+                    Some(result) => result,
                     // Runs once per secret, so the future is boxed to keep the caller's small.
                     None => {
                         let verifying =
@@ -148,7 +148,7 @@ impl Authenticator {
 
 /// Parses a Basic header into principal and secret. Splits at the first colon, so a secret may
 /// contain colons (RFC 7617; Mesos rejects them).
-fn basic(header: &str) -> Option<(String, String)> {
+fn parse_basic(header: &str) -> Option<(String, String)> {
     let (scheme, encoded) = header.split_once(' ')?;
     if !scheme.eq_ignore_ascii_case("basic") {
         return None;
@@ -200,14 +200,14 @@ mod tests {
 
     #[tokio::test]
     async fn agent_credentials_are_optional_unless_required() {
-        let right = header("svc:");
+        let valid = header("svc:");
         let svc = Ok(Some(Principal::new("svc")));
         assert_eq!(authenticator(false).agent(None).await, Ok(None));
-        assert_eq!(authenticator(false).agent(Some(&right)).await, svc);
+        assert_eq!(authenticator(false).agent(Some(&valid)).await, svc);
         assert_eq!(authenticator(false).agent(Some(&header("svc:x"))).await, Err(Unauthenticated));
         assert_eq!(authenticator(true).agent(None).await, Err(Unauthenticated));
-        assert_eq!(authenticator(true).agent(Some(&right)).await, svc);
-        assert_eq!(Authenticator::default().agent(Some(&right)).await, Ok(None));
+        assert_eq!(authenticator(true).agent(Some(&valid)).await, svc);
+        assert_eq!(Authenticator::default().agent(Some(&valid)).await, Ok(None));
     }
 
     #[test]
@@ -218,8 +218,8 @@ mod tests {
         assert!(Credentials::parse(r#"{"credentials":[{"principal":"","secret":"x"}]}"#).is_err());
         let entry = r#"{"credentials":[{"principal":"ops","secret":"$argon2id$nonsense"}]}"#;
         assert!(Credentials::parse(entry).is_err());
-        let shown = format!("{:?}", Credentials::parse(FILE).unwrap());
-        assert!(shown.contains("ops") && !shown.contains("a:b"), "{shown}");
+        let debug_text = format!("{:?}", Credentials::parse(FILE).unwrap());
+        assert!(debug_text.contains("ops") && !debug_text.contains("a:b"), "{debug_text}");
     }
 
     #[tokio::test]
@@ -236,7 +236,7 @@ mod tests {
         );
         // The second round hits the cache.
         for _ in 0..2 {
-            for (given, principal) in [
+            for (user_pass, principal) in [
                 ("ops:s3:c", Some("ops")),
                 ("svc:plain", Some("svc")),
                 ("ops:plain", None),
@@ -244,8 +244,8 @@ mod tests {
                 ("nobody:s3:c", None),
                 (&format!("ops:{hashed}"), None),
             ] {
-                let known = strict.http(Realm::Readwrite, Some(&header(given))).await;
-                assert_eq!(known.ok().flatten(), principal.map(Principal::new), "{given}");
+                let result = strict.http(Realm::Readwrite, Some(&header(user_pass))).await;
+                assert_eq!(result.ok().flatten(), principal.map(Principal::new), "{user_pass}");
             }
         }
         assert_ne!(hash("s3:c"), hashed, "each has its own salt");

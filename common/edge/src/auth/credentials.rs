@@ -78,19 +78,19 @@ impl Credentials {
     /// Reports the position of the problem, and never quotes a secret.
     pub fn parse(text: &str) -> Result<Self, InvalidCredentials> {
         let file: File = serde_json::from_str(text).map_err(InvalidCredentials::Shape)?;
-        let mut known = BTreeMap::new();
-        for (at, entry) in file.credentials.into_iter().enumerate() {
+        let mut secrets = BTreeMap::new();
+        for (index, entry) in file.credentials.into_iter().enumerate() {
             if entry.principal.is_empty() {
-                return Err(InvalidCredentials::EmptyPrincipal(at));
+                return Err(InvalidCredentials::EmptyPrincipal(index));
             }
             let secret = match entry.secret.starts_with(HASH_PREFIX) {
                 false => Secret::Digest(digest(&entry.secret)),
                 true if is_hash(&entry.secret) => Secret::Hash(entry.secret),
-                true => return Err(InvalidCredentials::Hash(at)),
+                true => return Err(InvalidCredentials::Hash(index)),
             };
-            known.insert(Principal::new(entry.principal), secret);
+            secrets.insert(Principal::new(entry.principal), secret);
         }
-        Ok(Self(known))
+        Ok(Self(secrets))
     }
 
     /// Returns whether there are no credentials.

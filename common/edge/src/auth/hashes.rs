@@ -48,8 +48,8 @@ impl Default for HashVerifier {
 impl HashVerifier {
     /// Returns the cached result for this principal and secret.
     pub(super) fn cached(&self, principal: &Principal, presented: &Digest) -> Option<bool> {
-        let right = self.0.valid.lock().get(principal).copied();
-        if right.is_some_and(|right| right.ct_eq(presented).into()) {
+        let valid = self.0.valid.lock().get(principal).copied();
+        if valid.is_some_and(|valid| valid.ct_eq(presented).into()) {
             return Some(true);
         }
         self.0.invalid.lock().contains(&(principal.clone(), *presented)).then_some(false)
@@ -68,25 +68,25 @@ impl HashVerifier {
         // The semaphore is never closed.
         let _permit = self.0.permits.acquire().await;
         // Another request may have verified the same secret while this one waited.
-        if let Some(known) = self.cached(principal, presented) {
-            return known;
+        if let Some(cached) = self.cached(principal, presented) {
+            return cached;
         }
         let hash = hash.to_owned();
-        let comparing = tokio::task::spawn_blocking(move || {
+        let verification = tokio::task::spawn_blocking(move || {
             let parsed = PasswordHash::new(&hash);
             parsed.is_ok_and(|hash| {
                 Argon2::default().verify_password(secret.as_bytes(), &hash).is_ok()
             })
         });
-        let is_valid = comparing.await.unwrap_or(false) && is_own;
+        let is_valid = verification.await.unwrap_or(false) && is_own;
         if is_valid {
             self.0.valid.lock().insert(principal.clone(), *presented);
         } else {
-            let mut wrong = self.0.invalid.lock();
-            if wrong.len() >= CACHED_FAILURES_MAX {
-                wrong.clear();
+            let mut failures = self.0.invalid.lock();
+            if failures.len() >= CACHED_FAILURES_MAX {
+                failures.clear();
             }
-            wrong.insert((principal.clone(), *presented));
+            failures.insert((principal.clone(), *presented));
         }
         is_valid
     }

@@ -57,13 +57,13 @@ pub fn serve_query(
                 .map(|attachment| (&attachment.name, attachment.path.display().to_string()));
             json!(paths.collect::<BTreeMap<_, _>>())
         }
-        Endpoint::Browse => files.list(path?)?.iter().map(entry).collect(),
+        Endpoint::Browse => files.list(path?)?.iter().map(format_entry).collect(),
         Endpoint::Read => {
-            let (offset, length) = (number(query, "offset")?, number(query, "length")?);
+            let (offset, length) = (number_param(query, "offset")?, number_param(query, "length")?);
             // Without an offset, `offset` in the response holds the file size, as in Mesos.
-            let part = files.read(path?, offset.unwrap_or(u64::MAX), length)?;
-            let data = String::from_utf8_lossy(&part.data);
-            json!({"offset": offset.unwrap_or(part.size), "data": data})
+            let chunk = files.read(path?, offset.unwrap_or(u64::MAX), length)?;
+            let data = String::from_utf8_lossy(&chunk.data);
+            json!({"offset": offset.unwrap_or(chunk.size), "data": data})
         }
         Endpoint::Download => {
             let path = path?;
@@ -74,7 +74,7 @@ pub fn serve_query(
 }
 
 /// Parses a numeric parameter. Returns `None` if it is absent or -1.
-fn number(query: &BTreeMap<String, String>, name: &str) -> Result<Option<u64>, FileError> {
+fn number_param(query: &BTreeMap<String, String>, name: &str) -> Result<Option<u64>, FileError> {
     match query.get(name).map(String::as_str) {
         None | Some("-1") => Ok(None),
         Some(text) => text
@@ -85,21 +85,21 @@ fn number(query: &BTreeMap<String, String>, name: &str) -> Result<Option<u64>, F
 }
 
 /// Formats a directory entry with the fields of `ls -l`.
-fn entry(info: &FileInfo) -> Value {
+fn format_entry(info: &FileInfo) -> Value {
     let seconds = info.mtime.as_ref().map_or(0, |mtime| mtime.nanoseconds / 1_000_000_000);
     json!({
         "path": info.path,
         "nlink": info.nlink,
         "size": info.size,
         "mtime": seconds,
-        "mode": mode(info.mode.unwrap_or_default()),
+        "mode": format_mode(info.mode.unwrap_or_default()),
         "uid": info.uid,
         "gid": info.gid,
     })
 }
 
 /// Formats mode bits like `drwxr-xr-x`.
-fn mode(bits: u32) -> String {
+fn format_mode(bits: u32) -> String {
     let kind = match bits & 0o170_000 {
         0o040_000 => 'd',
         0o120_000 => 'l',
@@ -110,8 +110,8 @@ fn mode(bits: u32) -> String {
         _ => '-',
     };
     let flags = (0..9).rev().zip("rwxrwxrwx".chars());
-    let rights = flags.map(|(bit, letter)| if bits >> bit & 1 == 1 { letter } else { '-' });
-    std::iter::once(kind).chain(rights).collect()
+    let permissions = flags.map(|(bit, letter)| if bits >> bit & 1 == 1 { letter } else { '-' });
+    std::iter::once(kind).chain(permissions).collect()
 }
 
 /// Streams the file up to its current size. It may be too large to buffer.
@@ -140,7 +140,7 @@ mod tests {
         for (bits, expected) in
             [(0o100_644, "-rw-r--r--"), (0o040_755, "drwxr-xr-x"), (0o120_777, "lrwxrwxrwx")]
         {
-            assert_eq!(mode(bits), expected);
+            assert_eq!(format_mode(bits), expected);
         }
     }
 }

@@ -90,7 +90,7 @@ impl Files {
             let entry = entry.ok()?;
             let name = format!("{base}/{}", entry.file_name().to_string_lossy());
             // Symlinks are not followed, since they may point outside the attached paths.
-            Some(info(name, &entry.metadata().ok()?))
+            Some(file_info(name, &entry.metadata().ok()?))
         });
         let mut entries: Vec<FileInfo> = entries.collect();
         entries.sort_by(|one, other| one.path.cmp(&other.path));
@@ -165,8 +165,8 @@ impl Files {
         let path = path.trim_end_matches('/');
         let candidates = self.attachments.iter().filter_map(|attachment| {
             let rest = path.strip_prefix(attachment.name.trim_end_matches('/'))?;
-            let is_whole = rest.is_empty() || rest.starts_with('/');
-            is_whole.then(|| (attachment, rest.trim_start_matches('/')))
+            let is_segment_end = rest.is_empty() || rest.starts_with('/');
+            is_segment_end.then(|| (attachment, rest.trim_start_matches('/')))
         });
         candidates.max_by_key(|(attachment, _)| attachment.name.len())
     }
@@ -177,7 +177,7 @@ fn fd_path(file: &File) -> PathBuf {
     PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()))
 }
 
-fn info(path: String, metadata: &Metadata) -> FileInfo {
+fn file_info(path: String, metadata: &Metadata) -> FileInfo {
     let seconds = metadata.mtime().saturating_mul(1_000_000_000);
     FileInfo {
         path,

@@ -24,7 +24,7 @@ pub enum Incompatibility {
 /// Returns the first resource that does not.
 pub fn additive_resources(old: &Resources, new: &Resources) -> Result<(), Incompatibility> {
     match old.iter().find(|resource| !new.contains_one(resource)) {
-        Some(lost) => Err(Incompatibility::Resource(Box::new(lost.clone()))),
+        Some(missing) => Err(Incompatibility::Resource(Box::new(missing.clone()))),
         None => Ok(()),
     }
 }
@@ -34,16 +34,16 @@ pub fn additive_resources(old: &Resources, new: &Resources) -> Result<(), Incomp
 /// # Errors
 /// Returns the first attribute that does not.
 pub fn additive_attributes(old: &[Attribute], new: &[Attribute]) -> Result<(), Incompatibility> {
-    let kept = |old: &&Attribute| {
-        new.iter().any(|new| new.name == old.name && is_kept(&old.value, &new.value))
+    let is_preserved = |old: &&Attribute| {
+        new.iter().any(|new| new.name == old.name && is_additive(&old.value, &new.value))
     };
-    match old.iter().find(|attribute| !kept(attribute)) {
-        Some(lost) => Err(Incompatibility::Attribute(lost.name.clone())),
+    match old.iter().find(|attribute| !is_preserved(attribute)) {
+        Some(missing) => Err(Incompatibility::Attribute(missing.name.clone())),
         None => Ok(()),
     }
 }
 
-fn is_kept(old: &AttributeValue, new: &AttributeValue) -> bool {
+fn is_additive(old: &AttributeValue, new: &AttributeValue) -> bool {
     match (old, new) {
         (AttributeValue::Ranges(old), AttributeValue::Ranges(new)) => new.contains(old),
         (AttributeValue::Ranges(_) | AttributeValue::Scalar(_) | AttributeValue::Text(_), _) => {

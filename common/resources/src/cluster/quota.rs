@@ -141,10 +141,10 @@ impl fmt::Display for Quota {
         let parts =
             [("guarantees", self.guarantees.iter().collect()), ("limits", limits.collect())];
         let mut separator = "";
-        for (word, amounts) in parts {
+        for (label, amounts) in parts {
             let amounts: Vec<(&str, Scalar)> = amounts;
             if !amounts.is_empty() {
-                write!(f, "{separator}{word} {}", text(amounts))?;
+                write!(f, "{separator}{label} {}", text(amounts))?;
                 separator = " ";
             }
         }
@@ -165,7 +165,7 @@ mod tests {
                 limits: Limits::parse(limits).unwrap(),
             };
             let config = QuotaConfig { role: Role::parse(role).unwrap(), quota };
-            let found = config.check().map_err(|why| why.to_string());
+            let found = config.check().map_err(|error| error.to_string());
             assert_eq!(found.err().as_deref(), expected);
         }
         check("ads", "cpus:1;mem:512", "cpus:2;mem:1024", None);

@@ -106,8 +106,8 @@ mod tests {
         check("2.50", Some((2_500_000, "2.5")));
         check("0.0000015", Some((2, "0.0000015")));
         check("9007199254.740992", Some((1 << 53, "9007199254.740992")));
-        for none in ["0", "-2", "0.0000004", "NaN", "inf", "1e300", "two", ""] {
-            check(none, None);
+        for invalid in ["0", "-2", "0.0000004", "NaN", "inf", "1e300", "two", ""] {
+            check(invalid, None);
         }
         assert_eq!("3.2".parse::<Weight>().unwrap().to_f64().to_string(), "3.2");
     }

@@ -31,14 +31,14 @@ impl Resource {
         };
         set_value(&mut form, &self.value);
         if format != Format::Pre {
-            form.reservations = self.reservations.iter().map(entry).collect();
+            form.reservations = self.reservations.iter().map(reservation_form).collect();
         }
         if format != Format::Post {
             match &self.reservations[..] {
                 [] => form.role = Some("*".to_owned()),
                 [only] => {
                     form.role = Some(only.role.to_string());
-                    form.reservation = legacy(only);
+                    form.reservation = legacy_reservation_form(only);
                 }
                 _ if format == Format::Pre => {
                     return Err(Refined { resource: Box::new(self.clone()) });
@@ -62,7 +62,7 @@ fn set_value(form: &mut ResourceForm, value: &Value) {
     }
 }
 
-fn entry(reservation: &Reservation) -> ReservationForm {
+fn reservation_form(reservation: &Reservation) -> ReservationForm {
     ReservationForm {
         kind: Some(reservation.kind.to_string()),
         role: Some(reservation.role.to_string()),
@@ -71,11 +71,11 @@ fn entry(reservation: &Reservation) -> ReservationForm {
     }
 }
 
-fn legacy(reservation: &Reservation) -> Option<ReservationForm> {
+fn legacy_reservation_form(reservation: &Reservation) -> Option<ReservationForm> {
     match reservation.kind {
         ReservationKind::Static => None,
         ReservationKind::Dynamic => {
-            Some(ReservationForm { kind: None, role: None, ..entry(reservation) })
+            Some(ReservationForm { kind: None, role: None, ..reservation_form(reservation) })
         }
     }
 }

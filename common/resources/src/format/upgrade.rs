@@ -204,7 +204,8 @@ fn reservations(form: &ResourceForm) -> Result<Vec<Reservation>, InvalidResource
     if form.reservations.is_empty() {
         return legacy_reservation(form);
     }
-    let stack: Vec<Reservation> = form.reservations.iter().map(entry).collect::<Result<_, _>>()?;
+    let stack: Vec<Reservation> =
+        form.reservations.iter().map(stack_entry).collect::<Result<_, _>>()?;
     for pair in stack.windows(2) {
         if pair[1].kind == ReservationKind::Static {
             return Err(InvalidResource::RefinementStatic { role: pair[1].role.clone() });
@@ -215,7 +216,7 @@ fn reservations(form: &ResourceForm) -> Result<Vec<Reservation>, InvalidResource
         }
     }
     match &stack[..] {
-        [only] => consistent(form, only)?,
+        [only] => check_legacy_fields(form, only)?,
         _ if form.role.is_some() => return Err(InvalidResource::EndpointRoleWithRefinement),
         _ if form.reservation.is_some() => {
             return Err(InvalidResource::EndpointReservationWithRefinement);
@@ -225,7 +226,7 @@ fn reservations(form: &ResourceForm) -> Result<Vec<Reservation>, InvalidResource
     Ok(stack)
 }
 
-fn entry(form: &ReservationForm) -> Result<Reservation, InvalidResource> {
+fn stack_entry(form: &ReservationForm) -> Result<Reservation, InvalidResource> {
     let kind = match form.kind.as_deref() {
         Some("STATIC") => ReservationKind::Static,
         Some("DYNAMIC") => ReservationKind::Dynamic,
@@ -268,7 +269,7 @@ fn legacy_reservation(form: &ResourceForm) -> Result<Vec<Reservation>, InvalidRe
 }
 
 /// Checks that the pre-refinement fields agree with a single-entry reservation stack.
-fn consistent(form: &ResourceForm, only: &Reservation) -> Result<(), InvalidResource> {
+fn check_legacy_fields(form: &ResourceForm, only: &Reservation) -> Result<(), InvalidResource> {
     if let Some(role) = form.role.as_deref().filter(|role| *role != only.role.as_str()) {
         let (role, reserved) = (role.to_owned(), only.role.clone());
         return Err(InvalidResource::EndpointRoleMismatch { role, reserved });

@@ -28,7 +28,7 @@ pub enum ConversionError {
     /// The set lacks a consumed resource.
     #[error(
         "insufficient resources: wanted {}, available {}",
-        truncate::resource(wanted), text(available.as_deref())
+        truncate::resource(wanted), describe_available(available.as_deref())
     )]
     Insufficient {
         /// The missing resource.
@@ -64,7 +64,7 @@ pub enum ConversionError {
     },
 }
 
-fn text(available: Option<&Resource>) -> String {
+fn describe_available(available: Option<&Resource>) -> String {
     available.map_or_else(|| "none".to_owned(), |resource| truncate::resource(resource).to_string())
 }
 
@@ -225,7 +225,7 @@ impl Resources {
                 Some(missing) => Err(self.insufficient(Box::new(missing.clone()))),
             };
         }
-        let delta = compute_delta(operation, |key| self.at(key.as_bytes()));
+        let delta = compute_delta(operation, |key| self.get_entry(key.as_bytes()));
         delta.map_err(|error| match error {
             StepError::Missing(wanted) => self.insufficient(wanted),
             StepError::Other(why) => why,

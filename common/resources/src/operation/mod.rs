@@ -76,14 +76,14 @@ impl Operation {
         self.map(|resource| Resource { allocation_role: None, ..resource })
     }
     fn map(self, change: impl Fn(Resource) -> Resource) -> Self {
-        let all = |list: Vec<Resource>| list.into_iter().map(&change).collect();
+        let map_all = |list: Vec<Resource>| list.into_iter().map(&change).collect();
         match self {
             Self::Reserve { resources, source } => {
-                Self::Reserve { resources: all(resources), source: all(source) }
+                Self::Reserve { resources: map_all(resources), source: map_all(source) }
             }
-            Self::Unreserve { resources } => Self::Unreserve { resources: all(resources) },
-            Self::Create { volumes } => Self::Create { volumes: all(volumes) },
-            Self::Destroy { volumes } => Self::Destroy { volumes: all(volumes) },
+            Self::Unreserve { resources } => Self::Unreserve { resources: map_all(resources) },
+            Self::Create { volumes } => Self::Create { volumes: map_all(volumes) },
+            Self::Destroy { volumes } => Self::Destroy { volumes: map_all(volumes) },
             Self::Grow { volume, addition } => {
                 Self::Grow { volume: change(*volume).into(), addition: change(*addition).into() }
             }

@@ -32,7 +32,7 @@ impl Caller<'_> {
         }
     }
     /// Checks the resource's allocation role against the caller.
-    fn allocation(&self, resource: &Resource) -> Result<(), InvalidOperation> {
+    fn check_allocation(&self, resource: &Resource) -> Result<(), InvalidOperation> {
         let framework = match self {
             Self::Operator(_) if resource.allocation_role.is_none() => return Ok(()),
             Self::Operator(_) => return Err(InvalidOperation::Allocated(boxed(resource))),
@@ -59,12 +59,12 @@ impl Caller<'_> {
 /// Validates an operation without any agent state.
 pub(crate) fn check(operation: &Operation, caller: Caller<'_>) -> Result<(), InvalidOperation> {
     match operation {
-        Operation::Reserve { resources, source } => reserve(resources, source, caller),
-        Operation::Unreserve { resources } => unreserve(resources, caller),
-        Operation::Create { volumes } => create(volumes, caller),
-        Operation::Destroy { volumes } => destroy(volumes, caller),
-        Operation::Grow { volume, addition } => grow(volume, addition, caller),
-        Operation::Shrink { volume, subtract } => shrink(volume, *subtract, caller),
+        Operation::Reserve { resources, source } => check_reserve(resources, source, caller),
+        Operation::Unreserve { resources } => check_unreserve(resources, caller),
+        Operation::Create { volumes } => check_create(volumes, caller),
+        Operation::Destroy { volumes } => check_destroy(volumes, caller),
+        Operation::Grow { volume, addition } => check_grow(volume, addition, caller),
+        Operation::Shrink { volume, subtract } => check_shrink(volume, *subtract, caller),
         Operation::Launch(_) => match caller {
             Caller::Operator(_) => Err(InvalidOperation::LaunchByOperator),
             // The tasks are validated individually.
@@ -76,29 +76,31 @@ pub(crate) fn check(operation: &Operation, caller: Caller<'_>) -> Result<(), Inv
 /// Checks that the agent has the capabilities that the operation needs.
 pub(crate) fn agent_capabilities(
     operation: &Operation,
-    has: &BTreeSet<AgentCapability>,
+    capabilities: &BTreeSet<AgentCapability>,
 ) -> Result<(), InvalidOperation> {
-    let needs = |resource: &Resource, capability| {
-        if has.contains(&capability) {
+    let require = |resource: &Resource, capability| {
+        if capabilities.contains(&capability) {
             Ok(())
         } else {
             Err(InvalidOperation::AgentLacks { resource: boxed(resource), capability })
         }
     };
-    let of_roles = |resource: &Resource| {
+    let check_roles = |resource: &Resource| {
         if resource.reservations.iter().any(|level| level.role.is_hierarchical()) {
-            needs(resource, AgentCapability::HierarchicalRole)?;
+            require(resource, AgentCapability::HierarchicalRole)?;
         }
         if resource.is_refined() {
-            needs(resource, AgentCapability::ReservationRefinement)?;
+            require(resource, AgentCapability::ReservationRefinement)?;
         }
         Ok(())
     };
     match operation {
-        Operation::Reserve { resources, .. } => each(ListField::Resources, resources, of_roles),
-        Operation::Create { volumes } => each(ListField::Volumes, volumes, of_roles),
+        Operation::Reserve { resources, .. } => {
+            check_each(ListField::Resources, resources, check_roles)
+        }
+        Operation::Create { volumes } => check_each(ListField::Volumes, volumes, check_roles),
         Operation::Grow { volume, .. } | Operation::Shrink { volume, .. } => {
-            needs(volume, AgentCapability::ResizeVolume)
+            require(volume, AgentCapability::ResizeVolume)
         }
         Operation::Unreserve { .. } | Operation::Destroy { .. } | Operation::Launch(_) => Ok(()),
     }
@@ -114,7 +116,7 @@ pub(crate) fn creator(volume: &Resource) -> Option<&Principal> {
     volume.disk.as_ref()?.persistence.as_ref()?.principal.as_ref()
 }
 
-fn reserve(
+fn check_reserve(
     resources: &[Resource],
     source: &[Resource],
     caller: Caller<'_>,
@@ -122,44 +124,44 @@ fn reserve(
     if matches!(caller, Caller::Framework(_)) && !source.is_empty() {
         return Err(InvalidOperation::SourceUnsupported);
     }
-    list(ListField::Resources, resources)?;
-    each(ListField::Source, source, resource)?;
+    check_list(ListField::Resources, resources)?;
+    check_each(ListField::Source, source, check_resource)?;
     if !source.is_empty() {
-        re_reserve(resources, source)?;
+        check_re_reserve(resources, source)?;
     }
-    single_provider(resources.iter().chain(source))?;
-    each(ListField::Resources, resources, |resource| {
+    check_single_provider(resources.iter().chain(source))?;
+    check_each(ListField::Resources, resources, |resource| {
         if !resource.is_dynamically_reserved() {
             return Err(InvalidOperation::NotDynamicallyReserved(boxed(resource)));
         }
-        if let Some(principal) = differs(caller.principal(), reserver(resource)) {
+        if let Some(principal) = principal_mismatch(caller.principal(), reserver(resource)) {
             let resource = boxed(resource);
             return Err(InvalidOperation::ReservationPrincipal { resource, principal });
         }
-        caller.allocation(resource)?;
+        caller.check_allocation(resource)?;
         if let Caller::Framework(framework) = caller
             && resource.reservation_role() != Some(framework.allocation_role)
         {
             let (resource, allocated) = (boxed(resource), framework.allocation_role.clone());
             return Err(InvalidOperation::ReservationRole { resource, allocated });
         }
-        no_volume(resource)
+        reject_volume(resource)
     })?;
-    each(ListField::Source, source, |resource| {
-        caller.allocation(resource)?;
-        no_volume(resource)
+    check_each(ListField::Source, source, |resource| {
+        caller.check_allocation(resource)?;
+        reject_volume(resource)
     })
 }
 
 /// Rejects volumes: a volume's directory depends on its top role, so changing that loses the data.
-fn no_volume(resource: &Resource) -> Result<(), InvalidOperation> {
+fn reject_volume(resource: &Resource) -> Result<(), InvalidOperation> {
     if resource.is_persistent_volume() {
         return Err(InvalidOperation::PersistentVolume(boxed(resource)));
     }
     Ok(())
 }
 
-fn re_reserve(resources: &[Resource], source: &[Resource]) -> Result<(), InvalidOperation> {
+fn check_re_reserve(resources: &[Resource], source: &[Resource]) -> Result<(), InvalidOperation> {
     let same_stack =
         |list: &[Resource]| list.windows(2).all(|p| p[0].reservations == p[1].reservations);
     if !same_stack(source) || !same_stack(resources) {
@@ -182,24 +184,24 @@ fn static_bottom(resource: &Resource) -> Option<&Reservation> {
     resource.reservations.first().filter(|bottom| bottom.kind == ReservationKind::Static)
 }
 
-fn unreserve(resources: &[Resource], caller: Caller<'_>) -> Result<(), InvalidOperation> {
-    list(ListField::Resources, resources)?;
-    single_provider(resources)?;
-    each(ListField::Resources, resources, |resource| {
+fn check_unreserve(resources: &[Resource], caller: Caller<'_>) -> Result<(), InvalidOperation> {
+    check_list(ListField::Resources, resources)?;
+    check_single_provider(resources)?;
+    check_each(ListField::Resources, resources, |resource| {
         if !resource.is_dynamically_reserved() {
             return Err(InvalidOperation::NotDynamicallyReserved(boxed(resource)));
         }
-        no_volume(resource)?;
-        caller.allocation(resource)
+        reject_volume(resource)?;
+        caller.check_allocation(resource)
     })
 }
 
-fn create(volumes: &[Resource], caller: Caller<'_>) -> Result<(), InvalidOperation> {
-    list(ListField::Volumes, volumes)?;
-    single_provider(volumes)?;
+fn check_create(volumes: &[Resource], caller: Caller<'_>) -> Result<(), InvalidOperation> {
+    check_list(ListField::Volumes, volumes)?;
+    check_single_provider(volumes)?;
     let mut names = BTreeSet::new();
-    each(ListField::Volumes, volumes, |volume| {
-        writable_volume(volume)?;
+    check_each(ListField::Volumes, volumes, |volume| {
+        check_writable_volume(volume)?;
         if let Some((role, id)) = volume.reservation_role().zip(volume.volume_id())
             && !names.insert((role, id))
         {
@@ -211,17 +213,17 @@ fn create(volumes: &[Resource], caller: Caller<'_>) -> Result<(), InvalidOperati
         {
             return Err(InvalidOperation::SharedUnsupported(boxed(volume)));
         }
-        if let Some(principal) = differs(caller.principal(), creator(volume)) {
+        if let Some(principal) = principal_mismatch(caller.principal(), creator(volume)) {
             let resource = boxed(volume);
             return Err(InvalidOperation::VolumePrincipal { resource, principal });
         }
-        caller.allocation(volume)?;
-        container_path(volume)
+        caller.check_allocation(volume)?;
+        check_container_path(volume)
     })
 }
 
 /// Checks that the container path is a single file name in the sandbox.
-pub(crate) fn container_path(volume: &Resource) -> Result<(), InvalidOperation> {
+pub(crate) fn check_container_path(volume: &Resource) -> Result<(), InvalidOperation> {
     let mount = volume.disk.as_ref().and_then(|disk| disk.volume.as_ref());
     let path = mount.map(|mount| mount.container_path.as_str()).unwrap_or_default();
     let is_name = !matches!(path, "" | "." | "..")
@@ -230,34 +232,38 @@ pub(crate) fn container_path(volume: &Resource) -> Result<(), InvalidOperation> 
     if is_name { Ok(()) } else { Err(InvalidOperation::ContainerPath { path: path.to_owned() }) }
 }
 
-fn destroy(volumes: &[Resource], caller: Caller<'_>) -> Result<(), InvalidOperation> {
-    list(ListField::Volumes, volumes)?;
-    single_provider(volumes)?;
-    each(ListField::Volumes, volumes, |volume| {
-        writable_volume(volume)?;
-        caller.allocation(volume)
+fn check_destroy(volumes: &[Resource], caller: Caller<'_>) -> Result<(), InvalidOperation> {
+    check_list(ListField::Volumes, volumes)?;
+    check_single_provider(volumes)?;
+    check_each(ListField::Volumes, volumes, |volume| {
+        check_writable_volume(volume)?;
+        caller.check_allocation(volume)
     })
 }
 
-fn grow(
+fn check_grow(
     volume: &Resource,
     addition: &Resource,
     caller: Caller<'_>,
 ) -> Result<(), InvalidOperation> {
-    resizable(volume)?;
-    resource(addition)?;
-    has_size(addition)?;
+    check_resizable(volume)?;
+    check_resource(addition)?;
+    check_nonempty(addition)?;
     let plain = volume.to_plain_disk();
     let merged: Resources = [&plain, addition].into_iter().collect();
     if merged.len() != 1 {
         let [volume, addition] = [volume, addition].map(boxed);
         return Err(InvalidOperation::NotAddable { volume, addition });
     }
-    [volume, addition].into_iter().try_for_each(|resource| caller.allocation(resource))
+    [volume, addition].into_iter().try_for_each(|resource| caller.check_allocation(resource))
 }
 
-fn shrink(volume: &Resource, subtract: Scalar, caller: Caller<'_>) -> Result<(), InvalidOperation> {
-    resizable(volume)?;
+fn check_shrink(
+    volume: &Resource,
+    subtract: Scalar,
+    caller: Caller<'_>,
+) -> Result<(), InvalidOperation> {
+    check_resizable(volume)?;
     if volume.disk_source().is_some_and(|source| source.kind == DiskSourceKind::Mount) {
         return Err(InvalidOperation::MountShrink(boxed(volume)));
     }
@@ -265,57 +271,58 @@ fn shrink(volume: &Resource, subtract: Scalar, caller: Caller<'_>) -> Result<(),
     if !subtract.is_positive() || subtract >= size {
         return Err(InvalidOperation::ShrinkSize { volume: boxed(volume), subtract });
     }
-    caller.allocation(volume)
+    caller.check_allocation(volume)
 }
 
-fn resizable(volume: &Resource) -> Result<(), InvalidOperation> {
+fn check_resizable(volume: &Resource) -> Result<(), InvalidOperation> {
     if volume.provider_id.is_some() {
         return Err(InvalidOperation::ProviderVolume(boxed(volume)));
     }
-    writable_volume(volume)?;
+    check_writable_volume(volume)?;
     if volume.shared {
         return Err(InvalidOperation::SharedResize(boxed(volume)));
     }
-    resource(volume)
+    check_resource(volume)
 }
 
 /// Checks that a list is non-empty and that each resource is valid.
-fn list(name: ListField, resources: &[Resource]) -> Result<(), InvalidOperation> {
+fn check_list(name: ListField, resources: &[Resource]) -> Result<(), InvalidOperation> {
     if resources.is_empty() {
         return Err(InvalidOperation::Empty);
     }
-    each(name, resources, resource)
+    check_each(name, resources, check_resource)
 }
 
 /// Runs `check` on each resource and adds its index to any error.
-fn each<'a>(
+fn check_each<'a>(
     list: ListField,
     resources: &'a [Resource],
     mut check: impl FnMut(&'a Resource) -> Result<(), InvalidOperation>,
 ) -> Result<(), InvalidOperation> {
     resources.iter().enumerate().try_for_each(|(index, resource)| {
-        let wrong = |reason| InvalidOperation::Element { list, index, reason: Box::new(reason) };
-        check(resource).map_err(wrong)
+        let with_index =
+            |reason| InvalidOperation::Element { list, index, reason: Box::new(reason) };
+        check(resource).map_err(with_index)
     })
 }
 
 /// Checks the rules that every resource in an operation must satisfy.
-pub(crate) fn resource(resource: &Resource) -> Result<(), InvalidOperation> {
+pub(crate) fn check_resource(resource: &Resource) -> Result<(), InvalidOperation> {
     if let Some(gpus) =
         resource.value.as_scalar().filter(|s| resource.name == "gpus" && !s.is_whole())
     {
         return Err(InvalidOperation::FractionalGpus(gpus));
     }
     if let Some(info) = &resource.disk {
-        disk(resource, info)?;
+        check_disk(resource, info)?;
     }
     if resource.revocable && resource.is_dynamically_reserved() {
         return Err(InvalidOperation::RevocableReservation(boxed(resource)));
     }
-    resource.reservations.iter().try_for_each(labels)
+    resource.reservations.iter().try_for_each(check_labels)
 }
 
-fn disk(resource: &Resource, disk: &Disk) -> Result<(), InvalidOperation> {
+fn check_disk(resource: &Resource, disk: &Disk) -> Result<(), InvalidOperation> {
     match (&disk.persistence, &disk.volume, &disk.source) {
         (Some(_), _, _) if resource.revocable => {
             Err(InvalidOperation::RevocableVolume(boxed(resource)))
@@ -330,7 +337,7 @@ fn disk(resource: &Resource, disk: &Disk) -> Result<(), InvalidOperation> {
     }
 }
 
-fn labels(reservation: &Reservation) -> Result<(), InvalidOperation> {
+fn check_labels(reservation: &Reservation) -> Result<(), InvalidOperation> {
     let list = reservation.labels.as_slice();
     let role = || reservation.role.clone();
     if list.len() > LABELS_MAX {
@@ -348,8 +355,8 @@ fn labels(reservation: &Reservation) -> Result<(), InvalidOperation> {
 
 /// Checks that a volume can be created, destroyed or resized. An empty volume would have a
 /// directory but no entry in any set.
-fn writable_volume(volume: &Resource) -> Result<(), InvalidOperation> {
-    has_size(volume)?;
+fn check_writable_volume(volume: &Resource) -> Result<(), InvalidOperation> {
+    check_nonempty(volume)?;
     let mount = volume.disk.as_ref().and_then(|disk| disk.volume.as_ref());
     match mount {
         Some(mount) if volume.is_persistent_volume() => match mount.mode {
@@ -360,14 +367,14 @@ fn writable_volume(volume: &Resource) -> Result<(), InvalidOperation> {
     }
 }
 
-fn has_size(resource: &Resource) -> Result<(), InvalidOperation> {
+fn check_nonempty(resource: &Resource) -> Result<(), InvalidOperation> {
     if resource.value.is_empty() {
         return Err(InvalidOperation::NoSize(boxed(resource)));
     }
     Ok(())
 }
 
-fn single_provider<'a>(
+fn check_single_provider<'a>(
     resources: impl IntoIterator<Item = &'a Resource>,
 ) -> Result<(), InvalidOperation> {
     let mut providers = resources.into_iter().map(|resource| &resource.provider_id);
@@ -377,7 +384,7 @@ fn single_provider<'a>(
 }
 
 /// Returns the caller's principal if there is one and the resource does not name it.
-fn differs(caller: Option<&Principal>, named: Option<&Principal>) -> Option<Principal> {
+fn principal_mismatch(caller: Option<&Principal>, named: Option<&Principal>) -> Option<Principal> {
     caller.filter(|caller| named != Some(caller)).cloned()
 }
 

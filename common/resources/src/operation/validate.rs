@@ -201,7 +201,7 @@ pub enum InvalidOperation {
     #[error(
         "reservation of {} names {}, not the principal '{principal}' of the caller",
         truncate::resource(resource),
-        named(rules::reserver(resource))
+        describe_principal(rules::reserver(resource))
     )]
     ReservationPrincipal { resource: Box<Resource>, principal: Principal },
     #[error(
@@ -225,7 +225,7 @@ pub enum InvalidOperation {
     #[error(
         "persistent volume {} names {}, not the principal '{principal}' of the caller",
         truncate::resource(resource),
-        named(rules::creator(resource))
+        describe_principal(rules::creator(resource))
     )]
     VolumePrincipal { resource: Box<Resource>, principal: Principal },
     #[error("container path '{}' is no single relative name", truncate::text(path))]
@@ -287,7 +287,7 @@ pub enum InvalidOperation {
 }
 
 /// Describes the principal of a reservation or volume for an error message.
-fn named(principal: Option<&Principal>) -> String {
+fn describe_principal(principal: Option<&Principal>) -> String {
     match principal {
         Some(principal) => format!("the principal '{}'", truncate::text(principal.as_str())),
         None => "no principal".to_owned(),
@@ -352,7 +352,7 @@ pub fn framework_operation(
 /// Returns the first missing capability.
 pub fn agent_capabilities(
     operation: &Operation,
-    has: &BTreeSet<AgentCapability>,
+    capabilities: &BTreeSet<AgentCapability>,
 ) -> Result<(), InvalidOperation> {
-    rules::agent_capabilities(operation, has)
+    rules::agent_capabilities(operation, capabilities)
 }

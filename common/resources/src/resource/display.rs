@@ -21,7 +21,7 @@ impl fmt::Display for Resource {
         }
         if !self.reservations.is_empty() {
             f.write_str("(reservations: [")?;
-            separated(f, ",", &self.reservations)?;
+            write_joined(f, ",", &self.reservations)?;
             f.write_str("])")?;
         }
         if let Some(disk) = &self.disk {
@@ -62,7 +62,7 @@ impl fmt::Display for ReservationKind {
 impl fmt::Display for Labels {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("{")?;
-        separated(f, ", ", self.as_slice())?;
+        write_joined(f, ", ", self.as_slice())?;
         f.write_str("}")
     }
 }
@@ -110,13 +110,13 @@ impl fmt::Display for DiskSourceKind {
     }
 }
 
-fn separated<T: fmt::Display>(
+fn write_joined<T: fmt::Display>(
     f: &mut fmt::Formatter<'_>,
     separator: &str,
     items: &[T],
 ) -> fmt::Result {
-    for (at, item) in items.iter().enumerate() {
-        if at > 0 {
+    for (index, item) in items.iter().enumerate() {
+        if index > 0 {
             f.write_str(separator)?;
         }
         item.fmt(f)?;

@@ -56,13 +56,13 @@ impl Key {
     pub(crate) fn as_bytes(&self) -> &[u8] {
         &self.0
     }
-    /// Returns the key prefix of all non-volume resources that have the name and type of `like` and
+    /// Returns the key prefix of all non-volume resources with the name and type of `template` and
     /// whose reservations start with `stack`.
-    pub(crate) fn of_stack(like: &Resource, stack: &[Reservation]) -> Vec<u8> {
+    pub(crate) fn of_stack(template: &Resource, stack: &[Reservation]) -> Vec<u8> {
         let mut encoder = Encoder::new();
         encoder.optional(None, volume_name);
-        encoder.text(&like.name);
-        encoder.kind(like.value.kind());
+        encoder.text(&template.name);
+        encoder.kind(template.value.kind());
         encoder.reservations(stack);
         let mut bytes = encoder.finish();
         // Drop the list terminator, so that refinements match too.
@@ -121,7 +121,7 @@ impl SetEntry {
         Arc::ptr_eq(&self.resource, &other.resource) && self.count == other.count
     }
     /// Yields each copy of the resource; a shared volume only once.
-    pub(crate) fn objects(&self) -> impl Iterator<Item = &Resource> {
+    pub(crate) fn copies(&self) -> impl Iterator<Item = &Resource> {
         let copies = if self.resource.shared { 1 } else { self.count };
         (0..copies).map(|_| &*self.resource)
     }

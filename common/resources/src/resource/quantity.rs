@@ -115,9 +115,9 @@ impl Quantities {
     }
     /// Subtracts `other`, removing amounts that reach zero.
     pub fn subtract(&mut self, other: &Self) {
-        for (name, taken) in other.iter() {
+        for (name, subtrahend) in other.iter() {
             let Some(amount) = self.0.get_mut(name) else { continue };
-            *amount = amount.saturating_sub(taken);
+            *amount = amount.saturating_sub(subtrahend);
             if !amount.is_positive() {
                 self.0.remove(name);
             }
@@ -181,9 +181,9 @@ impl Limits {
     }
     /// Reduces the limits by `quantities`, stopping at zero.
     pub fn subtract(&mut self, quantities: &Quantities) {
-        for (name, taken) in quantities.iter() {
+        for (name, subtrahend) in quantities.iter() {
             if let Some(limit) = self.0.get_mut(name) {
-                *limit = limit.saturating_sub(taken).max(Scalar::ZERO);
+                *limit = limit.saturating_sub(subtrahend).max(Scalar::ZERO);
             }
         }
     }
@@ -227,11 +227,11 @@ impl Resources {
     /// Shrinks the set to at most these amounts, dropping names that have none.
     #[must_use]
     pub fn shrunk_to_quantities(&self, target: &Quantities) -> Self {
-        let mut left = target.clone();
+        let mut remaining = target.clone();
         let mut kept = Self::new();
         for resource in self.iter() {
-            if let Some(part) = resource.shrunk_to(left.get(&resource.name)) {
-                left.subtract(&amount_of(&part));
+            if let Some(part) = resource.shrunk_to(remaining.get(&resource.name)) {
+                remaining.subtract(&amount_of(&part));
                 kept.add(&part);
             }
         }
@@ -240,14 +240,14 @@ impl Resources {
     /// Shrinks the set to the limits, keeping names that have none.
     #[must_use]
     pub fn shrunk_to_limits(&self, target: &Limits) -> Self {
-        let mut left = target.clone();
+        let mut remaining = target.clone();
         let mut kept = Self::new();
         for resource in self.iter() {
-            match left.0.get(resource.name.as_str()) {
+            match remaining.0.get(resource.name.as_str()) {
                 None => kept.add(resource),
                 Some(limit) => {
                     if let Some(part) = resource.shrunk_to(*limit) {
-                        left.subtract(&amount_of(&part));
+                        remaining.subtract(&amount_of(&part));
                         kept.add(&part);
                     }
                 }
@@ -259,11 +259,11 @@ impl Resources {
     /// unreserved resources, then any.
     #[must_use]
     pub fn find(&self, targets: &Self) -> Option<Self> {
-        let mut left = self.clone();
+        let mut remaining = self.clone();
         let mut found = Self::new();
         for target in targets.iter_with_shares() {
-            let part = left.find_one(target)?;
-            left.subtract_all(&part);
+            let part = remaining.find_one(target)?;
+            remaining.subtract_all(&part);
             found.add_all(&part);
         }
         Some(found)

@@ -42,8 +42,8 @@ pub(crate) enum StepError {
 }
 
 impl From<ConversionError> for StepError {
-    fn from(why: ConversionError) -> Self {
-        Self::Other(why)
+    fn from(error: ConversionError) -> Self {
+        Self::Other(error)
     }
 }
 
@@ -122,11 +122,11 @@ impl Delta {
 
     /// Checks that no share or copy of a destroyed volume remains.
     pub(crate) fn check_destroyed(&self, step: &Step<'_>) -> Result<(), ConversionError> {
-        let left = |(key, volume): &(Key, &Resource)| {
-            let stored = self.at(key).filter(|stored| stored.resource.value == volume.value);
+        let shares_left = |(key, volume): &(Key, &Resource)| {
+            let stored = self.get_entry(key).filter(|stored| stored.resource.value == volume.value);
             stored.map_or(0, |stored| stored.count)
         };
-        let mut shares = step.consumed.iter().map(|one| (one.1, left(one)));
+        let mut shares = step.consumed.iter().map(|one| (one.1, shares_left(one)));
         match shares.find(|(_, shares)| *shares > 0) {
             Some((volume, shares)) => {
                 let volume = Box::new(volume.clone());
@@ -143,22 +143,22 @@ impl Delta {
         let mut sums: BTreeMap<(&str, Option<&DiskSource>), [Option<Scalar>; 2]> = BTreeMap::new();
         for entry in &self.entries {
             for (side, stored) in [&entry.before, &entry.after].into_iter().enumerate() {
-                for resource in stored.iter().flat_map(|stored| stored.objects()) {
-                    let of = (resource.name.as_str(), resource.disk_source());
-                    let sum = &mut sums.entry(of).or_default()[side];
+                for resource in stored.iter().flat_map(|stored| stored.copies()) {
+                    let group = (resource.name.as_str(), resource.disk_source());
+                    let sum = &mut sums.entry(group).or_default()[side];
                     *sum = Some(sum.unwrap_or_default().saturating_add(resource.value.quantity()));
                 }
             }
         }
         let changed = sums.iter().filter(|(_, [before, after])| before != after);
         // Prefer to report a resource that existed before.
-        match changed.min_by_key(|(of, [before, _])| (before.is_none(), **of)) {
+        match changed.min_by_key(|(group, [before, _])| (before.is_none(), **group)) {
             Some(((name, _), _)) => Err(ConversionError::NotConserved { name: (*name).to_owned() }),
             None => Ok(()),
         }
     }
 
-    fn at(&self, key: &Key) -> Option<&SetEntry> {
+    fn get_entry(&self, key: &Key) -> Option<&SetEntry> {
         self.entries[self.position(key)?].after.as_ref()
     }
     fn position(&self, key: &Key) -> Option<usize> {
@@ -166,7 +166,7 @@ impl Delta {
     }
     fn contains(&self, key: &Key, resource: &Resource, count: u64) -> bool {
         resource.value.is_empty()
-            || self.at(key).is_some_and(|stored| stored.contains(&resource.value, count))
+            || self.get_entry(key).is_some_and(|stored| stored.contains(&resource.value, count))
     }
     fn subtract(&mut self, key: &Key, resource: &Resource, count: u64) {
         if let Some(position) = self.position(key) {

@@ -25,7 +25,7 @@ impl Resources {
     #[must_use]
     pub fn digest(&self) -> u128 {
         let mut lines: Vec<String> =
-            self.entries().map(|(resource, count)| line(resource, count)).collect();
+            self.entries().map(|(resource, count)| format_entry(resource, count)).collect();
         lines.sort_unstable();
         fnv(lines.iter().flat_map(|line| line.bytes()))
     }
@@ -87,13 +87,13 @@ pub(crate) fn fnv(bytes: impl IntoIterator<Item = u8>) -> u128 {
 }
 
 /// Formats an entry, including the fields that `Display` omits.
-fn line(resource: &Resource, count: u64) -> String {
+fn format_entry(resource: &Resource, count: u64) -> String {
     let mut line = String::new();
-    write_line(&mut line, resource, count).expect("writing to a String cannot fail");
+    write_entry(&mut line, resource, count).expect("writing to a String cannot fail");
     line
 }
 
-fn write_line(line: &mut String, resource: &Resource, count: u64) -> fmt::Result {
+fn write_entry(line: &mut String, resource: &Resource, count: u64) -> fmt::Result {
     write!(line, "{resource}<{count}>")?;
     if let Some(provider) = &resource.provider_id {
         write!(line, " provider={provider}")?;

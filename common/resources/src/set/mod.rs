@@ -50,7 +50,7 @@ impl Resources {
     }
     /// Iterates over the resources: a shared volume once, and each copy of an indivisible resource.
     pub fn iter(&self) -> impl Iterator<Item = &Resource> {
-        self.set_entries().flat_map(|item| item.objects())
+        self.set_entries().flat_map(|item| item.copies())
     }
     /// Like `iter`, but yields a shared volume once per share. Collecting the result gives an equal
     /// set.
@@ -108,7 +108,7 @@ impl Resources {
             return;
         }
         let key = identity(resource);
-        if let Some(item) = self.at(&key) {
+        if let Some(item) = self.get_entry(&key) {
             self.put(&key, item.without(resource, count));
         }
     }
@@ -175,12 +175,12 @@ impl Resources {
     }
     /// Iterates over the persistent volumes by role and id, without scanning other resources.
     pub fn volumes(&self) -> impl Iterator<Item = &Resource> {
-        self.set_entries.starting_with(Key::VOLUMES).flat_map(|(item, ())| item.objects())
+        self.set_entries.starting_with(Key::VOLUMES).flat_map(|(item, ())| item.copies())
     }
-    /// Returns the non-volume resources of the same name and type as `like` that are reserved by
+    /// Returns the non-volume resources with the name and type of `template` that are reserved by
     /// `stack` or a refinement of it. Does not scan other resources.
-    pub fn under(&self, stack: &Stack, like: &Resource) -> Vec<&Resource> {
-        let under = self.set_entries.starting_with(&Key::of_stack(like, stack));
+    pub fn reserved_under(&self, stack: &Stack, template: &Resource) -> Vec<&Resource> {
+        let under = self.set_entries.starting_with(&Key::of_stack(template, stack));
         under.map(|(item, ())| &*item.resource).collect()
     }
     /// Returns the resources whose top reservation is for `role`.
@@ -245,8 +245,8 @@ impl Resources {
     pub fn shared_with(&self, other: &Self) -> Self {
         let mut shared = other.clone();
         for key in other.set_entries().chain(self.set_entries()).map(SetEntry::bytes) {
-            let own = self.at(&key);
-            if shared.at(&key) != own {
+            let own = self.get_entry(&key);
+            if shared.get_entry(&key) != own {
                 shared.put(&key, own.cloned());
             }
         }
@@ -256,7 +256,8 @@ impl Resources {
     pub fn share_entries(&mut self, other: &Self) {
         for own in self.clone().set_entries() {
             let key = own.bytes();
-            if let Some(same) = other.at(&key).filter(|same| *same == own && !same.is_clone_of(own))
+            if let Some(same) =
+                other.get_entry(&key).filter(|same| *same == own && !same.is_clone_of(own))
             {
                 self.put(&key, Some(same.clone()));
             }
@@ -274,10 +275,10 @@ impl Resources {
     }
 
     fn entry_of(&self, resource: &Resource) -> Option<&SetEntry> {
-        if self.is_empty() { None } else { self.at(&identity(resource)) }
+        if self.is_empty() { None } else { self.get_entry(&identity(resource)) }
     }
     /// Returns the entry for an identity key.
-    pub(crate) fn at(&self, key: &[u8]) -> Option<&SetEntry> {
+    pub(crate) fn get_entry(&self, key: &[u8]) -> Option<&SetEntry> {
         self.set_entries.entry(key).map(|(item, ())| item)
     }
     /// Iterates over the entries in key order.
@@ -356,8 +357,8 @@ impl fmt::Debug for Resources {
 /// `cpus:4; disk(…)[v1:data]<SHARED>:64<2>`; the number at the end is the shares.
 impl fmt::Display for Resources {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (at, resource) in self.iter().enumerate() {
-            let separator = if at == 0 { "" } else { "; " };
+        for (index, resource) in self.iter().enumerate() {
+            let separator = if index == 0 { "" } else { "; " };
             write!(f, "{separator}{resource}")?;
             if resource.shared {
                 write!(f, "<{}>", self.count(resource))?;

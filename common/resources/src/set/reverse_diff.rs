@@ -67,19 +67,19 @@ impl ReverseDiff {
     /// Iterates over the earlier entries in order, without building the set.
     pub fn entries<'a>(&'a self, set: &'a Resources) -> impl Iterator<Item = (&'a Resource, u64)> {
         let mut differing = self.entries.iter().peekable();
-        let mut now = set.set_entries().peekable();
+        let mut current = set.set_entries().peekable();
         let mut encoder = Encoder::new();
         let entries = iter::from_fn(move || {
-            let order = match (now.peek(), differing.peek()) {
-                (Some(stored), Some((differs, _))) => {
-                    encoder.identity(&stored.resource).cmp(differs.as_bytes())
+            let order = match (current.peek(), differing.peek()) {
+                (Some(stored), Some((diff_key, _))) => {
+                    encoder.identity(&stored.resource).cmp(diff_key.as_bytes())
                 }
                 (Some(_), None) => Ordering::Less,
                 (None, Some(_)) => Ordering::Greater,
                 (None, None) => return None,
             };
             if order.is_le() {
-                let stored = now.next()?;
+                let stored = current.next()?;
                 if order.is_lt() {
                     return Some(Some(stored));
                 }
@@ -90,16 +90,16 @@ impl ReverseDiff {
     }
     /// Returns the earlier entries that have the same identities as `touched`.
     #[must_use]
-    pub fn part<'a>(
+    pub fn subset<'a>(
         &self,
         set: &Resources,
         touched: impl IntoIterator<Item = &'a Resource>,
     ) -> Resources {
-        let mut part = Resources::new();
+        let mut subset = Resources::new();
         for key in touched.into_iter().map(Key::of) {
-            part.put(key.as_bytes(), self.at(set, &key).cloned());
+            subset.put(key.as_bytes(), self.get_entry(set, &key).cloned());
         }
-        part
+        subset
     }
     /// Advances the earlier state by an operation that `set` already includes, reusing its cached
     /// delta if possible.
@@ -112,7 +112,7 @@ impl ReverseDiff {
         operation: &Operation,
         cached: &CachedDelta,
     ) -> Result<(), ConversionError> {
-        if let Some(delta) = cached.if_valid(|key| self.at(set, key)) {
+        if let Some(delta) = cached.if_valid(|key| self.get_entry(set, key)) {
             self.advance_by(set, &delta);
             return Ok(());
         }
@@ -124,20 +124,20 @@ impl ReverseDiff {
             | Operation::Destroy { .. }
             | Operation::Grow { .. }
             | Operation::Shrink { .. } => {
-                compute_delta(operation, |key| self.at(set, key)).map_err(|_| ())
+                compute_delta(operation, |key| self.get_entry(set, key)).map_err(|_| ())
             }
         };
         let Ok(delta) = delta else {
             // A launch only needs a check. For a failure, the check builds the detailed error.
             let (consumed, converted) = (operation.consumed(), operation.converted());
-            return self.part(set, consumed.iter().chain(&converted)).check(operation);
+            return self.subset(set, consumed.iter().chain(&converted)).check(operation);
         };
         self.advance_by(set, &delta);
         Ok(())
     }
     fn advance_by(&mut self, set: &Resources, delta: &Delta) {
         for entry in delta.entries().iter().filter(|entry| !entry.is_unchanged()) {
-            if entry.after.as_ref() == set.at(entry.key.as_bytes()) {
+            if entry.after.as_ref() == set.get_entry(entry.key.as_bytes()) {
                 self.entries.remove(&entry.key);
             } else {
                 self.entries.insert(entry.key.clone(), entry.after.clone());
@@ -157,8 +157,8 @@ impl ReverseDiff {
         }
     }
     /// Returns the earlier entry for a key.
-    fn at<'a>(&'a self, set: &'a Resources, key: &Key) -> Option<&'a SetEntry> {
-        self.entries.get(key).map_or_else(|| set.at(key.as_bytes()), Option::as_ref)
+    fn get_entry<'a>(&'a self, set: &'a Resources, key: &Key) -> Option<&'a SetEntry> {
+        self.entries.get(key).map_or_else(|| set.get_entry(key.as_bytes()), Option::as_ref)
     }
 }
 

@@ -102,11 +102,11 @@ fn digests_never_change() {
 
 #[test]
 fn only_large_sets_report_the_quick_digest() {
-    let of = |count| -> Resources {
+    let volumes = |count| -> Resources {
         (0..count).map(|number| volume("ads", &format!("{number:0200}"), "a")).collect()
     };
-    assert_eq!(of(1_000).reported_digest(), of(1_000).digest());
-    assert_eq!(of(1_200).reported_digest(), of(1_200).quick_digest());
+    assert_eq!(volumes(1_000).reported_digest(), volumes(1_000).digest());
+    assert_eq!(volumes(1_200).reported_digest(), volumes(1_200).quick_digest());
 }
 
 #[test]

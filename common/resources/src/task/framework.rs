@@ -87,9 +87,9 @@ mod tests {
             wire: vec![0x12, 1, b'f'].into(),
         };
         let id = FrameworkId::parse("x".repeat(200)).unwrap();
-        let named = info.encode_with_id(&id);
-        let (given, rest) = named.as_bytes().split_at(3);
-        assert_eq!(given, info.wire.as_bytes());
+        let encoded = info.encode_with_id(&id);
+        let (original, rest) = encoded.as_bytes().split_at(3);
+        assert_eq!(original, info.wire.as_bytes());
         let (overlay, id_field) = rest.split_at(13);
         assert_eq!(overlay, b"\x0a\x04root\x28\x01\x42\x03ops");
         // 200 bytes plus a 3-byte header is 203, or 0xcb 0x01 as a varint.

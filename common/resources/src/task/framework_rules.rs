@@ -73,14 +73,14 @@ pub fn roles(
     if role.is_some() {
         return Err(InvalidFramework::RoleWithMultiRole);
     }
-    let mut known = BTreeSet::new();
+    let mut result = BTreeSet::new();
     for text in roles {
         let role = Role::parse(text.as_str()).map_err(InvalidFramework::Role)?;
-        if !known.insert(role) {
+        if !result.insert(role) {
             return Err(InvalidFramework::DuplicateRole(text.clone()));
         }
     }
-    Ok(known)
+    Ok(result)
 }
 
 /// Parses the framework id. An empty id counts as unset.
@@ -112,7 +112,7 @@ pub fn min_allocatable(
     given: &BTreeMap<String, Vec<BTreeMap<String, f64>>>,
     roles: &BTreeSet<Role>,
 ) -> Result<BTreeMap<Role, Vec<Quantities>>, InvalidFramework> {
-    let mut known = BTreeMap::new();
+    let mut result = BTreeMap::new();
     for (role, alternatives) in given {
         let mut read = Vec::with_capacity(alternatives.len());
         for alternative in alternatives {
@@ -122,10 +122,10 @@ pub fn min_allocatable(
             read.push(amounts(role, alternative)?);
         }
         if let Some(own) = find_role(role, roles) {
-            known.insert(own, read);
+            result.insert(own, read);
         }
     }
-    Ok(known)
+    Ok(result)
 }
 
 fn amounts(role: &str, given: &BTreeMap<String, f64>) -> Result<Quantities, InvalidFramework> {
@@ -155,13 +155,13 @@ pub fn suppressed(
 /// Returns the framework's role with this name.
 ///
 /// # Errors
-/// Returns the error built by `otherwise` if there is no such role.
+/// Returns the error built by `make_error` if there is no such role.
 pub fn own_role(
     text: &str,
     roles: &BTreeSet<Role>,
-    otherwise: impl FnOnce(String) -> InvalidFramework,
+    make_error: impl FnOnce(String) -> InvalidFramework,
 ) -> Result<Role, InvalidFramework> {
-    find_role(text, roles).ok_or_else(|| otherwise(text.to_owned()))
+    find_role(text, roles).ok_or_else(|| make_error(text.to_owned()))
 }
 
 fn find_role(text: &str, roles: &BTreeSet<Role>) -> Option<Role> {
@@ -214,8 +214,8 @@ mod tests {
             let given = alternatives.iter().map(map).collect();
             min_allocatable(&BTreeMap::from([(role.to_owned(), given)]), &roles)
         };
-        let known = read("a", &[&[("cpus", 1.0)], &[("disk", 5.0)]]).unwrap();
-        assert_eq!(known.values().next().unwrap().len(), 2);
+        let result = read("a", &[&[("cpus", 1.0)], &[("disk", 5.0)]]).unwrap();
+        assert_eq!(result.values().next().unwrap().len(), 2);
         assert_eq!(read("a", &[]).unwrap().values().next().unwrap().len(), 0, "no minimum");
         assert_eq!(read("b", &[&[("cpus", 1.0)]]).unwrap(), BTreeMap::new());
         assert!(read("a", &[&[]]).is_err());

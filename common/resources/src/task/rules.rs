@@ -68,7 +68,7 @@ pub fn task(resources: &[Resource], offered: &Role) -> Result<(), InvalidTaskRes
     if resources.is_empty() {
         return Err(InvalidTaskResources::Nothing);
     }
-    list(resources, offered)
+    check_list(resources, offered)
 }
 
 /// Validates an executor's resources, which may be empty.
@@ -76,7 +76,7 @@ pub fn task(resources: &[Resource], offered: &Role) -> Result<(), InvalidTaskRes
 /// # Errors
 /// Returns the first violation.
 pub fn executor(resources: &[Resource], offered: &Role) -> Result<(), InvalidTaskResources> {
-    list(resources, offered)?;
+    check_list(resources, offered)?;
     match resources.iter().find(|resource| resource.shared) {
         Some(shared) => Err(InvalidTaskResources::SharedByExecutor(Box::new(shared.clone()))),
         None => Ok(()),
@@ -106,34 +106,34 @@ pub fn group_executor(resources: &[Resource]) -> Result<(), InvalidTaskResources
 ///
 /// # Errors
 /// Returns the first violation.
-pub fn together<'a>(
+pub fn check_combined<'a>(
     resources: impl IntoIterator<Item = &'a Resource> + Clone,
 ) -> Result<(), InvalidTaskResources> {
-    unique_volumes(resources.clone())?;
-    not_mixed(resources.clone())?;
-    disjoint(resources)
+    check_unique_volumes(resources.clone())?;
+    check_revocable_mix(resources.clone())?;
+    check_disjoint(resources)
 }
 
-fn list(resources: &[Resource], offered: &Role) -> Result<(), InvalidTaskResources> {
+fn check_list(resources: &[Resource], offered: &Role) -> Result<(), InvalidTaskResources> {
     for resource in resources {
-        rules::resource(resource).map_err(InvalidTaskResources::Resource)?;
+        rules::check_resource(resource).map_err(InvalidTaskResources::Resource)?;
         if resource.is_persistent_volume() {
-            rules::container_path(resource).map_err(InvalidTaskResources::Resource)?;
+            rules::check_container_path(resource).map_err(InvalidTaskResources::Resource)?;
         }
     }
-    unique_volumes(resources)?;
-    single_role(resources, offered)?;
-    not_mixed(resources)
+    check_unique_volumes(resources)?;
+    check_single_role(resources, offered)?;
+    check_revocable_mix(resources)
 }
 
 /// Checks that volume ids are unique, except for shares of the same shared volume.
-fn unique_volumes<'a>(
+fn check_unique_volumes<'a>(
     resources: impl IntoIterator<Item = &'a Resource>,
 ) -> Result<(), InvalidTaskResources> {
-    let mut known: BTreeMap<(&Role, &VolumeId), &Resource> = BTreeMap::new();
+    let mut seen: BTreeMap<(&Role, &VolumeId), &Resource> = BTreeMap::new();
     for volume in resources {
         let Some((role, id)) = volume.reservation_role().zip(volume.volume_id()) else { continue };
-        let Some(first) = known.insert((role, id), volume) else { continue };
+        let Some(first) = seen.insert((role, id), volume) else { continue };
         let is_share = first.shared && volume.shared && first.value == volume.value;
         if !is_share {
             return Err(InvalidTaskResources::DuplicateVolume {
@@ -145,30 +145,30 @@ fn unique_volumes<'a>(
     Ok(())
 }
 
-fn single_role(resources: &[Resource], offered: &Role) -> Result<(), InvalidTaskResources> {
-    let mut known: Option<&Role> = None;
+fn check_single_role(resources: &[Resource], offered: &Role) -> Result<(), InvalidTaskResources> {
+    let mut seen: Option<&Role> = None;
     for resource in resources {
         let Some(role) = resource.allocation_role.as_deref() else {
             return Err(InvalidTaskResources::NotAllocated(Box::new(resource.clone())));
         };
-        let first = *known.get_or_insert(role);
+        let first = *seen.get_or_insert(role);
         if first != role {
             let (first, second) = (first.clone(), role.clone());
             return Err(InvalidTaskResources::SeveralRoles { first, second });
         }
     }
-    match known.filter(|role| *role != offered) {
+    match seen.filter(|role| *role != offered) {
         Some(other) => Err(InvalidTaskResources::OtherRole(other.clone())),
         None => Ok(()),
     }
 }
 
-fn not_mixed<'a>(
+fn check_revocable_mix<'a>(
     resources: impl IntoIterator<Item = &'a Resource>,
 ) -> Result<(), InvalidTaskResources> {
-    let mut known: BTreeMap<&str, bool> = BTreeMap::new();
+    let mut seen: BTreeMap<&str, bool> = BTreeMap::new();
     for resource in resources {
-        let first = *known.entry(resource.name.as_str()).or_insert(resource.revocable);
+        let first = *seen.entry(resource.name.as_str()).or_insert(resource.revocable);
         if first != resource.revocable {
             return Err(InvalidTaskResources::RevocableMixed(resource.name.to_string()));
         }
@@ -177,28 +177,28 @@ fn not_mixed<'a>(
 }
 
 /// Checks that no range element or set item is used twice, even under different reservations.
-fn disjoint<'a>(
+fn check_disjoint<'a>(
     resources: impl IntoIterator<Item = &'a Resource>,
 ) -> Result<(), InvalidTaskResources> {
     let mut numbers: BTreeMap<&str, Ranges> = BTreeMap::new();
     let mut items: BTreeMap<&str, BTreeSet<&String>> = BTreeMap::new();
     for resource in resources {
-        let twice =
+        let overlap_error =
             |what: String| InvalidTaskResources::Overlap { name: resource.name.to_string(), what };
         match &resource.value {
             Value::Scalar(_) => {}
             Value::Ranges(ranges) => {
                 let used = numbers.entry(&resource.name).or_default();
-                let fresh = ranges.difference(used);
-                if fresh != *ranges {
-                    return Err(twice(ranges.difference(&fresh).to_string()));
+                let unused = ranges.difference(used);
+                if unused != *ranges {
+                    return Err(overlap_error(ranges.difference(&unused).to_string()));
                 }
                 *used = used.union(ranges);
             }
             Value::Set(set) => {
                 let used = items.entry(&resource.name).or_default();
                 if let Some(item) = set.iter().find(|item| !used.insert(item)) {
-                    return Err(twice(item.clone()));
+                    return Err(overlap_error(item.clone()));
                 }
             }
         }
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn roles_and_markers() {
+    fn roles_and_revocability_must_not_mix() {
         let ads = Role::parse("ads").unwrap();
         assert_eq!(task(&[], &ads), Err(InvalidTaskResources::Nothing));
         assert_eq!(executor(&[], &ads), Ok(()));
@@ -240,10 +240,10 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_used_once() {
+    fn ports_and_items_must_not_overlap() {
         let check = |left: &str, right: &str| {
             let (left, right) = (allocated(left, "ads"), allocated(right, "ads"));
-            together(left.iter().chain(&right)).is_ok()
+            check_combined(left.iter().chain(&right)).is_ok()
         };
         assert!(check("ports:[1-5]", "ports:[6-9];disks:{a}"));
         assert!(!check("ports:[1-5]", "ports:[5-9]"));
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn executors_of_groups_have_a_size() {
+    fn group_executor_needs_minimum_resources() {
         let check = |text: &str| group_executor(&allocated(text, "ads")).is_ok();
         assert!(check("cpus:0.01;mem:32;disk:1"));
         for small in ["cpus:0.01;mem:32", "cpus:0.009;mem:32;disk:1", "cpus:1;mem:31;disk:1"] {

@@ -35,7 +35,8 @@ struct Truncated<T> {
 
 impl<T: fmt::Display> fmt::Display for Truncated<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut writer = TruncatingWriter { inner: f, left: self.chars_max, is_truncated: false };
+        let mut writer =
+            TruncatingWriter { inner: f, chars_left: self.chars_max, is_truncated: false };
         write!(writer, "{}", self.value)?;
         if writer.is_truncated {
             f.write_str("…")?;
@@ -47,18 +48,18 @@ impl<T: fmt::Display> fmt::Display for Truncated<T> {
 /// A writer that escapes control characters and drops everything past a limit.
 struct TruncatingWriter<'a, 'b> {
     inner: &'a mut fmt::Formatter<'b>,
-    left: usize,
+    chars_left: usize,
     is_truncated: bool,
 }
 
 impl fmt::Write for TruncatingWriter<'_, '_> {
     fn write_str(&mut self, text: &str) -> fmt::Result {
         for character in text.chars() {
-            if self.left == 0 {
+            if self.chars_left == 0 {
                 self.is_truncated = true;
                 return Ok(());
             }
-            self.left -= 1;
+            self.chars_left -= 1;
             if character.is_control() {
                 write!(self.inner, "{}", character.escape_debug())?;
             } else {

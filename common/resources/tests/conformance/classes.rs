@@ -12,11 +12,11 @@ use resources::task::rules::InvalidTaskResources;
 use resources::types::role::InvalidRole;
 
 /// An error with a class.
-pub(crate) trait Classed {
+pub(crate) trait ErrorClass {
     fn class(&self) -> &'static str;
 }
 
-impl Classed for InvalidResource {
+impl ErrorClass for InvalidResource {
     fn class(&self) -> &'static str {
         match self {
             Self::MissingField { .. } | Self::UnknownEnumerator { .. } => "JSON_FORMAT",
@@ -56,7 +56,7 @@ impl Classed for InvalidResource {
     }
 }
 
-impl Classed for InvalidValue {
+impl ErrorClass for InvalidValue {
     fn class(&self) -> &'static str {
         match self {
             Self::Empty => "VALUE_EMPTY",
@@ -69,7 +69,7 @@ impl Classed for InvalidValue {
     }
 }
 
-impl Classed for InvalidResources {
+impl ErrorClass for InvalidResources {
     fn class(&self) -> &'static str {
         match self {
             Self::Colon(_) => "TEXT_COLON",
@@ -86,7 +86,7 @@ impl Classed for InvalidResources {
     }
 }
 
-impl Classed for InvalidAttributes {
+impl ErrorClass for InvalidAttributes {
     fn class(&self) -> &'static str {
         match self {
             Self::Set { .. } => "ATTRIBUTE_SET",
@@ -96,7 +96,7 @@ impl Classed for InvalidAttributes {
     }
 }
 
-impl Classed for InvalidQuantities {
+impl ErrorClass for InvalidQuantities {
     fn class(&self) -> &'static str {
         match self {
             Self::Colon(_) => "TEXT_COLON",
@@ -107,7 +107,7 @@ impl Classed for InvalidQuantities {
     }
 }
 
-impl Classed for InvalidRole {
+impl ErrorClass for InvalidRole {
     fn class(&self) -> &'static str {
         match self {
             Self::Empty => "ROLE_EMPTY",
@@ -121,7 +121,7 @@ impl Classed for InvalidRole {
     }
 }
 
-impl Classed for ConversionError {
+impl ErrorClass for ConversionError {
     fn class(&self) -> &'static str {
         match self {
             Self::Insufficient { .. } => "INSUFFICIENT_RESOURCES",
@@ -132,7 +132,7 @@ impl Classed for ConversionError {
     }
 }
 
-impl Classed for CheckpointMismatch {
+impl ErrorClass for CheckpointMismatch {
     fn class(&self) -> &'static str {
         match self {
             Self::NotCheckpointable { .. } => "NOT_CHECKPOINTABLE",
@@ -142,13 +142,13 @@ impl Classed for CheckpointMismatch {
 }
 
 /// For cases that expect only success or failure.
-impl Classed for resources::cluster::compatibility::Incompatibility {
+impl ErrorClass for resources::cluster::compatibility::Incompatibility {
     fn class(&self) -> &'static str {
         "INCOMPATIBLE"
     }
 }
 
-impl Classed for InvalidOperation {
+impl ErrorClass for InvalidOperation {
     fn class(&self) -> &'static str {
         let principal = |named: Option<_>| match named {
             Some(_) => "PRINCIPAL_MISMATCH",
@@ -161,7 +161,7 @@ impl Classed for InvalidOperation {
             Self::Element { reason, .. } => reason.class(),
             Self::Empty => "NO_RESOURCES",
             Self::LaunchByOperator => "OWN_RULE",
-            // In CREATE and DESTROY there is no case: only GROW_VOLUME's addition has one.
+            // Only GROW_VOLUME's addition has a case for this; CREATE and DESTROY have none.
             Self::NoSize(_) => "GROW_ADDITION_NOT_POSITIVE",
             Self::FractionalGpus(_) => "GPUS_NOT_INTEGER",
             Self::RevocableVolume(_) => "PV_REVOCABLE",
@@ -214,7 +214,7 @@ impl Classed for InvalidOperation {
     }
 }
 
-impl Classed for VolumeConflict {
+impl ErrorClass for VolumeConflict {
     fn class(&self) -> &'static str {
         match self {
             Self::Exists { .. } => "PV_ID_DUPLICATE",
@@ -224,7 +224,7 @@ impl Classed for VolumeConflict {
     }
 }
 
-impl Classed for InvalidFramework {
+impl ErrorClass for InvalidFramework {
     fn class(&self) -> &'static str {
         match self {
             Self::RolesWithoutMultiRole => "FI_ROLES_WITHOUT_MULTI_ROLE",
@@ -244,7 +244,7 @@ impl Classed for InvalidFramework {
     }
 }
 
-impl Classed for InvalidTaskResources {
+impl ErrorClass for InvalidTaskResources {
     fn class(&self) -> &'static str {
         match self {
             Self::Nothing => "TASK_NO_RESOURCES",

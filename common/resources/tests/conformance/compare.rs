@@ -13,7 +13,7 @@ use serde_json::Value;
 pub(crate) type Outcome = Result<(), String>;
 
 /// Checks equality, reporting both values on a mismatch.
-pub(crate) fn same<T: PartialEq + Debug>(actual: &T, expected: &T) -> Outcome {
+pub(crate) fn check_eq<T: PartialEq + Debug>(actual: &T, expected: &T) -> Outcome {
     if actual == expected {
         return Ok(());
     }
@@ -21,7 +21,7 @@ pub(crate) fn same<T: PartialEq + Debug>(actual: &T, expected: &T) -> Outcome {
 }
 
 /// Compares with the expected set, and with its size if the case gives one.
-pub(crate) fn same_set(actual: &Resources, expect: &Value) -> Outcome {
+pub(crate) fn check_set_eq(actual: &Resources, expect: &Value) -> Outcome {
     if let Some(list) = expect.get("resources") {
         let forms = forms(list)?.into_iter().map(Resource::try_from);
         let expected: Result<Resources, _> = forms.collect();
@@ -32,7 +32,7 @@ pub(crate) fn same_set(actual: &Resources, expect: &Value) -> Outcome {
         }
     }
     match expect.get("objects").and_then(Value::as_u64) {
-        Some(objects) => same(&(actual.len() as u64), &objects),
+        Some(objects) => check_eq(&(actual.len() as u64), &objects),
         None => Ok(()),
     }
 }
@@ -54,7 +54,7 @@ pub(crate) fn amounts(object: &Value) -> Result<BTreeMap<String, Scalar>, String
 }
 
 /// Neither resources, labels nor items have an order, so their texts are sorted.
-pub(crate) fn unordered(text: &str) -> String {
+pub(crate) fn sort_elements(text: &str) -> String {
     let mut elements: Vec<String> = text.split("; ").map(sorted_braces).collect();
     elements.sort();
     elements.join("; ")

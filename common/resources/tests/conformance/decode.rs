@@ -11,7 +11,7 @@ use resources::types::role::Role;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-/// The operation, `None` for a launch: it converts nothing.
+/// Decodes an operation. Returns `None` for a launch, which converts nothing.
 pub(crate) fn operation(wire: &Value) -> Result<Option<Operation>, String> {
     let list = |value: &Value| -> Result<Vec<Resource>, String> {
         value.as_array().into_iter().flatten().map(resource).collect()
@@ -40,7 +40,7 @@ pub(crate) fn operation(wire: &Value) -> Result<Option<Operation>, String> {
     }))
 }
 
-/// A value of the wire, which for amounts and ranges is that of a resource.
+/// Converts a parsed value to the JSON of a Mesos `Value`.
 pub(crate) fn value_form(parsed: &ParsedValue) -> Value {
     match parsed {
         ParsedValue::Scalar(number) => json!({"type": "SCALAR", "scalar": {"value": number}}),
@@ -63,25 +63,27 @@ pub(crate) fn attribute_form(attribute: &Attribute) -> Value {
     form
 }
 
-/// Every number as a rounded amount, so that `12` equals `12.0`.
-pub(crate) fn plain(value: &Value) -> Value {
+/// Rounds every number to thousandths, so that `12` equals `12.0`.
+pub(crate) fn round_numbers(value: &Value) -> Value {
     match value {
         Value::Number(number) if !number.is_u64() || number.as_u64() < Some(1 << 50) => {
             let scalar = number.as_f64().and_then(Scalar::from_f64);
             scalar.map_or_else(|| value.clone(), |s| json!(s.to_string()))
         }
-        Value::Array(list) => list.iter().map(plain).collect(),
-        Value::Object(map) => map.iter().map(|(key, value)| (key.clone(), plain(value))).collect(),
+        Value::Array(list) => list.iter().map(round_numbers).collect(),
+        Value::Object(map) => {
+            map.iter().map(|(key, value)| (key.clone(), round_numbers(value))).collect()
+        }
         Value::Null | Value::Bool(_) | Value::String(_) | Value::Number(_) => value.clone(),
     }
 }
 
-pub(crate) fn decoded<T: DeserializeOwned>(value: &Value) -> Result<T, String> {
+pub(crate) fn from_json<T: DeserializeOwned>(value: &Value) -> Result<T, String> {
     serde_json::from_value(value.clone()).map_err(|error| format!("case: {error}"))
 }
 
 pub(crate) fn form(value: &Value) -> Result<ResourceForm, String> {
-    decoded(value)
+    from_json(value)
 }
 
 pub(crate) fn resource(value: &Value) -> Result<Resource, String> {
@@ -89,7 +91,7 @@ pub(crate) fn resource(value: &Value) -> Result<Resource, String> {
 }
 
 pub(crate) fn reservation(value: &Value) -> Result<Reservation, String> {
-    let form: ReservationForm = decoded(value)?;
+    let form: ReservationForm = from_json(value)?;
     let carrier = ResourceForm {
         reservations: vec![form],
         ..self::form(&CARRIER.parse().map_err(|_| "carrier")?)?
@@ -113,6 +115,6 @@ pub(crate) fn text(value: &Value) -> Result<&str, String> {
     value.as_str().ok_or_else(|| format!("case: {value} is no text"))
 }
 
-pub(crate) fn flag(expect: &Value) -> Result<bool, String> {
+pub(crate) fn expected_bool(expect: &Value) -> Result<bool, String> {
     expect["result"].as_bool().ok_or_else(|| "case: result".to_owned())
 }

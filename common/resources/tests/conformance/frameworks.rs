@@ -12,7 +12,7 @@ use resources::types::role::Role;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::classes::Classed;
+use crate::classes::ErrorClass;
 
 #[derive(Deserialize)]
 struct TaskCase {
@@ -89,23 +89,23 @@ fn allocated(forms: &[ResourceForm], role: &Role) -> Result<Vec<Resource>, &'sta
 /// Checks in Mesos' order: the task, its executor, both together, then the offer.
 fn task_error(case: &TaskCase) -> Option<&'static str> {
     let role = &case.allocation_role;
-    let judged = || {
-        let own = allocated(&case.task_resources, role)?;
-        rules::task(&own, role).map_err(|error| error.class())?;
+    let validate = || {
+        let task_resources = allocated(&case.task_resources, role)?;
+        rules::task(&task_resources, role).map_err(|error| error.class())?;
         let executor = allocated(case.executor_resources.as_deref().unwrap_or_default(), role)?;
         rules::executor(&executor, role).map_err(|error| error.class())?;
-        let all = own.iter().chain(&executor);
-        rules::together(all.clone()).map_err(|error| error.class())?;
+        let all = task_resources.iter().chain(&executor);
+        rules::check_combined(all.clone()).map_err(|error| error.class())?;
         let offer: Resources = allocated(&case.offer, role)?.into_iter().collect();
         let needed: Resources = all.cloned().collect();
         if offer.contains(&needed) { Ok(()) } else { Err("INSUFFICIENT_RESOURCES") }
     };
-    judged().err()
+    validate().err()
 }
 
 fn framework(case: FrameworkCase) -> Result<(), String> {
     let found = framework_error(&case).err();
-    compare(found.as_ref().map(Classed::class), case.expect.error)
+    compare(found.as_ref().map(ErrorClass::class), case.expect.error)
 }
 
 fn framework_error(case: &FrameworkCase) -> Result<(), InvalidFramework> {

@@ -24,7 +24,7 @@ use serde_json::Value;
 
 const WORKSPACE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 /// Groups that are not implemented. They are reported but do not fail.
-const WAITING: [&str; 0] = [];
+const SKIPPED_GROUPS: [&str; 0] = [];
 
 #[derive(Deserialize)]
 struct Suite {
@@ -58,7 +58,7 @@ fn read_suite<T: DeserializeOwned>(file: &str) -> T {
 }
 
 /// Prints past the harness' output capture, so that a passing run shows its counts too.
-pub(crate) fn publish(report: &str) {
+pub(crate) fn print_report(report: &str) {
     std::io::stdout().lock().write_all(report.as_bytes()).expect("stdout is open");
 }
 
@@ -67,10 +67,10 @@ fn conformance() {
     let suite: Suite = read_suite("algebra.json");
     let mut report = String::new();
     let mut groups: BTreeMap<String, Tally> = BTreeMap::new();
-    let mut waiting: BTreeMap<String, usize> = BTreeMap::new();
+    let mut skipped: BTreeMap<String, usize> = BTreeMap::new();
     for case in &suite.cases {
-        if WAITING.contains(&case.group.as_str()) {
-            *waiting.entry(case.group.clone()).or_default() += 1;
+        if SKIPPED_GROUPS.contains(&case.group.as_str()) {
+            *skipped.entry(case.group.clone()).or_default() += 1;
             continue;
         }
         let tally = groups.entry(case.group.clone()).or_default();
@@ -85,14 +85,14 @@ fn conformance() {
     for (group, tally) in &groups {
         writeln!(report, "{group}: {}/{}", tally.passed, tally.failed).unwrap();
     }
-    for (group, count) in &waiting {
+    for (group, count) in &skipped {
         writeln!(report, "{group}: waits ({count} cases)").unwrap();
     }
     let passed: usize = groups.values().map(|tally| tally.passed).sum();
     let failed: usize = groups.values().map(|tally| tally.failed).sum();
-    let waits: usize = waiting.values().sum();
-    writeln!(report, "algebra: passed/failed: {passed}/{failed}, waits: {waits}").unwrap();
-    publish(&report);
+    let skipped_count: usize = skipped.values().sum();
+    writeln!(report, "algebra: passed/failed: {passed}/{failed}, waits: {skipped_count}").unwrap();
+    print_report(&report);
     assert!(passed + failed > 0, "no case was read");
     assert_eq!(failed, 0, "cases failed");
 }

@@ -12,16 +12,17 @@ use resources::set::Resources;
 use resources::types::role::Role;
 use serde_json::{Value, json};
 
-use crate::classes::Classed;
-use crate::compare::{Outcome, amounts, same, same_set, set, unordered};
+use crate::classes::ErrorClass;
+use crate::compare::{Outcome, amounts, check_eq, check_set_eq, set, sort_elements};
 use crate::decode::{
-    attribute_form, attributes, flag, form, plain, reservation, resource, role, text, value_form,
+    attribute_form, attributes, expected_bool, form, reservation, resource, role, round_numbers,
+    text, value_form,
 };
 
 /// Runs one case.
 pub(crate) fn run(operation: &str, input: &Value, expect: &Value) -> Outcome {
     match operation {
-        "add" | "subtract" | "contains" | "equal" => pair(operation, input, expect),
+        "add" | "subtract" | "contains" | "equal" => run_binary(operation, input, expect),
         "quantities_parse"
         | "quantities_from"
         | "quantities_add"
@@ -31,93 +32,95 @@ pub(crate) fn run(operation: &str, input: &Value, expect: &Value) -> Outcome {
         | "limits_parse"
         | "limits_contain_limits"
         | "limits_contain_quantities"
-        | "limits_subtract_quantities" => quantities(operation, input, expect),
+        | "limits_subtract_quantities" => run_quantities(operation, input, expect),
         "parse"
         | "value_parse"
         | "attributes_parse"
         | "attributes_equal"
         | "role_validate"
         | "role_is_strict_subrole"
-        | "role_ancestors" => texts(operation, input, expect),
+        | "role_ancestors" => run_text(operation, input, expect),
         "equal_resource" | "validate" | "upgrade" | "endpoint_form" | "downgrade"
-        | "volume_path" => one(operation, input, expect),
+        | "volume_path" => run_resource(operation, input, expect),
         "apply" | "apply_checkpointed" | "agent_additive_compatible" => {
-            agents(operation, input, expect)
+            run_agent(operation, input, expect)
         }
-        _ => sets(operation, input, expect),
+        _ => run_set(operation, input, expect),
     }
 }
 
-fn pair(operation: &str, input: &Value, expect: &Value) -> Outcome {
+fn run_binary(operation: &str, input: &Value, expect: &Value) -> Outcome {
     let (mut left, right) = (set(&input["left"])?, set(&input["right"])?);
     match operation {
         "add" => left.add_all(&right),
         "subtract" => left.subtract_all(&right),
-        "contains" => return same(&left.contains(&right), &flag(expect)?),
-        _ => return same(&(left == right), &flag(expect)?),
+        "contains" => return check_eq(&left.contains(&right), &expected_bool(expect)?),
+        _ => return check_eq(&(left == right), &expected_bool(expect)?),
     }
-    same_set(&left, expect)
+    check_set_eq(&left, expect)
 }
 
-fn sets(operation: &str, input: &Value, expect: &Value) -> Outcome {
+fn run_set(operation: &str, input: &Value, expect: &Value) -> Outcome {
     if operation == "expression" {
-        return expression(&input["terms"], expect);
+        return run_expression(&input["terms"], expect);
     }
     if operation == "repeat_add_subtract" {
         let (mut sum, delta) = (set(&input["start"])?, set(&input["delta"])?);
         let times = input["times"].as_u64().ok_or("case: times")?;
         (0..times).for_each(|_| sum.add_all(&delta));
         (0..times).for_each(|_| sum.subtract_all(&delta));
-        return same_set(&sum, expect);
+        return check_set_eq(&sum, expect);
     }
     if operation == "reservation_ancestor" {
-        return ancestor(input, expect);
+        return run_ancestor(input, expect);
     }
     let given = set(&input["resources"])?;
     let unallocated = |r: &Resource| Resource { allocation_role: None, ..r.clone() };
     match operation {
-        "build" => same_set(&given, expect),
+        "build" => check_set_eq(&given, expect),
         "get_scalar" => {
             let expected = expect["value"].as_f64().and_then(Scalar::from_f64);
-            same(&given.scalar(text(&input["name"])?), &expected)
+            check_eq(&given.scalar(text(&input["name"])?), &expected)
         }
-        "to_unreserved" => same_set(&given.map(Resource::to_unreserved), expect),
+        "to_unreserved" => check_set_eq(&given.map(Resource::to_unreserved), expect),
         "push_reservation" => {
             let reservation = reservation(&input["reservation"])?;
-            same_set(&given.map(|r| r.clone().push_reservation(reservation.clone())), expect)
+            check_set_eq(&given.map(|r| r.clone().push_reservation(reservation.clone())), expect)
         }
-        "pop_reservation" => same_set(&given.map(|r| r.clone().pop_reservation()), expect),
-        "unallocate" => same_set(&given.map(unallocated), expect),
+        "pop_reservation" => check_set_eq(&given.map(|r| r.clone().pop_reservation()), expect),
+        "unallocate" => check_set_eq(&given.map(unallocated), expect),
         "unallocate_objects" => {
             let objects: Vec<Resource> = given.iter().map(unallocated).collect();
-            same(&json!(objects.len()), &expect["objects"])
+            check_eq(&json!(objects.len()), &expect["objects"])
         }
-        "count" => same(&json!(given.count(&resource(&input["resource"])?)), &expect["result"]),
-        "filter" => same_set(&filter(&given, input)?, expect),
-        "stripped_scalars" => same_set(&given.stripped_scalars(), expect),
-        "names" => same(&json!(given.kinds().keys().collect::<Vec<_>>()), &expect["names"]),
+        "count" => check_eq(&json!(given.count(&resource(&input["resource"])?)), &expect["result"]),
+        "filter" => check_set_eq(&filter(&given, input)?, expect),
+        "stripped_scalars" => check_set_eq(&given.stripped_scalars(), expect),
+        "names" => check_eq(&json!(given.kinds().keys().collect::<Vec<_>>()), &expect["names"]),
         "types" => {
             let kinds = given.kinds().into_iter().map(|(name, kind)| (name, kind.to_string()));
-            same(
+            check_eq(
                 &Value::Object(kinds.map(|(n, k)| (n.into(), k.into())).collect()),
                 &expect["types"],
             )
         }
-        "reservations" => groups(&given, expect),
-        "find" => found(&given, input, expect),
-        "to_string" => same(&unordered(&given.to_string()), &unordered(text(&expect["text"])?)),
+        "reservations" => run_groups(&given, expect),
+        "find" => run_find(&given, input, expect),
+        "to_string" => {
+            check_eq(&sort_elements(&given.to_string()), &sort_elements(text(&expect["text"])?))
+        }
         "shrink_to_quantities" => {
             let target = Quantities::from(amounts(&input["target"])?);
-            same_set(&given.shrunk_to_quantities(&target), expect)
+            check_set_eq(&given.shrunk_to_quantities(&target), expect)
         }
         "shrink_to_limits" => {
-            same_set(&given.shrunk_to_limits(&Limits(amounts(&input["target"])?)), expect)
+            check_set_eq(&given.shrunk_to_limits(&Limits(amounts(&input["target"])?)), expect)
         }
         unknown => Err(format!("unknown operation {unknown}")),
     }
 }
 
-fn expression(terms: &Value, expect: &Value) -> Outcome {
+fn run_expression(terms: &Value, expect: &Value) -> Outcome {
     let mut sum = Resources::new();
     for term in terms.as_array().ok_or("case: terms")? {
         let operand = set(&term[1])?;
@@ -127,17 +130,17 @@ fn expression(terms: &Value, expect: &Value) -> Outcome {
             sign => return Err(format!("case: sign {sign:?}")),
         }
     }
-    same_set(&sum, expect)
+    check_set_eq(&sum, expect)
 }
 
-fn ancestor(input: &Value, expect: &Value) -> Outcome {
+fn run_ancestor(input: &Value, expect: &Value) -> Outcome {
     let (left, right) = (set(&input["left"])?, set(&input["right"])?);
     let stack = |set: &Resources| set.iter().next().map(|r| r.reservations.clone());
     let (left_stack, right_stack) =
         (stack(&left).unwrap_or_default(), stack(&right).unwrap_or_default());
     let common = reservation_ancestor(&left_stack, &right_stack);
-    let down = |r: &Resource| Resource { reservations: common.to_vec().into(), ..r.clone() };
-    same_set(&left.map(down), expect)
+    let to_ancestor = |r: &Resource| Resource { reservations: common.to_vec().into(), ..r.clone() };
+    check_set_eq(&left.map(to_ancestor), expect)
 }
 
 fn filter(given: &Resources, input: &Value) -> Result<Resources, String> {
@@ -170,90 +173,92 @@ fn filter(given: &Resources, input: &Value) -> Result<Resources, String> {
     })
 }
 
-fn groups(given: &Resources, expect: &Value) -> Outcome {
+fn run_groups(given: &Resources, expect: &Value) -> Outcome {
     let groups = given.reservations();
     let expected = expect["groups"].as_object().ok_or("case: groups")?;
-    same(&groups.len(), &expected.len())?;
+    check_eq(&groups.len(), &expected.len())?;
     expected.iter().try_for_each(|(role, list)| {
         let group = groups.iter().find(|(name, _)| name.as_str() == role);
         let (_, group) = group.ok_or_else(|| format!("no group {role}"))?;
-        same_set(group, &json!({ "resources": list }))
+        check_set_eq(group, &json!({ "resources": list }))
     })
 }
 
-fn found(given: &Resources, input: &Value, expect: &Value) -> Outcome {
+fn run_find(given: &Resources, input: &Value, expect: &Value) -> Outcome {
     match (given.find(&set(&input["targets"])?), expect["resources"].is_null()) {
         (None, true) => Ok(()),
-        (Some(found), false) => same_set(&found, expect),
+        (Some(found), false) => check_set_eq(&found, expect),
         (found, _) => Err(format!("got {found:?}")),
     }
 }
 
-fn one(operation: &str, input: &Value, expect: &Value) -> Outcome {
+fn run_resource(operation: &str, input: &Value, expect: &Value) -> Outcome {
     match operation {
-        "equal_resource" => {
-            same(&(resource(&input["left"])? == resource(&input["right"])?), &flag(expect)?)
-        }
+        "equal_resource" => check_eq(
+            &(resource(&input["left"])? == resource(&input["right"])?),
+            &expected_bool(expect)?,
+        ),
         "validate" => {
             compare_outcome(Resource::try_from(form(&input["resource"])?), expect, |_| Ok(()))
         }
         "upgrade" => {
             compare_outcome(Resource::try_from(form(&input["resource"])?), expect, |upgraded| {
-                same(&upgraded.to_form(Format::Post), &Ok(form(&expect["resource"])?))
+                check_eq(&upgraded.to_form(Format::Post), &Ok(form(&expect["resource"])?))
             })
         }
         "endpoint_form" => {
-            let shown = resource(&input["resource"])?.to_form(Format::Endpoint);
-            same(&shown, &Ok(form(&expect["resource"])?))
+            let actual = resource(&input["resource"])?.to_form(Format::Endpoint);
+            check_eq(&actual, &Ok(form(&expect["resource"])?))
         }
         "downgrade" => match resource(&input["resource"])?.to_form(Format::Pre) {
-            Ok(shown) => same(&shown, &form(&expect["resource"])?),
-            Err(_) => same(&"DOWNGRADE_REFINED", &text(&expect["error"])?),
+            Ok(actual) => check_eq(&actual, &form(&expect["resource"])?),
+            Err(_) => check_eq(&"DOWNGRADE_REFINED", &text(&expect["error"])?),
         },
         _ => {
             let path = volume_path(text(&input["work_dir"])?, &resource(&input["volume"])?);
-            same(&path.as_deref(), &expect["path"].as_str())
+            check_eq(&path.as_deref(), &expect["path"].as_str())
         }
     }
 }
 
-fn texts(operation: &str, input: &Value, expect: &Value) -> Outcome {
+fn run_text(operation: &str, input: &Value, expect: &Value) -> Outcome {
     match operation {
-        "parse" => declared(input, expect),
+        "parse" => run_parse(input, expect),
         "value_parse" => compare_outcome(parse::value(text(&input["text"])?), expect, |parsed| {
-            same(&plain(&value_form(&parsed)), &plain(&expect["value"]))
+            check_eq(&round_numbers(&value_form(&parsed)), &round_numbers(&expect["value"]))
         }),
         "attributes_parse" => {
             compare_outcome(parse::attributes(text(&input["text"])?), expect, |list| {
-                let list: Vec<Value> = list.iter().map(attribute_form).map(|v| plain(&v)).collect();
-                same(&json!(list), &plain(&expect["attributes"]))
+                let list: Vec<Value> =
+                    list.iter().map(attribute_form).map(|v| round_numbers(&v)).collect();
+                check_eq(&json!(list), &round_numbers(&expect["attributes"]))
             })
         }
         "attributes_equal" => {
             let [left, right] = ["left", "right"].map(|side| attributes(&input[side]));
-            same(&compatibility::equal_attributes(&left?, &right?), &flag(expect)?)
+            check_eq(&compatibility::equal_attributes(&left?, &right?), &expected_bool(expect)?)
         }
         "role_validate" => compare_outcome(Role::parse(text(&input["role"])?), expect, |_| Ok(())),
         "role_is_strict_subrole" => {
             let below = role(&input["role"])?.is_strict_subrole_of(&role(&input["of"])?);
-            same(&below, &flag(expect)?)
+            check_eq(&below, &expected_bool(expect)?)
         }
         _ => {
             let ancestors: Vec<String> =
                 role(&input["role"])?.ancestors().map(String::from).collect();
-            same(&json!(ancestors), &expect["roles"])
+            check_eq(&json!(ancestors), &expect["roles"])
         }
     }
 }
 
 /// Parses like an agent's flag: as a JSON array if possible, otherwise as text.
-fn declared(input: &Value, expect: &Value) -> Outcome {
+fn run_parse(input: &Value, expect: &Value) -> Outcome {
     let source = text(&input["text"])?;
     let default_role = match input.get("default_role") {
         Some(name) => role(name)?,
         None => Role::star(),
     };
-    let read = |set: Resources| same_set(&set, expect);
+    let read = |set: Resources| check_set_eq(&set, expect);
     let Ok(Value::Array(objects)) = serde_json::from_str(source) else {
         return compare_outcome(parse::resources_text(source, &default_role), expect, read);
     };
@@ -262,11 +267,11 @@ fn declared(input: &Value, expect: &Value) -> Outcome {
             compare_outcome(parse::resources_forms(forms, &default_role), expect, read)
         }
         _ if expect["error"] == "ANY_PARSE" => Ok(()),
-        _ => same(&"JSON_FORMAT", &expect["error"].as_str().unwrap_or("success")),
+        _ => check_eq(&"JSON_FORMAT", &expect["error"].as_str().unwrap_or("success")),
     }
 }
 
-fn agents(operation: &str, input: &Value, expect: &Value) -> Outcome {
+fn run_agent(operation: &str, input: &Value, expect: &Value) -> Outcome {
     match operation {
         "apply" => {
             let before = set(&input["total"])?;
@@ -279,47 +284,47 @@ fn agents(operation: &str, input: &Value, expect: &Value) -> Outcome {
                 let Some(operation) = crate::decode::operation(wire)? else { continue };
                 outcome = total.apply(&operation);
                 if outcome.is_err() {
-                    same(&total, &unchanged)?;
+                    check_eq(&total, &unchanged)?;
                     break;
                 }
             }
-            compare_outcome(outcome, expect, |()| same_set(&total, expect))
+            compare_outcome(outcome, expect, |()| check_set_eq(&total, expect))
         }
         "apply_checkpointed" => {
             let (declared, checkpointed) =
                 (set(&input["resources"])?, set(&input["checkpointed"])?);
             let total = apply_checkpointed(&declared, &checkpointed);
-            compare_outcome(total, expect, |total| same_set(&total, expect))
+            compare_outcome(total, expect, |total| check_set_eq(&total, expect))
         }
         _ => {
             let (old, new) = (&input["old"], &input["new"]);
-            let kept = compatibility::additive_resources(
+            let compatible = compatibility::additive_resources(
                 &set(&old["resources"])?,
                 &set(&new["resources"])?,
             );
             let [old, new] = [old, new].map(|side| attributes(&side["attributes_text"]));
-            let kept = kept.and(compatibility::additive_attributes(&old?, &new?));
-            same(&json!(kept.is_ok()), &expect["ok"])
+            let compatible = compatible.and(compatibility::additive_attributes(&old?, &new?));
+            check_eq(&json!(compatible.is_ok()), &expect["ok"])
         }
     }
 }
 
-fn quantities(operation: &str, input: &Value, expect: &Value) -> Outcome {
+fn run_quantities(operation: &str, input: &Value, expect: &Value) -> Outcome {
     let amounts_of = |key: &str| amounts(&input[key]);
     let quantities_of = |key: &str| amounts(&input[key]).map(Quantities::from);
     let expected = |key: &str| amounts(&expect[key]);
     match operation {
         "quantities_parse" => {
             compare_outcome(Quantities::parse(text(&input["text"])?), expect, |parsed| {
-                same(&parsed.into(), &expected("quantities")?)
+                check_eq(&parsed.into(), &expected("quantities")?)
             })
         }
         "limits_parse" => compare_outcome(Limits::parse(text(&input["text"])?), expect, |parsed| {
-            same(&parsed.0, &expected("limits")?)
+            check_eq(&parsed.0, &expected("limits")?)
         }),
         "quantities_from" => {
             let sums = Quantities::from(&set(&input["resources"])?);
-            same(&sums.into(), &expected("quantities")?)
+            check_eq(&sums.into(), &expected("quantities")?)
         }
         "quantities_add" | "quantities_subtract" => {
             let (mut left, right) = (quantities_of("left")?, quantities_of("right")?);
@@ -328,33 +333,37 @@ fn quantities(operation: &str, input: &Value, expect: &Value) -> Outcome {
             } else {
                 left.subtract(&right)
             }
-            same(&left.into(), &expected("quantities")?)
+            check_eq(&left.into(), &expected("quantities")?)
         }
-        "quantities_contains" => {
-            same(&quantities_of("left")?.contains(&quantities_of("right")?), &flag(expect)?)
-        }
+        "quantities_contains" => check_eq(
+            &quantities_of("left")?.contains(&quantities_of("right")?),
+            &expected_bool(expect)?,
+        ),
         "resources_contain_quantities" => {
             let sums = Quantities::from(&set(&input["resources"])?);
-            same(&sums.contains(&quantities_of("quantities")?), &flag(expect)?)
+            check_eq(&sums.contains(&quantities_of("quantities")?), &expected_bool(expect)?)
         }
         "limits_contain_limits" => {
             let (left, right) = (Limits(amounts_of("left")?), Limits(amounts_of("right")?));
-            same(&left.contains(&right), &flag(expect)?)
+            check_eq(&left.contains(&right), &expected_bool(expect)?)
         }
         "limits_contain_quantities" => {
             let limits = Limits(amounts_of("limits")?);
-            same(&limits.contains_quantities(&quantities_of("quantities")?), &flag(expect)?)
+            check_eq(
+                &limits.contains_quantities(&quantities_of("quantities")?),
+                &expected_bool(expect)?,
+            )
         }
         _ => {
             let mut limits = Limits(amounts_of("limits")?);
             limits.subtract(&quantities_of("quantities")?);
-            same(&limits.0, &expected("limits")?)
+            check_eq(&limits.0, &expected("limits")?)
         }
     }
 }
 
 /// Compares success with success, and an error by its class.
-fn compare_outcome<T, E: Classed + std::fmt::Debug>(
+fn compare_outcome<T, E: ErrorClass + std::fmt::Debug>(
     result: Result<T, E>,
     expect: &Value,
     success: impl FnOnce(T) -> Outcome,

@@ -18,8 +18,8 @@ use resources::types::role::Role;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::classes::Classed;
-use crate::{frameworks, publish, read_suite};
+use crate::classes::ErrorClass;
+use crate::{frameworks, print_report, read_suite};
 
 #[derive(Deserialize)]
 struct Suite {
@@ -75,19 +75,19 @@ const GROUPS: [&str; 7] =
     ["reserve", "reserve-update", "unreserve", "create", "destroy", "grow", "shrink"];
 
 /// The crate's result: the error class, if any, and whether it concerns amounts.
-enum Answer {
+enum Verdict {
     Accepted,
     Invalid(&'static str),
     Unavailable(&'static str),
 }
 
-type Refused = &'static str;
+type ClassName = &'static str;
 
-fn class<E: Classed>(error: E) -> Refused {
+fn class<E: ErrorClass>(error: E) -> ClassName {
     error.class()
 }
 
-fn list(name: ListField, value: &Value) -> Result<Vec<Resource>, Refused> {
+fn list(name: ListField, value: &Value) -> Result<Vec<Resource>, ClassName> {
     let forms: Vec<ResourceForm> = match value {
         Value::Null => Vec::new(),
         list => serde_json::from_value(list.clone()).map_err(|_| "JSON_FORMAT")?,
@@ -95,12 +95,12 @@ fn list(name: ListField, value: &Value) -> Result<Vec<Resource>, Refused> {
     validate::resources(name, forms).map_err(|element| element.reason.class())
 }
 
-fn one(value: &Value) -> Result<Resource, Refused> {
+fn resource(value: &Value) -> Result<Resource, ClassName> {
     let form: ResourceForm = serde_json::from_value(value.clone()).map_err(|_| "JSON_FORMAT")?;
     Resource::try_from(form).map_err(class)
 }
 
-fn operation(wire: &Value) -> Result<Operation, Refused> {
+fn operation(wire: &Value) -> Result<Operation, ClassName> {
     let volumes = |key: &str| list(ListField::Volumes, &wire[key]["volumes"]);
     let resources = |key: &str| list(ListField::Resources, &wire[key]["resources"]);
     Ok(match wire["type"].as_str().unwrap_or_default() {
@@ -112,11 +112,11 @@ fn operation(wire: &Value) -> Result<Operation, Refused> {
         "CREATE" => Operation::Create { volumes: volumes("create")? },
         "DESTROY" => Operation::Destroy { volumes: volumes("destroy")? },
         "GROW_VOLUME" => Operation::Grow {
-            volume: one(&wire["grow_volume"]["volume"])?.into(),
-            addition: one(&wire["grow_volume"]["addition"])?.into(),
+            volume: resource(&wire["grow_volume"]["volume"])?.into(),
+            addition: resource(&wire["grow_volume"]["addition"])?.into(),
         },
         "SHRINK_VOLUME" => Operation::Shrink {
-            volume: one(&wire["shrink_volume"]["volume"])?.into(),
+            volume: resource(&wire["shrink_volume"]["volume"])?.into(),
             subtract: wire["shrink_volume"]["subtract"]["value"]
                 .as_f64()
                 .and_then(Scalar::from_f64)
@@ -136,7 +136,7 @@ fn set(forms: &[ResourceForm], allocation: Option<&Role>) -> Resources {
 
 impl Case {
     /// Runs the checks common to both paths: agent capabilities and volumes.
-    fn check_agent(&self, operation: &Operation) -> Result<(), Refused> {
+    fn check_agent(&self, operation: &Operation) -> Result<(), ClassName> {
         validate::agent_capabilities(operation, &self.agent.capabilities).map_err(class)?;
         let total = set(&self.agent.total, None);
         operation.clone().unallocated().volume_conflict(&total, &self.used()).map_err(class)
@@ -148,16 +148,16 @@ impl Case {
         }
         used
     }
-    fn operator(&self, block: &Block) -> Answer {
+    fn operator(&self, block: &Block) -> Verdict {
         let valid = operation(&self.operation).and_then(|operation| {
             validate::operation(&operation, block.principal.as_ref()).map_err(class)?;
             self.check_agent(&operation)?;
             Ok(operation)
         });
         let total = set(&self.agent.total, None);
-        finish(valid, &mut total.available(&self.used()))
+        check_amounts(valid, &mut total.available(&self.used()))
     }
-    fn scheduler(&self, block: &Block) -> Answer {
+    fn scheduler(&self, block: &Block) -> Verdict {
         let offered = block.allocation_role.as_ref().expect("a scheduler's allocation role");
         let caller = FrameworkCaller {
             principal: block.principal.as_ref(),
@@ -171,10 +171,10 @@ impl Case {
             self.check_agent(&operation)?;
             Ok(operation)
         });
-        finish(valid, &mut set(&block.offer, Some(offered)))
+        check_amounts(valid, &mut set(&block.offer, Some(offered)))
     }
     /// Refines the class where the cases distinguish errors that the crate does not.
-    fn named(&self, class: &'static str) -> &'static str {
+    fn refine_class(&self, class: &'static str) -> &'static str {
         match (class, self.operation["type"].as_str()) {
             ("PERSISTENT_VOLUME", Some("UNRESERVE")) => "UNRESERVE_PERSISTENT_VOLUME",
             ("PERSISTENT_VOLUME", _) => "PV_RESERVE",
@@ -183,50 +183,50 @@ impl Case {
     }
 }
 
-fn finish(valid: Result<Operation, Refused>, available: &mut Resources) -> Answer {
+fn check_amounts(valid: Result<Operation, ClassName>, available: &mut Resources) -> Verdict {
     let operation = match valid {
         Ok(operation) => operation,
-        Err(class) => return Answer::Invalid(class),
+        Err(class) => return Verdict::Invalid(class),
     };
     match available.apply(&operation) {
-        Ok(()) => Answer::Accepted,
-        Err(short) => Answer::Unavailable(short.class()),
+        Ok(()) => Verdict::Accepted,
+        Err(error) => Verdict::Unavailable(error.class()),
     }
 }
 
 /// Runs a case. Returns `None` if its result depends on authorization.
 fn run_case(case: &Case, path: &str, block: &Block) -> Option<Result<(), String>> {
     let is_operator = path == "operator";
-    let answer = if is_operator { case.operator(block) } else { case.scheduler(block) };
-    let (status, state, class) = match answer {
-        Answer::Accepted => (202, "OPERATION_FINISHED", None),
-        Answer::Invalid(class) => (400, "OPERATION_ERROR", Some(case.named(class))),
-        Answer::Unavailable(class) => (409, "OPERATION_ERROR", Some(class)),
+    let verdict = if is_operator { case.operator(block) } else { case.scheduler(block) };
+    let (status, state, class) = match verdict {
+        Verdict::Accepted => (202, "OPERATION_FINISHED", None),
+        Verdict::Invalid(class) => (400, "OPERATION_ERROR", Some(case.refine_class(class))),
+        Verdict::Unavailable(class) => (409, "OPERATION_ERROR", Some(class)),
     };
     // Authorization comes after the rules and before the amounts.
     if !block.authorized && status != 400 {
         return None;
     }
     let expect = &block.expect;
-    let is_status = if is_operator {
+    let status_matches = if is_operator {
         expect.http_status == Some(status)
     } else {
         expect.operation_state.as_deref() == Some(state)
     };
-    if is_status && class == expect.error.as_deref() {
+    if status_matches && class == expect.error.as_deref() {
         return Some(Ok(()));
     }
-    let wanted = (expect.http_status, &expect.operation_state, &expect.error);
-    Some(Err(format!("got {status} {state} {class:?}, expected {wanted:?}")))
+    let expected = (expect.http_status, &expect.operation_state, &expect.error);
+    Some(Err(format!("got {status} {state} {class:?}, expected {expected:?}")))
 }
 
 fn count(
     (passed, failed): &mut (usize, usize),
     report: &mut String,
     id: &Value,
-    judged: Result<(), String>,
+    result: Result<(), String>,
 ) {
-    match judged {
+    match result {
         Ok(()) => *passed += 1,
         Err(reason) => {
             *failed += 1;
@@ -240,17 +240,17 @@ fn validation() {
     let suite: Suite = read_suite("validation.json");
     let mut report = String::new();
     let mut tallies: BTreeMap<(String, &str), (usize, usize)> = BTreeMap::new();
-    let mut elsewhere: BTreeMap<String, usize> = BTreeMap::new();
+    let mut end_to_end: BTreeMap<String, usize> = BTreeMap::new();
     let mut undecided = Vec::new();
     for wire in suite.cases {
         let group = wire["group"].as_str().expect("a group").to_owned();
         if !GROUPS.contains(&group.as_str()) {
             match frameworks::run_case(&group, &wire) {
-                Some(judged) => {
+                Some(result) => {
                     let tally = tallies.entry((group, "alone")).or_default();
-                    count(tally, &mut report, &wire["id"], judged);
+                    count(tally, &mut report, &wire["id"], result);
                 }
-                None => *elsewhere.entry(group).or_default() += 1,
+                None => *end_to_end.entry(group).or_default() += 1,
             }
             continue;
         }
@@ -274,7 +274,7 @@ fn validation() {
     for case in &undecided {
         writeln!(report, "not decided here: {case}").unwrap();
     }
-    for (group, count) in &elsewhere {
+    for (group, count) in &end_to_end {
         writeln!(report, "{group}: run against the whole program ({count} cases)").unwrap();
     }
     let passed: usize = tallies.values().map(|tally| tally.0).sum();
@@ -282,7 +282,7 @@ fn validation() {
     let undecided = undecided.len();
     writeln!(report, "validation: passed/failed: {passed}/{failed}, not decided here: {undecided}")
         .unwrap();
-    publish(&report);
+    print_report(&report);
     assert!(passed > 0, "no case was read");
     assert_eq!(failed, 0, "cases failed");
 }

@@ -25,7 +25,7 @@ type Identity<'a> = (
 );
 
 fn identity(resource: &Resource) -> Identity<'_> {
-    let is_whole = resource.shared || resource.is_indivisible();
+    let is_counted = resource.shared || resource.is_indivisible();
     (
         resource.volume_id().map(|id| (resource.reservation_role(), id)),
         (&resource.name, resource.value.kind(), &resource.reservations),
@@ -36,7 +36,7 @@ fn identity(resource: &Resource) -> Identity<'_> {
             resource.shared,
             resource.provider_id.as_deref(),
         ),
-        is_whole.then_some(&resource.value),
+        is_counted.then_some(&resource.value),
     )
 }
 
@@ -49,7 +49,7 @@ fn allocated() -> impl Strategy<Value = Resource> {
 }
 
 fn round_trips<T: FromStr + ToString + PartialEq>(value: &T) -> bool {
-    T::from_str(&value.to_string()).is_ok_and(|again| again == *value)
+    T::from_str(&value.to_string()).is_ok_and(|parsed| parsed == *value)
 }
 
 proptest! {
@@ -78,15 +78,15 @@ proptest! {
         operations in vec(operation(), 1..6),
     ) {
         let mut total = set.clone();
-        let mut frozen: Vec<(Resources, Vec<u8>)> = Vec::new();
+        let mut clones: Vec<(Resources, Vec<u8>)> = Vec::new();
         let bytes = |set: &Resources| serde_json::to_vec(set).unwrap();
         for operation in &operations {
-            frozen.push((total.clone(), bytes(&total)));
+            clones.push((total.clone(), bytes(&total)));
             operation.consumed().iter().for_each(|resource| total.add(resource));
             let _ = total.apply(operation);
             total.subtract_all(&set);
         }
-        for (clone, before) in &frozen {
+        for (clone, before) in &clones {
             prop_assert_eq!(&bytes(clone), before);
         }
     }

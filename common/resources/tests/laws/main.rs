@@ -22,7 +22,7 @@ use resources::set::reverse_diff::{CachedDelta, ReverseDiff};
 use resources::types::id::VolumeId;
 use resources::types::role::Role;
 
-use crate::strategies::{config, is_countable, items, operation, ranges, resource, set};
+use crate::strategies::{config, is_scalar, items, operation, ranges, resource, set};
 
 /// Amounts per name and physical origin.
 fn quantities(set: &Resources) -> BTreeMap<(String, Option<DiskSource>), Scalar> {
@@ -36,12 +36,12 @@ fn quantities(set: &Resources) -> BTreeMap<(String, Option<DiskSource>), Scalar>
 }
 
 /// Builds a set that contains what the operations consume, so that more of them apply.
-fn rich(set: &Resources, operations: &[Operation]) -> Resources {
-    let mut rich = set.clone();
+fn with_consumed(set: &Resources, operations: &[Operation]) -> Resources {
+    let mut extended = set.clone();
     for operation in operations.iter().step_by(2) {
-        operation.consumed().iter().for_each(|resource| rich.add(resource));
+        operation.consumed().iter().for_each(|resource| extended.add(resource));
     }
-    rich
+    extended
 }
 
 proptest! {
@@ -49,8 +49,8 @@ proptest! {
 
     #[test]
     fn subtraction_undoes_addition(left in set(), right in set()) {
-        let left = left.filter(is_countable);
-        let right = right.filter(is_countable);
+        let left = left.filter(is_scalar);
+        let right = right.filter(is_scalar);
         let mut sum = left.clone();
         sum.add_all(&right);
         prop_assert!(sum.contains(&left) && sum.contains(&right));
@@ -84,8 +84,8 @@ proptest! {
     }
 
     #[test]
-    fn conversions_conserve(set in set(), operations in vec(operation(), 1..6)) {
-        let mut total = rich(&set, &operations);
+    fn conversions_conserve_quantities(set in set(), operations in vec(operation(), 1..6)) {
+        let mut total = with_consumed(&set, &operations);
         let quantities_before = quantities(&total);
         for operation in &operations {
             let before = total.clone();
@@ -100,20 +100,20 @@ proptest! {
     }
 
     #[test]
-    fn a_confirmed_prefix_folds_to_the_same(
+    fn folding_in_two_steps_equals_one_fold(
         set in set(),
         operations in vec(operation(), 1..6),
         cut in 0_usize..6,
     ) {
-        let confirmed = rich(&set, &operations);
+        let confirmed = with_consumed(&set, &operations);
         let cut = cut.min(operations.len());
         let all = fold(confirmed.clone(), operations.iter());
         let prefix = fold(confirmed, operations[..cut].iter());
         let rest = fold(prefix.total, operations[cut..].iter());
         let failed_rest = rest.failed.iter().map(|position| position + cut);
-        let failed_apart: Vec<usize> = prefix.failed.into_iter().chain(failed_rest).collect();
+        let failed_split: Vec<usize> = prefix.failed.into_iter().chain(failed_rest).collect();
         prop_assert_eq!(all.total.digest(), rest.total.digest());
-        prop_assert_eq!((all.total, all.failed), (rest.total, failed_apart));
+        prop_assert_eq!((all.total, all.failed), (rest.total, failed_split));
     }
 
     #[test]
@@ -121,24 +121,24 @@ proptest! {
         set in set(),
         operations in vec(operation(), 1..6),
     ) {
-        let mut apart = rich(&set, &operations);
-        let Fold { total, mut confirmed, failed } = fold(apart.clone(), operations.iter());
-        let is_alike = |confirmed: &ReverseDiff, apart: &Resources| {
-            let entries: Vec<_> = apart.entries().collect();
-            confirmed.reconstruct(&total).digest() == apart.digest()
+        let mut expected = with_consumed(&set, &operations);
+        let Fold { total, mut confirmed, failed } = fold(expected.clone(), operations.iter());
+        let matches_expected = |confirmed: &ReverseDiff, expected: &Resources| {
+            let entries: Vec<_> = expected.entries().collect();
+            confirmed.reconstruct(&total).digest() == expected.digest()
                 && confirmed.entries(&total).collect::<Vec<_>>() == entries
-                && confirmed.part(&total, apart.iter()) == *apart
+                && confirmed.subset(&total, expected.iter()) == *expected
         };
-        prop_assert!(is_alike(&confirmed, &apart));
+        prop_assert!(matches_expected(&confirmed, &expected));
         for (position, operation) in operations.iter().enumerate() {
             if !failed.contains(&position) {
-                let followed = confirmed.advance(&total, operation, &CachedDelta::default());
-                prop_assert_eq!(followed, apart.apply(operation));
-                prop_assert!(is_alike(&confirmed, &apart));
+                let result = confirmed.advance(&total, operation, &CachedDelta::default());
+                prop_assert_eq!(result, expected.apply(operation));
+                prop_assert!(matches_expected(&confirmed, &expected));
             }
         }
         // The diff must now be empty.
-        prop_assert_eq!((confirmed, apart), (ReverseDiff::default(), total));
+        prop_assert_eq!((confirmed, expected), (ReverseDiff::default(), total));
     }
 
     /// This also holds if an operation is skipped, so that later ones start from a different state.
@@ -146,25 +146,25 @@ proptest! {
     fn cached_delta_does_not_change_the_result(
         set in set(),
         operations in vec(operation(), 1..6),
-        left_out in 0_usize..8,
+        skipped in 0_usize..8,
     ) {
-        let start = rich(&set, &operations);
+        let start = with_consumed(&set, &operations);
         let (mut total, mut earlier) = (start.clone(), ReverseDiff::default());
-        let mut trace = |operation: &Operation| {
+        let mut delta = |operation: &Operation| {
             total.apply_with_diff(&mut earlier, operation).unwrap_or_default()
         };
-        let traced = operations.iter().map(|operation| (operation, trace(operation)));
-        let traced = traced.enumerate().filter(|(position, _)| *position != left_out);
-        let traced: Vec<(&Operation, CachedDelta)> = traced.map(|(_, traced)| traced).collect();
+        let deltas = operations.iter().map(|operation| (operation, delta(operation)));
+        let deltas = deltas.enumerate().filter(|(position, _)| *position != skipped);
+        let deltas: Vec<(&Operation, CachedDelta)> = deltas.map(|(_, deltas)| deltas).collect();
         let Fold { total, confirmed, failed } =
-            fold(start, traced.iter().map(|(operation, _)| *operation));
-        let (mut quick, mut plain) = (confirmed.clone(), confirmed);
-        for (position, (operation, trace)) in traced.iter().enumerate() {
+            fold(start, deltas.iter().map(|(operation, _)| *operation));
+        let (mut cached, mut plain) = (confirmed.clone(), confirmed);
+        for (position, (operation, delta)) in deltas.iter().enumerate() {
             if !failed.contains(&position) {
-                let followed = quick.advance(&total, operation, trace);
-                let uncached = plain.advance(&total, operation, &CachedDelta::default());
-                prop_assert_eq!(followed, uncached);
-                prop_assert_eq!(&quick, &plain);
+                let result = cached.advance(&total, operation, delta);
+                let expected = plain.advance(&total, operation, &CachedDelta::default());
+                prop_assert_eq!(result, expected);
+                prop_assert_eq!(&cached, &plain);
             }
         }
     }
@@ -177,8 +177,8 @@ proptest! {
         // Only static reservations and no volumes: what a command line can declare.
         let declared = set.filter(|r| !r.needs_checkpoint() && r.reservations.len() < 2);
         let total = fold(declared.clone(), operations.iter()).total;
-        let again = apply_checkpointed(&declared, &total.checkpointed());
-        prop_assert_eq!(again, Ok(total));
+        let actual = apply_checkpointed(&declared, &total.checkpointed());
+        prop_assert_eq!(actual, Ok(total));
     }
 
     #[test]
@@ -196,20 +196,20 @@ proptest! {
     #[test]
     fn serialized_sets_round_trip(set in set()) {
         let bytes = serde_json::to_vec(&set).unwrap();
-        let again: Resources = serde_json::from_slice(&bytes).unwrap();
-        prop_assert_eq!(serde_json::to_vec(&again).unwrap(), bytes);
-        prop_assert_eq!(again, set);
+        let actual: Resources = serde_json::from_slice(&bytes).unwrap();
+        prop_assert_eq!(serde_json::to_vec(&actual).unwrap(), bytes);
+        prop_assert_eq!(actual, set);
     }
 
     #[test]
     fn wire_forms_round_trip(resource in resource()) {
-        // Beside a static reservation the pre-refinement format has no place for these two.
-        let says_all = resource.reservations.iter().all(|entry| {
+        // The pre-refinement format cannot carry a static reservation's principal or labels.
+        let is_lossless = resource.reservations.iter().all(|entry| {
             let bare = entry.principal.is_none() && entry.labels.is_empty();
             entry.kind == ReservationKind::Dynamic || bare
         });
         for format in [Format::Post, Format::Endpoint, Format::Pre] {
-            if format == Format::Pre && !says_all {
+            if format == Format::Pre && !is_lossless {
                 continue;
             }
             let Ok(form) = resource.to_form(format) else {
@@ -244,11 +244,11 @@ proptest! {
         let numbers = |r: &Ranges| -> Vec<u64> {
             r.iter().flat_map(|range| range.begin..=range.end).collect()
         };
-        let (some, cut) = (numbers(&left), numbers(&right));
-        let rest: Vec<u64> = some.iter().copied().filter(|n| !cut.contains(n)).collect();
+        let (kept, cut) = (numbers(&left), numbers(&right));
+        let rest: Vec<u64> = kept.iter().copied().filter(|n| !cut.contains(n)).collect();
         prop_assert_eq!(numbers(&left.difference(&right)), rest);
-        prop_assert_eq!(left.contains(&right), cut.iter().all(|n| some.contains(n)));
-        prop_assert_eq!(left.count(), some.len() as u64);
+        prop_assert_eq!(left.contains(&right), cut.iter().all(|n| kept.contains(n)));
+        prop_assert_eq!(left.count(), kept.len() as u64);
     }
 
     #[test]

@@ -67,7 +67,7 @@ pub(crate) fn stack() -> impl Strategy<Value = Vec<Reservation>> {
 }
 
 pub(crate) fn source() -> impl Strategy<Value = Option<DiskSource>> {
-    let of = |kind, root: Option<&str>| {
+    let source_of = |kind, root: Option<&str>| {
         Some(DiskSource {
             kind,
             root: root.map(str::to_owned),
@@ -79,9 +79,9 @@ pub(crate) fn source() -> impl Strategy<Value = Option<DiskSource>> {
     };
     prop_oneof![
         Just(None),
-        Just(of(DiskSourceKind::Path, Some("/p"))),
-        Just(of(DiskSourceKind::Mount, Some("/m"))),
-        Just(of(DiskSourceKind::Raw, None)),
+        Just(source_of(DiskSourceKind::Path, Some("/p"))),
+        Just(source_of(DiskSourceKind::Mount, Some("/m"))),
+        Just(source_of(DiskSourceKind::Raw, None)),
     ]
 }
 
@@ -126,7 +126,7 @@ pub(crate) fn set() -> impl Strategy<Value = Resources> {
 }
 
 /// Returns whether adding the resource can be undone: divisible scalars and indivisible resources.
-pub(crate) fn is_countable(resource: &Resource) -> bool {
+pub(crate) fn is_scalar(resource: &Resource) -> bool {
     matches!(resource.value, Value::Scalar(_))
 }
 

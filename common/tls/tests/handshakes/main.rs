@@ -5,14 +5,14 @@ use std::io;
 use std::time::Duration;
 
 use tempfile::TempDir;
-use test_support::authority::{Age, Authority, Pair};
+use test_support::authority::{Authority, CertPair, Validity};
 use tls::{ClientAuth, Files, Stream, Tls, reason};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
-const PAUSE: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-fn files(pair: Option<&Pair>, ca: Option<&Authority>) -> Files {
+fn files(pair: Option<&CertPair>, ca: Option<&Authority>) -> Files {
     Files {
         cert: pair.map(|pair| pair.cert.clone()),
         key: pair.map(|pair| pair.key.clone()),
@@ -20,7 +20,7 @@ fn files(pair: Option<&Pair>, ca: Option<&Authority>) -> Files {
     }
 }
 
-fn load(pair: Option<&Pair>, ca: Option<&Authority>, clients: ClientAuth) -> Tls {
+fn load(pair: Option<&CertPair>, ca: Option<&Authority>, clients: ClientAuth) -> Tls {
     Tls::load(files(pair, ca), clients).unwrap()
 }
 
@@ -28,21 +28,21 @@ fn load(pair: Option<&Pair>, ca: Option<&Authority>, clients: ClientAuth) -> Tls
 async fn read_greeting(server: &Tls, client: &Tls, host: &str) -> io::Result<String> {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let serving = async {
+    let server_side = async {
         let (stream, peer) = listener.accept().await.unwrap();
         if let Some(mut stream) = server.accept(stream, peer).await {
-            let word = if stream.is_certified() { "known" } else { "welcome" };
-            drop(stream.write_all(word.as_bytes()).await);
+            let greeting = if stream.has_peer_certificate() { "known" } else { "welcome" };
+            drop(stream.write_all(greeting.as_bytes()).await);
             drop(stream.shutdown().await);
         }
     };
-    let asking = async {
+    let client_side = async {
         let mut stream = client.connect(TcpStream::connect(address).await?, host).await?;
-        let mut word = String::new();
-        stream.read_to_string(&mut word).await?;
-        Ok(word)
+        let mut greeting = String::new();
+        stream.read_to_string(&mut greeting).await?;
+        Ok(greeting)
     };
-    tokio::join!(serving, asking).1
+    tokio::join!(server_side, client_side).1
 }
 
 async fn outcome(server: &Tls, client: &Tls) -> String {
@@ -53,32 +53,33 @@ async fn outcome(server: &Tls, client: &Tls) -> String {
 #[tokio::test]
 async fn handshakes_succeed_or_report_a_reason() {
     let dir = TempDir::new().unwrap();
-    let (ours, foreign) = (Authority::new(dir.path(), "ours"), Authority::new(dir.path(), "alien"));
+    let (own_ca, other_ca) =
+        (Authority::new(dir.path(), "ours"), Authority::new(dir.path(), "alien"));
     let pair = |authority: &Authority, name, age| authority.issue(dir.path(), name, age);
-    let server = pair(&ours, "server", Age::Fresh);
-    let right = pair(&ours, "right", Age::Fresh);
-    let expired = pair(&ours, "expired", Age::Expired);
-    let strange = pair(&foreign, "strange", Age::Fresh);
-    let strict = load(Some(&server), Some(&ours), ClientAuth::Required);
-    let lenient = load(Some(&server), Some(&ours), ClientAuth::Optional);
-    let client = |pair| load(pair, Some(&ours), ClientAuth::Optional);
+    let server = pair(&own_ca, "server", Validity::Valid);
+    let valid = pair(&own_ca, "right", Validity::Valid);
+    let expired = pair(&own_ca, "expired", Validity::Expired);
+    let untrusted = pair(&other_ca, "strange", Validity::Valid);
+    let strict = load(Some(&server), Some(&own_ca), ClientAuth::Required);
+    let lenient = load(Some(&server), Some(&own_ca), ClientAuth::Optional);
+    let client = |pair| load(pair, Some(&own_ca), ClientAuth::Optional);
 
     for (server, pair, expected) in [
-        (&strict, Some(&right), "known"),
+        (&strict, Some(&valid), "known"),
         (&strict, None, "the peer requires a client certificate"),
         (&strict, Some(&expired), "the peer rejected our certificate as expired"),
-        (&strict, Some(&strange), "the peer does not trust the CA of our certificate"),
+        (&strict, Some(&untrusted), "the peer does not trust the CA of our certificate"),
         (&lenient, None, "welcome"),
-        (&lenient, Some(&right), "known"),
+        (&lenient, Some(&valid), "known"),
         (&lenient, Some(&expired), "the peer rejected our certificate as expired"),
     ] {
         assert_eq!(outcome(server, &client(pair)).await, expected, "{pair:?}");
     }
 
-    let of_strangers = load(None, Some(&foreign), ClientAuth::Optional);
-    let refused = outcome(&lenient, &of_strangers).await;
-    assert_eq!(refused, "its certificate was issued by an untrusted CA");
-    let old = load(Some(&expired), Some(&ours), ClientAuth::Optional);
+    let distrusting_client = load(None, Some(&other_ca), ClientAuth::Optional);
+    let result = outcome(&lenient, &distrusting_client).await;
+    assert_eq!(result, "its certificate was issued by an untrusted CA");
+    let old = load(Some(&expired), Some(&own_ca), ClientAuth::Optional);
     assert_eq!(outcome(&old, &client(None)).await, "its certificate has expired");
     let error = read_greeting(&lenient, &client(None), "master.example").await.unwrap_err();
     assert_eq!(reason(&error).unwrap(), "its certificate is for 127.0.0.1, not for master.example");
@@ -87,19 +88,20 @@ async fn handshakes_succeed_or_report_a_reason() {
 #[tokio::test]
 async fn own_certificate_is_the_trust_root_without_a_ca() {
     let dir = TempDir::new().unwrap();
-    let (ours, foreign) = (Authority::new(dir.path(), "ours"), Authority::new(dir.path(), "alien"));
-    let pair = ours.issue(dir.path(), "master", Age::Fresh);
-    let chain = [&pair.cert, &ours.ca].map(|path| std::fs::read(path).unwrap());
+    let (own_ca, other_ca) =
+        (Authority::new(dir.path(), "ours"), Authority::new(dir.path(), "alien"));
+    let pair = own_ca.issue(dir.path(), "master", Validity::Valid);
+    let chain = [&pair.cert, &own_ca.ca].map(|path| std::fs::read(path).unwrap());
     std::fs::write(&pair.cert, chain.concat()).unwrap();
     let master = load(Some(&pair), None, ClientAuth::Required);
     assert_eq!(outcome(&master, &master).await, "known");
-    let strange = foreign.issue(dir.path(), "strange", Age::Fresh);
+    let untrusted = other_ca.issue(dir.path(), "strange", Validity::Valid);
     for (pair, expected) in [
         (None, "the peer requires a client certificate"),
-        (Some(&strange), "the peer does not trust the CA of our certificate"),
+        (Some(&untrusted), "the peer does not trust the CA of our certificate"),
     ] {
         assert_eq!(
-            outcome(&master, &load(pair, Some(&ours), ClientAuth::Optional)).await,
+            outcome(&master, &load(pair, Some(&own_ca), ClientAuth::Optional)).await,
             expected
         );
     }
@@ -108,74 +110,78 @@ async fn own_certificate_is_the_trust_root_without_a_ca() {
 #[tokio::test]
 async fn reload_affects_only_new_connections() {
     let dir = TempDir::new().unwrap();
-    let ours = Authority::new(dir.path(), "ours");
-    let expired = ours.issue(dir.path(), "server", Age::Expired);
+    let own_ca = Authority::new(dir.path(), "ours");
+    let expired = own_ca.issue(dir.path(), "server", Validity::Expired);
     let server = load(Some(&expired), None, ClientAuth::Optional);
-    let client = load(None, Some(&ours), ClientAuth::Optional);
+    let client = load(None, Some(&own_ca), ClientAuth::Optional);
     assert_eq!(outcome(&server, &client).await, "its certificate has expired");
     let renewing = tokio::spawn(server.clone().renew());
 
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    assert_eq!(ours.issue(dir.path(), "server", Age::Fresh), expired);
-    let calling = TcpStream::connect(listener.local_addr().unwrap());
+    assert_eq!(own_ca.issue(dir.path(), "server", Validity::Valid), expired);
+    let connecting = TcpStream::connect(listener.local_addr().unwrap());
     while outcome(&server, &client).await != "welcome" {
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
-    let (accepted, called) = tokio::join!(listener.accept(), calling);
+    let (accepted, connected) = tokio::join!(listener.accept(), connecting);
     let (accepted, peer) = accepted.unwrap();
-    let (accepted, called) =
-        tokio::join!(server.accept(accepted, peer), client.connect(called.unwrap(), "127.0.0.1"));
-    let (mut accepted, mut called): (Stream, Stream) = (accepted.unwrap(), called.unwrap());
+    let (accepted, connected) = tokio::join!(
+        server.accept(accepted, peer),
+        client.connect(connected.unwrap(), "127.0.0.1")
+    );
+    let (mut accepted, mut connected): (Stream, Stream) = (accepted.unwrap(), connected.unwrap());
 
     // A partial update is ignored: write the new key first, and its certificate later.
-    let next = ours.issue(dir.path(), "next", Age::Expired);
+    let next = own_ca.issue(dir.path(), "next", Validity::Expired);
     std::fs::copy(&next.key, &expired.key).unwrap();
     assert_eq!(outcome(&server, &client).await, "welcome");
     std::fs::copy(&next.cert, &expired.cert).unwrap();
     while outcome(&server, &client).await == "welcome" {
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     accepted.write_all(b"still here").await.unwrap();
     drop(accepted);
-    let mut heard = Vec::new();
+    let mut received = Vec::new();
     // The stream ends without `close_notify`, which is an error, but the data has arrived.
-    drop(called.read_to_end(&mut heard).await);
-    assert_eq!(heard, b"still here");
+    drop(connected.read_to_end(&mut received).await);
+    assert_eq!(received, b"still here");
     renewing.abort();
 }
 
 #[tokio::test]
 async fn plain_http_gets_an_error_response() {
     let dir = TempDir::new().unwrap();
-    let ours = Authority::new(dir.path(), "ours");
-    let server = load(Some(&ours.issue(dir.path(), "s", Age::Fresh)), None, ClientAuth::Optional);
+    let own_ca = Authority::new(dir.path(), "ours");
+    let server =
+        load(Some(&own_ca.issue(dir.path(), "s", Validity::Valid)), None, ClientAuth::Optional);
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let asking = async {
+    let client_side = async {
         let mut stream = TcpStream::connect(address).await.unwrap();
         stream.write_all(b"GET /health HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
-        let mut answer = [0; 24];
-        stream.read_exact(&mut answer).await.unwrap();
-        answer
+        let mut response = [0; 24];
+        stream.read_exact(&mut response).await.unwrap();
+        response
     };
-    let serving = async {
+    let server_side = async {
         let (stream, peer) = listener.accept().await.unwrap();
         server.accept(stream, peer).await
     };
-    let (refused, answer) = tokio::join!(serving, asking);
-    assert!(refused.is_none());
-    assert_eq!(&answer, b"HTTP/1.1 400 Bad Request");
+    let (result, response) = tokio::join!(server_side, client_side);
+    assert!(result.is_none());
+    assert_eq!(&response, b"HTTP/1.1 400 Bad Request");
 }
 
 #[tokio::test]
 async fn connections_move_between_runtimes() {
     let dir = TempDir::new().unwrap();
-    let ours = Authority::new(dir.path(), "ours");
-    let server = load(Some(&ours.issue(dir.path(), "s", Age::Fresh)), None, ClientAuth::Optional);
-    let client = load(None, Some(&ours), ClientAuth::Optional);
+    let own_ca = Authority::new(dir.path(), "ours");
+    let server =
+        load(Some(&own_ca.issue(dir.path(), "s", Validity::Valid)), None, ClientAuth::Optional);
+    let client = load(None, Some(&own_ca), ClientAuth::Optional);
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let asking = async {
+    let client_side = async {
         let stream = TcpStream::connect(address).await.unwrap();
         let mut stream = client.connect(stream, "127.0.0.1").await.unwrap();
         stream.write_all(b"over there").await.unwrap();
@@ -183,7 +189,7 @@ async fn connections_move_between_runtimes() {
         stream.read_exact(&mut echo).await.unwrap();
         echo
     };
-    let serving = async {
+    let server_side = async {
         let (stream, peer) = listener.accept().await.unwrap();
         let mut stream = server.accept(stream, peer).await.unwrap();
         let mut first = [0; 4];
@@ -194,34 +200,39 @@ async fn connections_move_between_runtimes() {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             runtime.unwrap().block_on(async move {
                 let mut stream = parked.unpark().unwrap();
-                let mut heard = [0; 10];
-                stream.read_exact(&mut heard).await.unwrap();
-                stream.write_all(&heard).await.unwrap();
+                let mut received = [0; 10];
+                stream.read_exact(&mut received).await.unwrap();
+                stream.write_all(&received).await.unwrap();
                 stream.shutdown().await.unwrap();
             });
         };
         tokio::task::spawn_blocking(echo).await.unwrap();
     };
-    assert_eq!(&tokio::join!(serving, asking).1, b"over there");
+    assert_eq!(&tokio::join!(server_side, client_side).1, b"over there");
 }
 
 #[test]
 fn unusable_files_are_rejected() {
     let dir = TempDir::new().unwrap();
-    let ours = Authority::new(dir.path(), "ours");
-    let (one, other) =
-        (ours.issue(dir.path(), "one", Age::Fresh), ours.issue(dir.path(), "two", Age::Fresh));
+    let own_ca = Authority::new(dir.path(), "ours");
+    let (one, other) = (
+        own_ca.issue(dir.path(), "one", Validity::Valid),
+        own_ca.issue(dir.path(), "two", Validity::Valid),
+    );
     let absent = dir.path().join("absent.pem");
     let check = |files: Files, expected: &str| {
         let error = Tls::load(files, ClientAuth::Required).unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
     };
-    let whole = files(Some(&one), Some(&ours));
-    check(Files { key: None, ..whole.clone() }, "required with a certificate");
-    check(Files { cert: None, ..whole.clone() }, "required with a key");
-    check(Files { key: Some(other.key), ..whole.clone() }, "two-key.pem: ");
-    check(Files { cert: Some(absent), ..whole.clone() }, "absent.pem: No such file");
-    check(Files { cert: Some(one.key.clone()), ..whole.clone() }, "expected certificates in PEM");
-    check(Files { key: Some(one.cert), ..whole }, "expected a private key in PEM");
+    let complete = files(Some(&one), Some(&own_ca));
+    check(Files { key: None, ..complete.clone() }, "required with a certificate");
+    check(Files { cert: None, ..complete.clone() }, "required with a key");
+    check(Files { key: Some(other.key), ..complete.clone() }, "two-key.pem: ");
+    check(Files { cert: Some(absent), ..complete.clone() }, "absent.pem: No such file");
+    check(
+        Files { cert: Some(one.key.clone()), ..complete.clone() },
+        "expected certificates in PEM",
+    );
+    check(Files { key: Some(one.cert), ..complete }, "expected a private key in PEM");
     check(Files::default(), "expected a CA certificate");
 }

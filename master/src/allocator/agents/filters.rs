@@ -58,8 +58,8 @@ impl Filters {
         if filters.len() >= FILTERS_PER_PAIR_MAX {
             let first =
                 filters.iter().enumerate().min_by_key(|(_, old)| (old.expires_at, old.serial));
-            if let Some(at) = first.map(|(at, _)| at) {
-                let old = filters.swap_remove(at);
+            if let Some(index) = first.map(|(index, _)| index) {
+                let old = filters.swap_remove(index);
                 self.by_expiry.remove(&(old.expires_at, old.serial));
             }
         }
@@ -96,19 +96,19 @@ impl Filters {
         client: NodeId,
         parts: impl Iterator<Item = &'a Resources> + Clone,
     ) -> impl Iterator<Item = &Filter> {
-        let own = self.by_agent.get(agent.0).and_then(|own| own.get(&client));
+        let filters = self.by_agent.get(agent.0).and_then(|filters| filters.get(&client));
         let covers =
             move |filter: &&Filter| parts.clone().all(|part| filter.refused.contains(part));
-        own.into_iter().flatten().filter(covers)
+        filters.into_iter().flatten().filter(covers)
     }
     /// Returns the resources of any one filter on an agent.
-    pub(crate) fn any_of(&self, agent: AgentIndex) -> Option<&Resources> {
+    pub(crate) fn any_refused(&self, agent: AgentIndex) -> Option<&Resources> {
         let (_, filters) = self.by_agent.get(agent.0)?.iter().next()?;
         Some(&filters.last()?.refused)
     }
     /// Returns whether the client has a filter on the agent.
     pub(crate) fn has(&self, agent: AgentIndex, client: NodeId) -> bool {
-        self.by_agent.get(agent.0).is_some_and(|own| own.get(&client).is_some())
+        self.by_agent.get(agent.0).is_some_and(|filters| filters.get(&client).is_some())
     }
 
     /// Removes the filters that expired by `now` and returns their agents and clients.
@@ -141,8 +141,8 @@ impl Filters {
     }
     /// Removes all filters on an agent.
     pub(super) fn clear_agent(&mut self, agent: AgentIndex) {
-        let Some(own) = self.by_agent.get(agent.0) else { return };
-        let clients: Vec<NodeId> = own.iter().map(|(client, _)| *client).collect();
+        let Some(filters) = self.by_agent.get(agent.0) else { return };
+        let clients: Vec<NodeId> = filters.iter().map(|(client, _)| *client).collect();
         for client in clients {
             self.clear_pair(agent, client);
         }
@@ -154,7 +154,7 @@ impl Filters {
         }
     }
     /// Returns the number of agents on which a client has a filter.
-    pub(crate) fn count_of(&self, client: NodeId) -> usize {
+    pub(crate) fn agent_count(&self, client: NodeId) -> usize {
         self.by_client.range((client, AgentIndex(0))..=(client, AgentIndex(usize::MAX))).count()
     }
 }

@@ -19,7 +19,7 @@ pub(crate) struct Free {
     reserved: VecMap<Role, Resources>,
     shared: Box<[Resource]>,
     /// The scalars of `reserved` and `shared`.
-    owned: Amounts,
+    reserved_amounts: Amounts,
     has_revocable: bool,
     has_refined: bool,
 }
@@ -29,17 +29,24 @@ impl Free {
     pub(crate) fn new(free: &Resources, shared: Vec<Resource>, kinds: &mut Kinds) -> Self {
         let has_reserved = free.iter().any(Resource::is_reserved);
         let unreserved = if has_reserved { free.unreserved() } else { free.clone() };
-        let (mut reserved, mut owned) = (VecMap::default(), Amounts::default());
+        let (mut reserved, mut reserved_amounts) = (VecMap::default(), Amounts::default());
         if has_reserved {
             add_reserved(&mut reserved, free);
-            owned.add(&kinds.amounts_where(free, Resource::is_reserved));
+            reserved_amounts.add(&kinds.amounts_where(free, Resource::is_reserved));
         }
         for volume in &shared {
-            owned.add(&kinds.amounts(&std::iter::once(volume).collect()));
+            reserved_amounts.add(&kinds.amounts(&std::iter::once(volume).collect()));
         }
         let has_revocable = free.iter().any(|resource| resource.revocable);
         let has_refined = free.iter().chain(&shared).any(Resource::is_refined);
-        Self { unreserved, reserved, shared: shared.into(), owned, has_revocable, has_refined }
+        Self {
+            unreserved,
+            reserved,
+            shared: shared.into(),
+            reserved_amounts,
+            has_revocable,
+            has_refined,
+        }
     }
 
     /// Returns whether nothing is free apart from shared volumes.
@@ -63,7 +70,7 @@ impl Free {
     /// Sums the scalars of all free resources.
     pub(crate) fn amounts(&self, kinds: &mut Kinds) -> Amounts {
         let mut sum = kinds.amounts(&self.unreserved);
-        sum.add(&self.owned);
+        sum.add(&self.reserved_amounts);
         sum
     }
     /// Returns the tree nodes of the topmost roles with a reservation here, skipping roles without
@@ -73,7 +80,8 @@ impl Free {
         let owners = self.reserved.iter().map(|(owner, _)| owner).chain(shared);
         let owners: BTreeMap<&Role, NodeId> =
             owners.filter_map(|role| Some((role, node(role)?))).collect();
-        let is_topmost = |role: &Role| !role.ancestors().any(|above| owners.contains_key(&above));
+        let is_topmost =
+            |role: &Role| !role.ancestors().any(|ancestor| owners.contains_key(&ancestor));
         owners.iter().filter(|(role, _)| is_topmost(role)).map(|(_, node)| *node).collect()
     }
 
@@ -82,7 +90,7 @@ impl Free {
         let mut groups = vec![&self.unreserved];
         if !self.reserved.is_empty() {
             groups.extend(self.reserved.get(role));
-            groups.extend(role.ancestors().filter_map(|above| self.reserved.get(&above)));
+            groups.extend(role.ancestors().filter_map(|ancestor| self.reserved.get(&ancestor)));
         }
         groups
     }
@@ -130,7 +138,7 @@ impl Free {
     }
 
     /// Returns whether nothing is reserved or shared, so that every role sees the same resources.
-    pub(crate) fn is_plain(&self) -> bool {
+    pub(crate) fn is_all_unreserved(&self) -> bool {
         self.reserved.is_empty() && self.shared.is_empty()
     }
     /// Returns whether these capabilities support all of the free resources.
@@ -144,14 +152,14 @@ impl Free {
         if !self.reserved.is_empty() {
             for owner in std::iter::once(role.clone()).chain(role.ancestors()) {
                 if let Some(part) = self.reserved.remove(&owner) {
-                    self.owned.subtract(&kinds.amounts(&part));
+                    self.reserved_amounts.subtract(&kinds.amounts(&part));
                 }
             }
         }
     }
     /// Removes allocated resources.
     pub(crate) fn take(&mut self, resources: &Resources, kinds: &mut Kinds) {
-        self.owned.subtract(&kinds.amounts_where(resources, is_owned));
+        self.reserved_amounts.subtract(&kinds.amounts_where(resources, is_unshared_reserved));
         for resource in resources.iter_with_shares().filter(|resource| !resource.shared) {
             let group = match resource.reservation_role() {
                 None => Some(&mut self.unreserved),
@@ -168,7 +176,7 @@ impl Free {
         if self.unreserved.is_empty() && !resources.iter().any(Resource::is_reserved) {
             self.unreserved = resources.clone();
         } else {
-            self.owned.add(&kinds.amounts_where(resources, is_owned));
+            self.reserved_amounts.add(&kinds.amounts_where(resources, is_unshared_reserved));
             // Add whole sets, which share their entries with the replicated state.
             let unshared = resources.filter(|resource| !resource.shared);
             self.unreserved.add_all(&unshared.unreserved());
@@ -188,6 +196,6 @@ fn add_reserved(groups: &mut VecMap<Role, Resources>, resources: &Resources) {
     }
 }
 
-fn is_owned(resource: &Resource) -> bool {
+fn is_unshared_reserved(resource: &Resource) -> bool {
     resource.is_reserved() && !resource.shared
 }

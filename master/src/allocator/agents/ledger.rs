@@ -99,7 +99,7 @@ impl Totals {
             if let (Some(top), Some(scalar)) =
                 (self.quotas.quota_role(role), resource.value.as_scalar())
             {
-                let kind = self.kinds.number(&resource.name);
+                let kind = self.kinds.intern(&resource.name);
                 let consumed = ledger.consumed.entry(top.clone()).or_default();
                 consumed.add_one(kind, i128::from(scalar.milli()));
             }
@@ -129,7 +129,7 @@ impl Totals {
             self.tree.charge(client, amounts, &self.kinds);
         }
         for (node, amounts) in &ledger.duplicates {
-            self.tree.correct(*node, &self.kinds, |allocated| allocated.subtract(amounts));
+            self.tree.adjust_node(*node, &self.kinds, |allocated| allocated.subtract(amounts));
         }
         for (role, amounts) in &ledger.consumed {
             self.quotas.consume(role, amounts);
@@ -139,7 +139,7 @@ impl Totals {
     fn subtract_ledger(&mut self, ledger: &Ledger) {
         self.tree.change_total(|total| total.subtract(&ledger.total));
         for (node, amounts) in &ledger.duplicates {
-            self.tree.correct(*node, &self.kinds, |allocated| allocated.add(amounts));
+            self.tree.adjust_node(*node, &self.kinds, |allocated| allocated.add(amounts));
         }
         for (role, amounts) in &ledger.consumed {
             self.quotas.release(role, amounts);
@@ -154,8 +154,8 @@ impl Totals {
     /// Adds an allocation to the shares and keeps the DRF order sorted.
     pub(crate) fn grant(&mut self, agent: &mut Agent, client: NodeId, amounts: &Amounts) {
         self.tree.grant(client, amounts, &self.kinds);
-        let (own, is_new) = agent.ledger.clients.get_or_insert(client, Amounts::default());
-        own.add(amounts);
+        let (entry, is_new) = agent.ledger.clients.get_or_insert(client, Amounts::default());
+        entry.add(amounts);
         if is_new {
             self.clients.add_reference(client);
         }
@@ -182,8 +182,8 @@ impl Totals {
     ) {
         let amounts = self.kinds.amounts(returned);
         self.tree.discharge(client, &amounts, &self.kinds);
-        if let Some(own) = agent.ledger.clients.get_mut(&client) {
-            own.subtract(&amounts);
+        if let Some(entry) = agent.ledger.clients.get_mut(&client) {
+            entry.subtract(&amounts);
         }
         if !self.quotas.is_empty() {
             let amounts = self.kinds.amounts_where(returned, is_countable);

@@ -87,7 +87,7 @@ impl Allocator {
         if let Some(mut agent) = self.agents[index.0].take() {
             self.active_agents -= usize::from(agent.activity == Activity::Active);
             self.totals.remove_agent(&mut agent);
-            self.vacating.push(index);
+            self.retired_slots.push(index);
         }
     }
     /// Like [`Self::agent_removed`], for an agent that may return. Its reservations still count
@@ -109,7 +109,7 @@ impl Allocator {
             return *index;
         }
         let agent = Some(Box::new(Agent::new(agent_id.clone())));
-        let index = match self.vacant.pop() {
+        let index = match self.free_slots.pop() {
             Some(index) => {
                 self.agents[index.0] = agent;
                 index
@@ -173,16 +173,16 @@ impl Allocator {
     pub fn set_quota(&mut self, role: &Role, quota: &Quota) {
         let is_new = self.totals.quotas.set(role, quota, &mut self.totals.kinds);
         if is_new {
-            for at in 0..self.agents.len() {
-                self.mark_stale(AgentIndex(at));
+            for slot in 0..self.agents.len() {
+                self.mark_stale(AgentIndex(slot));
             }
         }
     }
     /// Sets the roles in which frameworks are not offered resources owned by another principal.
     pub fn set_guarded_roles(&mut self, roles: GuardedRoles) {
         self.totals.guarded_roles = roles;
-        for at in 0..self.agents.len() {
-            self.queue_for_all(AgentIndex(at));
+        for slot in 0..self.agents.len() {
+            self.queue_for_all(AgentIndex(slot));
         }
     }
     /// Sets a role's weight in millionths; `None` means a weight of one.
@@ -211,7 +211,7 @@ impl Allocator {
     }
     /// Returns whether `resources` has an unreserved, non-revocable scalar with one of these names.
     #[must_use]
-    pub fn holds_any(kinds: &BTreeSet<String>, resources: &Resources) -> bool {
+    pub fn contains_any_kind(kinds: &BTreeSet<String>, resources: &Resources) -> bool {
         resources
             .iter()
             .any(|resource| is_countable(resource) && kinds.contains(resource.name.as_str()))

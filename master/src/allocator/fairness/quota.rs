@@ -23,7 +23,7 @@ struct Entry {
 }
 
 impl Entry {
-    fn missing(&self) -> impl Iterator<Item = (usize, i128)> + '_ {
+    fn unmet_guarantees(&self) -> impl Iterator<Item = (usize, i128)> + '_ {
         let missing = |(kind, amount)| (kind, amount - self.consumed.get(kind));
         self.guarantees.iter().map(missing).filter(|(_, amount)| *amount > 0)
     }
@@ -73,7 +73,7 @@ impl Quotas {
         let guarantees = kinds.quantities(&quota.guarantees);
         let limits = quota.limits.0.iter();
         let limits =
-            limits.map(|(name, limit)| (kinds.number(name), i128::from(limit.milli()))).collect();
+            limits.map(|(name, limit)| (kinds.intern(name), i128::from(limit.milli()))).collect();
         self.change(role.clone(), |entry| {
             entry.guarantees = guarantees;
             entry.limits = limits;
@@ -83,11 +83,11 @@ impl Quotas {
     }
     fn change(&mut self, role: Role, change: impl FnOnce(&mut Entry)) {
         let entry = self.roles.entry(role).or_default();
-        for (kind, amount) in entry.missing() {
+        for (kind, amount) in entry.unmet_guarantees() {
             self.required.add_one(kind, -amount);
         }
         change(entry);
-        for (kind, amount) in entry.missing() {
+        for (kind, amount) in entry.unmet_guarantees() {
             self.required.add_one(kind, amount);
         }
     }
@@ -118,26 +118,27 @@ impl Quotas {
     }
     /// Returns the roles with unmet guarantees.
     pub(crate) fn unsatisfied(&self) -> impl Iterator<Item = &Role> {
-        let unmet = self.roles.iter().filter(|(_, entry)| entry.missing().next().is_some());
+        let unmet =
+            self.roles.iter().filter(|(_, entry)| entry.unmet_guarantees().next().is_some());
         unmet.map(|(role, _)| role)
     }
     pub(crate) fn is_satisfied(&self, role: &Role) -> bool {
-        self.roles.get(role).is_none_or(|entry| entry.missing().next().is_none())
+        self.roles.get(role).is_none_or(|entry| entry.unmet_guarantees().next().is_none())
     }
 
     /// Returns the kinds for which a role exceeds its limits.
     pub(crate) fn excess(&self, role: &Role) -> Vec<usize> {
         let Some(entry) = self.roles.get(role) else { return Vec::new() };
         let limits = entry.limits.iter();
-        let above = limits.filter(|(kind, limit)| entry.consumed.get(**kind) > **limit);
-        above.map(|(kind, _)| *kind).collect()
+        let exceeded = limits.filter(|(kind, limit)| entry.consumed.get(**kind) > **limit);
+        exceeded.map(|(kind, _)| *kind).collect()
     }
     /// Returns the kinds for which the required headroom exceeds the available.
     pub(crate) fn shortage(&self) -> Vec<usize> {
         let required = self.required.iter();
-        let short =
+        let shortages =
             required.filter(|(kind, required)| *required > 0 && *required > self.open.get(*kind));
-        short.map(|(kind, _)| kind).collect()
+        shortages.map(|(kind, _)| kind).collect()
     }
     /// Returns whether a role's guarantee is still met without these amounts.
     pub(crate) fn can_spare(&self, role: &Role, amounts: &Amounts) -> bool {
@@ -152,7 +153,7 @@ impl Quotas {
     /// Trims a candidate for the first stage. Countable resources cover the unmet guarantee, plus
     /// as much as limits and headroom allow; all others are kept. Returns `None` if nothing
     /// contributes to the guarantee.
-    pub(crate) fn guarantee(
+    pub(crate) fn trim_for_guarantee(
         &self,
         kinds: &mut Kinds,
         candidate: &Resources,
@@ -160,7 +161,7 @@ impl Quotas {
     ) -> Option<Trimmed> {
         let entry = self.quota_entry(role)?;
         let missing: BTreeMap<String, Scalar> = entry
-            .missing()
+            .unmet_guarantees()
             .map(|(kind, amount)| (kinds.name(kind).to_owned(), scalar(amount)))
             .collect();
         let mut rest = candidate.filter(is_countable);
@@ -220,11 +221,11 @@ impl Quotas {
         let bounds = self.bounds(&wanted, entry, &Amounts::default()).into_iter();
         let bounds = bounds.map(|(kind, left)| Bound {
             kind: kinds.name(kind).to_owned(),
-            left: scalar(left),
+            remaining: scalar(left),
             limit: limit(kind).map(scalar),
             consumed: scalar(entry.map_or(0, |entry| entry.consumed.get(kind))),
             missing: scalar(self.required.get(kind)),
-            open: scalar(self.open.get(kind)),
+            headroom: scalar(self.open.get(kind)),
         });
         bounds.collect()
     }

@@ -111,7 +111,7 @@ impl Constraints {
     }
     /// Returns whether the agent satisfies the constraints.
     #[must_use]
-    pub fn admit(&self, agent: &AgentProfile) -> bool {
+    pub fn matches(&self, agent: &AgentProfile) -> bool {
         self.0.iter().any(|group| group.iter().all(|constraint| constraint.holds(agent)))
     }
 }
@@ -123,7 +123,12 @@ impl Constraint {
             Selector::Region => agent.region.as_deref().map_or(Property::Absent, Property::Text),
             Selector::Zone => agent.zone.as_deref().map_or(Property::Absent, Property::Text),
             Selector::Attribute(name) => {
-                match agent.attributes.iter().find(|own| own.name == *name).map(|own| &own.value) {
+                match agent
+                    .attributes
+                    .iter()
+                    .find(|attr| attr.name == *name)
+                    .map(|attr| &attr.value)
+                {
                     None => Property::Absent,
                     Some(AttributeValue::Text(text)) => Property::Text(text),
                     Some(AttributeValue::Scalar(_) | AttributeValue::Ranges(_)) => Property::Other,
@@ -163,11 +168,11 @@ impl Pattern {
     /// The pattern is malformed or too large.
     pub fn parse(source: impl Into<String>) -> Result<Self, InvalidConstraints> {
         let source = source.into();
-        let whole = format!("^(?:{source})$");
+        let anchored = format!("^(?:{source})$");
         // Parsed alone first: unbalanced brackets could otherwise escape the anchors.
-        let alone = RegexBuilder::new(&source).size_limit(PATTERN_BYTES_MAX).build();
-        let built = alone.and_then(|_| {
-            RegexBuilder::new(&whole)
+        let unanchored = RegexBuilder::new(&source).size_limit(PATTERN_BYTES_MAX).build();
+        let built = unanchored.and_then(|_| {
+            RegexBuilder::new(&anchored)
                 .size_limit(PATTERN_BYTES_MAX)
                 .dfa_size_limit(PATTERN_BYTES_MAX)
                 .build()
@@ -221,7 +226,7 @@ mod tests {
         };
         let constraint = Constraint { selector, predicate };
         let constraints = Constraints::try_new(vec![vec![constraint]]).unwrap();
-        assert_eq!(constraints.admit(&agent()), expected);
+        assert_eq!(constraints.matches(&agent()), expected);
     }
 
     #[test]
@@ -259,7 +264,7 @@ mod tests {
             selector: Selector::Attribute(name.to_owned()),
             predicate: Predicate::Exists,
         };
-        let admit = |groups| Constraints::try_new(groups).unwrap().admit(&agent());
+        let admit = |groups| Constraints::try_new(groups).unwrap().matches(&agent());
         assert!(admit(vec![vec![has("none")], vec![has("rack"), has("level")]]));
         assert!(!admit(vec![vec![has("none")], vec![has("rack"), has("none")]]));
     }

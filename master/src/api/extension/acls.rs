@@ -33,8 +33,8 @@ pub(crate) fn show(app: &App, view: &View, request: &ApiRequest) -> Result<Respo
     if !app.viewer(request).can_view_flags() {
         return Err(ApiError::Forbidden("not authorized to view the ACLs".to_owned()));
     }
-    let own = app.config.authorizer.startup_json();
-    let active = match (view.state.acls(), own) {
+    let from_flags = app.config.authorizer.startup_json();
+    let active = match (view.state.acls(), from_flags) {
         (Some(text), _) => ActiveAcls { source: "cluster", acls: serde_json::from_str(text).ok() },
         (None, Some(text)) => ActiveAcls { source: "flags", acls: serde_json::from_str(text).ok() },
         (None, None) => ActiveAcls { source: "none", acls: None },
@@ -98,11 +98,11 @@ pub(crate) fn check_permission(app: &App, request: &ApiRequest) -> Result<Respon
     }
     let subject = other.as_ref().or(request.principal.as_ref());
     let authorizer = &app.config.authorizer;
-    let may = match action {
+    let is_allowed = match action {
         Action::ManageAcls => authorizer.may_replace(subject),
         _ => authorizer.may(subject, *action, query.get("object").map(String::as_str)),
     };
-    respond::json(request, &BTreeMap::from([("allowed", may)]))
+    respond::json(request, &BTreeMap::from([("allowed", is_allowed)]))
 }
 
 /// Activates the replicated ACLs, or those from the flags if the cluster has none.

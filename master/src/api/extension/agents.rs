@@ -114,14 +114,14 @@ pub(crate) fn server(app: &App, request: &ApiRequest) -> Result<Response, ApiErr
         cluster_id: status.cluster_id,
         advertise: config.advertise.to_string(),
         disk_stalled_seconds: status.disk_stalled.map(|stalled| stalled.as_secs_f64()),
-        disk_full: status.is_full,
+        disk_full: status.is_disk_full,
         fsync_p99_seconds: status.commit_p99.map(|p99| p99.as_secs_f64()),
         election_timeout_seconds: status.timing.election_timeout.as_secs_f64(),
         time: SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64(),
         quarantine: status.quarantine.map(|found| Quarantine {
             index: found.index.0,
-            sha256: hex::encode(found.ours),
-            majority_sha256: hex::encode(found.theirs),
+            sha256: hex::encode(found.local),
+            majority_sha256: hex::encode(found.majority),
         }),
         compared: status.comparisons.index.map(|index| index.0),
         divergences: status.comparisons.divergences,
@@ -226,7 +226,7 @@ fn entry<'a>(
     now: Timestamp,
 ) -> AgentEntry<'a> {
     let forms = |resources: &mut dyn Iterator<Item = &Resource>| {
-        resources.filter(|resource| viewer.can_view(resource)).map(unversioned::form).collect()
+        resources.filter(|resource| viewer.can_view(resource)).map(unversioned::to_form).collect()
     };
     AgentEntry {
         id: agent.id.as_str(),
@@ -309,10 +309,10 @@ fn gone_entry<'a>(viewer: &Viewer<'_>, gone: &'a GoneAgent) -> GoneEntry<'a> {
         presence: "GONE",
         absent_since: unversioned::seconds(gone.at),
         held: gone
-            .held
+            .resources
             .iter()
-            .filter(|held| viewer.can_view(held))
-            .map(unversioned::form)
+            .filter(|resource| viewer.can_view(resource))
+            .map(unversioned::to_form)
             .collect(),
     }
 }

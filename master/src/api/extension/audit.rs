@@ -97,9 +97,9 @@ async fn latest_entries(app: &App, limit: usize) -> io::Result<VecDeque<Entry>> 
 /// start after the last index returned.
 async fn entries_after(app: &App, after: LogIndex, limit: usize) -> io::Result<VecDeque<Entry>> {
     let mut entries: VecDeque<Entry> = VecDeque::new();
-    let begins = app.handle.audit_file_starts().await?;
-    for age in (0..begins.len()).rev() {
-        let is_before = age > 0 && begins[age - 1].0 <= after.0.saturating_add(1);
+    let file_starts = app.handle.audit_file_starts().await?;
+    for age in (0..file_starts.len()).rev() {
+        let is_before = age > 0 && file_starts[age - 1].0 <= after.0.saturating_add(1);
         if is_before {
             continue;
         }
@@ -152,9 +152,9 @@ fn entries_of(recorded: &AppliedBatch) -> Vec<Entry> {
         match (&command.kind, response) {
             (CommandKind::RecordRequests { requests, omitted }, _) => {
                 let index = recorded.index.0;
-                let named =
+                let listed =
                     requests.iter().map(|request| Entry::from_edge_request(index, slot, request));
-                named.chain((*omitted > 0).then(|| entry().for_omitted(*omitted))).collect()
+                listed.chain((*omitted > 0).then(|| entry().for_omitted(*omitted))).collect()
             }
             (_, Outcome::Reclaimed(orders)) => {
                 orders.iter().map(|it| entry().for_order(it)).collect()

@@ -121,7 +121,7 @@ pub(crate) async fn reservations(
 ) -> Result<Response, ApiError> {
     let entries = |viewer: &Viewer<'_>, agent: &Agent, now: Timestamp| -> Vec<ReservationEntry> {
         let reservations = viewer.visible(&agent.total).by_reservation().into_iter();
-        reservations.map(|(stack, held)| reservation(agent, &stack, &held, now)).collect()
+        reservations.map(|(stack, reserved)| reservation(agent, &stack, &reserved, now)).collect()
     };
     list(app, request, consistency, RESERVATION_FIELDS, entries).await
 }
@@ -213,9 +213,14 @@ async fn list<E: Entry>(
     Ok(response)
 }
 
-fn reservation(agent: &Agent, stack: &Stack, held: &Resources, now: Timestamp) -> ReservationEntry {
+fn reservation(
+    agent: &Agent,
+    stack: &Stack,
+    reserved: &Resources,
+    now: Timestamp,
+) -> ReservationEntry {
     let top = stack.last();
-    let names = held.volumes().filter_map(|volume| VolumeKey::of(&agent.id, volume));
+    let names = reserved.volumes().filter_map(|volume| VolumeKey::of(&agent.id, volume));
     ReservationEntry {
         reservation_id: reservation_id(&agent.id, stack).to_string(),
         agent_id: agent.id.to_string(),
@@ -230,10 +235,10 @@ fn reservation(agent: &Agent, stack: &Stack, held: &Resources, now: Timestamp) -
         labels: top.map(|top| top.labels.as_slice().to_vec()).unwrap_or_default(),
         framework_id: agent.reserver(stack).cloned(),
         expires_in: agent.lease(stack).map(|lease| lease.until.since(now).as_secs_f64()),
-        quantities: sums(held),
-        confirmed: agent.has_confirmed(held),
+        quantities: quantity_totals(reserved),
+        confirmed: agent.has_confirmed(reserved),
         volumes: names.map(|name| name.to_string()).collect(),
-        resources: unversioned::forms(held),
+        resources: unversioned::to_forms(reserved),
     }
 }
 
@@ -247,8 +252,8 @@ const fn agent_state(agent: &Agent) -> &'static str {
     }
 }
 
-fn sums(held: &Resources) -> BTreeMap<String, f64> {
-    held.quantities().into_iter().map(|(name, sum)| (name, sum.to_f64())).collect()
+fn quantity_totals(reserved: &Resources) -> BTreeMap<String, f64> {
+    reserved.quantities().into_iter().map(|(name, sum)| (name, sum.to_f64())).collect()
 }
 
 /// Lists the volumes that match the query and that the caller may view.
@@ -259,15 +264,15 @@ pub(crate) async fn volumes(
 ) -> Result<Response, ApiError> {
     let entries = |viewer: &Viewer<'_>, agent: &Agent, now: Timestamp| -> Vec<VolumeEntry> {
         let volumes = agent.total.volumes().filter(|volume| viewer.can_view(volume));
-        volumes.filter_map(|held| volume(agent, held, now)).collect()
+        volumes.filter_map(|reserved| volume(agent, reserved, now)).collect()
     };
     list(app, request, consistency, VOLUME_FIELDS, entries).await
 }
 
-fn volume(agent: &Agent, held: &Resource, now: Timestamp) -> Option<VolumeEntry> {
-    let key = VolumeKey::of(&agent.id, held)?;
-    let disk = held.disk.as_ref()?;
-    let safeguard = agent.safeguard(held);
+fn volume(agent: &Agent, reserved: &Resource, now: Timestamp) -> Option<VolumeEntry> {
+    let key = VolumeKey::of(&agent.id, reserved)?;
+    let disk = reserved.disk.as_ref()?;
+    let safeguard = agent.safeguard(reserved);
     let is_same = |other: &Resource| {
         other.reservation_role() == Some(&key.role) && other.volume_id() == Some(&key.volume_id)
     };
@@ -277,16 +282,16 @@ fn volume(agent: &Agent, held: &Resource, now: Timestamp) -> Option<VolumeEntry>
         agent_id: agent.id.to_string(),
         hostname: agent.info.hostname.clone(),
         agent_state: agent_state(agent),
-        reservation_id: reservation_id(&agent.id, &held.reservations).to_string(),
+        reservation_id: reservation_id(&agent.id, &reserved.reservations).to_string(),
         creator: disk.persistence.as_ref()?.principal.as_ref().map(ToString::to_string),
-        labels: held
+        labels: reserved
             .reservations
             .last()
             .map(|top| top.labels.as_slice().to_vec())
             .unwrap_or_default(),
-        framework_id: agent.owner(held).cloned(),
-        size: held.value.as_scalar().unwrap_or_default().to_f64(),
-        shared: held.shared,
+        framework_id: agent.owner(reserved).cloned(),
+        size: reserved.value.as_scalar().unwrap_or_default().to_f64(),
+        shared: reserved.shared,
         container_path: disk.volume.as_ref().map(|mount| mount.container_path.clone()),
         disk_type: match disk.source.as_ref().map(|source| source.kind) {
             None => "ROOT",
@@ -295,14 +300,14 @@ fn volume(agent: &Agent, held: &Resource, now: Timestamp) -> Option<VolumeEntry>
             Some(DiskSourceKind::Block) => "BLOCK",
             Some(DiskSourceKind::Raw) => "RAW",
         },
-        confirmed: agent.has_confirmed(&[held].into_iter().collect()),
+        confirmed: agent.has_confirmed(&[reserved].into_iter().collect()),
         unavailable: agent.unavailable.iter().any(is_same),
         protected: matches!(safeguard, Some(Safeguard::Protected)),
         restorable_for: match safeguard {
             Some(Safeguard::Trashed { until, .. }) => Some(until.since(now).as_secs_f64()),
             Some(Safeguard::Protected) | None => None,
         },
-        resource: unversioned::form(held),
+        resource: unversioned::to_form(reserved),
         role: key.role.to_string(),
     })
 }

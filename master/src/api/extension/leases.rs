@@ -22,8 +22,8 @@ pub(crate) async fn renew(
     call: UnreserveResources,
 ) -> Result<Response, ApiError> {
     let options = Options::of(request)?;
-    let (agent_id, named) = convert::operation::from_unreserve(call)?;
-    let resources = named.consumed();
+    let (agent_id, operation) = convert::operation::from_unreserve(call)?;
+    let resources = operation.consumed();
     let kind = CommandKind::Renew { agent_id: agent_id.clone(), resources: resources.clone() };
     request.set_command(&kind);
     let has_ttl = |resource: &Resource| {

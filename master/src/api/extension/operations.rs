@@ -56,7 +56,7 @@ impl<'a> From<&'a OperationRecord> for OperationEntry<'a> {
             transaction_id: record.transaction_id.as_ref().map(|id| id.as_str()),
             framework_id: record.framework_id.as_ref().map(|id| id.as_str()),
             framework_operation_id: record.framework_operation_id.as_ref().map(OperationId::as_str),
-            resources: converted.iter().map(unversioned::form).collect(),
+            resources: converted.iter().map(unversioned::to_form).collect(),
         }
     }
 }
@@ -98,11 +98,11 @@ impl<'a> AnyOperation<'a> {
     /// Returns the sort key: log index, then operation number. Zero padding makes the strings sort
     /// numerically.
     fn sort_key(self) -> SortKey {
-        let (index, within, last) = match self {
+        let (index, id_numbers, last) = match self {
             Self::Order(record) => (record.index, sort_key(&record.operation_id), record.seq.0),
             Self::Change(operation) => (operation.index, Vec::new(), operation.id.0),
         };
-        let numbers = [index.0].into_iter().chain(within);
+        let numbers = [index.0].into_iter().chain(id_numbers);
         let numbers: Vec<String> = numbers.map(|number| format!("{number:020}")).collect();
         [numbers.join("."), format!("{last:020}")]
     }
@@ -121,8 +121,9 @@ fn membership_changes<'a>(
     view: &'a View,
     request: &ApiRequest,
 ) -> impl Iterator<Item = &'a MemberOperation> {
-    let may = app.config.authorizer.may(request.principal.as_ref(), Action::ManageServers, None);
-    view.state.member_operations().filter(move |_| may)
+    let is_allowed =
+        app.config.authorizer.may(request.principal.as_ref(), Action::ManageServers, None);
+    view.state.member_operations().filter(move |_| is_allowed)
 }
 
 /// The fields that operations can be filtered by.
@@ -133,15 +134,17 @@ const OPERATION_FIELDS: &[&str] =
 pub(crate) fn list(app: &App, view: &View, request: &ApiRequest) -> Result<Response, ApiError> {
     let (mut selection, viewer) = (Selection::of(request, OPERATION_FIELDS)?, app.viewer(request));
     let (agent_id, state) = (selection.take("agent_id"), selection.take("state"));
-    let is = |wanted: &Option<String>, text: &str| wanted.as_ref().is_none_or(|it| it == text);
+    let matches_filter =
+        |wanted: &Option<String>, text: &str| wanted.as_ref().is_none_or(|it| it == text);
     let records = view
         .state
         .operations()
-        .filter(|record| is(&agent_id, record.agent_id.as_str()))
-        .filter(|record| is(&state, &record.state.to_string()))
+        .filter(|record| matches_filter(&agent_id, record.agent_id.as_str()))
+        .filter(|record| matches_filter(&state, &record.state.to_string()))
         .filter(|record| viewer.can_view_operation(&record.operation));
-    let changes = membership_changes(app, view, request)
-        .filter(|change| is(&agent_id, "") && is(&state, &change.state().to_string()));
+    let changes = membership_changes(app, view, request).filter(|change| {
+        matches_filter(&agent_id, "") && matches_filter(&state, &change.state().to_string())
+    });
     let listed = records.map(AnyOperation::Order).chain(changes.map(AnyOperation::Change));
     let mut listed: Vec<_> = listed.map(|one| (one.sort_key(), one)).collect();
     listed.sort_by(|(one, _), (other, _)| one.cmp(other));

@@ -82,15 +82,15 @@ pub(crate) async fn start(app: &App, request: &mut ApiRequest) -> Result<Respons
     request.set_command(&kind);
     authorize(app, request)?;
     let state = app.view(request, Consistency::Linearizable).await?.state;
-    let within =
+    let in_scope =
         || state.agents().flat_map(|agent| agent.in_scope(&scope).map(move |it| (agent, it)));
-    if !within().all(|(agent, resource)| may_purge(app, request, agent, &scope, resource)) {
+    if !in_scope().all(|(agent, resource)| may_purge(app, request, agent, &scope, resource)) {
         let all = format!("all resources of {scope}");
         return Err(Forbidden::of(request.principal.as_ref(), "purge", &all).into());
     }
     if options.run_mode == RunMode::DryRun {
         let objects: Vec<PurgeItem<'_>> =
-            within().map(|(agent, it)| PurgeItem::of(agent, it)).collect();
+            in_scope().map(|(agent, it)| PurgeItem::of(agent, it)).collect();
         return respond::json(request, &json!({"dry_run": true, "objects": objects}));
     }
     let state::Response::PurgeStarted { purge_id: id } =
@@ -127,8 +127,8 @@ pub(crate) fn list(app: &App, state: &State, request: &ApiRequest) -> Result<Res
     authorize(app, request)?;
     let selection = Selection::of(request, &["purge_id", "scope", "state", "principal"])?;
     let entries = entries(state, state.purges(), &app.viewer(request)).into_iter();
-    let placed = entries.map(|entry| ([format!("{:020}", entry.purge_id.0), String::new()], entry));
-    selection.respond(request, placed)
+    let keyed = entries.map(|entry| ([format!("{:020}", entry.purge_id.0), String::new()], entry));
+    selection.respond(request, keyed)
 }
 
 /// GET /api/v1/purges/{id}.
@@ -208,13 +208,13 @@ fn entries<'a>(
     viewer: &Viewer<'_>,
 ) -> Vec<Entry<'a>> {
     let mut entries: BTreeMap<PurgeId, Entry<'a>> =
-        purges.into_iter().map(|purge| (purge.id, Entry::ended(purge, viewer))).collect();
+        purges.into_iter().map(|purge| (purge.id, Entry::from_purge(purge, viewer))).collect();
     for agent in state.agents() {
-        for (id, left) in agent.claims() {
+        for (id, remaining) in agent.claims() {
             let Some(entry) = entries.get_mut(&id) else { continue };
             entry.state = "RUNNING";
             entry.agents.push(&agent.id);
-            let visible = left.iter().filter(|resource| viewer.can_view(resource));
+            let visible = remaining.iter().filter(|resource| viewer.can_view(resource));
             entry.objects.extend(visible.map(|resource| PurgeItem::of(agent, resource)));
         }
     }
@@ -222,7 +222,7 @@ fn entries<'a>(
 }
 
 impl<'a> Entry<'a> {
-    fn ended(purge: &'a Purge, viewer: &Viewer<'_>) -> Self {
+    fn from_purge(purge: &'a Purge, viewer: &Viewer<'_>) -> Self {
         Self {
             purge_id: purge.id,
             scope: match &purge.scope {
@@ -251,10 +251,10 @@ impl<'a> PurgeItem<'a> {
             agent.used.counterpart(resource).map(|_| "once its tasks have ended")
         };
         let (action, reason) = match agent.skip_reason(resource) {
-            Some(why) => ("keep", Some(why.to_string())),
+            Some(skip_reason) => ("keep", Some(skip_reason.to_string())),
             None if resource.is_persistent_volume() => ("destroy", wait.map(str::to_owned)),
             None => ("unreserve", wait.map(str::to_owned)),
         };
-        Self { agent_id: &agent.id, action, reason, resource: unversioned::form(resource) }
+        Self { agent_id: &agent.id, action, reason, resource: unversioned::to_form(resource) }
     }
 }

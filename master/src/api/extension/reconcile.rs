@@ -91,18 +91,18 @@ pub(super) fn discrepancy(agent: &Agent, viewer: &Viewer<'_>) -> Option<Discrepa
                    list: &[Resource],
                    next_step: fn(&Resource) -> &'static str|
      -> Vec<DifferingObject> {
-        let named = list.iter().zip(1..).filter(|(resource, _)| viewer.can_view(resource));
+        let numbered = list.iter().zip(1..).filter(|(resource, _)| viewer.can_view(resource));
         let object = |(resource, number): (&Resource, usize)| {
             let next_step = next_step(resource);
-            let (name, resource) = (format!("{kind}-{number}"), unversioned::form(resource));
+            let (name, resource) = (format!("{kind}-{number}"), unversioned::to_form(resource));
             DifferingObject { name, next_step, resource }
         };
-        named.map(object).collect()
+        numbered.map(object).collect()
     };
     Some(Discrepancy {
         sync_status: sync_status.to_string(),
-        applied_seq: difference.as_ref().map(|found| found.held.applied_seq.0),
-        digest: difference.as_ref().map(|found| digest(found.held)),
+        applied_seq: difference.as_ref().map(|found| found.disk_state.applied_seq.0),
+        digest: difference.as_ref().map(|found| digest(found.disk_state)),
         foreign: objects("foreign", foreign, |_| "--adopt: the masters record it as it is"),
         missing: objects("missing", missing, missing_options),
         is_truncated,
@@ -130,17 +130,17 @@ fn keep_recreates(
     difference: &Difference,
     sync_status: SyncStatus,
     missing: &Resource,
-    reservations: bool,
+    with_reservations: bool,
 ) -> bool {
     if missing.is_persistent_volume() {
         let name = |it: &Resource| (it.reservation_role().cloned(), it.volume_id().cloned());
         return !difference.foreign.iter().any(|foreign| name(foreign) == name(missing));
     }
-    reservations && sync_status == SyncStatus::Regressed && missing.is_dynamically_reserved()
+    with_reservations && sync_status == SyncStatus::Regressed && missing.is_dynamically_reserved()
 }
 
-fn digest(held: DiskState) -> String {
-    format!("{:032x}", held.digest)
+fn digest(disk_state: DiskState) -> String {
+    format!("{:032x}", disk_state.digest)
 }
 
 /// The request body. Objects are named as in the agent's entry, or as `role/id` for volumes.
@@ -202,23 +202,26 @@ pub(crate) async fn call(
             SyncStatus::Regressed | SyncStatus::Diverged => ReconcileRefusal::TotalUnknown,
         }));
     };
-    if body.digest.as_ref().is_some_and(|seen| *seen != digest(difference.held)) {
-        return Err(refuse(ReconcileRefusal::Stale { found: difference.held }));
+    if body.digest.as_ref().is_some_and(|seen| *seen != digest(difference.disk_state)) {
+        return Err(refuse(ReconcileRefusal::Stale { found: difference.disk_state }));
     }
-    let held = difference.held;
+    let disk_state = difference.disk_state;
     let sync_status = agent.status.sync_status();
-    let plan = |reservations| {
+    let plan = |with_reservations| {
         choices(&body, &difference, |it| {
-            body.keep && keep_recreates(&difference, sync_status, it, reservations)
+            body.keep && keep_recreates(&difference, sync_status, it, with_reservations)
         })
     };
     let mut choices = plan(true)?;
-    if body.keep && view.state.try_reconcile(&agent_id, held, &choices).is_err() {
+    if body.keep && view.state.try_reconcile(&agent_id, disk_state, &choices).is_err() {
         // The reservations of both sides may not fit together. Volumes come first.
         choices = plan(false)?;
     }
-    let kind =
-        CommandKind::Reconcile { agent_id: agent_id.clone(), held, choices: choices.clone() };
+    let kind = CommandKind::Reconcile {
+        agent_id: agent_id.clone(),
+        held: disk_state,
+        choices: choices.clone(),
+    };
     request.set_command(&kind);
     authorize(app, request, &choices)?;
     let mut response = ReconcileResponse::new(&agent_id, &choices, &app.viewer(request));
@@ -228,7 +231,7 @@ pub(crate) async fn call(
     }
     if options.run_mode == RunMode::DryRun {
         response.dry_run = true;
-        if let Err(rejection) = view.state.try_reconcile(&agent_id, held, &choices) {
+        if let Err(rejection) = view.state.try_reconcile(&agent_id, disk_state, &choices) {
             let refused = Box::new(RejectionError::new(rejection, &app.viewer(request)));
             let failure = ApiError::Rejected(refused);
             let (status, report) = (failure.status().as_u16(), failure.to_body());
@@ -251,7 +254,7 @@ impl ReconcileResponse {
                 Choice::Recreate(resource) => (&mut recreated, resource),
             };
             if viewer.can_view(resource) {
-                list.push(unversioned::form(resource));
+                list.push(unversioned::to_form(resource));
             }
         }
         let (agent_id, failing) = (agent_id.to_string(), Vec::new());
@@ -297,8 +300,9 @@ fn choices(
     }
     if body.accept || body.keep {
         let unchosen = |kind, objects: &[Resource]| -> Vec<Resource> {
-            let left = objects.iter().enumerate().filter(|(at, _)| !chosen.contains(&(kind, *at)));
-            left.map(|(_, resource)| resource.clone()).collect()
+            let remaining =
+                objects.iter().enumerate().filter(|(index, _)| !chosen.contains(&(kind, *index)));
+            remaining.map(|(_, resource)| resource.clone()).collect()
         };
         choices.extend(unchosen("foreign", &difference.foreign).into_iter().map(Choice::Adopt));
         let mut missing = unchosen("missing", &difference.missing);
@@ -315,15 +319,15 @@ fn choices(
 fn position(kind: &str, objects: &[Resource], name: &str) -> Option<usize> {
     let number = name.strip_prefix(kind).and_then(|rest| rest.strip_prefix('-'));
     if let Some(number) = number.and_then(|number| number.parse::<usize>().ok()) {
-        return number.checked_sub(1).filter(|at| *at < objects.len());
+        return number.checked_sub(1).filter(|index| *index < objects.len());
     }
     let (role, id) = name.rsplit_once('/')?;
     let mut matching = objects.iter().enumerate().filter(|(_, object)| {
-        object.reservation_role().is_some_and(|of| of.as_str() == role)
-            && object.volume_id().is_some_and(|of| of.as_str() == id)
+        object.reservation_role().is_some_and(|actual| actual.as_str() == role)
+            && object.volume_id().is_some_and(|actual| actual.as_str() == id)
     });
-    let (at, _) = matching.next()?;
-    matching.next().is_none().then_some(at)
+    let (index, _) = matching.next()?;
+    matching.next().is_none().then_some(index)
 }
 
 /// Authorizes the equivalent operations: RESERVE and CREATE for adopted or recreated objects,
@@ -332,13 +336,13 @@ fn authorize(app: &App, request: &ApiRequest, choices: &[Choice]) -> Result<(), 
     for choice in choices {
         let operations = match choice {
             Choice::Adopt(resource) | Choice::Recreate(resource) => [
-                reserves(resource)
+                as_reservation(resource)
                     .map(|resources| Operation::Reserve { resources, source: vec![] }),
-                volume(resource).map(|volumes| Operation::Create { volumes }),
+                as_volume(resource).map(|volumes| Operation::Create { volumes }),
             ],
             Choice::Forget(resource) => [
-                reserves(resource).map(|resources| Operation::Unreserve { resources }),
-                volume(resource).map(|volumes| Operation::Destroy { volumes }),
+                as_reservation(resource).map(|resources| Operation::Unreserve { resources }),
+                as_volume(resource).map(|volumes| Operation::Destroy { volumes }),
             ],
         };
         for operation in operations.iter().flatten() {
@@ -355,11 +359,11 @@ fn authorize(app: &App, request: &ApiRequest, choices: &[Choice]) -> Result<(), 
     Ok(())
 }
 
-fn reserves(resource: &Resource) -> Option<Vec<Resource>> {
+fn as_reservation(resource: &Resource) -> Option<Vec<Resource>> {
     resource.is_dynamically_reserved().then(|| vec![resource.to_plain_disk()])
 }
 
-fn volume(resource: &Resource) -> Option<Vec<Resource>> {
+fn as_volume(resource: &Resource) -> Option<Vec<Resource>> {
     resource.is_persistent_volume().then(|| vec![resource.clone()])
 }
 
@@ -375,8 +379,8 @@ mod tests {
         let list = |text| -> Vec<Resource> {
             parse::resources_text(text, &Role::star()).unwrap().iter().cloned().collect()
         };
-        let held = DiskState { applied_seq: Seq(3), digest: 7 };
-        Difference { held, foreign: list("cpus:1;mem:2"), missing: list("disk:3;gpus:1") }
+        let disk_state = DiskState { applied_seq: Seq(3), digest: 7 };
+        Difference { disk_state, foreign: list("cpus:1;mem:2"), missing: list("disk:3;gpus:1") }
     }
 
     fn check(body: &str, expected: Result<&[&str], &str>) {

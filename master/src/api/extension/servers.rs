@@ -59,10 +59,10 @@ impl Entry {
             leader: leader == Some(member.id),
             peer: member.address,
             advertise: member.advertise,
-            answering: member.is_answering,
+            answering: member.is_responsive,
             matched: member.matched.map(|index| index.0),
             lag: member.lag,
-            round_trip_seconds: member.round_trip.map(|trip| trip.as_secs_f64()),
+            round_trip_seconds: member.round_trip.map(|round_trip| round_trip.as_secs_f64()),
         }
     }
 }
@@ -135,7 +135,7 @@ pub(crate) async fn change(
         // Change membership without a log record. Raising the feature level needs every member,
         // including a lost one that this call may be removing.
         RunMode::Real => {
-            audit_buffer::record_begun(&app.handle, request, &change.to_string()).await;
+            audit_buffer::record_started(&app.handle, request, &change.to_string()).await;
             app.handle.change_members(&change).await
         }
     };
@@ -168,8 +168,8 @@ async fn change_via_log(
         unreachable!("a membership command replies with a change id")
     };
     let mut leadership = app.handle.leadership_changes();
-    let follows = |now: &Leadership| matches!(now, Leadership::Following { .. });
-    let has_handed_over = async { leadership.wait_for(follows).await.is_ok() };
+    let is_following = |now: &Leadership| matches!(now, Leadership::Following { .. });
+    let has_handed_over = async { leadership.wait_for(is_following).await.is_ok() };
     let outcome = tokio::select! {
         outcome = app.handle.member_outcome(id) => outcome,
         // A removed leader never learns the outcome, so redirect. The next leader treats the call
@@ -193,8 +193,8 @@ fn decode(call: MemberCall, body: &[u8]) -> Result<MemberChange, ApiError> {
         MemberCall::Promote => MemberChange::Promote { id: parse_member_id(body)? },
         MemberCall::Remove => MemberChange::Remove { id: parse_member_id(body)? },
         MemberCall::Replace => {
-            let form = r#"{"old":1,"new":4,"peer":"host:port"}"#;
-            let ReplaceBody { old, new, peer } = parse(body, form)?;
+            let example = r#"{"old":1,"new":4,"peer":"host:port"}"#;
+            let ReplaceBody { old, new, peer } = parse(body, example)?;
             MemberChange::Replace { old: member(old)?, new: member(new)?, peer: address(&peer)? }
         }
         MemberCall::TransferLeader => {
@@ -209,9 +209,9 @@ fn parse_member_id(body: &[u8]) -> Result<MasterId, ApiError> {
     member(id)
 }
 
-fn parse<T: DeserializeOwned>(body: &[u8], form: &str) -> Result<T, ApiError> {
+fn parse<T: DeserializeOwned>(body: &[u8], example: &str) -> Result<T, ApiError> {
     serde_json::from_slice(body)
-        .map_err(|error| ApiError::bad_request(format!("Expecting {form}: {error}")))
+        .map_err(|error| ApiError::bad_request(format!("Expecting {example}: {error}")))
 }
 
 fn member(id: u64) -> Result<MasterId, ApiError> {
@@ -222,12 +222,12 @@ fn member(id: u64) -> Result<MasterId, ApiError> {
 }
 
 fn address(text: &str) -> Result<String, ApiError> {
-    let wrong = |why: &dyn std::fmt::Display| {
-        ApiError::bad_request(format!("Expecting 'peer' to be host:port, found '{text}': {why}"))
+    let invalid = |reason: &dyn std::fmt::Display| {
+        ApiError::bad_request(format!("Expecting 'peer' to be host:port, found '{text}': {reason}"))
     };
-    let address: Address = text.parse().map_err(|error| wrong(&error))?;
+    let address: Address = text.parse().map_err(|error| invalid(&error))?;
     if address.is_wildcard() {
-        return Err(wrong(&"the masters must be able to reach it"));
+        return Err(invalid(&"the masters must be able to reach it"));
     }
     Ok(address.to_string())
 }

@@ -66,7 +66,7 @@ pub(crate) async fn set_principal(
     if body.principal.as_ref().is_some_and(String::is_empty) {
         return Err(ApiError::bad_request("Expecting a non-empty principal, or null to remove it"));
     }
-    let agent_id = AgentId::parse(id).map_err(|_| unknown())?;
+    let agent_id = AgentId::parse(id).map_err(|_| unknown_agent())?;
     let principal = body.principal.map(Principal::new);
     let kind = CommandKind::SetAgentPrincipal { agent_id: agent_id.clone(), principal };
     let command = AgentCommand { agent_id, kind, permissions: &[(Action::MarkAgentGone, "move")] };
@@ -87,9 +87,9 @@ impl AgentCommand {
                 Ok(Self { agent_id, kind, permissions: &[MARK_GONE] })
             }
             (Type::DrainAgent, Call { drain_agent: Some(command), .. }) => {
-                let agent_id = agent_id(&command.agent_id).ok_or_else(unknown)?;
+                let agent_id = agent_id(&command.agent_id).ok_or_else(unknown_agent)?;
                 let (max_grace, mark_gone) = (
-                    command.max_grace_period.as_ref().map(grace).transpose()?,
+                    command.max_grace_period.as_ref().map(parse_grace_period).transpose()?,
                     command.mark_gone.unwrap_or_default(),
                 );
                 let kind = CommandKind::Drain { agent_id: agent_id.clone(), max_grace, mark_gone };
@@ -97,13 +97,13 @@ impl AgentCommand {
                 Ok(Self { agent_id, kind, permissions })
             }
             (Type::DeactivateAgent, Call { deactivate_agent: Some(command), .. }) => {
-                let agent_id = agent_id(&command.agent_id).ok_or_else(unknown)?;
+                let agent_id = agent_id(&command.agent_id).ok_or_else(unknown_agent)?;
                 let kind = CommandKind::Deactivate { agent_id: agent_id.clone() };
                 let permissions = &[(Action::DeactivateAgent, "deactivate")];
                 Ok(Self { agent_id, kind, permissions })
             }
             (Type::ReactivateAgent, Call { reactivate_agent: Some(command), .. }) => {
-                let agent_id = agent_id(&command.agent_id).ok_or_else(unknown)?;
+                let agent_id = agent_id(&command.agent_id).ok_or_else(unknown_agent)?;
                 let kind = CommandKind::Reactivate { agent_id: agent_id.clone() };
                 let permissions = &[(Action::ReactivateAgent, "reactivate")];
                 Ok(Self { agent_id, kind, permissions })
@@ -129,13 +129,14 @@ fn agent_id(id: &v1::AgentId) -> Option<AgentId> {
     AgentId::parse(&id.value).ok()
 }
 
-fn unknown() -> ApiError {
+fn unknown_agent() -> ApiError {
     ApiError::bad_request(UNKNOWN_AGENT)
 }
 
 /// Converts a `google.protobuf.Duration`, rejecting negative values.
-fn grace(given: &drain_agent::Duration) -> Result<Duration, ApiError> {
-    let (seconds, nanos) = (given.seconds.unwrap_or_default(), given.nanos.unwrap_or_default());
+fn parse_grace_period(duration: &drain_agent::Duration) -> Result<Duration, ApiError> {
+    let (seconds, nanos) =
+        (duration.seconds.unwrap_or_default(), duration.nanos.unwrap_or_default());
     match (u64::try_from(seconds), u32::try_from(nanos)) {
         (Ok(seconds), Ok(nanoseconds)) if nanos < NANOS_PER_SECOND => {
             Ok(Duration::new(seconds, nanoseconds))

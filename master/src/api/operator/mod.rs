@@ -45,7 +45,7 @@ use crate::leader::{Consistency, View};
 
 /// Handles `POST /api/v1`.
 pub(crate) async fn call(app: &App, request: &mut ApiRequest) -> Result<Response, ApiError> {
-    admit(app, request).await?;
+    require_leader(app, request).await?;
     if request.head.method != Method::POST {
         let received = request.head.method.clone();
         return Err(ApiError::MethodNotAllowed { allowed: &[Method::POST], received });
@@ -145,7 +145,7 @@ async fn set_rule(
 
 /// Checks leadership before the body is validated. The body is decoded early only where the call
 /// type matters: any master serves a stale read, and a mutating call may wait briefly for a leader.
-async fn admit(app: &App, request: &mut ApiRequest) -> Result<(), ApiError> {
+async fn require_leader(app: &App, request: &mut ApiRequest) -> Result<(), ApiError> {
     let is_stale = request.consistency()? == Consistency::Stale;
     let location = app.locate_leader(None).await;
     match location {
@@ -162,15 +162,15 @@ async fn admit(app: &App, request: &mut ApiRequest) -> Result<(), ApiError> {
             | Kind::Agent
             | Kind::Safeguard
             | Kind::Renew,
-        ) if location == LeaderLocation::Unknown => execute::admit(app, request).await,
+        ) if location == LeaderLocation::Unknown => execute::require_leader(app, request).await,
         Ok(_) | Err(_) => Err(app.not_leader_error(request)),
     }
 }
 
 /// Returns the decoded call, reading the body unless the fast path already has.
 pub(super) async fn decode(request: &mut ApiRequest) -> Result<(Type, Box<Call>), ApiError> {
-    if let Some(known) = request.call.take() {
-        return Ok(known);
+    if let Some(decoded) = request.call.take() {
+        return Ok(decoded);
     }
     let media = negotiate::request_media(request.headers())?;
     let body = request.bytes().await?;

@@ -24,7 +24,7 @@ const LOG: &str = "/master/log";
 pub(crate) fn toggle(app: &App, request: &ApiRequest) -> Result<Response, ApiError> {
     authorize_endpoint(app, request, "/logging/toggle")?;
     match LevelChange::from_query(request.query()?).map_err(ApiError::bad_request)? {
-        Some(args) => raise(app, request, args),
+        Some(args) => raise_level(app, request, args),
         None => Ok(Response::new(Body::from(format!("{}\n", app.config.verbosity.level())))),
     }
 }
@@ -39,10 +39,10 @@ pub(super) fn set_level(
     let nanoseconds = nanoseconds
         .map_err(|_| ApiError::bad_request("Expecting 'duration' not to be negative"))?;
     let duration = Duration::from_nanos(nanoseconds);
-    raise(app, request, LevelChange { level: args.level, duration })
+    raise_level(app, request, LevelChange { level: args.level, duration })
 }
 
-fn raise(app: &App, request: &ApiRequest, args: LevelChange) -> Result<Response, ApiError> {
+fn raise_level(app: &App, request: &ApiRequest, args: LevelChange) -> Result<Response, ApiError> {
     if !app.viewer(request).can_set_log_level() {
         let text = "not authorized to set the log level";
         return Err(ApiError::Forbidden(text.to_owned()));
@@ -76,19 +76,20 @@ pub(crate) async fn call(
     request: &ApiRequest,
     call: Call,
 ) -> Result<master::Response, ApiError> {
-    let of = |kind: Type| master::Response { r#type: Some(kind.into()), ..Default::default() };
+    let response_of =
+        |kind: Type| master::Response { r#type: Some(kind.into()), ..Default::default() };
     let exposed = exposed_files(app, request);
     match call {
         Call { list_files: Some(args), .. } => {
             let file_infos = run_blocking(move || exposed.list(&args.path)).await?;
             let list_files = Some(ListFiles { file_infos });
-            Ok(master::Response { list_files, ..of(Type::ListFiles) })
+            Ok(master::Response { list_files, ..response_of(Type::ListFiles) })
         }
         Call { read_file: Some(args), .. } => {
             let read = move || exposed.read(&args.path, args.offset, args.length);
             let FileChunk { size, data } = run_blocking(read).await?;
             let read_file = Some(ReadFile { size, data: data.into() });
-            Ok(master::Response { read_file, ..of(Type::ReadFile) })
+            Ok(master::Response { read_file, ..response_of(Type::ReadFile) })
         }
         _ => Err(ApiError::bad_request("Expecting the member that 'type' names to be present")),
     }
@@ -120,9 +121,9 @@ fn exposed_files(app: &App, request: &ApiRequest) -> Files {
 async fn run_blocking<T: Send + 'static>(
     job: impl FnOnce() -> Result<T, FileError> + Send + 'static,
 ) -> Result<T, ApiError> {
-    let found = tokio::task::spawn_blocking(job).await;
-    let found = found.map_err(|error| ApiError::Internal(error.to_string()))?;
-    found.map_err(|error| match error {
+    let result = tokio::task::spawn_blocking(job).await;
+    let result = result.map_err(|error| ApiError::Internal(error.to_string()))?;
+    result.map_err(|error| match error {
         FileError::NotFound => ApiError::NotFound(error.to_string()),
         FileError::Forbidden => ApiError::Forbidden(error.to_string()),
         FileError::Invalid(reason) => ApiError::bad_request(reason),

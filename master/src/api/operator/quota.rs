@@ -24,15 +24,15 @@ use crate::state::cluster::quota::{QuotaPrecondition, QuotaUpdate};
 const NAMES_MAX: usize = 256;
 
 /// POST /quota and DELETE /quota/<role>.
-pub(crate) async fn write(app: &App, incoming: &mut ApiRequest) -> Result<Response, ApiError> {
-    if incoming.head.method == Method::DELETE {
-        let role = role_from_path(incoming.head.uri.path())?;
-        return remove(app, incoming, &role).await;
+pub(crate) async fn write(app: &App, request: &mut ApiRequest) -> Result<Response, ApiError> {
+    if request.head.method == Method::DELETE {
+        let role = role_from_path(request.head.uri.path())?;
+        return remove(app, request, &role).await;
     }
-    let body = incoming.bytes().await?;
+    let body = request.bytes().await?;
     let quota_request: QuotaRequest = proto::json::decode(&body)
         .map_err(|error| ApiError::from_json("Failed to parse set quota request JSON", error))?;
-    set(app, incoming, quota_request).await
+    set(app, request, quota_request).await
 }
 
 /// Extracts the role from `/quota/<role>`.
@@ -66,12 +66,12 @@ pub(crate) async fn update(
 /// SET_QUOTA.
 pub(crate) async fn set(
     app: &App,
-    incoming: &ApiRequest,
+    request: &ApiRequest,
     quota_request: QuotaRequest,
 ) -> Result<Response, ApiError> {
     let force = quota_request.force();
     let configs = vec![convert::quota::request_from_wire(quota_request)?];
-    change(app, incoming, QuotaUpdate { configs, force, prior: QuotaPrecondition::Without }).await
+    change(app, request, QuotaUpdate { configs, force, prior: QuotaPrecondition::Without }).await
 }
 
 /// REMOVE_QUOTA.
@@ -132,12 +132,12 @@ mod tests {
 
     #[test]
     fn role_is_parsed_from_the_path() {
-        let named = |path: &str| role_from_path(path).ok();
+        let role_of = |path: &str| role_from_path(path).ok();
         for path in ["/quota/ads", "/master/quota/ads", "/quota/ads/", "//quota//ads"] {
-            assert_eq!(named(path).as_deref(), Some("ads"), "{path}");
+            assert_eq!(role_of(path).as_deref(), Some("ads"), "{path}");
         }
-        assert_eq!(named("/quota/quota").as_deref(), Some("quota"));
-        assert_eq!(named("/quota/a%2Fb").as_deref(), Some("a/b"));
-        assert_eq!(named("/quota/"), None);
+        assert_eq!(role_of("/quota/quota").as_deref(), Some("quota"));
+        assert_eq!(role_of("/quota/a%2Fb").as_deref(), Some("a/b"));
+        assert_eq!(role_of("/quota/"), None);
     }
 }

@@ -22,7 +22,8 @@ use crate::state::command::CommandKind;
 /// Handles `/teardown`, which takes `frameworkId=…` in a form body.
 pub(crate) async fn legacy(app: &App, request: &mut ApiRequest) -> Result<Response, ApiError> {
     let body = request.bytes().await?;
-    let malformed = |why: &dyn std::fmt::Display| format!("Unable to decode query string: {why}");
+    let malformed =
+        |reason: &dyn std::fmt::Display| format!("Unable to decode query string: {reason}");
     let text = std::str::from_utf8(&body)
         .map_err(|_| ApiError::bad_request(malformed(&"the body is not UTF-8")))?;
     let fields = form::parse(text).map_err(|error| ApiError::bad_request(malformed(&error)))?;
@@ -44,7 +45,7 @@ pub(crate) async fn call(
 
 async fn remove(app: &App, request: &ApiRequest, id: &str) -> Result<Response, ApiError> {
     let options = Options::of(request)?;
-    let framework_id = FrameworkId::parse(id).map_err(|_| unknown())?;
+    let framework_id = FrameworkId::parse(id).map_err(|_| unknown_framework())?;
     let kind = CommandKind::RemoveFramework { framework_id: framework_id.clone(), expected: None };
     request.set_command(&kind);
     let state = app.view(request, Consistency::Linearizable).await?.state;
@@ -72,17 +73,17 @@ fn authorize(
         options.key.as_ref()?;
         state.completed_frameworks().find(|framework| framework.id == *framework_id)
     };
-    let framework = state.framework(framework_id).or_else(removed).ok_or_else(unknown)?;
+    let framework = state.framework(framework_id).or_else(removed).ok_or_else(unknown_framework)?;
     let owner = framework.info.principal.as_ref().map(|owner| owner.as_str());
-    let may =
+    let is_allowed =
         app.config.authorizer.may(request.principal.as_ref(), Action::TeardownFramework, owner);
-    if may {
+    if is_allowed {
         Ok(())
     } else {
         Err(ApiError::Forbidden(format!("not authorized to tear down {framework_id}")))
     }
 }
 
-fn unknown() -> ApiError {
+fn unknown_framework() -> ApiError {
     ApiError::bad_request("No framework found with specified ID")
 }

@@ -14,9 +14,9 @@ use super::v1_messages::tasks::view;
 use crate::state::{Agent, Framework, Task};
 
 /// The maximum number of agents serialized together.
-const PART_AGENTS: usize = 256;
+const AGENTS_PER_PART: usize = 256;
 /// The maximum number of tasks in a run.
-const RUN_TASKS: usize = 256;
+const TASKS_PER_RUN: usize = 256;
 /// The cost of serializing an agent, in tasks.
 const AGENT_WEIGHT: usize = 4;
 /// Above this many agents, a separate thread costs less than scanning them inline.
@@ -37,17 +37,17 @@ pub(crate) struct TaskList(Vec<Run>);
 /// One or more consecutive tasks.
 enum Run {
     /// An unfiltered subtree of a framework's tasks.
-    Whole(Trie<TaskId, Arc<Task>>),
+    Subtree(Trie<TaskId, Arc<Task>>),
     /// Individually selected tasks. Cloning each `Arc` costs a third as much as serializing the
     /// task.
-    Picked(Vec<Arc<Task>>),
+    Selected(Vec<Arc<Task>>),
 }
 
 impl TaskList {
-    fn pick<'a>(&mut self, tasks: impl Iterator<Item = &'a Arc<Task>>) {
+    fn push_selected<'a>(&mut self, tasks: impl Iterator<Item = &'a Arc<Task>>) {
         let mut rest = tasks.cloned().peekable();
         while rest.peek().is_some() {
-            self.0.push(Run::Picked(rest.by_ref().take(RUN_TASKS).collect()));
+            self.0.push(Run::Selected(rest.by_ref().take(TASKS_PER_RUN).collect()));
         }
     }
 }
@@ -56,37 +56,37 @@ impl Tasks {
     /// Returns the tasks of a framework that the caller may view.
     pub(crate) fn of(context: &ReadContext<'_>, framework: &Framework) -> Self {
         let mut tasks = Self::default();
-        let is_visible = |task: &&Arc<Task>| context.sees_task(framework, task);
+        let is_visible = |task: &&Arc<Task>| context.can_view_task(framework, task);
         // Skip filtering where possible: inspecting a task costs a fifth as much as serializing it.
         let needs_no_filter =
             context.viewer.can_view_all_tasks() && framework.unreachable_tasks == 0;
-        for part in framework.tasks.split(RUN_TASKS) {
+        for part in framework.tasks.split(TASKS_PER_RUN) {
             if !needs_no_filter {
                 let visible = part.values().filter(is_visible);
                 let (reachable, unreachable): (Vec<_>, Vec<_>) =
                     visible.partition(|task| Reachability::of(task) == Reachability::Reachable);
                 if reachable.len() < part.len() {
-                    tasks.reachable.pick(reachable.into_iter());
-                    tasks.unreachable.pick(unreachable.into_iter());
+                    tasks.reachable.push_selected(reachable.into_iter());
+                    tasks.unreachable.push_selected(unreachable.into_iter());
                     continue;
                 }
             }
-            tasks.reachable.0.push(Run::Whole(part));
+            tasks.reachable.0.push(Run::Subtree(part));
         }
-        tasks.completed.pick(framework.completed_tasks.values().filter(is_visible));
+        tasks.completed.push_selected(framework.completed_tasks.values().filter(is_visible));
         tasks
     }
 
     /// Returns the tasks of all frameworks. Every task of a removed framework counts as completed.
     pub(crate) fn all(context: &ReadContext<'_>) -> Self {
         let mut all = Self::default();
-        for own in context.frameworks().map(|framework| Self::of(context, framework)) {
-            all.reachable.0.extend(own.reachable.0);
-            all.unreachable.0.extend(own.unreachable.0);
-            all.completed.0.extend(own.completed.0);
+        for tasks in context.frameworks().map(|framework| Self::of(context, framework)) {
+            all.reachable.0.extend(tasks.reachable.0);
+            all.unreachable.0.extend(tasks.unreachable.0);
+            all.completed.0.extend(tasks.completed.0);
         }
-        for own in context.completed_frameworks().map(|framework| Self::of(context, framework)) {
-            let lists = [own.reachable, own.unreachable, own.completed];
+        for tasks in context.completed_frameworks().map(|framework| Self::of(context, framework)) {
+            let lists = [tasks.reachable, tasks.unreachable, tasks.completed];
             all.completed.0.extend(lists.into_iter().flat_map(|list| list.0));
         }
         all
@@ -96,16 +96,16 @@ impl Tasks {
 impl Run {
     fn len(&self) -> usize {
         match self {
-            Self::Whole(tasks) => tasks.len(),
-            Self::Picked(tasks) => tasks.len(),
+            Self::Subtree(tasks) => tasks.len(),
+            Self::Selected(tasks) => tasks.len(),
         }
     }
 
     fn tasks(&self) -> Vec<&Arc<Task>> {
         let mut all = Vec::with_capacity(self.len());
         match self {
-            Self::Whole(tasks) => all.extend(tasks.values()),
-            Self::Picked(tasks) => all.extend(tasks),
+            Self::Subtree(tasks) => all.extend(tasks.values()),
+            Self::Selected(tasks) => all.extend(tasks),
         }
         all
     }
@@ -114,7 +114,7 @@ impl Run {
 impl StreamedBody {
     /// Appends content that needs a scan of the cluster. In a large cluster, scans run in parallel
     /// on blocking threads.
-    pub(crate) fn gather(
+    pub(crate) fn append_scan(
         &mut self,
         source: &Arc<OwnedReadContext>,
         scan: impl FnOnce(&Arc<OwnedReadContext>) -> Self + Send + 'static,
@@ -124,17 +124,17 @@ impl StreamedBody {
         if is_large { self.defer(move || scan(&source)) } else { self.append(scan(&source)) }
     }
 
-    /// Appends tasks. `print` receives one run at a time and writes the separators within it.
+    /// Appends tasks. `write` receives one run at a time and writes the separators within it.
     pub(crate) fn tasks(
         &mut self,
         list: TaskList,
         separator: Separator,
-        print: impl Fn(RenderedTasks<'_, '_>, &mut Vec<u8>) + Copy + Send + 'static,
+        write: impl Fn(RenderedTasks<'_, '_>, &mut Vec<u8>) + Copy + Send + 'static,
     ) {
         for (index, run) in list.0.into_iter().enumerate() {
             self.part(run.len(), move |out| {
                 separator.write_before(index, out);
-                print(&mut prefetch::tasks(run.tasks()).map(|task| view(task)), out);
+                write(&mut prefetch::tasks(run.tasks()).map(|task| view(task)), out);
             });
         }
     }
@@ -145,18 +145,18 @@ impl StreamedBody {
         source: &Arc<OwnedReadContext>,
         agents: impl Iterator<Item = &'a Arc<Agent>>,
         separator: Separator,
-        print: impl for<'p> Fn(&ReadContext<'p>, &'p Agent, &mut Vec<u8>) + Copy + Send + 'static,
+        write: impl for<'p> Fn(&ReadContext<'p>, &'p Agent, &mut Vec<u8>) + Copy + Send + 'static,
     ) {
         let all: Vec<_> = agents.cloned().collect();
         let mut rest = all.into_iter();
-        for begin in (0..rest.len()).step_by(PART_AGENTS) {
-            let chunk: Vec<_> = rest.by_ref().take(PART_AGENTS).collect();
+        for begin in (0..rest.len()).step_by(AGENTS_PER_PART) {
+            let chunk: Vec<_> = rest.by_ref().take(AGENTS_PER_PART).collect();
             let source = Arc::clone(source);
             self.part(AGENT_WEIGHT * chunk.len(), move |out| {
                 let context = source.context();
                 for (index, agent) in (begin..).zip(prefetch::agents(&chunk)) {
                     separator.write_before(index, out);
-                    print(&context, agent, out);
+                    write(&context, agent, out);
                 }
             });
         }

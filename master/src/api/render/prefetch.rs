@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use branches::prefetch_read_data;
 
-use crate::state::frameworks::tasks::TaskKind;
+use crate::state::frameworks::tasks::TaskDefinition;
 use crate::state::{Agent, Task};
 
 /// The prefetch distance per stage, in records.
@@ -33,7 +33,7 @@ pub(crate) fn tasks<'a>(
     let parts = |task: &Task| {
         fetch(task.task_id.as_str());
         fetch(task.agent_id.as_str());
-        fetch::<TaskKind>(task);
+        fetch::<TaskDefinition>(task);
         task.boxed_status().into_iter().for_each(fetch);
     };
     walk(all, parts, |task| {

@@ -68,7 +68,7 @@ impl<'a> ReadContext<'a> {
         let tasks = framework.tasks.values().map(AsRef::as_ref);
         tasks
             .filter(move |task: &&Task| Reachability::of(task) == reachability)
-            .filter(move |task| context.sees_task(framework, task))
+            .filter(move |task| context.can_view_task(framework, task))
     }
 
     /// Returns a framework's visible current tasks, reachable ones first.
@@ -87,7 +87,7 @@ impl<'a> ReadContext<'a> {
     ) -> impl Iterator<Item = &'a Task> + use<'a> {
         let context = *self;
         let tasks = framework.completed_tasks.values().map(AsRef::as_ref);
-        tasks.filter(move |task: &&Task| context.sees_task(framework, task))
+        tasks.filter(move |task: &&Task| context.can_view_task(framework, task))
     }
 
     /// Returns a framework's executors that the caller may view.
@@ -99,15 +99,16 @@ impl<'a> ReadContext<'a> {
         let viewer = self.viewer;
         usage.executors(&framework.id).iter().filter(move |running| {
             viewer.can_view_all_executors() || {
-                let user =
-                    stored_info::executor(running.executor).command.and_then(|given| given.user);
+                let user = stored_info::executor(running.executor)
+                    .command
+                    .and_then(|command| command.user);
                 viewer.can_view_executor(&framework.info, user.as_deref())
             }
         })
     }
 
     /// Returns whether the caller may view a task.
-    pub(crate) fn sees_task(&self, framework: &Framework, task: &Task) -> bool {
+    pub(crate) fn can_view_task(&self, framework: &Framework, task: &Task) -> bool {
         self.viewer.can_view_all_tasks()
             || self.viewer.can_view_task(&framework.info, stored_info::task(task).user())
     }

@@ -154,13 +154,13 @@ mod tests {
     #[tokio::test]
     async fn lists_of_any_length_are_complete() {
         let request = Request::builder().uri("/api/v1/agents?jsonp=f").body(Body::empty()).unwrap();
-        let incoming = ApiRequest::new(request, SourceAddr("test".into()));
+        let api_request = ApiRequest::new(request, SourceAddr("test".into()));
         for (count, width) in
             [(0, 0), (1, 1), (1, LIST_PART_BYTES), (3, LIST_PART_BYTES), (9_000, 40)]
         {
             let entries: Vec<String> =
                 (0..count).map(|number| format!("{number:width$}")).collect();
-            let body = list(&incoming, entries.iter()).unwrap().into_body();
+            let body = list(&api_request, entries.iter()).unwrap().into_body();
             let sent = axum::body::to_bytes(body, usize::MAX).await.unwrap();
             assert_eq!(sent, format!("f({});", serde_json::to_string(&entries).unwrap()));
         }

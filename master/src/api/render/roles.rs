@@ -61,9 +61,9 @@ struct RoleTotals<'a> {
     offered: Sums,
     /// Allocated resources that are neither reserved nor revocable. Reservations are counted
     /// separately.
-    plain: Sums,
+    unreserved: Sums,
     /// Reservations on unreachable and unregistered agents. They count against quota.
-    absent: Sums,
+    reserved_on_absent: Sums,
     /// The resources allocated or offered to this exact role, with allocation info.
     in_use: Resources,
 }
@@ -130,7 +130,11 @@ impl<'a> RoleEntry<'a> {
                     .collect(),
                 limit: limits.collect(),
                 // Reservations count as consumed even if they are unused.
-                consumed: totals.reserved.plus(&totals.absent).plus(&totals.plain).amounts(),
+                consumed: totals
+                    .reserved
+                    .plus(&totals.reserved_on_absent)
+                    .plus(&totals.unreserved)
+                    .amounts(),
             },
             resources: totals.allocated.plus(&totals.offered).amounts(),
             allocated: totals.allocated.amounts(),
@@ -171,10 +175,10 @@ fn role_totals<'a>(context: &ReadContext<'a>) -> BTreeMap<Role, RoleTotals<'a>> 
             }
         }
         for ((_, role), resources) in &agent.used_by {
-            let is_plain = |r: &&Resource| !r.is_reserved() && !r.revocable;
+            let is_unreserved = |r: &&Resource| !r.is_reserved() && !r.revocable;
             totals.update_with_ancestors(role, |sums| {
                 resources.iter().for_each(|resource| sums.allocated.add(resource));
-                resources.iter().filter(is_plain).for_each(|r| sums.plain.add(r));
+                resources.iter().filter(is_unreserved).for_each(|r| sums.unreserved.add(r));
             });
             totals.entry(role).in_use.add_all(&allocated_to(resources, role));
         }
@@ -182,7 +186,7 @@ fn role_totals<'a>(context: &ReadContext<'a>) -> BTreeMap<Role, RoleTotals<'a>> 
     let absent = context.view.state.agents().filter(|agent| !agent.is_counted());
     for resource in absent.flat_map(|agent| agent.total.iter()) {
         if let Some(role) = resource.reservation_role() {
-            totals.update_with_ancestors(role, |sums| sums.absent.add(resource));
+            totals.update_with_ancestors(role, |sums| sums.reserved_on_absent.add(resource));
         }
     }
     for offer in context.offers.iter() {
@@ -198,8 +202,9 @@ fn role_totals<'a>(context: &ReadContext<'a>) -> BTreeMap<Role, RoleTotals<'a>> 
         }
     }
     let state = &context.view.state;
-    let ruled = state.quotas().map(|(role, _)| role).chain(state.weights().map(|(role, _)| role));
-    ruled
+    let configured =
+        state.quotas().map(|(role, _)| role).chain(state.weights().map(|(role, _)| role));
+    configured
         .chain(state.guarded_roles().iter())
         .for_each(|role| totals.update_with_ancestors(role, |_| {}));
     totals.0

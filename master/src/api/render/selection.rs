@@ -88,8 +88,8 @@ impl Selection {
     pub(crate) fn matches_labels(&self, labels: &[Label]) -> bool {
         self.labels.iter().all(|(key, value)| {
             labels.iter().any(|label| {
-                let own = label.value.as_ref().map_or("", |own| own.as_str());
-                label.key.as_str() == key && value.as_ref().is_none_or(|value| value == own)
+                let actual = label.value.as_ref().map_or("", |actual| actual.as_str());
+                label.key.as_str() == key && value.as_ref().is_none_or(|value| value == actual)
             })
         })
     }

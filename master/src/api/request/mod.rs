@@ -187,11 +187,11 @@ impl ApiRequest {
             return;
         }
         let drain = async {
-            let mut left = DISCARD_BYTES_MAX;
+            let mut remaining = DISCARD_BYTES_MAX;
             while let Some(Ok(frame)) = body.frame().await {
                 let bytes = frame.data_ref().map_or(0, Bytes::len);
-                match left.checked_sub(bytes) {
-                    Some(rest) => left = rest,
+                match remaining.checked_sub(bytes) {
+                    Some(rest) => remaining = rest,
                     None => break,
                 }
             }
@@ -203,23 +203,23 @@ impl ApiRequest {
 
 async fn collect(body: &mut Body, bytes_max: usize) -> Result<Bytes, ApiError> {
     let mut collected: Vec<u8> = Vec::new();
-    let mut only: Option<Bytes> = None;
+    let mut single_frame: Option<Bytes> = None;
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|_| ApiError::bad_request("The request body is incomplete"))?;
         let Ok(data) = frame.into_data() else { continue };
-        if collected.len() + only.as_ref().map_or(0, Bytes::len) + data.len() > bytes_max {
+        if collected.len() + single_frame.as_ref().map_or(0, Bytes::len) + data.len() > bytes_max {
             return Err(too_large());
         }
         // The common body is one frame, which needs no copy.
-        match only.take() {
-            None if collected.is_empty() => only = Some(data),
+        match single_frame.take() {
+            None if collected.is_empty() => single_frame = Some(data),
             first => {
                 collected.extend(first.iter().flatten());
                 collected.extend_from_slice(&data);
             }
         }
     }
-    Ok(only.unwrap_or_else(|| collected.into()))
+    Ok(single_frame.unwrap_or_else(|| collected.into()))
 }
 
 const fn too_large() -> ApiError {
@@ -239,10 +239,10 @@ mod tests {
     #[tokio::test]
     async fn bodies_within_the_limit() {
         for chunks in [vec![], vec![vec![1; 10]], vec![vec![1; 3], vec![2; 4], vec![], vec![3]]] {
-            let whole = chunks.concat();
+            let expected = chunks.concat();
             let mut api_request = request_with_body(chunks);
-            assert_eq!(api_request.bytes().await.unwrap(), whole);
-            assert_eq!(api_request.bytes().await.unwrap(), whole, "a second time");
+            assert_eq!(api_request.bytes().await.unwrap(), expected);
+            assert_eq!(api_request.bytes().await.unwrap(), expected, "a second time");
         }
         let mut full = request_with_body(vec![vec![0; BODY_BYTES_MAX - 1], vec![0; 1]]);
         assert_eq!(full.bytes().await.unwrap().len(), BODY_BYTES_MAX);

@@ -7,7 +7,7 @@ use super::error::ApiError;
 
 /// Returns the media type of the request body.
 pub(crate) fn request_media(headers: &HeaderMap) -> Result<Media, ApiError> {
-    media::of_request(headers).map_err(|untyped| match untyped {
+    media::of_request(headers).map_err(|error| match error {
         ContentTypeError::Missing => {
             ApiError::bad_request("Expecting 'Content-Type' to be present")
         }

@@ -155,8 +155,8 @@ mod tests {
             request = request.header(*name, *value);
         }
         let request = request.body(Body::empty()).unwrap();
-        let incoming = ApiRequest::new(request, SourceAddr("test".into()));
-        Options::of(&incoming).map_err(|failure| failure.status().as_u16())
+        let api_request = ApiRequest::new(request, SourceAddr("test".into()));
+        Options::of(&api_request).map_err(|failure| failure.status().as_u16())
     }
 
     #[test]

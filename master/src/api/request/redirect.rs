@@ -46,41 +46,41 @@ impl LeaderWatch {
         leader_location(&self.leadership.borrow())
     }
 
-    /// Locates the leader for a read, ignoring this master's own term `failed`. If there is none,
+    /// Locates the leader for a read, ignoring this master's own `failed_term`. If there is none,
     /// waits only during a leadership transfer, until its `handover` deadline.
     pub(crate) async fn locate_for_read(
         &self,
-        failed: Option<Term>,
+        failed_term: Option<Term>,
         handover: Option<Instant>,
     ) -> LeaderLocation {
-        let now = match self.leader_location() {
-            LeaderLocation::Local(term) if failed == Some(term) => LeaderLocation::Unknown,
-            now => now,
+        let current = match self.leader_location() {
+            LeaderLocation::Local(term) if failed_term == Some(term) => LeaderLocation::Unknown,
+            current => current,
         };
-        match (&now, handover) {
+        match (&current, handover) {
             (LeaderLocation::Unknown, Some(deadline)) => {
-                self.wait_for_leader(failed, deadline).await.unwrap_or(LeaderLocation::Unknown)
+                self.wait_for_leader(failed_term, deadline).await.unwrap_or(LeaderLocation::Unknown)
             }
-            _ => now,
+            _ => current,
         }
     }
 
     /// Waits until the leadership differs from the current one.
     pub(crate) async fn changed(&self) {
         let mut leadership = self.leadership.clone();
-        let now = leadership.borrow_and_update().clone();
+        let current = leadership.borrow_and_update().clone();
         // The sender is dropped only at shutdown.
-        let _ = leadership.wait_for(|later| *later != now).await;
+        let _ = leadership.wait_for(|later| *later != current).await;
     }
 
-    /// Waits until `deadline` for a leader other than this master in term `failed`.
+    /// Waits until `deadline` for a leader other than this master in `failed_term`.
     ///
     /// # Errors
     ///
     /// Fails if too many calls are already waiting.
     pub(crate) async fn wait_for_leader(
         &self,
-        failed: Option<Term>,
+        failed_term: Option<Term>,
         deadline: Instant,
     ) -> Result<LeaderLocation, ApiError> {
         let Ok(_permit) = self.waiters.try_acquire() else {
@@ -90,13 +90,13 @@ impl LeaderWatch {
             });
         };
         let mut leadership = self.leadership.clone();
-        let settled = leadership.wait_for(|now| match leader_location(now) {
-            LeaderLocation::Local(term) => failed != Some(term),
+        let settled = leadership.wait_for(|current| match leader_location(current) {
+            LeaderLocation::Local(term) => failed_term != Some(term),
             LeaderLocation::Remote(_) => true,
             LeaderLocation::Unknown => false,
         });
         Ok(match tokio::time::timeout_at(deadline, settled).await {
-            Ok(Ok(now)) => leader_location(&now),
+            Ok(Ok(current)) => leader_location(&current),
             Err(_) => LeaderLocation::Unknown,
             // This master is shutting down, so leadership will not change again.
             Ok(Err(_)) => match self.leader_location() {
@@ -162,12 +162,12 @@ mod tests {
             leader_watch.wait_for_leader(None, deadline).await,
             Ok(LeaderLocation::Local(Term(4)))
         );
-        let (held, ()) =
+        let (found, ()) =
             tokio::join!(leader_watch.wait_for_leader(Some(Term(4)), deadline), async {
                 tx.send_replace(Leadership::Unknown);
                 tx.send_replace(Leadership::Leading { term: Term(5) });
             });
-        assert_eq!(held, Ok(LeaderLocation::Local(Term(5))));
+        assert_eq!(found, Ok(LeaderLocation::Local(Term(5))));
     }
 
     #[tokio::test]
@@ -194,8 +194,8 @@ mod tests {
             });
         assert_eq!(settled, LeaderLocation::Remote("h:5051".to_owned()));
         drop(tx);
-        let held = leader_watch.wait_for_leader(None, Instant::now() + LEADER_WAIT_MAX).await;
-        assert_eq!(held, Ok(LeaderLocation::Remote("h:5051".to_owned())));
+        let found = leader_watch.wait_for_leader(None, Instant::now() + LEADER_WAIT_MAX).await;
+        assert_eq!(found, Ok(LeaderLocation::Remote("h:5051".to_owned())));
     }
 
     #[tokio::test]
@@ -203,9 +203,9 @@ mod tests {
         let (tx, rx) = watch::channel(Leadership::Leading { term: Term(4) });
         let leader_watch = LeaderWatch::new(rx);
         drop(tx);
-        let held =
+        let found =
             leader_watch.wait_for_leader(Some(Term(4)), Instant::now() + LEADER_WAIT_MAX).await;
-        assert_eq!(held, Ok(LeaderLocation::Unknown));
+        assert_eq!(found, Ok(LeaderLocation::Unknown));
     }
 
     #[tokio::test]

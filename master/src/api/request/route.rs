@@ -166,9 +166,10 @@ pub(crate) fn resolve(path: &str) -> Option<Route> {
     let segments: Vec<&str> = segments.iter().map(AsRef::as_ref).collect();
     let path = segments.join("/");
     // Compare the joined path and the segment count: an escaped slash is not a separator.
-    let is =
+    let is_match =
         |known: &str, path: &str, count: usize| known == path && known.split('/').count() == count;
-    if let Some((_, route)) = EXACT.iter().find(|(exact, _)| is(exact, &path, segments.len())) {
+    if let Some((_, route)) = EXACT.iter().find(|(exact, _)| is_match(exact, &path, segments.len()))
+    {
         return Some(route.clone());
     }
     match segments.as_slice() {
@@ -189,7 +190,8 @@ pub(crate) fn resolve(path: &str) -> Option<Route> {
     }
     let mut prefix = path.as_str();
     for count in (1..=segments.len()).rev() {
-        if let Some((_, route)) = PREFIXES.iter().find(|(known, _)| is(known, prefix, count)) {
+        if let Some((_, route)) = PREFIXES.iter().find(|(known, _)| is_match(known, prefix, count))
+        {
             return Some(route.clone());
         }
         let rest = prefix.len() - segments[count - 1].len();

@@ -23,7 +23,7 @@ pub(crate) fn add_headers(
     }
     let headers = response.headers_mut();
     headers.insert(APPLIED_INDEX, HeaderValue::from(applied.0));
-    if let Some(age) = handle.status().age {
+    if let Some(age) = handle.status().staleness {
         let age = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
         headers.insert(AGE_MS, HeaderValue::from(age));
     }

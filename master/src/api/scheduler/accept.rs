@@ -50,8 +50,8 @@ pub(super) async fn to_request(
     let info = Arc::clone(&framework.info);
     let mut validator = AcceptValidator {
         authorizer: &app.config.authorizer,
-        admits_root: app.config.admits_root,
-        under: OfferTarget::of(framework_id, &offers),
+        admits_root: app.config.allows_root,
+        target: OfferTarget::of(framework_id, &offers),
         created: BTreeMap::new(),
         framework_id,
         state,
@@ -101,7 +101,7 @@ struct AcceptValidator<'a> {
     framework_id: &'a FrameworkId,
     info: Arc<FrameworkInfo>,
     state: Arc<StateSnapshot>,
-    under: OfferTarget,
+    target: OfferTarget,
     /// Volumes created by earlier operations of this call, which are not in the state yet.
     created: BTreeMap<VolumeName, Resource>,
 }
@@ -114,10 +114,10 @@ impl AcceptValidator<'_> {
         match wire.r#type.and_then(|kind| Type::try_from(kind).ok()) {
             Some(Type::Launch) => {
                 let tasks = wire.launch.map(|launch| launch.task_infos).unwrap_or_default();
-                let has_id = framework_operation_id
+                let id_error = framework_operation_id
                     .is_some()
                     .then(|| operation_id_error(StatusReason::TaskInvalid));
-                self.launch(tasks, has_id.as_ref())
+                self.launch(tasks, id_error.as_ref())
             }
             Some(Type::LaunchGroup) => {
                 let refused = framework_operation_id
@@ -138,14 +138,14 @@ impl AcceptValidator<'_> {
     }
 
     fn check_operation(&mut self, operation: Operation) -> Result<Operation, String> {
-        if !self.under.is_known {
+        if !self.target.is_known {
             return Err(UNKNOWN_OFFERS.to_owned());
         }
-        let operation = operation.allocated_to(&self.under.role);
+        let operation = operation.allocated_to(&self.target.role);
         let caller = FrameworkCaller {
             principal: self.info.principal.as_ref(),
             roles: &self.info.roles,
-            allocation_role: &self.under.role,
+            allocation_role: &self.target.role,
             capabilities: &self.info.capabilities,
         };
         validate::framework_operation(&operation, &caller).map_err(|error| error.to_string())?;
@@ -170,7 +170,7 @@ impl AcceptValidator<'_> {
     /// Returns the creator of the volume that a request refers to.
     fn creator(&self, volume: &Resource) -> Option<Option<Principal>> {
         let (role, id) = (volume.reservation_role()?, volume.volume_id()?);
-        let agent = self.state.agent(&self.under.agent_id);
+        let agent = self.state.agent(&self.target.agent_id);
         let stored = agent.and_then(|agent| agent.total.find_volume(role, id));
         let found = stored.or_else(|| self.created.get(&volume_name(volume)?))?;
         Some(found.disk.as_ref()?.persistence.as_ref()?.principal.clone())
@@ -179,14 +179,14 @@ impl AcceptValidator<'_> {
     fn launch(
         &self,
         tasks: Vec<proto::mesos::v1::TaskInfo>,
-        has_id: Option<&TaskRefusal>,
+        id_error: Option<&TaskRefusal>,
     ) -> Result<Option<Step>, InvalidWire> {
         if tasks.is_empty() {
             return Ok(None);
         }
         tasks.iter().try_for_each(|task| convert::task::id_from_wire(task).map(|_| ()))?;
-        let under = self.under();
-        let parsed = tasks.iter().map(|task| RequestedTask::from_wire(task.clone(), &under));
+        let context = self.target();
+        let parsed = tasks.iter().map(|task| RequestedTask::from_wire(task.clone(), &context));
         let parsed: Vec<RequestedTask> = match parsed.collect() {
             Ok(parsed) => parsed,
             Err(error) => {
@@ -196,7 +196,7 @@ impl AcceptValidator<'_> {
             }
         };
         let tasks = parsed.into_iter().map(|parsed| {
-            let refused = has_id.cloned().or_else(|| self.check_task(&parsed));
+            let refused = id_error.cloned().or_else(|| self.check_task(&parsed));
             let (task, executor) = parsed.into_domain();
             LaunchedTask { task, executor, refused }
         });
@@ -205,14 +205,14 @@ impl AcceptValidator<'_> {
 
     /// Checks one task. Authorization comes before validation, as in Mesos.
     fn check_task(&self, parsed: &RequestedTask) -> Option<TaskRefusal> {
-        if !self.under.is_known {
+        if !self.target.is_known {
             let (reason, message) = (StatusReason::TaskInvalid, UNKNOWN_OFFERS.to_owned());
             return Some(TaskRefusal { reason, message });
         }
         if let Err(message) = self.may_run(parsed.user()) {
             return Some(TaskRefusal { reason: StatusReason::TaskUnauthorized, message });
         }
-        let invalid = parsed.check(&self.under()).err()?;
+        let invalid = parsed.check(&self.target()).err()?;
         Some(TaskRefusal { reason: StatusReason::TaskInvalid, message: invalid.to_string() })
     }
 
@@ -229,7 +229,7 @@ impl AcceptValidator<'_> {
     fn launch_group(
         &self,
         group: offer::operation::LaunchGroup,
-        has_id: Option<TaskRefusal>,
+        id_error: Option<TaskRefusal>,
     ) -> Result<Option<Step>, InvalidWire> {
         let tasks = group.task_group.tasks;
         if tasks.is_empty() {
@@ -237,10 +237,10 @@ impl AcceptValidator<'_> {
         }
         tasks.iter().try_for_each(|task| convert::task::id_from_wire(task).map(|_| ()))?;
         let invalid = |message| TaskRefusal { reason: StatusReason::TaskGroupInvalid, message };
-        let under = self.under();
-        let parsed = tasks.iter().map(|task| RequestedTask::from_wire(task.clone(), &under));
+        let context = self.target();
+        let parsed = tasks.iter().map(|task| RequestedTask::from_wire(task.clone(), &context));
         let parsed = parsed.collect::<Result<Vec<RequestedTask>, InvalidWire>>();
-        let executor = RequestedExecutor::from_wire(group.executor, &under);
+        let executor = RequestedExecutor::from_wire(group.executor, &context);
         let (parsed, executor) = match parsed.and_then(|parsed| Ok((parsed, executor?))) {
             Ok(both) => both,
             Err(error) => {
@@ -248,7 +248,7 @@ impl AcceptValidator<'_> {
                 return Ok(Some(Step::Launch { tasks }));
             }
         };
-        let refused = has_id.or_else(|| self.check_group(&executor, &parsed));
+        let refused = id_error.or_else(|| self.check_group(&executor, &parsed));
         let tasks_of = |parsed: Vec<RequestedTask>| -> Vec<TaskInfo> {
             parsed.into_iter().map(|parsed| parsed.into_domain().0).collect()
         };
@@ -271,7 +271,7 @@ impl AcceptValidator<'_> {
         executor: &RequestedExecutor,
         tasks: &[RequestedTask],
     ) -> Option<TaskRefusal> {
-        if !self.under.is_known {
+        if !self.target.is_known {
             let (reason, message) = (StatusReason::TaskGroupInvalid, UNKNOWN_OFFERS.to_owned());
             return Some(TaskRefusal { reason, message });
         }
@@ -281,16 +281,16 @@ impl AcceptValidator<'_> {
         if let Err(message) = users.try_for_each(|user| self.may_run(user)) {
             return Some(TaskRefusal { reason: StatusReason::TaskGroupUnauthorized, message });
         }
-        let invalid: InvalidTask = executor.check_group(tasks, &self.under()).err()?;
+        let invalid: InvalidTask = executor.check_group(tasks, &self.target()).err()?;
         let (reason, message) = (StatusReason::TaskGroupInvalid, invalid.to_string());
         Some(TaskRefusal { reason, message })
     }
 
-    fn under(&self) -> LaunchContext<'_> {
+    fn target(&self) -> LaunchContext<'_> {
         LaunchContext {
             framework_id: self.framework_id,
-            agent_id: &self.under.agent_id,
-            role: &self.under.role,
+            agent_id: &self.target.agent_id,
+            role: &self.target.role,
         }
     }
 }

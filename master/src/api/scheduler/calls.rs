@@ -1,6 +1,8 @@
 //! Converts every call except SUBSCRIBE into a request for the leader. A 202 means only that the
 //! call is valid; its result arrives on the event stream.
 
+use std::collections::BTreeSet;
+
 use axum::response::Response;
 use http::StatusCode;
 use proto::convert::scheduler as parts;
@@ -10,6 +12,7 @@ use proto::mesos::v1::scheduler::Call;
 use proto::mesos::v1::scheduler::call::{self, Type};
 use resources::types::id::{FrameworkId, StreamId};
 use resources::types::raw_message::RawMessage;
+use resources::types::role::Role;
 
 use super::framework::{self, Defaults, FrameworkDescription};
 use super::{STREAM_ID, accept, empty, to_api_error};
@@ -64,7 +67,7 @@ pub(super) async fn send(
     app: &App,
     request: &ApiRequest,
     call: &Call,
-    ask: SchedulerRequest,
+    to_leader: SchedulerRequest,
 ) -> Result<(), ApiError> {
     let stream_id = request.header(STREAM_ID).map(StreamId::parse);
     let call = SchedulerCall {
@@ -73,9 +76,9 @@ pub(super) async fn send(
         stream_id: stream_id.map(|parsed| parsed.unwrap_or_else(|_| unmatched_stream_id())),
         principal: request.principal.clone(),
         source: request.source.clone(),
-        request: ask,
+        request: to_leader,
     };
-    app.handle.schedule(call).await.map_err(|refusal| to_api_error(app, request, refusal))
+    app.handle.scheduler_call(call).await.map_err(|refusal| to_api_error(app, request, refusal))
 }
 
 fn unmatched_stream_id() -> StreamId {
@@ -144,12 +147,12 @@ fn convert_stateless(kind: Type, call: &mut Call) -> Result<SchedulerRequest, In
             }
         }
         Type::AcceptInverseOffers => {
-            let answer = required("accept_inverse_offers", call.accept_inverse_offers.take())?;
-            answer_inverse(&answer.inverse_offer_ids, true, answer.filters.as_ref())
+            let response = required("accept_inverse_offers", call.accept_inverse_offers.take())?;
+            inverse_offer_response(&response.inverse_offer_ids, true, response.filters.as_ref())
         }
         Type::DeclineInverseOffers => {
-            let answer = required("decline_inverse_offers", call.decline_inverse_offers.take())?;
-            answer_inverse(&answer.inverse_offer_ids, false, answer.filters.as_ref())
+            let response = required("decline_inverse_offers", call.decline_inverse_offers.take())?;
+            inverse_offer_response(&response.inverse_offer_ids, false, response.filters.as_ref())
         }
         Type::Request | Type::Unknown | Type::Subscribe | Type::Accept | Type::UpdateFramework => {
             SchedulerRequest::Request
@@ -165,7 +168,7 @@ fn kill(kill: &v1::scheduler::call::Kill) -> Result<SchedulerRequest, InvalidWir
     })
 }
 
-fn answer_inverse(
+fn inverse_offer_response(
     ids: &[v1::OfferId],
     is_accepted: bool,
     filters: Option<&v1::Filters>,
@@ -177,9 +180,9 @@ fn answer_inverse(
 /// Builds REVIVE or SUPPRESS. A call with an invalid role is accepted and has no effect.
 fn with_roles(
     texts: Option<Vec<String>>,
-    ask: impl FnOnce(std::collections::BTreeSet<resources::types::role::Role>) -> SchedulerRequest,
+    to_leader: impl FnOnce(BTreeSet<Role>) -> SchedulerRequest,
 ) -> SchedulerRequest {
-    parts::roles(&texts.unwrap_or_default()).map_or(SchedulerRequest::Request, ask)
+    parts::roles(&texts.unwrap_or_default()).map_or(SchedulerRequest::Request, to_leader)
 }
 
 fn reconcile(wanted: &call::Reconcile) -> Result<SchedulerRequest, InvalidWire> {

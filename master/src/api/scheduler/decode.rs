@@ -61,12 +61,12 @@ pub(super) fn check(
         Type::Shutdown => expect(call.shutdown.is_some(), "shutdown"),
         Type::Acknowledge => {
             expect(call.acknowledge.is_some(), "acknowledge")?;
-            uuid(call.acknowledge.as_ref().map_or(&[], |acknowledged| &acknowledged.uuid))
+            check_uuid(call.acknowledge.as_ref().map_or(&[], |acknowledged| &acknowledged.uuid))
         }
         Type::AcknowledgeOperationStatus => {
             let acknowledged = call.acknowledge_operation_status.as_ref();
             expect(acknowledged.is_some(), "acknowledge_operation_status")?;
-            uuid(acknowledged.map_or(&[], |acknowledged| &acknowledged.uuid))?;
+            check_uuid(acknowledged.map_or(&[], |acknowledged| &acknowledged.uuid))?;
             let has_agent = acknowledged.is_some_and(|known| known.agent_id.is_some());
             expect(has_agent, "acknowledge_operation_status.agent_id")
         }
@@ -79,7 +79,7 @@ pub(super) fn check(
         Type::UpdateFramework => {
             let update = call.update_framework.as_ref();
             expect(update.is_some(), "update_framework")?;
-            same_id(call, update.map(|update| &update.framework_info), "update_framework")
+            check_same_id(call, update.map(|update| &update.framework_info), "update_framework")
         }
         Type::Subscribe | Type::Unknown | Type::Teardown | Type::Revive | Type::Suppress => Ok(()),
     }
@@ -88,19 +88,25 @@ pub(super) fn check(
 fn check_subscribe(call: &Call, authenticated: Option<&Principal>) -> Result<(), ApiError> {
     let info = call.subscribe.as_ref().map(|subscribe| &subscribe.framework_info);
     expect(info.is_some(), "subscribe")?;
-    same_id(call, info, "subscribe")?;
-    let named = info.and_then(|info| info.principal.as_deref());
-    match (authenticated, named) {
-        (Some(principal), Some(named)) if principal.as_str() != named => Err(invalid(&format!(
-            "Authenticated principal '{principal}' does not match principal '{named}' set in \
-                 `FrameworkInfo`"
-        ))),
+    check_same_id(call, info, "subscribe")?;
+    let declared = info.and_then(|info| info.principal.as_deref());
+    match (authenticated, declared) {
+        (Some(principal), Some(declared)) if principal.as_str() != declared => {
+            Err(invalid(&format!(
+                "Authenticated principal '{principal}' does not match principal '{declared}' set \
+                 in `FrameworkInfo`"
+            )))
+        }
         _ => Ok(()),
     }
 }
 
 /// Checks that the call and its `FrameworkInfo` have the same id. An empty id counts as absent.
-fn same_id(call: &Call, info: Option<&v1::FrameworkInfo>, member: &str) -> Result<(), ApiError> {
+fn check_same_id(
+    call: &Call,
+    info: Option<&v1::FrameworkInfo>,
+    member: &str,
+) -> Result<(), ApiError> {
     let text = |id: Option<&v1::FrameworkId>| id.map(|id| id.value.clone()).unwrap_or_default();
     let (outer, inner) =
         (text(call.framework_id.as_ref()), text(info.and_then(|info| info.id.as_ref())));
@@ -111,7 +117,7 @@ fn same_id(call: &Call, info: Option<&v1::FrameworkInfo>, member: &str) -> Resul
     }
 }
 
-fn uuid(bytes: &[u8]) -> Result<(), ApiError> {
+fn check_uuid(bytes: &[u8]) -> Result<(), ApiError> {
     match bytes.len() {
         UUID_BYTES => Ok(()),
         other => Err(invalid(&format!("Not a valid UUID: 'uuid' has {other} bytes, not 16"))),

@@ -32,7 +32,7 @@ const STREAM_ID: HeaderName = HeaderName::from_static("mesos-stream-id");
 
 /// Handles `POST /api/v1/scheduler`.
 pub(super) async fn call(app: &App, request: &mut ApiRequest) -> Result<Response, ApiError> {
-    admit(app, request).await?;
+    require_leader(app, request).await?;
     if request.head.method != Method::POST {
         let received = request.head.method.clone();
         return Err(ApiError::MethodNotAllowed { allowed: &[Method::POST], received });
@@ -78,12 +78,12 @@ pub(super) async fn call(app: &App, request: &mut ApiRequest) -> Result<Response
 
 /// Checks leadership before method and body. Without a leader, the body is decoded first to decide
 /// whether to wait briefly: SUBSCRIBE and malformed calls do not wait.
-async fn admit(app: &App, request: &mut ApiRequest) -> Result<(), ApiError> {
+async fn require_leader(app: &App, request: &mut ApiRequest) -> Result<(), ApiError> {
     match app.leader_watch.leader_location() {
         LeaderLocation::Local(_) => Ok(()),
         LeaderLocation::Remote(_) => Err(app.not_leader_error(request)),
         LeaderLocation::Unknown => match decode::decode(request).await {
-            Ok((kind, _)) if kind != Type::Subscribe => execute::admit(app, request).await,
+            Ok((kind, _)) if kind != Type::Subscribe => execute::require_leader(app, request).await,
             Ok(_) | Err(_) => Err(app.not_leader_error(request)),
         },
     }

@@ -75,9 +75,9 @@ fn split_large_body(mut response: Response) -> Response {
     let is_large = |bytes: &u64| *bytes > BUFFERED_BYTES_MAX as u64;
     let Some(bytes) = response.body().size_hint().exact().filter(is_large) else { return response };
     response.headers_mut().insert(CONTENT_LENGTH, bytes.into());
-    let pieces = |whole: Bytes| {
-        let starts = (0..whole.len()).step_by(BUFFERED_BYTES_MAX);
-        let piece = move |at| whole.slice(at..whole.len().min(at + BUFFERED_BYTES_MAX));
+    let pieces = |data: Bytes| {
+        let starts = (0..data.len()).step_by(BUFFERED_BYTES_MAX);
+        let piece = move |at| data.slice(at..data.len().min(at + BUFFERED_BYTES_MAX));
         stream::iter(starts.map(piece).map(Ok::<_, axum::Error>))
     };
     response.map(|body| Body::from_stream(body.into_data_stream().map_ok(pieces).try_flatten()))
@@ -205,17 +205,17 @@ mod tests {
     ) -> (DuplexStream, JoinHandle<hyper::Result<()>>) {
         let ((client, server), chunk_writer) =
             (tokio::io::duplex(capacity), ChunkWriter::default());
-        let wire = TokioIo::new(chunk_writer.wrap(server));
+        let io = TokioIo::new(chunk_writer.wrap(server));
         let service = service_fn(move |request: http::Request<_>| {
             let response = chunk_writer.clone().divert(response(Framing::of(request.version())));
             std::future::ready(Ok::<_, Infallible>(response))
         });
-        let serving = http1::Builder::new().auto_date_header(false).serve_connection(wire, service);
+        let serving = http1::Builder::new().auto_date_header(false).serve_connection(io, service);
         (client, tokio::spawn(serving))
     }
 
     /// Returns a response with two records in one slice and a third later.
-    fn three(framing: Framing) -> Response {
+    fn three_records(framing: Framing) -> Response {
         let both = ["one", "and another"].map(|record| framing.frame(record.into()).concat());
         let later = stream::once(tokio::task::yield_now())
             .flat_map(move |()| stream::iter(framing.frame("last".into())));
@@ -224,7 +224,7 @@ mod tests {
 
     async fn exchange(capacity: usize, requests: String) -> String {
         let ((mut reader, mut writer), mut all) =
-            (tokio::io::split(connect(capacity, three).0), String::new());
+            (tokio::io::split(connect(capacity, three_records).0), String::new());
         tokio::try_join!(writer.write_all(requests.as_bytes()), reader.read_to_string(&mut all))
             .unwrap();
         all
@@ -252,14 +252,14 @@ mod tests {
 
     #[tokio::test]
     async fn large_body_is_split_and_keeps_content_length() {
-        let whole: Vec<u8> = (0..=250).cycle().take(2 * BUFFERED_BYTES_MAX + 1).collect();
-        let response = ChunkWriter::default().divert(Response::new(whole.clone().into()));
-        assert_eq!(response.headers()[CONTENT_LENGTH], whole.len().to_string());
+        let data: Vec<u8> = (0..=250).cycle().take(2 * BUFFERED_BYTES_MAX + 1).collect();
+        let response = ChunkWriter::default().divert(Response::new(data.clone().into()));
+        assert_eq!(response.headers()[CONTENT_LENGTH], data.len().to_string());
         let pieces: Vec<Bytes> =
             response.into_body().into_data_stream().try_collect().await.unwrap();
         let lengths: Vec<usize> = pieces.iter().map(Bytes::len).collect();
         assert_eq!(lengths, [BUFFERED_BYTES_MAX, BUFFERED_BYTES_MAX, 1]);
-        assert_eq!(pieces.concat(), whole);
+        assert_eq!(pieces.concat(), data);
     }
 
     #[tokio::test(start_paused = true)]

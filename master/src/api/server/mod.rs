@@ -59,9 +59,9 @@ const STREAMS_MAX: u16 = 200;
 #[derive(Clone)]
 pub(crate) struct Runtimes {
     /// The runtime of the leader's event loop, for mutating calls.
-    pub(crate) calls: Runtime,
+    pub(crate) leader: Runtime,
     /// The runtime for all other requests.
-    pub(crate) others: Runtime,
+    pub(crate) general: Runtime,
 }
 
 /// Binds the public port.
@@ -92,7 +92,7 @@ fn listen(socket_address: SocketAddr) -> io::Result<TcpListener> {
 /// A running listener.
 pub(crate) struct Server {
     signals: ShutdownSignals,
-    accepting: JoinHandle<()>,
+    accept_task: JoinHandle<()>,
 }
 
 /// The signals for the two phases of shutdown.
@@ -123,8 +123,8 @@ impl Server {
         runtimes: Runtimes,
     ) -> Self {
         let signals = ShutdownSignals::default();
-        let accepting = tokio::spawn(accept(listener, tls, service, runtimes, signals.clone()));
-        Self { accepting, signals }
+        let accept_task = tokio::spawn(accept(listener, tls, service, runtimes, signals.clone()));
+        Self { accept_task, signals }
     }
 
     /// Asks clients to disconnect after their next response. A busy client thus leaves before
@@ -137,7 +137,7 @@ impl Server {
     /// Stops accepting, waits for requests in flight and closes the remaining connections.
     pub(crate) async fn shutdown(self) {
         self.signals.stop.cancel();
-        if let Err(error) = self.accepting.await {
+        if let Err(error) = self.accept_task.await {
             tracing::error!(%error, "the public listener task failed");
         }
     }
@@ -223,16 +223,16 @@ impl Connection {
             () = self.signals.stop.cancelled() => return,
         };
         if !fast_path::matches_prefix(&first[..length]) {
-            return self.serve_any(stream).await;
+            return self.serve_general(stream).await;
         }
         let peer = self.peer.clone();
         // Move the socket to the other runtime's reactor.
         match stream.park() {
             Ok(stream) => {
-                let calls = self.runtimes.calls.clone();
+                let leader_runtime = self.runtimes.leader.clone();
                 // Dropping the set aborts the task together with this one.
                 let mut serving = JoinSet::new();
-                serving.spawn_on(self.serve_calls(stream), &calls);
+                serving.spawn_on(self.serve_fast_path(stream), &leader_runtime);
                 serving.join_next().await;
             }
             Err(error) => tracing::debug!(%error, peer = %peer, "connection lost"),
@@ -241,26 +241,26 @@ impl Connection {
 
     /// Serves a connection that appears to carry mutating calls. Any other request moves it to the
     /// general runtime.
-    async fn serve_calls(self, stream: Parked) {
+    async fn serve_fast_path(self, stream: Parked) {
         let Self { service, runtimes, peer, signals, .. } = self;
         let stream = match stream.unpark() {
             Ok(stream) => stream,
             Err(error) => return tracing::debug!(%error, peer = %peer, "connection lost"),
         };
-        let (service_signals, others, source) =
-            (signals.clone(), runtimes.others.clone(), peer.clone());
+        let (service_signals, general, source) =
+            (signals.clone(), runtimes.general.clone(), peer.clone());
         let should_move = CancellationToken::new();
         let (move_signal, chunk_writer) = (should_move.clone(), ChunkWriter::default());
-        let wire = TokioIo::new(chunk_writer.wrap(stream));
+        let io = TokioIo::new(chunk_writer.wrap(stream));
         let service = service_fn(move |request: http::Request<Incoming>| {
             let version = request.version();
             let (service, signals, source) =
                 (service.clone(), service_signals.clone(), source.clone());
-            let (others, move_signal, chunk_writer) =
-                (runtimes.others.clone(), move_signal.clone(), chunk_writer.clone());
+            let (general, move_signal, chunk_writer) =
+                (runtimes.general.clone(), move_signal.clone(), chunk_writer.clone());
             async move {
                 let response =
-                    service.handle_fast_path(request, source, others, move_signal).await?;
+                    service.handle_fast_path(request, source, general, move_signal).await?;
                 Ok::<_, Infallible>(
                     signals.close_if_draining(chunk_writer.divert(response), version),
                 )
@@ -269,7 +269,7 @@ impl Connection {
         let mut builder = http1::Builder::new();
         builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIME_MAX);
         builder.writev(false).max_buf_size(BUFFER_BYTES_MAX);
-        let connection = builder.serve_connection(wire, service);
+        let connection = builder.serve_connection(io, service);
         let mut serving = Box::pin(async move {
             let mut connection = std::pin::pin!(connection);
             let ended = tokio::select! {
@@ -287,14 +287,14 @@ impl Connection {
             () = serving.as_mut() => {}
             () = should_move.cancelled() => {
                 let mut moved = JoinSet::new();
-                moved.spawn_on(serving, &others);
+                moved.spawn_on(serving, &general);
                 moved.join_next().await;
             }
         }
     }
 
-    async fn serve_any(self, stream: Stream) {
-        let is_certified = stream.is_certified();
+    async fn serve_general(self, stream: Stream) {
+        let is_certified = stream.has_peer_certificate();
         serve(stream, self.service, self.peer, is_certified, self.signals).await;
     }
 }
@@ -316,7 +316,7 @@ async fn serve(
     signals: ShutdownSignals,
 ) {
     let (guard, chunk_writer) = (SlowClientGuard::default(), ChunkWriter::default());
-    let wire = TokioIo::new(chunk_writer.wrap(stream));
+    let io = TokioIo::new(chunk_writer.wrap(stream));
     let (service_signals, source, request_guard) = (signals.clone(), peer.clone(), guard.clone());
     let service = service_fn(move |mut request: http::Request<Incoming>| {
         request_guard.record_request();
@@ -345,7 +345,7 @@ async fn serve(
         .http2()
         .max_concurrent_streams(u32::from(STREAMS_MAX))
         .max_pending_accept_reset_streams(usize::from(STREAMS_MAX));
-    let connection = builder.serve_connection(wire, service);
+    let connection = builder.serve_connection(io, service);
     let mut connection = std::pin::pin!(connection);
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,

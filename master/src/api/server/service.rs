@@ -66,35 +66,35 @@ impl Service {
     }
 
     /// Handles a request that arrived on the leader's runtime. A mutating call runs here. Anything
-    /// else may have a large or endless response, so it runs on `others`, and `should_move` signals
+    /// else may have a large or endless response, so it runs on `general`; `should_move` signals
     /// that the connection should follow.
     pub(super) async fn handle_fast_path(
         self,
         request: http::Request<hyper::body::Incoming>,
         source: SourceAddr,
-        others: Runtime,
+        general: Runtime,
         should_move: CancellationToken,
     ) -> Result<Response, Infallible> {
         // Rare futures are boxed to keep this one small.
         if !fast_path::is_eligible(&request) {
             should_move.cancel();
-            return Box::pin(run_on(self.handle(request, source), &others)).await;
+            return Box::pin(run_on(self.handle(request, source), &general)).await;
         }
         let mut api_request = ApiRequest::new(request.map(Body::new), source);
         match fast_path::decode_mutating(&self.app, &mut api_request).await {
             Some((kind, call)) => {
-                let form = ErrorFormat::of(api_request.headers());
+                let error_format = ErrorFormat::of(api_request.headers());
                 let outcome = fast_path::execute(&self.app, &mut api_request, kind, call).await;
                 if outcome.is_err() {
                     self.app.audit_buffer.record(&api_request, outcome.as_ref().err());
                 }
-                Ok(finish(&self.app, form, outcome))
+                Ok(finish(&self.app, error_format, outcome))
             }
             None => {
                 should_move.cancel();
                 let app = self.app;
-                let answering = async move { Ok(handle_request(&app, api_request).await) };
-                Box::pin(run_on(answering, &others)).await
+                let job = async move { Ok(handle_request(&app, api_request).await) };
+                Box::pin(run_on(job, &general)).await
             }
         }
     }

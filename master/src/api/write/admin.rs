@@ -34,8 +34,8 @@ pub(crate) async fn execute(
         let view = app.view(request, Consistency::Linearizable).await?;
         return dry_run::command(app, request, &view.state, &if_versions, &kind);
     }
-    let decided = propose(app, request, options.key, if_versions, kind.clone());
-    decided.await.map_err(|failure| to_mesos_error(&kind, failure))?;
+    let result = propose(app, request, options.key, if_versions, kind.clone());
+    result.await.map_err(|failure| to_mesos_error(&kind, failure))?;
     // An empty body has no content type.
     Ok(Response::new(Body::empty()))
 }
@@ -62,8 +62,8 @@ pub(crate) async fn propose(
 ) -> Result<state::Response, ApiError> {
     let proposed =
         Request { caller: request.caller(key), if_versions, kind: Mutation::Admin(kind) };
-    let decided = call_leader(app, request, || app.handle.execute(proposed.clone()));
-    decided.await.inspect_err(|failure| {
+    let result = call_leader(app, request, || app.handle.execute(proposed.clone()));
+    result.await.inspect_err(|failure| {
         request.is_audited.store(matches!(failure, ApiError::Rejected(_)), Ordering::Relaxed);
     })
 }

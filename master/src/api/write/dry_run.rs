@@ -82,15 +82,15 @@ struct CheckFailure {
 /// Asks the leader for the outcome that a request would have.
 pub(crate) async fn answer(
     app: &App,
-    incoming: &ApiRequest,
+    request: &ApiRequest,
     proposed: &Request,
 ) -> Result<Response, ApiError> {
     let outcome = app.handle.dry_run(proposed).await.map_err(|failure| match failure {
-        ReadFailure::NotLeader => app.not_leader_error(incoming),
+        ReadFailure::NotLeader => app.not_leader_error(request),
         ReadFailure::NoLeader => ApiError::NoLeader,
         ReadFailure::Quarantined => ApiError::Quarantined,
     })?;
-    let viewer = app.viewer(incoming);
+    let viewer = app.viewer(request);
     let (mut failed, mut failing, mut bytes) = (outcome.failing.into_iter(), Vec::new(), 0);
     while bytes < FAILING_BYTES_MAX
         && let Some(next) = failed.next()
@@ -109,11 +109,11 @@ pub(crate) async fn answer(
     match &proposed.kind {
         Mutation::SetRule(rule) if may_view_rule(&viewer, rule) => {
             // A stale read suffices: the dry run has passed a read barrier.
-            let view = app.view(incoming, Consistency::Stale).await?;
+            let view = app.view(request, Consistency::Stale).await?;
             let amendment = view.state.dry_run_rule(rule);
-            respond::json(incoming, &RuleResponse { answer, amendment })
+            respond::json(request, &RuleResponse { answer, amendment })
         }
-        _ => respond::json(incoming, &answer),
+        _ => respond::json(request, &answer),
     }
 }
 
@@ -189,7 +189,7 @@ impl Change {
             resources
                 .iter()
                 .filter(|resource| viewer.can_view(resource))
-                .map(unversioned::form)
+                .map(unversioned::to_form)
                 .collect()
         };
         Self {

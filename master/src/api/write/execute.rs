@@ -32,7 +32,7 @@ use crate::state::operations::{OperationState, name};
 const TRANSACTION_ID: HeaderName = HeaderName::from_static("holdfast-transaction-id");
 
 /// Admits a mutating call if this master leads, waiting briefly if there is no leader.
-pub(crate) async fn admit(app: &App, request: &ApiRequest) -> Result<(), ApiError> {
+pub(crate) async fn require_leader(app: &App, request: &ApiRequest) -> Result<(), ApiError> {
     let location = match app.leader_watch.leader_location() {
         LeaderLocation::Unknown => {
             app.leader_watch.wait_for_leader(None, Instant::now() + LEADER_WAIT_MAX).await?
@@ -79,25 +79,25 @@ pub(crate) async fn operate(
 
 async fn execute_operation(
     app: &App,
-    incoming: &ApiRequest,
+    request: &ApiRequest,
     options: Options,
     target: &AgentOperation,
 ) -> Result<Outcome, ApiError> {
     // Rare futures are boxed to keep this one small.
-    admission::operation(app, incoming, options.run_mode, target).await?;
-    force_destroy::check(app, incoming, std::slice::from_ref(target)).await?;
+    admission::operation(app, request, options.run_mode, target).await?;
+    force_destroy::check(app, request, std::slice::from_ref(target)).await?;
     let (agent_id, operation) = target;
     disk_full::check(app, [operation])?;
     let proposed = || Request {
-        caller: incoming.caller(options.key.clone()),
+        caller: request.caller(options.key.clone()),
         if_versions: options.if_versions(agent_id),
         kind: Mutation::Operate(agent_id.clone(), operation.clone()),
     };
     if options.run_mode == RunMode::DryRun {
-        let response = Box::pin(dry_run::answer(app, incoming, &proposed())).await?;
+        let response = Box::pin(dry_run::answer(app, request, &proposed())).await?;
         return Ok(Outcome::DryRun(response));
     }
-    let applied = call_leader(app, incoming, || app.handle.execute(proposed())).await?;
+    let applied = call_leader(app, request, || app.handle.execute(proposed())).await?;
     app.counters.accepted(operation);
     if let Wait::Checkpointed { timeout } = options.wait
         && let state::Response::Accepted { operation_id, .. } = &applied
@@ -202,8 +202,8 @@ async fn execute_transaction(
     if let Wait::Checkpointed { timeout } = options.wait
         && let state::Response::Transacted { operation_ids, .. } = &applied
     {
-        let each = operation_ids.iter().map(|id| wait_for_checkpoint(app, id, None, timeout));
-        future::try_join_all(each).await?;
+        let waits = operation_ids.iter().map(|id| wait_for_checkpoint(app, id, None, timeout));
+        future::try_join_all(waits).await?;
     }
     Ok(Outcome::Applied(applied))
 }
@@ -222,7 +222,7 @@ pub(crate) async fn call_leader<T, F: Future<Output = Result<T, RequestError>>>(
     execute: impl Fn() -> F,
 ) -> Result<T, ApiError> {
     let deadline = Instant::now() + LEADER_WAIT_MAX;
-    let mut failed = None;
+    let mut failed_term = None;
     let mut location = app.leader_watch.leader_location();
     loop {
         let LeaderLocation::Local(term) = location else {
@@ -238,8 +238,9 @@ pub(crate) async fn call_leader<T, F: Future<Output = Result<T, RequestError>>>(
                 })));
             }
             Err(RequestError::Propose(ProposeFailure::NotLeader | ProposeFailure::NoLeader)) => {
-                failed = failed.max(Some(term));
-                location = Box::pin(app.leader_watch.wait_for_leader(failed, deadline)).await?;
+                failed_term = failed_term.max(Some(term));
+                location =
+                    Box::pin(app.leader_watch.wait_for_leader(failed_term, deadline)).await?;
             }
             Err(RequestError::Propose(failure)) => return Err(failure.into()),
         }

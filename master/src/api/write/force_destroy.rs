@@ -36,8 +36,9 @@ pub(crate) async fn check(
         let Operation::Destroy { volumes } = operation else { continue };
         let Some(agent) = state.agent(agent_id) else { continue };
         let unavailable: BTreeSet<_> = agent.unavailable.iter().filter_map(volume_name).collect();
-        let is_gone = |name| unavailable.contains(&name);
-        let Some(volume) = volumes.iter().find(|it| volume_name(it).is_some_and(is_gone)) else {
+        let is_unavailable = |name| unavailable.contains(&name);
+        let Some(volume) = volumes.iter().find(|it| volume_name(it).is_some_and(is_unavailable))
+        else {
             continue;
         };
         let text = format!(

@@ -48,21 +48,21 @@ type Frames = Framed<Stream, LengthDelimitedCodec>;
 /// A running listener.
 pub(crate) struct Server {
     stop: CancellationToken,
-    accepting: JoinHandle<()>,
+    accept_task: JoinHandle<()>,
 }
 
 impl Server {
     /// Serves clients on `listener` until [`Server::shutdown`].
     pub(crate) fn start(listener: TcpListener, tls: Option<Tls>, handle: Handle) -> Self {
         let stop = CancellationToken::new();
-        let accepting = tokio::spawn(accept(listener, tls, handle, stop.clone()));
-        Self { stop, accepting }
+        let accept_task = tokio::spawn(accept(listener, tls, handle, stop.clone()));
+        Self { stop, accept_task }
     }
 
     /// Closes all connections. Their clients reconnect to another master.
     pub(crate) async fn shutdown(self) {
         self.stop.cancel();
-        if let Err(error) = self.accepting.await {
+        if let Err(error) = self.accept_task.await {
             tracing::error!(%error, "the zk:// listener task failed");
         }
     }

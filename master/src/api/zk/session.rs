@@ -27,15 +27,15 @@ enum WatchKind {
 #[derive(Debug)]
 pub(super) struct Session {
     tree: Tree,
-    nodes: BTreeSet<String>,
-    children: BTreeSet<String>,
+    node_watches: BTreeSet<String>,
+    child_watches: BTreeSet<String>,
 }
 
 impl Session {
     /// Starts or resumes a session for a client that has seen `version`.
     pub(super) fn new(version: TreeVersion, leader: Option<&Leader>) -> Self {
         let tree = Tree::after(version, leader);
-        Self { tree, nodes: BTreeSet::new(), children: BTreeSet::new() }
+        Self { tree, node_watches: BTreeSet::new(), child_watches: BTreeSet::new() }
     }
 
     /// Updates the leader and returns the triggered events. Each watch fires once.
@@ -44,7 +44,7 @@ impl Session {
         let before = std::mem::replace(&mut self.tree, after);
         let (tree, mut events) = (&self.tree, Vec::new());
         // A node's data never changes: a new leader is a new node.
-        self.nodes.retain(|path| {
+        self.node_watches.retain(|path| {
             let change = match (before.node(path), tree.node(path)) {
                 (None, Some(_)) => Change::Created,
                 (Some(_), None) => Change::Deleted,
@@ -53,7 +53,7 @@ impl Session {
             events.push(event(change, path));
             false
         });
-        self.children.retain(|path| {
+        self.child_watches.retain(|path| {
             let names = |tree: &Tree| tree.node(path).map(|node| node.children);
             let (before, after) = (names(&before), names(tree));
             if before == after {
@@ -122,8 +122,8 @@ impl Session {
             return Ok(());
         }
         let watches = match kind {
-            WatchKind::Node => &mut self.nodes,
-            WatchKind::Children => &mut self.children,
+            WatchKind::Node => &mut self.node_watches,
+            WatchKind::Children => &mut self.child_watches,
         };
         if watches.len() >= WATCHES_MAX && !watches.contains(&path) {
             return Err(ErrorCode::BadArguments);

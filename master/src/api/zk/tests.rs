@@ -160,8 +160,8 @@ fn restored_watches_report_missed_events() {
 }
 
 #[test]
-fn sessions_are_known_to_every_master_of_their_cluster() {
-    let realm = |cluster_id, incarnation| SessionScope {
+fn any_master_of_the_cluster_resumes_a_session() {
+    let scope = |cluster_id, incarnation| SessionScope {
         cluster_id: ClusterId::parse(cluster_id).unwrap(),
         incarnation: Incarnation(incarnation),
     };
@@ -172,25 +172,25 @@ fn sessions_are_known_to_every_master_of_their_cluster() {
         password: password.to_vec(),
         accepts_read_only: None,
     };
-    let (begun, admitted) = realm("c", 1).admit(&connect(7 << 32, 0, &[0; 16]), 42);
-    assert_eq!((begun.session_id, begun.timeout_ms), (42, 10_000));
+    let (created, admitted) = scope("c", 1).admit(&connect(7 << 32, 0, &[0; 16]), 42);
+    assert_eq!((created.session_id, created.timeout_ms), (42, 10_000));
     assert_eq!(
         admitted.unwrap().version,
         TreeVersion::default(),
         "a new session ignores the client's zxid"
     );
 
-    let again = connect(3 << 32 | 1, 42, &begun.password);
-    let (known, admitted) = realm("c", 1).admit(&again, 43);
-    assert_eq!((known.session_id, known.password), (42, begun.password));
+    let again = connect(3 << 32 | 1, 42, &created.password);
+    let (resumed, admitted) = scope("c", 1).admit(&again, 43);
+    assert_eq!((resumed.session_id, resumed.password), (42, created.password));
     let AcceptedSession { version, timeout } = admitted.unwrap();
     assert_eq!((version.zxid(), timeout.as_secs()), (3 << 32 | 1, 10));
 
-    for other in [realm("d", 1), realm("c", 2)] {
+    for other in [scope("d", 1), scope("c", 2)] {
         let (expired, admitted) = other.admit(&again, 43);
         assert_eq!((expired.timeout_ms, expired.session_id, admitted), (0, 0, None));
     }
-    let (_, admitted) = realm("c", 1).admit(&connect(1, 42, b"short"), 43);
+    let (_, admitted) = scope("c", 1).admit(&connect(1, 42, b"short"), 43);
     assert_eq!(admitted, None);
 }
 
@@ -243,7 +243,7 @@ proptest! {
     /// After any leader changes and reconnects, the client follows its master's leader, unless it
     /// has seen a later term.
     #[test]
-    fn a_client_that_watches_knows_who_leads(steps in vec(step(), 0..40), sets_watches: bool) {
+    fn watching_client_tracks_the_leader(steps in vec(step(), 0..40), sets_watches: bool) {
         let mut newest = [1; 3];
         let mut masters: [Option<Leader>; 3] = [const { None }; 3];
         let (mut client, mut at) = (Client::default(), 0);

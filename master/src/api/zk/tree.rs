@@ -70,8 +70,8 @@ impl TreeVersion {
 
     /// Returns the name of the leader's node, if there is a leader.
     fn name(self) -> Option<String> {
-        let returns = i64::from(self.changes / 2) % REAPPEARANCES_MAX;
-        let number = (i64::from(self.term) * REAPPEARANCES_MAX + returns) % NUMBER_MODULUS;
+        let reappearances = i64::from(self.changes / 2) % REAPPEARANCES_MAX;
+        let number = (i64::from(self.term) * REAPPEARANCES_MAX + reappearances) % NUMBER_MODULUS;
         self.has_leader().then(|| format!("{NODE_PREFIX}{number:010}"))
     }
 }

@@ -41,17 +41,17 @@ impl Default for AgentGcPolicy {
 pub(crate) struct AgentGc {
     policy: AgentGcPolicy,
     /// Cluster time of the next collection.
-    next: Option<Timestamp>,
+    next_run_at: Option<Timestamp>,
 }
 
 impl AgentGc {
     pub(crate) const fn new(policy: AgentGcPolicy) -> Self {
-        Self { policy, next: None }
+        Self { policy, next_run_at: None }
     }
 
     /// Resets the timer, so that a term's first collection runs after one interval.
     pub(crate) const fn become_leader(&mut self) {
-        self.next = None;
+        self.next_run_at = None;
     }
 
     /// Runs a collection if one is due. `now` is cluster time.
@@ -62,22 +62,22 @@ impl AgentGc {
         wall: Timestamp,
     ) -> Option<Action> {
         let AgentGcPolicy { interval, age_max, count_max } = self.policy;
-        let next = *self.next.get_or_insert(now + interval);
+        let next = *self.next_run_at.get_or_insert(now + interval);
         if now < next {
             return None;
         }
-        self.next = Some(now + interval);
+        self.next_run_at = Some(now + interval);
         let absent = state.agents().filter_map(|agent| agent.presence.absent_since());
         let excess = absent.count().saturating_sub(count_max);
-        let found =
+        let candidates =
             state.agents().filter_map(|agent| Some((agent.forgettable_since()?, &agent.id)));
-        let mut found: Vec<(Timestamp, &AgentId)> = found.collect();
-        found.sort_unstable();
-        let old = found.partition_point(|(since, _)| wall.since(*since) >= age_max);
+        let mut candidates: Vec<(Timestamp, &AgentId)> = candidates.collect();
+        candidates.sort_unstable();
+        let old = candidates.partition_point(|(since, _)| wall.since(*since) >= age_max);
         let count = old.max(excess).min(AGENTS_PER_COMMAND_MAX);
-        let found = found.into_iter().take(count);
-        let agents: Vec<_> = found.map(|(since, id)| (id.clone(), since)).collect();
-        let is_any = !agents.is_empty();
-        is_any.then(|| propose(Origin::Internal, CommandKind::Forget { agents }))
+        let candidates = candidates.into_iter().take(count);
+        let agents: Vec<_> = candidates.map(|(since, id)| (id.clone(), since)).collect();
+        let has_agents = !agents.is_empty();
+        has_agents.then(|| propose(Origin::Internal, CommandKind::Forget { agents }))
     }
 }

@@ -38,9 +38,9 @@ pub struct Counts {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct AgentCounts {
     /// Agents marked away after one ping timeout of silence.
-    pub departed: u64,
+    pub marked_away: u64,
     /// Agents that reconnected before they were marked unreachable.
-    pub back_in_time: u64,
+    pub reconnected: u64,
     /// Agents that reconnected after being unreachable or unregistered.
     pub returned: u64,
     /// Agents marked unreachable.
@@ -102,8 +102,8 @@ impl Counts {
             self.agents.not_recovered += 1;
         }
         let AgentCounts {
-            departed,
-            back_in_time,
+            marked_away,
+            reconnected,
             returned,
             unreachable,
             not_recovered: _,
@@ -112,8 +112,8 @@ impl Counts {
             forgotten,
         } = &mut self.agents;
         let count = match change {
-            Change::AgentAway(_) => departed,
-            Change::AgentReturned(_, was) if was.is_counted() => back_in_time,
+            Change::AgentAway(_) => marked_away,
+            Change::AgentReturned(_, previous) if previous.is_counted() => reconnected,
             Change::AgentReturned(..) => returned,
             Change::AgentUnreachable(_) => unreachable,
             Change::AgentUnregistered(_) => unregistered,

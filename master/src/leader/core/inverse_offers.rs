@@ -18,7 +18,7 @@ pub(crate) struct InverseOffers {
     /// Cache of the agents with scheduled maintenance; `None` if it is invalid.
     agents: Option<Vec<AgentId>>,
     outstanding: BTreeMap<(AgentId, FrameworkId), Outstanding>,
-    answers: BTreeMap<(AgentId, FrameworkId), InverseOfferResponse>,
+    responses: BTreeMap<(AgentId, FrameworkId), InverseOfferResponse>,
     /// Time before which a framework gets no new inverse offer for an agent.
     filtered_until: BTreeMap<(AgentId, FrameworkId), Timestamp>,
 }
@@ -36,8 +36,8 @@ impl InverseOffers {
         self.agents = None;
     }
     /// Returns the frameworks' responses, ordered by agent.
-    pub(crate) fn answers(&self) -> Vec<InverseOfferResponse> {
-        self.answers.values().cloned().collect()
+    pub(crate) fn responses(&self) -> Vec<InverseOfferResponse> {
+        self.responses.values().cloned().collect()
     }
     /// Drops the inverse offers and responses for these agents. Returns the offers that were
     /// outstanding.
@@ -45,7 +45,7 @@ impl InverseOffers {
         self.agents = None;
         let agents: BTreeSet<&AgentId> = agents.iter().collect();
         let is_affected = |key: &(AgentId, FrameworkId)| agents.contains(&key.0);
-        self.answers.retain(|key, _| !is_affected(key));
+        self.responses.retain(|key, _| !is_affected(key));
         self.filtered_until.retain(|key, _| !is_affected(key));
         let removed: Vec<_> =
             self.outstanding.keys().filter(|key| is_affected(key)).cloned().collect();
@@ -74,17 +74,17 @@ impl Core {
         }
         let mut actions = self.rescind_obsolete_inverse_offers(state);
         let agents = self.inverse_offers.agents.take().unwrap_or_else(|| {
-            let drain = |agent: &&Agent| state.unavailability(&agent.info).is_some();
-            state.agents().filter(drain).map(|agent| agent.id.clone()).collect()
+            let is_scheduled = |agent: &&Agent| state.unavailability(&agent.info).is_some();
+            state.agents().filter(is_scheduled).map(|agent| agent.id.clone()).collect()
         });
-        let mut made: BTreeMap<FrameworkId, Vec<InverseOffer>> = BTreeMap::new();
+        let mut by_framework: BTreeMap<FrameworkId, Vec<InverseOffer>> = BTreeMap::new();
         for agent in agents.iter().filter_map(|agent_id| state.agent(agent_id)) {
             let Some(unavailability) = state.unavailability(&agent.info) else { continue };
-            for framework_id in users(agent) {
+            for framework_id in frameworks_on(agent) {
                 let key = (agent.id.clone(), framework_id.clone());
-                let is_refused =
+                let is_filtered =
                     self.inverse_offers.filtered_until.get(&key).is_some_and(|until| now < *until);
-                if is_refused || self.inverse_offers.outstanding.contains_key(&key) {
+                if is_filtered || self.inverse_offers.outstanding.contains_key(&key) {
                     continue;
                 }
                 let Some(stream) = self.frameworks.stream(&framework_id) else { continue };
@@ -92,7 +92,7 @@ impl Core {
                 let stream_id = stream.stream_id.clone();
                 let outstanding = Outstanding { offer_id: offer_id.clone(), stream_id };
                 self.inverse_offers.outstanding.insert(key, outstanding);
-                made.entry(framework_id.clone()).or_default().push(InverseOffer {
+                by_framework.entry(framework_id.clone()).or_default().push(InverseOffer {
                     offer_id,
                     framework_id,
                     agent_id: agent.id.clone(),
@@ -102,7 +102,7 @@ impl Core {
             }
         }
         self.inverse_offers.agents = Some(agents);
-        actions.extend(made.into_iter().filter_map(|(framework_id, offers)| {
+        actions.extend(by_framework.into_iter().filter_map(|(framework_id, offers)| {
             let stream = self.frameworks.stream(&framework_id)?;
             Some(stream.send(SchedulerEvent::InverseOffers(offers)))
         }));
@@ -120,7 +120,7 @@ impl Core {
                 return false;
             }
             let agent = state.agent(agent_id);
-            let is_in_use = agent.is_some_and(|agent| users(agent).contains(framework_id));
+            let is_in_use = agent.is_some_and(|agent| frameworks_on(agent).contains(framework_id));
             if !is_in_use {
                 let offer_id = outstanding.offer_id.clone();
                 actions.push(stream.send(SchedulerEvent::RescindInverse(offer_id)));
@@ -151,13 +151,13 @@ impl Core {
             self.inverse_offers.outstanding.remove(&key);
             self.inverse_offers.filtered_until.insert(key.clone(), now + refuse);
             let (agent_id, framework_id) = key.clone();
-            let answer = InverseOfferResponse { agent_id, framework_id, is_accepted, at };
-            self.inverse_offers.answers.insert(key, answer);
+            let response = InverseOfferResponse { agent_id, framework_id, is_accepted, at };
+            self.inverse_offers.responses.insert(key, response);
         }
     }
 }
 
 /// Returns the frameworks that use resources on an agent.
-fn users(agent: &Agent) -> BTreeSet<FrameworkId> {
+fn frameworks_on(agent: &Agent) -> BTreeSet<FrameworkId> {
     agent.used_by.keys().map(|(framework_id, _)| framework_id.clone()).collect()
 }

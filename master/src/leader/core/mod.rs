@@ -93,7 +93,7 @@ pub struct Core {
     agent_gc: AgentGc,
     reclaimer: Reclaimer,
     /// Agents that asked to unregister, kept until all their reports are in the log.
-    pub(super) leaving: BTreeMap<AgentId, SessionId>,
+    pub(super) unregistering: BTreeMap<AgentId, SessionId>,
     pub(super) frameworks: Frameworks,
     pub(super) offers: Offers,
     pub(super) tasks: Tasks,
@@ -132,7 +132,7 @@ fn new_incarnation(state: &State, wall: Timestamp) -> Option<Action> {
     let by_time = wall.since(Timestamp::default()).as_secs();
     let next = state.incarnation().0.saturating_add(1).max(by_time);
     let kind = Box::new(CommandKind::NewIncarnation { incarnation: Incarnation(next) });
-    let proposal = Proposal::Plain { principal: None, source: None, kind };
+    let proposal = Proposal::Command { principal: None, source: None, kind };
     state.is_restored().then(|| Action::Propose(Origin::Internal, proposal))
 }
 
@@ -150,7 +150,7 @@ impl Core {
             ),
             agent_gc: AgentGc::new(settings.agent_gc),
             reclaimer: Reclaimer::default(),
-            leaving: BTreeMap::new(),
+            unregistering: BTreeMap::new(),
             frameworks: Frameworks::new(settings.agent_reregister_timeout),
             offers: Offers::new(settings.allocator, settings.offer_timeout),
             tasks: Tasks::default(),
@@ -192,7 +192,7 @@ impl Core {
     /// Returns the frameworks' responses to inverse offers.
     #[must_use]
     pub fn inverse_offer_responses(&self) -> Vec<InverseOfferResponse> {
-        self.inverse_offers.answers()
+        self.inverse_offers.responses()
     }
     /// Returns the counters accumulated since the process started.
     #[must_use]
@@ -243,28 +243,28 @@ impl Core {
                 if self.active_term.is_none() {
                     return vec![Action::Close(session_id)];
                 }
-                self.sessions.opened(session_id, principal, address);
+                self.sessions.on_opened(session_id, principal, address);
                 Vec::new()
             }
             Event::AgentMessage { session_id, message } => {
                 self.on_agent_message(state, session_id, message, now)
             }
             Event::SessionClosed { session_id } => {
-                self.sessions.closed(session_id);
+                self.sessions.on_closed(session_id);
                 Vec::new()
             }
-            Event::SubscribeArrived { request_id, request: subscribing } => {
-                self.subscribe_arrived(request_id, subscribing)
+            Event::SubscribeArrived { request_id, request: subscribe } => {
+                self.subscribe_arrived(request_id, subscribe)
             }
             Event::SchedulerCallArrived { request_id, call } => {
                 self.scheduler_call_arrived(state, request_id, call, now)
             }
-            Event::ExplainArrived { request_id, request: question } => {
-                vec![self.explain_arrived(state, request_id, question, now)]
+            Event::ExplainArrived { request_id, request: explain } => {
+                vec![self.explain_arrived(state, request_id, explain, now)]
             }
             Event::StreamEnded { stream_id } => self.stream_ended(&stream_id),
             Event::InboxDrained => self.inbox_drained(state),
-            Event::LevelKnown { level } => self.raise_level(state, level),
+            Event::LevelSupported { level } => self.raise_level(state, level),
             Event::MastersKnown { addresses } => self.sessions.set_masters(addresses),
             Event::Tick { .. } if self.active_term.is_none() => Vec::new(),
             Event::Tick { has_quorum: true } => self.on_tick(state, now),
@@ -298,7 +298,7 @@ impl Core {
             return Vec::new();
         }
         let kind = Box::new(CommandKind::RaiseLevel { level });
-        let proposal = Proposal::Plain { principal: None, source: None, kind };
+        let proposal = Proposal::Command { principal: None, source: None, kind };
         vec![Action::Propose(Origin::Internal, proposal)]
     }
 
@@ -306,8 +306,8 @@ impl Core {
     fn step_down(&mut self) -> Vec<Action> {
         self.active_term = None;
         let mut actions = self.sessions.close_all();
-        self.sessions.clear_returned();
-        self.leaving.clear();
+        self.sessions.clear_registered();
+        self.unregistering.clear();
         actions.extend(self.frameworks.reset());
         self.offers.reset();
         self.tasks = Tasks::default();
@@ -328,7 +328,7 @@ impl Core {
         let mut actions = self.sessions.close_all();
         self.liveness.quorum_lost();
         let connected: Vec<FrameworkId> = self.frameworks.connected().cloned().collect();
-        actions.extend(self.frameworks.end_all());
+        actions.extend(self.frameworks.close_all());
         for framework_id in connected {
             self.offers.framework_disconnected(&framework_id);
             self.status_retries.remove_framework(&framework_id);
@@ -355,7 +355,7 @@ impl Core {
     /// for it.
     fn should_flush_reports(&mut self) -> bool {
         let has_call = std::mem::take(&mut self.report_batching.has_call_in_batch);
-        let is_awaited = !self.waiters.is_empty() || !self.leaving.is_empty();
+        let is_awaited = !self.waiters.is_empty() || !self.unregistering.is_empty();
         has_call || !self.report_batching.has_call_since_tick || is_awaited
     }
 
@@ -369,18 +369,18 @@ impl Core {
         actions.extend(self.reclaimer.tick(state, &mut self.sessions, now));
         actions.extend(self.frameworks.send_heartbeats(now));
         actions.extend(self.frameworks.tick(state, now));
-        let expired = self.offers.expired(now);
+        let expired = self.offers.withdraw_expired(now);
         actions.extend(self.notify_rescinded(expired));
-        if self.offers.is_run_due(now) {
-            let voided = self.offers.sync_stale_agents(state);
-            actions.extend(self.notify_rescinded(voided));
+        if self.offers.is_cycle_due(now) {
+            let invalidated = self.offers.sync_stale_agents(state);
+            actions.extend(self.notify_rescinded(invalidated));
             actions.extend(self.make_offers(state, now));
             actions.extend(self.make_inverse_offers(state, now));
         }
         for (framework_id, framework_operation_id) in self.status_retries.due(now) {
             self.status_retries.mark_queued(&framework_id, &framework_operation_id);
             if let Some(stream) = self.frameworks.stream_mut(&framework_id) {
-                stream.backlog.extend([BacklogItem::Feedback(framework_operation_id)]);
+                stream.backlog.extend([BacklogItem::OperationStatus(framework_operation_id)]);
             }
         }
         let connected: Vec<FrameworkId> = self.frameworks.connected().cloned().collect();
@@ -395,7 +395,7 @@ impl Core {
 
     fn make_offers(&mut self, state: &State, now: Timestamp) -> Vec<Action> {
         let mut actions = Vec::new();
-        for (framework_id, offers) in self.offers.run(state, now) {
+        for (framework_id, offers) in self.offers.run_cycle(state, now) {
             let Some(stream) = self.frameworks.stream(&framework_id) else {
                 self.offers.withdraw_for_framework(&framework_id);
                 continue;
@@ -414,8 +414,8 @@ impl Core {
         for offer in offers {
             let Some(stream) = self.frameworks.stream(&offer.framework_id) else { continue };
             self.counts.offers.rescinded += 1;
-            let own = self.counts.by_framework.entry(offer.framework_id).or_default();
-            own.rescinded += 1;
+            let counts = self.counts.by_framework.entry(offer.framework_id).or_default();
+            counts.rescinded += 1;
             actions.push(stream.send(SchedulerEvent::Rescind(offer.offer_id)));
         }
         actions
@@ -430,7 +430,7 @@ impl Core {
         now: Timestamp,
     ) -> Option<Action> {
         if let Notice::Task(status) = &notice {
-            self.tasks.remember(framework_id, status);
+            self.tasks.store_unacknowledged(framework_id, status);
         }
         let stream = self.frameworks.stream(framework_id)?;
         if let Notice::Operation(status) = &notice

@@ -28,17 +28,18 @@ pub(super) fn order_messages(orders: Vec<Order>) -> impl Iterator<Item = MasterM
 
 /// Estimates the encoded size of an operation, in bytes.
 fn estimated_bytes(operation: &Operation) -> usize {
-    let all = |resources: &[Resource]| resources.iter().map(resource_bytes).sum::<usize>();
+    let total_bytes = |resources: &[Resource]| resources.iter().map(resource_bytes).sum::<usize>();
     match operation {
-        Operation::Reserve { resources, source } => all(resources) + all(source),
-        Operation::Unreserve { resources } => all(resources),
-        Operation::Create { volumes } | Operation::Destroy { volumes } => all(volumes),
+        Operation::Reserve { resources, source } => total_bytes(resources) + total_bytes(source),
+        Operation::Unreserve { resources } => total_bytes(resources),
+        Operation::Create { volumes } | Operation::Destroy { volumes } => total_bytes(volumes),
         Operation::Grow { volume, addition } => resource_bytes(volume) + resource_bytes(addition),
         Operation::Shrink { volume, subtract: _ } => resource_bytes(volume),
         Operation::Launch(launch) => {
             let executor = launch.executor.iter().map(|e| (&e.resources, &e.wire));
             let tasks = launch.tasks.iter().map(|task| (&task.resources, &task.wire));
-            let parts = executor.chain(tasks).map(|(held, wire)| all(held) + wire.as_bytes().len());
+            let parts =
+                executor.chain(tasks).map(|(held, wire)| total_bytes(held) + wire.as_bytes().len());
             launch.framework.as_bytes().len() + parts.sum::<usize>()
         }
     }

@@ -22,13 +22,13 @@ const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Debug, Default)]
 pub(crate) struct Reclaimer {
     /// Cluster time of the next scan; `None` means the next tick.
-    next: Option<Timestamp>,
+    next_scan_at: Option<Timestamp>,
 }
 
 impl Reclaimer {
     /// Schedules a scan for the first tick of the term.
     pub(crate) const fn become_leader(&mut self) {
-        self.next = None;
+        self.next_scan_at = None;
     }
 
     /// Runs a scan if one is due.
@@ -38,10 +38,10 @@ impl Reclaimer {
         sessions: &mut Sessions,
         now: Timestamp,
     ) -> Vec<Action> {
-        if self.next.is_some_and(|next| now < next) {
+        if self.next_scan_at.is_some_and(|next| now < next) {
             return Vec::new();
         }
-        self.next = Some(now + INTERVAL);
+        self.next_scan_at = Some(now + INTERVAL);
         let (mut proposals, mut steps) = (Vec::new(), 0);
         let mut actions = Vec::new();
         for agent in state.agents() {
@@ -52,7 +52,7 @@ impl Reclaimer {
             if let due @ 1.. = agent.steps_due(now, state.level()) {
                 proposals.push(Proposal::Reclaim { agent_id: agent.id.clone() });
                 steps += due;
-                self.next = None;
+                self.next_scan_at = None;
             }
             if steps.max(proposals.len()) >= STEPS_MAX {
                 break;

@@ -21,7 +21,7 @@ pub(crate) struct StatusRetries {
 
 #[derive(Debug, Clone, Copy)]
 struct Timer {
-    until: Timestamp,
+    due_at: Timestamp,
     delay: Duration,
 }
 
@@ -36,16 +36,16 @@ impl StatusRetries {
         let timers = self.timers.entry(framework_id.clone()).or_default();
         let before = timers.get(operation_id).copied();
         let delay = before.map_or(DELAY_INITIAL, |timer| (timer.delay * 2).min(DELAY_MAX));
-        let timer = Timer { until: now + delay, delay };
+        let timer = Timer { due_at: now + delay, delay };
         timers.insert(operation_id.clone(), timer);
         if let Some(before) = before {
-            self.due.remove(&(before.until, framework_id.clone(), operation_id.clone()));
+            self.due.remove(&(before.due_at, framework_id.clone(), operation_id.clone()));
         }
-        self.due.insert((timer.until, framework_id.clone(), operation_id.clone()));
+        self.due.insert((timer.due_at, framework_id.clone(), operation_id.clone()));
     }
     /// Returns the statuses that are due for a retry.
     pub(super) fn due(&self, now: Timestamp) -> Vec<(FrameworkId, OperationId)> {
-        let due = self.due.iter().take_while(|(until, ..)| *until <= now);
+        let due = self.due.iter().take_while(|(due_at, ..)| *due_at <= now);
         due.map(|(_, framework_id, operation_id)| (framework_id.clone(), operation_id.clone()))
             .collect()
     }
@@ -53,14 +53,14 @@ impl StatusRetries {
     pub(super) fn mark_queued(&mut self, framework_id: &FrameworkId, operation_id: &OperationId) {
         let timers = self.timers.get(framework_id).and_then(|timers| timers.get(operation_id));
         if let Some(timer) = timers {
-            self.due.remove(&(timer.until, framework_id.clone(), operation_id.clone()));
+            self.due.remove(&(timer.due_at, framework_id.clone(), operation_id.clone()));
         }
     }
     /// Cancels the retries of one status.
     pub(super) fn cancel(&mut self, framework_id: &FrameworkId, operation_id: &OperationId) {
         let Some(timers) = self.timers.get_mut(framework_id) else { return };
         if let Some(timer) = timers.remove(operation_id) {
-            self.due.remove(&(timer.until, framework_id.clone(), operation_id.clone()));
+            self.due.remove(&(timer.due_at, framework_id.clone(), operation_id.clone()));
         }
         if timers.is_empty() {
             self.timers.remove(framework_id);
@@ -69,7 +69,7 @@ impl StatusRetries {
     /// Drops a framework's timers when it disconnects or resubscribes, which resets the backoff.
     pub(super) fn remove_framework(&mut self, framework_id: &FrameworkId) {
         for (operation_id, timer) in self.timers.remove(framework_id).unwrap_or_default() {
-            self.due.remove(&(timer.until, framework_id.clone(), operation_id));
+            self.due.remove(&(timer.due_at, framework_id.clone(), operation_id));
         }
     }
 }

@@ -16,7 +16,7 @@ use crate::state::command::CommandKind;
 
 /// Maximum number of agents with a proposal in flight. Updates from an agent that has to wait are
 /// merged into one command.
-const PROPOSED_MAX: usize = 4_096;
+const IN_FLIGHT_MAX: usize = 4_096;
 /// Maximum number of updates per command.
 const UPDATES_PER_COMMAND_MAX: usize = 512;
 /// Approximate limit on the payload bytes per command. The hard limit for a command is 1 MiB.
@@ -29,9 +29,9 @@ pub(crate) struct Tasks {
     /// Agents with updates to propose in the next batch.
     waiting: BTreeSet<AgentId>,
     /// Agents whose proposal was lost. They are retried after the next tick.
-    lost: BTreeSet<AgentId>,
+    to_retry: BTreeSet<AgentId>,
     /// Number of agents with a proposal in flight.
-    proposed: usize,
+    in_flight: usize,
     /// The latest unacknowledged status of each task.
     unacknowledged: BTreeMap<FrameworkId, BTreeMap<TaskId, TaskStatus>>,
 }
@@ -45,7 +45,7 @@ struct Report {
     queued: BTreeSet<UpdateKey>,
     exited: Vec<ExecutorExit>,
     /// Number of updates and exits in the proposal in flight.
-    proposed: Option<(usize, usize)>,
+    in_flight: Option<(usize, usize)>,
 }
 
 /// Equal for an update and its retransmission.
@@ -72,7 +72,7 @@ pub(super) fn route(state: &State, agent_id: &AgentId, update: &StatusUpdate) ->
     let StatusUpdate { framework_id, status, latest } = update;
     let task = state.task(framework_id, &status.task_id).filter(|task| task.agent_id == *agent_id);
     let Some(task) = task else {
-        return match state.ended_by(agent_id, update) {
+        return match state.process_ended_by(agent_id, update) {
             Some(_) => Route::Log,
             None => Route::Discard(unknown_task_instructions(state, agent_id, update)),
         };
@@ -119,11 +119,11 @@ impl Tasks {
     /// Proposes one command per waiting agent, up to the in-flight limit.
     pub(super) fn flush(&mut self) -> Vec<Action> {
         let mut actions = Vec::new();
-        while self.proposed < PROPOSED_MAX
+        while self.in_flight < IN_FLIGHT_MAX
             && let Some(agent_id) = self.waiting.pop_first()
         {
             let Some(report) = self.reports.get_mut(&agent_id) else { continue };
-            self.proposed += 1;
+            self.in_flight += 1;
             actions.push(report.propose(&agent_id));
         }
         actions
@@ -131,8 +131,8 @@ impl Tasks {
     /// Drops the updates of an agent's proposal, which was applied or rejected.
     pub(crate) fn decided(&mut self, agent_id: &AgentId) {
         let Some(report) = self.reports.get_mut(agent_id) else { return };
-        let Some((updates, exited)) = report.proposed.take() else { return };
-        self.proposed = self.proposed.saturating_sub(1);
+        let Some((updates, exited)) = report.in_flight.take() else { return };
+        self.in_flight = self.in_flight.saturating_sub(1);
         for update in report.updates.drain(..updates.min(report.updates.len())) {
             report.queued.remove(&key(&update));
         }
@@ -146,26 +146,26 @@ impl Tasks {
     /// Keeps the updates of a lost proposal for a retry, since the agent may not resend them.
     pub(crate) fn undecided(&mut self, agent_id: &AgentId) {
         let Some(report) = self.reports.get_mut(agent_id) else { return };
-        if report.proposed.take().is_some() {
-            self.proposed = self.proposed.saturating_sub(1);
+        if report.in_flight.take().is_some() {
+            self.in_flight = self.in_flight.saturating_sub(1);
         }
         self.waiting.remove(agent_id);
-        self.lost.insert(agent_id.clone());
+        self.to_retry.insert(agent_id.clone());
     }
     /// Requeues the agents whose proposals were lost. Runs on each tick.
     pub(crate) fn retry(&mut self) {
-        self.waiting.append(&mut self.lost);
+        self.waiting.append(&mut self.to_retry);
     }
     /// Marks an agent for the next batch, unless it has a proposal in flight or waits for a retry.
     fn mark_waiting(&mut self, agent_id: &AgentId) {
-        let is_proposed = self.reports.get(agent_id).is_some_and(|r| r.proposed.is_some());
-        if !is_proposed && !self.lost.contains(agent_id) {
+        let is_proposed = self.reports.get(agent_id).is_some_and(|r| r.in_flight.is_some());
+        if !is_proposed && !self.to_retry.contains(agent_id) {
             self.waiting.insert(agent_id.clone());
         }
     }
 
     /// Stores a status until its framework acknowledges it.
-    pub(super) fn remember(&mut self, framework_id: &FrameworkId, status: &TaskStatus) {
+    pub(super) fn store_unacknowledged(&mut self, framework_id: &FrameworkId, status: &TaskStatus) {
         if status.uuid.is_some() {
             let statuses = self.unacknowledged.entry(framework_id.clone()).or_default();
             statuses.insert(status.task_id.clone(), status.clone());
@@ -205,11 +205,11 @@ impl Tasks {
     /// sends a task's terminal status only after the status before it is acknowledged.
     pub(super) fn framework_removed(&mut self, id: &FrameworkId) -> Vec<(AgentId, Instruction)> {
         let statuses = self.unacknowledged.remove(id).into_iter().flatten();
-        let owed = statuses.filter_map(|(task_id, status)| {
+        let acks = statuses.filter_map(|(task_id, status)| {
             let (framework_id, uuid) = (id.clone(), status.uuid?);
             Some((status.agent_id?, Instruction::AcknowledgeStatus { framework_id, task_id, uuid }))
         });
-        owed.collect()
+        acks.collect()
     }
 }
 
@@ -229,7 +229,7 @@ impl Report {
         let is_all = updates.len() == self.updates.len();
         let exits_max = if is_all { UPDATES_PER_COMMAND_MAX } else { 0 };
         let exited: Vec<ExecutorExit> = self.exited.iter().take(exits_max).cloned().collect();
-        self.proposed = Some((updates.len(), exited.len()));
+        self.in_flight = Some((updates.len(), exited.len()));
         let kind = CommandKind::UpdateTasks { agent_id: agent_id.clone(), updates, exited };
         propose(Origin::Tasks(agent_id.clone()), kind)
     }

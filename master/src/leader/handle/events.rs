@@ -30,9 +30,9 @@ impl EventRecord {
 pub(crate) struct EventPage {
     pub(crate) events: Vec<EventRecord>,
     /// The cursor from which to read the next page.
-    pub(crate) upto: EventCursor,
+    pub(crate) next: EventCursor,
     /// The earliest cursor that is still valid.
-    pub(crate) since: EventCursor,
+    pub(crate) oldest: EventCursor,
 }
 
 impl Handle {
@@ -46,13 +46,13 @@ impl Handle {
     ) -> Result<EventPage, CursorExpired> {
         self.shared.node.read_at(|applied, replica| {
             let (state, history) = (replica.state(), replica.history());
-            let since = history.since().ok_or(CursorExpired)?;
-            let records = history.after(cursor.unwrap_or(since))?.take(PAGE_EVENTS_MAX);
+            let oldest = history.oldest_cursor().ok_or(CursorExpired)?;
+            let records = history.after(cursor.unwrap_or(oldest))?.take(PAGE_EVENTS_MAX);
             let events: Vec<EventRecord> =
                 records.map(|record| EventRecord::new(state, record)).collect();
             let last = events.last().filter(|_| events.len() == PAGE_EVENTS_MAX);
-            let upto = last.map_or(EventCursor::end_of(applied), |last| last.record.cursor);
-            Ok(EventPage { events, upto, since })
+            let next = last.map_or(EventCursor::end_of(applied), |last| last.record.cursor);
+            Ok(EventPage { events, next, oldest })
         })
     }
 
@@ -66,7 +66,7 @@ impl Handle {
 
     /// Returns the last applied index and the earliest valid cursor.
     pub(crate) fn history_range(&self) -> (LogIndex, Option<EventCursor>) {
-        self.shared.node.read_at(|applied, replica| (applied, replica.history().since()))
+        self.shared.node.read_at(|applied, replica| (applied, replica.history().oldest_cursor()))
     }
 
     /// Waits until an entry after `index` is applied.
@@ -82,7 +82,9 @@ impl Handle {
 
 fn operation(state: &State, event: &Event) -> Option<Arc<OperationRecord>> {
     match event {
-        Event::OperationUpdated(id, _) | Event::Converted(id, _) => state.shared_operation(id),
+        Event::OperationUpdated(id, _) | Event::ResourcesConverted(id, _) => {
+            state.shared_operation(id)
+        }
         Event::TaskAdded(..)
         | Event::TaskUpdated(..)
         | Event::AgentAdded(_)
@@ -91,9 +93,9 @@ fn operation(state: &State, event: &Event) -> Option<Arc<OperationRecord>> {
         | Event::FrameworkAdded(_)
         | Event::FrameworkUpdated(_)
         | Event::FrameworkRemoved(_)
-        | Event::Lost(..)
-        | Event::Expiring(_)
-        | Event::Safeguarded(_)
+        | Event::ResourceLost(..)
+        | Event::LeaseExpiring(_)
+        | Event::SafeguardChanged(_)
         | Event::QuotaUpdated(..) => None,
     }
 }

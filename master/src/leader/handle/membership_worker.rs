@@ -21,7 +21,7 @@ impl Handle {
     pub async fn run_membership_worker(self) {
         let pending = |state: &State| state.member_operations_pending().next().cloned();
         let mut leadership = self.leadership_changes();
-        let mut tried = None;
+        let mut last_attempted = None;
         loop {
             self.wait_for_state(pending).await;
             let Leadership::Leading { term } = *leadership.borrow_and_update() else {
@@ -33,9 +33,9 @@ impl Handle {
             // Read again: only a leader's state is sure to include the changes that earlier leaders
             // completed.
             let Some(operation) = self.node().read(|it| pending(it.state())) else { continue };
-            let was_tried_here = tried.replace(operation.id) == Some(operation.id);
+            let is_retry = last_attempted.replace(operation.id) == Some(operation.id);
             let is_own = operation.accepted_by == Some((self.identity().id, term));
-            let outcome = if is_own && !was_tried_here {
+            let outcome = if is_own && !is_retry {
                 self.change_members(&operation.change).await
             } else {
                 self.resume(&operation).await

@@ -145,16 +145,16 @@ impl Handle {
     /// # Errors
     /// Fails if the framework is unknown or not subscribed, the principal or stream id does not
     /// match, an UPDATE_FRAMEWORK is rejected, or there is no consensus.
-    pub async fn schedule(&self, call: SchedulerCall) -> Result<(), SchedulerError> {
-        let message = |reply| Inbox::Schedule(Box::new(call), reply);
+    pub async fn scheduler_call(&self, call: SchedulerCall) -> Result<(), SchedulerError> {
+        let message = |reply| Inbox::SchedulerCall(Box::new(call), reply);
         let answer = self.send_to_leader(message).await;
         answer.unwrap_or_else(|failure| Err(SchedulerError::Propose(failure)))
     }
 
     /// Looks up outstanding offers by id. A follower has none.
     pub async fn offers(&self, ids: Vec<OfferId>) -> Vec<Option<Offer>> {
-        let nothing = vec![None; ids.len()];
-        self.send_to_leader(|reply| Inbox::Offers(ids, reply)).await.unwrap_or(nothing)
+        let not_found = vec![None; ids.len()];
+        self.send_to_leader(|reply| Inbox::Offers(ids, reply)).await.unwrap_or(not_found)
     }
 
     /// Returns all outstanding offers, oldest first. A follower has none.

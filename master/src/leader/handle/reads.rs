@@ -32,7 +32,7 @@ impl Handle {
         self.catch_up(consistency).await?;
         let (applied, snapshot) = self.shared.node.state_snapshot();
         let term = self.shared.node.leadership().borrow().term();
-        let SessionViews { live, returned } = self.shared.sessions.borrow().clone();
+        let SessionViews { live, registered } = self.shared.sessions.borrow().clone();
         Ok(View {
             now: self.shared.clock.now().unwrap_or_else(|| snapshot.clock()),
             elected_at: snapshot.leader().map(|leader| leader.elected_at),
@@ -40,7 +40,7 @@ impl Handle {
             applied,
             term,
             sessions: live,
-            returned,
+            registered,
             identity: self.shared.identity.clone(),
             leadership: self.leadership(),
         })

@@ -51,7 +51,7 @@ pub(crate) struct Leader {
     pub(super) raft: watch::Receiver<NodeLeadership>,
     pub(super) applied_batches: Option<mpsc::UnboundedReceiver<AppliedBatch<Replica>>>,
     /// The term for which this master is becoming leader.
-    pub(super) assuming: Option<Term>,
+    pub(super) pending_term: Option<Term>,
     pub(super) has_quorum: bool,
     pub(super) quorum_check: QuorumCheck,
     pub(super) is_cluster_id_stored: bool,
@@ -91,7 +91,7 @@ pub(crate) struct Shared {
 pub(crate) enum Job {
     BatchDone(BatchResult),
     Barrier(Result<(), ProposeError>),
-    Assumed(Term, Result<Assumed, ProposeError>),
+    TermStarted(Term, Result<Assumed, ProposeError>),
     ClusterIdStored(Result<(), ClusterIdError>),
 }
 
@@ -123,7 +123,7 @@ impl Leader {
             waiters: Waiters::default(),
             raft: node.leadership(),
             applied_batches: None,
-            assuming: None,
+            pending_term: None,
             has_quorum: false,
             quorum_check: QuorumCheck::default(),
             is_cluster_id_stored: false,
@@ -198,7 +198,7 @@ impl Leader {
         let mut agent_messages = 0;
         for round in 0..=BATCHING_YIELDS {
             while let Some(applied) =
-                self.applied_batches.as_mut().and_then(|sink| sink.try_recv().ok())
+                self.applied_batches.as_mut().and_then(|batches| batches.try_recv().ok())
             {
                 events.push(applied_event(applied, self.core.term()));
             }
@@ -223,13 +223,13 @@ impl Leader {
     }
 
     fn on_tick(&mut self, events: &mut Vec<Event>) {
-        let acknowledged = self.node.status().last_quorum_ack;
-        self.check_quorum(acknowledged);
+        let since_ack = self.node.status().last_quorum_ack;
+        self.check_quorum(since_ack);
         events.extend(self.waiters.sweep());
-        self.counts.send_if_modified(|known| {
-            let has_changed = **known != *self.core.counts();
+        self.counts.send_if_modified(|current| {
+            let has_changed = **current != *self.core.counts();
             if has_changed {
-                *known = Arc::new(self.core.counts().clone());
+                *current = Arc::new(self.core.counts().clone());
             }
             has_changed
         });
@@ -238,10 +238,10 @@ impl Leader {
             events.push(Event::MastersKnown { addresses: self.master_addresses() });
             let level = self.node.common_level();
             if level > self.node.read(|replica| replica.state().level()) {
-                events.push(Event::LevelKnown { level });
+                events.push(Event::LevelSupported { level });
             }
         } else {
-            self.assume();
+            self.start_term();
         }
         self.store_cluster_id();
     }
@@ -249,7 +249,8 @@ impl Leader {
     /// Returns the public addresses of all members. For a member that this master has not contacted
     /// since it started, uses the address announced when that member last led, if any.
     fn master_addresses(&self) -> Vec<String> {
-        let announced = |id| self.node.read(|it| it.state().advertised(id).map(str::to_owned));
+        let announced =
+            |id| self.node.read(|it| it.state().advertised_address(id).map(str::to_owned));
         let members = self.node.membership().into_iter();
         members.filter_map(|member| member.advertise.or_else(|| announced(member.id))).collect()
     }
@@ -259,9 +260,9 @@ impl Leader {
         if self.is_cluster_id_stored {
             return;
         }
-        let known: Option<ClusterId> =
+        let current: Option<ClusterId> =
             self.node.read(|replica| replica.state().cluster_id().cloned());
-        if let Some(cluster_id) = known {
+        if let Some(cluster_id) = current {
             self.is_cluster_id_stored = true;
             let node = self.node.clone();
             self.jobs.spawn(async move {

@@ -31,7 +31,7 @@ pub(crate) enum Inbox {
     Call(Box<Request>, oneshot::Sender<Result<Response, RequestError>>),
     Wait(OperationId, oneshot::Sender<Result<OperationRecord, WaitError>>),
     Subscribe(Box<SubscribeRequest>, oneshot::Sender<SubscribeResult>),
-    Schedule(Box<SchedulerCall>, oneshot::Sender<Result<(), SchedulerError>>),
+    SchedulerCall(Box<SchedulerCall>, oneshot::Sender<Result<(), SchedulerError>>),
     Explain(Box<ExplainRequest>, oneshot::Sender<Findings>),
     Offers(Vec<OfferId>, oneshot::Sender<Vec<Option<Offer>>>),
     AllOffers(oneshot::Sender<Vec<Offer>>),
@@ -61,20 +61,20 @@ impl Leader {
                 let waiter_id = self.waiters.add_wait(operation_id.clone(), reply);
                 events.push(Event::WaitArrived { waiter_id, operation_id });
             }
-            Inbox::Subscribe(subscribing, reply) => {
-                let (stream, watcher) = self.streams.open(subscribing.stream_id.clone());
+            Inbox::Subscribe(subscribe, reply) => {
+                let (stream, watcher) = self.streams.open(subscribe.stream_id.clone());
                 self.watchers.spawn(watcher);
                 let request_id =
                     self.waiters.add_scheduler_call(SchedulerReply::Subscribe(stream, reply));
-                events.push(Event::SubscribeArrived { request_id, request: subscribing });
+                events.push(Event::SubscribeArrived { request_id, request: subscribe });
             }
-            Inbox::Schedule(call, reply) => {
+            Inbox::SchedulerCall(call, reply) => {
                 let request_id = self.waiters.add_scheduler_call(SchedulerReply::Call(reply));
                 events.push(Event::SchedulerCallArrived { request_id, call });
             }
-            Inbox::Explain(question, reply) => {
+            Inbox::Explain(explain, reply) => {
                 let request_id = self.waiters.add_explain(reply);
-                events.push(Event::ExplainArrived { request_id, request: question });
+                events.push(Event::ExplainArrived { request_id, request: explain });
             }
             // The caller may have dropped the receiver.
             Inbox::Offers(ids, reply) => drop(reply.send(self.core.find_offers(&ids))),
@@ -108,7 +108,7 @@ impl Leader {
         match job {
             Job::BatchDone(result) => events.extend(self.proposer.complete_batch(result)),
             Job::Barrier(passed) => events.push(Event::BarrierEnded { passed: passed.is_ok() }),
-            Job::Assumed(term, assumed) => self.assumed(term, assumed, events),
+            Job::TermStarted(term, assumed) => self.term_started(term, assumed, events),
             Job::ClusterIdStored(Ok(())) => {}
             Job::ClusterIdStored(Err(error)) => {
                 tracing::error!(%error, "cannot store the cluster id");

@@ -47,7 +47,7 @@ pub(crate) struct Proposer {
 struct ActiveTerm {
     term: Term,
     /// Number of operation ids assigned in this term.
-    operations: u64,
+    operation_count: u64,
 }
 
 struct Queued {
@@ -103,7 +103,7 @@ impl Proposer {
     /// Starts a term at this cluster time.
     pub(crate) fn become_leader(&mut self, term: Term, clock: Timestamp) {
         self.clock.start(clock);
-        self.active_term = Some(ActiveTerm { term, operations: 0 });
+        self.active_term = Some(ActiveTerm { term, operation_count: 0 });
     }
 
     /// Ends the term and fails the queued commands, which were never proposed.
@@ -138,7 +138,7 @@ impl Proposer {
             return undecided(origin, ProposeFailure::Overloaded { retry_after: RETRY_AFTER });
         }
         let (command, operation_id) =
-            stamp(active_term, self.master_id, &self.advertise, &self.own_source, proposal);
+            build_command(active_term, self.master_id, &self.advertise, &self.own_source, proposal);
         let bytes = encoded_bytes(&command);
         if bytes > COMMAND_BYTES_MAX {
             let rejection = Rejection::TooLarge { bytes, bytes_max: COMMAND_BYTES_MAX };
@@ -212,7 +212,7 @@ impl Ticket {
 }
 
 /// Builds the command for a proposal and assigns its ids.
-fn stamp(
+fn build_command(
     active_term: &mut ActiveTerm,
     master_id: MasterId,
     advertise: &str,
@@ -230,7 +230,7 @@ fn stamp(
         Proposal::Register { principal, source, registration } => {
             (principal, source, CommandKind::RegisterAgent(registration))
         }
-        Proposal::Request(request) => return stamp_request(active_term, *request),
+        Proposal::Request(request) => return build_request_command(active_term, *request),
         Proposal::Accept { principal, source, accept } => {
             let name = next_operation_id(active_term);
             let kind = CommandKind::Accept { name: name.clone(), accept };
@@ -250,7 +250,7 @@ fn stamp(
             own_source.clone(),
             CommandKind::Reclaim { agent_id, name: next_operation_id(active_term) },
         ),
-        Proposal::Plain { principal, source, kind } => {
+        Proposal::Command { principal, source, kind } => {
             (principal, source.unwrap_or_else(|| own_source.clone()), *kind)
         }
         Proposal::Confirm { agent_id, upto, exceptions } => {
@@ -273,7 +273,10 @@ fn stamp(
 
 /// Builds the command for a request. A transaction gets an operation id, and its members get that
 /// id with a numeric suffix.
-fn stamp_request(active_term: &mut ActiveTerm, request: Request) -> (Command, Option<OperationId>) {
+fn build_request_command(
+    active_term: &mut ActiveTerm,
+    request: Request,
+) -> (Command, Option<OperationId>) {
     let Request { caller, if_versions, kind } = request;
     let (kind, operation_id) = match kind {
         Mutation::Operate(agent_id, operation) => {
@@ -295,7 +298,7 @@ fn stamp_request(active_term: &mut ActiveTerm, request: Request) -> (Command, Op
         }
         Mutation::SetRule(rule) => {
             // A rule uses up a number, although it has no operation record.
-            active_term.operations += 1;
+            active_term.operation_count += 1;
             (CommandKind::SetRule(Box::new(rule)), None)
         }
         Mutation::Admin(kind) => (kind, None),
@@ -305,8 +308,8 @@ fn stamp_request(active_term: &mut ActiveTerm, request: Request) -> (Command, Op
 
 /// Returns a new operation id. It contains the term, so it is unique across leaders.
 fn next_operation_id(active_term: &mut ActiveTerm) -> OperationId {
-    active_term.operations += 1;
-    id(format!("{}-{}", active_term.term, active_term.operations))
+    active_term.operation_count += 1;
+    id(format!("{}-{}", active_term.term, active_term.operation_count))
 }
 
 fn id(text: String) -> OperationId {

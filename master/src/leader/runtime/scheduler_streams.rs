@@ -31,14 +31,14 @@ impl Streams {
         id: StreamId,
     ) -> (mpsc::Receiver<SchedulerEvent>, impl Future<Output = StreamId> + Send + use<>) {
         let (sender, receiver) = mpsc::channel(STREAM_EVENTS_MAX);
-        let is_over = CancellationToken::new();
+        let cancel = CancellationToken::new();
         let watched = sender.clone();
-        let (guard, own_id) = (is_over.clone().drop_guard(), id.clone());
+        let (guard, own_id) = (cancel.clone().drop_guard(), id.clone());
         let watcher = async move {
             // Both branches are cancel-safe.
             tokio::select! {
                 () = watched.closed() => {}
-                () = is_over.cancelled() => {}
+                () = cancel.cancelled() => {}
             }
             own_id
         };

@@ -24,74 +24,74 @@ impl QuorumCheck {
     /// Returns whether there is a quorum, given the time since its last acknowledgement (`None` on
     /// a follower). One late check is tolerated: on a busy machine, acknowledgements may be waiting
     /// unread for the same CPUs as this loop, and are processed by the next tick.
-    pub(super) fn check(&mut self, acknowledged: Option<Duration>, timeout: Duration) -> bool {
-        let is_acknowledged = acknowledged.is_some_and(|since| since <= timeout);
+    pub(super) fn check(&mut self, since_ack: Option<Duration>, timeout: Duration) -> bool {
+        let is_acknowledged = since_ack.is_some_and(|since| since <= timeout);
         let was_acknowledged = std::mem::replace(&mut self.was_acknowledged, is_acknowledged);
-        is_acknowledged || (acknowledged.is_some() && was_acknowledged)
+        is_acknowledged || (since_ack.is_some() && was_acknowledged)
     }
 }
 
 impl Leader {
     pub(crate) fn leadership_changed(&mut self, events: &mut Vec<Event>) {
-        let now = *self.raft.borrow_and_update();
-        let is_over = |term| now != NodeLeadership::Leading { term };
+        let current = *self.raft.borrow_and_update();
+        let is_over = |term| current != NodeLeadership::Leading { term };
         if self.core.term().is_some_and(is_over) {
             // Any term change discards the old term's state, even if this master leads again.
             self.applied_batches = None;
             events.push(Event::SteppedDown);
             events.extend(self.proposer.step_down());
         }
-        self.assume();
+        self.start_term();
     }
 
     /// Starts to assume the node's term, unless that is in progress or done.
-    pub(crate) fn assume(&mut self) {
+    pub(crate) fn start_term(&mut self) {
         let NodeLeadership::Leading { term } = *self.raft.borrow() else { return };
-        if self.assuming.is_some() || self.core.term() == Some(term) {
+        if self.pending_term.is_some() || self.core.term() == Some(term) {
             return;
         }
-        self.assuming = Some(term);
+        self.pending_term = Some(term);
         let node = self.node.clone();
         self.jobs.spawn(async move {
-            let assumed = node.become_leader(term, |_, replica| replica.state().clock()).await;
-            Job::Assumed(term, assumed)
+            let result = node.become_leader(term, |_, replica| replica.state().clock()).await;
+            Job::TermStarted(term, result)
         });
     }
 
-    pub(super) fn assumed(
+    pub(super) fn term_started(
         &mut self,
         term: Term,
-        assumed: Result<Assumed, ProposeError>,
+        result: Result<Assumed, ProposeError>,
         events: &mut Vec<Event>,
     ) {
-        self.assuming = None;
+        self.pending_term = None;
         let is_leading = *self.raft.borrow() == NodeLeadership::Leading { term };
-        match assumed {
-            Ok((clock, sink)) if is_leading => {
+        match result {
+            Ok((clock, batches)) if is_leading => {
                 tracing::info!(%term, "became leader");
-                self.applied_batches = Some(sink);
+                self.applied_batches = Some(batches);
                 // A new leader was just acknowledged by a quorum.
                 self.has_quorum = true;
                 self.proposer.become_leader(term, clock);
                 events.push(Event::BecameLeader { term, wall: self.config.wall.now() });
             }
-            Ok(_) => self.assume(),
+            Ok(_) => self.start_term(),
             Err(error) => {
                 tracing::debug!(%term, %error, "cannot assume leadership");
                 if !is_leading {
                     // A later term may be pending. The same term is retried on the next tick.
-                    self.assume();
+                    self.start_term();
                 }
             }
         }
     }
 
     /// Updates the quorum status from the time since the last acknowledgement, and logs changes.
-    pub(crate) fn check_quorum(&mut self, acknowledged: Option<Duration>) {
-        let has_quorum = self.quorum_check.check(acknowledged, self.config.election_timeout_max);
+    pub(crate) fn check_quorum(&mut self, since_ack: Option<Duration>) {
+        let has_quorum = self.quorum_check.check(since_ack, self.config.election_timeout_max);
         let had_quorum = std::mem::replace(&mut self.has_quorum, has_quorum);
         // The end of a term is logged elsewhere.
-        let Some((term, silent)) = self.core.term().zip(acknowledged) else { return };
+        let Some((term, silent)) = self.core.term().zip(since_ack) else { return };
         if had_quorum && !has_quorum {
             tracing::warn!(%term, ?silent, "lost contact with a quorum; not serving requests");
         } else if has_quorum && !had_quorum {
@@ -101,7 +101,7 @@ impl Leader {
 
     /// Publishes the leadership to the API layer.
     pub(super) fn publish(&self) {
-        let now = match *self.raft.borrow() {
+        let current = match *self.raft.borrow() {
             NodeLeadership::Leading { term } if self.core.term() == Some(term) => {
                 if self.has_quorum { Leadership::Leading { term } } else { Leadership::Unknown }
             }
@@ -115,8 +115,9 @@ impl Leader {
                 }
                 let from_handshake = self.node.peer_advertise(leader);
                 let advertise = from_handshake.or_else(|| {
-                    let known =
-                        |replica: &Replica| replica.state().advertised(leader).map(str::to_owned);
+                    let known = |replica: &Replica| {
+                        replica.state().advertised_address(leader).map(str::to_owned)
+                    };
                     self.node.read(known)
                 });
                 match advertise {
@@ -126,9 +127,9 @@ impl Leader {
             }
         };
         self.leadership.send_if_modified(|known| {
-            let has_changed = *known != now;
+            let has_changed = *known != current;
             if has_changed {
-                *known = now;
+                *known = current;
             }
             has_changed
         });

@@ -127,7 +127,7 @@ impl Waiters {
             | Origin::Report(_)
             | Origin::Tasks(_)
             | Origin::Disconnects
-            | Origin::Absences
+            | Origin::MarkAway
             | Origin::Presence(_)
             | Origin::Unregister(_)
             | Origin::Removal(_)
@@ -143,9 +143,9 @@ impl Waiters {
         }
     }
 
-    pub(super) fn answer_wait(&mut self, waiter_id: WaiterId, end: WaitResult) {
+    pub(super) fn answer_wait(&mut self, waiter_id: WaiterId, result: WaitResult) {
         if let Some((_, reply)) = self.waiters.remove(&waiter_id) {
-            drop(reply.send(end));
+            drop(reply.send(result));
         }
     }
 

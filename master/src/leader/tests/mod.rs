@@ -44,7 +44,7 @@ impl Master {
         let peers = BTreeMap::from([(MasterId(1), address.to_owned())]);
         let master = Self::start_member(work_dir, MasterId(1), peers).await;
         let mut leadership = master.handle.leadership_changes();
-        within(leadership.wait_for(leads)).await.unwrap();
+        within(leadership.wait_for(is_leading)).await.unwrap();
         master
     }
 
@@ -119,7 +119,7 @@ fn ops(key: Option<IdempotencyKey>) -> Caller {
     Caller { principal: Some(Principal::new("ops")), source: SourceAddr("test".into()), key }
 }
 
-fn leads(leadership: &Leadership) -> bool {
+fn is_leading(leadership: &Leadership) -> bool {
     matches!(leadership, Leadership::Leading { .. })
 }
 
@@ -127,7 +127,7 @@ fn leads(leadership: &Leadership) -> bool {
 async fn leader(masters: &[Master]) -> usize {
     let waits = masters.iter().map(|master| {
         let mut changes = master.handle.leadership_changes();
-        Box::pin(async move { changes.wait_for(leads).await.map(|_| ()) })
+        Box::pin(async move { changes.wait_for(is_leading).await.map(|_| ()) })
     });
     let (won, position, _) = within(futures::future::select_all(waits)).await;
     won.unwrap();
@@ -191,9 +191,9 @@ impl Agent {
 
 fn registration(applied: &[Operation]) -> Registration {
     let declared = vec![cpus(1000, &[])];
-    let mut held: Resources = declared.iter().cloned().collect();
+    let mut total: Resources = declared.iter().cloned().collect();
     for operation in applied {
-        held.apply(operation).unwrap();
+        total.apply(operation).unwrap();
     }
     Registration {
         checkpoint_id: CheckpointId::parse("w1").unwrap(),
@@ -210,7 +210,7 @@ fn registration(applied: &[Operation]) -> Registration {
             resources: declared.into(),
         },
         applied_seq: Seq(applied.len() as u64),
-        resources_digest: held.digest(),
+        resources_digest: total.digest(),
         settled: Vec::new(),
         unavailable: Vec::new(),
         tasks: Vec::new(),
@@ -262,7 +262,7 @@ async fn operations_are_confirmed_and_survive_a_restart() {
     // The second operation is committed but not executed before the master stops.
     let second = master.call(&agent.id, reserve(3)).await.unwrap();
     let view = within(master.handle.view(Consistency::Linearizable)).await.unwrap();
-    assert!(view.is_connected(&agent.id) && view.has_returned(&agent.id));
+    assert!(view.is_connected(&agent.id) && view.has_registered(&agent.id));
     let before = view.state.agent(&agent.id).unwrap().total.clone();
     let cluster_id = view.state.cluster_id().unwrap().clone();
     master.stop().await;
@@ -273,13 +273,13 @@ async fn operations_are_confirmed_and_survive_a_restart() {
     let view = within(master.handle.view(Consistency::Linearizable)).await.unwrap();
     assert_eq!(view.state.cluster_id(), Some(&cluster_id));
     assert_eq!(view.state.agent(&agent.id).unwrap().total, before);
-    assert!(!view.has_returned(&agent.id));
+    assert!(!view.has_registered(&agent.id));
 
     // Calls succeed before the agent re-registers, and it gets all orders when it does.
     master.call(&agent.id, reserve(1)).await.unwrap();
-    let mut back = Agent::register(&master, &[reserve(2)]).await;
-    assert_eq!(back.id, agent.id);
-    let orders = back.orders().await;
+    let mut reconnected = Agent::register(&master, &[reserve(2)]).await;
+    assert_eq!(reconnected.id, agent.id);
+    let orders = reconnected.orders().await;
     let seqs: Vec<Seq> = orders.iter().map(|order| order.seq).collect();
     assert_eq!(seqs, [Seq(2), Seq(3)]);
     assert_eq!(orders[0].operation_id, second.operation_id);
@@ -302,8 +302,8 @@ async fn rejected_calls_write_nothing() {
         other => panic!("not rejected: {other:?}"),
     }
     let unknown = OperationId::parse("9-9").unwrap();
-    let end = within(master.handle.wait_for_operation(&unknown, DEADLINE)).await;
-    assert_eq!(end, Err(WaitError::UnknownOperation));
+    let result = within(master.handle.wait_for_operation(&unknown, DEADLINE)).await;
+    assert_eq!(result, Err(WaitError::UnknownOperation));
     assert_eq!(master.node.status().applied, applied);
     master.stop().await;
 }
@@ -381,16 +381,16 @@ async fn new_leader_resumes_pending_orders() {
     assert!(later > term);
     // Make a call before the agent re-registers. It then returns with no order applied.
     second.call(&agent.id, reserve(3)).await.unwrap();
-    let mut back = Agent::register(second, &[]).await;
-    assert_eq!(back.id, agent.id);
-    let orders = back.orders().await;
+    let mut reconnected = Agent::register(second, &[]).await;
+    assert_eq!(reconnected.id, agent.id);
+    let orders = reconnected.orders().await;
     assert_eq!(orders[0].operation_id, accepted.operation_id);
     assert_eq!(orders.len(), 2);
     let report = AgentMessage::Report { upto: Seq(2), exceptions: BTreeMap::new() };
-    back.sender.send(report).unwrap();
-    let end =
+    reconnected.sender.send(report).unwrap();
+    let result =
         within(second.handle.wait_for_operation(&accepted.operation_id, DEADLINE)).await.unwrap();
-    assert_eq!(end.state, OperationState::Finished);
+    assert_eq!(result.state, OperationState::Finished);
 
     // Every master persists the cluster id for the peer handshake.
     let cluster_id = second.node.read(|replica| replica.state().cluster_id().cloned()).unwrap();

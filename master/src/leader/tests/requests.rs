@@ -71,8 +71,8 @@ async fn transaction_is_one_entry_and_finishes() {
     let report = AgentMessage::Report { upto: Seq(2), exceptions: BTreeMap::new() };
     agent.sender.send(report).unwrap();
     for id in &operation_ids {
-        let end = within(master.handle.wait_for_operation(id, DEADLINE)).await.unwrap();
-        assert_eq!(end.state, OperationState::Finished);
+        let record = within(master.handle.wait_for_operation(id, DEADLINE)).await.unwrap();
+        assert_eq!(record.state, OperationState::Finished);
     }
     let view = within(master.handle.view(Consistency::Linearizable)).await.unwrap();
     assert_eq!(state(view), TransactionState::Finished);
@@ -87,18 +87,18 @@ async fn rejections_and_dry_runs_write_nothing() {
     let agent = Agent::register(&master, &[]).await;
     let applied = master.node.status().applied;
     let too_much = transaction_of(vec![(&agent.id, reserve(2)), (&agent.id, reserve(999))]);
-    let tried = within(master.handle.dry_run(&too_much)).await.unwrap();
-    assert!(tried.changes.is_empty());
-    assert_eq!(tried.failing[0].position, Some(1));
+    let dry_run = within(master.handle.dry_run(&too_much)).await.unwrap();
+    assert!(dry_run.changes.is_empty());
+    assert_eq!(dry_run.failing[0].position, Some(1));
     match within(master.handle.execute(too_much)).await {
         Err(RequestError::Rejected(Rejection::Member { position: 1, .. })) => {}
         other => panic!("not rejected: {other:?}"),
     }
     let mut call = keyed(&agent.id, "k", reserve(2));
-    let tried = within(master.handle.dry_run(&call)).await.unwrap();
-    assert!(tried.failing.is_empty());
-    assert_eq!(tried.changes[0].added, [cpus(2, &["ads"])]);
-    let version = tried.changes[0].resource_version;
+    let dry_run = within(master.handle.dry_run(&call)).await.unwrap();
+    assert!(dry_run.failing.is_empty());
+    assert_eq!(dry_run.changes[0].added, [cpus(2, &["ads"])]);
+    let version = dry_run.changes[0].resource_version;
     call.caller.key = None;
     call.if_versions.insert(agent.id.clone(), version + 1);
     match within(master.handle.execute(call.clone())).await {

@@ -66,7 +66,7 @@ impl Scheduler {
             source: SourceAddr("test".into()),
             request,
         };
-        within(master.handle.schedule(call)).await
+        within(master.handle.scheduler_call(call)).await
     }
 
     async fn offers(&mut self) -> Vec<Offer> {
@@ -158,15 +158,15 @@ async fn launched_task_survives_a_restart() {
     let master = Master::start_on(folder.path(), &address).await;
     let error = scheduler.call(&master, SchedulerRequest::Reconcile(Vec::new())).await.unwrap_err();
     assert_eq!(error, SchedulerError::NotSubscribed);
-    let mut back = Scheduler::subscribe(&master, Some(&scheduler.id), "x2").await;
-    assert_eq!(back.id, scheduler.id);
-    back.call(&master, SchedulerRequest::Reconcile(Vec::new())).await.unwrap();
-    assert_eq!(back.status().await.state, TaskState::Running);
+    let mut resubscribed = Scheduler::subscribe(&master, Some(&scheduler.id), "x2").await;
+    assert_eq!(resubscribed.id, scheduler.id);
+    resubscribed.call(&master, SchedulerRequest::Reconcile(Vec::new())).await.unwrap();
+    assert_eq!(resubscribed.status().await.state, TaskState::Running);
 
     // The old offer is invalid, but the retry still reports the running task by its id.
-    back.call(&master, accept(&offers, vec![launch("t1"), launch("t2")])).await.unwrap();
-    assert_eq!(back.status().await.state, TaskState::Running);
-    assert_eq!(back.status().await.state, TaskState::Lost);
+    resubscribed.call(&master, accept(&offers, vec![launch("t1"), launch("t2")])).await.unwrap();
+    assert_eq!(resubscribed.status().await.state, TaskState::Running);
+    assert_eq!(resubscribed.status().await.state, TaskState::Lost);
     master.stop().await;
 }
 
@@ -194,9 +194,9 @@ async fn dropped_stream_disconnects_the_framework() {
 }
 
 /// Polls a condition after each tick.
-async fn until(master: &Master, holds: impl Fn() -> bool) {
+async fn until(master: &Master, condition: impl Fn() -> bool) {
     let mut leadership = master.handle.leadership_changes();
-    while !holds() {
+    while !condition() {
         drop(tokio::time::timeout(TICK, leadership.changed()).await);
     }
 }

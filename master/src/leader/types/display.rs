@@ -124,7 +124,7 @@ impl fmt::Display for Origin {
             | Self::Accept(request_id) => request_id.fmt(f),
             Self::Suppress(request_id, _) => request_id.fmt(f),
             Self::Disconnects => f.write_str("departures"),
-            Self::Absences => f.write_str("absences"),
+            Self::MarkAway => f.write_str("absences"),
             Self::Presence(agent_id) => write!(f, "the presence of {agent_id}"),
             Self::Unregister(session_id) => write!(f, "the farewell of {session_id}"),
             Self::Removal(framework_id) => write!(f, "the removal of {framework_id}"),
@@ -149,7 +149,7 @@ impl fmt::Display for Proposal {
                 write!(f, "empty-trash {agent_id} {role}/{id}")
             }
             Self::Reclaim { agent_id } => write!(f, "reclaim {agent_id}"),
-            Self::Plain { kind, .. } => kind.fmt(f),
+            Self::Command { kind, .. } => kind.fmt(f),
             Self::Confirm { agent_id, upto, exceptions } => {
                 write!(f, "confirm {agent_id} upto {upto}")?;
                 exceptions.iter().try_for_each(|(seq, why)| write!(f, " {seq}=FAILED({why})"))

@@ -66,8 +66,8 @@ pub enum Origin {
     Accept(RequestId),
     /// The disconnection of frameworks whose streams closed.
     Disconnects,
-    /// The departure of silent agents.
-    Absences,
+    /// Marking silent agents away.
+    MarkAway,
     /// An agent's return, unreachability or completed drain.
     Presence(AgentId),
     /// An agent's unregistration.
@@ -120,7 +120,7 @@ pub enum Proposal {
         agent_id: AgentId,
     },
     /// Any other command that needs no operation id.
-    Plain {
+    Command {
         /// Authenticated identity of the caller.
         principal: Option<Principal>,
         /// The caller's source address, or `None` for the leader itself.
@@ -264,7 +264,7 @@ pub enum Event {
     /// All pending input was delivered, so batched work can be flushed.
     InboxDrained,
     /// All masters support a feature level above the active one.
-    LevelKnown {
+    LevelSupported {
         /// The highest level that all masters support.
         level: u32,
     },
@@ -320,5 +320,5 @@ pub struct SessionViews {
     /// Live sessions.
     pub live: Trie<AgentId, SessionView>,
     /// Agents that have registered with this leader, live or not.
-    pub returned: Trie<AgentId, ()>,
+    pub registered: Trie<AgentId, ()>,
 }

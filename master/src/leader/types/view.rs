@@ -80,7 +80,7 @@ pub struct View {
     /// Agents connected to this master; empty unless it leads.
     pub sessions: Trie<AgentId, SessionView>,
     /// Agents that have registered with this leader, connected or not.
-    pub returned: Trie<AgentId, ()>,
+    pub registered: Trie<AgentId, ()>,
     /// The master that serves the read.
     pub identity: MasterIdentity,
     /// Wall time of the last election, for display.
@@ -110,8 +110,8 @@ impl View {
     }
     /// Returns whether the agent has registered with this leader.
     #[must_use]
-    pub fn has_returned(&self, agent_id: &AgentId) -> bool {
-        self.returned.contains_key(agent_id)
+    pub fn has_registered(&self, agent_id: &AgentId) -> bool {
+        self.registered.contains_key(agent_id)
     }
     /// Returns the last announced leader.
     #[must_use]

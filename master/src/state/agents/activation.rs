@@ -158,8 +158,8 @@ impl State {
         now: Moment,
         agent_id: &AgentId,
     ) -> (Response, Vec<Effect>) {
-        let empty = self.agent(agent_id).filter(|agent| agent.can_complete_drain());
-        let Some(drain) = empty.and_then(|agent| agent.activation.drain()) else {
+        let drained = self.agent(agent_id).filter(|agent| agent.can_complete_drain());
+        let Some(drain) = drained.and_then(|agent| agent.activation.drain()) else {
             return (Response::Done, Vec::new());
         };
         let mut effects = self.set_activation(agent_id, Activation::Drained(drain));
@@ -198,6 +198,6 @@ impl State {
 fn drain_grace(task: &Task, max_grace: Option<Duration>) -> Option<Duration> {
     let kill_request = task.kill.map(|kill| kill.grace);
     let Some(max_grace) = max_grace else { return kill_request.flatten() };
-    let own = kill_request.flatten().or_else(|| grace_period(&task.info));
-    Some(own.map_or(max_grace, |own| own.min(max_grace)))
+    let task_grace = kill_request.flatten().or_else(|| grace_period(&task.info));
+    Some(task_grace.map_or(max_grace, |task_grace| task_grace.min(max_grace)))
 }

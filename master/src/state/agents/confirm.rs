@@ -50,36 +50,37 @@ impl Agent {
             // An agent that executes later orders has learned of any reconciliation before them.
             self.adopted = None;
         }
-        let mut done = Vec::new();
+        let mut executed = Vec::new();
         while let Some((seq, record)) = self.pending.first().filter(|(seq, _)| **seq <= upto) {
             let (seq, record) = (*seq, Arc::clone(record));
             self.pending.remove(&seq);
-            done.push(record);
+            executed.push(record);
         }
-        let is_clean =
-            done.iter().all(|record| !record.is_settled() && !exceptions.contains_key(&record.seq));
+        let is_clean = executed
+            .iter()
+            .all(|record| !record.is_settled() && !exceptions.contains_key(&record.seq));
         if is_clean {
-            self.confirm_all_finished(done)
+            self.confirm_all_finished(executed)
         } else {
-            self.confirm_with_failures(done, exceptions, upto)
+            self.confirm_with_failures(executed, exceptions, upto)
         }
     }
 
     /// Fast path for when every order succeeded. The total already includes these orders and does
     /// not change, so the cost depends only on their size.
-    fn confirm_all_finished(&mut self, done: Vec<Arc<OperationRecord>>) -> ConfirmOutcome {
+    fn confirm_all_finished(&mut self, executed: Vec<Arc<OperationRecord>>) -> ConfirmOutcome {
         let mut outcome = ConfirmOutcome::default();
         if self.pending.is_empty() {
             debug_assert_eq!(
-                fold(self.confirmed(), done.iter().map(|record| &record.operation)).total,
+                fold(self.confirmed(), executed.iter().map(|record| &record.operation)).total,
                 self.total
             );
             self.confirmed = ReverseDiff::default();
             self.confirmed_seq = self.last_issued();
-            outcome.finished = done;
+            outcome.finished = executed;
             return outcome;
         }
-        for record in done {
+        for record in executed {
             let seq = record.seq;
             if outcome.discrepancy.is_none()
                 && let Err(error) =
@@ -102,14 +103,14 @@ impl Agent {
     /// Slow path for when some order failed: recomputes the resources on a copy.
     fn confirm_with_failures(
         &mut self,
-        done: Vec<Arc<OperationRecord>>,
+        executed: Vec<Arc<OperationRecord>>,
         exceptions: &BTreeMap<Seq, String>,
         upto: Seq,
     ) -> ConfirmOutcome {
         let mut outcome = ConfirmOutcome::default();
         let mut failed: Vec<OperationId> = Vec::new();
         let mut confirmed = self.confirmed();
-        for record in done {
+        for record in executed {
             let seq = record.seq;
             match (exceptions.get(&seq), record.is_settled()) {
                 (Some(_), true) => failed.push(record.operation_id.clone()),
@@ -156,9 +157,9 @@ impl Agent {
         confirmed: Resources,
         failed: &[OperationId],
     ) -> Vec<Arc<OperationRecord>> {
-        let open: Vec<Arc<OperationRecord>> =
+        let unsettled: Vec<Arc<OperationRecord>> =
             self.pending.values().filter(|record| !record.is_settled()).cloned().collect();
-        let operations = open.iter().map(|record| -> &Operation { &record.operation });
+        let operations = unsettled.iter().map(|record| -> &Operation { &record.operation });
         let Fold { total, confirmed, failed: positions } = fold(confirmed, operations);
         (self.total, self.confirmed) = (total, confirmed);
         let reason = match failed {
@@ -170,7 +171,7 @@ impl Agent {
         };
         let mut dependents = Vec::with_capacity(positions.len());
         for position in positions {
-            let record = Arc::clone(&open[position]);
+            let record = Arc::clone(&unsettled[position]);
             let record = with_final_state(record, OperationState::Failed, Some(reason.clone()));
             // The order stays pending, because sequence numbers have no gaps. It will fail on the
             // agent too.
@@ -209,10 +210,10 @@ pub(crate) fn with_final_state(
     state: OperationState,
     message: Option<String>,
 ) -> Arc<OperationRecord> {
-    let ended = Arc::make_mut(&mut record);
-    ended.state = state;
-    ended.message = message;
-    ended.trace = CachedDelta::default();
+    let updated = Arc::make_mut(&mut record);
+    updated.state = state;
+    updated.message = message;
+    updated.trace = CachedDelta::default();
     record
 }
 
@@ -250,8 +251,8 @@ impl State {
         if outcome.discrepancy.is_some() {
             agent.status = AgentStatus::diverged();
         }
-        if let Some(what) = outcome.discrepancy {
-            effects.extend(self.raise_alarm(now.index, format!("{agent_id}: {what}")));
+        if let Some(discrepancy) = outcome.discrepancy {
+            effects.extend(self.raise_alarm(now.index, format!("{agent_id}: {discrepancy}")));
             effects.push(Effect::Change(Change::AgentUpdated(agent_id.clone())));
             effects.push(Effect::Resync(agent_id.clone()));
         }
@@ -266,13 +267,13 @@ impl State {
         mut record: Arc<OperationRecord>,
         wall: Timestamp,
     ) -> Arc<OperationRecord> {
-        if let Some(known) = self.operations.get_mut(&record.operation_id)
-            && Arc::ptr_eq(known, &record)
+        if let Some(stored) = self.operations.get_mut(&record.operation_id)
+            && Arc::ptr_eq(stored, &record)
         {
             // Drop the extra reference, or `make_mut` would copy the record.
             drop(record);
-            Arc::make_mut(known).finish(wall);
-            return Arc::clone(known);
+            Arc::make_mut(stored).finish(wall);
+            return Arc::clone(stored);
         }
         Arc::make_mut(&mut record).finish(wall);
         record

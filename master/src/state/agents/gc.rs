@@ -84,7 +84,7 @@ impl State {
                 continue;
             }
             self.agents.remove(agent_id);
-            self.by_checkpoint.remove(&agent.checkpoint_id);
+            self.agents_by_checkpoint.remove(&agent.checkpoint_id);
             let (agent_id, confirmed_seq) = (agent_id.clone(), agent.confirmed_seq);
             let principal = agent.principal.clone();
             let forgotten = ForgottenAgent { agent_id: agent_id.clone(), confirmed_seq, principal };
@@ -115,7 +115,7 @@ impl State {
         let Some(agent) = self.rebuild_forgotten(now, registration) else { return };
         self.forgotten.remove_mut(&agent.checkpoint_id);
         self.forgotten_ids.remove_mut(&agent.id);
-        self.by_checkpoint.insert(agent.checkpoint_id.clone(), agent.id.clone());
+        self.agents_by_checkpoint.insert(agent.checkpoint_id.clone(), agent.id.clone());
         self.agents.insert(agent.id.clone(), Arc::new(agent));
     }
 }

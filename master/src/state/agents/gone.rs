@@ -31,7 +31,7 @@ pub struct GoneAgent {
     /// Wall time at which the agent was marked gone, for display.
     pub at: Timestamp,
     /// The agent's reservations and volumes. Empty for all but the most recently gone agents.
-    pub held: Resources,
+    pub resources: Resources,
 }
 
 impl State {
@@ -51,13 +51,13 @@ impl State {
     pub(super) fn remove_as_gone(&mut self, now: Moment, agent_id: &AgentId) -> Vec<Effect> {
         let mut effects = self.end_all_tasks(now, agent_id, &GONE);
         let Some(agent) = self.agents.get(agent_id).cloned() else { return effects };
-        let open = agent.pending.values().filter(|record| !record.is_settled());
-        let ended = open.map(|record| settle_as_gone(record, now.wall)).collect();
-        effects.extend(self.record_settled(ended));
+        let unsettled = agent.pending.values().filter(|record| !record.is_settled());
+        let settled = unsettled.map(|record| settle_as_gone(record, now.wall)).collect();
+        effects.extend(self.record_settled(settled));
         self.agents.remove(agent_id);
-        self.by_checkpoint.remove(&agent.checkpoint_id);
-        let held = agent.total.checkpointed();
-        for resource in held.iter() {
+        self.agents_by_checkpoint.remove(&agent.checkpoint_id);
+        let resources = agent.total.checkpointed();
+        for resource in resources.iter() {
             let (agent_id, resource) = (agent_id.clone(), Box::new(resource.clone()));
             effects.push(Effect::Change(if resource.is_persistent_volume() {
                 Change::VolumeGone { agent_id, resource }
@@ -71,7 +71,7 @@ impl State {
             checkpoint_id: agent.checkpoint_id.clone(),
             info: Arc::clone(&agent.info),
             at: now.wall,
-            held,
+            resources,
         });
         effects.push(Effect::Change(Change::AgentGone(agent_id.clone())));
         effects.extend(self.notify_agent_lost(agent_id));
@@ -89,7 +89,7 @@ impl State {
         if let Some(id) = self.gone_order.get(&oldest).cloned()
             && let Some(gone) = self.gone.get_mut(&id)
         {
-            Arc::make_mut(gone).held = Resources::new();
+            Arc::make_mut(gone).resources = Resources::new();
         }
     }
 }

@@ -217,7 +217,9 @@ impl State {
                 let sync_status = SyncStatus::InSync;
                 Ok((Response::Registered { agent_id, sync_status }, effects))
             }
-            Comparison::Change(found) => Ok(self.reregister(now, *found, registration)),
+            Comparison::Change(reregistration) => {
+                Ok(self.reregister(now, *reregistration, registration))
+            }
             Comparison::Refuse(refusal) => {
                 if refusal.raises_alarm() {
                     self.raise_alarm(
@@ -237,7 +239,7 @@ impl State {
         let alarm = agent.adopt_unknown_history(registration);
         let sync_status = agent.status.sync_status();
         let checkpoint_id = agent.checkpoint_id.clone();
-        self.by_checkpoint.insert(checkpoint_id.clone(), id.clone());
+        self.agents_by_checkpoint.insert(checkpoint_id.clone(), id.clone());
         self.agents.insert(id.clone(), Arc::new(agent));
         let change = Change::AgentAdded(id.clone(), checkpoint_id);
         let mut effects = vec![Effect::Change(change)];
@@ -276,11 +278,11 @@ impl State {
     fn reregister(
         &mut self,
         now: Moment,
-        found: Reregistration,
+        reregistration: Reregistration,
         registration: &Registration,
     ) -> (Response, Vec<Effect>) {
         let Reregistration { mut agent, old_id, id_change, mut settled, alarm, process_diff } =
-            found;
+            reregistration;
         let mut effects = Vec::new();
         agent.reregistered_at = Some(now.wall);
         let known = self.agents.get(&old_id).expect("compare() found the agent in this state");
@@ -337,7 +339,7 @@ impl State {
         agent.pending = renamed;
         self.move_tasks(agent, old, &new);
         self.agents.remove(old);
-        self.by_checkpoint.insert(agent.checkpoint_id.clone(), new.clone());
+        self.agents_by_checkpoint.insert(agent.checkpoint_id.clone(), new.clone());
         agent.id = new;
     }
 }
@@ -345,12 +347,12 @@ impl State {
 /// Rejects a registration that declares more than plain or statically reserved resources.
 pub(super) fn check_declared(registration: &Registration) -> Option<RegistrationRefusal> {
     let declared = &registration.info.resources;
-    let wrong = declared.iter().find(|resource| {
+    let invalid = declared.iter().find(|resource| {
         resource.needs_checkpoint()
             || resource.allocation_role.is_some()
             || resource.revocable
             || resource.shared
             || resource.provider_id.is_some()
     })?;
-    Some(RegistrationRefusal::NotDeclarable { resource: wrong.to_string() })
+    Some(RegistrationRefusal::NotDeclarable { resource: invalid.to_string() })
 }

@@ -11,7 +11,7 @@ impl State {
     /// Returns the agent id and bound principal of a work directory, if it is bound.
     #[must_use]
     pub fn bound_principal(&self, checkpoint_id: &CheckpointId) -> Option<(&AgentId, &Principal)> {
-        if let Some(agent) = self.agent_of(checkpoint_id) {
+        if let Some(agent) = self.agent_by_checkpoint(checkpoint_id) {
             return Some((&agent.id, agent.principal.as_ref()?));
         }
         let forgotten = self.forgotten.get(checkpoint_id)?;

@@ -44,22 +44,22 @@ impl Agent {
             .check(operation)
     }
 
-    /// Returns whether the confirmed resources contain all of `held`.
+    /// Returns whether the confirmed resources contain all of `resources`.
     #[must_use]
-    pub fn has_confirmed(&self, held: &Resources) -> bool {
-        self.confirmed.part(&self.total, held.iter()).contains(held)
+    pub fn has_confirmed(&self, resources: &Resources) -> bool {
+        self.confirmed.subset(&self.total, resources.iter()).contains(resources)
     }
 
     /// Returns the resources produced by unconfirmed orders. They are not offered.
     #[must_use]
     pub fn unconfirmed(&self) -> Resources {
-        let open = self.pending.values().filter(|record| !record.is_settled());
-        let produced: Vec<Resource> = open
+        let unsettled = self.pending.values().filter(|record| !record.is_settled());
+        let produced: Vec<Resource> = unsettled
             .filter(|record| !record.is_launch())
             .flat_map(|record| record.operation.converted())
             .collect();
         let mut unconfirmed = matching_entries(&self.total, &produced);
-        unconfirmed.subtract_all(&self.confirmed.part(&self.total, &produced));
+        unconfirmed.subtract_all(&self.confirmed.subset(&self.total, &produced));
         unconfirmed
     }
 

@@ -39,7 +39,9 @@ impl Maintenance {
     /// Rebuilds the index. Must be called after every change and after deserialization.
     pub(crate) fn reindex(&mut self) {
         let draining = self.draining().enumerate();
-        self.index = draining.map(|(at, (machine, time))| (machine.clone(), (at, *time))).collect();
+        self.index = draining
+            .map(|(position, (machine, time))| (machine.clone(), (position, *time)))
+            .collect();
     }
     /// Returns whether nothing is scheduled.
     #[must_use]
@@ -74,7 +76,7 @@ impl MaintenanceUpdate {
             Self::Schedule(windows) => check_schedule(windows),
             Self::Start(machines) | Self::Stop(machines) => check_machines(machines),
         };
-        checked.map_err(|why| refuse(MaintenanceRefusal::Invalid { reason: why.to_string() }))
+        checked.map_err(|error| refuse(MaintenanceRefusal::Invalid { reason: error.to_string() }))
     }
 }
 
@@ -107,7 +109,7 @@ impl fmt::Display for MaintenanceUpdate {
 }
 
 /// Returns the machine ids that match an agent.
-fn ids_of(agent: &AgentInfo) -> impl Iterator<Item = MachineId> + use<> {
+fn machine_ids(agent: &AgentInfo) -> impl Iterator<Item = MachineId> + use<> {
     MachineId::of_agent(&agent.hostname, &agent.host)
 }
 
@@ -129,13 +131,13 @@ impl State {
         if index.is_empty() {
             return None;
         }
-        let found = ids_of(agent).filter_map(|machine| index.get(&machine));
-        found.min_by_key(|(at, _)| *at).map(|(_, unavailability)| *unavailability)
+        let found = machine_ids(agent).filter_map(|machine| index.get(&machine));
+        found.min_by_key(|(position, _)| *position).map(|(_, unavailability)| *unavailability)
     }
     /// Returns an agent's machine if it is down.
     #[must_use]
     pub fn machine_down(&self, agent: &AgentInfo) -> Option<&MachineId> {
-        ids_of(agent).find_map(|machine| self.maintenance.down.get(&machine))
+        machine_ids(agent).find_map(|machine| self.maintenance.down.get(&machine))
     }
     fn agents_matching(&self, predicate: impl Fn(&AgentInfo) -> bool) -> Vec<AgentId> {
         let matching = self.agents().filter(|agent| predicate(&agent.info));
@@ -150,9 +152,9 @@ impl State {
         let Maintenance { down, .. } = self.maintenance();
         match update {
             MaintenanceUpdate::Schedule(windows) => {
-                let named: BTreeSet<&MachineId> =
+                let scheduled: BTreeSet<&MachineId> =
                     windows.iter().flat_map(|window| &window.machines).collect();
-                match down.iter().find(|machine| !named.contains(machine)) {
+                match down.iter().find(|machine| !scheduled.contains(machine)) {
                     Some(machine) => {
                         let machine = machine.clone();
                         Err(refuse(MaintenanceRefusal::Dropped { machine }))
@@ -194,10 +196,11 @@ impl State {
                 let maintenance = Arc::make_mut(&mut self.maintenance);
                 maintenance.windows.clone_from(windows);
                 maintenance.reindex();
-                let both = before.machines().chain(self.maintenance.machines());
-                let both: BTreeSet<&MachineId> = both.map(|(machine, _)| machine).collect();
-                let affected =
-                    self.agents_matching(|info| ids_of(info).any(|id| both.contains(&id)));
+                let old_and_new = before.machines().chain(self.maintenance.machines());
+                let old_and_new: BTreeSet<&MachineId> =
+                    old_and_new.map(|(machine, _)| machine).collect();
+                let affected = self
+                    .agents_matching(|info| machine_ids(info).any(|id| old_and_new.contains(&id)));
                 vec![Effect::Change(Change::MaintenanceScheduled(affected))]
             }
             MaintenanceUpdate::Start(machines) => {
@@ -206,7 +209,7 @@ impl State {
                 maintenance.reindex();
                 let started: BTreeSet<&MachineId> = machines.iter().collect();
                 let gone =
-                    self.agents_matching(|info| ids_of(info).any(|id| started.contains(&id)));
+                    self.agents_matching(|info| machine_ids(info).any(|id| started.contains(&id)));
                 self.shut_down_agents(now, &gone)
             }
             MaintenanceUpdate::Stop(machines) => {
@@ -239,7 +242,7 @@ impl State {
             for name in agent.executors.keys() {
                 self.remove_executor(agent_id, name);
             }
-            // The instructions are dropped, because `stop_instructions` has already produced them.
+            // Records them as stopping. The returned instructions duplicate `stop_instructions`.
             self.stop_processes(agent_id, processes);
             if let Some(agent) = self.agent_mut(agent_id).filter(|agent| agent.is_counted()) {
                 agent.presence = Presence::Unregistered { at: now.wall };

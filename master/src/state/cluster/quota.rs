@@ -59,8 +59,8 @@ impl QuotaUpdate {
         let mut seen = BTreeSet::new();
         for config in &self.configs {
             let refuse = |refusal| Err(Rejection::Quota { role: config.role.clone(), refusal });
-            if let Err(why) = config.check() {
-                return refuse(QuotaRefusal::Invalid { reason: why.to_string() });
+            if let Err(error) = config.check() {
+                return refuse(QuotaRefusal::Invalid { reason: error.to_string() });
             }
             if !seen.insert(&config.role) {
                 // This text is part of the replicated response; rewording it needs a feature level.
@@ -219,8 +219,8 @@ impl State {
         let capacity = self.capacity();
         for config in &update.configs {
             let mut guarantees = config.quota.guarantees.iter();
-            let short = guarantees.find(|(name, _)| wanted.get(name) > capacity.get(name));
-            if let Some((name, _)) = short {
+            let exceeded = guarantees.find(|(name, _)| wanted.get(name) > capacity.get(name));
+            if let Some((name, _)) = exceeded {
                 let refusal = QuotaRefusal::Overcommitted {
                     name: name.to_owned(),
                     wanted: wanted.get(name),

@@ -1,5 +1,5 @@
 //! Cluster-wide settings that operators change with one command each: quota, weights, maintenance,
-//! ACLs and owner guards. A rule is checked before it is proposed and again in `apply`.
+//! ACLs and role guards. A rule is checked before it is proposed and again in `apply`.
 
 use std::fmt;
 
@@ -26,7 +26,7 @@ pub enum Rule {
     Maintenance(MaintenanceUpdate),
     /// Access control lists.
     Acls(AclUpdate),
-    /// The owner guard of a role.
+    /// The role guard of a role.
     Guard(GuardUpdate),
 }
 

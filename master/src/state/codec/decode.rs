@@ -47,7 +47,7 @@ struct Reader {
     state: State,
     rows: u64,
     expected_rows: Option<u64>,
-    open: Option<PartialAgent>,
+    current_agent: Option<PartialAgent>,
     frameworks: FrameworkReader,
     gone: Option<(GoneRow, Vec<(Resource, u64)>)>,
 }
@@ -93,40 +93,42 @@ impl Reader {
             return Err(out_of_place);
         }
         match row {
-            Row::Head(head) => self.head(*head)?,
+            Row::Head(head) => self.read_head(*head)?,
             Row::Agent(row) => {
                 self.finish_agent()?;
                 let (confirmed, pending, executors, ownership, stopping) = Default::default();
                 let row = *row;
-                self.open =
+                self.current_agent =
                     Some(PartialAgent { row, confirmed, pending, executors, ownership, stopping });
             }
             Row::Confirmed { resource, count } => {
-                self.open.as_mut().ok_or(out_of_place)?.confirmed.push((*resource, count));
+                self.current_agent.as_mut().ok_or(out_of_place)?.confirmed.push((*resource, count));
             }
             Row::Pending(record) => {
-                let open = self.open.as_mut().ok_or(out_of_place)?;
+                let open = self.current_agent.as_mut().ok_or(out_of_place)?;
                 open.pending.insert(record.seq, Arc::new(*record));
             }
             Row::Executor(executor) => {
-                let open = self.open.as_mut().ok_or(out_of_place)?;
+                let open = self.current_agent.as_mut().ok_or(out_of_place)?;
                 open.executors.push(Arc::new(*executor));
             }
             Row::Ownership(row) => {
-                let taken = self
-                    .open
+                let accepted = self
+                    .current_agent
                     .as_mut()
                     .and_then(|open| ownership::read_row(&mut open.ownership, *row));
-                taken.ok_or(out_of_place)?;
+                accepted.ok_or(out_of_place)?;
             }
-            Row::Stopping(row) => self.open.as_mut().ok_or(out_of_place)?.stopping.push(*row),
+            Row::Stopping(row) => {
+                self.current_agent.as_mut().ok_or(out_of_place)?.stopping.push(*row)
+            }
             Row::Settled { number, record } => {
                 self.finish_agent()?;
-                self.settled(number, *record).ok_or(out_of_place)?;
+                self.read_settled(number, *record).ok_or(out_of_place)?;
             }
             Row::Transaction(record) => {
                 self.finish_agent()?;
-                self.transaction(*record);
+                self.read_transaction(*record);
             }
             Row::Key(entry) => {
                 self.finish_agent()?;
@@ -139,8 +141,8 @@ impl Reader {
             | Row::Unacknowledged(_)
             | Row::Tombstone { .. }) => {
                 self.finish_agent()?;
-                let is_taken = self.frameworks.read_row(&mut self.state, row)?;
-                is_taken.then_some(()).ok_or(out_of_place)?;
+                let is_accepted = self.frameworks.read_row(&mut self.state, row)?;
+                is_accepted.then_some(()).ok_or(out_of_place)?;
             }
             row @ (Row::Quota(_)
             | Row::Weight { .. }
@@ -150,14 +152,14 @@ impl Reader {
             | Row::Purge(_)
             | Row::MemberOperation(_)) => {
                 self.finish_agent()?;
-                self.rule(row);
+                self.read_cluster_row(row);
             }
             Row::Gone(row) => self.gone(*row)?,
             Row::GoneHeld { resource, count } => {
                 self.gone.as_mut().ok_or(out_of_place)?.1.push((*resource, count));
             }
             Row::Forgotten { checkpoint_id, forgotten } => {
-                self.forgotten(checkpoint_id, forgotten)?;
+                self.read_forgotten(checkpoint_id, forgotten)?;
             }
             Row::Alarm(alarm) => {
                 self.finish_agent()?;
@@ -183,7 +185,7 @@ impl Reader {
         Ok(())
     }
 
-    fn forgotten(
+    fn read_forgotten(
         &mut self,
         id: CheckpointId,
         forgotten: ForgottenAgent,
@@ -200,7 +202,7 @@ impl Reader {
     }
 
     /// Reads a row of cluster-wide state.
-    fn rule(&mut self, row: Row) {
+    fn read_cluster_row(&mut self, row: Row) {
         match row {
             Row::Quota(row) => {
                 let QuotaConfig { role, quota } = *row;
@@ -238,12 +240,12 @@ impl Reader {
         }
     }
 
-    fn head(&mut self, head: Head) -> Result<(), SnapshotError> {
+    fn read_head(&mut self, head: Head) -> Result<(), SnapshotError> {
         if head.version > VERSION || head.level > LEVEL {
             return Err(SnapshotError::TooNew { version: head.version, level: head.level });
         }
         let mut keys = KeyTable::default();
-        keys.set_next(head.keys_next);
+        keys.set_next_number(head.keys_next);
         self.state = State {
             keys,
             level: head.level,
@@ -264,7 +266,7 @@ impl Reader {
     }
 
     /// Adds a settled operation. Returns `None` if its number is already taken.
-    fn settled(&mut self, number: u64, record: OperationRecord) -> Option<()> {
+    fn read_settled(&mut self, number: u64, record: OperationRecord) -> Option<()> {
         if self.state.settled.contains_key(&number) {
             return None;
         }
@@ -276,7 +278,7 @@ impl Reader {
         Some(())
     }
 
-    fn transaction(&mut self, mut record: TransactionRecord) {
+    fn read_transaction(&mut self, mut record: TransactionRecord) {
         // Recount instead of trusting the row: the count must match the operations present.
         let is_known = |id: &&OperationId| self.state.operation(id).is_some();
         record.remembered = record.operation_ids.iter().filter(is_known).count() as u64;
@@ -284,18 +286,19 @@ impl Reader {
     }
 
     fn finish_agent(&mut self) -> Result<(), SnapshotError> {
-        let Some(open) = self.open.take() else { return Ok(()) };
+        let Some(open) = self.current_agent.take() else { return Ok(()) };
         let mut agent = open.build()?;
         self.state.share_declared(&mut agent);
-        let State { agents, by_checkpoint, .. } = &self.state;
-        if agents.contains_key(&agent.id) || by_checkpoint.contains_key(&agent.checkpoint_id) {
+        let State { agents, agents_by_checkpoint, .. } = &self.state;
+        if agents.contains_key(&agent.id) || agents_by_checkpoint.contains_key(&agent.checkpoint_id)
+        {
             return Err(duplicate_agent(agent.id));
         }
         for record in agent.pending.values().filter(|record| !record.is_launch()) {
             self.state.operations.insert(record.operation_id.clone(), Arc::clone(record));
         }
         let (id, checkpoint_id) = (agent.id.clone(), agent.checkpoint_id.clone());
-        self.state.by_checkpoint.insert(checkpoint_id, id.clone());
+        self.state.agents_by_checkpoint.insert(checkpoint_id, id.clone());
         self.state.agents.insert(id, Arc::new(agent));
         Ok(())
     }
@@ -304,10 +307,17 @@ impl Reader {
 /// Gone agents.
 impl Reader {
     fn finish_gone(&mut self) {
-        let Some((row, held)) = self.gone.take() else { return };
+        let Some((row, resources)) = self.gone.take() else { return };
         let GoneRow { id, checkpoint_id, info, at } = row;
-        let (number, held) = (self.state.gone.size() as u64, Resources::from(held));
-        self.state.insert_gone(GoneAgent { number, agent_id: id, checkpoint_id, info, at, held });
+        let (number, resources) = (self.state.gone.size() as u64, Resources::from(resources));
+        self.state.insert_gone(GoneAgent {
+            number,
+            agent_id: id,
+            checkpoint_id,
+            info,
+            at,
+            resources,
+        });
     }
 }
 
@@ -361,8 +371,11 @@ impl PartialAgent {
             }
             agent.add_executor(executor);
         }
-        for StoppingRow { process, launch, asked_at, hold } in stopping {
-            agent.add_stopping(process, Stopping { launch, asked_at, holds: Vec::from_iter(hold) });
+        for StoppingRow { process, launch, asked_at: requested_at, hold } in stopping {
+            agent.add_stopping(
+                process,
+                Stopping { launch, requested_at, holds: Vec::from_iter(hold) },
+            );
         }
         Ok(agent)
     }

@@ -69,11 +69,11 @@ fn framework_rows<'a>(
         disconnected_at: framework.disconnected_at,
         removed_at: framework.removed_at,
     };
-    let copy = |task: &Arc<Task>| Box::new(task.row());
-    let tasks = framework.tasks.values().map(move |task| Row::Task(copy(task)));
+    let to_row = |task: &Arc<Task>| Box::new(task.row());
+    let tasks = framework.tasks.values().map(move |task| Row::Task(to_row(task)));
     let completed = framework.completed_tasks.iter();
     let completed = completed
-        .map(move |(number, task)| Row::CompletedTask { number: *number, task: copy(task) });
+        .map(move |(number, task)| Row::CompletedTask { number: *number, task: to_row(task) });
     let records = framework.operations.values().filter_map(|id| state.operation(id));
     let unacknowledged = records
         .filter(|record| record.is_settled())
@@ -87,7 +87,7 @@ fn framework_rows<'a>(
 /// Rebuilds frameworks from their rows.
 #[derive(Default)]
 pub(super) struct FrameworkReader {
-    open: Option<(Option<u64>, Framework)>,
+    current: Option<(Option<u64>, Framework)>,
     /// Settled operations, each with the framework that has yet to acknowledge it.
     unacknowledged: Vec<(FrameworkId, OperationId)>,
 }
@@ -98,24 +98,24 @@ impl FrameworkReader {
         match row {
             Row::Framework(row) => {
                 self.finish_framework(state)?;
-                self.open = Some(row.into_framework());
+                self.current = Some(row.into_framework());
             }
             Row::Tombstone { id, number } => {
                 self.finish_framework(state)?;
                 state.tombstones.insert_mut(id, number);
             }
-            Row::Task(task) => match &mut self.open {
+            Row::Task(task) => match &mut self.current {
                 Some((None, framework)) => read_task(state, framework, *task)?,
                 Some((Some(_), _)) | None => return Ok(false),
             },
-            Row::CompletedTask { number, task } => match &mut self.open {
+            Row::CompletedTask { number, task } => match &mut self.current {
                 Some((_, framework)) => {
                     framework.completed_tasks.insert_mut(number, Arc::new(Task::from(*task)));
                 }
                 None => return Ok(false),
             },
             Row::Unacknowledged(record) => {
-                let Some((_, framework)) = &self.open else { return Ok(false) };
+                let Some((_, framework)) = &self.current else { return Ok(false) };
                 let id = record.operation_id.clone();
                 self.unacknowledged.push((framework.id.clone(), id.clone()));
                 state.operations.insert(id, Arc::new(*record));
@@ -147,7 +147,7 @@ impl FrameworkReader {
     }
 
     fn finish_framework(&mut self, state: &mut State) -> Result<(), SnapshotError> {
-        let Some((number, framework)) = self.open.take() else { return Ok(()) };
+        let Some((number, framework)) = self.current.take() else { return Ok(()) };
         let (framework_id, reason) = (framework.id.clone(), "duplicate framework".to_owned());
         let is_known = match number {
             None => state.frameworks.contains_key(&framework.id),

@@ -255,7 +255,7 @@ struct GoneRow {
 }
 
 /// Returns the rows of a snapshot, for inspection.
-pub fn lines(snapshot: &StateSnapshot) -> impl Iterator<Item = impl Serialize> + '_ {
+pub fn serializable_rows(snapshot: &StateSnapshot) -> impl Iterator<Item = impl Serialize> + '_ {
     rows(snapshot)
 }
 
@@ -319,7 +319,7 @@ fn rows(state: &State) -> impl Iterator<Item = Row> + '_ {
         masters: state.masters.clone(),
         agents_made: state.next_agent_number,
         settled_next: state.settled_next,
-        keys_next: state.keys.next(),
+        keys_next: state.keys.next_number(),
         frameworks_made: state.next_framework_number,
         member_changes_made: state.member_change_count,
     };
@@ -381,7 +381,7 @@ fn agent_rows(agent: &Agent) -> impl Iterator<Item = Row> + '_ {
             .ownership
             .safeguards
             .iter()
-            .map(|(name, of)| (name.clone(), of.clone()))
+            .map(|(name, safeguard)| (name.clone(), safeguard.clone()))
             .collect(),
     };
     let confirmed = agent
@@ -400,9 +400,9 @@ fn agent_rows(agent: &Agent) -> impl Iterator<Item = Row> + '_ {
 
 fn stopping_rows(agent: &Agent) -> impl Iterator<Item = Row> + '_ {
     agent.stopping.iter().flat_map(|(process, entry)| {
-        (0..entry.holds.len().max(1)).map(move |at| {
-            let (launch, asked_at) = (entry.launch, entry.asked_at);
-            let (process, hold) = (process.clone(), entry.holds.get(at).cloned());
+        (0..entry.holds.len().max(1)).map(move |index| {
+            let (launch, asked_at) = (entry.launch, entry.requested_at);
+            let (process, hold) = (process.clone(), entry.holds.get(index).cloned());
             Row::Stopping(Box::new(StoppingRow { process, launch, asked_at, hold }))
         })
     })
@@ -415,10 +415,10 @@ fn gone_rows(gone: &GoneAgent) -> impl Iterator<Item = Row> + '_ {
         info: Arc::clone(&gone.info),
         at: gone.at,
     };
-    let held = gone.held.entries();
-    let held =
-        held.map(|(resource, count)| Row::GoneHeld { resource: Box::new(resource.clone()), count });
-    std::iter::once(Row::Gone(Box::new(row))).chain(held)
+    let resources = gone.resources.entries();
+    let resources = resources
+        .map(|(resource, count)| Row::GoneHeld { resource: Box::new(resource.clone()), count });
+    std::iter::once(Row::Gone(Box::new(row))).chain(resources)
 }
 
 /// Returns the SHA-256 of a value's encoding.

@@ -48,9 +48,10 @@ impl State {
             CommandKind::Safeguard { agent_id, volumes, .. } => {
                 volumes.iter().filter_map(|volume| self.volume_line(agent_id, volume)).collect()
             }
-            CommandKind::Renew { agent_id, resources } => {
-                resources.iter().filter_map(|held| self.lease_line(agent_id, held)).collect()
-            }
+            CommandKind::Renew { agent_id, resources } => resources
+                .iter()
+                .filter_map(|resource| self.lease_line(agent_id, resource))
+                .collect(),
             CommandKind::RemoveFramework { framework_id, expected: None } => {
                 [self.framework_line(framework_id)].into()
             }
@@ -78,9 +79,9 @@ impl State {
         })
     }
 
-    fn lease_line(&self, agent_id: &AgentId, held: &Resource) -> Option<String> {
-        let lease = self.agent(agent_id)?.lease(&held.reservations)?;
-        let id = reservation_id(agent_id, &held.reservations);
+    fn lease_line(&self, agent_id: &AgentId, resource: &Resource) -> Option<String> {
+        let lease = self.agent(agent_id)?.lease(&resource.reservations)?;
+        let id = reservation_id(agent_id, &resource.reservations);
         Some(format!("reservation {id}: {} s left", lease.until.since(self.clock).as_secs()))
     }
 

@@ -56,7 +56,7 @@ impl fmt::Display for CommandKind {
             }
             Self::Confirm { agent_id, upto, exceptions } => {
                 write!(f, "confirm {agent_id} upto {upto}")?;
-                exceptions.iter().try_for_each(|(seq, why)| write!(f, " {seq}=FAILED({why})"))
+                exceptions.iter().try_for_each(|(seq, reason)| write!(f, " {seq}=FAILED({reason})"))
             }
             Self::RecordDivergence { agent_id, foreign, missing, held: _ } => {
                 let (foreign, missing) = (list(foreign), list(missing));

@@ -132,7 +132,7 @@ pub enum Change {
     WeightsUpdated(Vec<Role>),
     /// The access control lists changed.
     AclsReplaced,
-    /// The owner guard of a role was turned on or off.
+    /// The role guard of a role was turned on or off.
     GuardUpdated(Role),
     /// Volumes were protected, unprotected, trashed or restored.
     SafeguardChanged(Box<SafeguardChange>),
@@ -190,7 +190,7 @@ impl fmt::Display for Change {
             Self::WeightsUpdated(roles) => write!(f, "weight of {} updated", names(roles)),
             Self::AclsReplaced => f.write_str("access control lists replaced"),
             Self::GuardUpdated(role) => write!(f, "owner guard of {role} updated"),
-            Self::SafeguardChanged(what) => write!(f, "{what} on {}", what.agent_id),
+            Self::SafeguardChanged(change) => write!(f, "{change} on {}", change.agent_id),
             Self::LeaseExpiring(warning) => {
                 let (id, LeaseWarning { agent_id, left, .. }) =
                     (warning.reservation_id(), &**warning);

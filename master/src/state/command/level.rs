@@ -8,7 +8,7 @@ pub const FIRST: u32 = 1;
 pub const SECURITY: u32 = 2;
 /// Protected volumes, and the trash.
 pub const SAFEGUARDS: u32 = 3;
-/// The owner guard.
+/// The role guard.
 pub const OWNER_GUARD: u32 = 4;
 /// Leases, purges, framework ownership of resources, and membership changes in the audit log.
 pub const OWNERSHIP: u32 = 5;

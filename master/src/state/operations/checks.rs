@@ -179,16 +179,17 @@ impl Agent {
         let name = |it: &Resource| it.reservation_role().cloned().zip(it.volume_id().cloned());
         let mut disks = BTreeMap::new();
         if wanted.iter().any(|it| name(it).is_none() && it.is_indivisible()) {
-            for held in self.total.iter().filter(|held| held.is_indivisible()) {
-                disks.entry(key(held)).or_insert(held);
+            for entry in self.total.iter().filter(|entry| entry.is_indivisible()) {
+                disks.entry(key(entry)).or_insert(entry);
             }
         }
-        let held = wanted.iter().filter_map(|wanted| match name(wanted) {
+        let entry = wanted.iter().filter_map(|wanted| match name(wanted) {
             Some((role, id)) => self.total.find_volume(&role, &id),
             None if wanted.is_indivisible() => disks.get(&key(wanted)).copied(),
             None => self.total.counterpart(wanted),
         });
-        held.filter_map(|held| self.free(std::slice::from_ref(held)).iter().next().cloned())
+        entry
+            .filter_map(|entry| self.free(std::slice::from_ref(entry)).iter().next().cloned())
             .collect()
     }
 
@@ -214,7 +215,7 @@ impl Agent {
                 return Rejection::Fault { index, what };
             }
         };
-        let wanted = self.missing(operation, first);
+        let wanted = self.missing_inputs(operation, first);
         Rejection::Insufficient {
             agent_id,
             available: self.available_counterparts(&wanted),
@@ -226,13 +227,13 @@ impl Agent {
     }
 
     /// Returns all inputs of the operation that are not free, not only the first.
-    fn missing(&self, operation: &Operation, first: Resource) -> Vec<Resource> {
+    fn missing_inputs(&self, operation: &Operation, first: Resource) -> Vec<Resource> {
         let consumed = operation.consumed();
         let free = self.free(&consumed);
         let consumed: Resources = consumed.into_iter().collect();
         let is_missing = |(resource, count): &(&Resource, u64)| {
-            let one: Resources = vec![((*resource).clone(), *count)].into();
-            !free.contains(&one)
+            let single: Resources = vec![((*resource).clone(), *count)].into();
+            !free.contains(&single)
         };
         let missing = consumed.entries().filter(is_missing);
         let missing: Vec<Resource> = missing.map(|(resource, _)| resource.clone()).collect();
@@ -250,11 +251,14 @@ impl Agent {
         };
         let holds = |operation: &Operation| {
             operation.consumed().iter().any(overlaps)
-                && operation.converted().iter().any(|made| self.total.counterpart(made).is_some())
+                && operation
+                    .converted()
+                    .iter()
+                    .any(|produced| self.total.counterpart(produced).is_some())
         };
         // Launches are skipped, because their tasks are listed separately.
-        let open = self.pending.values().filter(|r| !r.is_settled() && !r.is_launch());
-        let blocking = open.filter(|record| holds(&record.operation));
+        let unsettled = self.pending.values().filter(|r| !r.is_settled() && !r.is_launch());
+        let blocking = unsettled.filter(|record| holds(&record.operation));
         let ids = blocking.map(|record| record.operation_id.clone());
         ids.take(limits::BLOCKING_OBJECTS_MAX).collect()
     }
@@ -300,9 +304,9 @@ pub(crate) fn check_form(
     };
     match resources.iter().position(|resource| resource.value.is_empty()) {
         None => Ok(()),
-        Some(at) => {
-            let why = InvalidOperation::NoSize(Box::new(resources[at].clone()));
-            Err(invalid(format!("resources[{at}]: {why}")))
+        Some(index) => {
+            let why = InvalidOperation::NoSize(Box::new(resources[index].clone()));
+            Err(invalid(format!("resources[{index}]: {why}")))
         }
     }
 }

@@ -120,7 +120,7 @@ impl State {
             let operation_id = placeholder_id(position);
             draft
                 .run(&context, agent_id, &operation_id, operation)
-                .map_err(|rejection| draft.refuse(position, rejection))?;
+                .map_err(|rejection| draft.wrap_rejection(position, rejection))?;
         }
         Ok(())
     }
@@ -159,20 +159,21 @@ impl State {
     fn changes(&self, request: &OperationRequest<'_>, draft: &Draft<'_>) -> Vec<AgentChange> {
         let changes = draft.agents().filter_map(|after| {
             let before = self.agent(&after.id)?;
-            let own = request.operations.iter().filter(|(agent_id, _)| **agent_id == after.id);
-            let touched: BTreeSet<Resource> = own
+            let operations =
+                request.operations.iter().filter(|(agent_id, _)| **agent_id == after.id);
+            let touched: BTreeSet<Resource> = operations
                 .flat_map(|(_, operation)| operation.conversions())
                 .flat_map(|conversion| conversion.consumed.into_iter().chain(conversion.converted))
                 .collect();
-            let (had, has) = (
+            let (old, new) = (
                 matching_entries(&before.total, &touched),
                 matching_entries(&after.total, &touched),
             );
             Some(AgentChange {
                 agent_id: after.id.clone(),
                 resource_version: before.resource_version,
-                removed: difference(&had, &has),
-                added: difference(&has, &had),
+                removed: difference(&old, &new),
+                added: difference(&new, &old),
             })
         });
         changes.collect()
@@ -204,8 +205,8 @@ impl State {
     }
 
     fn agent_change(&self, after: &Self, agent_id: &AgentId) -> Option<AgentChange> {
-        let (before, nothing) = (self.agent(agent_id)?, Resources::new());
-        let total = after.agent(agent_id).map_or(&nothing, |agent| &agent.total);
+        let (before, empty) = (self.agent(agent_id)?, Resources::new());
+        let total = after.agent(agent_id).map_or(&empty, |agent| &agent.total);
         let (removed, added) = (difference(&before.total, total), difference(total, &before.total));
         let (agent_id, resource_version) = (agent_id.clone(), before.resource_version);
         let is_change = !(removed.is_empty() && added.is_empty());
@@ -219,8 +220,8 @@ impl State {
     }
 }
 
-fn difference(these: &Resources, those: &Resources) -> Vec<Resource> {
-    let mut rest = these.clone();
-    rest.subtract_all(those);
+fn difference(left: &Resources, right: &Resources) -> Vec<Resource> {
+    let mut rest = left.clone();
+    rest.subtract_all(right);
     rest.iter().cloned().collect()
 }

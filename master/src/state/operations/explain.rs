@@ -50,8 +50,8 @@ impl State {
         let Rejection::Insufficient { wanted, .. } = rejection.root() else { return Vec::new() };
         let Some(agent) = self.agent(agent_id) else { return Vec::new() };
         let names: BTreeSet<&str> = wanted.iter().map(|wanted| wanted.name.as_str()).collect();
-        let is_missing = |held: &Resource| names.contains(held.name.as_str());
-        let reserved = agent.total.iter().filter(|held| held.is_reserved() && is_missing(held));
+        let is_missing = |entry: &Resource| names.contains(entry.name.as_str());
+        let reserved = agent.total.iter().filter(|entry| entry.is_reserved() && is_missing(entry));
         reserved.take(limits::BLOCKING_OBJECTS_MAX).cloned().collect()
     }
 }

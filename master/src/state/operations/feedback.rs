@@ -86,8 +86,8 @@ impl State {
     /// Inserts or replaces an operation's record.
     fn store_record(&mut self, record: &Arc<OperationRecord>) {
         match self.operations.get_mut(&record.operation_id) {
-            Some(known) if Arc::ptr_eq(known, record) => {}
-            Some(known) => known.clone_from(record),
+            Some(stored) if Arc::ptr_eq(stored, record) => {}
+            Some(stored) => stored.clone_from(record),
             None => self.operations.insert(record.operation_id.clone(), Arc::clone(record)),
         }
     }
@@ -125,7 +125,7 @@ impl State {
             self.settled.remove(&number);
             if let Some(record) = self.operations.get(&id).cloned() {
                 self.operations.remove(&id);
-                self.forget_member(&record);
+                self.evict_member(&record);
             }
         }
     }
@@ -137,7 +137,7 @@ impl State {
         framework_operation_id: &OperationId,
         uuid: UpdateId,
     ) -> (Response, Vec<Effect>) {
-        let record = self.operation_of(framework_id, framework_operation_id);
+        let record = self.framework_operation(framework_id, framework_operation_id);
         let is_match =
             |record: &&OperationRecord| record.is_settled() && UpdateId(record.uuid()) == uuid;
         let Some(id) = record.filter(is_match).map(|record| record.operation_id.clone()) else {
@@ -263,7 +263,7 @@ impl State {
             framework_id: launch.framework_id.clone(),
             executor_id: executor_id.clone(),
         };
-        let is_gone = !is_used && self.remove_executor(agent_id, &name);
-        is_gone.then(|| Effect::CapacityChanged(agent_id.clone()))
+        let is_removed = !is_used && self.remove_executor(agent_id, &name);
+        is_removed.then(|| Effect::CapacityChanged(agent_id.clone()))
     }
 }

@@ -146,8 +146,8 @@ pub struct KeyTable {
     /// Oldest first.
     by_age: PersistentMap<u64, Arc<KeyEntry>>,
     usage: PersistentMap<Option<Principal>, KeyUsage>,
-    all: KeyUsage,
-    next: u64,
+    total_usage: KeyUsage,
+    next_number: u64,
 }
 
 /// The size of a set of keys.
@@ -173,7 +173,7 @@ pub struct KeyLimits {
 }
 
 impl KeyLimits {
-    pub(crate) const fn at(level: u32) -> &'static Self {
+    pub(crate) const fn for_level(level: u32) -> &'static Self {
         if level >= level::HARDENING { &limits::KEYS } else { &limits::KEYS_BEFORE_HARDENING }
     }
 }
@@ -189,10 +189,11 @@ pub(crate) enum KeyLookup {
 
 impl KeyTable {
     /// Removes expired keys, a bounded number per call.
-    pub(crate) fn expire(&mut self, clock: Timestamp, bounds: &KeyLimits) {
+    pub(crate) fn expire(&mut self, clock: Timestamp, key_limits: &KeyLimits) {
         for _ in 0..limits::KEYS_EXPIRED_AT_ONCE_MAX {
             let Some((number, entry)) = self.by_age.first() else { return };
-            let is_crowded = bounds.crowded.is_some_and(|crowded| !self.all.is_below(crowded));
+            let is_crowded =
+                key_limits.crowded.is_some_and(|crowded| !self.total_usage.is_below(crowded));
             let retention =
                 if is_crowded { limits::KEY_RETENTION_MIN } else { limits::KEY_RETENTION };
             if clock.since(entry.clock) <= retention {
@@ -202,7 +203,7 @@ impl KeyTable {
             self.by_age.remove_mut(&number);
             self.entries.remove_mut(&entry.name);
             let cost = KeyUsage { keys: 1, bytes: encoded_bytes(&*entry) };
-            self.all.subtract(cost);
+            self.total_usage.subtract(cost);
             let principal = &entry.name.principal;
             if let Some(usage) = self.usage.get_mut(principal) {
                 usage.subtract(cost);
@@ -219,7 +220,7 @@ impl KeyTable {
         &self,
         name: &KeyName,
         command: &Command,
-        bounds: &KeyLimits,
+        key_limits: &KeyLimits,
     ) -> Result<KeyLookup, Rejection> {
         let digest = body_digest(command);
         if let Some(entry) = self.entries.get(name) {
@@ -228,10 +229,10 @@ impl KeyTable {
             }
             return Err(Rejection::KeyReused { key: name.key.clone(), index: entry.index });
         }
-        let own = self.usage.get(&name.principal).copied().unwrap_or_default();
+        let caller_usage = self.usage.get(&name.principal).copied().unwrap_or_default();
         let caller = KeyQuota::Caller(name.principal.clone());
-        own.check_limit(caller, bounds.principal)?;
-        self.all.check_limit(KeyQuota::Cluster, bounds.cluster)?;
+        caller_usage.check_limit(caller, key_limits.principal)?;
+        self.total_usage.check_limit(KeyQuota::Cluster, key_limits.cluster)?;
         Ok(KeyLookup::Fresh(digest))
     }
 
@@ -259,15 +260,15 @@ impl KeyTable {
             | Response::Reclaimed(_) => false,
         };
         if is_kept {
-            let (number, response, index) = (self.next, response.clone(), now.index);
-            self.next += 1;
+            let (number, response, index) = (self.next_number, response.clone(), now.index);
+            self.next_number += 1;
             self.insert(KeyEntry { number, name, digest, response, index, clock: now.clock });
         }
     }
 
     /// Returns whether a decoded entry has an issued number and collides with no other entry.
     pub(crate) fn can_insert(&self, entry: &KeyEntry) -> bool {
-        entry.number < self.next
+        entry.number < self.next_number
             && !self.by_age.contains_key(&entry.number)
             && !self.entries.contains_key(&entry.name)
     }
@@ -276,7 +277,7 @@ impl KeyTable {
     pub(crate) fn insert(&mut self, entry: KeyEntry) {
         let entry = Arc::new(entry);
         let cost = KeyUsage { keys: 1, bytes: encoded_bytes(&*entry) };
-        self.all.add(cost);
+        self.total_usage.add(cost);
         let principal = &entry.name.principal;
         let mut usage = self.usage.get(principal).copied().unwrap_or_default();
         usage.add(cost);
@@ -286,12 +287,12 @@ impl KeyTable {
     }
 
     /// Returns the sequence number of the next key.
-    pub(crate) const fn next(&self) -> u64 {
-        self.next
+    pub(crate) const fn next_number(&self) -> u64 {
+        self.next_number
     }
 
-    pub(crate) fn set_next(&mut self, next: u64) {
-        self.next = next;
+    pub(crate) fn set_next_number(&mut self, next: u64) {
+        self.next_number = next;
     }
 
     /// Returns all entries, oldest first.
@@ -302,13 +303,13 @@ impl KeyTable {
     /// Returns the number of stored keys.
     #[must_use]
     pub const fn len(&self) -> u64 {
-        self.all.keys
+        self.total_usage.keys
     }
 
     /// Returns whether the table is empty.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
-        self.all.keys == 0
+        self.total_usage.keys == 0
     }
 }
 
@@ -401,9 +402,13 @@ mod tests {
 
     /// Returns the real limits divided by 1,000, so that one call a second represents a thousand.
     fn scaled() -> KeyLimits {
-        let part = |it: KeyUsage| KeyUsage { keys: it.keys / 1_000, bytes: it.bytes / 1_000 };
-        let KeyLimits { crowded, principal, cluster } = *KeyLimits::at(level::HARDENING);
-        KeyLimits { crowded: crowded.map(part), principal: part(principal), cluster: part(cluster) }
+        let scale = |it: KeyUsage| KeyUsage { keys: it.keys / 1_000, bytes: it.bytes / 1_000 };
+        let KeyLimits { crowded, principal, cluster } = *KeyLimits::for_level(level::HARDENING);
+        KeyLimits {
+            crowded: crowded.map(scale),
+            principal: scale(principal),
+            cluster: scale(cluster),
+        }
     }
 
     /// Makes a keyed call at a second of cluster time. Returns whether it was a repeat.

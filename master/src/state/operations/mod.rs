@@ -229,8 +229,8 @@ impl Agent {
     ) -> Result<Arc<OperationRecord>, Box<(ConversionError, Operation)>> {
         // This must run first: once the total has changed, new reservations look like old ones.
         let new_stacks = self.new_reservations(context, &operation);
-        let trace = match self.total.apply_with_diff(&mut self.confirmed, &operation) {
-            Ok(trace) => trace,
+        let cached_delta = match self.total.apply_with_diff(&mut self.confirmed, &operation) {
+            Ok(cached_delta) => cached_delta,
             Err(error) => return Err(Box::new((error, operation))),
         };
         let record = Arc::new(OperationRecord {
@@ -250,7 +250,7 @@ impl Agent {
                 .framework
                 .and_then(|(_, framework_operation_id)| framework_operation_id.cloned()),
             is_acknowledged: false,
-            trace,
+            trace: cached_delta,
         });
         self.next_seq = self.next_seq.next();
         self.drop_safeguards(&record.operation);

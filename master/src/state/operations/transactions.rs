@@ -149,12 +149,12 @@ pub(crate) struct Draft<'a> {
     state: &'a State,
     agents: BTreeMap<AgentId, Arc<Agent>>,
     records: Vec<Arc<OperationRecord>>,
-    names: BTreeSet<OperationId>,
+    operation_ids: BTreeSet<OperationId>,
 }
 
 impl<'a> Draft<'a> {
     pub(crate) const fn new(state: &'a State) -> Self {
-        Self { state, agents: BTreeMap::new(), records: Vec::new(), names: BTreeSet::new() }
+        Self { state, agents: BTreeMap::new(), records: Vec::new(), operation_ids: BTreeSet::new() }
     }
 
     /// Runs one operation on the draft. A rejected one has no effect.
@@ -165,7 +165,8 @@ impl<'a> Draft<'a> {
         operation_id: &OperationId,
         operation: &Operation,
     ) -> Result<(), Rejection> {
-        if self.names.contains(operation_id) || self.state.operation(operation_id).is_some() {
+        if self.operation_ids.contains(operation_id) || self.state.operation(operation_id).is_some()
+        {
             return Err(Rejection::DuplicateOperation { operation_id: operation_id.clone() });
         }
         if !self.agents.contains_key(agent_id) {
@@ -174,7 +175,7 @@ impl<'a> Draft<'a> {
         }
         let agent = self.agents.get_mut(agent_id).expect("inserted above");
         let record = Agent::accept(agent, context, operation_id, operation)?;
-        self.names.insert(operation_id.clone());
+        self.operation_ids.insert(operation_id.clone());
         self.records.push(record);
         Ok(())
     }
@@ -186,12 +187,12 @@ impl<'a> Draft<'a> {
 
     /// Wraps a rejection with the operation's position. Blocking operations from the same
     /// transaction are named by position too, because their ids are never committed.
-    pub(crate) fn refuse(&self, position: usize, mut rejection: Rejection) -> Rejection {
+    pub(crate) fn wrap_rejection(&self, position: usize, mut rejection: Rejection) -> Rejection {
         if let Rejection::Insufficient { blocked_by, .. } = &mut rejection {
             for id in blocked_by {
-                let at = self.records.iter().position(|record| record.operation_id == *id);
-                if let Some(at) = at {
-                    *id = placeholder_id(at);
+                let index = self.records.iter().position(|record| record.operation_id == *id);
+                if let Some(index) = index {
+                    *id = placeholder_id(index);
                 }
             }
         }
@@ -245,7 +246,7 @@ impl State {
         for (position, member) in members.iter().enumerate() {
             draft
                 .run(&context, &member.agent_id, &member.operation_id, &member.operation)
-                .map_err(|rejection| draft.refuse(position, rejection))?;
+                .map_err(|rejection| draft.wrap_rejection(position, rejection))?;
         }
         let Draft { agents, records, .. } = draft;
         let versions =
@@ -296,7 +297,7 @@ impl State {
     }
 
     /// Counts an evicted operation, and evicts the transaction with its last one.
-    pub(super) fn forget_member(&mut self, record: &OperationRecord) {
+    pub(super) fn evict_member(&mut self, record: &OperationRecord) {
         let Some(transaction_id) = &record.transaction_id else { return };
         let Some(transaction) = self.transactions.get_mut(transaction_id) else { return };
         let transaction = Arc::make_mut(transaction);

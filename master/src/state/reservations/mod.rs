@@ -20,6 +20,6 @@ impl Agent {
     /// Returns this agent's reservations by stack, including static ones and their volumes.
     pub fn reservations(&self) -> impl Iterator<Item = (ReservationId, Stack, Resources)> + '_ {
         let groups = self.total.by_reservation().into_iter();
-        groups.map(|(stack, held)| (reservation_id(&self.id, &stack), stack, held))
+        groups.map(|(stack, resources)| (reservation_id(&self.id, &stack), stack, resources))
     }
 }

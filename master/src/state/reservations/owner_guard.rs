@@ -1,4 +1,4 @@
-//! The owner guard. Mesos offers a role's reservations to every framework in the role, so one
+//! The role guard. Mesos offers a role's reservations to every framework in the role, so one
 //! framework can destroy another's volumes. In a guarded role, only frameworks of the principal
 //! that made a resource may use it. Operators are governed by ACLs instead.
 
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::state::State;
 use crate::state::command::{Change, Effect};
 
-/// The roles that have the owner guard. A guard does not extend to subroles.
+/// The roles that have the role guard. A guard does not extend to subroles.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct GuardedRoles(Arc<BTreeSet<Role>>);
 
@@ -57,7 +57,7 @@ impl GuardedRoles {
     }
 }
 
-/// Turns the owner guard of a role on or off.
+/// Turns the role guard of a role on or off.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GuardUpdate {
     /// The role to change.
@@ -74,7 +74,7 @@ impl fmt::Display for GuardUpdate {
 }
 
 impl State {
-    /// Returns the roles that have the owner guard.
+    /// Returns the roles that have the role guard.
     #[must_use]
     pub const fn guarded_roles(&self) -> &GuardedRoles {
         &self.guarded_roles

@@ -144,10 +144,10 @@ impl Agent {
         guard: SafeguardKind,
         volumes: &[Resource],
     ) -> Result<(), Rejection> {
-        let has_it = |volume: &&Resource| {
+        let is_guarded = |volume: &&Resource| {
             self.safeguard(volume).is_some_and(|safeguard| safeguard.kind() == guard)
         };
-        let volumes: Vec<Resource> = volumes.iter().filter(has_it).cloned().collect();
+        let volumes: Vec<Resource> = volumes.iter().filter(is_guarded).cloned().collect();
         if volumes.is_empty() {
             Ok(())
         } else {
@@ -180,15 +180,15 @@ impl Agent {
         name: VolumeName,
         action: SafeguardAction,
         now: Moment,
-        by: Option<&Principal>,
+        caller: Option<&Principal>,
     ) {
-        let held = self.ownership.safeguards.get(&name).map(Safeguard::kind);
-        match (action, held) {
+        let current = self.ownership.safeguards.get(&name).map(Safeguard::kind);
+        match (action, current) {
             (SafeguardAction::Protect, _) => {
                 self.ownership.safeguards.insert_mut(name, Safeguard::Protected)
             }
             (SafeguardAction::Trash { grace }, _) => {
-                let (until, principal) = (now.clock + grace, by.cloned());
+                let (until, principal) = (now.clock + grace, caller.cloned());
                 self.ownership.safeguards.insert_mut(name, Safeguard::Trashed { until, principal });
             }
             (SafeguardAction::Unprotect, Some(SafeguardKind::Protected))
@@ -224,8 +224,8 @@ impl State {
         let mut effects = vec![Effect::CapacityChanged(agent_id.clone())];
         // Gated by level, because event cursors must be the same on all masters.
         if self.level() >= level::AUDIT_DETAILS {
-            let what = SafeguardChange { agent_id: agent_id.clone(), volumes, action };
-            effects.push(Effect::Change(Change::SafeguardChanged(Box::new(what))));
+            let change = SafeguardChange { agent_id: agent_id.clone(), volumes, action };
+            effects.push(Effect::Change(Change::SafeguardChanged(Box::new(change))));
         }
         Ok((Response::Done, effects))
     }
@@ -240,17 +240,17 @@ impl State {
         name: &VolumeName,
         expected: Timestamp,
     ) -> Result<(Response, Vec<Effect>), Rejection> {
-        let nothing = Ok((Response::Done, Vec::new()));
-        let Some(agent) = self.agent_mut(agent_id) else { return nothing };
+        let no_op = Ok((Response::Done, Vec::new()));
+        let Some(agent) = self.agent_mut(agent_id) else { return no_op };
         let principal = match agent.ownership.safeguards.get(name) {
             Some(Safeguard::Trashed { until, principal }) if *until == expected => {
                 principal.clone()
             }
-            Some(Safeguard::Trashed { .. } | Safeguard::Protected) | None => return nothing,
+            Some(Safeguard::Trashed { .. } | Safeguard::Protected) | None => return no_op,
         };
         let Some(volume) = agent.total.find_volume(&name.0, &name.1).cloned() else {
             agent.ownership.safeguards.remove_mut(name);
-            return nothing;
+            return no_op;
         };
         let destroy = Operation::Destroy { volumes: vec![volume] };
         self.operate(now, principal.as_ref(), agent_id, operation_id, &destroy)

@@ -5,8 +5,9 @@ use serde_json::{Value, json};
 use crate::support::calls::{HttpResponse, call, reservation, send};
 use crate::support::{Agent, Cluster, client, get, json, until, until_some};
 
-const UNKNOWN: &str = "No agent found with specified ID";
-const NAMES: [&str; 4] = ["MARK_AGENT_GONE", "DRAIN_AGENT", "DEACTIVATE_AGENT", "REACTIVATE_AGENT"];
+const UNKNOWN_AGENT: &str = "No agent found with specified ID";
+const CALL_TYPES: [&str; 4] =
+    ["MARK_AGENT_GONE", "DRAIN_AGENT", "DEACTIVATE_AGENT", "REACTIVATE_AGENT"];
 
 async fn cluster(flags: &[&str]) -> (Cluster, String, Agent) {
     let cluster = Cluster::start(1, 1, flags).await;
@@ -19,7 +20,7 @@ fn agent_call(name: &str, id: &str) -> Value {
     json!({"type": name, name.to_lowercase(): {"agent_id": {"value": id}}})
 }
 
-fn text(response: &HttpResponse) -> (u16, &str) {
+fn status_and_text(response: &HttpResponse) -> (u16, &str) {
     (response.status, response.text.as_str())
 }
 
@@ -47,16 +48,22 @@ async fn gone_agent_is_unlisted_and_cannot_register() {
     assert_eq!(slave(&leader).await["id"], id, "nothing was done");
     for _ in ["first", "again"] {
         let response = call(&leader, "", &gone).await;
-        assert_eq!((text(&response), response.header("content-type")), ((200, ""), None));
+        assert_eq!(
+            (status_and_text(&response), response.header("content-type")),
+            ((200, ""), None)
+        );
     }
     let slaves = json(&leader, "/slaves").await.unwrap();
     for list in ["slaves", "recovered_slaves", "unreachable_slaves"] {
         assert_eq!(slaves[list], json!([]), "{list}");
     }
     assert_eq!(json(&leader, "/api/v1/volumes").await.unwrap(), json!([]));
-    let kept = json(&leader, "/api/v1/agents?gone=true").await.unwrap();
-    assert_eq!((&kept[0]["id"], &kept[0]["presence"]), (&json!(id), &json!("GONE")));
-    assert_eq!(text(&call(&leader, "", &reservation(&agent, 1.0)).await), (400, UNKNOWN));
+    let retained = json(&leader, "/api/v1/agents?gone=true").await.unwrap();
+    assert_eq!((&retained[0]["id"], &retained[0]["presence"]), (&json!(id), &json!("GONE")));
+    assert_eq!(
+        status_and_text(&call(&leader, "", &reservation(&agent, 1.0)).await),
+        (400, UNKNOWN_AGENT)
+    );
     wait_for_counter(&leader, "master/slave_removals").await;
     assert_eq!(metric(&leader, "master/cpus_total").await, 0.0);
     let rejection = Agent::try_register_as(&leader, None, "a1", "cpus:8;disk(ads):100").await;
@@ -70,11 +77,11 @@ async fn gone_agent_is_unlisted_and_cannot_register() {
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_for_unknown_agents_are_rejected() {
     let (_cluster, leader, _agent) = cluster(&[]).await;
-    for name in NAMES {
+    for name in CALL_TYPES {
         let status = if name == "MARK_AGENT_GONE" { 404 } else { 400 };
         for id in ["c-S9", "a/b", ""] {
             let response = call(&leader, "", &agent_call(name, id)).await;
-            assert_eq!(text(&response), (status, UNKNOWN), "{name} {id}");
+            assert_eq!(status_and_text(&response), (status, UNKNOWN_AGENT), "{name} {id}");
         }
         let dry_run = call(&leader, "?dry_run=true", &agent_call(name, "c-S9")).await.json();
         assert_eq!(dry_run["would_be_accepted"], false);
@@ -95,10 +102,10 @@ async fn a_deactivated_agent_is_known_and_not_used() {
     assert!(active.text.contains("not deactivated"), "{}", active.text);
     for _ in ["first", "again"] {
         let response = call(&leader, "", &agent_call("DEACTIVATE_AGENT", id)).await;
-        assert_eq!(text(&response), (200, ""));
+        assert_eq!(status_and_text(&response), (200, ""));
     }
-    let shown = slave(&leader).await;
-    assert_eq!((&shown["active"], &shown["deactivated"]), (&json!(false), &json!(true)));
+    let agent_json = slave(&leader).await;
+    assert_eq!((&agent_json["active"], &agent_json["deactivated"]), (&json!(false), &json!(true)));
     assert_eq!(metric(&leader, "master/slaves_connected").await, 1.0);
     assert_eq!(metric(&leader, "master/slaves_active").await, 0.0);
     assert_eq!(metric(&leader, "master/slaves_inactive").await, 1.0);
@@ -112,7 +119,10 @@ async fn a_deactivated_agent_is_known_and_not_used() {
     );
     // Operators can still reserve on a deactivated agent.
     assert_eq!(call(&leader, "", &reservation(&agent, 1.0)).await.status, 202);
-    assert_eq!(text(&call(&leader, "", &agent_call("REACTIVATE_AGENT", id)).await), (200, ""));
+    assert_eq!(
+        status_and_text(&call(&leader, "", &agent_call("REACTIVATE_AGENT", id)).await),
+        (200, "")
+    );
     assert_eq!(slave(&leader).await["active"], true);
 }
 
@@ -127,23 +137,27 @@ async fn retry_with_a_key_is_not_executed_again() {
         }
         send(request).await
     };
-    let (off, on) = (agent_call("DEACTIVATE_AGENT", id), agent_call("REACTIVATE_AGENT", id));
+    let (deactivate, reactivate) =
+        (agent_call("DEACTIVATE_AGENT", id), agent_call("REACTIVATE_AGENT", id));
     for query in ["", "?dry_run=true"] {
-        let request = client().post(format!("http://{leader}/api/v1{query}")).json(&off);
+        let request = client().post(format!("http://{leader}/api/v1{query}")).json(&deactivate);
         let response = send(request.header("If-Match", "\"99\"")).await;
         match query {
             "" => assert_eq!(response.status, 412, "{}", response.text),
             _ => assert_eq!(response.json()["failing"][0]["status"], 412),
         }
     }
-    assert_eq!(text(&post(&[("Idempotency-Key", "off")], &off).await), (200, ""));
+    assert_eq!(status_and_text(&post(&[("Idempotency-Key", "off")], &deactivate).await), (200, ""));
     for _ in ["first", "again"] {
-        assert_eq!(text(&post(&[("Idempotency-Key", "on")], &on).await), (200, ""));
+        assert_eq!(
+            status_and_text(&post(&[("Idempotency-Key", "on")], &reactivate).await),
+            (200, "")
+        );
     }
-    assert_eq!(post(&[], &on).await.status, 400, "it is active");
-    assert_eq!(text(&post(&[("Idempotency-Key", "off")], &off).await), (200, ""));
+    assert_eq!(post(&[], &reactivate).await.status, 400, "it is active");
+    assert_eq!(status_and_text(&post(&[("Idempotency-Key", "off")], &deactivate).await), (200, ""));
     assert_eq!(slave(&leader).await["active"], true, "the repeat did nothing");
-    assert_eq!(post(&[("Idempotency-Key", "off")], &on).await.status, 422);
+    assert_eq!(post(&[("Idempotency-Key", "off")], &reactivate).await.status, 422);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -152,31 +166,34 @@ async fn an_agent_without_tasks_is_drained_at_once() {
     let id = agent.id.as_str();
     let mut drain = agent_call("DRAIN_AGENT", id);
     drain["drain_agent"]["max_grace_period"] = json!({"seconds": 30});
-    assert_eq!(text(&call(&leader, "", &drain).await), (200, ""));
-    let shown = until_some("the agent is drained", async || {
-        let shown = slave(&leader).await;
-        (shown["drain_info"]["state"] == "DRAINED").then_some(shown)
+    assert_eq!(status_and_text(&call(&leader, "", &drain).await), (200, ""));
+    let agent_json = until_some("the agent is drained", async || {
+        let agent_json = slave(&leader).await;
+        (agent_json["drain_info"]["state"] == "DRAINED").then_some(agent_json)
     })
     .await;
     let config =
         json!({"max_grace_period": {"nanoseconds": 30_000_000_000_u64}, "mark_gone": false});
-    assert_eq!(shown["drain_info"]["config"], config);
-    assert!(shown["estimated_drain_start_time_seconds"].is_number());
-    assert_eq!((&shown["active"], &shown["deactivated"]), (&json!(false), &json!(true)));
+    assert_eq!(agent_json["drain_info"]["config"], config);
+    assert!(agent_json["estimated_drain_start_time_seconds"].is_number());
+    assert_eq!((&agent_json["active"], &agent_json["deactivated"]), (&json!(false), &json!(true)));
     let response = call(&leader, "", &json!({"type": "GET_AGENTS"})).await.json();
     let listed = &response["get_agents"]["agents"][0];
-    assert_eq!(listed["drain_info"], shown["drain_info"]);
+    assert_eq!(listed["drain_info"], agent_json["drain_info"]);
     assert!(listed["estimated_drain_start_time"]["nanoseconds"].is_number());
-    assert_eq!(text(&call(&leader, "", &agent_call("REACTIVATE_AGENT", id)).await), (200, ""));
+    assert_eq!(
+        status_and_text(&call(&leader, "", &agent_call("REACTIVATE_AGENT", id)).await),
+        (200, "")
+    );
     assert_eq!(slave(&leader).await.get("drain_info"), None);
     drain["drain_agent"]["mark_gone"] = json!(true);
-    assert_eq!(text(&call(&leader, "", &drain).await), (200, ""));
+    assert_eq!(status_and_text(&call(&leader, "", &drain).await), (200, ""));
     until("the agent is gone", async || {
-        let kept = json(&leader, "/api/v1/agents?gone=true").await.unwrap();
-        kept[0]["id"] == id
+        let retained = json(&leader, "/api/v1/agents?gone=true").await.unwrap();
+        retained[0]["id"] == id
     })
     .await;
-    assert_eq!(text(&call(&leader, "", &drain).await), (400, UNKNOWN));
+    assert_eq!(status_and_text(&call(&leader, "", &drain).await), (400, UNKNOWN_AGENT));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -209,11 +226,11 @@ async fn commands_about_agents_have_permissions_of_their_own() {
         let request = client().post(format!("http://{leader}/api/v1{query}")).json(body);
         send(request.basic_auth(principal, Some(principal))).await
     };
-    let mut then_gone = agent_call("DRAIN_AGENT", agent.id.as_str());
-    then_gone["drain_agent"]["mark_gone"] = json!(true);
+    let mut drain_and_remove = agent_call("DRAIN_AGENT", agent.id.as_str());
+    drain_and_remove["drain_agent"]["mark_gone"] = json!(true);
     for (principal, body) in [
         ("drainer", agent_call("MARK_AGENT_GONE", agent.id.as_str())),
-        ("drainer", then_gone.clone()),
+        ("drainer", drain_and_remove.clone()),
         ("drainer", agent_call("DEACTIVATE_AGENT", "c-S9")),
         ("undertaker", agent_call("REACTIVATE_AGENT", "c-S9")),
         ("switch", agent_call("DRAIN_AGENT", agent.id.as_str())),
@@ -226,9 +243,9 @@ async fn commands_about_agents_have_permissions_of_their_own() {
     }
     let agents = json(&leader, "/api/v1/agents").await.unwrap();
     assert_eq!(agents[0]["activation"], "ACTIVE", "denial leaves no trace");
-    assert_eq!(post("undertaker", "?dry_run=true", &then_gone).await.status, 200);
+    assert_eq!(post("undertaker", "?dry_run=true", &drain_and_remove).await.status, 200);
     let plain = agent_call("DRAIN_AGENT", agent.id.as_str());
-    assert_eq!(text(&post("drainer", "", &plain).await), (200, ""));
+    assert_eq!(status_and_text(&post("drainer", "", &plain).await), (200, ""));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -239,16 +256,16 @@ async fn v06_resources_of_an_unreachable_agent_stay_listed() {
     let response = call(&leader, "?wait=checkpointed", &reservation(&agent, 1.0)).await;
     assert_eq!(response.status, 202, "{}", response.text);
     drop(agent);
-    let away = until_some("the agent is unreachable", async || {
+    let listing = until_some("the agent is unreachable", async || {
         let slaves = json(&leader, "/slaves").await.unwrap();
         (slaves["slaves"] == json!([])).then_some(slaves)
     })
     .await;
-    assert_eq!(away["recovered_slaves"], json!([]));
-    let kept = &away["unreachable_slaves"][0];
-    assert_eq!((&kept["id"], &kept["active"]), (&json!(id.as_str()), &json!(false)));
-    assert_eq!(kept["reserved_resources"]["ads"]["cpus"], 1.0);
-    assert!(kept["unreachable_time"].is_number());
+    assert_eq!(listing["recovered_slaves"], json!([]));
+    let retained = &listing["unreachable_slaves"][0];
+    assert_eq!((&retained["id"], &retained["active"]), (&json!(id.as_str()), &json!(false)));
+    assert_eq!(retained["reserved_resources"]["ads"]["cpus"], 1.0);
+    assert!(retained["unreachable_time"].is_number());
     let listed = json(&leader, "/api/v1/agents").await.unwrap();
     assert_eq!(listed[0]["presence"], "UNREACHABLE");
     let reservations = json(&leader, "/api/v1/reservations").await.unwrap();
@@ -266,5 +283,5 @@ async fn v06_resources_of_an_unreachable_agent_stay_listed() {
     let unreserve = json!({"type": "UNRESERVE_RESOURCES", "unreserve_resources": {
         "agent_id": {"value": id.as_str()},
         "resources": [crate::support::calls::reserved_cpus("ads", 1.0)]}});
-    assert_eq!(text(&call(&leader, "", &unreserve).await), (400, UNKNOWN));
+    assert_eq!(status_and_text(&call(&leader, "", &unreserve).await), (400, UNKNOWN_AGENT));
 }

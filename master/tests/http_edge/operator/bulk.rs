@@ -26,7 +26,7 @@ use crate::support::{Agent, Cluster, client, json, until};
 /// An open `Execute` stream.
 struct BulkStream {
     requests: mpsc::Sender<ExecuteRequest>,
-    answers: Streaming<ExecuteResponse>,
+    responses: Streaming<ExecuteResponse>,
 }
 
 impl BulkStream {
@@ -42,8 +42,8 @@ impl BulkStream {
             let basic = format!("Basic {}", BASE64_STANDARD.encode(format!("{name}:{name}")));
             request.metadata_mut().insert("authorization", basic.parse().unwrap());
         }
-        let answers = client.unwrap().execute(request).await?.into_inner();
-        Ok(Self { requests, answers })
+        let responses = client.unwrap().execute(request).await?.into_inner();
+        Ok(Self { requests, responses })
     }
 
     /// Sends the calls with tags starting at 1, and returns their outcomes by tag.
@@ -57,7 +57,7 @@ impl BulkStream {
     async fn outcomes(&mut self, count: usize) -> BTreeMap<u64, Outcome> {
         let mut outcomes = BTreeMap::new();
         while outcomes.len() < count {
-            let response = self.answers.message().await.unwrap().expect("the stream is open");
+            let response = self.responses.message().await.unwrap().expect("the stream is open");
             for answer in response.answers {
                 let before = outcomes.insert(answer.tag, answer.outcome.unwrap());
                 assert_eq!(before, None, "tag {} is answered once", answer.tag);
@@ -66,12 +66,12 @@ impl BulkStream {
         outcomes
     }
 
-    async fn one(&mut self, call: Call) -> Outcome {
+    async fn execute_one(&mut self, call: Call) -> Outcome {
         self.execute(vec![call]).await.remove(&1).unwrap()
     }
 }
 
-fn member(agent_id: &str, operation: &Value) -> Operation {
+fn encode_operation(agent_id: &str, operation: &Value) -> Operation {
     let text = operation.to_string();
     let wire: offer::Operation = proto::json::decode(text.as_bytes()).unwrap();
     Operation { agent_id: agent_id.to_owned(), operation: wire.encode_to_vec().into() }
@@ -79,7 +79,7 @@ fn member(agent_id: &str, operation: &Value) -> Operation {
 
 fn reserve(agent_id: &str, cpus: f64) -> Operation {
     let resources = [reserved_cpus("ads", cpus)];
-    member(agent_id, &json!({"type": "RESERVE", "reserve": {"resources": resources}}))
+    encode_operation(agent_id, &json!({"type": "RESERVE", "reserve": {"resources": resources}}))
 }
 
 fn single(operation: Operation) -> Call {
@@ -113,21 +113,21 @@ async fn calls_and_errors_match_http() {
     let mut bulk = BulkStream::open(&leader).await;
 
     let keyed = Call { idempotency_key: Some("k".into()), ..single(reserve(id, 1.0)) };
-    let first = bulk.one(keyed.clone()).await;
+    let first = bulk.execute_one(keyed.clone()).await;
     let name = operation_id(&first).to_owned();
     let record = json(&leader, &format!("/api/v1/operations/{name}")).await.unwrap();
     assert_eq!(record["agent_id"], id);
     // gRPC and HTTP share idempotency keys.
-    assert_eq!(operation_id(&bulk.one(keyed.clone()).await), name);
+    assert_eq!(operation_id(&bulk.execute_one(keyed.clone()).await), name);
     let url = format!("http://{leader}/api/v1");
     let body = reservation(&agent, 1.0);
     let again = send(client().post(url).header("idempotency-key", "k").json(&body)).await;
     assert_eq!((again.status, again.header("holdfast-operation-id")), (202, Some(&*name)));
     let reused = Call { what: single(reserve(id, 2.0)).what, ..keyed };
-    assert_eq!(expect_rejected(bulk.one(reused).await).status, 422);
+    assert_eq!(expect_rejected(bulk.execute_one(reused).await).status, 422);
 
     // The error has the same message and details as over HTTP.
-    let error = expect_rejected(bulk.one(single(reserve(id, 100.0))).await);
+    let error = expect_rejected(bulk.execute_one(single(reserve(id, 100.0))).await);
     let url = format!("http://{leader}/api/v1");
     let body = reservation(&agent, 100.0);
     let over_http = send(client().post(url).header("holdfast-errors", "json").json(&body)).await;
@@ -140,18 +140,19 @@ async fn calls_and_errors_match_http() {
     assert_eq!(json!(error.available), report["available"]);
     assert_eq!(error.agent_id.as_deref(), report["agent_id"].as_str());
 
-    let lacking = Operation { agent_id: id.to_owned(), operation: vec![8, 2, 26, 2, 10, 0].into() };
+    let nameless =
+        Operation { agent_id: id.to_owned(), operation: vec![8, 2, 26, 2, 10, 0].into() };
     let versions = |version: u64| [(id.to_owned(), version)].into();
     for (call, status, text) in [
         (Call::default(), 400, "'operation' or 'transaction'"),
         (single(reserve("nobody-S9", 1.0)), 400, "No agent found with specified ID"),
         (single(reserve(id, -1.0)), 400, "scalar -1 is negative"),
-        (single(lacking), 400, "reserve.resources[0].name"),
+        (single(nameless), 400, "reserve.resources[0].name"),
         (transaction_call(Vec::new()), 400, "1 to 1024 operations"),
         (Call { idempotency_key: Some(String::new()), ..single(reserve(id, 1.0)) }, 400, "idem"),
         (Call { if_versions: versions(1), ..single(reserve(id, 1.0)) }, 412, "version"),
     ] {
-        let error = expect_rejected(bulk.one(call).await);
+        let error = expect_rejected(bulk.execute_one(call).await);
         assert_eq!(error.status, status, "{text}: {}", error.message);
         assert!(error.message.contains(text), "{text}: {}", error.message);
     }
@@ -166,11 +167,11 @@ async fn transactions_and_dry_runs() {
     let id = agent.id.as_str();
     let mut bulk = BulkStream::open(&leader).await;
     let error = expect_rejected(
-        bulk.one(transaction_call(vec![reserve(id, 1.0), reserve(id, 100.0)])).await,
+        bulk.execute_one(transaction_call(vec![reserve(id, 1.0), reserve(id, 100.0)])).await,
     );
     assert_eq!((error.status, error.index), (409, Some(1)));
     let Outcome::Transaction(all) =
-        bulk.one(transaction_call(vec![reserve(id, 1.0), reserve(id, 2.0)])).await
+        bulk.execute_one(transaction_call(vec![reserve(id, 1.0), reserve(id, 2.0)])).await
     else {
         panic!("not accepted")
     };
@@ -179,7 +180,7 @@ async fn transactions_and_dry_runs() {
     assert_eq!(slaves["slaves"][0]["reserved_resources"]["ads"]["cpus"], 3.0);
 
     let dry_run = Call { dry_run: true, ..single(reserve(id, 5.0)) };
-    let Outcome::DryRun(text) = bulk.one(dry_run).await else { panic!("not a dry run") };
+    let Outcome::DryRun(text) = bulk.execute_one(dry_run).await else { panic!("not a dry run") };
     let dry_run: Value = serde_json::from_str(&text).unwrap();
     assert_eq!((&dry_run["dry_run"], &dry_run["would_be_accepted"]), (&json!(true), &json!(true)));
     let slaves = json(&leader, "/slaves").await.unwrap();
@@ -196,7 +197,7 @@ async fn waits_for_agents() {
     let mut bulk = BulkStream::open(&leader).await;
     agent.confirm_orders.send(false).unwrap();
     let waiting = |ms| Call { wait_checkpointed_ms: Some(ms), ..single(reserve(id, 1.0)) };
-    let error = expect_rejected(bulk.one(waiting(1)).await);
+    let error = expect_rejected(bulk.execute_one(waiting(1)).await);
     assert_eq!(error.status, 504);
     assert!(error.operation_id.is_some(), "it is committed: {error:?}");
 
@@ -221,9 +222,10 @@ async fn each_call_is_authorized() {
     let mut other = BulkStream::try_open(&leader, Some("other")).await.unwrap();
     let mut resource = reserved_cpus("ads", 1.0);
     resource["reservations"][0]["principal"] = json!("other");
-    let own = member(id, &json!({"type": "RESERVE", "reserve": {"resources": [resource]}}));
-    let dry_run = Call { dry_run: true, ..single(own.clone()) };
-    let (one, all) = (single(own.clone()), transaction_call(vec![own]));
+    let operation =
+        encode_operation(id, &json!({"type": "RESERVE", "reserve": {"resources": [resource]}}));
+    let dry_run = Call { dry_run: true, ..single(operation.clone()) };
+    let (one, all) = (single(operation.clone()), transaction_call(vec![operation]));
     for (tag, outcome) in other.execute(vec![one, dry_run, all]).await {
         let error = expect_rejected(outcome);
         assert_eq!(
@@ -234,7 +236,7 @@ async fn each_call_is_authorized() {
         );
     }
     let mut ops = BulkStream::try_open(&leader, Some("ops")).await.unwrap();
-    operation_id(&ops.one(single(reserve(id, 1.0))).await);
+    operation_id(&ops.execute_one(single(reserve(id, 1.0))).await);
 }
 
 /// Sends far more calls than may be in flight. Each gets exactly one response.
@@ -258,12 +260,12 @@ async fn in_flight_calls_are_bounded() {
         }
     }
     let slaves = json(&leader, "/slaves").await.unwrap();
-    let held = slaves["slaves"][0]["reserved_resources"]["ads"]["cpus"].as_f64().unwrap();
-    assert_eq!(format!("{held:.2}"), format!("{}.{:02}", accepted / 100, accepted % 100));
+    let reserved = slaves["slaves"][0]["reserved_resources"]["ads"]["cpus"].as_f64().unwrap();
+    assert_eq!(format!("{reserved:.2}"), format!("{}.{:02}", accepted / 100, accepted % 100));
 
     let calls = (1..=1025).map(call).collect();
     bulk.requests.send(ExecuteRequest { calls }).await.unwrap();
-    let status = bulk.answers.message().await.unwrap_err();
+    let status = bulk.responses.message().await.unwrap_err();
     assert_eq!(status.code(), Code::InvalidArgument, "{status}");
 }
 
@@ -273,13 +275,13 @@ async fn ends_with_its_client() {
     let cluster = Cluster::start(1, 1, &[]).await;
     let leader = cluster.leader().await;
     let agent = Agent::register(&leader, "a1", "cpus:8").await;
-    let BulkStream { requests, mut answers } = BulkStream::open(&leader).await;
+    let BulkStream { requests, mut responses } = BulkStream::open(&leader).await;
     let calls = vec![Call { tag: 7, ..single(reserve(agent.id.as_str(), 1.0)) }];
     requests.send(ExecuteRequest { calls }).await.unwrap();
     drop(requests);
-    let response = answers.message().await.unwrap().unwrap();
+    let response = responses.message().await.unwrap().unwrap();
     assert_eq!(response.answers[0].tag, 7);
-    assert_eq!(answers.message().await.unwrap(), None);
+    assert_eq!(responses.message().await.unwrap(), None);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -300,16 +302,16 @@ async fn a_change_of_leader_ends_the_stream_with_the_address() {
     assert_eq!((status.code(), address(&status)), (Code::Unavailable, leader.clone()));
 
     let mut bulk = BulkStream::open(&leader).await;
-    operation_id(&bulk.one(single(reserve(agent.id.as_str(), 1.0))).await);
+    operation_id(&bulk.execute_one(single(reserve(agent.id.as_str(), 1.0))).await);
     let url = format!("http://{leader}/api/v1/servers/transfer-leader");
     assert_eq!(send(client().post(url).json(&json!({}))).await.status, 200);
-    let status = bulk.answers.message().await.unwrap_err();
+    let status = bulk.responses.message().await.unwrap_err();
     assert_eq!(status.code(), Code::Unavailable);
     let next = address(&status);
     assert_ne!(next, leader);
     until("the next leader serves", async || json(&next, "/slaves").await.is_some()).await;
     let mut bulk = BulkStream::open(&next).await;
-    operation_id(&bulk.one(single(reserve(agent.id.as_str(), 1.0))).await);
+    operation_id(&bulk.execute_one(single(reserve(agent.id.as_str(), 1.0))).await);
     assert_eq!(call(&next, "", &reservation(&agent, 1.0)).await.status, 202);
 }
 
@@ -318,8 +320,10 @@ async fn rejections_and_dry_runs_are_audited() {
     let (_cluster, leader, agent) = secured_cluster_with(&["--audit-trail-mb=8"]).await;
     assert!(BulkStream::try_open(&leader, Some("nobody")).await.is_err());
     let mut bulk = BulkStream::try_open(&leader, Some("ops")).await.unwrap();
-    bulk.one(Call { dry_run: true, ..single(reserve(agent.id.as_str(), 1.0)) }).await;
-    expect_rejected(bulk.one(transaction_call(vec![reserve(agent.id.as_str(), 1_000.0)])).await);
+    bulk.execute_one(Call { dry_run: true, ..single(reserve(agent.id.as_str(), 1.0)) }).await;
+    expect_rejected(
+        bulk.execute_one(transaction_call(vec![reserve(agent.id.as_str(), 1_000.0)])).await,
+    );
     wait_for_audit_entry(&leader, "OperatorService.Execute", "refused").await;
     assert_eq!(wait_for_audit_entry(&leader, "RESERVE", "tried").await["principal"], "ops");
     assert_eq!(

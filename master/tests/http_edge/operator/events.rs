@@ -76,7 +76,7 @@ async fn stream_resumes_from_any_cursor() {
     let full = "?holdfast_events=true";
     let mut stream = EventStream::from_request(request(&leader, full)).await;
     let subscribed = stream.event().await.unwrap();
-    let begin = subscribed["place"].as_str().unwrap().to_owned();
+    let first_cursor = subscribed["place"].as_str().unwrap().to_owned();
     assert_eq!(stream.event().await.unwrap()["type"], "HEARTBEAT");
     assert_eq!(call(&leader, "?wait=checkpointed", &reservation(&agent, 1.0)).await.status, 202);
     let limit = json!({"type": "UPDATE_QUOTA", "update_quota": {"force": true,
@@ -107,14 +107,16 @@ async fn stream_resumes_from_any_cursor() {
 
     // Resuming from the start, or after any event, replays exactly the remaining events.
     let cursors = events.iter().map(|event| event["place"].as_str().unwrap().to_owned());
-    for (received, cursor) in std::iter::once(begin).chain(cursors).take(events.len()).enumerate() {
+    for (received, cursor) in
+        std::iter::once(first_cursor).chain(cursors).take(events.len()).enumerate()
+    {
         let query = format!("{full}&after={cursor}");
-        let mut again = EventStream::from_request(request(&leader, &query)).await;
-        let subscribed = again.event().await.unwrap();
+        let mut resumed = EventStream::from_request(request(&leader, &query)).await;
+        let subscribed = resumed.event().await.unwrap();
         assert_eq!(subscribed["place"], cursor.as_str());
         assert!(subscribed["subscribed"]["get_state"].is_null(), "the client has it");
         for event in &events[received..] {
-            assert_eq!(next(&mut again, &kinds).await, *event, "after {cursor}");
+            assert_eq!(next(&mut resumed, &kinds).await, *event, "after {cursor}");
         }
     }
 }

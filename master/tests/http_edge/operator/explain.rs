@@ -67,19 +67,19 @@ async fn findings_match_the_real_call() {
     assert_eq!(found[0]["check"], Value::Null, "{found:?}");
 
     // An invalid request gets 400 instead of per-agent findings.
-    let nobody = json!({"value": "x"});
-    let with = |key: &str| {
+    let unknown_id = json!({"value": "x"});
+    let with_id = |key: &str| {
         let mut body = reserve("ads", 1.0);
-        body[key] = nobody.clone();
+        body[key] = unknown_id.clone();
         body
     };
     let destroy = json!({"type": "DESTROY", "destroy": {"volumes": [volume("ads", "v1", 1.0)]}});
     let no_volume = json!({"type": "CREATE", "create": {"volumes": [static_disk("ads", 1.0)]}});
     for (body, text) in [
         (json!({}), "Expecting either"),
-        (with("framework_id"), "Expecting either"),
-        (with("agent_id"), "No agent found"),
-        (json!({"framework_id": nobody}), "No framework found"),
+        (with_id("framework_id"), "Expecting either"),
+        (with_id("agent_id"), "No agent found"),
+        (json!({"framework_id": unknown_id}), "No framework found"),
         (json!({"operations": [{"type": "RESERVE"}]}), "'reserve' to be present"),
         (json!({"operations": [destroy]}), "RESERVE and CREATE only"),
         (json!({"operations": [no_volume]}), "CREATE"),
@@ -126,9 +126,9 @@ async fn explains_why_a_framework_gets_no_offer() {
         (&json!("REFUSAL"), &json!(["cpus:4", "mem:512"]))
     );
 
-    let drain = json!({"type": "DEACTIVATE_AGENT",
+    let deactivate = json!({"type": "DEACTIVATE_AGENT",
         "deactivate_agent": {"agent_id": {"value": agent.id.as_str()}}});
-    assert_eq!(call(&leader, "", &drain).await.status, 200);
+    assert_eq!(call(&leader, "", &deactivate).await.status, 200);
     until("the allocator knows", async || explain_offer().await["check"] == "AGENT").await;
     assert_eq!(explain_offer().await["agent_state"], json!(["DEACTIVATED"]));
 
@@ -148,17 +148,17 @@ async fn explains_why_a_framework_gets_no_offer() {
 #[tokio::test(flavor = "multi_thread")]
 async fn explanations_are_authorized() {
     let (_cluster, leader, _agent) = secured_cluster().await;
-    let ask = async |principal: &str, body: &Value| {
+    let explain_as = async |principal: &str, body: &Value| {
         let request = client().post(format!("http://{leader}/api/v1")).json(&explain(body));
         send(request.basic_auth(principal, Some(principal))).await
     };
-    let found = findings(&ask("ops", &reserve("ads", 100.0)).await);
+    let found = findings(&explain_as("ops", &reserve("ads", 100.0)).await);
     assert_eq!(found[0]["check"], "RESOURCES", "{found:?}");
     // An unauthorized caller gets a PERMISSION finding and no information about resources.
-    let mut own = reserve("ads", 100.0);
-    own["operations"][0]["reserve"]["resources"][0]["reservations"][0]["principal"] =
+    let mut request_body = reserve("ads", 100.0);
+    request_body["operations"][0]["reserve"]["resources"][0]["reservations"][0]["principal"] =
         json!("denied");
-    let found = findings(&ask("denied", &own).await);
+    let found = findings(&explain_as("denied", &request_body).await);
     assert_eq!((found.len(), &found[0]["check"]), (1, &json!("PERMISSION")), "{found:?}");
     assert_eq!((&found[0]["agent_id"], &found[0]["available"]), (&Value::Null, &Value::Null));
     let anonymous = client().post(format!("http://{leader}/api/v1"));

@@ -107,24 +107,24 @@ async fn readers_see_frameworks_and_tasks() {
 async fn v1_api_and_metrics_agree() {
     let fixture = Fixture::new().await;
     let leader = fixture.leader.as_str();
-    let answer = async |kind: &str| {
-        let answer = call(leader, "", &json!({"type": kind})).await;
-        assert_eq!(answer.status, 200, "{kind}: {}", answer.text);
-        answer.json()
+    let reply = async |kind: &str| {
+        let reply = call(leader, "", &json!({"type": kind})).await;
+        assert_eq!(reply.status, 200, "{kind}: {}", reply.text);
+        reply.json()
     };
-    let tasks = answer("GET_TASKS").await;
+    let tasks = reply("GET_TASKS").await;
     assert_eq!(tasks["get_tasks"]["tasks"][0]["state"], "TASK_STAGING");
     assert_eq!(tasks["get_tasks"]["completed_tasks"], json!([]));
-    let frameworks = answer("GET_FRAMEWORKS").await;
+    let frameworks = reply("GET_FRAMEWORKS").await;
     let framework = &frameworks["get_frameworks"]["frameworks"][0];
     assert_eq!(framework["framework_info"]["id"]["value"], fixture.id.as_str());
     assert_eq!(framework["allocated_resources"].as_array().unwrap().len(), 2);
-    let state = answer("GET_STATE").await;
+    let state = reply("GET_STATE").await;
     assert_eq!(state["get_state"]["get_tasks"]["tasks"], tasks["get_tasks"]["tasks"]);
     let agent = &state["get_state"]["get_agents"]["agents"][0];
     assert_eq!(agent["allocated_resources"].as_array().unwrap().len(), 2);
-    assert_eq!(answer("GET_EXECUTORS").await["get_executors"], json!({"executors": []}));
-    assert_eq!(answer("GET_OPERATIONS").await["get_operations"], json!({}), "launches are tasks");
+    assert_eq!(reply("GET_EXECUTORS").await["get_executors"], json!({"executors": []}));
+    assert_eq!(reply("GET_OPERATIONS").await["get_operations"], json!({}), "launches are tasks");
 
     let metrics = json(leader, "/metrics/snapshot").await.unwrap();
     for (name, value) in [
@@ -146,8 +146,8 @@ async fn v1_api_and_metrics_agree() {
         metrics["master/messages_suppress_offers"] == 1.0
     })
     .await;
-    let one = format!("master/frameworks/web/{}/roles/ads/suppressed", fixture.id);
-    assert_eq!(metrics[one], 1.0);
+    let metric_name = format!("master/frameworks/web/{}/roles/ads/suppressed", fixture.id);
+    assert_eq!(metrics[metric_name], 1.0);
     let text = get(leader, "/metrics").await.unwrap().1;
     assert!(text.contains("master_tasks{state=\"staging\"} 1\n"), "{text}");
     assert!(!text.contains(fixture.id.as_str()), "no series has a framework's name");
@@ -161,17 +161,17 @@ async fn operator_tears_down_a_framework() {
     assert_eq!(missing.status, 400);
     assert_eq!(missing.text, "Missing 'frameworkId' query parameter in the request body");
     for unknown in ["", "x", "a/b"] {
-        let answer = form(&leader, "/master/teardown", &[("frameworkId", unknown)]).await;
+        let reply = form(&leader, "/master/teardown", &[("frameworkId", unknown)]).await;
         let text = "No framework found with specified ID";
-        assert_eq!((answer.status, answer.text.as_str()), (400, text), "{unknown}");
+        assert_eq!((reply.status, reply.text.as_str()), (400, text), "{unknown}");
     }
     assert_eq!(get(&leader, "/teardown").await.unwrap().0, 405);
     let teardown = json!({"type": "TEARDOWN", "teardown": {"framework_id": {"value": id}}});
     let dry_run = call(&leader, "?dry_run=true", &teardown).await;
     assert_eq!((dry_run.status, &dry_run.json()["would_be_accepted"]), (200, &json!(true)));
-    let ended = call(&leader, "", &teardown).await;
-    assert_eq!((ended.status, ended.text.as_str()), (200, ""));
-    assert_eq!(ended.header("content-type"), None);
+    let torn_down = call(&leader, "", &teardown).await;
+    assert_eq!((torn_down.status, torn_down.text.as_str()), (200, ""));
+    assert_eq!(torn_down.header("content-type"), None);
     while fixture.stream.event().await.is_some() {}
     let all = json(&leader, "/frameworks").await.unwrap();
     assert_eq!(all["frameworks"], json!([]));

@@ -12,7 +12,7 @@ use crate::support::{Agent, Cluster, client, json};
 
 /// Enough agents to need more than one chunk.
 const AGENTS: usize = 600;
-const SLOW: usize = 20;
+const SLOW_READERS: usize = 20;
 
 /// S04: slow readers block neither writes nor other readers.
 #[tokio::test(flavor = "multi_thread")]
@@ -28,15 +28,15 @@ async fn s04_slow_readers_of_a_large_state_do_not_block() {
     }
     let agents = registering.join_all().await;
 
-    let mut slow = Vec::new();
-    for _ in 0..SLOW {
+    let mut slow_readers = Vec::new();
+    for _ in 0..SLOW_READERS {
         let mut reader = TcpStream::connect(&leader).await.unwrap();
         let request = format!("GET /state HTTP/1.1\r\nHost: {leader}\r\n\r\n");
         reader.write_all(request.as_bytes()).await.unwrap();
         let mut first = [0; 12];
         reader.read_exact(&mut first).await.unwrap();
         assert_eq!(&first, b"HTTP/1.1 200");
-        slow.push(reader);
+        slow_readers.push(reader);
     }
     assert_eq!(
         call(&leader, "?wait=checkpointed", &reservation(&agents[0], 1.0)).await.status,

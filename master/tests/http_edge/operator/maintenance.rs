@@ -99,10 +99,10 @@ async fn frameworks_get_inverse_offers() {
     let inverse = &reply["inverse_offers"]["inverse_offers"][0];
     assert_eq!(inverse["agent_id"], offer["agent_id"], "{reply}");
     assert_eq!(inverse["unavailability"]["start"]["nanoseconds"], 1000);
-    let leave = json!({"type": "ACCEPT_INVERSE_OFFERS",
+    let accept_inverse = json!({"type": "ACCEPT_INVERSE_OFFERS",
         "accept_inverse_offers": {"inverse_offer_ids": [inverse["id"]],
             "filters": {"refuse_seconds": 3600.0}}});
-    assert_eq!(scheduler_call(&leader, &id, &stream_id, leave).await.status, 202);
+    assert_eq!(scheduler_call(&leader, &id, &stream_id, accept_inverse).await.status, 202);
     until("the answer is shown", async || {
         let status = json(&leader, "/maintenance/status").await.unwrap();
         let entry = &status["draining_machines"][0]["statuses"][0];

@@ -6,7 +6,7 @@ use crate::support::calls::call;
 use crate::support::{Cluster, get};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_level_of_logging_is_read_and_set() {
+async fn log_level_is_read_and_set() {
     let cluster = Cluster::start(1, 1, &[]).await;
     let leader = cluster.leader().await;
     let level = async || {
@@ -56,8 +56,8 @@ async fn only_the_log_file_can_be_read() {
     assert_eq!(part, (200, r#"{"data":"one","offset":0}"#.to_owned()));
     let wrapped = get(&leader, "/files/read?path=/master/log&jsonp=f").await.unwrap();
     assert_eq!(wrapped, (200, r#"f({"data":"","offset":9});"#.to_owned()));
-    let whole = get(&leader, "/files/download?path=/master/log").await.unwrap();
-    assert_eq!(whole, (200, "one line\n".to_owned()));
+    let download = get(&leader, "/files/download?path=/master/log").await.unwrap();
+    assert_eq!(download, (200, "one line\n".to_owned()));
     for path in ["/etc/passwd", "/master/log/../../etc/passwd", "/master/log/..", "/master", ""] {
         let response = call(&leader, "", &read(path, 0)).await;
         assert_eq!(response.status, 404, "{path}: {}", response.text);

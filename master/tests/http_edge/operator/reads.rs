@@ -63,13 +63,13 @@ async fn reservations_and_volumes_have_stable_ids() {
     let web = json(&leader, "/api/v1/reservations?role=web").await.unwrap();
     assert_eq!(web.as_array().unwrap().len(), 1);
     assert_eq!((&web[0]["principal"], &web[0]["agent_id"]), (&json!("ops"), &json!(id)));
-    let named = web[0]["reservation_id"].as_str().unwrap().to_owned();
+    let reservation_id = web[0]["reservation_id"].as_str().unwrap().to_owned();
 
-    let more = json!({"type": "RESERVE_RESOURCES", "reserve_resources":
+    let reserve_more = json!({"type": "RESERVE_RESOURCES", "reserve_resources":
         {"agent_id": {"value": id}, "resources": [reserved_cpus("web", 1.0)]}});
-    assert_eq!(call(&leader, "", &more).await.status, 202);
+    assert_eq!(call(&leader, "", &reserve_more).await.status, 202);
     let web = json(&leader, "/api/v1/reservations?role=web").await.unwrap();
-    assert_eq!(web[0]["reservation_id"], named.as_str(), "one reservation grows");
+    assert_eq!(web[0]["reservation_id"], reservation_id.as_str(), "one reservation grows");
     assert_eq!(web[0]["quantities"], json!({"cpus": 2.5}));
 
     let volumes = json(&leader, "/api/v1/volumes").await.unwrap();
@@ -201,11 +201,11 @@ async fn get_metrics_hides_roles_if_the_endpoint_is_forbidden() {
     let closed = r#"{"get_endpoints":[{"principals":{"type":"ANY"},"paths":{"type":"NONE"}}]}"#;
     let quota = json!({"type": "UPDATE_QUOTA", "update_quota": {"force": true,
         "quota_configs": [{"role": "hush", "limits": {"cpus": {"value": 3}}}]}});
-    for (acls, is_named) in [("{}", true), (closed, false)] {
+    for (acls, is_visible) in [("{}", true), (closed, false)] {
         let cluster = Cluster::start(1, 1, &[&format!("--acls={acls}")]).await;
         let leader = cluster.leader().await;
         assert_eq!(call(&leader, "", &quota).await.status, 200);
         let text = call(&leader, "", &json!({"type": "GET_METRICS"})).await.text;
-        assert_eq!((text.contains("master/elected"), text.contains("hush")), (true, is_named));
+        assert_eq!((text.contains("master/elected"), text.contains("hush")), (true, is_visible));
     }
 }

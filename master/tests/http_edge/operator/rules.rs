@@ -100,7 +100,7 @@ async fn invalid_quotas_are_rejected() {
     let leader = cluster.leader().await;
     let _agent = Agent::register(&leader, "a1", "cpus:4;mem:512;cpus(ads):1").await;
     let none = json!({});
-    for (call_of, expected) in [
+    for (request_body, expected) in [
         (update("db", &none, &cpus(1.0)), "Unknown role 'db'"),
         (update("web", &cpus(3.0), &cpus(2.0)), "the guarantee cpus:3 exceeds the limit 2"),
         (update("web", &json!({"cpus": {"value": -1}}), &none), "'guarantees' of 'cpus' is -1"),
@@ -112,20 +112,20 @@ async fn invalid_quotas_are_rejected() {
         (update("ads", &cpus(5.5), &none), "all guarantees would come to cpus:5.5, there is 5"),
         (json!({"type": "UPDATE_QUOTA"}), "Expecting 'update_quota' to be present"),
     ] {
-        let response = call(&leader, "", &call_of).await;
-        assert_eq!(response.status, 400, "{call_of}");
-        assert!(response.text.contains(expected), "{call_of}: {}", response.text);
+        let response = call(&leader, "", &request_body).await;
+        assert_eq!(response.status, 400, "{request_body}");
+        assert!(response.text.contains(expected), "{request_body}: {}", response.text);
     }
     assert_eq!(quotas(&leader).await, json!({}));
 
     // `force` skips the capacity check. A dry run reports the outcome and changes nothing.
     let mut forced = update("ads", &cpus(5.5), &json!({"mem": {"value": 0}}));
     forced["update_quota"]["force"] = json!(true);
-    let dry = call(&leader, "?dry_run=true", &forced).await.json();
-    assert_eq!((&dry["would_be_accepted"], &dry["failing"]), (&json!(true), &json!([])));
+    let dry_run = call(&leader, "?dry_run=true", &forced).await.json();
+    assert_eq!((&dry_run["would_be_accepted"], &dry_run["failing"]), (&json!(true), &json!([])));
     assert_eq!(quotas(&leader).await, json!({}));
-    let dry = call(&leader, "?dry_run=true", &update("ads", &none, &cpus(0.5))).await.json();
-    assert_eq!(dry["failing"][0]["available"], json!(["consumed cpus:1"]), "{dry}");
+    let dry_run = call(&leader, "?dry_run=true", &update("ads", &none, &cpus(0.5))).await.json();
+    assert_eq!(dry_run["failing"][0]["available"], json!(["consumed cpus:1"]), "{dry_run}");
     assert_eq!(call(&leader, "", &forced).await.status, 200);
     let metrics = json(&leader, "/metrics/snapshot").await.unwrap();
     assert_eq!(metrics["allocator/mesos/quota/roles/ads/resources/mem/limit"], 0.0);
@@ -135,7 +135,7 @@ async fn invalid_quotas_are_rejected() {
 async fn weight_updates_support_idempotency_keys() {
     let cluster = Cluster::start(1, 1, &[]).await;
     let leader = cluster.leader().await;
-    let keyed = async |key: &str, call: &Value| -> HttpResponse {
+    let post_keyed = async |key: &str, call: &Value| -> HttpResponse {
         let request = request(&leader, Method::POST, "/api/v1").json(call);
         send(request.header("Idempotency-Key", key)).await
     };
@@ -143,12 +143,12 @@ async fn weight_updates_support_idempotency_keys() {
         let infos = json!([{"role": "ads", "weight": weight}]);
         json!({"type": "UPDATE_WEIGHTS", "update_weights": {"weight_infos": infos}})
     };
-    assert_eq!(keyed("k1", &weights(2.0)).await.status, 200);
+    assert_eq!(post_keyed("k1", &weights(2.0)).await.status, 200);
     assert_eq!(call(&leader, "", &weights(3.0)).await.status, 200);
     // The retry succeeds without restoring the old weight.
-    assert_eq!(keyed("k1", &weights(2.0)).await.status, 200);
+    assert_eq!(post_keyed("k1", &weights(2.0)).await.status, 200);
     assert_eq!(json(&leader, "/weights").await.unwrap(), json!([{"role": "ads", "weight": 3.0}]));
-    assert_eq!(keyed("k1", &weights(4.0)).await.status, 422);
+    assert_eq!(post_keyed("k1", &weights(4.0)).await.status, 422);
     let conditional = request(&leader, Method::POST, "/api/v1").json(&weights(1.0));
     assert_eq!(send(conditional.header("If-Match", "\"3\"")).await.status, 400);
 }
@@ -192,22 +192,22 @@ async fn quota_and_weights_are_authorized() {
     let flags = [credentials.as_str(), acls.as_str(), "--authenticate-http-readwrite"];
     let cluster = Cluster::start(1, 1, &flags).await;
     let leader = cluster.leader().await;
-    let by = async |name: &str, query: &str, call: &Value| -> HttpResponse {
+    let post_as = async |name: &str, query: &str, call: &Value| -> HttpResponse {
         let request = request(&leader, Method::POST, &format!("/api/v1{query}")).json(call);
         send(request.basic_auth(name, Some(name))).await
     };
     let limit = |role: &str| update(role, &json!({}), &cpus(1.0));
-    let weigh = |role: &str| {
+    let set_weight = |role: &str| {
         let infos = json!([{"role": role, "weight": 2}]);
         json!({"type": "UPDATE_WEIGHTS", "update_weights": {"weight_infos": infos}})
     };
-    for rule in [limit, weigh] {
+    for rule in [limit, set_weight] {
         assert_eq!(call(&leader, "", &rule("ads")).await.status, 401);
         for query in ["", "?dry_run=true"] {
-            assert_eq!(by("other", query, &rule("ads")).await.status, 403);
-            assert_eq!(by("ops", query, &rule("web")).await.status, 403);
+            assert_eq!(post_as("other", query, &rule("ads")).await.status, 403);
+            assert_eq!(post_as("ops", query, &rule("web")).await.status, 403);
         }
-        assert_eq!(by("ops", "", &rule("ads")).await.status, 200);
+        assert_eq!(post_as("ops", "", &rule("ads")).await.status, 200);
     }
     let remove = request(&leader, Method::DELETE, "/quota/ads").basic_auth("other", Some("other"));
     assert_eq!(send(remove).await.status, 403);

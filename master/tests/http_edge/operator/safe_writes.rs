@@ -35,31 +35,31 @@ async fn reserved(leader: &str) -> Value {
 #[tokio::test(flavor = "multi_thread")]
 async fn retry_with_a_key_returns_the_first_outcome() {
     let (_cluster, leader, agent) = cluster().await;
-    let keyed = |key: &'static str, cpus: f64| {
+    let reserve_keyed = |key: &'static str, cpus: f64| {
         let (body, leader) = (reservation(&agent, cpus), leader.clone());
         async move { post_with(&leader, &[("Idempotency-Key", key)], "/api/v1", &body).await }
     };
-    let first = keyed("k", 1.0).await;
+    let first = reserve_keyed("k", 1.0).await;
     assert_eq!(first.status, 202, "{}", first.text);
-    let again = keyed("k", 1.0).await;
+    let again = reserve_keyed("k", 1.0).await;
     let ids = [&first, &again].map(|response| response.header("holdfast-operation-id").unwrap());
     assert_eq!((again.status, ids[0]), (202, ids[1]));
     assert_eq!(first.header("etag"), again.header("etag"));
     assert_eq!(reserved(&leader).await, 1.0);
-    let other = keyed("k", 2.0).await;
+    let other = reserve_keyed("k", 2.0).await;
     assert_eq!(other.status, 422, "{}", other.text);
     // A rejection by the state machine is stored under the key, and is returned even once the
     // resources are free.
-    assert_eq!(keyed("much", 8.0).await.status, 409);
-    let free = json!({"type": "UNRESERVE_RESOURCES", "unreserve_resources":
+    assert_eq!(reserve_keyed("much", 8.0).await.status, 409);
+    let unreserve = json!({"type": "UNRESERVE_RESOURCES", "unreserve_resources":
         {"agent_id": {"value": agent.id.as_str()}, "resources": [reserved_cpus("ads", 1.0)]}});
-    assert_eq!(call(&leader, "", &free).await.status, 202);
-    assert_eq!(keyed("much", 8.0).await.status, 409);
-    assert_eq!(keyed("more", 8.0).await.status, 202);
+    assert_eq!(call(&leader, "", &unreserve).await.status, 202);
+    assert_eq!(reserve_keyed("much", 8.0).await.status, 409);
+    assert_eq!(reserve_keyed("more", 8.0).await.status, 202);
     // A validation error is not stored under the key.
-    assert_eq!(keyed("form", -1.0).await.status, 400);
+    assert_eq!(reserve_keyed("form", -1.0).await.status, 400);
     let long = "k".repeat(129);
-    let response = post_with(&leader, &[("Idempotency-Key", &long)], "/api/v1", &free).await;
+    let response = post_with(&leader, &[("Idempotency-Key", &long)], "/api/v1", &unreserve).await;
     assert_eq!(response.status, 400, "{}", response.text);
 }
 
@@ -67,20 +67,20 @@ async fn retry_with_a_key_returns_the_first_outcome() {
 async fn stale_version_returns_412() {
     let (_cluster, leader, agent) = cluster().await;
     let agents = json(&leader, "/api/v1/agents").await.unwrap();
-    let seen = agents[0]["resource_version"].as_u64().unwrap();
-    let at = |version: String| {
+    let initial_version = agents[0]["resource_version"].as_u64().unwrap();
+    let reserve_if_match = |version: String| {
         let (body, leader) = (reservation(&agent, 1.0), leader.clone());
         async move { post_with(&leader, &[("If-Match", &version)], "/api/v1", &body).await }
     };
-    let first = at(format!("\"{seen}\"")).await;
+    let first = reserve_if_match(format!("\"{initial_version}\"")).await;
     assert_eq!(first.status, 202, "{}", first.text);
     let etag = first.header("etag").unwrap().to_owned();
-    let stale = at(seen.to_string()).await;
+    let stale = reserve_if_match(initial_version.to_string()).await;
     assert_eq!(stale.status, 412, "{}", stale.text);
     assert_eq!(reserved(&leader).await, 1.0);
-    assert_eq!(at(etag).await.status, 202);
-    assert_eq!(at("*".to_owned()).await.status, 202);
-    assert_eq!(at("W/\"1\"".to_owned()).await.status, 400);
+    assert_eq!(reserve_if_match(etag).await.status, 202);
+    assert_eq!(reserve_if_match("*".to_owned()).await.status, 202);
+    assert_eq!(reserve_if_match("W/\"1\"".to_owned()).await.status, 400);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -106,7 +106,7 @@ async fn dry_run_reports_changes_without_applying_them() {
     assert_eq!(call(&leader, "?dry_run=maybe", &reservation(&agent, 1.0)).await.status, 400);
 }
 
-fn member(agent: &Agent, kind: &str, key: &str, list: &str, resource: &Value) -> Value {
+fn operation(agent: &Agent, kind: &str, key: &str, list: &str, resource: &Value) -> Value {
     json!({"agent_id": agent.id.as_str(), "type": kind, key: {list: [resource]}})
 }
 
@@ -115,12 +115,12 @@ async fn transaction_applies_all_operations() {
     let (_cluster, leader, first) = cluster().await;
     let second = Agent::register(&leader, "a2", "cpus:4").await;
     let body = json!({"operations": [
-        member(&first, "RESERVE", "reserve", "resources", &reserved_cpus("ads", 2.0)),
-        member(&second, "RESERVE", "reserve", "resources", &reserved_cpus("ads", 3.0)),
-        member(&first, "CREATE", "create", "volumes", &volume("ads", "v1", 100.0)),
+        operation(&first, "RESERVE", "reserve", "resources", &reserved_cpus("ads", 2.0)),
+        operation(&second, "RESERVE", "reserve", "resources", &reserved_cpus("ads", 3.0)),
+        operation(&first, "CREATE", "create", "volumes", &volume("ads", "v1", 100.0)),
     ]});
-    let dry = post_with(&leader, &[], "/api/v1/transaction?dry_run=true", &body).await;
-    assert_eq!(dry.json()["changes"].as_array().unwrap().len(), 2, "{}", dry.text);
+    let dry_run = post_with(&leader, &[], "/api/v1/transaction?dry_run=true", &body).await;
+    assert_eq!(dry_run.json()["changes"].as_array().unwrap().len(), 2, "{}", dry_run.text);
     let query = "?wait=checkpointed&timeout=10s";
     let key = [("Idempotency-Key", "t")];
     let done = post_with(&leader, &key, &format!("/api/v1/transaction{query}"), &body).await;
@@ -152,8 +152,8 @@ async fn rejected_transaction_changes_nothing() {
     })
     .await;
     let body = json!({"operations": [
-        member(&agent, "RESERVE", "reserve", "resources", &reserved_cpus("ads", 5.0)),
-        member(&agent, "RESERVE", "reserve", "resources", &reserved_cpus("ads", 5.0)),
+        operation(&agent, "RESERVE", "reserve", "resources", &reserved_cpus("ads", 5.0)),
+        operation(&agent, "RESERVE", "reserve", "resources", &reserved_cpus("ads", 5.0)),
     ]});
     let errors = [("Holdfast-Errors", "json")];
     let refused = post_with(&leader, &errors, "/api/v1/transaction", &body).await;
@@ -163,8 +163,8 @@ async fn rejected_transaction_changes_nothing() {
     assert_eq!(report["available"], json!(["cpus:3"]));
     assert_eq!(report["blocked_by"], json!(["operations[0]"]));
     let wrong = json!({"operations": [
-        member(&agent, "RESERVE", "reserve", "resources", &reserved_cpus("ads", 1.0)),
-        member(&agent, "CREATE", "create", "volumes", &static_disk("ads", 1.0)),
+        operation(&agent, "RESERVE", "reserve", "resources", &reserved_cpus("ads", 1.0)),
+        operation(&agent, "CREATE", "create", "volumes", &static_disk("ads", 1.0)),
     ]});
     let refused = post_with(&leader, &errors, "/api/v1/transaction", &wrong).await;
     assert_eq!((refused.status, &refused.json()["index"]), (400, &json!(1)), "{}", refused.text);

@@ -70,10 +70,10 @@ fn cpus(amount: f64) -> Value {
     json!({"name": "cpus", "type": "SCALAR", "scalar": {"value": amount}})
 }
 
-fn task(agent: &Agent, id: &str, more: &Value) -> Value {
+fn task(agent: &Agent, id: &str, overrides: &Value) -> Value {
     let mut task = json!({"name": id, "task_id": {"value": id}, "resources": [cpus(1.0)],
         "agent_id": {"value": agent.id.as_str()}, "command": {"value": "true"}});
-    for (key, value) in more.as_object().unwrap() {
+    for (key, value) in overrides.as_object().unwrap() {
         task[key] = value.clone();
     }
     task
@@ -118,8 +118,8 @@ async fn operations_are_validated_individually() {
         "destroy": {"volumes": [volume("ads", "v1", 100.0)]}});
     let create = json!({"type": "CREATE", "id": {"value": "create"},
         "create": {"volumes": [volume("ads", "v1", 100.0)]}});
-    let mut strange = volume("ads", "v2", 50.0);
-    strange["disk"]["persistence"]["principal"] = json!("somebody");
+    let mut foreign_volume = volume("ads", "v2", 50.0);
+    foreign_volume["disk"]["persistence"]["principal"] = json!("somebody");
     let disk = json!({"type": "CREATE_DISK", "id": {"value": "disk"},
         "create_disk": {"source": static_disk("ads", 5.0), "target_type": "MOUNT"}});
     let unreserve = json!({"type": "UNRESERVE", "id": {"value": "unreserve"},
@@ -130,17 +130,17 @@ async fn operations_are_validated_individually() {
         reserve("broken", &[broken]),
         reserve("good", &[reserved_cpus("ads", 2.0)]),
         unreserve,
-        {"type": "CREATE", "id": {"value": "strange"}, "create": {"volumes": [strange]}},
+        {"type": "CREATE", "id": {"value": "strange"}, "create": {"volumes": [foreign_volume]}},
         disk,
         create,
         destroy,
     ]);
     assert_eq!(framework.accept(&offer, &operations).await, 202);
-    let mut known = std::collections::BTreeMap::new();
-    while known.len() < 9 {
+    let mut statuses = std::collections::BTreeMap::new();
+    while statuses.len() < 9 {
         let event = framework.event("UPDATE_OPERATION_STATUS").await;
         let status = event["update_operation_status"]["status"].clone();
-        known.insert(status["operation_id"]["value"].as_str().unwrap().to_owned(), status);
+        statuses.insert(status["operation_id"]["value"].as_str().unwrap().to_owned(), status);
     }
     for (id, state, text) in [
         ("empty", "OPERATION_ERROR", "'reserve' to be present"),
@@ -154,7 +154,7 @@ async fn operations_are_validated_individually() {
         // Authorization sees the creator of a volume that was created earlier in the same call.
         ("destroy", "OPERATION_FINISHED", ""),
     ] {
-        let status = &known[id];
+        let status = &statuses[id];
         assert_eq!(status["state"], state, "{id}: {status}");
         let message = status["message"].as_str().unwrap_or_default();
         assert!(message.contains(text), "{id}: {message}");
@@ -177,8 +177,8 @@ async fn tasks_are_validated_individually_and_groups_atomically() {
     assert_eq!(framework.accept(&offer, &json!([launch(&[invalid_id])])).await, 400);
 
     let as_root = json!({"command": {"value": "true", "user": "root"}});
-    let mut named = launch(&[task(&agent, "named", &json!({}))]);
-    named["id"] = json!({"value": "op"});
+    let mut launch_with_id = launch(&[task(&agent, "named", &json!({}))]);
+    launch_with_id["id"] = json!({"value": "op"});
     let broken = json!({"name": "cpus", "type": "SCALAR", "scalar": {"value": -1}});
     let executor = json!({"executor_id": {"value": "e"}, "type": "DEFAULT", "resources": [
         cpus(0.1), {"name": "mem", "type": "SCALAR", "scalar": {"value": 32}},
@@ -193,7 +193,7 @@ async fn tasks_are_validated_individually_and_groups_atomically() {
             task(&agent, "nothing", &json!({"resources": []})),
             task(&agent, "good", &json!({})),
         ]),
-        named,
+        launch_with_id,
         launch(&[
             task(&agent, "broken", &json!({"resources": [broken]})),
             task(&agent, "beside", &json!({})),

@@ -124,19 +124,19 @@ async fn offers_use_the_resource_format_of_the_framework() {
     let cluster = Cluster::start(1, 1, &["--allocation-interval=20ms"]).await;
     let leader = cluster.leader().await;
     let _agent = Agent::register(&leader, "a1", "cpus:4;mem:64;disk:100;ports:[1-9]").await;
-    for dialect in [ResourceFormat::Legacy, ResourceFormat::Stacks, ResourceFormat::Allocated] {
-        let mut stream = EventStream::open(&leader, &subscribe(&dialect.info())).await;
+    for format in [ResourceFormat::Legacy, ResourceFormat::Stacks, ResourceFormat::Allocated] {
+        let mut stream = EventStream::open(&leader, &subscribe(&format.info())).await;
         let id = stream.subscribed().await;
         let mut framework = Framework { leader: &leader, id, stream };
         let offer = framework.offer(|_| true).await;
-        dialect.check(&offer);
-        let reserved = dialect.reserved_disk();
+        format.check(&offer);
+        let reserved = format.reserved_disk();
         let mut created = reserved.clone();
         created["disk"] = json!({"persistence": {"id": "v"},
             "volume": {"container_path": "data", "mode": "RW"}});
-        let name = format!("{dialect:?}");
+        let name = format!("{format:?}");
         let task = json!({"name": name, "task_id": {"value": name}, "agent_id": offer["agent_id"],
-            "command": {"value": "true"}, "resources": [dialect.scalar("cpus", 1.0)]});
+            "command": {"value": "true"}, "resources": [format.scalar("cpus", 1.0)]});
         let operations = json!([
             {"type": "RESERVE", "reserve": {"resources": [reserved]}},
             {"type": "CREATE", "create": {"volumes": [created]}},
@@ -145,9 +145,9 @@ async fn offers_use_the_resource_format_of_the_framework() {
         framework.accept(&offer, &operations).await;
 
         let offer = framework.offer(|offer| volume(offer).is_some()).await;
-        dialect.check(&offer);
+        format.check(&offer);
         let tasks = json(&leader, &format!("/tasks?task_id={name}")).await.unwrap();
-        assert_eq!(tasks["tasks"][0]["state"], "TASK_STAGING", "{dialect:?}");
+        assert_eq!(tasks["tasks"][0]["state"], "TASK_STAGING", "{format:?}");
         // Send the volume back exactly as it was offered.
         let volume = volume(&offer).unwrap();
         let mut disk = volume.clone();

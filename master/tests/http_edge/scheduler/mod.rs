@@ -74,12 +74,12 @@ pub(crate) fn request(address: &str) -> reqwest::RequestBuilder {
     client().post(format!("http://{address}/api/v1/scheduler"))
 }
 
-/// Builds a SUBSCRIBE for the role `ads`. The fields of `more` override those of the
+/// Builds a SUBSCRIBE for the role `ads`. The fields of `overrides` replace those of the
 /// `FrameworkInfo`.
-pub(crate) fn subscribe(more: &Value) -> Value {
+pub(crate) fn subscribe(overrides: &Value) -> Value {
     let mut info = json!({"user": "u", "name": "n", "roles": ["ads"],
         "capabilities": [{"type": "MULTI_ROLE"}], "failover_timeout": 3600});
-    for (key, value) in more.as_object().unwrap() {
+    for (key, value) in overrides.as_object().unwrap() {
         info[key] = value.clone();
     }
     let mut call = json!({"type": "SUBSCRIBE", "subscribe": {"framework_info": info}});
@@ -117,7 +117,7 @@ async fn calls_are_checked_in_their_order() {
             "task_id":{{"value":"t"}},"uuid":"{uuid}"}}"#
         ))
     };
-    let feedback = format!(
+    let operation_ack = format!(
         r#""type":"ACKNOWLEDGE_OPERATION_STATUS","acknowledge_operation_status":{{
         "uuid":"{uuid}","operation_id":{{"value":"o"}}}}"#
     );
@@ -147,7 +147,7 @@ async fn calls_are_checked_in_their_order() {
         ),
         (Some(JSON), None, &of_unknown_framework(r#""type":"KILL""#), 400, "'kill' to be present"),
         (Some(JSON), None, &acknowledge("AAAA"), 400, "3 bytes, not 16"),
-        (Some(JSON), None, &of_unknown_framework(&feedback), 400, "agent_id' to be present"),
+        (Some(JSON), None, &of_unknown_framework(&operation_ack), 400, "agent_id' to be present"),
         (Some(JSON), Some("image/png"), &good, 406, ""),
         (
             Some(JSON),
@@ -183,8 +183,9 @@ async fn calls_are_checked_in_their_order() {
         assert_eq!(reply.status, status, "{kind:?} {accept:?} {body}: {}", reply.text);
         assert!(reply.text.contains(text), "{body}: {}", reply.text);
     }
-    let named = request(&leader).header("mesos-STREAM-id", "x").json(&subscribe(&json!({})));
-    assert_eq!(send(named).await.status, 400);
+    let with_stream_id =
+        request(&leader).header("mesos-STREAM-id", "x").json(&subscribe(&json!({})));
+    assert_eq!(send(with_stream_id).await.status, 400);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -248,8 +249,8 @@ async fn calls_need_the_current_stream_id() {
     let mut third = EventStream::open(&leader, &again).await;
     assert_eq!(third.subscribed().await, id);
     let stream_id = third.stream_id.clone().unwrap();
-    let gone = scheduler_call(&leader, &id, &stream_id, json!({"type": "TEARDOWN"})).await;
-    assert_eq!((gone.status, gone.text.as_str()), (202, ""));
+    let teardown = scheduler_call(&leader, &id, &stream_id, json!({"type": "TEARDOWN"})).await;
+    assert_eq!((teardown.status, teardown.text.as_str()), (202, ""));
     while third.event().await.is_some() {}
     assert_eq!(scheduler_call(&leader, &id, &stream_id, revive()).await.status, 400);
     let mut removed = EventStream::open(&leader, &again).await;
@@ -272,13 +273,13 @@ async fn invalid_subscriptions_get_an_error_event() {
         "attribute_constraints": [{"selector": {"attribute_name": "a"},
             "predicate": {"text_matches": {"regex": text}}}]}]}}})
     };
-    let info = |more: Value| {
+    let info = |overrides: Value| {
         let mut call = subscribe(&json!({"roles": ["secret"]}));
-        for (key, value) in more.as_object().unwrap() {
+        for (key, value) in overrides.as_object().unwrap() {
             call["subscribe"]["framework_info"][key] = value.clone();
         }
-        if more["id"].is_object() {
-            call["framework_id"] = more["id"].clone();
+        if overrides["id"].is_object() {
+            call["framework_id"] = overrides["id"].clone();
         }
         call
     };
@@ -317,23 +318,23 @@ async fn invalid_subscriptions_get_an_error_event() {
 }
 
 async fn check_update_framework(leader: &str, id: &str, stream_id: &str) {
-    let update = |more: &Value| {
+    let update = |overrides: &Value| {
         let mut info = json!({"user": "u", "name": "n", "roles": ["secret"],
             "id": {"value": id}, "capabilities": [{"type": "MULTI_ROLE"}]});
-        for (key, value) in more.as_object().unwrap() {
+        for (key, value) in overrides.as_object().unwrap() {
             info[key] = value.clone();
         }
         json!({"type": "UPDATE_FRAMEWORK", "update_framework": {"framework_info": info}})
     };
-    for (more, status) in [
+    for (overrides, status) in [
         (json!({"name": "other"}), 200),
         (json!({"user": "other"}), 400),
         (json!({"roles": ["/"]}), 400),
         (json!({"roles": ["ads"]}), 403),
         (json!({"id": {"value": "other"}}), 400),
     ] {
-        let reply = scheduler_call(leader, id, stream_id, update(&more)).await;
-        assert_eq!(reply.status, status, "{more}: {}", reply.text);
+        let reply = scheduler_call(leader, id, stream_id, update(&overrides)).await;
+        assert_eq!(reply.status, status, "{overrides}: {}", reply.text);
         if status == 200 {
             assert_eq!((reply.text.as_str(), reply.header("content-type")), ("", None));
         }

@@ -41,16 +41,16 @@ async fn request_as(
     address: &str,
     method: Method,
     path: &str,
-    by: &str,
+    user: &str,
     body: &Value,
 ) -> HttpResponse {
     let request = client().request(method, format!("http://{address}{path}")).json(body);
-    send(request.basic_auth(by, Some(by))).await
+    send(request.basic_auth(user, Some(user))).await
 }
 
-async fn may(address: &str, by: &str, query: &str) -> bool {
+async fn is_allowed(address: &str, user: &str, query: &str) -> bool {
     let path = format!("/api/v1/acls/may?{query}");
-    let response = request_as(address, Method::GET, &path, by, &Value::Null).await;
+    let response = request_as(address, Method::GET, &path, user, &Value::Null).await;
     assert_eq!(response.status, 200, "{}", response.text);
     response.json()["allowed"] == true
 }
@@ -61,39 +61,44 @@ async fn replacing_acls_is_authorized_and_applies_at_once() {
     let cluster = Cluster::start(1, 1, &auth.flags()).await;
     let leader = cluster.leader().await;
     let agent = Agent::register_as(&leader, Some(("agent", "agent")), "a1", "cpus:8").await;
-    let reserve = async |by: &str| {
-        let call = reservation(&agent, 1.0).to_string().replace("\"ops\"", &format!("\"{by}\""));
+    let reserve = async |user: &str| {
+        let call = reservation(&agent, 1.0).to_string().replace("\"ops\"", &format!("\"{user}\""));
         let call: Value = serde_json::from_str(&call).unwrap();
-        request_as(&leader, Method::POST, "/api/v1", by, &call).await.status
+        request_as(&leader, Method::POST, "/api/v1", user, &call).await.status
     };
     assert_eq!((reserve("ops").await, reserve("other").await), (202, 403));
-    assert!(may(&leader, "ops", "action=manage_acls").await);
-    assert!(!may(&leader, "other", "action=manage_acls").await, "permissive gives no such right");
+    assert!(is_allowed(&leader, "ops", "action=manage_acls").await);
+    assert!(
+        !is_allowed(&leader, "other", "action=manage_acls").await,
+        "permissive gives no such right"
+    );
 
-    let others = json!({
+    let new_acls = json!({
         "reserve_resources": [
             {"principals": {"values": ["other"]}, "roles": {"values": ["ads"]}},
             {"principals": {"type": "ANY"}, "roles": {"type": "NONE"}}],
         "manage_acls": [{"principals": {"values": ["other"]}, "acls": {"type": "ANY"}}]});
-    let put = async |by: &str, query: &str, acls: &Value| {
-        request_as(&leader, Method::PUT, &format!("/api/v1/acls{query}"), by, acls).await
+    let put = async |user: &str, query: &str, acls: &Value| {
+        request_as(&leader, Method::PUT, &format!("/api/v1/acls{query}"), user, acls).await
     };
-    assert_eq!(put("other", "", &others).await.status, 403);
+    assert_eq!(put("other", "", &new_acls).await.status, 403);
     assert_eq!(put("ops", "", &json!({"view_role": []})).await.status, 400);
-    let locked_out = put("ops", "", &others).await;
+    let locked_out = put("ops", "", &new_acls).await;
     assert_eq!(locked_out.status, 400);
     assert!(locked_out.text.contains("force=true"), "{}", locked_out.text);
     assert_eq!((reserve("ops").await, reserve("other").await), (202, 403), "nothing has changed");
 
-    let forced = put("ops", "?force=true", &others).await;
+    let forced = put("ops", "?force=true", &new_acls).await;
     assert_eq!(forced.status, 200, "{}", forced.text);
     assert_eq!((reserve("ops").await, reserve("other").await), (403, 202));
-    assert!(may(&leader, "other", "action=reserve_resources&object=ads").await);
-    assert!(!may(&leader, "other", "action=reserve_resources&object=web").await);
-    assert!(!may(&leader, "other", "action=reserve_resources&object=ads&principal=ops").await);
-    let shown =
+    assert!(is_allowed(&leader, "other", "action=reserve_resources&object=ads").await);
+    assert!(!is_allowed(&leader, "other", "action=reserve_resources&object=web").await);
+    assert!(
+        !is_allowed(&leader, "other", "action=reserve_resources&object=ads&principal=ops").await
+    );
+    let stored =
         request_as(&leader, Method::GET, "/api/v1/acls", "other", &Value::Null).await.json();
-    assert_eq!((&shown["source"], &shown["acls"]), (&json!("cluster"), &others));
+    assert_eq!((&stored["source"], &stored["acls"]), (&json!("cluster"), &new_acls));
 
     assert_eq!(put("other", "", &Value::Null).await.status, 200);
     assert_eq!((reserve("ops").await, reserve("other").await), (202, 403), "back to --acls");
@@ -125,12 +130,13 @@ async fn events_are_filtered_by_the_current_acls() {
     let cluster = Cluster::start(1, 1, &[credentials, authenticate]).await;
     let leader = cluster.leader().await;
     let agent = Agent::register_as(&leader, Some(("agent", "agent")), "a1", "cpus:8").await;
-    let subscribe = async |by: &str, after: &str| {
+    let subscribe = async |user: &str, after: &str| {
         let query = format!("?holdfast_events=true&after={after}");
-        EventStream::from_request(events::request(&leader, &query).basic_auth(by, Some(by))).await
+        EventStream::from_request(events::request(&leader, &query).basic_auth(user, Some(user)))
+            .await
     };
     // Lets only `name` view the role `ads`, then reserves for `ads` and `web`.
-    let show_to = async |name: &str| {
+    let grant_view_to = async |name: &str| {
         let acls = json!({
             "view_roles": [{"principals": {"values": [name]}, "roles": {"type": "ANY"}},
                 {"principals": {"type": "ANY"}, "roles": {"values": ["web"]}},
@@ -158,15 +164,15 @@ async fn events_are_filtered_by_the_current_acls() {
     };
 
     let (mut ops, mut other) = (subscribe("ops", "now").await, subscribe("other", "now").await);
-    let begin = other.event().await.unwrap()["place"].as_str().unwrap().to_owned();
-    show_to("ops").await;
+    let first_cursor = other.event().await.unwrap()["place"].as_str().unwrap().to_owned();
+    grant_view_to("ops").await;
     assert_eq!((sees_ads(&mut ops).await, sees_ads(&mut other).await), (true, false));
-    show_to("other").await;
+    grant_view_to("other").await;
     assert_eq!((sees_ads(&mut ops).await, sees_ads(&mut other).await), (false, true));
-    for (by, may) in [("ops", false), ("other", true)] {
-        let mut again = subscribe(by, &begin).await;
+    for (user, can_view) in [("ops", false), ("other", true)] {
+        let mut again = subscribe(user, &first_cursor).await;
         assert_eq!(again.event().await.unwrap()["type"], "SUBSCRIBED");
         assert_eq!(again.event().await.unwrap()["type"], "HEARTBEAT", "at once, and before all");
-        assert_eq!(sees_ads(&mut again).await, may, "{by}, from the beginning");
+        assert_eq!(sees_ads(&mut again).await, can_view, "{user}, from the beginning");
     }
 }

@@ -13,31 +13,40 @@ async fn every_request_is_audited_with_its_outcome() {
     let post = |query: &str, call: &Value| {
         client().post(format!("http://{leader}/api/v1{query}")).json(call)
     };
-    let by = |name: &'static str, request: reqwest::RequestBuilder| {
+    let send_as = |name: &'static str, request: reqwest::RequestBuilder| {
         send(request.basic_auth(name, Some(name)))
     };
     let reserve = reservation(&agent, 2.0);
-    let accepted = by("ops", post("", &reserve)).await;
+    let accepted = send_as("ops", post("", &reserve)).await;
     assert_eq!(accepted.status, 202, "{}", accepted.text);
     let operation_id = accepted.header("holdfast-operation-id").unwrap().to_owned();
-    let theirs: Value =
+    let denied_call: Value =
         serde_json::from_str(&reserve.to_string().replace("\"ops\"", "\"denied\"")).unwrap();
     for _ in 0..3 {
-        assert_eq!(by("denied", post("", &theirs)).await.status, 403);
+        assert_eq!(send_as("denied", post("", &denied_call)).await.status, 403);
     }
-    assert_eq!(by("ops", post("", &theirs).header("idempotency-key", "k")).await.status, 400);
+    assert_eq!(
+        send_as("ops", post("", &denied_call).header("idempotency-key", "k")).await.status,
+        400
+    );
     assert_eq!(send(post("", &reserve)).await.status, 401);
-    assert_eq!(by("ops", post("?dry_run=%74rue", &reserve)).await.status, 200);
+    assert_eq!(send_as("ops", post("?dry_run=%74rue", &reserve)).await.status, 200);
 
     let audit_log = until_some("the refusals on record", async || {
         let audit_log = json(&leader, "/api/v1/audit?limit=100").await?;
-        let of = |outcome: &str| {
+        let with_outcome = |outcome: &str| {
             let entries = audit_log.as_array().unwrap().iter();
             entries.filter(|entry| entry["outcome"] == outcome).cloned().collect::<Vec<_>>()
         };
-        let (refused, dry_run) = (of("refused"), of("tried"));
-        let count = |of: &[Value]| of.iter().map(|e| e["times"].as_u64().unwrap()).sum::<u64>();
-        (count(&refused) == 5 && count(&dry_run) == 1).then_some((of("accepted"), refused, dry_run))
+        let (refused, dry_run) = (with_outcome("refused"), with_outcome("tried"));
+        let count = |with_outcome: &[Value]| {
+            with_outcome.iter().map(|e| e["times"].as_u64().unwrap()).sum::<u64>()
+        };
+        (count(&refused) == 5 && count(&dry_run) == 1).then_some((
+            with_outcome("accepted"),
+            refused,
+            dry_run,
+        ))
     });
     let (allowed, refused, dry_run) = audit_log.await;
     let reserved = allowed.iter().find(|entry| entry["call"] == "RESERVE").unwrap();
@@ -56,9 +65,9 @@ async fn every_request_is_audited_with_its_outcome() {
     assert!(refused.iter().any(|entry| entry["principal"].is_null()), "{refused:?}");
     assert_eq!(dry_run[0]["principal"], "ops");
 
-    let whole = json(&leader, "/api/v1/audit/verify").await.unwrap();
-    assert_eq!(whole.as_array().unwrap().len(), 1, "{whole}");
-    assert_eq!(whole[0]["sha256"].as_str().unwrap().len(), 64);
+    let full_result = json(&leader, "/api/v1/audit/verify").await.unwrap();
+    assert_eq!(full_result.as_array().unwrap().len(), 1, "{full_result}");
+    assert_eq!(full_result[0]["sha256"].as_str().unwrap().len(), 64);
 }
 
 /// An exporter can page through the log by resuming after the last index.
@@ -71,19 +80,19 @@ async fn audit_log_can_be_paged() {
         let request = client().post(format!("http://{leader}/api/v1")).json(&call);
         assert_eq!(send(request.basic_auth("ops", Some("ops"))).await.status, 202);
     }
-    let whole = json(&leader, "/api/v1/audit?after=0&limit=1000").await.unwrap();
-    let (mut after, mut parts) = (0, Vec::new());
+    let full_result = json(&leader, "/api/v1/audit?after=0&limit=1000").await.unwrap();
+    let (mut after, mut paged) = (0, Vec::new());
     loop {
-        let part = json(&leader, &format!("/api/v1/audit?after={after}&limit=2")).await.unwrap();
-        let part = part.as_array().unwrap().clone();
-        let Some(last) = part.last() else { break };
+        let page = json(&leader, &format!("/api/v1/audit?after={after}&limit=2")).await.unwrap();
+        let page = page.as_array().unwrap().clone();
+        let Some(last) = page.last() else { break };
         after = last["index"].as_u64().unwrap();
-        parts.extend(part);
+        paged.extend(page);
     }
-    assert_eq!(json!(parts), whole);
-    assert!(parts.len() >= 6, "{parts:?}");
+    assert_eq!(json!(paged), full_result);
+    assert!(paged.len() >= 6, "{paged:?}");
     let last = json(&leader, "/api/v1/audit?limit=2").await.unwrap();
-    assert_eq!(last.as_array().unwrap()[..], parts[parts.len() - 2..]);
+    assert_eq!(last.as_array().unwrap()[..], paged[paged.len() - 2..]);
 }
 
 /// Waits for an audit entry with this call and outcome, and returns the newest.
@@ -112,13 +121,13 @@ async fn follower_rejections_and_weight_changes_are_audited() {
     assert_eq!(send(request).await.status, 401);
     wait_for_audit_entry(&leader, "/api/v1/scheduler", "refused").await;
 
-    let weigh = |weight: f64| {
+    let set_weight = |weight: f64| {
         json!({"type": "UPDATE_WEIGHTS",
             "update_weights": {"weight_infos": [{"role": "ads", "weight": weight}]}})
     };
-    assert_eq!(call(&leader, "", &weigh(2.5)).await.status, 200);
-    let dry_run = call(&leader, "?dry_run=true", &weigh(3.5)).await.json();
-    assert_eq!(call(&leader, "", &weigh(3.5)).await.status, 200);
+    assert_eq!(call(&leader, "", &set_weight(2.5)).await.status, 200);
+    let dry_run = call(&leader, "?dry_run=true", &set_weight(3.5)).await.json();
+    assert_eq!(call(&leader, "", &set_weight(3.5)).await.status, 200);
     for record in [dry_run, wait_for_audit_entry(&leader, "UPDATE_WEIGHTS", "accepted").await] {
         assert_eq!(record["before"], json!(["weight of ads: 2.5"]));
         assert_eq!(record["after"], json!(["weight of ads: 3.5"]));
@@ -128,7 +137,7 @@ async fn follower_rejections_and_weight_changes_are_audited() {
 #[tokio::test(flavor = "multi_thread")]
 async fn call_name_and_agent_are_the_same_for_every_outcome() {
     let (_cluster, leader, agent) = secured_cluster_with(&["--audit-trail-mb=8"]).await;
-    let by = async |name: &str, query: &str, call: &Value| {
+    let send_as = async |name: &str, query: &str, call: &Value| {
         let request = client().post(format!("http://{leader}/api/v1{query}")).json(call);
         send(request.basic_auth(name, Some(name))).await
     };
@@ -136,12 +145,12 @@ async fn call_name_and_agent_are_the_same_for_every_outcome() {
         let body = json!({"agent_id": {"value": id}});
         json!({"type": kind, kind.to_lowercase(): body})
     };
-    assert_eq!(by("ops", "", &agent_call("MARK_AGENT_GONE", "c-S9")).await.status, 404);
-    assert_eq!(by("ops", "?after=x", &json!({"type": "SUBSCRIBE"})).await.status, 400);
+    assert_eq!(send_as("ops", "", &agent_call("MARK_AGENT_GONE", "c-S9")).await.status, 404);
+    assert_eq!(send_as("ops", "?after=x", &json!({"type": "SUBSCRIBE"})).await.status, 400);
     let deactivate = agent_call("DEACTIVATE_AGENT", agent.id.as_str());
-    assert_eq!(by("denied", "", &deactivate).await.status, 403);
-    let dry_run = by("ops", "?dry_run=true", &deactivate).await.json();
-    assert_eq!(by("ops", "", &deactivate).await.status, 200);
+    assert_eq!(send_as("denied", "", &deactivate).await.status, 403);
+    let dry_run = send_as("ops", "?dry_run=true", &deactivate).await.json();
+    assert_eq!(send_as("ops", "", &deactivate).await.status, 200);
 
     for outcome in ["refused", "tried", "accepted"] {
         assert_eq!(

@@ -48,7 +48,7 @@ pub(crate) async fn secured_cluster() -> (Cluster, String, Agent) {
 }
 
 /// Like `secured_cluster`, with extra flags.
-pub(crate) async fn secured_cluster_with(more: &[&str]) -> (Cluster, String, Agent) {
+pub(crate) async fn secured_cluster_with(extra_flags: &[&str]) -> (Cluster, String, Agent) {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("credentials");
     let entries =
@@ -57,7 +57,7 @@ pub(crate) async fn secured_cluster_with(more: &[&str]) -> (Cluster, String, Age
     let credentials = format!("--credentials={}", file.display());
     let acls = format!("--acls={ACLS}");
     let flags = [credentials.as_str(), acls.as_str(), "--authenticate-http-readwrite"];
-    let cluster = Cluster::start(1, 1, &[&flags, more].concat()).await;
+    let cluster = Cluster::start(1, 1, &[&flags, extra_flags].concat()).await;
     let leader = cluster.leader().await;
     let resources = "cpus:8;disk(ads):1000;disk(web):1000";
     let agent = Agent::register_as(&leader, Some(("agent", "agent")), "a1", resources).await;
@@ -123,9 +123,9 @@ pub(crate) fn request_variants(
         "SHRINK_VOLUME" => ("SHRINK_VOLUME", "shrink_volume", None),
         other => panic!("{other}"),
     };
-    let mut asked = operation[member].clone();
-    asked["agent_id"] = json!({"value": agent_id});
-    let v1 = json!({"type": call, call.to_lowercase(): asked});
+    let mut arguments = operation[member].clone();
+    arguments["agent_id"] = json!({"value": agent_id});
+    let v1 = json!({"type": call, call.to_lowercase(): arguments});
     let mut first = operation.clone();
     first["agent_id"] = json!(agent_id);
     let transaction = json!({"operations": [first]});
@@ -164,12 +164,12 @@ async fn z01_every_endpoint_authorizes_and_denial_leaves_no_trace() {
         let before = state(&leader, &agent).await;
         for principal in ["denied", "other"] {
             // Validation requires RESERVE and CREATE to carry the caller's principal.
-            let theirs = operation.to_string().replace("\"ops\"", &format!("\"{principal}\""));
-            let mine: Value = match kind {
-                "RESERVE" | "CREATE" => serde_json::from_str(&theirs).unwrap(),
+            let rewritten = operation.to_string().replace("\"ops\"", &format!("\"{principal}\""));
+            let attempt: Value = match kind {
+                "RESERVE" | "CREATE" => serde_json::from_str(&rewritten).unwrap(),
                 _ => operation.clone(),
             };
-            for (variant, request) in request_variants(&leader, id, &mine) {
+            for (variant, request) in request_variants(&leader, id, &attempt) {
                 let response = send(request.basic_auth(principal, Some(principal))).await;
                 assert_eq!(response.status, 403, "{kind} {principal} {variant}: {}", response.text);
                 assert!(response.text.contains("may not"), "{}", response.text);
@@ -189,18 +189,18 @@ async fn z01_every_endpoint_authorizes_and_denial_leaves_no_trace() {
 async fn destroy_is_authorized_by_the_stored_creator() {
     let (_cluster, leader, agent) = secured_cluster().await;
     let id = agent.id.as_str();
-    let by = |principal: &'static str, operation: &Value| {
+    let send_as = |principal: &'static str, operation: &Value| {
         let (_, v1) = request_variants(&leader, id, operation).pop().unwrap();
         send(v1.basic_auth(principal, Some(principal)))
     };
-    assert_eq!(by("ops", &operation("CREATE")).await.status, 202);
-    let claimed = operation("DESTROY").to_string().replace("\"ops\"", "\"other\"");
-    let claimed: Value = serde_json::from_str(&claimed).unwrap();
-    let denied = by("other", &claimed).await;
+    assert_eq!(send_as("ops", &operation("CREATE")).await.status, 202);
+    let forged = operation("DESTROY").to_string().replace("\"ops\"", "\"other\"");
+    let forged: Value = serde_json::from_str(&forged).unwrap();
+    let denied = send_as("other", &forged).await;
     assert_eq!(denied.status, 403, "{}", denied.text);
     assert!(!denied.text.contains("ops"), "the error leaks the creator: {}", denied.text);
-    assert_eq!(by("ops", &claimed).await.status, 202, "the stored creator decides");
-    let gone = by("other", &claimed).await;
+    assert_eq!(send_as("ops", &forged).await.status, 202, "the stored creator decides");
+    let gone = send_as("other", &forged).await;
     assert_eq!(gone.status, 400, "the volume must not be found: {}", gone.text);
 }
 
@@ -236,7 +236,7 @@ async fn z03_secrets_of_unseen_roles_leak_nowhere() {
     let accepted = send(v1.basic_auth("ops", Some("ops"))).await;
     assert_eq!(accepted.status, 202, "{}", accepted.text);
     let operation_id = accepted.header("holdfast-operation-id").unwrap().to_owned();
-    let hidden = |what: &str, text: &str| {
+    let assert_hidden = |what: &str, text: &str| {
         for word in ["topsecret", "\"ads\"", "(ads)"] {
             assert!(!text.contains(word), "{what} leaks {word}: {text}");
         }
@@ -252,11 +252,11 @@ async fn z03_secrets_of_unseen_roles_leak_nowhere() {
     ] {
         let (status, text) = get(&leader, path).await.unwrap();
         assert_eq!(status, 200, "{path}: {text}");
-        hidden(path, &text);
+        assert_hidden(path, &text);
     }
     let one = get(&leader, &format!("/api/v1/operations/{operation_id}")).await.unwrap();
     assert_eq!(one.0, 404);
-    hidden("the operation", &one.1);
+    assert_hidden("the operation", &one.1);
     for kind in ["GET_AGENTS", "GET_STATE", "GET_OPERATIONS", "GET_ROLES", "GET_VERSION"] {
         let read_as = |principal: &'static str| {
             let request = client().post(format!("http://{leader}/api/v1"));
@@ -264,10 +264,10 @@ async fn z03_secrets_of_unseen_roles_leak_nowhere() {
         };
         let response = read_as("denied").await;
         assert_eq!(response.status, 200);
-        hidden(kind, &response.text);
-        let whole = read_as("ops").await;
+        assert_hidden(kind, &response.text);
+        let unfiltered = read_as("ops").await;
         let is_secret = ["GET_AGENTS", "GET_STATE", "GET_ROLES"].contains(&kind);
-        assert!(!is_secret || whole.text.contains("\"ads\""), "{kind}: {}", whole.text);
+        assert!(!is_secret || unfiltered.text.contains("\"ads\""), "{kind}: {}", unfiltered.text);
     }
     // Totals still include the resources of hidden roles.
     let slaves = json(&leader, "/slaves").await.unwrap();
@@ -292,8 +292,8 @@ async fn flags_and_metrics_are_authorized() {
     assert!(state.get("flags").is_none());
     let flags = json!({"type": "GET_FLAGS"});
     assert_eq!(call_as(&leader, "denied", &flags).await.status, 403);
-    let shown = call_as(&leader, "ops", &flags).await;
-    assert!(shown.text.contains("register_agents"), "{}", shown.text);
+    let allowed = call_as(&leader, "ops", &flags).await;
+    assert!(allowed.text.contains("register_agents"), "{}", allowed.text);
     // Mesos does not authorize GET_METRICS.
     assert_eq!(call_as(&leader, "denied", &json!({"type": "GET_METRICS"})).await.status, 200);
 }

@@ -15,38 +15,38 @@ async fn cluster() -> (Cluster, String, Agent) {
 
 /// Returns reservations that are each invalid in one way.
 fn invalid_reservations() -> Vec<Value> {
-    let of = |role: &str, value: Value| {
-        let mut wrong = reserved_cpus(role, 1.0);
-        wrong["scalar"]["value"] = value;
-        wrong
+    let cpus = |role: &str, value: Value| {
+        let mut invalid = reserved_cpus(role, 1.0);
+        invalid["scalar"]["value"] = value;
+        invalid
     };
-    let mut wrong = vec![
-        of("ads", json!("NaN")),
-        of("ads", json!("Infinity")),
-        of("ads", json!(-1)),
-        of("ads", json!(0)),
-        of("ads", json!(0.0004)),
-        of("ads", json!(1e300)),
-        of("ads", json!(-1e300)),
+    let mut invalid = vec![
+        cpus("ads", json!("NaN")),
+        cpus("ads", json!("Infinity")),
+        cpus("ads", json!(-1)),
+        cpus("ads", json!(0)),
+        cpus("ads", json!(0.0004)),
+        cpus("ads", json!(1e300)),
+        cpus("ads", json!(-1e300)),
     ];
     let long = "r".repeat(300);
     for role in ["", "*", "/a", "a/", "a//b", "a/..", ".", "-a", "a b", "a\u{0}b\t", "a/*", &long] {
-        wrong.push(of(role, json!(1)));
+        invalid.push(cpus(role, json!(1)));
     }
     let mut ranges = reserved_cpus("ads", 1.0);
     ranges["name"] = json!("ports");
     ranges["type"] = json!("RANGES");
     ranges.as_object_mut().unwrap().remove("scalar");
     ranges["ranges"] = json!({"range": [{"begin": 1, "end": 5}, {"begin": 4, "end": 9}]});
-    wrong.push(ranges);
+    invalid.push(ranges);
     let mut mixed = reserved_cpus("ads", 1.0);
     mixed["role"] = json!("web");
-    wrong.push(mixed);
+    invalid.push(mixed);
     let mut mixed = reserved_cpus("ads", 1.0);
     mixed["reservation"] = json!({"principal": "other"});
-    wrong.push(mixed);
-    wrong.push(static_disk("ads", 1.0));
-    wrong
+    invalid.push(mixed);
+    invalid.push(static_disk("ads", 1.0));
+    invalid
 }
 
 /// Returns volumes that are each invalid in one way.
@@ -54,9 +54,9 @@ fn invalid_volumes() -> Vec<Value> {
     let long = "v".repeat(300);
     let ids = ["", "a/b", "..", ".", "a\u{0}", &long].map(|id| volume("ads", id, 1.0));
     let paths = ["", "/abs", "a/b", "..", "."].map(|path| {
-        let mut wrong = volume("ads", "v", 1.0);
-        wrong["disk"]["volume"]["container_path"] = json!(path);
-        wrong
+        let mut invalid = volume("ads", "v", 1.0);
+        invalid["disk"]["volume"]["container_path"] = json!(path);
+        invalid
     });
     let mut host = volume("ads", "v", 1.0);
     host["disk"]["volume"]["host_path"] = json!("/etc");
@@ -75,26 +75,26 @@ async fn invalid_elements_are_reported_by_index_and_not_logged() {
         ("RESERVE_RESOURCES", "resources", reserved_cpus("ads", 1.0), invalid_reservations()),
         ("CREATE_VOLUMES", "volumes", volume("ads", "good", 1.0), invalid_volumes()),
     ];
-    for (kind, field, good, wrong) in cases {
-        for wrong in wrong {
-            let list = json!([good, wrong]);
+    for (kind, field, good, invalid) in cases {
+        for invalid in invalid {
+            let list = json!([good, invalid]);
             let body = json!({"type": kind,
                 kind.to_lowercase(): {"agent_id": {"value": id}, field: list}});
             let url = format!("http://{leader}/api/v1");
             let request = client().post(url).json(&body).header("Holdfast-Errors", "json");
             let response = send(request).await;
-            assert_eq!(response.status, 400, "{wrong}: {}", response.text);
+            assert_eq!(response.status, 400, "{invalid}: {}", response.text);
             let report = response.json();
             // NaN and Infinity already fail JSON decoding. All other errors carry the element's
             // index.
-            let is_call = !wrong["scalar"]["value"].is_string();
-            assert!(!is_call || report["index"] == 1, "{wrong}: {report}");
+            let is_decodable = !invalid["scalar"]["value"].is_string();
+            assert!(!is_decodable || report["index"] == 1, "{invalid}: {report}");
             let message = report["message"].as_str().unwrap();
             assert!(message.len() < 1000, "{message}");
             let path = if field == "volumes" { "/create-volumes" } else { "/reserve" };
             let text = list.to_string();
             let legacy = form(&leader, path, &[("slaveId", id), (field, &text)]).await;
-            assert_eq!(legacy.status, 400, "{wrong}: {}", legacy.text);
+            assert_eq!(legacy.status, 400, "{invalid}: {}", legacy.text);
         }
     }
     let twice = [volume("ads", "x", 1.0), volume("ads", "y", 1.0), volume("ads", "x", 2.0)];

@@ -170,7 +170,7 @@ fn damaged(bytes: impl Strategy<Value = Vec<u8>>) -> impl Strategy<Value = Vec<u
     })
 }
 
-fn binary<M: prost::Message + prost::Name + Default>(call: &Value) -> Vec<u8> {
+fn to_protobuf<M: prost::Message + prost::Name + Default>(call: &Value) -> Vec<u8> {
     let call = proto::json::decode::<M>(call.to_string().as_bytes());
     call.map(|call| call.encode_to_vec()).unwrap_or_default()
 }
@@ -252,10 +252,10 @@ fn requests(agent_id: &str) -> impl Strategy<Value = FuzzRequest> + use<> {
     ]);
     let json_call = damaged(mutated(operator_calls(agent_id)).prop_map(text));
     let binary_call =
-        damaged(mutated(operator_calls(agent_id)).prop_map(|it| binary::<master::Call>(&it)));
+        damaged(mutated(operator_calls(agent_id)).prop_map(|it| to_protobuf::<master::Call>(&it)));
     let scheduler = damaged(mutated(scheduler_calls()).prop_map(text));
     let scheduler_binary =
-        damaged(mutated(scheduler_calls()).prop_map(|it| binary::<scheduler::Call>(&it)));
+        damaged(mutated(scheduler_calls()).prop_map(|it| to_protobuf::<scheduler::Call>(&it)));
     let other = (
         proptest::sample::select(paths()),
         prop_oneof![form(agent_id), damaged(edge_values().prop_map(text))],
@@ -307,8 +307,8 @@ async fn every_request_gets_a_response() {
             let response = runtime.block_on(request.send());
             let status =
                 response.map_err(|error| TestCaseError::fail(format!("{error:?}")))?.status();
-            let is_fine = status.as_u16() < 500 || [501, 503, 504].contains(&status.as_u16());
-            prop_assert!(is_fine, "{status}");
+            let is_expected = status.as_u16() < 500 || [501, 503, 504].contains(&status.as_u16());
+            prop_assert!(is_expected, "{status}");
             Ok(())
         })
     });

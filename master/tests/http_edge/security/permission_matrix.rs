@@ -40,10 +40,12 @@ fn may(principal: &str, object: Object) -> bool {
 fn acls() -> Value {
     let any = json!({"type": "ANY"});
     let values = |value: &str| json!({"values": [value]});
-    let rule = |key: &str, who: &Value, what: &Value| json!({"principals": who, key: what});
-    let list = |key: &str, some: &[(&str, &str)]| -> Value {
+    let rule = |key: &str, subject: &Value, what: &Value| json!({"principals": subject, key: what});
+    let list = |key: &str, grants: &[(&str, &str)]| -> Value {
         let mut rules = vec![rule(key, &values("all"), &any)];
-        rules.extend(some.iter().map(|(who, what)| rule(key, &values(who), &values(what))));
+        rules.extend(
+            grants.iter().map(|(subject, what)| rule(key, &values(subject), &values(what))),
+        );
         rules.push(rule(key, &any, &json!({"type": "NONE"})));
         json!(rules)
     };
@@ -57,7 +59,7 @@ fn acls() -> Value {
     ] {
         acls[action] = json!([rule(key, &any, &any)]);
     }
-    let of_roles = [("ads", "ads"), ("web", "web"), ("below", "ads/%")];
+    let role_grants = [("ads", "ads"), ("web", "web"), ("below", "ads/%")];
     for action in [
         "reserve_resources",
         "create_volumes",
@@ -66,11 +68,11 @@ fn acls() -> Value {
         "update_weights",
         "guard_roles",
     ] {
-        acls[action] = list("roles", &of_roles);
+        acls[action] = list("roles", &role_grants);
     }
-    let own = [("ads", "ads"), ("web", "web")];
-    acls["unreserve_resources"] = list("reserver_principals", &own);
-    acls["destroy_volumes"] = list("creator_principals", &own);
+    let owner_grants = [("ads", "ads"), ("web", "web")];
+    acls["unreserve_resources"] = list("reserver_principals", &owner_grants);
+    acls["destroy_volumes"] = list("creator_principals", &owner_grants);
     for (action, key) in [
         ("update_maintenance_schedules", "machines"),
         ("start_maintenances", "machines"),
@@ -116,7 +118,7 @@ struct Case {
 
 /// Returns the resource operations, through every endpoint.
 fn operations(leader: &str, agent_id: &str, principal: &str) -> Vec<Case> {
-    let by = |name: &str, operation: &Value| -> Value {
+    let with_principal = |name: &str, operation: &Value| -> Value {
         serde_json::from_str(&operation.to_string().replace("\"ops\"", &format!("\"{name}\"")))
             .unwrap()
     };
@@ -130,7 +132,7 @@ fn operations(leader: &str, agent_id: &str, principal: &str) -> Vec<Case> {
             json!({"type": "GROW_VOLUME", "grow_volume": grow}),
             json!({"type": "SHRINK_VOLUME", "shrink_volume": shrink}),
         ] {
-            requested.push((Object::Role(role), by(principal, &operation)));
+            requested.push((Object::Role(role), with_principal(principal, &operation)));
         }
     }
     for owner in OWNERS {
@@ -138,8 +140,9 @@ fn operations(leader: &str, agent_id: &str, principal: &str) -> Vec<Case> {
         // The volume is matched by id and size. The principal in the request is ignored.
         let existing = json!([volume(owner, "kept", 9.0)]);
         for operation in [
-            json!({"type": "UNRESERVE", "unreserve": {"resources": by(owner, &cpus)}}),
-            json!({"type": "DESTROY", "destroy": {"volumes": by(principal, &existing)}}),
+            json!({"type": "UNRESERVE", "unreserve": {"resources": with_principal(owner, &cpus)}}),
+            json!({"type": "DESTROY",
+                "destroy": {"volumes": with_principal(principal, &existing)}}),
         ] {
             requested.push((Object::Owner(owner), operation));
         }
@@ -155,9 +158,9 @@ fn operations(leader: &str, agent_id: &str, principal: &str) -> Vec<Case> {
 
 /// Returns all other mutating calls.
 fn other_mutations(leader: &str, agent_id: &str) -> Vec<Case> {
-    let to =
+    let request_to =
         |method: Method, path: &str| client().request(method, format!("http://{leader}{path}"));
-    let v1 = |call: &Value| to(Method::POST, "/api/v1").json(call);
+    let v1 = |call: &Value| request_to(Method::POST, "/api/v1").json(call);
     let mut cases = Vec::new();
     let mut add = |name: &str, object: Object, request: RequestBuilder| {
         cases.push(Case { name: name.to_owned(), object, request });
@@ -174,7 +177,7 @@ fn other_mutations(leader: &str, agent_id: &str) -> Vec<Case> {
         let weight = json!([{"role": role, "weight": 2.0}]);
         let weights = json!({"type": "UPDATE_WEIGHTS", "update_weights": {"weight_infos": weight}});
         add("UPDATE_WEIGHTS", object, v1(&weights));
-        add("PUT /weights", object, to(Method::PUT, "/weights").json(&weight));
+        add("PUT /weights", object, request_to(Method::PUT, "/weights").json(&weight));
         let guard = json!({"type": "GUARD_ROLE", "guard_role": {"role": role, "guarded": true}});
         add("GUARD_ROLE", object, v1(&guard));
         let leased = json!({"agent_id": {"value": agent_id}, "resources": [leased(role, "1h")]});
@@ -182,9 +185,9 @@ fn other_mutations(leader: &str, agent_id: &str) -> Vec<Case> {
         add("RENEW_RESERVATIONS", object, v1(&renew));
     }
     for owner in OWNERS {
-        let kept = json!({"agent_id": {"value": agent_id}, "volumes": [volume(owner, "kept", 9.0)],
-            "change": "PROTECT"});
-        let call = json!({"type": "SAFEGUARD_VOLUMES", "safeguard_volumes": kept});
+        let existing = json!({"agent_id": {"value": agent_id},
+            "volumes": [volume(owner, "kept", 9.0)], "change": "PROTECT"});
+        let call = json!({"type": "SAFEGUARD_VOLUMES", "safeguard_volumes": existing});
         add("SAFEGUARD_VOLUMES", Object::Owner(owner), v1(&call));
     }
     let agent = json!({"agent_id": {"value": agent_id}});
@@ -210,7 +213,7 @@ fn other_mutations(leader: &str, agent_id: &str) -> Vec<Case> {
         ("/api/v1/acls", acls()),
         ("/api/v1/purges", json!({"role": "ads"})),
     ] {
-        add(path, Object::Global, to(Method::POST, path).json(&body));
+        add(path, Object::Global, request_to(Method::POST, path).json(&body));
     }
     cases
 }
@@ -258,11 +261,11 @@ async fn z01_every_call_for_every_principal_and_object() {
     let (_cluster, leader, agent) = secured_cluster().await;
     let id = agent.id.as_str();
     for owner in OWNERS {
-        let kept =
+        let existing =
             volume(owner, "kept", 9.0).to_string().replace("\"ops\"", &format!("\"{owner}\""));
-        let kept: Value = serde_json::from_str(&kept).unwrap();
+        let existing: Value = serde_json::from_str(&existing).unwrap();
         let create = json!({"type": "CREATE_VOLUMES", "create_volumes":
-            {"agent_id": {"value": id}, "volumes": [kept]}});
+            {"agent_id": {"value": id}, "volumes": [existing]}});
         let request = client().post(format!("http://{leader}/api/v1?wait=checkpointed"));
         let created = send(request.json(&create).basic_auth(owner, Some(owner))).await;
         assert_eq!(created.status, 202, "{}", created.text);
@@ -284,8 +287,8 @@ async fn z01_every_call_for_every_principal_and_object() {
             assert_eq!(response.status == 403, !is_allowed, "{} {what}", response.status);
             // The request must have reached its handler. A 404 is expected only for the unknown
             // master.
-            let is_understood = !matches!(response.status, 401 | 404 | 405 | 415 | 500..);
-            assert!(is_understood || response.text.contains("is not a member"), "{what}");
+            let reached_handler = !matches!(response.status, 401 | 404 | 405 | 415 | 500..);
+            assert!(reached_handler || response.text.contains("is not a member"), "{what}");
             *(if is_allowed { &mut allowed } else { &mut denied }) += 1;
         }
     }

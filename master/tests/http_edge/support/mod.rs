@@ -50,8 +50,8 @@ impl Drop for Cluster {
 }
 
 impl Cluster {
-    /// Configures `members` masters with the extra flags `more`, and starts the first `started`.
-    pub(crate) async fn start(members: usize, started: usize, more: &[&str]) -> Self {
+    /// Configures `members` masters with `extra_flags`, and starts the first `started`.
+    pub(crate) async fn start(members: usize, started: usize, extra_flags: &[&str]) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let ports = free_ports(2 * members);
         let peers: Vec<String> =
@@ -60,7 +60,7 @@ impl Cluster {
         let mut cluster = Self { addresses: Vec::new(), _folder: folder, masters: Vec::new() };
         for (n, port) in ports.iter().take(started).enumerate() {
             let work_dir = cluster._folder.path().join(format!("m{n}"));
-            let line = [
+            let args = [
                 format!("--id={}", n + 1),
                 format!("--listen=127.0.0.1:{port}"),
                 format!("--peer-listen=127.0.0.1:{}", ports[members + n]),
@@ -69,11 +69,12 @@ impl Cluster {
             ];
             // Tests use the log length to check that nothing was proposed. The audit log would add
             // entries for rejected requests, so it is off unless a test enables it.
-            let sets_audit_log = more.iter().any(|flag| flag.starts_with(AUDIT_FLAG));
+            let sets_audit_log = extra_flags.iter().any(|flag| flag.starts_with(AUDIT_FLAG));
             let audit_off = (!sets_audit_log).then_some("--audit-trail-mb=0");
-            let line = line.iter().map(String::as_str).chain(more.iter().copied()).chain(audit_off);
+            let args =
+                args.iter().map(String::as_str).chain(extra_flags.iter().copied()).chain(audit_off);
             let flags =
-                CommandLine::try_parse_from(line).unwrap_or_else(|error| panic!("{error}")).flags;
+                CommandLine::try_parse_from(args).unwrap_or_else(|error| panic!("{error}")).flags;
             let config: Config = flags.into_config().unwrap();
             cluster.addresses.push(format!("127.0.0.1:{port}"));
             cluster.masters.push(tokio::spawn(async move {
@@ -107,12 +108,15 @@ impl Cluster {
 }
 
 /// Polls until the condition is true.
-pub(crate) async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
-    until_some(what, async || condition().await.then_some(())).await;
+pub(crate) async fn until(description: &str, mut condition: impl AsyncFnMut() -> bool) {
+    until_some(description, async || condition().await.then_some(())).await;
 }
 
 /// Polls until `find` returns `Some`.
-pub(crate) async fn until_some<T>(what: &str, mut find: impl AsyncFnMut() -> Option<T>) -> T {
+pub(crate) async fn until_some<T>(
+    description: &str,
+    mut find: impl AsyncFnMut() -> Option<T>,
+) -> T {
     let search = async {
         loop {
             if let Some(found) = find().await {
@@ -123,7 +127,7 @@ pub(crate) async fn until_some<T>(what: &str, mut find: impl AsyncFnMut() -> Opt
     };
     tokio::time::timeout(DEADLINE, search)
         .await
-        .unwrap_or_else(|_| panic!("timed out waiting for: {what}"))
+        .unwrap_or_else(|_| panic!("timed out waiting for: {description}"))
 }
 
 fn free_ports(count: usize) -> Vec<u16> {

@@ -97,8 +97,8 @@ impl Runner {
                 return offers.iter().map(|offer| format!("{offer}")).collect();
             }
             "commit" => self.commit(),
-            "unknown" => self.unknown(),
-            "full" => self.full(),
+            "unknown" => self.fail_with_unknown_outcome(),
+            "full" => self.fail_with_full_queue(),
             "transact" => vec![transact(text, &line)],
             "rule" => vec![rule_event(text, &line)],
             "administer" => vec![administer(text, &line)],
@@ -186,15 +186,15 @@ impl Runner {
         let mut effects = Vec::new();
         for (origin, proposal) in std::mem::take(&mut self.proposed) {
             let command = self.build_command(proposal);
-            let (response, of_command) = self.apply(&command);
-            effects.extend(of_command);
+            let (response, command_effects) = self.apply(&command);
+            effects.extend(command_effects);
             events.push(Event::Decided { origin, response });
         }
         events.push(Event::Applied { effects });
         events
     }
 
-    fn unknown(&mut self) -> Vec<Event> {
+    fn fail_with_unknown_outcome(&mut self) -> Vec<Event> {
         let proposed = std::mem::take(&mut self.proposed);
         let events = proposed.into_iter().map(|(origin, proposal)| {
             self.build_command(proposal);
@@ -208,7 +208,7 @@ impl Runner {
         events.collect()
     }
 
-    fn full(&mut self) -> Vec<Event> {
+    fn fail_with_full_queue(&mut self) -> Vec<Event> {
         let proposed = std::mem::take(&mut self.proposed).into_iter();
         let failure = ProposeFailure::Overloaded { retry_after: Duration::from_secs(1) };
         let undecided =
@@ -250,7 +250,7 @@ impl Runner {
                 let name = format!("{}-{}", self.term, self.operations);
                 CommandKind::Reclaim { agent_id, name: OperationId::parse(name).unwrap() }
             }
-            Proposal::Plain { kind, .. } => *kind,
+            Proposal::Command { kind, .. } => *kind,
             Proposal::Confirm { agent_id, upto, exceptions } => {
                 CommandKind::Confirm { agent_id, upto, exceptions }
             }

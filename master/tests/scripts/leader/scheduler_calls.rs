@@ -59,7 +59,7 @@ pub(super) fn event(text: &str, line: &Line<'_>) -> Option<Event> {
         stream_id: stream(line.words[3]),
         principal: line.principal(),
         source,
-        request: ask(text, line),
+        request: scheduler_request(text, line),
     });
     Some(Event::SchedulerCallArrived { request_id, call })
 }
@@ -82,7 +82,7 @@ fn subscription(
     }
 }
 
-fn ask(text: &str, line: &Line<'_>) -> SchedulerRequest {
+fn scheduler_request(text: &str, line: &Line<'_>) -> SchedulerRequest {
     let word = |at: usize| line.words[at];
     let agent_id = |text: &str| AgentId::parse(text).unwrap();
     let seconds =

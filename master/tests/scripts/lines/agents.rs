@@ -23,7 +23,7 @@ use super::Line;
 /// Parses an agent lifecycle command. Returns `None` for any other line.
 pub(crate) fn kind(line: &Line<'_>) -> Option<CommandKind> {
     let agent_id = || AgentId::parse(line.words[1]).unwrap();
-    let at = |name| second(line.number(name, 0));
+    let at = |name| timestamp(line.number(name, 0));
     Some(match line.words[0] {
         "depart" => CommandKind::MarkAway { agents: agents_at(line) },
         "forget" => CommandKind::Forget { agents: agents_at(line) },
@@ -60,7 +60,7 @@ pub(crate) fn kind(line: &Line<'_>) -> Option<CommandKind> {
 fn agents_at(line: &Line<'_>) -> Vec<(AgentId, Timestamp)> {
     let agents = line.words[1..].iter().map(|word| {
         let (id, at) = word.split_once('@').unwrap();
-        (AgentId::parse(id).unwrap(), second(at.parse().unwrap()))
+        (AgentId::parse(id).unwrap(), timestamp(at.parse().unwrap()))
     });
     agents.collect()
 }
@@ -69,6 +69,6 @@ const fn seconds(number: u64) -> Duration {
     Duration::from_secs(number)
 }
 
-fn second(number: u64) -> Timestamp {
+fn timestamp(number: u64) -> Timestamp {
     Timestamp::default() + seconds(number)
 }

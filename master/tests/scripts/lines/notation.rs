@@ -20,10 +20,10 @@ pub(crate) fn list(text: &str) -> Vec<Resource> {
 }
 
 fn resource(text: &str) -> Resource {
-    let (text, volume) = cut(text, '#');
+    let (text, volume) = split_at_char(text, '#');
     let is_shared = volume.is_some_and(|volume| volume.ends_with('&'));
-    let volume = volume.map(|volume| cut(volume.trim_end_matches('&'), ':'));
-    let (text, source) = cut(text, '%');
+    let volume = volume.map(|volume| split_at_char(volume.trim_end_matches('&'), ':'));
+    let (text, source) = split_at_char(text, '%');
     let mut levels = text.split('@');
     let (name, value) = levels.next().unwrap().split_once(':').unwrap();
     let source = source.map(disk_source);
@@ -48,8 +48,8 @@ fn resource(text: &str) -> Resource {
     }
 }
 
-fn cut(text: &str, sign: char) -> (&str, Option<&str>) {
-    match text.split_once(sign) {
+fn split_at_char(text: &str, separator: char) -> (&str, Option<&str>) {
+    match text.split_once(separator) {
         Some((before, after)) => (before, Some(after)),
         None => (text, None),
     }
@@ -70,14 +70,14 @@ fn value(text: &str) -> Value {
 
 /// Parses a number with up to three decimal places.
 pub(crate) fn amount(text: &str) -> Scalar {
-    let (whole, decimals) = cut(text, '.');
+    let (whole, decimals) = split_at_char(text, '.');
     let decimals = format!("{:0<3}", decimals.unwrap_or_default());
     Scalar::from_milli(format!("{whole}{decimals}").parse().unwrap())
 }
 
 fn reservation(text: &str) -> Reservation {
-    let (text, label) = cut(text, '^');
-    let (text, principal) = cut(text, '~');
+    let (text, label) = split_at_char(text, '^');
+    let (text, principal) = split_at_char(text, '~');
     let (kind, role) = match text.strip_prefix('=') {
         Some(role) => (ReservationKind::Static, role),
         None => (ReservationKind::Dynamic, text),
@@ -87,7 +87,7 @@ fn reservation(text: &str) -> Reservation {
         role: Role::parse(role).unwrap(),
         principal: principal.map(Principal::new),
         labels: label.map_or_else(Labels::default, |label| {
-            let (key, value) = cut(label, '=');
+            let (key, value) = split_at_char(label, '=');
             vec![Label { key: key.into(), value: value.map(Into::into) }].into()
         }),
     }

@@ -22,7 +22,9 @@ pub(crate) fn kind(line: &Line<'_>) -> Option<CommandKind> {
     let agent_id = || AgentId::parse(line.words[1]).unwrap();
     let purge = |scope| CommandKind::Purge { scope };
     Some(match line.words[..] {
-        ["renew", _, what] => CommandKind::Renew { agent_id: agent_id(), resources: list(what) },
+        ["renew", _, resources] => {
+            CommandKind::Renew { agent_id: agent_id(), resources: list(resources) }
+        }
         ["reclaim", _, name] => {
             CommandKind::Reclaim { agent_id: agent_id(), name: OperationId::parse(name).unwrap() }
         }
@@ -44,12 +46,12 @@ fn label(text: &str) -> Label {
 }
 
 pub(crate) fn describe_ownership(agent: &Agent, now: Timestamp, level: u32) -> Vec<String> {
-    let held = agent.total.iter().filter(|resource| resource.is_reserved()).map(|resource| {
+    let reserved = agent.total.iter().filter(|resource| resource.is_reserved()).map(|resource| {
         let owner = agent.owner(resource).map(|id| format!(" by {id}"));
         let lease = agent.lease(&resource.reservations).map(|it| format!(" until {}", it.until));
         format!("holds {resource}{}{}", owner.unwrap_or_default(), lease.unwrap_or_default())
     });
     let claims = agent.claims().map(|(id, left)| format!("purge {id} claims [{left}]"));
     let due = if agent.steps_due(now, level) > 0 { "something" } else { "nothing" };
-    held.chain(claims).chain([format!("{due} is due at {now}")]).collect()
+    reserved.chain(claims).chain([format!("{due} is due at {now}")]).collect()
 }

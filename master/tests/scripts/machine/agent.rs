@@ -3,7 +3,7 @@
 
 use master::state::OperationState;
 
-use super::requests::{Amounts, Request, run};
+use super::requests::{Amounts, Request, try_apply};
 
 #[derive(Debug, Clone)]
 pub(super) struct Order {
@@ -36,13 +36,13 @@ pub(super) struct AgentModel {
     /// Whether the agent accepts operations.
     pub(super) is_counted: bool,
     /// The resources on the agent's disk.
-    pub(super) held: Amounts,
+    pub(super) disk: Amounts,
 }
 
 impl AgentModel {
     pub(super) fn new(number: usize) -> Self {
-        let held = Amounts::from([(("cpus", "", ""), 6), (("disk", "", ""), 60)]);
-        Self { number, orders: Vec::new(), confirmed: 0, boots: 1, is_counted: true, held }
+        let disk = Amounts::from([(("cpus", "", ""), 6), (("disk", "", ""), 60)]);
+        Self { number, orders: Vec::new(), confirmed: 0, boots: 1, is_counted: true, disk }
     }
 
     /// Marks the agent gone, which ends its pending orders and its tasks.
@@ -108,22 +108,26 @@ impl AgentModel {
                 && order.outcome == Some(true)
                 && order.task == TaskStage::Live
         });
-        running.map(|(at, _)| at).collect()
+        running.map(|(index, _)| index).collect()
     }
 
     pub(super) fn folded(&self, upto: usize) -> Amounts {
-        let mut total = Self::new(self.number).held;
+        let mut total = Self::new(self.number).disk;
         for order in self.orders[..upto].iter().filter(|o| o.state != OperationState::Failed) {
-            assert!(run(&mut total, &order.request), "has not failed and does not fit: {order:?}");
+            assert!(
+                try_apply(&mut total, &order.request),
+                "has not failed and does not fit: {order:?}"
+            );
         }
         total
     }
 
     pub(super) fn execute_next(&mut self, fails: bool) {
-        let at = self.executed();
-        let Some(order) = self.orders.get_mut(at) else { return };
-        let done = !(fails && order.request.may_fail()) && run(&mut self.held, &order.request);
-        order.outcome = Some(done);
+        let index = self.executed();
+        let Some(order) = self.orders.get_mut(index) else { return };
+        let succeeded =
+            !(fails && order.request.may_fail()) && try_apply(&mut self.disk, &order.request);
+        order.outcome = Some(succeeded);
     }
 
     /// Makes the agent absent. A graceful shutdown ends its tasks; an unreachable agent keeps them.
@@ -141,12 +145,12 @@ impl AgentModel {
         }
         self.confirmed = self.confirmed.max(upto);
         // An order that depended on a failed one fails too.
-        for at in self.confirmed..self.orders.len() {
-            let mut before = self.folded(at);
-            if self.orders[at].state == OperationState::Pending
-                && !run(&mut before, &self.orders[at].request)
+        for index in self.confirmed..self.orders.len() {
+            let mut before = self.folded(index);
+            if self.orders[index].state == OperationState::Pending
+                && !try_apply(&mut before, &self.orders[index].request)
             {
-                self.orders[at].state = OperationState::Failed;
+                self.orders[index].state = OperationState::Failed;
             }
         }
         for order in self.orders.iter_mut().filter(|o| o.state == OperationState::Failed) {

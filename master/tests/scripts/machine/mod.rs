@@ -26,7 +26,7 @@ use master::state::command::{Command, CommandKind};
 use master::state::{Agent, Moment, Rejection, Response, State, codec};
 
 use self::agent::{AgentModel, Order, TaskStage};
-use self::naive::{AGENTS, Answer, DECLARED, Model, Step};
+use self::naive::{AGENTS, DECLARED, Expected, Model, Step};
 use self::requests::{Amounts, Request};
 use super::lines::notation::list;
 use super::lines::schedulers::framework_id;
@@ -69,7 +69,7 @@ impl System {
         requests: &[(usize, &Request)],
         is_transaction: bool,
         key: Option<u8>,
-    ) -> Answer {
+    ) -> Expected {
         let key = key.map_or_else(String::new, |key| format!(" key=k{key}"));
         let members = requests.iter().map(|(agent, request)| {
             let (verb, words) = request.words();
@@ -87,33 +87,33 @@ impl System {
         };
         match response {
             Response::Accepted { operation_id, .. } => {
-                Answer::Accepted(vec![operation_id.to_string()])
+                Expected::Accepted(vec![operation_id.to_string()])
             }
             Response::Transacted { operation_ids, .. } => {
-                Answer::Accepted(operation_ids.iter().map(ToString::to_string).collect())
+                Expected::Accepted(operation_ids.iter().map(ToString::to_string).collect())
             }
-            Response::Rejected(Rejection::KeyReused { .. }) => Answer::KeyReused,
+            Response::Rejected(Rejection::KeyReused { .. }) => Expected::KeyReused,
             Response::Rejected(Rejection::Member { position, .. }) => {
-                Answer::Rejected(usize::try_from(position).unwrap())
+                Expected::Rejected(usize::try_from(position).unwrap())
             }
-            Response::Rejected(_) => Answer::Rejected(0),
+            Response::Rejected(_) => Expected::Rejected(0),
             other => panic!("{other}"),
         }
     }
 
-    fn launch(&mut self, steps: u64, agent: usize, request: &Request) -> Answer {
+    fn launch(&mut self, steps: u64, agent: usize, request: &Request) -> Expected {
         let (_, list) = request.words();
-        let given = self.agent(agent).next_seq;
+        let seq_before = self.agent(agent).next_seq;
         let task = format!("1-{steps}.1");
         let line = format!("accept 1-{steps} c-0000 c-S{agent} ads {list} | launch {task} {list}");
         let response = self.line(&line);
         assert!(matches!(response, Response::AcceptApplied { .. }), "{response}");
-        let is_given = self.agent(agent).next_seq > given;
-        if is_given { Answer::Accepted(Vec::new()) } else { Answer::Rejected(0) }
+        let is_issued = self.agent(agent).next_seq > seq_before;
+        if is_issued { Expected::Accepted(Vec::new()) } else { Expected::Rejected(0) }
     }
 
     /// Returns the tasks that are live in the state but not in the model.
-    fn ended(&self, model: &AgentModel) -> Vec<TaskId> {
+    fn ended_tasks(&self, model: &AgentModel) -> Vec<TaskId> {
         let live = |order: &Order| order.task == TaskStage::Live;
         let tasks = model.tasks().filter(|(_, order)| live(order));
         let live: Vec<TaskId> =
@@ -154,8 +154,8 @@ impl System {
         let agent = model.number;
         let line = format!("register w{agent} declares={DECLARED} boot={}", model.boots);
         let mut registration = registration(&format!("w{agent}"), &Line::new(&line));
-        let done = model.orders.iter().zip(1..).take(model.executed());
-        registration.settled = done
+        let executed = model.orders.iter().zip(1..).take(model.executed());
+        registration.settled = executed
             .map(|(order, seq)| OrderResult {
                 seq: Seq(seq),
                 operation_id: OperationId::parse(&*order.id).unwrap(),
@@ -177,7 +177,7 @@ impl System {
             })
             .collect();
         registration.applied_seq = Seq(model.executed() as u64);
-        registration.resources_digest = resources(&model.held).digest();
+        registration.resources_digest = resources(&model.disk).digest();
         let kind = CommandKind::RegisterAgent(Box::new(registration));
         let response = self.apply(&Command { kind, ..command(&line) });
         assert_eq!(response.to_string(), format!("registered c-S{agent} IN_STEP"));
@@ -221,16 +221,16 @@ impl StateMachineTest for System {
                 let requests = requests.iter().map(|(agent, request)| (number(*agent), request));
                 let requests: Vec<(usize, &Request)> = requests.collect();
                 let answer = system.submit(model.steps, &requests, is_transaction, key);
-                assert_eq!(Some(&answer), model.answer.as_ref());
+                assert_eq!(Some(&answer), model.expected.as_ref());
             }
             Step::Launch { agent, request } => {
                 let answer = system.launch(model.steps, number(agent), &request);
-                assert_eq!(Some(&answer), model.answer.as_ref());
+                assert_eq!(Some(&answer), model.expected.as_ref());
             }
             Step::Finish { agent, acknowledged, .. } => {
                 // The model has already taken this step, so end the tasks that ended there.
                 let (framework_id, ended) =
-                    (framework_id("c-0000"), system.ended(&model.agents[agent]));
+                    (framework_id("c-0000"), system.ended_tasks(&model.agents[agent]));
                 let number = number(agent);
                 for task in ended {
                     system.line(&format!("status c-S{number} c-0000 {task} TASK_FINISHED uuid=1"));
@@ -266,7 +266,7 @@ impl StateMachineTest for System {
         assert_eq!(system.state.agents_len(), AGENTS);
         for known in &model.gone {
             let gone = system.state.gone_agent(&agent_id(known.number)).unwrap();
-            assert_eq!(gone.held, resources(&known.reserved()));
+            assert_eq!(gone.resources, resources(&known.reserved()));
         }
         for known in &model.agents {
             let agent = system.agent(known.number);
@@ -321,9 +321,9 @@ impl StateMachineTest for System {
             agent.is_counted = true;
             system.register(&model.agents[number]);
             system.report(&model.agents[number], model.agents[number].orders.len());
-            let held = resources(&model.agents[number].held);
+            let expected = resources(&model.agents[number].disk);
             let agent = system.agent(model.agents[number].number);
-            assert_eq!((&agent.total, &agent.confirmed()), (&held, &held));
+            assert_eq!((&agent.total, &agent.confirmed()), (&expected, &expected));
         }
         Self::check_invariants(&system, &model);
     }

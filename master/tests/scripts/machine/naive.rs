@@ -8,7 +8,7 @@ use proptest_state_machine::ReferenceStateMachine;
 use master::state::{OperationState, TransactionState};
 
 use super::agent::{AgentModel, Order, TaskStage};
-use super::requests::{Amounts, Request, any_request, run};
+use super::requests::{Amounts, Request, any_request, try_apply};
 
 pub(super) const AGENTS: usize = 2;
 pub(super) const DECLARED: &str = "cpus:6;disk:60";
@@ -36,7 +36,7 @@ pub(super) enum Step {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Answer {
+pub(super) enum Expected {
     Accepted(Vec<String>),
     /// The position of the rejected operation.
     Rejected(usize),
@@ -49,9 +49,9 @@ pub(super) struct Model {
     pub(super) agents: Vec<AgentModel>,
     /// Agents that were marked gone.
     pub(super) gone: Vec<AgentModel>,
-    pub(super) keys: BTreeMap<u8, (String, Answer)>,
+    pub(super) keys: BTreeMap<u8, (String, Expected)>,
     /// The expected response to the last step.
-    pub(super) answer: Option<Answer>,
+    pub(super) expected: Option<Expected>,
 }
 
 impl ReferenceStateMachine for Model {
@@ -61,15 +61,15 @@ impl ReferenceStateMachine for Model {
     fn init_state() -> BoxedStrategy<Self> {
         let agents = (0..AGENTS).map(AgentModel::new).collect();
         let (gone, keys) = (Vec::new(), BTreeMap::new());
-        Just(Self { steps: 0, agents, gone, keys, answer: None }).boxed()
+        Just(Self { steps: 0, agents, gone, keys, expected: None }).boxed()
     }
 
     fn transitions(model: &Self) -> BoxedStrategy<Step> {
         let agent = || 0..AGENTS;
         let key = || prop::option::weighted(0.15, 0u8..6);
-        let fitting = || prop::sample::select(model.valid_requests());
+        let valid = || prop::sample::select(model.valid_requests());
         // Prefer operations that are valid, with an occasional arbitrary one.
-        let request = || prop_oneof![5 => fitting(), 1 => (agent(), any_request())];
+        let request = || prop_oneof![5 => valid(), 1 => (agent(), any_request())];
         prop_oneof![
             6 => (request(), key())
                 .prop_map(|(request, key)| {
@@ -78,7 +78,7 @@ impl ReferenceStateMachine for Model {
             1 => (agent(), any_request(), key()).prop_map(|(agent, request, key)| {
                 Step::Submit { requests: vec![(agent, request)], is_transaction: false, key }
             }),
-            4 => (prop::collection::vec(fitting(), 1..4), key())
+            4 => (prop::collection::vec(valid(), 1..4), key())
                 .prop_map(|(requests, key)| Step::Submit { requests, is_transaction: true, key }),
             1 => (prop::collection::vec(request(), 1..5), key())
                 .prop_map(|(requests, key)| Step::Submit { requests, is_transaction: true, key }),
@@ -103,26 +103,26 @@ impl ReferenceStateMachine for Model {
 
     fn apply(mut model: Self, step: &Step) -> Self {
         model.steps += 1;
-        model.answer = None;
+        model.expected = None;
         match step {
             Step::Submit { requests, is_transaction, key } => {
-                model.answer = Some(model.keyed(requests, *is_transaction, *key));
+                model.expected = Some(model.submit_keyed(requests, *is_transaction, *key));
             }
             Step::Launch { agent, request } => {
                 let known = &model.agents[*agent];
-                let fits = known.is_counted && run(&mut known.free(), request);
+                let fits = known.is_counted && try_apply(&mut known.free(), request);
                 if fits {
                     let id = format!("1-{}.1", model.steps);
                     model.agents[*agent].orders.push(Order::new(id, request.clone(), None));
                 }
-                model.answer =
-                    Some(if fits { Answer::Accepted(Vec::new()) } else { Answer::Rejected(0) });
+                model.expected =
+                    Some(if fits { Expected::Accepted(Vec::new()) } else { Expected::Rejected(0) });
             }
             Step::Finish { agent, task, acknowledged } => {
                 let known = &model.agents[*agent];
                 let running = if known.is_counted { known.running() } else { Vec::new() };
-                if let Some(at) = running.get(*task % running.len().max(1)) {
-                    model.agents[*agent].orders[*at].task =
+                if let Some(index) = running.get(*task % running.len().max(1)) {
+                    model.agents[*agent].orders[*index].task =
                         if *acknowledged { TaskStage::Forgotten } else { TaskStage::Ended };
                 }
             }
@@ -173,7 +173,7 @@ impl Model {
     /// Returns operations that are valid on the agents' current resources.
     fn valid_requests(&self) -> Vec<(usize, Request)> {
         let request = Request::Reserve { name: "cpus", role: "web", amount: 1 };
-        let mut fitting = vec![(0, request)];
+        let mut valid = vec![(0, request)];
         for (number, agent) in self.agents.iter().enumerate().filter(|(_, a)| a.is_counted) {
             let (total, free) = (agent.total(), agent.free());
             let mut requests = vec![
@@ -200,50 +200,52 @@ impl Model {
                     Request::Destroy { size: 0, .. } | Request::Grow { size: 0, .. }
                 );
                 // A volume in use is not free, but its id is still taken, so check both maps.
-                let fits = run(&mut total.clone(), request) && run(&mut free.clone(), request);
+                let fits =
+                    try_apply(&mut total.clone(), request) && try_apply(&mut free.clone(), request);
                 !is_empty && !request.is_malformed() && fits
             });
-            fitting.extend(requests.into_iter().map(|request| (number, request)));
+            valid.extend(requests.into_iter().map(|request| (number, request)));
         }
-        fitting
+        valid
     }
 
-    fn keyed(
+    fn submit_keyed(
         &mut self,
         requests: &[(usize, Request)],
         is_transaction: bool,
         key: Option<u8>,
-    ) -> Answer {
+    ) -> Expected {
         let named = requests.iter().map(|(agent, request)| (self.agents[*agent].number, request));
         let body = format!("{is_transaction} {:?}", named.collect::<Vec<_>>());
-        if let Some((known, answer)) = key.and_then(|key| self.keys.get(&key)) {
-            return if *known == body { answer.clone() } else { Answer::KeyReused };
+        if let Some((known, expected)) = key.and_then(|key| self.keys.get(&key)) {
+            return if *known == body { expected.clone() } else { Expected::KeyReused };
         }
-        let answer = self.decide(requests, is_transaction);
+        let expected = self.decide(requests, is_transaction);
         // An absent agent is rejected before the operation is validated.
-        let is_form =
-            |at: usize| requests[at].1.is_malformed() && self.agents[requests[at].0].is_counted;
-        let is_kept = !matches!(answer, Answer::Rejected(at) if is_form(at));
+        let is_invalid = |index: usize| {
+            requests[index].1.is_malformed() && self.agents[requests[index].0].is_counted
+        };
+        let is_kept = !matches!(expected, Expected::Rejected(index) if is_invalid(index));
         if let Some(key) = key.filter(|_| is_kept) {
-            self.keys.insert(key, (body, answer.clone()));
+            self.keys.insert(key, (body, expected.clone()));
         }
-        answer
+        expected
     }
 
-    fn decide(&mut self, requests: &[(usize, Request)], is_transaction: bool) -> Answer {
+    fn decide(&mut self, requests: &[(usize, Request)], is_transaction: bool) -> Expected {
         let both = |agent: &AgentModel| (agent.total(), agent.free());
         let mut amounts: Vec<(Amounts, Amounts)> = self.agents.iter().map(both).collect();
         let mut ids = Vec::new();
-        for (at, (agent, request)) in requests.iter().enumerate() {
+        for (index, (agent, request)) in requests.iter().enumerate() {
             let (total, free) = &mut amounts[*agent];
             if !self.agents[*agent].is_counted {
-                return Answer::Rejected(at);
+                return Expected::Rejected(index);
             }
-            if request.is_malformed() || !(run(total, request) && run(free, request)) {
-                return Answer::Rejected(at);
+            if request.is_malformed() || !(try_apply(total, request) && try_apply(free, request)) {
+                return Expected::Rejected(index);
             }
             ids.push(if is_transaction {
-                format!("1-{}.{}", self.steps, at + 1)
+                format!("1-{}.{}", self.steps, index + 1)
             } else {
                 format!("1-{}", self.steps)
             });
@@ -253,7 +255,7 @@ impl Model {
             let order = Order::new(id.clone(), request.clone(), transaction);
             self.agents[*agent].orders.push(order);
         }
-        Answer::Accepted(ids)
+        Expected::Accepted(ids)
     }
 
     pub(super) fn transactions(&self) -> BTreeMap<&str, TransactionState> {

@@ -91,7 +91,7 @@ impl Request {
 pub(super) type Amounts = BTreeMap<(&'static str, &'static str, &'static str), i64>;
 
 /// Applies an operation. Returns `false` if it does not fit.
-pub(super) fn run(amounts: &mut Amounts, request: &Request) -> bool {
+pub(super) fn try_apply(amounts: &mut Amounts, request: &Request) -> bool {
     let get = |amounts: &Amounts, key| amounts.get(&key).copied().unwrap_or_default();
     let shift = |amounts: &mut Amounts, from, to, amount| {
         if get(amounts, from) < amount {

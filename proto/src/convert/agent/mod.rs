@@ -33,7 +33,7 @@ impl From<&AgentMessage> for wire::AgentEnvelope {
             }
             AgentMessage::Report { upto, exceptions } => FromAgent::Report(wire::Report {
                 upto: upto.0,
-                failures: exceptions.iter().map(|(seq, why)| (seq.0, why.clone())).collect(),
+                failures: exceptions.iter().map(|(seq, reason)| (seq.0, reason.clone())).collect(),
             }),
             AgentMessage::Resend { from } => FromAgent::Resend(wire::Resend { from: from.0 }),
             AgentMessage::Total { applied_seq, resources } => FromAgent::Total(wire::Total {
@@ -64,7 +64,7 @@ impl TryFrom<wire::AgentEnvelope> for AgentMessage {
             FromAgent::Register(register) => Self::Register(Box::new(register.try_into()?)),
             FromAgent::Report(wire::Report { upto, failures }) => {
                 let exceptions: BTreeMap<_, _> =
-                    failures.into_iter().map(|(seq, why)| (Seq(seq), why)).collect();
+                    failures.into_iter().map(|(seq, reason)| (Seq(seq), reason)).collect();
                 Self::Report { upto: Seq(upto), exceptions }
             }
             FromAgent::Resend(wire::Resend { from }) => Self::Resend { from: Seq(from) },
@@ -293,11 +293,11 @@ impl TryFrom<wire::AgentInfo> for AgentInfo {
 }
 
 impl From<&OrderResult> for wire::Settled {
-    fn from(settled: &OrderResult) -> Self {
+    fn from(result: &OrderResult) -> Self {
         Self {
-            seq: settled.seq.0,
-            operation_id: settled.operation_id.to_string(),
-            failure: match &settled.outcome {
+            seq: result.seq.0,
+            operation_id: result.operation_id.to_string(),
+            failure: match &result.outcome {
                 Outcome::Finished => None,
                 Outcome::Failed { reason } => Some(reason.clone()),
             },
@@ -308,11 +308,11 @@ impl From<&OrderResult> for wire::Settled {
 impl TryFrom<wire::Settled> for OrderResult {
     type Error = InvalidWire;
 
-    fn try_from(settled: wire::Settled) -> Result<Self, InvalidWire> {
+    fn try_from(result: wire::Settled) -> Result<Self, InvalidWire> {
         Ok(Self {
-            seq: Seq(settled.seq),
-            operation_id: id("operation_id", OperationId::parse(settled.operation_id))?,
-            outcome: match settled.failure {
+            seq: Seq(result.seq),
+            operation_id: id("operation_id", OperationId::parse(result.operation_id))?,
+            outcome: match result.failure {
                 None => Outcome::Finished,
                 Some(reason) => Outcome::Failed { reason },
             },

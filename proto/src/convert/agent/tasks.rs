@@ -220,10 +220,10 @@ pub(super) fn instruction_from_wire(message: FromMaster) -> Result<Instruction, 
             framework_id: framework(update.framework_id)?,
             info: raw_message(&update.info),
         },
-        FromMaster::AcknowledgeStatus(acknowledged) => Instruction::AcknowledgeStatus {
-            framework_id: framework(acknowledged.framework_id)?,
-            task_id: task(acknowledged.task_id)?,
-            uuid: status::uuid_from_wire(&acknowledged.uuid)?,
+        FromMaster::AcknowledgeStatus(ack) => Instruction::AcknowledgeStatus {
+            framework_id: framework(ack.framework_id)?,
+            task_id: task(ack.task_id)?,
+            uuid: status::uuid_from_wire(&ack.uuid)?,
         },
         FromMaster::ExecutorMessage(message) => {
             let (executor, data) = message_from_wire(message)?;
@@ -240,8 +240,8 @@ pub(super) fn instruction_from_wire(message: FromMaster) -> Result<Instruction, 
     })
 }
 
-fn bytes(opaque: &RawMessage) -> prost::bytes::Bytes {
-    opaque.as_bytes().to_vec().into()
+fn bytes(message: &RawMessage) -> prost::bytes::Bytes {
+    message.as_bytes().to_vec().into()
 }
 
 fn raw_message(bytes: &[u8]) -> RawMessage {

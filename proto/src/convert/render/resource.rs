@@ -19,18 +19,18 @@ pub(super) fn write(
     writer: &mut impl MessageWriter,
 ) {
     // Older clients read one level of reservations at most.
-    let (old_role, old_level) = match (format, &resource.reservations[..]) {
+    let (legacy_role, legacy_level) = match (format, &resource.reservations[..]) {
         (Format::Endpoint, []) => (Some("*"), None),
         (Format::Endpoint, [only]) => (Some(only.role.as_str()), Some(only)),
         _ => (None, None),
     };
     writer.text((1, "name"), &resource.name);
     write_value(&resource.value, writer);
-    writer.optional_text((6, "role"), old_role);
+    writer.optional_text((6, "role"), legacy_role);
     if resource.disk.is_some() {
         writer.prebuilt((7, "disk"), to_wire(resource, Format::Post).disk.as_deref());
     }
-    if let Some(level) = old_level.filter(|level| level.kind == ReservationKind::Dynamic) {
+    if let Some(level) = legacy_level.filter(|level| level.kind == ReservationKind::Dynamic) {
         writer.message((8, "reservation"), |writer| write_principal_and_labels(level, writer));
     }
     if resource.revocable {
@@ -47,14 +47,14 @@ pub(super) fn write(
 }
 
 fn write_value(value: &Value, writer: &mut impl MessageWriter) {
-    let named = |kind: value::Type| (kind.into(), kind.as_str_name());
+    let enumerator = |kind: value::Type| (kind.into(), kind.as_str_name());
     match value {
         Value::Scalar(scalar) => {
-            writer.enumerator((2, "type"), named(value::Type::Scalar));
+            writer.enumerator((2, "type"), enumerator(value::Type::Scalar));
             writer.message((3, "scalar"), |writer| writer.double((1, "value"), scalar.to_f64()));
         }
         Value::Ranges(ranges) => {
-            writer.enumerator((2, "type"), named(value::Type::Ranges));
+            writer.enumerator((2, "type"), enumerator(value::Type::Ranges));
             writer.message((4, "ranges"), |writer| {
                 writer.list((1, "range"), ranges.iter(), |range, writer| {
                     writer.number((1, "begin"), range.begin);
@@ -63,7 +63,7 @@ fn write_value(value: &Value, writer: &mut impl MessageWriter) {
             });
         }
         Value::Set(set) => {
-            writer.enumerator((2, "type"), named(value::Type::Set));
+            writer.enumerator((2, "type"), enumerator(value::Type::Set));
             writer.prebuilt((5, "set"), Some(&value::Set { item: set.iter().cloned().collect() }));
         }
     }

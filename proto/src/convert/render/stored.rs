@@ -11,13 +11,13 @@ use crate::mesos::v1;
 
 /// An encoded message, starting at its first relevant field.
 #[derive(Debug)]
-struct Stored<'a> {
+struct StoredMessage<'a> {
     bytes: &'a [u8],
     /// A bitmap of the length-delimited fields that are present. All relevant numbers are below 32.
-    numbers: u32,
+    present_fields: u32,
 }
 
-impl<'a> Stored<'a> {
+impl<'a> StoredMessage<'a> {
     /// Indexes the message, skipping leading fields with numbers below `lowest`.
     #[inline(always)]
     fn of(mut bytes: &'a [u8], lowest: u32) -> Self {
@@ -26,17 +26,17 @@ impl<'a> Stored<'a> {
             bytes = rest.0;
         }
         let bits = DelimitedFields(bytes).map(|(number, _)| 1_u32.unbounded_shl(number));
-        Self { bytes, numbers: bits.fold(0, |all, bit| all | bit) }
+        Self { bytes, present_fields: bits.fold(0, |all, bit| all | bit) }
     }
 
     #[inline(always)]
     const fn has(&self, number: u32) -> bool {
-        self.numbers & 1 << number != 0
+        self.present_fields & 1 << number != 0
     }
 
     #[inline(always)]
     fn content(&self, number: u32) -> Option<&'a [u8]> {
-        if self.has(number) { DelimitedFields(self.bytes).at(number) } else { None }
+        if self.has(number) { DelimitedFields(self.bytes).get(number) } else { None }
     }
 
     #[inline(always)]
@@ -52,7 +52,7 @@ impl<'a> Stored<'a> {
 
 /// An encoded `mesos.v1.TaskInfo`.
 #[derive(Debug)]
-pub struct EncodedTask<'a>(Stored<'a>);
+pub struct EncodedTask<'a>(StoredMessage<'a>);
 
 /// The `limits` map of a `TaskInfo`.
 #[derive(Message)]
@@ -68,7 +68,7 @@ impl<'a> EncodedTask<'a> {
     #[inline(always)]
     #[must_use]
     pub fn of(stored: &'a [u8]) -> Self {
-        Self(Stored::of(stored, Self::EXECUTOR))
+        Self(StoredMessage::of(stored, Self::EXECUTOR))
     }
 
     /// Returns the user of the task's command or executor. `None` means the framework's user.
@@ -77,8 +77,8 @@ impl<'a> EncodedTask<'a> {
         /// The same field number in `TaskInfo` and `ExecutorInfo`.
         const COMMAND: u32 = 7;
         const USER: u32 = 5;
-        let user = |command: Option<&'a [u8]>| DelimitedFields(command?).at(USER);
-        let of_executor = || user(DelimitedFields(self.0.content(Self::EXECUTOR)?).at(COMMAND));
+        let user = |command: Option<&'a [u8]>| DelimitedFields(command?).get(USER);
+        let of_executor = || user(DelimitedFields(self.0.content(Self::EXECUTOR)?).get(COMMAND));
         let user = user(self.0.content(COMMAND)).or_else(of_executor);
         str::from_utf8(user?).ok()
     }
@@ -111,7 +111,7 @@ impl<'a> EncodedTask<'a> {
 }
 
 /// An encoded `mesos.v1.TaskStatus`.
-pub(super) struct EncodedStatus<'a>(Stored<'a>);
+pub(super) struct EncodedStatus<'a>(StoredMessage<'a>);
 
 impl<'a> EncodedStatus<'a> {
     const LABELS: u32 = 12;
@@ -119,7 +119,7 @@ impl<'a> EncodedStatus<'a> {
     /// Wraps the encoded part of a status.
     #[inline(always)]
     pub(super) fn of(status: &StatusView<'a>) -> Self {
-        Self(Stored::of(status.wire, Self::LABELS))
+        Self(StoredMessage::of(status.wire, Self::LABELS))
     }
 
     #[inline(always)]

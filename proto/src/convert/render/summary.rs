@@ -9,7 +9,7 @@ use serde::ser::SerializeMap as _;
 use serde::{Serialize, Serializer};
 
 /// Names that a summary always holds.
-const ALWAYS: [&str; 4] = ["cpus", "gpus", "mem", "disk"];
+const STANDARD_NAMES: [&str; 4] = ["cpus", "gpus", "mem", "disk"];
 
 /// Amounts by name. There are few names, so that a list is faster than a map.
 #[derive(Debug, Clone, PartialEq)]
@@ -18,8 +18,9 @@ pub struct Summary<'a>(Vec<(Cow<'a, str>, Value)>);
 impl<'a> Summary<'a> {
     /// Sums the resources. A shared volume counts each time that it occurs.
     pub fn of(resources: impl IntoIterator<Item = &'a Resource>) -> Self {
-        let always = ALWAYS.into_iter().map(|name| (name.into(), Value::Scalar(Scalar::ZERO)));
-        let mut sums = Self(always.collect());
+        let standard =
+            STANDARD_NAMES.into_iter().map(|name| (name.into(), Value::Scalar(Scalar::ZERO)));
+        let mut sums = Self(standard.collect());
         resources.into_iter().for_each(|resource| sums.add(resource));
         sums
     }

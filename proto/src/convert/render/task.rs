@@ -63,7 +63,7 @@ impl RenderedTask<'_> {
 #[derive(Default)]
 pub(super) struct ResourceCache<'a> {
     key: Option<(&'a [Resource], &'a Role)>,
-    written: Vec<u8>,
+    bytes: Vec<u8>,
 }
 
 impl<'a> ResourceCache<'a> {
@@ -76,12 +76,12 @@ impl<'a> ResourceCache<'a> {
         write: impl FnOnce(&mut P),
     ) {
         if self.key.is_some_and(|(list, role)| ptr::eq(list, task.resources) && role == task.role) {
-            return writer.as_mut().extend_from_slice(&self.written);
+            return writer.as_mut().extend_from_slice(&self.bytes);
         }
         let begin = writer.as_mut().len();
         write(writer);
         self.key = Some((task.resources, task.role));
-        writer.as_mut()[begin..].clone_into(&mut self.written);
+        writer.as_mut()[begin..].clone_into(&mut self.bytes);
     }
 }
 

@@ -36,7 +36,7 @@ fn write_task<'a>(task: &RenderedTask<'a>, cache: &mut ResourceCache<'a>, writer
         writer.value(key("resources"), &Summary::of(task.resources))
     });
     if let Some(limits) = encoded.limits() {
-        let limits = limits.iter().map(|(name, most)| (name, limit(most)));
+        let limits = limits.iter().map(|(name, value)| (name, limit(value)));
         writer.value(key("limits"), &limits.collect::<BTreeMap<_, _>>());
     }
     writer.text(key("role"), task.role.as_str());

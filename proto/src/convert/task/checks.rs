@@ -12,39 +12,39 @@ pub(super) fn check(check: &v1::CheckInfo) -> Result<(), InvalidTask> {
     let kind = check.r#type.and_then(|kind| check_info::Type::try_from(kind).ok());
     match kind {
         None => return Err(InvalidTask::Missing("check.type")),
-        Some(check_info::Type::Unknown) => return Err(unknown("check.type")),
+        Some(check_info::Type::Unknown) => return Err(unknown_type("check.type")),
         Some(check_info::Type::Command) => {
-            let wanted = check.command.as_ref().ok_or(InvalidTask::Missing("check.command"))?;
-            runnable("check.command.command.value", &wanted.command)?;
+            let info = check.command.as_ref().ok_or(InvalidTask::Missing("check.command"))?;
+            check_probe_command("check.command.command.value", &info.command)?;
         }
         Some(check_info::Type::Http) => {
             let http = check.http.as_ref().ok_or(InvalidTask::Missing("check.http"))?;
-            absolute("check.http.path", http.path.as_deref())?;
+            check_absolute_path("check.http.path", http.path.as_deref())?;
         }
         Some(check_info::Type::Tcp) => {
             check.tcp.as_ref().ok_or(InvalidTask::Missing("check.tcp"))?;
         }
     }
-    seconds("check.delay_seconds", check.delay_seconds())?;
-    seconds("check.interval_seconds", check.interval_seconds())?;
-    seconds("check.timeout_seconds", check.timeout_seconds())
+    check_seconds("check.delay_seconds", check.delay_seconds())?;
+    check_seconds("check.interval_seconds", check.interval_seconds())?;
+    check_seconds("check.timeout_seconds", check.timeout_seconds())
 }
 
 pub(super) fn health_check(check: &v1::HealthCheck) -> Result<(), InvalidTask> {
     let kind = check.r#type.and_then(|kind| health_check::Type::try_from(kind).ok());
     match kind {
         None => return Err(InvalidTask::Missing("health_check.type")),
-        Some(health_check::Type::Unknown) => return Err(unknown("health_check.type")),
+        Some(health_check::Type::Unknown) => return Err(unknown_type("health_check.type")),
         Some(health_check::Type::Command) => {
-            let wanted = check.command.as_ref();
-            runnable(
+            let info = check.command.as_ref();
+            check_probe_command(
                 "health_check.command.value",
-                wanted.ok_or(InvalidTask::Missing("health_check.command"))?,
+                info.ok_or(InvalidTask::Missing("health_check.command"))?,
             )?;
         }
         Some(health_check::Type::Http) => {
             let http = check.http.as_ref().ok_or(InvalidTask::Missing("health_check.http"))?;
-            absolute("health_check.http.path", http.path.as_deref())?;
+            check_absolute_path("health_check.http.path", http.path.as_deref())?;
             match http.scheme.as_deref() {
                 None | Some("http" | "https") => {}
                 Some(other) => {
@@ -57,10 +57,10 @@ pub(super) fn health_check(check: &v1::HealthCheck) -> Result<(), InvalidTask> {
             check.tcp.as_ref().ok_or(InvalidTask::Missing("health_check.tcp"))?;
         }
     }
-    seconds("health_check.delay_seconds", check.delay_seconds())?;
-    seconds("health_check.grace_period_seconds", check.grace_period_seconds())?;
-    seconds("health_check.interval_seconds", check.interval_seconds())?;
-    seconds("health_check.timeout_seconds", check.timeout_seconds())
+    check_seconds("health_check.delay_seconds", check.delay_seconds())?;
+    check_seconds("health_check.grace_period_seconds", check.grace_period_seconds())?;
+    check_seconds("health_check.interval_seconds", check.interval_seconds())?;
+    check_seconds("health_check.timeout_seconds", check.timeout_seconds())
 }
 
 pub(super) fn command(command: &v1::CommandInfo) -> Result<(), InvalidTask> {
@@ -70,14 +70,14 @@ pub(super) fn command(command: &v1::CommandInfo) -> Result<(), InvalidTask> {
 
 fn variable(variable: &v1::environment::Variable) -> Result<(), InvalidTask> {
     match variable.r#type() {
-        variable::Type::Unknown => Err(unknown("environment.variables.type")),
+        variable::Type::Unknown => Err(unknown_type("environment.variables.type")),
         variable::Type::Value => match (&variable.value, &variable.secret) {
             (None, _) => Err(InvalidTask::Missing("environment.variables.value")),
             (Some(_), Some(_)) => Err(InvalidTask::Forbidden {
                 field: "environment.variables.secret",
                 why: "beside a type of VALUE",
             }),
-            (Some(value), None) => text("environment.variables.value", value),
+            (Some(value), None) => reject_nul("environment.variables.value", value),
         },
         variable::Type::Secret => match (&variable.value, &variable.secret) {
             (_, None) => Err(InvalidTask::Missing("environment.variables.secret")),
@@ -93,12 +93,12 @@ fn variable(variable: &v1::environment::Variable) -> Result<(), InvalidTask> {
             let (field, value) = ("environment.variables.name", name.to_owned());
             Err(InvalidTask::Value { field, value })
         }
-        name => text("environment.variables.name", name),
+        name => reject_nul("environment.variables.name", name),
     }
 }
 
 /// Rejects NUL, which a process environment cannot contain.
-fn text(field: &'static str, value: &str) -> Result<(), InvalidTask> {
+fn reject_nul(field: &'static str, value: &str) -> Result<(), InvalidTask> {
     if value.contains('\0') {
         Err(InvalidTask::Value { field, value: value.to_owned() })
     } else {
@@ -110,7 +110,7 @@ fn secret(secret: &v1::Secret) -> Result<(), InvalidTask> {
     let kind = secret.r#type.and_then(|kind| secret::Type::try_from(kind).ok());
     let (is_present, field) = match kind {
         None => (false, "secret.type"),
-        Some(secret::Type::Unknown) => return Err(unknown("secret.type")),
+        Some(secret::Type::Unknown) => return Err(unknown_type("secret.type")),
         Some(secret::Type::Reference) => (secret.reference.is_some(), "secret.reference"),
         Some(secret::Type::Value) => (secret.value.is_some(), "secret.value"),
     };
@@ -138,7 +138,7 @@ fn volume_source(config: &volume::Source) -> Result<(), InvalidTask> {
     let kind = config.r#type.and_then(|kind| source::Type::try_from(kind).ok());
     match kind {
         None => Err(InvalidTask::Missing("container.volumes.source.type")),
-        Some(source::Type::Unknown) => Err(unknown("container.volumes.source.type")),
+        Some(source::Type::Unknown) => Err(unknown_type("container.volumes.source.type")),
         Some(source::Type::SandboxPath) => {
             let field = "container.volumes.source.sandbox_path";
             sandbox_path(config.sandbox_path.as_ref().ok_or(InvalidTask::Missing(field))?)
@@ -158,7 +158,7 @@ fn sandbox_path(config: &source::SandboxPath) -> Result<(), InvalidTask> {
     let kind = config.r#type.and_then(|kind| sandbox_path::Type::try_from(kind).ok());
     match kind {
         None => Err(InvalidTask::Missing("sandbox_path.type")),
-        Some(sandbox_path::Type::Unknown) => Err(unknown("sandbox_path.type")),
+        Some(sandbox_path::Type::Unknown) => Err(unknown_type("sandbox_path.type")),
         Some(sandbox_path::Type::Self_ | sandbox_path::Type::Parent) => {
             let escapes = config.path.starts_with('/') || config.path.split('/').any(|p| p == "..");
             if escapes {
@@ -171,14 +171,14 @@ fn sandbox_path(config: &source::SandboxPath) -> Result<(), InvalidTask> {
     }
 }
 
-fn runnable(field: &'static str, wanted: &v1::CommandInfo) -> Result<(), InvalidTask> {
-    if wanted.value.is_none() {
+fn check_probe_command(field: &'static str, info: &v1::CommandInfo) -> Result<(), InvalidTask> {
+    if info.value.is_none() {
         return Err(InvalidTask::Missing(field));
     }
-    command(wanted)
+    command(info)
 }
 
-fn absolute(field: &'static str, path: Option<&str>) -> Result<(), InvalidTask> {
+fn check_absolute_path(field: &'static str, path: Option<&str>) -> Result<(), InvalidTask> {
     match path {
         Some(path) if !path.starts_with('/') => {
             Err(InvalidTask::Value { field, value: path.to_owned() })
@@ -187,10 +187,10 @@ fn absolute(field: &'static str, path: Option<&str>) -> Result<(), InvalidTask> 
     }
 }
 
-fn seconds(field: &'static str, value: f64) -> Result<(), InvalidTask> {
+fn check_seconds(field: &'static str, value: f64) -> Result<(), InvalidTask> {
     if value >= 0.0 { Ok(()) } else { Err(InvalidTask::Negative(field)) }
 }
 
-fn unknown(field: &'static str) -> InvalidTask {
+fn unknown_type(field: &'static str) -> InvalidTask {
     InvalidTask::Value { field, value: "UNKNOWN".to_owned() }
 }

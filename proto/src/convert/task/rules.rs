@@ -67,7 +67,7 @@ impl RequestedTask {
             return Err(InvalidTask::CommandXorExecutor);
         }
         let Some(executor) = &self.executor else {
-            rules::together(&self.resources)?;
+            rules::check_combined(&self.resources)?;
             return unsupported::task(&self.message, RunBy::Agent);
         };
         match executor.kind() {
@@ -81,7 +81,7 @@ impl RequestedTask {
             return Err(InvalidTask::Missing("executor.command"));
         }
         executor.check_common(context)?;
-        rules::together(self.resources.iter().chain(&executor.resources))?;
+        rules::check_combined(self.resources.iter().chain(&executor.resources))?;
         unsupported::executor(&executor.message)?;
         unsupported::task(&self.message, RunBy::Executor)
     }
@@ -94,14 +94,14 @@ impl RequestedTask {
             return Err(InvalidTask::OtherAgent { given, offered });
         }
         let grace = task.kill_policy.as_ref().and_then(|policy| policy.grace_period.as_ref());
-        not_negative("kill_policy.grace_period", grace)?;
-        not_negative("max_completion_time", task.max_completion_time.as_ref())?;
+        check_non_negative("kill_policy.grace_period", grace)?;
+        check_non_negative("max_completion_time", task.max_completion_time.as_ref())?;
         task.check.as_ref().map_or(Ok(()), checks::check)?;
         task.health_check.as_ref().map_or(Ok(()), checks::health_check)?;
         rules::task(&self.resources, context.role)?;
         task.command.as_ref().map_or(Ok(()), checks::command)?;
         task.container.as_ref().map_or(Ok(()), checks::container)?;
-        limits(task, &self.resources)?;
+        check_limits(task, &self.resources)?;
         check_data_size("data", task.data.as_deref())
     }
 }
@@ -120,7 +120,7 @@ impl RequestedExecutor {
             let (given, own) = (given.to_owned(), context.framework_id.clone());
             return Err(InvalidTask::OtherFramework { given, own });
         }
-        not_negative("shutdown_grace_period", executor.shutdown_grace_period.as_ref())?;
+        check_non_negative("shutdown_grace_period", executor.shutdown_grace_period.as_ref())?;
         rules::executor(&self.resources, context.role)?;
         executor.command.as_ref().map_or(Ok(()), checks::command)?;
         executor.container.as_ref().map_or(Ok(()), checks::container)?;
@@ -162,7 +162,7 @@ impl RequestedExecutor {
             check_group_task(task)?;
         }
         let all = self.resources.iter().chain(tasks.iter().flat_map(|task| &task.resources));
-        rules::together(all)?;
+        rules::check_combined(all)?;
         unsupported::executor(&self.message)?;
         let run_by = if self.message.command.is_some() { RunBy::Executor } else { RunBy::Agent };
         tasks.iter().try_for_each(|task| unsupported::task(&task.message, run_by))
@@ -188,7 +188,7 @@ fn check_group_task(task: &RequestedTask) -> Result<(), InvalidTask> {
     Ok(())
 }
 
-fn not_negative(
+fn check_non_negative(
     field: &'static str,
     duration: Option<&v1::DurationInfo>,
 ) -> Result<(), InvalidTask> {
@@ -206,7 +206,7 @@ fn check_data_size(field: &'static str, data: Option<&[u8]>) -> Result<(), Inval
 }
 
 /// Checks that each limit is at least the requested amount. Infinity means unlimited.
-fn limits(task: &v1::TaskInfo, resources: &[Resource]) -> Result<(), InvalidTask> {
+fn check_limits(task: &v1::TaskInfo, resources: &[Resource]) -> Result<(), InvalidTask> {
     for (name, limit) in &task.limits {
         if !matches!(name.as_str(), "cpus" | "mem") {
             return Err(InvalidTask::LimitName(name.clone()));

@@ -48,48 +48,57 @@ fn validate(wire: &Value) -> Result<(), InvalidTask> {
 }
 
 #[track_caller]
-fn good(more: Value) {
+fn assert_valid(more: Value) {
     assert_eq!(validate(&task(&more)), Ok(()), "{more}");
 }
 
 #[track_caller]
-fn bad(more: Value, text: &str) {
+fn assert_invalid(more: Value, text: &str) {
     let error = validate(&task(&more)).expect_err(&more.to_string()).to_string();
     assert!(error.contains(text), "{more}: {error}");
 }
 
 #[test]
-fn tasks_alone() {
-    good(json!({}));
-    bad(json!({"agent_id": {"value": "c-S1"}}), "agent 'c-S1'");
-    bad(json!({"kill_policy": {"grace_period": {"nanoseconds": -1}}}), "kill_policy");
-    bad(json!({"max_completion_time": {"nanoseconds": -1}}), "max_completion_time");
-    bad(json!({"resources": []}), "no resources");
-    bad(json!({"resources": [scalar("gpus", 0.5)]}), "gpus");
-    bad(json!({"command": null}), "CommandInfo or ExecutorInfo");
-    bad(json!({"executor": executor(&json!({}))}), "CommandInfo or ExecutorInfo");
+fn single_task_rules() {
+    assert_valid(json!({}));
+    assert_invalid(json!({"agent_id": {"value": "c-S1"}}), "agent 'c-S1'");
+    assert_invalid(json!({"kill_policy": {"grace_period": {"nanoseconds": -1}}}), "kill_policy");
+    assert_invalid(json!({"max_completion_time": {"nanoseconds": -1}}), "max_completion_time");
+    assert_invalid(json!({"resources": []}), "no resources");
+    assert_invalid(json!({"resources": [scalar("gpus", 0.5)]}), "gpus");
+    assert_invalid(json!({"command": null}), "CommandInfo or ExecutorInfo");
+    assert_invalid(json!({"executor": executor(&json!({}))}), "CommandInfo or ExecutorInfo");
     let other = json!({"name": "cpus", "type": "SCALAR", "scalar": {"value": 1},
         "allocation_info": {"role": "web"}});
-    bad(json!({"resources": [other]}), "allocated to 'web'");
+    assert_invalid(json!({"resources": [other]}), "allocated to 'web'");
     let data = "A".repeat(4 * ((64 << 10) / 3 + 1));
-    bad(json!({ "data": data }), "'data'");
+    assert_invalid(json!({ "data": data }), "'data'");
 }
 
 #[test]
 fn checks_need_the_field_of_their_type() {
-    good(json!({"check": {"type": "COMMAND", "command": {"command": {"value": "x"}}}}));
-    bad(json!({"check": {}}), "check.type");
-    bad(json!({"check": {"type": "UNKNOWN"}}), "check.type");
-    bad(json!({"check": {"type": "COMMAND"}}), "check.command");
-    bad(json!({"check": {"type": "COMMAND", "command": {"command": {}}}}), "value");
-    bad(json!({"check": {"type": "HTTP", "http": {"port": 1, "path": "x"}}}), "check.http.path");
-    bad(json!({"check": {"type": "TCP"}}), "check.tcp");
-    bad(json!({"check": {"type": "TCP", "tcp": {"port": 1}, "delay_seconds": -1}}), "delay");
-    good(json!({"health_check": {"type": "HTTP", "http": {"port": 1, "scheme": "https"}}}));
-    bad(json!({"health_check": {"type": "HTTP", "http": {"port": 1, "scheme": "ftp"}}}), "scheme");
-    bad(json!({"health_check": {"http": {"port": 1}}}), "health_check.type");
-    let endless = json!({"type": "TCP", "tcp": {"port": 1}, "grace_period_seconds": -0.5});
-    bad(json!({ "health_check": endless }), "grace_period");
+    assert_valid(json!({"check": {"type": "COMMAND", "command": {"command": {"value": "x"}}}}));
+    assert_invalid(json!({"check": {}}), "check.type");
+    assert_invalid(json!({"check": {"type": "UNKNOWN"}}), "check.type");
+    assert_invalid(json!({"check": {"type": "COMMAND"}}), "check.command");
+    assert_invalid(json!({"check": {"type": "COMMAND", "command": {"command": {}}}}), "value");
+    assert_invalid(
+        json!({"check": {"type": "HTTP", "http": {"port": 1, "path": "x"}}}),
+        "check.http.path",
+    );
+    assert_invalid(json!({"check": {"type": "TCP"}}), "check.tcp");
+    assert_invalid(
+        json!({"check": {"type": "TCP", "tcp": {"port": 1}, "delay_seconds": -1}}),
+        "delay",
+    );
+    assert_valid(json!({"health_check": {"type": "HTTP", "http": {"port": 1, "scheme": "https"}}}));
+    assert_invalid(
+        json!({"health_check": {"type": "HTTP", "http": {"port": 1, "scheme": "ftp"}}}),
+        "scheme",
+    );
+    assert_invalid(json!({"health_check": {"http": {"port": 1}}}), "health_check.type");
+    let negative = json!({"type": "TCP", "tcp": {"port": 1}, "grace_period_seconds": -0.5});
+    assert_invalid(json!({ "health_check": negative }), "grace_period");
 }
 
 #[test]
@@ -98,43 +107,46 @@ fn commands_and_containers() {
         let environment = json!({"variables": [variable]});
         json!({"command": {"value": "x", "environment": environment}})
     };
-    good(command(json!({"name": "A", "value": ""})));
-    bad(command(json!({"name": "A"})), "environment.variables.value");
-    bad(command(json!({"name": "A=B", "value": "x"})), "environment.variables.name");
-    bad(command(json!({"name": "A", "type": "SECRET"})), "environment.variables.secret");
+    assert_valid(command(json!({"name": "A", "value": ""})));
+    assert_invalid(command(json!({"name": "A"})), "environment.variables.value");
+    assert_invalid(command(json!({"name": "A=B", "value": "x"})), "environment.variables.name");
+    assert_invalid(command(json!({"name": "A", "type": "SECRET"})), "environment.variables.secret");
     let container = |volume: Value| json!({"container": {"type": "MESOS", "volumes": [volume]}});
-    good(container(json!({"container_path": "a", "mode": "RW", "host_path": "/x"})));
-    bad(container(json!({"container_path": "a", "mode": "RW"})), "source");
+    assert_valid(container(json!({"container_path": "a", "mode": "RW", "host_path": "/x"})));
+    assert_invalid(container(json!({"container_path": "a", "mode": "RW"})), "source");
     let path = |path: &str| {
         let sandbox_path = json!({"type": "SELF", "path": path});
         let source = json!({"type": "SANDBOX_PATH", "sandbox_path": sandbox_path});
         container(json!({"container_path": "a", "mode": "RW", "source": source}))
     };
-    bad(path("a/b"), "'container.volumes.source' is not supported");
-    bad(path("a/../b"), "sandbox_path.path");
+    assert_invalid(path("a/b"), "'container.volumes.source' is not supported");
+    assert_invalid(path("a/../b"), "sandbox_path.path");
 }
 
 #[test]
 fn limits_must_cover_requests() {
     let limits = |name: &str, value: Value| json!({"limits": {name: {"value": value}}});
-    bad(limits("cpus", json!(1.0)), "'limits' is not supported");
-    good(limits("mem", json!("Infinity")));
-    bad(limits("disk", json!(5)), "'disk'");
-    bad(limits("cpus", json!(0.5)), "limit");
-    bad(limits("mem", json!(-1)), "limit");
-    bad(limits("mem", json!("-Infinity")), "limit");
+    assert_invalid(limits("cpus", json!(1.0)), "'limits' is not supported");
+    assert_valid(limits("mem", json!("Infinity")));
+    assert_invalid(limits("disk", json!(5)), "'disk'");
+    assert_invalid(limits("cpus", json!(0.5)), "limit");
+    assert_invalid(limits("mem", json!(-1)), "limit");
+    assert_invalid(limits("mem", json!("-Infinity")), "limit");
 }
 
 #[test]
 fn executors_of_tasks() {
     let with = |more: Value| json!({"command": null, "executor": executor(&more)});
-    good(with(json!({})));
-    good(with(json!({"type": "CUSTOM", "framework_id": {"value": "c-0001"}})));
-    bad(with(json!({"type": "DEFAULT"})), "DEFAULT");
-    bad(with(json!({"command": null})), "executor.command");
-    bad(with(json!({"executor_id": {"value": "a/b"}})), "invalid ID");
-    bad(with(json!({"framework_id": {"value": "c-0002"}})), "c-0002");
-    bad(with(json!({"shutdown_grace_period": {"nanoseconds": -1}})), "shutdown_grace_period");
+    assert_valid(with(json!({})));
+    assert_valid(with(json!({"type": "CUSTOM", "framework_id": {"value": "c-0001"}})));
+    assert_invalid(with(json!({"type": "DEFAULT"})), "DEFAULT");
+    assert_invalid(with(json!({"command": null})), "executor.command");
+    assert_invalid(with(json!({"executor_id": {"value": "a/b"}})), "invalid ID");
+    assert_invalid(with(json!({"framework_id": {"value": "c-0002"}})), "c-0002");
+    assert_invalid(
+        with(json!({"shutdown_grace_period": {"nanoseconds": -1}})),
+        "shutdown_grace_period",
+    );
 }
 
 #[test]
@@ -164,8 +176,8 @@ fn task_groups_are_validated_as_a_whole() {
     assert!(group(json!({}), &[json!({"executor": executor(&json!({}))})]).is_err());
     assert!(group(json!({}), &[json!({"container": {"type": "DOCKER"}})]).is_err());
     let container = json!({"container": {"type": "MESOS", "hostname": "h"}});
-    for refused in [group(container.clone(), &[json!({})]), group(json!({}), &[container])] {
-        assert_eq!(unsupported_field(refused), "container.hostname");
+    for result in [group(container.clone(), &[json!({})]), group(json!({}), &[container])] {
+        assert_eq!(unsupported_field(result), "container.hostname");
     }
 }
 
@@ -224,7 +236,7 @@ fn unsupported_container_fields_are_refused_by_name() {
             assert_eq!(unsupported_field(validate(&on_its_task)), field)
         }
     }
-    good(json!({"container": {"type": "MESOS", "mesos": {}, "network_infos": [{}]}}));
+    assert_valid(json!({"container": {"type": "MESOS", "mesos": {}, "network_infos": [{}]}}));
 }
 
 /// The field numbers are Mesos': `type` MESOS, then one field with some content.
@@ -263,7 +275,7 @@ fn unsupported_check_fields_are_refused_by_name() {
     }
     let mut same_user = health(&as_user);
     same_user["command"] = as_user;
-    good(same_user);
+    assert_valid(same_user);
 }
 
 #[test]
@@ -271,10 +283,10 @@ fn stored_message_has_no_resources() {
     let executor = executor(&json!({"resources": [scalar("mem", 32.0)], "data": "AAE="}));
     let labels = json!({"labels": [{"key": "k"}]});
     let wire = task(&json!({"command": null, "executor": executor, "labels": labels}));
-    let asked = requested(&wire).unwrap();
+    let request = requested(&wire).unwrap();
     let ads = Role::parse("ads").unwrap();
-    assert_eq!(asked.resources[0].allocation_role.as_deref(), Some(&ads));
-    let (task, executor) = asked.into_domain();
+    assert_eq!(request.resources[0].allocation_role.as_deref(), Some(&ads));
+    let (task, executor) = request.into_domain();
     assert_eq!(task.resources[0].allocation_role, None);
     let stored = message(task.wire.as_bytes());
     assert!(stored.resources.is_empty());

@@ -24,15 +24,15 @@ pub enum RunBy {
 /// The first field that would be ignored.
 pub fn task(task: &v1::TaskInfo, run_by: RunBy) -> Result<(), InvalidTask> {
     let is_limited = task.limits.values().any(|limit| limit.value.is_finite());
-    refuse(is_limited, "limits", "agents do not enforce resource limits")?;
+    reject_if(is_limited, "limits", "agents do not enforce resource limits")?;
     if let Some(info) = &task.container {
         match run_by {
-            RunBy::Agent => container(info)?,
-            RunBy::Executor => not_forwarded(info)?,
+            RunBy::Agent => check_container(info)?,
+            RunBy::Executor => reject_undecoded_fields(info)?,
         }
     }
     match run_by {
-        RunBy::Agent => checks(task),
+        RunBy::Agent => check_probes(task),
         RunBy::Executor => Ok(()),
     }
 }
@@ -42,68 +42,69 @@ pub fn task(task: &v1::TaskInfo, run_by: RunBy) -> Result<(), InvalidTask> {
 /// # Errors
 /// The first field that would be ignored.
 pub fn executor(executor: &v1::ExecutorInfo) -> Result<(), InvalidTask> {
-    executor.container.as_ref().map_or(Ok(()), container)
+    executor.container.as_ref().map_or(Ok(()), check_container)
 }
 
-fn refuse(is_set: bool, field: &'static str, why: &'static str) -> Result<(), InvalidTask> {
+fn reject_if(is_set: bool, field: &'static str, why: &'static str) -> Result<(), InvalidTask> {
     if is_set { Err(InvalidTask::Unsupported { field, why }) } else { Ok(()) }
 }
 
 /// Fields whose content is not decoded, so that a custom executor cannot receive it either.
-fn not_forwarded(info: &v1::ContainerInfo) -> Result<(), InvalidTask> {
-    refuse(info.docker.is_some(), "container.docker", NO_IMAGES)?;
+fn reject_undecoded_fields(info: &v1::ContainerInfo) -> Result<(), InvalidTask> {
+    reject_if(info.docker.is_some(), "container.docker", NO_IMAGES)?;
     let has_image = info.mesos.as_ref().is_some_and(|mesos| mesos.image.is_some());
-    refuse(has_image, "container.mesos.image", NO_IMAGES)?;
-    refuse(info.linux_info.is_some(), "container.linux_info", NO_ISOLATION)?;
-    refuse(info.rlimit_info.is_some(), "container.rlimit_info", NO_ISOLATION)?;
-    refuse(info.tty_info.is_some(), "container.tty_info", "tasks get no terminal")?;
+    reject_if(has_image, "container.mesos.image", NO_IMAGES)?;
+    reject_if(info.linux_info.is_some(), "container.linux_info", NO_ISOLATION)?;
+    reject_if(info.rlimit_info.is_some(), "container.rlimit_info", NO_ISOLATION)?;
+    reject_if(info.tty_info.is_some(), "container.tty_info", "tasks get no terminal")?;
     for volume in &info.volumes {
-        refuse(volume.image.is_some(), "container.volumes.image", NO_IMAGES)?;
+        reject_if(volume.image.is_some(), "container.volumes.image", NO_IMAGES)?;
         let is_opaque = volume
             .source
             .as_ref()
             .is_some_and(|source| source.sandbox_path.is_none() && source.secret.is_none());
-        volume_source(is_opaque)?;
+        reject_volume_source(is_opaque)?;
     }
     Ok(())
 }
 
-fn volume_source(is_set: bool) -> Result<(), InvalidTask> {
-    refuse(is_set, "container.volumes.source", "a volume needs an absolute 'host_path'")
+fn reject_volume_source(is_set: bool) -> Result<(), InvalidTask> {
+    reject_if(is_set, "container.volumes.source", "a volume needs an absolute 'host_path'")
 }
 
-fn container(info: &v1::ContainerInfo) -> Result<(), InvalidTask> {
-    not_forwarded(info)?;
-    refuse(info.r#type != i32::from(container_info::Type::Mesos), "container.type", NO_IMAGES)?;
-    refuse(info.hostname.is_some(), "container.hostname", HOST_NETWORK)?;
+fn check_container(info: &v1::ContainerInfo) -> Result<(), InvalidTask> {
+    reject_undecoded_fields(info)?;
+    reject_if(info.r#type != i32::from(container_info::Type::Mesos), "container.type", NO_IMAGES)?;
+    reject_if(info.hostname.is_some(), "container.hostname", HOST_NETWORK)?;
     // An empty entry means host networking.
     let has_network = info.network_infos.iter().any(|network| {
         let v1::NetworkInfo { name, groups, ip_addresses, port_mappings, labels: _ } = network;
         name.is_some()
             || !(groups.is_empty() && ip_addresses.is_empty() && port_mappings.is_empty())
     });
-    refuse(has_network, "container.network_infos", HOST_NETWORK)?;
-    volume_source(info.volumes.iter().any(|volume| volume.source.is_some()))
+    reject_if(has_network, "container.network_infos", HOST_NETWORK)?;
+    reject_volume_source(info.volumes.iter().any(|volume| volume.source.is_some()))
 }
 
-fn checks(task: &v1::TaskInfo) -> Result<(), InvalidTask> {
+fn check_probes(task: &v1::TaskInfo) -> Result<(), InvalidTask> {
     const OWN_USER: &str = "a check runs as the 'command.user' of its task";
     const NO_FETCH: &str = "only the 'command.uris' of the task are fetched";
     const IPV4: &str = "checks connect to 127.0.0.1";
     let user = task.command.as_ref().and_then(|command| command.user.as_ref());
-    let is_other = |command: &v1::CommandInfo| command.user.iter().any(|own| Some(own) != user);
+    let is_other_user =
+        |command: &v1::CommandInfo| command.user.iter().any(|own| Some(own) != user);
     if let Some(command) = task.check.as_ref().and_then(|check| check.command.as_ref()) {
-        refuse(is_other(&command.command), "check.command.command.user", OWN_USER)?;
-        refuse(!command.command.uris.is_empty(), "check.command.command.uris", NO_FETCH)?;
+        reject_if(is_other_user(&command.command), "check.command.command.user", OWN_USER)?;
+        reject_if(!command.command.uris.is_empty(), "check.command.command.uris", NO_FETCH)?;
     }
     let Some(health) = &task.health_check else { return Ok(()) };
     if let Some(command) = &health.command {
-        refuse(is_other(command), "health_check.command.user", OWN_USER)?;
-        refuse(!command.uris.is_empty(), "health_check.command.uris", NO_FETCH)?;
+        reject_if(is_other_user(command), "health_check.command.user", OWN_USER)?;
+        reject_if(!command.uris.is_empty(), "health_check.command.uris", NO_FETCH)?;
     }
     let ipv6 = Some(i32::from(network_info::Protocol::IPv6));
     let http = health.http.as_ref().and_then(|http| http.protocol);
-    refuse(http == ipv6, "health_check.http.protocol", IPV4)?;
+    reject_if(http == ipv6, "health_check.http.protocol", IPV4)?;
     let tcp = health.tcp.as_ref().and_then(|tcp| tcp.protocol);
-    refuse(tcp == ipv6, "health_check.tcp.protocol", IPV4)
+    reject_if(tcp == ipv6, "health_check.tcp.protocol", IPV4)
 }

@@ -21,8 +21,9 @@ pub(super) fn restrict(dir: &Path) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
         let name = entry.file_name();
-        let is_own =
-            FILE_PREFIXES.iter().any(|own| name.as_encoded_bytes().starts_with(own.as_bytes()));
+        let is_own = FILE_PREFIXES
+            .iter()
+            .any(|prefix| name.as_encoded_bytes().starts_with(prefix.as_bytes()));
         if is_own && entry.file_type()?.is_file() {
             set_mode(&entry.path(), FILE_MODE);
         } else if name != "lost+found" {

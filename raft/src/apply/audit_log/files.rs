@@ -16,7 +16,7 @@ use crate::adapter::env::{Disk, File, OpenError};
 use crate::snapshot::store::Checksum;
 
 /// Files in the ring.
-pub(super) const COUNT: usize = 8;
+pub(super) const FILE_COUNT: usize = 8;
 const MAGIC: &[u8] = b"holdfast trail 1\n";
 /// Length of the file header.
 const HEADER_BYTES: usize = MAGIC.len() + 8;
@@ -30,7 +30,7 @@ const FIXED_FIELD_BYTES: usize = 44;
 /// An entry to write.
 pub(super) struct Frame {
     pub(super) index: u64,
-    pub(super) before: Checksum,
+    pub(super) previous_digest: Checksum,
     pub(super) batch: Bytes,
     pub(super) responses: Vec<u8>,
 }
@@ -38,7 +38,7 @@ pub(super) struct Frame {
 /// An entry borrowed from a file's bytes.
 pub(super) struct FrameRef<'a> {
     pub(super) index: u64,
-    pub(super) before: Checksum,
+    pub(super) previous_digest: Checksum,
     pub(super) batch: &'a [u8],
     pub(super) responses: &'a [u8],
 }
@@ -56,7 +56,7 @@ pub(super) struct Files {
 #[derive(Default)]
 struct Ring {
     /// The files by slot number; `None` if never written.
-    slots: [Option<Slot>; COUNT],
+    slots: [Option<Slot>; FILE_COUNT],
     /// Slot of the newest file.
     newest: usize,
     /// Index of the last stored entry.
@@ -75,7 +75,7 @@ impl Files {
         Self {
             disk,
             dir,
-            bytes_max: bytes_max / COUNT as u64,
+            bytes_max: bytes_max / FILE_COUNT as u64,
             ring: None,
             is_failure_logged: false,
         }
@@ -145,7 +145,7 @@ impl Files {
 impl Ring {
     fn open(disk: &dyn Disk, dir: &std::path::Path) -> io::Result<Self> {
         let mut ring = Self::default();
-        for slot_number in 0..COUNT {
+        for slot_number in 0..FILE_COUNT {
             let path = dir.join(name(slot_number));
             if !disk.has_content(&path)? {
                 continue;
@@ -206,7 +206,7 @@ impl Ring {
     fn rotate(&mut self, disk: &dyn Disk, dir: &std::path::Path, first: u64) -> io::Result<()> {
         if let Some(full) = &self.slots[self.newest] {
             full.file.sync_data()?;
-            self.newest = (self.newest + 1) % COUNT;
+            self.newest = (self.newest + 1) % FILE_COUNT;
         }
         let file = match self.slots[self.newest].take() {
             Some(oldest) => oldest.file,
@@ -228,7 +228,7 @@ impl Frame {
         bytes.extend(u32::try_from(length).expect("responses are bounded").to_be_bytes());
         bytes.extend([0; 4]);
         bytes.extend(self.index.to_be_bytes());
-        bytes.extend(self.before);
+        bytes.extend(self.previous_digest);
         bytes.extend(batch.to_be_bytes());
         bytes.extend_from_slice(&self.batch);
         bytes.extend_from_slice(&self.responses);
@@ -253,7 +253,12 @@ pub(super) fn frames(mut bytes: &[u8]) -> impl Iterator<Item = FrameRef<'_>> {
         let (batch, frame) = frame.split_first_chunk::<4>()?;
         let batch = usize::try_from(u32::from_be_bytes(*batch)).ok()?;
         let (batch, responses) = frame.split_at_checked(batch)?;
-        Some(FrameRef { index: u64::from_be_bytes(*index), before: *before, batch, responses })
+        Some(FrameRef {
+            index: u64::from_be_bytes(*index),
+            previous_digest: *before,
+            batch,
+            responses,
+        })
     })
 }
 

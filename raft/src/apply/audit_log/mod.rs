@@ -99,12 +99,18 @@ impl AuditLog {
     }
 
     /// Queues an applied entry. Entries that are already on disk are skipped when writing.
-    pub(crate) fn append(&self, index: u64, before: Checksum, batch: &Bytes, responses: Vec<u8>) {
+    pub(crate) fn append(
+        &self,
+        index: u64,
+        previous_digest: Checksum,
+        batch: &Bytes,
+        responses: Vec<u8>,
+    ) {
         let Some(shared) = &self.0 else { return };
         let mut queue = shared.queue.lock();
         if queue.bytes < QUEUE_BYTES_MAX {
             queue.bytes += batch.len() + responses.len();
-            queue.frames.push(Frame { index, before, batch: batch.clone(), responses });
+            queue.frames.push(Frame { index, previous_digest, batch: batch.clone(), responses });
         }
     }
 
@@ -201,21 +207,23 @@ fn decode<M: Machine>(bytes: &[u8]) -> io::Result<Vec<AuditEntry<M::Command, M::
 }
 
 fn intact_ranges(files: &mut Files, upto: LogIndex) -> io::Result<Vec<AuditRange>> {
-    let mut found: Vec<AuditRange> = Vec::new();
-    for age in (0..files::COUNT).rev() {
+    let mut ranges: Vec<AuditRange> = Vec::new();
+    for age in (0..files::FILE_COUNT).rev() {
         let Some(bytes) = files.read(age)? else { continue };
         for frame in files::frames(&bytes).take_while(|frame| frame.index <= upto.0) {
-            let (index, digest) =
-                (LogIndex(frame.index), chain_digest(&frame.before, frame.batch, frame.responses));
-            match found.last_mut() {
-                Some(range) if range.digest == frame.before => {
+            let (index, digest) = (
+                LogIndex(frame.index),
+                chain_digest(&frame.previous_digest, frame.batch, frame.responses),
+            );
+            match ranges.last_mut() {
+                Some(range) if range.digest == frame.previous_digest => {
                     (range.last, range.digest) = (index, digest);
                 }
-                Some(_) | None => found.push(AuditRange { first: index, last: index, digest }),
+                Some(_) | None => ranges.push(AuditRange { first: index, last: index, digest }),
             }
         }
     }
-    Ok(found)
+    Ok(ranges)
 }
 
 #[cfg(test)]

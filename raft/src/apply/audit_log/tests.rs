@@ -41,9 +41,9 @@ impl Fixture {
     }
 
     async fn verify(&self) -> Vec<(u64, u64, bool)> {
-        let found = self.audit_log.verify(LogIndex(u64::MAX)).await.unwrap();
+        let ranges = self.audit_log.verify(LogIndex(u64::MAX)).await.unwrap();
         let summarize = |s: &AuditRange| (s.first.0, s.last.0, s.digest == self.digest);
-        found.iter().map(summarize).collect()
+        ranges.iter().map(summarize).collect()
     }
 }
 
@@ -75,12 +75,12 @@ async fn oldest_entries_are_dropped() {
             fixture.audit_log.sync().await;
         }
     }
-    let found = fixture.verify().await;
-    assert_eq!(found.len(), 1, "{found:?}");
-    let (first, last, is_whole) = found[0];
-    assert!(first > 2 && last == 1_000 && is_whole, "{found:?}");
+    let ranges = fixture.verify().await;
+    assert_eq!(ranges.len(), 1, "{ranges:?}");
+    let (first, last, is_intact) = ranges[0];
+    assert!(first > 2 && last == 1_000 && is_intact, "{ranges:?}");
     fixture.restart();
-    assert_eq!(fixture.verify().await, found);
+    assert_eq!(fixture.verify().await, ranges);
 }
 
 #[tokio::test]

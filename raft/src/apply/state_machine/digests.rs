@@ -14,11 +14,11 @@ use crate::adapter::types::LogId;
 use crate::health::quarantine::{Divergence, Quarantine};
 use crate::log::store::LogStore;
 use crate::machine::{Chunk, Machine};
-use crate::snapshot::store::{Checksum, Coverage, SnapshotHandle};
+use crate::snapshot::store::{AppliedPosition, Checksum, SnapshotHandle};
 
 /// A snapshot of the state at one entry.
 pub(crate) struct CapturedState<M: Machine> {
-    coverage: Coverage,
+    position: AppliedPosition,
     snapshot: M::Snapshot,
 }
 
@@ -40,7 +40,7 @@ pub(super) struct PendingCapture<M: Machine> {
 /// A replica's digests at one entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Digests {
-    pub(crate) at: LogId,
+    pub(crate) log_id: LogId,
     /// The digest chain over all batches and responses.
     pub(crate) chain: Checksum,
     /// SHA-256 of the serialized state.
@@ -50,18 +50,18 @@ pub(crate) struct Digests {
 impl Digests {
     /// Describes how these digests differ from `other`, taken at the same entry.
     pub(crate) fn divergence_from(&self, other: &Self) -> Divergence {
-        let (ours, theirs) = if self.chain == other.chain {
+        let (local, majority) = if self.chain == other.chain {
             (self.state, other.state)
         } else {
             (self.chain, other.chain)
         };
-        Divergence { index: LogIndex(self.at.index), ours, theirs }
+        Divergence { index: LogIndex(self.log_id.index), local, majority }
     }
 }
 
 impl<M: Machine> AppliedState<M> {
     fn capture_now(&self) -> CapturedState<M> {
-        CapturedState { coverage: self.position.clone(), snapshot: self.machine.snapshot() }
+        CapturedState { position: self.position.clone(), snapshot: self.machine.snapshot() }
     }
 
     /// Fulfils the pending request if its entry was just applied, and drops it if the entry was
@@ -84,25 +84,25 @@ impl<M: Machine> StateMachine<M> {
 
     /// Requests a snapshot of the state right after entry `index`. Replaces any pending request.
     pub(crate) fn capture(&self, index: LogIndex) -> Capture<M> {
-        let mut cell = self.shared.state.lock();
-        let at = index_of(cell.position.last);
-        if cell.is_quarantined || at > index {
+        let mut applied = self.shared.state.lock();
+        let at = index_of(applied.position.last);
+        if applied.is_quarantined || at > index {
             return Capture::Unavailable;
         }
-        if at == index && cell.position.last.is_some() {
-            return Capture::Ready(cell.capture_now());
+        if at == index && applied.position.last.is_some() {
+            return Capture::Ready(applied.capture_now());
         }
-        let (sender, later) = oneshot::channel();
-        cell.pending_capture = Some(PendingCapture { index: index.0, sender });
-        Capture::Pending(later)
+        let (sender, receiver) = oneshot::channel();
+        applied.pending_capture = Some(PendingCapture { index: index.0, sender });
+        Capture::Pending(receiver)
     }
 
     /// Computes the digests of a captured state in a blocking thread.
-    pub(crate) async fn digests(&self, taken: CapturedState<M>) -> io::Result<Option<Digests>> {
-        let CapturedState { coverage, snapshot } = taken;
-        let Some(at) = coverage.last else { return Ok(None) };
+    pub(crate) async fn digests(&self, captured: CapturedState<M>) -> io::Result<Option<Digests>> {
+        let CapturedState { position, snapshot } = captured;
+        let Some(log_id) = position.last else { return Ok(None) };
         let state = self.blocking(move || state_digest::<M>(&snapshot)).await?;
-        Ok(Some(Digests { at, chain: coverage.digest, state }))
+        Ok(Some(Digests { log_id, chain: position.digest, state }))
     }
 
     /// Modifies the machine outside the log, for fault injection.
@@ -111,48 +111,48 @@ impl<M: Machine> StateMachine<M> {
     }
 
     /// Quarantines the state: stops applying entries and closes the sink.
-    pub(crate) fn enter_quarantine(&self, found: Divergence) {
+    pub(crate) fn enter_quarantine(&self, divergence: Divergence) {
         {
-            let mut cell = self.shared.state.lock();
-            (cell.is_quarantined, cell.sink, cell.pending_capture) = (true, None, None);
+            let mut applied = self.shared.state.lock();
+            (applied.is_quarantined, applied.sink, applied.pending_capture) = (true, None, None);
         }
-        self.shared.quarantine.begin(found);
+        self.shared.quarantine.begin(divergence);
     }
 
     /// Replaces the state with the leader's snapshot and replays the later entries onto it. The
     /// snapshot must cover everything that was applied here when it was requested.
     pub(crate) async fn rebuild(
         &self,
-        image: SnapshotHandle,
+        handle: SnapshotHandle,
         log: &mut LogStore<M>,
     ) -> io::Result<()> {
         let snapshots = self.shared.snapshots.clone();
         let built = self.blocking(move || -> io::Result<AppliedState<M>> {
-            let chunks: Vec<Chunk> = image.read_all()?;
+            let chunks: Vec<Chunk> = handle.read_all()?;
             let machine = M::from_chunks(chunks.iter().cloned())
                 .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
-            let head = snapshots.replace(image.head.coverage, chunks.into_iter())?;
-            Ok(AppliedState::new(machine, head.coverage))
+            let head = snapshots.replace(handle.head.position, chunks.into_iter())?;
+            Ok(AppliedState::new(machine, head.position))
         });
-        let mut fresh = built.await??;
+        let mut rebuilt = built.await??;
         loop {
             let upto = index_of(self.shared.state.lock().position.last).0;
-            let from = index_of(fresh.position.last).0 + 1;
+            let from = index_of(rebuilt.position.last).0 + 1;
             let entries =
                 if from <= upto { log.try_get_log_entries(from..=upto).await? } else { Vec::new() };
             if entries.len() as u64 != (upto + 1).saturating_sub(from) {
                 return Err(io::Error::other("the log does not reach back to the snapshot"));
             }
             for entry in &entries {
-                fresh.apply(entry).map_err(io::Error::other)?;
+                rebuilt.apply(entry).map_err(io::Error::other)?;
             }
-            let mut cell = self.shared.state.lock();
+            let mut applied = self.shared.state.lock();
             // If more entries were applied meanwhile, the next iteration replays them.
-            let at = index_of(cell.position.last).0;
-            if at <= index_of(fresh.position.last).0 {
-                let last = fresh.position.last;
-                *cell = fresh;
-                drop(cell);
+            let at = index_of(applied.position.last).0;
+            if at <= index_of(rebuilt.position.last).0 {
+                let last = rebuilt.position.last;
+                *applied = rebuilt;
+                drop(applied);
                 self.shared.applied.send_replace(last);
                 self.shared.quarantine.end();
                 return Ok(());

@@ -27,7 +27,9 @@ use crate::error::{FatalError, StartError};
 use crate::health::quarantine::Quarantine;
 use crate::log::database::corrupt;
 use crate::machine::{AppliedBatch, Chunk, Machine};
-use crate::snapshot::store::{Checksum, Coverage, SnapshotHandle, SnapshotSource, SnapshotStore};
+use crate::snapshot::store::{
+    AppliedPosition, Checksum, SnapshotHandle, SnapshotSource, SnapshotStore,
+};
 
 pub(crate) use digests::{Capture, Digests};
 
@@ -49,7 +51,7 @@ struct Shared<M: Machine> {
 /// The data that changes atomically with each applied entry.
 struct AppliedState<M: Machine> {
     machine: M,
-    position: Coverage,
+    position: AppliedPosition,
     sink: Option<Sink<M>>,
     /// A snapshot request that waits for its entry to be applied.
     pending_capture: Option<digests::PendingCapture<M>>,
@@ -65,7 +67,7 @@ struct Sink<M: Machine> {
 }
 
 impl<M: Machine> AppliedState<M> {
-    fn new(machine: M, position: Coverage) -> Self {
+    fn new(machine: M, position: AppliedPosition) -> Self {
         Self {
             machine,
             position,
@@ -180,24 +182,25 @@ impl<M: Machine> StateMachine<M> {
         let dir = path.parent().unwrap_or(Path::new("."));
         let quarantine = Quarantine::open(environment, dir)
             .map_err(|source| StartError::Io { path: dir.to_owned(), source })?;
-        let cell = match snapshots.head() {
+        let state = match snapshots.head() {
             // A quarantined snapshot is about to be replaced and may not even decode.
             head if quarantine.is_active() => {
-                let at = head.map(|head| head.coverage).unwrap_or_default();
-                AppliedState { is_quarantined: true, ..AppliedState::new(M::default(), at) }
+                let position = head.map(|head| head.position).unwrap_or_default();
+                AppliedState { is_quarantined: true, ..AppliedState::new(M::default(), position) }
             }
-            None => AppliedState::new(M::default(), Coverage::default()),
+            None => AppliedState::new(M::default(), AppliedPosition::default()),
             Some(head) => {
-                let image =
+                let handle =
                     SnapshotHandle { head, source: SnapshotSource::Stored(snapshots.clone()) };
-                let machine = thaw::<M>(&image).map_err(|error| corrupt(&path, error))?;
-                AppliedState::new(machine, image.head.coverage)
+                let machine =
+                    decode_snapshot::<M>(&handle).map_err(|error| corrupt(&path, error))?;
+                AppliedState::new(machine, handle.head.position)
             }
         };
-        let (applied, _) = watch::channel(cell.position.last);
+        let (applied, _) = watch::channel(state.position.last);
         Ok(Self {
             shared: Arc::new(Shared {
-                state: Mutex::new(cell),
+                state: Mutex::new(state),
                 applied,
                 snapshots,
                 audit_log,
@@ -215,18 +218,18 @@ impl<M: Machine> StateMachine<M> {
 
     /// Like `read`, but also passes the applied index.
     pub(crate) fn read_at<T>(&self, f: impl FnOnce(LogIndex, &M) -> T) -> T {
-        let cell = self.shared.state.lock();
-        f(index_of(cell.position.last), &cell.machine)
+        let state = self.shared.state.lock();
+        f(index_of(state.position.last), &state.machine)
     }
 
     /// Returns the applied index and a snapshot of the state at it.
     pub(crate) fn snapshot(&self) -> (LogIndex, M::Snapshot) {
-        let cell = self.shared.state.lock();
-        (index_of(cell.position.last), cell.machine.snapshot())
+        let state = self.shared.state.lock();
+        (index_of(state.position.last), state.machine.snapshot())
     }
 
     /// Returns the applied position with its membership and digest.
-    pub(crate) fn coverage(&self) -> Coverage {
+    pub(crate) fn position(&self) -> AppliedPosition {
         self.shared.state.lock().position.clone()
     }
 
@@ -242,8 +245,8 @@ impl<M: Machine> StateMachine<M> {
 
     /// Returns the applied index and the digest at it.
     pub(crate) fn digest(&self) -> (LogIndex, Checksum) {
-        let cell = self.shared.state.lock();
-        (index_of(cell.position.last), cell.position.digest)
+        let state = self.shared.state.lock();
+        (index_of(state.position.last), state.position.digest)
     }
 
     /// Subscribes to the id of the last applied entry.
@@ -259,15 +262,15 @@ impl<M: Machine> StateMachine<M> {
         term: u64,
         f: impl FnOnce(LogIndex, &M) -> T,
     ) -> Option<(T, mpsc::UnboundedReceiver<AppliedBatch<M>>)> {
-        let mut cell = self.shared.state.lock();
+        let mut state = self.shared.state.lock();
         let is_of_term =
-            cell.position.last.map(|last| last.committed_leader_id().term) == Some(term);
-        if !is_of_term || cell.is_quarantined {
+            state.position.last.map(|last| last.committed_leader_id().term) == Some(term);
+        if !is_of_term || state.is_quarantined {
             return None;
         }
         let (outcomes, receiver) = mpsc::unbounded_channel();
-        cell.sink = Some(Sink { term, outcomes });
-        Some((f(index_of(cell.position.last), &cell.machine), receiver))
+        state.sink = Some(Sink { term, outcomes });
+        Some((f(index_of(state.position.last), &state.machine), receiver))
     }
 
     fn fail(&self, error: FatalError) -> io::Error {
@@ -293,8 +296,8 @@ fn index_of(last: Option<LogId>) -> LogIndex {
     LogIndex(last.map_or(0, |last| last.index))
 }
 
-fn thaw<M: Machine>(image: &SnapshotHandle) -> io::Result<M> {
-    M::from_chunks(image.read_all()?.into_iter())
+fn decode_snapshot<M: Machine>(handle: &SnapshotHandle) -> io::Result<M> {
+    M::from_chunks(handle.read_all()?.into_iter())
         .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }
 
@@ -306,14 +309,15 @@ impl<M: Machine> RaftSnapshotBuilder<Types<M>> for StateMachine<M> {
     async fn build_snapshot(
         &mut self,
     ) -> io::Result<Snapshot<CommittedLeaderId, u64, Peer, SnapshotHandle>> {
-        let (covers, snapshot) = {
-            let cell = self.shared.state.lock();
-            (cell.position.clone(), cell.machine.snapshot())
+        let (position, snapshot) = {
+            let state = self.shared.state.lock();
+            (state.position.clone(), state.machine.snapshot())
         };
         // The log is purged after a snapshot, so the audit log must be durable first.
         self.shared.audit_log.sync().await;
         let snapshots = self.shared.snapshots.clone();
-        let stored = self.blocking(move || snapshots.replace(covers, M::chunks(&snapshot))).await?;
+        let stored =
+            self.blocking(move || snapshots.replace(position, M::chunks(&snapshot))).await?;
         let head = stored.map_err(|error| self.fail(FatalError::Snapshot(error)))?;
         let meta = head.meta();
         let source = SnapshotSource::Stored(self.shared.snapshots.clone());
@@ -326,8 +330,8 @@ impl<M: Machine> RaftStateMachine<Types<M>> for StateMachine<M> {
     type SnapshotBuilder = Self;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
-        let cell = self.shared.state.lock();
-        Ok((cell.position.last, cell.position.membership.clone()))
+        let state = self.shared.state.lock();
+        Ok((state.position.last, state.position.membership.clone()))
     }
 
     async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
@@ -337,20 +341,20 @@ impl<M: Machine> RaftStateMachine<Types<M>> for StateMachine<M> {
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
             let responses = {
-                let watch = PanicGuard { index: entry.log_id.index, shared: &self.shared };
-                let mut cell = watch.shared.state.lock();
-                let before = cell.position.digest;
-                let applied = cell.advance(&entry);
+                let guard = PanicGuard { index: entry.log_id.index, shared: &self.shared };
+                let mut state = guard.shared.state.lock();
+                let previous_digest = state.position.digest;
+                let applied = state.advance(&entry);
                 if let (Ok(Some(_)), EntryPayload::Normal(proposal)) = (&applied, &entry.payload) {
-                    let encoded_responses = std::mem::take(&mut cell.encoded_responses);
-                    watch.shared.audit_log.append(
+                    let encoded_responses = std::mem::take(&mut state.encoded_responses);
+                    guard.shared.audit_log.append(
                         entry.log_id.index,
-                        before,
+                        previous_digest,
                         proposal.bytes(),
                         encoded_responses,
                     );
                 }
-                drop(cell);
+                drop(state);
                 applied.map_err(|error| self.fail(error))?
             };
             self.shared.applied.send_if_modified(|applied| {
@@ -383,27 +387,27 @@ impl<M: Machine> RaftStateMachine<Types<M>> for StateMachine<M> {
     async fn install_snapshot(
         &mut self,
         meta: &SnapshotMeta,
-        image: SnapshotHandle,
+        handle: SnapshotHandle,
     ) -> io::Result<()> {
-        if *meta != image.head.meta() {
+        if *meta != handle.head.meta() {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
                 "the snapshot does not match its metadata",
             ));
         }
         let snapshots = self.shared.snapshots.clone();
-        let (machine, covers) = self
-            .blocking(move || -> io::Result<(M, Coverage)> {
-                let chunks: Vec<Chunk> = image.read_all()?;
+        let (machine, position) = self
+            .blocking(move || -> io::Result<(M, AppliedPosition)> {
+                let chunks: Vec<Chunk> = handle.read_all()?;
                 let machine = M::from_chunks(chunks.iter().cloned())
                     .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
-                let head = snapshots.replace(image.head.coverage.clone(), chunks.into_iter())?;
-                Ok((machine, head.coverage))
+                let head = snapshots.replace(handle.head.position.clone(), chunks.into_iter())?;
+                Ok((machine, head.position))
             })
             .await?
             .map_err(|error| self.fail(FatalError::Snapshot(error)))?;
-        let last = covers.last;
-        *self.shared.state.lock() = AppliedState::new(machine, covers);
+        let last = position.last;
+        *self.shared.state.lock() = AppliedState::new(machine, position);
         self.shared.applied.send_replace(last);
         self.shared.quarantine.end();
         Ok(())

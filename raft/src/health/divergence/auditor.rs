@@ -82,8 +82,8 @@ impl<M: Machine> DivergenceChecker<M> {
                 );
             }
             is_disputed = verdict == Verdict::Disputed;
-            if let Verdict::Diverged { members, right } = verdict {
-                self.quarantine_members(&peers, &members, &reported, &right).await;
+            if let Verdict::Diverged { members, majority } = verdict {
+                self.quarantine_members(&peers, &members, &reported, &majority).await;
             }
         }
     }
@@ -109,7 +109,7 @@ impl<M: Machine> DivergenceChecker<M> {
 
     /// Picks an index far enough ahead that members get the request before they apply it.
     async fn choose_index(&self) -> LogIndex {
-        let applied = || self.digests.state.coverage().last.map_or(0, |last| last.index);
+        let applied = || self.digests.state.position().last.map_or(0, |last| last.index);
         let before = applied();
         tokio::time::sleep(self.heartbeat).await;
         let now = applied();
@@ -119,7 +119,7 @@ impl<M: Machine> DivergenceChecker<M> {
     /// Completes only if the chosen index is not applied in time.
     async fn index_not_reached(&self, index: LogIndex) {
         tokio::time::sleep(self.heartbeat * HEARTBEATS_TO_WAIT).await;
-        if self.digests.state.coverage().last.is_some_and(|last| last.index >= index.0) {
+        if self.digests.state.position().last.is_some_and(|last| last.index >= index.0) {
             std::future::pending().await
         }
     }
@@ -136,8 +136,8 @@ impl<M: Machine> DivergenceChecker<M> {
         };
         let requests = peers.others.iter().map(|id| async {
             let call = self.dialer.request_digests(*id, request);
-            let answer = tokio::time::timeout(DIGEST_TIMEOUT, call).await.ok()?.ok()?;
-            match answer.result? {
+            let response = tokio::time::timeout(DIGEST_TIMEOUT, call).await.ok()?.ok()?;
+            match response.result? {
                 Answer::Digests(digests) if digests.program == BUILD_VERSION => {
                     Some((*id, digests_from_wire(Some(&digests)).ok()?))
                 }
@@ -145,10 +145,10 @@ impl<M: Machine> DivergenceChecker<M> {
                 Answer::Digests(_) | Answer::Nothing(_) => None,
             }
         });
-        let own = self.digests.report(index);
-        let (own, reported) = futures::join!(own, join_all(requests));
-        let own = own.map(|own| (self.id, own));
-        reported.into_iter().flatten().chain(own).collect()
+        let local = self.digests.report(index);
+        let (local, reported) = futures::join!(local, join_all(requests));
+        let local = local.map(|local| (self.id, local));
+        reported.into_iter().flatten().chain(local).collect()
     }
 
     async fn quarantine_members(
@@ -156,21 +156,25 @@ impl<M: Machine> DivergenceChecker<M> {
         peers: &DigestPeers,
         members: &[u64],
         reported: &BTreeMap<u64, Digests>,
-        right: &Digests,
+        majority: &Digests,
     ) {
-        for (id, ours) in members.iter().filter_map(|id| Some((*id, reported.get(id)?))) {
+        for (id, digests) in members.iter().filter_map(|id| Some((*id, reported.get(id)?))) {
             if id == self.id {
                 // The watchdog then gives up this node's leadership.
-                self.digests.handle_verdict(ours, right);
+                self.digests.handle_verdict(digests, majority);
                 continue;
             }
             let request = wire::QuarantineRequest {
                 version: VERSION,
                 vote: Some(codec::vote_to_wire(&peers.vote)),
-                yours: Some(digests_to_wire(ours)),
-                right: Some(digests_to_wire(right)),
+                yours: Some(digests_to_wire(digests)),
+                right: Some(digests_to_wire(majority)),
             };
-            tracing::warn!(peer = id, index = right.at.index, "the state of a master differs");
+            tracing::warn!(
+                peer = id,
+                index = majority.log_id.index,
+                "the state of a master differs"
+            );
             if let Err(error) = self.dialer.send_quarantine(id, request).await {
                 // The next comparison detects it again.
                 tracing::debug!(peer = id, %error, "cannot notify a diverged master");

@@ -70,7 +70,11 @@ impl<M: Machine> ReplicaDigests<M> {
 
     pub(crate) fn stats(&self) -> ComparisonStats {
         ComparisonStats {
-            index: self.last_reported.lock().as_ref().map(|reported| LogIndex(reported.at.index)),
+            index: self
+                .last_reported
+                .lock()
+                .as_ref()
+                .map(|reported| LogIndex(reported.log_id.index)),
             divergences: self.divergences.load(Ordering::Relaxed),
         }
     }
@@ -78,30 +82,30 @@ impl<M: Machine> ReplicaDigests<M> {
     /// Returns the local digests at `index`, or `None` if the state is past it or does not reach it
     /// in time.
     pub(crate) async fn report(&self, index: LogIndex) -> Option<Digests> {
-        let taken = match self.state.capture(index) {
-            Capture::Ready(taken) => taken,
-            Capture::Pending(later) => {
-                tokio::time::timeout(APPLY_TIMEOUT, later).await.ok()?.ok()?
+        let captured = match self.state.capture(index) {
+            Capture::Ready(captured) => captured,
+            Capture::Pending(receiver) => {
+                tokio::time::timeout(APPLY_TIMEOUT, receiver).await.ok()?.ok()?
             }
             Capture::Unavailable => return None,
         };
         let began = Instant::now();
-        let digests = self.state.digests(taken).await.ok()??;
+        let digests = self.state.digests(captured).await.ok()??;
         *self.last_duration.lock() = began.elapsed();
         *self.last_reported.lock() = Some(digests.clone());
         Some(digests)
     }
 
-    /// Quarantines the state because the majority's digests differ from `ours`. Ignores a verdict
+    /// Quarantines the state because the majority's digests differ from `local`. Ignores a verdict
     /// about any but the last reported digests, such as those of a previous process. Returns
     /// whether a quarantine began.
-    pub(crate) fn handle_verdict(&self, ours: &Digests, theirs: &Digests) -> bool {
-        let is_ours = self.last_reported.lock().as_ref() == Some(ours);
-        if !is_ours || ours == theirs || self.state.quarantine().is_active() {
+    pub(crate) fn handle_verdict(&self, local: &Digests, majority: &Digests) -> bool {
+        let is_last_reported = self.last_reported.lock().as_ref() == Some(local);
+        if !is_last_reported || local == majority || self.state.quarantine().is_active() {
             return false;
         }
         self.divergences.fetch_add(1, Ordering::Relaxed);
-        self.state.enter_quarantine(ours.divergence_from(theirs));
+        self.state.enter_quarantine(local.divergence_from(majority));
         true
     }
 
@@ -112,7 +116,7 @@ impl<M: Machine> ReplicaDigests<M> {
 
 pub(crate) fn digests_to_wire(digests: &Digests) -> wire::Digests {
     wire::Digests {
-        at: Some(codec::log_id_to_wire(&digests.at)),
+        at: Some(codec::log_id_to_wire(&digests.log_id)),
         chain: digests.chain.to_vec().into(),
         state: digests.state.to_vec().into(),
         program: BUILD_VERSION.to_owned(),
@@ -121,10 +125,10 @@ pub(crate) fn digests_to_wire(digests: &Digests) -> wire::Digests {
 
 pub(crate) fn digests_from_wire(from: Option<&wire::Digests>) -> Result<Digests, DecodeError> {
     let from = from.ok_or(DecodeError::Missing("digests"))?;
-    let at = from.at.as_ref().ok_or(DecodeError::Missing("at"))?;
-    let at = codec::log_id_from_wire(at);
+    let log_id = from.at.as_ref().ok_or(DecodeError::Missing("at"))?;
+    let log_id = codec::log_id_from_wire(log_id);
     Ok(Digests {
-        at,
+        log_id,
         chain: checksum_from_bytes(&from.chain)?,
         state: checksum_from_bytes(&from.state)?,
     })

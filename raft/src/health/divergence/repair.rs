@@ -21,7 +21,7 @@ pub(crate) struct Repair<M: Machine> {
     pub(crate) download: Arc<SnapshotDownload>,
     pub(crate) leadership: watch::Receiver<Leadership>,
     /// Delay between attempts.
-    pub(crate) pause: Duration,
+    pub(crate) retry_delay: Duration,
 }
 
 impl<M: Machine> Repair<M> {
@@ -29,13 +29,13 @@ impl<M: Machine> Repair<M> {
     pub(crate) async fn run(mut self) {
         let mut quarantine = self.state.quarantine().subscribe();
         loop {
-            let begun = quarantine.wait_for(Option::is_some).await.is_ok();
-            if !begun {
+            let is_quarantined = quarantine.wait_for(Option::is_some).await.is_ok();
+            if !is_quarantined {
                 return std::future::pending().await;
             }
             if let Err(error) = self.attempt().await {
                 tracing::debug!(%error, "cannot rebuild the state; retrying");
-                tokio::time::sleep(self.pause).await;
+                tokio::time::sleep(self.retry_delay).await;
             }
         }
     }
@@ -44,12 +44,12 @@ impl<M: Machine> Repair<M> {
         let Leadership::Following { leader, .. } = *self.leadership.borrow() else {
             return Err(io::Error::other("no leader is known"));
         };
-        let at_least = self.state.coverage().last.map_or(0, |last| last.index);
-        let received = self.dialer.fetch_snapshot(leader.0, at_least, &self.download).await?;
-        if received.image.head.coverage.last.map_or(0, |last| last.index) < at_least {
+        let min_index = self.state.position().last.map_or(0, |last| last.index);
+        let received = self.dialer.fetch_snapshot(leader.0, min_index, &self.download).await?;
+        if received.handle.head.position.last.map_or(0, |last| last.index) < min_index {
             return Err(io::Error::other("the leader's snapshot is too old"));
         }
-        let rebuilt = self.state.rebuild(received.image.clone(), &mut self.log).await;
+        let rebuilt = self.state.rebuild(received.handle.clone(), &mut self.log).await;
         received.discard();
         rebuilt
     }

@@ -10,7 +10,7 @@ pub(super) enum Verdict {
     /// All reported digests are equal.
     Agreed,
     /// These members differ from a majority of the voters.
-    Diverged { members: Vec<u64>, right: Digests },
+    Diverged { members: Vec<u64>, majority: Digests },
     /// The digests differ and none has a majority.
     Disputed,
 }
@@ -22,24 +22,30 @@ pub(super) fn compare_digests(
     reported: &BTreeMap<u64, Digests>,
 ) -> Verdict {
     let votes = |digests: &Digests| {
-        reported.iter().filter(|(id, theirs)| voters.contains(id) && *theirs == digests).count()
+        reported
+            .iter()
+            .filter(|(id, reported_digests)| voters.contains(id) && *reported_digests == digests)
+            .count()
     };
     let has_majority = |digests: &&Digests| votes(digests) * 2 > voters.len();
-    let Some(right) = reported.values().find(has_majority) else {
-        let mut different = reported.values();
-        let first = different.next();
-        return if different.all(|digests| Some(digests) == first) {
+    let Some(majority) = reported.values().find(has_majority) else {
+        let mut values = reported.values();
+        let first = values.next();
+        return if values.all(|digests| Some(digests) == first) {
             Verdict::Agreed
         } else {
             Verdict::Disputed
         };
     };
-    let members: Vec<u64> =
-        reported.iter().filter(|(_, theirs)| *theirs != right).map(|(id, _)| *id).collect();
+    let members: Vec<u64> = reported
+        .iter()
+        .filter(|(_, reported_digests)| *reported_digests != majority)
+        .map(|(id, _)| *id)
+        .collect();
     if members.is_empty() {
         Verdict::Agreed
     } else {
-        Verdict::Diverged { members, right: right.clone() }
+        Verdict::Diverged { members, majority: majority.clone() }
     }
 }
 
@@ -50,15 +56,15 @@ mod tests {
 
     fn check(voters: &[u64], reported: &[(u64, u8)], expected: Result<&[u64], ()>) {
         let digests = |state| Digests {
-            at: LogId::new(CommittedLeaderId::new(1), 9),
+            log_id: LogId::new(CommittedLeaderId::new(1), 9),
             chain: [7; 32],
             state: [state; 32],
         };
         let reported = reported.iter().map(|(id, state)| (*id, digests(*state))).collect();
         let found = match compare_digests(&voters.iter().copied().collect(), &reported) {
             Verdict::Agreed => Ok(Vec::new()),
-            Verdict::Diverged { members, right } => {
-                assert_eq!(right, digests(0));
+            Verdict::Diverged { members, majority } => {
+                assert_eq!(majority, digests(0));
                 Ok(members)
             }
             Verdict::Disputed => Err(()),
@@ -67,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn majority_of_the_voters_is_right() {
+    fn voter_majority_decides() {
         check(&[1, 2, 3], &[(1, 0), (2, 0), (3, 0)], Ok(&[]));
         check(&[1, 2, 3], &[(1, 0), (2, 0), (3, 1)], Ok(&[3]));
         check(&[1, 2, 3], &[(1, 1), (2, 0), (3, 0)], Ok(&[1]));

@@ -28,10 +28,10 @@ const SYNCS_PER_ELECTION: u32 = 8;
 /// Attempts per node, after which the normal election timeout takes over.
 const ROUNDS: u32 = 6;
 
-/// Returns the position of `me` among the candidates, or `None` if it is not a voter.
-fn rank(voters: &BTreeSet<u64>, leader: u64, dead: &BTreeSet<u64>, me: u64) -> Option<u32> {
+/// Returns the position of `own_id` among the candidates, or `None` if it is not a voter.
+fn rank(voters: &BTreeSet<u64>, leader: u64, dead: &BTreeSet<u64>, own_id: u64) -> Option<u32> {
     let mut order = voters.iter().filter(|id| **id != leader && !dead.contains(id));
-    order.position(|id| *id == me).and_then(|rank| u32::try_from(rank).ok())
+    order.position(|id| *id == own_id).and_then(|rank| u32::try_from(rank).ok())
 }
 
 /// Returns the delay of an attempt, counted from the end of the previous round.
@@ -64,8 +64,8 @@ impl<M: Machine> Failover<M> {
             if self.stall.is_stalled() || self.digests.divergence().is_some() {
                 return;
             }
-            let is_campaign = vote != current.vote;
-            if is_campaign && round == 0 {
+            let has_other_candidate = vote != current.vote;
+            if has_other_candidate && round == 0 {
                 continue;
             }
             self.counts.fast_elections.fetch_add(1, Ordering::Relaxed);
@@ -115,7 +115,7 @@ impl<M: Machine> Failover<M> {
         voters: &BTreeSet<u64>,
         current: &CurrentLeader,
     ) -> BTreeSet<u64> {
-        let before: Vec<u64> = voters
+        let lower_ids: Vec<u64> = voters
             .iter()
             .copied()
             .filter(|id| *id < self.id && *id != current.leader.node)
@@ -123,7 +123,7 @@ impl<M: Machine> Failover<M> {
         let read = move |state: &RaftState<Types<M>>| {
             let membership = state.membership_state.effective();
             let address = |id: u64| Some((id, membership.get_node(&id)?.addr.clone()));
-            before.into_iter().filter_map(address).collect::<Vec<_>>()
+            lower_ids.into_iter().filter_map(address).collect::<Vec<_>>()
         };
         let peers = self.read_core(read).await.unwrap_or_default();
         let probes = peers.into_iter().map(|(node, address)| async move {
@@ -161,7 +161,7 @@ mod tests {
 
     fn ranks(leader: u64, dead: &[u64]) -> Vec<Option<u32>> {
         let (voters, dead) = (BTreeSet::from([1, 2, 4, 5]), dead.iter().copied().collect());
-        (1..=5).map(|me| rank(&voters, leader, &dead, me)).collect()
+        (1..=5).map(|own_id| rank(&voters, leader, &dead, own_id)).collect()
     }
 
     #[test]

@@ -110,11 +110,11 @@ impl<M: Machine> Failover<M> {
             return;
         }
         let Some(current) = self.current_leader().await else { return };
-        let (is_old, is_known) = (
+        let (is_stale_term, is_already_dead) = (
             term <= current.vote.leader_id().term(),
             self.leader_contact.is_marked_dead(&current.vote),
         );
-        if is_old || is_known {
+        if is_stale_term || is_already_dead {
             return;
         }
         self.connections.wait_for_disconnect(current.leader, RESET_SKEW).await;
@@ -178,10 +178,10 @@ impl<M: Machine> Failover<M> {
         &self,
         read: impl FnOnce(&RaftState<Types<M>>) -> T + Send + 'static,
     ) -> Option<T> {
-        let (answer, found) = oneshot::channel();
-        let request = move |state: &RaftState<Types<M>>| drop(answer.send(read(state)));
+        let (sender, receiver) = oneshot::channel();
+        let request = move |state: &RaftState<Types<M>>| drop(sender.send(read(state)));
         self.raft.external_request(request).await.ok()?;
-        found.await.ok()
+        receiver.await.ok()
     }
 }
 

@@ -111,7 +111,7 @@ impl Prober {
             match self.network.probe(target.address.clone()).await {
                 Ok(socket) => {
                     match greet(&self.handshake, socket, target.node, &target.address).await {
-                        Ok(found) => return verdict(target, &found),
+                        Ok(hello) => return verdict(target, &hello),
                         // A process responded, but the handshake failed.
                         Err(status) if status.code() == Code::FailedPrecondition => {
                             return Verdict::Unknown;
@@ -137,12 +137,12 @@ impl Prober {
     }
 }
 
-fn verdict(target: &ProbeTarget, found: &wire::Hello) -> Verdict {
-    if found.node != target.node {
+fn verdict(target: &ProbeTarget, hello: &wire::Hello) -> Verdict {
+    if hello.node != target.node {
         return Verdict::Unknown;
     }
     match target.boot {
-        Some(boot) if boot != found.boot => Verdict::Dead,
+        Some(boot) if boot != hello.boot => Verdict::Dead,
         Some(_) | None => Verdict::Alive,
     }
 }
@@ -154,10 +154,10 @@ mod tests {
     #[test]
     fn verdict_needs_the_same_node() {
         let target = |boot| ProbeTarget { node: 1, boot, address: "a:1".to_owned() };
-        let found = |node, boot| wire::Hello { node, boot, ..wire::Hello::default() };
-        assert_eq!(verdict(&target(Some(7)), &found(1, 7)), Verdict::Alive);
-        assert_eq!(verdict(&target(Some(7)), &found(1, 8)), Verdict::Dead);
-        assert_eq!(verdict(&target(Some(7)), &found(2, 8)), Verdict::Unknown);
-        assert_eq!(verdict(&target(None), &found(1, 8)), Verdict::Alive);
+        let hello = |node, boot| wire::Hello { node, boot, ..wire::Hello::default() };
+        assert_eq!(verdict(&target(Some(7)), &hello(1, 7)), Verdict::Alive);
+        assert_eq!(verdict(&target(Some(7)), &hello(1, 8)), Verdict::Dead);
+        assert_eq!(verdict(&target(Some(7)), &hello(2, 8)), Verdict::Unknown);
+        assert_eq!(verdict(&target(None), &hello(1, 8)), Verdict::Alive);
     }
 }

@@ -64,7 +64,7 @@ pub(super) struct Frame {
 }
 
 /// Encodes a segment's header block.
-pub(super) fn block(journal: u64, slot: u32) -> Vec<u8> {
+pub(super) fn header_block(journal: u64, slot: u32) -> Vec<u8> {
     let mut block = FILE_MAGIC.to_vec();
     block.extend_from_slice(&VERSION.to_be_bytes());
     block.extend_from_slice(&journal.to_be_bytes());
@@ -77,23 +77,23 @@ pub(super) fn block(journal: u64, slot: u32) -> Vec<u8> {
 }
 
 /// Checks that a segment's header block is intact and has this journal id and slot.
-pub(super) fn check_block(found: &[u8], journal: u64, slot: u32) -> Result<(), DecodeError> {
-    let wrong = |what| Err(DecodeError::Segment(what));
-    let Some(found) = found.get(..HEADER_BLOCK_BYTES) else { return wrong("it is truncated") };
+pub(super) fn check_header_block(found: &[u8], journal: u64, slot: u32) -> Result<(), DecodeError> {
+    let invalid = |reason| Err(DecodeError::Segment(reason));
+    let Some(found) = found.get(..HEADER_BLOCK_BYTES) else { return invalid("it is truncated") };
     if found[..16] != *FILE_MAGIC {
-        return wrong("it is not a journal segment");
+        return invalid("it is not a journal segment");
     }
     let version = found[16..20].try_into().expect("a version has 4 bytes");
     codec::check_version(u32::from_be_bytes(version), VERSION)?;
-    if found == block(journal, slot) {
+    if found == header_block(journal, slot) {
         return Ok(());
     }
     let mut cleared = found.to_vec();
     let checksum: Vec<u8> = cleared.splice(32..36, [0; 4]).collect();
     if crc32fast::hash(&cleared).to_be_bytes() == checksum[..] {
-        wrong("it belongs to another log")
+        invalid("it belongs to another log")
     } else {
-        wrong("its first block is damaged")
+        invalid("its first block is damaged")
     }
 }
 
@@ -155,20 +155,20 @@ fn frame(segment: &[u8], journal: u64, offset: usize) -> Option<Frame> {
     if head[..4] != FRAME_MAGIC {
         return None;
     }
-    let short = |at: usize| u32::from_be_bytes(head[at..at + 4].try_into().expect("4 bytes"));
-    let long = |at: usize| u64::from_be_bytes(head[at..at + 8].try_into().expect("8 bytes"));
-    if header_checksum(journal, offset as u64, &head[..FRAME_HEADER_BYTES - 4]) != short(36) {
+    let read_u32 = |at: usize| u32::from_be_bytes(head[at..at + 4].try_into().expect("4 bytes"));
+    let read_u64 = |at: usize| u64::from_be_bytes(head[at..at + 8].try_into().expect("8 bytes"));
+    if header_checksum(journal, offset as u64, &head[..FRAME_HEADER_BYTES - 4]) != read_u32(36) {
         return None;
     }
-    let kind = match short(24) {
+    let kind = match read_u32(24) {
         1 => Kind::Group,
         2 => Kind::Seal,
         _ => return None,
     };
     let start = offset + FRAME_HEADER_BYTES;
-    let payload = start..start.checked_add(usize::try_from(short(4)).ok()?)?;
-    let is_whole = crc32fast::hash(segment.get(payload.clone())?) == short(28);
-    is_whole.then_some(Frame { generation: long(8), sequence: long(16), kind, payload })
+    let payload = start..start.checked_add(usize::try_from(read_u32(4)).ok()?)?;
+    let is_intact = crc32fast::hash(segment.get(payload.clone())?) == read_u32(28);
+    is_intact.then_some(Frame { generation: read_u64(8), sequence: read_u64(16), kind, payload })
 }
 
 /// Decodes the records of a frame.
@@ -187,7 +187,7 @@ mod tests {
         let mut group = Vec::new();
         begin(&mut group, &[Record::Truncate { first: 9 }]);
         finish(&mut group, POSITION, sequence, Kind::Group);
-        [block(5, 1), group, vec![0; 64]].concat()
+        [header_block(5, 1), group, vec![0; 64]].concat()
     }
 
     /// Bytes written by a released version must always decode.
@@ -219,17 +219,17 @@ mod tests {
 
     #[test]
     fn header_block_is_verified() {
-        let good = block(5, 1);
-        check_block(&good, 5, 1).unwrap();
-        check_block(&good, 5, 0).unwrap_err();
-        check_block(&good, 6, 1).unwrap_err();
+        let good = header_block(5, 1);
+        check_header_block(&good, 5, 1).unwrap();
+        check_header_block(&good, 5, 0).unwrap_err();
+        check_header_block(&good, 6, 1).unwrap_err();
         for position in 0..HEADER_BLOCK_BYTES {
             let mut flipped = good.clone();
             flipped[position] ^= 1;
-            check_block(&flipped, 5, 1).unwrap_err();
+            check_header_block(&flipped, 5, 1).unwrap_err();
         }
         let newer = [&good[..16], &2_u32.to_be_bytes(), &good[20..]].concat();
-        let found = check_block(&newer, 5, 1);
+        let found = check_header_block(&newer, 5, 1);
         assert_eq!(found, Err(DecodeError::Version { found: 2, known: 1 }));
     }
 }

@@ -1,5 +1,5 @@
 //! The write-ahead journal in front of the log's database. A database commit takes several
-//! scattered writes, whereas a journal group takes one write and one fsync to a preallocated file.
+//! scattered writes, whereas a group commit takes one write and one fsync to a preallocated file.
 //!
 //! There are two segments, `raft-log-0.journal` and `raft-log-1.journal`. The writer fills one
 //! while the flusher makes the other's contents durable in the database. The same transaction gives
@@ -45,7 +45,7 @@ const READ_BYTES: usize = 64 << 10;
 /// The database's position in the journal. It is written in the same transaction as the records
 /// that it covers.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Checkpoint {
+pub(crate) struct JournalCheckpoint {
     /// Random id of the journal that belongs to this database.
     pub(crate) journal: u64,
     /// Sequence number of the last group in the database.
@@ -54,7 +54,7 @@ pub(crate) struct Checkpoint {
     pub(crate) generations: [u64; SEGMENTS],
 }
 
-impl Checkpoint {
+impl JournalCheckpoint {
     /// Gives both segments new generations, so that they are reused in slot order.
     pub(crate) fn recycle_all(&mut self) {
         let [one, two] = self.generations;
@@ -120,8 +120,8 @@ pub(crate) fn was_used(disk: &dyn Disk, log: &Path) -> Result<bool, StartError> 
     if !disk.has_content(&path).map_err(|source| StartError::Io { path, source })? {
         return Ok(false);
     }
-    let image = Segment::open(disk, log, 0)?.read()?;
-    Ok(image.iter().skip(frame::HEADER_BLOCK_BYTES).any(|byte| *byte != 0))
+    let bytes = Segment::open(disk, log, 0)?.read()?;
+    Ok(bytes.iter().skip(frame::HEADER_BLOCK_BYTES).any(|byte| *byte != 0))
 }
 
 fn slot_number(slot: usize) -> u32 {
@@ -135,7 +135,7 @@ impl Segments {
         disk: &dyn Disk,
         log: &Path,
         bytes: usize,
-    ) -> Result<(Self, Checkpoint), StartError> {
+    ) -> Result<(Self, JournalCheckpoint), StartError> {
         let journal = runtime::random();
         for slot in 0..SEGMENTS {
             let path = path_of(log, slot);
@@ -147,7 +147,7 @@ impl Segments {
             drop(file);
             disk.rename(&unfinished, &path).map_err(io)?;
         }
-        let checkpoint = Checkpoint { journal, applied: 0, generations: [1, 2] };
+        let checkpoint = JournalCheckpoint { journal, applied: 0, generations: [1, 2] };
         Ok((Self::open(disk, log, bytes)?, checkpoint))
     }
 
@@ -172,19 +172,25 @@ impl Segments {
 
     /// Returns the records after `checkpoint` and the last sequence number. Fails on any
     /// corruption.
-    pub(crate) fn tail(&self, checkpoint: &Checkpoint) -> Result<(Vec<Record>, u64), StartError> {
-        let Tail { records, last, damage } = self.up_to_damage(checkpoint)?;
+    pub(crate) fn tail(
+        &self,
+        checkpoint: &JournalCheckpoint,
+    ) -> Result<(Vec<Record>, u64), StartError> {
+        let Tail { records, last, damage } = self.read_until_damage(checkpoint)?;
         damage.map_or(Ok((records, last)), Err)
     }
 
     /// Like `tail`, but returns the intact records together with the corruption, for offline tools.
-    pub(crate) fn up_to_damage(&self, checkpoint: &Checkpoint) -> Result<Tail, StartError> {
-        let mut images = Vec::new();
+    pub(crate) fn read_until_damage(
+        &self,
+        checkpoint: &JournalCheckpoint,
+    ) -> Result<Tail, StartError> {
+        let mut contents = Vec::new();
         for (slot, segment) in self.files.iter().enumerate() {
-            let image = segment.read()?;
-            frame::check_block(&image, checkpoint.journal, slot_number(slot))
+            let bytes = segment.read()?;
+            frame::check_header_block(&bytes, checkpoint.journal, slot_number(slot))
                 .map_err(|error| corrupt(&segment.path, error))?;
-            images.push(image);
+            contents.push(bytes);
         }
         let watermark = self.watermark.filter(|written| written.journal == checkpoint.journal);
         if watermark
@@ -192,7 +198,7 @@ impl Segments {
         {
             return Err(corrupt(&self.log, "it is older than its journal"));
         }
-        let (records, last, damage) = match recovery::tail(&images, checkpoint) {
+        let (records, last, damage) = match recovery::tail(&contents, checkpoint) {
             Ok((records, last)) => (
                 records,
                 last,
@@ -218,7 +224,7 @@ impl Segments {
     fn check_watermark(
         &self,
         written: Watermark,
-        checkpoint: &Checkpoint,
+        checkpoint: &JournalCheckpoint,
         last: u64,
     ) -> Option<StartError> {
         let slot = checkpoint.generations.iter().position(|it| *it == written.generation)?;
@@ -241,7 +247,7 @@ pub(crate) struct Tail {
 
 fn write_empty(file: &dyn File, journal: u64, slot: usize, bytes: usize) -> io::Result<()> {
     file.set_len(0)?;
-    file.write(0, &frame::block(journal, slot_number(slot)))?;
+    file.write(0, &frame::header_block(journal, slot_number(slot)))?;
     let zeros = vec![0; ZERO_FILL_BYTES.min(bytes)];
     let mut offset = frame::HEADER_BLOCK_BYTES;
     while offset < bytes {
@@ -269,15 +275,15 @@ impl Segment {
         let length = usize::try_from(self.len).map_err(|error| io(io::Error::other(error)))?;
         // Copy only non-zero pieces: untouched zero pages use no memory, and a new segment is
         // mostly zeros.
-        let (mut image, mut buffer) = (vec![0; length], vec![0; READ_BYTES.min(length)]);
-        for (offset, piece) in (0..).step_by(READ_BYTES).zip(image.chunks_mut(READ_BYTES)) {
-            let read = &mut buffer[..piece.len()];
+        let (mut bytes, mut buffer) = (vec![0; length], vec![0; READ_BYTES.min(length)]);
+        for (offset, chunk) in (0..).step_by(READ_BYTES).zip(bytes.chunks_mut(READ_BYTES)) {
+            let read = &mut buffer[..chunk.len()];
             self.file.read(offset, read).map_err(io)?;
-            if read != piece {
-                piece.copy_from_slice(read);
+            if read != chunk {
+                chunk.copy_from_slice(read);
             }
         }
-        Ok(image.into())
+        Ok(bytes.into())
     }
 }
 
@@ -299,7 +305,7 @@ impl Journal {
     pub(crate) fn new(
         disk: &dyn Disk,
         segments: Segments,
-        checkpoint: &Checkpoint,
+        checkpoint: &JournalCheckpoint,
     ) -> Result<Self, StartError> {
         let path = watermark::path_of(&segments.log);
         let journal = Self {

@@ -82,16 +82,16 @@ impl Record {
     }
 
     fn decode_next(bytes: &mut Bytes) -> Result<Self, DecodeError> {
-        let short = || DecodeError::Encoding("a journal record is truncated".to_owned());
+        let truncated = || DecodeError::Encoding("a journal record is truncated".to_owned());
         let head: [u8; RECORD_HEADER_BYTES] = match bytes.get(..RECORD_HEADER_BYTES) {
             Some(head) => head.try_into().expect("it has this length"),
-            None => return Err(short()),
+            None => return Err(truncated()),
         };
         let [kind, length @ .., _, _, _, _, _, _, _, _] = head;
         let number = head[5..].try_into().expect("8 bytes are left");
         let (length, number) = (u32::from_be_bytes(length) as usize, u64::from_be_bytes(number));
         if bytes.len() - RECORD_HEADER_BYTES < length {
-            return Err(short());
+            return Err(truncated());
         }
         let mut body = bytes.split_to(RECORD_HEADER_BYTES + length).split_off(RECORD_HEADER_BYTES);
         Ok(match kind {
@@ -102,7 +102,7 @@ impl Record {
             5 => Self::Committed(body),
             6 => {
                 let key = usize::try_from(number).ok().filter(|key| *key <= body.len());
-                let key = body.split_to(key.ok_or_else(short)?);
+                let key = body.split_to(key.ok_or_else(truncated)?);
                 Self::Meta { key, row: body }
             }
             other => {

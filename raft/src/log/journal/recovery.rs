@@ -7,7 +7,7 @@
 use bytes::Bytes;
 
 use super::frame::{self, Kind};
-use super::{Checkpoint, Record, SEGMENTS};
+use super::{JournalCheckpoint, Record, SEGMENTS};
 
 /// Corruption of the journal.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,12 +21,12 @@ pub(super) struct Damage {
 
 /// Returns the records after `checkpoint` and the sequence number of their last group.
 pub(super) fn tail(
-    images: &[Bytes],
-    checkpoint: &Checkpoint,
+    segments: &[Bytes],
+    checkpoint: &JournalCheckpoint,
 ) -> Result<(Vec<Record>, u64), Damage> {
     let newest = checkpoint.generations.iter().max().copied().unwrap_or_default();
     let (mut found, mut records) = (Vec::new(), Vec::new());
-    for (slot, image) in images.iter().enumerate() {
+    for (slot, image) in segments.iter().enumerate() {
         for frame in frame::frames(image, checkpoint.journal) {
             if frame.generation > newest {
                 let reason = "it is newer than the log database, which is an old copy".to_owned();
@@ -44,14 +44,16 @@ pub(super) fn tail(
         let next = last + 1;
         let reason = match frame.kind {
             Kind::Group if frame.sequence <= checkpoint.applied => continue,
-            Kind::Group if frame.sequence == next => match frame::records(&images[slot], &frame) {
-                Ok(group) => {
-                    records.extend(group);
-                    last = next;
-                    continue;
+            Kind::Group if frame.sequence == next => {
+                match frame::records(&segments[slot], &frame) {
+                    Ok(group) => {
+                        records.extend(group);
+                        last = next;
+                        continue;
+                    }
+                    Err(error) => error.to_string(),
                 }
-                Err(error) => error.to_string(),
-            },
+            }
             Kind::Group => {
                 // A gap before the first frame of a segment is at the end of the other one.
                 if frame.payload.start == frame::HEADER_BLOCK_BYTES + frame::FRAME_HEADER_BYTES {
@@ -88,17 +90,17 @@ mod tests {
 
     impl Slot {
         fn new() -> Self {
-            let mut image = frame::block(JOURNAL, 0);
+            let mut image = frame::header_block(JOURNAL, 0);
             image.resize(SIZE, 0);
             Self { image, end: HEADER_BLOCK_BYTES }
         }
 
         fn put(&mut self, generation: u64, sequence: u64, kind: Kind) -> usize {
-            let place = FramePosition { journal: JOURNAL, generation, offset: self.end as u64 };
+            let position = FramePosition { journal: JOURNAL, generation, offset: self.end as u64 };
             let records = [Record::Entry { index: sequence, row: vec![0xAA; 30].into() }];
             let mut bytes = Vec::new();
             frame::begin(&mut bytes, if kind == Kind::Group { &records } else { &[] });
-            frame::finish(&mut bytes, place, sequence, kind);
+            frame::finish(&mut bytes, position, sequence, kind);
             let end = self.end + bytes.len();
             self.image[self.end..end].copy_from_slice(&bytes);
             end
@@ -121,14 +123,14 @@ mod tests {
         }
     }
 
-    fn checkpoint_at(applied: u64, generations: [u64; 2]) -> Checkpoint {
-        Checkpoint { journal: JOURNAL, applied, generations }
+    fn checkpoint_at(applied: u64, generations: [u64; 2]) -> JournalCheckpoint {
+        JournalCheckpoint { journal: JOURNAL, applied, generations }
     }
 
     /// Returns the sequence numbers of the groups after the checkpoint.
-    fn read(one: &[u8], two: &[u8], checkpoint: &Checkpoint) -> Result<Vec<u64>, Damage> {
-        let images = [Bytes::copy_from_slice(one), Bytes::copy_from_slice(two)];
-        let (records, last) = tail(&images, checkpoint)?;
+    fn read(one: &[u8], two: &[u8], checkpoint: &JournalCheckpoint) -> Result<Vec<u64>, Damage> {
+        let segments = [Bytes::copy_from_slice(one), Bytes::copy_from_slice(two)];
+        let (records, last) = tail(&segments, checkpoint)?;
         let index = |record: &Record| match record {
             Record::Entry { index, .. } => *index,
             other => panic!("{other:?}"),
@@ -141,7 +143,7 @@ mod tests {
     #[test]
     fn groups_continue_in_the_other_segment() {
         let (one, two) = (Slot::groups(3, 1..=4), Slot::groups(4, 5..=6));
-        let both = |checkpoint: &Checkpoint| read(&one.image, &two.image, checkpoint);
+        let both = |checkpoint: &JournalCheckpoint| read(&one.image, &two.image, checkpoint);
         assert_eq!(both(&checkpoint_at(0, [3, 4])), Ok(vec![1, 2, 3, 4, 5, 6]));
         assert_eq!(both(&checkpoint_at(4, [3, 4])), Ok(vec![5, 6]));
         assert_eq!(both(&checkpoint_at(6, [3, 4])), Ok(vec![]));
@@ -192,32 +194,32 @@ mod tests {
         let other = Slot::new();
         let unsealed = slot.image.clone();
         slot.put(3, 4, Kind::Seal);
-        for place in HEADER_BLOCK_BYTES..SIZE {
+        for position in HEADER_BLOCK_BYTES..SIZE {
             let mut image = slot.image.clone();
-            image[place] ^= 0x40;
+            image[position] ^= 0x40;
             let found = read(&image, &other.image, &checkpoint_at(0, [3, 4]));
-            if place < slot.end && is_in_a_group(place) {
-                assert!(found.is_err(), "{place}: {found:?}");
+            if position < slot.end && is_in_a_group(position) {
+                assert!(found.is_err(), "{position}: {found:?}");
                 // Damage to groups that are already in the database is harmless.
                 assert_eq!(read(&image, &other.image, &checkpoint_at(4, [3, 4])), Ok(vec![]));
             } else {
-                assert_eq!(found, Ok(vec![1, 2, 3, 4]), "{place}");
+                assert_eq!(found, Ok(vec![1, 2, 3, 4]), "{position}");
             }
             let mut image = unsealed.clone();
-            image[place] ^= 0x40;
+            image[position] ^= 0x40;
             let found = read(&image, &other.image, &checkpoint_at(0, [3, 4]));
-            if place < last && is_in_a_group(place) {
-                assert!(found.is_err(), "{place}: {found:?}");
+            if position < last && is_in_a_group(position) {
+                assert!(found.is_err(), "{position}: {found:?}");
             } else {
                 let found = found.unwrap();
-                assert!(found == [1, 2, 3, 4] || found == [1, 2, 3], "{place}: {found:?}");
+                assert!(found == [1, 2, 3, 4] || found == [1, 2, 3], "{position}: {found:?}");
             }
         }
     }
 
     /// Returns false for padding: a group of 83 bytes is padded to 88.
-    fn is_in_a_group(place: usize) -> bool {
-        (place - HEADER_BLOCK_BYTES) % 88 < 83
+    fn is_in_a_group(position: usize) -> bool {
+        (position - HEADER_BLOCK_BYTES) % 88 < 83
     }
 
     #[test]

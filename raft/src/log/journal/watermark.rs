@@ -40,8 +40,9 @@ impl Watermark {
             return Ok(None);
         }
         file.read(0, &mut bytes).map_err(io)?;
-        let long = |at: usize| u64::from_be_bytes(bytes[at..at + 8].try_into().expect("8 bytes"));
-        let found = Self { journal: long(0), generation: long(8), sequence: long(16) };
+        let read_u64 =
+            |at: usize| u64::from_be_bytes(bytes[at..at + 8].try_into().expect("8 bytes"));
+        let found = Self { journal: read_u64(0), generation: read_u64(8), sequence: read_u64(16) };
         Ok((found.encode() == bytes).then_some(found))
     }
 

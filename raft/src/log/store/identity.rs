@@ -17,31 +17,31 @@ use crate::membership::peers::StoreIds;
 impl<M: Machine> LogStore<M> {
     /// Returns the identity of the directory's owner, if it has one.
     pub(crate) fn identity(&self) -> Option<wire::Identity> {
-        self.shared.memory.read().identity.clone()
+        self.shared.cache.read().identity.clone()
     }
 
     /// Stores the identity. It becomes visible only once it is durable.
     pub(crate) async fn set_identity(&self, identity: wire::Identity) -> io::Result<()> {
         self.write(Change::Meta(IDENTITY, identity.encode_to_vec().into())).await?;
-        self.shared.memory.write().identity = Some(identity);
+        self.shared.cache.write().identity = Some(identity);
         Ok(())
     }
 
     /// Returns the directory's store id, if it has one.
     pub(crate) fn store_id(&self) -> Option<u64> {
-        self.shared.memory.read().store
+        self.shared.cache.read().store
     }
 
     /// Stores the directory's store id. It becomes visible only once it is durable.
     pub(crate) async fn set_store_id(&self, store: u64) -> io::Result<()> {
         self.write(Change::Meta(STORE, store.to_be_bytes().to_vec().into())).await?;
-        self.shared.memory.write().store = Some(store);
+        self.shared.cache.write().store = Some(store);
         Ok(())
     }
 
     /// Returns the members' store ids as they were when the log was opened.
     pub(crate) fn store_ids(&self) -> StoreIds {
-        self.shared.memory.read().stores.clone()
+        self.shared.cache.read().stores.clone()
     }
 
     /// Stores the members' store ids durably.
@@ -59,6 +59,6 @@ impl<M: Machine> LogStore<M> {
 
     /// Returns the newest membership, committed or not, that the log held when it was opened.
     pub(crate) fn membership(&self) -> Option<Membership> {
-        self.shared.memory.read().membership.clone()
+        self.shared.cache.read().membership.clone()
     }
 }

@@ -20,7 +20,7 @@ use crate::membership::peers::StoreIds;
 pub(super) struct LogCache<M: Machine> {
     entries: BTreeMap<u64, Entry<M>>,
     /// Total size of `entries`, limited by `cache_bytes`.
-    cached: u64,
+    cached_bytes: u64,
     cache_bytes: u64,
     /// Cumulative size at the end of each retained entry, starting with index `base`.
     ends: VecDeque<u64>,
@@ -45,9 +45,9 @@ impl<M: Machine> LogCache<M> {
         path: &Path,
         cache_bytes: usize,
     ) -> Result<Self, StartError> {
-        let mut memory = Self {
+        let mut cache = Self {
             entries: BTreeMap::new(),
-            cached: 0,
+            cached_bytes: 0,
             cache_bytes: cache_bytes as u64,
             ends: VecDeque::new(),
             base: 0,
@@ -61,19 +61,19 @@ impl<M: Machine> LogCache<M> {
             store: stored.store,
             stores: stored.stores,
         };
-        let first = memory.first();
+        let first = cache.first();
         for (expected, entry) in (first..).zip(stored.entries) {
             if entry.index() != expected {
                 let reason = format!("entry {expected} is missing before {}", entry.index());
                 return Err(database::corrupt(path, reason));
             }
             if let EntryPayload::Membership(membership) = &entry.payload {
-                memory.membership = Some(membership.clone());
+                cache.membership = Some(membership.clone());
             }
-            memory.insert(entry);
-            memory.evict(u64::MAX);
+            cache.insert(entry);
+            cache.evict(u64::MAX);
         }
-        Ok(memory)
+        Ok(cache)
     }
 
     pub(super) fn has_history(&self) -> bool {
@@ -138,7 +138,7 @@ impl<M: Machine> LogCache<M> {
         }
         let bytes = size::<M>(&entry) as u64;
         self.ends.push_back(self.total() + bytes);
-        self.cached += bytes;
+        self.cached_bytes += bytes;
         self.last = Some(entry.log_id);
         self.entries.insert(index, entry);
     }
@@ -146,12 +146,12 @@ impl<M: Machine> LogCache<M> {
     /// Evicts the oldest entries until the cache fits its limit. Only entries below `stored`, which
     /// the database has, are evicted.
     pub(super) fn evict(&mut self, stored: u64) {
-        while self.cached > self.cache_bytes
+        while self.cached_bytes > self.cache_bytes
             && self.entries.len() > 1
             && let Some(oldest) = self.entries.first_entry()
             && *oldest.key() < stored
         {
-            self.cached -= size::<M>(&oldest.remove()) as u64;
+            self.cached_bytes -= size::<M>(&oldest.remove()) as u64;
         }
     }
 
@@ -167,7 +167,7 @@ impl<M: Machine> LogCache<M> {
     fn drop_from(&mut self, first: u64) {
         self.ends.truncate(to_usize(first.saturating_sub(self.base)));
         for entry in self.entries.split_off(&first).into_values() {
-            self.cached -= size::<M>(&entry) as u64;
+            self.cached_bytes -= size::<M>(&entry) as u64;
         }
     }
 
@@ -181,7 +181,7 @@ impl<M: Machine> LogCache<M> {
         while let Some(oldest) = self.entries.first_entry()
             && *oldest.key() <= last
         {
-            self.cached -= size::<M>(&oldest.remove()) as u64;
+            self.cached_bytes -= size::<M>(&oldest.remove()) as u64;
         }
         self.last = self.last.filter(|at| at.index > last);
     }

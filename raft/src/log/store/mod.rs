@@ -50,7 +50,7 @@ pub(crate) struct LogStore<M: Machine> {
 }
 
 struct Shared<M: Machine> {
-    memory: RwLock<LogCache<M>>,
+    cache: RwLock<LogCache<M>>,
     queue: mpsc::UnboundedSender<Request<M>>,
     /// The newest commit index, which the writer includes in its next group.
     committed: Arc<Mutex<Option<Bytes>>>,
@@ -58,7 +58,7 @@ struct Shared<M: Machine> {
     budget: Arc<Semaphore>,
     budget_kib: u32,
     append_bytes: usize,
-    times: Arc<Mutex<CommitTimes>>,
+    commit_times: Arc<Mutex<CommitTimes>>,
     rows: Arc<Rows>,
     executor: Arc<dyn Executor>,
     /// Whether this directory has ever stored a vote or an entry.
@@ -81,9 +81,9 @@ impl<M: Machine> LogStore<M> {
         let disk = environment.disk.as_ref();
         let OpenedLog { database, journal, checkpoint, stored } =
             files::open::<M>(disk, path, limits.journal_bytes)?;
-        let memory = LogCache::from_stored(stored, path, limits.cache_bytes)?;
-        let rows = Arc::new(Rows::new(database, memory.end()));
-        let times = Arc::new(Mutex::new(CommitTimes::default()));
+        let cache = LogCache::from_stored(stored, path, limits.cache_bytes)?;
+        let rows = Arc::new(Rows::new(database, cache.end()));
+        let commit_times = Arc::new(Mutex::new(CommitTimes::default()));
         let (queue, requests) = mpsc::unbounded_channel();
         let committed = Arc::new(Mutex::new(None));
         let (flusher, flush_requests) = mpsc::unbounded_channel();
@@ -97,7 +97,7 @@ impl<M: Machine> LogStore<M> {
             commit_bytes: limits.commit_bytes,
             disk: environment.disk.clone(),
             fatal: environment.fatal.clone(),
-            times: times.clone(),
+            times: commit_times.clone(),
             flusher,
             recycled,
             pending: PendingChanges::default(),
@@ -118,14 +118,14 @@ impl<M: Machine> LogStore<M> {
             .map_err(|source| StartError::Io { path: path.to_owned(), source })?;
         let budget_kib = kib(limits.queue_bytes).max(1);
         let shared = Shared {
-            has_history: Arc::new(memory.has_history().into()),
-            memory: memory.into(),
+            has_history: Arc::new(cache.has_history().into()),
+            cache: cache.into(),
             queue,
             committed,
             budget: Arc::new(Semaphore::new(budget_kib as usize)),
             budget_kib,
             append_bytes: limits.append_bytes,
-            times,
+            commit_times,
             rows,
             executor: environment.executor.clone(),
         };
@@ -134,38 +134,38 @@ impl<M: Machine> LogStore<M> {
 
     /// Returns the last purged entry.
     pub(crate) fn purged(&self) -> Option<LogId> {
-        self.shared.memory.read().purged
+        self.shared.cache.read().purged
     }
 
     /// Returns the lowest index that was not purged.
     pub(crate) fn first_index(&self) -> u64 {
-        self.shared.memory.read().first()
+        self.shared.cache.read().first()
     }
 
     /// Returns the total size of the retained entries after `index`.
     pub(crate) fn bytes_after(&self, index: Option<u64>) -> u64 {
-        self.shared.memory.read().bytes_after(index)
+        self.shared.cache.read().bytes_after(index)
     }
 
     /// Returns the lowest index whose later entries take at most `bytes`, or `None` if the whole
     /// log does.
     pub(crate) fn purge_index_for(&self, bytes: u64) -> Option<u64> {
-        self.shared.memory.read().purge_index_for(bytes)
+        self.shared.cache.read().purge_index_for(bytes)
     }
 
     /// Returns the median duration of recent group commits.
     pub(crate) fn commit_p50(&self) -> Option<Duration> {
-        self.shared.times.lock().p50()
+        self.shared.commit_times.lock().p50()
     }
 
     /// Returns the 99th percentile of the duration of recent group commits.
     pub(crate) fn commit_p99(&self) -> Option<Duration> {
-        self.shared.times.lock().p99()
+        self.shared.commit_times.lock().p99()
     }
 
     /// Returns the start of the write in progress, if any.
     pub(crate) fn writing_since(&self) -> Option<Instant> {
-        self.shared.times.lock().writing_since
+        self.shared.commit_times.lock().writing_since
     }
 
     /// Writes what is queued and closes the file. Later writes fail.
@@ -220,22 +220,22 @@ impl<M: Machine> RaftLogReader<Types<M>> for LogStore<M> {
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         let (start, end) = half_open(&range);
-        let (old, cached) = {
-            let memory = self.shared.memory.read();
-            let end = end.min(memory.end());
+        let (evicted, cached) = {
+            let cache = self.shared.cache.read();
+            let end = end.min(cache.end());
             if start >= end {
                 return Ok(Vec::new());
             }
-            let cached: Vec<Entry<M>> = memory.range(start..end).cloned().collect();
-            (start.max(memory.first())..end.min(memory.first_cached()), cached)
+            let cached: Vec<Entry<M>> = cache.range(start..end).cloned().collect();
+            (start.max(cache.first())..end.min(cache.first_cached()), cached)
         };
-        let mut entries = self.read_evicted(old, usize::MAX).await?;
+        let mut entries = self.read_evicted(evicted, usize::MAX).await?;
         entries.extend(cached);
         Ok(entries)
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        Ok(self.shared.memory.read().vote)
+        Ok(self.shared.cache.read().vote)
     }
 
     /// Returns as many entries as fit one message, but at least one. Returns none if `start` is
@@ -243,14 +243,14 @@ impl<M: Machine> RaftLogReader<Types<M>> for LogStore<M> {
     /// can ask for that after openraft has already switched to a snapshot.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry<M>>> {
         let limit = self.shared.append_bytes;
-        let old = {
-            let memory = self.shared.memory.read();
-            if start < memory.first() || start >= end {
+        let evicted = {
+            let cache = self.shared.cache.read();
+            if start < cache.first() || start >= end {
                 return Ok(Vec::new());
             }
-            if start >= memory.first_cached() {
+            if start >= cache.first_cached() {
                 let (mut entries, mut bytes) = (Vec::new(), 0);
-                for entry in memory.range(start..end) {
+                for entry in cache.range(start..end) {
                     bytes += size::<M>(entry);
                     if bytes > limit && !entries.is_empty() {
                         break;
@@ -259,12 +259,12 @@ impl<M: Machine> RaftLogReader<Types<M>> for LogStore<M> {
                 }
                 return Ok(entries);
             }
-            start..end.min(memory.end()).min(memory.first_cached())
+            start..end.min(cache.end()).min(cache.first_cached())
         };
-        let entries = self.read_evicted(old, limit).await?;
+        let entries = self.read_evicted(evicted, limit).await?;
         // The first entries may have been purged during the read.
-        let is_whole = entries.first().is_some_and(|entry| entry.index() == start);
-        Ok(if is_whole { entries } else { Vec::new() })
+        let is_contiguous = entries.first().is_some_and(|entry| entry.index() == start);
+        Ok(if is_contiguous { entries } else { Vec::new() })
     }
 }
 
@@ -292,8 +292,8 @@ impl<M: Machine> RaftLogStorage<Types<M>> for LogStore<M> {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<Types<M>>> {
-        let memory = self.shared.memory.read();
-        Ok(LogState { last_purged_log_id: memory.purged, last_log_id: memory.last() })
+        let cache = self.shared.cache.read();
+        Ok(LogState { last_purged_log_id: cache.purged, last_log_id: cache.last() })
     }
 
     async fn get_log_reader(&mut self) -> Self {
@@ -306,7 +306,7 @@ impl<M: Machine> RaftLogStorage<Types<M>> for LogStore<M> {
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         self.shared.has_history.store(true, Ordering::Release);
         let row = codec::vote_to_wire(vote).encode_to_vec().into();
-        let durable = self.shared.memory.read().vote;
+        let durable = self.shared.cache.read().vote;
         if vote.is_committed()
             && durable.is_some_and(|vote_before| is_same_candidate(&vote_before, vote))
         {
@@ -315,14 +315,14 @@ impl<M: Machine> RaftLogStorage<Types<M>> for LogStore<M> {
         } else {
             self.write(Change::Vote(row)).await?;
         }
-        self.shared.memory.write().vote = Some(*vote);
+        self.shared.cache.write().vote = Some(*vote);
         Ok(())
     }
 
     /// Defers the write to the next group. If it is lost, a restarted node learns the commit index
     /// from the leader again.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
-        self.shared.memory.write().committed = committed;
+        self.shared.cache.write().committed = committed;
         if let Some(committed) = committed {
             let id = codec::log_id_to_wire(&committed).encode_to_vec().into();
             *self.shared.committed.lock() = Some(id);
@@ -331,7 +331,7 @@ impl<M: Machine> RaftLogStorage<Types<M>> for LogStore<M> {
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
-        Ok(self.shared.memory.read().committed)
+        Ok(self.shared.cache.read().committed)
     }
 
     async fn append<I>(&mut self, entries: I, flushed: IOFlushed<Types<M>>) -> io::Result<()>
@@ -348,18 +348,18 @@ impl<M: Machine> RaftLogStorage<Types<M>> for LogStore<M> {
         self.shared.has_history.store(true, Ordering::Release);
         let permit = self.permit(records.iter().map(Record::len).sum()).await?;
         {
-            let mut memory = self.shared.memory.write();
+            let mut cache = self.shared.cache.write();
             for entry in entries {
-                memory.insert(entry);
+                cache.insert(entry);
             }
-            memory.evict(self.shared.rows.end());
+            cache.evict(self.shared.rows.end());
         }
         self.send(Change::Append { entries: records, flushed }, permit)
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
         let first = last.map_or(0, |last| last.index + 1);
-        self.shared.memory.write().truncate(first, last);
+        self.shared.cache.write().truncate(first, last);
         self.write(Change::Truncate { first }).await
     }
 
@@ -367,10 +367,10 @@ impl<M: Machine> RaftLogStorage<Types<M>> for LogStore<M> {
     /// entries is already durable.
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
         {
-            let mut memory = self.shared.memory.write();
-            memory.drop_upto(upto.index);
-            if memory.purged < Some(upto) {
-                memory.purged = Some(upto);
+            let mut cache = self.shared.cache.write();
+            cache.drop_upto(upto.index);
+            if cache.purged < Some(upto) {
+                cache.purged = Some(upto);
             }
         }
         let permit = self.permit(0).await?;

@@ -52,28 +52,28 @@ impl World {
 
     /// Starts a write that may fail.
     pub(crate) fn try_write(&self, id: u64, key: u64) -> PendingResult {
-        let (Running { node, runtime }, answer) = (self.running(id), PendingResult::default());
-        let slot = answer.clone();
+        let (Running { node, runtime }, pending) = (self.running(id), PendingResult::default());
+        let slot = pending.clone();
         runtime.spawn(async move {
             let proposed = node.propose(put(key, key)).await;
             *slot.lock() = Some(proposed.map(|committed| committed.index));
         });
-        answer
+        pending
     }
 
     /// Starts a linearizable read that may fail.
     pub(crate) fn try_read(&self, id: u64) -> PendingResult {
-        let (Running { node, runtime }, answer) = (self.running(id), PendingResult::default());
-        let slot = answer.clone();
+        let (Running { node, runtime }, pending) = (self.running(id), PendingResult::default());
+        let slot = pending.clone();
         runtime.spawn(async move {
-            let passed = node.read_barrier().await;
-            *slot.lock() = Some(passed);
+            let result = node.read_barrier().await;
+            *slot.lock() = Some(result);
         });
-        answer
+        pending
     }
 
     /// Returns whether a node's state has the key.
-    pub(crate) fn holds(&self, id: u64, key: u64) -> bool {
+    pub(crate) fn has_key(&self, id: u64, key: u64) -> bool {
         self.running(id).read(|register| register.get(key)).is_some()
     }
 
@@ -147,7 +147,7 @@ impl World {
 
     /// Returns a node's fatal and startup errors.
     pub(crate) fn fatal(&self, id: u64) -> Vec<String> {
-        self.fatal[&id].seen()
+        self.fatal[&id].errors()
     }
 
     /// Returns whether a node has stored a vote or an entry.

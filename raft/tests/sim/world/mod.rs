@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use raft::adapter::runtime::SeedGuard;
 use raft::{FailoverCounts, Leadership};
 use raft_test_support::disk::SimDisk;
-use raft_test_support::faulty::{Faults, Faulty};
+use raft_test_support::faulty::{Faults, FaultyNetwork};
 use raft_test_support::network::{RefusedAddresses, SimNetwork};
 use raft_test_support::recorder::Recorder;
 use rand::rngs::StdRng;
@@ -74,10 +74,10 @@ impl World {
             (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         let refusing = RefusedAddresses::default();
         for id in 1..=size {
-            let disk = SimDisk::default().slow(random.random());
+            let disk = SimDisk::default().with_latency(random.random());
             disks.insert(id, disk.clone());
-            let network = SimNetwork { refusing: refusing.clone() };
-            let network = Arc::new(Faulty::new(network, faults.entry(id).or_default()));
+            let network = SimNetwork { refused_addresses: refusing.clone() };
+            let network = Arc::new(FaultyNetwork::new(network, faults.entry(id).or_default()));
             let nodes = nodes.clone();
             let fatal = fatal.entry(id).or_insert_with(Recorder::default).clone();
             sim.host(name(id), move || {
@@ -108,20 +108,20 @@ impl World {
         mut self,
         profile: &FaultProfile,
     ) -> Result<Vec<String>, Violation> {
-        if profile.disks_lie {
+        if profile.ignores_fsync {
             self.disks.values().for_each(SimDisk::ignore_syncs);
         }
-        if profile.probes_lie {
+        if profile.falsifies_probes {
             for faults in self.faults.values() {
                 faults.randomize_probes(self.random.random());
             }
         }
         let seed = self.random.random();
-        let is_over = Arc::new(AtomicBool::new(false));
+        let is_stopped = Arc::new(AtomicBool::new(false));
         let client = Client {
             nodes: self.nodes.clone(),
             acknowledged: self.acknowledged.clone(),
-            is_over: is_over.clone(),
+            is_stopped: is_stopped.clone(),
         };
         self.sim.client("client", client.run(seed));
         let mut next = profile.interval;
@@ -129,8 +129,8 @@ impl World {
             self.tick()?;
             if self.sim.elapsed() >= next {
                 next += profile.interval;
-                if profile.probes_lie && self.random.random_bool(0.85) {
-                    self.cut();
+                if profile.falsifies_probes && self.random.random_bool(0.85) {
+                    self.cut_connections();
                 } else {
                     self.inject_fault();
                 }
@@ -146,7 +146,7 @@ impl World {
         }
         self.crash_unpowered();
         self.recover(Duration::MAX);
-        is_over.store(true, Ordering::Relaxed);
+        is_stopped.store(true, Ordering::Relaxed);
         let deadline = self.sim.elapsed() + CONVERGENCE_TIMEOUT;
         while !self.is_converged() {
             if self.sim.elapsed() > deadline {
@@ -239,7 +239,7 @@ impl World {
 
     /// Cuts the accepted connections of some nodes. Sometimes also partitions the leader while its
     /// lease is valid, so that false probe results can elect a successor without its knowledge.
-    fn cut(&mut self) {
+    fn cut_connections(&mut self) {
         if self.isolated.is_empty()
             && self.random.random_bool(0.3)
             && let Some((leader, _)) = self.leader_without(None)
@@ -251,7 +251,7 @@ impl World {
         for (id, faults) in &self.faults {
             if self.random.random_bool(0.8) {
                 self.trace.push(format!("{:?} cut {id}", self.sim.elapsed()));
-                faults.cut();
+                faults.close_connections();
             }
         }
     }
@@ -296,10 +296,10 @@ impl World {
         if self.random.random_bool(0.7) {
             self.refusing.lock().insert(address(id));
         }
-        self.end(id);
+        self.stop_host(id);
     }
 
-    fn end(&mut self, id: u64) {
+    fn stop_host(&mut self, id: u64) {
         self.sim.crash(name(id));
         self.nodes.lock().remove(&id);
     }
@@ -308,7 +308,7 @@ impl World {
     pub(crate) fn kill(&mut self, id: u64) {
         self.trace_event(&format!("kill {id}"));
         self.refusing.lock().insert(address(id));
-        self.end(id);
+        self.stop_host(id);
     }
 
     fn recover(&mut self, now: Duration) {
@@ -354,7 +354,7 @@ impl World {
             ));
         }
         for (id, node) in nodes.iter() {
-            let (failover, lies) = (node.status().failover, self.faults[id].lies());
+            let (failover, lies) = (node.status().failover, self.faults[id].falsified_probes());
             self.trace.push(format!("failover {id}: {failover:?}, {lies} lies"));
         }
         self.trace.push(format!("leaders {:?}", self.term_checker.leaders()));

@@ -191,12 +191,12 @@ impl Change {
         match output {
             None => Ok(()),
             Some(output) if self.mutation.is_dry_run() => {
-                let answer = accepted.body.unwrap_or_default();
-                let tasks = answer["tasks"].as_u64().unwrap_or_default();
+                let response = accepted.body.unwrap_or_default();
+                let tasks = response["tasks"].as_u64().unwrap_or_default();
                 if tasks > 0 && !output.is_data() {
                     print_line(&format!("{tasks} tasks would end"))?;
                 }
-                show_dry_run(&answer, output)
+                show_dry_run(&response, output)
             }
             Some(output) => show(output, id(agent)?, state),
         }
@@ -219,8 +219,8 @@ async fn find_agent(client: &mut Client, name: &str) -> Result<Value, Failure> {
 
 /// Describes what is lost if the agent is marked gone.
 fn describe_loss(agent: &Value) -> Result<String, Failure> {
-    let forms = agent["total"].as_array().into_iter().flatten();
-    let held: Vec<_> = forms.map(resource::parse_reserved).collect::<Result<_, _>>()?;
+    let entries = agent["total"].as_array().into_iter().flatten();
+    let held: Vec<_> = entries.map(resource::parse_reserved).collect::<Result<_, _>>()?;
     let volumes = held.iter().filter(|held| held.volume_id.is_some()).count();
     let reserved = held.iter().filter(|held| !held.role.is_empty()).count() - volumes;
     Ok(format!("with {} tasks, {reserved} reservations and {volumes} volumes", agent["tasks"]))
@@ -233,11 +233,11 @@ async fn wait_until_drained(
     timeout: Duration,
 ) -> Result<&'static str, Failure> {
     let deadline = Instant::now() + timeout;
-    let progress = Progress::begin(format!("agent {id} is draining"));
+    let progress = Progress::start(format!("agent {id} is draining"));
     loop {
         let agents = registry_entries(client).await?;
         let agent = agents.iter().find(|agent| agent["id"] == id);
-        let left = match agent {
+        let remaining = match agent {
             None => return Ok("gone"),
             Some(agent) => match agent["activation"].as_str() {
                 Some("DRAINING") => format!(
@@ -253,9 +253,9 @@ async fn wait_until_drained(
                 }
             },
         };
-        progress.set_text(|| format!("agent {id} is draining: {left}"));
+        progress.set_text(|| format!("agent {id} is draining: {remaining}"));
         if Instant::now() >= deadline {
-            let text = format!("agent {id} is still draining after {timeout:?}: {left}");
+            let text = format!("agent {id} is still draining after {timeout:?}: {remaining}");
             return Err(Failure::Unknown(text));
         }
         tokio::time::sleep(POLL_INTERVAL).await;

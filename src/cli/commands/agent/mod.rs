@@ -144,9 +144,9 @@ fn state(entry: &Value) -> String {
         _ => None,
     };
     let status = text(&entry["status"]).to_lowercase();
-    let differs = ["diverged", "regressed"].into_iter().find(|word| status.starts_with(word));
+    let sync_status = ["diverged", "regressed"].into_iter().find(|word| status.starts_with(word));
     let words: Vec<&str> =
-        [differs, activation.as_deref(), presence].into_iter().flatten().collect();
+        [sync_status, activation.as_deref(), presence].into_iter().flatten().collect();
     if words.is_empty() { "active".to_owned() } else { words.join(", ") }
 }
 
@@ -174,7 +174,7 @@ fn list(agents: &[Value]) -> Result<Listing, Failure> {
     }
     let headers =
         ["ID", "STATE", "ADDRESS", "RESOURCES", "VOLUMES", "UNRESERVED", "VERSION", "HOST"];
-    Ok(Listing { headers: headers.to_vec(), narrow: 5, rows, json: json!(agents) })
+    Ok(Listing { headers: headers.to_vec(), default_columns: 5, rows, json: json!(agents) })
 }
 
 async fn inspect(client: &mut Client, agent: &Value, output: Output) -> Result<(), Failure> {
@@ -187,66 +187,66 @@ async fn inspect(client: &mut Client, agent: &Value, output: Output) -> Result<(
         }
         return print_data(output, &agent);
     }
-    let mut facts = vec![
+    let mut fields = vec![
         ["id".to_owned(), id.to_owned()],
         ["state".to_owned(), agent["state"].as_str().unwrap_or_default().to_owned()],
     ];
-    facts.extend(entry["principal"].as_str().map(|it| ["principal".to_owned(), it.to_owned()]));
-    facts.extend(absence(agent));
-    facts.extend([
+    fields.extend(entry["principal"].as_str().map(|it| ["principal".to_owned(), it.to_owned()]));
+    fields.extend(absence(agent));
+    fields.extend([
         ["address".to_owned(), address(agent).to_owned()],
         ["host".to_owned(), agent["hostname"].as_str().unwrap_or_default().to_owned()],
         ["total".to_owned(), resource::summary(&agent["resources"])],
         ["unreserved".to_owned(), resource::summary(&agent["unreserved_resources"])],
     ]);
-    for held in resource::reserved(agent)? {
-        facts.push([format!("reserved for {}", held.role), held.text]);
+    for reserved in resource::reserved(agent)? {
+        fields.push([format!("reserved for {}", reserved.role), reserved.text]);
     }
-    for form in entry["unavailable"].as_array().into_iter().flatten() {
-        let text = format!("{}; see the agent's own /state for why", resource::read(form)?.human());
-        facts.push(["unavailable".to_owned(), text]);
+    for json in entry["unavailable"].as_array().into_iter().flatten() {
+        let text = format!("{}; see the agent's own /state for why", resource::read(json)?.human());
+        fields.push(["unavailable".to_owned(), text]);
     }
-    let facts = table::facts(&facts, Screen::of_output());
+    let fields = table::render_fields(&fields, Screen::of_output());
     match &entry["discrepancy"] {
-        Value::Null => crate::cli::print(&facts),
-        discrepancy => crate::cli::print(&format!("{facts}{}", reconcile::text(discrepancy)?)),
+        Value::Null => crate::cli::print(&fields),
+        discrepancy => crate::cli::print(&format!("{fields}{}", reconcile::text(discrepancy)?)),
     }
 }
 
 /// Returns the `inspect` rows for the unreachable timeout, absence and drain settings.
 fn absence(agent: &Value) -> Vec<[String; 2]> {
-    let mut facts = Vec::new();
+    let mut fields = Vec::new();
     if let Some(seconds) = agent["unreachable_in"].as_f64() {
-        facts.push(["unreachable".to_owned(), format!("in {seconds:.0} s, unless it comes back")]);
+        fields.push(["unreachable".to_owned(), format!("in {seconds:.0} s, unless it comes back")]);
     }
     if agent["absent_since"].is_number() {
-        facts.push(["absent since".to_owned(), time::date(&agent["absent_since"])]);
+        fields.push(["absent since".to_owned(), time::date(&agent["absent_since"])]);
     }
     let drain = &agent["drain"];
     if drain.is_object() {
         let grace = drain["max_grace_secs"].as_f64();
         let grace = grace.map_or("per task policy".to_owned(), |secs| format!("{secs} s"));
         let then = if drain["mark_gone"] == true { ", then gone" } else { "" };
-        facts.push(["drain".to_owned(), format!("grace {grace}{then}")]);
+        fields.push(["drain".to_owned(), format!("grace {grace}{then}")]);
     }
-    facts
+    fields
 }
 
 fn list_gone(gone: Vec<Value>) -> Listing {
     let rows = gone.iter().map(|agent| {
-        let held = agent["held"].as_array().map_or(0, Vec::len);
+        let reserved = agent["held"].as_array().map_or(0, Vec::len);
         vec![
             text(&agent["id"]),
             text(&agent["hostname"]),
             text(&agent["address"]),
             time::date(&agent["absent_since"]),
-            held.to_string(),
+            reserved.to_string(),
             text(&agent["checkpoint_id"]),
         ]
     });
     let headers = ["ID", "HOST", "ADDRESS", "SINCE", "HELD", "CHECKPOINT"];
     let rows = rows.collect();
-    Listing { headers: headers.to_vec(), narrow: 5, rows, json: Value::Array(gone) }
+    Listing { headers: headers.to_vec(), default_columns: 5, rows, json: Value::Array(gone) }
 }
 
 #[cfg(test)]
@@ -255,17 +255,17 @@ mod tests {
 
     #[test]
     fn state_summaries() {
-        let of = |presence: &str, connected: bool, activation: &str| {
+        let summary = |presence: &str, connected: bool, activation: &str| {
             let connected = json!(connected);
             state(&json!({
                 "presence": presence, "connected": connected, "activation": activation}))
         };
-        assert_eq!(of("HERE", true, "ACTIVE"), "active");
-        assert_eq!(of("HERE", false, "ACTIVE"), "away");
-        assert_eq!(of("AWAY", false, "DRAINING"), "draining, away");
-        assert_eq!(of("UNREACHABLE", false, "ACTIVE"), "unreachable");
-        assert_eq!(of("UNREGISTERED", false, "DRAINED"), "drained, unregistered");
-        assert_eq!(of("HERE", true, "DEACTIVATED"), "deactivated");
+        assert_eq!(summary("HERE", true, "ACTIVE"), "active");
+        assert_eq!(summary("HERE", false, "ACTIVE"), "away");
+        assert_eq!(summary("AWAY", false, "DRAINING"), "draining, away");
+        assert_eq!(summary("UNREACHABLE", false, "ACTIVE"), "unreachable");
+        assert_eq!(summary("UNREGISTERED", false, "DRAINED"), "drained, unregistered");
+        assert_eq!(summary("HERE", true, "DEACTIVATED"), "deactivated");
     }
 
     #[test]

@@ -11,7 +11,7 @@ use crate::cli::client::{Client, error};
 use crate::cli::mutation::{Mutation, confirm};
 use crate::cli::output::{Output, escape, print, print_data, print_line};
 use crate::cli::resource;
-use crate::exit::{DETAIL, Failure};
+use crate::exit::{DETAIL_INDENT, Failure};
 
 /// Polling interval while waiting for the agent.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -85,28 +85,28 @@ impl Reconcile {
             key: Key::None,
             ..self.mutation.call(&format!("{path}/reconcile"), &body)
         };
-        let answer = client.execute(&call).await?.body.unwrap_or_default();
-        if let Some(patience) = self.mutation.wait_timeout().filter(|_| !self.mutation.is_dry_run())
+        let response = client.execute(&call).await?.body.unwrap_or_default();
+        if let Some(timeout) = self.mutation.wait_timeout().filter(|_| !self.mutation.is_dry_run())
         {
-            let settled = tokio::time::timeout(patience, wait_for_orders(client, &path)).await;
+            let settled = tokio::time::timeout(timeout, wait_for_orders(client, &path)).await;
             let late =
-                format!("committed, but agent {id} has not applied all changes after {patience:?}");
+                format!("committed, but agent {id} has not applied all changes after {timeout:?}");
             settled.map_err(|_| Failure::Unknown(late))??;
         }
-        self.print_result(&answer, output)
+        self.print_result(&response, output)
     }
 
-    fn print_result(&self, answer: &Value, output: Output) -> Result<(), Failure> {
+    fn print_result(&self, response: &Value, output: Output) -> Result<(), Failure> {
         if output.is_data() {
-            print_data(output, answer)?;
+            print_data(output, response)?;
         } else {
             for key in ["adopted", "forgotten", "recreated"] {
-                for form in answer[key].as_array().into_iter().flatten() {
-                    print_line(&format!("{key}: {}", resource::read(form)?.human()))?;
+                for json in response[key].as_array().into_iter().flatten() {
+                    print_line(&format!("{key}: {}", resource::read(json)?.human()))?;
                 }
             }
         }
-        let failing = answer["failing"].as_array().and_then(|failing| failing.first());
+        let failing = response["failing"].as_array().and_then(|failing| failing.first());
         if let Some(failing) = failing.and_then(Value::as_object) {
             let report = error::report(409, failing);
             return Err(Failure::Conflict(format!("dry run: it would be refused: {report}")));
@@ -114,7 +114,7 @@ impl Reconcile {
         if output.is_data() {
             return Ok(());
         }
-        print(match (self.mutation.is_dry_run(), answer["is_cut"] == true) {
+        print(match (self.mutation.is_dry_run(), response["is_cut"] == true) {
             (true, _) => "dry run: the call would be accepted; nothing was changed\n",
             (false, true) => "done, but more differences remain: run the command again\n",
             (false, false) => "done: the agent and the masters agree again\n",
@@ -132,25 +132,25 @@ async fn wait_for_orders(client: &mut Client, path: &str) -> Result<(), Failure>
 
 /// Formats a discrepancy as text.
 pub(super) fn text(discrepancy: &Value) -> Result<String, Failure> {
-    let word = |key: &str| escape::line(discrepancy[key].as_str().unwrap_or_default());
-    let mut text = format!("{}\n", word("standing"));
-    for (key, what) in [
+    let field = |key: &str| escape::line(discrepancy[key].as_str().unwrap_or_default());
+    let mut text = format!("{}\n", field("standing"));
+    for (key, description) in [
         ("foreign", "the agent holds it, the masters do not know it"),
         ("missing", "the masters know it, the agent does not hold it"),
     ] {
         for object in discrepancy[key].as_array().into_iter().flatten() {
-            let (name, form) = (&object["name"], &object["resource"]);
+            let (name, json) = (&object["name"], &object["resource"]);
             let name = escape::line(name.as_str().unwrap_or_default());
-            let resource = escape::line(resource::read(form)?.human());
-            text.push_str(&format!("{name}: {resource}\n{DETAIL}{what}\n"));
+            let resource = escape::line(resource::read(json)?.human());
+            text.push_str(&format!("{name}: {resource}\n{DETAIL_INDENT}{description}\n"));
             let step = escape::line(object["next_step"].as_str().unwrap_or_default());
-            text.push_str(&format!("{DETAIL}{step}\n"));
+            text.push_str(&format!("{DETAIL_INDENT}{step}\n"));
         }
     }
     if discrepancy["is_cut"] == true {
         text.push_str("and more\n");
     }
-    text.push_str(&format!("next: {}\n", word("next_step")));
+    text.push_str(&format!("next: {}\n", field("next_step")));
     Ok(text)
 }
 
@@ -177,8 +177,8 @@ mod tests {
                 {"name": "cpus", "type": "SCALAR", "scalar": {"value": 1.0}}}],
         });
         let expected = format!(
-            "REGRESSED\nmissing-1: cpus 1\n{DETAIL}the masters know it, the agent does not hold \
-             it\n{DETAIL}--forget\nnext: choose\n"
+            "REGRESSED\nmissing-1: cpus 1\n{DETAIL_INDENT}the masters know it, the agent does not \
+             hold it\n{DETAIL_INDENT}--forget\nnext: choose\n"
         );
         assert_eq!(text(&discrepancy).unwrap(), expected);
     }

@@ -35,7 +35,7 @@ enum Noun {
 }
 
 /// Completable arguments as (command, argument, kind). An empty command matches all.
-const NAMED: [(&str, &str, Noun); 15] = [
+const COMPLETABLE: [(&str, &str, Noun); 15] = [
     ("", "agent", Noun::Agent),
     ("", "context", Noun::Context),
     ("", "framework", Noun::Framework),
@@ -58,13 +58,13 @@ type Entry = (Vec<String>, String);
 
 /// Attaches completers to the arguments in `NAMED`. `words` is the command line so far.
 pub(super) fn attach(command: Command, words: &[String]) -> Command {
-    attach_below(command, "", &Arc::from(connection_args(words)))
+    attach_recursive(command, "", &Arc::from(connection_args(words)))
 }
 
-fn attach_below(command: Command, path: &str, args: &Arc<[String]>) -> Command {
+fn attach_recursive(command: Command, path: &str, args: &Arc<[String]>) -> Command {
     let command = command.mut_args(|argument| {
         let name = argument.get_id().as_str();
-        let noun = NAMED.iter().find(|(command, known, _)| {
+        let noun = COMPLETABLE.iter().find(|(command, known, _)| {
             let belongs = path
                 .strip_prefix(command)
                 .is_some_and(|rest| command.is_empty() || rest.is_empty() || rest.starts_with(' '));
@@ -75,9 +75,9 @@ fn attach_below(command: Command, path: &str, args: &Arc<[String]>) -> Command {
         let complete = move |typed: &OsStr| candidates(noun, &args, &typed.to_string_lossy());
         argument.add(ArgValueCompleter::new(complete))
     });
-    command.mut_subcommands(|below| {
-        let path = format!("{path} {}", below.get_name());
-        attach_below(below, path.trim_start(), args)
+    command.mut_subcommands(|subcommand| {
+        let path = format!("{path} {}", subcommand.get_name());
+        attach_recursive(subcommand, path.trim_start(), args)
     })
 }
 
@@ -108,8 +108,8 @@ fn connection_args(words: &[String]) -> Vec<String> {
 fn candidates(noun: Noun, args: &[String], typed: &str) -> Vec<CompletionCandidate> {
     let mut found: Vec<(String, String)> = Vec::new();
     for (names, description) in entries(noun, args).unwrap_or_default() {
-        let fits = |name: &String| !name.is_empty() && name.starts_with(typed);
-        let name = names.into_iter().find(fits);
+        let matches = |name: &String| !name.is_empty() && name.starts_with(typed);
+        let name = names.into_iter().find(matches);
         found.extend(name.map(|name| (name, description)));
     }
     found.dedup_by(|one, other| one.0 == other.0);
@@ -129,8 +129,8 @@ fn entries(noun: Noun, args: &[String]) -> Result<Vec<Entry>, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failure::Refused(error.to_string()))?;
     runtime.block_on(async {
-        let asked = tokio::time::timeout(DEADLINE, fetch(noun, &mut client)).await;
-        asked.unwrap_or_else(|_| Err(Failure::NoLeader("no answer".to_owned())))
+        let result = tokio::time::timeout(DEADLINE, fetch(noun, &mut client)).await;
+        result.unwrap_or_else(|_| Err(Failure::NoLeader("no answer".to_owned())))
     })
 }
 
@@ -145,12 +145,12 @@ async fn fetch(noun: Noun, client: &mut Client) -> Result<Vec<Entry>, Failure> {
         Noun::Volume => ("/api/v1/volumes", None),
         Noun::Context => return Ok(Vec::new()),
     };
-    let answer = client.get(&format!("{path}{QUERY}")).await?;
-    let list = list.map_or(&answer, |key| &answer[key]);
-    Ok(list.as_array().into_iter().flatten().map(|entry| described(noun, entry)).collect())
+    let response = client.get(&format!("{path}{QUERY}")).await?;
+    let list = list.map_or(&response, |key| &response[key]);
+    Ok(list.as_array().into_iter().flatten().map(|entry| describe(noun, entry)).collect())
 }
 
-fn described(noun: Noun, entry: &Value) -> Entry {
+fn describe(noun: Noun, entry: &Value) -> Entry {
     let [id, name, role] = ["id", "name", "role"].map(|key| text(&entry[key]));
     let short = |id: &str| abbreviate::short(id).unwrap_or_default().to_owned();
     match noun {

@@ -19,7 +19,7 @@ use crate::cli::client::Client;
 use crate::cli::client::call::query;
 use crate::cli::commands::{agent, doctor};
 use crate::cli::output::{Output, print_data, print_line};
-use crate::exit::{DETAIL, Failure};
+use crate::exit::{DETAIL_INDENT, Failure};
 use crate::progress::Progress;
 
 /// Maximum size of the tail taken from each log.
@@ -79,14 +79,14 @@ pub(super) async fn run(
     let masters = collector.cluster(client).await;
     for address in &masters {
         let folder = format!("masters/{}", address.replace(':', "-"));
-        let own = ("/api/v1/server", "server.json");
-        collector.process(client, address, &folder, own, "/master/log").await;
+        let endpoint = ("/api/v1/server", "server.json");
+        collector.process(client, address, &folder, endpoint, "/master/log").await;
     }
     for name in &bundle.agent {
         match locate_agent(client, name).await {
             Ok((id, address)) => {
-                let (folder, own) = (format!("agents/{id}"), ("/state", "state.json"));
-                collector.process(client, &address, &folder, own, "/slave/log").await;
+                let (folder, endpoint) = (format!("agents/{id}"), ("/state", "state.json"));
+                collector.process(client, &address, &folder, endpoint, "/slave/log").await;
             }
             Err(failure) => {
                 collector.add(format!("agents/{name}"), Err(failure.text().to_owned()));
@@ -128,26 +128,26 @@ struct Collector {
 impl Collector {
     fn new(client: &Client) -> Self {
         let secrets = Redactor::new(client.credential());
-        let progress = Progress::begin("collecting");
+        let progress = Progress::start("collecting");
         Self { files: BTreeMap::new(), missing: BTreeMap::new(), secrets, progress }
     }
 
     /// Adds a response with its secrets redacted, or records the error.
-    fn add(&mut self, name: String, answer: Result<Vec<u8>, String>) {
+    fn add(&mut self, name: String, response: Result<Vec<u8>, String>) {
         self.progress.set_text(|| format!("collected {name}"));
-        let answer = match answer {
-            Ok(answer) => answer,
+        let response = match response {
+            Ok(response) => response,
             Err(reason) => {
                 self.missing.insert(name, self.secrets.redact_text(&reason));
                 return;
             }
         };
-        let text = match serde_json::from_slice(&answer) {
+        let text = match serde_json::from_slice(&response) {
             Ok(mut value @ (Value::Object(_) | Value::Array(_))) => {
                 self.secrets.redact_json(&mut value);
                 format!("{value:#}\n")
             }
-            Ok(_) | Err(_) => self.secrets.redact_text(&String::from_utf8_lossy(&answer)),
+            Ok(_) | Err(_) => self.secrets.redact_text(&String::from_utf8_lossy(&response)),
         };
         self.files.insert(name, text);
     }
@@ -168,27 +168,27 @@ impl Collector {
                 self.add(name, Err(reason.clone()));
                 continue;
             }
-            let answer = client.download(path, &self.progress).await;
-            if let Err(Failure::NoLeader(reason)) = &answer {
+            let response = client.download(path, &self.progress).await;
+            if let Err(Failure::NoLeader(reason)) = &response {
                 no_leader = Some(reason.clone());
             }
-            self.add(name, answer.map_err(|failure| failure.text().to_owned()));
+            self.add(name, response.map_err(|failure| failure.text().to_owned()));
         }
         masters
     }
 
-    /// Collects from one master or agent. `own` is the endpoint specific to its kind.
+    /// Collects from one master or agent. `endpoint` is specific to its kind.
     async fn process(
         &mut self,
         client: &Client,
         address: &str,
         folder: &str,
-        own: (&str, &str),
+        endpoint: (&str, &str),
         log: &str,
     ) {
-        for (path, name) in [own].into_iter().chain(PROCESS_FILES) {
-            let answer = client.read_at(address, path).await;
-            self.add(format!("{folder}/{name}"), answer);
+        for (path, name) in [endpoint].into_iter().chain(PROCESS_FILES) {
+            let response = client.read_at(address, path).await;
+            self.add(format!("{folder}/{name}"), response);
         }
         self.add(format!("{folder}/log.txt"), log_tail(client, address, log).await);
     }
@@ -201,7 +201,7 @@ impl Collector {
         }
         print_line(&format!("{out}: {count} files; review them before sharing"))?;
         for (name, reason) in &self.missing {
-            print_line(&format!("{DETAIL}missing: {name}: {reason}"))?;
+            print_line(&format!("{DETAIL_INDENT}missing: {name}: {reason}"))?;
         }
         Ok(())
     }

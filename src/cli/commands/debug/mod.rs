@@ -58,7 +58,8 @@ pub(crate) async fn run(
         Command::State { work_dir, at } => dump::state(&work_dir, at.map(LogIndex)).await,
         Command::Bundle(bundle) => return bundle::run(client, output, &bundle).await,
     };
-    let Dump { lines, damage } = dumped.map_err(|error| Failure::Refused(exit::chain(error)))?;
+    let Dump { lines, damage } =
+        dumped.map_err(|error| Failure::Refused(exit::error_chain(error)))?;
     for line in lines {
         print(&format!("{line}\n"))?;
     }

@@ -12,7 +12,8 @@ use crate::cli::client::Credential;
 const REMOVED: &str = "<removed>";
 
 /// Words that mark a field name as secret.
-const WORDS: [&str; 6] = ["secret", "password", "passwd", "token", "authorization", "private_key"];
+const SECRET_WORDS: [&str; 6] =
+    ["secret", "password", "passwd", "token", "authorization", "private_key"];
 
 /// Patterns of secrets, each with the part of the match to keep.
 const PATTERNS: [(&str, &str); 5] = [
@@ -34,31 +35,37 @@ const PATTERNS: [(&str, &str); 5] = [
 pub(super) struct Redactor {
     patterns: Vec<(Regex, String)>,
     /// The caller's secret, in plain and Basic-encoded form.
-    own: Vec<String>,
+    caller_secrets: Vec<String>,
 }
 
 impl Redactor {
     /// Creates a redactor for the known patterns and the caller's secret.
     pub(super) fn new(caller: Option<&Credential>) -> Self {
-        let forms = PATTERNS.iter().map(|(form, left)| {
-            let end = if form.ends_with('@') { "@" } else { "" };
-            (Regex::new(form).expect("the patterns are valid"), format!("{left}{REMOVED}{end}"))
+        let patterns = PATTERNS.iter().map(|(pattern, prefix)| {
+            let end = if pattern.ends_with('@') { "@" } else { "" };
+            (
+                Regex::new(pattern).expect("the patterns are valid"),
+                format!("{prefix}{REMOVED}{end}"),
+            )
         });
-        let own = caller.filter(|caller| !caller.secret.is_empty()).map(|caller| {
+        let secret = caller.filter(|caller| !caller.secret.is_empty()).map(|caller| {
             let basic = STANDARD.encode(format!("{}:{}", caller.principal, caller.secret));
             [basic, caller.secret.clone()]
         });
-        Self { patterns: forms.collect(), own: own.into_iter().flatten().collect() }
+        Self {
+            patterns: patterns.collect(),
+            caller_secrets: secret.into_iter().flatten().collect(),
+        }
     }
 
     /// Returns `text` with secrets redacted.
     pub(super) fn redact_text(&self, text: &str) -> String {
         let mut text = text.to_owned();
-        for own in &self.own {
-            text = text.replace(own, REMOVED);
+        for secret in &self.caller_secrets {
+            text = text.replace(secret, REMOVED);
         }
-        for (form, left) in &self.patterns {
-            text = form.replace_all(&text, left).into_owned();
+        for (pattern, prefix) in &self.patterns {
+            text = pattern.replace_all(&text, prefix).into_owned();
         }
         text
     }
@@ -90,7 +97,7 @@ impl Redactor {
 
 fn is_secret(name: &str) -> bool {
     let name = name.to_lowercase().replace('-', "_");
-    WORDS.iter().any(|word| name.contains(word))
+    SECRET_WORDS.iter().any(|word| name.contains(word))
 }
 
 #[cfg(test)]

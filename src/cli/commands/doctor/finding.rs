@@ -14,7 +14,7 @@ const FSYNC_MAX: f64 = 0.075;
 /// Seconds of round trip between masters beyond which callers notice it.
 const ROUND_TRIP_MAX: f64 = 0.05;
 /// Maximum clock skew in seconds.
-const CLOCKS_MAX: f64 = 1.0;
+const CLOCK_SKEW_MAX: f64 = 1.0;
 /// Maximum number of agents named in a finding.
 const NAMED_MAX: usize = 5;
 
@@ -33,7 +33,7 @@ pub(super) struct ClusterStatus {
 pub(super) struct Master {
     pub(super) address: String,
     /// Its `/api/v1/server` response, or the error.
-    pub(super) answer: Result<Value, String>,
+    pub(super) response: Result<Value, String>,
     pub(super) round_trip: Option<Duration>,
     /// Seconds by which its clock is ahead of this machine's.
     pub(super) clock_ahead: Option<f64>,
@@ -50,45 +50,46 @@ pub(super) enum Severity {
 #[derive(Debug)]
 pub(super) struct Finding {
     pub(super) severity: Severity,
-    pub(super) what: String,
+    pub(super) message: String,
     pub(super) advice: String,
 }
 
 impl Finding {
-    fn problem(what: String, advice: impl Into<String>) -> Self {
-        Self { severity: Severity::Problem, what, advice: advice.into() }
+    fn problem(message: String, advice: impl Into<String>) -> Self {
+        Self { severity: Severity::Problem, message, advice: advice.into() }
     }
 
-    fn note(what: String, advice: impl Into<String>) -> Self {
-        Self { severity: Severity::Note, what, advice: advice.into() }
+    fn note(message: String, advice: impl Into<String>) -> Self {
+        Self { severity: Severity::Note, message, advice: advice.into() }
     }
 
     pub(super) fn json(&self) -> Value {
-        let weight = match self.severity {
+        let severity = match self.severity {
             Severity::Problem => "wrong",
             Severity::Note => "note",
         };
-        json!({"weight": weight, "what": self.what, "advice": self.advice})
+        json!({"weight": severity, "what": self.message, "advice": self.advice})
     }
 }
 
 impl ClusterStatus {
     /// The answers of the masters that gave one.
     fn servers(&self) -> impl Iterator<Item = &Value> {
-        self.masters.iter().filter_map(|master| master.answer.as_ref().ok())
+        self.masters.iter().filter_map(|master| master.response.as_ref().ok())
     }
 
     /// Returns a 401 or 403 error, which must not be reported as an unreachable master.
     pub(super) fn auth_error(&self) -> Option<&str> {
-        let mut reasons = self.masters.iter().filter_map(|master| master.answer.as_ref().err());
-        let refusal = reasons.find(|why| ["(401)", "(403)"].iter().any(|code| why.contains(code)));
+        let mut reasons = self.masters.iter().filter_map(|master| master.response.as_ref().err());
+        let refusal =
+            reasons.find(|reason| ["(401)", "(403)"].iter().any(|code| reason.contains(code)));
         refusal.map(String::as_str)
     }
 
     /// Returns the leader reported with the highest term.
     pub(super) fn leader(&self) -> Option<&Value> {
-        let knowing = self.servers().filter(|server| server["leader"].is_object());
-        knowing.max_by_key(|server| server["term"].as_u64()).map(|server| &server["leader"])
+        let with_leader = self.servers().filter(|server| server["leader"].is_object());
+        with_leader.max_by_key(|server| server["term"].as_u64()).map(|server| &server["leader"])
     }
 }
 
@@ -109,38 +110,39 @@ pub(super) fn all(cluster: &ClusterStatus) -> Vec<Finding> {
 }
 
 fn check_master(master: &Master, members: &[Value]) -> Vec<Finding> {
-    let server = match &master.answer {
+    let server = match &master.response {
         Ok(server) => server,
         Err(_) if is_non_member(&master.address, members) => {
-            let what = format!("{} does not answer, and is not a member", master.address);
+            let message = format!("{} does not answer, and is not a member", master.address);
             let advice = "remove it from --master or HOLDFAST_MASTER";
-            return vec![Finding::note(what, advice)];
+            return vec![Finding::note(message, advice)];
         }
         Err(reason) => {
-            let what = format!("{} does not answer: {reason}", master.address);
+            let message = format!("{} does not answer: {reason}", master.address);
             let advice = "start it; if it is lost, replace it: holdfast server replace";
-            return vec![Finding::problem(what, advice)];
+            return vec![Finding::problem(message, advice)];
         }
     };
     let name = format!("master {}", server["id"]);
     let mut findings = Vec::new();
     if server["disk_full"] == true {
-        let what = format!("the disk of {name} is full");
-        findings.push(Finding::problem(what, "free space on the disk of its --work-dir"));
+        let message = format!("the disk of {name} is full");
+        findings.push(Finding::problem(message, "free space on the disk of its --work-dir"));
     }
     if let Some(seconds) = server["disk_stalled_seconds"].as_f64() {
-        let what = format!("the disk of {name} has not answered for {seconds:.0} s");
-        findings.push(Finding::problem(what, "check the kernel log and the storage device"));
+        let message = format!("the disk of {name} has not answered for {seconds:.0} s");
+        findings.push(Finding::problem(message, "check the kernel log and the storage device"));
     }
     if let Some(seconds) = server["fsync_p99_seconds"].as_f64().filter(|p99| *p99 > FSYNC_MAX) {
         let milliseconds = seconds * 1000.0;
-        let what = format!("at p99, an fsync on {name} takes {milliseconds:.0} ms");
+        let message = format!("at p99, an fsync on {name} takes {milliseconds:.0} ms");
         let advice = "move its --work-dir to a faster or dedicated disk";
-        findings.push(Finding::problem(what, advice));
+        findings.push(Finding::problem(message, advice));
     }
     if server["quarantine"].is_object() {
-        let what = format!("the state of {name} differs from the majority's and is being rebuilt");
-        findings.push(Finding::problem(what, "test the memory and the disk of its machine"));
+        let message =
+            format!("the state of {name} differs from the majority's and is being rebuilt");
+        findings.push(Finding::problem(message, "test the memory and the disk of its machine"));
     }
     findings
 }
@@ -158,26 +160,26 @@ fn leadership(cluster: &ClusterStatus) -> Option<Finding> {
                       addresses";
         return Some(Finding::problem("there is no leader".to_owned(), advice));
     };
-    let apart = cluster.servers().find(|server| server["leader"]["id"] != leader["id"])?;
-    let what = format!("master {} does not follow master {}", apart["id"], leader["id"]);
+    let other = cluster.servers().find(|server| server["leader"]["id"] != leader["id"])?;
+    let message = format!("master {} does not follow master {}", other["id"], leader["id"]);
     let advice = "an election takes under a second: retry, then check the network between them \
          and the master's log";
-    Some(Finding::problem(what, advice))
+    Some(Finding::problem(message, advice))
 }
 
 fn check_member(member: &Value) -> Option<Finding> {
     let (id, peer) = (&member["id"], text(&member["peer"]));
     if member["answering"] == false {
-        let what = format!("the leader does not reach master {id} at {peer}");
-        return Some(Finding::problem(what, "start it, or check the firewall for that port"));
+        let message = format!("the leader does not reach master {id} at {peer}");
+        return Some(Finding::problem(message, "start it, or check the firewall for that port"));
     }
     if let Some(lag) = member["lag"].as_u64().filter(|lag| *lag > LAG_MAX) {
-        let what = format!("master {id} is {lag} entries behind");
-        return Some(Finding::problem(what, "wait; if the number grows, check its disk"));
+        let message = format!("master {id} is {lag} entries behind");
+        return Some(Finding::problem(message, "wait; if the number grows, check its disk"));
     }
     (member["role"] == "learner").then(|| {
-        let what = format!("master {id} is a learner and has no vote");
-        Finding::note(what, format!("make it a voter: holdfast server promote {id}"))
+        let message = format!("master {id} is a learner and has no vote");
+        Finding::note(message, format!("make it a voter: holdfast server promote {id}"))
     })
 }
 
@@ -187,49 +189,50 @@ fn slowest_link(cluster: &ClusterStatus) -> Option<Finding> {
         let members = server["members"].as_array().into_iter().flatten();
         members.filter_map(move |to| Some((to["round_trip_seconds"].as_f64()?, server, to)))
     });
-    let (trip, from, to) = links.max_by(|one, other| one.0.total_cmp(&other.0))?;
+    let (rtt, from, to) = links.max_by(|one, other| one.0.total_cmp(&other.0))?;
     let timeout = from["election_timeout_seconds"].as_f64()?;
-    let (from, to, millis) = (&from["id"], &to["id"], trip * 1000.0);
-    let what = format!(
+    let (from, to, millis) = (&from["id"], &to["id"], rtt * 1000.0);
+    let message = format!(
         "network latency: a round trip from master {from} to master {to} takes {millis:.0} ms"
     );
-    if trip > timeout {
-        let what = format!("{what}, more than the election timeout of {:.0} ms", timeout * 1000.0);
+    if rtt > timeout {
+        let message =
+            format!("{message}, more than the election timeout of {:.0} ms", timeout * 1000.0);
         let advice = format!(
             "put the masters closer together, or start all of them with --election-timeout={:.0}ms",
             millis * 2.0
         );
-        return Some(Finding::problem(what, advice));
+        return Some(Finding::problem(message, advice));
     }
     let advice = "a write or a linearizable read takes one round trip to a majority: put the \
                   masters closer together if that is too slow";
-    (trip > ROUND_TRIP_MAX).then(|| Finding::note(what, advice))
+    (rtt > ROUND_TRIP_MAX).then(|| Finding::note(message, advice))
 }
 
 fn voters(members: &[Value]) -> Option<Finding> {
     let count = members.iter().filter(|member| member["role"] == "voter").count();
-    let what = match count {
+    let message = match count {
         1 => "there is one voter: the cluster stops if it fails".to_owned(),
         2 | 4 | 6 | 8 => {
             format!("there are {count} voters, which tolerate no more failures than {}", count - 1)
         }
         _ => return None,
     };
-    Some(Finding::note(what, "add a master: holdfast master --join"))
+    Some(Finding::note(message, "add a master: holdfast master --join"))
 }
 
 fn clocks(masters: &[Master]) -> Option<Finding> {
     let ahead = masters.iter().filter_map(|master| master.clock_ahead);
     let first = ahead.clone().reduce(f64::min)?;
     let last = ahead.reduce(f64::max)?;
-    if last - first > CLOCKS_MAX {
-        let what = format!("the clocks of the masters differ by {:.1} s", last - first);
-        return Some(Finding::problem(what, "synchronize all clocks with chrony or ntpd"));
+    if last - first > CLOCK_SKEW_MAX {
+        let message = format!("the clocks of the masters differ by {:.1} s", last - first);
+        return Some(Finding::problem(message, "synchronize all clocks with chrony or ntpd"));
     }
-    (first.abs() > CLOCKS_MAX).then(|| {
-        let what =
+    (first.abs() > CLOCK_SKEW_MAX).then(|| {
+        let message =
             format!("this machine's clock differs from the masters' by {:.1} s", first.abs());
-        Finding::note(what, "synchronize it with chrony or ntpd")
+        Finding::note(message, "synchronize it with chrony or ntpd")
     })
 }
 
@@ -238,14 +241,14 @@ fn versions(cluster: &ClusterStatus) -> Option<Finding> {
         cluster.servers().map(|server| text(&server["version"])).collect();
     if versions.len() > 1 {
         let versions: Vec<String> = versions.into_iter().collect();
-        let what = format!("the masters run different versions: {}", versions.join(", "));
-        return Some(Finding::note(what, "finish the upgrade"));
+        let message = format!("the masters run different versions: {}", versions.join(", "));
+        return Some(Finding::note(message, "finish the upgrade"));
     }
     let server = cluster.servers().find(|server| server["level"] != server["level_known"])?;
     let (level, known) = (&server["level"], &server["level_known"]);
-    let what = format!("feature level {level} is active, but the masters support {known}");
+    let message = format!("feature level {level} is active, but the masters support {known}");
     Some(Finding::note(
-        what,
+        message,
         "the level rises once every master reports support: check for an offline master",
     ))
 }
@@ -256,10 +259,10 @@ fn short(id: &str) -> &str {
 }
 
 fn agents(agents: &[Value]) -> impl Iterator<Item = Finding> {
-    let named = |is_meant: &dyn Fn(&Value) -> bool| {
-        let fitting = agents.iter().filter(|agent| is_meant(agent));
+    let named = |matches: &dyn Fn(&Value) -> bool| {
+        let matching = agents.iter().filter(|agent| matches(agent));
         let ids: Vec<&str> =
-            fitting.map(|agent| short(agent["id"].as_str().unwrap_or_default())).collect();
+            matching.map(|agent| short(agent["id"].as_str().unwrap_or_default())).collect();
         let more = ids.len().saturating_sub(NAMED_MAX);
         let names = ids[..ids.len() - more].join(", ");
         let names = if more > 0 { format!("{names} and {more} more") } else { names };
@@ -270,7 +273,7 @@ fn agents(agents: &[Value]) -> impl Iterator<Item = Finding> {
             && (agent["presence"] != "HERE" || agent["connected"] == false)
     };
     let is_regressed = |agent: &Value| agent["discrepancy"].is_object();
-    let lacks =
+    let has_unavailable =
         |agent: &Value| agent["unavailable"].as_array().is_some_and(|lost| !lost.is_empty());
     let found = [
         named(&is_absent).map(|names| {
@@ -278,14 +281,17 @@ fn agents(agents: &[Value]) -> impl Iterator<Item = Finding> {
             Finding::problem(format!("agents that are not connected: {names}"), advice)
         }),
         named(&is_regressed).map(|names| {
-            let what = format!("agents whose disks differ from the masters' state: {names}");
-            Finding::problem(what, "inspect and resolve the differences: holdfast agent reconcile")
+            let message = format!("agents whose disks differ from the masters' state: {names}");
+            Finding::problem(
+                message,
+                "inspect and resolve the differences: holdfast agent reconcile",
+            )
         }),
-        named(&lacks).map(|names| {
-            let what = format!("agents that cannot use some of their volumes: {names}");
+        named(&has_unavailable).map(|names| {
+            let message = format!("agents that cannot use some of their volumes: {names}");
             let advice = "mount the missing disks and restart them; see which volumes: holdfast \
                           agent inspect";
-            Finding::problem(what, advice)
+            Finding::problem(message, advice)
         }),
     ];
     found.into_iter().flatten()
@@ -305,7 +311,7 @@ mod tests {
     fn master(server: Value) -> Master {
         let address = format!("m{}:5050", server["id"]);
         let round_trip = Some(Duration::from_millis(1));
-        Master { address, answer: Ok(server), round_trip, clock_ahead: Some(0.01) }
+        Master { address, response: Ok(server), round_trip, clock_ahead: Some(0.01) }
     }
 
     fn healthy() -> ClusterStatus {
@@ -325,37 +331,37 @@ mod tests {
 
     /// Checks that a change to a healthy cluster yields exactly this finding.
     #[track_caller]
-    fn check(weight: Severity, what: &str, change: impl FnOnce(&mut ClusterStatus)) {
+    fn check(severity: Severity, message: &str, change: impl FnOnce(&mut ClusterStatus)) {
         let mut cluster = healthy();
         change(&mut cluster);
         let findings = all(&cluster);
         let [finding] = findings.as_slice() else { panic!("{findings:#?}") };
-        assert!(finding.what.contains(what), "{finding:#?}");
-        assert_eq!(finding.severity, weight, "{finding:#?}");
+        assert!(finding.message.contains(message), "{finding:#?}");
+        assert_eq!(finding.severity, severity, "{finding:#?}");
         assert!(!finding.advice.is_empty());
     }
 
     fn with(cluster: &mut ClusterStatus, key: &str, value: Value) {
-        cluster.masters[1].answer.as_mut().unwrap()[key] = value;
+        cluster.masters[1].response.as_mut().unwrap()[key] = value;
     }
 
     #[test]
     fn masters() {
         assert!(all(&healthy()).is_empty());
-        let wrong = |what: &str, key: &str, value: Value| {
-            check(Severity::Problem, what, |cluster| with(cluster, key, value));
+        let problem = |message: &str, key: &str, value: Value| {
+            check(Severity::Problem, message, |cluster| with(cluster, key, value));
         };
-        wrong("disk of master 2 is full", "disk_full", json!(true));
-        wrong("has not answered for 7 s", "disk_stalled_seconds", json!(7.2));
-        wrong("takes 200 ms", "fsync_p99_seconds", json!(0.2));
-        wrong("master 2 differs", "quarantine", json!({"index": 7}));
-        wrong("master 2 does not follow master 1", "leader", Value::Null);
+        problem("disk of master 2 is full", "disk_full", json!(true));
+        problem("has not answered for 7 s", "disk_stalled_seconds", json!(7.2));
+        problem("takes 200 ms", "fsync_p99_seconds", json!(0.2));
+        problem("master 2 differs", "quarantine", json!({"index": 7}));
+        problem("master 2 does not follow master 1", "leader", Value::Null);
         check(Severity::Problem, "m2:5050 does not answer: refused", |cluster| {
-            cluster.masters[1].answer = Err("refused".to_owned());
+            cluster.masters[1].response = Err("refused".to_owned());
         });
         check(Severity::Note, "gone:5050 does not answer, and is not a member", |cluster| {
-            let (address, answer) = ("gone:5050".to_owned(), Err("refused".to_owned()));
-            let silent = Master { address, answer, round_trip: None, clock_ahead: None };
+            let (address, response) = ("gone:5050".to_owned(), Err("refused".to_owned()));
+            let silent = Master { address, response, round_trip: None, clock_ahead: None };
             cluster.masters.push(silent);
         });
         check(Severity::Problem, "differ by 2.0 s", |cluster| {
@@ -368,10 +374,10 @@ mod tests {
         check(Severity::Note, "feature level 3", |cluster| with(cluster, "level_known", json!(4)));
         let mut closed = healthy();
         assert_eq!(closed.auth_error(), None);
-        closed.masters[1].answer = Err("401 Unauthorized. (401)\n  next: log in".to_owned());
+        closed.masters[1].response = Err("401 Unauthorized. (401)\n  next: log in".to_owned());
         assert!(closed.auth_error().is_some());
-        let nobody = ClusterStatus::default();
-        assert!(all(&nobody)[0].what.contains("there is no leader"));
+        let empty = ClusterStatus::default();
+        assert!(all(&empty)[0].message.contains("there is no leader"));
     }
 
     #[test]

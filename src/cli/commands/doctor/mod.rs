@@ -78,8 +78,8 @@ async fn gather(client: &mut Client) -> Result<ClusterStatus, Failure> {
     Ok(cluster)
 }
 
-fn list(answer: Value) -> Vec<Value> {
-    match answer {
+fn list(response: Value) -> Vec<Value> {
+    match response {
         Value::Array(list) => list,
         _ => Vec::new(),
     }
@@ -91,7 +91,7 @@ async fn probe_all(client: &Client, cluster: &mut ClusterStatus, addresses: Vec<
         // A master may be configured under a name other than its advertised address.
         let is_known = |master: &Master| {
             let advertises =
-                master.answer.as_ref().is_ok_and(|answer| answer["advertise"] == *address);
+                master.response.as_ref().is_ok_and(|response| response["advertise"] == *address);
             advertises || master.address == address
         };
         if !cluster.masters.iter().any(is_known) {
@@ -103,22 +103,27 @@ async fn probe_all(client: &Client, cluster: &mut ClusterStatus, addresses: Vec<
 
 /// Queries one master several times. The fastest round trip gives the best clock estimate.
 async fn probe(client: &Client, address: String) -> Master {
-    let mut trips = Vec::new();
-    let mut answer = Err(String::new());
+    let mut round_trips = Vec::new();
+    let mut response = Err(String::new());
     let mut clock_ahead = None;
     for _ in 0..ROUNDS {
         let (begin, begin_wall) = (Instant::now(), now());
-        answer = client.get_at(&address, "/api/v1/server").await;
-        let trip = begin.elapsed();
-        let Ok(server) = &answer else { break };
-        if trips.iter().all(|other| trip < *other) {
-            let half_way = begin_wall + trip.as_secs_f64() / 2.0;
-            clock_ahead = server["time"].as_f64().map(|time| time - half_way);
+        response = client.get_at(&address, "/api/v1/server").await;
+        let rtt = begin.elapsed();
+        let Ok(server) = &response else { break };
+        if round_trips.iter().all(|other| rtt < *other) {
+            let midpoint = begin_wall + rtt.as_secs_f64() / 2.0;
+            clock_ahead = server["time"].as_f64().map(|time| time - midpoint);
         }
-        trips.push(trip);
+        round_trips.push(rtt);
     }
-    trips.sort_unstable();
-    Master { address, answer, round_trip: trips.get(trips.len() / 2).copied(), clock_ahead }
+    round_trips.sort_unstable();
+    Master {
+        address,
+        response,
+        round_trip: round_trips.get(round_trips.len() / 2).copied(),
+        clock_ahead,
+    }
 }
 
 /// This machine's clock, in Unix time.
@@ -137,7 +142,7 @@ fn render(masters: &[Master]) -> String {
 }
 
 fn cells(master: &Master) -> Vec<String> {
-    let Ok(server) = &master.answer else {
+    let Ok(server) = &master.response else {
         let mut cells = vec![String::new(), "silent".to_owned(), master.address.clone()];
         cells.resize(8, String::new());
         return cells;
@@ -160,10 +165,10 @@ fn cells(master: &Master) -> Vec<String> {
 fn json(master: &Master) -> Value {
     json!({
         "address": master.address,
-        "round_trip_seconds": master.round_trip.map(|trip| trip.as_secs_f64()),
+        "round_trip_seconds": master.round_trip.map(|rtt| rtt.as_secs_f64()),
         "clock_ahead_seconds": master.clock_ahead,
-        "server": master.answer.as_ref().ok(),
-        "error": master.answer.as_ref().err(),
+        "server": master.response.as_ref().ok(),
+        "error": master.response.as_ref().err(),
     })
 }
 
@@ -173,8 +178,8 @@ fn text(finding: &Finding) -> String {
         Severity::Problem => "error: ",
         Severity::Note => "note:  ",
     };
-    let (what, advice) = (escape::line(&finding.what), escape::line(&finding.advice));
-    format!("{}{}", wrapped(begin, &what), wrapped("       ", &advice))
+    let (message, advice) = (escape::line(&finding.message), escape::line(&finding.advice));
+    format!("{}{}", wrapped(begin, &message), wrapped("       ", &advice))
 }
 
 /// Wraps `text` after a prefix, with a hanging indent.
@@ -182,12 +187,12 @@ fn wrapped(begin: &str, text: &str) -> String {
     let mut lines = String::new();
     let mut line = begin.to_owned();
     for word in text.split(' ') {
-        let is_begun = line.len() > begin.len();
-        if is_begun && line.chars().count() + 1 + word.chars().count() > COLUMNS {
+        let has_words = line.len() > begin.len();
+        if has_words && line.chars().count() + 1 + word.chars().count() > COLUMNS {
             lines = format!("{lines}{line}\n");
             line = format!("{:width$}{word}", "", width = begin.len());
         } else {
-            line = format!("{line}{}{word}", if is_begun { " " } else { "" });
+            line = format!("{line}{}{word}", if has_words { " " } else { "" });
         }
     }
     format!("{lines}{line}\n")
@@ -213,13 +218,13 @@ mod tests {
             "fsync_p99_seconds": 0.0123});
         let answering = Master {
             address: "192.168.100.101:5050".to_owned(),
-            answer: Ok(server),
+            response: Ok(server),
             round_trip: Some(Duration::from_micros(12_345)),
             clock_ahead: Some(-0.0123),
         };
         let silent = Master {
             address: "192.168.100.102:5050".to_owned(),
-            answer: Err("Connection refused".to_owned()),
+            response: Err("Connection refused".to_owned()),
             round_trip: None,
             clock_ahead: None,
         };

@@ -72,9 +72,10 @@ fn describe(kind: &str, body: &Value) -> (String, String) {
             (text(&body["agent_id"]["value"]), text(&body["change"]) + &volumes)
         }
         "RESERVATION_EXPIRING" => {
-            let left = body["expires_in"]["nanoseconds"].as_u64().unwrap_or_default();
-            let (left, agent) = (Duration::from_nanos(left), text(&body["agent_id"]["value"]));
-            (text(&body["reservation_id"]), format!("in {left:?} on {agent}"))
+            let remaining = body["expires_in"]["nanoseconds"].as_u64().unwrap_or_default();
+            let (remaining, agent) =
+                (Duration::from_nanos(remaining), text(&body["agent_id"]["value"]));
+            (text(&body["reservation_id"]), format!("in {remaining:?} on {agent}"))
         }
         "QUOTA_UPDATED" => {
             let quota = if body["config"].is_object() { "set" } else { "removed" };

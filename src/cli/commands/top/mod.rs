@@ -60,11 +60,11 @@ fn failed(error: &io::Error) -> Failure {
 /// Polls the overview until the receiver is dropped.
 async fn poll(client: &mut Client, interval: Duration, sender: Sender<Update>) {
     loop {
-        let answer = fetch(client, &sender).await;
-        if let Ok(overview) = &answer {
+        let result = fetch(client, &sender).await;
+        if let Ok(overview) = &result {
             client.add_members(&overview["members"]);
         }
-        if sender.send((Instant::now(), answer)).await.is_err() {
+        if sender.send((Instant::now(), result)).await.is_err() {
             return;
         }
         tokio::time::sleep(interval).await;
@@ -73,14 +73,14 @@ async fn poll(client: &mut Client, interval: Duration, sender: Sender<Update>) {
 
 /// Fetches the overview, marking the screen as stale if the response is late.
 async fn fetch(client: &mut Client, sender: &Sender<Update>) -> Result<Value, Failure> {
-    let mut asking = pin!(client.get(PATH));
-    if let Ok(answer) = tokio::time::timeout(STALE_AFTER, &mut asking).await {
-        return answer;
+    let mut request = pin!(client.get(PATH));
+    if let Ok(result) = tokio::time::timeout(STALE_AFTER, &mut request).await {
+        return result;
     }
     let late = Failure::NoLeader("no leader answers; showing the last known state".to_owned());
     // A dropped receiver is noticed at the next send.
     drop(sender.send((Instant::now(), Err(late))).await);
-    asking.await
+    request.await
 }
 
 /// Draws the latest data until the user quits.
@@ -97,7 +97,7 @@ async fn show(
         drawn.map_err(|error| failed(&error))?;
         tokio::select! {
             update = updates.recv() => match update {
-                Some((at, answer)) => model.update(at, answer),
+                Some((at, result)) => model.update(at, result),
                 None => return Ok(()),
             },
             event = keys.next() => match event {

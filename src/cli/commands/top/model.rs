@@ -20,7 +20,7 @@ const ROLES_MAX: usize = 8;
 #[derive(Debug, Default)]
 pub(super) struct Model {
     overview: Value,
-    at: Option<Instant>,
+    updated_at: Option<Instant>,
     operations_per_second: Option<f64>,
     /// The error of the last refresh, if it failed.
     error: Option<String>,
@@ -28,8 +28,8 @@ pub(super) struct Model {
 
 impl Model {
     /// Records a response. On an error the previous data is kept.
-    pub(super) fn update(&mut self, at: Instant, answer: Result<Value, Failure>) {
-        let overview = match answer {
+    pub(super) fn update(&mut self, at: Instant, result: Result<Value, Failure>) {
+        let overview = match result {
             Ok(overview) => overview,
             Err(failure) => {
                 self.error = Some(failure.text().to_owned());
@@ -37,7 +37,7 @@ impl Model {
             }
         };
         self.operations_per_second = self.rate(at, &overview);
-        (self.overview, self.at, self.error) = (overview, Some(at), None);
+        (self.overview, self.updated_at, self.error) = (overview, Some(at), None);
     }
 
     /// Returns completed operations per second, if the leader has not changed.
@@ -46,18 +46,20 @@ impl Model {
             return None;
         }
         let ended = |overview: &Value| overview["operations_ended"].as_f64();
-        let (seconds, count) =
-            (at.duration_since(self.at?).as_secs_f64(), ended(overview)? - ended(&self.overview)?);
+        let (seconds, count) = (
+            at.duration_since(self.updated_at?).as_secs_f64(),
+            ended(overview)? - ended(&self.overview)?,
+        );
         (seconds > 0.0 && count >= 0.0).then(|| count / seconds)
     }
 
     /// Renders the screen. The terminal cuts off lines that do not fit.
     pub(super) fn text(&self, columns: usize) -> Text<'static> {
         let mut lines = Vec::new();
-        if let Some(trouble) = &self.error {
-            lines.push(Line::from(escape::line(trouble.replace('\n', " "))).red());
+        if let Some(error) = &self.error {
+            lines.push(Line::from(escape::line(error.replace('\n', " "))).red());
         }
-        if self.at.is_none() {
+        if self.updated_at.is_none() {
             lines.push(Line::from("looking for the leader (q: quit)"));
             return lines.into();
         }
@@ -111,7 +113,7 @@ impl Model {
         if others > 0 {
             rows.push(vec![format!("({others} more)"), String::new()]);
         }
-        Listing { headers: vec!["ROLE", "RESERVED"], narrow: 2, rows, json: Value::Null }
+        Listing { headers: vec!["ROLE", "RESERVED"], default_columns: 2, rows, json: Value::Null }
     }
 
     /// Lists events newest first, so that the oldest are cut off.
@@ -128,7 +130,12 @@ impl Model {
             ]
         };
         let headers = vec!["TIME", "EVENT", "ABOUT", "DETAIL"];
-        Listing { headers, narrow: 4, rows: events.map(cells).collect(), json: Value::Null }
+        Listing {
+            headers,
+            default_columns: 4,
+            rows: events.map(cells).collect(),
+            json: Value::Null,
+        }
     }
 }
 

@@ -140,12 +140,12 @@ impl VolumeSelector {
     async fn find(&self, client: &mut Client) -> Result<(String, ReservedResource), Failure> {
         let agents = agent::all(client).await?;
         let agent = agent::find(&agents, &self.agent)?;
-        let held = resource::reserved(agent)?;
+        let reserved = resource::reserved(agent)?;
         let agent = agent::id(agent)?;
-        let is_it = |held: &ReservedResource| {
-            held.volume_id.as_ref() == Some(&self.id) && held.role == self.role
+        let is_match = |reserved: &ReservedResource| {
+            reserved.volume_id.as_ref() == Some(&self.id) && reserved.role == self.role
         };
-        let volume = held.into_iter().find(is_it).ok_or_else(|| {
+        let volume = reserved.into_iter().find(is_match).ok_or_else(|| {
             let (id, role) = (&self.id, &self.role);
             Failure::Refused(format!("agent {agent} has no volume '{id}' of role '{role}'"))
         })?;
@@ -210,7 +210,7 @@ pub(crate) async fn run(
             let agents = agent::all(client).await?;
             let agent = agent::find(&agents, &create.agent)?;
             let volume = volume(&resource::reserved(agent)?, principal, &create.wanted)?;
-            let body = resource::body(agent::id(agent)?, "volumes", &resource::wire(&[volume])?);
+            let body = resource::body(agent::id(agent)?, "volumes", &resource::to_json(&[volume])?);
             let (version, kind) = (&create.version, "CREATE_VOLUMES");
             create.mutation.execute(client, output, version, kind, body).await
         }
@@ -243,7 +243,7 @@ pub(crate) async fn run(
                 (disk.persistence, disk.volume) = (None, None);
             }
             addition.disk = addition.disk.filter(|disk| disk.source.is_some());
-            let addition = &resource::wire(&[addition])?[0];
+            let addition = &resource::to_json(&[addition])?[0];
             let body = json!({
                 "agent_id": {"value": agent}, "volume": volume.json, "addition": addition,
             });
@@ -271,25 +271,28 @@ fn megabytes(flag: &str, text: &str) -> Result<Amount, Failure> {
 
 /// Builds the volume to create, with the reservations and source of the matching reserved disk.
 pub(crate) fn volume(
-    held: &[ReservedResource],
+    reserved: &[ReservedResource],
     principal: Option<&str>,
     create: &VolumeSpec,
 ) -> Result<Resource, Failure> {
     let size = megabytes("--size", &create.size)?;
     let root = |resource: &Resource| resource.disk_source().map(|source| source.root.clone());
     let wanted = create.root.clone().map(Some);
-    let mut matching: Vec<&ReservedResource> = held
+    let mut matching: Vec<&ReservedResource> = reserved
         .iter()
-        .filter(|held| held.resource.name == "disk" && held.volume_id.is_none())
-        .filter(|held| held.role == create.role.as_str() && root(&held.resource) == wanted)
+        .filter(|reserved| reserved.resource.name == "disk" && reserved.volume_id.is_none())
+        .filter(|reserved| {
+            reserved.role == create.role.as_str() && root(&reserved.resource) == wanted
+        })
         .collect();
-    if matching.iter().any(|held| Some(held.principal()) == principal) {
-        matching.retain(|held| Some(held.principal()) == principal);
+    if matching.iter().any(|reserved| Some(reserved.principal()) == principal) {
+        matching.retain(|reserved| Some(reserved.principal()) == principal);
     }
-    if matching.iter().any(|held| held.resource.value.contains(&size)) {
-        matching.retain(|held| held.resource.value.contains(&size));
+    if matching.iter().any(|reserved| reserved.resource.value.contains(&size)) {
+        matching.retain(|reserved| reserved.resource.value.contains(&size));
     }
-    let stacks: BTreeSet<_> = matching.iter().map(|held| &held.resource.reservations).collect();
+    let stacks: BTreeSet<_> =
+        matching.iter().map(|reserved| &reserved.resource.reservations).collect();
     let (Some(disk), 0 | 1) = (matching.first(), stacks.len()) else {
         let role = &create.role;
         return Err(if matching.is_empty() {
@@ -347,7 +350,7 @@ fn cells(volume: &Value) -> Vec<String> {
 
 fn list(volumes: Vec<Value>) -> Listing {
     let rows = volumes.iter().map(cells).collect();
-    Listing { headers: HEADERS.to_vec(), narrow: 6, rows, json: Value::Array(volumes) }
+    Listing { headers: HEADERS.to_vec(), default_columns: 6, rows, json: Value::Array(volumes) }
 }
 
 async fn inspect(client: &mut Client, output: Output, args: &Inspect) -> Result<(), Failure> {
@@ -371,9 +374,9 @@ async fn inspect(client: &mut Client, output: Output, args: &Inspect) -> Result<
     if output.is_data() {
         return print_data(output, volume);
     }
-    let facts: Vec<[String; 2]> =
+    let fields: Vec<[String; 2]> =
         HEADERS.iter().map(|h| h.to_lowercase()).zip(cells(volume)).map(Into::into).collect();
-    print(&table::render(&["FIELD", "VALUE"], &facts))
+    print(&table::render(&["FIELD", "VALUE"], &fields))
 }
 
 #[cfg(test)]

@@ -17,23 +17,23 @@ pub struct SimDisk(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
-    files: BTreeMap<PathBuf, Image>,
+    files: BTreeMap<PathBuf, SimFile>,
     /// Incremented by each power cut, which invalidates the open handles.
     epoch: u64,
     operations: u64,
     syncs: u64,
-    lost: u64,
+    lost_sectors: u64,
     fails_at: Option<u64>,
     has_failed: bool,
-    lies: bool,
+    ignores_syncs: bool,
     power_fails_in: Option<u64>,
     is_off: bool,
     latency: Option<StdRng>,
-    known_sync: Duration,
+    sync_latency: Duration,
 }
 
 #[derive(Debug, Default)]
-struct Image {
+struct SimFile {
     durable: Vec<u8>,
     current: Vec<u8>,
     unsynced: Vec<Write>,
@@ -52,10 +52,10 @@ impl Write {
         let Self::Data { mut offset, bytes } = self else { return vec![self] };
         let (mut rest, mut sectors) = (&bytes[..], Vec::new());
         while !rest.is_empty() {
-            let (sector, behind) = rest.split_at(rest.len().min(SECTOR - offset % SECTOR));
+            let (sector, tail) = rest.split_at(rest.len().min(SECTOR - offset % SECTOR));
             sectors.push(Self::Data { offset, bytes: sector.to_vec() });
             offset += sector.len();
-            rest = behind;
+            rest = tail;
         }
         sectors
     }
@@ -76,14 +76,14 @@ impl Write {
 
 impl SimDisk {
     /// Gives commits a random latency of up to 5 ms of simulated time.
-    pub fn slow(self, seed: u64) -> Self {
+    pub fn with_latency(self, seed: u64) -> Self {
         self.0.lock().latency = Some(StdRng::seed_from_u64(seed));
         self
     }
 
     /// Sets the fsync latency that a starting node measures.
     pub fn set_sync_latency(&self, time: Duration) {
-        self.0.lock().known_sync = time;
+        self.0.lock().sync_latency = time;
     }
 
     /// Makes only the n-th write, resize or sync fail.
@@ -114,7 +114,7 @@ impl SimDisk {
 
     /// Makes fsync a no-op, to check that the simulation detects lost writes.
     pub fn ignore_syncs(&self) {
-        self.0.lock().lies = true;
+        self.0.lock().ignores_syncs = true;
     }
 
     /// Simulates a power cut. Each sector of each unsynced write survives at random, and open
@@ -130,7 +130,7 @@ impl SimDisk {
                 if matches!(write, Write::Length(_)) || random.random_bool(0.5) {
                     write.apply(&mut image.durable);
                 } else {
-                    state.lost += 1;
+                    state.lost_sectors += 1;
                 }
             }
             image.current = image.durable.clone();
@@ -151,7 +151,7 @@ impl SimDisk {
     pub fn restore_image(&self, image: BTreeMap<PathBuf, Vec<u8>>) {
         let file = |durable: Vec<u8>| {
             let (current, unsynced) = (durable.clone(), Vec::new());
-            Image { durable, current, unsynced }
+            SimFile { durable, current, unsynced }
         };
         let mut state = self.0.lock();
         state.files = image.into_iter().map(|(path, durable)| (path, file(durable))).collect();
@@ -168,7 +168,7 @@ impl SimDisk {
     /// Returns the number of syncs and of lost sector writes, for traces.
     pub fn counts(&self) -> (u64, u64) {
         let state = self.0.lock();
-        (state.syncs, state.lost)
+        (state.syncs, state.lost_sectors)
     }
 }
 
@@ -196,7 +196,7 @@ impl Disk for SimDisk {
         removed.map(drop).ok_or(io::ErrorKind::NotFound.into())
     }
     fn known_sync_latency(&self) -> Option<Duration> {
-        Some(self.0.lock().known_sync)
+        Some(self.0.lock().sync_latency)
     }
     fn latency(&self) -> Duration {
         let mut state = self.0.lock();
@@ -213,7 +213,10 @@ struct Handle {
 }
 
 impl Handle {
-    fn with<T>(&self, f: impl FnOnce(&mut State, &PathBuf) -> io::Result<T>) -> io::Result<T> {
+    fn with_state<T>(
+        &self,
+        f: impl FnOnce(&mut State, &PathBuf) -> io::Result<T>,
+    ) -> io::Result<T> {
         let mut state = self.disk.0.lock();
         if state.epoch != self.epoch {
             return Err(io::Error::other("the process is dead"));
@@ -225,8 +228,8 @@ impl Handle {
     }
 
     /// Like `with`, for operations that are subject to fault injection.
-    fn change<T>(&self, f: impl FnOnce(&mut Image) -> T) -> io::Result<T> {
-        self.with(|state, path| {
+    fn modify<T>(&self, f: impl FnOnce(&mut SimFile) -> T) -> io::Result<T> {
+        self.with_state(|state, path| {
             state.operations += 1;
             match &mut state.power_fails_in {
                 Some(0) => {
@@ -247,10 +250,10 @@ impl Handle {
 
 impl File for Handle {
     fn len(&self) -> io::Result<u64> {
-        self.with(|state, path| Ok(state.files[path].current.len() as u64))
+        self.with_state(|state, path| Ok(state.files[path].current.len() as u64))
     }
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.with(|state, path| {
+        self.with_state(|state, path| {
             let start = usize::try_from(offset).expect("files fit into memory");
             let content = &state.files[path].current;
             let bytes = content.get(start..start + out.len());
@@ -260,18 +263,18 @@ impl File for Handle {
     }
     fn set_len(&self, len: u64) -> io::Result<()> {
         let length = usize::try_from(len).expect("files fit into memory");
-        self.change(|image| {
+        self.modify(|image| {
             image.current.resize(length, 0);
             image.unsynced.push(Write::Length(length));
         })
     }
     fn sync_data(&self) -> io::Result<()> {
-        let lies = self.with(|state, _| {
+        let ignores_syncs = self.with_state(|state, _| {
             state.syncs += 1;
-            Ok(state.lies)
+            Ok(state.ignores_syncs)
         })?;
-        self.change(|image| {
-            if !lies {
+        self.modify(|image| {
+            if !ignores_syncs {
                 for write in std::mem::take(&mut image.unsynced) {
                     write.apply(&mut image.durable);
                 }
@@ -280,7 +283,7 @@ impl File for Handle {
     }
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         let offset = usize::try_from(offset).expect("files fit into memory");
-        self.change(|image| {
+        self.modify(|image| {
             let write = Write::Data { offset, bytes: data.to_vec() };
             write.apply(&mut image.current);
             image.unsynced.push(write);

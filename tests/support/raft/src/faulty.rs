@@ -16,7 +16,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 /// One node's network with its injected faults.
-pub struct Faulty {
+pub struct FaultyNetwork {
     inner: Arc<dyn Network>,
     faults: Arc<Faults>,
 }
@@ -28,19 +28,19 @@ pub struct Faults(Mutex<State>);
 #[derive(Default)]
 struct State {
     cut: CancellationToken,
-    is_silent: bool,
-    silenced: Vec<Waker>,
+    is_paused: bool,
+    paused_wakers: Vec<Waker>,
     /// Addresses whose responses are delivered during a pause.
     unpaused: BTreeSet<String>,
     probe_mode: ProbeMode,
-    lies: u64,
+    falsified_probes: u64,
 }
 
 /// The behaviour of a node's probes.
 #[derive(Default)]
 enum ProbeMode {
     #[default]
-    Honest,
+    Accurate,
     Refused,
     /// No response, as from a host that is down.
     Unanswered,
@@ -51,37 +51,37 @@ enum ProbeMode {
 /// The delay and injected error of one probe.
 struct ProbeOutcome {
     delay: Duration,
-    lie: Option<io::ErrorKind>,
+    error: Option<io::ErrorKind>,
 }
 
 impl Faults {
     /// Closes every connection accepted so far.
-    pub fn cut(&self) {
+    pub fn close_connections(&self) {
         std::mem::take(&mut self.0.lock().cut).cancel();
     }
 
     /// Pauses reads, writes and accepts without closing anything, like a stopped process.
     pub fn pause(&self) {
-        self.0.lock().is_silent = true;
+        self.0.lock().is_paused = true;
     }
 
     /// Resumes paused traffic.
     pub fn resume(&self) {
         let mut state = self.0.lock();
-        state.is_silent = false;
+        state.is_paused = false;
         state.unpaused.clear();
-        let silenced = std::mem::take(&mut state.silenced);
+        let wakers = std::mem::take(&mut state.paused_wakers);
         drop(state);
-        silenced.into_iter().for_each(Waker::wake);
+        wakers.into_iter().for_each(Waker::wake);
     }
 
     /// Lets a paused node read the responses on its outgoing connections to `address`.
     pub fn deliver_responses_from(&self, address: String) {
         let mut state = self.0.lock();
         state.unpaused.insert(address);
-        let silenced = std::mem::take(&mut state.silenced);
+        let wakers = std::mem::take(&mut state.paused_wakers);
         drop(state);
-        silenced.into_iter().for_each(Waker::wake);
+        wakers.into_iter().for_each(Waker::wake);
     }
 
     /// Makes every probe fail with `ConnectionRefused`.
@@ -101,63 +101,63 @@ impl Faults {
 
     /// Gives probes their true results again.
     pub fn restore_probes(&self) {
-        self.0.lock().probe_mode = ProbeMode::Honest;
+        self.0.lock().probe_mode = ProbeMode::Accurate;
     }
 
     /// Returns the number of falsified probe results.
-    pub fn lies(&self) -> u64 {
-        self.0.lock().lies
+    pub fn falsified_probes(&self) -> u64 {
+        self.0.lock().falsified_probes
     }
 
-    fn answer(&self) -> ProbeOutcome {
+    fn next_probe_outcome(&self) -> ProbeOutcome {
         let mut state = self.0.lock();
         let refused = Some(io::ErrorKind::ConnectionRefused);
-        let answer = match &mut state.probe_mode {
-            ProbeMode::Honest => ProbeOutcome { delay: Duration::ZERO, lie: None },
-            ProbeMode::Unanswered => ProbeOutcome { delay: Duration::from_secs(60), lie: None },
-            ProbeMode::Refused => ProbeOutcome { delay: Duration::ZERO, lie: refused },
+        let outcome = match &mut state.probe_mode {
+            ProbeMode::Accurate => ProbeOutcome { delay: Duration::ZERO, error: None },
+            ProbeMode::Unanswered => ProbeOutcome { delay: Duration::from_secs(60), error: None },
+            ProbeMode::Refused => ProbeOutcome { delay: Duration::ZERO, error: refused },
             ProbeMode::Random(random) => {
-                let late = if random.random_bool(0.2) { 180 } else { 5 };
-                let delay = Duration::from_millis(random.random_range(0..late));
-                let lie = match random.random_range(0..10) {
+                let delay_max_ms = if random.random_bool(0.2) { 180 } else { 5 };
+                let delay = Duration::from_millis(random.random_range(0..delay_max_ms));
+                let error = match random.random_range(0..10) {
                     0..7 => refused,
                     7..8 => Some(io::ErrorKind::TimedOut),
                     _ => None,
                 };
-                ProbeOutcome { delay, lie }
+                ProbeOutcome { delay, error }
             }
         };
-        state.lies += u64::from(answer.lie.is_some());
-        answer
+        state.falsified_probes += u64::from(outcome.error.is_some());
+        outcome
     }
 
-    fn is_silent(&self, context: &Context<'_>) -> bool {
+    fn is_paused(&self, context: &Context<'_>) -> bool {
         let mut state = self.0.lock();
-        if state.is_silent {
-            state.silenced.push(context.waker().clone());
+        if state.is_paused {
+            state.paused_wakers.push(context.waker().clone());
         }
-        state.is_silent
+        state.is_paused
     }
 
     fn socket(
         self: &Arc<Self>,
         inner: Box<dyn Socket>,
         cut: CancellationToken,
-        to: Option<String>,
+        remote: Option<String>,
     ) -> Box<dyn Socket> {
         let cut = Box::pin(cut.cancelled_owned());
-        Box::new(FaultySocket { inner, faults: self.clone(), cut, is_cut: false, to })
+        Box::new(FaultySocket { inner, faults: self.clone(), cut, is_cut: false, remote })
     }
 }
 
-impl Faulty {
+impl FaultyNetwork {
     /// Wraps `inner` with the faults of one node.
     pub fn new(inner: impl Network, faults: &Arc<Faults>) -> Self {
         Self { inner: Arc::new(inner), faults: faults.clone() }
     }
 }
 
-impl Network for Faulty {
+impl Network for FaultyNetwork {
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
         Box::pin(async move {
             let inner = self.inner.listen(address).await?;
@@ -173,13 +173,13 @@ impl Network for Faulty {
         })
     }
     fn probe(&self, address: String) -> BoxFuture<'static, io::Result<Box<dyn Socket>>> {
-        let (connecting, ProbeOutcome { delay, lie }) =
-            (self.connect(address), self.faults.answer());
+        let (connecting, ProbeOutcome { delay, error }) =
+            (self.connect(address), self.faults.next_probe_outcome());
         Box::pin(async move {
             if !delay.is_zero() {
                 tokio::time::sleep(delay).await;
             }
-            match lie {
+            match error {
                 Some(kind) => Err(kind.into()),
                 None => connecting.await,
             }
@@ -196,7 +196,7 @@ impl Listener for FaultyListener {
     fn accept(&self) -> BoxFuture<'_, io::Result<Box<dyn Socket>>> {
         Box::pin(async move {
             std::future::poll_fn(|context| {
-                if self.faults.is_silent(context) { Poll::Pending } else { Poll::Ready(()) }
+                if self.faults.is_paused(context) { Poll::Pending } else { Poll::Ready(()) }
             })
             .await;
             let socket = self.inner.accept().await?;
@@ -215,7 +215,7 @@ struct FaultySocket {
     cut: Pin<Box<WaitForCancellationFutureOwned>>,
     is_cut: bool,
     /// The address that this node connected to; none for an accepted connection.
-    to: Option<String>,
+    remote: Option<String>,
 }
 
 impl FaultySocket {
@@ -234,9 +234,11 @@ impl AsyncRead for FaultySocket {
         if self.poll_cut(context) {
             return Poll::Ready(Ok(()));
         }
-        let is_unpaused =
-            self.to.as_ref().is_some_and(|to| self.faults.0.lock().unpaused.contains(to));
-        if !is_unpaused && self.faults.is_silent(context) {
+        let is_unpaused = self
+            .remote
+            .as_ref()
+            .is_some_and(|remote| self.faults.0.lock().unpaused.contains(remote));
+        if !is_unpaused && self.faults.is_paused(context) {
             return Poll::Pending;
         }
         Pin::new(&mut self.inner).poll_read(context, buffer)
@@ -252,7 +254,7 @@ impl AsyncWrite for FaultySocket {
         if self.poll_cut(context) {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         }
-        if self.faults.is_silent(context) {
+        if self.faults.is_paused(context) {
             return Poll::Pending;
         }
         Pin::new(&mut self.inner).poll_write(context, bytes)

@@ -18,10 +18,10 @@ pub type RefusedAddresses = Arc<Mutex<BTreeSet<String>>>;
 #[derive(Debug, Clone)]
 pub struct SimNetwork {
     /// The addresses that refuse connections.
-    pub refusing: RefusedAddresses,
+    pub refused_addresses: RefusedAddresses,
 }
 
-const REFUSAL_TIME: Duration = Duration::from_millis(1);
+const REFUSAL_DELAY: Duration = Duration::from_millis(1);
 
 impl Network for SimNetwork {
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
@@ -31,10 +31,10 @@ impl Network for SimNetwork {
         })
     }
     fn connect(&self, address: String) -> BoxFuture<'static, io::Result<Box<dyn Socket>>> {
-        let refusing = self.refusing.clone();
+        let refused = self.refused_addresses.clone();
         Box::pin(async move {
-            if refusing.lock().contains(&address) {
-                tokio::time::sleep(REFUSAL_TIME).await;
+            if refused.lock().contains(&address) {
+                tokio::time::sleep(REFUSAL_DELAY).await;
                 return Err(io::ErrorKind::ConnectionRefused.into());
             }
             let stream = TcpStream::connect(address).await?;

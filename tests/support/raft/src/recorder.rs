@@ -12,17 +12,17 @@ pub struct Recorder(Arc<Mutex<Vec<String>>>);
 
 impl Recorder {
     /// Records an error.
-    pub fn note(&self, error: String) {
+    pub fn record(&self, error: String) {
         self.0.lock().push(error);
     }
 
     /// Clears the recorded errors.
-    pub fn forget(&self) {
+    pub fn clear(&self) {
         self.0.lock().clear();
     }
 
     /// Returns the recorded errors.
-    pub fn seen(&self) -> Vec<String> {
+    pub fn errors(&self) -> Vec<String> {
         self.0.lock().clone()
     }
 }

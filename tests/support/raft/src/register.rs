@@ -66,8 +66,8 @@ impl Machine for Register {
     fn snapshot(&self) -> Register {
         self.clone()
     }
-    fn chunks(frozen: &Register) -> impl Iterator<Item = Chunk> {
-        let rows: Vec<_> = frozen.0.iter().collect();
+    fn chunks(snapshot: &Register) -> impl Iterator<Item = Chunk> {
+        let rows: Vec<_> = snapshot.0.iter().collect();
         let chunks: Vec<Chunk> = rows
             .chunks(16)
             .map(|rows| {

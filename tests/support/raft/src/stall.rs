@@ -32,7 +32,7 @@ impl Gate {
         *self.free_bytes.lock() = Some(free_bytes);
     }
 
-    fn pass(&self) {
+    fn wait_until_open(&self) {
         let mut is_closed = self.is_closed.lock();
         while *is_closed {
             self.opened.wait(&mut is_closed);
@@ -93,7 +93,7 @@ impl File for Handle {
         self.file.set_len(len)
     }
     fn sync_data(&self) -> io::Result<()> {
-        self.gate.pass();
+        self.gate.wait_until_open();
         self.file.sync_data()
     }
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {

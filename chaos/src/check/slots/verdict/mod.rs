@@ -39,7 +39,7 @@ pub struct Resolved {
     /// Steps that failed.
     pub failed: usize,
     /// Operation ids with their final states.
-    pub finals: Vec<(String, String)>,
+    pub final_statuses: Vec<(String, String)>,
     /// Descriptions of invariant violations.
     pub violations: Vec<String>,
 }
@@ -53,27 +53,27 @@ pub fn resolve(
     failures: Failures,
 ) -> Resolved {
     let mut resolved = Resolved::default();
-    let mut held = slot.state.clone();
+    let mut current = slot.state.clone();
     for planned in std::mem::take(&mut slot.pending) {
         let name = format!("{:?} of {}", planned.step, slot.label);
         match (&planned.outcome, &planned.operation_id) {
             (None | Some(Outcome::NotExecuted { .. }), _) => {}
             (Some(Outcome::Accepted), Some(id)) => match statuses.get(id).map(Vec::as_slice) {
                 Some([state]) if state == FINISHED => {
-                    if held != planned.before {
-                        let text = format!("{name} ({id}) is done, though {held:?} was held");
+                    if current != planned.before {
+                        let text = format!("{name} ({id}) is done, though {current:?} was held");
                         resolved.violations.push(text);
                     }
-                    held = planned.after;
+                    current = planned.after;
                     resolved.finished += 1;
-                    resolved.finals.push((id.clone(), state.clone()));
+                    resolved.final_statuses.push((id.clone(), state.clone()));
                 }
                 Some([state]) if state == FAILED => {
                     if failures == Failures::Forbidden {
                         resolved.violations.push(format!("{name} ({id}) failed"));
                     }
                     resolved.failed += 1;
-                    resolved.finals.push((id.clone(), state.clone()));
+                    resolved.final_statuses.push((id.clone(), state.clone()));
                 }
                 found => {
                     let text =
@@ -86,29 +86,29 @@ pub fn resolve(
             }
             // An earlier step failed, so the resources or the volume are missing.
             (Some(Outcome::Refused { status: CONFLICT | BAD_REQUEST, .. }), _)
-                if held != planned.before => {}
+                if current != planned.before => {}
             (Some(Outcome::Refused { status, text }), _) => {
                 resolved.violations.push(format!("{name} was refused: {status} {text}"));
             }
             // The operation id is unknown, so the observed state decides.
             (Some(Outcome::Unknown { .. }), _) => {
                 if matches(&planned.after, group) {
-                    held = planned.after;
+                    current = planned.after;
                 }
             }
         }
     }
-    slot.state = held;
+    slot.state = current;
     resolved
 }
 
 /// Returns whether `group` matches the expected state exactly.
-fn matches(holding: &SlotState, group: Option<&Group>) -> bool {
+fn matches(expected: &SlotState, group: Option<&Group>) -> bool {
     let empty = Group::default();
     let group = group.unwrap_or(&empty);
     let plain: i64 = group.plain.iter().map(|(_, milli)| milli).sum();
-    match holding {
-        SlotState::Nothing => group.plain.is_empty() && group.volumes.is_empty(),
+    match expected {
+        SlotState::Empty => group.plain.is_empty() && group.volumes.is_empty(),
         SlotState::Pool => plain == POOL_MILLI && group.volumes.is_empty(),
         SlotState::Volume { id, milli } => {
             plain == POOL_MILLI - milli && group.volumes == [(id.clone(), *milli)]
@@ -121,7 +121,7 @@ fn matches(holding: &SlotState, group: Option<&Group>) -> bool {
 #[must_use]
 pub fn check_state(location: &str, slots: &[Slot], agent: usize, groups: &Groups) -> Vec<String> {
     let of_agent = || slots.iter().filter(|slot| slot.agent == agent);
-    let wrong = of_agent().filter_map(|slot| {
+    let mismatches = of_agent().filter_map(|slot| {
         let group = groups.get(&slot.label);
         let found = group.map(|group| (&group.plain, &group.volumes));
         (!matches(&slot.state, group)).then(|| {
@@ -132,7 +132,7 @@ pub fn check_state(location: &str, slots: &[Slot], agent: usize, groups: &Groups
     let unexpected = groups.keys().filter(|label| !labels.contains(label.as_str()));
     let unexpected =
         unexpected.map(|label| format!("{location}: holds {label}, which was never requested"));
-    wrong.chain(unexpected).collect()
+    mismatches.chain(unexpected).collect()
 }
 
 /// Checks an agent's disk: volumes and directories correspond, and all markers are intact.
@@ -174,8 +174,12 @@ pub fn check_data(
 
 /// Reports operations whose final status has changed.
 #[must_use]
-pub fn check_final_statuses(finals: &BTreeMap<String, String>, statuses: &Statuses) -> Vec<String> {
-    let listed = finals.iter().filter_map(|(id, state)| Some((id, state, statuses.get(id)?)));
+pub fn check_final_statuses(
+    final_statuses: &BTreeMap<String, String>,
+    statuses: &Statuses,
+) -> Vec<String> {
+    let listed =
+        final_statuses.iter().filter_map(|(id, state)| Some((id, state, statuses.get(id)?)));
     let changed = listed.filter(|(_, state, now)| now.as_slice() != [(*state).clone()]);
     changed.map(|(id, state, now)| format!("operation {id} was {state} and is {now:?}")).collect()
 }

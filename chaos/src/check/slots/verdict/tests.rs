@@ -7,9 +7,9 @@ fn volume(id: &str, milli: i64) -> SlotState {
     SlotState::Volume { id: id.into(), milli }
 }
 
-fn slot(label: &str, holding: SlotState) -> Slot {
+fn slot(label: &str, state: SlotState) -> Slot {
     let mut slot = Slot::new(0, label.into());
-    slot.state = holding;
+    slot.state = state;
     slot
 }
 
@@ -37,16 +37,16 @@ fn planned(
 }
 
 fn statuses(entries: &[(&str, &[&str])]) -> Statuses {
-    let own = |states: &[&str]| states.iter().map(|state| (*state).to_owned()).collect();
-    entries.iter().map(|(id, states)| ((*id).to_owned(), own(states))).collect()
+    let to_owned = |states: &[&str]| states.iter().map(|state| (*state).to_owned()).collect();
+    entries.iter().map(|(id, states)| ((*id).to_owned(), to_owned(states))).collect()
 }
 
 #[test]
-fn holdings_against_groups() {
+fn state_mismatches_are_detected() {
     let slots = [slot("p", SlotState::Pool), slot("v", volume("v1", 4_000))];
-    let right =
+    let correct =
         || groups(&[("p", group(&[16_000], &[])), ("v", group(&[12_000], &[("v1", 4_000)]))]);
-    assert_eq!(check_state("here", &slots, 0, &right()), Vec::<String>::new());
+    assert_eq!(check_state("here", &slots, 0, &correct()), Vec::<String>::new());
     assert_eq!(
         check_state("here", &slots, 1, &Groups::new()),
         Vec::<String>::new(),
@@ -62,31 +62,31 @@ fn holdings_against_groups() {
         ("p", group(&[], &[]), "the reservation is gone"),
         ("x", group(&[1], &[]), "an unrequested label"),
     ] {
-        let mut found = right();
+        let mut found = correct();
         found.insert(label.to_owned(), planted);
         assert_eq!(check_state("here", &slots, 0, &found).len(), 1, "{what}");
     }
 }
 
 #[test]
-fn directories_against_volumes() {
+fn disk_mismatches_are_detected() {
     let slots = [slot("p", SlotState::Pool), slot("v", volume("v1", 4_000))];
     let marked = BTreeSet::from(["v1".to_owned()]);
-    let right = BTreeMap::from([("v1".to_owned(), Contents::Marked)]);
-    let judge = |marked: &BTreeSet<String>, found: &BTreeMap<String, Contents>| {
+    let correct = BTreeMap::from([("v1".to_owned(), Contents::Marked)]);
+    let check = |marked: &BTreeSet<String>, found: &BTreeMap<String, Contents>| {
         check_disk("here", &slots, 0, marked, found).len()
     };
-    assert_eq!(judge(&marked, &right), 0);
+    assert_eq!(check(&marked, &correct), 0);
     let empty = BTreeMap::from([("v1".to_owned(), Contents::Empty)]);
-    assert_eq!(judge(&BTreeSet::new(), &empty), 0, "nothing was written yet");
-    assert_eq!(judge(&marked, &empty), 1, "the data is gone");
-    assert_eq!(judge(&marked, &BTreeMap::new()), 1, "removed behind its back");
+    assert_eq!(check(&BTreeSet::new(), &empty), 0, "nothing was written yet");
+    assert_eq!(check(&marked, &empty), 1, "the data is gone");
+    assert_eq!(check(&marked, &BTreeMap::new()), 1, "removed behind its back");
     let other = BTreeMap::from([("v1".to_owned(), Contents::Other("cut".into()))]);
-    assert_eq!(judge(&marked, &other), 1, "other data");
-    let mut more = right.clone();
+    assert_eq!(check(&marked, &other), 1, "other data");
+    let mut more = correct.clone();
     more.insert("v2".to_owned(), Contents::Empty);
-    assert_eq!(judge(&marked, &more), 1, "a directory that no record knows");
-    assert_eq!(check_data("here", &marked, &right).len(), 0);
+    assert_eq!(check(&marked, &more), 1, "a directory that no record knows");
+    assert_eq!(check_data("here", &marked, &correct).len(), 0);
     assert_eq!(check_data("here", &marked, &empty).len(), 1);
 }
 
@@ -94,20 +94,20 @@ fn directories_against_volumes() {
 fn externally_removed_directory_is_detected() {
     let work_dir = tempfile::tempdir().unwrap();
     let work_dir = work_dir.path();
-    let folder = crate::cluster::disk::folder(work_dir).join("v1");
+    let folder = crate::cluster::disk::volumes_dir(work_dir).join("v1");
     std::fs::create_dir_all(&folder).unwrap();
-    crate::cluster::disk::mark(work_dir, "v1").unwrap();
+    crate::cluster::disk::write_marker(work_dir, "v1").unwrap();
     let slots = [slot("v", volume("v1", 4_000))];
     let marked = BTreeSet::from(["v1".to_owned()]);
-    let judge = || {
+    let check = || {
         let found = crate::cluster::disk::volumes(work_dir, "v").unwrap();
         check_disk("here", &slots, 0, &marked, &found).len()
     };
-    assert_eq!(judge(), 0);
+    assert_eq!(check(), 0);
     crate::cluster::disk::remove(&folder).unwrap();
-    assert_eq!(judge(), 1);
+    assert_eq!(check(), 1);
     std::fs::create_dir_all(&folder).unwrap();
-    assert_eq!(judge(), 1, "made anew, and empty");
+    assert_eq!(check(), 1, "made anew, and empty");
 }
 
 #[test]
@@ -115,26 +115,26 @@ fn each_operation_has_one_final_status() {
     let create =
         || planned(Step::Create, SlotState::Pool, volume("v1", 4_000), Outcome::Accepted, "o1");
     let done = group(&[12_000], &[("v1", 4_000)]);
-    let judge = |listed: &[(&str, &[&str])], failures| {
+    let check = |listed: &[(&str, &[&str])], failures| {
         let mut slot = slot("v", SlotState::Pool);
         slot.pending.push(create());
         let resolved = resolve(&mut slot, &statuses(listed), Some(&done), failures);
         (resolved.violations.len(), slot.state)
     };
-    let made = volume("v1", 4_000);
-    assert_eq!(judge(&[("o1", &[FINISHED])], Failures::Forbidden), (0, made));
-    assert_eq!(judge(&[("o1", &[FAILED])], Failures::Allowed), (0, SlotState::Pool));
-    assert_eq!(judge(&[("o1", &[FAILED])], Failures::Forbidden), (1, SlotState::Pool));
+    let created = volume("v1", 4_000);
+    assert_eq!(check(&[("o1", &[FINISHED])], Failures::Forbidden), (0, created));
+    assert_eq!(check(&[("o1", &[FAILED])], Failures::Allowed), (0, SlotState::Pool));
+    assert_eq!(check(&[("o1", &[FAILED])], Failures::Forbidden), (1, SlotState::Pool));
     for listed in [&[("o1", &["OPERATION_PENDING"][..])][..], &[("o1", &[FINISHED, FAILED])], &[]] {
-        assert_eq!(judge(listed, Failures::Allowed).0, 1, "{listed:?}");
+        assert_eq!(check(listed, Failures::Allowed).0, 1, "{listed:?}");
     }
 }
 
 #[test]
-fn steps_build_on_what_was_done() {
-    let mut slot = slot("v", SlotState::Nothing);
+fn success_after_a_failed_step_is_a_violation() {
+    let mut slot = slot("v", SlotState::Empty);
     let reserve =
-        planned(Step::Reserve, SlotState::Nothing, SlotState::Pool, Outcome::Accepted, "o1");
+        planned(Step::Reserve, SlotState::Empty, SlotState::Pool, Outcome::Accepted, "o1");
     let create = planned(Step::Create, SlotState::Pool, volume("v1", 1), Outcome::Accepted, "o2");
     slot.pending = vec![reserve, create];
     let listed = statuses(&[("o1", &[FAILED]), ("o2", &[FINISHED])]);
@@ -147,22 +147,16 @@ fn steps_build_on_what_was_done() {
 fn unknown_outcomes_resolve_to_the_observed_state() {
     let unknown = || Outcome::Unknown { reason: "reset".into() };
     for (found, expected) in
-        [(group(&[16_000], &[]), SlotState::Pool), (group(&[], &[]), SlotState::Nothing)]
+        [(group(&[16_000], &[]), SlotState::Pool), (group(&[], &[]), SlotState::Empty)]
     {
-        let mut slot = slot("v", SlotState::Nothing);
-        slot.pending.push(planned(
-            Step::Reserve,
-            SlotState::Nothing,
-            SlotState::Pool,
-            unknown(),
-            "",
-        ));
+        let mut slot = slot("v", SlotState::Empty);
+        slot.pending.push(planned(Step::Reserve, SlotState::Empty, SlotState::Pool, unknown(), ""));
         let resolved = resolve(&mut slot, &Statuses::new(), Some(&found), Failures::Forbidden);
         assert_eq!((resolved.violations.len(), slot.state), (0, expected));
     }
-    let mut refused = slot("v", SlotState::Nothing);
+    let mut refused = slot("v", SlotState::Empty);
     let refusal = Outcome::Refused { status: 409, text: "no".into() };
-    refused.pending.push(planned(Step::Reserve, SlotState::Nothing, SlotState::Pool, refusal, ""));
+    refused.pending.push(planned(Step::Reserve, SlotState::Empty, SlotState::Pool, refusal, ""));
     let resolved = resolve(&mut refused, &Statuses::new(), None, Failures::Allowed);
     assert_eq!(resolved.violations.len(), 1);
 }

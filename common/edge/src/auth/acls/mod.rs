@@ -169,23 +169,23 @@ fn parse_rules(action: Action, list: &[Value]) -> Result<Vec<Rule>, InvalidAcls>
     let (key, object_key) = (action.key(), action.object_key());
     let mut rules = Vec::new();
     for (index, rule) in list.iter().enumerate() {
-        let broken = || InvalidAcls::Rule { key, index, object_key };
-        let sides = rule.as_object().filter(|sides| sides.len() == 2).ok_or_else(broken)?;
+        let invalid_rule = || InvalidAcls::Rule { key, index, object_key };
+        let sides = rule.as_object().filter(|sides| sides.len() == 2).ok_or_else(invalid_rule)?;
         let side = |side: &'static str| {
-            let entities = entities(sides.get(side).ok_or_else(broken)?);
+            let entities = parse_entities(sides.get(side).ok_or_else(invalid_rule)?);
             entities.ok_or(InvalidAcls::Entities { key, index, side })
         };
         let (subjects, objects) = (side("principals")?, side(object_key)?);
-        check(action, index, &objects)?;
+        check_objects(action, index, &objects)?;
         let objects =
-            if action.object_kind() == ObjectKind::Roles { roles(objects) } else { objects };
+            if action.object_kind() == ObjectKind::Roles { expand_roles(objects) } else { objects };
         rules.push(Rule { subjects, objects });
     }
     Ok(rules)
 }
 
 /// Interprets object names as roles, where `parent/%` means the subtree below `parent`.
-fn roles(objects: Entities) -> Entities {
+fn expand_roles(objects: Entities) -> Entities {
     let Entities::Some(names) = objects else { return objects };
     let (subtrees, exact): (BTreeSet<String>, BTreeSet<String>) =
         names.into_iter().partition(|role| role.ends_with("/%"));
@@ -193,7 +193,7 @@ fn roles(objects: Entities) -> Entities {
     Entities::Roles { exact, parents: parents.collect() }
 }
 
-fn check(action: Action, index: usize, objects: &Entities) -> Result<(), InvalidAcls> {
+fn check_objects(action: Action, index: usize, objects: &Entities) -> Result<(), InvalidAcls> {
     let (key, object_key) = (action.key(), action.object_key());
     let Entities::Some(values) = objects else { return Ok(()) };
     match action.object_kind() {
@@ -218,7 +218,7 @@ struct EntitiesForm {
 }
 
 /// Parses one side of a rule. As in Mesos, `values` is ignored with ANY or NONE.
-fn entities(value: &Value) -> Option<Entities> {
+fn parse_entities(value: &Value) -> Option<Entities> {
     let form = EntitiesForm::deserialize(value).ok()?;
     match (form.kind.as_deref(), form.values) {
         (Some("ANY"), _) => Some(Entities::Any),

@@ -129,7 +129,7 @@ impl Authorizer {
             .is_none_or(|acls| acls.may(action, None, None) && !acls.has_rules(action))
     }
 
-    /// Authorizes an operation. `stored` looks up the recorded creator of a volume, or returns
+    /// Authorizes an operation. `stored_creator` looks up a volume's creator, or returns
     /// `None` if the volume does not exist. The creator named in the request is not trusted.
     ///
     /// # Errors
@@ -138,12 +138,12 @@ impl Authorizer {
         &self,
         principal: Option<&Principal>,
         operation: &'a Operation,
-        stored: impl Fn(&'a Resource) -> Option<Option<Principal>>,
+        stored_creator: impl Fn(&'a Resource) -> Option<Option<Principal>>,
     ) -> Result<(), Forbidden> {
         if self.acls.load().is_none() {
             return Ok(());
         }
-        self.check_all(principal, permissions(operation, stored))
+        self.check_all(principal, permissions(operation, stored_creator))
     }
 
     /// Returns whether authorizing the operation needs the recorded creators of its volumes.
@@ -281,7 +281,7 @@ impl Authorizer {
 /// Returns the distinct permissions that an operation needs.
 fn permissions<'a>(
     operation: &'a Operation,
-    stored: impl Fn(&'a Resource) -> Option<Option<Principal>>,
+    stored_creator: impl Fn(&'a Resource) -> Option<Option<Principal>>,
 ) -> BTreeSet<Permission> {
     match operation {
         Operation::Reserve { resources, source } if source.is_empty() => {
@@ -296,9 +296,10 @@ fn permissions<'a>(
             let create = |role: &str| of_role(Action::CreateVolume, role);
             volumes.iter().filter_map(|volume| for_role(create, volume)).collect()
         }
-        Operation::Destroy { volumes } => {
-            volumes.iter().filter_map(|volume| Some(destroy(volume, stored(volume)?))).collect()
-        }
+        Operation::Destroy { volumes } => volumes
+            .iter()
+            .filter_map(|volume| Some(destroy(volume, stored_creator(volume)?)))
+            .collect(),
         Operation::Grow { volume, .. } | Operation::Shrink { volume, .. } => {
             let resize = |role: &str| of_role(Action::ResizeVolume, role);
             for_role(resize, volume).into_iter().collect()

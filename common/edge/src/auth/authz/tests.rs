@@ -114,8 +114,8 @@ fn destroy_checks_the_stored_creator() {
     assert_eq!(may(Some("ops"), Some(Some("mia"))), Ok(()));
     assert!(may(Some("mia"), Some(Some("ops"))).is_err());
     assert!(may(Some("mia"), Some(None)).is_err());
-    let refused = may(Some("mia"), Some(Some("secret"))).unwrap_err().to_string();
-    assert_eq!(refused, "principal 'mia' may not destroy volume 'v'");
+    let error = may(Some("mia"), Some(Some("secret"))).unwrap_err().to_string();
+    assert_eq!(error, "principal 'mia' may not destroy volume 'v'");
     assert_eq!(may(Some("ops"), None), Ok(()), "the state rejects a missing volume");
 }
 
@@ -181,12 +181,12 @@ fn frameworks_and_tasks_need_roles_and_users() {
         authorizer.framework(Some(&ops), &roles).map_err(|forbidden| forbidden.to_string())
     };
     assert_eq!(may(&["a/x", "b"]), Ok(()));
-    let refused = may(&["a", "b"]).unwrap_err();
-    assert_eq!(refused, "principal 'ops' may not subscribe as a framework for role 'a'");
+    let error = may(&["a", "b"]).unwrap_err();
+    assert_eq!(error, "principal 'ops' may not subscribe as a framework for role 'a'");
     assert!(may(&[]).is_err());
     assert!(authorizer.framework(None, &BTreeSet::from([Role::parse("b").unwrap()])).is_err());
     assert_eq!(authorizer.task(Some(&ops), "web"), Ok(()));
-    let refused = authorizer.task(Some(&ops), "root").unwrap_err();
-    assert_eq!(refused.to_string(), "principal 'ops' may not run tasks as user 'root'");
+    let error = authorizer.task(Some(&ops), "root").unwrap_err();
+    assert_eq!(error.to_string(), "principal 'ops' may not run tasks as user 'root'");
     assert!(Authorizer::default().framework(None, &BTreeSet::new()).is_ok());
 }

@@ -66,11 +66,11 @@ pub(super) fn symbol_at(key: &[u8], at: usize) -> u32 {
 pub(super) fn first_mismatch(left: &[u8], right: &[u8]) -> Option<usize> {
     const WORD: usize = 16;
     let words = left.chunks_exact(WORD).zip(right.chunks_exact(WORD));
-    let same = WORD * words.take_while(|(left, right)| left == right).count();
-    let rest = left[same..].iter().zip(&right[same..]);
-    let same = same + rest.take_while(|(left, right)| left == right).count();
-    let at = 2 * same;
-    (left.len() != same || right.len() != same)
+    let common_len = WORD * words.take_while(|(left, right)| left == right).count();
+    let rest = left[common_len..].iter().zip(&right[common_len..]);
+    let common_len = common_len + rest.take_while(|(left, right)| left == right).count();
+    let at = 2 * common_len;
+    (left.len() != common_len || right.len() != common_len)
         .then(|| if symbol_at(left, at) == symbol_at(right, at) { at + 1 } else { at })
 }
 
@@ -107,7 +107,7 @@ impl<K, V> Branch<K, V> {
         loop {
             match branch.children[0].as_ref()? {
                 Node::Leaf(key, _) => return Some(key),
-                Node::Branch(below) => branch = below,
+                Node::Branch(child) => branch = child,
             }
         }
     }
@@ -187,14 +187,26 @@ impl<K, V> Node<K, V> {
 
 impl<K: TrieKey, V> Node<K, V> {
     /// Creates a branch at index `at` from a new leaf and the existing node.
-    pub(super) fn of_two(at: usize, skipped: u32, own: u32, leaf: Self, mut other: Self) -> Self {
-        let theirs = other.any_key().map_or(1, |key| symbol_at(key.bytes().as_ref(), at));
+    pub(super) fn new_branch(
+        at: usize,
+        skipped: u32,
+        own: u32,
+        leaf: Self,
+        mut other: Self,
+    ) -> Self {
+        let other_symbol = other.any_key().map_or(1, |key| symbol_at(key.bytes().as_ref(), at));
         other.reparent(at + 1);
         let entries = other.entries() + 1;
-        let children = if own < theirs { [leaf, other] } else { [other, leaf] };
+        let children = if own < other_symbol { [leaf, other] } else { [other, leaf] };
         let at = u32::try_from(at).expect("a key is shorter than 2 GiB");
         let children = Arc::new(children.map(Some));
-        Self::Branch(Branch { at, bitmap: Bitmap::of(own | theirs), skipped, entries, children })
+        Self::Branch(Branch {
+            at,
+            bitmap: Bitmap::of(own | other_symbol),
+            skipped,
+            entries,
+            children,
+        })
     }
     /// Recomputes the skipped nibbles for a new parent branch at index `from - 1`.
     pub(super) fn reparent(&mut self, from: usize) {

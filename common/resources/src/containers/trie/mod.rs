@@ -64,7 +64,7 @@ impl<K, V> Trie<K, V> {
     /// Iterates in key order.
     #[must_use]
     pub fn iter(&self) -> Iter<'_, K, V> {
-        Iter::below(self.root.as_ref())
+        Iter::of_subtree(self.root.as_ref())
     }
     /// Iterates over the keys in order.
     pub fn keys(&self) -> impl Iterator<Item = &K> {
@@ -125,7 +125,7 @@ impl<K: TrieKey, V> Trie<K, V> {
     /// Iterates in order over the entries whose keys have this prefix.
     #[must_use]
     pub fn starting_with(&self, bytes: &[u8]) -> Iter<'_, K, V> {
-        Iter::below(self.subtree(bytes))
+        Iter::of_subtree(self.subtree(bytes))
     }
     fn subtree(&self, bytes: &[u8]) -> Option<&Node<K, V>> {
         let mut node = self.root.as_ref()?;
@@ -140,14 +140,14 @@ impl<K: TrieKey, V> Trie<K, V> {
 }
 
 impl<K: TrieKey, V: Clone> Trie<K, V> {
-    /// Splits the map into ordered parts of at most `most` entries that share its nodes. The cost
+    /// Splits the map into ordered parts of up to `entries_max` that share its nodes. The cost
     /// is per part, not per entry.
     #[must_use]
-    pub fn split(&self, most: usize) -> Vec<Self> {
+    pub fn split(&self, entries_max: usize) -> Vec<Self> {
         let (mut parts, mut rest) = (Vec::new(), Vec::from_iter(&self.root));
         while let Some(node) = rest.pop() {
             match node {
-                Node::Branch(branch) if branch.entries as usize > most => {
+                Node::Branch(branch) if branch.entries as usize > entries_max => {
                     rest.extend(branch.children.iter().flatten().rev());
                 }
                 Node::Leaf(..) | Node::Branch(_) => {
@@ -200,7 +200,7 @@ impl<K: TrieKey, V: Clone> Trie<K, V> {
                 branch.add(own, leaf);
                 *slot = Some(Node::Branch(branch));
             }
-            other => *slot = other.map(|other| Node::of_two(at, skipped, own, leaf, other)),
+            other => *slot = other.map(|other| Node::new_branch(at, skipped, own, leaf, other)),
         }
     }
     /// Removes an entry if it is present.
@@ -219,9 +219,9 @@ impl<K: TrieKey, V: Clone> Trie<K, V> {
         };
         branch.take(symbol_at(bytes, branch.at()));
         if branch.len() == 1 {
-            let mut left = branch.children_mut(0)[0].take();
-            left.iter_mut().for_each(|left| left.reparent(from));
-            *slot = left;
+            let mut only_child = branch.children_mut(0)[0].take();
+            only_child.iter_mut().for_each(|only_child| only_child.reparent(from));
+            *slot = only_child;
         }
     }
     /// Descends towards `key` while `descend` holds. Returns the slot reached and the nibble index
@@ -295,13 +295,13 @@ impl<'a, K, V> IntoIterator for &'a Trie<K, V> {
 /// An iterator over the entries in key order.
 pub struct Iter<'a, K, V> {
     /// The subtree root, until it is visited.
-    top: Option<&'a Node<K, V>>,
+    root: Option<&'a Node<K, V>>,
     stack: Vec<slice::Iter<'a, Slot<K, V>>>,
 }
 
 impl<'a, K, V> Iter<'a, K, V> {
-    const fn below(top: Option<&'a Node<K, V>>) -> Self {
-        Self { top, stack: Vec::new() }
+    const fn of_subtree(root: Option<&'a Node<K, V>>) -> Self {
+        Self { root, stack: Vec::new() }
     }
 }
 
@@ -310,8 +310,8 @@ impl<'a, K, V> Iterator for Iter<'a, K, V> {
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
-            let node = match self.top.take() {
-                Some(top) => Some(top),
+            let node = match self.root.take() {
+                Some(root) => Some(root),
                 None => self.stack.last_mut()?.next().and_then(Option::as_ref),
             };
             match node {

@@ -27,13 +27,13 @@ proptest! {
     fn behaves_like_a_btree_map(
         steps in prop::collection::vec((key(), 0..5_u8, any::<u32>()), 0..80),
         prefix in key(),
-        most in 1..12_usize,
+        part_max in 1..12_usize,
     ) {
         let (mut trie, mut model) = (Trie::default(), BTreeMap::new());
         let mut snapshots = Vec::new();
-        for (bytes, what, number) in steps {
+        for (bytes, action, number) in steps {
             let key = Key::from_bytes(&bytes);
-            match what {
+            match action {
                 0 | 1 => {
                     trie.insert(key, number);
                     model.insert(bytes, number);
@@ -66,10 +66,10 @@ proptest! {
             let with_prefix = model.iter().filter(|(key, _)| key.starts_with(&prefix));
             let found = trie.starting_with(&prefix).map(|(_, number)| number);
             prop_assert!(found.eq(with_prefix.map(|(_, number)| number)));
-            let parts = trie.split(most);
+            let parts = trie.split(part_max);
             prop_assert!(parts.iter().flatten().eq(trie));
             for mut part in parts {
-                prop_assert!((1..=most).contains(&part.len()));
+                prop_assert!((1..=part_max).contains(&part.len()));
                 prop_assert_eq!(part.len(), part.iter().count());
                 // Each part must be a valid trie.
                 let mut expected = BTreeMap::from_iter(contents(&part));

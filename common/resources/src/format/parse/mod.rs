@@ -113,7 +113,7 @@ pub fn value(text: &str) -> Result<ParsedValue, InvalidValue> {
     }
     if [('{', '}'), ('[', ']'), ('(', ')')]
         .iter()
-        .any(|&(open, close)| !balanced(&text, open, close))
+        .any(|&(open, close)| !is_balanced(&text, open, close))
     {
         return Err(InvalidValue::Brackets(text));
     }
@@ -140,14 +140,14 @@ pub fn value(text: &str) -> Result<ParsedValue, InvalidValue> {
     }
 }
 
-fn balanced(text: &str, open: char, close: char) -> bool {
+fn is_balanced(text: &str, open: char, close: char) -> bool {
     let mut depth = 0_usize;
     for character in text.chars() {
         if character == open {
             depth += 1;
         } else if character == close {
-            let Some(less) = depth.checked_sub(1) else { return false };
-            depth = less;
+            let Some(outer_depth) = depth.checked_sub(1) else { return false };
+            depth = outer_depth;
         }
     }
     depth == 0
@@ -177,7 +177,7 @@ fn ranges(text: &str) -> Result<Ranges, InvalidValue> {
 pub fn resources_text(text: &str, default_role: &Role) -> Result<Resources, InvalidResources> {
     let items = text.split(';').filter(|item| !item.is_empty());
     let forms: Result<Vec<_>, _> = items.map(|item| item_form(item, default_role)).collect();
-    declared(forms?)
+    collect_declared(forms?)
 }
 
 /// Converts the JSON form of `--resources`. Objects without a role get `default_role`.
@@ -193,7 +193,7 @@ pub fn resources_forms(
             form.role = Some(default_role.to_string());
         }
     }
-    declared(forms)
+    collect_declared(forms)
 }
 
 fn item_form(item: &str, default_role: &Role) -> Result<ResourceForm, InvalidResources> {
@@ -216,8 +216,8 @@ fn item_form(item: &str, default_role: &Role) -> Result<ResourceForm, InvalidRes
         role: Some(role.to_owned()),
         ..ResourceForm::default()
     };
-    let named = |reason| InvalidResources::Value { name: name.to_owned(), reason };
-    let kind = match value(text).map_err(named)? {
+    let value_error = |reason| InvalidResources::Value { name: name.to_owned(), reason };
+    let kind = match value(text).map_err(value_error)? {
         ParsedValue::Scalar(value) => {
             form.scalar = Some(ScalarForm { value: Some(value) });
             ValueKind::Scalar
@@ -242,7 +242,7 @@ fn item_form(item: &str, default_role: &Role) -> Result<ResourceForm, InvalidRes
 
 /// Validates and collects declared resources, rejecting volumes, revocable resources and dynamic
 /// reservations.
-fn declared(forms: Vec<ResourceForm>) -> Result<Resources, InvalidResources> {
+fn collect_declared(forms: Vec<ResourceForm>) -> Result<Resources, InvalidResources> {
     let mut resources = Resources::new();
     for form in forms {
         let name = form.name.clone().unwrap_or_default();
@@ -335,8 +335,8 @@ pub fn duration(text: &str) -> Result<Duration, InvalidDuration> {
 }
 
 fn duration_nanos(text: &str) -> Option<u64> {
-    let at = text.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-    let (number, unit) = text.split_at(at);
+    let unit_start = text.find(|c: char| !c.is_ascii_digit() && c != '.')?;
+    let (number, unit) = text.split_at(unit_start);
     let (_, nanos) = UNITS.iter().find(|(names, _)| names.contains(&unit.trim()))?;
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     if (whole.is_empty() && fraction.is_empty()) || fraction.contains('.') {
@@ -347,6 +347,6 @@ fn duration_nanos(text: &str) -> Option<u64> {
     }
     let whole: u128 = if whole.is_empty() { 0 } else { u128::from(whole.parse::<u64>().ok()?) };
     let scale = 10_u128.pow(u32::try_from(fraction.len()).ok()?);
-    let part: u128 = if fraction.is_empty() { 0 } else { fraction.parse().ok()? };
-    u64::try_from(whole.checked_mul(*nanos)? + part * nanos / scale).ok()
+    let fraction_digits: u128 = if fraction.is_empty() { 0 } else { fraction.parse().ok()? };
+    u64::try_from(whole.checked_mul(*nanos)? + fraction_digits * nanos / scale).ok()
 }

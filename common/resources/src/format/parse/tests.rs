@@ -67,8 +67,8 @@ fn amounts_have_a_limit() {
     }
     let max = "9007199254740.992";
     check(&format!("cpus:{max}"), &format!("cpus:{max}"));
-    for (text, shown) in [("9007199254740.994", "9007199254740.994"), ("9e15", "9e15")] {
-        let scalar = format!("scalar {shown} is no amount up to {max}");
+    for (text, printed) in [("9007199254740.994", "9007199254740.994"), ("9e15", "9e15")] {
+        let scalar = format!("scalar {printed} is no amount up to {max}");
         check(&format!("cpus:{text}"), &format!("invalid resource 'cpus': {scalar}"));
     }
     check(

@@ -102,8 +102,8 @@ impl fmt::Debug for ItemSet {
 impl fmt::Display for ItemSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("{")?;
-        for (at, item) in self.iter().enumerate() {
-            let comma = if at == 0 { "" } else { ", " };
+        for (index, item) in self.iter().enumerate() {
+            let comma = if index == 0 { "" } else { ", " };
             write!(f, "{comma}{item}")?;
         }
         f.write_str("}")

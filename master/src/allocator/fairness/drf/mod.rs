@@ -43,7 +43,7 @@ struct Node {
 #[derive(Debug)]
 pub(crate) struct Tree {
     nodes: Vec<Node>,
-    vacant: Vec<NodeId>,
+    free_slots: Vec<NodeId>,
     roles: BTreeMap<Role, NodeId>,
     groups: BTreeMap<NodeId, NodeId>,
     clients: BTreeMap<(NodeId, FrameworkId), NodeId>,
@@ -57,7 +57,7 @@ impl Tree {
     pub(crate) fn new() -> Self {
         let mut tree = Self {
             nodes: Vec::new(),
-            vacant: Vec::new(),
+            free_slots: Vec::new(),
             roles: BTreeMap::new(),
             groups: BTreeMap::new(),
             clients: BTreeMap::new(),
@@ -125,7 +125,7 @@ impl Tree {
         if let Some(parent) = self.nodes.get_mut(parent.0) {
             parent.children += 1;
         }
-        match self.vacant.pop() {
+        match self.free_slots.pop() {
             Some(slot) => {
                 self.nodes[slot.0] = node;
                 slot
@@ -149,7 +149,7 @@ impl Tree {
             let parent = self.nodes[node.0].parent;
             self.nodes[parent.0].children -= 1;
             self.unsorted.remove(&node);
-            self.vacant.push(node);
+            self.free_slots.push(node);
             if let Some(role) = self.nodes[node.0].role.take() {
                 self.roles.remove(&role);
                 self.groups.remove(&node);
@@ -213,13 +213,18 @@ impl Tree {
     }
     /// Adds an allocation to a client and its ancestors.
     pub(crate) fn charge(&mut self, client: NodeId, amounts: &Amounts, kinds: &Kinds) {
-        self.change_up(client, kinds, |allocated| allocated.add(amounts));
+        self.update_path_to_root(client, kinds, |allocated| allocated.add(amounts));
     }
     /// Subtracts an allocation from a client and its ancestors.
     pub(crate) fn discharge(&mut self, client: NodeId, amounts: &Amounts, kinds: &Kinds) {
-        self.change_up(client, kinds, |allocated| allocated.subtract(amounts));
+        self.update_path_to_root(client, kinds, |allocated| allocated.subtract(amounts));
     }
-    fn change_up(&mut self, client: NodeId, kinds: &Kinds, change: impl Fn(&mut Amounts)) {
+    fn update_path_to_root(
+        &mut self,
+        client: NodeId,
+        kinds: &Kinds,
+        change: impl Fn(&mut Amounts),
+    ) {
         let mut node = client;
         while node != ROOT {
             change(&mut self.nodes[node.0].allocated);
@@ -230,7 +235,7 @@ impl Tree {
         }
     }
     /// Adjusts a single node, so that a shared volume counts once in its sum.
-    pub(crate) fn correct(
+    pub(crate) fn adjust_node(
         &mut self,
         node: NodeId,
         kinds: &Kinds,
@@ -253,18 +258,18 @@ impl Tree {
             self.nodes[node.0].grants += 1;
             self.update_share(node, kinds);
             let parent = self.nodes[node.0].parent;
-            self.move_back(parent, node);
+            self.reposition(parent, node);
             node = parent;
         }
     }
     /// Restores the order after a child's share grew. The search is short, since the child was near
     /// the front.
-    fn move_back(&mut self, parent: NodeId, child: NodeId) {
+    fn reposition(&mut self, parent: NodeId, child: NodeId) {
         let mut order = std::mem::take(&mut self.nodes[parent.0].order);
-        if let Some(at) = order.iter().position(|other| *other == child) {
+        if let Some(index) = order.iter().position(|other| *other == child) {
             let smaller =
-                order[at + 1..].partition_point(|other| self.compare(*other, child).is_lt());
-            order[at..=at + smaller].rotate_left(1);
+                order[index + 1..].partition_point(|other| self.compare(*other, child).is_lt());
+            order[index..=index + smaller].rotate_left(1);
         }
         self.nodes[parent.0].order = order;
     }
@@ -272,9 +277,9 @@ impl Tree {
     /// Re-sorts the changed nodes. Must run before a traversal.
     pub(crate) fn sort(&mut self, kinds: &Kinds) {
         if std::mem::take(&mut self.has_total_changed) {
-            for at in 1..self.nodes.len() {
-                self.update_share(NodeId(at), kinds);
-                self.mark_unsorted(NodeId(at));
+            for index in 1..self.nodes.len() {
+                self.update_share(NodeId(index), kinds);
+                self.mark_unsorted(NodeId(index));
             }
             self.mark_unsorted(ROOT);
         }
@@ -296,7 +301,7 @@ impl Tree {
         let mut share = Share { weight: node.weight, ..Share::ZERO };
         for (kind, part) in node.allocated.iter() {
             let (part, whole) = (clamp(part), clamp(self.total.get(kind)));
-            if part > 0 && whole > 0 && kinds.is_fair(kind) {
+            if part > 0 && whole > 0 && kinds.counts_for_fairness(kind) {
                 share = share.max(Share { part, whole, weight: node.weight });
             }
         }
@@ -355,12 +360,12 @@ impl Walk {
     /// Returns the next client.
     pub(crate) fn next(&mut self, tree: &Tree) -> Option<NodeId> {
         loop {
-            let (node, at) = self.stack.last_mut()?;
-            let Some(child) = tree.nodes[node.0].order.get(*at) else {
+            let (node, index) = self.stack.last_mut()?;
+            let Some(child) = tree.nodes[node.0].order.get(*index) else {
                 self.stack.pop();
                 continue;
             };
-            *at += 1;
+            *index += 1;
             if tree.nodes[child.0].is_active {
                 return Some(*child);
             }

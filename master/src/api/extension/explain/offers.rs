@@ -70,16 +70,17 @@ impl FindingRenderer<'_> {
         let free = self.visible_strings(&finding.free);
         let rendered = match &finding.evidence {
             Evidence::Nothing => Told { available: free, ..Told::default() },
-            Evidence::Filter(left) => {
-                let left = Duration::from_secs(left.as_secs() + 1);
-                let blocked_by = vec![format!("a decline filter for another {left:?}")];
+            Evidence::Filter(remaining) => {
+                let remaining = Duration::from_secs(remaining.as_secs() + 1);
+                let blocked_by = vec![format!("a decline filter for another {remaining:?}")];
                 Told { available: free, blocked_by, ..Told::default() }
             }
             Evidence::Quota(bounds) => self.quota(&finding.role, free, bounds),
             Evidence::Resources { minimum, taken } => {
                 let wanted: Vec<String> = minimum.0.iter().map(amounts).collect();
                 let agent = finding.agent_id.as_ref().and_then(|id| self.state.agent(id));
-                let reserved = taken.iter().filter(|(taker, _)| *taker == Holder::Reservations);
+                let reserved =
+                    taken.iter().filter(|(holder_kind, _)| *holder_kind == Holder::Reservations);
                 Told {
                     wanted: (!wanted.is_empty()).then(|| wanted.join(" or ")).into_iter().collect(),
                     available: free,
@@ -105,24 +106,29 @@ impl FindingRenderer<'_> {
             return Told { wanted: free, ..Told::default() };
         }
         let mut blocked_by = Vec::new();
-        for Bound { kind, left: _, limit, consumed, missing, open } in bounds {
+        for Bound { kind, remaining: _, limit, consumed, missing, headroom } in bounds {
             if let Some(limit) = limit {
                 let text =
                     format!("limit {kind}:{limit} of role {top}, which has {kind}:{consumed}");
                 blocked_by.push(text);
             }
             if missing.is_positive() {
-                let text = format!("unmet guarantees of {kind}:{missing}, with {kind}:{open} free");
+                let text =
+                    format!("unmet guarantees of {kind}:{missing}, with {kind}:{headroom} free");
                 blocked_by.push(text);
             }
         }
-        let left = bounds.iter().map(|bound| format!("{}:{}", bound.kind, bound.left));
-        Told { wanted: free, available: left.collect(), blocked_by, ..Told::default() }
+        let remaining = bounds.iter().map(|bound| format!("{}:{}", bound.kind, bound.remaining));
+        Told { wanted: free, available: remaining.collect(), blocked_by, ..Told::default() }
     }
 
     /// Describes who holds which resources. Reservations are reported separately.
-    fn holders(&self, agent: Option<&Agent>, (taker, part): &(Holder, Resources)) -> Vec<String> {
-        let holders = match taker {
+    fn holders(
+        &self,
+        agent: Option<&Agent>,
+        (holder_kind, part): &(Holder, Resources),
+    ) -> Vec<String> {
+        let holders = match holder_kind {
             Holder::Tasks(id) => {
                 vec![(format!("tasks of {}", self.framework_label(id)), part.clone())]
             }
@@ -132,10 +138,11 @@ impl FindingRenderer<'_> {
             Holder::Orders => agent.map(withheld).unwrap_or_default(),
             Holder::Reservations => Vec::new(),
         };
-        let visible =
-            holders.into_iter().map(|(who, part)| (who, self.visible_strings(&part).join("; ")));
+        let visible = holders
+            .into_iter()
+            .map(|(holder, part)| (holder, self.visible_strings(&part).join("; ")));
         let visible = visible.filter(|(_, part)| !part.is_empty());
-        visible.map(|(who, part)| format!("{who} with {part}")).collect()
+        visible.map(|(holder, part)| format!("{holder} with {part}")).collect()
     }
 
     fn framework_label(&self, framework_id: &FrameworkId) -> String {
@@ -161,7 +168,8 @@ fn withheld(agent: &Agent) -> Vec<(String, Resources)> {
         ("the trash".to_owned(), agent.trashed().collect()),
         ("unavailable volumes".to_owned(), agent.unavailable.iter().collect()),
     ];
-    holders.extend(agent.claims().map(|(id, left)| (format!("purge {id}"), left.clone())));
+    holders
+        .extend(agent.claims().map(|(id, remaining)| (format!("purge {id}"), remaining.clone())));
     holders
 }
 

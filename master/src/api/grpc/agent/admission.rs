@@ -28,7 +28,7 @@ impl Admission {
             handle,
             authenticator: config.authenticator.clone(),
             authorizer: config.authorizer.clone(),
-            requires_certificates: config.identities.certifies_agents,
+            requires_certificates: config.identities.requires_agent_certs,
             audit_buffer,
         }
     }

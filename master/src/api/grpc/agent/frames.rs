@@ -85,12 +85,12 @@ impl Inbound {
 pub(super) struct Outbound {
     messages: mpsc::Receiver<Fenced>,
     /// Yields the error status if the session was rejected. `None` once the trailer is sent.
-    reason: Option<oneshot::Receiver<Status>>,
+    close_status: Option<oneshot::Receiver<Status>>,
 }
 
 impl Outbound {
     pub(super) fn new(messages: mpsc::Receiver<Fenced>, reason: oneshot::Receiver<Status>) -> Self {
-        Self { messages, reason: Some(reason) }
+        Self { messages, close_status: Some(reason) }
     }
 
     /// Returns the queued messages, framed, or `None` when the channel is closed.
@@ -120,9 +120,9 @@ impl Body for Outbound {
         if let Some(joined) = ready!(self.poll_messages(context)) {
             return Poll::Ready(Some(Ok(Frame::data(joined))));
         }
-        let Some(reason) = &mut self.reason else { return Poll::Ready(None) };
+        let Some(reason) = &mut self.close_status else { return Poll::Ready(None) };
         let status = ready!(reason.poll_unpin(context)).unwrap_or_else(|_| Status::ok(""));
-        self.reason = None;
+        self.close_status = None;
         let mut trailers = HeaderMap::new();
         status.add_header(&mut trailers).expect("the text of a status is escaped");
         Poll::Ready(Some(Ok(Frame::trailers(trailers))))
@@ -158,7 +158,7 @@ mod tests {
             while let Some(message) = inbound.pop().transpose() {
                 match message {
                     Ok(message) => messages.push(message),
-                    Err(fault) => return (messages, Some(fault)),
+                    Err(error) => return (messages, Some(error)),
                 }
             }
         }
@@ -175,10 +175,10 @@ mod tests {
             let mut stream = Vec::new();
             texts.iter().for_each(|text: &String| append(text, &mut stream));
             stream.extend(garbage);
-            let (messages, fault) = read(&stream, piece);
+            let (messages, error) = read(&stream, piece);
             let sent: Vec<Bytes> = texts.iter().map(|text| text.encode_to_vec().into()).collect();
             prop_assert!(messages.starts_with(&sent));
-            prop_assert_eq!((messages, fault), read(&stream, usize::MAX));
+            prop_assert_eq!((messages, error), read(&stream, usize::MAX));
         }
     }
 

@@ -40,14 +40,14 @@ use crate::leader::{Handle, Leadership};
 use crate::state::command::SourceAddr;
 
 /// The one method of the service.
-const SESSION: &str = "/holdfast.agent.AgentService/Session";
+const SESSION_PATH: &str = "/holdfast.agent.AgentService/Session";
 /// How long a session request waits for a leader. Well below the agent's own timeout.
-const ELECTION_TIME_MAX: Duration = Duration::from_millis(250);
+const LEADER_WAIT_MAX: Duration = Duration::from_millis(250);
 /// The metadata key with which a follower returns the leader's address.
 pub(crate) const LEADER: &str = "holdfast-leader";
 
 /// The metadata key for the agent's reconnect delay after it loses this session, in milliseconds.
-const RETURN_AFTER: &str = "holdfast-return-after-ms";
+const RECONNECT_DELAY_KEY: &str = "holdfast-return-after-ms";
 
 /// `holdfast.agent.AgentService`, on which agents open their sessions.
 pub(crate) struct AgentGrpcService {
@@ -72,7 +72,7 @@ impl AgentGrpcService {
     /// Handles a call to the service.
     pub(crate) async fn handle_request(&self, request: Request<Incoming>) -> Response<Body> {
         match request.uri().path() {
-            SESSION => self.session(request).await.unwrap_or_else(Status::into_http),
+            SESSION_PATH => self.session(request).await.unwrap_or_else(Status::into_http),
             _ => Status::unimplemented("").into_http(),
         }
     }
@@ -107,7 +107,7 @@ impl AgentGrpcService {
         let mut wait_ms = HeaderValue::from(wait_ms);
         // The value differs between responses, so keep it out of the HPACK table.
         wait_ms.set_sensitive(true);
-        response.headers_mut().insert(RETURN_AFTER, wait_ms);
+        response.headers_mut().insert(RECONNECT_DELAY_KEY, wait_ms);
         Ok(response)
     }
 
@@ -115,9 +115,9 @@ impl AgentGrpcService {
     /// retrying agents do not take CPU from the election.
     async fn check_leader(&self) -> Result<(), Status> {
         let mut changes = self.handle.leadership_changes();
-        let known = changes.wait_for(|leadership| *leadership != Leadership::Unknown);
+        let leader_known = changes.wait_for(|leadership| *leadership != Leadership::Unknown);
         // A timeout or shutdown is handled by the match below.
-        drop(timeout(ELECTION_TIME_MAX, known).await);
+        drop(timeout(LEADER_WAIT_MAX, leader_known).await);
         match self.handle.leadership() {
             Leadership::Leading { .. } => Ok(()),
             Leadership::Unknown => Err(Status::unavailable("no leader elected")),

@@ -15,7 +15,7 @@ const AGENTS_PER_MS: u64 = 4;
 #[derive(Debug)]
 pub(super) struct ReconnectQueue {
     /// The upper bound on the delay. Slots beyond it wrap around.
-    length_ms: u64,
+    delay_max_ms: u64,
     slots: Mutex<Slots>,
 }
 
@@ -36,8 +36,9 @@ impl ReconnectQueue {
     /// Creates a queue whose delays end shortly before `ping_timeout`, after which an agent is
     /// marked away.
     pub(super) fn new(ping_timeout: Duration) -> Arc<Self> {
-        let length_ms = u64::try_from(ping_timeout.as_millis() * 5 / 6).unwrap_or(u64::MAX).max(1);
-        Arc::new(Self { length_ms, slots: Mutex::default() })
+        let delay_max_ms =
+            u64::try_from(ping_timeout.as_millis() * 5 / 6).unwrap_or(u64::MAX).max(1);
+        Arc::new(Self { delay_max_ms, slots: Mutex::default() })
     }
 
     /// Takes the lowest free slot.
@@ -52,7 +53,7 @@ impl ReconnectQueue {
 impl ReconnectSlot {
     /// Returns the reconnect delay in milliseconds.
     pub(super) fn wait_ms(&self) -> u64 {
-        self.number / AGENTS_PER_MS % self.queue.length_ms
+        self.number / AGENTS_PER_MS % self.queue.delay_max_ms
     }
 }
 

@@ -55,8 +55,9 @@ impl OperatorGrpcService {
         header: Option<String>,
         source: &SourceAddr,
     ) -> Result<Option<Principal>, Status> {
-        let known = self.app.config.authenticator.http(Realm::Readwrite, header.as_deref()).await;
-        known.map_err(|_| {
+        let principal =
+            self.app.config.authenticator.http(Realm::Readwrite, header.as_deref()).await;
+        principal.map_err(|_| {
             let failure = ApiError::Unauthenticated(Realm::Readwrite);
             self.app.audit_buffer.record_call(&Caller::new(None, source).plain, EXECUTE, &failure);
             unauthenticated()
@@ -76,7 +77,7 @@ impl OperatorService for OperatorGrpcService {
         let principal = self.authenticate(authorization(request.metadata())?, &source).await?;
         let location = self.app.leader_watch.leader_location();
         if !matches!(location, LeaderLocation::Local(_)) {
-            return Err(not_leading(&location));
+            return Err(not_leader_status(&location));
         }
         let caller = Caller::new(principal.as_ref(), &source);
         let (answers, responses) = mpsc::channel(RESPONSES_BUFFERED_MAX);
@@ -122,8 +123,8 @@ async fn serve(
 ) {
     let mut in_flight = FuturesUnordered::new();
     let mut end = None;
-    let lost = app.leader_watch.changed();
-    let mut lost = std::pin::pin!(lost);
+    let term_ended = app.leader_watch.changed();
+    let mut term_ended = std::pin::pin!(term_ended);
     loop {
         let has_capacity = end.is_none() && in_flight.len() < CALLS_IN_FLIGHT_MAX;
         // All branches are cancel-safe: a partly received message stays in the stream.
@@ -156,7 +157,7 @@ async fn serve(
                     }
                 }
             }
-            () = lost.as_mut(), if end.is_none() => {
+            () = term_ended.as_mut(), if end.is_none() => {
                 end = Some(Some(leader_changed_status(&app).await));
             }
             else => break,
@@ -173,10 +174,10 @@ async fn serve(
 async fn leader_changed_status(app: &App) -> Status {
     let next =
         app.leader_watch.wait_for_leader(None, tokio::time::Instant::now() + LEADER_WAIT_MAX).await;
-    not_leading(&next.unwrap_or(LeaderLocation::Unknown))
+    not_leader_status(&next.unwrap_or(LeaderLocation::Unknown))
 }
 
-fn not_leading(location: &LeaderLocation) -> Status {
+fn not_leader_status(location: &LeaderLocation) -> Status {
     match location {
         // This master was re-elected, so the client reconnects here.
         LeaderLocation::Local(_) => Status::unavailable("the term has ended"),

@@ -93,12 +93,12 @@ pub(crate) async fn open(
         }
         StartAt::After(_) | StartAt::Now => records::frame(media, &subscribed),
     };
-    let opening = StreamParams {
+    let params = StreamParams {
         from,
         profile: SubscriberProfile { media, event_set, framing, principal },
         term,
         leadership: app.handle.leadership_changes(),
         config: Arc::clone(&app.config),
     };
-    Ok(stream::respond(&app.feed, first, opening))
+    Ok(stream::respond(&app.feed, first, params))
 }

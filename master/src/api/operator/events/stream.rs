@@ -51,12 +51,12 @@ pub(super) fn respond(feed: &Feed, first: Bytes, params: StreamParams) -> Respon
 
 struct Subscriber {
     /// Every event up to this cursor was sent or filtered out.
-    upto: EventCursor,
+    cursor: EventCursor,
     /// Whether the last read caught up with the window.
     should_pause: bool,
     profile: SubscriberProfile,
     config: Arc<Config>,
-    live: Arc<LiveWindow>,
+    window: Arc<LiveWindow>,
     changes: watch::Receiver<()>,
     heartbeat_due: Instant,
     term: Term,
@@ -67,15 +67,15 @@ struct Subscriber {
 impl Subscriber {
     fn new(feed: &Feed, params: StreamParams) -> Self {
         let StreamParams { from, profile, term, leadership, config } = params;
-        let live = feed.join(from);
+        let window = feed.join(from);
         Self {
-            upto: from,
+            cursor: from,
             should_pause: false,
-            changes: live.changes(),
+            changes: window.changes(),
             slot: feed.limit.acquire(),
             profile,
             config,
-            live,
+            window,
             // Send the first heartbeat immediately: clients wait for it.
             heartbeat_due: Instant::now(),
             term,
@@ -89,17 +89,17 @@ impl Subscriber {
             let streams = u32::try_from(self.slot.subscriber_count()).unwrap_or(u32::MAX);
             tokio::time::sleep(PAUSE_PER_SUBSCRIBER * streams).await;
         }
-        while !self.is_over() {
+        while !self.has_ended() {
             if Instant::now() >= self.heartbeat_due {
                 return Some(self.heartbeat());
             }
             self.changes.borrow_and_update();
-            let read = self.live.after(self.upto, &self.profile, &self.config.authorizer);
+            let read = self.window.read_after(self.cursor, &self.profile, &self.config.authorizer);
             let Ok(FeedRead { records, upto, is_caught_up }) = read else {
-                tracing::warn!(upto = %self.upto, "subscriber fell behind; closing its stream");
+                tracing::warn!(upto = %self.cursor, "subscriber fell behind; closing its stream");
                 return None;
             };
-            self.upto = upto;
+            self.cursor = upto;
             if !records.is_empty() {
                 self.should_pause = is_caught_up;
                 return Some(records);
@@ -117,12 +117,12 @@ impl Subscriber {
 
     fn heartbeat(&mut self) -> Vec<Bytes> {
         self.heartbeat_due = Instant::now() + Duration::from_secs(u64::from(HEARTBEAT_SECONDS));
-        let heartbeat = encode::heartbeat(self.upto, self.profile.event_set);
+        let heartbeat = encode::heartbeat(self.cursor, self.profile.event_set);
         self.profile.framing.frame(records::frame(self.profile.media, &heartbeat))
     }
 
     /// Returns whether the term has ended or the subscriber was evicted.
-    fn is_over(&mut self) -> bool {
+    fn has_ended(&mut self) -> bool {
         let is_leader =
             *self.leadership.borrow_and_update() == Leadership::Leading { term: self.term };
         !is_leader || self.leadership.has_changed().is_err() || self.slot.evicted.is_cancelled()

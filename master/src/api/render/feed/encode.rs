@@ -32,7 +32,7 @@ use crate::state::reservations::safeguards::{SafeguardAction, SafeguardChange};
 /// The heartbeat interval announced to clients.
 pub(crate) const HEARTBEAT_SECONDS: u8 = 15;
 
-fn of(kind: Type) -> Message {
+fn event_of(kind: Type) -> Message {
     Message { r#type: Some(kind.into()), ..Message::default() }
 }
 
@@ -40,12 +40,16 @@ fn of(kind: Type) -> Message {
 pub(crate) fn subscribed(from: EventCursor, event_set: EventSet) -> Message {
     let heartbeat_interval_seconds = Some(f64::from(HEARTBEAT_SECONDS));
     let subscribed = Subscribed { get_state: None, heartbeat_interval_seconds };
-    with_cursor(Message { subscribed: Some(subscribed), ..of(Type::Subscribed) }, from, event_set)
+    with_cursor(
+        Message { subscribed: Some(subscribed), ..event_of(Type::Subscribed) },
+        from,
+        event_set,
+    )
 }
 
 /// Builds a heartbeat that carries the stream's current cursor.
 pub(crate) fn heartbeat(upto: EventCursor, event_set: EventSet) -> Message {
-    with_cursor(of(Type::Heartbeat), upto, event_set)
+    with_cursor(event_of(Type::Heartbeat), upto, event_set)
 }
 
 fn with_cursor(message: Message, cursor: EventCursor, event_set: EventSet) -> Message {
@@ -79,53 +83,53 @@ pub(crate) fn event(
 fn mesos_event(entry: &FeedEvent, viewer: &Viewer<'_>) -> Option<Message> {
     Some(match &entry.record.event {
         Event::TaskAdded(task, owner) => {
-            let task = Some(task).filter(|task| sees_task(viewer, owner, task))?;
+            let task = Some(task).filter(|task| can_view_task(viewer, owner, task))?;
             let task_added = Some(TaskAdded { task: tasks::task(task) });
-            Message { task_added, ..of(Type::TaskAdded) }
+            Message { task_added, ..event_of(Type::TaskAdded) }
         }
         Event::TaskUpdated(task, owner) => {
-            let task = Some(task).filter(|task| sees_task(viewer, owner, task))?;
+            let task = Some(task).filter(|task| can_view_task(viewer, owner, task))?;
             let task_updated = Some(TaskUpdated {
                 framework_id: v1_messages::framework_id(&task.framework_id),
                 status: status(task),
                 state: task.state.number(),
             });
-            Message { task_updated, ..of(Type::TaskUpdated) }
+            Message { task_updated, ..event_of(Type::TaskUpdated) }
         }
         Event::AgentAdded(agent) => {
             let agent = agents::from_state(agent, viewer).message();
-            Message { agent_added: Some(AgentAdded { agent }), ..of(Type::AgentAdded) }
+            Message { agent_added: Some(AgentAdded { agent }), ..event_of(Type::AgentAdded) }
         }
         Event::AgentRemoved(id) => {
             let agent_removed = Some(AgentRemoved { agent_id: v1_messages::agent_id(id) });
-            Message { agent_removed, ..of(Type::AgentRemoved) }
+            Message { agent_removed, ..event_of(Type::AgentRemoved) }
         }
         Event::FrameworkAdded(framework) => {
             let framework = Some(framework).filter(|it| viewer.can_view_framework(&it.info))?;
             let framework =
                 frameworks::from_state(framework, &entry.allocated, FrameworkState::Live);
             let framework_added = Some(FrameworkAdded { framework });
-            Message { framework_added, ..of(Type::FrameworkAdded) }
+            Message { framework_added, ..event_of(Type::FrameworkAdded) }
         }
         Event::FrameworkUpdated(framework) => {
             let framework = Some(framework).filter(|it| viewer.can_view_framework(&it.info))?;
             let allocated = viewer.visible(&entry.allocated);
             let framework = frameworks::from_state(framework, &allocated, FrameworkState::Live);
             let framework_updated = Some(FrameworkUpdated { framework });
-            Message { framework_updated, ..of(Type::FrameworkUpdated) }
+            Message { framework_updated, ..event_of(Type::FrameworkUpdated) }
         }
         Event::FrameworkRemoved(framework) => {
             let framework = Some(framework).filter(|it| viewer.can_view_framework(&it.info))?;
             let framework_info = frameworks::info(framework);
             let framework_removed = Some(FrameworkRemoved { framework_info });
-            Message { framework_removed, ..of(Type::FrameworkRemoved) }
+            Message { framework_removed, ..event_of(Type::FrameworkRemoved) }
         }
         Event::AgentUpdated(_)
         | Event::OperationUpdated(..)
-        | Event::Converted(..)
-        | Event::Lost(..)
-        | Event::Expiring(_)
-        | Event::Safeguarded(_)
+        | Event::ResourcesConverted(..)
+        | Event::ResourceLost(..)
+        | Event::LeaseExpiring(_)
+        | Event::SafeguardChanged(_)
         | Event::QuotaUpdated(..) => return None,
     })
 }
@@ -136,45 +140,46 @@ fn extension_event(entry: &FeedEvent, viewer: &Viewer<'_>) -> Option<Message> {
         Event::AgentUpdated(agent) => {
             let agent = agents::from_state(agent, viewer).message();
             let agent_updated = Some(AgentUpdated { agent });
-            Some(Message { agent_updated, ..of(Type::AgentUpdated) })
+            Some(Message { agent_updated, ..event_of(Type::AgentUpdated) })
         }
         Event::OperationUpdated(_, state) => {
-            let record = visible(entry, viewer)?;
+            let record = visible_operation(entry, viewer)?;
             let operation = operations::operation(&as_of(record, *state));
             let operation_updated = Some(OperationUpdated { operation });
-            Some(Message { operation_updated, ..of(Type::OperationUpdated) })
+            Some(Message { operation_updated, ..event_of(Type::OperationUpdated) })
         }
-        Event::Converted(id, outcome) => {
-            let record = visible(entry, viewer)?;
+        Event::ResourcesConverted(id, outcome) => {
+            let record = visible_operation(entry, viewer)?;
             let (consumed, produced) = (record.operation.consumed(), record.operation.converted());
             let (removed, added) = match outcome {
-                Outcome::Done => (consumed, produced),
-                Outcome::Undone => (produced, consumed),
+                Outcome::Applied => (consumed, produced),
+                Outcome::RolledBack => (produced, consumed),
             };
-            let updated = updated(&record.agent_id, Some(id), removed.iter(), added.iter());
+            let updated =
+                resources_updated(&record.agent_id, Some(id), removed.iter(), added.iter());
             Some(if is_volume_operation(&record.operation) {
-                Message { volume_updated: Some(updated), ..of(Type::VolumeUpdated) }
+                Message { volume_updated: Some(updated), ..event_of(Type::VolumeUpdated) }
             } else {
-                Message { reservation_updated: Some(updated), ..of(Type::ReservationUpdated) }
+                Message { reservation_updated: Some(updated), ..event_of(Type::ReservationUpdated) }
             })
         }
-        Event::Lost(agent_id, resource) => {
+        Event::ResourceLost(agent_id, resource) => {
             let resource = Some(&**resource).filter(|resource| viewer.can_view(resource))?;
-            let updated = updated(agent_id, None, iter::once(resource), iter::empty());
+            let updated = resources_updated(agent_id, None, iter::once(resource), iter::empty());
             Some(if resource.is_persistent_volume() {
-                Message { volume_updated: Some(updated), ..of(Type::VolumeUpdated) }
+                Message { volume_updated: Some(updated), ..event_of(Type::VolumeUpdated) }
             } else {
-                Message { reservation_updated: Some(updated), ..of(Type::ReservationUpdated) }
+                Message { reservation_updated: Some(updated), ..event_of(Type::ReservationUpdated) }
             })
         }
-        Event::Safeguarded(safeguard) => safeguarded(safeguard, viewer),
-        Event::Expiring(warning) => expiring(warning, viewer),
+        Event::SafeguardChanged(safeguard) => safeguarded(safeguard, viewer),
+        Event::LeaseExpiring(warning) => expiring(warning, viewer),
         Event::QuotaUpdated(role, quota) => {
             viewer.can_view_quota(role.as_str()).then_some(())?;
             let quota = quota.iter().map(|quota| (role, &**quota));
             let config = convert::quota::status(quota).configs.pop();
             let quota_updated = Some(QuotaUpdated { role: role.to_string(), config });
-            Some(Message { quota_updated, ..of(Type::QuotaUpdated) })
+            Some(Message { quota_updated, ..event_of(Type::QuotaUpdated) })
         }
         Event::TaskAdded(..)
         | Event::TaskUpdated(..)
@@ -200,7 +205,7 @@ fn safeguarded(safeguard: &SafeguardChange, viewer: &Viewer<'_>) -> Option<Messa
         change: change.into(),
         grace_period: grace.map(v1_messages::duration),
     });
-    Some(Message { volumes_safeguarded, ..of(Type::VolumesSafeguarded) })
+    Some(Message { volumes_safeguarded, ..event_of(Type::VolumesSafeguarded) })
 }
 
 fn expiring(warning: &LeaseWarning, viewer: &Viewer<'_>) -> Option<Message> {
@@ -211,10 +216,10 @@ fn expiring(warning: &LeaseWarning, viewer: &Viewer<'_>) -> Option<Message> {
         role: warning.stack.last()?.role.to_string(),
         expires_in: v1_messages::duration(warning.left),
     });
-    Some(Message { reservation_expiring, ..of(Type::ReservationExpiring) })
+    Some(Message { reservation_expiring, ..event_of(Type::ReservationExpiring) })
 }
 
-fn updated<'r>(
+fn resources_updated<'r>(
     agent_id: &AgentId,
     operation_id: Option<&OperationId>,
     removed: impl Iterator<Item = &'r Resource>,
@@ -228,7 +233,7 @@ fn updated<'r>(
     }
 }
 
-fn sees_task(viewer: &Viewer<'_>, owner: &FrameworkInfo, task: &Task) -> bool {
+fn can_view_task(viewer: &Viewer<'_>, owner: &FrameworkInfo, task: &Task) -> bool {
     viewer.can_view_framework(owner)
         && (viewer.can_view_all_tasks()
             || viewer.can_view_task(owner, stored_info::task(task).user()))
@@ -240,7 +245,7 @@ fn status(task: &Task) -> v1::TaskStatus {
     convert::status::to_wire(&status)
 }
 
-fn visible<'t>(entry: &'t FeedEvent, viewer: &Viewer<'_>) -> Option<&'t OperationRecord> {
+fn visible_operation<'t>(entry: &'t FeedEvent, viewer: &Viewer<'_>) -> Option<&'t OperationRecord> {
     entry.operation.as_deref().filter(|record| viewer.can_view_operation(&record.operation))
 }
 

@@ -87,7 +87,7 @@ impl Feed {
 pub(crate) struct LiveWindow {
     shared: Arc<Shared>,
     /// The reader task, aborted on drop.
-    _reading: JoinSet<()>,
+    _reader_task: JoinSet<()>,
 }
 
 /// The result of one read of the window.
@@ -120,7 +120,7 @@ impl LiveWindow {
             Arc::new(Shared { window: RwLock::default(), changed: watch::Sender::new(()) });
         let mut reading = JoinSet::new();
         reading.spawn(follow_history(handle, Arc::clone(&shared)));
-        Self { shared, _reading: reading }
+        Self { shared, _reader_task: reading }
     }
 
     /// Returns a receiver that signals new events.
@@ -133,15 +133,15 @@ impl LiveWindow {
     /// # Errors
     ///
     /// Fails if the window has moved past the cursor.
-    pub(crate) fn after(
+    pub(crate) fn read_after(
         &self,
         cursor: EventCursor,
-        listener: &SubscriberProfile,
+        profile: &SubscriberProfile,
         authorizer: &Authorizer,
     ) -> Result<FeedRead, CursorExpired> {
         let window = self.shared.window.read();
         // Read the ACLs under the window lock, so that no event in it is newer than they are.
-        let audience = &listener.audience(authorizer);
+        let audience = &profile.audience(authorizer);
         let (since, upto) = window.range.unwrap_or((cursor, cursor));
         if cursor < since {
             return Err(CursorExpired);
@@ -172,7 +172,7 @@ impl Shared {
     }
 
     fn append_page(&self, handle: &Handle, page: EventPage) {
-        let EventPage { events: records, upto, since } = page;
+        let EventPage { events: records, next, oldest } = page;
         let has_events = !records.is_empty();
         let mut events = enrich(handle, records).into_iter();
         {
@@ -184,10 +184,10 @@ impl Shared {
                     window.batches[older].1.evict_cache();
                 }
             }
-            while window.batches.front().is_some_and(|((_, last), _)| *last <= since) {
+            while window.batches.front().is_some_and(|((_, last), _)| *last <= oldest) {
                 window.batches.pop_front();
             }
-            window.range = Some((since, upto));
+            window.range = Some((oldest, next));
         }
         if has_events {
             self.changed.send_replace(());
@@ -207,7 +207,7 @@ async fn follow_history(handle: Handle, shared: Arc<Shared>) {
         match handle.events_after(last) {
             Ok(page) => {
                 let (upto, is_caught_up) =
-                    (page.upto, page.upto == EventCursor::end_of(page.upto.index));
+                    (page.next, page.next == EventCursor::end_of(page.next.index));
                 shared.append_page(&handle, page);
                 if is_caught_up {
                     handle.applied_after(upto.index).await;

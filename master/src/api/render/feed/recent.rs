@@ -66,16 +66,16 @@ fn summarize(entry: &FeedEvent) -> Option<EventSummary> {
             let detail = format!("{} {state} on {}", name(&record.operation), record.agent_id);
             ("OPERATION_UPDATED", id.to_string(), detail)
         }
-        Event::Converted(..) => return None,
-        Event::Lost(agent_id, resource) => {
+        Event::ResourcesConverted(..) => return None,
+        Event::ResourceLost(agent_id, resource) => {
             let is_volume = resource.is_persistent_volume();
             let kind = if is_volume { "VOLUME_UPDATED" } else { "RESERVATION_UPDATED" };
             (kind, agent_id.to_string(), format!("-{resource}"))
         }
-        Event::Safeguarded(safeguard) => {
+        Event::SafeguardChanged(safeguard) => {
             ("VOLUMES_SAFEGUARDED", safeguard.agent_id.to_string(), safeguard.to_string())
         }
-        Event::Expiring(warning) => {
+        Event::LeaseExpiring(warning) => {
             let detail = format!("in {:?} on {}", warning.left, warning.agent_id);
             ("RESERVATION_EXPIRING", warning.reservation_id().to_string(), detail)
         }

@@ -41,7 +41,7 @@ impl Section {
     fn chunks(self) -> Vec<Chunk> {
         match self {
             Self::Chunk(chunk) => vec![chunk],
-            Self::Deferred(gather) => gather().sections().flat_map(Self::chunks).collect(),
+            Self::Deferred(build) => build().sections().flat_map(Self::chunks).collect(),
         }
     }
 
@@ -58,9 +58,9 @@ impl Section {
 #[derive(Default)]
 pub(crate) struct StreamedBody {
     /// The completed sections.
-    full: Vec<Section>,
+    closed: Vec<Section>,
     /// The open chunk. `elements` is its size.
-    last: Chunk,
+    open_chunk: Chunk,
     elements: usize,
 }
 
@@ -93,9 +93,9 @@ impl StreamedBody {
     pub(crate) fn part(
         &mut self,
         elements: usize,
-        print: impl FnOnce(&mut Vec<u8>) + Send + 'static,
+        write: impl FnOnce(&mut Vec<u8>) + Send + 'static,
     ) {
-        self.last.push(Box::new(print));
+        self.open_chunk.push(Box::new(write));
         self.elements += elements;
         if self.elements >= CHUNK_ELEMENTS {
             self.end_chunk();
@@ -104,36 +104,36 @@ impl StreamedBody {
 
     /// Appends a body that was built separately.
     pub(crate) fn append(&mut self, rest: Self) {
-        if !rest.full.is_empty() {
+        if !rest.closed.is_empty() {
             self.end_chunk();
-            self.full.extend(rest.full);
+            self.closed.extend(rest.closed);
         }
-        self.part(rest.elements, |out| rest.last.into_iter().for_each(|part| part(out)));
+        self.part(rest.elements, |out| rest.open_chunk.into_iter().for_each(|part| part(out)));
     }
 
     /// Appends a section that is expensive to build. Building starts when the response does.
-    pub(crate) fn defer(&mut self, gather: impl FnOnce() -> Self + Send + 'static) {
+    pub(crate) fn defer(&mut self, build: impl FnOnce() -> Self + Send + 'static) {
         self.end_chunk();
-        self.full.push(Section::Deferred(Box::new(gather)));
+        self.closed.push(Section::Deferred(Box::new(build)));
     }
 
     fn end_chunk(&mut self) {
-        self.full.push(Section::Chunk(std::mem::take(&mut self.last)));
+        self.closed.push(Section::Chunk(std::mem::take(&mut self.open_chunk)));
         self.elements = 0;
     }
 
     /// Returns the approximate cost of the body, in elements.
     pub(super) const fn elements(&self) -> usize {
-        self.full.len() * CHUNK_ELEMENTS + self.elements
+        self.closed.len() * CHUNK_ELEMENTS + self.elements
     }
 
     /// Builds the response. A small body is rendered immediately and gets a `Content-Length`.
     pub(crate) fn respond(self, content_type: HeaderValue) -> Response {
-        let body = if self.full.is_empty() {
+        let body = if self.closed.is_empty() {
             Body::from(self.into_bytes())
         } else {
-            let begun: Vec<_> = self.sections().map(Section::start).collect();
-            let chunks = stream::iter(begun).then(identity).flat_map(stream::iter);
+            let started: Vec<_> = self.sections().map(Section::start).collect();
+            let chunks = stream::iter(started).then(identity).flat_map(stream::iter);
             let pool = Arc::new(RenderPool::default());
             Body::from_stream(chunks.map(move |chunk| pool.submit(chunk)).buffered(CHUNKS_AHEAD))
         };
@@ -144,30 +144,30 @@ impl StreamedBody {
 
     /// Renders the body as one RecordIO record, which needs its length up front.
     pub(crate) async fn record(self) -> Bytes {
-        let is_small = self.full.is_empty();
-        let make = move || proto::recordio::frame(&self.into_bytes());
-        if is_small { make() } else { run_blocking(make).await }
+        let is_small = self.closed.is_empty();
+        let job = move || proto::recordio::frame(&self.into_bytes());
+        if is_small { job() } else { run_blocking(job).await }
     }
 
     /// Renders the whole body into one buffer.
     pub(crate) fn into_bytes(self) -> Vec<u8> {
-        let mut whole = Vec::new();
-        self.sections().flat_map(Section::chunks).flatten().for_each(|part| part(&mut whole));
-        whole
+        let mut bytes = Vec::new();
+        self.sections().flat_map(Section::chunks).flatten().for_each(|part| part(&mut bytes));
+        bytes
     }
 
     fn sections(self) -> impl Iterator<Item = Section> {
-        self.full.into_iter().chain([Section::Chunk(self.last)])
+        self.closed.into_iter().chain([Section::Chunk(self.open_chunk)])
     }
 }
 
 /// Starts a job on a blocking thread.
 fn run_blocking<T: Send + 'static>(
-    make: impl FnOnce() -> T + Send + 'static,
+    job: impl FnOnce() -> T + Send + 'static,
 ) -> impl Future<Output = T> {
-    let making = tokio::task::spawn_blocking(make);
+    let task = tokio::task::spawn_blocking(job);
     async {
-        match making.await.map_err(JoinError::try_into_panic) {
+        match task.await.map_err(JoinError::try_into_panic) {
             Ok(made) => made,
             Err(Ok(panic)) => std::panic::resume_unwind(panic),
             // The runtime is shutting down.
@@ -234,8 +234,8 @@ mod tests {
         for count in [0, 1, CHUNK_ELEMENTS, CHUNK_ELEMENTS + 1, 10 * CHUNK_ELEMENTS + 7] {
             let expected: Vec<usize> = (0..count).collect();
             let response = numbers(count).respond(HeaderValue::from_static("x/y"));
-            let is_whole = axum::body::HttpBody::size_hint(response.body()).exact().is_some();
-            assert_eq!(is_whole, count < CHUNK_ELEMENTS, "{count}");
+            let has_length = axum::body::HttpBody::size_hint(response.body()).exact().is_some();
+            assert_eq!(has_length, count < CHUNK_ELEMENTS, "{count}");
             let sent = response.into_body().collect().await.unwrap().to_bytes();
             assert_eq!(serde_json::from_slice::<Vec<usize>>(&sent).unwrap(), expected);
             assert_eq!(numbers(count).into_bytes(), sent);

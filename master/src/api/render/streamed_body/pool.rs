@@ -31,7 +31,7 @@ static THREADS: LazyLock<usize> =
 pub(super) struct RenderPool {
     work: Mutex<Work>,
     /// Buffers of sent chunks, for reuse.
-    spare: Mutex<Vec<Vec<u8>>>,
+    spare_buffers: Mutex<Vec<Vec<u8>>>,
 }
 
 #[derive(Default)]
@@ -60,9 +60,9 @@ impl RenderPool {
     }
 
     fn run(self: Arc<Self>) {
-        while let Some((chunk, done)) = self.next_or_end() {
+        while let Some((chunk, done)) = self.next_job_or_exit() {
             let mut bytes =
-                self.spare.lock().pop().unwrap_or_else(|| Vec::with_capacity(CHUNK_BYTES));
+                self.spare_buffers.lock().pop().unwrap_or_else(|| Vec::with_capacity(CHUNK_BYTES));
             bytes.resize(PADDING_BYTES, 0);
             chunk.into_iter().for_each(|part| part(&mut bytes));
             // The client may have disconnected.
@@ -70,7 +70,7 @@ impl RenderPool {
         }
     }
 
-    fn next_or_end(&self) -> Option<Job> {
+    fn next_job_or_exit(&self) -> Option<Job> {
         let mut work = self.work.lock();
         let next = work.waiting.pop_front();
         if next.is_none() {
@@ -91,6 +91,6 @@ impl AsRef<[u8]> for RenderedChunk {
 
 impl Drop for RenderedChunk {
     fn drop(&mut self) {
-        self.1.spare.lock().push(std::mem::take(&mut self.0));
+        self.1.spare_buffers.lock().push(std::mem::take(&mut self.0));
     }
 }

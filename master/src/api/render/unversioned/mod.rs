@@ -61,12 +61,12 @@ pub(crate) fn authority(host: &str, port: u16) -> String {
 }
 
 /// Converts resources to the endpoint format.
-pub(crate) fn forms(resources: &Resources) -> Vec<ResourceForm> {
-    resources.iter().map(form).collect()
+pub(crate) fn to_forms(resources: &Resources) -> Vec<ResourceForm> {
+    resources.iter().map(to_form).collect()
 }
 
 /// Converts one resource to the endpoint format.
-pub(crate) fn form(resource: &Resource) -> ResourceForm {
+pub(crate) fn to_form(resource: &Resource) -> ResourceForm {
     resource.to_form(Format::Endpoint).expect("only the pre-refinement form has no refinements")
 }
 

@@ -8,7 +8,7 @@ use resources::set::Resources;
 use resources::types::id::AgentId;
 use serde::Serialize;
 
-use super::{Amount, Summary, forms, pid, seconds};
+use super::{Amount, Summary, pid, seconds, to_forms};
 use crate::api::render::capabilities::AGENT_CAPABILITIES;
 use crate::api::render::read_context::ReadContext;
 use crate::api::render::usage;
@@ -130,12 +130,14 @@ impl<'a> Slave<'a> {
             full: (detail == Detail::Full).then(|| Full {
                 reserved_resources_full: reserved
                     .iter()
-                    .map(|(role, resources)| (role.to_string(), forms(&viewer.visible(resources))))
+                    .map(|(role, resources)| {
+                        (role.to_string(), to_forms(&viewer.visible(resources)))
+                    })
                     .filter(|(_, visible)| !visible.is_empty())
                     .collect(),
-                unreserved_resources_full: forms(&total.unreserved()),
-                used_resources_full: forms(&viewer.visible(&usage::allocated(agent))),
-                offered_resources_full: forms(
+                unreserved_resources_full: to_forms(&total.unreserved()),
+                used_resources_full: to_forms(&viewer.visible(&usage::allocated(agent))),
+                offered_resources_full: to_forms(
                     &viewer.visible(&context.offers.allocated_on(&agent.id)),
                 ),
             }),

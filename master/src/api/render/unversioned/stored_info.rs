@@ -25,8 +25,8 @@ pub(crate) fn framework(framework: &Framework) -> v1::FrameworkInfo {
 
 /// Decodes a framework's offer constraints, if it has any.
 pub(crate) fn constraints(framework: &Framework) -> Option<v1::scheduler::OfferConstraints> {
-    let given = framework.constraints.as_bytes();
-    (!given.is_empty()).then(|| v1::scheduler::OfferConstraints::decode(given).ok())?
+    let bytes = framework.constraints.as_bytes();
+    (!bytes.is_empty()).then(|| v1::scheduler::OfferConstraints::decode(bytes).ok())?
 }
 
 /// Converts a message to JSON by Mesos' rules.

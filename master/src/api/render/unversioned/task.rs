@@ -26,8 +26,8 @@ pub(crate) struct Counts([u64; COUNTED.len()]);
 impl Counts {
     /// Counts a task if its state is in `COUNTED`.
     pub(crate) fn count(&mut self, task: &Task) {
-        if let Some(at) = COUNTED.iter().position(|state| *state == task.state) {
-            self.0[at] += 1;
+        if let Some(index) = COUNTED.iter().position(|state| *state == task.state) {
+            self.0[index] += 1;
         }
     }
 

@@ -32,22 +32,22 @@ use crate::leader::View;
 use crate::leader::types::scheduler::InverseOfferResponse;
 use crate::metrics::Sample;
 
-fn of(kind: Type) -> Response {
+fn response_of(kind: Type) -> Response {
     Response { r#type: Some(kind.into()), ..Response::default() }
 }
 
 pub(crate) fn health() -> Response {
-    Response { get_health: Some(GetHealth { healthy: true }), ..of(Type::GetHealth) }
+    Response { get_health: Some(GetHealth { healthy: true }), ..response_of(Type::GetHealth) }
 }
 
 pub(crate) fn version() -> Response {
     let version_info = version::version_info();
-    Response { get_version: Some(GetVersion { version_info }), ..of(Type::GetVersion) }
+    Response { get_version: Some(GetVersion { version_info }), ..response_of(Type::GetVersion) }
 }
 
 pub(crate) fn logging_level(config: &Config) -> Response {
     let get_logging_level = Some(GetLoggingLevel { level: config.verbosity.level() });
-    Response { get_logging_level, ..of(Type::GetLoggingLevel) }
+    Response { get_logging_level, ..response_of(Type::GetLoggingLevel) }
 }
 
 pub(crate) fn flags(config: &Config) -> Response {
@@ -56,7 +56,7 @@ pub(crate) fn flags(config: &Config) -> Response {
         .iter()
         .map(|(name, value)| Flag { name: name.clone(), value: Some(value.clone()) })
         .collect();
-    Response { get_flags: Some(GetFlags { flags }), ..of(Type::GetFlags) }
+    Response { get_flags: Some(GetFlags { flags }), ..response_of(Type::GetFlags) }
 }
 
 pub(crate) fn metrics(samples: &[Sample]) -> Response {
@@ -65,7 +65,7 @@ pub(crate) fn metrics(samples: &[Sample]) -> Response {
         .filter_map(|sample| Some((sample.mesos.as_deref()?, sample.value)))
         .map(|(name, value)| Metric { name: name.to_owned(), value: Some(value) })
         .collect();
-    Response { get_metrics: Some(GetMetrics { metrics }), ..of(Type::GetMetrics) }
+    Response { get_metrics: Some(GetMetrics { metrics }), ..response_of(Type::GetMetrics) }
 }
 
 /// Builds the `MasterInfo` that clients use to locate a master.
@@ -111,23 +111,23 @@ pub(crate) fn master(view: &View, config: &Config) -> Response {
         start_time: Some(unversioned::seconds(view.identity.started_at)),
         elected_time: view.elected_at.map(unversioned::seconds),
     };
-    Response { get_master: Some(get_master), ..of(Type::GetMaster) }
+    Response { get_master: Some(get_master), ..response_of(Type::GetMaster) }
 }
 
 pub(crate) fn frameworks(context: &ReadContext<'_>) -> Response {
     let usage = Usage::of(&context.view.state);
     let get_frameworks = Some(frameworks::get(context, &usage));
-    Response { get_frameworks, ..of(Type::GetFrameworks) }
+    Response { get_frameworks, ..response_of(Type::GetFrameworks) }
 }
 
 pub(crate) fn executors(context: &ReadContext<'_>) -> Response {
     let usage = Usage::of(&context.view.state);
     let get_executors = Some(frameworks::get_executors(context, &usage));
-    Response { get_executors, ..of(Type::GetExecutors) }
+    Response { get_executors, ..response_of(Type::GetExecutors) }
 }
 
 pub(crate) fn operations(context: &ReadContext<'_>) -> Response {
-    Response { get_operations: Some(operations::get(context)), ..of(Type::GetOperations) }
+    Response { get_operations: Some(operations::get(context)), ..response_of(Type::GetOperations) }
 }
 
 pub(crate) fn roles(roles: &Roles<'_>) -> Response {
@@ -137,36 +137,36 @@ pub(crate) fn roles(roles: &Roles<'_>) -> Response {
         frameworks: entry.frameworks().map(framework_id).collect(),
         resources: to_wire(entry.in_use(), Format::Post),
     });
-    Response { get_roles: Some(GetRoles { roles: roles.collect() }), ..of(Type::GetRoles) }
+    Response { get_roles: Some(GetRoles { roles: roles.collect() }), ..response_of(Type::GetRoles) }
 }
 
 pub(crate) fn quota(context: &ReadContext<'_>) -> Response {
     let get_quota = GetQuota { status: rules::quota_status(context) };
-    Response { get_quota: Some(get_quota), ..of(Type::GetQuota) }
+    Response { get_quota: Some(get_quota), ..response_of(Type::GetQuota) }
 }
 
 pub(crate) fn maintenance_schedule(context: &ReadContext<'_>) -> Response {
     let schedule = rules::maintenance_schedule(context);
     Response {
         get_maintenance_schedule: Some(GetMaintenanceSchedule { schedule }),
-        ..of(Type::GetMaintenanceSchedule)
+        ..response_of(Type::GetMaintenanceSchedule)
     }
 }
 
 pub(crate) fn maintenance_status(
     context: &ReadContext<'_>,
-    answers: &[InverseOfferResponse],
+    responses: &[InverseOfferResponse],
 ) -> Response {
-    let status = rules::maintenance_status(context, answers);
+    let status = rules::maintenance_status(context, responses);
     Response {
         get_maintenance_status: Some(GetMaintenanceStatus { status }),
-        ..of(Type::GetMaintenanceStatus)
+        ..response_of(Type::GetMaintenanceStatus)
     }
 }
 
 pub(crate) fn weights(context: &ReadContext<'_>) -> Response {
     let get_weights = GetWeights { weight_infos: rules::weight_infos(context) };
-    Response { get_weights: Some(get_weights), ..of(Type::GetWeights) }
+    Response { get_weights: Some(get_weights), ..response_of(Type::GetWeights) }
 }
 
 pub(crate) fn framework_id(id: &FrameworkId) -> v1::FrameworkId {

@@ -43,17 +43,17 @@ pub(crate) fn maintenance_schedule(context: &ReadContext<'_>) -> Schedule {
 /// machines.
 pub(crate) fn maintenance_status(
     context: &ReadContext<'_>,
-    answers: &[InverseOfferResponse],
+    responses: &[InverseOfferResponse],
 ) -> ClusterStatus {
     if !context.viewer.can_view_maintenance() {
         return ClusterStatus::default();
     }
     let maintenance = context.view.state.maintenance();
     let mut statuses: BTreeMap<MachineId, Vec<InverseOfferStatus>> = BTreeMap::new();
-    for answer in answers {
-        let Some(agent) = context.view.state.agent(&answer.agent_id) else { continue };
+    for response in responses {
+        let Some(agent) = context.view.state.agent(&response.agent_id) else { continue };
         for machine in MachineId::of_agent(&agent.info.hostname, &agent.info.host) {
-            statuses.entry(machine).or_default().push(inverse_offer_status(answer));
+            statuses.entry(machine).or_default().push(inverse_offer_status(response));
         }
     }
     let draining = maintenance.draining().map(|(machine, _)| DrainingMachine {
@@ -66,13 +66,13 @@ pub(crate) fn maintenance_status(
     }
 }
 
-fn inverse_offer_status(answer: &InverseOfferResponse) -> InverseOfferStatus {
-    let status = if answer.is_accepted { Status::Accept } else { Status::Decline };
+fn inverse_offer_status(response: &InverseOfferResponse) -> InverseOfferStatus {
+    let status = if response.is_accepted { Status::Accept } else { Status::Decline };
     InverseOfferStatus {
         status: status.into(),
-        framework_id: v1::FrameworkId { value: answer.framework_id.to_string() },
+        framework_id: v1::FrameworkId { value: response.framework_id.to_string() },
         timestamp: v1::TimeInfo {
-            nanoseconds: i64::try_from(answer.at.as_nanos()).unwrap_or(i64::MAX),
+            nanoseconds: i64::try_from(response.at.as_nanos()).unwrap_or(i64::MAX),
         },
     }
 }

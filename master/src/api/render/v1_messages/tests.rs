@@ -20,10 +20,10 @@ fn to_json(response: &Response) -> Value {
 }
 
 #[test]
-fn agents_come_in_the_endpoint_form() {
+fn agents_use_the_endpoint_format() {
     let answer = render(|context| Response {
         get_agents: get_state(context).get_agents,
-        ..of(Type::GetAgents)
+        ..response_of(Type::GetAgents)
     });
     assert_eq!(answer["type"], "GET_AGENTS");
     let agent = &answer["get_agents"]["agents"][0];
@@ -50,7 +50,7 @@ fn version_has_mesos_and_holdfast_versions() {
 fn state_includes_empty_lists() {
     let state = |context: &ReadContext<'_>| Response {
         get_state: Some(get_state(context)),
-        ..of(Type::GetState)
+        ..response_of(Type::GetState)
     };
     let state = &render(state)["get_state"];
     assert_eq!(state["get_frameworks"]["frameworks"], json!([]));

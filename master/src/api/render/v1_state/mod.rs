@@ -44,14 +44,14 @@ pub(crate) fn state(source: &Arc<OwnedReadContext>, media: Media) -> StreamedBod
         ..GetState::default()
     });
     let mut writer =
-        StateWriter::begin(source, media, &Message { get_state, ..of(Type::GetState) });
+        StateWriter::begin(source, media, &Message { get_state, ..response_of(Type::GetState) });
     writer.json_text(r#"{"type":"GET_STATE","get_state":{"get_tasks":"#);
-    writer.gather(|writer| writer.tasks(&[number::GET_STATE, number::TASKS_OF_STATE]));
-    writer.gather(|writer| {
-        writer.whole_field(number::GET_STATE, StateWriter::executors_and_frameworks)
+    writer.append_scan(|writer| writer.tasks(&[number::GET_STATE, number::TASKS_OF_STATE]));
+    writer.append_scan(|writer| {
+        writer.delimited_field(number::GET_STATE, StateWriter::executors_and_frameworks)
     });
     writer.json_text(r#","get_agents":"#);
-    writer.gather(|writer| writer.agents(&[number::GET_STATE, number::AGENTS_OF_STATE]));
+    writer.append_scan(|writer| writer.agents(&[number::GET_STATE, number::AGENTS_OF_STATE]));
     writer.json_text("}}");
     writer.body
 }
@@ -66,9 +66,9 @@ pub(crate) fn subscribed(
     let mut writer =
         StateWriter::begin(source, media, &Event { subscribed: None, ..event.clone() });
     writer.json_text(BEGIN);
-    writer.whole_field(number::SUBSCRIBED, |writer| {
-        writer.gather(|writer| {
-            writer.whole_field(number::STATE_OF_SUBSCRIBED, StateWriter::subscribed_state)
+    writer.delimited_field(number::SUBSCRIBED, |writer| {
+        writer.append_scan(|writer| {
+            writer.delimited_field(number::STATE_OF_SUBSCRIBED, StateWriter::subscribed_state)
         });
         writer.body.text(match media {
             Media::Json => encode_response(event).split_off(BEGIN.len()),
@@ -82,23 +82,25 @@ pub(crate) fn subscribed(
 pub(crate) fn tasks(source: &Arc<OwnedReadContext>, media: Media) -> StreamedBody {
     let get_tasks = Some(GetTasks::default());
     let mut writer =
-        StateWriter::begin(source, media, &Message { get_tasks, ..of(Type::GetTasks) });
+        StateWriter::begin(source, media, &Message { get_tasks, ..response_of(Type::GetTasks) });
     writer.json_text(r#"{"type":"GET_TASKS","get_tasks":"#);
-    writer.gather(|writer| writer.tasks(&[number::GET_TASKS]));
+    writer.append_scan(|writer| writer.tasks(&[number::GET_TASKS]));
     writer.json_text("}");
     writer.body
 }
 
 /// Builds the GET_AGENTS response.
 pub(crate) fn agents(source: &Arc<OwnedReadContext>, media: Media) -> StreamedBody {
-    let mut writer = StateWriter::begin(source, media, &of(Type::GetAgents));
+    let mut writer = StateWriter::begin(source, media, &response_of(Type::GetAgents));
     writer.json_text(r#"{"type":"GET_AGENTS","get_agents":"#);
-    writer.gather(|writer| writer.whole_field(number::GET_AGENTS, |writer| writer.agents(&[])));
+    writer.append_scan(|writer| {
+        writer.delimited_field(number::GET_AGENTS, |writer| writer.agents(&[]))
+    });
     writer.json_text("}");
     writer.body
 }
 
-fn of(kind: Type) -> Message {
+fn response_of(kind: Type) -> Message {
     Message { r#type: Some(kind.into()), ..Message::default() }
 }
 
@@ -120,11 +122,11 @@ impl<'a> StateWriter<'a> {
     }
 
     /// Appends content that needs a scan of the cluster.
-    fn gather(&mut self, walk: fn(&mut StateWriter<'_>)) {
+    fn append_scan(&mut self, scan: fn(&mut StateWriter<'_>)) {
         let media = self.media;
-        self.body.gather(self.source, move |source| {
+        self.body.append_scan(self.source, move |source| {
             let mut writer = StateWriter { source, media, body: StreamedBody::default() };
-            walk(&mut writer);
+            scan(&mut writer);
             writer.body
         });
     }
@@ -137,17 +139,17 @@ impl<'a> StateWriter<'a> {
 
     const fn list_format(
         &self,
-        within: &'static [u32],
+        field_path: &'static [u32],
         list: u32,
     ) -> (Separator, ListFormat<'static>) {
         match self.media {
             Media::Json => (Separator::Comma, ListFormat::Json),
-            Media::Protobuf => (Separator::None, ListFormat::Wire { within, list }),
+            Media::Protobuf => (Separator::None, ListFormat::Wire { within: field_path, list }),
         }
     }
 
     /// Writes a field as one length-delimited protobuf value, so that the client need not merge it.
-    fn whole_field(&mut self, number: u32, write: impl FnOnce(&mut Self)) {
+    fn delimited_field(&mut self, number: u32, write: impl FnOnce(&mut Self)) {
         if self.media == Media::Json {
             return write(self);
         }
@@ -161,15 +163,15 @@ impl<'a> StateWriter<'a> {
     /// Writes the `get_state` field of SUBSCRIBED.
     fn subscribed_state(&mut self) {
         self.json_text(r#""get_state":{"get_tasks":"#);
-        self.whole_field(number::TASKS_OF_STATE, |writer| writer.tasks(&[]));
+        self.delimited_field(number::TASKS_OF_STATE, |writer| writer.tasks(&[]));
         self.executors_and_frameworks();
         self.json_text(r#","get_agents":"#);
-        self.whole_field(number::AGENTS_OF_STATE, |writer| writer.agents(&[]));
+        self.delimited_field(number::AGENTS_OF_STATE, |writer| writer.agents(&[]));
         self.json_text("},");
     }
 
-    /// Writes the tasks. `within` is the field path to `GetTasks`.
-    fn tasks(&mut self, within: &'static [u32]) {
+    /// Writes the tasks. `field_path` leads to `GetTasks`.
+    fn tasks(&mut self, field_path: &'static [u32]) {
         let tasks = Tasks::all(&self.source.context());
         for (begin, number, list) in [
             (r#"{"tasks":["#, number::TASKS, tasks.reachable),
@@ -177,29 +179,28 @@ impl<'a> StateWriter<'a> {
             (r#"],"unreachable_tasks":["#, number::UNREACHABLE_TASKS, tasks.unreachable),
         ] {
             self.json_text(begin);
-            let (separator, listed) = self.list_format(within, number);
-            self.body.tasks(list, separator, move |some, out| {
-                RenderedTask::append_all(some, listed, out)
-            });
+            let (separator, format) = self.list_format(field_path, number);
+            self.body
+                .tasks(list, separator, move |run, out| RenderedTask::append_all(run, format, out));
         }
         self.json_text("]}");
     }
 
-    /// Writes the agents. `within` is the field path to `GetAgents`.
-    fn agents(&mut self, within: &'static [u32]) {
+    /// Writes the agents. `field_path` leads to `GetAgents`.
+    fn agents(&mut self, field_path: &'static [u32]) {
         let (source, view) = (self.source, &self.source.view);
         self.json_text(r#"{"agents":["#);
-        let (separator, listed) = self.list_format(within, number::AGENTS);
+        let (separator, format) = self.list_format(field_path, number::AGENTS);
         let all =
             || prefetch::records(view.state.shared_agents()).filter(|agent| agent.is_counted());
         self.body.agents(source, all(), separator, move |context, agent, out| {
-            agents::agent(context, agent).append(listed, out);
+            agents::agent(context, agent).append(format, out);
         });
         self.json_text(r#"],"recovered_agents":["#);
-        let (separator, listed) = self.list_format(within, number::RECOVERED_AGENTS);
-        let recovered = all().filter(|agent| !view.has_returned(&agent.id));
+        let (separator, format) = self.list_format(field_path, number::RECOVERED_AGENTS);
+        let recovered = all().filter(|agent| !view.has_registered(&agent.id));
         self.body.agents(source, recovered, separator, move |context, agent, out| {
-            agents::info(agent, &context.viewer).append(listed, out);
+            agents::info(agent, &context.viewer).append(format, out);
         });
         self.json_text("]}");
     }

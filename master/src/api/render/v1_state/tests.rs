@@ -26,7 +26,7 @@ pub(crate) fn get_state(context: &ReadContext<'_>) -> GetState {
         tasks.completed_tasks.extend(known.chain(context.completed_tasks(framework)).map(task));
     }
     let all = || context.view.state.counted_agents();
-    let away = all().filter(|agent| !context.view.has_returned(&agent.id));
+    let recovered = all().filter(|agent| !context.view.has_registered(&agent.id));
     let usage = Usage::of(&context.view.state);
     GetState {
         get_tasks: Some(tasks),
@@ -34,19 +34,21 @@ pub(crate) fn get_state(context: &ReadContext<'_>) -> GetState {
         get_frameworks: Some(frameworks::get(context, &usage)),
         get_agents: Some(GetAgents {
             agents: all().map(|agent| agents::agent(context, agent).message()).collect(),
-            recovered_agents: away.map(|it| agents::info(it, &context.viewer).message()).collect(),
+            recovered_agents: recovered
+                .map(|it| agents::info(it, &context.viewer).message())
+                .collect(),
         }),
     }
 }
 
 /// Asserts equality: byte for byte in JSON, field for field in protobuf.
-fn assert_same<M>(made: impl Fn(Media) -> StreamedBody, expected: &M)
+fn assert_same<M>(render: impl Fn(Media) -> StreamedBody, expected: &M)
 where
     M: Name + Default + PartialEq + std::fmt::Debug,
 {
     let text = |bytes| String::from_utf8(bytes).unwrap();
-    assert_eq!(text(made(Media::Json).into_bytes()), text(encode_response(expected)));
-    assert_eq!(M::decode(&*made(Media::Protobuf).into_bytes()).unwrap(), *expected);
+    assert_eq!(text(render(Media::Json).into_bytes()), text(encode_response(expected)));
+    assert_eq!(M::decode(&*render(Media::Protobuf).into_bytes()).unwrap(), *expected);
 }
 
 #[test]
@@ -66,21 +68,30 @@ fn streamed_responses_match_the_reference() {
         let authorizer = Authorizer::new(Acls::parse(rules).unwrap());
         let source =
             OwnedReadContext { view, offers: Offers::default(), authorizer, principal: None };
-        let (whole, source) = (get_state(&source.context()), &Arc::new(source));
-        let GetState { get_tasks, get_agents, .. } = whole.clone();
+        let (reference, source) = (get_state(&source.context()), &Arc::new(source));
+        let GetState { get_tasks, get_agents, .. } = reference.clone();
         let lists = get_tasks.as_ref().unwrap();
         let lists = [&lists.tasks, &lists.unreachable_tasks, &lists.completed_tasks];
         assert_eq!(lists.map(Vec::len), counts);
-        assert_same(|media| tasks(source, media), &Message { get_tasks, ..of(Type::GetTasks) });
-        assert_same(|media| agents(source, media), &Message { get_agents, ..of(Type::GetAgents) });
-        let get_state = Some(whole.clone());
-        assert_same(|media| state(source, media), &Message { get_state, ..of(Type::GetState) });
+        assert_same(
+            |media| tasks(source, media),
+            &Message { get_tasks, ..response_of(Type::GetTasks) },
+        );
+        assert_same(
+            |media| agents(source, media),
+            &Message { get_agents, ..response_of(Type::GetAgents) },
+        );
+        let get_state = Some(reference.clone());
+        assert_same(
+            |media| state(source, media),
+            &Message { get_state, ..response_of(Type::GetState) },
+        );
         let first = |get_state| Event {
             r#type: Some(event::Type::Subscribed.into()),
             subscribed: Some(Subscribed { get_state, heartbeat_interval_seconds: Some(15.0) }),
             place: Some("7".to_owned()),
             ..Event::default()
         };
-        assert_same(|media| subscribed(source, media, &first(None)), &first(Some(whole)));
+        assert_same(|media| subscribed(source, media, &first(None)), &first(Some(reference)));
     }
 }

@@ -66,9 +66,10 @@ impl AuditMode {
     /// error.
     fn outcome(self, failure: Option<&ApiError>) -> Option<EdgeOutcome> {
         let Some(failure) = failure else { return self.is_dry_run.then_some(EdgeOutcome::DryRun) };
-        let is_decided = matches!(failure, ApiError::Rejected(refused) if refused.is_from_leader);
+        let is_leader_rejection =
+            matches!(failure, ApiError::Rejected(refused) if refused.is_from_leader);
         let status = failure.status();
-        (status.is_client_error() && !(is_decided && self.is_logged)).then(|| {
+        (status.is_client_error() && !(is_leader_rejection && self.is_logged)).then(|| {
             let reason = truncate(failure.to_body().message);
             EdgeOutcome::Refused { status: status.as_u16(), reason }
         })
@@ -83,7 +84,7 @@ impl AuditBuffer {
             && request.headers().contains_key(AUTHORIZATION)
         {
             let path = truncate(request.head.uri.path());
-            self.warnings.refused(&request.source, None, &path, "wrong credential");
+            self.warnings.log_denied(&request.source, None, &path, "wrong credential");
         }
         if request.is_audited.load(Ordering::Relaxed) {
             return;
@@ -103,7 +104,7 @@ impl AuditBuffer {
     /// Records a gRPC call that was rejected before it was decoded.
     pub(crate) fn record_call(&self, request: &ApiRequest, call: &str, failure: &ApiError) {
         if matches!(failure, ApiError::Unauthenticated(_)) {
-            self.warnings.refused(&request.source, None, call, "missing or wrong credential");
+            self.warnings.log_denied(&request.source, None, call, "missing or wrong credential");
         }
         if let Some(outcome) =
             (AuditMode { is_dry_run: false, is_logged: false }).outcome(Some(failure))
@@ -121,7 +122,7 @@ impl AuditBuffer {
         reason: &str,
     ) {
         const CALL: &str = "REGISTER_AGENT";
-        self.warnings.refused(source, principal, CALL, reason);
+        self.warnings.log_denied(source, principal, CALL, reason);
         let outcome = EdgeOutcome::Refused { status: status.as_u16(), reason: truncate(reason) };
         self.queue.lock().add(audit_record_from(source, principal, CALL, outcome));
     }
@@ -163,14 +164,14 @@ impl AuditBuffer {
     /// Records a command under the call name it would have in the log.
     fn add_command(
         &self,
-        incoming: &ApiRequest,
+        request: &ApiRequest,
         command: &impl Display,
         agent_id: Option<&AgentId>,
         outcome: EdgeOutcome,
     ) {
         let (agent_id, after) = (agent_id.cloned(), vec![truncate(command)]);
         let subject = Some(Subject { agent_id, before: Vec::new(), after });
-        let entry = audit_record(incoming, &command_name(command), outcome);
+        let entry = audit_record(request, &command_name(command), outcome);
         self.queue.lock().add(EdgeRequest { subject, ..entry });
     }
 }
@@ -197,7 +198,7 @@ pub(crate) async fn flush_periodically(buffer: Arc<AuditBuffer>, handle: Handle)
 
 /// Records an action that bypasses the log. It is recorded first, because this master may no longer
 /// lead afterwards.
-pub(crate) async fn record_begun(handle: &Handle, request: &ApiRequest, call: &str) {
+pub(crate) async fn record_started(handle: &Handle, request: &ApiRequest, call: &str) {
     let requests = vec![audit_record(request, call, EdgeOutcome::Started)];
     let kind = CommandKind::RecordRequests { requests, omitted: 0 };
     if handle.level() >= kind.required_level()
@@ -241,9 +242,10 @@ fn call_name(request: &ApiRequest) -> Option<&str> {
 }
 
 fn first_few(mut all: impl Iterator<Item: Display>) -> Vec<SharedStr> {
-    let mut named: Vec<SharedStr> = all.by_ref().take(RESOURCES_LISTED_MAX).map(truncate).collect();
-    named.extend(all.next().map(|_| SharedStr::from("and more")));
-    named
+    let mut listed: Vec<SharedStr> =
+        all.by_ref().take(RESOURCES_LISTED_MAX).map(truncate).collect();
+    listed.extend(all.next().map(|_| SharedStr::from("and more")));
+    listed
 }
 
 fn truncate(text: impl Display) -> SharedStr {

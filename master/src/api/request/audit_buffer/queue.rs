@@ -23,8 +23,9 @@ impl AuditQueue {
         if self.merge(&request) {
             return;
         }
-        let own = self.requests.iter().filter(|other| is_same_caller(other, &request)).count();
-        if own >= PER_CALLER_MAX || self.requests.len() >= DETAILED_MAX {
+        let caller_count =
+            self.requests.iter().filter(|other| is_same_caller(other, &request)).count();
+        if caller_count >= PER_CALLER_MAX || self.requests.len() >= DETAILED_MAX {
             (request.call, request.subject) = ("OTHERS".into(), None);
             if let EdgeOutcome::Refused { reason, .. } = &mut request.outcome {
                 *reason = "too many distinct requests to list each".into();

@@ -24,7 +24,7 @@ struct Budget {
 }
 
 impl Warnings {
-    pub(super) fn refused(
+    pub(super) fn log_denied(
         &self,
         source: &SourceAddr,
         principal: Option<&Principal>,

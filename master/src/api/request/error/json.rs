@@ -45,7 +45,7 @@ impl ApiError {
 
     /// Builds the JSON form with this message.
     pub(crate) fn body_with_message(&self, message: &str) -> ErrorBody {
-        let mut report = ErrorBody {
+        let mut body = ErrorBody {
             code: self.code(),
             message: message.to_owned(),
             agent_id: None,
@@ -55,32 +55,32 @@ impl ApiError {
             hint: self.hint(),
             index: None,
         };
-        self.fill(&mut report);
-        report
+        self.fill(&mut body);
+        body
     }
 
-    fn fill(&self, report: &mut ErrorBody) {
+    fn fill(&self, body: &mut ErrorBody) {
         let text = |agent_id: &AgentId| agent_id.to_string();
         match self {
-            Self::BadRequest { index, .. } => report.index = index.map(|index| index as u64),
-            Self::NotSettled { agent_id, .. } => report.agent_id = agent_id.as_ref().map(text),
-            Self::AgentFailed { agent_id, .. } => report.agent_id = Some(text(agent_id)),
+            Self::BadRequest { index, .. } => body.index = index.map(|index| index as u64),
+            Self::NotSettled { agent_id, .. } => body.agent_id = agent_id.as_ref().map(text),
+            Self::AgentFailed { agent_id, .. } => body.agent_id = Some(text(agent_id)),
             Self::TooLarge { bytes_max } => {
-                report.available = Some(vec![format!("{bytes_max} bytes")])
+                body.available = Some(vec![format!("{bytes_max} bytes")])
             }
-            Self::Rejected(refused) => {
-                let rejection = &refused.rejection;
-                report.agent_id = rejection.agent_id().map(text);
-                report.wanted = Some(rejection.wanted());
-                if !refused.is_redacted {
-                    report.available = Some(rejection.available());
-                    report.blocked_by = Some(rejection.blocked_by());
+            Self::Rejected(rejected) => {
+                let rejection = &rejected.rejection;
+                body.agent_id = rejection.agent_id().map(text);
+                body.wanted = Some(rejection.wanted());
+                if !rejected.is_redacted {
+                    body.available = Some(rejection.available());
+                    body.blocked_by = Some(rejection.blocked_by());
                 }
-                report.index = refused.position();
+                body.index = rejected.position();
             }
             Self::InTransaction { position, failure } => {
-                failure.fill(report);
-                report.index = Some(*position as u64);
+                failure.fill(body);
+                body.index = Some(*position as u64);
             }
             Self::Unauthenticated(_)
             | Self::Forbidden(_)

@@ -172,7 +172,7 @@ impl ApiError {
             Self::DiskFull => StatusCode::INSUFFICIENT_STORAGE,
             Self::OutcomeUnknown { .. } | Self::NotSettled { .. } => StatusCode::GATEWAY_TIMEOUT,
             Self::AgentFailed { .. } => StatusCode::CONFLICT,
-            Self::Rejected(refused) => refused.status(),
+            Self::Rejected(rejected) => rejected.status(),
             Self::InTransaction { failure, .. } => failure.status(),
             Self::Membership(error) => membership_status(error),
             Self::Internal(_) => StatusCode::INTERNAL_SERVER_ERROR,
@@ -243,7 +243,7 @@ impl ApiError {
             Self::OutcomeUnknown { operation_id: Some(operation_id) }
             | Self::NotSettled { operation_id, .. }
             | Self::AgentFailed { operation_id, .. } => put(OPERATION_ID, operation_id.as_str()),
-            Self::Rejected(refused) if refused.is_retryable() => {
+            Self::Rejected(rejected) if rejected.is_retryable() => {
                 put(RETRY_AFTER, &whole_seconds(RETRY_DEFAULT));
             }
             Self::InTransaction { failure, .. } => failure.put_headers(headers),
@@ -268,9 +268,9 @@ impl ApiError {
     }
 
     /// Converts the error into an HTTP response.
-    pub(crate) fn into_response(self, form: ErrorFormat) -> Response {
+    pub(crate) fn into_response(self, error_format: ErrorFormat) -> Response {
         let text = self.text();
-        let (body, content_type) = match form {
+        let (body, content_type) = match error_format {
             _ if text.is_empty() => (String::new(), None),
             ErrorFormat::Text => {
                 (text, Some(HeaderValue::from_static("text/plain; charset=utf-8")))

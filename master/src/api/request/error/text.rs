@@ -59,20 +59,20 @@ impl ApiError {
                  effect"
             ),
             Self::NotSettled { operation_id, agent_id, waited } => {
-                let who = match agent_id {
+                let subject = match agent_id {
                     Some(agent_id) => format!("agent {agent_id} has"),
                     None => "not every agent has".to_owned(),
                 };
                 let negation = if agent_id.is_some() { "not " } else { "" };
                 format!(
-                    "Operation {operation_id} is committed; {who} {negation}confirmed it within \
-                     {waited:?}"
+                    "Operation {operation_id} is committed; {subject} {negation}confirmed it \
+                     within {waited:?}"
                 )
             }
             Self::AgentFailed { operation_id, agent_id, reason } => {
                 format!("Operation {operation_id} failed on agent {agent_id}: {reason}")
             }
-            Self::Rejected(refused) => refused.text(),
+            Self::Rejected(rejected) => rejected.text(),
             Self::InTransaction { position, failure } => {
                 format!("Operation {position} of the transaction: {}", failure.text())
             }
@@ -108,10 +108,10 @@ impl ApiError {
                 "Check /api/v1/operations/<id> or /api/v1/transactions/<id>"
             }
             Self::AgentFailed { .. } => "Remove the cause on the agent and try again",
-            Self::Rejected(refused) if refused.is_redacted => {
+            Self::Rejected(rejected) if rejected.is_redacted => {
                 "Request less, or ask a principal who may view the role"
             }
-            Self::Rejected(refused) => return refused.rejection.hint(),
+            Self::Rejected(rejected) => return rejected.rejection.hint(),
             Self::InTransaction { failure, .. } => return failure.hint(),
             Self::Membership(error) => membership_hint(error),
             Self::Internal(_) => "Check the master's log and report this as a bug",

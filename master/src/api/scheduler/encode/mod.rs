@@ -26,12 +26,12 @@ pub(super) struct Encoder {
     media: Media,
     master: Option<v1::MasterInfo>,
     /// The framework's wire format. Set by the first event; a rejected stream never needs it.
-    dialect: Option<OfferFormat>,
+    format: Option<OfferFormat>,
 }
 
 impl Encoder {
     pub(super) const fn new(media: Media, master: Option<v1::MasterInfo>) -> Self {
-        Self { media, master, dialect: None }
+        Self { media, master, format: None }
     }
 
     pub(super) const fn media(&self) -> Media {
@@ -47,37 +47,37 @@ impl Encoder {
     fn event(&mut self, event: SchedulerEvent) -> Option<Event> {
         Some(match event {
             SchedulerEvent::Subscribed(framework_id, info) => {
-                self.dialect = Some(OfferFormat::of(&info));
+                self.format = Some(OfferFormat::of(&info));
                 let subscribed = Subscribed {
                     framework_id: v1::FrameworkId { value: framework_id.to_string() },
                     heartbeat_interval_seconds: Some(HEARTBEAT_SECONDS),
                     master_info: self.master.take(),
                 };
-                Event { subscribed: Some(subscribed), ..of(Type::Subscribed) }
+                Event { subscribed: Some(subscribed), ..event_of(Type::Subscribed) }
             }
             SchedulerEvent::Updated(info) => {
-                self.dialect = Some(OfferFormat::of(&info));
+                self.format = Some(OfferFormat::of(&info));
                 return None;
             }
-            SchedulerEvent::Heartbeat => of(Type::Heartbeat),
+            SchedulerEvent::Heartbeat => event_of(Type::Heartbeat),
             SchedulerEvent::Offers(offers) => {
-                let dialect = self.dialect?;
-                let offers = offers.iter().map(|made| offer(dialect, made)).collect();
-                Event { offers: Some(Offers { offers }), ..of(Type::Offers) }
+                let format = self.format?;
+                let offers = offers.iter().map(|item| offer(format, item)).collect();
+                Event { offers: Some(Offers { offers }), ..event_of(Type::Offers) }
             }
             SchedulerEvent::Rescind(offer_id) => {
                 let offer_id = v1::OfferId { value: offer_id.to_string() };
-                Event { rescind: Some(Rescind { offer_id }), ..of(Type::Rescind) }
+                Event { rescind: Some(Rescind { offer_id }), ..event_of(Type::Rescind) }
             }
             SchedulerEvent::InverseOffers(offers) => {
                 let inverse_offers = offers.iter().map(inverse_offer).collect();
                 let inverse_offers = Some(InverseOffers { inverse_offers });
-                Event { inverse_offers, ..of(Type::InverseOffers) }
+                Event { inverse_offers, ..event_of(Type::InverseOffers) }
             }
             SchedulerEvent::RescindInverse(offer_id) => {
                 let inverse_offer_id = v1::OfferId { value: offer_id.to_string() };
                 let rescind_inverse_offer = Some(RescindInverseOffer { inverse_offer_id });
-                Event { rescind_inverse_offer, ..of(Type::RescindInverseOffer) }
+                Event { rescind_inverse_offer, ..event_of(Type::RescindInverseOffer) }
             }
             SchedulerEvent::Notice(notice) => self.notice(*notice),
             SchedulerEvent::Message { agent_id, executor, data } => {
@@ -86,7 +86,7 @@ impl Encoder {
                     executor_id: executor_id(&executor.executor_id),
                     data: Bytes::copy_from_slice(data.as_bytes()),
                 };
-                Event { message: Some(message), ..of(Type::Message) }
+                Event { message: Some(message), ..event_of(Type::Message) }
             }
         })
     }
@@ -95,11 +95,14 @@ impl Encoder {
         match notice {
             Notice::Task(status) => {
                 let update = Update { status: convert::status::to_wire(&status) };
-                Event { update: Some(update), ..of(Type::Update) }
+                Event { update: Some(update), ..event_of(Type::Update) }
             }
             Notice::Operation(status) => {
                 let update = UpdateOperationStatus { status: self.operation(&status) };
-                Event { update_operation_status: Some(update), ..of(Type::UpdateOperationStatus) }
+                Event {
+                    update_operation_status: Some(update),
+                    ..event_of(Type::UpdateOperationStatus)
+                }
             }
             Notice::ExecutorExited { agent_id, exit } => failure(Failure {
                 agent_id: Some(agent(&agent_id)),
@@ -109,17 +112,19 @@ impl Encoder {
             Notice::AgentLost(agent_id) => {
                 failure(Failure { agent_id: Some(agent(&agent_id)), ..Failure::default() })
             }
-            Notice::Error(message) => Event { error: Some(Error { message }), ..of(Type::Error) },
+            Notice::Error(message) => {
+                Event { error: Some(Error { message }), ..event_of(Type::Error) }
+            }
         }
     }
 
     fn operation(&self, status: &OperationStatus) -> v1::OperationStatus {
-        let converted = self.dialect.map(|dialect| dialect.resources(&status.converted));
+        let converted = self.format.map(|format| format.resources(&status.converted));
         v1::OperationStatus {
             operation_id: Some(v1::OperationId {
                 value: status.framework_operation_id.to_string(),
             }),
-            state: feedback(status.state).into(),
+            state: operation_state(status.state).into(),
             message: status.message.clone(),
             converted_resources: converted.unwrap_or_default(),
             uuid: status.uuid.map(|uuid| v1::Uuid { value: uuid.0.to_vec().into() }),
@@ -129,12 +134,12 @@ impl Encoder {
     }
 }
 
-fn of(kind: Type) -> Event {
+fn event_of(kind: Type) -> Event {
     Event { r#type: Some(kind.into()), ..Event::default() }
 }
 
 fn failure(failure: Failure) -> Event {
-    Event { failure: Some(failure), ..of(Type::Failure) }
+    Event { failure: Some(failure), ..event_of(Type::Failure) }
 }
 
 fn agent(id: &AgentId) -> v1::AgentId {
@@ -145,9 +150,9 @@ fn executor_id(id: &ExecutorId) -> v1::ExecutorId {
     v1::ExecutorId { value: id.to_string() }
 }
 
-fn offer(dialect: OfferFormat, offer: &Offer) -> v1::Offer {
+fn offer(format: OfferFormat, offer: &Offer) -> v1::Offer {
     let unavailability = offer.unavailability.as_ref();
-    let made = dialect.offer(&OfferParts {
+    let item = format.offer(&OfferParts {
         offer_id: &offer.offer_id,
         framework_id: &offer.framework_id,
         role: &offer.role,
@@ -158,7 +163,7 @@ fn offer(dialect: OfferFormat, offer: &Offer) -> v1::Offer {
     });
     v1::Offer {
         unavailability: unavailability.map(convert::maintenance::unavailability_to_wire),
-        ..made
+        ..item
     }
 }
 
@@ -173,7 +178,7 @@ fn inverse_offer(offer: &InverseOffer) -> v1::InverseOffer {
     }
 }
 
-const fn feedback(state: FeedbackState) -> v1::OperationState {
+const fn operation_state(state: FeedbackState) -> v1::OperationState {
     match state {
         FeedbackState::Recorded(OperationState::Pending) => v1::OperationState::OperationPending,
         FeedbackState::Recorded(OperationState::Finished) => v1::OperationState::OperationFinished,

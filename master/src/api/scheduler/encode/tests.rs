@@ -143,12 +143,12 @@ fn messages_of_executors() {
 #[test]
 fn statuses_of_operations_losses_and_errors() {
     let mut encoder = encoder(&[]);
-    let made = parse::resources_text("cpus(ads):1", &Role::star()).unwrap();
+    let converted = parse::resources_text("cpus(ads):1", &Role::star()).unwrap();
     let status = OperationStatus {
         framework_operation_id: OperationId::parse("op").unwrap(),
         state: FeedbackState::Recorded(OperationState::Finished),
         message: None,
-        converted: made.iter().cloned().collect(),
+        converted: converted.iter().cloned().collect(),
         agent_id: Some(AgentId::parse("c-S0").unwrap()),
         uuid: Some(UpdateId([1; 16])),
     };

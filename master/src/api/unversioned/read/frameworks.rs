@@ -21,7 +21,7 @@ pub(crate) fn frameworks(
     let wanted = request.query()?.get("framework_id").cloned();
     streamed(request, |body| {
         body.text("{");
-        body.gather(source, move |source| lists(&source.context(), wanted.as_deref()));
+        body.append_scan(source, move |source| lists(&source.context(), wanted.as_deref()));
         body.text("}");
     })
 }
@@ -41,7 +41,10 @@ pub(crate) fn lists(context: &ReadContext<'_>, id: Option<&str>) -> StreamedBody
             if index > 0 {
                 body.text(",");
             }
-            add(&mut body, &FrameworkJson { context: *context, usage, framework, state });
+            append_framework(
+                &mut body,
+                &FrameworkJson { context: *context, usage, framework, state },
+            );
         }
     }
     body.text(r#"],"unregistered_frameworks":[]"#);
@@ -49,9 +52,9 @@ pub(crate) fn lists(context: &ReadContext<'_>, id: Option<&str>) -> StreamedBody
 }
 
 /// Appends a framework and its tasks, which can be very many.
-fn add(body: &mut StreamedBody, shape: &FrameworkJson<'_>) {
-    body.text(open_object(shape));
-    let tasks = Tasks::of(&shape.context, shape.framework);
+fn append_framework(body: &mut StreamedBody, json: &FrameworkJson<'_>) {
+    body.text(open_object(json));
+    let tasks = Tasks::of(&json.context, json.framework);
     for (begin, list) in [
         (r#","tasks":["#, tasks.reachable),
         (r#"],"unreachable_tasks":["#, tasks.unreachable),

@@ -72,7 +72,7 @@ pub(crate) fn slaves(
     let id = request.query()?.get("slave_id").cloned();
     streamed(request, |body| {
         body.text("{");
-        body.gather(source, move |source| slaves::lists(source, id.as_deref(), Detail::Full));
+        body.append_scan(source, move |source| slaves::lists(source, id.as_deref(), Detail::Full));
         body.text("}");
     })
 }
@@ -88,41 +88,41 @@ pub(crate) fn roles(
 /// Samples this master's metrics.
 pub(crate) async fn samples(app: &App) -> Vec<Sample> {
     let status = app.handle.status();
-    let mut facts = MetricInputs {
+    let mut inputs = MetricInputs {
         uptime: app.started.elapsed(),
         is_leader: matches!(app.leader_watch.leader_location(), LeaderLocation::Local(_)),
-        raft: RaftStats::of(&status),
+        raft: RaftStats::from_status(&status),
         counts: app.handle.counts(),
         ..MetricInputs::default()
     };
     // A stale read does not block. If it fails, the other metrics are still reported.
     if let Ok(view) = app.handle.view(Consistency::Stale).await {
-        if facts.is_leader {
+        if inputs.is_leader {
             let connected = view.sessions.keys().filter_map(|id| view.state.agent(id));
             let active = connected.filter(|agent| agent.activation.is_active()).count();
-            (facts.agents_connected, facts.agents_active) = (view.sessions.len(), active);
+            (inputs.agents_connected, inputs.agents_active) = (view.sessions.len(), active);
             let offers = Offers::fetch(&app.handle).await;
             let offered = offers.iter().map(|offer| (&offer.role, &offer.resources));
-            facts.state = StateTotals::of_leader(&view.state, offered);
+            inputs.state = StateTotals::for_leader(&view.state, offered);
         } else {
-            facts.state = StateTotals::of_follower(&view.state);
+            inputs.state = StateTotals::for_follower(&view.state);
         }
     }
-    metrics::samples(&facts, &app.counters)
+    metrics::samples(&inputs, &app.counters)
 }
 
 /// Samples the metrics for GET_METRICS, which anyone may call. Per-role and per-framework metrics
 /// are omitted unless the caller may read the metrics endpoint.
 pub(crate) async fn samples_for(app: &App, request: &ApiRequest) -> Vec<Sample> {
     let mut samples = samples(app).await;
-    if may_read_metrics(app, request).is_err() {
+    if authorize_metrics(app, request).is_err() {
         samples.retain(|sample| !sample.has_tenant_name);
     }
     samples
 }
 
 /// Checks the ACLs on `/metrics/snapshot`, which cover both metrics formats.
-fn may_read_metrics(app: &App, request: &ApiRequest) -> Result<(), ApiError> {
+fn authorize_metrics(app: &App, request: &ApiRequest) -> Result<(), ApiError> {
     if app.viewer(request).can_read_endpoint("/metrics/snapshot") {
         Ok(())
     } else {
@@ -132,7 +132,7 @@ fn may_read_metrics(app: &App, request: &ApiRequest) -> Result<(), ApiError> {
 
 pub(crate) async fn metrics(app: &App, request: &ApiRequest) -> Result<Response, ApiError> {
     const TEXT: HeaderValue = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
-    may_read_metrics(app, request)?;
+    authorize_metrics(app, request)?;
     let mut response = Response::new(Body::from(metrics::prometheus(&samples(app).await)));
     response.headers_mut().insert(CONTENT_TYPE, TEXT);
     Ok(response)
@@ -142,7 +142,7 @@ pub(crate) async fn metrics_snapshot(
     app: &App,
     request: &ApiRequest,
 ) -> Result<Response, ApiError> {
-    may_read_metrics(app, request)?;
+    authorize_metrics(app, request)?;
     if let Some(timeout) = request.query()?.get("timeout") {
         resources::format::parse::duration(timeout).map_err(|error| {
             ApiError::bad_request(format!("Invalid timeout '{timeout}': {error}"))

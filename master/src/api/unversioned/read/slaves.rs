@@ -20,7 +20,7 @@ pub(super) fn lists(
     let is_wanted = |agent: &&Arc<Agent>| slave_id.is_none_or(|id| agent.id.as_str() == id);
     let wanted = || prefetch::records(context.view.state.shared_agents()).filter(is_wanted);
     let counted = || wanted().filter(|agent| agent.is_counted());
-    let recovered = counted().filter(|agent| !context.view.has_returned(&agent.id));
+    let recovered = counted().filter(|agent| !context.view.has_registered(&agent.id));
     let slave = move |context: &ReadContext<'_>, agent: &Agent, out: &mut Vec<u8>| {
         write_json(&Slave::of(context, agent, detail), out);
     };

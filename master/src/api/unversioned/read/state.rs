@@ -78,9 +78,9 @@ pub(crate) fn state(
     streamed(request, |body| {
         body.text(open_object(&head(app, &source.context())));
         body.text(",");
-        body.gather(source, |source| slaves::lists(source, None, Detail::Summaries));
+        body.append_scan(source, |source| slaves::lists(source, None, Detail::Summaries));
         body.text(",");
-        body.gather(source, |source| frameworks::lists(&source.context(), None));
+        body.append_scan(source, |source| frameworks::lists(&source.context(), None));
         body.text(r#","orphan_tasks":[]}"#);
     })
 }

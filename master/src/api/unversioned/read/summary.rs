@@ -37,7 +37,7 @@ struct SlaveSummary<'a> {
 
 /// A framework with its counts.
 struct FrameworkSummary<'a> {
-    shape: FrameworkJson<'a>,
+    object: FrameworkJson<'a>,
     counts: Counts,
     slave_ids: &'a BTreeSet<&'a AgentId>,
 }
@@ -45,7 +45,7 @@ struct FrameworkSummary<'a> {
 impl Serialize for FrameworkSummary<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(None)?;
-        self.shape.write_summary(&mut map)?;
+        self.object.write_summary(&mut map)?;
         for (state, count) in self.counts.iter() {
             map.serialize_entry(state, &count)?;
         }
@@ -104,8 +104,8 @@ pub(crate) fn state_summary(
                 let of_framework = task_counts.frameworks.get(&framework.id);
                 let (counts, slave_ids) = of_framework.unwrap_or(&empty_framework);
                 let state = FrameworkState::Live;
-                let shape = FrameworkJson { context: *context, usage: &usage, framework, state };
-                FrameworkSummary { shape, counts: *counts, slave_ids }
+                let object = FrameworkJson { context: *context, usage: &usage, framework, state };
+                FrameworkSummary { object, counts: *counts, slave_ids }
             })
         }),
     };

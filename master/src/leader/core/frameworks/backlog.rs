@@ -15,13 +15,13 @@ const WAITING_MAX: usize = 131_072;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum BacklogItem {
     /// Reconciliation of a task, with the agent that the framework named.
-    Task(TaskId, Option<AgentId>),
+    ReconcileTask(TaskId, Option<AgentId>),
     /// Reconciliation of an operation, with the agent that the framework named.
-    Operation(OperationId, Option<AgentId>),
+    ReconcileOperation(OperationId, Option<AgentId>),
     /// An unacknowledged task status.
-    Status(TaskId),
+    TaskStatus(TaskId),
     /// An unacknowledged terminal operation status.
-    Feedback(OperationId),
+    OperationStatus(OperationId),
 }
 
 /// The queued items of one stream.

@@ -21,7 +21,7 @@ use crate::state::command::{CommandKind, Notice};
 use crate::state::frameworks::{Connection, Framework};
 
 /// Interval between heartbeats, regardless of other traffic.
-const HEARTBEAT: Duration = Duration::from_secs(15);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The scheduler streams of the current term.
 #[derive(Debug)]
@@ -128,7 +128,7 @@ impl Frameworks {
     }
 
     /// Attaches a stream to a framework and closes the previous one, if any.
-    pub(crate) fn opened(
+    pub(crate) fn attach_stream(
         &mut self,
         framework: &Framework,
         stream_id: StreamId,
@@ -153,7 +153,7 @@ impl Frameworks {
     }
 
     /// Handles a stream that the scheduler closed. Returns its framework, if it had one.
-    pub(crate) fn ended(&mut self, stream_id: &StreamId) -> Option<FrameworkId> {
+    pub(crate) fn on_stream_closed(&mut self, stream_id: &StreamId) -> Option<FrameworkId> {
         if let Some(framework_id) = self.by_stream.remove(stream_id) {
             self.streams.remove(&framework_id);
             self.has_closed_stream = true;
@@ -166,7 +166,7 @@ impl Frameworks {
     }
 
     /// Closes the stream of a removed framework.
-    pub(super) fn removed(&mut self, framework_id: &FrameworkId) -> Option<Action> {
+    pub(super) fn on_removed(&mut self, framework_id: &FrameworkId) -> Option<Action> {
         self.orphaned.remove(framework_id);
         let stream = self.streams.remove(framework_id)?;
         self.by_stream.remove(&stream.stream_id);
@@ -175,7 +175,7 @@ impl Frameworks {
 
     /// Closes all streams because this leader may have been deposed. The frameworks get the grace
     /// period, since they did not disconnect themselves.
-    pub(super) fn end_all(&mut self) -> Vec<Action> {
+    pub(super) fn close_all(&mut self) -> Vec<Action> {
         self.by_stream.clear();
         let streams = std::mem::take(&mut self.streams);
         self.orphaned.extend(streams.keys().cloned());
@@ -184,7 +184,7 @@ impl Frameworks {
 
     /// Closes all streams and discards all state at the end of the term.
     pub(super) fn reset(&mut self) -> Vec<Action> {
-        let mut actions = self.end_all();
+        let mut actions = self.close_all();
         let subscribing = std::mem::take(&mut self.subscribing).into_values();
         actions.extend(subscribing.map(|request| Action::EndStream(request.stream_id)));
         *self = Self::new(self.grace);
@@ -199,7 +199,8 @@ impl Frameworks {
     }
 
     pub(super) fn send_heartbeats(&mut self, now: Timestamp) -> Vec<Action> {
-        let due = self.streams.values_mut().filter(|s| now.since(s.heartbeat_at) >= HEARTBEAT);
+        let due =
+            self.streams.values_mut().filter(|s| now.since(s.heartbeat_at) >= HEARTBEAT_INTERVAL);
         let beat = |stream: &mut Stream| {
             stream.heartbeat_at = now;
             stream.send(SchedulerEvent::Heartbeat)
@@ -225,27 +226,29 @@ impl Frameworks {
             self.has_closed_stream = true;
             return Vec::new();
         }
-        let is_awaited = |id: &FrameworkId| {
+        let is_subscribing = |id: &FrameworkId| {
             let mut pending = self.subscribing.values();
-            pending.any(|request| request.framework_id.as_ref().is_none_or(|own| own == id))
+            pending.any(|request| {
+                request.framework_id.as_ref().is_none_or(|requested| requested == id)
+            })
         };
-        let mut left = Vec::new();
+        let mut disconnected = Vec::new();
         let mut orphaned = Vec::new();
         for framework in state.frameworks().filter(|framework| is_subscribed(framework)) {
-            if self.streams.contains_key(&framework.id) || is_awaited(&framework.id) {
+            if self.streams.contains_key(&framework.id) || is_subscribing(&framework.id) {
                 continue;
             }
             let entry = (framework.id.clone(), framework.epoch);
             if self.orphaned.contains(&framework.id) {
                 orphaned.push(entry)
             } else {
-                left.push(entry)
+                disconnected.push(entry)
             }
         }
         let mut actions = Vec::new();
         // Frameworks that disconnected themselves go first: their failover timeout is the urgent
         // one.
-        for (frameworks, grace) in [(left, Duration::ZERO), (orphaned, self.grace)] {
+        for (frameworks, grace) in [(disconnected, Duration::ZERO), (orphaned, self.grace)] {
             if !frameworks.is_empty() {
                 self.is_disconnecting = true;
                 let kind = CommandKind::Disconnect { frameworks, grace };
@@ -289,6 +292,6 @@ fn is_subscribed(framework: &Framework) -> bool {
 
 /// Returns a proposal that the leader makes on its own behalf.
 pub(crate) fn propose(origin: Origin, kind: CommandKind) -> Action {
-    let proposal = Proposal::Plain { principal: None, source: None, kind: Box::new(kind) };
+    let proposal = Proposal::Command { principal: None, source: None, kind: Box::new(kind) };
     Action::Propose(origin, proposal)
 }

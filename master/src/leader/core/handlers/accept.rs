@@ -40,12 +40,12 @@ impl Core {
                 actions.push(Action::AnswerScheduler(request_id, Ok(())));
                 actions
             }
-            TakeResult::TakenOffers(taken) if is_empty_accept(steps) => {
+            TakeResult::Taken(taken) if is_empty_accept(steps) => {
                 self.offers.decline_taken(&taken, *refuse, now);
                 self.count_declined(&framework.id, taken.offers.len());
                 vec![Action::AnswerScheduler(request_id, Ok(()))]
             }
-            TakeResult::TakenOffers(taken) if !self.sessions.is_live(&taken.agent_id) => {
+            TakeResult::Taken(taken) if !self.sessions.is_live(&taken.agent_id) => {
                 self.offers.discard(&taken.offers);
                 let agent_id = Some(&taken.agent_id);
                 let mut actions = self.fail_accept(
@@ -59,7 +59,7 @@ impl Core {
                 actions.push(Action::AnswerScheduler(request_id, Ok(())));
                 actions
             }
-            TakeResult::TakenOffers(taken) => {
+            TakeResult::Taken(taken) => {
                 self.propose_accept(state, framework, request_id, *call, taken, now)
             }
         }
@@ -79,8 +79,8 @@ impl Core {
             return Vec::new();
         };
         self.count_accepted(&framework.id, taken.offers.len());
-        let voided = self.offers.rescind_for_accept(state, &taken, &steps, now);
-        let mut actions = self.notify_rescinded(voided);
+        let rescinded = self.offers.rescind_for_accept(state, &taken, &steps, now);
+        let mut actions = self.notify_rescinded(rescinded);
         let accept = Accept {
             framework_id: framework.id.clone(),
             agent_id: taken.agent_id,
@@ -88,8 +88,9 @@ impl Core {
             offered: taken.resources.iter_with_shares().cloned().collect(),
             steps: steps.clone(),
         };
-        let (offers, retries, since) = (taken.offers, Vec::new(), now);
-        self.offers.hold(request_id, Hold { offers, steps, refuse, stream_id, retries, since });
+        let (offers, retries, arrived_at) = (taken.offers, Vec::new(), now);
+        self.offers
+            .hold(request_id, Hold { offers, steps, refuse, stream_id, retries, arrived_at });
         let proposal = Proposal::Accept { principal, source, accept: Box::new(accept) };
         actions.push(Action::Propose(Origin::Accept(request_id), proposal));
         actions
@@ -167,8 +168,8 @@ impl Core {
         let retries = std::mem::take(&mut hold.retries);
         let is_connected = hold.offers.first().is_some_and(|(_, offer)| {
             let stream = self.frameworks.stream(&offer.framework_id);
-            let own = stream.map(|stream| &stream.stream_id);
-            own == hold.stream_id.as_ref() && self.sessions.is_live(&offer.agent_id)
+            let stream_id = stream.map(|stream| &stream.stream_id);
+            stream_id == hold.stream_id.as_ref() && self.sessions.is_live(&offer.agent_id)
         });
         if is_connected {
             self.offers.restore(hold);

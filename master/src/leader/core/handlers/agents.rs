@@ -57,7 +57,7 @@ impl Core {
                 Vec::new()
             }
             MessageOutcome::Unregister(agent_id) => {
-                self.leaving.insert(agent_id, session_id);
+                self.unregistering.insert(agent_id, session_id);
                 Vec::new()
             }
             MessageOutcome::ExecutorMessage { agent_id, executor, data } => {
@@ -78,7 +78,7 @@ impl Core {
         via_log: bool,
         now: Timestamp,
     ) -> Vec<Action> {
-        let changed = self.sessions.take_changed();
+        let changed = self.sessions.take_liveness_changes();
         let mut actions = Vec::new();
         if self.term().is_none() {
             return actions;
@@ -91,8 +91,8 @@ impl Core {
             let since = last_seen.unwrap_or(now);
             let session = if is_live { Session::Live } else { Session::None { since } };
             self.liveness.update_agent(state.agent(&agent_id), &agent_id, session);
-            let voided = self.offers.agent_changed(state, &agent_id, is_live);
-            actions.extend(self.notify_rescinded(voided));
+            let invalidated = self.offers.agent_changed(state, &agent_id, is_live);
+            actions.extend(self.notify_rescinded(invalidated));
             if is_live {
                 self.counts.agents_registered += u64::from(via_log);
                 self.counts.agents_reregistered += u64::from(!via_log);
@@ -116,16 +116,16 @@ impl Core {
         let is_live = self.sessions.is_live(agent_id);
         let session = if is_live { Session::Live } else { Session::None { since: now } };
         self.liveness.update_agent(state.agent(agent_id), agent_id, session);
-        let voided = self.offers.agent_changed(state, agent_id, is_live);
-        self.notify_rescinded(voided)
+        let invalidated = self.offers.agent_changed(state, agent_id, is_live);
+        self.notify_rescinded(invalidated)
     }
 
     /// Proposes to unregister the leaving agents whose reports are all in the log.
     pub(crate) fn propose_unregistrations(&mut self) -> Vec<Action> {
         let (sessions, tasks) = (&self.sessions, &self.tasks);
         let is_flushed = |id: &AgentId| !sessions.has_pending_report(id) && !tasks.has_pending(id);
-        let leaving = self.leaving.extract_if(.., |agent_id, _| is_flushed(agent_id));
-        let proposals = leaving.map(|(agent_id, session_id)| {
+        let flushed = self.unregistering.extract_if(.., |agent_id, _| is_flushed(agent_id));
+        let proposals = flushed.map(|(agent_id, session_id)| {
             propose(Origin::Unregister(session_id), CommandKind::Unregister { agent_id })
         });
         proposals.collect()

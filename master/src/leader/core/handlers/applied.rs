@@ -52,10 +52,10 @@ impl Core {
                 Effect::Change(change) => actions.extend(self.on_change(state, change, now)),
             }
         }
-        actions.extend(self.sessions.orders(state, orders));
+        actions.extend(self.sessions.send_orders(state, orders));
         let instructions = instructions.into_iter();
         actions.extend(
-            instructions.filter_map(|(id, one)| self.sessions.instruct_or_defer(state, &id, one)),
+            instructions.filter_map(|(id, it)| self.sessions.instruct_or_defer(state, &id, it)),
         );
         for agent_id in shut_down {
             actions.extend(self.agent_shut_down(&agent_id));
@@ -65,18 +65,18 @@ impl Core {
 
     fn framework_removed(&mut self, state: &State, framework_id: &FrameworkId) -> Vec<Action> {
         self.offers.framework_removed(framework_id);
-        let owed = self.tasks.framework_removed(framework_id).into_iter();
-        let owed = owed.filter(|_| state.defers_release());
+        let acks = self.tasks.framework_removed(framework_id).into_iter();
+        let acks = acks.filter(|_| state.defers_release());
         let mut actions: Vec<Action> =
-            owed.filter_map(|(id, ack)| self.sessions.instruct(&id, ack)).collect();
+            acks.filter_map(|(id, ack)| self.sessions.instruct(&id, ack)).collect();
         self.status_retries.remove_framework(framework_id);
         self.counts.by_framework.remove(framework_id);
-        actions.extend(self.frameworks.removed(framework_id));
+        actions.extend(self.frameworks.on_removed(framework_id));
         actions
     }
 
     fn on_change(&mut self, state: &State, change: Change, now: Timestamp) -> Vec<Action> {
-        self.counts.record_change(&change, |agent_id| self.sessions.has_returned(agent_id));
+        self.counts.record_change(&change, |agent_id| self.sessions.has_registered(agent_id));
         match change {
             Change::OperationSettled(operation_id, outcome) => {
                 self.operation_settled(state, &operation_id, outcome)
@@ -144,8 +144,8 @@ impl Core {
 
     /// Rescinds the offers for roles that the framework dropped, and keeps the others.
     fn framework_updated(&mut self, state: &State, framework_id: &FrameworkId) -> Vec<Action> {
-        let voided = self.offers.withdraw_for_dropped_roles(state, framework_id);
-        let mut actions = self.notify_rescinded(voided);
+        let invalidated = self.offers.withdraw_for_dropped_roles(state, framework_id);
+        let mut actions = self.notify_rescinded(invalidated);
         self.sync_framework(state, framework_id);
         let framework = state.framework(framework_id);
         if let Some((stream, framework)) = self.frameworks.stream(framework_id).zip(framework) {

@@ -43,8 +43,8 @@ impl Core {
                 self.frameworks.disconnects_ended();
                 Vec::new()
             }
-            Origin::Absences => {
-                self.liveness.departures_ended();
+            Origin::MarkAway => {
+                self.liveness.mark_away_ended();
                 Vec::new()
             }
             Origin::Presence(agent_id) => {
@@ -93,8 +93,8 @@ impl Core {
                 self.frameworks.disconnects_ended();
                 Vec::new()
             }
-            Origin::Absences => {
-                self.liveness.departures_ended();
+            Origin::MarkAway => {
+                self.liveness.mark_away_ended();
                 Vec::new()
             }
             Origin::Presence(agent_id) => {

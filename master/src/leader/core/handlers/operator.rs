@@ -20,10 +20,10 @@ const PARKED_CALLS_MAX: usize = 16_384;
 #[derive(Debug, Default)]
 pub(crate) struct ParkedCalls {
     /// Calls that arrived before the running barrier started.
-    covered: Vec<ParkedCall>,
+    in_barrier: Vec<ParkedCall>,
     /// Calls that arrived later and need the next barrier.
     waiting: Vec<ParkedCall>,
-    is_running: bool,
+    is_barrier_running: bool,
 }
 
 #[derive(Debug)]
@@ -34,15 +34,15 @@ enum ParkedCall {
 
 impl ParkedCalls {
     pub(crate) const fn new() -> Self {
-        Self { covered: Vec::new(), waiting: Vec::new(), is_running: false }
+        Self { in_barrier: Vec::new(), waiting: Vec::new(), is_barrier_running: false }
     }
 
     /// Fails all parked calls at the end of the term.
     pub(crate) fn fail_all(&mut self) -> Vec<Action> {
-        let Self { covered, waiting, is_running } = std::mem::take(self);
+        let Self { in_barrier, waiting, is_barrier_running } = std::mem::take(self);
         // A running barrier will still report its end, so keep the flag.
-        self.is_running = is_running;
-        let calls = covered.into_iter().chain(waiting);
+        self.is_barrier_running = is_barrier_running;
+        let calls = in_barrier.into_iter().chain(waiting);
         calls.map(|call| call.fail(ProposeFailure::NotLeader)).collect()
     }
 }
@@ -84,8 +84,8 @@ impl Core {
         }
         // The outcome for an idempotency key is in the log, so only a malformed call is rejected
         // locally. A call that is expected to fail must not rescind offers.
-        let form = request.check_form();
-        match form {
+        let form_check = request.check_form();
+        match form_check {
             Err(rejection) => vec![self.reject(call_id, &request, rejection)],
             Ok(()) if is_rejected => {
                 vec![Action::Propose(Origin::Call(call_id), Proposal::Request(request))]
@@ -104,8 +104,8 @@ impl Core {
     ) -> Vec<Action> {
         self.report_batching =
             ReportBatching { has_call_in_batch: true, has_call_since_tick: true };
-        let voided = self.offers.rescind_for(state, call_id, &request, now);
-        let mut actions = self.notify_rescinded(voided);
+        let rescinded = self.offers.rescind_for(state, call_id, &request, now);
+        let mut actions = self.notify_rescinded(rescinded);
         actions.push(Action::Propose(Origin::Call(call_id), Proposal::Request(request)));
         actions
     }
@@ -127,11 +127,11 @@ impl Core {
     }
 
     pub(crate) fn start_barrier(&mut self) -> Option<Action> {
-        if self.parked.is_running || self.parked.waiting.is_empty() {
+        if self.parked.is_barrier_running || self.parked.waiting.is_empty() {
             return None;
         }
-        self.parked.is_running = true;
-        self.parked.covered = std::mem::take(&mut self.parked.waiting);
+        self.parked.is_barrier_running = true;
+        self.parked.in_barrier = std::mem::take(&mut self.parked.waiting);
         Some(Action::StartBarrier)
     }
 
@@ -141,9 +141,9 @@ impl Core {
         passed: bool,
         now: Timestamp,
     ) -> Vec<Action> {
-        self.parked.is_running = false;
+        self.parked.is_barrier_running = false;
         let mut actions = Vec::new();
-        for call in std::mem::take(&mut self.parked.covered) {
+        for call in std::mem::take(&mut self.parked.in_barrier) {
             if !passed {
                 actions.push(call.fail(ProposeFailure::NoLeader));
                 continue;

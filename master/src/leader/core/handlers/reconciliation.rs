@@ -13,7 +13,7 @@ use crate::state::{OperationState, Presence, State};
 
 /// Returns a task's status for reconciliation. A new leader can answer at once, because the state
 /// also covers agents that have not re-registered.
-pub(crate) fn task(
+pub(crate) fn task_status(
     state: &State,
     framework: &Framework,
     task_id: &TaskId,
@@ -25,7 +25,7 @@ pub(crate) fn task(
     }
     let agent = agent_id.and_then(|agent_id| state.agent(agent_id));
     let is_gone = agent_id.is_some_and(|agent_id| state.gone_agent(agent_id).is_some());
-    let (found, message) = match agent.map(|agent| agent.presence) {
+    let (task_state, message) = match agent.map(|agent| agent.presence) {
         Some(Presence::Present | Presence::Away(_)) => {
             (TaskState::Gone, "its agent does not run this task")
         }
@@ -36,31 +36,31 @@ pub(crate) fn task(
         }
     };
     let unreachable_at = agent.and_then(|agent| agent.presence.unreachable_since());
-    let (state, reason) = (framework.lost_as(found), StatusReason::Reconciliation);
+    let (state, reason) = (framework.lost_as(task_state), StatusReason::Reconciliation);
     let status = master_status(task_id.clone(), state, reason, message.to_owned(), wall);
     TaskStatus { agent_id: agent_id.cloned(), unreachable_at, ..status }
 }
 
 /// Returns an operation's status for reconciliation. An unknown operation may have been
 /// acknowledged already.
-pub(crate) fn operation(
+pub(crate) fn operation_status(
     state: &State,
     framework: &Framework,
     operation_id: &OperationId,
     agent_id: Option<&AgentId>,
 ) -> OperationStatus {
-    let record = state.operation_of(&framework.id, operation_id);
+    let record = state.framework_operation(&framework.id, operation_id);
     if let Some(status) = record.and_then(|record| record.status()) {
         let is_pending = status.state == FeedbackState::Recorded(OperationState::Pending);
         let agent = status.agent_id.as_ref().and_then(|id| state.agent(id));
-        let is_away = is_pending && agent.is_some_and(|agent| !agent.is_counted());
-        let state = if is_away { FeedbackState::Unreachable } else { status.state };
+        let is_unreachable = is_pending && agent.is_some_and(|agent| !agent.is_counted());
+        let state = if is_unreachable { FeedbackState::Unreachable } else { status.state };
         return OperationStatus { uuid: None, state, ..status };
     }
-    let away = agent_id.and_then(|agent_id| absent_agent_state(state, agent_id));
+    let absent_state = agent_id.and_then(|agent_id| absent_agent_state(state, agent_id));
     OperationStatus {
         framework_operation_id: operation_id.clone(),
-        state: away.unwrap_or(FeedbackState::Unknown),
+        state: absent_state.unwrap_or(FeedbackState::Unknown),
         message: None,
         converted: Vec::new(),
         agent_id: agent_id.cloned(),
@@ -99,15 +99,15 @@ pub(super) fn failed_accept_notices(
     for step in steps {
         let tasks: Vec<&TaskId> = match step {
             Step::Operate { framework_operation_id: Some(operation_id), .. } => {
-                let status = match state.operation_of(&framework.id, operation_id) {
-                    Some(_) => operation(state, framework, operation_id, None),
+                let status = match state.framework_operation(&framework.id, operation_id) {
+                    Some(_) => operation_status(state, framework, operation_id, None),
                     None => failed_operation_status(operation_id, agent_id, cause),
                 };
                 notices.push(Notice::Operation(status));
                 continue;
             }
             Step::Operate { framework_operation_id: None, .. } => continue,
-            Step::Launch { tasks } => tasks.iter().map(|one| &one.task.task_id).collect(),
+            Step::Launch { tasks } => tasks.iter().map(|launch| &launch.task.task_id).collect(),
             Step::LaunchGroup { tasks, .. } => tasks.iter().map(|task| &task.task_id).collect(),
         };
         let update = tasks.into_iter().map(|task_id| match framework.tasks.get(task_id) {

@@ -1,4 +1,4 @@
-//! Reacts to changes of quota, weights, owner guards and maintenance by rescinding offers, and
+//! Reacts to changes of quota, weights, role guards and maintenance by rescinding offers, and
 //! proposes the initial weights of a new cluster.
 
 use resources::types::id::AgentId;
@@ -20,7 +20,7 @@ impl Core {
         }
         let rule = Rule::Weights(WeightUpdate { weights: self.weights.clone() });
         let kind = Box::new(CommandKind::SetRule(Box::new(rule)));
-        let proposal = Proposal::Plain { principal: None, source: None, kind };
+        let proposal = Proposal::Command { principal: None, source: None, kind };
         Some(Action::Propose(Origin::Internal, proposal))
     }
 

@@ -93,7 +93,7 @@ impl Core {
             }
         };
         let (source, kind) = (Some(source), Box::new(kind));
-        vec![Action::Propose(origin, Proposal::Plain { principal, source, kind })]
+        vec![Action::Propose(origin, Proposal::Command { principal, source, kind })]
     }
 
     /// Processes a call that passed all checks.
@@ -232,8 +232,8 @@ impl Core {
                 now,
             ));
         };
-        let is_elsewhere = agent_id.is_some_and(|agent_id| agent_id != task.agent_id);
-        if is_elsewhere || task.is_ended() {
+        let is_wrong_agent = agent_id.is_some_and(|agent_id| agent_id != task.agent_id);
+        if is_wrong_agent || task.is_ended() {
             return CallOutcome::Done(Vec::new());
         }
         if task.kill == Some(KillRequest { grace }) {
@@ -273,7 +273,7 @@ impl Core {
         framework_operation_id: OperationId,
         uuid: UpdateId,
     ) -> CallOutcome {
-        let record = state.operation_of(&framework.id, &framework_operation_id);
+        let record = state.framework_operation(&framework.id, &framework_operation_id);
         let status = record.and_then(|record| record.status());
         if status.is_none_or(|status| status.uuid != Some(uuid)) {
             return CallOutcome::Done(Vec::new());
@@ -297,9 +297,13 @@ impl Core {
         let Some(stream) = self.frameworks.stream_mut(&framework.id) else { return Vec::new() };
         if tasks.is_empty() {
             let all = framework.tasks.keys();
-            stream.backlog.extend(all.map(|task_id| BacklogItem::Task(task_id.clone(), None)));
+            stream
+                .backlog
+                .extend(all.map(|task_id| BacklogItem::ReconcileTask(task_id.clone(), None)));
         } else {
-            stream.backlog.extend(tasks.into_iter().map(|(id, at)| BacklogItem::Task(id, at)));
+            stream
+                .backlog
+                .extend(tasks.into_iter().map(|(id, agent)| BacklogItem::ReconcileTask(id, agent)));
         }
         self.send_backlog(state, &framework.id, now)
     }
@@ -315,11 +319,13 @@ impl Core {
         if operations.is_empty() {
             let all = framework.operations.keys();
             stream.backlog.extend(all.map(|framework_operation_id| {
-                BacklogItem::Operation(framework_operation_id.clone(), None)
+                BacklogItem::ReconcileOperation(framework_operation_id.clone(), None)
             }));
         } else {
             let message = operations.into_iter();
-            stream.backlog.extend(message.map(|(id, at)| BacklogItem::Operation(id, at)));
+            stream
+                .backlog
+                .extend(message.map(|(id, agent)| BacklogItem::ReconcileOperation(id, agent)));
         }
         self.send_backlog(state, &framework.id, now)
     }

@@ -31,7 +31,7 @@ impl Core {
         }
         // Leave all validation to `apply`: this master may have been deposed and its state be
         // stale.
-        let proposal = Proposal::Plain {
+        let proposal = Proposal::Command {
             principal: request.principal.clone(),
             source: Some(request.source.clone()),
             kind: Box::new(CommandKind::Subscribe {
@@ -66,9 +66,9 @@ impl Core {
                 // No RESCIND is needed: the new stream never saw these offers, and the old one
                 // closes.
                 self.offers.withdraw_for_framework(&framework_id);
-                actions.extend(self.frameworks.opened(framework, stream_id, now));
+                actions.extend(self.frameworks.attach_stream(framework, stream_id, now));
                 self.offers.framework_connected(framework);
-                actions.extend(self.catch_up(state, framework, now));
+                actions.extend(self.resend_unacknowledged(state, framework, now));
                 actions
             }
             // The scheduler disconnected meanwhile. The next check proposes its disconnection.
@@ -116,23 +116,29 @@ impl Core {
     }
 
     /// Resends the unacknowledged task and operation statuses of a framework.
-    fn catch_up(&mut self, state: &State, framework: &Framework, now: Timestamp) -> Vec<Action> {
+    fn resend_unacknowledged(
+        &mut self,
+        state: &State,
+        framework: &Framework,
+        now: Timestamp,
+    ) -> Vec<Action> {
         self.status_retries.remove_framework(&framework.id);
         let unacknowledged: BTreeSet<TaskId> =
             self.tasks.unacknowledged_tasks(&framework.id).cloned().collect();
         let ended = framework.tasks.values().filter(|task| task.is_ended());
         let ended = ended.map(|task| task.task_id.clone());
         let statuses: BTreeSet<TaskId> = unacknowledged.into_iter().chain(ended).collect();
-        let feedback = state.feedback(&framework.id);
-        let feedback = feedback.map(|status| BacklogItem::Feedback(status.framework_operation_id));
+        let feedback = state.unacknowledged_statuses(&framework.id);
+        let feedback =
+            feedback.map(|status| BacklogItem::OperationStatus(status.framework_operation_id));
         let Some(stream) = self.frameworks.stream_mut(&framework.id) else { return Vec::new() };
-        stream.backlog.extend(statuses.into_iter().map(BacklogItem::Status).chain(feedback));
+        stream.backlog.extend(statuses.into_iter().map(BacklogItem::TaskStatus).chain(feedback));
         self.send_backlog(state, &framework.id, now)
     }
 
     /// Handles a stream that the scheduler closed: the framework gets no more offers.
     pub(crate) fn stream_ended(&mut self, stream_id: &StreamId) -> Vec<Action> {
-        if let Some(framework_id) = self.frameworks.ended(stream_id) {
+        if let Some(framework_id) = self.frameworks.on_stream_closed(stream_id) {
             self.offers.framework_disconnected(&framework_id);
             self.status_retries.remove_framework(&framework_id);
         }
@@ -152,27 +158,32 @@ impl Core {
         let mut actions = Vec::new();
         for item in stream.backlog.take() {
             let notice = match item {
-                BacklogItem::Task(task_id, agent_id) => {
-                    let status =
-                        reconciliation::task(state, framework, &task_id, agent_id.as_ref(), wall);
+                BacklogItem::ReconcileTask(task_id, agent_id) => {
+                    let status = reconciliation::task_status(
+                        state,
+                        framework,
+                        &task_id,
+                        agent_id.as_ref(),
+                        wall,
+                    );
                     Some(Notice::Task(status))
                 }
-                BacklogItem::Operation(operation_id, agent_id) => {
+                BacklogItem::ReconcileOperation(operation_id, agent_id) => {
                     let agent_id = agent_id.as_ref();
                     let status =
-                        reconciliation::operation(state, framework, &operation_id, agent_id);
+                        reconciliation::operation_status(state, framework, &operation_id, agent_id);
                     Some(Notice::Operation(status))
                 }
-                BacklogItem::Status(task_id) => {
-                    let kept = self.tasks.unacknowledged(framework_id, &task_id).cloned();
+                BacklogItem::TaskStatus(task_id) => {
+                    let stored = self.tasks.unacknowledged(framework_id, &task_id).cloned();
                     let task = framework.tasks.get(&task_id).filter(|task| task.is_ended());
                     let known = || task.and_then(|task| task.owned_status());
-                    kept.or_else(known).filter(|status| status.uuid.is_some()).map(Notice::Task)
+                    stored.or_else(known).filter(|status| status.uuid.is_some()).map(Notice::Task)
                 }
-                BacklogItem::Feedback(operation_id) => {
-                    let record = state.operation_of(framework_id, &operation_id);
-                    let open = record.filter(|record| !record.is_acknowledged);
-                    let status = open.and_then(|record| record.status());
+                BacklogItem::OperationStatus(operation_id) => {
+                    let record = state.framework_operation(framework_id, &operation_id);
+                    let unacknowledged = record.filter(|record| !record.is_acknowledged);
+                    let status = unacknowledged.and_then(|record| record.status());
                     match &status {
                         Some(_) => self.status_retries.mark_sent(framework_id, &operation_id, now),
                         None => self.status_retries.cancel(framework_id, &operation_id),

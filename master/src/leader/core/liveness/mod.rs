@@ -27,9 +27,9 @@ use crate::state::command::CommandKind;
 use crate::state::{Agent, State};
 
 /// Maximum number of agents marked away by one command.
-const DEPARTURES_PER_COMMAND_MAX: usize = 1_024;
+const AWAY_PER_COMMAND_MAX: usize = 1_024;
 /// Maximum number of per-agent commands in flight.
-const PROPOSED_MAX: usize = 512;
+const IN_FLIGHT_MAX: usize = 512;
 /// Re-registration after an election counts as finished when no agent has returned for the ping
 /// timeout divided by this number.
 const QUIET_PERIODS_PER_PING: u32 = 15;
@@ -37,7 +37,7 @@ const QUIET_PERIODS_PER_PING: u32 = 15;
 /// The liveness state of all agents.
 #[derive(Debug)]
 pub(crate) struct Liveness {
-    pings: Pings,
+    ping_settings: Pings,
     reregister_timeout: Duration,
     /// Time at which this leader started to wait for agents.
     began_at: Timestamp,
@@ -58,15 +58,19 @@ pub(crate) struct Liveness {
     draining: BTreeSet<AgentId>,
     limiter: RemovalLimiter,
     /// A proposal that marks agents away is in flight.
-    is_departing: bool,
+    is_marking_away: bool,
     /// Agents with a per-agent command in flight.
-    proposed: BTreeSet<AgentId>,
+    in_flight: BTreeSet<AgentId>,
 }
 
 impl Liveness {
-    pub(crate) fn new(pings: Pings, removal: RemovalPolicy, reregister_timeout: Duration) -> Self {
+    pub(crate) fn new(
+        ping_settings: Pings,
+        removal: RemovalPolicy,
+        reregister_timeout: Duration,
+    ) -> Self {
         Self {
-            pings,
+            ping_settings,
             reregister_timeout,
             began_at: Timestamp::default(),
             needs_sweep: false,
@@ -77,15 +81,15 @@ impl Liveness {
             away: Timers::default(),
             reconnected: BTreeSet::new(),
             draining: BTreeSet::new(),
-            limiter: RemovalLimiter::new(removal, pings.interval),
-            is_departing: false,
-            proposed: BTreeSet::new(),
+            limiter: RemovalLimiter::new(removal, ping_settings.interval),
+            is_marking_away: false,
+            in_flight: BTreeSet::new(),
         }
     }
 
     /// Starts a term. All agents get time to re-register before the scan for missing ones runs.
     pub(crate) fn become_leader(&mut self, now: Timestamp) {
-        *self = Self::new(self.pings, self.limiter.removal(), self.reregister_timeout);
+        *self = Self::new(self.ping_settings, self.limiter.policy(), self.reregister_timeout);
         self.began_at = now;
         self.needs_sweep = true;
     }
@@ -97,9 +101,9 @@ impl Liveness {
 
     /// Restarts all timers after the quorum returns, keeping the proposals in flight.
     fn restart(&mut self, now: Timestamp) {
-        let (is_departing, proposed) = (self.is_departing, std::mem::take(&mut self.proposed));
+        let (is_departing, proposed) = (self.is_marking_away, std::mem::take(&mut self.in_flight));
         self.become_leader(now);
-        (self.is_departing, self.proposed) = (is_departing, proposed);
+        (self.is_marking_away, self.in_flight) = (is_departing, proposed);
     }
 
     /// Updates an agent's timers after its record or its session changed.
@@ -124,29 +128,29 @@ impl Liveness {
         let away = presence.and_then(|presence| presence.away());
         match away.filter(|_| !is_live) {
             Some(away) => {
-                let least = self.began_at + self.pings.interval;
-                self.away.start(agent_id, away.deadline.max(least));
+                let earliest = self.began_at + self.ping_settings.interval;
+                self.away.start(agent_id, away.deadline.max(earliest));
             }
             None => self.away.cancel(agent_id),
         }
-        set(&mut self.reconnected, agent_id, away.is_some() && is_live);
+        set_membership(&mut self.reconnected, agent_id, away.is_some() && is_live);
         let is_draining =
             agent.is_some_and(|agent| matches!(agent.activation, Activation::Draining(_)));
-        set(&mut self.draining, agent_id, is_draining);
+        set_membership(&mut self.draining, agent_id, is_draining);
     }
 
     /// Completes a proposal that marks agents away. The next tick finds those that are still
     /// silent.
-    pub(super) fn departures_ended(&mut self) {
-        self.is_departing = false;
+    pub(super) fn mark_away_ended(&mut self) {
+        self.is_marking_away = false;
     }
     /// Completes a per-agent command that was decided.
     pub(super) fn proposal_ended(&mut self, agent_id: &AgentId) {
-        self.proposed.remove(agent_id);
+        self.in_flight.remove(agent_id);
     }
     /// Completes a per-agent command that was lost. The next tick proposes it again.
     pub(super) fn proposal_lost(&mut self, agent_id: &AgentId) {
-        if self.proposed.remove(agent_id) && self.away.contains(agent_id) {
+        if self.in_flight.remove(agent_id) && self.away.contains(agent_id) {
             self.limiter.undo_marked();
         }
     }
@@ -161,26 +165,26 @@ impl Liveness {
         if std::mem::take(&mut self.lost_quorum) {
             self.restart(now);
         }
-        if self.needs_sweep && self.has_waited(now) {
+        if self.needs_sweep && self.is_grace_over(now) {
             self.needs_sweep = false;
             self.sweep(state, sessions);
         }
-        let mut actions: Vec<Action> = self.departures(now).into_iter().collect();
-        actions.extend(self.returns(state));
-        actions.extend(self.removals(state, sessions, now));
-        actions.extend(self.drained(state));
+        let mut actions: Vec<Action> = self.propose_away(now).into_iter().collect();
+        actions.extend(self.propose_present(state));
+        actions.extend(self.propose_unreachable(state, sessions, now));
+        actions.extend(self.propose_drained(state));
         actions
     }
 
     /// Returns whether agents have had time to re-register: one ping timeout, or up to two while
     /// they are still arriving. An agent that is queued for registration is not away.
-    fn has_waited(&mut self, now: Timestamp) -> bool {
+    fn is_grace_over(&mut self, now: Timestamp) -> bool {
         if self.seen.len() > self.last_growth.1 {
             self.last_growth = (now, self.seen.len());
         }
         let is_quiet =
-            now.since(self.last_growth.0) >= self.pings.interval / QUIET_PERIODS_PER_PING;
-        now.since(self.began_at) >= self.pings.interval * if is_quiet { 1 } else { 2 }
+            now.since(self.last_growth.0) >= self.ping_settings.interval / QUIET_PERIODS_PER_PING;
+        now.since(self.began_at) >= self.ping_settings.interval * if is_quiet { 1 } else { 2 }
     }
 
     /// Starts timers for the agents that have not re-registered with this leader.
@@ -194,16 +198,16 @@ impl Liveness {
     }
 
     /// Proposes to mark away the agents that have been silent for a whole ping timeout.
-    fn departures(&mut self, now: Timestamp) -> Option<Action> {
-        if self.is_departing {
+    fn propose_away(&mut self, now: Timestamp) -> Option<Action> {
+        if self.is_marking_away {
             return None;
         }
-        let waited = self.pings.interval;
-        let silent = self.silent.iter().take_while(|(since, _)| now.since(*since) >= waited);
-        let silent = silent.take(DEPARTURES_PER_COMMAND_MAX);
+        let timeout = self.ping_settings.interval;
+        let silent = self.silent.iter().take_while(|(since, _)| now.since(*since) >= timeout);
+        let silent = silent.take(AWAY_PER_COMMAND_MAX);
         let deadlines = silent.map(|(since, agent_id)| {
             let deadline = if self.seen.contains(agent_id) {
-                since + self.pings.timeout()
+                since + self.ping_settings.timeout()
             } else {
                 self.began_at + self.reregister_timeout
             };
@@ -213,40 +217,46 @@ impl Liveness {
         if agents.is_empty() {
             return None;
         }
-        self.is_departing = true;
-        Some(propose(Origin::Absences, CommandKind::MarkAway { agents }))
+        self.is_marking_away = true;
+        Some(propose(Origin::MarkAway, CommandKind::MarkAway { agents }))
     }
 
-    /// Proposes the return of agents that reconnected before their departure was applied.
-    fn returns(&mut self, state: &State) -> Vec<Action> {
+    /// Proposes the return of agents that reconnected before `MarkAway` was applied.
+    fn propose_present(&mut self, state: &State) -> Vec<Action> {
         let reconnected: Vec<AgentId> = self.reconnected.iter().cloned().collect();
-        let back = reconnected.into_iter().filter_map(|agent_id| {
+        let proposals = reconnected.into_iter().filter_map(|agent_id| {
             let epoch = state.agent(&agent_id)?.presence.away()?.epoch;
             self.propose(agent_id.clone(), CommandKind::MarkPresent { agent_id, epoch })
         });
-        back.collect()
+        proposals.collect()
     }
 
     /// Proposes to mark overdue agents unreachable, within the removal limits.
-    fn removals(&mut self, state: &State, sessions: &Sessions, now: Timestamp) -> Vec<Action> {
-        let soon = now + self.pings.interval;
-        let lost = self.away.iter().take_while(|(deadline, _)| *deadline <= soon);
+    fn propose_unreachable(
+        &mut self,
+        state: &State,
+        sessions: &Sessions,
+        now: Timestamp,
+    ) -> Vec<Action> {
+        let horizon = now + self.ping_settings.interval;
+        let lost = self.away.iter().take_while(|(deadline, _)| *deadline <= horizon);
         let (marked, losses): (Vec<_>, Vec<_>) =
-            lost.partition(|(_, id)| self.proposed.contains(*id));
+            lost.partition(|(_, id)| self.in_flight.contains(*id));
         let is_limited = !losses.is_empty() && self.limiter.is_limited();
         let (impending, counted) = if is_limited {
             (self.count_impending(sessions, now), state.counted_agents().count())
         } else {
             (0, 0)
         };
-        let left = counted.saturating_sub(marked.len());
-        let (mut budget, alarm) = match self.limiter.check(now, losses.len() + impending, left) {
+        let remaining = counted.saturating_sub(marked.len());
+        let (mut budget, alarm) = match self.limiter.check(now, losses.len() + impending, remaining)
+        {
             Verdict::Mark { at_most } => (at_most, None),
-            Verdict::Hold { alarm } => (0, alarm),
+            Verdict::Block { alarm } => (0, alarm),
         };
         let mut actions: Vec<Action> = alarm.map(raise_alarm).into_iter().collect();
         let due = self.away.iter().take_while(|(deadline, _)| *deadline <= now);
-        let due: Vec<AgentId> = due.map(|(_, id)| id.clone()).take(PROPOSED_MAX).collect();
+        let due: Vec<AgentId> = due.map(|(_, id)| id.clone()).take(IN_FLIGHT_MAX).collect();
         for agent_id in due {
             if budget == 0 {
                 break;
@@ -266,14 +276,15 @@ impl Liveness {
     /// Counts the agents that will be lost within a ping timeout but are not yet marked away.
     /// Agents that fail together are detected one by one, since each has its own ping schedule.
     fn count_impending(&self, sessions: &Sessions, now: Timestamp) -> usize {
-        let soon = now + self.pings.interval;
+        let horizon = now + self.ping_settings.interval;
         let silent = self.silent.iter().filter(|(_, agent_id)| self.seen.contains(*agent_id));
-        let silent = silent.take_while(|(since, _)| *since + self.pings.timeout() <= soon);
+        let silent =
+            silent.take_while(|(since, _)| *since + self.ping_settings.timeout() <= horizon);
         silent.count() + sessions.count_failing(now)
     }
 
     /// Proposes to complete the drain of agents that no longer run anything.
-    fn drained(&mut self, state: &State) -> Vec<Action> {
+    fn propose_drained(&mut self, state: &State) -> Vec<Action> {
         let is_empty = |id: &&AgentId| {
             let agent = state.agent(id);
             !self.silent.contains(id) && agent.is_some_and(Agent::can_complete_drain)
@@ -288,7 +299,7 @@ impl Liveness {
     /// Proposes a command for an agent, unless it has one in flight or the limit is reached.
     fn propose(&mut self, agent_id: AgentId, kind: CommandKind) -> Option<Action> {
         let is_allowed =
-            self.proposed.len() < PROPOSED_MAX && self.proposed.insert(agent_id.clone());
+            self.in_flight.len() < IN_FLIGHT_MAX && self.in_flight.insert(agent_id.clone());
         is_allowed.then(|| propose(Origin::Presence(agent_id), kind))
     }
 }
@@ -312,7 +323,7 @@ impl Pings {
     }
 }
 
-fn set(agents: &mut BTreeSet<AgentId>, agent_id: &AgentId, is_member: bool) {
+fn set_membership(agents: &mut BTreeSet<AgentId>, agent_id: &AgentId, is_member: bool) {
     if !is_member {
         agents.remove(agent_id);
     } else if !agents.contains(agent_id) {

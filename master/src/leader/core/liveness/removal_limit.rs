@@ -47,13 +47,13 @@ impl Default for RemovalPolicy {
 
 #[derive(Debug)]
 pub(super) struct RemovalLimiter {
-    removal: RemovalPolicy,
+    policy: RemovalPolicy,
     /// Losses within this window count as simultaneous.
     window: Duration,
     /// Times at which agents were recently marked, oldest first.
     marked: VecDeque<Timestamp>,
     /// Time at which the limit was last exceeded. Cleared after one window below the limit.
-    held_at: Option<Timestamp>,
+    exceeded_at: Option<Timestamp>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -61,28 +61,28 @@ pub(super) enum Verdict {
     /// Up to this many agents may be marked now.
     Mark { at_most: usize },
     /// No agent may be marked. Carries the alarm text the first time.
-    Hold { alarm: Option<String> },
+    Block { alarm: Option<String> },
 }
 
 impl RemovalLimiter {
-    pub(super) const fn new(removal: RemovalPolicy, window: Duration) -> Self {
-        Self { removal, window, marked: VecDeque::new(), held_at: None }
+    pub(super) const fn new(policy: RemovalPolicy, window: Duration) -> Self {
+        Self { policy, window, marked: VecDeque::new(), exceeded_at: None }
     }
-    pub(super) const fn removal(&self) -> RemovalPolicy {
-        self.removal
+    pub(super) const fn policy(&self) -> RemovalPolicy {
+        self.policy
     }
 
     /// Returns whether a share limit is set. Without one, the caller need not count agents.
     pub(super) fn is_limited(&self) -> bool {
-        self.removal.limit != Share::ALL
+        self.policy.limit != Share::ALL
     }
 
     /// Decides how many agents may be marked, given the losses expected in the next window and the
     /// number of registered agents.
     pub(super) fn check(&mut self, now: Timestamp, losses: usize, counted: usize) -> Verdict {
-        let RemovalPolicy { limit, rate } = self.removal;
-        let kept = rate.map_or(self.window, |rate| rate.per.max(self.window));
-        while self.marked.front().is_some_and(|at| now.since(*at) >= kept) {
+        let RemovalPolicy { limit, rate } = self.policy;
+        let retention = rate.map_or(self.window, |rate| rate.per.max(self.window));
+        while self.marked.front().is_some_and(|at| now.since(*at) >= retention) {
             self.marked.pop_front();
         }
         let within = |window: Duration| {
@@ -92,19 +92,19 @@ impl RemovalLimiter {
         let lost = losses + within(self.window);
         let all = counted + within(self.window);
         if losses > 0 && self.is_limited() && limit.is_exceeded(lost, all) {
-            let is_first = self.held_at.replace(now).is_none();
+            let is_first = self.exceeded_at.replace(now).is_none();
             let alarm = is_first.then(|| {
                 format!(
                     "{lost} of {all} agents would become unreachable at once: none is marked until \
                      enough of them are back or are given up with `holdfast agent gone`"
                 )
             });
-            return Verdict::Hold { alarm };
+            return Verdict::Block { alarm };
         }
-        self.held_at = self.held_at.filter(|at| now.since(*at) < self.window);
-        if self.held_at.is_some() {
+        self.exceeded_at = self.exceeded_at.filter(|at| now.since(*at) < self.window);
+        if self.exceeded_at.is_some() {
             // Agents return one by one, so give the last ones time too.
-            return Verdict::Hold { alarm: None };
+            return Verdict::Block { alarm: None };
         }
         let at_most = rate.map_or(usize::MAX, |rate| rate.count.saturating_sub(within(rate.per)));
         Verdict::Mark { at_most }
@@ -144,15 +144,15 @@ mod tests {
     }
 
     #[test]
-    fn large_loss_is_held_and_raises_one_alarm() {
+    fn large_loss_is_blocked_and_raises_one_alarm() {
         let mut guard = limiter(50, None);
         let first = guard.check(at(0), 6, 10);
         assert!(
-            matches!(first, Verdict::Hold { alarm: Some(text) } if text.starts_with("6 of 10"))
+            matches!(first, Verdict::Block { alarm: Some(text) } if text.starts_with("6 of 10"))
         );
-        assert_eq!(guard.check(at(1), 6, 10), Verdict::Hold { alarm: None });
+        assert_eq!(guard.check(at(1), 6, 10), Verdict::Block { alarm: None });
         // One agent returned or was marked gone.
-        assert_eq!(guard.check(at(2), 5, 10), Verdict::Hold { alarm: None }, "others may follow");
+        assert_eq!(guard.check(at(2), 5, 10), Verdict::Block { alarm: None }, "others may follow");
         assert_eq!(guard.check(at(16), 5, 10), Verdict::Mark { at_most: usize::MAX });
     }
 
@@ -163,7 +163,7 @@ mod tests {
             guard.marked(at(0));
         }
         // Seven of ten are left.
-        assert!(matches!(guard.check(at(1), 3, 7), Verdict::Hold { .. }));
+        assert!(matches!(guard.check(at(1), 3, 7), Verdict::Block { .. }));
         assert!(matches!(guard.check(at(16), 3, 7), Verdict::Mark { .. }));
     }
 

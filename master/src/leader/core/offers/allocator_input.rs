@@ -31,12 +31,12 @@ impl Offers {
         self.stale.remove(agent_id);
         let known = state.agent(agent_id);
         let Some(agent) = known.filter(|agent| agent.is_counted()) else {
-            let lost = self.withdraw_for_agent(agent_id);
+            let withdrawn = self.withdraw_for_agent(agent_id);
             match known {
                 Some(agent) => self.allocator.agent_absent(agent_id, &agent.total),
                 None => self.allocator.agent_removed(agent_id),
             }
-            return lost;
+            return withdrawn;
         };
         self.allocator.agent_changed(agent_id, profile(agent));
         self.allocator.agent_resources(agent_id, resources(agent));
@@ -50,9 +50,9 @@ impl Offers {
             self.is_urgent = true;
             return self.withdraw_invalid(state, agent_id);
         }
-        let lost = self.withdraw_for_agent(agent_id);
+        let withdrawn = self.withdraw_for_agent(agent_id);
         self.allocator.set_agent_activity(agent_id, Activity::Inactive);
-        lost
+        withdrawn
     }
 
     /// Marks an agent's resources as changed. This is cheap: the update is deferred to the next
@@ -65,12 +65,12 @@ impl Offers {
     /// Updates the allocator for all stale agents. Returns the offers whose resources no longer
     /// exist.
     pub(crate) fn sync_stale_agents(&mut self, state: &State) -> Vec<Offer> {
-        let mut voided = Vec::new();
+        let mut invalid = Vec::new();
         for agent_id in std::mem::take(&mut self.stale) {
             self.sync_agent(state, &agent_id);
-            voided.extend(self.withdraw_invalid(state, &agent_id));
+            invalid.extend(self.withdraw_invalid(state, &agent_id));
         }
-        voided
+        invalid
     }
     /// Explains why a framework gets no offers from these agents. They stay marked stale, so that
     /// the next cycle rescinds any invalid offers.
@@ -89,7 +89,7 @@ impl Offers {
     }
     pub(super) fn sync_agent(&mut self, state: &State, agent_id: &AgentId) {
         let Some(agent) = state.agent(agent_id) else { return };
-        let is_new = !self.allocator.knows(agent_id);
+        let is_new = !self.allocator.has_agent(agent_id);
         if agent.is_counted() {
             if is_new {
                 self.allocator.agent_changed(agent_id, profile(agent));
@@ -105,20 +105,20 @@ impl Offers {
     fn withdraw_invalid(&mut self, state: &State, agent_id: &AgentId) -> Vec<Offer> {
         let Some(numbers) = self.by_agent.get(agent_id) else { return Vec::new() };
         let Some(agent) = state.agent(agent_id) else { return Vec::new() };
-        let mut left = agent.total.clone();
+        let mut available = agent.total.clone();
         let is_unshared = |resource: &Resource| !resource.shared;
-        left.subtract_all(&agent.used.filter(is_unshared));
-        left.subtract_all(&agent.withheld_unused());
-        let mut voided = Vec::new();
+        available.subtract_all(&agent.used.filter(is_unshared));
+        available.subtract_all(&agent.withheld_unused());
+        let mut invalid = Vec::new();
         for number in numbers {
             let offered = &self.outstanding[number].offer.resources;
-            if left.contains(offered) {
-                left.subtract_all(&offered.filter(is_unshared));
+            if available.contains(offered) {
+                available.subtract_all(&offered.filter(is_unshared));
             } else {
-                voided.push(*number);
+                invalid.push(*number);
             }
         }
-        self.withdraw(voided)
+        self.withdraw(invalid)
     }
 }
 
@@ -136,21 +136,21 @@ impl Offers {
     }
     /// Deactivates a framework, withdraws its offers and clears its filters.
     pub(crate) fn framework_disconnected(&mut self, framework_id: &FrameworkId) -> Vec<Offer> {
-        let lost = self.withdraw_for_framework(framework_id);
+        let withdrawn = self.withdraw_for_framework(framework_id);
         self.allocator.set_framework_activity(framework_id, Activity::Inactive);
-        lost
+        withdrawn
     }
     /// Removes a framework and withdraws its offers.
     pub(crate) fn framework_removed(&mut self, framework_id: &FrameworkId) -> Vec<Offer> {
-        let lost = self.withdraw_for_framework(framework_id);
+        let withdrawn = self.withdraw_for_framework(framework_id);
         self.allocator.framework_removed(framework_id);
-        lost
+        withdrawn
     }
     /// Clears the filters and the suppression of these roles, which the framework must have.
     pub(crate) fn revive(&mut self, framework_id: &FrameworkId, roles: &[Role]) {
         // The caller has validated the roles.
-        let is_done = self.allocator.revive(framework_id, roles).is_ok();
-        self.is_urgent |= is_done;
+        let is_revived = self.allocator.revive(framework_id, roles).is_ok();
+        self.is_urgent |= is_revived;
     }
     /// Stops offers for these roles.
     pub(crate) fn suppress(&mut self, framework_id: &FrameworkId, roles: &[Role]) {
@@ -169,9 +169,9 @@ fn profile(agent: &Agent) -> AgentProfile {
 
 fn resources(agent: &Agent) -> AgentResources {
     let mut unconfirmed = agent.unconfirmed();
-    let leaving = agent.withheld();
-    unconfirmed.subtract_all(&leaving);
-    unconfirmed.add_all(&leaving);
+    let withheld = agent.withheld();
+    unconfirmed.subtract_all(&withheld);
+    unconfirmed.add_all(&withheld);
     for volume in &agent.unavailable {
         if agent.total.contains_one(volume) && !unconfirmed.contains_one(volume) {
             unconfirmed.add(volume);

@@ -31,14 +31,14 @@ pub(crate) struct Hold {
     /// Retries of the ACCEPT that arrived meanwhile.
     pub(crate) retries: Vec<(RequestId, Box<SchedulerCall>)>,
     /// Arrival time of the ACCEPT.
-    pub(crate) since: Timestamp,
+    pub(crate) arrived_at: Timestamp,
 }
 
 /// The result of taking the offers of an ACCEPT.
 #[derive(Debug)]
 pub(crate) enum TakeResult {
     /// The offers are valid and were taken.
-    TakenOffers(TakenOffers),
+    Taken(TakenOffers),
     /// One of the offers is already held by this earlier ACCEPT from the same framework.
     Held(RequestId),
     /// The offers are invalid. Those that belong to this framework were released.
@@ -89,7 +89,7 @@ impl Offers {
         }
         let first = &offers.first().expect("an ACCEPT without an offer is invalid").1;
         let (agent_id, role) = (first.agent_id.clone(), first.role.clone());
-        TakeResult::TakenOffers(TakenOffers { agent_id, role, resources, offers })
+        TakeResult::Taken(TakenOffers { agent_id, role, resources, offers })
     }
 
     fn check(&self, framework_id: &FrameworkId, ids: &[OfferId]) -> Result<(), String> {
@@ -194,7 +194,7 @@ impl Offers {
     /// Makes the offers of an ACCEPT that was never proposed outstanding again, so that it can be
     /// retried.
     pub(crate) fn restore(&mut self, hold: Hold) {
-        let since = hold.since;
+        let since = hold.arrived_at;
         for (number, offer) in hold.offers {
             self.insert(number, offer, since);
         }
@@ -215,13 +215,13 @@ impl Offers {
         now: Timestamp,
     ) -> Vec<Offer> {
         let Some(agent) = state.agent(&taken.agent_id) else { return Vec::new() };
-        let mut left = taken.resources.clone();
+        let mut remaining = taken.resources.clone();
         let mut rescinded = Vec::new();
         for step in steps {
             let Step::Operate { operation: Ok(operation), .. } = step else { continue };
-            let takes = operation.consumed().into_iter();
-            let is_used = takes.filter(|r| r.shared).any(|r| agent.used.contains_one(&r));
-            if left.apply(operation).is_ok() && !is_used {
+            let consumed = operation.consumed().into_iter();
+            let is_used = consumed.filter(|r| r.shared).any(|r| agent.used.contains_one(&r));
+            if remaining.apply(operation).is_ok() && !is_used {
                 rescinded.extend(self.rescind_shared(&taken.agent_id, operation, now));
             }
         }

@@ -64,14 +64,14 @@ pub(crate) struct Offers {
     unloaded: VecDeque<AgentId>,
     is_ready: bool,
     /// Time of the next allocation cycle. `is_urgent` requests one immediately.
-    run_at: Timestamp,
+    next_cycle_at: Timestamp,
     is_urgent: bool,
 }
 
 #[derive(Debug)]
 struct Outstanding {
     offer: Offer,
-    since: Timestamp,
+    created_at: Timestamp,
 }
 
 impl Offers {
@@ -93,7 +93,7 @@ impl Offers {
             stale: BTreeSet::new(),
             unloaded: VecDeque::new(),
             is_ready: false,
-            run_at: Timestamp::default(),
+            next_cycle_at: Timestamp::default(),
             is_urgent: false,
         }
     }
@@ -128,8 +128,8 @@ impl Offers {
             // An agent that is already live was loaded when it registered.
             self.sync_agent(state, &agent_id);
         }
-        let left = self.allocator.rebuild(AGENTS_PER_SLICE);
-        if self.unloaded.is_empty() && left == 0 {
+        let remaining = self.allocator.rebuild(AGENTS_PER_SLICE);
+        if self.unloaded.is_empty() && remaining == 0 {
             self.is_ready = true;
             self.is_urgent = true;
         }
@@ -137,19 +137,23 @@ impl Offers {
 
     /// Returns whether an allocation cycle is due, by the interval or because an event triggered
     /// one.
-    pub(super) fn is_run_due(&self, now: Timestamp) -> bool {
-        self.is_ready && (now >= self.run_at || self.is_urgent)
+    pub(super) fn is_cycle_due(&self, now: Timestamp) -> bool {
+        self.is_ready && (now >= self.next_cycle_at || self.is_urgent)
     }
     /// Runs an allocation cycle and creates one slice of offers, grouped by framework and role.
     /// Later calls finish the remainder before a new cycle starts.
-    pub(crate) fn run(&mut self, state: &State, now: Timestamp) -> Vec<(FrameworkId, Vec<Offer>)> {
+    pub(crate) fn run_cycle(
+        &mut self,
+        state: &State,
+        now: Timestamp,
+    ) -> Vec<(FrameworkId, Vec<Offer>)> {
         let is_resuming = !self.pending.is_empty();
         if !is_resuming {
             self.is_urgent = false;
-            self.run_at = now + self.settings.allocation_interval;
+            self.next_cycle_at = now + self.settings.allocation_interval;
             self.pending = self.allocator.allocate(now).into();
         }
-        let mut made: Vec<(FrameworkId, Vec<Offer>)> = Vec::new();
+        let mut created: Vec<(FrameworkId, Vec<Offer>)> = Vec::new();
         let mut budget = OFFERS_PER_SLICE;
         while budget > 0
             && let Some(mut allocation) = self.pending.pop_front()
@@ -163,15 +167,15 @@ impl Offers {
                     parts: rest,
                 });
             }
-            made.extend(self.create_offers(state, allocation, now));
+            created.extend(self.create_offers(state, allocation, now));
         }
         self.is_urgent |= !self.pending.is_empty();
         if is_resuming {
             // Resources allocated in an earlier tick may be gone, so recheck these agents.
-            let agents = made.iter().flat_map(|(_, offers)| offers).map(|offer| &offer.agent_id);
+            let agents = created.iter().flat_map(|(_, offers)| offers).map(|offer| &offer.agent_id);
             self.stale.extend(agents.cloned());
         }
-        made
+        created
     }
 
     fn create_offers(
@@ -252,15 +256,15 @@ impl Offers {
         rest
     }
 
-    fn insert(&mut self, number: u64, offer: Offer, since: Timestamp) {
+    fn insert(&mut self, number: u64, offer: Offer, created_at: Timestamp) {
         self.by_agent.entry(offer.agent_id.clone()).or_default().insert(number);
         self.by_framework.entry(offer.framework_id.clone()).or_default().insert(number);
-        self.outstanding.insert(number, Outstanding { offer, since });
+        self.outstanding.insert(number, Outstanding { offer, created_at });
     }
 
     /// Removes an outstanding offer. Its resources stay held in the allocator.
     fn remove(&mut self, number: u64) -> Option<Offer> {
-        let Outstanding { offer, since: _ } = self.outstanding.remove(&number)?;
+        let Outstanding { offer, created_at: _ } = self.outstanding.remove(&number)?;
         remove_from_index(&mut self.by_agent, &offer.agent_id, number);
         remove_from_index(&mut self.by_framework, &offer.framework_id, number);
         Some(offer)
@@ -287,13 +291,13 @@ impl Offers {
 impl Offers {
     /// Withdraws all offers of an agent that disconnected or cannot be offered.
     pub(super) fn withdraw_for_agent(&mut self, agent_id: &AgentId) -> Vec<Offer> {
-        self.release_pending(|_, of| of == agent_id);
+        self.release_pending(|_, id| id == agent_id);
         let numbers = self.by_agent.get(agent_id).cloned().unwrap_or_default();
         self.withdraw(numbers)
     }
     /// Withdraws all offers of a framework that disconnected or resubscribed.
     pub(super) fn withdraw_for_framework(&mut self, framework_id: &FrameworkId) -> Vec<Offer> {
-        self.release_pending(|of, _| of == framework_id);
+        self.release_pending(|id, _| id == framework_id);
         let numbers = self.by_framework.get(framework_id).cloned().unwrap_or_default();
         self.withdraw(numbers)
     }
@@ -305,19 +309,19 @@ impl Offers {
     ) -> Vec<Offer> {
         let Some(framework) = state.framework(framework_id) else { return Vec::new() };
         // Pending allocations may be for the old roles, so allocate them again.
-        self.release_pending(|of, _| of == framework_id);
+        self.release_pending(|id, _| id == framework_id);
         let numbers = self.by_framework.get(framework_id).cloned().unwrap_or_default();
-        let is_lost = |number: &u64| {
+        let is_dropped_role = |number: &u64| {
             let outstanding = self.outstanding.get(number);
             outstanding.is_some_and(|o| !framework.info.roles.contains(&o.offer.role))
         };
-        let lost: Vec<u64> = numbers.into_iter().filter(is_lost).collect();
-        self.withdraw(lost)
+        let dropped: Vec<u64> = numbers.into_iter().filter(is_dropped_role).collect();
+        self.withdraw(dropped)
     }
     /// Withdraws the offers that exceeded the offer timeout.
-    pub(super) fn expired(&mut self, now: Timestamp) -> Vec<Offer> {
+    pub(super) fn withdraw_expired(&mut self, now: Timestamp) -> Vec<Offer> {
         let Some(timeout) = self.timeout else { return Vec::new() };
-        let is_old = |outstanding: &Outstanding| now.since(outstanding.since) >= timeout;
+        let is_old = |outstanding: &Outstanding| now.since(outstanding.created_at) >= timeout;
         let old = self.outstanding.iter().take_while(|(_, outstanding)| is_old(outstanding));
         let old: Vec<u64> = old.map(|(number, _)| *number).collect();
         self.withdraw(old)

@@ -1,4 +1,4 @@
-//! Passes quota, weights and owner guards to the allocator, and rescinds the offers that a change
+//! Passes quota, weights and role guards to the allocator, and rescinds the offers that a change
 //! affects. No filter is installed, so the resources can be offered again in the next cycle.
 
 use std::collections::BTreeSet;
@@ -65,11 +65,11 @@ impl Offers {
         for quota in roles.iter().filter_map(|role| state.quota(role)) {
             wanted.add(&quota.guarantees);
         }
-        let is_in_one = |framework: &&Framework| {
+        let is_affected = |framework: &&Framework| {
             framework.is_subscribed()
                 && roles.iter().any(|role| has_role_in_subtree(framework, role))
         };
-        let frameworks = state.frameworks().filter(is_in_one).count();
+        let frameworks = state.frameworks().filter(is_affected).count();
         let mut rescinded = Quantities::default();
         let mut visited = 0;
         while let Some(agent_id) = self.by_agent.keys().next().cloned() {
@@ -93,8 +93,10 @@ impl Offers {
             self.allocator.set_weight(role, weight);
         }
         let roles: BTreeSet<&Role> = roles.iter().collect();
-        let is_changed =
-            |own: &Role| roles.contains(own) || own.ancestors().any(|above| roles.contains(&above));
+        let is_changed = |subscribed: &Role| {
+            roles.contains(subscribed)
+                || subscribed.ancestors().any(|ancestor| roles.contains(&ancestor))
+        };
         if !state.frameworks().flat_map(|framework| &framework.info.roles).any(is_changed) {
             return Vec::new();
         }
@@ -142,7 +144,7 @@ impl Offers {
         let Self { outstanding, allocator, .. } = self;
         let found = outstanding.iter().find(|(_, outstanding)| {
             let offer = &outstanding.offer;
-            Allocator::holds_any(kinds, &offer.resources) && is_eligible(allocator, offer)
+            Allocator::contains_any_kind(kinds, &offer.resources) && is_eligible(allocator, offer)
         });
         found.map(|(number, _)| *number)
     }
@@ -153,5 +155,5 @@ fn is_in_subtree(role: &Role, top: &Role) -> bool {
 }
 
 fn has_role_in_subtree(framework: &Framework, role: &Role) -> bool {
-    framework.info.roles.iter().any(|own| is_in_subtree(own, role))
+    framework.info.roles.iter().any(|subscribed| is_in_subtree(subscribed, role))
 }

@@ -32,11 +32,11 @@ impl Offers {
         agents.sort_unstable();
         agents.dedup();
         for agent_id in agents {
-            let own = batch.operations.iter().filter(|(id, _)| *id == agent_id);
-            let operations: Vec<&Operation> = own.map(|(_, operation)| *operation).collect();
+            let on_agent = batch.operations.iter().filter(|(id, _)| *id == agent_id);
+            let operations: Vec<&Operation> = on_agent.map(|(_, operation)| *operation).collect();
             rescinded.extend(self.rescind_on_agent(state, agent_id, &operations, now));
-            let taken = operations.iter().flat_map(|operation| operation.consumed()).collect();
-            self.claimed.entry(agent_id.clone()).or_default().insert(call_id, taken);
+            let consumed = operations.iter().flat_map(|operation| operation.consumed()).collect();
+            self.claimed.entry(agent_id.clone()).or_default().insert(call_id, consumed);
             self.claimed_agents.entry(call_id).or_default().push(agent_id.clone());
         }
         rescinded
@@ -99,16 +99,16 @@ impl Offers {
         operations: &[&Operation],
         missing: &[Resource],
     ) -> Option<u64> {
-        let holds_some = |number: &u64| {
+        let has_missing = |number: &u64| {
             let offered = &self.outstanding[number].offer.resources;
             missing.iter().any(|resource| offered.counterpart(resource).is_some())
         };
         let numbers = self.by_agent.get(agent_id)?.iter().copied();
-        let candidates: Vec<u64> = numbers.filter(holds_some).collect();
+        let candidates: Vec<u64> = numbers.filter(has_missing).collect();
         let suffices = |number: &&u64| {
-            let mut together = free.clone();
-            together.add_all(&self.outstanding[*number].offer.resources);
-            try_all(&together, operations).is_ok()
+            let mut combined = free.clone();
+            combined.add_all(&self.outstanding[*number].offer.resources);
+            try_all(&combined, operations).is_ok()
         };
         candidates.iter().find(suffices).or(candidates.first()).copied()
     }
@@ -126,11 +126,11 @@ impl Offers {
             return Vec::new();
         }
         let numbers = self.by_agent.get(agent_id).cloned().unwrap_or_default();
-        let holds_one = |number: &u64| {
+        let has_volume = |number: &u64| {
             let offered = &self.outstanding[number].offer.resources;
             shared.iter().any(|volume| offered.contains_one(volume))
         };
-        let conflicting: Vec<u64> = numbers.into_iter().filter(holds_one).collect();
+        let conflicting: Vec<u64> = numbers.into_iter().filter(has_volume).collect();
         conflicting.into_iter().filter_map(|number| self.rescind(number, now)).collect()
     }
 }
@@ -138,9 +138,9 @@ impl Offers {
 /// Applies the operations in order to a copy of `free`. On failure, returns the resources that the
 /// failing operation consumes.
 fn try_all(free: &Resources, operations: &[&Operation]) -> Result<(), Vec<Resource>> {
-    let mut left = free.clone();
+    let mut remaining = free.clone();
     for operation in operations {
-        if left.apply(operation).is_err() {
+        if remaining.apply(operation).is_err() {
             return Err(operation.consumed());
         }
     }

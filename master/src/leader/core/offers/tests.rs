@@ -69,8 +69,8 @@ impl Cluster {
 
     /// Runs one slice and returns the number of offers created.
     fn run(&mut self) -> usize {
-        let made = self.offers.run(&self.state, Timestamp::default());
-        made.iter().map(|(_, offers)| offers.len()).sum()
+        let created = self.offers.run_cycle(&self.state, Timestamp::default());
+        created.iter().map(|(_, offers)| offers.len()).sum()
     }
 }
 
@@ -104,10 +104,10 @@ fn registration(number: usize) -> Registration {
 fn offers_are_created_in_slices() {
     let mut cluster = Cluster::new(OFFERS_PER_SLICE + 10);
     assert_eq!(cluster.run(), OFFERS_PER_SLICE);
-    assert!(cluster.offers.is_run_due(Timestamp::default()), "the rest is due at once");
+    assert!(cluster.offers.is_cycle_due(Timestamp::default()), "the rest is due at once");
     assert_eq!(cluster.run(), 10);
     assert_eq!(cluster.run(), 0);
-    assert!(!cluster.offers.is_run_due(Timestamp::default()));
+    assert!(!cluster.offers.is_cycle_due(Timestamp::default()));
     assert_eq!(cluster.offers.all().len(), OFFERS_PER_SLICE + 10, "one offer per agent");
 }
 

@@ -9,7 +9,7 @@ use resources::types::time::Timestamp;
 use crate::state::command::rejection::RegistrationRefusal;
 
 /// Maximum number of registrations in flight.
-pub(super) const ADMISSIONS_IN_FLIGHT_MAX: usize = 2_000;
+pub(super) const REGISTRATIONS_IN_FLIGHT_MAX: usize = 2_000;
 /// Number of retries scheduled per second.
 const RETRIES_PER_SECOND: u32 = 2_000;
 /// Maximum retry delay. The agent may be rejected again after it.

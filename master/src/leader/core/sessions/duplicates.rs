@@ -15,7 +15,7 @@ use resources::types::shared_str::SharedStr;
 use resources::types::time::Timestamp;
 
 use super::backoff::RetryAdvice;
-use super::{Live, Sessions};
+use super::{LiveSession, Sessions};
 use crate::leader::types::event::{Action, Origin, Proposal, SessionId};
 use crate::state::State;
 use crate::state::command::SyncStatus;
@@ -83,7 +83,7 @@ impl Peer {
     }
 }
 
-impl Live {
+impl LiveSession {
     /// Pings this agent on behalf of a newcomer, unless too many checks are open.
     fn start_probe(&mut self, id: SessionId, newcomer: &Peer, now: Timestamp) -> Option<Action> {
         if self.probes.len() >= PROBES_MAX {
@@ -92,7 +92,7 @@ impl Live {
         (self.probes.len() < PROBES_MAX).then(|| {
             let ping = self.ping(id, MasterMessage::Ping);
             let newcomer = newcomer.process.clone();
-            self.probes.push(Probe { newcomer, ping: self.pings, sent_at: now });
+            self.probes.push(Probe { newcomer, ping: self.pings_sent, sent_at: now });
             ping
         })
     }
@@ -101,7 +101,7 @@ impl Live {
 impl Sessions {
     /// Continues if the newcomer on session `id` may take its work directory over, and breaks if
     /// it was refused.
-    pub(super) fn contend(
+    pub(super) fn resolve_duplicate(
         &mut self,
         state: &State,
         id: SessionId,
@@ -109,7 +109,9 @@ impl Sessions {
         now: Timestamp,
     ) -> ControlFlow<Vec<Action>, Vec<Action>> {
         let take_over = ControlFlow::Continue(Vec::new());
-        let Some(&holder) = self.holders.get(&newcomer.checkpoint_id) else { return take_over };
+        let Some(&holder) = self.by_checkpoint.get(&newcomer.checkpoint_id) else {
+            return take_over;
+        };
         let Some(session) = self.by_id.get_mut(&holder) else { return take_over };
         let Some(current) =
             session.peer.as_ref().filter(|current| current.process != newcomer.process)
@@ -117,7 +119,7 @@ impl Sessions {
             // The same process on a new stream.
             return take_over;
         };
-        let agent = state.agent_of(&newcomer.checkpoint_id);
+        let agent = state.agent_by_checkpoint(&newcomer.checkpoint_id);
         let Some((live, agent)) = session.live.as_mut().zip(agent) else {
             // The other registration is not decided yet.
             return ControlFlow::Break(self.ask_to_retry(id, None));
@@ -134,7 +136,7 @@ impl Sessions {
             let ping = live.start_probe(holder, newcomer, now);
             return ControlFlow::Break(self.ask_to_retry(id, ping));
         };
-        if live.pongs < probe.ping {
+        if live.pongs_received < probe.ping {
             // A worse copy never displaces an agent that is merely slow: it waits until the
             // ordinary pings end that session.
             let is_silent = now.since(probe.sent_at) >= PROBE_TIMEOUT;

@@ -36,14 +36,14 @@ use crate::state::command::{CommandKind, Response, SourceAddr, level};
 /// The agent sessions of the current term.
 #[derive(Debug)]
 pub(crate) struct Sessions {
-    pings: Pings,
+    ping_settings: Pings,
     /// Boxed because ascending ids leave the nodes of the B-tree half empty.
     by_id: BTreeMap<SessionId, Box<Session>>,
     live: BTreeMap<AgentId, SessionId>,
     /// Live sessions by the time of their last ping.
-    pinged: BTreeSet<(Timestamp, SessionId)>,
+    by_ping_time: BTreeSet<(Timestamp, SessionId)>,
     /// The session that owns each work directory, live or still registering.
-    holders: BTreeMap<CheckpointId, SessionId>,
+    by_checkpoint: BTreeMap<CheckpointId, SessionId>,
     reports: Reports,
     /// The live agents and those seen in this term, as published to readers.
     views: SessionViews,
@@ -51,9 +51,9 @@ pub(crate) struct Sessions {
     revision: u64,
     /// Agents that connected or disconnected since the last check, with the time of last contact
     /// for those that timed out.
-    changed: BTreeMap<AgentId, Option<Timestamp>>,
+    liveness_changes: BTreeMap<AgentId, Option<Timestamp>>,
     /// Sessions whose registration is in flight.
-    admitting: BTreeSet<SessionId>,
+    registering: BTreeSet<SessionId>,
     /// Spreads the retries of agents that were rejected because of load.
     retry_schedule: RetrySchedule,
     /// The masters' public addresses, as last sent to the agents.
@@ -89,7 +89,7 @@ struct Session {
     principal: Option<Principal>,
     address: SourceAddr,
     peer: Option<Peer>,
-    live: Option<Live>,
+    live: Option<LiveSession>,
     /// Instructions to send as soon as the session is live.
     deferred: Vec<Instruction>,
     /// Whether an alarm was raised about a second process on its work directory.
@@ -98,34 +98,34 @@ struct Session {
 
 /// A session whose agent is registered.
 #[derive(Debug)]
-struct Live {
+struct LiveSession {
     agent_id: AgentId,
     /// Sequence number of the last order sent.
     sent_upto: Seq,
     pinged_at: Timestamp,
-    missed: u32,
+    missed_pings: u32,
     /// Time of the last ping that was sent while no earlier ping was unanswered.
     last_seen: Timestamp,
     /// Pings sent. The agent answers each with one pong, in order.
-    pings: u64,
-    pongs: u64,
+    pings_sent: u64,
+    pongs_received: u64,
     /// Checks whether this agent still runs: one for each other process that claims to be it.
     probes: Vec<Probe>,
 }
 
 impl Sessions {
-    pub(crate) fn new(pings: Pings) -> Self {
+    pub(crate) fn new(ping_settings: Pings) -> Self {
         Self {
-            pings,
+            ping_settings,
             by_id: BTreeMap::new(),
             live: BTreeMap::new(),
-            pinged: BTreeSet::new(),
-            holders: BTreeMap::new(),
+            by_ping_time: BTreeSet::new(),
+            by_checkpoint: BTreeMap::new(),
             reports: Reports::default(),
             views: SessionViews::default(),
             revision: 0,
-            changed: BTreeMap::new(),
-            admitting: BTreeSet::new(),
+            liveness_changes: BTreeMap::new(),
+            registering: BTreeSet::new(),
             retry_schedule: RetrySchedule::new(),
             masters: Vec::new(),
             has_reported_later_term: false,
@@ -133,19 +133,19 @@ impl Sessions {
     }
 
     /// Returns whether the agent has registered with this leader.
-    pub(crate) fn has_returned(&self, agent_id: &AgentId) -> bool {
-        self.views.returned.contains_key(agent_id)
+    pub(crate) fn has_registered(&self, agent_id: &AgentId) -> bool {
+        self.views.registered.contains_key(agent_id)
     }
     pub(super) fn is_live(&self, agent_id: &AgentId) -> bool {
         self.live.contains_key(agent_id)
     }
     /// Takes the agents that connected or disconnected since the last call, with the time of last
     /// contact for those that timed out.
-    pub(super) fn take_changed(&mut self) -> BTreeMap<AgentId, Option<Timestamp>> {
-        std::mem::take(&mut self.changed)
+    pub(super) fn take_liveness_changes(&mut self) -> BTreeMap<AgentId, Option<Timestamp>> {
+        std::mem::take(&mut self.liveness_changes)
     }
 
-    pub(crate) fn opened(
+    pub(crate) fn on_opened(
         &mut self,
         id: SessionId,
         principal: Option<Principal>,
@@ -167,22 +167,22 @@ impl Sessions {
     }
 
     /// Removes a session. Its pending reports are kept, because they belong to the agent.
-    pub(crate) fn closed(&mut self, id: SessionId) {
+    pub(crate) fn on_closed(&mut self, id: SessionId) {
         let Some(session) = self.by_id.remove(&id) else { return };
-        self.admitting.remove(&id);
+        self.registering.remove(&id);
         if let Some(live) = session.live {
-            self.pinged.remove(&(live.pinged_at, id));
+            self.by_ping_time.remove(&(live.pinged_at, id));
             if self.live.get(&live.agent_id) == Some(&id) {
                 self.live.remove(&live.agent_id);
                 self.views.live.remove(&live.agent_id);
-                self.changed.insert(live.agent_id, None);
+                self.liveness_changes.insert(live.agent_id, None);
                 self.revision += 1;
             }
         }
         if let Some(peer) = session.peer
-            && self.holders.get(&peer.checkpoint_id) == Some(&id)
+            && self.by_checkpoint.get(&peer.checkpoint_id) == Some(&id)
         {
-            self.holders.remove(&peer.checkpoint_id);
+            self.by_checkpoint.remove(&peer.checkpoint_id);
         }
     }
 
@@ -190,12 +190,12 @@ impl Sessions {
     pub(super) fn close_all(&mut self) -> Vec<Action> {
         let ids: Vec<SessionId> = self.by_id.keys().copied().collect();
         self.by_id.clear();
-        self.pinged.clear();
+        self.by_ping_time.clear();
         self.views.live = Trie::default();
         let disconnected = std::mem::take(&mut self.live).into_keys();
-        self.changed.extend(disconnected.map(|agent_id| (agent_id, None)));
-        self.admitting.clear();
-        self.holders.clear();
+        self.liveness_changes.extend(disconnected.map(|agent_id| (agent_id, None)));
+        self.registering.clear();
+        self.by_checkpoint.clear();
         self.masters.clear();
         self.has_reported_later_term = false;
         self.reports = Reports::default();
@@ -204,8 +204,8 @@ impl Sessions {
     }
 
     /// Clears the set of agents seen in this term.
-    pub(super) fn clear_returned(&mut self) {
-        self.views.returned = Trie::default();
+    pub(super) fn clear_registered(&mut self) {
+        self.views.registered = Trie::default();
         self.revision += 1;
     }
 
@@ -220,7 +220,7 @@ impl Sessions {
     }
 
     fn close(&mut self, id: SessionId) -> Action {
-        self.closed(id);
+        self.on_closed(id);
         Action::Close(id)
     }
 
@@ -243,12 +243,12 @@ impl Sessions {
             let is_open = self.is_open(id);
             return MessageOutcome::Done(if is_open { vec![self.close(id)] } else { Vec::new() });
         };
-        live.missed = 0;
+        live.missed_pings = 0;
         let agent_id = live.agent_id.clone();
         MessageOutcome::Done(match message {
             AgentMessage::Register(_) => vec![self.close(id)],
             AgentMessage::Pong => {
-                live.pongs += 1;
+                live.pongs_received += 1;
                 self.check_principal(state, id, &agent_id).into_iter().collect()
             }
             AgentMessage::Unregister => return MessageOutcome::Unregister(agent_id),
@@ -280,8 +280,8 @@ impl Sessions {
             },
             AgentMessage::Total { applied_seq, resources } => {
                 let difference = state.divergence(&agent_id, applied_seq, &resources);
-                let proposal = difference.map(|Difference { held, foreign, missing }| {
-                    Proposal::RecordDivergence { agent_id, foreign, missing, held }
+                let proposal = difference.map(|Difference { disk_state, foreign, missing }| {
+                    Proposal::RecordDivergence { agent_id, foreign, missing, held: disk_state }
                 });
                 proposal.map(|p| Action::Propose(Origin::Internal, p)).into_iter().collect()
             }
@@ -304,14 +304,14 @@ impl Sessions {
             None => {
                 let (agent_id, principal) = (agent_id.clone(), principal.clone());
                 let kind = Box::new(CommandKind::BindAgent { agent_id, principal });
-                let proposal = Proposal::Plain { principal: None, source: None, kind };
+                let proposal = Proposal::Command { principal: None, source: None, kind };
                 Some(Action::Propose(Origin::Internal, proposal))
             }
         }
     }
 
     /// Sends the orders of one applied entry. Each agent's orders must be in ascending order.
-    pub(crate) fn orders(
+    pub(crate) fn send_orders(
         &mut self,
         state: &State,
         orders: BTreeMap<AgentId, Vec<Order>>,
@@ -358,7 +358,7 @@ impl Sessions {
     ) -> Option<Action> {
         if !self.is_live(agent_id)
             && let Some(agent) = state.agent(agent_id)
-            && let Some(id) = self.holders.get(&agent.checkpoint_id)
+            && let Some(id) = self.by_checkpoint.get(&agent.checkpoint_id)
             && let Some(session) = self.by_id.get_mut(id)
         {
             session.deferred.push(instruction);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use resources::cluster::message::MasterMessage;
 use resources::types::time::Timestamp;
 
-use super::{Live, Sessions};
+use super::{LiveSession, Sessions};
 use crate::leader::types::event::{Action, SessionId};
 
 /// Agent ping settings.
@@ -18,10 +18,10 @@ pub struct Pings {
     pub missed_max: u32,
 }
 
-impl Live {
+impl LiveSession {
     /// Sends a message that the agent answers with a pong, and counts it.
     pub(super) fn ping(&mut self, id: SessionId, message: MasterMessage) -> Action {
-        self.pings += 1;
+        self.pings_sent += 1;
         Action::Send(id, Box::new(message))
     }
 }
@@ -30,25 +30,25 @@ impl Sessions {
     /// Pings the sessions that are due and closes those that missed too many pings.
     pub(crate) fn ping(&mut self, now: Timestamp) -> Vec<Action> {
         let mut actions = Vec::new();
-        while let Some((pinged_at, id)) = self.pinged.first().copied() {
-            if now.since(pinged_at) < self.pings.interval {
+        while let Some((pinged_at, id)) = self.by_ping_time.first().copied() {
+            if now.since(pinged_at) < self.ping_settings.interval {
                 break;
             }
-            self.pinged.pop_first();
+            self.by_ping_time.pop_first();
             let live = self.by_id.get_mut(&id).and_then(|session| session.live.as_mut());
             let Some(live) = live else { continue };
-            if live.missed >= self.pings.missed_max {
+            if live.missed_pings >= self.ping_settings.missed_max {
                 let (agent_id, last_seen) = (live.agent_id.clone(), live.last_seen);
                 actions.push(self.close(id));
-                self.changed.insert(agent_id, Some(last_seen));
+                self.liveness_changes.insert(agent_id, Some(last_seen));
                 continue;
             }
-            if live.missed == 0 {
+            if live.missed_pings == 0 {
                 live.last_seen = now;
             }
             live.pinged_at = now;
-            live.missed += 1;
-            self.pinged.insert((now, id));
+            live.missed_pings += 1;
+            self.by_ping_time.insert((now, id));
             actions.push(live.ping(id, MasterMessage::Ping));
         }
         actions
@@ -70,7 +70,10 @@ impl Sessions {
     pub(crate) fn count_failing(&self, now: Timestamp) -> usize {
         let live = self.by_id.values().filter_map(|session| session.live.as_ref());
         // A ping that was sent just now cannot have been answered yet.
-        live.filter(|live| live.missed >= self.pings.missed_max && live.last_seen < now).count()
+        live.filter(|live| {
+            live.missed_pings >= self.ping_settings.missed_max && live.last_seen < now
+        })
+        .count()
     }
 }
 
@@ -93,20 +96,20 @@ mod tests {
 
     fn live(sessions: &mut Sessions, number: u64, now: Timestamp) {
         let (id, address) = (SessionId(number), SourceAddr("test".into()));
-        sessions.opened(id, None, address.clone());
+        sessions.on_opened(id, None, address.clone());
         let agent_id = AgentId::parse(format!("S{number}")).unwrap();
-        let session = Live {
+        let session = LiveSession {
             agent_id: agent_id.clone(),
             sent_upto: Seq(0),
             pinged_at: now,
-            missed: 0,
+            missed_pings: 0,
             last_seen: now,
-            pings: 0,
-            pongs: 0,
+            pings_sent: 0,
+            pongs_received: 0,
             probes: Vec::new(),
         };
         sessions.by_id.get_mut(&id).unwrap().live = Some(session);
-        sessions.pinged.insert((now, id));
+        sessions.by_ping_time.insert((now, id));
         sessions.live.insert(agent_id.clone(), id);
         sessions.views.live.insert(agent_id, SessionView { connected_at: now, address });
     }
@@ -136,10 +139,13 @@ mod tests {
         ));
         assert_eq!(sessions.ping(at(30)), [Action::Close(SessionId(1))]);
         let silent = AgentId::parse("S1").unwrap();
-        assert_eq!(sessions.take_changed(), BTreeMap::from([(silent.clone(), Some(at(15)))]));
+        assert_eq!(
+            sessions.take_liveness_changes(),
+            BTreeMap::from([(silent.clone(), Some(at(15)))])
+        );
         assert!(!sessions.views().live.contains_key(&silent));
         assert_eq!(pinged(&sessions.ping(at(40))), [2], "session 2 stays open");
-        sessions.closed(SessionId(2));
+        sessions.on_closed(SessionId(2));
         assert!(sessions.ping(at(90)).is_empty());
     }
 }

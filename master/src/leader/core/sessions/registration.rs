@@ -7,8 +7,8 @@ use resources::cluster::message::{Fence, MasterMessage, Order, Registration};
 use resources::types::id::{AgentId, Seq, Term};
 use resources::types::time::Timestamp;
 
-use super::backoff::{ADMISSIONS_IN_FLIGHT_MAX, RetryAdvice};
-use super::{Live, Peer, Sessions};
+use super::backoff::{REGISTRATIONS_IN_FLIGHT_MAX, RetryAdvice};
+use super::{LiveSession, Peer, Sessions};
 use crate::leader::core::order_batches::order_messages;
 use crate::leader::types::event::{Action, Origin, Proposal, SessionId, SessionView};
 use crate::state::agents::reconcile::{Comparison, compare, with_compatible_digest};
@@ -49,7 +49,7 @@ impl Sessions {
             return self.reject(id, reason, RetryAdvice::LATER);
         }
         let peer = Peer::new(&registration);
-        let mut actions = match self.contend(state, id, &peer, now) {
+        let mut actions = match self.resolve_duplicate(state, id, &peer, now) {
             ControlFlow::Break(actions) => return actions,
             ControlFlow::Continue(actions) => actions,
         };
@@ -64,8 +64,9 @@ impl Sessions {
                 self.go_live(state, id, agent_id, SyncStatus::InSync, now)
             }
             // Rejections also go through the log: this master may have been deposed.
-            found @ (Comparison::Admit | Comparison::Change(_) | Comparison::Refuse(_)) => {
-                let Some(registration) = with_compatible_digest(state, registration, &found) else {
+            comparison @ (Comparison::Admit | Comparison::Change(_) | Comparison::Refuse(_)) => {
+                let Some(registration) = with_compatible_digest(state, registration, &comparison)
+                else {
                     let reason = "its large total differs from the log, which can be recorded \
                                   once every master has answered and is upgraded";
                     actions.extend(self.reject(id, reason.to_owned(), RetryAdvice::LATER));
@@ -73,13 +74,13 @@ impl Sessions {
                 };
                 let session = self.by_id.get(&id);
                 let Some(session) = session else { return actions };
-                if self.admitting.len() >= ADMISSIONS_IN_FLIGHT_MAX {
+                if self.registering.len() >= REGISTRATIONS_IN_FLIGHT_MAX {
                     let advice = self.retry_schedule.next(now);
                     let reason = "too many agents are registering at once".to_owned();
                     actions.extend(self.reject(id, reason, advice));
                     return actions;
                 }
-                self.admitting.insert(id);
+                self.registering.insert(id);
                 let (principal, source) = (session.principal.clone(), session.address.clone());
                 let proposal = Proposal::Register { principal, source, registration };
                 vec![Action::Propose(Origin::Session(id), proposal)]
@@ -91,14 +92,15 @@ impl Sessions {
     /// Raises one alarm per term about an agent that has followed a later term. Usually this
     /// master was deposed, and then the proposal never commits. If it does, a quorum has forgotten
     /// that later term.
-    fn report_later_term(&mut self, ours: Term, theirs: Term) -> Option<Action> {
+    fn report_later_term(&mut self, own_term: Term, agent_term: Term) -> Option<Action> {
         if std::mem::replace(&mut self.has_reported_later_term, true) {
             return None;
         }
         let text = format!(
-            "an agent has followed term {theirs} and the masters are at term {ours}: they run on \
-             old copies of their disks. Put the newer disks back. Otherwise transfer leadership \
-             or restart the leader until the term is {theirs}: the agent can then be reconciled"
+            "an agent has followed term {agent_term} and the masters are at term {own_term}: they \
+             run on old copies of their disks. Put the newer disks back. Otherwise transfer \
+             leadership or restart the leader until the term is {agent_term}: the agent can \
+             then be reconciled"
         );
         Some(Action::Propose(Origin::Internal, Proposal::RaiseAlarm { agent_id: None, text }))
     }
@@ -106,9 +108,9 @@ impl Sessions {
     /// Makes this session the owner of its work directory. Closes the old session and drops its
     /// unread messages.
     fn take_over(&mut self, id: SessionId, peer: Peer) -> Vec<Action> {
-        let old = self.holders.insert(peer.checkpoint_id.clone(), id);
+        let old = self.by_checkpoint.insert(peer.checkpoint_id.clone(), id);
         let closed = old.map(|old| {
-            self.closed(old);
+            self.on_closed(old);
             Action::Close(old)
         });
         if let Some(session) = self.by_id.get_mut(&id) {
@@ -125,7 +127,7 @@ impl Sessions {
         response: Response,
         now: Timestamp,
     ) -> Vec<Action> {
-        self.admitting.remove(&id);
+        self.registering.remove(&id);
         if !self.is_open(id) {
             return Vec::new();
         }
@@ -156,7 +158,7 @@ impl Sessions {
 
     /// Closes the session of a registration that was not decided. The agent retries.
     pub(crate) fn registration_undecided(&mut self, id: SessionId) -> Vec<Action> {
-        self.admitting.remove(&id);
+        self.registering.remove(&id);
         if self.is_open(id) { vec![self.close(id)] } else { Vec::new() }
     }
 
@@ -172,20 +174,20 @@ impl Sessions {
         let Some(agent) = state.agent(&agent_id) else { return vec![self.close(id)] };
         let orders: Vec<Order> = agent.outstanding(Seq(0)).collect();
         let deferred = std::mem::take(&mut session.deferred);
-        let live = session.live.insert(Live {
+        let live = session.live.insert(LiveSession {
             agent_id: agent_id.clone(),
             sent_upto: orders.last().map_or(agent.last_issued(), |order| order.seq),
             pinged_at: now,
-            missed: 0,
+            missed_pings: 0,
             last_seen: now,
-            pings: 0,
-            pongs: 0,
+            pings_sent: 0,
+            pongs_received: 0,
             probes: Vec::new(),
         });
         let mut messages = vec![MasterMessage::Welcome {
             agent_id: agent_id.clone(),
-            ping_interval: self.pings.interval,
-            pings_missed_max: self.pings.missed_max,
+            ping_interval: self.ping_settings.interval,
+            pings_missed_max: self.ping_settings.missed_max,
         }];
         match sync_status {
             SyncStatus::InSync => {
@@ -202,10 +204,10 @@ impl Sessions {
             actions.push(live.ping(id, MasterMessage::Masters(self.masters.clone())));
         }
         let view = SessionView { connected_at: now, address: session.address.clone() };
-        self.pinged.insert((now, id));
+        self.by_ping_time.insert((now, id));
         self.views.live.insert(agent_id.clone(), view);
-        self.views.returned.insert(agent_id.clone(), ());
-        self.changed.insert(agent_id.clone(), None);
+        self.views.registered.insert(agent_id.clone(), ());
+        self.liveness_changes.insert(agent_id.clone(), None);
         self.revision += 1;
         self.live.insert(agent_id, id);
         actions

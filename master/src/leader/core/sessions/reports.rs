@@ -11,7 +11,7 @@ use crate::state::command::Response;
 
 /// Maximum number of reports in flight. Reports from an agent that has to wait are merged into one
 /// command.
-const PROPOSED_MAX: usize = 4_096;
+const IN_FLIGHT_MAX: usize = 4_096;
 
 /// Reports that are not yet applied.
 #[derive(Debug, Default)]
@@ -20,9 +20,9 @@ pub(super) struct Reports {
     /// Agents to propose in the next batch.
     waiting: BTreeSet<AgentId>,
     /// Agents whose proposal was lost. They are retried after the next tick.
-    lost: BTreeSet<AgentId>,
+    to_retry: BTreeSet<AgentId>,
     /// Number of proposals in flight.
-    proposed: usize,
+    in_flight: usize,
 }
 
 /// An agent's merged report. It is kept until it is applied, because a proposal may be lost and an
@@ -48,7 +48,7 @@ impl Sessions {
         let report = self.reports.by_agent.entry(agent_id.clone()).or_default();
         report.upto = report.upto.max(upto);
         report.exceptions.extend(exceptions);
-        self.reports.lost.remove(&agent_id);
+        self.reports.to_retry.remove(&agent_id);
         self.reports.waiting.insert(agent_id);
     }
 
@@ -56,11 +56,11 @@ impl Sessions {
     pub(crate) fn flush_reports(&mut self) -> Vec<Action> {
         let reports = &mut self.reports;
         let mut proposals = Vec::new();
-        while reports.proposed < PROPOSED_MAX
+        while reports.in_flight < IN_FLIGHT_MAX
             && let Some(agent_id) = reports.waiting.pop_first()
         {
             let Some(report) = reports.by_agent.get(&agent_id) else { continue };
-            reports.proposed += 1;
+            reports.in_flight += 1;
             let (upto, exceptions) = (report.upto, report.exceptions.clone());
             let origin = Origin::Report(agent_id.clone());
             let proposal = Proposal::Confirm { agent_id, upto, exceptions };
@@ -77,7 +77,7 @@ impl Sessions {
         response: &Response,
     ) {
         let reports = &mut self.reports;
-        reports.proposed = reports.proposed.saturating_sub(1);
+        reports.in_flight = reports.in_flight.saturating_sub(1);
         let Some(report) = reports.by_agent.get_mut(agent_id) else { return };
         let confirmed = state.agent(agent_id).map(|agent| agent.confirmed_seq);
         let is_rejected = matches!(response, Response::Rejected(_));
@@ -87,7 +87,7 @@ impl Sessions {
             None => {
                 reports.by_agent.remove(agent_id);
                 reports.waiting.remove(agent_id);
-                reports.lost.remove(agent_id);
+                reports.to_retry.remove(agent_id);
             }
         }
     }
@@ -95,14 +95,14 @@ impl Sessions {
     /// Keeps the report of a lost proposal for a retry.
     pub(crate) fn report_undecided(&mut self, agent_id: &AgentId) {
         let reports = &mut self.reports;
-        reports.proposed = reports.proposed.saturating_sub(1);
+        reports.in_flight = reports.in_flight.saturating_sub(1);
         if reports.by_agent.contains_key(agent_id) && !reports.waiting.contains(agent_id) {
-            reports.lost.insert(agent_id.clone());
+            reports.to_retry.insert(agent_id.clone());
         }
     }
 
     /// Requeues lost reports. Runs on each tick.
     pub(crate) fn retry_reports(&mut self) {
-        self.reports.waiting.append(&mut self.reports.lost);
+        self.reports.waiting.append(&mut self.reports.to_retry);
     }
 }

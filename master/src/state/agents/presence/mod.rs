@@ -201,8 +201,8 @@ impl State {
     /// Sends OPERATION_UNREACHABLE for an agent's pending operations, which stay pending.
     fn notify_operations_unreachable(&self, agent_id: &AgentId) -> Vec<Effect> {
         let Some(agent) = self.agent(agent_id) else { return Vec::new() };
-        let open = agent.pending.values().filter(|record| !record.is_settled());
-        let notices = open.filter_map(|record| {
+        let unsettled = agent.pending.values().filter(|record| !record.is_settled());
+        let notices = unsettled.filter_map(|record| {
             let (framework_id, mut status) = self.awaited_status(record)?;
             status.state = FeedbackState::Unreachable;
             Some(Effect::Notify(framework_id, Box::new(Notice::Operation(status))))

@@ -44,8 +44,8 @@ impl State {
                 continue;
             }
             let message = "its agent is unreachable";
-            let why = (StatusReason::AgentRemoved, message.to_owned());
-            effects.extend(self.set_task_state(&name, TaskState::Unreachable, why, now));
+            let cause = (StatusReason::AgentRemoved, message.to_owned());
+            effects.extend(self.set_task_state(&name, TaskState::Unreachable, cause, now));
         }
         effects
     }
@@ -68,15 +68,15 @@ impl State {
             if task.is_none_or(|task| !task.is_unreachable()) {
                 continue;
             }
-            let found = reported.get(&(&name.framework_id, &name.task_id)).copied();
-            let found = found.unwrap_or(TaskState::Staging);
-            if found.is_terminal() {
+            let reported_state = reported.get(&(&name.framework_id, &name.task_id)).copied();
+            let reported_state = reported_state.unwrap_or(TaskState::Staging);
+            if reported_state.is_terminal() {
                 // The agent will send the terminal update itself and needs it acknowledged.
-                effects.extend(self.report_task(&name, |task| task.state = found));
+                effects.extend(self.apply_task_report(&name, |task| task.state = reported_state));
                 continue;
             }
-            let why = (StatusReason::AgentReregistered, "its agent is back".to_owned());
-            effects.extend(self.set_task_state(&name, found, why, now));
+            let cause = (StatusReason::AgentReregistered, "its agent is back".to_owned());
+            effects.extend(self.set_task_state(&name, reported_state, cause, now));
         }
         effects
     }
@@ -86,7 +86,7 @@ impl State {
         &mut self,
         name: &TaskName,
         state: TaskState,
-        why: (StatusReason, String),
+        cause: (StatusReason, String),
         now: Moment,
     ) -> Vec<Effect> {
         let Some(framework) = self.framework(&name.framework_id) else { return Vec::new() };
@@ -107,7 +107,7 @@ impl State {
             | TaskState::Unknown => state,
         };
         let Some(task) = framework.tasks.get(&name.task_id) else { return Vec::new() };
-        let (reason, message) = why;
+        let (reason, message) = cause;
         let status = TaskStatus {
             agent_id: Some(task.agent_id.clone()),
             executor_id: task.executor_id.clone(),
@@ -128,12 +128,18 @@ impl State {
         &mut self,
         now: Moment,
         agent_id: &AgentId,
-        end: &TerminalStatus,
+        terminal: &TerminalStatus,
     ) -> Vec<Effect> {
         let mut effects = Vec::new();
         for name in self.tasks_on(agent_id) {
-            let message = end.message.to_owned();
-            effects.extend(self.end_task(&name, end.state, end.reason, message, now.wall));
+            let message = terminal.message.to_owned();
+            effects.extend(self.end_task(
+                &name,
+                terminal.state,
+                terminal.reason,
+                message,
+                now.wall,
+            ));
         }
         let executors = self.agent(agent_id).map(|agent| agent.executors.keys().cloned());
         let executors: Vec<ExecutorName> = executors.into_iter().flatten().collect();

@@ -117,12 +117,12 @@ impl State {
         now: Moment,
         command: &Command,
         agent_id: &AgentId,
-        held: DiskState,
+        disk_state: DiskState,
         choices: &[Choice],
     ) -> Result<(Response, Vec<Effect>), Rejection> {
         let mut next = self.clone();
         let principal = command.principal.as_ref();
-        let effects = next.apply_choices(now, principal, agent_id, held, choices)?;
+        let effects = next.apply_choices(now, principal, agent_id, disk_state, choices)?;
         *self = next;
         Ok((Response::Done, effects))
     }
@@ -134,11 +134,11 @@ impl State {
     pub fn try_reconcile(
         &self,
         agent_id: &AgentId,
-        held: DiskState,
+        disk_state: DiskState,
         choices: &[Choice],
     ) -> Result<(), Rejection> {
         let now = Moment { index: LogIndex(0), clock: self.clock, wall: Timestamp::default() };
-        self.clone().apply_choices(now, None, agent_id, held, choices).map(|_| ())
+        self.clone().apply_choices(now, None, agent_id, disk_state, choices).map(|_| ())
     }
 
     fn apply_choices(
@@ -146,14 +146,14 @@ impl State {
         now: Moment,
         principal: Option<&Principal>,
         agent_id: &AgentId,
-        held: DiskState,
+        disk_state: DiskState,
         choices: &[Choice],
     ) -> Result<Vec<Effect>, Rejection> {
         let refuse = |refusal| Rejection::Reconcile { agent_id: agent_id.clone(), refusal };
         let choice_set = ChoiceSet::new(choices);
-        choice_set.check(&self.known_agent(agent_id)?.status, held).map_err(refuse)?;
+        choice_set.check(&self.known_agent(agent_id)?.status, disk_state).map_err(refuse)?;
         let agent = self.agent_mut(agent_id).expect("looked up above");
-        let settled = agent.adopt_disk_state(&choice_set, held);
+        let settled = agent.adopt_disk_state(&choice_set, disk_state);
         agent.bump_version(now.index);
         let settled = agent.set_settled_at(settled, now.wall);
         let is_in_sync = agent.status == AgentStatus::Registered;
@@ -239,29 +239,29 @@ impl ChoiceSet {
     }
 
     /// Checks that each recorded difference has exactly one choice.
-    fn check(&self, status: &AgentStatus, seen: DiskState) -> Result<(), ReconcileRefusal> {
+    fn check(&self, status: &AgentStatus, expected: DiskState) -> Result<(), ReconcileRefusal> {
         if *status == AgentStatus::Registered {
             return Err(ReconcileRefusal::InSync);
         }
         let difference = status.difference().ok_or(ReconcileRefusal::TotalUnknown)?;
-        if difference.held != seen {
-            return Err(ReconcileRefusal::Stale { found: difference.held });
+        if difference.disk_state != expected {
+            return Err(ReconcileRefusal::Stale { found: difference.disk_state });
         }
         let foreign: Resources = difference.foreign.into_iter().collect();
         let missing: Resources = difference.missing.into_iter().collect();
         let removed = self.removed();
-        let left = |all: &Resources, choice_set: &Resources| {
-            let mut left = all.clone();
-            left.subtract_all(choice_set);
-            left.iter().cloned().collect::<Vec<_>>()
+        let remainder = |all: &Resources, choice_set: &Resources| {
+            let mut remainder = all.clone();
+            remainder.subtract_all(choice_set);
+            remainder.iter().cloned().collect::<Vec<_>>()
         };
-        let mut objects = left(&self.adopted, &foreign);
-        objects.extend(left(&removed, &missing));
+        let mut objects = remainder(&self.adopted, &foreign);
+        objects.extend(remainder(&removed, &missing));
         if !objects.is_empty() {
             return Err(ReconcileRefusal::UnexpectedChoices { objects });
         }
-        objects = left(&foreign, &self.adopted);
-        objects.extend(left(&missing, &removed));
+        objects = remainder(&foreign, &self.adopted);
+        objects.extend(remainder(&missing, &removed));
         if objects.is_empty() { Ok(()) } else { Err(ReconcileRefusal::MissingChoices { objects }) }
     }
 }
@@ -271,22 +271,22 @@ impl Agent {
     fn adopt_disk_state(
         &mut self,
         choice_set: &ChoiceSet,
-        held: DiskState,
+        disk_state: DiskState,
     ) -> Vec<Arc<OperationRecord>> {
         let mut confirmed = self.confirmed();
         confirmed.subtract_all(&choice_set.removed());
         confirmed.add_all(&choice_set.adopted);
         // The recorded lists were truncated. Clear them, so that the next round starts.
-        if confirmed.digest() != held.digest {
+        if confirmed.digest() != disk_state.digest {
             self.status = self.status.with_difference(None);
             return self.refold(confirmed, &[]);
         }
-        let upto = self.confirmed_seq.max(held.applied_seq);
+        let upto = self.confirmed_seq.max(disk_state.applied_seq);
         let mut settled = self.fail_upto(upto);
         self.confirmed_seq = upto;
         self.next_seq = self.next_seq.max(upto.next());
         self.status = AgentStatus::Registered;
-        self.adopted = Some(Box::new(held));
+        self.adopted = Some(Box::new(disk_state));
         settled.extend(self.refold(confirmed, &[]));
         settled
     }
@@ -333,9 +333,9 @@ impl Agent {
             let applies = self.check_applicable(&operation);
             applies.map_err(|error| self.rejection_for(&operation, error, context.now.index))?;
         }
-        let name = OperationId::parse(format!("{}.{}", self.id, self.next_seq))
+        let operation_id = OperationId::parse(format!("{}.{}", self.id, self.next_seq))
             .expect("the id of an agent, a dot and digits are an id");
-        let issued = self.issue(context, &name, operation);
+        let issued = self.issue(context, &operation_id, operation);
         issued.map_err(|failed| {
             let (error, operation) = *failed;
             self.rejection_for(&operation, error, context.now.index)
@@ -345,7 +345,7 @@ impl Agent {
 
 /// Builds the RESERVE that produces `resource` from the agent's declared resources.
 fn reserve(resource: Resource) -> Operation {
-    let is_static = |of: &&Reservation| of.kind == ReservationKind::Static;
+    let is_static = |level: &&Reservation| level.kind == ReservationKind::Static;
     let static_stack: Stack = resource.reservations.iter().filter(is_static).cloned().collect();
     if resource.reservations.len() - static_stack.len() <= 1 {
         return Operation::Reserve { resources: vec![resource], source: Vec::new() };

@@ -32,7 +32,7 @@ impl fmt::Display for DiskState {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Difference {
     /// The reported disk state.
-    pub held: DiskState,
+    pub disk_state: DiskState,
     /// Resources on the agent that the log lacks, truncated if there are many.
     pub foreign: Vec<Resource>,
     /// Resources in the log that the agent lacks, truncated if there are many.
@@ -43,26 +43,30 @@ impl AgentStatus {
     /// Returns the recorded difference, once the agent has sent its total.
     #[must_use]
     pub fn difference(&self) -> Option<Difference> {
-        let (held, foreign, missing) = match self {
+        let (disk_state, foreign, missing) = match self {
             Self::Registered => return None,
             Self::Regressed(it) => (it.held?, &it.foreign, &it.missing),
             Self::Diverged(it) => (it.held?, &it.foreign, &it.missing),
         };
-        Some(Difference { held, foreign: foreign.clone(), missing: missing.clone() })
+        Some(Difference { disk_state, foreign: foreign.clone(), missing: missing.clone() })
     }
 
     /// Returns the same status with another difference.
     pub(super) fn with_difference(&self, difference: Option<Difference>) -> Self {
-        let (held, foreign, missing) = match difference {
+        let (disk_state, foreign, missing) = match difference {
             None => (None, Vec::new(), Vec::new()),
-            Some(Difference { held, foreign, missing }) => (Some(held), foreign, missing),
+            Some(Difference { disk_state, foreign, missing }) => {
+                (Some(disk_state), foreign, missing)
+            }
         };
         match self {
             Self::Registered => Self::Registered,
             Self::Regressed(it) => {
-                Self::Regressed(Box::new(Regression { foreign, missing, held, ..**it }))
+                Self::Regressed(Box::new(Regression { foreign, missing, held: disk_state, ..**it }))
             }
-            Self::Diverged(_) => Self::Diverged(Box::new(Divergence { foreign, missing, held })),
+            Self::Diverged(_) => {
+                Self::Diverged(Box::new(Divergence { foreign, missing, held: disk_state }))
+            }
         }
     }
 
@@ -86,7 +90,7 @@ impl State {
         &self,
         agent_id: &AgentId,
         applied_seq: Seq,
-        held: &[Resource],
+        disk_state: &[Resource],
     ) -> Option<Difference> {
         let agent = self.agent(agent_id)?;
         let is_awaited = match &agent.status {
@@ -94,12 +98,12 @@ impl State {
             AgentStatus::Regressed(regression) => regression.applied_seq == applied_seq,
             AgentStatus::Diverged(_) => true,
         };
-        let reported: Resources = held.iter().cloned().collect();
-        let held = DiskState { applied_seq, digest: reported.digest() };
+        let reported: Resources = disk_state.iter().cloned().collect();
+        let disk_state = DiskState { applied_seq, digest: reported.digest() };
         let confirmed = agent.confirmed();
         let (foreign, missing) =
             (bounded_difference(&reported, &confirmed), bounded_difference(&confirmed, &reported));
-        let difference = Difference { held, foreign, missing };
+        let difference = Difference { disk_state, foreign, missing };
         let is_changed = agent.status.difference().as_ref() != Some(&difference);
         (is_awaited && is_changed).then_some(difference)
     }
@@ -110,7 +114,7 @@ impl State {
         agent_id: &AgentId,
         foreign: &[Resource],
         missing: &[Resource],
-        held: Option<DiskState>,
+        disk_state: Option<DiskState>,
     ) -> Result<(Response, Vec<Effect>), Rejection> {
         let agent = self
             .agent_mut(agent_id)
@@ -118,16 +122,17 @@ impl State {
         let status = match &agent.status {
             AgentStatus::Registered => return Ok((Response::Done, Vec::new())),
             AgentStatus::Regressed(regression) => {
-                let Some(held) = held.filter(|held| held.applied_seq == regression.applied_seq)
+                let Some(disk_state) = disk_state
+                    .filter(|disk_state| disk_state.applied_seq == regression.applied_seq)
                 else {
                     return Ok((Response::Done, Vec::new()));
                 };
                 let (foreign, missing) = (foreign.to_vec(), missing.to_vec());
-                agent.status.with_difference(Some(Difference { held, foreign, missing }))
+                agent.status.with_difference(Some(Difference { disk_state, foreign, missing }))
             }
             AgentStatus::Diverged(_) => {
                 let (foreign, missing) = (foreign.to_vec(), missing.to_vec());
-                AgentStatus::Diverged(Box::new(Divergence { foreign, missing, held }))
+                AgentStatus::Diverged(Box::new(Divergence { foreign, missing, held: disk_state }))
             }
         };
         if agent.status == status {
@@ -145,10 +150,10 @@ impl Agent {
     /// Returns whether the lists are truncated, so that reconciliation takes several rounds.
     #[must_use]
     pub fn is_difference_truncated(&self, difference: &Difference) -> bool {
-        let mut settled = self.confirmed();
-        difference.missing.iter().for_each(|resource| settled.subtract(resource));
-        difference.foreign.iter().for_each(|resource| settled.add(resource));
-        settled.digest() != difference.held.digest
+        let mut resolved = self.confirmed();
+        difference.missing.iter().for_each(|resource| resolved.subtract(resource));
+        difference.foreign.iter().for_each(|resource| resolved.add(resource));
+        resolved.digest() != difference.disk_state.digest
     }
 
     /// Returns the sequence number to continue from and the accepted digest, while the agent may
@@ -159,10 +164,10 @@ impl Agent {
     }
 }
 
-/// Returns `these` minus `those`, one item per share, truncated to the record limits.
-fn bounded_difference(these: &Resources, those: &Resources) -> Vec<Resource> {
-    let mut rest = these.clone();
-    rest.subtract_all(those);
+/// Returns `left` minus `right`, one item per share, truncated to the record limits.
+fn bounded_difference(left: &Resources, right: &Resources) -> Vec<Resource> {
+    let mut rest = left.clone();
+    rest.subtract_all(right);
     let mut bytes = 0;
     let fits = |resource: &&Resource| {
         let is_below_limit = bytes < limits::DIVERGING_BYTES_MAX;

@@ -127,16 +127,17 @@ pub fn compare(state: &State, registration: &Registration) -> Comparison {
     {
         return Comparison::Refuse(refusal);
     }
-    if let Some(gone) = state.gone_agent_of(&registration.checkpoint_id) {
+    if let Some(gone) = state.gone_agent_by_checkpoint(&registration.checkpoint_id) {
         let agent_id = gone.agent_id.clone();
         return Comparison::Refuse(RegistrationRefusal::Gone { agent_id });
     }
-    let recalled = state.rebuild_forgotten(PLACEHOLDER_MOMENT, registration);
-    let Some(known) = recalled.as_ref().or(state.agent_of(&registration.checkpoint_id)) else {
+    let rebuilt = state.rebuild_forgotten(PLACEHOLDER_MOMENT, registration);
+    let Some(known) = rebuilt.as_ref().or(state.agent_by_checkpoint(&registration.checkpoint_id))
+    else {
         return compare_new(state, registration);
     };
     match compare_known(state, known, registration) {
-        Ok(found) => outcome(known, registration, found),
+        Ok(found) => classify(known, registration, found),
         Err(refusal) => Comparison::Refuse(refusal),
     }
 }
@@ -158,7 +159,7 @@ pub fn with_compatible_digest(
         Comparison::Admit
         | Comparison::Unchanged { .. }
         | Comparison::Confirm { .. }
-        | Comparison::Refuse(_) => declared(&registration),
+        | Comparison::Refuse(_) => declared_resources(&registration),
     };
     held.has_digest(registration.resources_digest).then(|| {
         registration.resources_digest = held.digest();
@@ -193,18 +194,18 @@ fn compare_new(state: &State, registration: &Registration) -> Comparison {
             given: last_issued,
         });
     }
-    if declared(registration).has_digest(registration.resources_digest) {
+    if declared_resources(registration).has_digest(registration.resources_digest) {
         Comparison::Admit
     } else {
         Comparison::Refuse(RegistrationRefusal::DigestMismatch)
     }
 }
 
-fn declared(registration: &Registration) -> Resources {
+fn declared_resources(registration: &Registration) -> Resources {
     registration.info.resources.iter().cloned().collect()
 }
 
-fn outcome(known: &Agent, registration: &Registration, found: Reregistration) -> Comparison {
+fn classify(known: &Agent, registration: &Registration, found: Reregistration) -> Comparison {
     let agent_id = known.id.clone();
     let is_kept = found.id_change == IdChange::Keep && found.process_diff.is_empty();
     if is_kept && *found.agent == *known {
@@ -249,7 +250,7 @@ fn compare_known(
         }
     } else if !is_regressed && !awaits_adoption {
         match operation_mismatch(known, registration) {
-            Some(what) => found.push(what),
+            Some(mismatch) => found.push(mismatch),
             None => {
                 let confirmation =
                     agent.confirm_upto(applied_seq, &exceptions(known, registration));
@@ -334,8 +335,9 @@ fn is_adoption_pending(known: &Agent, registration: &Registration) -> bool {
 
 /// Returns the pending orders that the agent reports as failed.
 fn exceptions(known: &Agent, registration: &Registration) -> BTreeMap<Seq, String> {
-    let open = registration.settled.iter().filter(|settled| settled.seq > known.confirmed_seq);
-    let failed = open.filter_map(|settled| match &settled.outcome {
+    let unconfirmed =
+        registration.settled.iter().filter(|settled| settled.seq > known.confirmed_seq);
+    let failed = unconfirmed.filter_map(|settled| match &settled.outcome {
         Outcome::Finished => None,
         Outcome::Failed { reason } => Some((settled.seq, reason.clone())),
     });
@@ -362,7 +364,7 @@ fn operation_mismatch(known: &Agent, registration: &Registration) -> Option<Stri
 /// Reapplies the agent's reservations and volumes to its newly declared resources. The agent's own
 /// reconfiguration policy decides whether they may change; this only checks that everything fits.
 fn rebase(agent: &mut Agent, registration: &Registration) -> Result<(), RegistrationRefusal> {
-    let base = declared(registration);
+    let base = declared_resources(registration);
     if base == *agent.base {
         return Ok(());
     }

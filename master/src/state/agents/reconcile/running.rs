@@ -14,8 +14,8 @@ use crate::state::{Moment, State};
 /// The difference between an agent's reported processes and the log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct ProcessDiff {
-    tasks: Vec<TaskName>,
-    executors: Vec<ExecutorName>,
+    lost_tasks: Vec<TaskName>,
+    lost_executors: Vec<ExecutorName>,
     /// Stopping processes that have ended.
     stopped: Vec<Process>,
     /// Whether the agent runs a process that the log does not know.
@@ -24,8 +24,8 @@ pub(crate) struct ProcessDiff {
 
 impl ProcessDiff {
     pub(super) fn is_empty(&self) -> bool {
-        self.tasks.is_empty()
-            && self.executors.is_empty()
+        self.lost_tasks.is_empty()
+            && self.lost_executors.is_empty()
             && self.stopped.is_empty()
             && !self.has_unknown
     }
@@ -55,8 +55,8 @@ impl ProcessDiff {
             stopped: stopped.map(|(process, _)| process.clone()).collect(),
             has_unknown: state.defers_release()
                 && !unknown_processes(known, registration).is_empty(),
-            tasks: tasks.map(|(name, _)| name.clone()).collect(),
-            executors: executors.map(|(name, _)| name.clone()).collect(),
+            lost_tasks: tasks.map(|(name, _)| name.clone()).collect(),
+            lost_executors: executors.map(|(name, _)| name.clone()).collect(),
         }
     }
 }
@@ -88,7 +88,7 @@ pub fn stop_unwanted(state: &State, registration: &Registration) -> Vec<Instruct
         let agent = task.and_then(|task| state.agent(&task.agent_id));
         agent.is_some_and(|agent| agent.checkpoint_id == registration.checkpoint_id)
     };
-    let agent = state.agent_of(&registration.checkpoint_id);
+    let agent = state.agent_by_checkpoint(&registration.checkpoint_id);
     let mut removed = BTreeSet::new();
     let mut instructions = Vec::new();
     for task in &registration.tasks {
@@ -126,10 +126,10 @@ impl State {
         &mut self,
         now: Moment,
         agent_id: &AgentId,
-        lost: &ProcessDiff,
+        diff: &ProcessDiff,
     ) -> Vec<Effect> {
         let mut effects = Vec::new();
-        for name in &lost.tasks {
+        for name in &diff.lost_tasks {
             let task = self.task(&name.framework_id, &name.task_id);
             let state = match task.map(|task| task.state) {
                 Some(TaskState::Staging) => TaskState::Dropped,
@@ -139,11 +139,11 @@ impl State {
             let reason = StatusReason::Reconciliation;
             effects.extend(self.end_task(name, state, reason, message, now.wall));
         }
-        for name in &lost.executors {
+        for name in &diff.lost_executors {
             self.remove_executor(agent_id, name);
         }
-        for process in &lost.stopped {
-            effects.extend(self.confirm_end(agent_id, process));
+        for process in &diff.stopped {
+            effects.extend(self.confirm_stopped(agent_id, process));
         }
         effects
     }
@@ -157,7 +157,7 @@ impl State {
         registration: &Registration,
     ) {
         let Some(agent) = self.agent(agent_id).filter(|_| self.defers_release()) else { return };
-        let entry = Stopping { launch: Seq(0), asked_at: Some(self.clock), holds: Vec::new() };
+        let entry = Stopping { launch: Seq(0), requested_at: Some(self.clock), holds: Vec::new() };
         let unknown = unknown_processes(agent, registration).into_iter();
         self.stop_processes(agent_id, unknown.map(|process| (process, entry.clone())).collect());
     }

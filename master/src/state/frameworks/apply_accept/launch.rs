@@ -16,7 +16,7 @@ use crate::state::agents::Agent;
 use crate::state::command::accept::{LaunchedTask, TaskRefusal};
 use crate::state::command::rejection::{Rejection, list};
 use crate::state::command::{Change, Effect, Notice, level, limits};
-use crate::state::frameworks::tasks::{Executor, TaskRow, launched, master_status};
+use crate::state::frameworks::tasks::{Executor, TaskRow, launched_processes, master_status};
 
 impl AcceptApplier<'_> {
     /// Launches one task or sends its framework an error status. Only a fault aborts the ACCEPT.
@@ -27,12 +27,12 @@ impl AcceptApplier<'_> {
             self.refuse_tasks(tasks, executor.as_ref(), refusal);
             return Ok(());
         }
-        if self.is_repeat(task) {
+        if self.is_retry(task) {
             self.send_current_status(task);
             return Ok(());
         }
         let launch = self.build_launch(executor.clone(), tasks.to_vec(), false);
-        self.run(launch, StatusReason::TaskInvalid)
+        self.try_launch(launch, StatusReason::TaskInvalid)
     }
 
     /// Launches all tasks of a group, or none.
@@ -49,16 +49,16 @@ impl AcceptApplier<'_> {
         if tasks.is_empty() {
             return Ok(());
         }
-        if tasks.iter().all(|task| self.is_repeat(task)) {
+        if tasks.iter().all(|task| self.is_retry(task)) {
             tasks.iter().for_each(|task| self.send_current_status(task));
             return Ok(());
         }
         let launch = self.build_launch(Some(executor.clone()), tasks.to_vec(), true);
-        self.run(launch, StatusReason::TaskGroupInvalid)
+        self.try_launch(launch, StatusReason::TaskGroupInvalid)
     }
 
     /// Returns whether this exact task already exists, which makes the launch a retry.
-    fn is_repeat(&self, info: &TaskInfo) -> bool {
+    fn is_retry(&self, info: &TaskInfo) -> bool {
         self.framework.tasks.get(&info.task_id).is_some_and(|task| {
             let set = |list: &[Resource]| list.iter().collect::<Resources>();
             task.agent_id == self.agent.id
@@ -99,18 +99,18 @@ impl AcceptApplier<'_> {
         ExecutorName { framework_id, executor_id: executor_id.clone() }
     }
 
-    fn run(&mut self, launch: Launch, reason: StatusReason) -> Result<(), Rejection> {
+    fn try_launch(&mut self, launch: Launch, reason: StatusReason) -> Result<(), Rejection> {
         if let Err(message) = self.check(&launch) {
             let refusal = TaskRefusal { reason, message };
             self.refuse_tasks(&launch.tasks, launch.executor.as_ref(), &refusal);
             return Ok(());
         }
-        if let Some(message) = self.obstacle(&launch) {
+        if let Some(message) = self.blocking_reason(&launch) {
             let executor = launch.executor.as_ref();
             let state = self.framework.lost_as(TaskState::Dropped);
             for task in &launch.tasks {
-                let why = (StatusReason::InvalidOffers, message.clone());
-                self.send_task_status(&task.task_id, executor, state, why);
+                let cause = (StatusReason::InvalidOffers, message.clone());
+                self.send_task_status(&task.task_id, executor, state, cause);
             }
             return Ok(());
         }
@@ -118,14 +118,14 @@ impl AcceptApplier<'_> {
         let needed = launch.needed();
         self.remaining.subtract_all(&needed.filter(|resource| !resource.shared));
         self.shared.add_all(&needed.filter(|resource| resource.shared));
-        let name = self.next_order_id();
-        let record = self.issue_order(&name, None, operation)?;
+        let order_id = self.next_order_id();
+        let record = self.issue_order(&order_id, None, operation)?;
         self.record_launch(launch, record.seq);
         Ok(())
     }
 
     /// Returns the reason that the agent cannot take a valid launch now, if any.
-    fn obstacle(&self, launch: &Launch) -> Option<String> {
+    fn blocking_reason(&self, launch: &Launch) -> Option<String> {
         if let Err(overloaded) = self.agent.check_pending_limit() {
             return Some(overloaded.to_string());
         }
@@ -133,7 +133,7 @@ impl AcceptApplier<'_> {
             return None;
         }
         // The agent's reports for two processes with the same id would be ambiguous.
-        let process = launched(launch).find(|process| self.agent.is_stopping(process))?;
+        let process = launched_processes(launch).find(|process| self.agent.is_stopping(process))?;
         Some(format!("{process} is still stopping on this agent; launch again when it has ended"))
     }
 
@@ -150,12 +150,13 @@ impl AcceptApplier<'_> {
         if self.remaining.contains(&needed) {
             return Ok(());
         }
-        let (wanted, available) = (self.quoted(&needed), self.quoted(&self.remaining));
+        let (wanted, available) =
+            (self.format_resources(&needed), self.format_resources(&self.remaining));
         Err(format!("task wants more resources ({wanted}) than available ({available})"))
     }
 
     /// Formats a set for a status message. Every rejected task gets a copy, so it must stay short.
-    fn quoted(&self, set: &Resources) -> String {
+    fn format_resources(&self, set: &Resources) -> String {
         if self.state.level() < level::HARDENING || set.is_empty() {
             return list(&set.iter().cloned().collect::<Vec<_>>());
         }
@@ -171,10 +172,12 @@ impl AcceptApplier<'_> {
     fn check_executor(&self, launch: &Launch) -> Result<(), String> {
         let set = |list: &[Resource]| list.iter().collect::<Resources>();
         let Some(executor) = &launch.executor else {
-            let own = launch.executor_id();
-            return match self.agent.executors.get(&self.executor_name(&own)) {
+            let executor_id = launch.executor_id();
+            return match self.agent.executors.get(&self.executor_name(&executor_id)) {
                 None => Ok(()),
-                Some(_) => Err(format!("an executor with the task's ID '{own}' runs there")),
+                Some(_) => {
+                    Err(format!("an executor with the task's ID '{executor_id}' runs there"))
+                }
             };
         };
         let id = &executor.executor_id;
@@ -239,8 +242,8 @@ impl AcceptApplier<'_> {
         refusal: &TaskRefusal,
     ) {
         for task in tasks {
-            let why = (refusal.reason, refusal.message.clone());
-            self.send_task_status(&task.task_id, executor, TaskState::Error, why);
+            let cause = (refusal.reason, refusal.message.clone());
+            self.send_task_status(&task.task_id, executor, TaskState::Error, cause);
         }
     }
 
@@ -249,9 +252,9 @@ impl AcceptApplier<'_> {
         task_id: &TaskId,
         executor: Option<&ExecutorInfo>,
         state: TaskState,
-        why: (StatusReason, String),
+        cause: (StatusReason, String),
     ) {
-        let (reason, message) = why;
+        let (reason, message) = cause;
         let mut status = master_status(task_id.clone(), state, reason, message, self.now.wall);
         status.agent_id = Some(self.agent.id.clone());
         status.executor_id = executor.map(|executor| executor.executor_id.clone());

@@ -36,7 +36,7 @@ struct AcceptApplier<'a> {
     state: &'a State,
     now: Moment,
     /// The prefix of the order ids.
-    name: &'a OperationId,
+    id_prefix: &'a OperationId,
     accept: &'a Accept,
     agent: Arc<Agent>,
     framework: Arc<Framework>,
@@ -45,13 +45,13 @@ struct AcceptApplier<'a> {
     /// The offered resources, as changed by the steps so far.
     remaining: Resources,
     /// Resized volumes and the disk freed by shrinking, which later steps may not use.
-    set_aside: Resources,
+    resized: Resources,
     /// Shared volumes used by this call's tasks. They stay in `remaining` for further tasks.
     shared: Resources,
     /// Operations that became orders.
     records: Vec<Arc<OperationRecord>>,
     /// The records that have a framework-assigned id, by cluster operation id.
-    named: BTreeMap<OperationId, Arc<OperationRecord>>,
+    named_records: BTreeMap<OperationId, Arc<OperationRecord>>,
     /// Number of orders that this ACCEPT has issued.
     order_count: u64,
     effects: Vec<Effect>,
@@ -61,7 +61,7 @@ impl State {
     pub(crate) fn apply_accept(
         &mut self,
         now: Moment,
-        name: &OperationId,
+        id_prefix: &OperationId,
         accept: &Accept,
     ) -> Result<(Response, Vec<Effect>), Rejection> {
         let framework = Arc::clone(self.known_framework(&accept.framework_id)?);
@@ -83,7 +83,7 @@ impl State {
                 return void(VoidAccept::AGENT_DRAINING);
             }
         }
-        let offered = offered(&accept.offered);
+        let offered = sum_offers(&accept.offered);
         if agent.accepts_operations().is_err() {
             return void(VoidAccept::AGENT_OUT_OF_SYNC);
         }
@@ -92,28 +92,29 @@ impl State {
         let mut free = agent.free(&accept.offered);
         free.subtract_all(&agent.withheld_unused());
         let principal = framework.info.principal.as_ref();
-        let is_own = offered.iter().all(|one| self.guarded_roles.may_use(one, principal));
+        let is_permitted =
+            offered.iter().all(|resource| self.guarded_roles.may_use(resource, principal));
         // The leader may not have noticed yet that a lease has run out.
-        let mut leases = offered.iter().filter_map(|one| agent.lease(&one.reservations));
+        let mut leases = offered.iter().filter_map(|resource| agent.lease(&resource.reservations));
         let is_expired =
             self.level >= level::HARDENING && leases.any(|lease| lease.has_run_out(now.clock));
         drop(leases);
-        if !free.contains(&offered) || !is_own || is_expired {
+        if !free.contains(&offered) || !is_permitted || is_expired {
             return void(VoidAccept::OFFERS_GONE);
         }
         let mut applier = AcceptApplier {
             state: self,
             now,
-            name,
+            id_prefix,
             accept,
             agent,
             framework_info: framework.info.encode_with_id(&framework.id),
             framework,
             remaining: offered.clone(),
-            set_aside: Resources::new(),
+            resized: Resources::new(),
             shared: Resources::new(),
             records: Vec::new(),
-            named: BTreeMap::new(),
+            named_records: BTreeMap::new(),
             order_count: 0,
             effects: Vec::new(),
         };
@@ -130,7 +131,7 @@ impl State {
         offered: &Resources,
         outcome: AcceptOutcome,
     ) -> (Response, Vec<Effect>) {
-        let AcceptOutcome { agent, framework, remaining, set_aside, shared, records, mut effects } =
+        let AcceptOutcome { agent, framework, remaining, resized, shared, records, mut effects } =
             outcome;
         for record in records {
             self.operations.insert(record.operation_id.clone(), record);
@@ -145,7 +146,7 @@ impl State {
         unused.subtract_all(&produced);
         unused.subtract_all(&shared);
         produced.subtract_all(&shared);
-        produced.add_all(&set_aside);
+        produced.add_all(&resized);
         let list = |set: &Resources| set.iter().cloned().collect();
         (Response::AcceptApplied { unused: list(&unused), produced: list(&produced) }, effects)
     }
@@ -156,7 +157,7 @@ struct AcceptOutcome {
     agent: Arc<Agent>,
     framework: Arc<Framework>,
     remaining: Resources,
-    set_aside: Resources,
+    resized: Resources,
     shared: Resources,
     records: Vec<Arc<OperationRecord>>,
     effects: Vec<Effect>,
@@ -176,20 +177,20 @@ impl AcceptApplier<'_> {
     }
 
     fn finish(self) -> AcceptOutcome {
-        let Self { agent, framework, remaining, set_aside, shared, records, effects, .. } = self;
-        AcceptOutcome { agent, framework, remaining, set_aside, shared, records, effects }
+        let Self { agent, framework, remaining, resized, shared, records, effects, .. } = self;
+        AcceptOutcome { agent, framework, remaining, resized, shared, records, effects }
     }
 
     /// Returns the id of the next order.
     fn next_order_id(&mut self) -> OperationId {
         self.order_count += 1;
-        OperationId::parse(format!("{}.{}", self.name, self.order_count))
+        OperationId::parse(format!("{}.{}", self.id_prefix, self.order_count))
             .expect("names of commands are short, and a number is added")
     }
 }
 
 /// Sums the offers of one agent. A shared volume may appear in several and counts once.
-fn offered(resources: &[Resource]) -> Resources {
+fn sum_offers(resources: &[Resource]) -> Resources {
     let mut offered = Resources::new();
     for resource in resources {
         if !(resource.shared && offered.contains_one(resource)) {

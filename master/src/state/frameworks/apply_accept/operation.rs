@@ -31,10 +31,11 @@ impl AcceptApplier<'_> {
         if let Some(known) = framework_operation_id
             .and_then(|framework_operation_id| self.known_operation(framework_operation_id))
         {
-            if is_same(&known.operation, &requested) {
+            if is_equivalent(&known.operation, &requested) {
                 self.send_operation_status(known.status());
             } else {
-                let text = format!("another operation has the id '{}'", known_name(&known));
+                let text =
+                    format!("another operation has the id '{}'", framework_assigned_id(&known));
                 self.refuse(framework_operation_id, text);
             }
             return Ok(());
@@ -53,7 +54,7 @@ impl AcceptApplier<'_> {
         framework_operation_id: &OperationId,
     ) -> Option<Arc<OperationRecord>> {
         let id = self.framework.operations.get(framework_operation_id)?;
-        self.named.get(id).or_else(|| self.state.operations.get(id)).cloned()
+        self.named_records.get(id).or_else(|| self.state.operations.get(id)).cloned()
     }
 
     /// Checks an operation and applies it to the remaining offers.
@@ -68,9 +69,9 @@ impl AcceptApplier<'_> {
             let limit = limits::NAMED_OPERATIONS_MAX;
             return Err(format!("{limit} operations with an id are not acknowledged yet"));
         }
-        let possible =
+        let checked =
             self.agent.check_pending_limit().and_then(|()| self.agent.as_stored(requested));
-        let operation = possible.map_err(|rejection| rejection.to_string())?;
+        let operation = checked.map_err(|rejection| rejection.to_string())?;
         self.check_owner(&operation)?;
         self.remaining.apply(&operation).map_err(|error| error.to_string())?;
         let resized: Vec<Resource> = match &operation {
@@ -87,25 +88,25 @@ impl AcceptApplier<'_> {
         };
         for produced in &resized {
             self.remaining.subtract(produced);
-            self.set_aside.add(produced);
+            self.resized.add(produced);
         }
         Ok(operation)
     }
 
-    /// Enforces the owner guard. An offer can contain another principal's resources: a shared
+    /// Enforces the role guard. An offer can contain another principal's resources: a shared
     /// volume, or a reservation that one of the framework's own refined.
     fn check_owner(&self, operation: &Operation) -> Result<(), String> {
         let principal = self.framework.info.principal.as_ref();
         let is_foreign =
-            |taken: &Resource| self.state.guarded_roles.is_owned_by_other(taken, principal);
+            |resource: &Resource| self.state.guarded_roles.is_owned_by_other(resource, principal);
         match operation.consumed().into_iter().find(is_foreign) {
-            Some(taken) => Err(format!("{taken} is another principal's in a guarded role")),
+            Some(resource) => Err(format!("{resource} is another principal's in a guarded role")),
             None => Ok(()),
         }
     }
 
     fn with_stored_disk(&self, produced: Resource) -> Resource {
-        let disk = self.remaining.counterpart(&produced).map(|held| held.disk.clone());
+        let disk = self.remaining.counterpart(&produced).map(|stored| stored.disk.clone());
         Resource { disk: disk.unwrap_or_else(|| produced.disk.clone()), ..produced }
     }
 
@@ -114,12 +115,12 @@ impl AcceptApplier<'_> {
         framework_operation_id: Option<&OperationId>,
         operation: Operation,
     ) -> Result<(), Rejection> {
-        let name = self.next_order_id();
-        let record = self.issue_order(&name, framework_operation_id, operation)?;
+        let order_id = self.next_order_id();
+        let record = self.issue_order(&order_id, framework_operation_id, operation)?;
         if let Some(framework_operation_id) = framework_operation_id {
             let framework = Arc::make_mut(&mut self.framework);
-            framework.operations.insert_mut(framework_operation_id.clone(), name.clone());
-            self.named.insert(name, Arc::clone(&record));
+            framework.operations.insert_mut(framework_operation_id.clone(), order_id.clone());
+            self.named_records.insert(order_id, Arc::clone(&record));
         }
         self.records.push(record);
         Ok(())
@@ -129,7 +130,7 @@ impl AcceptApplier<'_> {
     /// too; a failure here is a fault.
     pub(super) fn issue_order(
         &mut self,
-        name: &OperationId,
+        order_id: &OperationId,
         framework_operation_id: Option<&OperationId>,
         operation: Operation,
     ) -> Result<Arc<OperationRecord>, Rejection> {
@@ -142,7 +143,7 @@ impl AcceptApplier<'_> {
             framework: Some((&framework.id, framework_operation_id)),
         };
         let agent: &mut Agent = Arc::make_mut(&mut self.agent);
-        let record = agent.issue(&context, name, operation).map_err(|failed| {
+        let record = agent.issue(&context, order_id, operation).map_err(|failed| {
             let (error, operation) = *failed;
             let what = format!("{} on {}: {error}", describe(&operation), agent.id);
             Rejection::Fault { index: context.now.index, what }
@@ -172,7 +173,7 @@ impl AcceptApplier<'_> {
     }
 }
 
-fn known_name(known: &OperationRecord) -> &str {
+fn framework_assigned_id(known: &OperationRecord) -> &str {
     known
         .framework_operation_id
         .as_ref()
@@ -181,7 +182,7 @@ fn known_name(known: &OperationRecord) -> &str {
 
 /// Returns whether two operations are equivalent. A record has its volumes in stored form, so their
 /// mount and creator are ignored.
-fn is_same(left: &Operation, right: &Operation) -> bool {
+fn is_equivalent(left: &Operation, right: &Operation) -> bool {
     let sets = |operation: &Operation| {
         let set = |list: &[Resource]| list.iter().collect::<Resources>();
         match operation {

@@ -79,7 +79,7 @@ struct NoticeBuilder<'a> {
 
 impl NoticeBuilder<'_> {
     fn operation(&self, framework_operation_id: &OperationId) -> Notice {
-        let known = self.state.operation_of(&self.framework.id, framework_operation_id);
+        let known = self.state.framework_operation(&self.framework.id, framework_operation_id);
         let status = known.and_then(|record| record.status()).unwrap_or_else(|| OperationStatus {
             framework_operation_id: framework_operation_id.clone(),
             state: self.void.feedback,

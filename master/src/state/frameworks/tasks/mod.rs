@@ -24,8 +24,8 @@ use resources::types::role::Role;
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
-pub use self::record::{Task, TaskKind, TaskRow};
-pub(crate) use self::release::launched;
+pub use self::record::{Task, TaskDefinition, TaskRow};
+pub(crate) use self::release::launched_processes;
 pub use self::stopping::{Hold, Process, Stopping, StoppingTable};
 pub(crate) use self::updates::dedup_capacity_changes;
 

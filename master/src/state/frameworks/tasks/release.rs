@@ -68,8 +68,8 @@ impl State {
         });
         // Executors come first, so that their entries name the order that started them.
         let entries = executors.chain(tasks).map(|(process, hold)| {
-            let asked_at = Some(self.clock);
-            (process, Stopping { launch: hold.launch, asked_at, holds: vec![hold] })
+            let requested_at = Some(self.clock);
+            (process, Stopping { launch: hold.launch, requested_at, holds: vec![hold] })
         });
         entries.collect()
     }
@@ -83,8 +83,9 @@ impl State {
         let mut effects = Vec::new();
         for (process, entry) in entries {
             let Some(agent) = self.agent_mut(agent_id) else { break };
-            if entry.asked_at.is_some() && !agent.is_stopping(&process) {
-                effects.push(Effect::Instruct(agent_id.clone(), Box::new(process.stop())));
+            if entry.requested_at.is_some() && !agent.is_stopping(&process) {
+                effects
+                    .push(Effect::Instruct(agent_id.clone(), Box::new(process.stop_instruction())));
             }
             agent.add_stopping(process, entry);
         }
@@ -92,7 +93,7 @@ impl State {
     }
 
     /// Frees the resources of a stopping process whose end the agent has confirmed.
-    pub(crate) fn confirm_end(&mut self, agent_id: &AgentId, process: &Process) -> Vec<Effect> {
+    pub(crate) fn confirm_stopped(&mut self, agent_id: &AgentId, process: &Process) -> Vec<Effect> {
         if self.agent(agent_id).is_none_or(|agent| !agent.stopping.contains_key(process)) {
             return Vec::new();
         }
@@ -107,14 +108,15 @@ impl State {
     /// reporting that framework's tasks, so the instruction waits until all of them have ended.
     #[must_use]
     pub fn framework_shutdown(&self, agent_id: &AgentId, id: &FrameworkId) -> Option<Instruction> {
-        let is_awaited = self.agent(agent_id).is_some_and(|agent| agent.has_stopping_of(id));
+        let is_awaited =
+            self.agent(agent_id).is_some_and(|agent| agent.has_stopping_for_framework(id));
         let is_due = self.is_framework_removed(id) && !is_awaited;
         is_due.then(|| Instruction::ShutDownFramework(id.clone()))
     }
 
     /// Applies an agent's report of a task. A terminal status from a custom executor does not
     /// prove that the executor has closed the task's volumes, so they stay in use until it exits.
-    pub(crate) fn report_task(
+    pub(crate) fn apply_task_report(
         &mut self,
         name: &TaskName,
         change: impl FnOnce(&mut Task),
@@ -140,7 +142,7 @@ impl State {
             return None;
         }
         let holds = vec![task.hold(volumes.into())];
-        let entry = Stopping { launch: executor.launch, asked_at: None, holds };
+        let entry = Stopping { launch: executor.launch, requested_at: None, holds };
         self.agent_mut(&agent_id)?.add_stopping(Process::Executor(executor_name.clone()), entry);
         Some(self.stop_idle_executor(&agent_id, &executor_name).into_iter().collect())
     }
@@ -153,7 +155,7 @@ impl State {
     ) -> Option<Effect> {
         let agent = self.agent(agent_id).filter(|agent| !agent.stopping.is_empty())?;
         let process = Process::Executor(name.clone());
-        let is_waiting = agent.stopping.get(&process)?.asked_at.is_none();
+        let is_waiting = agent.stopping.get(&process)?.requested_at.is_none();
         let mut tasks =
             agent.tasks.keys().filter_map(|it| self.task(&it.framework_id, &it.task_id));
         if !is_waiting || tasks.any(|task| !task.is_ended() && task.executor_name() == *name) {
@@ -161,8 +163,8 @@ impl State {
         }
         drop(tasks);
         let now = self.clock;
-        self.agent_mut(agent_id)?.stopping.get_mut(&process)?.asked_at = Some(now);
-        Some(Effect::Instruct(agent_id.clone(), Box::new(process.stop())))
+        self.agent_mut(agent_id)?.stopping.get_mut(&process)?.requested_at = Some(now);
+        Some(Effect::Instruct(agent_id.clone(), Box::new(process.stop_instruction())))
     }
 
     /// Returns whether a launch failed only because a reconciliation discarded its outcome, so that
@@ -181,12 +183,12 @@ impl State {
         launch: &Launch,
     ) -> Vec<Effect> {
         let mut effects = Vec::new();
-        for process in launched(launch) {
+        for process in launched_processes(launch) {
             let Some(entry) = self.agent(agent_id).and_then(|it| it.stopping.get(&process)) else {
                 continue;
             };
             if entry.launch == seq {
-                effects.extend(self.confirm_end(agent_id, &process));
+                effects.extend(self.confirm_stopped(agent_id, &process));
             } else if entry.holds.iter().any(|hold| hold.launch == seq)
                 && let Some(agent) = self.agent_mut(agent_id)
                 && let Some(mut entry) = agent.remove_stopping(&process)
@@ -200,7 +202,7 @@ impl State {
 }
 
 /// Returns the processes that a launch starts or joins.
-pub(crate) fn launched(launch: &Launch) -> impl Iterator<Item = Process> {
+pub(crate) fn launched_processes(launch: &Launch) -> impl Iterator<Item = Process> {
     let framework_id = || launch.framework_id.clone();
     let executor = ExecutorName { framework_id: framework_id(), executor_id: launch.executor_id() };
     let tasks = launch.tasks.iter().map(move |task| {

@@ -49,7 +49,7 @@ impl Process {
 
     /// Returns the instruction that stops the process. Unlike `ShutDownFramework`, both kinds make
     /// an agent of any version report the end.
-    pub(super) fn stop(&self) -> Instruction {
+    pub(super) fn stop_instruction(&self) -> Instruction {
         match self.clone() {
             Self::Task(TaskName { framework_id, task_id }) => {
                 Instruction::Kill { framework_id, task_id, grace: None }
@@ -75,7 +75,7 @@ pub struct Stopping {
     pub launch: Seq,
     /// Cluster time at which it was asked to end. `None` for a custom executor that still runs
     /// other tasks.
-    pub asked_at: Option<Timestamp>,
+    pub requested_at: Option<Timestamp>,
     /// Empty for a process that the log does not know: it may use anything.
     pub holds: Vec<Hold>,
 }
@@ -148,16 +148,16 @@ impl Agent {
     /// Returns the cluster time of the oldest unanswered stop request.
     #[must_use]
     pub fn stopping_since(&self) -> Option<Timestamp> {
-        self.stopping.values().filter_map(|entry| entry.asked_at).min()
+        self.stopping.values().filter_map(|entry| entry.requested_at).min()
     }
 
     /// Returns whether this process was asked to stop and has not ended.
     pub(crate) fn is_stopping(&self, process: &Process) -> bool {
-        self.stopping.get(process).is_some_and(|entry| entry.asked_at.is_some())
+        self.stopping.get(process).is_some_and(|entry| entry.requested_at.is_some())
     }
 
     /// Returns whether any process of this framework has an entry.
-    pub(super) fn has_stopping_of(&self, id: &FrameworkId) -> bool {
+    pub(super) fn has_stopping_for_framework(&self, id: &FrameworkId) -> bool {
         let prefix = [id.as_str().as_bytes(), &[0]].concat();
         self.stopping.0.as_ref().is_some_and(|table| table.starting_with(&prefix).next().is_some())
     }
@@ -186,7 +186,7 @@ impl Agent {
         }
         match self.stopping.get_mut(&process) {
             Some(known) => {
-                known.asked_at = known.asked_at.or(entry.asked_at);
+                known.requested_at = known.requested_at.or(entry.requested_at);
                 known.holds.extend(entry.holds);
             }
             None => self.stopping.0.get_or_insert_default().insert(process, Arc::new(entry)),

@@ -39,7 +39,8 @@ impl State {
                 effects.push(Effect::Notify(framework_id, Box::new(notice)));
                 effects.push(Effect::CapacityChanged(agent_id.clone()));
             }
-            effects.extend(self.confirm_end(agent_id, &Process::Executor(exit.executor.clone())));
+            effects
+                .extend(self.confirm_stopped(agent_id, &Process::Executor(exit.executor.clone())));
         }
         Ok((Response::Done, dedup_capacity_changes(effects)))
     }
@@ -55,7 +56,7 @@ impl State {
         let name = TaskName { framework_id: framework_id.clone(), task_id: task_id.clone() };
         let mut status = update.status.clone();
         status.agent_id.get_or_insert_with(|| agent_id.clone());
-        let mut effects = self.report_task(&name, |task| {
+        let mut effects = self.apply_task_report(&name, |task| {
             // A terminal state is final: delayed earlier updates do not change it.
             if !task.is_ended() || update.latest.is_terminal() {
                 task.state = update.latest;
@@ -77,15 +78,15 @@ impl State {
         let mut effects: Vec<Effect> = instructions
             .map(|to_send| Effect::Instruct(agent_id.clone(), Box::new(to_send)))
             .collect();
-        if let Some(process) = self.ended_by(agent_id, update) {
-            effects.extend(self.confirm_end(agent_id, &process));
+        if let Some(process) = self.process_ended_by(agent_id, update) {
+            effects.extend(self.confirm_stopped(agent_id, &process));
         }
         effects
     }
 
     /// Returns the stopping task whose end this update confirms, if any.
     #[must_use]
-    pub fn ended_by(&self, agent_id: &AgentId, update: &StatusUpdate) -> Option<Process> {
+    pub fn process_ended_by(&self, agent_id: &AgentId, update: &StatusUpdate) -> Option<Process> {
         let (framework_id, task_id) = (update.framework_id.clone(), update.status.task_id.clone());
         let process = Process::Task(TaskName { framework_id, task_id });
         let is_awaited = self.agent(agent_id)?.stopping.contains_key(&process);
@@ -104,7 +105,7 @@ impl State {
             task_id: task_id.clone(),
             uuid,
         });
-        let end = if let Some(shutdown) = self.framework_shutdown(agent_id, framework_id) {
+        let stop = if let Some(shutdown) = self.framework_shutdown(agent_id, framework_id) {
             Some(shutdown)
         } else if update.latest.is_terminal() {
             None
@@ -112,7 +113,7 @@ impl State {
             let (framework_id, task_id) = (framework_id.clone(), task_id.clone());
             Some(Instruction::Kill { framework_id, task_id, grace: None })
         };
-        acknowledge.into_iter().chain(end)
+        acknowledge.into_iter().chain(stop)
     }
 
     /// Forwards an acknowledgement to the agent, and completes the task if the status was terminal.
@@ -128,8 +129,8 @@ impl State {
         let Some(status) = task.status().filter(|status| status.uuid == Some(uuid)) else {
             return (Response::Done, Vec::new());
         };
-        let (agent_id, is_last) = (task.agent_id.clone(), status.state.is_terminal());
-        if is_last {
+        let (agent_id, is_terminal) = (task.agent_id.clone(), status.state.is_terminal());
+        if is_terminal {
             let name = TaskName { framework_id: framework_id.clone(), task_id: task_id.clone() };
             self.complete_task(&name);
         }
@@ -201,12 +202,12 @@ impl State {
         });
         let mut to_send: Vec<Instruction> = tasks.collect();
         to_send.extend(self.kills_for_stale_launches(agent));
-        let stopping = agent.stopping.iter().filter(|(_, entry)| entry.asked_at.is_some());
-        to_send.extend(stopping.map(|(process, _)| process.stop()));
+        let stopping = agent.stopping.iter().filter(|(_, entry)| entry.requested_at.is_some());
+        to_send.extend(stopping.map(|(process, _)| process.stop_instruction()));
         to_send.extend(agent.drain_kills());
-        for one in orphaned {
-            if !to_send.contains(&one) {
-                to_send.push(one);
+        for shutdown in orphaned {
+            if !to_send.contains(&shutdown) {
+                to_send.push(shutdown);
             }
         }
         to_send

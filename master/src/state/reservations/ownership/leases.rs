@@ -17,8 +17,8 @@ use crate::state::command::rejection::Rejection;
 use crate::state::command::{Effect, Response, level};
 use crate::state::{Moment, State};
 
-/// The warning is issued when `1 / NOTICE_PARTS` of the time to live is left.
-const NOTICE_PARTS: u32 = 5;
+/// The warning is issued when `1 / NOTICE_DIVISOR` of the time to live is left.
+const NOTICE_DIVISOR: u32 = 5;
 
 /// The lease of a reservation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,7 +69,7 @@ impl Agent {
     pub(super) fn renew_lease(&mut self, stack: &Stack, now: Timestamp) {
         if let Ok(Some(ttl)) = lease::ttl(stack) {
             let lease =
-                Lease { until: now + ttl, notice: Some(ttl / NOTICE_PARTS), is_expired: false };
+                Lease { until: now + ttl, notice: Some(ttl / NOTICE_DIVISOR), is_expired: false };
             self.ownership.leases.insert_mut(stack.clone(), lease);
         }
     }
@@ -87,7 +87,7 @@ impl Agent {
     }
 
     fn leased<'a>(&'a self, stack: &'a Stack) -> impl Iterator<Item = &'a Resource> {
-        self.resources_under(stack).filter(move |held| held.reservations == *stack)
+        self.resources_under(stack).filter(move |resource| resource.reservations == *stack)
     }
 
     /// Returns the lease steps that are due at `now`.
@@ -102,7 +102,8 @@ impl Agent {
                 let mut steps = Vec::from_iter(expires.then(|| Step::Expire(stack.clone())));
                 // Keep the whole reservation while it has a volume, which needs its CPU and memory.
                 if !self.resources_under(stack).any(Resource::is_persistent_volume) {
-                    let orders = self.leased(stack).filter_map(|held| self.release(held));
+                    let orders =
+                        self.leased(stack).filter_map(|resource| self.release_operation(resource));
                     steps.extend(orders.map(Step::Order));
                 }
                 steps

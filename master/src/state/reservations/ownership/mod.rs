@@ -60,7 +60,7 @@ impl Agent {
         let mut seen = BTreeSet::new();
         let kinds = self.base.iter().filter(move |declared| seen.insert(&declared.name));
         let volumes = self.total.volumes().filter(|volume| volume.reservations.starts_with(stack));
-        kinds.flat_map(|entry| self.total.under(stack, entry)).chain(volumes)
+        kinds.flat_map(|entry| self.total.reserved_under(stack, entry)).chain(volumes)
     }
 
     fn has_reservation(&self, stack: &Stack) -> bool {
@@ -77,7 +77,7 @@ impl Agent {
                 break;
             }
             if seen.insert(&entry.name) {
-                empty.retain(|_, stack| self.total.under(stack, entry).is_empty());
+                empty.retain(|_, stack| self.total.reserved_under(stack, entry).is_empty());
             }
         }
         for volume in self.total.volumes() {
@@ -143,13 +143,13 @@ impl Agent {
     }
 
     /// Drops the owner and lease of each reservation that taking these resources emptied.
-    fn remove_emptied(&mut self, taken: &[Resource]) {
-        self.remove_creators(taken);
+    fn remove_emptied(&mut self, consumed: &[Resource]) {
+        self.remove_creators(consumed);
         let has_entry =
             |stack: &&Stack| self.reserver(stack).is_some() || self.lease(stack).is_some();
-        let stacks = taken.iter().map(|resource| &resource.reservations);
-        let ended = self.empty_stacks(stacks.filter(has_entry));
-        for stack in &ended {
+        let stacks = consumed.iter().map(|resource| &resource.reservations);
+        let emptied = self.empty_stacks(stacks.filter(has_entry));
+        for stack in &emptied {
             self.ownership.reservers.remove_mut(stack);
             self.ownership.leases.remove_mut(stack);
         }

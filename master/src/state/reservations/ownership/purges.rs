@@ -119,15 +119,16 @@ impl Agent {
     #[must_use]
     pub fn is_in_scope(&self, scope: &Scope, resource: &Resource) -> bool {
         let Some(top) = resource.reservations.last() else { return false };
-        let has = |wanted: &Label| {
+        let has_label = |wanted: &Label| {
             let mut labels = top.labels.as_slice().iter();
-            labels.any(|own| own == wanted || (own.key == wanted.key && wanted.value.is_none()))
+            labels
+                .any(|label| label == wanted || (label.key == wanted.key && wanted.value.is_none()))
         };
         (resource.is_persistent_volume() || resource.is_dynamically_reserved())
             && match scope {
                 Scope::Role(role) => top.role == *role,
                 Scope::Framework(id) => self.owner(resource) == Some(id),
-                Scope::Labels(labels) => labels.iter().all(has),
+                Scope::Labels(labels) => labels.iter().all(has_label),
             }
     }
 
@@ -172,7 +173,7 @@ impl Agent {
     /// Removes resources from all claims.
     pub(crate) fn unclaim(&mut self, resources: &[Resource]) {
         self.change_claims(|_, claim| {
-            resources.iter().for_each(|one| claim.remaining.subtract(one))
+            resources.iter().for_each(|resource| claim.remaining.subtract(resource))
         });
     }
 
@@ -201,15 +202,15 @@ impl Agent {
     /// Returns the steps that a purge can take on this agent now.
     pub(super) fn purge_steps(&self, id: PurgeId) -> impl Iterator<Item = Step> {
         let claim = self.ownership.claims.get(&id).filter(|_| self.accepts_operations().is_ok());
-        let is_over =
+        let is_finished =
             claim.is_some_and(|it| it.remaining.is_empty() && it.last_order <= self.confirmed_seq);
         let left = claim.into_iter().flat_map(|claim| claim.remaining.iter());
         let steps = left.filter_map(|resource| match self.total.contains_one(resource) {
             true if self.skip_reason(resource).is_some() => Some(Step::Skip(resource.clone())),
-            true => self.release(resource).map(Step::Order),
+            true => self.release_operation(resource).map(Step::Order),
             false => Some(Step::ReleaseMissing(resource.clone())),
         });
-        steps.chain(is_over.then_some(Step::EndClaim(id)))
+        steps.chain(is_finished.then_some(Step::EndClaim(id)))
     }
 }
 
@@ -236,10 +237,10 @@ impl State {
         self.evict_old_purges();
         let mut kept = 0;
         let claimed = self.agents().filter_map(|agent| {
-            let (skipped, taken): (Vec<_>, Vec<_>) =
+            let (skipped, selected): (Vec<_>, Vec<_>) =
                 agent.in_scope(scope).partition(|it| agent.skip_reason(it).is_some());
             kept += skipped.len() as u64;
-            let remaining: Resources = taken.into_iter().collect();
+            let remaining: Resources = selected.into_iter().collect();
             (!remaining.is_empty()).then(|| (agent.id.clone(), remaining))
         });
         let shared = Arc::new(scope.clone());

@@ -51,20 +51,20 @@ impl Agent {
         if leases.is_empty() && claims.is_empty() {
             return 0;
         }
-        let of_purges = claims.keys().flat_map(|id| self.purge_steps(*id));
-        self.lease_steps(now, level).chain(of_purges).take(RECLAIM_STEPS_MAX).count()
+        let purge_steps = claims.keys().flat_map(|id| self.purge_steps(*id));
+        self.lease_steps(now, level).chain(purge_steps).take(RECLAIM_STEPS_MAX).count()
     }
 
     /// Returns the operation that releases the unused part of a resource, if it can be issued now.
     /// It touches only confirmed resources, so it depends on no pending order.
-    pub(super) fn release(&self, resource: &Resource) -> Option<Operation> {
+    pub(super) fn release_operation(&self, resource: &Resource) -> Option<Operation> {
         let mut idle: Resources = [resource].into_iter().collect();
         idle.subtract_all(&not_in(resource, &self.free(slice::from_ref(resource))));
-        let taken = vec![idle.iter().next()?.clone()];
+        let released = vec![idle.iter().next()?.clone()];
         let operation = if resource.is_persistent_volume() {
-            Operation::Destroy { volumes: taken }
+            Operation::Destroy { volumes: released }
         } else {
-            Operation::Unreserve { resources: taken }
+            Operation::Unreserve { resources: released }
         };
         (self.has_confirmed(&idle) && self.check(None, &operation).is_ok()).then_some(operation)
     }
@@ -97,7 +97,7 @@ struct ReclaimPass<'a> {
     now: Moment,
     agent_id: &'a AgentId,
     /// The prefix of the order ids.
-    name: &'a OperationId,
+    id_prefix: &'a OperationId,
     steps: usize,
     effects: Vec<Effect>,
     orders: Vec<ReclaimOrder>,
@@ -110,12 +110,18 @@ impl State {
         &mut self,
         now: Moment,
         agent_id: &AgentId,
-        name: &OperationId,
+        id_prefix: &OperationId,
     ) -> (Response, Vec<Effect>) {
         let Some(agent) = self.agent(agent_id) else { return (Response::Done, Vec::new()) };
         let purges: Vec<PurgeId> = agent.ownership.claims.keys().copied().collect();
-        let mut pass =
-            ReclaimPass { now, agent_id, name, steps: 0, effects: Vec::new(), orders: Vec::new() };
+        let mut pass = ReclaimPass {
+            now,
+            agent_id,
+            id_prefix,
+            steps: 0,
+            effects: Vec::new(),
+            orders: Vec::new(),
+        };
         for purge_id in [None].into_iter().chain(purges.into_iter().map(Some)) {
             let agent = self.agent(agent_id).expect("no step removes it");
             let budget = RECLAIM_STEPS_MAX - pass.steps;
@@ -164,12 +170,12 @@ impl State {
         purge_id: Option<PurgeId>,
         order: &Operation,
     ) {
-        let name = OperationId::parse(format!("{}.{}", pass.name, pass.steps))
+        let name = OperationId::parse(format!("{}.{}", pass.id_prefix, pass.steps))
             .expect("names of commands are short, and a number is added");
         let principal = purge_id.and_then(|id| self.purge(id)?.principal.clone());
-        let ordered = self.operate(pass.now, principal.as_ref(), pass.agent_id, &name, order);
+        let result = self.operate(pass.now, principal.as_ref(), pass.agent_id, &name, order);
         // Earlier orders have filled the agent's queue. A later `Reclaim` retries this step.
-        let Ok((_, effects)) = ordered else { return };
+        let Ok((_, effects)) = result else { return };
         pass.effects.extend(effects.into_iter().filter(|it| matches!(it, Effect::Order(_))));
         pass.orders.push(ReclaimOrder {
             purge_id,

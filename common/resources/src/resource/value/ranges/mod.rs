@@ -42,7 +42,7 @@ struct Chunks {
     /// Non-empty chunks, keyed by the last number in each.
     by_end: PersistentMap<u64, Vec<Range>>,
     intervals: usize,
-    numbers: u128,
+    count_numbers: u128,
 }
 
 impl Ranges {
@@ -86,8 +86,8 @@ impl Ranges {
     #[must_use]
     pub fn count(&self) -> u64 {
         let numbers = match &*self.0 {
-            Storage::Flat(list) => numbers(list),
-            Storage::Chunked(chunks) => chunks.numbers,
+            Storage::Flat(list) => count_numbers(list),
+            Storage::Chunked(chunks) => chunks.count_numbers,
         };
         u64::try_from(numbers).unwrap_or(u64::MAX)
     }
@@ -109,7 +109,7 @@ impl Ranges {
             list.push(range);
             coalesce(list)
         };
-        large.edited(small, join).unwrap_or_else(|| {
+        large.edit_chunks(small, join).unwrap_or_else(|| {
             Self::from_coalesced(coalesce(large.iter().chain(small.iter()).copied().collect()))
         })
     }
@@ -121,7 +121,7 @@ impl Ranges {
             let hit = |own: Range| (cut.begin <= own.end && own.begin <= cut.end).then_some(cut);
             subtract(list.into_iter(), hit)
         };
-        self.edited(other, cut).unwrap_or_else(|| {
+        self.edit_chunks(other, cut).unwrap_or_else(|| {
             let cuts = |own| other.overlapping(own).copied();
             Self::from_coalesced(subtract(self.iter().copied(), cuts))
         })
@@ -129,7 +129,11 @@ impl Ranges {
 
     /// Applies `edit` to the chunks around each interval of `other`. Returns `None` if `other` is
     /// so long that rebuilding the whole list is cheaper.
-    fn edited(&self, other: &Self, edit: impl Fn(Vec<Range>, Range) -> Vec<Range>) -> Option<Self> {
+    fn edit_chunks(
+        &self,
+        other: &Self,
+        edit: impl Fn(Vec<Range>, Range) -> Vec<Range>,
+    ) -> Option<Self> {
         let Storage::Chunked(chunks) = &*self.0 else { return None };
         if other.len() > chunks.intervals / CHUNK_LEN {
             return None;
@@ -167,7 +171,7 @@ impl Chunks {
             return;
         }
         self.intervals += list.len();
-        self.numbers += numbers(list);
+        self.count_numbers += count_numbers(list);
         // An even split leaves room in each chunk, so the next insert does not split again.
         for chunk in list.chunks(list.len().div_ceil(list.len().div_ceil(CHUNK_LEN))) {
             self.by_end.insert_mut(chunk[chunk.len() - 1].end, chunk.to_vec());
@@ -190,12 +194,12 @@ impl Chunks {
             self.by_end.remove_mut(end);
         }
         self.intervals -= list.len();
-        self.numbers -= numbers(&list);
+        self.count_numbers -= count_numbers(&list);
         list
     }
 }
 
-fn numbers(list: &[Range]) -> u128 {
+fn count_numbers(list: &[Range]) -> u128 {
     list.iter().map(|range| u128::from(range.end - range.begin) + 1).sum()
 }
 
@@ -219,18 +223,18 @@ fn subtract<C: IntoIterator<Item = Range>>(
     list: impl Iterator<Item = Range>,
     cuts: impl Fn(Range) -> C,
 ) -> Vec<Range> {
-    let mut left = Vec::with_capacity(list.size_hint().0);
+    let mut remaining = Vec::with_capacity(list.size_hint().0);
     for range in list {
         let mut rest = Some(range.begin);
         for cut in cuts(range) {
             if let Some(begin) = rest.filter(|begin| *begin < cut.begin) {
-                left.push(Range { begin, end: cut.begin - 1 });
+                remaining.push(Range { begin, end: cut.begin - 1 });
             }
             rest = (cut.end < range.end).then(|| cut.end + 1);
         }
-        left.extend(rest.map(|begin| Range { begin, end: range.end }));
+        remaining.extend(rest.map(|begin| Range { begin, end: range.end }));
     }
-    left
+    remaining
 }
 
 impl Default for Ranges {
@@ -293,8 +297,8 @@ impl fmt::Debug for Ranges {
 impl fmt::Display for Ranges {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("[")?;
-        for (at, range) in self.iter().enumerate() {
-            let comma = if at == 0 { "" } else { ", " };
+        for (index, range) in self.iter().enumerate() {
+            let comma = if index == 0 { "" } else { ", " };
             write!(f, "{comma}{}-{}", range.begin, range.end)?;
         }
         f.write_str("]")

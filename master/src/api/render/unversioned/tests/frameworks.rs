@@ -44,7 +44,7 @@ impl Fixture {
         launch(&mut state, 6, &framework_id);
         apply(&mut state, 7, running(&framework_id));
         let offers = Offers::from(vec![offer(&state, &framework_id)]);
-        Self { view: of(&state), offers, authorizer: Authorizer::default(), framework_id }
+        Self { view: view_of(&state), offers, authorizer: Authorizer::default(), framework_id }
     }
 
     fn context(&self) -> ReadContext<'_> {
@@ -69,7 +69,7 @@ fn frameworks(context: &ReadContext<'_>) -> Value {
 
 fn subscribe(state: &mut State, index: u64) -> FrameworkId {
     let label = v1::Label { key: "tier".to_owned(), value: Some("1".to_owned()) };
-    let given = v1::FrameworkInfo {
+    let wire_info = v1::FrameworkInfo {
         user: "bob".to_owned(),
         name: "web".to_owned(),
         roles: vec!["ads".to_owned()],
@@ -88,7 +88,7 @@ fn subscribe(state: &mut State, index: u64) -> FrameworkId {
         checkpoint: true,
         hostname: "s1".to_owned(),
         min_allocatable: BTreeMap::new(),
-        wire: given.encode_to_vec().into(),
+        wire: wire_info.encode_to_vec().into(),
     };
     let (suppressed, constraints) = (BTreeSet::new(), RawMessage::default());
     let subscription = Box::new(Subscription { info, suppressed, constraints });
@@ -165,14 +165,14 @@ pub(crate) fn many_tasks() -> [View; 3] {
         LaunchedTask { task, executor: None, refused: None }
     };
     accept(&mut state, 6, &framework_id, (0..600).map(launched).collect());
-    let begun = of(&state);
+    let after_launch = view_of(&state);
     let (agent_id, deadline) = (AgentId::parse("c-S0").unwrap(), Timestamp::from_nanos(8));
     apply(&mut state, 7, CommandKind::MarkAway { agents: vec![(agent_id.clone(), deadline)] });
     let Presence::Away(expected) = state.agent(&agent_id).unwrap().presence else { panic!("here") };
     apply(&mut state, 8, CommandKind::MarkUnreachable { agent_id, expected });
-    let unreachable = of(&state);
+    let unreachable = view_of(&state);
     apply(&mut state, 9, CommandKind::RemoveFramework { framework_id, expected: None });
-    [begun, unreachable, of(&state)]
+    [after_launch, unreachable, view_of(&state)]
 }
 
 fn accept(state: &mut State, index: u64, framework_id: &FrameworkId, tasks: Vec<LaunchedTask>) {
@@ -367,7 +367,7 @@ fn removed_framework_keeps_its_end_time_and_tasks() {
     launch(&mut state, 6, &framework_id);
     let kind = CommandKind::RemoveFramework { framework_id, expected: None };
     apply(&mut state, 7, kind);
-    let (view, offers, authorizer) = (of(&state), Offers::default(), Authorizer::default());
+    let (view, offers, authorizer) = (view_of(&state), Offers::default(), Authorizer::default());
     let viewer = Viewer::new(&authorizer, None);
     let context = ReadContext { view: &view, offers: &offers, viewer };
     assert_eq!(context.frameworks().count(), 0);

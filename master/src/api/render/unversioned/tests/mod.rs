@@ -38,17 +38,17 @@ fn reserved(form: &str) -> Resource {
 
 /// A cluster with one agent, a reservation on it, and a volume on a part of that.
 pub(crate) fn view() -> View {
-    of(&state())
+    view_of(&state())
 }
 
-fn of(state: &State) -> View {
+fn view_of(state: &State) -> View {
     View {
         state: Arc::new(state.snapshot()),
         applied: LogIndex(4),
         now: state.clock(),
         term: Term(1),
         sessions: Trie::default(),
-        returned: Trie::default(),
+        registered: Trie::default(),
         identity: MasterIdentity {
             id: MasterId(1),
             advertise: "127.0.0.1:5050".to_owned(),
@@ -165,7 +165,7 @@ fn slaves_has_every_key() {
 }
 
 #[test]
-fn revocable_resources_have_a_name_of_their_own() {
+fn revocable_resources_are_summed_separately() {
     let mut cpus = reserved(r#"{"name":"cpus","type":"SCALAR","scalar":{"value":1}}"#);
     let plain = cpus.clone();
     cpus.revocable = true;

@@ -137,10 +137,10 @@ impl Rejection {
         match self.root() {
             Self::VolumeExists { existing, .. } => vec![name(existing)],
             Self::Insufficient { blocked_by, volumes, tasks, .. } => {
-                let objects = blocked_by.iter().map(operation).chain(names(volumes));
-                objects.chain(tasks.iter().map(task)).collect()
+                let objects = blocked_by.iter().map(operation_label).chain(names(volumes));
+                objects.chain(tasks.iter().map(task_label)).collect()
             }
-            Self::VolumesInUse { tasks, .. } => tasks.iter().map(task).collect(),
+            Self::VolumesInUse { tasks, .. } => tasks.iter().map(task_label).collect(),
             Self::VolumesGuarded { volumes, .. } => names(volumes),
             Self::Framework { framework_id, .. } => vec![format!("framework {framework_id}")],
             Self::Quota { role, .. } => vec![format!("role {role}")],
@@ -254,12 +254,12 @@ impl Rejection {
                 && !it.is_indivisible()
         };
         let disk = wanted.iter().find(is_plain_disk)?;
-        let is_like = |it: &&Resource| {
+        let is_same_kind = |it: &&Resource| {
             is_plain_disk(it)
                 && it.reservations == disk.reservations
                 && it.disk_source() == disk.disk_source()
         };
-        let free = available.iter().find(is_like);
+        let free = available.iter().find(is_same_kind);
         if volumes.is_empty() && (free.is_none() || !tasks.is_empty()) {
             return None;
         }
@@ -292,12 +292,12 @@ fn reserve_command(agent_id: &AgentId, disk: &Resource, amount: Scalar) -> Optio
 }
 
 /// Formats `operation 2-1`, or just the position for an earlier operation of the same request.
-fn operation(id: &OperationId) -> String {
+fn operation_label(id: &OperationId) -> String {
     let is_position = id.as_str().contains('[');
     if is_position { id.to_string() } else { format!("operation {id}") }
 }
 
-fn task(name: &TaskName) -> String {
+fn task_label(name: &TaskName) -> String {
     format!("task {name}")
 }
 

@@ -60,7 +60,7 @@ pub struct Task {
     pub task_id: TaskId,
     /// The agent that runs the task.
     pub agent_id: AgentId,
-    kind: Arc<TaskKind>,
+    definition: Arc<TaskDefinition>,
     /// The latest state from the agent, which the framework may not have received yet.
     pub state: TaskState,
     last_status: Option<StoredStatus>,
@@ -72,7 +72,7 @@ pub struct Task {
 
 /// The fields that the instances of a service usually share.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TaskKind {
+pub struct TaskDefinition {
     /// The tasks' framework.
     pub framework_id: FrameworkId,
     /// The tasks' executor. `None` for command tasks.
@@ -111,9 +111,9 @@ struct Compact {
 }
 
 impl Deref for Task {
-    type Target = TaskKind;
-    fn deref(&self) -> &TaskKind {
-        &self.kind
+    type Target = TaskDefinition;
+    fn deref(&self) -> &TaskDefinition {
+        &self.definition
     }
 }
 
@@ -125,7 +125,7 @@ impl From<TaskRow> for Task {
         let is_prefix_stripped = rest.is_some();
         let info = rest.map(RawMessage::from).unwrap_or(row.info);
         let kill = row.kill;
-        let kind = TaskKind {
+        let kind = TaskDefinition {
             framework_id,
             executor_id,
             role,
@@ -138,7 +138,7 @@ impl From<TaskRow> for Task {
         let mut task = Self {
             task_id,
             agent_id,
-            kind: Arc::new(kind),
+            definition: Arc::new(kind),
             state: row.state,
             last_status: None,
             launch: row.launch,
@@ -254,7 +254,7 @@ impl Task {
     }
     /// Records a kill request.
     pub(crate) fn request_kill(&mut self, request: KillRequest) {
-        Arc::make_mut(&mut self.kind).kill = Some(request);
+        Arc::make_mut(&mut self.definition).kill = Some(request);
     }
     /// Changes the task's agent id. Its `TaskInfo` and last status keep the old one.
     pub(super) fn move_to(&mut self, agent_id: AgentId) {
@@ -262,10 +262,10 @@ impl Task {
     }
     /// Shares equal fields with another task, to save memory.
     pub(super) fn share_with(&mut self, sibling: &Self) {
-        if self.kind == sibling.kind {
-            return self.kind.clone_from(&sibling.kind);
+        if self.definition == sibling.definition {
+            return self.definition.clone_from(&sibling.definition);
         }
-        let own = Arc::make_mut(&mut self.kind);
+        let own = Arc::make_mut(&mut self.definition);
         share(&mut own.framework_id, &sibling.framework_id);
         share(&mut own.resources, &sibling.resources);
         share(&mut own.info, &sibling.info);

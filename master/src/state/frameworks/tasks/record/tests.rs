@@ -101,7 +101,7 @@ proptest! {
     ) {
         let [first, mut second] = ids.map(|(own, agent)| Task::from(row(&name, &own, &agent)));
         second.share_with(&first);
-        prop_assert!(Arc::ptr_eq(&first.kind, &second.kind));
+        prop_assert!(Arc::ptr_eq(&first.definition, &second.definition));
         prop_assert_eq!(second.boxed_status(), None);
     }
 }
