@@ -89,7 +89,7 @@ fn framework(number: usize) -> Vec<String> {
 fn run_seed(seed: u64) {
     let mut random = StdRng::seed_from_u64(seed);
     let mut runner = Runner::new();
-    for line in setup_lines().iter().map(String::as_str).chain(["office 2", "commit"]) {
+    for line in setup_lines().iter().map(String::as_str).chain(["lead 2", "commit"]) {
         runner.line(line);
     }
     let agents: Vec<Vec<String>> = (0..AGENTS).map(|number| agent(number, &mut random)).collect();

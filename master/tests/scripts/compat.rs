@@ -14,7 +14,7 @@ use resources::types::time::Timestamp;
 /// The basic commands, in the notation of the state scripts.
 const COMMANDS: [&str; 10] = [
     "form c",
-    "office 1 127.0.0.1:5050 2",
+    "lead 1 127.0.0.1:5050 2",
     "register w1 declares=cpus:4;ports:[1-9,20-30];disk:100%mount:/m1;disk:50@=eng",
     "reserve c-S0 2-1 cpus:2@ads~ops;disk:10@=eng@eng/web~ops as=ops",
     "create c-S0 2-2 disk:10@=eng@eng/web~ops#v1",
@@ -234,7 +234,7 @@ const MEMBERS: [&str; 7] = [
 #[test]
 fn members_of_version_1() {
     check_commands("command-members-1", MEMBERS.iter());
-    let setup = ["form c", "office 1 h1:5050 2", "raise 6"];
+    let setup = ["form c", "lead 1 h1:5050 2", "raise 6"];
     check_snapshot("snapshot-1-members.msgpack", &[&setup[..], &MEMBERS].concat());
 }
 

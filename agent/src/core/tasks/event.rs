@@ -222,7 +222,7 @@ impl fmt::Display for RunnerAction {
             }
             Self::ShutDown(name) => write!(f, "shut down {name}"),
             Self::Destroy(name) => write!(f, "destroy {name}"),
-            Self::ExecutorCommand(name, command) => write!(f, "tell {name}: {command}"),
+            Self::ExecutorCommand(name, command) => write!(f, "notify {name}: {command}"),
             Self::Retired => f.write_str("retired"),
         }
     }
@@ -264,7 +264,11 @@ impl fmt::Display for TaskWrite {
                     f.write_str(" delivered")?;
                 }
                 let waiting: Vec<&str> = row.queue.iter().map(|s| s.state.as_str()).collect();
-                if waiting.is_empty() { Ok(()) } else { write!(f, " to say {}", waiting.join(",")) }
+                if waiting.is_empty() {
+                    Ok(())
+                } else {
+                    write!(f, " unacked {}", waiting.join(","))
+                }
             }
         }
     }

@@ -39,7 +39,7 @@ impl fmt::Display for Action {
             Self::AnswerExplain(request_id, Err(failure)) => {
                 write!(f, "answer {request_id} {failure}")
             }
-            Self::SendEvent(stream_id, event) => write!(f, "say {stream_id} {event}"),
+            Self::SendEvent(stream_id, event) => write!(f, "event {stream_id} {event}"),
             Self::EndStream(stream_id) => write!(f, "end {stream_id}"),
         }
     }
@@ -137,7 +137,7 @@ impl fmt::Display for Proposal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::FormCluster => f.write_str("form-cluster"),
-            Self::AnnounceLeader => f.write_str("take-office"),
+            Self::AnnounceLeader => f.write_str("announce-leader"),
             Self::Register { registration, .. } => write!(
                 f,
                 "register-agent {} boot {} applied {}",

@@ -163,7 +163,7 @@ impl RequestError {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum ProposeFailure {
     /// Nothing was proposed: another master leads.
-    #[error("this master does not lead")]
+    #[error("this master is not the leader")]
     NotLeader,
     /// Nothing was proposed: no leader, or no quorum.
     #[error("no leader elected")]

@@ -56,7 +56,7 @@ pub enum Consistency {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum ReadFailure {
     /// Another master leads.
-    #[error("this master does not lead")]
+    #[error("this master is not the leader")]
     NotLeader,
     /// No leader, or no quorum.
     #[error("no leader elected")]

@@ -15,7 +15,7 @@ impl fmt::Display for CommandKind {
         match self {
             Self::FormCluster { cluster_id } => write!(f, "form-cluster {cluster_id}"),
             Self::AnnounceLeader { master_id, advertise, term } => {
-                write!(f, "take-office master {master_id} at {advertise} term {term}")
+                write!(f, "announce-leader master {master_id} at {advertise} term {term}")
             }
             Self::RegisterAgent(registration) => {
                 write!(

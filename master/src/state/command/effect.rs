@@ -50,7 +50,7 @@ impl fmt::Display for Effect {
             Self::Acknowledge(agent_id, upto) => write!(f, "acknowledge {agent_id} upto {upto}"),
             Self::Resync(agent_id) => write!(f, "resync {agent_id}"),
             Self::Instruct(agent_id, instruction) => write!(f, "instruct {agent_id} {instruction}"),
-            Self::Notify(framework_id, notice) => write!(f, "tell {framework_id} {notice}"),
+            Self::Notify(framework_id, notice) => write!(f, "notify {framework_id} {notice}"),
             Self::CapacityChanged(agent_id) => write!(f, "capacity of {agent_id} changed"),
             Self::Change(change) => change.fmt(f),
         }
@@ -189,7 +189,7 @@ impl fmt::Display for Change {
             }
             Self::WeightsUpdated(roles) => write!(f, "weight of {} updated", names(roles)),
             Self::AclsReplaced => f.write_str("access control lists replaced"),
-            Self::GuardUpdated(role) => write!(f, "owner guard of {role} updated"),
+            Self::GuardUpdated(role) => write!(f, "role guard of {role} updated"),
             Self::SafeguardChanged(change) => write!(f, "{change} on {}", change.agent_id),
             Self::LeaseExpiring(warning) => {
                 let (id, LeaseWarning { agent_id, left, .. }) =

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! state COMMAND…                     applies a state-script command and drops its effects
-//! office TERM · lost                 this master gains or loses leadership
+//! lead TERM · lost                   this master gains or loses leadership
 //! call C AGENT VERB LIST [as=PRINCIPAL] [key=KEY] [if=AGENT:VERSION]
 //! rule C quota … (or weigh, maintain, down, up) [as=PRINCIPAL] [key=KEY]
 //! transact C AGENT VERB LIST | AGENT VERB LIST … [key=KEY] · wait W OP
@@ -126,7 +126,7 @@ impl Runner {
         let seq = |at: usize| Seq(line.words[at].parse().unwrap());
         let from_agent = |message| Event::AgentMessage { session_id: session_id(), message };
         match line.words[0] {
-            "office" => {
+            "lead" => {
                 self.term = Term(line.words[1].parse().unwrap());
                 self.operations = 0;
                 Event::BecameLeader { term: self.term, wall: self.now }

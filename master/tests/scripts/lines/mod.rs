@@ -2,7 +2,7 @@
 //! arguments.
 //!
 //! ```text
-//! form CLUSTER                       office MASTER ADDRESS TERM
+//! form CLUSTER                       lead MASTER ADDRESS TERM
 //! register WORKDIR declares=LIST [boot=N] [id=AGENT] [host=NAME] [applied=SEQ] [holds=LIST]
 //!     [settled=SEQ:OP[!reason],…] [fence=CLUSTER/INCARNATION/TERM]
 //!     [tasks=FRAMEWORK/TASK:STATE,…] [executors=FRAMEWORK/EXECUTOR,…]
@@ -206,7 +206,7 @@ fn kind(line: &Line<'_>) -> CommandKind {
     let agent_id = || AgentId::parse(word(1)).unwrap();
     match word(0) {
         "form" => CommandKind::FormCluster { cluster_id: ClusterId::parse(word(1)).unwrap() },
-        "office" => CommandKind::AnnounceLeader {
+        "lead" => CommandKind::AnnounceLeader {
             master_id: MasterId(word(1).parse().unwrap()),
             advertise: word(2).to_owned(),
             term: Term(word(3).parse().unwrap()),
