@@ -1,6 +1,6 @@
-//! F04: after a failover, agents, frameworks and status updates arrive in any order, some of them
-//! twice. In every order, the leader must end with nothing lost, nothing duplicated and no alarm. A
-//! failure prints its seed.
+//! Field report F04: after a failover, agents, frameworks and status updates arrive in any order,
+//! some of them twice. In every order, the leader must end with nothing lost, nothing duplicated
+//! and no alarm. A failure prints its seed.
 
 use std::collections::BTreeSet;
 

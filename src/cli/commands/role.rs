@@ -14,7 +14,7 @@ use crate::exit::Failure;
 /// The subcommands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// List roles that have a framework, reservation or allocation, and their ancestors
+    /// List the roles in use or configured, and their ancestors (or the masters' --roles, if set)
     #[command(after_help = "Example: holdfast role list")]
     List(ListFlags),
     /// Offer a role's reservations and volumes only to frameworks of the principal that made them

@@ -1,5 +1,6 @@
-//! V17: a volume whose directory is missing is reported as unavailable by the master and the agent
-//! until the directory is back. It can only be destroyed with `force`. No restart is needed.
+//! Field report V17: a volume whose directory is missing is reported as unavailable by the master
+//! and the agent until the directory is back. It can only be destroyed with `force`. No restart is
+//! needed.
 
 use std::fs;
 

@@ -1,5 +1,5 @@
-//! U02: error responses are actionable. The JSON form names the object, the requested and available
-//! resources, any blockers, and a next step. The plain form keeps Mesos' message.
+//! Field report U02: error responses are actionable. The JSON form names the object, the requested
+//! and available resources, any blockers, and a next step. The plain form keeps Mesos' message.
 
 use reqwest::Method;
 use serde_json::{Value, json};

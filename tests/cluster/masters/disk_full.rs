@@ -1,5 +1,6 @@
-//! L14: every master's disk is full. Reads are served, calls that free resources use the disk
-//! reserve, and other calls get 507. The cluster recovers automatically once there is space.
+//! Field report L14: every master's disk is full. Reads are served, calls that free resources use
+//! the disk reserve, and other calls get 507. The cluster recovers automatically once there is
+//! space.
 
 use std::fs;
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! L13: one byte of a follower's state is corrupted. The masters' digest comparison detects it, and
-//! only that follower is rebuilt.
+//! Field report L13: one byte of a follower's state is corrupted. The masters' digest comparison
+//! detects it, and only that follower is rebuilt.
 
 use std::collections::BTreeSet;
 use std::fs;

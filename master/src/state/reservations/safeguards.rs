@@ -1,4 +1,4 @@
-//! Volume protection and the trash (see docs/http-api.md). A protected volume cannot be destroyed.
+//! Volume protection and the trash (see docs/volumes.md). A protected volume cannot be destroyed.
 //! A trashed volume cannot be used, but keeps its data and can be restored until its deadline, when
 //! the leader proposes `EmptyTrash`.
 
