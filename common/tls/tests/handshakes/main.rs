@@ -10,7 +10,7 @@ use tls::{ClientAuth, Files, Stream, Tls, reason};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
+const PAUSE: Duration = Duration::from_millis(20);
 
 fn files(pair: Option<&CertPair>, ca: Option<&Authority>) -> Files {
     Files {
@@ -121,7 +121,7 @@ async fn reload_affects_only_new_connections() {
     assert_eq!(own_ca.issue(dir.path(), "server", Validity::Valid), expired);
     let connecting = TcpStream::connect(listener.local_addr().unwrap());
     while outcome(&server, &client).await != "welcome" {
-        tokio::time::sleep(POLL_INTERVAL).await;
+        tokio::time::sleep(PAUSE).await;
     }
     let (accepted, connected) = tokio::join!(listener.accept(), connecting);
     let (accepted, peer) = accepted.unwrap();
@@ -137,7 +137,7 @@ async fn reload_affects_only_new_connections() {
     assert_eq!(outcome(&server, &client).await, "welcome");
     std::fs::copy(&next.cert, &expired.cert).unwrap();
     while outcome(&server, &client).await == "welcome" {
-        tokio::time::sleep(POLL_INTERVAL).await;
+        tokio::time::sleep(PAUSE).await;
     }
     accepted.write_all(b"still here").await.unwrap();
     drop(accepted);
