@@ -1,6 +1,9 @@
 //! A streaming serializer that writes a message field by field, as protobuf or JSON, without
 //! building it first. If the caller writes fields in number order, the output equals that of prost
 //! and of the `json` module. `convert::render` uses it.
+//!
+//! Building the messages first makes `/state` 1.6 times and GET_STATE nearly 3 times as slow
+//! (`holdfast bench agents --count 5000 --reservations 0 --tasks 20`).
 
 use std::collections::BTreeMap;
 

@@ -2,6 +2,9 @@
 //! They take microseconds and wait only for the log, so they run on the leader's runtime. Reads,
 //! streams, large bodies and malformed calls use the general runtime. A misclassified request is
 //! slower but gets the same response.
+//!
+//! Without it the masters use a fifth more CPU time per RESERVE
+//! (`holdfast bench reserve --clients 512`).
 
 use axum::response::Response;
 use http::header::{CONTENT_LENGTH, EXPECT};
