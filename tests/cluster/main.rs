@@ -5,6 +5,9 @@
 //! - `agents/`: agent identity, volumes and tasks
 //! - `api/`: the HTTP API, security and `zk://`
 //! - `cli/`: the command line, drills and benchmarks
+//! - `containers/`: isolation, images, the fetcher and exec
+//! - `services/`: stateful services
+//! - `volumes/`: usage, hard sizes, backup and moves
 //! - `masters/`: consensus, membership, backup and recovery
 //! - `field_reports/`: regression tests for the problems in `tests/field-reports.md`
 #![expect(clippy::unwrap_used, reason = "a failed unwrap fails the test")]
@@ -12,6 +15,9 @@
 mod agents;
 mod api;
 mod cli;
+mod containers;
 mod field_reports;
 mod masters;
+mod services;
 mod support;
+mod volumes;

@@ -3,8 +3,16 @@
 //!
 //! - `runner/`: the agent's side, which starts, recovers and monitors supervisors
 //! - `supervisor/`: the supervisor process
-//!
-//! Tasks are separated by user and file permissions only; there are no cgroups or images.
+//! - `isolation/`: cgroups, mounts and the container runtime
+//! - `image/`: pulls, caches and collects images
+//! - `fetch/`: downloads and extracts a task's URIs
+//! - `logs/`: rotates `stdout` and `stderr`
+//! - `nested/`: additional processes inside a running task
 
+pub(crate) mod fetch;
+pub(crate) mod image;
+pub(crate) mod isolation;
+pub(crate) mod logs;
+pub(crate) mod nested;
 pub(crate) mod runner;
 pub(crate) mod supervisor;

@@ -1,0 +1,1 @@
+//! Downloads and extracts the URIs of a task.

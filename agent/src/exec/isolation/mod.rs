@@ -1,0 +1,1 @@
+//! Cgroups, mounts and the container runtime.

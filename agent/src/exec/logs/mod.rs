@@ -1,0 +1,1 @@
+//! Rotates `stdout` and `stderr`.

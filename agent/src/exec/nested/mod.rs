@@ -1,0 +1,1 @@
+//! Additional processes inside a running task.

@@ -1,0 +1,1 @@
+//! Tests: nested containers and attach.

@@ -1,0 +1,1 @@
+//! Tests: downloads and archives.

@@ -1,0 +1,1 @@
+//! Tests: pulling, caching and collecting images.

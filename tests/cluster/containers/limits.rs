@@ -1,0 +1,1 @@
+//! Tests: memory, CPU and disk limits.

@@ -1,0 +1,1 @@
+//! Tests: volumes as mounts.

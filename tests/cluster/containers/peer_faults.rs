@@ -1,0 +1,1 @@
+//! Tests: known faults of similar systems.

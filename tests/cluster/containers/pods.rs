@@ -1,0 +1,1 @@
+//! Tests: task groups with shared volumes.

@@ -1,0 +1,1 @@
+//! Tests: locally built images in a loopback registry.

@@ -1,0 +1,1 @@
+//! Tests: containers under runc.

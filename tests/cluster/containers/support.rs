@@ -1,0 +1,1 @@
+//! Tests: isolated agents and their tasks.

@@ -1,0 +1,1 @@
+//! Tests: `holdfast service`.

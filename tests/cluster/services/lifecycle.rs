@@ -1,0 +1,1 @@
+//! Tests: placement, restarts, rolling updates and deletion.

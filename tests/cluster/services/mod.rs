@@ -1,0 +1,11 @@
+//! End-to-end tests of services.
+//!
+//! - `lifecycle.rs`: placement, restarts, rolling updates and deletion
+//! - `cli.rs`: `holdfast service`
+//! - `bad_input.rs`: invalid definitions
+//! - `examples.rs`: the files in `examples/`
+
+mod bad_input;
+mod cli;
+mod examples;
+mod lifecycle;

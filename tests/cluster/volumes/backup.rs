@@ -1,0 +1,1 @@
+//! Tests: export and import.

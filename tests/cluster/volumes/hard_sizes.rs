@@ -1,0 +1,1 @@
+//! Tests: volumes on ext4 images.

@@ -1,0 +1,13 @@
+//! End-to-end tests of volumes in daily use.
+//!
+//! - `usage.rs`: bytes and inodes in use
+//! - `hard_sizes.rs`: volumes on ext4 images
+//! - `naming.rs`: how commands name volumes and reservations
+//! - `backup.rs`: export and import
+//! - `moves.rs`: moves between agents
+
+mod backup;
+mod hard_sizes;
+mod moves;
+mod naming;
+mod usage;

@@ -1,0 +1,1 @@
+//! Tests: moves between agents.

@@ -1,0 +1,1 @@
+//! Tests: how commands name volumes and reservations.

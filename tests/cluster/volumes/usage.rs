@@ -1,0 +1,1 @@
+//! Tests: bytes and inodes in use.
