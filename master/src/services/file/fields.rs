@@ -1,0 +1,219 @@
+//! Typed access to the tree. Every error names the line, the key and what was expected.
+
+use super::tree::{Entry, Node, Value};
+use super::{InvalidFile, quote};
+
+/// Keys of Kubernetes, Compose and Marathon in lowercase, with the key that replaces each here.
+const SYNONYMS: [(&str, &str); 25] = [
+    ("args", "command"),
+    ("cmd", "command"),
+    ("constraints", "placement"),
+    ("consecutivefailures", "failures"),
+    ("container", "image"),
+    ("containerpath", "path"),
+    ("cores", "cpus"),
+    ("count", "instances"),
+    ("entrypoint", "command"),
+    ("environment", "env"),
+    ("exec", "command"),
+    ("fetch", "uris"),
+    ("id", "name"),
+    ("livenessprobe", "health"),
+    ("memory", "mem"),
+    ("mount", "path"),
+    ("mountpath", "path"),
+    ("nodeselector", "placement"),
+    ("ram", "mem"),
+    ("readinessprobe", "health"),
+    ("replicas", "instances"),
+    ("retries", "failures"),
+    ("storage", "size"),
+    ("uri", "value"),
+    ("url", "value"),
+];
+
+/// Keys that are often indented wrongly, with the place where they belong.
+const PLACES: [(&[&str], &str); 5] = [
+    (&["cpus", "mem", "disk", "gpus"], "under resources"),
+    (&["tcp", "http", "interval", "timeout", "grace", "failures"], "under health"),
+    (&["spread", "attributes"], "under placement"),
+    (&["size"], "in an entry of volumes"),
+    (&super::read::KEYS, "at the top level"),
+];
+
+/// A value with the key under which it was found.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Field<'a> {
+    pub(super) key: &'a str,
+    pub(super) node: &'a Node,
+}
+
+impl<'a> Field<'a> {
+    pub(super) fn error(self, message: impl std::fmt::Display) -> InvalidFile {
+        InvalidFile::at(self.node.line, format!("{}: {message}", self.key))
+    }
+
+    fn mismatch(self, expected: &str) -> InvalidFile {
+        let found = match &self.node.value {
+            Value::Null => "nothing".to_owned(),
+            Value::Text(text) => quote(text),
+            Value::List(_) => "a list".to_owned(),
+            Value::Map(_) => "a mapping".to_owned(),
+        };
+        self.error(format!("expected {expected}, found {found}"))
+    }
+
+    pub(super) fn is_map(self) -> bool {
+        matches!(self.node.value, Value::Map(_))
+    }
+
+    /// Returns a scalar exactly as it was written. `expected` describes it for the error.
+    pub(super) fn raw_text(self, expected: &str) -> Result<&'a str, InvalidFile> {
+        match &self.node.value {
+            Value::Text(text) if text.contains('\0') => Err(self.error("contains a NUL character")),
+            Value::Text(text) => Ok(text),
+            Value::Null | Value::List(_) | Value::Map(_) => Err(self.mismatch(expected)),
+        }
+    }
+
+    /// Returns a scalar that is not blank, without surrounding white space.
+    pub(super) fn text(self, expected: &str) -> Result<&'a str, InvalidFile> {
+        match self.raw_text(expected)?.trim() {
+            "" => Err(self.mismatch(expected)),
+            text => Ok(text),
+        }
+    }
+
+    /// Converts a scalar with `parse`.
+    pub(super) fn parse<T>(
+        self,
+        expected: &str,
+        parse: impl FnOnce(&str) -> Result<T, String>,
+    ) -> Result<T, InvalidFile> {
+        parse(self.text(expected)?).map_err(|message| self.error(message))
+    }
+
+    pub(super) fn flag(self) -> Result<bool, InvalidFile> {
+        let expected = "true or false";
+        match self.text(expected)?.to_ascii_lowercase().as_str() {
+            "true" | "yes" | "on" => Ok(true),
+            "false" | "no" | "off" => Ok(false),
+            _ => Err(self.mismatch(expected)),
+        }
+    }
+
+    pub(super) fn count(self, max: u32) -> Result<u32, InvalidFile> {
+        let expected = format!("a whole number from 0 to {max}");
+        let text = self.text(&expected)?;
+        let count = text.strip_suffix(".0").unwrap_or(text).parse().ok();
+        count.filter(|count| *count <= max).ok_or_else(|| self.mismatch(&expected))
+    }
+
+    /// Returns the items of a list of at most `max`.
+    pub(super) fn list(self, example: &str, max: usize) -> Result<Vec<Self>, InvalidFile> {
+        match &self.node.value {
+            Value::List(nodes) if nodes.len() > max => {
+                Err(self.error(format!("{} entries exceed the limit of {max}", nodes.len())))
+            }
+            Value::List(nodes) => Ok(nodes.iter().map(|node| Self { node, ..self }).collect()),
+            Value::Null | Value::Text(_) | Value::Map(_) => {
+                Err(self.mismatch(&format!("a list such as {example}")))
+            }
+        }
+    }
+
+    fn raw_entries(self, example: &str) -> Result<&'a [Entry], InvalidFile> {
+        match &self.node.value {
+            Value::Map(entries) => Ok(entries),
+            Value::Null | Value::Text(_) | Value::List(_) => {
+                Err(self.mismatch(&format!("a mapping such as {example}")))
+            }
+        }
+    }
+
+    /// Returns the entries of a mapping whose keys the user chooses.
+    pub(super) fn entries(self, example: &str) -> Result<Vec<Self>, InvalidFile> {
+        let entries = self.raw_entries(example)?.iter();
+        Ok(entries.map(|entry| Self { key: &entry.key, node: &entry.node }).collect())
+    }
+
+    /// Returns a mapping that has no keys other than `keys`.
+    pub(super) fn fields(self, example: &str, keys: &[&str]) -> Result<Fields<'a>, InvalidFile> {
+        let entries = self.raw_entries(example)?;
+        match entries.iter().find(|entry| !keys.contains(&entry.key.as_str())) {
+            None => Ok(Fields { parent: self, entries }),
+            Some(Entry { key, line, .. }) => {
+                let (parent, hint) = (self.key, key_hint(key, keys));
+                Err(InvalidFile::at(
+                    *line,
+                    format!("unknown key {} in {parent}; {hint}", quote(key)),
+                ))
+            }
+        }
+    }
+}
+
+/// A mapping with fixed keys. A key whose value is null counts as absent.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Fields<'a> {
+    parent: Field<'a>,
+    entries: &'a [Entry],
+}
+
+impl<'a> Fields<'a> {
+    pub(super) fn get(self, key: &str) -> Option<Field<'a>> {
+        let entry = self.entries.iter().find(|entry| entry.key == key)?;
+        let is_null = matches!(entry.node.value, Value::Null);
+        (!is_null).then_some(Field { key: &entry.key, node: &entry.node })
+    }
+
+    pub(super) fn optional<T>(
+        self,
+        key: &str,
+        read: impl FnOnce(Field<'a>) -> Result<T, InvalidFile>,
+    ) -> Result<Option<T>, InvalidFile> {
+        self.get(key).map(read).transpose()
+    }
+
+    pub(super) fn required(self, key: &str, example: &str) -> Result<Field<'a>, InvalidFile> {
+        self.get(key).ok_or_else(|| {
+            let Field { key: parent, node } = self.parent;
+            let empty = self.entries.iter().find(|entry| entry.key == key);
+            let message = format!("{parent} has no {key}; add, for example, `{key}: {example}`");
+            InvalidFile::at(empty.map_or(node.line, |entry| entry.line), message)
+        })
+    }
+}
+
+/// Returns the word of `known` that `word` most likely misspells.
+pub(super) fn closest<'a>(word: &str, known: &[&'a str]) -> Option<&'a str> {
+    let word = word.to_lowercase();
+    let distance = |known: &str| strsim::damerau_levenshtein(&word, known);
+    let is_close = |known: &&str| {
+        let extends = known.len() > 2 && word.starts_with(known);
+        extends || distance(known) <= (known.len() / 3).max(1)
+    };
+    known.iter().copied().filter(is_close).min_by_key(|known| distance(known))
+}
+
+/// Guesses what an unknown key was meant to be.
+fn key_hint(key: &str, known: &[&str]) -> String {
+    if key.starts_with(|c: char| c.is_ascii_digit()) {
+        return "a comma starts the next key, so write decimals with a point, as in 1.5".to_owned();
+    }
+    if let Some((name, value)) = key.split_once([':', '=']) {
+        return format!("did you mean `{}: {}`?", name.trim(), value.trim());
+    }
+    if key.starts_with(char::is_whitespace) {
+        return "indent with plain spaces".to_owned();
+    }
+    if let Some((_, place)) = PLACES.iter().find(|(keys, _)| keys.contains(&key)) {
+        return format!("it belongs {place}");
+    }
+    let plain = key.to_lowercase().replace(['_', '-'], "");
+    let synonym = SYNONYMS.iter().find(|(other, ours)| *other == plain && known.contains(ours));
+    match synonym.map(|(_, ours)| *ours).or_else(|| closest(key, known)) {
+        Some(meant) => format!("did you mean '{meant}'?"),
+        None => format!("expected one of {}", known.join(", ")),
+    }
+}

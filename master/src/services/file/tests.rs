@@ -1,0 +1,190 @@
+//! Tests of the service file.
+
+use proptest::prelude::*;
+use serde_json::json;
+
+use super::*;
+
+const CACHE: &str = "\
+name: cache
+role: db
+instances: 2
+user: nobody  # a comment
+command: exec redis-server --port $PORT_MAIN --dir data
+resources: {cpus: 0.5, mem: 256MiB}
+ports: [main]
+volumes: [{name: data, path: data, size: 1GiB}]
+health: {tcp: main}
+placement: {spread: agent}
+";
+
+const EVERY_KEY: &str = "\
+name: web
+role: a/b
+image: nginx:1
+env: {ZIP: 007, VERSION: &v 1.10, COPY: *v, DEBUG: no, EMPTY: '', FACE: \"\\ud83d\\ude00\"}
+uris:
+  - https://example.com/a.tar.gz
+  - {value: /opt/b, executable: yes, extract: false, cache: true, output_file: c}
+resources: {cpus: 250m, mem: 1.5 GB, disk: 100, gpus: 1, custom: {fpga: 2}}
+ports: [http, admin]
+volumes:
+  - {name: data, size: 512KiB}
+  - {name: logs, path: /var/./log/, size: 2T}
+health:
+  http: {port: admin}
+  interval: 500ms
+  timeout: 2 seconds
+  grace: 5m
+  failures: 3
+placement: {spread: rack, attributes: {zone: 1}}
+wait_for_peers: true
+stop_grace: 0
+";
+
+#[test]
+fn example_is_read() {
+    let expected = json!({
+        "name": "cache", "role": "db", "instances": 2, "user": "nobody",
+        "command": "exec redis-server --port $PORT_MAIN --dir data",
+        "resources": {"cpus": 0.5, "mem": "256MiB"}, "ports": ["main"],
+        "volumes": [{"name": "data", "path": "data", "size": "1GiB"}],
+        "health": {"tcp": "main"}, "placement": {"spread": "agent"},
+    });
+    let definition = parse(CACHE).unwrap();
+    assert_eq!(definition.volumes[0].size.milli(), 1_024_000);
+    assert_eq!(render(&definition), expected);
+}
+
+#[test]
+fn every_key_is_read() {
+    let expected = json!({
+        "name": "web", "role": "a/b", "instances": 1, "image": "nginx:1",
+        "env": {"ZIP": "007", "VERSION": "1.10", "COPY": "1.10", "DEBUG": "no", "EMPTY": "",
+            "FACE": "😀"},
+        "uris": [
+            {"value": "https://example.com/a.tar.gz", "executable": false, "extract": true,
+                "cache": false},
+            {"value": "/opt/b", "executable": true, "extract": false, "cache": true,
+                "output_file": "c"},
+        ],
+        "resources": {"cpus": 0.25, "mem": "1536MiB", "disk": "100MiB", "gpus": 1,
+            "custom": {"fpga": 2}},
+        "ports": ["http", "admin"],
+        "volumes": [{"name": "data", "path": "data", "size": "0.5MiB"},
+            {"name": "logs", "path": "/var/log", "size": "2048GiB"}],
+        "health": {"http": {"port": "admin", "path": "/"}, "interval": "500ms", "timeout": "2s",
+            "grace": "300s", "failures": 3},
+        "placement": {"spread": "rack", "attributes": {"zone": "1"}},
+        "wait_for_peers": true, "stop_grace": "0s",
+    });
+    assert_eq!(render(&parse(EVERY_KEY).unwrap()), expected);
+}
+
+#[test]
+fn other_spellings_give_the_same_definition() {
+    let script = CACHE.replace("command: exec", "command: |\n  cd .\n  exec");
+    for text in [CACHE, EVERY_KEY, &script] {
+        let definition = parse(text).unwrap();
+        let json = render(&definition);
+        for variant in [
+            format!("\u{feff}{text}"),
+            text.replace('\n', "\r\n"),
+            format!("---\n{text}---\n"),
+            json.to_string(),
+            format!("\u{feff}{json:#}").replace("\n  ", "\r\n\t"),
+        ] {
+            assert_eq!(parse(&variant).as_ref(), Ok(&definition), "{variant}");
+        }
+    }
+}
+
+#[test]
+fn sizes_are_binary_in_every_spelling() {
+    for text in ["1GiB", "1 GiB", "1Gi", "1G", "1gb", "1024", "1024m", "1048576KB", "1.024e3MiB"] {
+        assert_eq!(units::size(text).map(|size| size.milli()), Ok(1_024_000), "{text}");
+    }
+}
+
+/// Text of `CACHE`, its replacement, the line of the error, and a part of its message.
+const MISTAKES: [(&str, &str, usize, &str); 39] = [
+    ("instances", "instnaces", 3, "'instnaces' in the service; did you mean 'instances'?"),
+    ("instances", "replicas", 3, "did you mean 'instances'?"),
+    ("health", "healthCheck", 9, "did you mean 'health'?"),
+    ("user", "zzz", 4, "expected one of name, role,"),
+    ("user: nobody", "mem: 1GiB", 4, "it belongs under resources"),
+    ("mem:", "memory:", 6, "unknown key 'memory' in resources; did you mean 'mem'?"),
+    ("cpus: 0.5", "cpu: 0.5", 6, "did you mean 'cpus'?"),
+    ("cpus: 0.5", "cpus:0.5", 6, "did you mean `cpus: 0.5`?"),
+    ("0.5", "1,5", 6, "write decimals with a point"),
+    ("0.5", "50%", 6, "did you mean 0.5?"),
+    ("0.5", "1GiB", 6, "cpus: unknown unit 'GiB'"),
+    ("0.5", "-1", 6, "must be more than zero"),
+    ("0.5", "1e99", 6, "above the largest amount"),
+    ("256MiB", "256MiBs", 6, "mem: unknown unit 'MiBs'; did you mean 256MiB?"),
+    ("256MiB", "256XB", 6, "use KiB, MiB, GiB or TiB"),
+    ("256MiB", "268435456", 6, "needs a unit; did you mean 256MiB?"),
+    ("1GiB", "1", 8, "needs a unit; did you mean 1GiB or 1MiB?"),
+    ("1GiB", "'1,5GiB'", 8, "contains a comma"),
+    ("user: nobody", "role: x", 4, "the key 'role' is already on line 2"),
+    ("[main]", "\n- main\n- main", 9, "a port named 'main' is already on line 8"),
+    ("1GiB}", "1GiB},\n  {name: data, size: 1G}", 9, "named 'data' is already on line 8"),
+    ("1GiB}", "1GiB}, {name: b, path: ./data/, size: 1G}", 8, "overlaps the path of the volume"),
+    ("path: data", "path: ../data", 8, "without '..'"),
+    ("path: data", "path: /data", 8, "only with an image"),
+    (", size: 1GiB", "", 8, "a volume has no size"),
+    ("[main]", "[6379]", 7, "use $PORT_MAIN"),
+    ("[main]", "main", 7, "expected a list such as [main], found 'main'"),
+    ("tcp: main", "tcp: mian", 9, "no port is named 'mian'; did you mean 'main'?"),
+    ("tcp: main", "tcp: main, command: x", 9, "exactly one of"),
+    ("tcp: main", "tcp: main, interval: 5", 9, "did you mean 5s?"),
+    ("cache", "My Cache", 1, "did you mean 'my-cache'?"),
+    ("role: db", "role:", 2, "the service has no role"),
+    ("instances: 2", "instances: -2", 3, "a whole number from 0 to 10000"),
+    ("user: nobody", "env: {PORT_MAIN: 1}", 4, "Holdfast sets this variable"),
+    ("user: nobody", "env: [A=b]", 4, "expected a mapping such as {NAME: value}"),
+    ("exec redis-server", "echo a: b", 5, "write `command: |`"),
+    ("exec redis-server", "! redis-server", 5, "in quotes"),
+    ("spread: agent", "spread: agents", 10, "did you mean 'agent'?"),
+    ("agent}\n", "agent}\n---\nname: b\n", 12, "a second document"),
+];
+
+#[test]
+fn mistakes_are_refused_with_their_line_and_a_hint() {
+    let wrong = MISTAKES.iter().filter_map(|(from, to, line, part)| {
+        match parse(&CACHE.replacen(from, to, 1)) {
+            Err(error) if error.line == Some(*line) && error.message.contains(part) => None,
+            other => Some(format!("{to:?}: {other:?}")),
+        }
+    });
+    assert_eq!(wrong.collect::<Vec<_>>(), [""; 0]);
+}
+
+#[test]
+fn size_depth_and_aliases_are_limited() {
+    let level = |n: usize| format!("a{}: &a{} [{}]\n", n + 1, n + 1, format!("*a{n},").repeat(9));
+    let aliases = format!("a0: &a0 x\n{}", (0..9).map(level).collect::<String>());
+    for (text, part) in [
+        ("# nothing\n".to_owned(), "is empty"),
+        (" ".repeat(DEFINITION_BYTES_MAX + 1), "more than the limit of 65536"),
+        ("[".repeat(20) + &"]".repeat(20), "nested more than 8 levels"),
+        (aliases, "aliases repeat more than"),
+    ] {
+        let error = parse(&text).unwrap_err();
+        assert!(error.message.contains(part), "{error}");
+    }
+}
+
+proptest! {
+    #[test]
+    fn damaged_file_is_refused_or_survives_rendering(
+        at in 0..EVERY_KEY.len() - 4,
+        removed in 0..4_usize,
+        inserted in "[ -~\n\té]{0,3}",
+    ) {
+        let text = format!("{}{inserted}{}", &EVERY_KEY[..at], &EVERY_KEY[at + removed..]);
+        if let Ok(definition) = parse(&text) {
+            prop_assert_eq!(parse(&render(&definition).to_string()), Ok(definition));
+        }
+    }
+}

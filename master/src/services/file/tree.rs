@@ -1,0 +1,170 @@
+//! Reads YAML, and therefore JSON, into a tree whose nodes know their lines. Scalars stay text, so
+//! `007`, `1.10` and `no` reach an environment variable as they were written.
+
+use std::collections::BTreeMap;
+
+use serde_saphyr::granit_parser::{Event, Parser, ScanError, StrInput};
+
+use super::{InvalidFile, quote};
+use crate::state::services::definition::DEFINITION_BYTES_MAX;
+
+/// Maximum nesting. The format itself needs three levels.
+const DEPTH_MAX: usize = 8;
+
+/// A value and the line, counted from 1, on which it starts.
+#[derive(Debug, Clone)]
+pub(super) struct Node {
+    pub(super) line: usize,
+    pub(super) value: Value,
+}
+
+#[derive(Debug, Clone)]
+pub(super) enum Value {
+    Null,
+    Text(String),
+    List(Vec<Node>),
+    /// The entries in the order of the file. Their keys are distinct.
+    Map(Vec<Entry>),
+}
+
+/// A key, its line and its value.
+#[derive(Debug, Clone)]
+pub(super) struct Entry {
+    pub(super) key: String,
+    pub(super) line: usize,
+    pub(super) node: Node,
+}
+
+impl Node {
+    /// Returns a lower bound of the bytes that it takes to write the node without aliases.
+    fn size(&self) -> usize {
+        1 + match &self.value {
+            Value::Null => 0,
+            Value::Text(text) => text.len(),
+            Value::List(nodes) => nodes.iter().map(Self::size).sum(),
+            Value::Map(entries) => entries.iter().map(|it| it.key.len() + it.node.size()).sum(),
+        }
+    }
+}
+
+/// Reads the only document of `text` that is not empty.
+pub(super) fn read(text: &str) -> Result<Node, InvalidFile> {
+    let parser = Parser::new_from_str(text);
+    let mut reader = Reader { text, parser, anchors: BTreeMap::new(), copied_bytes: 0 };
+    let mut root = None;
+    while let Some(node) = reader.node(0)? {
+        match node.value {
+            Value::Null => {}
+            _ if root.is_some() => {
+                let message = "a second document starts here; put each service in its own file";
+                return Err(InvalidFile::at(node.line, message));
+            }
+            _ => root = Some(node),
+        }
+    }
+    root.ok_or_else(|| InvalidFile::whole("the definition is empty"))
+}
+
+struct Reader<'a> {
+    text: &'a str,
+    parser: Parser<'a, StrInput<'a>>,
+    anchors: BTreeMap<usize, Node>,
+    /// The total size of the values that aliases have repeated.
+    copied_bytes: usize,
+}
+
+impl Reader<'_> {
+    /// Reads the next node. Returns `None` at the end of the enclosing collection or of the text.
+    fn node(&mut self, depth: usize) -> Result<Option<Node>, InvalidFile> {
+        while let Some(next) = self.parser.next() {
+            let (event, span) = next.map_err(|error| syntax_error(self.text, &error))?;
+            let line = span.start.line();
+            if depth > DEPTH_MAX {
+                let message = format!("values are nested more than {DEPTH_MAX} levels deep");
+                return Err(InvalidFile::at(line, message));
+            }
+            if let Some(tag) = event.tag().filter(|tag| !tag.is_yaml_core_schema_tag("str")) {
+                let tag = quote(&tag.original());
+                let message =
+                    format!("{tag} is a YAML tag; put a value that starts with ! in quotes");
+                return Err(InvalidFile::at(line, message));
+            }
+            let anchor = event.anchor_id();
+            let value = match event {
+                Event::Scalar { value, style, .. } => {
+                    let is_null = matches!(&*value, "" | "~" | "null" | "Null" | "NULL");
+                    if is_null && style.is_plain() {
+                        Value::Null
+                    } else {
+                        Value::Text(value.into())
+                    }
+                }
+                Event::SequenceStart { .. } => Value::List(self.list(depth + 1)?),
+                Event::MappingStart { .. } => Value::Map(self.map(depth + 1)?),
+                Event::Alias { anchor_id, .. } => self.alias(anchor_id, line)?,
+                Event::SequenceEnd { .. } | Event::MappingEnd { .. } => return Ok(None),
+                _ => continue,
+            };
+            let node = Node { line, value };
+            if let Some(anchor) = anchor {
+                self.anchors.insert(anchor, node.clone());
+            }
+            return Ok(Some(node));
+        }
+        Ok(None)
+    }
+
+    fn list(&mut self, depth: usize) -> Result<Vec<Node>, InvalidFile> {
+        std::iter::from_fn(|| self.node(depth).transpose()).collect()
+    }
+
+    fn map(&mut self, depth: usize) -> Result<Vec<Entry>, InvalidFile> {
+        let mut entries = Vec::new();
+        let mut lines = BTreeMap::new();
+        while let Some(Node { line, value }) = self.node(depth)? {
+            let Value::Text(key) = value else {
+                let message = "expected a key; put a value that starts with { or [ in quotes";
+                return Err(InvalidFile::at(line, message));
+            };
+            if let Some(first) = lines.insert(key.clone(), line) {
+                let key = quote(&key);
+                let message =
+                    format!("the key {key} is already on line {first}; remove one of them");
+                return Err(InvalidFile::at(line, message));
+            }
+            let node = match self.node(depth)? {
+                // The parser locates an omitted value at the token after it.
+                None | Some(Node { value: Value::Null, .. }) => Node { line, value: Value::Null },
+                Some(node) => node,
+            };
+            entries.push(Entry { key, line, node });
+        }
+        Ok(entries)
+    }
+
+    fn alias(&mut self, anchor: usize, line: usize) -> Result<Value, InvalidFile> {
+        let node = self.anchors.get(&anchor);
+        let node = node.ok_or_else(|| InvalidFile::at(line, "an alias refers to itself"))?;
+        self.copied_bytes += node.size();
+        if self.copied_bytes > DEFINITION_BYTES_MAX {
+            let message = format!("aliases repeat more than {DEFINITION_BYTES_MAX} bytes");
+            return Err(InvalidFile::at(line, message));
+        }
+        Ok(node.value.clone())
+    }
+}
+
+/// Adds the usual cause, if the line shows one, to the parser's message.
+fn syntax_error(text: &str, error: &ScanError) -> InvalidFile {
+    let line = error.marker().line();
+    let source = text.lines().nth(line.saturating_sub(1)).unwrap_or_default();
+    let indentation = &source[..source.len() - source.trim_start().len()];
+    let hint = if indentation.chars().any(|c| c != ' ') {
+        "; indent with plain spaces"
+    } else if source.trim_start().starts_with("command:") {
+        "; write `command: |` and put the command, indented, on the next line"
+    } else {
+        ""
+    };
+    InvalidFile::at(line, format!("invalid YAML or JSON: {}{hint}", error.info()))
+}
