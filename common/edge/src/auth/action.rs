@@ -120,7 +120,94 @@ actions! {
     ManageAcls "manage_acls" "acls" Whole;
     /// Enable or disable the role guard of a role (Holdfast extension).
     GuardRole "guard_roles" "roles" Roles;
+    /// Launch a nested container as a user.
+    LaunchNestedAsUser "launch_nested_containers_as_user" "users" Names;
+    /// Launch a nested container inside a user's container.
+    LaunchNested "launch_nested_containers_under_parent_with_user" "users" Names;
+    /// Launch a nested container session as a user.
+    LaunchSessionAsUser "launch_nested_container_sessions_as_user" "users" Names;
+    /// Launch a nested container session inside a user's container.
+    LaunchSession "launch_nested_container_sessions_under_parent_with_user" "users" Names;
+    /// Wait for a nested container inside a user's container.
+    WaitNested "wait_nested_containers" "users" Names;
+    /// Signal a nested container inside a user's container.
+    KillNested "kill_nested_containers" "users" Names;
+    /// Remove a nested container inside a user's container.
+    RemoveNested "remove_nested_containers" "users" Names;
+    /// Write to the input of a nested container inside a user's container.
+    AttachInput "attach_containers_input" "users" Names;
+    /// Read the output of a nested container inside a user's container.
+    AttachOutput "attach_containers_output" "users" Names;
+    /// Delete an agent's unused images.
+    PruneImages "prune_images" "images" Whole;
+    /// Kill a user's task as an operator (Holdfast extension).
+    KillTask "kill_tasks" "users" Names;
+    /// Create, change and delete the services of a role (Holdfast extension).
+    ManageService "manage_services" "roles" Roles;
+    /// Read the data of a role's volume (Holdfast extension).
+    ExportVolume "export_volumes" "roles" Roles;
+    /// Write the data of a role's volume (Holdfast extension).
+    ImportVolume "import_volumes" "roles" Roles;
+    /// Move a role's volume to another agent (Holdfast extension).
+    MoveVolume "move_volumes" "roles" Roles;
 }
+
+/// For each action that gives the power of other actions, those actions. If none of its own rules
+/// matches, the caller needs them too, so that `permissive` does not undo their restrictions. They
+/// are checked for the same object if they have the same object key, and otherwise for all objects.
+pub(super) const PREREQUISITES: &[(Action, &[Action])] = {
+    use Action as A;
+    const EXEC: &[Action] = &[A::RunTask, A::AccessSandbox];
+    &[
+        (A::LaunchNestedAsUser, EXEC),
+        (A::LaunchNested, EXEC),
+        (A::LaunchSessionAsUser, EXEC),
+        (A::LaunchSession, EXEC),
+        (A::WaitNested, &[A::AccessSandbox]),
+        (A::KillNested, EXEC),
+        (A::RemoveNested, EXEC),
+        (A::AttachInput, EXEC),
+        (A::AttachOutput, &[A::AccessSandbox]),
+        (A::KillTask, &[A::ViewTask, A::TeardownFramework]),
+        (A::ManageService, &[A::RegisterFramework, A::TeardownFramework]),
+        (A::ExportVolume, &[A::ViewRole, A::AccessSandbox]),
+        (A::ImportVolume, &[A::ViewRole, A::AccessSandbox, A::CreateVolume]),
+        (
+            A::MoveVolume,
+            &[A::ReserveResources, A::CreateVolume, A::UnreserveResources, A::DestroyVolume],
+        ),
+    ]
+};
+
+/// Actions whose rules the previous release accepted without reading them.
+pub(super) const FORMERLY_IGNORED: &[Action] = &[
+    Action::LaunchNestedAsUser,
+    Action::LaunchSessionAsUser,
+    Action::WaitNested,
+    Action::KillNested,
+    Action::RemoveNested,
+    Action::AttachInput,
+    Action::AttachOutput,
+    Action::PruneImages,
+];
+
+/// Actions that the previous release rejects. Its masters deny everything if they find one in the
+/// replicated ACLs.
+pub(super) const FORMERLY_UNKNOWN: &[Action] = &[
+    Action::LaunchNested,
+    Action::LaunchSession,
+    Action::KillTask,
+    Action::ManageService,
+    Action::ExportVolume,
+    Action::ImportVolume,
+    Action::MoveVolume,
+];
+
+/// Short keys that are accepted for an action, unless its full key is also set.
+pub(super) const ALIASES: &[(&str, Action)] = &[
+    ("launch_nested_containers", Action::LaunchNested),
+    ("launch_nested_container_sessions", Action::LaunchSession),
+];
 
 /// Mesos ACL keys for calls that Holdfast does not implement. Their rules are ignored.
 pub(super) const IGNORED_KEYS: &[&str] = &[
@@ -130,15 +217,6 @@ pub(super) const IGNORED_KEYS: &[&str] = &[
     "destroy_mount_disks",
     "destroy_raw_disks",
     "view_containers",
-    "launch_nested_containers",
-    "launch_nested_containers_as_user",
-    "launch_nested_container_sessions",
-    "launch_nested_container_sessions_as_user",
-    "kill_nested_containers",
-    "wait_nested_containers",
-    "remove_nested_containers",
-    "attach_containers_input",
-    "attach_containers_output",
     "launch_standalone_containers",
     "kill_standalone_containers",
     "wait_standalone_containers",
@@ -146,7 +224,6 @@ pub(super) const IGNORED_KEYS: &[&str] = &[
     "view_standalone_containers",
     "modify_resource_provider_configs",
     "view_resource_providers",
-    "prune_images",
 ];
 
 /// Obsolete Mesos ACL keys and their replacements.

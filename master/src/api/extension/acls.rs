@@ -18,6 +18,7 @@ use crate::auth::{Acls, Action, Authorizer, Forbidden};
 use crate::leader::View;
 use crate::state::Rule;
 use crate::state::cluster::acls::AclUpdate;
+use crate::state::command::level;
 use crate::state::command::limits::ACL_BYTES_MAX;
 
 /// The active ACLs and their origin.
@@ -57,7 +58,7 @@ pub(crate) async fn write(app: &App, request: &mut ApiRequest) -> Result<Respons
         .map_err(|_| ApiError::bad_request("Expecting access control lists as JSON"))?;
     let acls = match text.trim() {
         "null" => None,
-        lists => Some(Acls::parse(lists).map_err(|error| {
+        lists => Some(Acls::parse_strictly(lists).map_err(|error| {
             ApiError::bad_request(format!("Invalid access control lists: {error}"))
         })?),
     };
@@ -74,6 +75,10 @@ pub(crate) async fn write(app: &App, request: &mut ApiRequest) -> Result<Respons
             "You could not change these ACLs again: grant yourself 'manage_acls', or set \
              them with ?force=true",
         ));
+    }
+    if permitted.is_ok() && acls.as_ref().and_then(Acls::new_key).is_some() {
+        // An older master would fail to parse these ACLs and deny everything.
+        app.check_level(level::SERVICES)?;
     }
     let update = AclUpdate { text: acls.is_some().then(|| SharedStr::new(text)) };
     let response = rules::set(app, request, Rule::Acls(update), permitted).await?;

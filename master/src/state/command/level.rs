@@ -36,3 +36,5 @@ pub const QUICK_DIGESTS: u32 = 9;
 /// - The message of a rejected task quotes at most 16 resources
 ///   (`frameworks/apply_accept/launch.rs`).
 pub const HARDENING: u32 = 10;
+/// Services, and ACL actions that earlier masters reject.
+pub const SERVICES: u32 = 11;

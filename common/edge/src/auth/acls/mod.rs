@@ -15,7 +15,10 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 use thiserror::Error;
 
-use super::action::{Action, ENDPOINT_PATHS, IGNORED_KEYS, OBSOLETE_KEYS, ObjectKind};
+use super::action::{
+    ALIASES, Action, ENDPOINT_PATHS, FORMERLY_IGNORED, FORMERLY_UNKNOWN, IGNORED_KEYS,
+    OBSOLETE_KEYS, ObjectKind, PREREQUISITES,
+};
 
 /// A parsed set of access control lists.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -23,6 +26,8 @@ pub struct Acls {
     /// The result if no rule matches.
     permissive: bool,
     rules: BTreeMap<Action, Vec<Rule>>,
+    /// The first key that the previous release rejects.
+    new_key: Option<&'static str>,
     /// The source JSON.
     pub(super) text: String,
 }
@@ -79,11 +84,30 @@ pub enum InvalidAcls {
 
 impl Acls {
     /// Parses Mesos' ACL JSON. Unlike Mesos, it rejects unknown keys, because ignoring a misspelt
-    /// key would silently drop its rules.
+    /// key would silently drop its rules. Malformed rules that the previous release accepted deny
+    /// their action to everyone, so that an upgrade does not make the whole document unusable.
     ///
     /// # Errors
     /// Names the invalid action and rule.
     pub fn parse(text: &str) -> Result<Self, InvalidAcls> {
+        Self::parse_with(text, |error| {
+            tracing::warn!(%error, "invalid ACL rule; denying its action to everyone");
+            Ok(vec![Rule { subjects: Entities::None, objects: Entities::None }])
+        })
+    }
+
+    /// Parses newly submitted ACLs, rejecting every malformed rule.
+    ///
+    /// # Errors
+    /// Names the invalid action and rule.
+    pub fn parse_strictly(text: &str) -> Result<Self, InvalidAcls> {
+        Self::parse_with(text, Err)
+    }
+
+    fn parse_with(
+        text: &str,
+        on_formerly_ignored: fn(InvalidAcls) -> Result<Vec<Rule>, InvalidAcls>,
+    ) -> Result<Self, InvalidAcls> {
         let mut lists: Map<String, Value> =
             serde_json::from_str(text).map_err(InvalidAcls::Json)?;
         let permissive = match lists.remove("permissive") {
@@ -94,36 +118,70 @@ impl Acls {
         if let Some((key, by)) = OBSOLETE_KEYS.iter().find(|(key, _)| lists.contains_key(*key)) {
             return Err(InvalidAcls::Replaced { key, by, both: lists.contains_key(*by) });
         }
+        let new_key =
+            FORMERLY_UNKNOWN.iter().map(|action| action.key()).find(|key| lists.contains_key(*key));
         let mut rules = BTreeMap::new();
         for (key, list) in lists {
             let Value::Array(list) = list else { return Err(InvalidAcls::NoList { key }) };
-            match Action::ALL.iter().find(|action| action.key() == key) {
-                Some(action) => {
-                    rules.insert(*action, parse_rules(*action, &list)?);
+            if let Some(action) = Action::ALL.iter().find(|action| action.key() == key) {
+                let mut parsed = parse_rules(*action, &list);
+                if FORMERLY_IGNORED.contains(action) {
+                    parsed = parsed.or_else(on_formerly_ignored);
                 }
-                None if IGNORED_KEYS.contains(&key.as_str()) => {}
-                None => return Err(InvalidAcls::UnknownAction { key }),
+                rules.insert(*action, parsed?);
+            } else if let Some((_, action)) = ALIASES.iter().find(|(alias, _)| *alias == key) {
+                let parsed = parse_rules(*action, &list).or_else(on_formerly_ignored)?;
+                rules.entry(*action).or_insert(parsed);
+            } else if !IGNORED_KEYS.contains(&key.as_str()) {
+                return Err(InvalidAcls::UnknownAction { key });
             }
         }
-        Ok(Self { permissive, rules, text: text.to_owned() })
+        Ok(Self { permissive, rules, new_key, text: text.to_owned() })
+    }
+
+    /// Returns a key of these ACLs that masters of the previous release cannot parse.
+    #[must_use]
+    pub const fn new_key(&self) -> Option<&'static str> {
+        self.new_key
     }
 
     /// Returns whether `subject` may perform `action` on `object`. The first rule that matches both
     /// decides. `None` means an anonymous subject or any object, and matches only ANY and NONE.
+    /// Without a matching rule, `permissive` and the action's prerequisites decide.
     #[must_use]
     pub fn may(&self, action: Action, subject: Option<&str>, object: Option<&str>) -> bool {
-        let rules = self.rules.get(&action).map_or(&[][..], Vec::as_slice);
-        rules
-            .iter()
-            .find(|rule| rule.subjects.matches(subject) && rule.objects.matches(object))
-            .map_or(self.permissive, |rule| rule.subjects.allows() && rule.objects.allows())
+        let matches = |rule: &&Rule| rule.subjects.matches(subject) && rule.objects.matches(object);
+        if let Some(rule) = self.rules_of(action).iter().find(matches) {
+            return rule.allows();
+        }
+        let prerequisites = PREREQUISITES.iter().filter(|(of, _)| *of == action);
+        self.permissive
+            && prerequisites.flat_map(|(_, others)| others.iter()).all(|other| {
+                if object.is_some() && other.object_key() == action.object_key() {
+                    self.may(*other, subject, object)
+                } else {
+                    self.may_on_all_objects(*other, subject)
+                }
+            })
+    }
+
+    /// Returns whether no object of `action` is denied to `subject`.
+    fn may_on_all_objects(&self, action: Action, subject: Option<&str>) -> bool {
+        let decides = |rule: &&Rule| {
+            rule.subjects.matches(subject) && (rule.objects.matches(None) || !rule.allows())
+        };
+        self.rules_of(action).iter().find(decides).map_or(self.permissive, Rule::allows)
+    }
+
+    fn rules_of(&self, action: Action) -> &[Rule] {
+        self.rules.get(&action).map_or(&[], Vec::as_slice)
     }
 
     /// Returns ACLs that deny everything, as a fallback for ACLs that this version cannot parse.
     #[must_use]
     pub fn deny_all() -> Self {
         let text = r#"{"permissive": false}"#.to_owned();
-        Self { permissive: false, rules: BTreeMap::new(), text }
+        Self { permissive: false, rules: BTreeMap::new(), new_key: None, text }
     }
 
     /// Returns whether the principal may replace the ACLs. This needs an explicit rule:
@@ -140,6 +198,12 @@ impl Acls {
     #[must_use]
     pub fn has_rules(&self, action: Action) -> bool {
         self.rules.get(&action).is_some_and(|rules| !rules.is_empty())
+    }
+}
+
+impl Rule {
+    const fn allows(&self) -> bool {
+        self.subjects.allows() && self.objects.allows()
     }
 }
 

@@ -172,3 +172,29 @@ fn every_action_of_mesos_is_known() {
     }
     assert!(Acls::parse(r#"{"prune_images":[1],"view_containers":[]}"#).is_ok());
 }
+
+#[test]
+fn permissive_does_not_undo_the_restrictions_of_prerequisites() {
+    let acls = r#"{
+        "access_sandboxes":[{"principals":{"values":["ops"]},"users":{"type":"ANY"}},
+            {"principals":{"type":"NONE"},"users":{"values":["root"]}}],
+        "export_volumes":[{"principals":{"values":["backup"]},"roles":{"values":["db"]}}]}"#;
+    let users = [("ops", "root", true), ("mia", "root", false), ("mia", "nobody", true)];
+    check(acls, Action::LaunchSession, &users.map(|(a, b, may)| (Some(a), Some(b), may)));
+    let roles =
+        [("ops", "db", true), ("mia", "db", false), ("backup", "db", true), ("backup", "x", false)];
+    check(acls, Action::ExportVolume, &roles.map(|(a, b, may)| (Some(a), Some(b), may)));
+    check(acls, Action::KillTask, &[(Some("mia"), Some("root"), true)]);
+}
+
+#[test]
+fn rules_that_the_previous_release_ignored_still_parse() {
+    let acls = r#"{"prune_images":[1],"launch_nested_containers":[
+        {"principals":{"values":["mia"]},"users":{"type":"NONE"}}]}"#;
+    check(acls, Action::PruneImages, &[(Some("ops"), None, false)]);
+    check(acls, Action::LaunchNested, &[(Some("mia"), None, false), (Some("ops"), None, true)]);
+    assert_eq!(Acls::parse(acls).unwrap().new_key(), None);
+    let error = Acls::parse_strictly(acls).unwrap_err().to_string();
+    assert!(error.contains("'prune_images', rule 0"), "{error}");
+    assert_eq!(Acls::parse(r#"{"kill_tasks":[]}"#).unwrap().new_key(), Some("kill_tasks"));
+}

@@ -208,6 +208,19 @@ impl Authorizer {
         self.check_all(principal, roles.iter().map(of_role).chain(roleless))
     }
 
+    /// Authorizes an action whose object is a role.
+    ///
+    /// # Errors
+    /// Fails if the ACLs deny it.
+    pub fn role(
+        &self,
+        principal: Option<&Principal>,
+        action: Action,
+        role: &str,
+    ) -> Result<(), Forbidden> {
+        self.check_all(principal, [of_role(action, role)])
+    }
+
     /// Authorizes a quota update for these roles.
     ///
     /// # Errors
@@ -370,6 +383,11 @@ fn verb(action: Action) -> &'static str {
         Action::UpdateMaintenanceSchedule => "schedule the maintenance",
         Action::StartMaintenance => "start the maintenance",
         Action::StopMaintenance => "stop the maintenance",
+        Action::KillTask => "kill tasks",
+        Action::ManageService => "manage services",
+        Action::ExportVolume => "export volumes",
+        Action::ImportVolume => "import volumes",
+        Action::MoveVolume => "move volumes",
         Action::TeardownFramework
         | Action::GetQuota
         | Action::ViewRole
@@ -389,6 +407,16 @@ fn verb(action: Action) -> &'static str {
         | Action::ReactivateAgent
         | Action::ManageServers
         | Action::GuardRole
+        | Action::LaunchNestedAsUser
+        | Action::LaunchNested
+        | Action::LaunchSessionAsUser
+        | Action::LaunchSession
+        | Action::WaitNested
+        | Action::KillNested
+        | Action::RemoveNested
+        | Action::AttachInput
+        | Action::AttachOutput
+        | Action::PruneImages
         | Action::ManageAcls => action.key(),
     }
 }
