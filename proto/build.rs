@@ -13,8 +13,11 @@ use tonic_prost_build::FileDescriptorSet;
 
 const PROTO_DIR: &str = "proto";
 /// Rarely used, large fields that are boxed.
-const BOXED_FIELDS: [&str; 9] = [
+const BOXED_FIELDS: [&str; 12] = [
     ".mesos.v1.Resource.disk",
+    ".mesos.v1.Volume.image",
+    ".mesos.v1.ContainerInfo.docker",
+    ".mesos.v1.ContainerInfo.MesosInfo.image",
     ".mesos.v1.Offer.Operation.grow_volume",
     ".mesos.v1.Offer.Operation.shrink_volume",
     ".mesos.v1.master.Call.grow_volume",

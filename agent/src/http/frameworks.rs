@@ -138,8 +138,8 @@ fn task_value(view: &View, found: &TaskView) -> Value {
         if let Some(discovery) = &info.discovery {
             rendered.insert("discovery".to_owned(), self::to_json(discovery));
         }
-        if let Some(container) = &info.container {
-            rendered.insert("container".to_owned(), self::to_json(container));
+        if let Some(container) = info.container {
+            rendered.insert("container".to_owned(), self::to_json(&container.without_secrets()));
         }
     }
     rendered

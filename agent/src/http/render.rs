@@ -46,7 +46,7 @@ pub(super) fn task(task: &TaskView, view: &View) -> v1::Task {
         status_update_uuid: head.and_then(|head| head.uuid).map(|uuid| uuid.0.to_vec().into()),
         labels: wire.labels,
         discovery: wire.discovery,
-        container: wire.container,
+        container: wire.container.map(v1::ContainerInfo::without_secrets),
         user: wire.command.and_then(|command| command.user),
         health_check: wire.health_check,
         kill_policy: wire.kill_policy,
@@ -89,7 +89,7 @@ pub(super) fn executor_info(executor: &ExecutorView) -> v1::ExecutorInfo {
         resources: resources.unwrap_or_default(),
         name: if is_command { Some("Command Executor".to_owned()) } else { wire.name.clone() },
         source: if is_command { Some(name.executor_id.to_string()) } else { wire.source.clone() },
-        ..wire
+        ..wire.without_secrets()
     }
 }
 
@@ -128,7 +128,10 @@ pub(super) fn container_status(
 ) -> Option<v1::ContainerStatus> {
     let task = view.tasks.iter().find(|task| executor.owns(task))?;
     let status = task.status.last.as_ref()?;
-    v1::TaskStatus::decode(status.wire.as_bytes()).ok()?.container_status
+    let found = v1::TaskStatus::decode(status.wire.as_bytes()).ok()?.container_status?;
+    // A task of a group reports its own container, which is nested in the executor's.
+    let id = v1::ContainerId { value: executor.row.container.clone(), parent: None };
+    Some(v1::ContainerStatus { container_id: Some(id), ..found })
 }
 
 /// `GET_CONTAINERS`: one for each executor.

@@ -325,9 +325,9 @@ fn bodies_of_real_clients() {
          \"data\":\"aGk=\",\"command\":{\"value\":\"true\",\"shell\":true}}",
     );
     // Fields that Holdfast's .proto files omit are skipped.
-    check::<v1::ContainerInfo>(
-        r#"{"type":"DOCKER","docker":{"image":"busybox"}}"#,
-        r#"{"type":"DOCKER","docker":{}}"#,
+    check::<v1::volume::Source>(
+        r#"{"type":"DOCKER_VOLUME","docker_volume":{"name":"data"}}"#,
+        r#"{"type":"DOCKER_VOLUME"}"#,
     );
     check::<TaskStatus>(
         r#"{"task_id":{"value":"t"},"state":"TASK_RUNNING","reason":"REASON_OF_TOMORROW",

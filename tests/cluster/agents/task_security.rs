@@ -79,10 +79,10 @@ async fn a_user_that_only_nss_knows_gets_its_ids_and_groups() {
 }
 
 #[tokio::test]
-async fn the_master_refuses_images_and_root() {
+async fn the_master_refuses_privileged_containers_and_root() {
     let dev = DevCluster::start_with(1, 1, &["--master-flag=root-submissions=false"]);
     let as_root = json!({"value": "true", "user": "root"});
-    let image = json!({"type": "MESOS", "mesos": {"image": {"type": "DOCKER"}}});
+    let image = json!({"type": "DOCKER", "docker": {"image": "redis", "privileged": true}});
     let root_executor = |mut task: Value| {
         task["command"]["user"] = json!("nobody");
         let resources =
@@ -94,7 +94,7 @@ async fn the_master_refuses_images_and_root() {
     };
     let (image_fields, root_fields) = (json!({"container": image}), json!({"command": as_root}));
     let cases: [(&dyn Fn(Value) -> Value, &str); 3] = [
-        (&launch_with(&image_fields), "'container.mesos.image' is not supported"),
+        (&launch_with(&image_fields), "'container.docker.privileged' is not supported"),
         (&launch_with(&root_fields), "--root-submissions=false"),
         (&root_executor, "--root-submissions=false"),
     ];

@@ -332,7 +332,7 @@ fn join_name(directory: &Path, path: &str) -> Result<PathBuf, String> {
     }
 }
 
-fn program(command: &v1::CommandInfo) -> Result<Program, String> {
+pub(crate) fn program(command: &v1::CommandInfo) -> Result<Program, String> {
     let value = command.value.clone();
     if command.shell() {
         return value.map(Program::Shell).ok_or_else(|| "the command has no value".to_owned());
@@ -348,7 +348,7 @@ fn program(command: &v1::CommandInfo) -> Result<Program, String> {
     Ok(Program::Exec(path, arguments))
 }
 
-fn environment(command: &v1::CommandInfo) -> Result<Vec<(String, String)>, String> {
+pub(crate) fn environment(command: &v1::CommandInfo) -> Result<Vec<(String, String)>, String> {
     let variables = command.environment.iter().flat_map(|environment| &environment.variables);
     let value = |variable: &v1::environment::Variable| {
         let name = variable.name.clone();

@@ -22,7 +22,7 @@ mod process;
 mod sandbox;
 mod subreaper;
 mod tasks;
-mod user;
+pub(crate) mod user;
 
 use std::io::{self, BufReader};
 use std::os::fd::AsFd as _;

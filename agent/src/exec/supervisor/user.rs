@@ -11,7 +11,7 @@ use crate::exec::runner::volume::Owner;
 
 /// The credentials that a process runs with.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum User {
+pub(crate) enum User {
     /// Those of the agent: the task asks for root, or the agent is not root and cannot switch.
     Agent,
     /// Those of an unprivileged user.
@@ -20,7 +20,7 @@ pub(super) enum User {
 
 impl User {
     /// Resolves a user name. The error is for the framework.
-    pub(super) fn resolve(name: Option<&str>) -> Result<Self, String> {
+    pub(crate) fn resolve(name: Option<&str>) -> Result<Self, String> {
         if !geteuid().is_root() {
             return Ok(Self::Agent);
         }
@@ -42,14 +42,14 @@ impl User {
     }
 
     /// Adds supplementary groups.
-    pub(super) fn add_groups(&mut self, more: impl Iterator<Item = u32>) {
+    pub(crate) fn add_groups(&mut self, more: impl Iterator<Item = u32>) {
         if let Self::Other { groups, .. } = self {
             groups.extend(more);
         }
     }
 
     /// The owner of this user's files.
-    pub(super) fn owner(&self) -> Owner {
+    pub(crate) fn owner(&self) -> Owner {
         match self {
             Self::Agent => Owner::agent(),
             Self::Other { uid, gid, .. } => Owner { uid: *uid, gid: *gid },
@@ -60,7 +60,7 @@ impl User {
     ///
     /// Linux keeps credentials per thread, so a short-lived thread drops its privileges for good.
     /// `Command::uid` would lose the supplementary groups, and `pre_exec` needs `unsafe`.
-    pub(super) fn run_as<T: Send>(
+    pub(crate) fn run_as<T: Send>(
         &self,
         work: impl FnOnce() -> io::Result<T> + Send,
     ) -> io::Result<T> {

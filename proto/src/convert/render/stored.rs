@@ -89,7 +89,7 @@ impl<'a> EncodedTask<'a> {
     }
     #[inline(always)]
     pub(super) fn container(&self) -> Option<v1::ContainerInfo> {
-        self.0.message(9)
+        self.0.message(9).map(v1::ContainerInfo::without_secrets)
     }
     #[inline(always)]
     pub(super) fn labels(&self) -> Option<v1::Labels> {

@@ -4,7 +4,7 @@
 use crate::mesos::v1;
 use crate::mesos::v1::environment::variable;
 use crate::mesos::v1::volume::source::{self, sandbox_path};
-use crate::mesos::v1::{check_info, health_check, secret, volume};
+use crate::mesos::v1::{check_info, container_info, health_check, r_limit_info, secret, volume};
 
 use super::InvalidTask;
 
@@ -118,7 +118,26 @@ fn secret(secret: &v1::Secret) -> Result<(), InvalidTask> {
 }
 
 pub(super) fn container(container: &v1::ContainerInfo) -> Result<(), InvalidTask> {
+    if container.r#type == i32::from(container_info::Type::Docker) && container.docker.is_none() {
+        return Err(InvalidTask::Missing("container.docker"));
+    }
+    container.rlimit_info.iter().flat_map(|info| &info.rlimits).try_for_each(rlimit)?;
     container.volumes.iter().try_for_each(volume)
+}
+
+fn rlimit(limit: &r_limit_info::RLimit) -> Result<(), InvalidTask> {
+    if limit.r#type() == r_limit_info::r_limit::Type::Unknown {
+        return Err(unknown_type("container.rlimit_info.rlimits.type"));
+    }
+    match (limit.soft, limit.hard) {
+        (None, Some(_)) => Err(InvalidTask::Missing("container.rlimit_info.rlimits.soft")),
+        (Some(_), None) => Err(InvalidTask::Missing("container.rlimit_info.rlimits.hard")),
+        (Some(soft), Some(hard)) if soft > hard => Err(InvalidTask::Forbidden {
+            field: "container.rlimit_info.rlimits.soft",
+            why: "above 'hard'",
+        }),
+        (Some(_), Some(_)) | (None, None) => Ok(()),
+    }
 }
 
 /// Checks that a volume has exactly one of `host_path` and `source`.
@@ -147,8 +166,11 @@ fn volume_source(config: &volume::Source) -> Result<(), InvalidTask> {
             let field = "container.volumes.source.secret";
             secret(config.secret.as_ref().ok_or(InvalidTask::Missing(field))?)
         }
-        // The fields of these sources are not decoded.
-        Some(source::Type::DockerVolume | source::Type::HostPath | source::Type::CsiVolume) => {
+        Some(source::Type::HostPath) if config.host_path.is_none() => {
+            Err(InvalidTask::Missing("container.volumes.source.host_path"))
+        }
+        // The fields of the last two sources are not decoded.
+        Some(source::Type::HostPath | source::Type::DockerVolume | source::Type::CsiVolume) => {
             Ok(())
         }
     }

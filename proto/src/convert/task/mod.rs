@@ -3,10 +3,12 @@
 //!
 //! - `rules.rs`: stateless validation of tasks, executors and groups
 //! - `checks.rs`: validation of checks, commands and containers
+//! - `secrets.rs`: removal of secrets from responses
 //! - `unsupported.rs`: rejection of Mesos features that agents lack
 
 mod checks;
 mod rules;
+mod secrets;
 pub mod unsupported;
 
 use prost::Message as _;

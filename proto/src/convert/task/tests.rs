@@ -119,14 +119,14 @@ fn commands_and_containers() {
         let source = json!({"type": "SANDBOX_PATH", "sandbox_path": sandbox_path});
         container(json!({"container_path": "a", "mode": "RW", "source": source}))
     };
-    assert_invalid(path("a/b"), "'container.volumes.source' is not supported");
+    assert_valid(path("a/b"));
     assert_invalid(path("a/../b"), "sandbox_path.path");
 }
 
 #[test]
 fn limits_must_cover_requests() {
     let limits = |name: &str, value: Value| json!({"limits": {name: {"value": value}}});
-    assert_invalid(limits("cpus", json!(1.0)), "'limits' is not supported");
+    assert_valid(limits("cpus", json!(1.0)));
     assert_valid(limits("mem", json!("Infinity")));
     assert_invalid(limits("disk", json!(5)), "'disk'");
     assert_invalid(limits("cpus", json!(0.5)), "limit");
@@ -192,38 +192,45 @@ fn unsupported_field(result: Result<(), InvalidTask>) -> &'static str {
 #[test]
 fn unsupported_container_fields_are_refused_by_name() {
     let image = json!({"type": "DOCKER", "docker": {"name": "redis"}});
-    let volume = |key: &str, value: Value| {
-        let mut volume = json!({"container_path": "a", "mode": "RW", key: value});
-        if key == "image" {
-            volume["host_path"] = json!("/x");
-        }
-        json!([volume])
-    };
-    let host_path = json!({"type": "HOST_PATH", "host_path": {"path": "/x"}});
-    let parent = json!({"type": "SANDBOX_PATH", "sandbox_path": {"type": "PARENT", "path": "a"}});
-    let ports = json!([{"port_mappings": [{"host_port": 1, "container_port": 2}]}]);
+    let source = |source: Value| json!({"volumes": [{"container_path": "a", "mode": "RW", "source": source}]});
+    let docker = |key: &str, value: Value| json!({"type": "DOCKER", "docker": {"image": "redis", key: value}});
+    let linux = |key: &str, value: Value| json!({"linux_info": {key: value}});
+    let ports = json!([{"host_port": 1, "container_port": 2}]);
+    let reference = json!({"type": "REFERENCE", "reference": {"name": "a"}});
+    let both_ways = json!({"path": "/x", "mount_propagation": {"mode": "BIDIRECTIONAL"}});
     // The last column says whether the field is forwarded to a custom executor.
-    for (key, value, field, is_forwarded) in [
-        ("docker", json!({"image": "redis"}), "container.docker", false),
-        ("mesos", json!({"image": image}), "container.mesos.image", false),
-        ("linux_info", json!({"share_cgroups": false}), "container.linux_info", false),
+    for (mut container, field, is_forwarded) in [
+        (json!({"docker": {"image": "redis"}}), "docker", true),
+        (docker("network", json!("BRIDGE")), "docker.network", true),
+        (docker("port_mappings", ports.clone()), "docker.port_mappings", true),
+        (docker("privileged", json!(true)), "docker.privileged", true),
+        (docker("parameters", json!([{"key": "pid", "value": "host"}])), "docker.parameters", true),
+        (json!({"mesos": {"image": {"type": "APPC"}}}), "mesos.image.appc", false),
+        (linux("effective_capabilities", json!({})), "linux_info.effective_capabilities", false),
+        (linux("seccomp", json!({"profile_name": "a"})), "linux_info.seccomp.profile_name", true),
+        (linux("ipc_mode", json!("PRIVATE")), "linux_info.ipc_mode", true),
+        (linux("shm_size", json!(64)), "linux_info.shm_size", true),
+        (json!({"tty_info": {}}), "tty_info", true),
+        (source(json!({"type": "CSI_VOLUME"})), "volumes.source.csi_volume", false),
+        (source(json!({"type": "DOCKER_VOLUME"})), "volumes.source.docker_volume", false),
         (
-            "rlimit_info",
-            json!({"rlimits": [{"type": "RLMT_CORE"}]}),
-            "container.rlimit_info",
-            false,
+            source(json!({"type": "SECRET", "secret": reference})),
+            "volumes.source.secret.reference",
+            true,
         ),
-        ("tty_info", json!({}), "container.tty_info", false),
-        ("volumes", volume("image", image.clone()), "container.volumes.image", false),
-        ("volumes", volume("source", host_path), "container.volumes.source", false),
-        ("volumes", volume("source", parent), "container.volumes.source", true),
-        ("type", json!("DOCKER"), "container.type", true),
-        ("hostname", json!("db"), "container.hostname", true),
-        ("network_infos", json!([{"name": "overlay"}]), "container.network_infos", true),
-        ("network_infos", ports, "container.network_infos", true),
+        (
+            source(json!({"type": "HOST_PATH", "host_path": both_ways})),
+            "volumes.source.host_path.mount_propagation",
+            true,
+        ),
+        (json!({"hostname": "db"}), "hostname", true),
+        (json!({"network_infos": [{"name": "overlay"}]}), "network_infos", true),
+        (json!({"network_infos": [{"port_mappings": ports}]}), "network_infos", true),
     ] {
-        let mut container = json!({"type": "MESOS"});
-        container[key] = value;
+        let field = format!("container.{field}");
+        if container["type"].is_null() {
+            container["type"] = json!("MESOS");
+        }
         let more = json!({ "container": container });
         assert_eq!(unsupported_field(validate(&task(&more))), field);
         let on_executor = task(&json!({"command": null, "executor": executor(&more)}));
@@ -237,19 +244,21 @@ fn unsupported_container_fields_are_refused_by_name() {
         }
     }
     assert_valid(json!({"container": {"type": "MESOS", "mesos": {}, "network_infos": [{}]}}));
+    assert_valid(json!({"container": {"type": "MESOS", "mesos": {"image": image}}}));
+    let label = json!([{"key": "label", "value": "MESOS_TASK_ID=t"}]);
+    assert_valid(json!({"container": docker("parameters", label)}));
 }
 
-/// The field numbers are Mesos': `type` MESOS, then one field with some content.
+/// The field numbers are Mesos': `type`, then one field with some content.
 #[test]
 fn unsupported_container_fields_are_found_in_protobuf() {
     for (bytes, field) in [
-        (&b"\x1a\x03\x0a\x01x"[..], "container.docker"),
-        (b"\x2a\x04\x0a\x02\x08\x02", "container.mesos.image"),
-        (b"\x42\x02\x20\x01", "container.linux_info"),
-        (b"\x4a\x02\x0a\x00", "container.rlimit_info"),
-        (b"\x52\x00", "container.tty_info"),
+        (&b"\x08\x01\x1a\x05\x0a\x01x\x20\x01"[..], "container.docker.privileged"),
+        (b"\x08\x02\x2a\x04\x0a\x02\x08\x01", "container.mesos.image.appc"),
+        (b"\x08\x02\x42\x02\x1a\x00", "container.linux_info.effective_capabilities"),
+        (b"\x08\x02\x52\x00", "container.tty_info"),
     ] {
-        let container = v1::ContainerInfo::decode(&[&b"\x08\x02"[..], bytes].concat()[..]).unwrap();
+        let container = v1::ContainerInfo::decode(bytes).unwrap();
         let info = v1::ExecutorInfo { container: Some(container), ..Default::default() };
         assert_eq!(unsupported_field(unsupported::executor(&info)), field);
     }

@@ -1,13 +1,16 @@
-//! Rejects fields that are valid in Mesos but that Holdfast agents would ignore. Masters check at
-//! ACCEPT; agents check again, because older masters do not.
+//! Rejects fields that are valid in Mesos but that no Holdfast agent implements. Masters check at
+//! ACCEPT; agents check again, because older masters do not. What depends on an agent's
+//! `--isolation` is checked by that agent alone.
 
 use super::InvalidTask;
 use crate::mesos::v1;
-use crate::mesos::v1::{container_info, network_info};
+use crate::mesos::v1::container_info::docker_info::Network;
+use crate::mesos::v1::volume::source;
+use crate::mesos::v1::{container_info, executor_info, image, linux_info};
+use crate::mesos::v1::{mount_propagation, network_info};
 
-const NO_IMAGES: &str = "tasks run as plain processes on the agent's file system";
 const HOST_NETWORK: &str = "tasks use the agent's network and hostname";
-const NO_ISOLATION: &str = "tasks run as plain processes, without isolation settings";
+const FIXED_CAPABILITIES: &str = "the capabilities of a container cannot be changed";
 
 /// The component that starts a task's process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,17 +26,12 @@ pub enum RunBy {
 /// # Errors
 /// The first field that would be ignored.
 pub fn task(task: &v1::TaskInfo, run_by: RunBy) -> Result<(), InvalidTask> {
-    let is_limited = task.limits.values().any(|limit| limit.value.is_finite());
-    reject_if(is_limited, "limits", "agents do not enforce resource limits")?;
-    if let Some(info) = &task.container {
-        match run_by {
-            RunBy::Agent => check_container(info)?,
-            RunBy::Executor => reject_undecoded_fields(info)?,
-        }
-    }
     match run_by {
-        RunBy::Agent => check_probes(task),
-        RunBy::Executor => Ok(()),
+        RunBy::Agent => {
+            task.container.as_ref().map_or(Ok(()), check_container)?;
+            check_probes(task)
+        }
+        RunBy::Executor => task.container.as_ref().map_or(Ok(()), reject_undecoded_fields),
     }
 }
 
@@ -42,39 +40,57 @@ pub fn task(task: &v1::TaskInfo, run_by: RunBy) -> Result<(), InvalidTask> {
 /// # Errors
 /// The first field that would be ignored.
 pub fn executor(executor: &v1::ExecutorInfo) -> Result<(), InvalidTask> {
-    executor.container.as_ref().map_or(Ok(()), check_container)
+    let Some(info) = &executor.container else { return Ok(()) };
+    check_container(info)?;
+    let is_default = executor.r#type() == executor_info::Type::Default;
+    let why = "a DEFAULT executor runs no process; set the image on its tasks";
+    reject_if(is_default && info.docker.is_some(), "executor.container.docker", why)?;
+    reject_if(is_default && mesos_image(info).is_some(), "executor.container.mesos.image", why)
 }
 
 fn reject_if(is_set: bool, field: &'static str, why: &'static str) -> Result<(), InvalidTask> {
     if is_set { Err(InvalidTask::Unsupported { field, why }) } else { Ok(()) }
 }
 
+fn mesos_image(info: &v1::ContainerInfo) -> Option<&v1::Image> {
+    info.mesos.as_ref()?.image.as_deref()
+}
+
 /// Fields whose content is not decoded, so that a custom executor cannot receive it either.
 fn reject_undecoded_fields(info: &v1::ContainerInfo) -> Result<(), InvalidTask> {
-    reject_if(info.docker.is_some(), "container.docker", NO_IMAGES)?;
-    let has_image = info.mesos.as_ref().is_some_and(|mesos| mesos.image.is_some());
-    reject_if(has_image, "container.mesos.image", NO_IMAGES)?;
-    reject_if(info.linux_info.is_some(), "container.linux_info", NO_ISOLATION)?;
-    reject_if(info.rlimit_info.is_some(), "container.rlimit_info", NO_ISOLATION)?;
-    reject_if(info.tty_info.is_some(), "container.tty_info", "tasks get no terminal")?;
+    let is_appc = mesos_image(info).is_some_and(|image| image.r#type() == image::Type::Appc);
+    reject_if(is_appc, "container.mesos.image.appc", "images must have the type DOCKER")?;
+    if let Some(linux) = &info.linux_info {
+        for (capabilities, field) in [
+            (&linux.capability_info, "container.linux_info.capability_info"),
+            (&linux.bounding_capabilities, "container.linux_info.bounding_capabilities"),
+            (&linux.effective_capabilities, "container.linux_info.effective_capabilities"),
+        ] {
+            reject_if(capabilities.is_some(), field, FIXED_CAPABILITIES)?;
+        }
+    }
     for volume in &info.volumes {
-        reject_if(volume.image.is_some(), "container.volumes.image", NO_IMAGES)?;
-        let is_opaque = volume
-            .source
-            .as_ref()
-            .is_some_and(|source| source.sandbox_path.is_none() && source.secret.is_none());
-        reject_volume_source(is_opaque)?;
+        reject_if(volume.image.is_some(), "container.volumes.image", "images are not volumes")?;
+        let kind = volume.source.as_ref().map(v1::volume::Source::r#type);
+        let why = "agents have no volume plugins; use a persistent volume";
+        let field = "container.volumes.source.docker_volume";
+        reject_if(kind == Some(source::Type::DockerVolume), field, why)?;
+        let field = "container.volumes.source.csi_volume";
+        reject_if(kind == Some(source::Type::CsiVolume), field, why)?;
     }
     Ok(())
 }
 
-fn reject_volume_source(is_set: bool) -> Result<(), InvalidTask> {
-    reject_if(is_set, "container.volumes.source", "a volume needs an absolute 'host_path'")
-}
-
 fn check_container(info: &v1::ContainerInfo) -> Result<(), InvalidTask> {
     reject_undecoded_fields(info)?;
-    reject_if(info.r#type != i32::from(container_info::Type::Mesos), "container.type", NO_IMAGES)?;
+    let is_docker = info.r#type == i32::from(container_info::Type::Docker);
+    let why = "it does not match 'container.type'";
+    reject_if(!is_docker && info.docker.is_some(), "container.docker", why)?;
+    reject_if(is_docker && mesos_image(info).is_some(), "container.mesos.image", why)?;
+    info.docker.as_deref().map_or(Ok(()), check_docker)?;
+    let has_image = is_docker || mesos_image(info).is_some();
+    info.linux_info.as_ref().map_or(Ok(()), |linux| check_linux(linux, has_image))?;
+    reject_if(info.tty_info.is_some(), "container.tty_info", "tasks get no terminal")?;
     reject_if(info.hostname.is_some(), "container.hostname", HOST_NETWORK)?;
     // An empty entry means host networking.
     let has_network = info.network_infos.iter().any(|network| {
@@ -83,7 +99,48 @@ fn check_container(info: &v1::ContainerInfo) -> Result<(), InvalidTask> {
             || !(groups.is_empty() && ip_addresses.is_empty() && port_mappings.is_empty())
     });
     reject_if(has_network, "container.network_infos", HOST_NETWORK)?;
-    reject_volume_source(info.volumes.iter().any(|volume| volume.source.is_some()))
+    info.volumes.iter().filter_map(|volume| volume.source.as_ref()).try_for_each(check_source)
+}
+
+fn check_docker(docker: &container_info::DockerInfo) -> Result<(), InvalidTask> {
+    reject_if(docker.network() != Network::Host, "container.docker.network", HOST_NETWORK)?;
+    reject_if(!docker.port_mappings.is_empty(), "container.docker.port_mappings", HOST_NETWORK)?;
+    reject_if(docker.privileged(), "container.docker.privileged", FIXED_CAPABILITIES)?;
+    // Marathon adds a label to every container. It changes nothing about how the container runs.
+    let has_option = docker.parameters.iter().any(|parameter| parameter.key != "label");
+    let why = "containers do not run under Docker, so only the key 'label' is accepted";
+    reject_if(has_option, "container.docker.parameters", why)?;
+    let why = "agents have no volume plugins";
+    reject_if(docker.volume_driver.is_some(), "container.docker.volume_driver", why)
+}
+
+fn check_linux(linux: &v1::LinuxInfo, has_image: bool) -> Result<(), InvalidTask> {
+    const NAMESPACES: &str =
+        "a task with an image has its own pid and IPC namespaces, and any other uses the agent's";
+    let has_profile = linux.seccomp.as_ref().is_some_and(|seccomp| seccomp.profile_name.is_some());
+    let why = "agents have no seccomp profiles";
+    reject_if(has_profile, "container.linux_info.seccomp.profile_name", why)?;
+    let field = "container.linux_info.share_pid_namespace";
+    reject_if(has_image && linux.share_pid_namespace(), field, NAMESPACES)?;
+    let is_other_mode = match linux.ipc_mode() {
+        linux_info::IpcMode::Unknown => false,
+        linux_info::IpcMode::Private => !has_image,
+        linux_info::IpcMode::ShareParent => has_image,
+    };
+    reject_if(is_other_mode, "container.linux_info.ipc_mode", NAMESPACES)?;
+    reject_if(!has_image && linux.shm_size.is_some(), "container.linux_info.shm_size", NAMESPACES)
+}
+
+fn check_source(source: &v1::volume::Source) -> Result<(), InvalidTask> {
+    let propagation = source.host_path.as_ref().and_then(|host| host.mount_propagation.as_ref());
+    reject_if(
+        propagation.is_some_and(|it| it.mode() == mount_propagation::Mode::Bidirectional),
+        "container.volumes.source.host_path.mount_propagation",
+        "the mounts of a task never reach the host",
+    )?;
+    let is_reference = source.secret.as_ref().is_some_and(|secret| secret.value.is_none());
+    let why = "agents have no secret store; pass the secret by value";
+    reject_if(is_reference, "container.volumes.source.secret.reference", why)
 }
 
 fn check_probes(task: &v1::TaskInfo) -> Result<(), InvalidTask> {

@@ -15,7 +15,7 @@ pub(crate) fn task(task: &Task) -> EncodedTask<'_> {
 
 /// Decodes an executor's `ExecutorInfo`.
 pub(crate) fn executor(executor: &Executor) -> v1::ExecutorInfo {
-    v1::ExecutorInfo::decode(executor.info.wire.as_bytes()).unwrap_or_default()
+    v1::ExecutorInfo::decode(executor.info.wire.as_bytes()).unwrap_or_default().without_secrets()
 }
 
 /// Decodes a framework's `FrameworkInfo`.
