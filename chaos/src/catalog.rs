@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::drills::{
     agent_kill, agent_partition, agent_reboot, disk_full, dropped_packets, fixture,
     framework_failover, large_state, leader_kill, lost_answers, masters_wiped, outcome,
-    quiet_leader, replace_members, stale_checkpoint, storm,
+    quiet_leader, replace_members, service_failover, stale_checkpoint, storm,
 };
 use crate::report::record::Record;
 
@@ -26,6 +26,8 @@ pub enum Drill {
     LeaderKill,
     /// Kills the leader while a framework launches tasks.
     FrameworkFailover,
+    /// Kills the leader, agent and task of a database.
+    ServiceFailover,
     /// Replaces all masters.
     ReplaceMembers,
     /// Kills an agent with orders in flight.
@@ -79,13 +81,14 @@ pub struct DrillSummary {
 impl Drill {
     /// All drills, broadest first. `masters-wiped` must precede `replace-members`, because masters
     /// that joined an existing cluster cannot bootstrap a new one.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 18] = [
         Self::Storm,
         Self::Partitions,
         Self::KillStorm,
         Self::LeaderHunt,
         Self::LeaderKill,
         Self::FrameworkFailover,
+        Self::ServiceFailover,
         Self::AgentKill,
         Self::AgentReboot,
         Self::AgentPartition,
@@ -115,6 +118,7 @@ impl Drill {
             Self::LeaderHunt => "leader-hunt",
             Self::LeaderKill => "leader-kill",
             Self::FrameworkFailover => "framework-failover",
+            Self::ServiceFailover => "service-failover",
             Self::ReplaceMembers => "replace-members",
             Self::AgentKill => "agent-kill-mid-operation",
             Self::AgentReboot => "agent-reboot",
@@ -139,6 +143,7 @@ impl Drill {
             Self::LeaderHunt => "Each leader dies as soon as the one before it is back",
             Self::LeaderKill => "The leader dies with calls in flight",
             Self::FrameworkFailover => "The leader dies under a framework with tasks on volumes",
+            Self::ServiceFailover => "The leader, agent and task of a PostgreSQL service die",
             Self::ReplaceMembers => "Every master is replaced by another one with calls in flight",
             Self::AgentKill => "An agent dies with orders in flight",
             Self::AgentReboot => "An agent dies with its tasks and restarts with a new boot id",
@@ -166,7 +171,7 @@ impl Drill {
             Self::DroppedPackets => 9,
             Self::ReplaceMembers | Self::DiskFull | Self::LostAnswers => 6,
             Self::AgentPartition | Self::MastersWiped => 5,
-            Self::AgentReboot | Self::StaleCheckpoint => 4,
+            Self::AgentReboot | Self::StaleCheckpoint | Self::ServiceFailover => 4,
             Self::LeaderKill | Self::FrameworkFailover | Self::AgentKill => 2,
         })
     }
@@ -260,6 +265,7 @@ impl Drill {
                 }
             }
             Self::LargeState => from_report(large_state::run(agent_options, plan.time).await?),
+            Self::ServiceFailover => from_report(service_failover::run(agent_options).await?),
             Self::AgentKill => from_report(agent_kill::run(agent_options).await?),
             Self::AgentReboot => from_report(agent_reboot::run(agent_options).await?),
             Self::AgentPartition => from_report(agent_partition::run(agent_options).await?),

@@ -4,7 +4,8 @@ use std::path::PathBuf;
 
 use chaos::drills::fixture::Options;
 use chaos::drills::{
-    agent_kill, agent_partition, agent_reboot, disk_full, masters_wiped, stale_checkpoint,
+    agent_kill, agent_partition, agent_reboot, disk_full, masters_wiped, service_failover,
+    stale_checkpoint,
 };
 use chaos::report::record::Record;
 use clap::Command;
@@ -40,16 +41,18 @@ pub(super) enum AgentDrill {
     StaleCheckpoint,
     MastersWiped,
     DiskFull,
+    ServiceFailover,
 }
 
 impl AgentDrill {
-    const ALL: [Self; 6] = [
+    const ALL: [Self; 7] = [
         Self::AgentKill,
         Self::AgentReboot,
         Self::AgentPartition,
         Self::StaleCheckpoint,
         Self::MastersWiped,
         Self::DiskFull,
+        Self::ServiceFailover,
     ];
 
     pub(super) fn parse(name: &str) -> Option<Self> {
@@ -72,6 +75,7 @@ impl AgentDrill {
             Self::StaleCheckpoint => "drill stale-checkpoint",
             Self::MastersWiped => "drill masters-wiped",
             Self::DiskFull => "drill disk-full",
+            Self::ServiceFailover => "drill service-failover",
         }
     }
 
@@ -100,6 +104,10 @@ impl AgentDrill {
                 "Fills the disk of an agent, the leader or a follower, and checks that \
                  nothing acknowledged is lost"
             }
+            Self::ServiceFailover => {
+                "Kills the leader, agent and server of a PostgreSQL service and updates it, and \
+                 checks that no committed row is lost"
+            }
         }
     }
 
@@ -115,6 +123,7 @@ impl AgentDrill {
             Self::StaleCheckpoint => stale_checkpoint::run(options).await,
             Self::MastersWiped => masters_wiped::run(options).await,
             Self::DiskFull => disk_full::run(options).await,
+            Self::ServiceFailover => service_failover::run(options).await,
         };
         let name = self.name();
         let report =

@@ -2,12 +2,14 @@
 //! not follow redirects, because drills need to see them.
 //!
 //! - `scheduler.rs`: the scheduler API
+//! - `services.rs`: the services API
 //! - `observe.rs`: reads the state of masters and agents
 //! - `monitor.rs`: records faults and leaders in the background
 
 pub mod monitor;
 pub mod observe;
 pub mod scheduler;
+pub mod services;
 
 use std::fs;
 use std::time::Duration;

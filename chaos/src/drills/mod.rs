@@ -4,9 +4,9 @@
 //! - On masters: `leader_kill`, `framework_failover`, `replace_members`, `quiet_leader`,
 //!   `masters_wiped`, `large_state`, `dropped_packets`
 //! - On agents: `agent_kill`, `agent_reboot`, `agent_partition`, `stale_checkpoint`, `lost_answers`
-//! - On both: `disk_full`, `storm`
+//! - On both: `disk_full`, `storm`, `service_failover`
 //! - Shared: `workload` (calls), `fixture` (setup and checks), `links` (virtual network), `outcome`
-//!   (reports), `cleanup`
+//!   (reports), `postgres` (a database under load), `cleanup`
 
 pub mod agent_kill;
 pub mod agent_partition;
@@ -22,8 +22,10 @@ mod links;
 pub mod lost_answers;
 pub mod masters_wiped;
 pub mod outcome;
+mod postgres;
 pub mod quiet_leader;
 pub mod replace_members;
+pub mod service_failover;
 pub mod stale_checkpoint;
 pub mod storm;
 pub mod workload;

@@ -160,7 +160,7 @@ impl Ledger {
             tracked.observed = found;
         }
         let mut not_linearizable = Vec::new();
-        let mut undecided = 0;
+        let mut undecided = Vec::new();
         for (label, search) in searches {
             let (verdict, calls) = search.await.context("a search panicked")?;
             if verdict == Verdict::Linearizable {
@@ -171,17 +171,21 @@ impl Ledger {
             if let Verdict::NotLinearizable(text) = verdict {
                 not_linearizable.push(format!("{label}: {text}; all calls: {}", path.display()));
             } else {
-                tracing::warn!("the linearizability search hit its limit: {}", path.display());
-                undecided += 1;
+                undecided.push(format!(
+                    "{label}: undecided: the linearizability search hit its limit, so these calls \
+                     are not verified: {}",
+                    path.display()
+                ));
             }
         }
-        let is_decided = usize::from(undecided == 0);
+        let is_decided = usize::from(undecided.is_empty());
         fixture.record.record_checks(
             Invariant::Linearizable,
             count * is_decided,
             &not_linearizable,
         );
         violations.extend(not_linearizable);
+        violations.extend(undecided);
         Ok(violations)
     }
 

@@ -49,8 +49,7 @@ pub(super) fn definition(node: &Node) -> Result<Definition, InvalidFile> {
     let file = Field { key: "the service", node }.fields("`name: cache`", &KEYS)?;
     let ports = file.optional("ports", ports)?.unwrap_or_default();
     let image = file.optional("image", |it| word(it, "an image such as redis:7"))?;
-    let has_image = image.is_some();
-    if !has_image {
+    if image.is_none() {
         file.required("command", "exec ./server")?;
     }
     let instances = file.optional("instances", |it| it.count(INSTANCES_MAX))?.unwrap_or(1);
@@ -70,7 +69,7 @@ pub(super) fn definition(node: &Node) -> Result<Definition, InvalidFile> {
         env: file.optional("env", |it| environment(it, &ports))?.unwrap_or_default(),
         uris: file.optional("uris", uris)?.unwrap_or_default(),
         resources: amounts(file.required("resources", RESOURCES_EXAMPLE)?)?,
-        volumes: file.optional("volumes", |it| volumes(it, has_image))?.unwrap_or_default(),
+        volumes: file.optional("volumes", volumes)?.unwrap_or_default(),
         health: file.optional("health", |it| health(it, &ports))?,
         placement: file.optional("placement", placement)?.unwrap_or_default(),
         wait_for_peers: file.optional("wait_for_peers", wait_for_peers)?.unwrap_or(false),
@@ -223,15 +222,14 @@ fn amounts(field: Field<'_>) -> Result<BTreeMap<String, Scalar>, InvalidFile> {
     Ok(amounts)
 }
 
-fn volumes(field: Field<'_>, has_image: bool) -> Result<Vec<Volume>, InvalidFile> {
+fn volumes(field: Field<'_>) -> Result<Vec<Volume>, InvalidFile> {
     let mut names = Names::default();
     let mut volumes: Vec<Volume> = Vec::new();
     for item in field.list(&format!("[{VOLUME_EXAMPLE}]"), ITEMS_MAX)? {
         let item = Field { key: "a volume", ..item };
         let fields = item.fields(VOLUME_EXAMPLE, &["name", "path", "size"])?;
         let name = names.add(fields.required("name", "data")?, "volume")?;
-        let path = fields
-            .optional("path", |it| it.parse("a path", |text| volume_path(text, has_image)))?;
+        let path = fields.optional("path", |it| it.parse("a path", volume_path))?;
         let path = path.unwrap_or_else(|| name.clone());
         let is_nested = |one: &str, other: &str| Path::new(one).starts_with(other);
         let overlaps =
@@ -249,18 +247,11 @@ fn volumes(field: Field<'_>, has_image: bool) -> Result<Vec<Volume>, InvalidFile
 }
 
 /// Normalizes a path, so that `./data/` and `data` are the same definition.
-fn volume_path(text: &str, has_image: bool) -> Result<String, String> {
+fn volume_path(text: &str) -> Result<String, String> {
     let path: PathBuf =
         Path::new(text).components().filter(|it| *it != Component::CurDir).collect();
     if path.components().any(|it| it == Component::ParentDir) || path.file_name().is_none() {
         return Err(format!("{} must name a directory without '..', such as data", quote(text)));
-    }
-    if path.components().count() > 1 && !(has_image && path.is_absolute()) {
-        return Err(format!(
-            "{} must be one name in the sandbox, such as data; only with an image may it be an \
-             absolute path",
-            quote(text)
-        ));
     }
     Ok(path.to_string_lossy().into_owned())
 }

@@ -107,7 +107,7 @@ fn sizes_are_binary_in_every_spelling() {
 }
 
 /// Text of `CACHE`, its replacement, the line of the error, and a part of its message.
-const MISTAKES: [(&str, &str, usize, &str); 39] = [
+const MISTAKES: [(&str, &str, usize, &str); 38] = [
     ("instances", "instnaces", 3, "'instnaces' in the service; did you mean 'instances'?"),
     ("instances", "replicas", 3, "did you mean 'instances'?"),
     ("health", "healthCheck", 9, "did you mean 'health'?"),
@@ -129,9 +129,8 @@ const MISTAKES: [(&str, &str, usize, &str); 39] = [
     ("user: nobody", "role: x", 4, "the key 'role' is already on line 2"),
     ("[main]", "\n- main\n- main", 9, "a port named 'main' is already on line 8"),
     ("1GiB}", "1GiB},\n  {name: data, size: 1G}", 9, "named 'data' is already on line 8"),
-    ("1GiB}", "1GiB}, {name: b, path: ./data/, size: 1G}", 8, "overlaps the path of the volume"),
+    ("1GiB}", "1GiB}, {name: b, path: ./data/b, size: 1G}", 8, "overlaps the path of the volume"),
     ("path: data", "path: ../data", 8, "without '..'"),
-    ("path: data", "path: /data", 8, "only with an image"),
     (", size: 1GiB", "", 8, "a volume has no size"),
     ("[main]", "[6379]", 7, "use $PORT_MAIN"),
     ("[main]", "main", 7, "expected a list such as [main], found 'main'"),

@@ -1,0 +1,202 @@
+//! A PostgreSQL service under continuous writes, for drills that must lose no committed row. It is
+//! the service of `examples/postgres.yaml`, and needs PostgreSQL on this machine.
+//!
+//! - `psql.rs`: queries, and the client that writes the rows
+
+mod psql;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use anyhow::{Context as _, ensure};
+use parking_lot::Mutex;
+use reqwest::Method;
+use serde_json::Value;
+use tokio::task::JoinHandle;
+
+use self::psql::{Ledger, Psql};
+use super::fixture::{DEADLINE, Fixture};
+use super::outcome::Round;
+use crate::client::services::PATH;
+use crate::client::wait;
+use crate::cluster::process;
+use crate::report::record::invariant::Invariant;
+
+const EXAMPLE: &str = include_str!("../../../../examples/postgres.yaml");
+
+/// A service with one instance, and the client that writes to it.
+pub(super) struct Database {
+    name: String,
+    psql: Psql,
+    ledger: Arc<Mutex<Ledger>>,
+    writer: Option<JoinHandle<()>>,
+    /// Number of rows that were committed at the last check.
+    verified: usize,
+}
+
+impl Database {
+    /// Starts the service and the writer. Returns `None`, and records the skip in the fixture, if
+    /// PostgreSQL is not installed.
+    pub(super) async fn create(fixture: &mut Fixture) -> anyhow::Result<Option<Self>> {
+        let Some(psql) = Psql::find() else {
+            let reason = "all rounds: no server in /usr/lib/postgresql; install postgresql";
+            fixture.skipped.push(reason.to_owned());
+            return Ok(None);
+        };
+        let name = format!("drill-{}pg", fixture.run_prefix);
+        let mut database = Self { name, psql, ledger: Arc::default(), writer: None, verified: 0 };
+        if let Err(error) = database.start(fixture).await {
+            return Err(match database.delete(fixture).await {
+                Ok(()) => error,
+                Err(left) => error.context(format!("{} is left ({left:#})", database.name)),
+            });
+        }
+        Ok(Some(database))
+    }
+
+    async fn start(&mut self, fixture: &Fixture) -> anyhow::Result<()> {
+        self.apply(fixture, 0).await?;
+        self.ready(fixture).await?;
+        self.query(fixture, "CREATE TABLE drill (id bigint PRIMARY KEY)").await?;
+        let (workload, ledger) = (Arc::clone(&fixture.workload), Arc::clone(&self.ledger));
+        let writer = self.psql.clone().write_rows(workload, self.name.clone(), ledger);
+        self.writer = Some(tokio::spawn(writer));
+        self.wait_for_commits(1).await
+    }
+
+    /// Returns the name of the service. Its instance is `<name>-0`, and its volume `<name>-0-data`.
+    pub(super) fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Applies the definition. Each `version` has 1 MiB more memory and volume than the one before.
+    pub(super) async fn apply(&self, fixture: &Fixture, version: usize) -> anyhow::Result<()> {
+        let mut text = EXAMPLE.to_owned();
+        for (old, new) in [
+            ("name: postgres", format!("name: {}", self.name)),
+            ("role: db", "role: drill".to_owned()),
+            ("change-me", self.psql.password.clone()),
+            ("mem: 512MiB", format!("mem: {}MiB", 512 + version)),
+            ("size: 1GiB", format!("size: {}MiB", 1024 + version)),
+        ] {
+            ensure!(text.contains(old), "examples/postgres.yaml has no '{old}'");
+            text = text.replace(old, &new);
+        }
+        change(fixture, (Method::POST, PATH), &text).await
+    }
+
+    /// Waits until the service's JSON satisfies `condition`, and returns its instance.
+    pub(super) async fn wait_until(
+        &self,
+        fixture: &Fixture,
+        description: &str,
+        condition: impl Fn(&Value) -> bool,
+    ) -> anyhow::Result<Value> {
+        let workload = &fixture.workload;
+        wait::until(description, DEADLINE, async || {
+            let service = workload.client.service(&workload.masters, &self.name).await?;
+            let service = service.ok_or("the service is not listed")?;
+            if condition(&service) {
+                Ok(service["instances"][0].clone())
+            } else {
+                Err(format!("it is {}: {}", service["state"], service["instances"]))
+            }
+        })
+        .await
+    }
+
+    /// Returns the instance as the leader shows it.
+    pub(super) async fn instance(&self, fixture: &Fixture) -> anyhow::Result<Value> {
+        self.wait_until(fixture, "the service is listed", |_| true).await
+    }
+
+    /// Waits until the instance is up to date and healthy, and returns it.
+    pub(super) async fn ready(&self, fixture: &Fixture) -> anyhow::Result<Value> {
+        self.wait_until(fixture, "the service is ready", |service| service["state"] == "ready")
+            .await
+    }
+
+    /// Waits until `count` more rows are committed.
+    pub(super) async fn wait_for_commits(&self, count: usize) -> anyhow::Result<()> {
+        let wanted = self.ledger.lock().committed.len() + count;
+        wait::until("rows are committed", DEADLINE, async || {
+            let ledger = self.ledger.lock();
+            if ledger.committed.len() >= wanted { Ok(()) } else { Err(ledger.last_error.clone()) }
+        })
+        .await
+    }
+
+    async fn query(&self, fixture: &Fixture, sql: &str) -> anyhow::Result<String> {
+        self.psql.query(&self.instance(fixture).await?, sql).await
+    }
+
+    /// Returns the process id of the server.
+    pub(super) async fn server_pid(&self, fixture: &Fixture) -> anyhow::Result<u32> {
+        let instance = self.instance(fixture).await?;
+        let file = self.psql.query(&instance, "SELECT pg_read_file('postmaster.pid')").await?;
+        let pid = file.lines().next().unwrap_or_default().parse().context("postmaster.pid")?;
+        // In another PID namespace, the number would name an unrelated process here.
+        let is_server = process::arguments(pid).contains(&instance["ports"]["main"].to_string());
+        ensure!(is_server, "process {pid} is not the server of {}", self.name);
+        Ok(pid)
+    }
+
+    /// Checks that the table has every committed row, and none that was never sent.
+    pub(super) async fn verify(&mut self, fixture: &Fixture) -> anyhow::Result<Round> {
+        // The writer continues, so the lower bound is read before the query and the upper after it.
+        let committed = self.ledger.lock().committed.clone();
+        let rows = self.query(fixture, "SELECT id FROM drill").await?;
+        let rows: BTreeSet<u64> = rows.lines().map(str::parse).collect::<Result<_, _>>()?;
+        let violations = compare(&committed, self.ledger.lock().sent, &rows);
+        fixture.record.record_checks(Invariant::NoLostWrites, committed.len(), &violations);
+        let accepted = committed.len() - std::mem::replace(&mut self.verified, committed.len());
+        let finished =
+            committed[committed.len() - accepted..].iter().filter(|id| rows.contains(id));
+        let finished = finished.count();
+        Ok(Round { accepted, finished, volumes: 1, violations, ..Round::default() })
+    }
+
+    /// Stops the writer, and deletes the service with its volume.
+    pub(super) async fn delete(&mut self, fixture: &Fixture) -> anyhow::Result<()> {
+        self.writer.take().inspect(JoinHandle::abort);
+        let path = format!("{PATH}/{}?delete_volumes=true", self.name);
+        change(fixture, (Method::DELETE, &path), "").await?;
+        let workload = &fixture.workload;
+        wait::until("the service is deleted", DEADLINE, async || {
+            let service = workload.client.service(&workload.masters, &self.name).await?;
+            service.map_or(Ok(()), |service| Err(service["instances"].to_string()))
+        })
+        .await
+    }
+}
+
+/// Sends a mutating call to the leader, through any failover.
+pub(super) async fn change(
+    fixture: &Fixture,
+    call: (Method, &str),
+    body: &str,
+) -> anyhow::Result<()> {
+    let workload = &fixture.workload;
+    workload.client.change(&workload.masters, call, body, DEADLINE).await.map(drop)
+}
+
+/// Compares the table with the ids that were committed. The ids from 1 to `sent` were attempted.
+fn compare(committed: &[u64], sent: u64, rows: &BTreeSet<u64>) -> Vec<String> {
+    let lost: Vec<&u64> = committed.iter().filter(|id| !rows.contains(id)).collect();
+    let lost = lost.first().map(|id| format!("{} committed rows are lost, first {id}", lost.len()));
+    let unknown = rows.last().filter(|id| **id > sent);
+    lost.into_iter().chain(unknown.map(|id| format!("row {id} was never written"))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_rows_with_unknown_outcome_may_be_missing() {
+        assert_eq!(compare(&[1, 3], 4, &[1, 3].into()), [""; 0]);
+        assert_eq!(compare(&[1, 3], 4, &[1, 2, 3, 4].into()), [""; 0]);
+        assert_eq!(compare(&[1, 3], 4, &[1, 2].into()), ["1 committed rows are lost, first 3"]);
+        assert_eq!(compare(&[1], 1, &[1, 2].into()), ["row 2 was never written"]);
+    }
+}
