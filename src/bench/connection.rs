@@ -1,17 +1,24 @@
-//! A minimal HTTP/1.1 connection: requests are prebuilt bytes and responses are parsed in place. A
-//! library client uses more CPU time than the masters that it would measure.
+//! An HTTP/1.1 connection that sends prebuilt requests, without pooling, redirects or retries.
 
 use std::io;
 
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use bytes::Bytes;
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper::body::Incoming;
+use hyper::client::conn::http1::{self, SendRequest};
+use hyper::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE, HOST, LOCATION};
+use hyper::http::request::Builder;
+use hyper::{HeaderMap, Response};
+use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
+use tokio::task::JoinSet;
 
-/// Maximum size of a response head.
-const HEAD_BYTES_MAX: usize = 16 << 10;
 /// Maximum size of a response body.
 const BODY_BYTES_MAX: usize = 256 << 20;
-/// Initial buffer size, enough for a typical response.
-const BUFFER_BYTES: usize = 4 << 10;
+
+/// A request that can be sent repeatedly, or the reason why it is invalid.
+#[derive(Debug, Clone)]
+pub(super) struct Request(Result<hyper::Request<Full<Bytes>>, String>);
 
 /// Builds requests with the caller's credentials.
 #[derive(Debug, Clone, Default)]
@@ -21,58 +28,52 @@ pub(super) struct Identity {
 }
 
 impl Identity {
-    /// Serializes a GET request.
-    pub(super) fn get(&self, address: &str, path: &str) -> Vec<u8> {
-        let mut text = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\n");
-        self.end_head(&mut text);
-        text.into_bytes()
+    /// Builds a GET request.
+    pub(super) fn get(&self, address: &str, path: &str) -> Request {
+        self.finish(hyper::Request::get(path).header(HOST, address), "")
     }
 
-    /// Serializes a JSON POST request, with an optional idempotency key.
-    pub(super) fn post(&self, address: &str, path: &str, key: Option<&str>, body: &str) -> Vec<u8> {
-        let mut text = format!(
-            "POST {path} HTTP/1.1\r\nHost: {address}\r\nContent-Type: application/json\r\n\
-             Content-Length: {}\r\n",
-            body.len()
-        );
+    /// Builds a JSON POST request, with an optional idempotency key.
+    pub(super) fn post(&self, address: &str, path: &str, key: Option<&str>, body: &str) -> Request {
+        let mut head = hyper::Request::post(path)
+            .header(HOST, address)
+            .header(CONTENT_TYPE, "application/json");
         if let Some(key) = key {
-            text.push_str(&format!("Idempotency-Key: {key}\r\n"));
+            head = head.header("idempotency-key", key);
         }
-        self.end_head(&mut text);
-        text.push_str(body);
-        text.into_bytes()
+        self.finish(head, body)
     }
 
-    fn end_head(&self, text: &mut String) {
+    fn finish(&self, mut head: Builder, body: &str) -> Request {
         if let Some(authorization) = &self.authorization {
-            text.push_str(&format!("Authorization: {authorization}\r\n"));
+            head = head.header(AUTHORIZATION, authorization);
         }
-        text.push_str("\r\n");
+        Request(head.body(Full::from(body.to_owned())).map_err(|error| error.to_string()))
     }
 }
 
 /// A connection that carries one request at a time.
 pub(super) struct Connection {
-    stream: TcpStream,
-    buffer: Vec<u8>,
+    sender: SendRequest<Full<Bytes>>,
+    /// The task that drives the socket, aborted on drop.
+    _driver: JoinSet<hyper::Result<()>>,
 }
 
-/// A response, borrowed from the connection's buffer.
-pub(super) struct HttpResponse<'a> {
+/// A complete response.
+pub(super) struct HttpResponse {
     /// The status.
     pub(super) status: u16,
     /// Whether the server closes the connection after it.
     pub(super) closes_connection: bool,
-    head: &'a [u8],
+    headers: HeaderMap,
     /// The body.
-    pub(super) body: &'a [u8],
+    pub(super) body: Bytes,
 }
 
-impl HttpResponse<'_> {
+impl HttpResponse {
     /// `host:port` of the `Location`.
     pub(super) fn leader(&self) -> Option<String> {
-        let location = header(self.head, "location")?;
-        let location = std::str::from_utf8(location).ok()?;
+        let location = self.headers.get(LOCATION)?.to_str().ok()?;
         let rest = location.strip_prefix("http:").unwrap_or(location).strip_prefix("//")?;
         let authority = rest.split('/').next()?;
         (!authority.is_empty()).then(|| authority.to_owned())
@@ -93,82 +94,44 @@ impl Connection {
     pub(super) async fn open(address: &str) -> io::Result<Self> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
-        Ok(Self { stream, buffer: Vec::with_capacity(BUFFER_BYTES) })
+        let (sender, connection) =
+            http1::handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
+        let mut driver = JoinSet::new();
+        driver.spawn(connection);
+        Ok(Self { sender, _driver: driver })
     }
 
-    /// Sends a request and reads its response.
+    /// Sends a request and returns the response as soon as its head has arrived.
     ///
     /// # Errors
-    /// Fails if the connection breaks, or the response is not HTTP/1.1 with a known length.
-    pub(super) async fn exchange(&mut self, request: &[u8]) -> io::Result<HttpResponse<'_>> {
-        self.stream.write_all(request).await?;
-        self.buffer.clear();
-        let head = loop {
-            if let Some(end) = end_of_head(&self.buffer) {
-                break end;
-            }
-            if self.buffer.len() > HEAD_BYTES_MAX {
-                return Err(invalid("the response head exceeds 16 KiB"));
-            }
-            self.read_more().await?;
-        };
-        let (status, body) = parse_head(&self.buffer[..head])?;
-        while self.buffer.len() < head + body {
-            self.read_more().await?;
-        }
-        if self.buffer.len() > head + body {
-            return Err(invalid("unexpected data after the response"));
-        }
-        let (head, body) = self.buffer.split_at(head);
-        let closes_connection =
-            header(head, "connection").is_some_and(|value| value.eq_ignore_ascii_case(b"close"));
-        Ok(HttpResponse { status, closes_connection, head, body })
+    /// Fails if the request is invalid or the connection breaks.
+    pub(super) async fn send(&mut self, request: &Request) -> io::Result<Response<Incoming>> {
+        let request = request.0.clone().map_err(io::Error::other)?;
+        self.sender.ready().await.map_err(io::Error::other)?;
+        self.sender.send_request(request).await.map_err(io::Error::other)
     }
 
-    async fn read_more(&mut self) -> io::Result<()> {
-        match self.stream.read_buf(&mut self.buffer).await? {
-            0 => Err(io::ErrorKind::UnexpectedEof.into()),
-            _ => Ok(()),
-        }
+    /// Sends a request and reads its whole response.
+    ///
+    /// # Errors
+    /// Fails like [`Self::send`], or if the body is incomplete or larger than 256 MiB.
+    pub(super) async fn exchange(&mut self, request: &Request) -> io::Result<HttpResponse> {
+        let (head, body) = self.send(request).await?.into_parts();
+        let body = Limited::new(body, BODY_BYTES_MAX).collect().await.map_err(io::Error::other)?;
+        let connection = head.headers.get(CONNECTION);
+        Ok(HttpResponse {
+            status: head.status.as_u16(),
+            closes_connection: connection
+                .is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"close")),
+            headers: head.headers,
+            body: body.to_bytes(),
+        })
     }
-}
-
-fn invalid(text: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, text)
-}
-
-/// Returns the offset of the body, if the head is complete.
-fn end_of_head(bytes: &[u8]) -> Option<usize> {
-    let end = bytes.windows(4).position(|window| window == b"\r\n\r\n")?;
-    Some(end + 4)
-}
-
-/// Parses the status and the body length.
-fn parse_head(head: &[u8]) -> io::Result<(u16, usize)> {
-    let line = head.strip_prefix(b"HTTP/1.1 ").and_then(|rest| rest.get(..3));
-    let status = line.and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok());
-    let status = status.ok_or_else(|| invalid("the response is not HTTP/1.1"))?;
-    let length = match header(head, "content-length") {
-        Some(value) => std::str::from_utf8(value).ok().and_then(|text| text.parse().ok()),
-        None => (header(head, "transfer-encoding").is_none()).then_some(0),
-    };
-    match length {
-        Some(length) if length <= BODY_BYTES_MAX => Ok((status, length)),
-        Some(_) | None => Err(invalid("the response length is unknown or too large")),
-    }
-}
-
-/// The value of a header.
-fn header<'a>(head: &'a [u8], name: &str) -> Option<&'a [u8]> {
-    head.split(|byte| *byte == b'\n').find_map(|line| {
-        let (found, value) = line.split_at_checked(name.len())?;
-        let is_match = value.first() == Some(&b':') && found.eq_ignore_ascii_case(name.as_bytes());
-        is_match.then(|| value[1..].trim_ascii())
-    })
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::TcpListener;
 
     use super::*;
@@ -180,11 +143,7 @@ mod tests {
             let (mut stream, _) = listener.accept().await.unwrap();
             let mut request = vec![0; 1024];
             let read = stream.read(&mut request).await.unwrap();
-            // The response may arrive in arbitrary pieces.
-            for piece in text.as_bytes().chunks(7) {
-                stream.write_all(piece).await.unwrap();
-                stream.flush().await.unwrap();
-            }
+            stream.write_all(text.as_bytes()).await.unwrap();
             String::from_utf8(request[..read].to_vec()).unwrap()
         });
         let mut connection = Connection::open(&address).await.unwrap();
@@ -194,8 +153,8 @@ mod tests {
             (response.status, response.closes_connection, response.leader(), response.body.to_vec())
         });
         let sent = server.await.unwrap();
-        assert!(sent.ends_with("\r\nAuthorization: Basic eDp5\r\n\r\n{}"), "{sent}");
-        assert!(sent.contains("\r\nContent-Length: 2\r\nIdempotency-Key: k\r\n"), "{sent}");
+        assert!(sent.contains("\r\nauthorization: Basic eDp5\r\n"), "{sent}");
+        assert!(sent.contains("\r\nidempotency-key: k\r\n"), "{sent}");
         response
     }
 
@@ -211,13 +170,8 @@ mod tests {
 
     #[tokio::test]
     async fn invalid_responses_are_errors() {
-        for (text, expected) in [
-            ("SSH-2.0-OpenSSH\r\n\r\n", io::ErrorKind::InvalidData),
-            ("HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n", io::ErrorKind::InvalidData),
-            ("HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\nabc", io::ErrorKind::UnexpectedEof),
-            ("HTTP/1.1 200 OK\r\n", io::ErrorKind::UnexpectedEof),
-        ] {
-            assert_eq!(exchange_with(text).await.unwrap_err().kind(), expected, "{text}");
+        for text in ["SSH-2.0-OpenSSH\r\n\r\n", "HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\nabc"] {
+            assert!(exchange_with(text).await.is_err(), "{text}");
         }
     }
 }

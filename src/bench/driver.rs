@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Builder;
 use tokio::task::JoinSet;
 
-use super::connection::Connection;
+use super::connection::{Connection, Request};
 use super::cpu_time;
 use super::results::{RunResult, Samples};
 
@@ -20,7 +20,7 @@ pub(super) struct Client {
     /// The master to call.
     pub(super) address: String,
     /// The requests, sent in a loop. An unfinished cycle is completed after the measurement.
-    pub(super) cycle: Vec<Vec<u8>>,
+    pub(super) cycle: Vec<Request>,
     /// The expected response status.
     pub(super) expected: u16,
 }

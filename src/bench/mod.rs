@@ -3,7 +3,7 @@
 //! - `reserve.rs`, `read.rs`, `events.rs`, `failover/`, `agents/`: the benchmarks
 //! - `target.rs`: the cluster under test, and unmeasured setup calls
 //! - `calls.rs`: request bodies
-//! - `connection.rs`: a minimal HTTP/1.1 client, without TLS
+//! - `connection.rs`: one HTTP/1.1 connection, without TLS
 //! - `driver.rs`, `stream.rs`: closed-loop clients over HTTP and gRPC
 //! - `cpu_time.rs`, `results.rs`: CPU accounting and result tables
 

@@ -10,7 +10,7 @@ use chaos::client::{Credential, trusted_file, wait};
 use chaos::cluster::{Cluster, Member};
 use serde_json::Value;
 
-use super::connection::{Connection, Identity};
+use super::connection::{Connection, Identity, Request};
 use crate::cli::Output;
 
 /// The default master address.
@@ -114,7 +114,7 @@ impl ClusterApi {
     /// address. The request must be safe to retry.
     pub(super) async fn send(
         &self,
-        request: impl Fn(&str) -> Vec<u8>,
+        request: impl Fn(&str) -> Request,
         expected: u16,
     ) -> Result<(Vec<u8>, String), String> {
         let begin = Instant::now();

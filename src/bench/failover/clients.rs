@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 
 use super::ClientStats;
 use crate::bench::calls::{CYCLE, Reservation};
-use crate::bench::connection::{Connection, Identity};
+use crate::bench::connection::{Connection, Identity, Request};
 use crate::bench::target::ClusterApi;
 
 /// Timeout of a call, including retries.
@@ -95,7 +95,7 @@ impl Calls {
         Self::Writes { run: rand::random(), bodies }
     }
 
-    fn request(&self, identity: &Identity, address: &str, completed: usize) -> Vec<u8> {
+    fn request(&self, identity: &Identity, address: &str, completed: usize) -> Request {
         match self {
             Self::Writes { run, bodies } => {
                 let key = format!("witness-{run:016x}-{completed}");

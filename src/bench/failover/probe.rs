@@ -8,7 +8,7 @@ use serde_json::Value;
 use tokio::task::JoinSet;
 
 use crate::bench::calls::{Reservation, Verb};
-use crate::bench::connection::Connection;
+use crate::bench::connection::{Connection, Request};
 use crate::bench::target::ClusterApi;
 
 /// Timeout of the failover.
@@ -90,7 +90,7 @@ impl Probe {
 }
 
 /// Retries on one connection; returns true on acceptance and false if the connection ends.
-async fn accepts(address: &str, request: &[u8]) -> bool {
+async fn accepts(address: &str, request: &Request) -> bool {
     let Ok(mut connection) = Connection::open(address).await else { return false };
     loop {
         match connection.exchange(request).await {

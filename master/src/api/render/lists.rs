@@ -7,7 +7,6 @@ use proto::convert::render::RenderedTasks;
 use resources::containers::trie::Trie;
 use resources::types::id::TaskId;
 
-use super::prefetch;
 use super::read_context::{OwnedReadContext, Reachability, ReadContext};
 use super::streamed_body::{Separator, StreamedBody};
 use super::v1_messages::tasks::view;
@@ -134,7 +133,7 @@ impl StreamedBody {
         for (index, run) in list.0.into_iter().enumerate() {
             self.part(run.len(), move |out| {
                 separator.write_before(index, out);
-                write(&mut prefetch::tasks(run.tasks()).map(|task| view(task)), out);
+                write(&mut run.tasks().into_iter().map(|task| view(task)), out);
             });
         }
     }
@@ -154,7 +153,7 @@ impl StreamedBody {
             let source = Arc::clone(source);
             self.part(AGENT_WEIGHT * chunk.len(), move |out| {
                 let context = source.context();
-                for (index, agent) in (begin..).zip(prefetch::agents(&chunk)) {
+                for (index, agent) in (begin..).zip(&chunk) {
                     separator.write_before(index, out);
                     write(&context, agent, out);
                 }

@@ -6,18 +6,17 @@
 //! - `v1_messages/`: v1 operator API messages
 //! - `v1_state/`: the large v1 responses, streamed
 //! - `unversioned/`: the JSON objects of the unversioned endpoints
-//! - `streamed_body/`, `lists.rs`, `prefetch.rs`: parallel rendering of large bodies
+//! - `streamed_body/`, `lists.rs`: parallel rendering of large bodies
 //! - `respond.rs`: JSON and JSONP responses
 //! - `selection.rs`: filtering and pagination of lists
 //! - `feed/`: the encoded events that all subscribers share
-//! - `records.rs`: RecordIO and transport framing
+//! - `records.rs`: RecordIO records and their responses
 //! - `capabilities.rs`: the capabilities of masters and agents
 
 pub(super) mod capabilities;
 pub(super) mod feed;
 pub(super) mod lists;
 pub(super) mod offers;
-pub(super) mod prefetch;
 pub(super) mod read_context;
 pub(super) mod records;
 pub(super) mod respond;

@@ -9,7 +9,7 @@ use resources::task::ExecutorName;
 use resources::types::id::{AgentId, FrameworkId};
 use resources::types::role::Role;
 
-use super::{prefetch, unversioned};
+use super::unversioned;
 use crate::state::State;
 use crate::state::agents::Agent;
 use crate::state::frameworks::Framework;
@@ -41,7 +41,7 @@ impl<'a> Usage<'a> {
     /// Collects the usage from a state.
     pub(crate) fn of(state: &'a State) -> Self {
         let mut usage = Self::default();
-        for agent in prefetch::records(state.shared_agents()).filter(|agent| agent.is_counted()) {
+        for agent in state.counted_agents() {
             for ((framework_id, role), resources) in &agent.used_by {
                 let part = RoleUsage { role, resources };
                 usage.by_framework.entry(framework_id).or_default().push(part);

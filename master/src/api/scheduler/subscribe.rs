@@ -3,7 +3,7 @@
 
 use axum::response::Response;
 use edge::media::Media;
-use futures::{StreamExt as _, stream};
+use futures::stream;
 use http::HeaderValue;
 use http::header::CONTENT_TYPE;
 use proto::convert;
@@ -16,8 +16,7 @@ use super::encode::Encoder;
 use super::framework::{self, Defaults, FrameworkDescription};
 use super::{STREAM_ID, to_api_error};
 use crate::api::app::App;
-use crate::api::render::records::Framing;
-use crate::api::render::v1_messages;
+use crate::api::render::{records, v1_messages};
 use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
 use crate::leader::Consistency;
@@ -47,8 +46,7 @@ pub(super) async fn open(
     // A stale read suffices: the master id derives from the cluster id, which does not change.
     let view = app.view(request, Consistency::Stale).await?;
     let master = v1_messages::master(&view, &app.config).get_master.and_then(|get| get.master_info);
-    let framing = Framing::of(request.head.version);
-    Ok(respond(source, &stream_id, Encoder::new(media, master), framing))
+    Ok(respond(source, &stream_id, Encoder::new(media, master)))
 }
 
 /// Builds the request for the leader, or the error to send on the stream.
@@ -95,12 +93,7 @@ impl EventSource {
     }
 }
 
-fn respond(
-    source: EventSource,
-    stream_id: &StreamId,
-    encoder: Encoder,
-    framing: Framing,
-) -> Response {
+fn respond(source: EventSource, stream_id: &StreamId, encoder: Encoder) -> Response {
     let media = encoder.media();
     let records = stream::unfold((source, encoder), |(mut source, mut encoder)| async move {
         loop {
@@ -111,7 +104,7 @@ fn respond(
             }
         }
     });
-    let mut response = framing.respond(records.flat_map(move |it| stream::iter(framing.frame(it))));
+    let mut response = records::respond(records);
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, media.header());
     if let Ok(value) = HeaderValue::from_str(stream_id.as_str()) {

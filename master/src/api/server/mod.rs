@@ -4,9 +4,7 @@
 //!
 //! - `service.rs`: routes a request to gRPC or HTTP, and to a runtime
 //! - `fast_path.rs`: handles small mutating calls on the leader's runtime
-//! - `chunk_writer.rs`: writes record streams directly to the socket
 
-pub(super) mod chunk_writer;
 mod fast_path;
 pub(super) mod service;
 
@@ -32,7 +30,6 @@ use tokio::runtime::Handle as Runtime;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
-use self::chunk_writer::ChunkWriter;
 use self::service::Service;
 use super::request::ClientCertified;
 use crate::config::Address;
@@ -250,25 +247,22 @@ impl Connection {
         let (service_signals, general, source) =
             (signals.clone(), runtimes.general.clone(), peer.clone());
         let should_move = CancellationToken::new();
-        let (move_signal, chunk_writer) = (should_move.clone(), ChunkWriter::default());
-        let io = TokioIo::new(chunk_writer.wrap(stream));
+        let move_signal = should_move.clone();
+        let io = TokioIo::new(stream);
         let service = service_fn(move |request: http::Request<Incoming>| {
             let version = request.version();
             let (service, signals, source) =
                 (service.clone(), service_signals.clone(), source.clone());
-            let (general, move_signal, chunk_writer) =
-                (runtimes.general.clone(), move_signal.clone(), chunk_writer.clone());
+            let (general, move_signal) = (runtimes.general.clone(), move_signal.clone());
             async move {
                 let response =
                     service.handle_fast_path(request, source, general, move_signal).await?;
-                Ok::<_, Infallible>(
-                    signals.close_if_draining(chunk_writer.divert(response), version),
-                )
+                Ok::<_, Infallible>(signals.close_if_draining(response, version))
             }
         });
         let mut builder = http1::Builder::new();
         builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIME_MAX);
-        builder.writev(false).max_buf_size(BUFFER_BYTES_MAX);
+        builder.max_buf_size(BUFFER_BYTES_MAX);
         let connection = builder.serve_connection(io, service);
         let mut serving = Box::pin(async move {
             let mut connection = std::pin::pin!(connection);
@@ -315,13 +309,12 @@ async fn serve(
     is_certified: bool,
     signals: ShutdownSignals,
 ) {
-    let (guard, chunk_writer) = (SlowClientGuard::default(), ChunkWriter::default());
-    let io = TokioIo::new(chunk_writer.wrap(stream));
+    let guard = SlowClientGuard::default();
+    let io = TokioIo::new(stream);
     let (service_signals, source, request_guard) = (signals.clone(), peer.clone(), guard.clone());
     let service = service_fn(move |mut request: http::Request<Incoming>| {
         request_guard.record_request();
-        let (version, chunk_writer, request_guard) =
-            (request.version(), chunk_writer.clone(), request_guard.clone());
+        let (version, request_guard) = (request.version(), request_guard.clone());
         let (service, signals, source) = (service.clone(), service_signals.clone(), source.clone());
         if is_certified {
             request.extensions_mut().insert(ClientCertified);
@@ -332,15 +325,15 @@ async fn serve(
             let is_head = version == Version::HTTP_2 && request.method() == Method::HEAD;
             let response = service.handle(request, source).await?;
             let response = if is_head { strip_body(response) } else { response };
-            Ok::<_, Infallible>(signals.close_if_draining(
-                chunk_writer.divert(request_guard.watch(response, version)),
-                version,
-            ))
+            Ok::<_, Infallible>(
+                signals.close_if_draining(request_guard.watch(response, version), version),
+            )
         })
     });
     let mut builder = timeouts::server();
-    // Each scheduler event is a chunk, and with vectored writes hyper sends only 16 at a time.
-    builder.http1().writev(false).max_buf_size(BUFFER_BYTES_MAX);
+    // Vectored writes stay on. Without them, hyper copies each record into a buffer that never
+    // shrinks, and the first record of a subscriber holds the whole state.
+    builder.http1().max_buf_size(BUFFER_BYTES_MAX);
     builder
         .http2()
         .max_concurrent_streams(u32::from(STREAMS_MAX))

@@ -4,6 +4,10 @@
 //! A lookup inspects only the nibbles at which keys differ and then compares one whole key, so its
 //! cost depends on key length and barely on map size. Cache misses dominate, so branches are stored
 //! inline in their parent's child array. `branch.rs` defines the nodes.
+//!
+//! Measured gain over `rpds`, with 400,000 entries in one map: a walk takes 15 ms instead of 38 to
+//! 77 ms, and looking up every key 76 to 93 ms instead of 140 to 175 ms. `/state` makes that walk
+//! within its 0.43 s, and with `rpds` would make it twice, for lack of [`Trie::split`].
 
 mod branch;
 

@@ -14,7 +14,6 @@ use proto::mesos::v1::master::response::{GetAgents, GetState, GetTasks};
 use proto::mesos::v1::master::{Event, Response as Message, response::Type};
 
 use super::lists::Tasks;
-use super::prefetch;
 use super::read_context::OwnedReadContext;
 use super::streamed_body::{Separator, StreamedBody};
 use super::usage::Usage;
@@ -191,8 +190,7 @@ impl<'a> StateWriter<'a> {
         let (source, view) = (self.source, &self.source.view);
         self.json_text(r#"{"agents":["#);
         let (separator, format) = self.list_format(field_path, number::AGENTS);
-        let all =
-            || prefetch::records(view.state.shared_agents()).filter(|agent| agent.is_counted());
+        let all = || view.state.shared_agents().filter(|agent| agent.is_counted());
         self.body.agents(source, all(), separator, move |context, agent, out| {
             agents::agent(context, agent).append(format, out);
         });

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use crate::api::render::prefetch;
 use crate::api::render::read_context::{OwnedReadContext, ReadContext};
 use crate::api::render::respond::write_json;
 use crate::api::render::streamed_body::{Separator, StreamedBody};
@@ -18,7 +17,7 @@ pub(super) fn lists(
 ) -> StreamedBody {
     let (mut body, context) = (StreamedBody::default(), source.context());
     let is_wanted = |agent: &&Arc<Agent>| slave_id.is_none_or(|id| agent.id.as_str() == id);
-    let wanted = || prefetch::records(context.view.state.shared_agents()).filter(is_wanted);
+    let wanted = || context.view.state.shared_agents().filter(is_wanted);
     let counted = || wanted().filter(|agent| agent.is_counted());
     let recovered = counted().filter(|agent| !context.view.has_registered(&agent.id));
     let slave = move |context: &ReadContext<'_>, agent: &Agent, out: &mut Vec<u8>| {

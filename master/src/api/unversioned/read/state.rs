@@ -12,7 +12,7 @@ use crate::api::app::App;
 use crate::api::render::read_context::{OwnedReadContext, ReadContext};
 use crate::api::render::respond::{open_object, streamed};
 use crate::api::render::unversioned::Detail;
-use crate::api::render::{capabilities, prefetch, unversioned};
+use crate::api::render::{capabilities, unversioned};
 use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
 use crate::api::request::redirect::LeaderLocation as Leading;
@@ -88,7 +88,7 @@ pub(crate) fn state(
 fn head<'a>(app: &'a App, context: &ReadContext<'a>) -> Head<'a> {
     let view = context.view;
     let (mut counted, mut active, mut unreachable) = (0, 0, 0);
-    for agent in prefetch::records(view.state.shared_agents()) {
+    for agent in view.state.agents() {
         counted += usize::from(agent.is_counted());
         active += usize::from(agent.is_counted() && context.is_active(agent));
         unreachable += usize::from(agent.presence.unreachable_since().is_some());

@@ -207,13 +207,6 @@ impl Task {
             StoredStatus::Full(status) => TaskStatus::clone(status),
         })
     }
-    /// Returns the last status if it is stored in full and not in compact form.
-    pub(crate) fn boxed_status(&self) -> Option<&TaskStatus> {
-        match self.last_status.as_ref()? {
-            StoredStatus::Compact(_) => None,
-            StoredStatus::Full(status) => Some(status),
-        }
-    }
     fn expand(&self, compact: Compact) -> StatusView<'_> {
         let Compact { state, source, reason, uuid, at, healthy, has_executor_id } = compact;
         let executor = self.executor_id.as_ref().map_or(self.task_id.as_str(), ExecutorId::as_str);

@@ -102,6 +102,7 @@ proptest! {
         let [first, mut second] = ids.map(|(own, agent)| Task::from(row(&name, &own, &agent)));
         second.share_with(&first);
         prop_assert!(Arc::ptr_eq(&first.definition, &second.definition));
-        prop_assert_eq!(second.boxed_status(), None);
+        let is_stored_in_full = matches!(second.last_status, Some(StoredStatus::Full(_)));
+        prop_assert!(!is_stored_in_full);
     }
 }
