@@ -269,6 +269,8 @@ async fn serve_orders(
         // reached it.
         recovered.core.executors().for_each(|(name, row)| tokens.admit(name, &row.container));
     }
+    let _image_gc = exec::image::start_gc(config.images.clone())
+        .map_err(|source| RunError::io(&config.images.store_dir, source))?;
     let driver = Driver::start(recovered, SupervisorCommand::current_exe())
         .map_err(|source| RunError::io(&work_dir, source))?;
     let handle = driver.handle();

@@ -5,12 +5,16 @@
 //! - `tls.rs`: certificates
 //! - `environment.rs`: the environment of tasks and executors
 //! - `resource_flag.rs`: `--resources`
+//! - `fetcher.rs`, `images.rs`, `logs.rs`: downloads, images and log rotation
 //!
 //! This module reads the files that flags name but does not inspect the machine;
 //! `startup/detect.rs` does. See `docs/configuration.md`.
 
 mod access;
 mod environment;
+pub mod fetcher;
+pub mod images;
+pub mod logs;
 mod resource_flag;
 mod tls;
 pub(crate) mod token;
@@ -81,6 +85,15 @@ pub struct Flags {
     /// Authentication and authorization flags
     #[command(flatten)]
     pub access: AccessFlags,
+    /// Fetcher flags
+    #[command(flatten)]
+    pub fetcher: fetcher::FetcherFlags,
+    /// Image flags
+    #[command(flatten)]
+    pub images: images::ImageFlags,
+    /// Log rotation flags
+    #[command(flatten)]
+    pub logs: logs::LogFlags,
     /// File to which this process's log is redirected; served as /slave/log
     #[arg(long, value_name = "FILE")]
     pub external_log_file: Option<String>,
@@ -209,6 +222,12 @@ pub struct Config {
     pub credential: Option<Credential>,
     /// HTTP authentication and authorization.
     pub access: Access,
+    /// Downloads and their cache.
+    pub fetcher: fetcher::FetcherConfig,
+    /// Registries and the image store.
+    pub images: images::ImageConfig,
+    /// Rotation of the output of tasks.
+    pub logs: logs::LogConfig,
     /// The configuration changes allowed at a restart.
     pub reconfiguration_policy: ReconfigurationPolicy,
     /// Overrides the kernel's boot id, so that tests can simulate a reboot.
@@ -306,6 +325,9 @@ impl Flags {
             hostname: hostname.unwrap_or_else(|| listen.host.clone()),
             listen,
             advertise,
+            fetcher: self.fetcher.config(work_dir.as_ref())?,
+            images: self.images.config(work_dir.as_ref())?,
+            logs: self.logs.config()?,
             work_dir: PathBuf::from(work_dir),
             resources,
             resource_names,
@@ -397,6 +419,8 @@ impl Flags {
         ];
         let given = optional.into_iter().filter_map(|(name, text)| Some((name, text.as_ref()?)));
         let texts = given.chain(always).map(|(name, text)| (name.to_owned(), text.clone()));
+        let texts = texts.chain(self.fetcher.values()).chain(self.images.values());
+        let texts = texts.chain(self.logs.values());
         texts.chain(self.access.values()).collect()
     }
 }

@@ -1,0 +1,104 @@
+//! Downloads one file over HTTP or HTTPS, trusting the host's root certificates.
+
+use std::error::Error;
+use std::fs::File;
+use std::io;
+use std::time::Duration;
+
+use reqwest::redirect::Policy;
+use reqwest::{Certificate, Client, StatusCode};
+use tokio::time::{interval, timeout};
+
+use super::budget::Budget;
+use super::uri::redacted;
+use super::{Cancel, FilePlan};
+
+const REDIRECTS_MAX: usize = 10;
+/// Time allowed for resolving the host, connecting and the TLS handshake.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time between checks for cancellation.
+const CANCEL_INTERVAL: Duration = Duration::from_millis(50);
+
+pub(super) struct Downloader<'a> {
+    client: Client,
+    plan: &'a FilePlan,
+    cancel: &'a Cancel,
+}
+
+impl<'a> Downloader<'a> {
+    pub(super) fn new(plan: &'a FilePlan, cancel: &'a Cancel) -> io::Result<Self> {
+        let mut builder = Client::builder()
+            .user_agent(concat!("holdfast/", env!("CARGO_PKG_VERSION")))
+            .redirect(Policy::limited(REDIRECTS_MAX))
+            // The referrer would pass a signed query on to the next host.
+            .referer(false)
+            .connect_timeout(CONNECT_TIMEOUT);
+        for root in rustls_native_certs::load_native_certs().certs {
+            // One unusable certificate in the host's store would make the client fail to build.
+            if rustls::RootCertStore::empty().add(root.clone()).is_ok() {
+                let root = Certificate::from_der(&root).map_err(describe)?;
+                builder = builder.add_root_certificate(root);
+            }
+        }
+        Ok(Self { client: builder.build().map_err(describe)?, plan, cancel })
+    }
+
+    pub(super) fn write_to(&self, file: &mut File) -> io::Result<()> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let result = runtime.block_on(async {
+            tokio::select! {
+                result = self.transfer(file) => result,
+                result = self.until_cancelled() => result,
+            }
+        });
+        // A DNS lookup cannot be interrupted, and is not waited for.
+        runtime.shutdown_background();
+        result
+    }
+
+    async fn until_cancelled(&self) -> io::Result<()> {
+        let mut ticks = interval(CANCEL_INTERVAL);
+        loop {
+            ticks.tick().await;
+            self.cancel.check()?;
+        }
+    }
+
+    async fn transfer(&self, file: &mut File) -> io::Result<()> {
+        let mut response = self.unless_stalled(self.client.get(&self.plan.source).send()).await?;
+        let status = response.status();
+        if status != StatusCode::OK {
+            let last = redacted(response.url().as_str());
+            let is_redirected = last != redacted(&self.plan.source);
+            let server = if is_redirected { last.as_str() } else { "the server" };
+            return Err(io::Error::other(format!("{server} answered {status}")));
+        }
+        let mut budget = Budget::new(self.plan.limit, self.cancel);
+        budget.check(response.content_length().unwrap_or_default())?;
+        while let Some(chunk) = self.unless_stalled(response.chunk()).await? {
+            budget.write(file, &chunk)?;
+        }
+        Ok(())
+    }
+
+    async fn unless_stalled<T>(
+        &self,
+        step: impl Future<Output = reqwest::Result<T>>,
+    ) -> io::Result<T> {
+        let limit = self.plan.stall_timeout;
+        let stalled = |_| {
+            io::Error::other(format!("no data arrived for {limit:?} (--fetcher-stall-timeout)"))
+        };
+        timeout(limit, step).await.map_err(stalled)?.map_err(describe)
+    }
+}
+
+/// Joins an error with its causes, of which the last is usually the informative one.
+fn describe(error: reqwest::Error) -> io::Error {
+    let error = error.without_url();
+    let first: &dyn Error = &error;
+    let causes = std::iter::successors(Some(first), |error| (*error).source());
+    let mut texts: Vec<String> = causes.map(ToString::to_string).collect();
+    texts.dedup();
+    io::Error::other(texts.join(": "))
+}
