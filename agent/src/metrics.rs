@@ -9,9 +9,9 @@ use resources::set::Resources;
 use resources::task::TaskState;
 
 use crate::driver::{Counters, View};
-use crate::exec::runner::disk_usage::VolumeUsage;
 use crate::exec::runner::process::usage;
 use crate::startup::progress::Progress;
+use crate::storage::usage::VolumeUsage;
 
 /// Resources whose totals are metrics.
 const TOTALS: [&str; 4] = ["cpus", "gpus", "mem", "disk"];

@@ -194,3 +194,42 @@ tests:
             exp_annotations:
               summary: Agent a1:5051 has 3 volumes that exceed their size.
       - {eval_time: 290m, alertname: HoldfastVolumesOverSize}
+  - interval: 1m
+    input_series:
+      - series: 'master_volume_used_ratio{instance="m1:5050",agent="c-S0",role="ads",volume="v1"}'
+        values: 0.89+0x119 0.95+0x59 0.5+0x119
+    alert_rule_test:
+      - {eval_time: 110m, alertname: HoldfastVolumeNearlyFull}
+      - eval_time: 170m
+        alertname: HoldfastVolumeNearlyFull
+        exp_alerts:
+          - exp_labels: {severity: warning, agent: c-S0, role: ads, volume: v1}
+            exp_annotations:
+              summary: Volume v1 is 95% full.
+      - {eval_time: 290m, alertname: HoldfastVolumeNearlyFull}
+  - interval: 1m
+    input_series:
+      - series: 'agent_volume_leftovers{instance="a1:5051",job="holdfast-agent"}'
+        values: 0+0x119 2+0x89 0+0x89
+    alert_rule_test:
+      - {eval_time: 110m, alertname: HoldfastVolumeLeftovers}
+      - eval_time: 200m
+        alertname: HoldfastVolumeLeftovers
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: "a1:5051", job: "holdfast-agent"}
+            exp_annotations:
+              summary: Agent a1:5051 keeps the data of 2 earlier volumes.
+      - {eval_time: 290m, alertname: HoldfastVolumeLeftovers}
+  - interval: 1m
+    input_series:
+      - series: 'agent_disk_full{instance="a1:5051",job="holdfast-agent"}'
+        values: 0+0x119 1+0x59 0+0x119
+    alert_rule_test:
+      - {eval_time: 110m, alertname: HoldfastAgentDiskFull}
+      - eval_time: 170m
+        alertname: HoldfastAgentDiskFull
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: "a1:5051", job: "holdfast-agent"}
+            exp_annotations:
+              summary: The disk of the work directory of agent a1:5051 is full.
+      - {eval_time: 290m, alertname: HoldfastAgentDiskFull}

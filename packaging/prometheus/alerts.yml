@@ -95,3 +95,23 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Agent {{ $labels.instance }} has {{ $value }} volumes that exceed their size.
+
+      - alert: HoldfastVolumeNearlyFull
+        expr: max by (agent, role, volume) (master_volume_used_ratio) >= 0.9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Volume {{ $labels.volume }} is {{ $value | humanizePercentage }} full.
+
+      - alert: HoldfastVolumeLeftovers
+        expr: agent_volume_leftovers > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: Agent {{ $labels.instance }} keeps the data of {{ $value }} earlier volumes.
+
+      - alert: HoldfastAgentDiskFull
+        expr: agent_disk_full == 1
+        labels: {severity: critical}
+        annotations:
+          summary: The disk of the work directory of agent {{ $labels.instance }} is full.

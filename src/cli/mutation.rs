@@ -60,7 +60,7 @@ pub(super) struct Mutation {
 pub(super) struct IfVersion {
     /// Execute only if the agent's resource version equals NUMBER (see: agent list -o wide)
     #[arg(long, value_name = "NUMBER")]
-    if_version: Option<u64>,
+    pub(super) if_version: Option<u64>,
 }
 
 /// Parses a duration of the command line.

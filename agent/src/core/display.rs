@@ -24,6 +24,7 @@ impl fmt::Display for MessageDisplay<'_> {
             }
             AgentMessage::Pong => f.write_str("pong"),
             AgentMessage::Unregister => f.write_str("unregister"),
+            AgentMessage::Usage(report) => write!(f, "usage of {} volumes", report.len()),
             AgentMessage::Statuses(updates) => {
                 let updates =
                     updates.iter().map(|StatusUpdate { framework_id, status, latest }| {
@@ -31,6 +32,7 @@ impl fmt::Display for MessageDisplay<'_> {
                     });
                 write!(f, "statuses {}", list(updates))
             }
+            AgentMessage::Transfer(report) => write!(f, "transfer of {report}"),
             AgentMessage::Exited(exits) => {
                 let exits = exits.iter().map(|exit| format!("{} {}", exit.executor, exit.status));
                 write!(f, "exited {}", list(exits))

@@ -309,6 +309,7 @@ impl Core {
             }
             MasterMessage::Orders(orders) => self.enqueue_orders(orders, actions),
             MasterMessage::Acknowledge { upto } => self.acknowledge(upto),
+            MasterMessage::Transfers(_) => {}
             MasterMessage::SendTotal => {
                 self.is_total_requested = true;
                 self.send_deferred(actions);
@@ -425,6 +426,7 @@ impl Core {
             checkpoint_id: self.identity.checkpoint_id.clone(),
             boot_counter: self.identity.boot_counter,
             process_nonce: Some(self.nonce),
+            transfer_scheme: None,
             agent_id: self.agent_id.clone(),
             fence: self.fence.clone(),
             info: self.identity.info.clone(),

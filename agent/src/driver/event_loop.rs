@@ -24,11 +24,11 @@ use crate::core::Core;
 use crate::core::event::{Action, Event, Pause, VolumeKey, VolumeStep};
 use crate::core::tasks::event::{Clock, RunnerAction, TaskEvent};
 use crate::core::tasks::row::{ExecutorRow, TaskName};
-use crate::exec::runner::disk_usage::{Usage, UsageMonitor};
 use crate::exec::runner::gc::SandboxGc;
 use crate::exec::runner::{Runner, executor_stream, is_custom, plan};
 use crate::storage::checkpoint::Checkpoint;
 use crate::storage::checkpoint::free_space::Headroom;
+use crate::storage::usage::{self, Usage, UsageMonitor};
 use crate::storage::volumes::Volumes;
 
 /// Stop merging queued order messages once a batch has this many orders.
@@ -96,6 +96,7 @@ impl EventLoop {
                     }
                     let _ignored = reply.send(result);
                 }
+                Input::UsageChanged => self.report_usage(),
                 Input::Tick => {
                     self.alarm_at = None;
                     self.step(Event::Tasks(Vec::new()));
@@ -249,6 +250,10 @@ impl EventLoop {
                 self.counters.registrations += 1;
                 self.runner.set_agent_id(agent_id.as_str());
                 self.signal(Signal::Registered { agent_id, ping_interval });
+                // The leader keeps usage only as long as the session.
+                if !self.usage.borrow().is_empty() {
+                    self.report_usage();
+                }
             }
             Action::Masters(masters) => drop(self.masters.send_replace(masters)),
             Action::Close { reason, pause } => {
@@ -297,6 +302,16 @@ impl EventLoop {
             self.signal(Signal::Close { reason, pause: Pause::Short });
             self.drop_stream();
             self.step(Event::Closed);
+        }
+    }
+
+    /// Sends the latest usage of the volumes. If the queue is full the report is dropped, since
+    /// the next message of the core closes the stream and a new session gets the report again.
+    fn report_usage(&self) {
+        let stream = self.stream.as_ref().filter(|it| it.accepts_usage && self.is_registered);
+        if let Some(stream) = stream {
+            let report = usage::report(&self.usage.borrow());
+            drop(stream.outbox.try_send(AgentMessage::Usage(report)));
         }
     }
 

@@ -27,6 +27,8 @@ pub(crate) struct Stream {
     pub(crate) outbox: mpsc::Sender<AgentMessage>,
     /// Signals from the core to the session.
     pub(crate) signals: mpsc::UnboundedSender<Signal>,
+    /// Whether the master understands reports of volume usage.
+    pub(crate) accepts_usage: bool,
 }
 
 /// A signal from the core to the session.
@@ -100,6 +102,7 @@ pub(crate) enum Input {
     Subscribe(Box<Subscription>, ReplySender<mpsc::Receiver<ExecutorEvent>>),
     Call(ExecutorName, TaskEvent, ReplySender<()>),
     View(oneshot::Sender<View>),
+    UsageChanged,
     Tick,
     Stop,
 }

@@ -39,9 +39,10 @@ pub(crate) use self::handle::{
 };
 pub(crate) use self::view::{ExecutorView, TaskView, View};
 use crate::core::event::{Event, VolumeStep};
-use crate::exec::runner::{Runner, SupervisorCommand, disk_usage, gc};
+use crate::exec::runner::{Runner, SupervisorCommand, gc};
 use crate::startup::recovery::Recovered;
 use crate::storage::checkpoint::free_space::Headroom;
+use crate::storage::usage::{self, Usage, UsageMonitor};
 use crate::storage::volumes::Volumes;
 
 /// Capacity of the input queue. Senders wait when it is full.
@@ -70,7 +71,7 @@ impl Driver {
             let inputs = inputs.clone();
             spawn("agent-timer", move || run_timer(&deadlines, &inputs))?
         };
-        let (usage_monitor, usage) = disk_usage::start(volumes.clone())?;
+        let (usage_monitor, usage) = measure_usage(volumes.clone(), inputs.clone())?;
         let sandbox_gc = gc::start(&launch_context.work_dir, gc_delay)?;
         let monitor = volume_monitor::start(volumes.clone(), inputs.clone())?;
         let (steps, steps_rx) = thread_channel::channel();
@@ -141,6 +142,14 @@ impl Driver {
 
 fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> std::io::Result<JoinHandle<()>> {
     thread::Builder::new().name(name.to_owned()).spawn(run)
+}
+
+fn measure_usage(
+    volumes: Volumes,
+    inputs: mpsc::Sender<Input>,
+) -> std::io::Result<(UsageMonitor, watch::Receiver<Usage>)> {
+    // An error means that the loop has ended, which also ends the measuring thread.
+    usage::start(volumes, move || drop(inputs.blocking_send(Input::UsageChanged)))
 }
 
 fn change_volumes(

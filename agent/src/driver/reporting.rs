@@ -42,12 +42,13 @@ impl EventLoop {
     }
 }
 
-/// Returns whether the write changes the set of volumes or executors.
+/// Returns whether the write changes the volumes, their sizes or the set of executors.
 pub(super) fn affects_monitors(write: &Write) -> bool {
-    matches!(
-        write,
-        Write::Volume(..) | Write::RemoveVolume(_) | Write::Tasks(TaskWrite::Executor(..))
-    )
+    match write {
+        Write::Entries { put, .. } => put.iter().any(|(entry, _)| entry.volume_id().is_some()),
+        Write::Volume(..) | Write::RemoveVolume(_) | Write::Tasks(TaskWrite::Executor(..)) => true,
+        _ => false,
+    }
 }
 
 pub(super) fn ends_executor(write: &Write) -> bool {

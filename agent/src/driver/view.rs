@@ -12,7 +12,7 @@ use super::counters::Counters;
 use crate::core::event::{CompletedOrder, Identity, UnavailableVolume};
 use crate::core::tasks::CompletedTask;
 use crate::core::tasks::row::{ExecutorRow, FrameworkRow, StatusRow, TaskName, TaskRow};
-use crate::exec::runner::disk_usage::Usage;
+use crate::storage::usage::Usage;
 
 /// The agent at one moment.
 #[derive(Debug, Clone)]

@@ -225,6 +225,7 @@ impl<T: Fn(EmulatedEvent) + Send> EventLoop<T> {
             | Input::Subscribe(..)
             | Input::Call(..)
             | Input::View(_)
+            | Input::UsageChanged
             | Input::Stop => {}
         }
     }

@@ -145,17 +145,16 @@ impl Attempt<'_> {
         let mut client = AgentServiceClient::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
-        let incoming = match timeout(timeouts.response, client.session(request)).await {
+        let response = match timeout(timeouts.response, client.session(request)).await {
             Err(_) => return AttemptOutcome::Unanswered,
             Ok(Err(status)) => return classify_status(&status),
-            Ok(Ok(response)) => {
-                finder.set_reconnect_delay(reconnect_delay(response.metadata()));
-                response.into_inner()
-            }
+            Ok(Ok(response)) => response,
         };
+        finder.set_reconnect_delay(reconnect_delay(response.metadata()));
+        let accepts_usage = response.metadata().contains_key(convert::ACCEPTS_USAGE);
         let (signals, signals_rx) = mpsc::unbounded_channel();
-        self.driver.opened(Stream { id: self.id, outbox, signals }).await;
-        self.forward_messages(incoming, signals_rx, target, finder).await
+        self.driver.opened(Stream { id: self.id, outbox, signals, accepts_usage }).await;
+        self.forward_messages(response.into_inner(), signals_rx, target, finder).await
     }
 
     /// Forwards messages until the stream is lost. All arms are cancel-safe.

@@ -53,7 +53,9 @@ impl LiveAgent {
         let (outbox_tx, outbox) = mpsc::channel(1_000);
         // The core's signals are discarded.
         let (signals, _) = mpsc::unbounded_channel();
-        handle.opened(Stream { id: stream, outbox: outbox_tx, signals }).await;
+        handle
+            .opened(Stream { id: stream, outbox: outbox_tx, signals, accepts_usage: false })
+            .await;
         let (statuses, exits, messages) = (Vec::new(), Vec::new(), Vec::new());
         let mut agent = Self { driver, handle, outbox, stream, statuses, exits, messages };
         let is_register = |message: &AgentMessage| matches!(message, AgentMessage::Register(_));

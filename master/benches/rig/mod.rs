@@ -65,6 +65,7 @@ pub(crate) fn registration(directory: &str, declared: Vec<Resource>) -> Registra
         checkpoint_id: CheckpointId::parse(directory).unwrap(),
         boot_counter: 1,
         process_nonce: None,
+        transfer_scheme: None,
         agent_id: None,
         fence: None,
         info: AgentInfo {

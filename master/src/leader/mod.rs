@@ -36,7 +36,7 @@ pub use self::types::request::{
     Caller, Mutation, ProposeFailure, Request, RequestError, WaitError,
 };
 pub use self::types::view::{
-    AgentView, Consistency, Leadership, MasterIdentity, ReadFailure, View,
+    AgentView, Consistency, Leadership, MasterIdentity, MeasuredVolume, ReadFailure, View,
 };
 
 use crate::allocator;

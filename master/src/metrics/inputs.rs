@@ -8,7 +8,7 @@ use resources::operation::Operation;
 use resources::types::id::LogIndex;
 
 use super::StateTotals;
-use crate::leader::Counts;
+use crate::leader::{Counts, MeasuredVolume};
 
 /// The resource names that have metrics.
 pub(super) const RESOURCE_NAMES: [&str; 4] = ["cpus", "gpus", "mem", "disk"];
@@ -29,6 +29,8 @@ pub(crate) struct MetricInputs {
     pub(crate) counts: Counts,
     /// State totals. Empty on a follower, apart from the alarm count.
     pub(crate) state: StateTotals,
+    /// The fullest volumes. Empty on a follower.
+    pub(crate) volumes: Vec<MeasuredVolume>,
 }
 
 /// The Raft status of this master.

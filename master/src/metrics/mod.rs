@@ -6,6 +6,7 @@
 //! - `process.rs`, `consensus.rs`: process and Raft metrics
 //! - `agents.rs`, `frameworks.rs`, `operations.rs`: metrics of agents, frameworks and operations
 //! - `amounts.rs`, `roles.rs`, `quota.rs`: resources for the cluster, per role and per quota
+//! - `volumes.rs`: the usage of volumes
 
 mod agents;
 mod amounts;
@@ -18,6 +19,7 @@ mod process;
 mod quota;
 mod roles;
 mod totals;
+mod volumes;
 
 use std::borrow::Cow;
 
@@ -26,6 +28,7 @@ use edge::prometheus::{Kind, Series, render};
 pub(crate) use counters::Counters;
 pub(crate) use inputs::{MetricInputs, RaftStats};
 pub(crate) use totals::StateTotals;
+pub(crate) use volumes::VOLUMES_MAX;
 
 /// One value with its names.
 #[derive(Debug, Clone, PartialEq)]
@@ -80,6 +83,7 @@ pub(crate) fn samples(inputs: &MetricInputs, counters: &Counters) -> Vec<Sample>
     samples.extend(frameworks::samples(inputs));
     samples.extend(quota::samples(inputs));
     samples.extend(operations::samples(inputs));
+    samples.extend(volumes::samples(inputs));
     samples.extend(counters.samples());
     samples.extend(consensus::samples(&inputs.raft));
     samples

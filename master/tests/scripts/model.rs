@@ -197,6 +197,7 @@ impl Simulation {
             checkpoint_id: CheckpointId::parse("w1").unwrap(),
             boot_counter: 1,
             process_nonce: None,
+            transfer_scheme: None,
             agent_id: None,
             fence: None,
             info: AgentInfo {

@@ -130,6 +130,7 @@ pub(super) fn registration() -> Registration {
         checkpoint_id: CheckpointId::parse("cp").unwrap(),
         boot_counter: 3,
         process_nonce: None,
+        transfer_scheme: None,
         agent_id: Some(AgentId::parse("c-S0").unwrap()),
         fence: Some(fence()),
         info: AgentInfo {

@@ -82,11 +82,7 @@ pub(crate) async fn run(
         Command::Volume(Volume { wanted, place: scope }) => {
             let agents = agent::all_detailed(client).await?;
             // The disk may be reserved on any agent.
-            let reserved: Result<Vec<_>, _> = agents.iter().map(resource::reserved).collect();
-            let volume = volume::volume(&reserved?.concat(), principal, &wanted)?;
-            let volumes = resource::to_json(&[volume])?;
-            let create = json!({"type": "CREATE", "create": {"volumes": volumes}});
-            (json!({"operations": [create]}), scope)
+            (json!({"operations": wanted.operations(&agents, principal)?}), scope)
         }
         Command::Offer(Offer { framework: name, role, place: scope }) => {
             let frameworks = framework::all(client).await?;

@@ -1,7 +1,8 @@
 //! Resolves command-line names: a full id, an unambiguous abbreviation of one, or a name.
-//! `agent.rs` looks up agents.
+//! `agent.rs` looks up agents, and `volume.rs` volumes.
 
 pub(super) mod agent;
+pub(super) mod volume;
 
 use serde_json::Value;
 

@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::transfer::{Scheme, Transfer, TransferReport};
+use crate::cluster::usage::UsageReport;
 use crate::operation::Operation;
 use crate::resource::Resource;
 use crate::resource::value::{Ranges, Scalar};
@@ -139,6 +141,10 @@ pub struct Registration {
     /// directory. Only the leader needs it, so it is not logged. Older agents send none.
     #[serde(skip)]
     pub process_nonce: Option<u64>,
+    /// The protocol with which the agent serves transfers; `None` if its release has none. Only the
+    /// leader needs it.
+    #[serde(skip)]
+    pub transfer_scheme: Option<Scheme>,
 }
 
 /// A message from an agent to the master.
@@ -169,6 +175,8 @@ pub enum AgentMessage {
     Pong,
     /// Task status updates. Each is retried until acknowledged, one at a time per task.
     Statuses(Vec<StatusUpdate>),
+    /// The progress of a transfer. Sent only for a transfer that a master has assigned.
+    Transfer(TransferReport),
     /// Executors that exited.
     Exited(Vec<ExecutorExit>),
     /// A message from an executor to its scheduler, delivered at most once.
@@ -180,6 +188,8 @@ pub enum AgentMessage {
     },
     /// The agent is leaving, and has reported all its tasks as terminal. Retried until confirmed.
     Unregister,
+    /// The usage of all measured volumes. Replaces the previous report of the session.
+    Usage(UsageReport),
 }
 
 /// An executor exit.
@@ -300,6 +310,8 @@ pub enum MasterMessage {
         /// Digest of the accepted total, for `Resources::has_digest`.
         digest: u128,
     },
+    /// All transfers of the agent. It stops any other. Sent only if the agent supports them.
+    Transfers(Vec<Transfer>),
     /// A liveness check.
     Ping,
     /// A ping that also lists the public addresses of all masters. Sent after the welcome and

@@ -6,6 +6,8 @@
 //! - `members`: Raft membership changes and their errors
 //! - `message`: messages between master and agent
 //! - `quota`, `weight`: per-role allocation settings
+//! - `transfer`: messages about the volumes that agents copy for a move
+//! - `usage`: the measured usage of volumes
 
 pub mod capability;
 pub mod compatibility;
@@ -13,4 +15,6 @@ pub mod machine;
 pub mod members;
 pub mod message;
 pub mod quota;
+pub mod transfer;
+pub mod usage;
 pub mod weight;

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use axum::response::Response;
+use resources::cluster::usage::{MEGABYTE, UsageReport, VolumeUsage, size_bytes};
 use resources::format::wire::ResourceForm;
 use resources::resource::stable_id::{VolumeKey, reservation_id};
 use resources::resource::stack::Stack;
@@ -51,6 +52,7 @@ const VOLUME_FIELDS: &[&str] = &[
     "protected",
     "shared",
     "disk_type",
+    "enforcement",
     "reservation_id",
     "volume",
     LABEL,
@@ -99,6 +101,8 @@ struct VolumeEntry {
     /// The labels of the volume's reservation.
     labels: Vec<Label>,
     size: f64,
+    #[serde(flatten)]
+    usage: UsageFields,
     shared: bool,
     container_path: Option<String>,
     disk_type: &'static str,
@@ -111,6 +115,40 @@ struct VolumeEntry {
     /// Seconds left to restore the volume, while it is in the trash.
     restorable_for: Option<f64>,
     resource: ResourceForm,
+}
+
+/// The usage of a volume. All fields are null until its agent has reported to this leader.
+#[derive(Default, Serialize)]
+pub(super) struct UsageFields {
+    used_mb: Option<f64>,
+    used_inodes: Option<u64>,
+    used_percent: Option<u64>,
+    /// What can still be written. Null without a hard limit.
+    available_mb: Option<f64>,
+    available_inodes: Option<u64>,
+    enforcement: Option<&'static str>,
+    /// Whether the volume has too many files to count, so that the figures are lower bounds.
+    usage_partial: Option<bool>,
+}
+
+impl UsageFields {
+    pub(super) fn new(usage: &VolumeUsage, size_bytes: u64) -> Self {
+        Self {
+            used_mb: Some(megabytes(usage.bytes)),
+            used_inodes: Some(usage.inodes),
+            used_percent: Some(usage.percent(size_bytes)),
+            available_mb: usage.available_bytes.map(megabytes),
+            available_inodes: usage.available_inodes,
+            enforcement: Some(usage.enforcement.as_str()),
+            usage_partial: Some(usage.is_partial),
+        }
+    }
+}
+
+/// Converts bytes to MB, with the three decimals that resources have.
+#[expect(clippy::cast_precision_loss, reason = "no volume comes near 2^53 bytes")]
+pub(super) fn megabytes(bytes: u64) -> f64 {
+    (bytes as f64 / MEGABYTE as f64 * 1000.0).round() / 1000.0
 }
 
 /// Lists the reservations that match the query and that the caller may view.
@@ -264,19 +302,29 @@ pub(crate) async fn volumes(
 ) -> Result<Response, ApiError> {
     let entries = |viewer: &Viewer<'_>, agent: &Agent, now: Timestamp| -> Vec<VolumeEntry> {
         let volumes = agent.total.volumes().filter(|volume| viewer.can_view(volume));
-        volumes.filter_map(|reserved| volume(agent, reserved, now)).collect()
+        let report = app.handle.usage(&agent.id);
+        volumes.filter_map(|reserved| volume(agent, reserved, report.as_ref(), now)).collect()
     };
     list(app, request, consistency, VOLUME_FIELDS, entries).await
 }
 
-fn volume(agent: &Agent, reserved: &Resource, now: Timestamp) -> Option<VolumeEntry> {
+fn volume(
+    agent: &Agent,
+    reserved: &Resource,
+    report: Option<&UsageReport>,
+    now: Timestamp,
+) -> Option<VolumeEntry> {
     let key = VolumeKey::of(&agent.id, reserved)?;
     let disk = reserved.disk.as_ref()?;
     let safeguard = agent.safeguard(reserved);
     let is_same = |other: &Resource| {
         other.reservation_role() == Some(&key.role) && other.volume_id() == Some(&key.volume_id)
     };
+    let unavailable = agent.unavailable.iter().any(is_same);
+    let usage = report.and_then(|report| report.get(&(key.role.clone(), key.volume_id.clone())));
+    let usage = usage.filter(|_| !unavailable);
     Some(VolumeEntry {
+        usage: usage.map(|usage| UsageFields::new(usage, size_bytes(reserved))).unwrap_or_default(),
         volume: key.to_string(),
         id: key.volume_id.to_string(),
         agent_id: agent.id.to_string(),
@@ -301,7 +349,7 @@ fn volume(agent: &Agent, reserved: &Resource, now: Timestamp) -> Option<VolumeEn
             Some(DiskSourceKind::Raw) => "RAW",
         },
         confirmed: agent.has_confirmed(&[reserved].into_iter().collect()),
-        unavailable: agent.unavailable.iter().any(is_same),
+        unavailable,
         protected: matches!(safeguard, Some(Safeguard::Protected)),
         restorable_for: match safeguard {
             Some(Safeguard::Trashed { until, .. }) => Some(until.since(now).as_secs_f64()),

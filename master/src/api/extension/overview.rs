@@ -1,5 +1,6 @@
-//! `GET /api/v1/overview`: the leader, replication progress, agent counts, reservations by role and
-//! recent events. The response size does not grow with the cluster, so it suits frequent polling.
+//! `GET /api/v1/overview`: the leader, replication progress, agent counts, reservations by role,
+//! the fullest volumes and recent events. The response size does not grow with the cluster, so it
+//! suits frequent polling.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -9,6 +10,7 @@ use resources::resource::value::Scalar;
 use resources::types::role::Role;
 use serde::Serialize;
 
+use super::inventory::{UsageFields, megabytes};
 use super::servers;
 use crate::api::app::App;
 use crate::api::render::feed::recent::{self, EventSummary};
@@ -21,6 +23,8 @@ use crate::state::agents::presence::Presence;
 
 /// The maximum number of roles listed.
 const ROLES_MAX: usize = 20;
+/// The maximum number of volumes listed.
+const VOLUMES_MAX: usize = 20;
 /// The maximum number of events listed.
 const EVENTS_MAX: usize = 20;
 /// The resources that rank roles by reservation size, most significant first.
@@ -41,6 +45,8 @@ struct Overview {
     roles: Vec<RoleReservations>,
     /// The number of roles with reservations.
     roles_all: usize,
+    /// The fullest volumes, fullest first.
+    volumes: Vec<VolumeSummary>,
     /// Oldest first.
     events: Vec<EventSummary>,
 }
@@ -61,6 +67,17 @@ struct AgentCounts {
 struct RoleReservations {
     role: String,
     reserved: BTreeMap<String, f64>,
+}
+
+/// The size and usage of one volume.
+#[derive(Serialize)]
+struct VolumeSummary {
+    id: String,
+    role: String,
+    agent_id: String,
+    size: f64,
+    #[serde(flatten)]
+    usage: UsageFields,
 }
 
 /// Reserved totals by role and resource name.
@@ -88,6 +105,14 @@ pub(crate) fn read(
     }
     let ended = app.handle.counts().operations;
     let ended = ended.values().map(|counts| counts.finished + counts.failed + counts.gone);
+    let volumes = view.fullest_volumes(VOLUMES_MAX, |volume| viewer.can_view(volume));
+    let volumes = volumes.into_iter().map(|volume| VolumeSummary {
+        id: volume.key.volume_id.to_string(),
+        role: volume.key.role.to_string(),
+        agent_id: volume.key.agent_id.to_string(),
+        size: megabytes(volume.size_bytes),
+        usage: UsageFields::new(&volume.usage, volume.size_bytes),
+    });
     let overview = Overview {
         term: view.term.0,
         applied: view.applied.0,
@@ -97,6 +122,7 @@ pub(crate) fn read(
         orders_pending,
         roles_all: sums.len(),
         roles: largest(sums),
+        volumes: volumes.collect(),
         events: recent::latest(&app.handle, &viewer, EVENTS_MAX),
     };
     respond::json(request, &overview)

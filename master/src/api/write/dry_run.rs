@@ -209,6 +209,11 @@ impl CheckFailure {
             Mutation::Operate(..) | Mutation::SetRule(_) | Mutation::Admin(_) => None,
             Mutation::Transact(_) => failed.position,
         };
+        match &proposed.kind {
+            Mutation::Operate(_, operation) => rejected.name_operation([operation]),
+            Mutation::Transact(members) => rejected.name_operation(members.iter().map(|it| &it.1)),
+            Mutation::SetRule(_) | Mutation::Admin(_) => {}
+        }
         Self::from(&ApiError::Rejected(Box::new(rejected)))
     }
 }

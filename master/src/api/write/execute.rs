@@ -71,7 +71,10 @@ pub(crate) async fn operate(
     target: AgentOperation,
 ) -> Result<Outcome, ApiError> {
     let audit_mode = AuditMode::of(&options);
-    let outcome = execute_operation(app, request, options, &target).await;
+    let mut outcome = execute_operation(app, request, options, &target).await;
+    if let Err(ApiError::Rejected(rejected)) = &mut outcome {
+        rejected.name_operation([&target.1]);
+    }
     let (operations, failure) = (std::slice::from_ref(&target), outcome.as_ref().err());
     app.audit_buffer.record_operations(request, audit_mode, name(&target.1), operations, failure);
     outcome
@@ -165,7 +168,10 @@ pub(crate) async fn transact(
     operations: Vec<AgentOperation>,
 ) -> Result<Outcome, ApiError> {
     let audit_mode = AuditMode::of(&options);
-    let outcome = execute_transaction(app, request, options, if_versions, &operations).await;
+    let mut outcome = execute_transaction(app, request, options, if_versions, &operations).await;
+    if let Err(ApiError::Rejected(rejected)) = &mut outcome {
+        rejected.name_operation(operations.iter().map(|(_, operation)| operation));
+    }
     let failure = outcome.as_ref().err();
     app.audit_buffer.record_operations(request, audit_mode, TRANSACTION, &operations, failure);
     outcome

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use raft::ProposeError;
+use resources::cluster::usage::UsageReport;
 use resources::types::id::AgentId;
 
 use super::Handle;
@@ -32,7 +33,7 @@ impl Handle {
         self.catch_up(consistency).await?;
         let (applied, snapshot) = self.shared.node.state_snapshot();
         let term = self.shared.node.leadership().borrow().term();
-        let SessionViews { live, registered } = self.shared.sessions.borrow().clone();
+        let SessionViews { live, registered, usage } = self.shared.sessions.borrow().clone();
         Ok(View {
             now: self.shared.clock.now().unwrap_or_else(|| snapshot.clock()),
             elected_at: snapshot.leader().map(|leader| leader.elected_at),
@@ -41,6 +42,7 @@ impl Handle {
             term,
             sessions: live,
             registered,
+            usage,
             identity: self.shared.identity.clone(),
             leadership: self.leadership(),
         })
@@ -63,6 +65,12 @@ impl Handle {
         let is_connected = self.shared.sessions.borrow().live.contains_key(agent_id);
         let now = self.shared.clock.now().unwrap_or(clock);
         Ok(AgentView { agent, applied, is_connected, now })
+    }
+
+    /// Returns the last report of an agent's volume usage. A follower has none.
+    #[must_use]
+    pub fn usage(&self, agent_id: &AgentId) -> Option<UsageReport> {
+        self.shared.sessions.borrow().usage.get(agent_id).cloned()
     }
 
     /// Waits until the local state satisfies the requested consistency.

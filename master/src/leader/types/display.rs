@@ -101,6 +101,10 @@ fn message_line(f: &mut fmt::Formatter<'_>, message: &MasterMessage) -> fmt::Res
             orders.iter().try_for_each(|order| f.write_str(&line(order)))
         }
         MasterMessage::Acknowledge { upto } => write!(f, "Acknowledge upto {upto}"),
+        MasterMessage::Transfers(transfers) => {
+            f.write_str("Transfers")?;
+            transfers.iter().try_for_each(|transfer| write!(f, " [{transfer}]"))
+        }
         MasterMessage::SendTotal => f.write_str("SendTotal"),
         MasterMessage::Ping => f.write_str("Ping"),
         MasterMessage::Masters(addresses) => write!(f, "Masters {}", addresses.join(",")),

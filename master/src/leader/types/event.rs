@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use resources::cluster::message::{AgentMessage, MasterMessage, Registration};
+use resources::cluster::usage::UsageReport;
 use resources::containers::trie::Trie;
 use resources::resource::Resource;
 use resources::types::id::{AgentId, FrameworkId, OperationId, Principal, Seq, StreamId, Term};
@@ -321,4 +322,6 @@ pub struct SessionViews {
     pub live: Trie<AgentId, SessionView>,
     /// Agents that have registered with this leader, live or not.
     pub registered: Trie<AgentId, ()>,
+    /// The last report of volume usage in each live session.
+    pub usage: Trie<AgentId, UsageReport>,
 }

@@ -1,9 +1,13 @@
 //! The types that readers receive: the leadership, this master's identity, and the state at one log
 //! index.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 
+use resources::cluster::usage::{UsageReport, VolumeUsage, size_bytes};
 use resources::containers::trie::Trie;
+use resources::resource::Resource;
+use resources::resource::stable_id::VolumeKey;
 use resources::types::id::{AgentId, LogIndex, MasterId, Term};
 use resources::types::time::Timestamp;
 use thiserror::Error;
@@ -81,6 +85,8 @@ pub struct View {
     pub sessions: Trie<AgentId, SessionView>,
     /// Agents that have registered with this leader, connected or not.
     pub registered: Trie<AgentId, ()>,
+    /// The volume usage that connected agents have reported.
+    pub usage: Trie<AgentId, UsageReport>,
     /// The master that serves the read.
     pub identity: MasterIdentity,
     /// Wall time of the last election, for display.
@@ -102,7 +108,39 @@ pub struct AgentView {
     pub now: Timestamp,
 }
 
+/// A volume with its reported usage.
+#[derive(Debug, Clone)]
+pub struct MeasuredVolume {
+    /// The volume's name.
+    pub key: VolumeKey,
+    /// Its size in the replicated state.
+    pub size_bytes: u64,
+    /// Its agent's last measurement.
+    pub usage: VolumeUsage,
+}
+
 impl View {
+    /// Returns at most `limit` of the measured volumes that `is_visible` accepts, fullest first.
+    pub fn fullest_volumes(
+        &self,
+        limit: usize,
+        is_visible: impl Fn(&Resource) -> bool,
+    ) -> Vec<MeasuredVolume> {
+        let mut found = Vec::new();
+        for (agent_id, report) in self.usage.iter() {
+            let Some(agent) = self.state.agent(agent_id) else { continue };
+            for ((role, id), usage) in report.iter() {
+                let volume = agent.total.find_volume(role, id).filter(|it| is_visible(it));
+                found.extend(volume.map(|volume| (agent_id, volume, usage)));
+            }
+        }
+        found.sort_by_cached_key(|(_, volume, usage)| Reverse(usage.percent(size_bytes(volume))));
+        let measured = found.into_iter().take(limit).filter_map(|(agent_id, volume, usage)| {
+            let key = VolumeKey::of(agent_id, volume)?;
+            Some(MeasuredVolume { key, size_bytes: size_bytes(volume), usage: *usage })
+        });
+        measured.collect()
+    }
     /// Returns whether the agent has a live session with this master.
     #[must_use]
     pub fn is_connected(&self, agent_id: &AgentId) -> bool {

@@ -200,6 +200,7 @@ impl Agent {
             checkpoint_id: CheckpointId::parse(format!("checkpoint-{name}")).unwrap(),
             boot_counter: 1,
             process_nonce: None,
+            transfer_scheme: None,
             agent_id: None,
             fence: None,
             info: AgentInfo {

@@ -42,6 +42,7 @@ use std::time::Duration;
 use resources::cluster::machine::{MachineId, Unavailability, Window};
 use resources::cluster::message::{AgentInfo, Fence, OrderResult, Outcome, Registration};
 use resources::cluster::quota::{Quota, QuotaConfig};
+use resources::cluster::transfer::Scheme;
 use resources::operation::Operation;
 use resources::resource::quantity::{Limits, Quantities};
 use resources::set::Resources;
@@ -324,6 +325,7 @@ pub(crate) fn registration(work_dir: &str, line: &Line<'_>) -> Registration {
     Registration {
         checkpoint_id: CheckpointId::parse(work_dir).unwrap(),
         boot_counter: line.number("boot", 1),
+        transfer_scheme: line.named.get("transfers").map(|_| Scheme::Http),
         process_nonce: line.named.get("nonce").map(|text| text.parse().unwrap()),
         agent_id: line.named.get("id").map(|id| AgentId::parse(*id).unwrap()),
         fence,

@@ -1,7 +1,10 @@
 //! Converts between `holdfast/agent.proto` and `resources::cluster::message`. Resources use the
-//! post-refinement format. `tasks.rs` covers the task-related messages.
+//! post-refinement format. `tasks.rs` covers the messages about tasks, `transfers.rs` those about
+//! moves, and `usage.rs` the usage of volumes.
 
 mod tasks;
+mod transfers;
+mod usage;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,6 +12,7 @@ use std::time::Duration;
 use resources::cluster::message::{
     AgentInfo, AgentMessage, Fence, MasterMessage, Order, OrderResult, Outcome, Registration, Retry,
 };
+use resources::cluster::transfer::Scheme;
 use resources::format::wire::Format;
 use resources::operation::Operation;
 use resources::types::id::{
@@ -24,6 +28,8 @@ use crate::holdfast::agent::refused;
 
 /// Our version of `agent.proto`, sent in the first message of each direction.
 pub const PROTOCOL_VERSION: u32 = 1;
+/// The response metadata with which a master says that it understands `Usage` messages.
+pub const ACCEPTS_USAGE: &str = "holdfast-accepts-usage";
 
 impl From<&AgentMessage> for wire::AgentEnvelope {
     fn from(message: &AgentMessage) -> Self {
@@ -44,6 +50,7 @@ impl From<&AgentMessage> for wire::AgentEnvelope {
             AgentMessage::Statuses(updates) => FromAgent::Statuses(wire::Statuses {
                 updates: updates.iter().map(Into::into).collect(),
             }),
+            AgentMessage::Transfer(report) => FromAgent::TransferReport(report.into()),
             AgentMessage::Exited(executors) => FromAgent::Exited(wire::Exited {
                 executors: executors.iter().map(Into::into).collect(),
             }),
@@ -51,6 +58,7 @@ impl From<&AgentMessage> for wire::AgentEnvelope {
                 FromAgent::FrameworkMessage(tasks::message_to_wire(executor, data))
             }
             AgentMessage::Unregister => FromAgent::Unregister(wire::Unregister {}),
+            AgentMessage::Usage(report) => FromAgent::Usage(usage::to_wire(report)),
         };
         Self { message: Some(message) }
     }
@@ -77,6 +85,7 @@ impl TryFrom<wire::AgentEnvelope> for AgentMessage {
                 let updates = updates.into_iter().map(TryInto::try_into);
                 Self::Statuses(updates.collect::<Result<_, _>>()?)
             }
+            FromAgent::TransferReport(report) => Self::Transfer(report.into()),
             FromAgent::Exited(wire::Exited { executors }) => {
                 let executors = executors.into_iter().map(TryInto::try_into);
                 Self::Exited(executors.collect::<Result<_, _>>()?)
@@ -86,6 +95,7 @@ impl TryFrom<wire::AgentEnvelope> for AgentMessage {
                 Self::FrameworkMessage { executor, data }
             }
             FromAgent::Unregister(wire::Unregister {}) => Self::Unregister,
+            FromAgent::Usage(report) => Self::Usage(usage::from_wire(report)?),
         })
     }
 }
@@ -120,6 +130,9 @@ pub fn master_to_wire(fence: &Fence, message: &MasterMessage) -> wire::MasterEnv
         MasterMessage::Acknowledge { upto } => {
             FromMaster::Acknowledge(wire::Acknowledge { upto: upto.0 })
         }
+        MasterMessage::Transfers(transfers) => FromMaster::Transfers(wire::Transfers {
+            transfers: transfers.iter().map(Into::into).collect(),
+        }),
         MasterMessage::SendTotal => FromMaster::SendTotal(wire::SendTotal {}),
         MasterMessage::Ping => FromMaster::Ping(wire::Ping::default()),
         MasterMessage::Masters(masters) => {
@@ -180,6 +193,10 @@ pub fn master_from_wire(
         FromMaster::Acknowledge(wire::Acknowledge { upto }) => {
             MasterMessage::Acknowledge { upto: Seq(upto) }
         }
+        FromMaster::Transfers(wire::Transfers { transfers }) => {
+            let transfers = transfers.into_iter().map(TryInto::try_into);
+            MasterMessage::Transfers(transfers.collect::<Result<_, _>>()?)
+        }
         FromMaster::SendTotal(wire::SendTotal {}) => MasterMessage::SendTotal,
         FromMaster::Ping(wire::Ping { masters }) if masters.is_empty() => MasterMessage::Ping,
         FromMaster::Ping(wire::Ping { masters }) => MasterMessage::Masters(masters),
@@ -230,6 +247,7 @@ impl From<&Registration> for wire::Register {
             tasks: registration.tasks.iter().map(Into::into).collect(),
             executors: registration.executors.iter().map(Into::into).collect(),
             process_nonce: registration.process_nonce,
+            transfers_use_https: registration.transfer_scheme.map(|it| it == Scheme::Https),
         }
     }
 }
@@ -243,6 +261,7 @@ impl TryFrom<wire::Register> for Registration {
             checkpoint_id: id("checkpoint_id", CheckpointId::parse(register.checkpoint_id))?,
             boot_counter: register.boot_counter,
             process_nonce: register.process_nonce,
+            transfer_scheme: register.transfers_use_https.map(transfers::scheme),
             agent_id: id("agent_id", register.agent_id.map(AgentId::parse).transpose())?,
             fence: register.fence.map(Fence::try_from).transpose()?,
             info: register.info.ok_or(InvalidWire::Absent("info"))?.try_into()?,

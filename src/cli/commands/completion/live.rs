@@ -47,9 +47,9 @@ const COMPLETABLE: [(&str, &str, Noun); 15] = [
     ("server remove", "id", Noun::Server),
     ("server replace", "old", Noun::Server),
     ("server transfer-leader", "to", Noun::Server),
+    ("volume", "volume", Noun::Volume),
     ("volume destroy", "id", Noun::Volume),
     ("volume grow", "id", Noun::Volume),
-    ("volume inspect", "id", Noun::Volume),
     ("volume shrink", "id", Noun::Volume),
 ];
 

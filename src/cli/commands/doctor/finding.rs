@@ -1,6 +1,7 @@
 //! The checks of `holdfast doctor`: pure functions from the masters' responses to findings.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -15,7 +16,11 @@ const FSYNC_MAX: f64 = 0.075;
 const ROUND_TRIP_MAX: f64 = 0.05;
 /// Maximum clock skew in seconds.
 const CLOCK_SKEW_MAX: f64 = 1.0;
-/// Maximum number of agents named in a finding.
+/// Percentage from which a volume is nearly full.
+const NEARLY_FULL: u64 = 90;
+/// Percentage from which a volume is full. A file system refuses writes just before 100.
+const FULL: u64 = 99;
+/// Maximum number of agents or volumes named in a finding.
 const NAMED_MAX: usize = 5;
 
 /// The data gathered from a cluster.
@@ -26,6 +31,8 @@ pub(super) struct ClusterStatus {
     pub(super) members: Vec<Value>,
     /// Agents as the leader knows them.
     pub(super) agents: Vec<Value>,
+    /// The fullest volumes, fullest first.
+    pub(super) volumes: Vec<Value>,
 }
 
 /// The result of querying one master.
@@ -105,6 +112,7 @@ pub(super) fn all(cluster: &ClusterStatus) -> Vec<Finding> {
     findings.extend(clocks(&cluster.masters));
     findings.extend(versions(cluster));
     findings.extend(agents(&cluster.agents));
+    findings.extend(volumes(&cluster.volumes));
     findings.sort_by_key(|finding| finding.severity != Severity::Problem);
     findings
 }
@@ -297,9 +305,46 @@ fn agents(agents: &[Value]) -> impl Iterator<Item = Finding> {
     found.into_iter().flatten()
 }
 
+fn volumes(volumes: &[Value]) -> impl Iterator<Item = Finding> + use<> {
+    let named = |percents: RangeInclusive<u64>| {
+        let mut matching = volumes.iter().filter_map(|volume| {
+            let percent = volume["used_percent"].as_u64().filter(|it| percents.contains(it))?;
+            let [agent, role, id] = ["agent_id", "role", "id"].map(|key| text(&volume[key]));
+            let size = volume["size"].as_f64()?;
+            Some(format!("{}/{role}/{id} ({percent}% of {size} MB)", short(&agent)))
+        });
+        let names = matching.by_ref().take(NAMED_MAX).collect::<Vec<_>>().join(", ");
+        let more = if matching.next().is_some() { " and more" } else { "" };
+        (!names.is_empty()).then(|| format!("{names}{more}"))
+    };
+    let advice = "delete data, or grow them: holdfast volume grow; see all: holdfast volume list \
+                  --sort-by use%";
+    let full = named(FULL..=u64::MAX).map(|names| {
+        Finding::problem(format!("volumes that are full or over their size: {names}"), advice)
+    });
+    let nearly_full = named(NEARLY_FULL..=FULL - 1)
+        .map(|names| Finding::note(format!("volumes that are nearly full: {names}"), advice));
+    [full, nearly_full].into_iter().flatten()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn full_volumes_are_problems_and_nearly_full_ones_notes() {
+        let volume = |percent: u64| {
+            json!({"id": "v", "role": "ads", "agent_id": "c-S0", "size": 64.0,
+                "used_percent": percent})
+        };
+        let found = volumes(&[300, 90, 89].map(volume)).map(|it| (it.severity, it.message));
+        let expected = [
+            (Severity::Problem, "are full or over their size: S0/ads/v (300% of 64 MB)"),
+            (Severity::Note, "are nearly full: S0/ads/v (90% of 64 MB)"),
+        ];
+        let expected = expected.map(|(severity, text)| (severity, format!("volumes that {text}")));
+        assert_eq!(found.collect::<Vec<_>>(), expected);
+    }
 
     fn server(id: u64) -> Value {
         json!({"id": id, "role": "follower", "term": 2, "leader": {"id": 1, "advertise": "a:1"},
@@ -326,6 +371,7 @@ mod tests {
             masters: [1, 2, 3].map(|id| master(server(id))).into(),
             members: [1, 2, 3].map(member).into(),
             agents: vec![agent],
+            volumes: Vec::new(),
         }
     }
 

@@ -75,6 +75,7 @@ async fn gather(client: &mut Client) -> Result<ClusterStatus, Failure> {
     let others = others.map(str::to_owned).collect();
     probe_all(client, &mut cluster, others).await;
     cluster.agents = list(client.get("/api/v1/agents").await?);
+    cluster.volumes = list(client.get("/api/v1/overview").await?["volumes"].take());
     Ok(cluster)
 }
 

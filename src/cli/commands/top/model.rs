@@ -7,7 +7,7 @@ use ratatui::style::Stylize as _;
 use ratatui::text::{Line, Text};
 use serde_json::Value;
 
-use crate::cli::commands::server;
+use crate::cli::commands::{server, volume};
 use crate::cli::listing::Listing;
 use crate::cli::output::{Output, Screen, abbreviate, escape, human, text, time};
 use crate::cli::resource;
@@ -15,6 +15,8 @@ use crate::exit::Failure;
 
 /// Maximum number of role rows, to leave space for events.
 const ROLES_MAX: usize = 8;
+/// Number of the fullest volumes that are shown.
+const VOLUMES_MAX: usize = 5;
 
 /// The latest overview, and the rate derived from the last two.
 #[derive(Debug, Default)]
@@ -64,7 +66,8 @@ impl Model {
             return lines.into();
         }
         lines.extend(self.summary().map(escape::line).map(Line::from));
-        for listing in [server::list(&self.overview["members"]), self.roles(), self.events()] {
+        let listings = [server::list(&self.overview["members"]), self.roles()];
+        for listing in listings.into_iter().chain(self.volumes()).chain([self.events()]) {
             lines.push(Line::default());
             let screen = Screen { columns, ..Screen::SMALLEST };
             let table = listing.text(Output::Table, Some(screen)).unwrap_or_default();
@@ -114,6 +117,24 @@ impl Model {
             rows.push(vec![format!("({others} more)"), String::new()]);
         }
         Listing { headers: vec!["ROLE", "RESERVED"], default_columns: 2, rows, json: Value::Null }
+    }
+
+    /// Lists the fullest volumes, if any have been measured.
+    fn volumes(&self) -> Option<Listing> {
+        let volumes = self.overview["volumes"].as_array().filter(|it| !it.is_empty())?;
+        let cells = |entry: &Value| {
+            let [id, role, agent] = ["id", "role", "agent_id"].map(|key| text(&entry[key]));
+            let agent = abbreviate::short(&agent).unwrap_or(&agent).to_owned();
+            let size = text(&entry["size"]).trim_end_matches(".0").to_owned();
+            let [used, percent] = volume::usage_cells(entry);
+            vec![id, role, agent, size, used, percent, text(&entry["used_inodes"])]
+        };
+        Some(Listing {
+            headers: vec!["VOLUME", "ROLE", "AGENT", "MB", "USED", "USE%", "INODES"],
+            default_columns: 7,
+            rows: volumes.iter().take(VOLUMES_MAX).map(cells).collect(),
+            json: Value::Null,
+        })
     }
 
     /// Lists events newest first, so that the oldest are cut off.
@@ -179,6 +200,8 @@ mod tests {
             "operations_ended": ended, "orders_pending": 4, "roles_all": 3,
             "roles": [{"role": "ads", "reserved": {"cpus": 1.0, "disk": 2048.0}},
                 {"role": "web", "reserved": {"mem": 128.0}}],
+            "volumes": [{"id": "v1", "role": "ads", "agent_id": agent, "size": 64.0,
+                "used_mb": 191.5, "used_percent": 299, "used_inodes": 12}],
             "events": [
                 {"place": "9-1", "time": 3600, "type": "AGENT_ADDED", "about": agent,
                     "detail": "host1"},
@@ -206,10 +229,13 @@ ads       cpus 1, disk 2048 MB
 web       mem 128 MB
 (1 more)  -
 
+VOLUME  ROLE  AGENT  MB  USED  USE%  INODES
+v1      ads   S0     64  192   299%  12
+
 TIME      EVENT              ABOUT  DETAIL
 01:01:01  OPERATION_UPDATED  9-2    RESERVE OPERATION_FINISHED on S0
 01:00:00  AGENT_ADDED        S0     host1";
-        assert_eq!(screen(&model, 16), expected.lines().collect::<Vec<_>>());
+        assert_eq!(screen(&model, 19), expected.lines().collect::<Vec<_>>());
     }
 
     #[test]

@@ -1,38 +1,35 @@
-//! `holdfast volume list|inspect|create|destroy|grow|shrink`. Protection and the trash are in
-//! `safeguard.rs`.
+//! `holdfast volume`: lists, inspects, destroys and resizes volumes.
+//!
+//! - `create.rs`: `volume create`
+//! - `safeguard.rs`: protection and the trash
 
+mod create;
 mod safeguard;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use resources::resource::value::Value as Amount;
-use resources::resource::{Persistence, Resource, VolumeMode, VolumeMount};
-use resources::types::id::{Principal, VolumeId};
-use resources::types::role::Role;
 use serde_json::{Value, json};
 
-use super::agent;
 use crate::cli::client::Client;
-use crate::cli::client::call::query;
 use crate::cli::listing::{ListFlags, Listing};
 use crate::cli::mutation::{IfVersion, Mutation, confirm, duration};
 use crate::cli::output::{Output, print, print_data, table, text};
+use crate::cli::resolve::volume::{PATH, Volume, VolumeSelector};
 use crate::cli::resource;
-use crate::cli::resource::ReservedResource;
 use crate::cli::selection::{Fields, Labels};
 use crate::exit::Failure;
 
+use self::create::Create;
+pub(crate) use self::create::VolumeSpec;
 use self::safeguard::SafeguardArgs;
-
-const PATH: &str = "/api/v1/volumes";
 
 /// The subcommands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// List the persistent volumes
+    /// List the persistent volumes and how full they are
     #[command(after_help = "Example: holdfast volume list --field agent_id=S0 --sort-by mb")]
     List {
         #[command(flatten)]
@@ -44,113 +41,29 @@ pub(crate) enum Command {
     },
     /// Show one volume
     #[command(after_help = "Example: holdfast volume inspect v1")]
-    Inspect(Inspect),
+    Inspect(VolumeSelector),
     /// Create a volume from disk that is reserved for its role
-    #[command(after_help = "Example: holdfast volume create --agent S0 --role ads --id v1 \
-                            --size 512 --path data")]
+    #[command(after_help = "Example: holdfast volume create v1 --agent S0 --role ads --size 512 \
+                            --path data --reserve")]
     Create(Create),
     /// Destroy a volume with its data; the disk stays reserved
-    #[command(after_help = "Example: holdfast volume destroy --agent S0 --role ads --id v1 \
-                            --grace 24h")]
+    #[command(after_help = "Example: holdfast volume destroy v1 --grace 24h")]
     Destroy(Destroy),
     /// Restore a volume that was destroyed with --grace, before the grace period ends
-    #[command(after_help = "Example: holdfast volume restore --agent S0 --role ads --id v1")]
+    #[command(after_help = "Example: holdfast volume restore v1")]
     Restore(SafeguardArgs),
     /// Protect a volume from being destroyed
-    #[command(after_help = "Example: holdfast volume protect --agent S0 --role ads --id v1")]
+    #[command(after_help = "Example: holdfast volume protect v1")]
     Protect(SafeguardArgs),
     /// Remove a volume's protection
-    #[command(after_help = "Example: holdfast volume unprotect --agent S0 --role ads --id v1")]
+    #[command(after_help = "Example: holdfast volume unprotect v1")]
     Unprotect(SafeguardArgs),
     /// Grow a volume with reserved disk; its data is kept
-    #[command(after_help = "Example: holdfast volume grow --agent S0 --role ads --id v1 --by 128")]
+    #[command(after_help = "Example: holdfast volume grow v1 --by 128")]
     Grow(Resize),
     /// Shrink a volume; its data is kept
-    #[command(after_help = "Example: holdfast volume shrink --agent S0 --role ads --id v1 \
-                            --by 128")]
-    Shrink(Resize),
-}
-
-/// Flags of `volume inspect`.
-#[derive(Debug, Args)]
-pub(crate) struct Inspect {
-    /// Id of the volume
-    id: String,
-    /// Agent, if several have a volume with this id
-    #[arg(long)]
-    agent: Option<String>,
-    /// Role, if several have a volume with this id
-    #[arg(long)]
-    role: Option<String>,
-}
-
-/// Flags of `volume create`.
-#[derive(Debug, Args)]
-pub(crate) struct Create {
-    /// Agent id, id suffix (such as S0) or hostname
-    #[arg(long)]
-    agent: String,
-    #[command(flatten)]
-    wanted: VolumeSpec,
-    #[command(flatten)]
-    version: IfVersion,
-    #[command(flatten)]
-    mutation: Mutation,
-}
-
-/// The volume to create and the disk to create it from.
-#[derive(Debug, Args)]
-pub(crate) struct VolumeSpec {
-    /// Role that the disk is reserved for
-    #[arg(long, value_parser = resource::role)]
-    role: Role,
-    /// Id of the volume: unique per role on the agent
-    #[arg(long, value_parser = volume_id)]
-    id: VolumeId,
-    /// Size in MB
-    #[arg(long, value_name = "MB")]
-    size: String,
-    /// Path at which tasks see the volume: a single name in their sandbox
-    #[arg(long, value_name = "NAME")]
-    path: String,
-    /// Root of a PATH or MOUNT disk [default: the disk of the work directory]
-    #[arg(long, value_name = "DIR")]
-    root: Option<String>,
-    /// Allow several tasks to use the volume at once
-    #[arg(long)]
-    shared: bool,
-}
-
-/// Flags that identify a volume.
-#[derive(Debug, Args)]
-struct VolumeSelector {
-    /// Agent id, id suffix (such as S0) or hostname
-    #[arg(long)]
-    agent: String,
-    /// Role of the volume
-    #[arg(long)]
-    role: String,
-    /// Id of the volume
-    #[arg(long)]
-    id: String,
-}
-
-impl VolumeSelector {
-    /// The agent's id, and the volume.
-    async fn find(&self, client: &mut Client) -> Result<(String, ReservedResource), Failure> {
-        let agents = agent::all(client).await?;
-        let agent = agent::find(&agents, &self.agent)?;
-        let reserved = resource::reserved(agent)?;
-        let agent = agent::id(agent)?;
-        let is_match = |reserved: &ReservedResource| {
-            reserved.volume_id.as_ref() == Some(&self.id) && reserved.role == self.role
-        };
-        let volume = reserved.into_iter().find(is_match).ok_or_else(|| {
-            let (id, role) = (&self.id, &self.role);
-            Failure::Refused(format!("agent {agent} has no volume '{id}' of role '{role}'"))
-        })?;
-        Ok((agent.to_owned(), volume))
-    }
+    #[command(after_help = "Example: holdfast volume shrink v1 --by 128")]
+    Shrink(Shrink),
 }
 
 /// Flags of `volume destroy`.
@@ -188,8 +101,14 @@ pub(crate) struct Resize {
     mutation: Mutation,
 }
 
-fn volume_id(text: &str) -> Result<VolumeId, String> {
-    text.parse().map_err(|error: resources::types::id::InvalidId| error.to_string())
+/// Flags of `volume shrink`.
+#[derive(Debug, Args)]
+pub(crate) struct Shrink {
+    #[command(flatten)]
+    resize: Resize,
+    /// Shrink even if the volume would be smaller than its data
+    #[arg(long)]
+    force: bool,
 }
 
 /// Runs the subcommand.
@@ -205,15 +124,8 @@ pub(crate) async fn run(
             let fetch = async |client: &mut Client| Ok(list(client.list(&path).await?));
             view.show(client, output, fetch).await
         }
-        Command::Inspect(args) => inspect(client, output, &args).await,
-        Command::Create(create) => {
-            let agents = agent::all(client).await?;
-            let agent = agent::find(&agents, &create.agent)?;
-            let volume = volume(&resource::reserved(agent)?, principal, &create.wanted)?;
-            let body = resource::body(agent::id(agent)?, "volumes", &resource::to_json(&[volume])?);
-            let (version, kind) = (&create.version, "CREATE_VOLUMES");
-            create.mutation.execute(client, output, version, kind, body).await
-        }
+        Command::Inspect(which) => inspect(output, &which.find(client).await?),
+        Command::Create(create) => create.run(client, output, principal).await,
         Command::Restore(care) => care.send(client, output, "RESTORE").await,
         Command::Protect(care) => care.send(client, output, "PROTECT").await,
         Command::Unprotect(care) => care.send(client, output, "UNPROTECT").await,
@@ -225,7 +137,8 @@ pub(crate) async fn run(
                 .await
         }
         Command::Destroy(destroy) => {
-            let (agent, volume) = destroy.which.find(client).await?;
+            let Volume { agent_id: agent, reserved: volume, .. } =
+                destroy.which.find(client).await?;
             if !(destroy.yes || destroy.mutation.is_dry_run()) {
                 confirm(&format!("Destroy {} on agent {agent} with its data?", volume.text))?;
             }
@@ -235,7 +148,7 @@ pub(crate) async fn run(
             mutation.execute(client, output, version, kind, body).await
         }
         Command::Grow(grow) => {
-            let (agent, volume) = grow.which.find(client).await?;
+            let Volume { agent_id: agent, reserved: volume, .. } = grow.which.find(client).await?;
             let mut addition = volume.resource.clone();
             addition.value = megabytes("--by", &grow.by)?;
             addition.shared = false;
@@ -249,11 +162,15 @@ pub(crate) async fn run(
             });
             grow.mutation.execute(client, output, &grow.version, "GROW_VOLUME", body).await
         }
-        Command::Shrink(shrink) => {
-            let (agent, volume) = shrink.which.find(client).await?;
+        Command::Shrink(Shrink { resize: shrink, force }) => {
+            let volume = shrink.which.find(client).await?;
             let subtract = resource::scalar(&megabytes("--by", &shrink.by)?);
+            if !force {
+                check_fits(&volume, subtract["value"].as_f64().unwrap_or_default())?;
+            }
             let body = json!({
-                "agent_id": {"value": agent}, "volume": volume.json, "subtract": subtract,
+                "agent_id": {"value": volume.agent_id}, "volume": volume.reserved.json,
+                "subtract": subtract,
             });
             shrink.mutation.execute(client, output, &shrink.version, "SHRINK_VOLUME", body).await
         }
@@ -269,79 +186,72 @@ fn megabytes(flag: &str, text: &str) -> Result<Amount, Failure> {
     }
 }
 
-/// Builds the volume to create, with the reservations and source of the matching reserved disk.
-pub(crate) fn volume(
-    reserved: &[ReservedResource],
-    principal: Option<&str>,
-    create: &VolumeSpec,
-) -> Result<Resource, Failure> {
-    let size = megabytes("--size", &create.size)?;
-    let root = |resource: &Resource| resource.disk_source().map(|source| source.root.clone());
-    let wanted = create.root.clone().map(Some);
-    let mut matching: Vec<&ReservedResource> = reserved
-        .iter()
-        .filter(|reserved| reserved.resource.name == "disk" && reserved.volume_id.is_none())
-        .filter(|reserved| {
-            reserved.role == create.role.as_str() && root(&reserved.resource) == wanted
-        })
-        .collect();
-    if matching.iter().any(|reserved| Some(reserved.principal()) == principal) {
-        matching.retain(|reserved| Some(reserved.principal()) == principal);
+/// Fails if the volume would be smaller than its last measured usage. The master rejects a shrink
+/// by the whole size.
+fn check_fits(volume: &Volume, subtract: f64) -> Result<(), Failure> {
+    let left = volume.entry["size"].as_f64().unwrap_or_default() - subtract;
+    match volume.entry["used_mb"].as_f64() {
+        Some(used) if left > 0.0 && left < used => Err(Failure::Conflict(format!(
+            "volume '{}' of role '{}' holds {used} MB, and would have {} MB; delete some of its \
+             data, shrink it by less, or add --force",
+            volume.id,
+            volume.role,
+            (left * 1000.0).round() / 1000.0
+        ))),
+        Some(_) | None => Ok(()),
     }
-    if matching.iter().any(|reserved| reserved.resource.value.contains(&size)) {
-        matching.retain(|reserved| reserved.resource.value.contains(&size));
-    }
-    let stacks: BTreeSet<_> =
-        matching.iter().map(|reserved| &reserved.resource.reservations).collect();
-    let (Some(disk), 0 | 1) = (matching.first(), stacks.len()) else {
-        let role = &create.role;
-        return Err(if matching.is_empty() {
-            Failure::Conflict(format!(
-                "no matching disk is reserved for '{role}' there; reserve some first: holdfast \
-                 reservation create"
-            ))
-        } else {
-            Failure::Usage(format!(
-                "several reservations of disk for '{role}' differ by principal or labels; select \
-                 one with --principal"
-            ))
-        });
-    };
-    let mut volume = disk.resource.clone();
-    let reserver = volume.reservations.last().and_then(|top| top.principal.clone());
-    volume.value = size;
-    volume.shared = create.shared;
-    let details = Arc::make_mut(volume.disk.get_or_insert_default());
-    details.persistence = Some(Persistence {
-        id: create.id.clone(),
-        principal: principal.map(Principal::new).or(reserver),
-    });
-    details.volume =
-        Some(VolumeMount { container_path: create.path.clone(), mode: VolumeMode::Rw });
-    Ok(volume)
 }
 
-const HEADERS: [&str; 9] =
-    ["ID", "ROLE", "AGENT", "MB", "PATH", "STATE", "CREATOR", "DISK", "LABELS"];
+const HEADERS: [&str; 13] = [
+    "ID",
+    "ROLE",
+    "AGENT",
+    "MB",
+    "USED",
+    "USE%",
+    "PATH",
+    "STATE",
+    "INODES",
+    "ENFORCEMENT",
+    "CREATOR",
+    "DISK",
+    "LABELS",
+];
+
+/// Formats the used MB and the percentage of a listed volume. Both are empty if unknown, and a
+/// lower bound ends in `+`.
+pub(super) fn usage_cells(volume: &Value) -> [String; 2] {
+    let more = if volume["usage_partial"] == true { "+" } else { "" };
+    let used = volume["used_mb"].as_f64().map(|used| format!("{}{more}", used.ceil()));
+    let percent = volume["used_percent"].as_u64().map(|percent| format!("{percent}%{more}"));
+    [used, percent].map(Option::unwrap_or_default)
+}
 
 fn cells(volume: &Value) -> Vec<String> {
     let source = &volume["resource"]["disk"]["source"];
     let root = [&source["path"]["root"], &source["mount"]["root"]];
     let root = root.into_iter().find_map(Value::as_str).unwrap_or_default();
+    let [used, percent] = usage_cells(volume);
     vec![
         text(&volume["id"]),
         text(&volume["role"]),
         text(&volume["agent_id"]),
         text(&volume["size"]).trim_end_matches(".0").to_owned(),
+        used,
+        percent,
         text(&volume["container_path"]),
         match (&volume["unavailable"], &volume["confirmed"]) {
             (Value::Bool(true), _) => "unavailable",
             _ if volume["restorable_for"].is_number() => "trash",
+            _ if volume["incoming"] == true => "incoming",
+            _ if !volume["move_id"].is_null() => "moving",
             (_, Value::Bool(false)) => "pending",
             _ if volume["protected"] == true => "protected",
             _ => "ready",
         }
         .to_owned(),
+        text(&volume["used_inodes"]),
+        text(&volume["enforcement"]),
         text(&volume["creator"]),
         format!("{} {root}", text(&volume["disk_type"])).trim_end().to_owned(),
         resource::listed_labels(&volume["labels"]),
@@ -350,27 +260,10 @@ fn cells(volume: &Value) -> Vec<String> {
 
 fn list(volumes: Vec<Value>) -> Listing {
     let rows = volumes.iter().map(cells).collect();
-    Listing { headers: HEADERS.to_vec(), default_columns: 6, rows, json: Value::Array(volumes) }
+    Listing { headers: HEADERS.to_vec(), default_columns: 8, rows, json: Value::Array(volumes) }
 }
 
-async fn inspect(client: &mut Client, output: Output, args: &Inspect) -> Result<(), Failure> {
-    let agent = match &args.agent {
-        Some(name) => Some(agent::resolve(client, name).await?),
-        None => None,
-    };
-    let filters = [("agent_id", agent.as_deref()), ("role", args.role.as_deref())];
-    let filters = filters.iter().filter_map(|(name, value)| Some((*name, (*value)?)));
-    let wanted = query(PATH, [("id", args.id.as_str())].into_iter().chain(filters));
-    let matching = client.list(&wanted).await?;
-    let id = &args.id;
-    let [volume] = matching.as_slice() else {
-        return Err(match matching.len() {
-            0 => Failure::Refused(format!("there is no such volume '{id}'")),
-            several => Failure::Usage(format!(
-                "{several} volumes have the id '{id}'; select one with --agent and --role"
-            )),
-        });
-    };
+fn inspect(output: Output, Volume { entry: volume, .. }: &Volume) -> Result<(), Failure> {
     if output.is_data() {
         return print_data(output, volume);
     }
@@ -386,11 +279,25 @@ mod tests {
     #[test]
     fn a_row() {
         let volume = json!({"id": "v1", "role": "ads", "agent_id": "c-S0", "size": 512.0,
+            "used_mb": 99.2, "used_percent": 19, "used_inodes": 7, "enforcement": "none",
             "container_path": "data", "creator": null, "disk_type": "PATH", "unavailable": false,
             "confirmed": false, "labels": [{"key": "env", "value": "prod"}, {"key": "team"}],
             "resource": {"disk": {"source": {"type": "PATH", "path": {"root": "/ssd"}}}}});
-        let expected =
-            ["v1", "ads", "c-S0", "512", "data", "pending", "", "PATH /ssd", "env=prod team"];
+        let expected = [
+            "v1",
+            "ads",
+            "c-S0",
+            "512",
+            "100",
+            "19%",
+            "data",
+            "pending",
+            "7",
+            "none",
+            "",
+            "PATH /ssd",
+            "env=prod team",
+        ];
         assert_eq!(cells(&volume), expected);
     }
 }

@@ -6,10 +6,10 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::json;
 
-use super::VolumeSelector;
 use crate::cli::client::Client;
 use crate::cli::mutation::{IfVersion, Mutation};
 use crate::cli::output::Output;
+use crate::cli::resolve::volume::{Volume, VolumeSelector};
 use crate::exit::Failure;
 
 const CALL: &str = "SAFEGUARD_VOLUMES";
@@ -32,7 +32,10 @@ impl SafeguardArgs {
         output: Output,
         change: &str,
     ) -> Result<(), Failure> {
-        let (agent, volume) = self.which.find(client).await?;
+        let Volume { agent_id: agent, reserved: volume, .. } = match change {
+            "RESTORE" => self.which.find_trashed(client).await?,
+            _ => self.which.find(client).await?,
+        };
         let body =
             json!({"agent_id": {"value": agent}, "volumes": [volume.json], "change": change});
         self.mutation.execute(client, output, &self.version, CALL, body).await
@@ -46,7 +49,7 @@ pub(super) async fn trash(
     args: &SafeguardArgs,
     grace: Duration,
 ) -> Result<(), Failure> {
-    let (agent, volume) = args.which.find(client).await?;
+    let Volume { agent_id: agent, reserved: volume, .. } = args.which.find(client).await?;
     let nanoseconds = u64::try_from(grace.as_nanos()).unwrap_or(u64::MAX).min(i64::MAX as u64);
     let body = json!({
         "agent_id": {"value": agent}, "volumes": [volume.json], "change": "TRASH",

@@ -127,6 +127,7 @@ fn registration_checks_static_and_unreserved_roles() {
             checkpoint_id: CheckpointId::parse("k").unwrap(),
             boot_counter: 1,
             process_nonce: None,
+            transfer_scheme: None,
             agent_id: None,
             fence: None,
             resources_digest: declared.digest(),

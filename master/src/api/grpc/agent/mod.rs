@@ -18,7 +18,7 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Request, Response};
 use hyper::body::Incoming;
 use proto::codec::SmallBuffers;
-use proto::convert::agent::master_to_wire;
+use proto::convert::agent::{ACCEPTS_USAGE, master_to_wire};
 use proto::holdfast::agent::agent_service_server::SERVICE_NAME;
 use proto::holdfast::agent::{AgentEnvelope, MasterEnvelope};
 use resources::cluster::message::AgentMessage;
@@ -120,6 +120,7 @@ impl AgentGrpcService {
         // The value differs between responses, so keep it out of the HPACK table.
         wait_ms.set_sensitive(true);
         response.headers_mut().insert(RECONNECT_DELAY_KEY, wait_ms);
+        response.headers_mut().insert(ACCEPTS_USAGE, HeaderValue::from_static("1"));
         Ok(response)
     }
 

@@ -1,10 +1,12 @@
 //! The status codes and texts of state machine rejections, in Mesos' wording where Mesos has one.
 
 use http::StatusCode;
+use resources::operation::Operation;
 
 use crate::auth::Viewer;
 use crate::state::TaskName;
 use crate::state::command::rejection::{QuotaRefusal, Rejection, list};
+use crate::state::operations::name;
 
 /// A rejection with the context needed to report it.
 #[derive(Debug, Clone, PartialEq)]
@@ -17,6 +19,8 @@ pub(crate) struct RejectionError {
     pub(crate) is_redacted: bool,
     /// Whether the rejection came from the leader and not from validation in the API layer.
     pub(crate) is_from_leader: bool,
+    /// The operation that volumes in use are reported for. The rejection does not record it.
+    pub(crate) operation: &'static str,
 }
 
 impl RejectionError {
@@ -25,7 +29,18 @@ impl RejectionError {
         let hides_tasks = !rejection.tasks().is_empty() && !viewer.can_view_all_tasks();
         let is_redacted =
             hides_tasks || !rejection.resources().into_iter().all(|r| viewer.can_view(r));
-        Self { rejection, index: None, is_redacted, is_from_leader: false }
+        Self { rejection, index: None, is_redacted, is_from_leader: false, operation: "DESTROY" }
+    }
+
+    /// Records which of the request's operations was rejected.
+    pub(crate) fn name_operation<'a>(
+        &mut self,
+        operations: impl IntoIterator<Item = &'a Operation>,
+    ) {
+        let position = usize::try_from(self.position().unwrap_or(0)).unwrap_or(usize::MAX);
+        if let Some(operation) = operations.into_iter().nth(position) {
+            self.operation = name(operation);
+        }
     }
 
     pub(super) fn status(&self) -> StatusCode {
@@ -124,8 +139,9 @@ impl RejectionError {
             Rejection::VolumesInUse { agent_id, volumes, tasks } => {
                 let users = if self.is_redacted { String::new() } else { used_by(tasks) };
                 format!(
-                    "Invalid DESTROY operation on agent {agent_id}: Persistent volumes in use: \
+                    "Invalid {} operation on agent {agent_id}: Persistent volumes in use: \
                      {}{users}",
+                    self.operation,
                     list(volumes)
                 )
             }

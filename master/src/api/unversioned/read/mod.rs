@@ -104,6 +104,7 @@ pub(crate) async fn samples(app: &App) -> Vec<Sample> {
             let offers = Offers::fetch(&app.handle).await;
             let offered = offers.iter().map(|offer| (&offer.role, &offer.resources));
             inputs.state = StateTotals::for_leader(&view.state, offered);
+            inputs.volumes = view.fullest_volumes(metrics::VOLUMES_MAX, |_| true);
         } else {
             inputs.state = StateTotals::for_follower(&view.state);
         }

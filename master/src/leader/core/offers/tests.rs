@@ -80,6 +80,7 @@ fn registration(number: usize) -> Registration {
         checkpoint_id: CheckpointId::parse(format!("w{number}")).unwrap(),
         boot_counter: 1,
         process_nonce: None,
+        transfer_scheme: None,
         agent_id: None,
         fence: None,
         info: AgentInfo {

@@ -175,6 +175,7 @@ impl Sessions {
             if self.live.get(&live.agent_id) == Some(&id) {
                 self.live.remove(&live.agent_id);
                 self.views.live.remove(&live.agent_id);
+                self.views.usage.remove(&live.agent_id);
                 self.liveness_changes.insert(live.agent_id, None);
                 self.revision += 1;
             }
@@ -192,6 +193,7 @@ impl Sessions {
         self.by_id.clear();
         self.by_ping_time.clear();
         self.views.live = Trie::default();
+        self.views.usage = Trie::default();
         let disconnected = std::mem::take(&mut self.live).into_keys();
         self.liveness_changes.extend(disconnected.map(|agent_id| (agent_id, None)));
         self.registering.clear();
@@ -251,8 +253,14 @@ impl Sessions {
                 live.pongs_received += 1;
                 self.check_principal(state, id, &agent_id).into_iter().collect()
             }
+            AgentMessage::Usage(report) => {
+                self.views.usage.insert(agent_id, report);
+                self.revision += 1;
+                Vec::new()
+            }
             AgentMessage::Unregister => return MessageOutcome::Unregister(agent_id),
             AgentMessage::Statuses(updates) => return MessageOutcome::Statuses(agent_id, updates),
+            AgentMessage::Transfer(_) => Vec::new(),
             AgentMessage::Exited(exited) => return MessageOutcome::Exited(agent_id, exited),
             AgentMessage::FrameworkMessage { executor, data } => {
                 return MessageOutcome::ExecutorMessage { agent_id, executor, data };

@@ -49,6 +49,7 @@ fn view_of(state: &State) -> View {
         term: Term(1),
         sessions: Trie::default(),
         registered: Trie::default(),
+        usage: Trie::default(),
         identity: MasterIdentity {
             id: MasterId(1),
             advertise: "127.0.0.1:5050".to_owned(),
@@ -69,6 +70,7 @@ fn state() -> State {
         checkpoint_id: CheckpointId::parse("k").unwrap(),
         boot_counter: 1,
         process_nonce: None,
+        transfer_scheme: None,
         agent_id: None,
         fence: None,
         resources_digest: resources.digest(),

@@ -1,0 +1,74 @@
+//! Converts an agent's report of volume usage.
+
+use std::sync::Arc;
+
+use resources::cluster::usage::{Enforcement, REPORTED_VOLUMES_MAX, UsageReport, VolumeUsage};
+use resources::types::id::VolumeId;
+use resources::types::role::Role;
+
+use super::id;
+use crate::convert::InvalidWire;
+use crate::holdfast::agent as wire;
+use crate::holdfast::agent::volume_usage::Enforcement as WireEnforcement;
+
+pub(super) fn to_wire(report: &UsageReport) -> wire::Usage {
+    let volumes = report.iter().take(REPORTED_VOLUMES_MAX).map(|((role, volume_id), usage)| {
+        let enforcement = match usage.enforcement {
+            Enforcement::None => WireEnforcement::None,
+            Enforcement::Image => WireEnforcement::Image,
+            Enforcement::Quota => WireEnforcement::Quota,
+        };
+        wire::VolumeUsage {
+            role: role.to_string(),
+            volume_id: volume_id.to_string(),
+            bytes: usage.bytes,
+            inodes: usage.inodes,
+            available_bytes: usage.available_bytes,
+            available_inodes: usage.available_inodes,
+            enforcement: enforcement.into(),
+            is_partial: usage.is_partial,
+        }
+    });
+    wire::Usage { volumes: volumes.collect() }
+}
+
+pub(super) fn from_wire(report: wire::Usage) -> Result<UsageReport, InvalidWire> {
+    let volumes = report.volumes.into_iter().take(REPORTED_VOLUMES_MAX).map(|volume| {
+        let usage = VolumeUsage {
+            bytes: volume.bytes,
+            inodes: volume.inodes,
+            available_bytes: volume.available_bytes,
+            available_inodes: volume.available_inodes,
+            enforcement: match volume.enforcement() {
+                WireEnforcement::None => Enforcement::None,
+                WireEnforcement::Image => Enforcement::Image,
+                WireEnforcement::Quota => Enforcement::Quota,
+            },
+            is_partial: volume.is_partial,
+        };
+        let role = Role::parse(volume.role.as_str())
+            .map_err(|source| InvalidWire::Role { field: "role", source })?;
+        Ok(((role, id("volume_id", VolumeId::parse(volume.volume_id))?), usage))
+    });
+    volumes.collect::<Result<_, InvalidWire>>().map(Arc::new)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_survives_the_wire() {
+        let usage = VolumeUsage {
+            bytes: 1,
+            inodes: 2,
+            available_bytes: Some(0),
+            available_inodes: None,
+            enforcement: Enforcement::Quota,
+            is_partial: true,
+        };
+        let name = (Role::parse("a/b").unwrap(), VolumeId::parse("v1").unwrap());
+        let report: UsageReport = Arc::new([(name, usage)].into());
+        assert_eq!(from_wire(to_wire(&report)), Ok(report));
+    }
+}
