@@ -23,6 +23,18 @@ pub(crate) enum Failure {
     Unknown(String),
     /// In conflict with the cluster's state: 5.
     Conflict(String),
+    /// The exit code of a command that ran in the cluster. Nothing is printed.
+    Exit(u8),
+}
+
+/// A shell's exit code for a command that SIGINT has ended.
+pub(crate) const INTERRUPTED: u8 = 130;
+/// A shell's exit code for a command that SIGPIPE has ended.
+pub(crate) const BROKEN_PIPE: u8 = 141;
+
+/// Passes on the exit code of a command that ran in the cluster.
+pub(crate) fn with_code(code: u8) -> Result<(), Failure> {
+    if code == 0 { Ok(()) } else { Err(Failure::Exit(code)) }
 }
 
 impl Failure {
@@ -34,6 +46,7 @@ impl Failure {
             Self::NoLeader(text) => (3, text),
             Self::Unknown(text) => (4, text),
             Self::Conflict(text) => (5, text),
+            Self::Exit(code) => (*code, ""),
         }
     }
 
@@ -50,7 +63,7 @@ pub(crate) fn code(result: Result<(), Failure>) -> ExitCode {
     if let Failure::Help(text) = &failure {
         // A closed pipe (`| head`) is not an error.
         let _ = crate::cli::print(text);
-    } else {
+    } else if !matches!(failure, Failure::Exit(_)) {
         eprintln!("holdfast: {}", format_failure(text));
     }
     ExitCode::from(code)

@@ -141,11 +141,14 @@ enum Command {
         #[command(subcommand)]
         command: framework::Command,
     },
-    /// List tasks
+    /// List, inspect and kill tasks, read their logs and run commands in them
     Task {
         #[command(subcommand)]
         command: task::Command,
     },
+    /// Run one task, stream its output and exit with its exit code
+    #[command(after_help = "Example: holdfast run --volume cache-0-data -- ls -l data")]
+    Run(commands::run::Run),
     /// List roles with their resources, and guard roles
     Role {
         #[command(subcommand)]
@@ -304,6 +307,7 @@ pub(crate) async fn run(argv: &[String]) -> Result<(), Failure> {
         Command::Operation { command } => operation::run(&mut client, output, command).await,
         Command::Framework { command } => framework::run(&mut client, output, command).await,
         Command::Task { command } => task::run(&mut client, output, command).await,
+        Command::Run(run) => commands::run::run(&mut client, principal, run).await,
         Command::Role { command } => role::run(&mut client, output, command).await,
         Command::Server { command } => server::run(&mut client, output, command).await,
         Command::Snapshot { command } => snapshot::run(&mut client, output, command).await,

@@ -18,7 +18,7 @@ use crate::driver::{ExecutorView, TaskView, View};
 fn realm(path: &str) -> Option<Realm> {
     match path {
         "/health" | "/version" | "/api/v1/executor" => None,
-        "/api/v1" | "/logging/toggle" => Some(Realm::Readwrite),
+        _ if path == "/logging/toggle" || path.starts_with("/api/v1") => Some(Realm::Readwrite),
         _ => Some(Realm::Readonly),
     }
 }
@@ -36,6 +36,19 @@ pub(super) async fn authenticate(
         let challenge = [(WWW_AUTHENTICATE, realm.challenge("agent"))];
         Box::new((StatusCode::UNAUTHORIZED, challenge, error.to_string()).into_response())
     })
+}
+
+/// Refuses a call that gives full access to tasks' data if the agent belongs to a secured cluster
+/// but its own port is open. Otherwise an upgrade would open that cluster.
+pub(super) fn require_secured_port(server: &Server) -> Result<(), Box<Response>> {
+    let is_set = |flag: &str| server.flags.get(flag).is_some_and(|value| !value.is_empty());
+    if server.access.required.readwrite || !(is_set("credential") || is_set("tls_cert")) {
+        return Ok(());
+    }
+    let text = "This call gives full access to data, and this agent authenticates to its masters \
+                but not its own clients; start it with --authenticate-http-readwrite and \
+                --http-credentials";
+    Err(Box::new(plain(StatusCode::FORBIDDEN, text)))
 }
 
 /// Returns whether the viewer may access the endpoint at all.
@@ -126,6 +139,20 @@ impl Users {
     /// Returns a framework's user, or `None` if the framework has completed.
     fn framework(&self, id: &FrameworkId) -> Option<&str> {
         self.frameworks.get(id).map(String::as_str)
+    }
+
+    /// Returns the user of one of an executor's tasks, or without a task the executor's.
+    pub(super) fn process(
+        &self,
+        view: &View,
+        executor: &ExecutorView,
+        task_id: Option<&str>,
+    ) -> Option<String> {
+        let Some(task_id) = task_id else { return self.executor(executor).map(str::to_owned) };
+        let mut tasks = view.tasks.iter().chain(view.completed_tasks.iter().rev());
+        let task =
+            tasks.find(|task| executor.owns(task) && task.name.task_id.as_str() == task_id)?;
+        user(task).or_else(|| self.framework(&executor.name.framework_id).map(str::to_owned))
     }
 
     /// Returns an executor's own user, or else its framework's.

@@ -8,7 +8,7 @@
 //! - `executor.rs`: the executor API
 //! - `state.rs`, `frameworks.rs`: `/state`
 //! - `containers.rs`: `/containers` and `/monitor/statistics`
-//! - `files.rs`: `/files/*`
+//! - `files.rs`, `task_log.rs`: `/files/*`
 //!
 //! Request bodies are limited to 8 MiB. Unsupported v1 calls return 501.
 
@@ -22,6 +22,7 @@ mod listener;
 mod process;
 mod render;
 mod state;
+mod task_log;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -127,6 +128,7 @@ async fn dispatch(server: &Server, request: Request) -> Response {
         "/logging/toggle" => process::toggle(server, parts.uri.query(), &viewer),
         "/files/browse" => files::serve_files(server, Endpoint::Browse, &parts.uri, &viewer).await,
         "/files/debug" => files::serve_files(server, Endpoint::Debug, &parts.uri, &viewer).await,
+        "/files/log" => task_log::serve(server, &parts.uri, &viewer).await,
         "/files/read" => files::serve_files(server, Endpoint::Read, &parts.uri, &viewer).await,
         "/files/download" => {
             files::serve_files(server, Endpoint::Download, &parts.uri, &viewer).await
@@ -200,13 +202,14 @@ async fn v1(
 /// Returns the longest known path that is a prefix of `path` in whole segments, as libprocess
 /// routes. The process name is optional.
 fn route(path: &str) -> &'static str {
-    const KNOWN: [&str; 15] = [
+    const KNOWN: &[&str] = &[
         "/api/v1/executor",
         "/api/v1",
         "/containers",
         "/files/browse",
         "/files/debug",
         "/files/download",
+        "/files/log",
         "/files/read",
         "/flags",
         "/health",
@@ -222,7 +225,7 @@ fn route(path: &str) -> &'static str {
     let is_prefix = |known: &&str| {
         path.strip_prefix(*known).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     };
-    KNOWN.into_iter().filter(is_prefix).max_by_key(|known| known.len()).unwrap_or_default()
+    KNOWN.iter().copied().filter(is_prefix).max_by_key(|known| known.len()).unwrap_or_default()
 }
 
 async fn current_view(server: &Server) -> Option<View> {

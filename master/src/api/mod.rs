@@ -154,6 +154,7 @@ async fn dispatch_leader(
         }
         Route::Legacy(_)
         | Route::Teardown
+        | Route::KillTask
         | Route::Transaction
         | Route::Members(_)
         | Route::Machine(_)
@@ -251,6 +252,7 @@ async fn dispatch_write(
     match route {
         Route::Legacy(call) => forms::call(app, request, *call).await,
         Route::Teardown => teardown::legacy(app, request).await,
+        Route::KillTask => extension::tasks::kill(app, request).await,
         Route::Transaction => transaction::call(app, request).await,
         Route::Members(call) => servers::change(app, request, *call).await,
         Route::Machine(mode) => maintenance::write_machines(app, request, *mode).await,

@@ -5,10 +5,12 @@
 //!
 //! - `target.rs`, `context.rs`: connection flags and saved contexts
 //! - `call.rs`: mutating calls and query strings
+//! - `agent.rs`: logs, exec and volume data on an agent's port
 //! - `direct.rs`: requests to one specific process
 //! - `pages.rs`, `stream.rs`: paginated lists and streaming responses
 //! - `error.rs`: error responses and their exit codes
 
+pub(super) mod agent;
 pub(super) mod call;
 pub(super) mod context;
 mod direct;
@@ -25,7 +27,7 @@ use reqwest::{Method, StatusCode};
 use serde_json::Value;
 use tls::Tls;
 
-pub(crate) use agent::config::Credential;
+pub(crate) use ::agent::config::Credential;
 
 use self::call::{Accepted, Key, MutatingCall};
 use crate::exit::Failure;
@@ -66,6 +68,7 @@ pub(crate) struct Client {
     scheme: &'static str,
     masters: Vec<String>,
     credential: Option<Credential>,
+    agents: agent::AgentSettings,
     /// Address that answered last, and its master id if known.
     leader: Option<(String, Option<u64>)>,
     /// Whether to report leader changes; true if standard error is a terminal.
@@ -150,12 +153,14 @@ impl Client {
         }
         let mut http =
             reqwest::Client::builder().redirect(reqwest::redirect::Policy::none()).no_proxy();
+        http = http.connect_timeout(ATTEMPT_TIMEOUT);
         if let Some(tls) = tls {
             http = http.use_preconfigured_tls(tls.client_config());
         }
         let http = http.build().map_err(|error| Failure::Refused(error.to_string()))?;
         let is_interactive = std::io::stderr().is_terminal();
-        Ok(Self { http, scheme, masters, credential, leader: None, is_interactive })
+        let agents = agent::AgentSettings::default();
+        Ok(Self { http, scheme, masters, credential, agents, leader: None, is_interactive })
     }
 
     fn url(&self, address: &str, path: &str) -> String {
@@ -223,7 +228,7 @@ impl Client {
     }
 
     /// Starts a request with the caller's credential.
-    fn request(&self, method: Method, url: &str) -> reqwest::RequestBuilder {
+    pub(crate) fn request(&self, method: Method, url: &str) -> reqwest::RequestBuilder {
         let builder = self.http.request(method, url).header(ERRORS_HEADER.0, ERRORS_HEADER.1);
         match &self.credential {
             Some(credential) => builder.basic_auth(&credential.principal, Some(&credential.secret)),

@@ -40,6 +40,12 @@ pub(crate) struct Target {
     /// Private key of the client certificate
     #[arg(long, global = true, value_name = "FILE", env = "HOLDFAST_TLS_KEY")]
     tls_key: Option<PathBuf>,
+    /// Credential file for the agents' ports [default: the same identity as for the masters]
+    #[arg(long, global = true, value_name = "FILE", env = "HOLDFAST_AGENT_CREDENTIAL")]
+    agent_credential: Option<String>,
+    /// Connect to agents without TLS although the masters use it
+    #[arg(long, global = true, env = "HOLDFAST_AGENT_PLAINTEXT")]
+    agent_plaintext: bool,
     /// Output format
     #[arg(short, long, global = true, value_enum, default_value = "table")]
     pub(crate) output: Output,
@@ -51,7 +57,10 @@ impl Target {
         let credential = self.credential(matches)?;
         let known = credential.as_ref().map(|credential| credential.principal.clone());
         let principal = known.or_else(|| self.principal.clone());
-        let client = Client::new(self.master.clone(), credential, self.tls()?.as_ref())?;
+        let mut client = Client::new(self.master.clone(), credential, self.tls()?.as_ref())?;
+        let credential = self.agent_credential.as_deref().map(Credential::read).transpose();
+        client.agents.credential = credential.map_err(|error| Failure::Usage(error.to_string()))?;
+        client.agents.is_plaintext = self.agent_plaintext;
         Ok((client, principal))
     }
 

@@ -21,6 +21,7 @@ pub(super) mod quota;
 pub(super) mod recover;
 pub(super) mod reservation;
 pub(super) mod role;
+pub(super) mod run;
 pub(super) mod server;
 pub(super) mod snapshot;
 pub(super) mod status;

@@ -1,6 +1,7 @@
 //! End-to-end tests of the command line.
 //!
 //! - `operator.rs`, `lists.rs`, `purges.rs`, `rules.rs`: operator commands
+//! - `tasks.rs`: `run`, and the logs, details and kills of tasks
 //! - `contexts.rs`, `terminal.rs`: client configuration, colours and completion
 //! - `startup.rs`, `dev_stop.rs`, `logs.rs`: starting, stopping and logging
 //! - `doctor.rs`, `bundle.rs`: diagnostics
@@ -18,5 +19,6 @@ mod operator;
 mod purges;
 mod rules;
 mod startup;
+pub(crate) mod tasks;
 mod terminal;
 mod tour;

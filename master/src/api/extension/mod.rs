@@ -8,6 +8,7 @@
 //! - `explain/`: why a reservation, volume or offer is not possible
 //! - `safeguard.rs`, `leases.rs`, `purges.rs`: volume protection, lease renewal, bulk release
 //! - `reconcile.rs`: resolves differences between an agent's disk and the log
+//! - `tasks.rs`: kills a task
 //! - `acls.rs`, `audit.rs`: access control lists and the audit log
 //! - `servers.rs`, `snapshot.rs`: cluster membership and backups
 
@@ -24,4 +25,5 @@ pub(super) mod reconcile;
 pub(super) mod safeguard;
 pub(super) mod servers;
 pub(super) mod snapshot;
+pub(super) mod tasks;
 pub(super) mod transaction;

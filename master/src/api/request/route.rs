@@ -39,6 +39,7 @@ pub(crate) enum Route {
     Scheduler,
     Legacy(LegacyCall),
     Teardown,
+    KillTask,
     Server,
     Servers,
     Members(MemberCall),
@@ -143,6 +144,7 @@ const EXACT: &[(&str, Route)] = &[
     ("api/v1/snapshot", Route::Snapshot),
     ("api/v1/agents", Route::Agents),
     ("api/v1/operations", Route::Operations),
+    ("api/v1/tasks/kill", Route::KillTask),
     ("api/v1/transaction", Route::Transaction),
     ("api/v1/reservations", Route::Reservations),
     ("api/v1/volumes", Route::Volumes),
@@ -232,6 +234,7 @@ impl Route {
             Self::Operator
             | Self::Legacy(_)
             | Self::Teardown
+            | Self::KillTask
             | Self::Logging
             | Self::Transaction
             | Self::Members(_)
@@ -275,6 +278,7 @@ impl Route {
             | Self::Scheduler
             | Self::Legacy(_)
             | Self::Teardown
+            | Self::KillTask
             | Self::Servers
             | Self::Members(_)
             | Self::Snapshot
@@ -347,6 +351,7 @@ impl Route {
             | Self::Scheduler
             | Self::Legacy(_)
             | Self::Teardown
+            | Self::KillTask
             | Self::Transaction
             | Self::Reconcile(_)
             | Self::AgentPrincipal(_)

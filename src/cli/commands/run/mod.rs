@@ -1,0 +1,459 @@
+//! `holdfast run`: a framework with one task. It streams the task's output from its agent, exits
+//! with the task's exit code, and removes itself.
+//!
+//! - `scheduler.rs`: the connection to the scheduler API
+//! - `offer.rs`: picks resources from an offer
+
+mod offer;
+mod scheduler;
+
+use std::time::Duration;
+
+use clap::Args;
+use resources::types::role::Role;
+use serde_json::{Value, json};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
+
+use self::offer::Needs;
+use self::scheduler::{FAILOVER_TIMEOUT, Subscription};
+use super::task::has_ended;
+use super::task::logs::{LogQuery, Stream};
+use crate::cli::client::Client;
+use crate::cli::client::error::detail;
+use crate::cli::output::{Pipe, escape, text};
+use crate::cli::{mutation, resolve};
+use crate::exit::{self, Failure};
+use crate::signals::Interrupts;
+
+/// Time between explanations of a pending task. Only a changed one is printed.
+const EXPLAIN_INTERVAL: Duration = Duration::from_secs(2);
+/// Time for which a declined offer is not repeated.
+const REFUSE_SECONDS: f64 = 1.0;
+/// Time to wait for a leader at the start and at the end.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
+/// The signals that the agent's status messages give by name.
+const SIGNALS: [(&str, u8); 6] = [
+    ("Hangup", 1),
+    ("Interrupt", 2),
+    ("Aborted", 6),
+    ("Killed", 9),
+    ("Segmentation fault", 11),
+    ("Terminated", 15),
+];
+
+/// Flags of `run`.
+#[derive(Debug, Args)]
+pub(crate) struct Run {
+    /// Run on this volume's agent and in its role, with the volume at its usual path
+    #[arg(long, value_name = "ID")]
+    volume: Option<String>,
+    /// Run on this agent (id, id suffix or hostname)
+    #[arg(long)]
+    agent: Option<String>,
+    /// Use the resources of this role [default: the volume's role, or *]
+    #[arg(long, value_parser = |text: &str| Role::parse(text))]
+    role: Option<Role>,
+    /// Run in this container image
+    #[arg(long, value_name = "NAME")]
+    image: Option<String>,
+    /// Number of CPUs
+    #[arg(long, default_value = "0.1", value_parser = cpus)]
+    cpus: f64,
+    /// Memory, in MB or with a unit
+    #[arg(long, value_name = "SIZE", default_value = "128", value_parser = megabytes)]
+    mem: f64,
+    /// Run as this user [default: the local user's name]
+    #[arg(long)]
+    user: Option<String>,
+    /// Set an environment variable; may be repeated
+    #[arg(short, long, value_name = "NAME=VALUE", value_parser = variable)]
+    env: Vec<(String, String)>,
+    /// Give up if no agent has room for the task within this time [default: wait]
+    #[arg(long, value_name = "DURATION", value_parser = mutation::duration)]
+    pending_timeout: Option<Duration>,
+    /// The program and its arguments [default: the image's]
+    #[arg(last = true, required_unless_present = "image", value_name = "COMMAND")]
+    command: Vec<String>,
+}
+
+fn cpus(text: &str) -> Result<f64, &'static str> {
+    let is_valid = |amount: &f64| amount.is_finite() && *amount >= 0.001;
+    text.parse().ok().filter(is_valid).ok_or("expected a number of at least 0.001")
+}
+
+fn megabytes(text: &str) -> Result<f64, &'static str> {
+    let number = text.trim_end_matches(char::is_alphabetic);
+    let factor = match text[number.len()..].to_lowercase().as_str() {
+        "" | "m" | "mb" | "mib" => Some(1.0),
+        "g" | "gb" | "gib" => Some(1024.0),
+        _ => None,
+    };
+    let amount = factor.zip(cpus(number).ok()).map(|(factor, number)| factor * number);
+    amount.ok_or("expected a size such as 512, 512MiB or 2GiB")
+}
+
+fn variable(text: &str) -> Result<(String, String), &'static str> {
+    let pair = text.split_once('=').filter(|(name, _)| !name.is_empty());
+    pair.map(|(name, value)| (name.to_owned(), value.to_owned())).ok_or("expected NAME=VALUE")
+}
+
+impl Run {
+    /// Resolves the volume and agent. Returns the task's needs and its role.
+    async fn needs(&self, client: &mut Client) -> Result<(Needs, String), Failure> {
+        let mut needs = Needs { cpus: self.cpus, mem: self.mem, agent_id: None, volume: None };
+        let (agent, role) = (self.agent.as_deref(), self.role.as_ref().map(|role| role.as_str()));
+        if let Some(name) = &self.volume {
+            let volume = resolve::volume::find(client, name, agent, role).await?;
+            needs.agent_id = Some(volume.agent_id);
+            needs.volume = Some((volume.id, volume.role.clone()));
+            return Ok((needs, volume.role));
+        }
+        if let Some(name) = agent {
+            needs.agent_id = Some(resolve::agent::resolve(client, name).await?);
+        }
+        Ok((needs, role.unwrap_or("*").to_owned()))
+    }
+
+    fn framework_info(&self, role: &str, principal: Option<&str>) -> Result<Value, Failure> {
+        let local_user = || uzers::get_current_username()?.into_string().ok();
+        let user = self.user.clone().or_else(local_user);
+        let user =
+            user.ok_or_else(|| Failure::Usage("the local user has no name; set --user".into()))?;
+        let capabilities = ["MULTI_ROLE", "RESERVATION_REFINEMENT", "SHARED_RESOURCES"];
+        let mut info = json!({
+            "name": "holdfast run",
+            "user": user,
+            "roles": [role],
+            "checkpoint": true,
+            "failover_timeout": FAILOVER_TIMEOUT.as_secs_f64(),
+            "capabilities": capabilities.map(|name| json!({"type": name})),
+        });
+        if let Some(principal) = principal {
+            info["principal"] = json!(principal);
+        }
+        Ok(info)
+    }
+
+    /// Returns the `TaskInfo` without its id, agent and resources.
+    fn task_info(&self) -> Value {
+        let variables = self.env.iter().map(|(name, value)| json!({"name": name, "value": value}));
+        let environment = json!({"variables": variables.collect::<Value>()});
+        let mut task = json!({"command": {"shell": false, "environment": environment}});
+        if let Some(program) = self.command.first() {
+            task["command"]["value"] = json!(program);
+            task["command"]["arguments"] = json!(self.command);
+        }
+        if let Some(name) = &self.image {
+            let image = json!({"type": "DOCKER", "docker": {"name": name}});
+            task["container"] = json!({"type": "MESOS", "mesos": {"image": image}});
+        }
+        task
+    }
+}
+
+/// Runs the command.
+pub(crate) async fn run(
+    client: &mut Client,
+    principal: Option<&str>,
+    flags: Run,
+) -> Result<(), Failure> {
+    let (needs, role) = flags.needs(client).await?;
+    let mut info = flags.framework_info(&role, principal)?;
+    // Only the other masters can take over from a failed leader.
+    let server = client.get("/api/v1/server").await?;
+    client.add_members(&server["members"]);
+    client.set_quiet();
+    let subscription = Subscription::open(client, &info, LEADER_TIMEOUT).await?;
+    let interrupts = Interrupts::new().map_err(|error| Failure::Refused(error.to_string()))?;
+    info["id"] = json!({"value": subscription.framework_id});
+    let mut framework = Framework {
+        client,
+        info,
+        subscription,
+        is_connected: true,
+        interrupts,
+        needs,
+        task: flags.task_info(),
+        launched: None,
+        shortage: None,
+        explanation: String::new(),
+        printers: None,
+        stopped_with: None,
+    };
+    let result = framework.run(flags.pending_timeout).await;
+    if let Err(failure) = framework.tear_down().await {
+        let (id, cause) = (&framework.subscription.framework_id, failure.text());
+        note(&format!("cannot remove framework {id}; the masters will do so: {cause}"));
+    }
+    result
+}
+
+fn note(text: &str) {
+    eprintln!("holdfast: {}", escape::line(text));
+}
+
+type Printers = JoinSet<Result<Pipe, Failure>>;
+
+struct Framework<'a> {
+    client: &'a mut Client,
+    info: Value,
+    subscription: Subscription,
+    is_connected: bool,
+    interrupts: Interrupts,
+    needs: Needs,
+    task: Value,
+    /// The task's id and agent, once it is launched.
+    launched: Option<Value>,
+    /// What the latest offer lacked.
+    shortage: Option<String>,
+    /// The latest reason printed for the pending task.
+    explanation: String,
+    /// The tasks that print the two output streams, once the task runs.
+    printers: Option<Printers>,
+    /// The result of the command, if it has decided to kill the task.
+    stopped_with: Option<Failure>,
+}
+
+impl Framework<'_> {
+    async fn run(&mut self, pending_timeout: Option<Duration>) -> Result<(), Failure> {
+        let give_up_at = pending_timeout.and_then(|timeout| Instant::now().checked_add(timeout));
+        let mut explain_at = Instant::now() + EXPLAIN_INTERVAL;
+        let status = loop {
+            if !self.is_connected {
+                self.reconnect(FAILOVER_TIMEOUT).await?;
+            }
+            let wake_at = give_up_at.map_or(explain_at, |at| at.min(explain_at));
+            tokio::select! {
+                event = self.subscription.next() => match event? {
+                    None => self.is_connected = false,
+                    Some(event) => if let Some(status) = self.handle(&event).await? {
+                        break status;
+                    },
+                },
+                () = self.interrupts.next() => {
+                    if self.stopped_with.is_some() {
+                        return Err(Failure::Exit(exit::INTERRUPTED));
+                    }
+                    self.stop(Failure::Exit(exit::INTERRUPTED)).await?;
+                }
+                Some(Err(failure)) = next_printed(&mut self.printers) => self.stop(failure).await?,
+                () = sleep_until(wake_at), if self.launched.is_none() => {
+                    let reason = self.explain().await?;
+                    if give_up_at.is_some_and(|at| at <= Instant::now()) {
+                        return Err(Failure::Refused(format!("the task is still pending: {reason}")));
+                    }
+                    if reason != self.explanation {
+                        note(&format!("the task is pending: {reason}"));
+                    }
+                    (self.explanation, explain_at) = (reason, Instant::now() + EXPLAIN_INTERVAL);
+                }
+            }
+        };
+        // The output of a lost task cannot be completed.
+        while status["state"] != "TASK_LOST" {
+            tokio::select! {
+                printed = next_printed(&mut self.printers) => match printed {
+                    None => break,
+                    Some(printed) => self.stopped_with = self.stopped_with.take().or(printed.err()),
+                },
+                () = self.interrupts.next() => return Err(Failure::Exit(exit::INTERRUPTED)),
+            }
+        }
+        self.stopped_with.take().map_or_else(|| outcome(&status), Err)
+    }
+
+    async fn call(&mut self, kind: &str, body: Value) -> Result<(), Failure> {
+        self.is_connected &= self.subscription.call(self.client, kind, body).await?;
+        Ok(())
+    }
+
+    /// Resubscribes, and repeats what the old leader may not have received.
+    async fn reconnect(&mut self, patience: Duration) -> Result<(), Failure> {
+        self.subscription = tokio::select! {
+            opened = Subscription::open(self.client, &self.info, patience) => opened?,
+            () = self.interrupts.next() => return Err(Failure::Exit(exit::INTERRUPTED)),
+        };
+        self.is_connected = true;
+        let Some(task) = self.launched.clone() else {
+            return self.call("REVIVE", Value::Null).await;
+        };
+        self.call("RECONCILE", json!({"tasks": [task]})).await?;
+        if self.stopped_with.is_some() { self.call("KILL", task).await } else { Ok(()) }
+    }
+
+    /// Kills the task, so that the command ends with `failure`.
+    async fn stop(&mut self, failure: Failure) -> Result<(), Failure> {
+        let Some(task) = self.launched.clone() else { return Err(failure) };
+        self.stopped_with.get_or_insert(failure);
+        self.call("KILL", task).await
+    }
+
+    async fn tear_down(&mut self) -> Result<(), Failure> {
+        if self.is_connected {
+            self.call("TEARDOWN", Value::Null).await?;
+        }
+        if !self.is_connected {
+            self.reconnect(LEADER_TIMEOUT).await?;
+            self.call("TEARDOWN", Value::Null).await?;
+        }
+        Ok(())
+    }
+
+    /// Handles an event, and returns the task's final status if it is one.
+    async fn handle(&mut self, event: &Value) -> Result<Option<Value>, Failure> {
+        if let Some(offers) = event["offers"]["offers"].as_array() {
+            self.answer(offers).await?;
+        }
+        let status = &event["update"]["status"];
+        if status["uuid"].is_string() {
+            let body = ["agent_id", "task_id", "uuid"].map(|key| (key, status[key].clone()));
+            self.call("ACKNOWLEDGE", Value::from_iter(body)).await?;
+        }
+        if self.launched.as_ref().is_none_or(|task| task["task_id"] != status["task_id"]) {
+            return Ok(None);
+        }
+        if status["reason"] == "REASON_INVALID_OFFERS" && self.stopped_with.is_none() {
+            // The offer was rescinded before the launch arrived.
+            self.launched = None;
+            return self.call("REVIVE", Value::Null).await.map(|()| None);
+        }
+        let has_run = status["state"] == "TASK_RUNNING" || exit_code(status).is_some();
+        if has_run && self.printers.is_none() {
+            self.printers = Some(self.start_printers(status).await?);
+        }
+        Ok(has_ended(status).then(|| status.clone()))
+    }
+
+    /// Launches the task on the first offer that is enough, and declines the others.
+    async fn answer(&mut self, offers: &[Value]) -> Result<(), Failure> {
+        let mut declined = Vec::new();
+        for offer in offers {
+            let is_candidate = self.launched.is_none() && self.needs.allow(&offer["agent_id"]);
+            match is_candidate.then(|| self.needs.pick(offer)) {
+                Some(Ok(resources)) => {
+                    self.launch(offer, resources).await?;
+                    continue;
+                }
+                Some(Err(shortage)) if declined.is_empty() || self.shortage.is_none() => {
+                    self.shortage = Some(shortage);
+                }
+                Some(Err(_)) | None => {}
+            }
+            declined.push(&offer["id"]);
+        }
+        if declined.is_empty() {
+            return Ok(());
+        }
+        let filters = json!({"refuse_seconds": REFUSE_SECONDS});
+        self.call("DECLINE", json!({"offer_ids": declined, "filters": filters})).await
+    }
+
+    async fn launch(&mut self, offer: &Value, resources: Vec<Value>) -> Result<(), Failure> {
+        let id = format!("run-{:08x}", rand::random::<u32>());
+        let mut task = self.task.clone();
+        task["name"] = json!(id);
+        task["task_id"] = json!({"value": id});
+        task["agent_id"] = offer["agent_id"].clone();
+        task["resources"] = Value::Array(resources);
+        self.launched = Some(json!({"task_id": task["task_id"], "agent_id": task["agent_id"]}));
+        let launch = json!({"type": "LAUNCH", "launch": {"task_infos": [task]}});
+        self.call("ACCEPT", json!({"offer_ids": [offer["id"]], "operations": [launch]})).await?;
+        self.call("SUPPRESS", Value::Null).await
+    }
+
+    async fn start_printers(&mut self, status: &Value) -> Result<Printers, Failure> {
+        let agent = self.client.agent(&text(&status["agent_id"]["value"])).await?;
+        let task = json!({
+            "id": status["task_id"]["value"],
+            "framework_id": self.subscription.framework_id,
+            "statuses": [status],
+        });
+        let mut printers = JoinSet::new();
+        for stream in [Stream::Stdout, Stream::Stderr] {
+            let (agent, task) = (agent.clone(), task.clone());
+            let query = LogQuery { stream, follow: true, tail: None };
+            printers.spawn(async move { query.print(&agent, &task, stream).await });
+        }
+        Ok(printers)
+    }
+
+    /// Returns why the task is pending: what offers lack, or else why there are none.
+    async fn explain(&mut self) -> Result<String, Failure> {
+        if let Some(shortage) = self.shortage.clone() {
+            return Ok(shortage);
+        }
+        let mut request = json!({"framework_id": self.info["id"]});
+        if let Some(id) = &self.needs.agent_id {
+            request["agent_id"] = json!({"value": id});
+        }
+        let call = json!({"type": "EXPLAIN", "explain": request});
+        Ok(match self.client.read_call(&call).await {
+            Ok(response) => {
+                let findings = response["explain"]["findings"].as_array().into_iter().flatten();
+                let reason = findings.filter_map(|finding| detail(&finding["message"])).next();
+                reason.unwrap_or_else(|| "no agent has been offered yet".to_owned())
+            }
+            Err(failure) => format!("no offers, and no explanation: {}", failure.text()),
+        })
+    }
+}
+
+/// Waits for a printer to end. A closed pipe is a failure, since it stops the task.
+async fn next_printed(printers: &mut Option<Printers>) -> Option<Result<(), Failure>> {
+    Some(match printers.as_mut()?.join_next().await? {
+        Ok(Ok(Pipe::Open)) => Ok(()),
+        Ok(Ok(Pipe::Closed)) => Err(Failure::Exit(exit::BROKEN_PIPE)),
+        Ok(Err(failure)) => Err(failure),
+        Err(error) => Err(Failure::Refused(error.to_string())),
+    })
+}
+
+/// Returns the exit code, as a shell reports it, that a status gives in Mesos' wording.
+fn exit_code(status: &Value) -> Option<u8> {
+    let message = status["message"].as_str()?;
+    if let Some(code) = message.strip_prefix("Command exited with status ") {
+        return code.parse().ok();
+    }
+    let signal = message.strip_prefix("Command terminated with signal ")?;
+    let named = SIGNALS.iter().find(|(name, _)| *name == signal).map(|(_, number)| *number);
+    named.or_else(|| signal.parse().ok())?.checked_add(128)
+}
+
+/// Turns the task's final status into the command's result.
+fn outcome(status: &Value) -> Result<(), Failure> {
+    let (state, message) = (text(&status["state"]), text(&status["message"]));
+    let report = format!("task {} is {state}: {message}", text(&status["task_id"]["value"]));
+    match (state.as_str(), exit_code(status)) {
+        ("TASK_FINISHED", _) => Ok(()),
+        ("TASK_FAILED", Some(code @ 1..=128)) => Err(Failure::Exit(code)),
+        (_, Some(code @ 1..)) => {
+            note(&report);
+            Err(Failure::Exit(code))
+        }
+        _ => Err(Failure::Refused(report)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn exit_codes_of_statuses() {
+        for (message, expected) in [
+            ("Command exited with status 3", Some(3)),
+            ("Command terminated with signal Segmentation fault", Some(139)),
+            ("Command terminated with signal 10", Some(138)),
+            ("Failed to fetch", None),
+        ] {
+            assert_eq!(exit_code(&json!({"message": message})), expected, "{message}");
+        }
+    }
+
+    #[test]
+    fn sizes() {
+        assert_eq!(["64", "64MiB", "0.5g"].map(megabytes), [Ok(64.0), Ok(64.0), Ok(512.0)]);
+        assert!(["", "0", "-1", "1kb", "inf", "NaN"].iter().all(|text| megabytes(text).is_err()));
+    }
+}

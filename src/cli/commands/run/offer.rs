@@ -1,0 +1,98 @@
+//! Picks the task's resources from an offer, or says what the offer lacks.
+
+use serde_json::{Value, json};
+
+use crate::cli::output::{abbreviate, human, text};
+
+/// What the task needs.
+#[derive(Debug)]
+pub(super) struct Needs {
+    pub(super) cpus: f64,
+    /// In MB.
+    pub(super) mem: f64,
+    pub(super) agent_id: Option<String>,
+    /// The id and role of a volume on that agent.
+    pub(super) volume: Option<(String, String)>,
+}
+
+impl Needs {
+    /// Returns whether the task may run on this agent.
+    pub(super) fn allow(&self, agent_id: &Value) -> bool {
+        self.agent_id.as_ref().is_none_or(|id| agent_id["value"] == *id)
+    }
+
+    /// Returns the resources to launch with, or the reason why the offer is not enough.
+    pub(super) fn pick(&self, offer: &Value) -> Result<Vec<Value>, String> {
+        let offered = offer["resources"].as_array().map_or(&[][..], Vec::as_slice);
+        let agent = text(&offer["agent_id"]["value"]);
+        let agent = abbreviate::short(&agent).unwrap_or(&agent);
+        let mut picked = Vec::new();
+        if let Some((id, role)) = &self.volume {
+            let is_volume = |resource: &&Value| {
+                let top = resource["reservations"].as_array().and_then(|stack| stack.last());
+                resource["disk"]["persistence"]["id"] == *id
+                    && top.is_some_and(|top| top["role"] == *role)
+            };
+            picked.push(offered.iter().find(is_volume).cloned().ok_or_else(|| {
+                format!("volume {id} is not on offer; a task or another framework may hold it")
+            })?);
+        }
+        for (name, wanted) in [("cpus", self.cpus), ("mem", self.mem)] {
+            picked.extend(take(offered, name, wanted).map_err(|available| {
+                let amount = |amount: f64| human::amount(name, &format!("{amount:.3}"));
+                let (wanted, available) = (amount(wanted), amount(available));
+                format!("the task needs {wanted}; agent {agent} offers {available}")
+            })?);
+        }
+        Ok(picked)
+    }
+}
+
+/// Takes an amount of a scalar, unreserved resources first: a stopped service may want its
+/// reservation back. Returns the offered amount if it is too small.
+fn take(offered: &[Value], name: &str, wanted: f64) -> Result<Vec<Value>, f64> {
+    // Mesos' scalars have three decimals, and whole numbers add up exactly.
+    let thousandths = |amount: f64| (amount * 1000.0).round();
+    let mut sources: Vec<&Value> = offered.iter().filter(|it| it["name"] == name).collect();
+    sources.sort_by_key(|resource| resource["reservations"].as_array().map_or(0, Vec::len));
+    let (mut missing, mut taken) = (thousandths(wanted), Vec::new());
+    for source in sources {
+        let amount = thousandths(source["scalar"]["value"].as_f64().unwrap_or(0.0)).min(missing);
+        if amount > 0.0 {
+            let mut part = source.clone();
+            part["scalar"] = json!({"value": amount / 1000.0});
+            taken.push(part);
+            missing -= amount;
+        }
+    }
+    if missing > 0.0 { Err(wanted - missing / 1000.0) } else { Ok(taken) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unreserved_resources_go_first_and_a_shortage_is_named() {
+        let db = json!([{"role": "db"}]);
+        let offer = json!({"agent_id": {"value": "a"}, "resources": [
+            {"name": "cpus", "scalar": {"value": 1.0}, "reservations": db},
+            {"name": "cpus", "scalar": {"value": 0.1}},
+            {"name": "mem", "scalar": {"value": 64.0}},
+            {"name": "disk", "reservations": db, "disk": {"persistence": {"id": "v"}}},
+        ]});
+        let needs = |cpus, volume: &str| Needs {
+            cpus,
+            mem: 64.0,
+            agent_id: None,
+            volume: Some((volume.to_owned(), "db".to_owned())),
+        };
+        let picked = needs(0.3, "v").pick(&offer).unwrap();
+        let amounts: Vec<_> = picked.iter().map(|it| it["scalar"]["value"].as_f64()).collect();
+        assert_eq!(amounts, [None, Some(0.1), Some(0.2), Some(64.0)]);
+        assert_eq!(picked[2]["reservations"], db);
+        let shortage = needs(2.0, "v").pick(&offer).unwrap_err();
+        assert_eq!(shortage, "the task needs cpus 2; agent a offers cpus 1.1");
+        assert!(needs(1.0, "w").pick(&offer).unwrap_err().starts_with("volume w is not on offer"));
+    }
+}
