@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 use std::fs::File;
-use std::io::{self, BufRead as _, BufReader, Read};
+use std::io::{self, BufRead as _, BufReader, Read, Seek, SeekFrom};
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -12,6 +12,7 @@ use lzma_rust2::XzReader;
 use resources::types::truncate;
 use tar::EntryType;
 use zip::ZipArchive;
+use zip::result::ZipError;
 
 use super::budget::Budget;
 use super::destination::Destination;
@@ -22,6 +23,8 @@ const TAR_EXTENSIONS: [&str; 7] =
 const GZIP_MAGIC: &[u8] = b"\x1f\x8b";
 /// Limit for the headers of one tar entry, which the `tar` crate reads into memory.
 const HEADER_BYTES_MAX: u64 = 1 << 20;
+/// Limit for the central directory of a zip file, which the `zip` crate reads into memory.
+const DIRECTORY_BYTES_MAX: u64 = 128 << 20;
 /// The amount of padding after a tar archive that is read to reach the checksum.
 const PADDING_BYTES_MAX: u64 = 16 << 20;
 /// Memory limit of the xz decoder. `xz -9` needs 65 MB.
@@ -104,7 +107,11 @@ struct Extractor<'a> {
 impl Extractor<'_> {
     fn tar(&mut self, input: Box<dyn Read>) -> io::Result<()> {
         let allowance = Cell::new(HEADER_BYTES_MAX);
-        let mut archive = tar::Archive::new(Limited { input, allowance: &allowance });
+        let mut archive = tar::Archive::new(Limited {
+            input,
+            allowance: &allowance,
+            error: "a header exceeds 1MB",
+        });
         for entry in archive.entries()? {
             let mut entry = entry.map_err(|error| {
                 // The message may quote a whole header.
@@ -152,10 +159,14 @@ impl Extractor<'_> {
     }
 
     fn zip(&mut self, input: Input) -> io::Result<()> {
-        let mut archive = ZipArchive::new(input).map_err(io::Error::other)?;
+        let allowance = Cell::new(DIRECTORY_BYTES_MAX);
+        let error = "its list of entries is missing or exceeds 128MB";
+        let archive = ZipArchive::new(Limited { input, allowance: &allowance, error });
+        let mut archive = archive.map_err(describe_zip_error)?;
+        allowance.set(u64::MAX);
         for index in 0..archive.len() {
-            let mut entry = archive.by_index(index).map_err(io::Error::other)?;
-            let mut name = entry.name().map_err(io::Error::other)?.into_owned();
+            let mut entry = archive.by_index(index).map_err(describe_zip_error)?;
+            let mut name = entry.name().map_err(describe_zip_error)?.into_owned();
             // Some Windows programs separate directories with backslashes.
             if !name.contains('/') {
                 name = name.replace('\\', "/");
@@ -190,6 +201,14 @@ fn refuse_pax_sparse(entry: &mut tar::Entry<'_, impl Read>) -> io::Result<()> {
     Ok(())
 }
 
+fn describe_zip_error(error: ZipError) -> io::Error {
+    match error {
+        // The variant's own message omits the cause.
+        ZipError::Io(cause) => cause,
+        other => io::Error::other(other),
+    }
+}
+
 fn in_entry(name: &Path) -> impl FnOnce(io::Error) -> io::Error {
     move |error| {
         let name = name.to_string_lossy();
@@ -197,17 +216,24 @@ fn in_entry(name: &Path) -> impl FnOnce(io::Error) -> io::Error {
     }
 }
 
-/// A reader whose limit can be changed while the `tar` crate owns it.
-struct Limited<'a> {
-    input: Box<dyn Read>,
+/// A reader whose limit can be changed while an archive library owns it.
+struct Limited<'a, R> {
+    input: R,
     allowance: &'a Cell<u64>,
+    error: &'static str,
 }
 
-impl Read for Limited<'_> {
+impl<R: Seek> Seek for Limited<'_, R> {
+    fn seek(&mut self, position: SeekFrom) -> io::Result<u64> {
+        self.input.seek(position)
+    }
+}
+
+impl<R: Read> Read for Limited<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.input.read(buffer)?;
         let left = self.allowance.get().checked_sub(count as u64);
-        self.allowance.set(left.ok_or_else(|| io::Error::other("a header exceeds 1MB"))?);
+        self.allowance.set(left.ok_or_else(|| io::Error::other(self.error))?);
         Ok(count)
     }
 }
