@@ -14,8 +14,7 @@
 //! - `exec`: the supervisor process of each executor, and the agent's side of it
 //! - `http`, `metrics`: the HTTP API and the metrics
 //!
-//! The agent runs on Linux only. Tasks are ordinary processes: there are no container images, and
-//! resource limits are not enforced.
+//! The agent runs on Linux only. Tasks are ordinary processes unless `--isolation` is set.
 
 pub mod config;
 mod core;
@@ -145,6 +144,9 @@ pub enum RunError {
         /// The resources of the last start.
         earlier: String,
     },
+    /// The host lacks an isolator that the flags name.
+    #[error("{0}")]
+    Isolation(String),
     /// A storage operation failed during startup.
     #[error("{0}")]
     Storage(String),

@@ -9,6 +9,7 @@ use resources::set::Resources;
 use resources::task::TaskState;
 
 use crate::driver::{Counters, View};
+use crate::exec::isolation::usage::Usage as ContainerUsage;
 use crate::exec::runner::process::usage;
 use crate::startup::progress::Progress;
 use crate::storage::usage::VolumeUsage;
@@ -199,6 +200,42 @@ fn volumes(view: &View) -> Vec<Sample> {
     ]
 }
 
+/// Returns the usage of each isolated executor, in order of the metric names. Reads files.
+fn containers(view: &View) -> Vec<Sample> {
+    let mut samples = Vec::new();
+    for executor in &view.executors {
+        let ContainerUsage { cpu, memory, sandbox_bytes, .. } =
+            ContainerUsage::of(&executor.run_dir);
+        let seconds = |family, help, time: Option<Duration>| {
+            Some(fractional_counter(family, help, time?.as_secs_f64()))
+        };
+        let bytes = |family, help, bytes: Option<u64>| Some(gauge(family, help, number(bytes?)));
+        let found = [
+            seconds("agent_container_cpu_seconds_total", "Processor time of an executor.", {
+                cpu.map(|cpu| cpu.user + cpu.system)
+            }),
+            seconds("agent_container_cpu_throttled_seconds_total", "Time spent at the CPU cap.", {
+                cpu.map(|cpu| cpu.throttled)
+            }),
+            bytes("agent_container_memory_bytes", "Memory of an executor, with its page cache.", {
+                memory.map(|memory| memory.total)
+            }),
+            bytes("agent_container_memory_limit_bytes", "The memory limit of an executor.", {
+                memory.and_then(|memory| memory.limit)
+            }),
+            bytes("agent_container_disk_bytes", "Disk space used by a sandbox.", sandbox_bytes),
+        ];
+        for mut sample in found.into_iter().flatten() {
+            let labels = &mut sample.series.labels;
+            labels.push(("framework_id", executor.name.framework_id.to_string().into()));
+            labels.push(("executor_id", executor.name.executor_id.to_string().into()));
+            samples.push(sample);
+        }
+    }
+    samples.sort_by_key(|sample| sample.series.family);
+    samples
+}
+
 /// Renders the Mesos format: one JSON object of names and numbers.
 pub(crate) fn snapshot(
     uptime: Duration,
@@ -213,7 +250,8 @@ pub(crate) fn snapshot(
 
 /// Renders the Prometheus text exposition format 0.0.4.
 pub(crate) fn prometheus(uptime: Duration, progress: &Progress, view: Option<&View>) -> String {
-    let samples = samples(uptime, progress, view);
+    let mut samples = samples(uptime, progress, view);
+    samples.extend(view.into_iter().flat_map(containers));
     render(samples.iter().map(|sample| (&sample.series, sample.value)))
 }
 

@@ -5,6 +5,7 @@
 //! - `tls.rs`: certificates
 //! - `environment.rs`: the environment of tasks and executors
 //! - `resource_flag.rs`: `--resources`
+//! - `isolation.rs`: limits, mounts and containers
 //! - `fetcher.rs`, `images.rs`, `logs.rs`: downloads, images and log rotation
 //!
 //! This module reads the files that flags name but does not inspect the machine;
@@ -14,6 +15,7 @@ mod access;
 mod environment;
 pub mod fetcher;
 pub mod images;
+pub mod isolation;
 pub mod logs;
 mod resource_flag;
 mod tls;
@@ -85,6 +87,9 @@ pub struct Flags {
     /// Authentication and authorization flags
     #[command(flatten)]
     pub access: AccessFlags,
+    /// Isolation flags
+    #[command(flatten)]
+    pub isolation: isolation::IsolationFlags,
     /// Fetcher flags
     #[command(flatten)]
     pub fetcher: fetcher::FetcherFlags,
@@ -222,6 +227,8 @@ pub struct Config {
     pub credential: Option<Credential>,
     /// HTTP authentication and authorization.
     pub access: Access,
+    /// Limits, mounts and containers.
+    pub isolation: isolation::IsolationConfig,
     /// Downloads and their cache.
     pub fetcher: fetcher::FetcherConfig,
     /// Registries and the image store.
@@ -325,6 +332,7 @@ impl Flags {
             hostname: hostname.unwrap_or_else(|| listen.host.clone()),
             listen,
             advertise,
+            isolation: self.isolation.config()?,
             fetcher: self.fetcher.config(work_dir.as_ref())?,
             images: self.images.config(work_dir.as_ref())?,
             logs: self.logs.config()?,
@@ -420,7 +428,7 @@ impl Flags {
         let given = optional.into_iter().filter_map(|(name, text)| Some((name, text.as_ref()?)));
         let texts = given.chain(always).map(|(name, text)| (name.to_owned(), text.clone()));
         let texts = texts.chain(self.fetcher.values()).chain(self.images.values());
-        let texts = texts.chain(self.logs.values());
+        let texts = texts.chain(self.logs.values()).chain(self.isolation.values());
         texts.chain(self.access.values()).collect()
     }
 }

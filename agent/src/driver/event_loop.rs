@@ -358,7 +358,8 @@ impl EventLoop {
 
     fn executor(&self, name: &ExecutorName, row: &ExecutorRow) -> ExecutorView {
         let directory = self.runner.sandbox(name, row);
-        ExecutorView { name: name.clone(), row: row.clone(), directory }
+        let run_dir = self.runner.run_directory(row);
+        ExecutorView { name: name.clone(), row: row.clone(), directory, run_dir }
     }
 }
 

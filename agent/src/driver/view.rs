@@ -62,6 +62,8 @@ pub(crate) struct ExecutorView {
     pub(crate) row: ExecutorRow,
     /// The sandbox directory.
     pub(crate) directory: PathBuf,
+    /// The directory shared with its supervisor.
+    pub(crate) run_dir: PathBuf,
 }
 
 /// A task.

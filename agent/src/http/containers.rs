@@ -1,5 +1,5 @@
 //! Serves `/containers` and `/monitor/statistics`: the running executors and their current resource
-//! usage from `/proc`.
+//! usage, from their cgroups or else from `/proc`.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use super::{frameworks, render};
 use crate::core::event::VolumeKey;
 use crate::driver::{ExecutorView, View};
+use crate::exec::isolation::usage::Usage;
 use crate::exec::runner::process;
 use crate::exec::runner::process::ProcessUsage;
 
@@ -76,12 +77,44 @@ fn executor_statistics(
         "mem_rss_bytes": usage.resident_bytes,
         "disk_limit_bytes": amount("disk") * MEGABYTE,
     });
+    add_isolated(&mut statistics, &Usage::of(&executor.run_dir));
     let volumes: Vec<Value> = used.volumes().filter_map(|it| volume(view, it)).collect();
     if !volumes.is_empty() {
         // Omitted when empty: monitoring tools sum the values of this object and fail on a list.
         statistics["disk_statistics"] = json!(volumes);
     }
     statistics
+}
+
+/// Replaces the requests and the sums over processes with what the isolators enforce and count.
+fn add_isolated(statistics: &mut Value, usage: &Usage) {
+    if let Some(processes) = usage.processes {
+        statistics["processes"] = json!(processes.count);
+        statistics["threads"] = json!(processes.threads);
+    }
+    if let Some(cpu) = usage.cpu {
+        statistics["cpus_user_time_secs"] = json!(seconds(cpu.user));
+        statistics["cpus_system_time_secs"] = json!(seconds(cpu.system));
+        statistics["cpus_soft_limit"] = statistics["cpus_limit"].clone();
+        if let Some(cap) = cpu.cap.and_then(|cap| u32::try_from(cap).ok()) {
+            statistics["cpus_limit"] = json!(f64::from(cap) / 1_000.0);
+            statistics["cpus_nr_periods"] = json!(cpu.periods);
+            statistics["cpus_nr_throttled"] = json!(cpu.throttled_periods);
+            statistics["cpus_throttled_time_secs"] = json!(seconds(cpu.throttled));
+        }
+    }
+    if let Some(memory) = usage.memory {
+        statistics["mem_total_bytes"] = json!(memory.total);
+        statistics["mem_rss_bytes"] = json!(memory.anonymous);
+        statistics["mem_cache_bytes"] = json!(memory.cache);
+        statistics["mem_soft_limit_bytes"] = statistics["mem_limit_bytes"].clone();
+        if let Some(limit) = memory.limit {
+            statistics["mem_limit_bytes"] = json!(limit);
+        }
+    }
+    if let Some(bytes) = usage.sandbox_bytes {
+        statistics["disk_used_bytes"] = json!(bytes);
+    }
 }
 
 /// Renders a volume's disk usage, if it has been measured.

@@ -105,11 +105,7 @@ async fn dispatch(server: &Server, request: Request) -> Response {
         "/health" => plain(StatusCode::OK, server.progress.to_string()),
         "/version" => json_response(&json!(edge::version::version())),
         "/flags" => json_response(&json!({ "flags": server.flags })),
-        "/metrics" => {
-            let view = current_view(server).await;
-            let text = metrics::prometheus(server.uptime(), &server.progress, view.as_ref());
-            ([(CONTENT_TYPE, PROMETHEUS)], text).into_response()
-        }
+        "/metrics" => prometheus_metrics(server).await,
         "/metrics/snapshot" => metrics_snapshot(server, parts.uri.query()).await,
         "/state" => match current_view(server).await {
             Some(view) => json_response(&state::state(view, server, &viewer)),
@@ -155,6 +151,17 @@ async fn metrics_snapshot(server: &Server, query: Option<&str>) -> Response {
         &server.progress,
         view.as_ref(),
     )))
+}
+
+/// Renders the metrics on a blocking thread, because they include the files of every cgroup.
+async fn prometheus_metrics(server: &Server) -> Response {
+    let (view, uptime) = (current_view(server).await, server.uptime());
+    let progress = Arc::clone(&server.progress);
+    let render = move || metrics::prometheus(uptime, &progress, view.as_ref());
+    match tokio::task::spawn_blocking(render).await {
+        Ok(text) => ([(CONTENT_TYPE, PROMETHEUS)], text).into_response(),
+        Err(error) => plain(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+    }
 }
 
 /// Renders container statistics on a blocking thread, because it scans `/proc`.

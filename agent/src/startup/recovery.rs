@@ -23,13 +23,14 @@ use crate::core::event::{
     DurableState, Identity, UnavailableVolume, VolumeKey, VolumeRecord, Write,
 };
 use crate::core::tasks::event::Settings;
+use crate::exec::isolation::host::Isolation;
 use crate::exec::runner::plan;
 use crate::exec::runner::plan::LaunchContext;
 use crate::startup::progress::Progress;
 use crate::startup::{detect, disks, duplicate, reconfiguration};
 use crate::storage::checkpoint;
 use crate::storage::checkpoint::{Checkpoint, StartRecord, Stored};
-use crate::storage::volumes::Volumes;
+use crate::storage::volumes::{Volumes, root_of};
 
 /// The recovered state that the driver starts from.
 #[derive(Debug)]
@@ -82,6 +83,7 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
     let path = checkpoint::path_of(work_dir);
     let forgets_agent_id = reconfiguration::compare(config, &stored, &info, &boot_id, &path)?;
     let total = apply_to_declared(&stored, &info, &path)?;
+    let isolation = probe_isolation(config, work_dir, &info)?;
 
     // All checks have passed; writes start here.
     disks::make_roots(work_dir, &info.resources)?;
@@ -121,7 +123,7 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
         volumes = durable.volumes.len(), unavailable = unavailable.len(), "checkpoint read"
     );
     let identity = Identity { checkpoint_id, boot_counter, info };
-    let context = launch_context(config, work_dir, boot_id, &durable, &volumes);
+    let context = launch_context(config, work_dir, boot_id, &durable, &volumes, isolation);
     let settings = settings(config, rand::rng().random());
     decode_launch_facts(&mut durable);
     let core = Core::new(identity, settings, durable, total, unavailable);
@@ -224,6 +226,7 @@ fn launch_context(
     boot_id: String,
     durable: &DurableState,
     volumes: &Volumes,
+    isolation: Isolation,
 ) -> LaunchContext {
     LaunchContext {
         work_dir: work_dir.to_owned(),
@@ -235,7 +238,24 @@ fn launch_context(
         volumes: volumes.clone(),
         environment: config.executor_environment.clone(),
         tokens: config.access.executor_tokens.clone(),
+        isolation,
+        fetcher: config.fetcher.clone(),
+        images: config.images.clone(),
+        logs: config.logs,
     }
+}
+
+/// Checks that the host supports the isolators, and gives them the directories to hide from tasks.
+fn probe_isolation(
+    config: &Config,
+    work_dir: &Path,
+    info: &AgentInfo,
+) -> Result<Isolation, RunError> {
+    let disks = info.resources.iter().filter_map(|resource| Some(root_of(work_dir, resource)?.1));
+    let stores = [&config.images.store_dir, &config.fetcher.cache_dir].into_iter();
+    let stores = stores.filter_map(|directory| std::path::absolute(directory).ok());
+    Isolation::probe(&config.isolation, disks.chain(stores).chain([work_dir.to_owned()]))
+        .map_err(RunError::Isolation)
 }
 
 /// Builds the core's executor settings. `nonce` makes the ids of this run unique.

@@ -252,3 +252,29 @@ async fn volume_is_linked_before_the_task_is_delivered() {
     assert_eq!(fs::read_link(&link).unwrap(), fixture.directory("v1"));
     agent.stop().await;
 }
+
+#[tokio::test]
+async fn an_executor_that_does_not_read_is_disconnected_and_loses_no_task() {
+    let fixture = Fixture::new(DiskKind::Root);
+    let mut agent = LiveAgent::start(&fixture, &GRACE).await;
+    let first = launch(1, &[task("t1")], Some((executor("e"), true)), true);
+    agent.send(MasterMessage::Orders(vec![first])).await;
+    wait_for_executor(&fixture, "e").await;
+    let mut events = Api(&agent).subscribe("e", &[]).await;
+    events.next("SUBSCRIBED").await;
+    events.next("LAUNCH").await;
+    // Each update is acknowledged on the stream, and these fill its queue.
+    for _ in 0..1_024 {
+        Api(&agent).update("e", "t1", "TASK_RUNNING", UUIDS[0]).await;
+    }
+    let second = launch(2, &[task("t2")], Some((executor("e"), false)), true);
+    agent.send(MasterMessage::Orders(vec![second])).await;
+    while Api(&agent).status("e", json!({"type": "HEARTBEAT"})).await != 403 {
+        tokio::task::yield_now().await;
+    }
+    assert!(events.stream.count().await >= 1_024);
+    let mut events = Api(&agent).subscribe("e", &[]).await;
+    events.next("SUBSCRIBED").await;
+    assert_eq!(events.next("LAUNCH").await["task"]["task_id"]["value"], "t2");
+    agent.stop().await;
+}

@@ -149,7 +149,7 @@ async fn a_group_that_is_refused_leaves_the_others_running() {
     ];
     agent.send(MasterMessage::Orders(orders)).await;
     assert_eq!(agent.terminal_state("t2").await, TaskState::Failed);
-    assert!(agent.message_of("t2").contains("'limits' is not"), "{}", agent.message_of("t2"));
+    assert!(agent.message_of("t2").contains("cgroups/mem"), "{}", agent.message_of("t2"));
     agent.until_state("t1", TaskState::Running).await;
     fs::write(sandbox(&fixture, "e").join("tasks/t1/go"), "").unwrap();
     assert_eq!(agent.terminal_state("t1").await, TaskState::Finished);

@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use resources::resource::Resource;
-use resources::task::{ExecutorName, TaskInfo, TaskState, TaskStatus};
+use resources::task::{ExecutorName, StatusReason, TaskInfo, TaskState, TaskStatus};
 use resources::types::id::{ExecutorId, FrameworkId, Seq, TaskId, UpdateId};
 use resources::types::raw_message::RawMessage;
 use resources::types::time::Timestamp;
@@ -75,6 +75,8 @@ pub(crate) enum TaskEvent {
         /// Its unacknowledged status updates.
         updates: Vec<TaskStatus>,
     },
+    /// An event did not fit into a custom executor's stream, and is lost.
+    StreamOverflowed(ExecutorName),
     /// A custom executor sent a status update.
     Updated(ExecutorName, Box<TaskStatus>),
     /// A custom executor sent a message for its scheduler.
@@ -114,6 +116,9 @@ pub(crate) enum SupervisorEventKind {
     Status(Box<TaskStatus>),
     /// The executor exited with this `wait(2)` status. Always the last event.
     Ended(i32),
+    /// The executor was killed for exceeding a limit: the reason, the message, and the other fields
+    /// of the status that its tasks get.
+    Exceeded(StatusReason, String, RawMessage),
 }
 
 /// An executor to be started.
@@ -148,6 +153,8 @@ pub(crate) enum ExecutorCommand {
     Message(RawMessage),
     /// Shut down.
     ShutDown,
+    /// Close the stream.
+    Disconnect,
 }
 
 /// An action for the executor runner.
@@ -241,6 +248,7 @@ impl fmt::Display for ExecutorCommand {
             Self::Acknowledged(task_id, uuid) => write!(f, "acknowledged {task_id} #{uuid}"),
             Self::Message(data) => write!(f, "message of {} bytes", data.as_bytes().len()),
             Self::ShutDown => f.write_str("shut down"),
+            Self::Disconnect => f.write_str("disconnect"),
         }
     }
 }
@@ -283,6 +291,6 @@ pub(super) fn executor_name(framework_id: &FrameworkId, executor_id: &ExecutorId
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct TerminationReason {
     pub(super) state: TaskState,
-    pub(super) reason: resources::task::StatusReason,
+    pub(super) reason: StatusReason,
     pub(super) message: String,
 }

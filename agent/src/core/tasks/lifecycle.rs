@@ -43,6 +43,7 @@ impl Tasks {
             TaskEvent::Subscribed { executor, tasks, updates } => {
                 self.on_subscribed(&executor, &tasks, updates);
             }
+            TaskEvent::StreamOverflowed(name) => self.disconnect(name),
             TaskEvent::Updated(name, status) => self.on_executor_update(&name, *status),
             TaskEvent::FrameworkMessage(name, data) => {
                 self.out.framework_messages.push((name, data))
@@ -173,6 +174,12 @@ impl Tasks {
                     let framework_id = name.framework_id.clone();
                     let task = TaskName { framework_id, task_id: status.task_id.clone() };
                     self.queue_status(&task, *status);
+                }
+                SupervisorEventKind::Exceeded(reason, message, wire) => {
+                    for task in self.tasks_of(name, is_live) {
+                        let status = self.agent_status(&task, TaskState::Failed, reason, &message);
+                        self.queue_status(&task, TaskStatus { wire: wire.clone(), ..status });
+                    }
                 }
                 SupervisorEventKind::Ended(status) => {
                     self.executor_ended(name, status, "the executor ended")
@@ -331,6 +338,18 @@ impl Tasks {
             return;
         }
         self.deliver(name);
+    }
+
+    /// Closes the stream of an executor that has lost an event. Resubscribing brings it the tasks
+    /// and kills that it missed; if it does not resubscribe, it is killed. It first has to read a
+    /// full queue, so it gets the time of a new executor.
+    fn disconnect(&mut self, name: ExecutorName) {
+        let Some(executor) = self.executors.get_mut(&name) else { return };
+        if executor.phase == Phase::Running {
+            executor.phase = Phase::Reregistering;
+            self.set_deadline(&name, Some(self.settings.registration_timeout));
+        }
+        self.out.runs.push(RunnerAction::ExecutorCommand(name, ExecutorCommand::Disconnect));
     }
 
     /// Marks tasks for redelivery if they were lost with an earlier stream or agent process. An

@@ -7,6 +7,7 @@ use resources::task::{
     ExecutorName, StatusReason, StatusSource, StatusUpdate, TaskState, TaskStatus,
 };
 use resources::types::id::UpdateId;
+use resources::types::raw_message::RawMessage;
 
 use super::event::{ExecutorCommand, RunnerAction};
 use super::row::TaskName;
@@ -30,7 +31,17 @@ impl Tasks {
         reason: StatusReason,
         message: &str,
     ) {
-        let status = TaskStatus {
+        self.queue_status(name, self.agent_status(name, state, reason, message));
+    }
+
+    pub(super) fn agent_status(
+        &self,
+        name: &TaskName,
+        state: TaskState,
+        reason: StatusReason,
+        message: &str,
+    ) -> TaskStatus {
+        TaskStatus {
             task_id: name.task_id.clone(),
             state,
             agent_id: None,
@@ -42,10 +53,9 @@ impl Tasks {
             at: self.clock.wall,
             unreachable_at: None,
             healthy: None,
-            data: resources::types::raw_message::RawMessage::default(),
-            wire: resources::types::raw_message::RawMessage::default(),
-        };
-        self.queue_status(name, status);
+            data: RawMessage::default(),
+            wire: RawMessage::default(),
+        }
     }
 
     /// Queues a status, unless the task is already terminal.

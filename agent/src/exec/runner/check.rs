@@ -25,13 +25,11 @@ pub(super) fn plans(
             health_check::Type::Tcp => Probe::Tcp(port(health.tcp.as_ref().map(|tcp| tcp.port))?),
             health_check::Type::Http => {
                 let http = health.http.as_ref().ok_or("the health check has no 'http'")?;
-                if http.scheme.as_deref().is_some_and(|scheme| scheme != "http") {
-                    return Err("health checks by https are not supported".to_owned());
-                }
                 Probe::Http {
                     port: port(Some(http.port))?,
                     path: http.path.clone().unwrap_or_default(),
                     statuses: http.statuses.clone(),
+                    is_tls: http.scheme() == "https",
                 }
             }
             health_check::Type::Unknown => return Err("the health check has no type".to_owned()),
@@ -40,7 +38,7 @@ pub(super) fn plans(
             probe,
             delay: seconds(health.delay_seconds()),
             interval: seconds(health.interval_seconds()),
-            timeout: seconds(health.timeout_seconds()),
+            timeout: timeout(health.timeout_seconds()),
             health: Some(HealthPlan {
                 failures_max: health.consecutive_failures(),
                 grace: seconds(health.grace_period_seconds()),
@@ -61,6 +59,7 @@ pub(super) fn plans(
                     port: port(Some(http.port))?,
                     path: http.path.clone().unwrap_or_default(),
                     statuses: Vec::new(),
+                    is_tls: false,
                 }
             }
             check_info::Type::Unknown => return Err("the check has no type".to_owned()),
@@ -69,7 +68,7 @@ pub(super) fn plans(
             probe,
             delay: seconds(check.delay_seconds()),
             interval: seconds(check.interval_seconds()),
-            timeout: seconds(check.timeout_seconds()),
+            timeout: timeout(check.timeout_seconds()),
             health: None,
         });
     }
@@ -79,6 +78,11 @@ pub(super) fn plans(
 fn port(port: Option<u32>) -> Result<u16, String> {
     let port = port.ok_or("the check has no port")?;
     u16::try_from(port).map_err(|_| format!("port {port} of the check is beyond 65535"))
+}
+
+/// Converts a timeout. As in Mesos, zero means none.
+fn timeout(value: f64) -> Duration {
+    Some(seconds(value)).filter(|timeout| !timeout.is_zero()).unwrap_or(Duration::MAX)
 }
 
 /// Converts seconds to a duration. Negative or non-finite values become zero.

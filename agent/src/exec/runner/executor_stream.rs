@@ -2,6 +2,7 @@
 
 use prost::Message as _;
 use tokio::sync::mpsc;
+use tokio::sync::mpsc::error::TrySendError;
 use tracing::warn;
 
 use proto::convert::resource::list_to_wire;
@@ -19,6 +20,15 @@ use crate::core::tasks::row::ExecutorRow;
 /// Maximum number of unread events per executor.
 const EVENTS_MAX: usize = 1_024;
 
+/// The outcome of sending an event.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Sent {
+    /// It is queued, or the executor must resubscribe anyway.
+    Done,
+    /// It did not fit. The stream must be closed, so that the executor resubscribes.
+    Overflowed,
+}
+
 /// The event stream to one executor.
 #[derive(Debug)]
 pub(crate) struct Stream {
@@ -26,6 +36,8 @@ pub(crate) struct Stream {
     agent: v1::AgentInfo,
     executor: String,
     framework: String,
+    /// Whether an event was lost. No later one is sent, which would hide the gap.
+    has_overflowed: bool,
 }
 
 impl Stream {
@@ -37,7 +49,7 @@ impl Stream {
         let (events, out) = mpsc::channel(EVENTS_MAX);
         let (framework, executor) =
             (executor.framework_id.to_string(), executor.executor_id.to_string());
-        (Self { events, agent, executor, framework }, out)
+        (Self { events, agent, executor, framework, has_overflowed: false }, out)
     }
 
     /// Returns whether the executor is still connected.
@@ -45,18 +57,25 @@ impl Stream {
         !self.events.is_closed()
     }
 
-    /// Sends an event. If the queue is full or closed, the event is dropped with a warning.
-    pub(super) fn send(&self, command: ExecutorCommand, context: &LaunchContext) {
-        match self.event(command, context) {
-            Ok(event) => {
-                if self.events.try_send(event).is_err() {
-                    warn!(executor = self.executor, "executor is not reading; event dropped");
-                }
-            }
-            Err(reason) => {
-                warn!(executor = self.executor, reason, "cannot encode an executor event")
-            }
+    /// Queues an event.
+    pub(super) fn send(&mut self, command: ExecutorCommand, context: &LaunchContext) -> Sent {
+        if self.has_overflowed {
+            return Sent::Done;
         }
+        let executor = &self.executor;
+        match self.event(command, context).map(|event| self.events.try_send(event)) {
+            Ok(Ok(())) => {}
+            Ok(Err(TrySendError::Full(_))) => {
+                warn!(executor, "the executor has {EVENTS_MAX} unread events and is disconnected");
+                self.has_overflowed = true;
+                return Sent::Overflowed;
+            }
+            Ok(Err(TrySendError::Closed(_))) => {
+                warn!(executor, "the executor is not connected; event dropped");
+            }
+            Err(reason) => warn!(executor, reason, "cannot encode an executor event"),
+        }
+        Sent::Done
     }
 
     fn event(&self, command: ExecutorCommand, context: &LaunchContext) -> Result<Event, String> {
@@ -112,6 +131,7 @@ impl Stream {
                 ..of_type(event::Type::Message)
             },
             ExecutorCommand::ShutDown => of_type(event::Type::Shutdown),
+            ExecutorCommand::Disconnect => return Err("a disconnect is not an event".to_owned()),
         })
     }
 

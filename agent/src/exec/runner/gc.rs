@@ -123,7 +123,7 @@ fn age_of(path: &Path) -> Option<Duration> {
 }
 
 /// Unmounts everything below a directory and removes it recursively.
-fn remove_tree(path: &Path) -> std::io::Result<()> {
+pub(crate) fn remove_tree(path: &Path) -> std::io::Result<()> {
     let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else { return Ok(()) };
     if fs::symlink_metadata(path).is_err() {
         return Ok(());

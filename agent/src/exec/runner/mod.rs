@@ -1,19 +1,17 @@
 //! Executes the core's executor actions: starts supervisors, forwards their events to the core, and
 //! sends events to custom executors. All decisions are the core's.
 //!
-//! - `plan.rs`, `check.rs`: translate a framework's messages into plans for a supervisor
+//! - `plan.rs`, `check.rs`, `volume_plan.rs`: translate a framework's messages into plans
+//! - `allocation.rs`: the limits of tasks and executors
 //! - `protocol.rs`: the messages and files shared with supervisors
 //! - `monitor.rs`: one async task per executor
 //! - `executor_stream.rs`: the event streams of custom executors
 //! - `volume.rs`: ownership and permissions of volumes
 //! - `process.rs`: reads `/proc` and kills processes
 //! - `gc.rs`: removes old sandboxes
-//! - `disk_usage.rs`: measures volumes
-//!
-//! Only local files can be fetched, and a container path must be a single name.
 
+pub(crate) mod allocation;
 mod check;
-pub(crate) mod disk_usage;
 pub(crate) mod executor_stream;
 pub(crate) mod gc;
 mod monitor;
@@ -21,6 +19,7 @@ pub(crate) mod plan;
 pub(crate) mod process;
 pub(crate) mod protocol;
 pub(super) mod volume;
+pub(super) mod volume_plan;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -44,6 +43,7 @@ use crate::core::event::VolumeKey;
 use crate::core::tasks::event::{ExecutorCommand, ExecutorLaunch, RunnerAction, TaskEvent};
 use crate::core::tasks::row::{ExecutorKind, ExecutorRow};
 use crate::driver::EventSender;
+use crate::exec::isolation::host::Isolation;
 
 /// The command that starts a supervisor.
 #[derive(Debug, Clone)]
@@ -58,6 +58,11 @@ impl SupervisorCommand {
     /// Returns the running executable, even if its file has since been replaced.
     pub(crate) fn current_exe() -> Self {
         Self { path: PathBuf::from("/proc/self/exe"), arguments: vec!["supervise".to_owned()] }
+    }
+
+    /// Returns the command that started this supervisor or keeper.
+    pub(crate) fn of_this_process() -> Self {
+        Self { arguments: std::env::args().skip(1).collect(), ..Self::current_exe() }
     }
 }
 
@@ -109,35 +114,66 @@ impl Runner {
             }
             RunnerAction::ShutDown(name) => self.send_order(&name, JobOrder::ShutDown),
             RunnerAction::Destroy(name) => self.send_order(&name, JobOrder::Destroy),
-            RunnerAction::ExecutorCommand(name, command) => {
-                let tasks = match &command {
-                    ExecutorCommand::Launch(task) => std::slice::from_ref(&**task),
-                    ExecutorCommand::LaunchGroup(tasks) => tasks.as_slice(),
-                    _ => &[],
-                };
-                if let Err(reason) = tasks.iter().try_for_each(|it| self.prepare(&name, it, core)) {
-                    self.fail(&name, tasks, &reason);
-                } else if let Some(stream) = self.streams.get(&name) {
-                    stream.send(command, &self.context);
-                }
-            }
+            RunnerAction::ExecutorCommand(name, command) => self.notify(name, command, core),
             // The driver handles this one.
             RunnerAction::Retired => {}
         }
     }
 
-    /// Checks a task of a custom executor, and places its volumes in the executor's sandbox.
+    /// Sends an event to a custom executor, after adjusting its isolation to its tasks.
+    fn notify(&mut self, name: ExecutorName, command: ExecutorCommand, core: &Core) {
+        let tasks = match &command {
+            ExecutorCommand::Launch(task) => std::slice::from_ref(&**task),
+            ExecutorCommand::LaunchGroup(tasks) => tasks.as_slice(),
+            ExecutorCommand::Acknowledged(task_id, _) => {
+                let is_live = live_tasks(core, &name).any(|task| task.task_id == *task_id);
+                if !is_live && let Err(reason) = self.update_allocation(&name, core) {
+                    debug!(executor = %name, reason, "the executor keeps its limits");
+                }
+                &[]
+            }
+            ExecutorCommand::Disconnect => {
+                self.streams.remove(&name);
+                return;
+            }
+            _ => &[],
+        };
+        let prepared = tasks.iter().try_for_each(|task| self.prepare(&name, task, core));
+        if let Err(reason) = prepared {
+            return self.fail(&name, tasks, &reason);
+        }
+        let Some(stream) = self.streams.get_mut(&name) else { return };
+        if stream.send(command, &self.context) == executor_stream::Sent::Overflowed {
+            let events = self.events.clone();
+            self.runtime.spawn(async move { events.send(TaskEvent::StreamOverflowed(name)).await });
+        }
+    }
+
+    /// Checks a task of a custom executor, and gives the executor its resources and volumes.
     fn prepare(&self, name: &ExecutorName, task: &TaskInfo, core: &Core) -> Result<(), String> {
         plan::check_forwarded(task)?;
+        let Some(row) = find_executor(core, name) else { return Ok(()) };
+        let (run_dir, sandbox) = (self.run_directory(row), self.sandbox(name, row));
+        let limits = allocation::of_task(&self.context, task).limits;
+        Isolation::recorded(&run_dir).check_limits(&limits)?;
+        self.update_allocation(name, core)?;
         for resource in task.resources.iter().filter(|it| it.is_persistent_volume()) {
-            let row = find_executor(core, name).ok_or("the executor has ended")?;
-            let sandbox = self.sandbox(name, row);
             let is_free = !resource.shared || !is_in_use(core, resource);
-            if let Some(plan) = plan::volume(&self.context, resource, &sandbox, is_free)? {
-                volume::attach_to_sandbox(&sandbox, &plan)?;
+            if let Some(plan) = volume_plan::persistent(&self.context, resource, &sandbox, is_free)?
+            {
+                let entry = allocation::mounting_entry(&run_dir)?;
+                volume::attach_to_sandbox(&sandbox, &plan, entry.as_ref())?;
             }
         }
         Ok(())
+    }
+
+    fn update_allocation(&self, name: &ExecutorName, core: &Core) -> Result<(), String> {
+        let Some(row) = find_executor(core, name) else { return Ok(()) };
+        let own = row.info.as_ref().map_or(&[][..], |info| &info.resources[..]);
+        let tasks = live_tasks(core, name);
+        allocation::update(&self.context, &self.run_directory(row), own, tasks)
+            .map_err(|error| format!("cannot change the limits of the executor: {error}"))
     }
 
     /// Fails tasks that cannot start. Their executor and its other tasks run on.
@@ -180,7 +216,7 @@ impl Runner {
         let (orders_tx, orders) = mpsc::unbounded_channel();
         self.executors.insert(name.clone(), orders_tx);
         ExecutorMonitor {
-            run_dir: plan::run_directory(&self.context.work_dir, &row.container),
+            run_dir: self.run_directory(&row),
             boot_id: self.context.boot_id.clone(),
             program: self.program.clone(),
             endpoint: self.context.endpoint.clone(),
@@ -217,6 +253,11 @@ impl Runner {
         }
     }
 
+    /// Returns the directory that the agent shares with the supervisor of this run.
+    pub(crate) fn run_directory(&self, row: &ExecutorRow) -> PathBuf {
+        plan::run_directory(&self.context.work_dir, &row.container)
+    }
+
     /// Returns the sandbox of this run of the executor.
     pub(crate) fn sandbox(&self, name: &ExecutorName, row: &ExecutorRow) -> PathBuf {
         let (framework, executor) = (name.framework_id.as_str(), name.executor_id.as_str());
@@ -228,6 +269,18 @@ impl Runner {
 
 fn find_executor<'c>(core: &'c Core, name: &ExecutorName) -> Option<&'c ExecutorRow> {
     core.executors().find(|(other, _)| *other == name).map(|(_, row)| row)
+}
+
+fn live_tasks<'c>(
+    core: &'c Core,
+    executor: &'c ExecutorName,
+) -> impl Iterator<Item = &'c TaskInfo> {
+    let own = core.tasks().filter(move |(name, row, status)| {
+        name.framework_id == executor.framework_id
+            && row.executor_id == executor.executor_id
+            && !status.state.is_terminal()
+    });
+    own.map(|(_, row, _)| &row.info)
 }
 
 /// Returns whether a started task uses this volume.

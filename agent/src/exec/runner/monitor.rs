@@ -22,15 +22,17 @@ use resources::types::raw_message::RawMessage;
 use resources::types::time::Timestamp;
 
 use super::protocol::{
-    Claim, Job, JobOrder, ProbeResult, Record, SOCKET, SUPERVISOR_VERSION, SupervisorIdentity,
-    TaskPlan, encode_frame, events_after,
+    Claim, Job, JobOrder, Probe, ProbeResult, Record, SOCKET, SUPERVISOR_VERSION,
+    SupervisorIdentity, TaskPlan, encode_frame, events_after,
 };
-use super::{SupervisorCommand, launch_failure, process, protocol};
+use super::{SupervisorCommand, gc, launch_failure, process, protocol};
 use crate::core::tasks::event::{
     ExecutorRecovery, SupervisorEvent, SupervisorEventKind, TaskEvent,
 };
 use crate::core::tasks::row::ExecutorRow;
 use crate::driver::EventSender;
+use crate::exec::isolation::host::Isolation;
+use crate::exec::isolation::runtime::BUNDLES;
 use crate::storage::failpoint;
 
 /// Pause after a thread could not be started.
@@ -150,8 +152,7 @@ impl ExecutorMonitor {
                     // The agent is stopping; the executor keeps running.
                     let Some(order) = order else { return };
                     if let JobOrder::Add(plans) = &order
-                        && version < SUPERVISOR_VERSION
-                        && self.reject_if_run_as_root(plans).await
+                        && self.reject_if_too_old(plans, version).await
                     {
                         continue;
                     }
@@ -180,15 +181,24 @@ impl ExecutorMonitor {
         }
     }
 
-    /// Fails a group for which a supervisor of version 1 would act as root; true if it did.
-    async fn reject_if_run_as_root(&self, plans: &[TaskPlan]) -> bool {
-        let passwd = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
-        let is_safe = |plan: &TaskPlan| is_safe_in_version_1(&plan.process, &passwd);
-        if !rustix::process::geteuid().is_root() || plans.iter().all(is_safe) {
+    /// Fails a group that a supervisor of this version would run wrongly; true if it did.
+    async fn reject_if_too_old(&self, plans: &[TaskPlan], version: u32) -> bool {
+        let is_run_as_root = || {
+            let passwd = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
+            let is_safe = |plan: &TaskPlan| is_safe_in_version_1(&plan.process, &passwd);
+            rustix::process::geteuid().is_root() && !plans.iter().all(is_safe)
+        };
+        let lacks = if version < 2 && is_run_as_root() {
+            "no URIs, no reused task id and no user outside /etc/passwd"
+        } else if version < 3 && !plans.iter().all(is_known_to_version_2) {
+            "no images, limits, downloads, HTTPS checks or volumes other than links"
+        } else {
             return false;
-        }
-        let reason = "its executor was started by an older agent, and supports no URIs, no reused \
-                      task id and no user outside /etc/passwd; launch the group on a new executor";
+        };
+        let reason = &format!(
+            "its executor was started by an older agent, and supports {lacks}; launch the group on \
+             a new executor"
+        );
         for task_id in plans.iter().filter_map(|plan| TaskId::parse(plan.task_id.as_str()).ok()) {
             self.events.send(launch_failure(&self.name, task_id, reason)).await;
         }
@@ -198,8 +208,8 @@ impl ExecutorMonitor {
     /// Kills what a lost supervisor (its pid and start time) has left, and waits until it is gone.
     async fn kill_leftovers(&self, supervisor: Option<(u32, Option<u64>)>) {
         loop {
-            let container = self.row.container.clone();
-            if run_detached(move || kill_leftovers(supervisor, &container)).await {
+            let (container, run_dir) = (self.row.container.clone(), self.run_dir.clone());
+            if run_detached(move || kill_leftovers(supervisor, &container, &run_dir)).await {
                 return;
             }
             warn!(executor = %self.name, "cannot start a thread to kill its processes; retrying");
@@ -229,6 +239,14 @@ impl ExecutorMonitor {
                 protocol::EventKind::Ended(status) => {
                     is_last = true;
                     SupervisorEventKind::Ended(status)
+                }
+                protocol::EventKind::Exceeded(limitation) => {
+                    let wire = v1::TaskStatus {
+                        limitation: Some(limitation.to_wire()),
+                        ..Default::default()
+                    };
+                    let wire = RawMessage::from(wire.encode_to_vec());
+                    SupervisorEventKind::Exceeded(limitation.reason(), limitation.message, wire)
                 }
                 protocol::EventKind::Accepted(tasks) => {
                     let ids = tasks.into_iter().filter_map(|id| TaskId::parse(id).ok());
@@ -261,13 +279,23 @@ impl ExecutorMonitor {
             pid,
             healthy,
             finding: result,
+            nested,
+            limitation,
         } = kind
         else {
             return None;
         };
+        let mut container = container_status(&self.row.container, &self.endpoint, pid);
+        if let Some(value) = nested {
+            let parent = container.container_id.take().map(Box::new);
+            container.container_id = Some(v1::ContainerId { value, parent });
+        }
+        let source =
+            if limitation.is_some() { StatusSource::Agent } else { StatusSource::Executor };
         let wire = v1::TaskStatus {
-            container_status: Some(container_status(&self.row.container, &self.endpoint, pid)),
+            container_status: Some(container),
             check_status: result.map(|result| check_status(&result)),
+            limitation: limitation.map(|limitation| limitation.to_wire()),
             ..Default::default()
         };
         Some(TaskStatus {
@@ -275,7 +303,7 @@ impl ExecutorMonitor {
             state,
             agent_id: None,
             executor_id: None,
-            source: StatusSource::Executor,
+            source,
             reason,
             message,
             uuid: None,
@@ -382,9 +410,23 @@ fn is_safe_in_version_1(process: &protocol::ProcessPlan, passwd: &str) -> bool {
     is_listed && is_new && (process.files.is_empty() || user == Some("root"))
 }
 
-/// Without their supervisor, processes are recognised by its session, by the container id in their
-/// environment, or by an ancestor with one of the two.
-fn kill_leftovers(supervisor: Option<(u32, Option<u64>)>, container: &str) {
+/// A supervisor skips the fields that it does not know.
+fn is_known_to_version_2(plan: &TaskPlan) -> bool {
+    let (process, limits) = (&plan.process, &plan.allocation.limits);
+    let has_tls = plan.checks.iter().any(|it| matches!(it.probe, Probe::Http { is_tls: true, .. }));
+    process.container.is_none()
+        && process.mounts.is_empty()
+        && process.rlimits.is_empty()
+        && process.files.iter().all(|file| file.is_plain_copy())
+        && !(has_tls || limits.has_cpu_limit || limits.has_memory_limit)
+}
+
+/// Without their supervisor, processes are recognised by their cgroup, by its session, by the
+/// container id in their environment, or by an ancestor with one of the last two.
+fn kill_leftovers(supervisor: Option<(u32, Option<u64>)>, container: &str, run_dir: &Path) {
+    // First, because a frozen process cannot be killed by its pid.
+    let cgroup = Isolation::recorded(run_dir).cgroup_of(run_dir);
+    cgroup.iter().for_each(|cgroup| cgroup.kill());
     // The pid may belong to another process by now, which then leads a session of its own.
     let is_ours = |(pid, started): &(u32, Option<u64>)| {
         process::start_time(*pid).is_none_or(|found| Some(found) == *started)
@@ -398,6 +440,10 @@ fn kill_leftovers(supervisor: Option<(u32, Option<u64>)>, container: &str) {
             .filter(|it| Some(it.session) == session || process::has_variable(it.pid, &variable));
         process::with_descendants(&table, found.map(|it| it.pid).collect())
     });
+    cgroup.iter().for_each(|cgroup| cgroup.destroy());
+    if let Err(error) = gc::remove_tree(&run_dir.join(BUNDLES)) {
+        warn!(%error, run = %run_dir.display(), "the files of a container stay with its sandbox");
+    }
 }
 
 /// Runs blocking work on a detached thread, which runtime shutdown does not wait for. Returns false
@@ -415,17 +461,15 @@ async fn run_detached(work: impl FnOnce() + Send + 'static) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::exec::runner::protocol::{FilePlan, ProcessPlan};
+    use crate::exec::fetch::FilePlan;
+    use crate::exec::runner::protocol::ProcessPlan;
 
     #[test]
     fn version_1_supervisor_gets_no_plan_that_would_run_as_root() {
         let passwd = "root:x:0:0::/root:/bin/sh\nann:x:1000:1000::/:/bin/sh\n";
-        let file = FilePlan {
-            source: "/x".into(),
-            name: "x".to_owned(),
-            is_executable: false,
-            is_extracted: false,
-        };
+        let file =
+            r#"{"source": "/x", "name": "x", "is_executable": false, "is_extracted": false}"#;
+        let file: FilePlan = serde_json::from_str(file).unwrap();
         let used = tempfile::tempdir().unwrap();
         for (user, fetches, is_safe) in [
             (Some("ann"), false, true),
@@ -441,6 +485,9 @@ mod tests {
                 user: user.map(str::to_owned),
                 volumes: Vec::new(),
                 files: fetches.then(|| file.clone()).into_iter().collect(),
+                mounts: Vec::new(),
+                rlimits: Vec::new(),
+                container: None,
             };
             assert_eq!(is_safe_in_version_1(&plan, passwd), is_safe, "{user:?} {fetches}");
             let reused = ProcessPlan { directory: used.path().to_owned(), ..plan };

@@ -10,25 +10,31 @@ use proto::convert::task::unsupported::{self, RunBy};
 use proto::mesos::v1;
 use proto::mesos::v1::environment::variable;
 use proto::mesos::v1::framework_info::capability::Type as Capability;
-use resources::resource::{Resource, VolumeMode};
+use resources::resource::Resource;
 use resources::task::{Launch, TaskInfo};
 use resources::types::raw_message::RawMessage;
 use resources::types::role::Role;
 
-use super::check;
-use super::protocol::{
-    FilePlan, GroupPlan, Job, ProcessPlan, Program, TASKS, TaskPlan, VolumePlan,
-};
-use super::volume::group_of;
+use super::protocol::{ContainerPlan, GroupPlan, Job, ProcessPlan, Program, TASKS, TaskPlan};
+use super::volume_plan::Layout;
+use super::{allocation, check};
+use crate::config::fetcher::FetcherConfig;
+use crate::config::images::ImageConfig;
+use crate::config::logs::LogConfig;
 use crate::config::token::Tokens;
 use crate::core::tasks::event::{ExecutorLaunch, LaunchFacts};
 use crate::core::tasks::row::{ExecutorKind, FrameworkTraits};
+use crate::exec::isolation::host::Isolation;
+use crate::exec::isolation::rlimits::Rlimit;
+use crate::exec::{fetch, image};
 use crate::storage::volumes::Volumes;
 
 /// Mesos' default grace period for a task without a kill policy.
 const KILL_GRACE: Duration = Duration::from_secs(3);
 /// The value of `MESOS_RECOVERY_TIMEOUT`: how long executors wait for a restarting agent.
 const RECOVERY_TIMEOUT: &str = "15mins";
+/// The size of a container's `/dev/shm` without `shm_size`, as in Docker.
+const SHM_MEGABYTES: u32 = 64;
 
 /// The agent-wide inputs of all plans.
 #[derive(Debug, Clone)]
@@ -51,6 +57,14 @@ pub(crate) struct LaunchContext {
     pub(crate) environment: BTreeMap<String, String>,
     /// Set when custom executors have to authenticate.
     pub(crate) tokens: Option<Arc<Tokens>>,
+    /// The isolation of new executors.
+    pub(crate) isolation: Isolation,
+    /// The settings for URIs.
+    pub(crate) fetcher: FetcherConfig,
+    /// The settings for images.
+    pub(crate) images: ImageConfig,
+    /// The rotation of `stdout` and `stderr`.
+    pub(crate) logs: LogConfig,
 }
 
 /// Returns the directory that holds a run's claim, event log and socket.
@@ -132,20 +146,32 @@ pub(crate) fn job(context: &LaunchContext, launch: &ExecutorLaunch) -> Result<Jo
         (Some(info), ExecutorKind::Custom) => Some(planner.custom(info)?),
         _ => None,
     };
-    let group = match (&row.info, row.kind) {
+    let parent = match (&row.info, row.kind) {
         (Some(info), ExecutorKind::Default) => Some(planner.group(info)?),
         _ => None,
     };
-    let tasks = tasks.iter().map(|task| planner.task(task, row.kind));
+    let tasks = tasks.iter().map(|task| planner.task(task, parent.as_ref()));
+    let tasks = tasks.collect::<Result<_, _>>()?;
+    let resources = row.info.as_ref().map_or(&[][..], |info| &info.resources[..]);
     Ok(Job {
         run: run_directory(&context.work_dir, &row.container),
         latest: runs.join("latest"),
         boot_id: context.boot_id.clone(),
         executor,
-        group,
-        tasks: tasks.collect::<Result<_, _>>()?,
+        group: parent.map(|parent| parent.plan),
+        tasks,
         sandbox,
+        isolation: context.isolation.clone(),
+        allocation: allocation::of(context, resources, &BTreeMap::new()),
+        logs: context.logs,
     })
+}
+
+/// A DEFAULT executor, with what its tasks take from it.
+struct Parent {
+    plan: GroupPlan,
+    layout: Layout,
+    rlimits: Vec<Rlimit>,
 }
 
 /// Makes plans for one executor.
@@ -166,8 +192,9 @@ impl Planner<'_> {
         let wire: v1::ExecutorInfo = decode(&info.wire)?;
         unsupported::executor(&wire).map_err(|error| error.to_string())?;
         let command = wire.command.as_ref().ok_or("the executor has no command")?;
-        let mut plan = self.process(command, None, self.sandbox)?;
-        plan.volumes = self.volumes(&info.resources, wire.container.as_ref(), self.sandbox)?;
+        let container = wire.container.as_ref();
+        let layout = self.layout(&info.resources, self.sandbox)?.with_container(container, None)?;
+        let mut plan = self.process(command, container, self.sandbox, layout)?;
         let grace =
             wire.shutdown_grace_period.as_ref().map_or(self.context.shutdown_grace, duration);
         let is_checkpointing = self.framework.checkpoint();
@@ -192,27 +219,43 @@ impl Planner<'_> {
         Ok(plan)
     }
 
-    fn group(&self, info: &resources::task::ExecutorInfo) -> Result<GroupPlan, String> {
+    fn group(&self, info: &resources::task::ExecutorInfo) -> Result<Parent, String> {
         let wire: v1::ExecutorInfo = decode(&info.wire)?;
         unsupported::executor(&wire).map_err(|error| error.to_string())?;
-        Ok(GroupPlan {
+        let container = wire.container.as_ref();
+        let layout = self.layout(&info.resources, self.sandbox)?.with_container(container, None)?;
+        let plan = GroupPlan {
             user: Some(self.framework.user.clone()).filter(|user| !user.is_empty()),
-            volumes: self.volumes(&info.resources, wire.container.as_ref(), self.sandbox)?,
+            volumes: layout.volumes.clone(),
             shutdown_grace: wire.shutdown_grace_period.as_ref().map(duration),
-        })
+        };
+        Ok(Parent { plan, layout, rlimits: container.into_iter().flat_map(Rlimit::of).collect() })
     }
 
-    fn task(&self, task: &TaskInfo, kind: ExecutorKind) -> Result<TaskPlan, String> {
+    fn task(&self, task: &TaskInfo, parent: Option<&Parent>) -> Result<TaskPlan, String> {
         let wire: v1::TaskInfo = decode(&task.wire)?;
         unsupported::task(&wire, RunBy::Agent).map_err(|error| error.to_string())?;
         let task_id = task.task_id.as_str();
         let command = wire.command.as_ref().ok_or("the task has no command")?;
-        let directory = match kind {
-            ExecutorKind::Command | ExecutorKind::Custom => self.sandbox.to_owned(),
-            ExecutorKind::Default => self.sandbox.join(TASKS).join(task_id),
+        let directory = match parent {
+            None => self.sandbox.to_owned(),
+            Some(_) => self.sandbox.join(TASKS).join(task_id),
         };
-        let mut process = self.process(command, Some(task_id), &directory)?;
-        process.volumes = self.volumes(&task.resources, wire.container.as_ref(), &directory)?;
+        let container = wire.container.as_ref();
+        let layout = self.layout(&task.resources, &directory)?;
+        let layout = layout.with_container(container, parent.map(|parent| &parent.layout))?;
+        let mut process = self.process(command, container, &directory, layout)?;
+        process.environment.entry("MESOS_TASK_ID".to_owned()).or_insert(task_id.to_owned());
+        for limit in parent.into_iter().flat_map(|parent| &parent.rlimits) {
+            if process.rlimits.iter().all(|own| own.kind != limit.kind) {
+                process.rlimits.push(*limit);
+            }
+        }
+        let linux = container.and_then(|container| container.linux_info.as_ref());
+        let mut allocation = allocation::of(self.context, &task.resources, &wire.limits);
+        allocation.is_separate = parent.is_none()
+            || !wire.limits.is_empty()
+            || linux.is_some_and(|linux| !linux.share_cgroups());
         let grace = wire.kill_policy.and_then(|policy| policy.grace_period);
         let checks = check::plans(wire.health_check.as_ref(), wire.check.as_ref(), |command| {
             let environment = environment(command)?;
@@ -226,17 +269,21 @@ impl Planner<'_> {
             time_max: wire.max_completion_time.as_ref().map(duration),
             reports_killing: has_capability(self.framework, Capability::TaskKillingState),
             checks,
+            allocation,
         })
     }
 
     fn process(
         &self,
         command: &v1::CommandInfo,
-        task_id: Option<&str>,
+        container: Option<&v1::ContainerInfo>,
         directory: &Path,
+        layout: Layout,
     ) -> Result<ProcessPlan, String> {
         let context = self.context;
-        let mut all = context.environment.clone();
+        let image = container.map(|info| image::plan(info, &context.images)).transpose()?.flatten();
+        // The supervisor completes the environment of a container, once it has the image.
+        let mut all = if image.is_some() { BTreeMap::new() } else { context.environment.clone() };
         let mut set = |name: &str, value: &str| all.insert(name.to_owned(), value.to_owned());
         set("MESOS_FRAMEWORK_ID", self.framework_id);
         set("MESOS_EXECUTOR_ID", self.executor_id);
@@ -246,75 +293,39 @@ impl Planner<'_> {
         set("MESOS_AGENT_ID", &context.agent_id);
         set("MESOS_SLAVE_PID", &format!("slave(1)@{}", context.endpoint));
         set("MESOS_ALLOCATION_ROLE", self.role.as_str());
-        if let Some(task_id) = task_id {
-            set("MESOS_TASK_ID", task_id);
-        }
         let path = directory.to_str().ok_or("the work directory is not UTF-8")?;
         set("MESOS_DIRECTORY", path);
-        set("MESOS_SANDBOX", path);
+        if image.is_none() {
+            set("MESOS_SANDBOX", path);
+        }
         all.extend(environment(command)?);
         let user = command.user.clone().unwrap_or_else(|| self.framework.user.clone());
+        let files = command.uris.iter().map(|uri| fetch::plan(uri, &context.fetcher));
+        let linux = container.and_then(|container| container.linux_info.as_ref());
         Ok(ProcessPlan {
-            program: program(command)?,
+            program: match container.filter(|_| image.is_some()) {
+                Some(container) => image_program(command, container)?,
+                None => program(command)?,
+            },
             environment: all,
             directory: directory.to_owned(),
             user: (!user.is_empty()).then_some(user),
-            volumes: Vec::new(),
-            files: command.uris.iter().map(file).collect::<Result<_, _>>()?,
+            volumes: layout.volumes,
+            files: files.collect::<Result<_, _>>()?,
+            mounts: layout.mounts,
+            rlimits: container.into_iter().flat_map(Rlimit::of).collect(),
+            container: image.map(|image| ContainerPlan {
+                image,
+                environment: context.environment.clone(),
+                takes_image_user: command.user.is_none(),
+                shm_megabytes: linux.and_then(|linux| linux.shm_size).unwrap_or(SHM_MEGABYTES),
+            }),
         })
     }
 
-    fn volumes(
-        &self,
-        resources: &[Resource],
-        container: Option<&v1::ContainerInfo>,
-        directory: &Path,
-    ) -> Result<Vec<VolumePlan>, String> {
-        let mut plans = Vec::new();
-        for resource in resources.iter().filter(|resource| resource.is_persistent_volume()) {
-            plans.extend(volume(
-                self.context,
-                resource,
-                directory,
-                self.unshared.contains(resource),
-            )?);
-        }
-        let Some(container) = container else { return Ok(plans) };
-        for volume in &container.volumes {
-            let source = volume.host_path.as_ref().filter(|path| path.starts_with('/'));
-            let source = source.ok_or_else(|| {
-                format!("volume {}: only host paths are supported", volume.container_path)
-            })?;
-            plans.push(VolumePlan {
-                source: PathBuf::from(source),
-                target: join_name(directory, &volume.container_path)?,
-                is_read_only: volume.mode() == v1::volume::Mode::Ro,
-                changes_owner: false,
-                group: None,
-            });
-        }
-        Ok(plans)
+    fn layout(&self, resources: &[Resource], directory: &Path) -> Result<Layout, String> {
+        Layout::new(self.context, directory, resources, self.unshared)
     }
-}
-
-/// The plan of a persistent volume; none if it has no container path.
-pub(super) fn volume(
-    context: &LaunchContext,
-    resource: &Resource,
-    directory: &Path,
-    changes_owner: bool,
-) -> Result<Option<VolumePlan>, String> {
-    let Some(mount) = resource.disk.as_ref().and_then(|disk| disk.volume.as_ref()) else {
-        return Ok(None);
-    };
-    let source = context.volumes.path_of(resource)?;
-    Ok(Some(VolumePlan {
-        target: join_name(directory, &mount.container_path)?,
-        is_read_only: mount.mode == VolumeMode::Ro,
-        changes_owner,
-        group: resource.shared.then(|| group_of(&source)),
-        source,
-    }))
 }
 
 /// Checks a task that a custom executor will run.
@@ -322,14 +333,16 @@ pub(super) fn check_forwarded(task: &TaskInfo) -> Result<(), String> {
     unsupported::task(&decode(&task.wire)?, RunBy::Executor).map_err(|error| error.to_string())
 }
 
-/// Joins `path` to the directory. It must be a single name, so that it cannot escape.
-fn join_name(directory: &Path, path: &str) -> Result<PathBuf, String> {
-    let is_plain = !path.is_empty() && !path.contains('/') && path != "." && path != "..";
-    if is_plain {
-        Ok(directory.join(path))
-    } else {
-        Err(format!("container path '{path}' must be a single name"))
+/// Without a value, the entrypoint of the image runs. In a DOCKER container it also runs before the
+/// value of a command without a shell, as with `docker run`.
+fn image_program(
+    command: &v1::CommandInfo,
+    container: &v1::ContainerInfo,
+) -> Result<Program, String> {
+    if command.value.is_some() && (command.shell() || container.docker.is_none()) {
+        return program(command);
     }
+    Ok(Program::Entrypoint(command.value.iter().chain(&command.arguments).cloned().collect()))
 }
 
 pub(crate) fn program(command: &v1::CommandInfo) -> Result<Program, String> {
@@ -370,24 +383,6 @@ pub(crate) fn environment(command: &v1::CommandInfo) -> Result<Vec<(String, Stri
     }
 }
 
-fn file(uri: &v1::command_info::Uri) -> Result<FilePlan, String> {
-    let path = uri.value.strip_prefix("file://").unwrap_or(&uri.value);
-    if !path.starts_with('/') {
-        return Err(format!(
-            "cannot fetch {}: only file:///path and /path are supported",
-            uri.value
-        ));
-    }
-    let source = PathBuf::from(path);
-    let source_name = source.file_name().and_then(|name| name.to_str()).map(str::to_owned);
-    let name = uri.output_file.clone().or(source_name).filter(|name| !name.is_empty());
-    let name = name.ok_or_else(|| format!("cannot fetch {}: it names no file", uri.value))?;
-    join_name(Path::new(""), &name)
-        .map_err(|reason| format!("cannot fetch {}: {reason}", uri.value))?;
-    let is_executable = uri.executable();
-    Ok(FilePlan { source, name, is_executable, is_extracted: uri.extract() && !is_executable })
-}
-
 /// Formats a duration as Mesos does.
 fn format_duration(duration: Duration) -> String {
     let nanos = duration.as_nanos();
@@ -415,25 +410,6 @@ mod tests {
     fn durations_are_written_as_mesos_does() {
         for (millis, expected) in [(5_000, "5secs"), (90_000, "90secs"), (1_500, "1500ms")] {
             assert_eq!(format_duration(Duration::from_millis(millis)), expected);
-        }
-    }
-
-    #[test]
-    fn container_paths_stay_in_the_sandbox() {
-        for bad in ["", ".", "..", "/abs", "a/b"] {
-            assert!(join_name(Path::new("/s"), bad).is_err(), "{bad}");
-        }
-        assert_eq!(join_name(Path::new("/s"), "data"), Ok(PathBuf::from("/s/data")));
-    }
-
-    #[test]
-    fn only_local_files_are_fetched() {
-        let uri =
-            |value: &str| v1::command_info::Uri { value: value.to_owned(), ..Default::default() };
-        assert_eq!(file(&uri("file:///a/b.tgz")).unwrap().name, "b.tgz");
-        assert!(file(&uri("/a/b.tgz")).unwrap().is_extracted);
-        for bad in ["http://h/x", "hdfs://h/x", "x", "/", "file:///"] {
-            assert!(file(&uri(bad)).unwrap_err().contains("cannot fetch"), "{bad}");
         }
     }
 }

@@ -7,6 +7,7 @@
 //!   `void`, written by a recovering agent.
 //! - `words`: the event log. Records are numbered from 1, each with a 4-byte big-endian length.
 //! - `s`: a socket. The agent sends orders; the supervisor sends one byte after new events.
+//! - `isolation`, `allocation`, `disk`, `entries/`, `bundles/`: see `exec/isolation/`.
 //!
 //! The claim is created once, by linking a synced file into place, so exactly one of supervisor and
 //! agent wins. A task is therefore never both started and reported as never started. Records and
@@ -24,6 +25,14 @@ use serde::{Deserialize, Serialize};
 
 use resources::task::{StatusReason, TaskState};
 
+use crate::config::logs::LogConfig;
+use crate::exec::fetch::FilePlan;
+use crate::exec::image::ImagePlan;
+use crate::exec::isolation::host::Isolation;
+use crate::exec::isolation::limits::{Allocation, Limitation};
+use crate::exec::isolation::mounts::MountPlan;
+use crate::exec::isolation::rlimits::Rlimit;
+
 /// File names in a run directory.
 pub(crate) const CLAIM_FILE: &str = "proof";
 pub(crate) const EVENT_LOG_FILE: &str = "words";
@@ -31,8 +40,9 @@ pub(crate) const SOCKET: &str = "s";
 /// Directory in the sandbox of a DEFAULT executor that holds those of its tasks.
 pub(crate) const TASKS: &str = "tasks";
 /// The version in the supervisor's claim file. Version 1 knows only the users in `/etc/passwd`,
-/// runs the tasks of others as root, and fetches as root.
-pub(crate) const SUPERVISOR_VERSION: u32 = 2;
+/// runs the tasks of others as root, and fetches as root. Version 2 has no isolation, and fetches
+/// only local files.
+pub(crate) const SUPERVISOR_VERSION: u32 = 3;
 /// The content of a claim written by the agent.
 const VOID: &str = "void";
 /// Maximum frame size in both directions. The largest frame holds the plans of one task group.
@@ -58,6 +68,8 @@ pub(crate) enum JobOrder {
     Destroy,
     /// The first message from a supervisor to a keeper. The agent never sends it.
     Keep,
+    /// The first message to a helper that starts a command in isolation.
+    Enter,
 }
 
 /// The description of the executor that a supervisor runs.
@@ -78,6 +90,15 @@ pub(crate) struct Job {
     /// Set for a DEFAULT executor.
     #[serde(default)]
     pub(crate) group: Option<GroupPlan>,
+    /// The isolation of all processes of this executor, including later ones.
+    #[serde(default)]
+    pub(crate) isolation: Isolation,
+    /// The executor's own resources.
+    #[serde(default)]
+    pub(crate) allocation: Allocation,
+    /// The rotation of `stdout` and `stderr`.
+    #[serde(default)]
+    pub(crate) logs: LogConfig,
 }
 
 /// The settings of a DEFAULT executor, apart from its tasks.
@@ -102,19 +123,43 @@ pub(crate) struct ProcessPlan {
     pub(crate) directory: PathBuf,
     /// The user to run as; none if the name is empty, which fails the launch.
     pub(crate) user: Option<String>,
-    /// The volumes to link into the directory.
+    /// The volumes that appear in the directory under a single name.
     pub(crate) volumes: Vec<VolumePlan>,
     /// The files to fetch into the directory.
     pub(crate) files: Vec<FilePlan>,
+    /// All other volumes.
+    #[serde(default)]
+    pub(crate) mounts: Vec<MountPlan>,
+    /// The POSIX resource limits.
+    #[serde(default)]
+    pub(crate) rlimits: Vec<Rlimit>,
+    /// Set if the process has an image.
+    #[serde(default)]
+    pub(crate) container: Option<ContainerPlan>,
 }
 
-/// The two forms of a command.
+/// The settings of a process that has an image.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct ContainerPlan {
+    /// The image.
+    pub(crate) image: ImagePlan,
+    /// The agent's variables for all tasks, which those of the image override.
+    pub(crate) environment: BTreeMap<String, String>,
+    /// Whether the image's user replaces root, because the command names no user.
+    pub(crate) takes_image_user: bool,
+    /// The size of `/dev/shm`.
+    pub(crate) shm_megabytes: u32,
+}
+
+/// The forms of a command.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Program {
     /// A line for the shell.
     Shell(String),
     /// An executable and its arguments, including `argv[0]`.
     Exec(String, Vec<String>),
+    /// The entrypoint of the image with these arguments, or with the image's if there are none.
+    Entrypoint(Vec<String>),
 }
 
 /// A volume and its location in the sandbox.
@@ -131,19 +176,9 @@ pub(crate) struct VolumePlan {
     /// For a shared volume, the group id through which its tasks reach it.
     #[serde(default)]
     pub(crate) group: Option<u32>,
-}
-
-/// A file that is copied into the sandbox.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct FilePlan {
-    /// The local source path.
-    pub(crate) source: PathBuf,
-    /// The file name in the sandbox.
-    pub(crate) name: String,
-    /// Whether to make it executable.
-    pub(crate) is_executable: bool,
-    /// Whether to extract it if it is an archive.
-    pub(crate) is_extracted: bool,
+    /// Whether the framework chose the source, which is then not a persistent volume.
+    #[serde(default)]
+    pub(crate) is_host_path: bool,
 }
 
 /// A task that the supervisor runs.
@@ -163,6 +198,9 @@ pub(crate) struct TaskPlan {
     /// The task's check and health check.
     #[serde(default)]
     pub(crate) checks: Vec<CheckPlan>,
+    /// The task's resources.
+    #[serde(default)]
+    pub(crate) allocation: Allocation,
 }
 
 /// A periodic check or health check.
@@ -204,6 +242,9 @@ pub(crate) enum Probe {
         path: String,
         /// The healthy status codes; 200 to 399 if empty.
         statuses: Vec<u32>,
+        /// Whether to use HTTPS.
+        #[serde(default)]
+        is_tls: bool,
     },
 }
 
@@ -251,11 +292,19 @@ pub(crate) enum EventKind {
         healthy: Option<bool>,
         /// The result of its check.
         finding: Option<ProbeResult>,
+        /// For a task of a group, its container id within the executor's.
+        #[serde(default)]
+        nested: Option<String>,
+        /// The breach that ended it.
+        #[serde(default)]
+        limitation: Option<Limitation>,
     },
     /// Nothing could be started, for this reason. Always the last event.
     Failed(String),
     /// The executor exited with this `wait(2)` status. Always the last event.
     Ended(i32),
+    /// The custom executor was killed for this breach. `Ended` follows.
+    Exceeded(Limitation),
 }
 
 /// The identity of the supervisor that claimed a run.
@@ -359,6 +408,22 @@ pub(crate) fn read_frame<T: DeserializeOwned>(stream: &mut impl Read) -> io::Res
         read => read?,
     }
     rmp_serde::from_slice(&body).map(Some).map_err(io::Error::other)
+}
+
+/// Replaces a file in a run directory with one value. It is not synced, because it describes
+/// processes, which do not survive a crash of the host.
+pub(crate) fn write_file<T: Serialize>(path: &Path, value: &T) -> io::Result<()> {
+    let temp_path = path.with_extension("new");
+    fs::write(&temp_path, encode_frame(value)?)?;
+    fs::rename(&temp_path, path)
+}
+
+/// Reads the value that [`write_file`] has stored, if there is one.
+pub(crate) fn read_file<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
+    match File::open(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        file => read_frame(&mut file?),
+    }
 }
 
 /// Returns the complete records with a number above `last_event`.

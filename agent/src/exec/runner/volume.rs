@@ -12,8 +12,10 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink};
 use std::path::Path;
 
 use ring::digest::{SHA256, digest};
+use serde::{Deserialize, Serialize};
 
 use super::protocol::VolumePlan;
+use crate::exec::isolation::entry::Entry;
 
 /// Group ids of shared volumes lie above those that SSSD and systemd allocate, and below 2^31.
 const GROUPS: Range<u32> = 0x7800_0000..0x7c00_0000;
@@ -25,7 +27,7 @@ const GROUP_ACCESS: u32 = 0o2070;
 pub(crate) const PRIVATE: u32 = 0o700;
 
 /// The owner of a file.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Owner {
     pub(crate) uid: u32,
     pub(crate) gid: u32,
@@ -109,22 +111,29 @@ pub(crate) fn link(plan: &VolumePlan) -> Result<(), String> {
     }
 }
 
-/// Places a volume for a task of a running custom executor, whose user owns the sandbox.
-pub(super) fn attach_to_sandbox(sandbox: &Path, plan: &VolumePlan) -> Result<(), String> {
+/// Places a volume for a task of a running custom executor, whose user owns the sandbox. With
+/// an `entry` it is mounted, and otherwise linked.
+pub(super) fn attach_to_sandbox(
+    sandbox: &Path,
+    plan: &VolumePlan,
+    entry: Option<&Entry>,
+) -> Result<(), String> {
     let owner = |path: &Path| {
         let found = fs::metadata(path).map_err(|error| failure(plan, "find its owner", &error))?;
         Ok::<_, String>(Owner { uid: found.uid(), gid: found.gid() })
     };
     let user = owner(sandbox)?;
-    // A running process cannot be given the volume's group, nor a read-only mount.
-    let problem = if plan.is_read_only {
+    // A running process cannot be given the volume's group.
+    let problem = if plan.is_read_only && entry.is_none() {
         "it cannot be made read-only"
     } else if !plan.changes_owner
         && ![Owner::agent().uid, owner(&plan.source)?.uid].contains(&user.uid)
     {
         "it cannot be shared with the task of another user that is using it"
     } else {
-        return grant_access(plan, user).and_then(|()| link(plan));
+        grant_access(plan, user)?;
+        let Some(entry) = entry else { return link(plan) };
+        return entry.attach(plan).map_err(|error| failure(plan, "mount it", &error));
     };
     let volume = plan.source.display();
     Err(format!("volume {volume}: for a custom executor's task {problem}; use a command task"))

@@ -5,21 +5,24 @@
 //! reconnects through the socket in the run directory. When the last process has exited, the
 //! supervisor logs a final event and exits.
 //!
-//! - `tasks.rs`: the task state machine
+//! - `tasks.rs`, `start.rs`, `enforce.rs`: the task state machine
 //! - `event_log.rs`: the event log
-//! - `sandbox.rs`, `fetch.rs`, `user.rs`: sandbox setup, URIs and credentials
-//! - `process.rs`, `subreaper.rs`: starting, reaping and killing processes
+//! - `prepare.rs`, `sandbox.rs`, `user.rs`: images, URIs, sandbox setup and credentials
+//! - `launch.rs`, `process.rs`, `subreaper.rs`: starting, reaping and killing processes
 //! - `probe.rs`: checks and health checks
 //! - `exit_text.rs`: exit status messages
 //!
 //! The supervisor never contacts a master or a framework.
 
+mod enforce;
 mod event_log;
 mod exit_text;
-mod fetch;
+mod launch;
+mod prepare;
 mod probe;
 mod process;
 mod sandbox;
+mod start;
 mod subreaper;
 mod tasks;
 pub(crate) mod user;
@@ -34,8 +37,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use self::event_log::EventLog;
-use self::process::{Exit, reap_orphans};
+use self::prepare::{Prepared, Slot};
+use self::process::Exit;
 use self::tasks::ProcessSet;
+use crate::exec::isolation::enter;
+use crate::exec::isolation::limits::Limitation;
 use crate::exec::runner::protocol::{
     Claim, EventKind, Job, JobOrder, ProbeResult, SOCKET, SUPERVISOR_VERSION, SupervisorIdentity,
     read_frame,
@@ -56,6 +62,10 @@ enum Input {
     Exited(Exit),
     /// A probe finished.
     Probed { task: usize, check: usize, result: ProbeResult },
+    /// The image and the files of a process are in place, or cannot be had.
+    Prepared(Slot, Box<Result<Prepared, String>>),
+    /// Disk usage was measured, with these breaches.
+    Measured(Vec<(Slot, Limitation)>),
 }
 
 /// Runs a supervisor. This implements the hidden `supervise` subcommand.
@@ -69,19 +79,23 @@ pub fn supervise() -> ExitCode {
 }
 
 fn run() -> io::Result<()> {
-    let agent = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
+    let mut agent = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     // This fails only for a process group leader, which a keeper is and a supervisor is not.
     let _session = rustix::process::setsid();
     agent.set_read_timeout(Some(JOB_TIMEOUT))?;
-    let mut orders = BufReader::new(agent.try_clone()?);
-    let first = read_frame(&mut orders)?;
+    // Without a buffer, because descriptors may follow.
+    let first = read_frame(&mut agent)?;
     agent.set_read_timeout(None)?;
+    if matches!(first, Some(JobOrder::Enter)) {
+        return enter::run_helper(agent);
+    }
     rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
     let job = match first {
         Some(JobOrder::Begin(job)) => job,
-        Some(JobOrder::Keep) => return subreaper::run_keeper(&mut orders, agent),
+        Some(JobOrder::Keep) => return subreaper::run_keeper(agent),
         _ => return Err(io::Error::other("no job came")),
     };
+    let orders = BufReader::new(agent.try_clone()?);
     std::env::set_current_dir(&job.run)?;
     // Do this before spawning threads: only the calling thread enters the new namespace.
     let may_mount = sandbox::enter_mount_namespace(&job);
@@ -146,28 +160,7 @@ fn run_job(
         let wait =
             deadline.min().map_or(REAP_INTERVAL, |at| at.saturating_duration_since(Instant::now()));
         match inbox.recv_timeout(wait) {
-            Ok(Input::Order(order)) => {
-                // Fetching may take long, and an agent that restarts meanwhile reports tasks as
-                // dropped unless they are recorded as accepted.
-                if let JobOrder::Add(plans) = &order {
-                    log.append(processes.accept(plans));
-                }
-                let events = processes.execute(order);
-                processes.log_events(log, events);
-            }
-            Ok(Input::Connected(stream)) => {
-                let orders = BufReader::new(stream.try_clone()?);
-                log.add_listener(stream);
-                spawn(read_orders(orders, inputs.clone()))?;
-            }
-            Ok(Input::Exited(exit)) => {
-                let events = processes.exited(&exit);
-                processes.log_events(log, events);
-            }
-            Ok(Input::Probed { task, check, result }) => {
-                let events = processes.on_probe_result(task, check, result);
-                processes.log_events(log, events);
-            }
+            Ok(input) => handle(input, &mut processes, log, inputs)?,
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return Ok(()),
         }
@@ -178,11 +171,44 @@ fn run_job(
         processes.log_events(log, events);
         log.retry();
         if Instant::now() >= reap_at {
-            reap_orphans(&processes.pids());
+            processes.reap_orphans();
             reap_at = Instant::now() + REAP_INTERVAL;
         }
     }
     log.finish();
+    processes.finish();
+    Ok(())
+}
+
+fn handle(
+    input: Input,
+    processes: &mut ProcessSet,
+    log: &mut EventLog,
+    inputs: &Sender<Input>,
+) -> io::Result<()> {
+    let events = match input {
+        Input::Order(order) => {
+            // An agent that restarts before the tasks have started reports them as dropped unless
+            // they are recorded as accepted.
+            if let JobOrder::Add(plans) = &order {
+                log.append(processes.accept(plans));
+            }
+            processes.execute(order)
+        }
+        Input::Connected(stream) => {
+            let orders = BufReader::new(stream.try_clone()?);
+            log.add_listener(stream);
+            return spawn(read_orders(orders, inputs.clone()));
+        }
+        Input::Exited(exit) => processes.exited(&exit),
+        Input::Probed { task, check, result } => processes.on_probe_result(task, check, result),
+        Input::Prepared(slot, result) => processes.on_prepared(slot, *result),
+        Input::Measured(breaches) => {
+            processes.on_measured(breaches);
+            Vec::new()
+        }
+    };
+    processes.log_events(log, events);
     Ok(())
 }
 
@@ -191,6 +217,6 @@ fn is_final(event: &EventKind) -> bool {
     match event {
         EventKind::Status { state, .. } => state.is_terminal(),
         EventKind::Failed(_) | EventKind::Ended(_) => true,
-        EventKind::Accepted(_) => false,
+        EventKind::Accepted(_) | EventKind::Exceeded(_) => false,
     }
 }

@@ -1,6 +1,8 @@
 //! Schedules a task's checks and evaluates their results. TCP and HTTP probes run on their own
 //! threads; command probes run as processes.
 
+use std::collections::BTreeMap;
+use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::sync::mpsc::Sender;
@@ -10,9 +12,11 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 
 use super::Input;
-use super::process::{Exit, signal_group, start_probe};
-use super::user::User;
-use crate::exec::runner::protocol::{CheckPlan, Probe, ProbeResult, TaskPlan};
+use super::enforce::POLL_INTERVAL;
+use super::process::{Exit, signal_group, watch};
+use crate::exec::isolation::entry::{Confinement, Entry, Exec};
+use crate::exec::runner::SupervisorCommand;
+use crate::exec::runner::protocol::{CheckPlan, Probe, ProbeResult, Program};
 
 /// The HTTP status codes that count as healthy by default.
 const HEALTHY_STATUSES: std::ops::Range<u32> = 200..400;
@@ -29,6 +33,8 @@ struct Check {
     /// The pid of the running command probe.
     pid: Option<u32>,
     is_running: bool,
+    /// Whether the task was frozen during the running probe, whose result then means nothing.
+    is_void: bool,
     started_at: Option<Instant>,
     failures: u32,
     last: Option<ProbeResult>,
@@ -53,6 +59,7 @@ impl Probes {
             due: None,
             pid: None,
             is_running: false,
+            is_void: false,
             started_at: None,
             failures: 0,
             last: None,
@@ -77,6 +84,17 @@ impl Probes {
         }
     }
 
+    /// Suspends the checks of a frozen task until after the next look at its cgroup.
+    pub(super) fn pause(&mut self, now: Instant) {
+        for check in &mut self.checks {
+            if check.is_running {
+                check.is_void = true;
+            } else {
+                check.due = check.due.map(|due| due.max(now + 2 * POLL_INTERVAL));
+            }
+        }
+    }
+
     pub(super) fn due(&self) -> Option<Instant> {
         self.checks.iter().filter_map(|check| check.due).min()
     }
@@ -94,8 +112,7 @@ impl Probes {
     pub(super) fn run_due(
         &mut self,
         task: usize,
-        plan: &TaskPlan,
-        user: &User,
+        entry: &Entry,
         now: Instant,
         inputs: &Sender<Input>,
     ) {
@@ -115,9 +132,7 @@ impl Probes {
             check.due = now.checked_add(check.plan.timeout);
             match &check.plan.probe {
                 Probe::Command(program, environment) => {
-                    let directory = &plan.process.directory;
-                    let started = start_probe(program, environment, directory, user, inputs);
-                    check.pid = started.ok();
+                    check.pid = start_command(program, environment, entry, inputs).ok();
                     if check.pid.is_none() {
                         send_result(inputs, task, index, ProbeResult::Command(None));
                     }
@@ -152,6 +167,9 @@ impl Probes {
         let check = &mut self.checks[index];
         check.is_running = false;
         check.due = now.checked_add(check.plan.interval);
+        if std::mem::take(&mut check.is_void) {
+            return None;
+        }
         let Some(health) = &check.plan.health else {
             let is_new = check.last.as_ref() != Some(&result);
             check.last = Some(result.clone());
@@ -175,6 +193,26 @@ impl Probes {
     }
 }
 
+/// Starts a command inside the task, without waiting: the task may be frozen. Its output is
+/// discarded.
+fn start_command(
+    program: &Program,
+    environment: &BTreeMap<String, String>,
+    entry: &Entry,
+    inputs: &Sender<Input>,
+) -> io::Result<u32> {
+    let mut entry = entry.clone();
+    if entry.confinement == Confinement::Supervisor {
+        entry.confinement = Confinement::None;
+    }
+    let (program, environment) = (program.clone(), environment.clone());
+    let exec = Exec { program, environment, user: None, has_terminal: false };
+    let null = File::options().read(true).write(true).open("/dev/null")?;
+    let streams = [null.try_clone()?.into(), null.try_clone()?.into(), null.into()];
+    let starting = entry.spawn(&SupervisorCommand::of_this_process(), exec, streams)?;
+    watch(starting.id(), move || starting.wait_until_started()?.wait(), inputs)
+}
+
 fn send_result(inputs: &Sender<Input>, task: usize, check: usize, result: ProbeResult) {
     // An error means that the supervisor is exiting.
     let _ended = inputs.send(Input::Probed { task, check, result });
@@ -196,7 +234,10 @@ fn probe_port(probe: &Probe, timeout: Duration) -> ProbeResult {
     match probe {
         Probe::Command(..) => ProbeResult::Command(None),
         Probe::Tcp(port) => ProbeResult::Tcp(connect(*port, timeout).is_ok()),
-        Probe::Http { port, path, .. } => ProbeResult::Http(http_status(*port, path, timeout).ok()),
+        Probe::Http { port, path, is_tls, .. } => {
+            let status = if *is_tls { https_status } else { http_status };
+            ProbeResult::Http(status(*port, path, timeout).ok())
+        }
     }
 }
 
@@ -219,4 +260,17 @@ fn http_status(port: u16, path: &str, timeout: Duration) -> io::Result<u32> {
     BufReader::new(stream).read_line(&mut line)?;
     let status = line.split(' ').nth(1).and_then(|word| word.parse().ok());
     status.ok_or_else(|| io::Error::other("no HTTP answer"))
+}
+
+/// Sends a GET over TLS. As in Mesos, the certificate is not verified: it is rarely issued for
+/// 127.0.0.1.
+fn https_status(port: u16, path: &str, timeout: Duration) -> io::Result<u32> {
+    let client = reqwest::Client::builder().no_proxy().danger_accept_invalid_certs(true);
+    let client = client.redirect(reqwest::redirect::Policy::none());
+    let url = format!("https://127.0.0.1:{port}/{}", path.strip_prefix('/').unwrap_or(path));
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+        let request = client.build().map_err(io::Error::other)?.get(url).send();
+        let response = tokio::time::timeout(timeout, request).await?.map_err(io::Error::other)?;
+        Ok(response.status().as_u16().into())
+    })
 }

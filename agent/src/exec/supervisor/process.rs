@@ -1,10 +1,8 @@
-//! Starts processes in groups of their own, waits for them, and kills their descendants.
+//! Waits for processes, and kills their descendants.
 
-use std::collections::BTreeMap;
 use std::io;
-use std::os::unix::process::{CommandExt as _, ExitStatusExt};
-use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::os::unix::process::ExitStatusExt;
+use std::process::ExitStatus;
 use std::sync::mpsc::Sender;
 use std::thread;
 
@@ -12,11 +10,8 @@ use rustix::io::Errno;
 use rustix::process::{Signal, WaitId, WaitIdOptions, WaitOptions};
 
 use super::Input;
-use super::sandbox::open_log;
-use super::user::User;
 use crate::exec::runner::process;
 use crate::exec::runner::process::{Backoff, pid_of};
-use crate::exec::runner::protocol::{ProcessPlan, Program};
 
 /// A process that ended.
 #[derive(Debug, Clone, Copy)]
@@ -26,57 +21,15 @@ pub(super) struct Exit {
     pub(super) status: i32,
 }
 
-/// Starts the process of a plan whose sandbox is prepared, and reports its exit to `inputs`.
-pub(super) fn start(plan: &ProcessPlan, user: &User, inputs: &Sender<Input>) -> io::Result<u32> {
-    watch(spawn(plan, user)?, inputs)
-}
-
-/// Starts the process of a plan whose sandbox is prepared.
-pub(super) fn spawn(plan: &ProcessPlan, user: &User) -> io::Result<Child> {
-    let mut command = command(&plan.program, &plan.environment, &plan.directory);
-    command.stdout(open_log(&plan.directory, "stdout", user)?);
-    command.stderr(open_log(&plan.directory, "stderr", user)?);
-    user.run_as(|| command.spawn())
-}
-
-/// Starts the command of a check; its output is discarded.
-pub(super) fn start_probe(
-    program: &Program,
-    environment: &BTreeMap<String, String>,
-    directory: &Path,
-    user: &User,
+/// Spawns a thread that waits for a child and reports its exit. Returns `pid`.
+pub(super) fn watch(
+    pid: u32,
+    wait: impl FnOnce() -> io::Result<ExitStatus> + Send + 'static,
     inputs: &Sender<Input>,
 ) -> io::Result<u32> {
-    let mut command = command(program, environment, directory);
-    command.stdout(Stdio::null()).stderr(Stdio::null());
-    watch(user.run_as(|| command.spawn())?, inputs)
-}
-
-fn command(program: &Program, environment: &BTreeMap<String, String>, directory: &Path) -> Command {
-    let mut command = match program {
-        Program::Shell(line) => {
-            let mut command = Command::new("/bin/sh");
-            command.arg0("sh").arg("-c").arg(line);
-            command
-        }
-        Program::Exec(path, arguments) => {
-            let mut command = Command::new(path);
-            if let Some((name, rest)) = arguments.split_first() {
-                command.arg0(name).args(rest);
-            }
-            command
-        }
-    };
-    command.env_clear().envs(environment);
-    command.current_dir(directory).stdin(Stdio::null()).process_group(0);
-    command
-}
-
-/// Spawns a thread that waits for the child and reports its exit.
-fn watch(mut child: Child, inputs: &Sender<Input>) -> io::Result<u32> {
-    let (pid, inputs) = (child.id(), inputs.clone());
-    thread::Builder::new().stack_size(64 << 10).spawn(move || {
-        let status = child.wait().map_or(-1, ExitStatusExt::into_raw);
+    let inputs = inputs.clone();
+    thread::Builder::new().stack_size(128 << 10).spawn(move || {
+        let status = wait().map_or(-1, ExitStatusExt::into_raw);
         // An error means that the supervisor is exiting.
         let _ended = inputs.send(Input::Exited(Exit { pid, status }));
     })?;

@@ -1,28 +1,33 @@
-//! Prepares the sandbox of a process: its directory, owner, fetched files and volumes.
+//! Creates the sandbox of a process and places its volumes.
 //!
-//! A volume appears as a symbolic link to its directory. A read-only volume is first bind-mounted
-//! read-only onto itself in the supervisor's mount namespace, if the system allows it. Other
-//! processes still see the writable directory.
+//! With `filesystem/linux`, volumes are mounts in the process's own namespace. Otherwise a volume
+//! is a symbolic link to its directory. A read-only one is then first bind-mounted read-only onto
+//! itself in the supervisor's mount namespace, if the system allows it. Other processes still see
+//! the writable directory.
 
 use std::collections::BTreeSet;
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, DirBuilder};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, symlink};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{Mode, OFlags};
-use rustix::io::Errno;
-use rustix::mount::{
-    MountFlags, MountPropagationFlags, UnmountFlags, mount_bind, mount_change, mount_remount,
-};
-use rustix::thread::UnshareFlags;
+use rustix::mount::{MountFlags, UnmountFlags, mount_bind, mount_remount};
 
-use super::fetch::fetch;
 use super::user::User;
+use crate::config::isolation::Isolator;
+use crate::exec::isolation::enter::View;
+use crate::exec::isolation::entry::Confinement;
+use crate::exec::isolation::host::needs;
+use crate::exec::isolation::mounts::{self, MountPlan, Namespace, Source};
+use crate::exec::isolation::paths::{Missing, open_beneath};
+use crate::exec::logs;
 use crate::exec::runner::protocol::{Job, ProcessPlan, TASKS, VolumePlan};
 use crate::exec::runner::volume;
 use crate::exec::runner::volume::{Owner, PRIVATE, set_access};
+use crate::exec::runner::volume_plan::is_single_name;
 
+/// The prefix of the directories of tasks whose id was reused.
+pub(super) const ENDED_TASK: &str = "ended-task-";
 /// Others may pass through the directory, but not list it.
 const SEARCH_ONLY: u32 = 0o711;
 
@@ -31,20 +36,19 @@ pub(super) fn enter_mount_namespace(job: &Job) -> bool {
     let processes = job.executor.iter().chain(job.tasks.iter().map(|task| &task.process));
     let is_needed = processes.flat_map(|process| &process.volumes).any(|v| v.is_read_only);
     // More groups of tasks may come to a DEFAULT executor.
-    if !(is_needed || job.group.is_some()) || !rustix::process::geteuid().is_root() {
-        return false;
-    }
-    #[expect(deprecated, reason = "it is unsafe for file descriptors only, which stay shared")]
-    let unshared = rustix::thread::unshare(UnshareFlags::NEWNS);
-    // Later host mounts propagate into this namespace, but not the other way.
-    let flags = MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC;
-    unshared.and_then(|()| mount_change("/", flags)).is_ok()
+    (is_needed || job.group.is_some())
+        && job.isolation.hidden.is_none()
+        && rustix::process::geteuid().is_root()
+        && mounts::unshare().is_ok()
 }
 
 /// Creates sandboxes and tracks the volume mounts of one supervisor.
 #[derive(Debug)]
 pub(super) struct SandboxBuilder {
+    /// Whether the supervisor has a mount namespace of its own.
     may_mount: bool,
+    /// Set if each process gets a mount namespace, in which these directories are empty.
+    hidden: Option<Vec<PathBuf>>,
     /// Volumes that are read-only here.
     read_only: BTreeSet<PathBuf>,
     /// Volumes that a task of this supervisor uses read-write.
@@ -56,9 +60,20 @@ pub(super) struct SandboxBuilder {
 }
 
 impl SandboxBuilder {
-    pub(super) fn new(may_mount: bool) -> Self {
-        let (read_only, read_write) = (BTreeSet::new(), BTreeSet::new());
-        Self { may_mount, read_only, read_write, renamed_count: 0, executor_volumes: Vec::new() }
+    pub(super) fn new(may_mount: bool, hidden: Option<Vec<PathBuf>>) -> Self {
+        Self {
+            may_mount,
+            hidden,
+            read_only: BTreeSet::new(),
+            read_write: BTreeSet::new(),
+            renamed_count: 0,
+            executor_volumes: Vec::new(),
+        }
+    }
+
+    /// Returns the namespaces of a process that has none of its own.
+    pub(super) fn confinement(&self) -> Confinement {
+        if self.may_mount { Confinement::Supervisor } else { Confinement::None }
     }
 
     /// Forgets the volumes that no running task uses, and takes their read-only mounts off: a later
@@ -92,7 +107,12 @@ impl SandboxBuilder {
         self.executor_volumes.clone_from(&group.volumes);
         for plan in &group.volumes {
             volume::grant_access(plan, user.owner())?;
-            self.link(plan, sandbox, &User::Agent)?;
+            if self.hidden.is_some() {
+                // The link is only for those who browse the sandbox.
+                volume::link(plan)?;
+            } else {
+                self.link(plan, sandbox, &User::Agent)?;
+            }
         }
         Ok(())
     }
@@ -106,38 +126,53 @@ impl SandboxBuilder {
     ) -> Result<(), String> {
         if directory.exists() {
             self.renamed_count += 1;
-            let renamed = sandbox.join(format!("ended-task-{}", self.renamed_count));
+            let renamed = sandbox.join(format!("{ENDED_TASK}{}", self.renamed_count));
             fs::rename(directory, renamed).map_err(failure("rename", directory))?;
         }
         DirBuilder::new().mode(PRIVATE).create(directory).map_err(failure("make", directory))
     }
 
-    /// Fills the new directory of a process. The error is for the framework.
-    pub(super) fn prepare(&mut self, plan: &ProcessPlan) -> Result<User, String> {
-        let directory = &plan.directory;
-        let mut user = User::resolve(plan.user.as_deref())?;
-        user.add_groups(plan.volumes.iter().filter_map(|volume| volume.group));
-        let owner = user.owner();
-        let restrict = || {
-            set_access(directory, owner, PRIVATE).map_err(failure("change the owner of", directory))
+    /// Refuses volumes that need mounts if there are none.
+    pub(super) fn check(&self, plan: &ProcessPlan) -> Result<(), String> {
+        let problem = |mount: &MountPlan| {
+            let feature = match mount.source {
+                _ if !is_single_name(&mount.target) => "a container path that is not a single name",
+                Source::Secret(_) => "a secret",
+                Source::Path { .. } if mount.is_read_only => "a read-only sandbox path",
+                Source::Path { .. } => return None,
+            };
+            let target = mount.target.display();
+            Some(format!("volume '{target}': {}", needs(feature, Isolator::Filesystem)))
         };
-        restrict()?;
-        for name in ["stdout", "stderr"] {
-            open_log(directory, name, &user).map_err(|error| error.to_string())?;
-        }
+        plan.mounts.iter().filter(|_| self.hidden.is_none()).find_map(problem).map_or(Ok(()), Err)
+    }
+
+    /// Gives the user access to the volumes, and links them or returns the namespace to mount them
+    /// in. The error is for the framework.
+    pub(super) fn place_volumes(
+        &mut self,
+        plan: &ProcessPlan,
+        user: &User,
+    ) -> Result<View, String> {
+        let (directory, owner) = (&plan.directory, user.owner());
         // The same volume may be mounted read-only already, for another task.
         for plan in plan.volumes.iter().filter(|plan| !self.read_only.contains(&plan.source)) {
             volume::grant_access(plan, owner)?;
         }
-        let fetched = plan.files.iter().try_for_each(|file| fetch(file, directory, &user));
-        // An archive's entry for "." changes the mode of the directory.
-        restrict()?;
-        fetched?;
-        // Last, so that no archive can replace a link or write through it.
-        for plan in &plan.volumes {
-            self.link(plan, directory, &user)?;
+        if let Some(hidden) = self.hidden.clone() {
+            let mounts = plan.volumes.iter().map(MountPlan::from).chain(plan.mounts.clone());
+            let mut mounts: Vec<MountPlan> = mounts.collect();
+            mounts.sort_by(|left, right| left.target.cmp(&right.target));
+            return Ok(View::New(Namespace { hidden, sandbox: directory.clone(), mounts, owner }));
         }
-        Ok(user)
+        for plan in &plan.volumes {
+            self.link(plan, directory, user)?;
+        }
+        for mount in &plan.mounts {
+            link_path(mount, directory, owner)
+                .map_err(|error| mount.failure()(error).to_string())?;
+        }
+        Ok(View::Inherited)
     }
 
     fn link(&mut self, plan: &VolumePlan, directory: &Path, user: &User) -> Result<(), String> {
@@ -148,7 +183,7 @@ impl SandboxBuilder {
             let name = plan.target.file_name().unwrap_or_default().display().to_string();
             // Read-only mode is best effort: warn, and run the task anyway.
             let note = format!("holdfast: nothing keeps this task from writing to {name}\n");
-            let stderr = open_log(directory, "stderr", user);
+            let stderr = logs::open(directory, "stderr", user);
             let _written = stderr.and_then(|mut file| file.write_all(note.as_bytes()));
         }
         Ok(())
@@ -183,24 +218,18 @@ fn make_with_link(sandbox: &Path, latest: &Path) -> io::Result<()> {
     fs::rename(&temp_path, latest)
 }
 
-/// Opens `stdout` or `stderr` for appending, as the user. A fetched archive may have put anything
-/// there, so a link is not followed and a pipe is not waited for.
-pub(super) fn open_log(directory: &Path, name: &str, user: &User) -> io::Result<File> {
-    let path = directory.join(name);
-    let opened = user.run_as(|| {
-        let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::CLOEXEC;
-        let flags = flags | OFlags::NOFOLLOW | OFlags::NONBLOCK;
-        let file = match rustix::fs::open(&path, flags, Mode::from_raw_mode(0o644)) {
-            Err(Errno::LOOP) => return Err(io::Error::other("it is a symbolic link")),
-            opened => File::from(opened?),
-        };
-        if !file.metadata()?.is_file() {
-            return Err(io::Error::other("it is not a regular file"));
-        }
-        rustix::fs::fcntl_setfl(&file, OFlags::APPEND)?;
-        Ok(file)
-    });
-    opened.map_err(|error| io::Error::other(failure("open", &path)(error)))
+/// Creates the directory of a sandbox path, and links it at its container path.
+fn link_path(mount: &MountPlan, sandbox: &Path, owner: Owner) -> io::Result<()> {
+    let Source::Path { base, beneath, is_created, .. } = &mount.source else {
+        return Err(io::Error::other(needs("a secret", Isolator::Filesystem)));
+    };
+    open_beneath(
+        base,
+        beneath,
+        if *is_created { Missing::Directory(owner) } else { Missing::Fail },
+    )?;
+    let (source, target) = (base.join(beneath), sandbox.join(&mount.target));
+    if source == target { Ok(()) } else { symlink(source, target) }
 }
 
 fn failure(action: &str, path: &Path) -> impl FnOnce(io::Error) -> String {

@@ -1,14 +1,11 @@
-//! The keeper: a subreaper process between the supervisor and one task of a group.
+//! The keeper: a subreaper process between the supervisor and one task of a group, or a container.
 //!
 //! A daemon that leaves its process group and loses its parent is adopted by the nearest subreaper.
 //! If that were the supervisor, the daemon could not be attributed to a task. The keeper adopts the
 //! processes of one task only, and reports the task's exit status after it has killed them all.
 
-use std::io::{self, BufReader, Read, Write as _};
-use std::os::fd::OwnedFd;
+use std::io::{self, BufReader, Write as _};
 use std::os::unix::net::UnixStream;
-use std::os::unix::process::CommandExt as _;
-use std::process::{Command, Stdio};
 use std::sync::mpsc::Sender;
 use std::thread;
 
@@ -16,9 +13,11 @@ use rustix::io::Errno;
 use rustix::process::{Signal, WaitOptions};
 
 use super::Input;
-use super::process::{Exit, kill_descendants_except, signal_group, spawn};
-use super::user::User;
-use crate::exec::runner::protocol::{JobOrder, ProcessPlan, encode_frame, read_frame};
+use super::process::{Exit, kill_descendants_except, signal_group};
+use crate::exec::isolation::enter::{self, Launch, Streams};
+use crate::exec::isolation::runtime::Container;
+use crate::exec::runner::SupervisorCommand;
+use crate::exec::runner::protocol::{JobOrder, encode_frame, read_frame};
 
 /// The keeper's first message: the task's pid, or why it did not start. The second and last one
 /// is the wait status.
@@ -26,22 +25,16 @@ type Started = Result<u32, String>;
 
 /// Starts a process below a keeper. Returns the pids of the process and of the keeper.
 pub(super) fn start(
-    plan: &ProcessPlan,
-    user: &User,
+    launch: &Launch,
+    container: Option<&Container>,
+    streams: &Streams,
     inputs: &Sender<Input>,
 ) -> io::Result<(u32, u32)> {
-    let (mut supervisor_end, keeper_end) = UnixStream::pair()?;
-    // The same program and arguments as the supervisor. As the leader of a process group it
-    // cannot start a session, and so stays in the supervisor's.
-    let mut keeper = Command::new("/proc/self/exe")
-        .arg0("holdfast")
-        .args(std::env::args_os().skip(1))
-        .stdin(Stdio::from(OwnedFd::from(keeper_end)))
-        .process_group(0)
-        .spawn()?;
-    supervisor_end.write_all(&encode_frame(&JobOrder::Keep)?)?;
-    supervisor_end.write_all(&encode_frame(&(plan, user))?)?;
-    let mut messages = BufReader::new(supervisor_end);
+    // The keeper stays in the supervisor's session.
+    let program = SupervisorCommand::of_this_process();
+    let (mut keeper, socket) =
+        enter::spawn_helper(&program, &JobOrder::Keep, &(launch, container), streams, false)?;
+    let mut messages = BufReader::new(socket);
     let started: Option<Started> = read_frame(&mut messages)?;
     let started = started.ok_or_else(|| io::Error::other("its keeper process was killed"))?;
     let (pid, keeper_pid, inputs) =
@@ -57,11 +50,16 @@ pub(super) fn start(
 }
 
 /// Runs the keeper process.
-pub(super) fn run_keeper(orders: &mut impl Read, mut supervisor: UnixStream) -> io::Result<()> {
-    let (plan, user): (ProcessPlan, User) =
-        read_frame(orders)?.ok_or_else(|| io::Error::other("the supervisor sent no plan"))?;
-    let started: Started =
-        spawn(&plan, &user).map(|child| child.id()).map_err(|error| error.to_string());
+pub(super) fn run_keeper(mut supervisor: UnixStream) -> io::Result<()> {
+    let ((launch, container), streams): ((Launch, Option<Container>), Streams) =
+        enter::receive(&mut supervisor)?;
+    let started = match container {
+        Some(container) => container.start(&launch, streams),
+        None => launch
+            .spawn(&SupervisorCommand::of_this_process(), streams)
+            .and_then(|starting| Ok(starting.wait_until_started()?.id())),
+    };
+    let started: Started = started.map_err(|error| error.to_string());
     supervisor.write_all(&encode_frame(&started)?)?;
     let Ok(pid) = started else { return Ok(()) };
     let status = loop {

@@ -1,5 +1,5 @@
-//! The supervisor's task state machine: starts and kills processes, enforces deadlines, and returns
-//! the resulting events for the caller to log.
+//! The supervisor's task state machine: kills processes, enforces deadlines, and returns the
+//! resulting events for the caller to log. `start.rs` and `enforce.rs` hold its other parts.
 
 use std::path::PathBuf;
 use std::sync::mpsc::Sender;
@@ -8,13 +8,15 @@ use std::time::{Duration, Instant};
 use resources::task::{StatusReason, TaskState};
 use rustix::process::Signal;
 
+use super::Input;
 use super::event_log::EventLog;
 use super::exit_text::describe_exit;
+use super::launch::{Launcher, Process};
+use super::prepare::{Preparations, Prepared};
 use super::probe::{ProbeOutcome, Probes};
-use super::process::{Exit, kill_descendants_except, signal_group, start};
-use super::sandbox::SandboxBuilder;
-use super::user::User;
-use super::{Input, subreaper};
+use super::process::{Exit, kill_descendants_except, reap_orphans, signal_group};
+use crate::exec::isolation::entry::MAIN;
+use crate::exec::isolation::limits::{Allocation, Limitation};
 use crate::exec::runner::protocol::{EventKind, Job, JobOrder, ProbeResult, ProcessPlan, TaskPlan};
 
 /// Time between SIGTERM and SIGKILL for a custom executor.
@@ -22,67 +24,80 @@ const EXECUTOR_GRACE: Duration = Duration::from_secs(5);
 
 /// All processes that one supervisor runs.
 pub(super) struct ProcessSet {
-    inputs: Sender<Input>,
-    sandbox_builder: SandboxBuilder,
-    sandbox: PathBuf,
+    pub(super) inputs: Sender<Input>,
+    pub(super) launcher: Launcher,
+    pub(super) preparations: Preparations,
+    pub(super) sandbox: PathBuf,
     /// Whether this is a DEFAULT executor, whose tasks have directories and keepers of their own.
-    runs_groups: bool,
+    pub(super) runs_groups: bool,
     /// Upper bound of the tasks' grace periods when the executor is shut down.
     shutdown_grace: Option<Duration>,
-    tasks: Vec<Task>,
+    /// The executor's own resources.
+    pub(super) allocation: Allocation,
+    pub(super) tasks: Vec<Task>,
     group_count: usize,
-    executor: Option<Executor>,
+    pub(super) executor: Option<Executor>,
+    /// The next look at the cgroups.
+    pub(super) poll_at: Option<Instant>,
+    /// The next measurement of disk usage; `None` while one is running.
+    pub(super) measure_at: Option<Instant>,
     /// The final event, once the executor has ended.
-    final_event: Option<EventKind>,
+    pub(super) final_event: Option<EventKind>,
 }
 
-struct Task {
-    plan: TaskPlan,
+pub(super) struct Task {
+    pub(super) plan: TaskPlan,
     /// The index of its task group. One failed task kills its whole group.
-    group: usize,
-    process: Option<Running>,
-    probes: Probes,
-    has_ended: bool,
+    pub(super) group: usize,
+    /// For a task of a DEFAULT executor, its container id within the executor's.
+    nested: Option<String>,
+    /// Set while the task waits for the rest of its group.
+    pub(super) prepared: Option<Prepared>,
+    pub(super) running: Option<Running>,
+    pub(super) probes: Probes,
+    pub(super) has_ended: bool,
 }
 
-struct Running {
-    pid: u32,
-    /// The process between the supervisor and this one, for a task of a group.
-    keeper: Option<u32>,
-    user: User,
+pub(super) struct Executor {
+    pub(super) plan: ProcessPlan,
+    pub(super) running: Option<Running>,
+}
+
+pub(super) struct Running {
+    pub(super) process: Process,
     /// The time at which `max_completion_time` expires.
     timeout_at: Option<Instant>,
     /// The time at which SIGKILL is sent.
     kill_at: Option<Instant>,
     /// The reason for killing it.
-    cause: Option<Cause>,
+    pub(super) cause: Option<Cause>,
 }
 
-struct Executor {
-    pid: u32,
-    kill_at: Option<Instant>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Cause {
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Cause {
     Requested,
     TimedOut,
     Unhealthy,
     /// Another task of its group failed or was killed.
     Group,
+    Exceeded(Limitation),
 }
 
 impl ProcessSet {
     pub(super) fn new(job: &Job, may_mount: bool, inputs: Sender<Input>) -> Self {
         Self {
+            launcher: Launcher::new(job, may_mount, inputs.clone()),
             inputs,
-            sandbox_builder: SandboxBuilder::new(may_mount),
+            preparations: Preparations::default(),
             sandbox: job.sandbox.clone(),
             runs_groups: job.group.is_some(),
             shutdown_grace: job.group.as_ref().and_then(|group| group.shutdown_grace),
+            allocation: job.allocation.clone(),
             tasks: Vec::new(),
             group_count: 0,
-            executor: None,
+            executor: job.executor.clone().map(|plan| Executor { plan, running: None }),
+            poll_at: None,
+            measure_at: None,
             final_event: None,
         }
     }
@@ -93,106 +108,52 @@ impl ProcessSet {
             return Vec::new();
         }
         let ids = plans.iter().map(|plan| plan.task_id.clone()).collect();
-        let starting = plans.iter().map(|plan| status(plan, TaskState::Starting));
-        let events = [EventKind::Accepted(ids)].into_iter().chain(starting).collect();
+        let mut events = vec![EventKind::Accepted(ids)];
         for plan in plans {
             let task = Task {
                 plan: plan.clone(),
                 group: self.group_count,
-                process: None,
+                nested: self.runs_groups.then(|| format!("task-{}", self.tasks.len())),
+                prepared: None,
+                running: None,
                 probes: Probes::new(&plan.checks),
                 has_ended: false,
             };
+            events.push(task.status(TaskState::Starting, None, None));
             self.tasks.push(task);
         }
         self.group_count += 1;
         events
     }
 
-    /// Starts the job, whose tasks must already be accepted.
-    pub(super) fn begin(&mut self, job: &Job) -> Vec<EventKind> {
-        if let Err(reason) = self.sandbox_builder.make_sandbox(job) {
-            self.final_event = Some(EventKind::Failed(reason));
-            return Vec::new();
-        }
-        if let Some(plan) = &job.executor {
-            match self.start(plan) {
-                Ok(Running { pid, .. }) => self.executor = Some(Executor { pid, kill_at: None }),
-                Err(reason) => self.final_event = Some(EventKind::Failed(reason)),
-            }
-        }
-        self.start_group(0)
+    /// Returns the indexes of a group's tasks.
+    pub(super) fn members(&self, group: usize) -> Vec<usize> {
+        (0..self.tasks.len()).filter(|index| self.tasks[*index].group == group).collect()
     }
 
-    /// Starts a process. After an error nothing of it is left running.
-    fn start(&mut self, plan: &ProcessPlan) -> Result<Running, String> {
-        self.try_start(plan).inspect_err(|_| self.clean_up())
+    /// Adds up the resources of the executor and its live tasks.
+    pub(super) fn total(&self) -> Allocation {
+        let live = self.tasks.iter().filter(|task| !task.has_ended);
+        Allocation::sum(live.map(|task| &task.plan.allocation).chain([&self.allocation]))
     }
 
     /// Kills the processes and undoes the mounts that belong to no running task.
-    fn clean_up(&mut self) {
-        kill_descendants_except(&self.pids());
-        let running = self.tasks.iter().filter(|task| task.process.is_some());
-        self.sandbox_builder.retain_volumes(running.flat_map(|task| &task.plan.process.volumes));
+    pub(super) fn clean_up(&mut self) {
+        self.preparations.with_helpers(self.pids(), kill_descendants_except);
+        let running = self.tasks.iter().filter(|task| task.running.is_some());
+        self.launcher.sandboxes.retain_volumes(running.flat_map(|task| &task.plan.process.volumes));
     }
 
-    fn try_start(&mut self, plan: &ProcessPlan) -> Result<Running, String> {
-        if self.runs_groups {
-            self.sandbox_builder.make_task_directory(&self.sandbox, &plan.directory)?;
-        }
-        let user = self.sandbox_builder.prepare(plan)?;
-        let started = if self.runs_groups {
-            subreaper::start(plan, &user, &self.inputs).map(|(pid, keeper)| (pid, Some(keeper)))
-        } else {
-            start(plan, &user, &self.inputs).map(|pid| (pid, None))
-        };
-        let (pid, keeper) =
-            started.map_err(|error| format!("cannot start the command: {error}"))?;
-        Ok(Running { pid, keeper, user, timeout_at: None, kill_at: None, cause: None })
-    }
-
-    fn start_group(&mut self, group: usize) -> Vec<EventKind> {
-        let mut events = Vec::new();
-        let mut has_failed = false;
-        for index in 0..self.tasks.len() {
-            if self.tasks[index].group != group || self.tasks[index].has_ended {
-                continue;
-            }
-            if has_failed {
-                let message = Some("another task of the group could not be started".to_owned());
-                events.push(self.tasks[index].status(TaskState::Killed, None, message));
-                self.tasks[index].has_ended = true;
-                continue;
-            }
-            let plan = self.tasks[index].plan.process.clone();
-            match self.start(&plan) {
-                Ok(running) => {
-                    let task = &mut self.tasks[index];
-                    let now = Instant::now();
-                    let timeout_at = task.plan.time_max.and_then(|max| now.checked_add(max));
-                    task.process = Some(Running { timeout_at, ..running });
-                    task.probes.start(now);
-                    events.push(task.status(TaskState::Running, None, None));
-                }
-                Err(reason) => {
-                    let state = TaskState::Failed;
-                    let reason_code = Some(StatusReason::ContainerLaunchFailed);
-                    events.push(self.tasks[index].status(state, reason_code, Some(reason)));
-                    self.tasks[index].has_ended = true;
-                    has_failed = true;
-                    events.extend(self.kill_group(group));
-                }
-            }
-        }
-        self.end_if_done();
-        events
+    pub(super) fn reap_orphans(&self) {
+        self.preparations.with_helpers(self.pids(), reap_orphans);
     }
 
     /// Executes an order. The tasks of an `Add` must already be accepted.
     pub(super) fn execute(&mut self, order: JobOrder) -> Vec<EventKind> {
+        let destroyed = Some(EventKind::Ended(Signal::KILL.as_raw()));
         match order {
-            JobOrder::Begin(_) | JobOrder::Keep => Vec::new(),
-            JobOrder::Add(_) => self.start_group(self.group_count.saturating_sub(1)),
+            JobOrder::Begin(_) | JobOrder::Keep | JobOrder::Enter => Vec::new(),
+            JobOrder::Add(_) => self.prepare_group(self.group_count.saturating_sub(1)),
             JobOrder::Kill { task_id, grace } => {
                 // An ended task may have had the same id.
                 let position = self.tasks.iter().rposition(|task| task.plan.task_id == task_id);
@@ -200,35 +161,37 @@ impl ProcessSet {
                 self.stop(index, grace, Cause::Requested)
             }
             JobOrder::ShutDown => {
-                if let Some(Executor { pid, kill_at }) = &mut self.executor {
-                    kill_at.get_or_insert(Instant::now() + EXECUTOR_GRACE);
-                    signal_group(*pid, Signal::TERM);
+                match self.executor.as_mut().map(|executor| &mut executor.running) {
+                    Some(Some(running)) => {
+                        running.kill_at.get_or_insert(Instant::now() + EXECUTOR_GRACE);
+                        signal_group(running.pid(), Signal::TERM);
+                    }
+                    Some(None) => self.final_event = destroyed,
+                    None => {}
                 }
                 let all = 0..self.tasks.len();
                 all.flat_map(|index| {
                     let task_grace = self.tasks[index].plan.kill_grace;
-                    self.stop(
-                        index,
-                        self.shutdown_grace.map(|max| max.min(task_grace)),
-                        Cause::Requested,
-                    )
+                    let grace = self.shutdown_grace.map(|max| max.min(task_grace));
+                    self.stop(index, grace, Cause::Requested)
                 })
                 .collect()
             }
             JobOrder::Destroy => {
-                self.pids().into_iter().for_each(|pid| signal_group(pid, Signal::KILL));
-                kill_descendants_except(&[]);
-                self.final_event = Some(EventKind::Ended(Signal::KILL.as_raw()));
+                self.final_event = destroyed;
                 Vec::new()
             }
         }
     }
 
-    /// Sends SIGTERM to a task and schedules SIGKILL.
+    /// Sends SIGTERM to a task and schedules SIGKILL. A task that has not started ends at once.
     fn stop(&mut self, index: usize, grace: Option<Duration>, cause: Cause) -> Vec<EventKind> {
         let task = &mut self.tasks[index];
         let grace = grace.unwrap_or(task.plan.kill_grace);
-        let Some(running) = &mut task.process else { return Vec::new() };
+        if task.has_ended {
+            return Vec::new();
+        }
+        let Some(running) = &mut task.running else { return self.abandon(index, &cause) };
         let kill_at = Instant::now().checked_add(grace);
         if running.cause.is_some() {
             // A repeated kill may shorten the grace period.
@@ -238,65 +201,90 @@ impl ProcessSet {
         running.cause = Some(cause);
         running.kill_at = kill_at;
         task.probes.stop();
-        signal_group(running.pid, Signal::TERM);
+        signal_group(running.pid(), Signal::TERM);
         if !task.plan.reports_killing {
             return Vec::new();
         }
         vec![task.status(TaskState::Killing, None, None)]
     }
 
+    /// Ends a task that is killed before it has started, and with it its group.
+    fn abandon(&mut self, index: usize, cause: &Cause) -> Vec<EventKind> {
+        if *cause == Cause::Group {
+            let message = "another task of the group could not be started".to_owned();
+            return vec![self.end_unstarted(index, TaskState::Killed, None, message)];
+        }
+        let reason = Some(StatusReason::TaskKilledDuringLaunch);
+        let message = "killed before it was started".to_owned();
+        let mut events = vec![self.end_unstarted(index, TaskState::Killed, reason, message)];
+        events.extend(self.kill_group(self.tasks[index].group));
+        self.end_if_done();
+        events
+    }
+
     /// Kills the remaining tasks of a group.
-    fn kill_group(&mut self, group: usize) -> Vec<EventKind> {
-        let all = 0..self.tasks.len();
-        let events = all.flat_map(|index| {
-            if self.tasks[index].group == group {
-                self.stop(index, None, Cause::Group)
-            } else {
-                Vec::new()
-            }
-        });
-        events.collect()
+    pub(super) fn kill_group(&mut self, group: usize) -> Vec<EventKind> {
+        let members = self.members(group).into_iter();
+        members.flat_map(|index| self.stop(index, None, Cause::Group)).collect()
     }
 
     pub(super) fn exited(&mut self, exit: &Exit) -> Vec<EventKind> {
-        if self.executor.as_ref().is_some_and(|executor| executor.pid == exit.pid) {
-            signal_group(exit.pid, Signal::KILL);
-            kill_descendants_except(&[]);
+        let is_match = |running: &mut Running| running.pid() == exit.pid;
+        if let Some(running) = self.executor.as_mut().and_then(|it| it.running.take_if(is_match)) {
             self.final_event = Some(EventKind::Ended(exit.status));
-            return Vec::new();
+            return match self.retire(running) {
+                Some(Cause::Exceeded(limitation)) => vec![EventKind::Exceeded(limitation)],
+                Some(_) | None => Vec::new(),
+            };
         }
-        let is_match = |task: &Task| task.process.as_ref().is_some_and(|p| p.pid == exit.pid);
-        let Some(index) = self.tasks.iter().position(is_match) else {
+        let mut tasks = self.tasks.iter_mut().enumerate();
+        let ended = tasks.find_map(|(index, task)| Some((index, task.running.take_if(is_match)?)));
+        let Some((index, running)) = ended else {
             let found = self.tasks.iter_mut().enumerate().find_map(|(index, task)| {
                 task.probes.exited(exit).map(|(check, finding)| (index, check, finding))
             });
             return found
                 .map_or_else(Vec::new, |(i, check, found)| self.on_probe_result(i, check, found));
         };
-        signal_group(exit.pid, Signal::KILL);
-        let mut events = Vec::new();
-        let task = &mut self.tasks[index];
-        let cause = task.process.take().and_then(|running| running.cause);
-        task.has_ended = true;
-        task.probes.stop();
-        let (state, reason) = match cause {
-            None if exit.status == 0 => (TaskState::Finished, None),
-            None => (TaskState::Failed, None),
-            Some(Cause::TimedOut) => {
-                (TaskState::Failed, Some(StatusReason::MaxCompletionTimeReached))
-            }
-            Some(Cause::Requested | Cause::Group | Cause::Unhealthy) => (TaskState::Killed, None),
-        };
-        // The volumes and ports of a task are free once its end is reported, so everything that
-        // belongs to no running task goes first: its daemons, its checks and what they left.
-        self.clean_up();
+        self.tasks[index].has_ended = true;
+        self.tasks[index].probes.stop();
+        let cause = self.retire(running);
         let task = &self.tasks[index];
-        events.push(task.status(state, reason, Some(describe_exit(exit.status))));
-        if state != TaskState::Finished {
+        let status = |state, reason| task.status(state, reason, Some(describe_exit(exit.status)));
+        let is_finished = cause.is_none() && exit.status == 0;
+        let mut events = vec![match cause {
+            None if is_finished => status(TaskState::Finished, None),
+            None => status(TaskState::Failed, None),
+            Some(Cause::TimedOut) => {
+                status(TaskState::Failed, Some(StatusReason::MaxCompletionTimeReached))
+            }
+            Some(Cause::Exceeded(limitation)) => task.limited_status(limitation),
+            Some(Cause::Requested | Cause::Group | Cause::Unhealthy) => {
+                status(TaskState::Killed, None)
+            }
+        }];
+        if !is_finished {
             events.extend(self.kill_group(self.tasks[index].group));
         }
         self.end_if_done();
+        if !self.has_ended() {
+            // After a failure the remaining tasks merely keep the larger share.
+            let _resized = self.launcher.resize(&self.total().limits);
+        }
         events
+    }
+
+    /// Cleans up after a process that has exited, and returns why it was killed, if it was.
+    ///
+    /// The volumes and ports of a task are free once its end is reported, so everything that
+    /// belongs to no running task goes first: its daemons, its checks and what they left.
+    fn retire(&mut self, running: Running) -> Option<Cause> {
+        let Running { process, cause, .. } = running;
+        process.kill();
+        self.clean_up();
+        let cause = cause.or_else(|| self.launcher.memory_breach(&process).map(Cause::Exceeded));
+        self.launcher.release(process);
+        cause
     }
 
     /// Handles a probe result and reports any change.
@@ -304,19 +292,19 @@ impl ProcessSet {
         &mut self,
         index: usize,
         check: usize,
-        finding: ProbeResult,
+        result: ProbeResult,
     ) -> Vec<EventKind> {
-        let task = &mut self.tasks[index];
-        let Some(running) = task.process.as_ref().filter(|running| running.cause.is_none()) else {
+        let (task, now) = (&mut self.tasks[index], Instant::now());
+        let Some(running) = task.running.as_ref().filter(|running| running.cause.is_none()) else {
             return Vec::new();
         };
-        let Some(outcome) = task.probes.evaluate(check, finding, Instant::now()) else {
-            return Vec::new();
-        };
-        let pid = Some(running.pid);
-        let (reason, healthy, finding) = match &outcome {
-            ProbeOutcome::Changed(finding) => {
-                (StatusReason::TaskCheckStatusUpdated, None, Some(finding.clone()))
+        if running.process.entry.thaw_unless_held() {
+            task.probes.pause(now);
+        }
+        let Some(outcome) = task.probes.evaluate(check, result, now) else { return Vec::new() };
+        let (reason, is_healthy, result) = match &outcome {
+            ProbeOutcome::Changed(result) => {
+                (StatusReason::TaskCheckStatusUpdated, None, Some(result.clone()))
             }
             ProbeOutcome::Healthy(is_healthy) => {
                 (StatusReason::TaskHealthCheckStatusUpdated, Some(*is_healthy), None)
@@ -325,40 +313,31 @@ impl ProcessSet {
                 (StatusReason::TaskHealthCheckStatusUpdated, Some(false), None)
             }
         };
-        let mut events = vec![EventKind::Status {
-            task_id: task.plan.task_id.clone(),
-            state: TaskState::Running,
-            reason: Some(reason),
-            message: None,
-            pid,
-            healthy,
-            finding,
-        }];
+        let mut status = task.status(TaskState::Running, Some(reason), None);
+        if let EventKind::Status { healthy, finding, .. } = &mut status {
+            (*healthy, *finding) = (is_healthy, result);
+        }
+        let mut events = vec![status];
         if outcome == ProbeOutcome::FailedTooOften {
             events.extend(self.stop(index, None, Cause::Unhealthy));
         }
         events
     }
 
-    /// Enforces deadlines and starts the probes that are due.
+    /// Enforces deadlines and limits, and starts the probes that are due.
     pub(super) fn tick(&mut self, now: Instant) -> Vec<EventKind> {
-        let is_due = |at: Option<Instant>| at.is_some_and(|at| at <= now);
-        if let Some(Executor { pid, kill_at }) = &mut self.executor
-            && is_due(*kill_at)
-        {
-            *kill_at = None;
-            signal_group(*pid, Signal::KILL);
+        self.enforce(now);
+        if let Some(Executor { running: Some(running), .. }) = &mut self.executor {
+            running.kill_if_due(now);
         }
         let mut events = Vec::new();
         for index in 0..self.tasks.len() {
             let task = &mut self.tasks[index];
-            let Some(running) = &mut task.process else { continue };
-            if is_due(running.kill_at) {
-                running.kill_at = None;
-                signal_group(running.pid, Signal::KILL);
-            }
-            let is_timed_out = is_due(running.timeout_at) && running.cause.is_none();
-            task.probes.run_due(index, &task.plan, &running.user, now, &self.inputs);
+            let Some(running) = &mut task.running else { continue };
+            running.kill_if_due(now);
+            let is_timed_out =
+                running.timeout_at.is_some_and(|at| at <= now) && running.cause.is_none();
+            task.probes.run_due(index, &running.process.entry, now, &self.inputs);
             if is_timed_out {
                 events.extend(self.stop(index, None, Cause::TimedOut));
             }
@@ -369,25 +348,25 @@ impl ProcessSet {
     /// Returns the next time at which [`Self::tick`] has work.
     pub(super) fn deadline(&self) -> Option<Instant> {
         let tasks = self.tasks.iter().filter_map(|task| {
-            let running = task.process.as_ref()?;
+            let running = task.running.as_ref()?;
             let timeout_at = running.timeout_at.filter(|_| running.cause.is_none());
             [timeout_at, running.kill_at, task.probes.due()].into_iter().flatten().min()
         });
-        let executor = self.executor.as_ref().and_then(|executor| executor.kill_at);
-        tasks.chain(executor).min()
+        let executor = self.executor.as_ref().and_then(|it| it.running.as_ref()?.kill_at);
+        tasks.chain(executor).chain(self.poll_at).chain(self.measure_at).min()
     }
 
     /// The executor, and the running tasks with their keepers and checks. Each is waited for by
     /// a thread or a keeper of its own.
-    pub(super) fn pids(&self) -> Vec<u32> {
-        let tasks = self.tasks.iter().filter_map(|task| Some((task, task.process.as_ref()?)));
-        let tasks = tasks.flat_map(|(task, running)| {
-            [running.pid].into_iter().chain(running.keeper).chain(task.probes.pids())
-        });
-        self.executor.iter().map(|executor| executor.pid).chain(tasks).collect()
+    fn pids(&self) -> Vec<u32> {
+        let own = |running: &Running| [running.pid()].into_iter().chain(running.process.keeper);
+        let executor = self.executor.iter().filter_map(|it| it.running.as_ref()).flat_map(own);
+        let tasks = self.tasks.iter().filter_map(|task| Some((task, task.running.as_ref()?)));
+        let tasks = tasks.flat_map(|(task, running)| own(running).chain(task.probes.pids()));
+        executor.chain(tasks).collect()
     }
 
-    fn end_if_done(&mut self) {
+    pub(super) fn end_if_done(&mut self) {
         if self.executor.is_none() && self.tasks.iter().all(|task| task.has_ended) {
             self.final_event.get_or_insert(EventKind::Ended(0));
         }
@@ -397,15 +376,53 @@ impl ProcessSet {
         self.final_event.is_some()
     }
 
-    /// Logs the events, and the final event if there is one, in a single write.
-    pub(super) fn log_events(&self, log: &mut EventLog, mut events: Vec<EventKind>) {
-        events.extend(self.final_event.clone());
+    /// Logs the events in a single write. If the executor has ended, first kills all that is left
+    /// of it, and adds the final event.
+    pub(super) fn log_events(&mut self, log: &mut EventLog, mut events: Vec<EventKind>) {
+        if let Some(final_event) = self.final_event.clone() {
+            let executor = self.executor.iter_mut().map(|executor| &mut executor.running);
+            let all = executor.chain(self.tasks.iter_mut().map(|task| &mut task.running));
+            let left: Vec<Running> = all.filter_map(Option::take).collect();
+            left.iter().for_each(|running| running.process.kill());
+            self.launcher.close();
+            self.clean_up();
+            left.into_iter().for_each(|running| self.launcher.release(running.process));
+            events.push(final_event);
+        }
         log.append(events);
+    }
+
+    /// Waits for the work that goes on after the final event.
+    pub(super) fn finish(&mut self) {
+        self.preparations.finish();
+        kill_descendants_except(&[]);
+        self.launcher.finish();
+    }
+}
+
+impl Running {
+    pub(super) fn new(process: Process, timeout_at: Option<Instant>) -> Self {
+        Self { process, timeout_at, kill_at: None, cause: None }
+    }
+
+    fn pid(&self) -> u32 {
+        self.process.entry.pid
+    }
+
+    fn kill_if_due(&mut self, now: Instant) {
+        if self.kill_at.take_if(|at| *at <= now).is_some() {
+            self.process.kill();
+        }
     }
 }
 
 impl Task {
-    fn status(
+    /// Returns the name of the task's cgroup, entry and bundle.
+    pub(super) fn name(&self) -> &str {
+        self.nested.as_deref().unwrap_or(MAIN)
+    }
+
+    pub(super) fn status(
         &self,
         state: TaskState,
         reason: Option<StatusReason>,
@@ -416,21 +433,20 @@ impl Task {
             state,
             reason,
             message,
-            pid: self.process.as_ref().map(|running| running.pid),
+            pid: self.running.as_ref().map(Running::pid),
             healthy: self.probes.health(),
             finding: None,
+            nested: self.nested.clone(),
+            limitation: None,
         }
     }
-}
 
-fn status(plan: &TaskPlan, state: TaskState) -> EventKind {
-    EventKind::Status {
-        task_id: plan.task_id.clone(),
-        state,
-        reason: None,
-        message: None,
-        pid: None,
-        healthy: None,
-        finding: None,
+    fn limited_status(&self, found: Limitation) -> EventKind {
+        let message = Some(found.message.clone());
+        let mut status = self.status(TaskState::Failed, Some(found.reason()), message);
+        if let EventKind::Status { limitation, .. } = &mut status {
+            *limitation = Some(found);
+        }
+        status
     }
 }

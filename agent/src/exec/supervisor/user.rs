@@ -41,6 +41,14 @@ impl User {
         Ok(Self::Other { uid, gid, groups: groups.iter().map(uzers::Group::gid).collect() })
     }
 
+    /// Returns the user of an image. The error is for the framework.
+    pub(super) fn with_ids(uid: u32, gid: u32, groups: Vec<u32>) -> Result<Self, String> {
+        if [uid, gid].iter().chain(&groups).any(|id| *id == u32::MAX) {
+            return Err(format!("the image's user has the invalid id {}", u32::MAX));
+        }
+        Ok(if uid == 0 { Self::Agent } else { Self::Other { uid, gid, groups } })
+    }
+
     /// Adds supplementary groups.
     pub(crate) fn add_groups(&mut self, more: impl Iterator<Item = u32>) {
         if let Self::Other { groups, .. } = self {
@@ -64,17 +72,25 @@ impl User {
         &self,
         work: impl FnOnce() -> io::Result<T> + Send,
     ) -> io::Result<T> {
-        let Self::Other { uid, gid, groups } = self else { return work() };
-        let (uid, gid) = (Uid::from_raw(*uid), Gid::from_raw(*gid));
-        let groups: Vec<Gid> = groups.iter().copied().map(Gid::from_raw).collect();
+        if *self == Self::Agent {
+            return work();
+        }
         thread::scope(|scope| {
             let worker = thread::Builder::new().spawn_scoped(scope, || {
-                set_thread_groups(&groups)?;
-                set_thread_res_gid(gid, gid, gid)?;
-                set_thread_res_uid(uid, uid, uid)?;
+                self.switch()?;
                 work()
             })?;
             worker.join().unwrap_or_else(|_| Err(io::Error::other("a thread panicked")))
         })
+    }
+
+    /// Gives the calling thread this user's credentials, for good.
+    pub(crate) fn switch(&self) -> io::Result<()> {
+        let Self::Other { uid, gid, groups } = self else { return Ok(()) };
+        let (uid, gid) = (Uid::from_raw(*uid), Gid::from_raw(*gid));
+        let groups: Vec<Gid> = groups.iter().copied().map(Gid::from_raw).collect();
+        set_thread_groups(&groups)?;
+        set_thread_res_gid(gid, gid, gid)?;
+        Ok(set_thread_res_uid(uid, uid, uid)?)
     }
 }

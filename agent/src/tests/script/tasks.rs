@@ -133,7 +133,8 @@ pub(crate) fn seconds(text: &str) -> Duration {
 }
 
 /// Parses an executor event: `heard NAME N EVENT | N EVENT …`, `found`, `failed`, `vanished`,
-/// `subscribed NAME [TASKS]`, `updated NAME TASK STATE N`, `spoke NAME TEXT`, `retire`.
+/// `subscribed NAME [TASKS]`, `updated NAME TASK STATE N`, `spoke NAME TEXT`, `overflowed NAME`,
+/// `retire`.
 pub(crate) fn event(word: &str, rest: &str) -> Option<TaskEvent> {
     let (name, rest) = rest.split_once(' ').unwrap_or((rest, ""));
     Some(match word {
@@ -163,6 +164,7 @@ pub(crate) fn event(word: &str, rest: &str) -> Option<TaskEvent> {
             TaskEvent::Updated(executor(name), Box::new(status(words[0], words[1], Some(uuid))))
         }
         "spoke" => TaskEvent::FrameworkMessage(executor(name), rest.as_bytes().to_vec().into()),
+        "overflowed" => TaskEvent::StreamOverflowed(executor(name)),
         "retire" => TaskEvent::Retire,
         _ => return None,
     })

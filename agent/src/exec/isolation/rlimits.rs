@@ -1,0 +1,74 @@
+//! POSIX resource limits from `rlimit_info`.
+
+use std::io;
+
+use proto::mesos::v1;
+use proto::mesos::v1::r_limit_info::r_limit::Type;
+use rustix::process::Resource;
+use serde::{Deserialize, Serialize};
+
+use super::limits::UNLIMITED;
+
+/// One resource limit of a process.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Rlimit {
+    /// The number of Mesos' `RLimit.Type`.
+    pub(crate) kind: i32,
+    pub(crate) soft: u64,
+    pub(crate) hard: u64,
+}
+
+impl Rlimit {
+    /// Returns the limits of a container.
+    pub(crate) fn of(container: &v1::ContainerInfo) -> impl Iterator<Item = Self> {
+        container.rlimit_info.iter().flat_map(|info| &info.rlimits).map(|limit| Self {
+            kind: limit.r#type().into(),
+            soft: limit.soft.unwrap_or(UNLIMITED),
+            hard: limit.hard.unwrap_or(UNLIMITED),
+        })
+    }
+
+    fn kind(self) -> Type {
+        Type::try_from(self.kind).unwrap_or(Type::Unknown)
+    }
+
+    /// Returns the name in the C library, such as `RLIMIT_NOFILE`.
+    pub(super) fn name(self) -> String {
+        self.kind().as_str_name().replace("RLMT_", "RLIMIT_")
+    }
+
+    /// Applies the limit to this process.
+    pub(super) fn apply(self) -> io::Result<()> {
+        let resource = match self.kind() {
+            Type::RlmtAs => Resource::As,
+            Type::RlmtCore => Resource::Core,
+            Type::RlmtCpu => Resource::Cpu,
+            Type::RlmtData => Resource::Data,
+            Type::RlmtFsize => Resource::Fsize,
+            Type::RlmtLocks => Resource::Locks,
+            Type::RlmtMemlock => Resource::Memlock,
+            Type::RlmtMsgqueue => Resource::Msgqueue,
+            Type::RlmtNice => Resource::Nice,
+            Type::RlmtNofile => Resource::Nofile,
+            Type::RlmtNproc => Resource::Nproc,
+            Type::RlmtRss => Resource::Rss,
+            Type::RlmtRtprio => Resource::Rtprio,
+            Type::RlmtRttime => Resource::Rttime,
+            Type::RlmtSigpending => Resource::Sigpending,
+            Type::RlmtStack => Resource::Stack,
+            Type::Unknown => return Err(io::Error::other("an rlimit has an unknown type")),
+        };
+        let finite = |value: u64| (value != UNLIMITED).then_some(value);
+        let limit =
+            rustix::process::Rlimit { current: finite(self.soft), maximum: finite(self.hard) };
+        rustix::process::setrlimit(resource, limit).map_err(|errno| {
+            let text =
+                |value: Option<u64>| value.map_or("unlimited".to_owned(), |it| it.to_string());
+            let (name, own) = (self.name(), text(rustix::process::getrlimit(resource).maximum));
+            io::Error::other(format!(
+                "cannot set {name} to {}: {errno}; the agent's hard limit is {own}",
+                text(limit.maximum)
+            ))
+        })
+    }
+}

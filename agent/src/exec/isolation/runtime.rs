@@ -1,0 +1,270 @@
+//! Starts a container from an image under an OCI runtime.
+//!
+//! The task's keeper mounts the root file system and the volumes in a namespace of its own, and
+//! calls `runc create` and `runc start`. It is a subreaper, so it becomes the parent of the
+//! container's first process and learns its exit status. The cgroup and its limits are the
+//! supervisor's. The runtime's state is inside the bundle, so `runc delete` is not needed; it would
+//! also remove the cgroup before its out-of-memory counter has been read.
+
+use std::fs;
+use std::io;
+use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use rustix::io::Errno;
+use rustix::mount::MountFlags;
+use rustix::thread::CapabilitySet;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tracing::warn;
+
+use super::enter::{Launch, Streams, View};
+use super::{context, mounts, paths};
+use crate::exec::image;
+use crate::exec::runner::protocol::Program;
+use crate::exec::runner::volume::{Owner, set_access};
+use crate::exec::supervisor::user::User;
+
+/// The directory of a bundle that receives the container's writes to its root file system.
+pub(crate) const UPPER: &str = "upper";
+/// The directory of a run that holds the bundles.
+pub(crate) const BUNDLES: &str = "bundles";
+/// The path of the init program in a container.
+const INIT: &str = "/dev/init";
+/// The id of each container, in a state directory of its own.
+const ID: &str = "task";
+/// Docker's default capabilities without `MKNOD`, and without `NET_RAW`, which on the host's
+/// network would show the traffic of other tasks.
+const CAPABILITIES: CapabilitySet = CapabilitySet::CHOWN
+    .union(CapabilitySet::DAC_OVERRIDE)
+    .union(CapabilitySet::FOWNER)
+    .union(CapabilitySet::FSETID)
+    .union(CapabilitySet::KILL)
+    .union(CapabilitySet::SETGID)
+    .union(CapabilitySet::SETUID)
+    .union(CapabilitySet::SETPCAP)
+    .union(CapabilitySet::NET_BIND_SERVICE)
+    .union(CapabilitySet::SYS_CHROOT)
+    .union(CapabilitySet::AUDIT_WRITE)
+    .union(CapabilitySet::SETFCAP);
+
+/// The programs that run containers.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Runtime {
+    program: PathBuf,
+    /// A static program for pid 1, which forwards signals and reaps orphans.
+    init: Option<PathBuf>,
+    /// The path of the sandbox in a container.
+    pub(crate) sandbox_directory: PathBuf,
+}
+
+/// What a container needs in addition to its [`Launch`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Container {
+    pub(crate) runtime: Runtime,
+    /// A directory that does not exist yet.
+    pub(crate) bundle: PathBuf,
+    /// The unpacked image, which is never written.
+    pub(crate) image: PathBuf,
+    pub(crate) shm_megabytes: u32,
+}
+
+impl Runtime {
+    /// Finds the programs. The error says which one is missing.
+    pub(super) fn probe(program: &str, sandbox_directory: &Path) -> Result<Self, String> {
+        let missing = |name: &str| format!("the program {name} was not found; install it");
+        let program = find_program(program).ok_or_else(|| missing(program))?;
+        image::missing_tool().map_or(Ok(()), |name| Err(missing(name)))?;
+        let init = find_program("catatonit");
+        if init.is_none() {
+            warn!("catatonit was not found: a container that does not handle SIGTERM ignores it");
+        }
+        Ok(Self { program, init, sandbox_directory: sandbox_directory.to_owned() })
+    }
+}
+
+fn find_program(name: &str) -> Option<PathBuf> {
+    let search_path = std::env::var_os("PATH").unwrap_or_default();
+    let directories = std::env::split_paths(&search_path).chain([PathBuf::from("/usr/sbin")]);
+    let is_executable = |path: &PathBuf| {
+        fs::metadata(path).is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0)
+    };
+    std::path::absolute(directories.map(|it| it.join(name)).find(is_executable)?).ok()
+}
+
+impl Container {
+    /// Starts the container and returns the pid of its first process. Moves the calling thread into
+    /// a new mount namespace.
+    pub(crate) fn start(&self, launch: &Launch, streams: Streams) -> io::Result<u32> {
+        let View::New(namespace) = &launch.view else {
+            return Err(io::Error::other("a container needs a mount namespace"));
+        };
+        mounts::unshare()?;
+        self.mount_root()?;
+        let staged = namespace.stage(&self.bundle, &self.runtime.sandbox_directory)?;
+        // The configuration holds the environment, which may hold secrets.
+        let config = self.bundle.join("config.json");
+        fs::write(&config, self.config(launch, &staged).to_string())?;
+        let pid_file = self.bundle.join("pid");
+        let [stdin, stdout, stderr] = streams;
+        let mut create = self.command("create");
+        create.args(["--no-new-keyring", "--pid-file"]).arg(&pid_file);
+        let created = self.run(create.stdin(stdin).stdout(stdout).stderr(stderr));
+        fs::remove_file(config)?;
+        created?;
+        let pid = fs::read_to_string(pid_file)?.trim().parse().map_err(io::Error::other)?;
+        self.run(self.command("start").stdin(Stdio::null()))?;
+        Ok(pid)
+    }
+
+    /// Mounts the image with a writable layer on top.
+    fn mount_root(&self) -> io::Result<()> {
+        for name in ["rootfs", UPPER, "work"] {
+            let directory = self.bundle.join(name);
+            fs::create_dir_all(&directory).map_err(context("create", &directory))?;
+        }
+        // The root of an overlay has the owner and mode of the upper directory.
+        let top = fs::metadata(&self.image).map_err(context("open", &self.image))?;
+        set_access(&self.bundle.join(UPPER), Owner { uid: top.uid(), gid: top.gid() }, 0o755)?;
+        // These paths need no escaping, whatever the name of the work directory.
+        let image = paths::open(&self.image)?;
+        std::env::set_current_dir(&self.bundle)?;
+        let lower = format!("/proc/self/fd/{}", image.as_raw_fd());
+        let options =
+            std::ffi::CString::new(format!("lowerdir={lower},upperdir={UPPER},workdir=work"))?;
+        rustix::mount::mount("overlay", "rootfs", "overlay", MountFlags::NODEV, options.as_c_str())
+            .map_err(context("mount the image as an overlay in", &self.bundle))
+    }
+
+    fn command(&self, verb: &str) -> Command {
+        let mut command = Command::new(&self.runtime.program);
+        command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
+        command.current_dir(&self.bundle).arg("--root").arg(self.bundle.join("state"));
+        command.args(["--log-format", "json", "--log"]).arg(self.bundle.join("log")).arg(verb);
+        command
+    }
+
+    /// Runs the runtime. The error is the last one in its log.
+    fn run(&self, command: &mut Command) -> io::Result<()> {
+        let program = &self.runtime.program;
+        let status = command.arg(ID).status().map_err(context("run", program))?;
+        if status.success() {
+            return Ok(());
+        }
+        let log = fs::read_to_string(self.bundle.join("log")).unwrap_or_default();
+        let last = log.lines().rev().find_map(|line| serde_json::from_str::<Value>(line).ok());
+        let message = last.as_ref().and_then(|line| line["msg"].as_str());
+        let reason = message.map_or_else(|| status.to_string(), str::to_owned);
+        Err(io::Error::other(format!("{}: {reason}", program.display())))
+    }
+
+    /// Builds the configuration in the format of the OCI runtime specification.
+    fn config(&self, launch: &Launch, staged: &[(PathBuf, PathBuf)]) -> Value {
+        let cgroup = launch.cgroup.as_ref();
+        let mut namespaces = vec!["mount", "pid", "ipc"];
+        // On v2 this makes the task's own cgroup the root of `/sys/fs/cgroup`.
+        namespaces.extend(cgroup.filter(|cgroup| cgroup.is_unified).map(|_| "cgroup"));
+        let namespaces: Vec<Value> = namespaces.iter().map(|name| json!({"type": name})).collect();
+        json!({
+            "ociVersion": "1.0.2",
+            "root": {"path": "rootfs"},
+            "process": self.process(launch),
+            "mounts": self.mounts(staged),
+            "linux": {
+                "namespaces": namespaces,
+                "cgroupsPath": cgroup.map(|cgroup| text(&Path::new("/").join(&cgroup.path))),
+                "resources": {"devices": [{"allow": false, "access": "rwm"}]},
+                "maskedPaths": [
+                    "/proc/acpi", "/proc/kcore", "/proc/keys", "/proc/scsi", "/proc/timer_list",
+                    "/sys/firmware",
+                ],
+                "readonlyPaths": [
+                    "/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger",
+                ],
+            },
+        })
+    }
+
+    fn process(&self, launch: &Launch) -> Value {
+        let mut arguments =
+            if self.runtime.init.is_some() { vec![INIT, "-g", "--"] } else { vec![] };
+        match &launch.program {
+            Program::Shell(line) => arguments.extend(["/bin/sh", "-c", line.as_str()]),
+            // The specification has no separate `argv[0]`.
+            Program::Exec(path, all) => {
+                arguments.extend([path].into_iter().chain(all.iter().skip(1)).map(String::as_str));
+            }
+            Program::Entrypoint(all) => arguments.extend(all.iter().map(String::as_str)),
+        }
+        let bounding: Vec<String> =
+            CAPABILITIES.iter_names().map(|(name, _)| format!("CAP_{name}")).collect();
+        let (user, held) = match &launch.user {
+            User::Agent => (json!({"uid": 0, "gid": 0}), bounding.as_slice()),
+            User::Other { uid, gid, groups } => {
+                (json!({"uid": uid, "gid": gid, "additionalGids": groups}), &bounding[..0])
+            }
+        };
+        let variables = launch.environment.iter().map(|(name, value)| format!("{name}={value}"));
+        let rlimits = launch.rlimits.iter();
+        let rlimits =
+            rlimits.map(|it| json!({"type": it.name(), "soft": it.soft, "hard": it.hard}));
+        json!({
+            "args": arguments,
+            "cwd": text(&launch.directory),
+            "env": variables.collect::<Vec<_>>(),
+            "user": user,
+            "rlimits": rlimits.collect::<Vec<_>>(),
+            "noNewPrivileges": true,
+            "capabilities": {"bounding": bounding, "effective": held, "permitted": held},
+        })
+    }
+
+    fn mounts(&self, staged: &[(PathBuf, PathBuf)]) -> Vec<Value> {
+        let mount = |kind: &str, source: &str, target: &str, options: &str| {
+            let options: Vec<&str> = options.split(',').collect();
+            json!({"type": kind, "source": source, "destination": target, "options": options})
+        };
+        let shm = format!("nosuid,noexec,nodev,mode=1777,size={}m", self.shm_megabytes);
+        let terminals = "nosuid,noexec,newinstance,ptmxmode=0666,mode=0620";
+        let mut all = vec![
+            mount("proc", "proc", "/proc", "nosuid,noexec,nodev"),
+            mount("tmpfs", "tmpfs", "/dev", "nosuid,mode=755,size=64m"),
+            mount("devpts", "devpts", "/dev/pts", terminals),
+            mount("tmpfs", "shm", "/dev/shm", &shm),
+            mount("mqueue", "mqueue", "/dev/mqueue", "nosuid,noexec,nodev"),
+            mount("sysfs", "sysfs", "/sys", "nosuid,noexec,nodev,ro"),
+            mount("cgroup", "cgroup", "/sys/fs/cgroup", "nosuid,noexec,nodev,ro"),
+        ];
+        all.extend(
+            self.runtime.init.iter().map(|init| mount("bind", &text(init), INIT, "bind,ro")),
+        );
+        let network = ["/etc/hosts", "/etc/hostname", "/etc/resolv.conf"].into_iter();
+        let network = network.filter(|path| Path::new(path).exists());
+        all.extend(network.map(|path| mount("bind", path, path, "bind,ro")));
+        // A bind mount is read-only if its source is.
+        let volumes = staged.iter();
+        all.extend(
+            volumes.map(|(path, target)| mount("bind", &text(path), &text(target), "rbind")),
+        );
+        all
+    }
+}
+
+fn text(path: &Path) -> String {
+    path.display().to_string()
+}
+
+/// Limits the program that this thread executes next to the privileges of a container.
+pub(super) fn restrict_privileges() -> io::Result<()> {
+    let all = (0..u64::BITS).map(|bit| CapabilitySet::from_bits_retain(1 << bit));
+    for capability in all.filter(|capability| !CAPABILITIES.contains(*capability)) {
+        match rustix::thread::remove_capability_from_bounding_set(capability) {
+            // The kernel has no further capabilities.
+            Err(Errno::INVAL) => break,
+            removed => removed?,
+        }
+    }
+    Ok(rustix::thread::set_no_new_privs(true)?)
+}

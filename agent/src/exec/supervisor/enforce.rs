@@ -1,0 +1,124 @@
+//! Watches the limits of running processes, and kills those that exceed one.
+
+use std::fs;
+use std::path::PathBuf;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use super::Input;
+use super::prepare::Slot;
+use super::sandbox::ENDED_TASK;
+use super::tasks::{Cause, ProcessSet, Running};
+use crate::exec::isolation::disk;
+use crate::exec::isolation::entry::MAIN;
+use crate::exec::isolation::limits::{Allocation, Limitation};
+use crate::exec::isolation::runtime::UPPER;
+use crate::exec::runner::allocation;
+use crate::exec::runner::protocol::TASKS;
+
+/// Time between looks at the cgroups. On v1 the kernel kills only one process of a task that is out
+/// of memory, so the supervisor has to notice and kill the others.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+impl ProcessSet {
+    pub(super) fn start_watching(&mut self, now: Instant) {
+        let isolation = &self.launcher.isolation;
+        self.poll_at = isolation.cgroups.as_ref().map(|_| now + POLL_INTERVAL);
+        self.measure_at = isolation.disk.and_then(|disk| now.checked_add(disk.interval));
+    }
+
+    /// Runs the checks that are due.
+    pub(super) fn enforce(&mut self, now: Instant) {
+        if self.poll_at.is_some_and(|at| at <= now) {
+            self.poll_at = Some(now + POLL_INTERVAL);
+            self.poll(now);
+        }
+        if self.measure_at.take_if(|at| *at <= now).is_some() {
+            self.measure();
+        }
+    }
+
+    fn poll(&mut self, now: Instant) {
+        let executor = self.executor.iter_mut().map(|executor| (&mut executor.running, None));
+        let tasks = self.tasks.iter_mut().map(|task| (&mut task.running, Some(&mut task.probes)));
+        for (running, probes) in executor.chain(tasks) {
+            let Some(running) = running else { continue };
+            if let Some(limitation) = self.launcher.memory_breach(&running.process) {
+                running.exceed(limitation);
+            }
+            if running.process.entry.thaw_unless_held()
+                && let Some(probes) = probes
+            {
+                probes.pause(now);
+            }
+        }
+    }
+
+    /// Measures the sandbox and the volumes on a thread.
+    fn measure(&mut self) {
+        let (run_dir, paths) = (self.launcher.run_dir.clone(), self.sandbox_paths());
+        let current = self.executor.as_ref().and_then(|_| allocation::current(&run_dir));
+        let limit =
+            current.as_ref().map_or_else(|| self.total().sandbox_bytes, |it| it.sandbox_bytes);
+        let is_enforced = self.launcher.isolation.disk.is_some_and(|disk| disk.is_enforced);
+        let tasks = self.tasks.iter().enumerate().filter(|(_, task)| task.running.is_some());
+        let owners = tasks.map(|(index, task)| (Some(index), task.plan.allocation.clone()));
+        let own = current.unwrap_or_else(|| self.allocation.clone());
+        let owners: Vec<(Slot, Allocation)> = owners.chain([(None, own)]).collect();
+        let inputs = self.inputs.clone();
+        let spawned = thread::Builder::new().spawn(move || {
+            let sandbox = disk::check_sandbox(&run_dir, &paths, limit);
+            let mut breaches = Vec::new();
+            if is_enforced {
+                breaches.extend(sandbox.map(|limitation| (None, limitation)));
+                for (slot, allocation) in owners {
+                    let found = allocation.volumes.iter().find_map(disk::check_volume);
+                    breaches.extend(found.map(|limitation| (slot, limitation)));
+                }
+            }
+            // An error means that the supervisor is exiting.
+            let _ended = inputs.send(Input::Measured(breaches));
+        });
+        if spawned.is_err() {
+            self.on_measured(Vec::new());
+        }
+    }
+
+    /// Returns what counts as the sandbox: its files, without those of ended tasks, and the writes
+    /// of containers to their root file systems.
+    fn sandbox_paths(&self) -> Vec<PathBuf> {
+        let upper = |name: &str| self.launcher.bundle(name).join(UPPER);
+        if !self.runs_groups {
+            return vec![self.sandbox.clone(), upper(MAIN)];
+        }
+        let shared = fs::read_dir(&self.sandbox).into_iter().flatten().flatten().filter(|entry| {
+            let name = entry.file_name();
+            name != TASKS && !name.to_string_lossy().starts_with(ENDED_TASK)
+        });
+        let live = self.tasks.iter().filter(|task| !task.has_ended);
+        let own = live.flat_map(|task| [task.plan.process.directory.clone(), upper(task.name())]);
+        shared.map(|entry| entry.path()).chain(own).collect()
+    }
+
+    /// Kills the tasks that exceed a quota. A breach without a task is the whole executor's.
+    pub(super) fn on_measured(&mut self, breaches: Vec<(Slot, Limitation)>) {
+        let disk = self.launcher.isolation.disk;
+        self.measure_at = disk.and_then(|disk| Instant::now().checked_add(disk.interval));
+        for (slot, limitation) in breaches {
+            let executor = self.executor.iter_mut().map(|executor| &mut executor.running);
+            let tasks = self.tasks.iter_mut().enumerate();
+            let tasks = tasks.filter(|(index, _)| slot.is_none_or(|owner| owner == *index));
+            for running in executor.chain(tasks.map(|(_, task)| &mut task.running)).flatten() {
+                running.exceed(limitation.clone());
+            }
+        }
+    }
+}
+
+impl Running {
+    /// Kills the process without a grace period.
+    fn exceed(&mut self, limitation: Limitation) {
+        self.cause.get_or_insert(Cause::Exceeded(limitation));
+        self.process.kill();
+    }
+}

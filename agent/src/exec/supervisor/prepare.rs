@@ -1,0 +1,113 @@
+//! Prepares a process: pulls its image, resolves its user and fetches its files. A download can
+//! take any time, so it runs on a thread while the supervisor goes on taking orders.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::mpsc::Sender;
+use std::thread::{self, JoinHandle};
+
+use super::Input;
+use super::user::User;
+use crate::exec::fetch::{Cancel, fetch};
+use crate::exec::image::{self, Image};
+use crate::exec::logs;
+use crate::exec::runner::protocol::ProcessPlan;
+use crate::exec::runner::volume::{PRIVATE, set_access};
+
+/// The index of a task, or `None` for the custom executor.
+pub(super) type Slot = Option<usize>;
+
+/// What a process needs to start, apart from its plan.
+pub(super) struct Prepared {
+    pub(super) user: User,
+    pub(super) image: Option<Image>,
+}
+
+/// The preparations whose threads have not reported yet.
+#[derive(Default)]
+pub(super) struct Preparations(BTreeMap<Slot, (Cancel, JoinHandle<()>)>);
+
+impl Preparations {
+    /// Returns the result, or `None` if it will arrive as an input.
+    pub(super) fn start(
+        &mut self,
+        slot: Slot,
+        plan: ProcessPlan,
+        inputs: &Sender<Input>,
+    ) -> Option<Result<Prepared, String>> {
+        let cancel = Cancel::default();
+        if plan.files.is_empty() && plan.container.is_none() {
+            return Some(prepare(&plan, &cancel));
+        }
+        let (inputs, own) = (inputs.clone(), cancel.clone());
+        let spawned = thread::Builder::new().spawn(move || {
+            // An error means that the supervisor is exiting.
+            let _ended = inputs.send(Input::Prepared(slot, Box::new(prepare(&plan, &own))));
+        });
+        match spawned {
+            Ok(thread) => {
+                self.0.insert(slot, (cancel, thread));
+                None
+            }
+            Err(error) => Some(Err(format!("cannot start a thread: {error}"))),
+        }
+    }
+
+    pub(super) fn forget(&mut self, slot: Slot) {
+        self.0.remove(&slot);
+    }
+
+    pub(super) fn cancel(&self, slot: Slot) {
+        if let Some((cancel, _)) = self.0.get(&slot) {
+            cancel.cancel();
+        }
+    }
+
+    /// Cancels all preparations and waits until they have removed their temporary files.
+    pub(super) fn finish(&mut self) {
+        self.0.values().for_each(|(cancel, _)| cancel.cancel());
+        for (_, thread) in std::mem::take(&mut self.0).into_values() {
+            let _joined = thread.join();
+        }
+    }
+
+    /// Calls `work` with `pids` and the child processes of the preparations, which meanwhile
+    /// neither start nor reap any.
+    pub(super) fn with_helpers(&self, mut pids: Vec<u32>, work: impl FnOnce(&[u32])) {
+        let guards: Vec<_> = self.0.values().map(|(cancel, _)| cancel.helper()).collect();
+        pids.extend(guards.iter().filter_map(|guard| **guard));
+        work(&pids);
+    }
+}
+
+/// Fills the new directory of a process. The error is for the framework.
+fn prepare(plan: &ProcessPlan, cancel: &Cancel) -> Result<Prepared, String> {
+    let mut user = User::resolve(plan.user.as_deref())?;
+    let mut image = None;
+    if let Some(container) = &plan.container {
+        let image = image.insert(image::acquire(&container.image, cancel)?);
+        // An image can lower the privileges of a task, but never raise them.
+        if let Some(own) = &image.defaults.user
+            && user == User::Agent
+            && container.takes_image_user
+        {
+            user = User::with_ids(own.uid, own.gid, own.groups.clone())?;
+        }
+    }
+    user.add_groups(plan.volumes.iter().filter_map(|volume| volume.group));
+    let directory = &plan.directory;
+    let restrict = || {
+        set_access(directory, user.owner(), PRIVATE).map_err(|error: io::Error| {
+            format!("cannot change the owner of {}: {error}", directory.display())
+        })
+    };
+    restrict()?;
+    for name in ["stdout", "stderr"] {
+        logs::open(directory, name, &user).map_err(|error| error.to_string())?;
+    }
+    let fetched = plan.files.iter().try_for_each(|file| fetch(file, directory, &user, cancel));
+    // An archive's entry for "." changes the mode of the directory.
+    restrict()?;
+    fetched?;
+    Ok(Prepared { user, image })
+}
