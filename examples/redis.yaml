@@ -1,5 +1,6 @@
-# Redis from its image, on loopback. The agent needs runc; see docs/images.md.
+# Redis from its image, on loopback. The agent needs root, runc, skopeo and umoci.
 #
+#   holdfast dev --detach --agent-flag isolation=auto
 #   holdfast service apply -f examples/redis.yaml --wait
 #   holdfast task exec -it redis-0 -- sh -c 'redis-cli -p $PORT_MAIN'
 name: redis

@@ -53,6 +53,7 @@ use self::commands::recover;
 use self::commands::reservation;
 use self::commands::role;
 use self::commands::server;
+use self::commands::service;
 use self::commands::snapshot;
 use self::commands::status;
 use self::commands::task;
@@ -108,6 +109,11 @@ enum Command {
     /// Diagnose problems with masters, disks, clocks and agents, and suggest fixes
     #[command(after_help = "Example: holdfast doctor")]
     Doctor,
+    /// Run stateful services from a definition file
+    Service {
+        #[command(subcommand)]
+        command: service::Command,
+    },
     /// List, create, renew and delete reservations
     Reservation {
         #[command(subcommand)]
@@ -297,6 +303,7 @@ pub(crate) async fn run(argv: &[String]) -> Result<(), Failure> {
         Command::Status(watch) => status::run(&mut client, output, &watch).await,
         Command::Top(top) => top::run(&mut client, &top).await,
         Command::Doctor => doctor::run(&mut client, output).await,
+        Command::Service { command } => service::run(&mut client, output, command).await,
         Command::Reservation { command } => {
             reservation::run(&mut client, output, principal, command).await
         }

@@ -30,7 +30,7 @@ impl Key {
 pub(crate) struct MutatingCall<'a> {
     /// Path and query.
     pub(crate) path: String,
-    /// The body.
+    /// The body. A string is sent as it is, and anything else as JSON.
     pub(crate) body: &'a Value,
     /// How long the master may delay its response.
     pub(crate) wait: Duration,

@@ -238,8 +238,17 @@ impl Client {
 
     /// POSTs a mutating call. If the masters' key table is full, a generated key is dropped.
     pub(crate) async fn execute(&mut self, call: &MutatingCall<'_>) -> Result<Accepted, Failure> {
+        self.execute_as(Method::POST, call).await
+    }
+
+    /// Like [`Self::execute`], with any method.
+    pub(crate) async fn execute_as(
+        &mut self,
+        method: Method,
+        call: &MutatingCall<'_>,
+    ) -> Result<Accepted, Failure> {
         let mut request = Request {
-            method: Method::POST,
+            method,
             path: &call.path,
             body: Some(call.body),
             timeout: ATTEMPT_TIMEOUT + call.wait,
@@ -345,9 +354,11 @@ impl Client {
         probe_timeout: Option<Duration>,
     ) -> Attempt {
         let mut builder = self.request(request.method.clone(), url).timeout(request.timeout);
-        if let Some(body) = request.body {
-            builder = builder.json(body);
-        }
+        builder = match request.body {
+            Some(Value::String(text)) => builder.body(text.clone()),
+            Some(body) => builder.json(body),
+            None => builder,
+        };
         if let Some(key) = request.key {
             builder = builder.header(IDEMPOTENCY_KEY, key);
         }

@@ -23,6 +23,7 @@ pub(super) mod reservation;
 pub(super) mod role;
 pub(super) mod run;
 pub(super) mod server;
+pub(super) mod service;
 pub(super) mod snapshot;
 pub(super) mod status;
 pub(super) mod task;

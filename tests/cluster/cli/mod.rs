@@ -21,4 +21,4 @@ mod rules;
 mod startup;
 pub(crate) mod tasks;
 mod terminal;
-mod tour;
+pub(crate) mod tour;

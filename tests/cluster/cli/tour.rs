@@ -44,13 +44,13 @@ const END_MARKER: &str = "--- the command has ended";
 
 /// A command on the page and its expected output.
 #[derive(Debug, PartialEq, Eq)]
-struct Step {
-    command: String,
-    expected: String,
+pub(crate) struct Step {
+    pub(crate) command: String,
+    pub(crate) expected: String,
 }
 
 /// Extracts the commands of a page. A command continues on the next line while a quote is open.
-fn steps(page: &str) -> Vec<Step> {
+pub(crate) fn steps(page: &str) -> Vec<Step> {
     let mut steps: Vec<Step> = Vec::new();
     let blocks = page.split("```").skip(1).step_by(2);
     // The first line names the language.
@@ -127,7 +127,7 @@ impl Comparison {
 }
 
 /// A shell that keeps its variables from one command to the next.
-struct Shell {
+pub(crate) struct Shell {
     process: Child,
     input: ChildStdin,
     output: BufReader<ChildStdout>,
@@ -135,7 +135,7 @@ struct Shell {
 
 impl Shell {
     /// Starts a shell in `folder`, with the built binary on its `PATH` as `holdfast`.
-    fn start(folder: &Path, port: u16) -> Self {
+    pub(crate) fn start(folder: &Path, port: u16) -> Self {
         let programs = folder.join("bin");
         fs::create_dir(&programs).unwrap();
         symlink(env!("CARGO_BIN_EXE_holdfast"), programs.join("holdfast")).unwrap();
@@ -158,7 +158,7 @@ impl Shell {
     }
 
     /// Runs a command and returns its output.
-    fn run(&mut self, command: &str) -> String {
+    pub(crate) fn run(&mut self, command: &str) -> String {
         writeln!(self.input, "{command}\nprintf '\\n%s\\n' '{END_MARKER}'").unwrap();
         let mut actual = String::new();
         while !actual.ends_with(&format!("\n{END_MARKER}\n")) {
@@ -168,7 +168,7 @@ impl Shell {
         actual.replace(END_MARKER, "")
     }
 
-    fn end(self) {
+    pub(crate) fn end(self) {
         let Self { mut process, input, .. } = self;
         drop(input);
         assert!(process.wait().unwrap().success());

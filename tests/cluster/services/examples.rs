@@ -1,1 +1,80 @@
-//! Tests: the files in `examples/`.
+//! Runs each file of `examples/` as it is: writes through the service's own client, restarts the
+//! service, and reads the data back. `readme.rs` runs `counter.yaml`.
+
+use std::path::Path;
+
+use super::cli::{run, stdout};
+use crate::containers::registry::Registry;
+use crate::support::harness::DevCluster;
+
+/// Returns whether all of these paths exist, and skips the test if not.
+fn is_installed(paths: &[&str]) -> bool {
+    let missing = paths.iter().find(|path| !Path::new(path).exists());
+    missing.inspect(|path| test_support::skip(format!("needs {path}"))).is_none()
+}
+
+/// Starts a cluster whose agents have ports of their own, outside the ephemeral range.
+fn cluster(agents: u16, flags: &[&str]) -> DevCluster {
+    let port = crate::support::harness::free_port();
+    let resources =
+        format!("--agent-resources=cpus:4;mem:4096;disk:8192;ports:[{port}-{}]", port + 19);
+    DevCluster::start_with(1, agents, &[&[resources.as_str()], flags].concat())
+}
+
+/// Applies an example, runs `write` in its first instance, and restarts all instances. Then `read`
+/// must print `kept` in the instance `reader`.
+fn check(dev: &DevCluster, name: &str, write: &str, (reader, read): (usize, &str)) {
+    let file = format!("{}/examples/{name}.yaml", env!("CARGO_MANIFEST_DIR"));
+    let exec = |index: usize, script: &str| {
+        stdout(run(dev, &["task", "exec", &format!("{name}-{index}"), "--", "sh", "-c", script]))
+    };
+    stdout(run(dev, &["service", "apply", "-f", &file, "--wait", "--timeout=2m"]));
+    exec(0, write);
+    stdout(run(dev, &["service", "restart", name, "--wait", "--timeout=2m"]));
+    assert_eq!(exec(reader, read).trim(), "kept");
+    dev.assert_no_errors();
+}
+
+#[test]
+fn postgres_keeps_its_rows() {
+    if is_installed(&["/usr/lib/postgresql", "/usr/bin/psql"]) {
+        let write = "psql -p $PORT_MAIN -c \"CREATE TABLE t AS SELECT 'kept' AS v\"";
+        let read = "psql -p $PORT_MAIN -Atc 'SELECT v FROM t'";
+        check(&cluster(1, &[]), "postgres", write, (0, read));
+    }
+}
+
+#[test]
+fn mariadb_keeps_its_rows() {
+    if is_installed(&["/usr/sbin/mariadbd"]) {
+        let sql =
+            |sql: &str| format!("mariadb -h 127.0.0.1 -P $PORT_MAIN -u app app -Ne \"{sql}\"");
+        let write = sql("CREATE TABLE t AS SELECT 'kept' AS v");
+        check(&cluster(1, &[]), "mariadb", &write, (0, &sql("SELECT v FROM t")));
+    }
+}
+
+#[test]
+fn redis_from_an_image_keeps_its_keys() {
+    if !rustix::process::geteuid().is_root() {
+        return test_support::skip("needs root");
+    }
+    let Some(registry) = Registry::start() else { return };
+    registry.push_redis("redis:7");
+    let dev = cluster(1, &[&format!("--agent-flag={}", registry.flag())]);
+    check(
+        &dev,
+        "redis",
+        "redis-cli -p $PORT_MAIN set k kept",
+        (0, "redis-cli -p $PORT_MAIN get k"),
+    );
+}
+
+#[test]
+fn etcd_members_find_each_other_and_keep_their_keys() {
+    if is_installed(&["/usr/bin/etcd", "/usr/bin/etcdctl"]) {
+        let etcdctl = "ETCDCTL_API=3 etcdctl --endpoints 127.0.0.1:$PORT_CLIENT";
+        let read = format!("{etcdctl} get k --print-value-only");
+        check(&cluster(2, &[]), "etcd", &format!("{etcdctl} put k kept"), (2, &read));
+    }
+}

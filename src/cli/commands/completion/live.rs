@@ -27,19 +27,23 @@ enum Noun {
     Agent,
     Context,
     Framework,
+    Instance,
     Operation,
     Reservation,
     Role,
     Server,
+    Service,
     Volume,
 }
 
 /// Completable arguments as (command, argument, kind). An empty command matches all.
-const COMPLETABLE: [(&str, &str, Noun); 15] = [
+const COMPLETABLE: [(&str, &str, Noun); 17] = [
     ("", "agent", Noun::Agent),
     ("", "context", Noun::Context),
     ("", "framework", Noun::Framework),
+    ("", "instance", Noun::Instance),
     ("", "role", Noun::Role),
+    ("", "service", Noun::Service),
     ("context", "name", Noun::Context),
     ("operation", "id", Noun::Operation),
     ("reservation delete", "id", Noun::Reservation),
@@ -142,12 +146,17 @@ async fn fetch(noun: Noun, client: &mut Client) -> Result<Vec<Entry>, Failure> {
         Noun::Reservation => ("/api/v1/reservations", None),
         Noun::Role => ("/roles", Some("roles")),
         Noun::Server => ("/api/v1/servers", None),
+        Noun::Instance | Noun::Service => ("/api/v1/services", Some("services")),
         Noun::Volume => ("/api/v1/volumes", None),
         Noun::Context => return Ok(Vec::new()),
     };
     let response = client.get(&format!("{path}{QUERY}")).await?;
     let list = list.map_or(&response, |key| &response[key]);
-    Ok(list.as_array().into_iter().flatten().map(|entry| describe(noun, entry)).collect())
+    let mut list: Vec<&Value> = list.as_array().into_iter().flatten().collect();
+    if noun == Noun::Instance {
+        list = list.iter().filter_map(|it| it["instances"].as_array()).flatten().collect();
+    }
+    Ok(list.into_iter().map(|entry| describe(noun, entry)).collect())
 }
 
 fn describe(noun: Noun, entry: &Value) -> Entry {
@@ -170,6 +179,7 @@ fn describe(noun: Noun, entry: &Value) -> Entry {
         }
         Noun::Role | Noun::Context => (vec![name], String::new()),
         Noun::Server => (vec![id], format!("{role} {}", text(&entry["advertise"]))),
+        Noun::Instance | Noun::Service => (vec![name], text(&entry["state"])),
         Noun::Volume => (vec![id], location(&role, entry)),
     }
 }

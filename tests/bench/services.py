@@ -1,0 +1,123 @@
+#!/usr/bin/env python3
+"""Measures services on fresh local clusters with default flags: the time from `service apply` to
+a running instance, from `kill -9` of an instance to its next start, and to place many instances
+on emulated agents."""
+
+import argparse
+import contextlib
+import json
+import os
+import signal
+import statistics
+import subprocess
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+TIMEOUT_SECONDS = 600
+
+
+class Cluster:
+    """A local cluster of three masters."""
+
+    def __init__(self, flags: argparse.Namespace, folder: str) -> None:
+        self.program, self.folder = flags.holdfast, folder
+        self.masters = ",".join(f"127.0.0.1:{flags.port + index}" for index in range(3))
+
+    def run(self, *words: str, text: str = "") -> Any:
+        command = [self.program, "--master", self.masters, "-o", "json", *words]
+        return json.loads(subprocess.check_output(command, input=text, text=True))
+
+    def apply(self, name: str, instances: int, command: str) -> None:
+        definition = {
+            "name": name,
+            "role": "bench",
+            "instances": instances,
+            "command": command,
+            "resources": {"cpus": 0.1, "mem": "32MiB"},
+            "ports": ["main"],
+            "volumes": [{"name": "data", "size": "64MiB"}],
+        }
+        self.run("service", "apply", "-f", "-", text=json.dumps(definition))
+
+    def running(self, name: str) -> set[str]:
+        """The ids of a service's running tasks."""
+        instances = self.run("service", "inspect", name)["instances"]
+        return {instance["task_id"] for instance in instances if instance["state"] == "running"}
+
+
+@contextlib.contextmanager
+def local_cluster(flags: argparse.Namespace, agents: int) -> Iterator[Cluster]:
+    with tempfile.TemporaryDirectory() as folder:
+        start = ["dev", "--detach", f"--agents={agents}", f"--port={flags.port}", "--dir", folder]
+        subprocess.run([flags.holdfast, *start], check=True, stdout=subprocess.DEVNULL)
+        try:
+            yield Cluster(flags, folder)
+        finally:
+            subprocess.run([flags.holdfast, "dev", "stop", "--dir", folder], check=True)
+
+
+def wait_until(condition: Callable[[], object], pause: float = 0.02) -> None:
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while not condition():
+        if time.monotonic() > deadline:
+            raise SystemExit(f"gave up after {TIMEOUT_SECONDS} s")
+        time.sleep(pause)
+
+
+def start_and_restart(cluster: Cluster, name: str) -> tuple[float, float]:
+    """Seconds to start a new service, and to start it again after a kill. Each ends when the
+    command has begun and the leader shows its task as running."""
+    file = Path(cluster.folder, f"{name}.pids")
+    file.touch()
+    begin = time.monotonic()
+    cluster.apply(name, 1, f"echo $$ >> {file}; exec sleep 3600")
+    wait_until(lambda: file.read_text() and cluster.running(name))
+    start = time.monotonic() - begin
+
+    first = cluster.running(name)
+    begin = time.monotonic()
+    os.kill(int(file.read_text()), signal.SIGKILL)
+    wait_until(lambda: len(file.read_text().split()) == 2 and cluster.running(name) - first)
+    restart = time.monotonic() - begin
+    cluster.run("service", "delete", name, "--delete-volumes", "--wait")
+    return start, restart
+
+
+def placement(cluster: Cluster, agents: int, instances: int) -> float:
+    """Seconds until all instances of a new service run on emulated agents."""
+    swarm = ["bench", "agents", f"--count={agents}", f"--idle={TIMEOUT_SECONDS}"]
+    command = [cluster.program, *swarm, "--dir", cluster.folder]
+    with subprocess.Popen(command, stdout=subprocess.DEVNULL) as emulator:
+        try:
+            wait_until(lambda: len(cluster.run("agent", "list")) == agents, pause=0.25)
+            begin = time.monotonic()
+            cluster.apply("many", instances, "exec sleep 3600")
+            wait_until(lambda: len(cluster.running("many")) == instances, pause=0.25)
+            return time.monotonic() - begin
+        finally:
+            emulator.terminate()
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--holdfast", default="target/release/holdfast", help="the binary")
+    parser.add_argument("--port", type=int, default=15050, help="first port of the clusters")
+    parser.add_argument("--rounds", type=int, default=10, help="services to start and kill")
+    parser.add_argument("--agents", type=int, default=100, help="emulated agents")
+    parser.add_argument("--instances", type=int, default=1000, help="instances to place on them")
+    flags = parser.parse_args()
+
+    with local_cluster(flags, agents=2) as cluster:
+        rounds = [start_and_restart(cluster, f"bench{number}") for number in range(flags.rounds)]
+    for label, times in zip(["apply to running", "kill to running"], zip(*rounds)):
+        print(f"{label}: median {statistics.median(times):.2f} s, worst {max(times):.2f} s")
+    with local_cluster(flags, agents=0) as cluster:
+        seconds = placement(cluster, flags.agents, flags.instances)
+    print(f"{flags.instances} instances on {flags.agents} emulated agents: {seconds:.2f} s")
+
+
+if __name__ == "__main__":
+    main()
