@@ -9,6 +9,7 @@
 //! - [`history`]: recent events for subscribers
 //! - [`machine`]: adapts the state to the `raft` crate
 //! - [`leader`]: sessions, offers, proposals and reads
+//! - [`services`]: the scheduler of services and the format of their files (pure)
 //! - [`api`]: HTTP, gRPC and ZooKeeper endpoints
 //! - [`config`]: flags and their validation
 //! - [`offline`]: backup, recovery and dumps of a stopped master
@@ -26,6 +27,7 @@ pub mod leader;
 pub mod machine;
 pub mod offline;
 mod process;
+pub mod services;
 pub mod state;
 
 pub mod api;
@@ -148,6 +150,7 @@ async fn serve(mut config: Config) -> Result<(), RunError> {
     background.spawn(acl_sync::watch_acls(handle.clone(), config.authorizer.clone()));
     background.spawn(handle.clone().run_membership_worker());
     let service = service(&handle, &config);
+    background.spawn(service.schedule_services());
     if config.audit_bytes > 0 {
         background.spawn(service.flush_audit_buffer());
     }

@@ -10,13 +10,19 @@ use super::{Source, assert_none, root, sources};
 /// Each folder with its modules, lowest layer first. A module may import only those before it, and
 /// items defined in the folder's root file.
 const LAYERS: [(&str, &str); 10] = [
-    ("master/src", "state allocator history machine leader config metrics api process offline"),
+    (
+        "master/src",
+        "state allocator history machine leader services config metrics api process offline",
+    ),
     (
         "master/src/api",
-        "dns request render app write scheduler unversioned extension operator grpc zk server",
+        "dns request render app write scheduler unversioned extension services operator grpc zk server",
     ),
     ("master/src/leader", "constraints types core runtime handle"),
-    ("master/src/state", "command agents operations frameworks reservations cluster queries codec"),
+    (
+        "master/src/state",
+        "command agents operations frameworks reservations cluster services queries codec",
+    ),
     (
         "raft/src",
         "machine config error status adapter log snapshot apply network membership health \

@@ -1,11 +1,14 @@
 //! The state that all request handlers share, with helpers to authenticate a caller and to read
 //! from the leader.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use http::header::AUTHORIZATION;
+use parking_lot::Mutex;
 use resources::types::id::{Principal, Term};
+use tokio::sync::Notify;
 
 use super::render::feed::Feed;
 use super::render::offers::Offers;
@@ -18,6 +21,8 @@ use crate::auth::{Realm, Viewer};
 use crate::config::Config;
 use crate::leader::{Consistency, Handle, ReadFailure, View};
 use crate::metrics::Counters;
+use crate::services::memory::Memory;
+use crate::services::status::ServiceCounts;
 
 /// The state shared by all request handlers.
 pub(crate) struct App {
@@ -26,8 +31,19 @@ pub(crate) struct App {
     pub(super) leader_watch: LeaderWatch,
     pub(super) counters: Counters,
     pub(super) feed: Feed,
+    pub(super) services: ServiceReports,
     pub(super) audit_buffer: Arc<AuditBuffer>,
     pub(super) started: Instant,
+}
+
+/// The link between the scheduler of services and the request handlers.
+#[derive(Default)]
+pub(super) struct ServiceReports {
+    /// The scheduler's memory of each service after its last pass.
+    pub(super) memories: Mutex<BTreeMap<String, Arc<Memory>>>,
+    pub(super) counts: Mutex<ServiceCounts>,
+    /// Wakes the scheduler after a request.
+    pub(super) changed: Notify,
 }
 
 impl App {
@@ -43,6 +59,7 @@ impl App {
             handle,
             config,
             counters: Counters::default(),
+            services: ServiceReports::default(),
             audit_buffer: Arc::default(),
             started: Instant::now(),
         }

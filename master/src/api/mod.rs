@@ -8,6 +8,7 @@
 //! - `scheduler/`: the Mesos v1 scheduler API
 //! - `unversioned/`: `/state`, `/slaves`, `/reserve` and the other unversioned endpoints
 //! - `extension/`: endpoints that Mesos does not have
+//! - `services/`: the endpoints of services, and the driver of their scheduler
 //! - `grpc/`: agent sessions and the operator stream
 //! - `zk/`: leader detection over the ZooKeeper protocol
 //!
@@ -30,6 +31,7 @@ mod render;
 mod request;
 mod scheduler;
 mod server;
+mod services;
 mod unversioned;
 mod write;
 pub(crate) mod zk;
@@ -137,6 +139,12 @@ async fn dispatch_leader(
     match route {
         Route::Operator => operator::call(app, request).await,
         Route::Scheduler => scheduler::call(app, request).await,
+        Route::Services(_) if !request.is_read() => dispatch_write(app, route, request).await,
+        Route::Services(target) => {
+            admit_read(app, request, request.consistency()?).await?;
+            check_method(route, request)?;
+            services::read::call(app, request, target).await
+        }
         Route::Servers => {
             admit_read(app, request, request.consistency()?).await?;
             check_method(route, request)?;
@@ -260,6 +268,7 @@ async fn dispatch_write(
         Route::AgentPrincipal(id) => agent_commands::set_principal(app, request, id).await,
         Route::Purges => purges::start(app, request).await,
         Route::CancelPurge(id) => purges::cancel(app, request, id).await,
+        Route::Services(target) => services::write::call(app, request, target).await,
         Route::Quota => quota::write(app, request).await,
         Route::Weights => weights::write(app, request).await,
         Route::Acls => acls::write(app, request).await,

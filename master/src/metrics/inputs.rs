@@ -9,6 +9,7 @@ use resources::types::id::LogIndex;
 
 use super::StateTotals;
 use crate::leader::{Counts, MeasuredVolume};
+use crate::services::status::ServiceCounts;
 
 /// The resource names that have metrics.
 pub(super) const RESOURCE_NAMES: [&str; 4] = ["cpus", "gpus", "mem", "disk"];
@@ -27,6 +28,8 @@ pub(crate) struct MetricInputs {
     pub(crate) raft: RaftStats,
     /// Counters of this process's activity as leader.
     pub(crate) counts: Counts,
+    /// Services and instances by state. Empty on a follower.
+    pub(crate) services: ServiceCounts,
     /// State totals. Empty on a follower, apart from the alarm count.
     pub(crate) state: StateTotals,
     /// The fullest volumes. Empty on a follower.

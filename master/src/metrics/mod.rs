@@ -7,6 +7,7 @@
 //! - `agents.rs`, `frameworks.rs`, `operations.rs`: metrics of agents, frameworks and operations
 //! - `amounts.rs`, `roles.rs`, `quota.rs`: resources for the cluster, per role and per quota
 //! - `volumes.rs`: the usage of volumes
+//! - `services.rs`: services and their instances
 
 mod agents;
 mod amounts;
@@ -18,6 +19,7 @@ mod operations;
 mod process;
 mod quota;
 mod roles;
+mod services;
 mod totals;
 mod volumes;
 
@@ -82,6 +84,7 @@ pub(crate) fn samples(inputs: &MetricInputs, counters: &Counters) -> Vec<Sample>
     samples.extend(roles::samples(inputs));
     samples.extend(frameworks::samples(inputs));
     samples.extend(quota::samples(inputs));
+    samples.extend(services::samples(&inputs.services));
     samples.extend(operations::samples(inputs));
     samples.extend(volumes::samples(inputs));
     samples.extend(counters.samples());

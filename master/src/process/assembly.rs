@@ -54,7 +54,9 @@ impl Master {
         let node = start_node(&config, world.clone()).await?;
         let handle = Handle::start(node.clone(), leader_config(&config, world.wall));
         tokio::spawn(handle.clone().run_membership_worker());
-        Ok(Self { node, service: service(&handle, &Arc::new(config)) })
+        let service = service(&handle, &Arc::new(config));
+        tokio::spawn(service.schedule_services());
+        Ok(Self { node, service })
     }
 
     /// Returns the Raft node.

@@ -13,6 +13,7 @@
 //! - `reservations/`: volume safeguards, the role guard, leases and purges
 //! - `frameworks/`: subscriptions, ACCEPT and tasks
 //! - `cluster/`: quota, weights, maintenance, ACLs and membership changes
+//! - `services/`: definitions of services
 //! - `codec/`: snapshot encoding
 #![deny(
     clippy::disallowed_types,
@@ -30,6 +31,7 @@ pub mod frameworks;
 pub mod operations;
 mod queries;
 pub mod reservations;
+pub mod services;
 #[cfg(test)]
 pub(crate) mod tests;
 
@@ -72,9 +74,10 @@ pub use self::operations::transactions::{TransactionId, TransactionRecord, Trans
 pub use self::operations::{OperationRecord, OperationState};
 use self::reservations::owner_guard::GuardedRoles;
 use self::reservations::ownership::purges::{Purge, PurgeId};
+use self::services::Service;
 
 /// The highest feature level that this build supports.
-pub const LEVEL: u32 = level::HARDENING;
+pub const LEVEL: u32 = level::SERVICES;
 
 /// The log position and time at which a command is applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -130,6 +133,7 @@ pub struct State {
     weights: PersistentMap<Role, Weight>,
     maintenance: Arc<Maintenance>,
     acls: Option<SharedStr>,
+    services: PersistentMap<String, Arc<Service>>,
     guarded_roles: GuardedRoles,
     purges: PersistentMap<PurgeId, Purge>,
     member_operations: PersistentMap<ChangeId, MemberOperation>,
@@ -201,6 +205,7 @@ impl Default for State {
             weights: PersistentMap::default(),
             maintenance: Arc::default(),
             acls: None,
+            services: PersistentMap::default(),
             guarded_roles: GuardedRoles::default(),
             purges: PersistentMap::default(),
             member_operations: PersistentMap::default(),
@@ -323,6 +328,7 @@ impl State {
                 Ok(self.disconnect(now, frameworks, *grace))
             }
             CommandKind::RemoveFramework { framework_id, expected } => {
+                self.check_no_service(framework_id)?;
                 Ok(self.remove_framework(now, framework_id, *expected))
             }
             CommandKind::Accept { name, accept } => self.apply_accept(now, name, accept),
@@ -339,6 +345,9 @@ impl State {
                 Ok(self.acknowledge_operation(framework_id, framework_operation_id, *uuid))
             }
             CommandKind::SetRule(rule) => self.set_rule(now, rule),
+            CommandKind::Service(change) => {
+                self.change_service(now, command.principal.as_ref(), change)
+            }
             CommandKind::MarkAway { agents } => Ok(self.mark_away(now, agents)),
             CommandKind::MarkPresent { agent_id, epoch } => Ok(self.mark_present(agent_id, *epoch)),
             CommandKind::MarkUnreachable { agent_id, expected } => {

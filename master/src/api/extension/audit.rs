@@ -169,6 +169,7 @@ fn entries_of(recorded: &AppliedBatch) -> Vec<Entry> {
             (_, Outcome::Amended(AuditDiff { before, after })) => {
                 vec![Entry { before: before.clone(), after: after.clone(), ..entry() }]
             }
+            (_, Outcome::Service(it)) => vec![Entry { after: it.differences.clone(), ..entry() }],
             (CommandKind::EmptyTrash { .. }, Outcome::Accepted { .. }) => vec![entry()],
             (kind, _) => kind.is_request().then(entry).into_iter().collect(),
         }

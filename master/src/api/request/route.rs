@@ -40,6 +40,7 @@ pub(crate) enum Route {
     Legacy(LegacyCall),
     Teardown,
     KillTask,
+    Services(ServiceRoute),
     Server,
     Servers,
     Members(MemberCall),
@@ -66,6 +67,29 @@ pub(crate) enum Route {
     Permission,
     Audit,
     AuditVerify,
+}
+
+/// The endpoints of services. The text is a service's name.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum ServiceRoute {
+    All,
+    One(String),
+    Scale(String),
+    Restart(String),
+    Replace(String),
+}
+
+impl ServiceRoute {
+    fn resolve(segments: &[&str]) -> Option<Self> {
+        Some(match *segments {
+            [] => Self::All,
+            [name] => Self::One(name.to_owned()),
+            [name, "scale"] => Self::Scale(name.to_owned()),
+            [name, "restart"] => Self::Restart(name.to_owned()),
+            [name, "replace"] => Self::Replace(name.to_owned()),
+            _ => return None,
+        })
+    }
 }
 
 /// The unversioned mutating endpoints.
@@ -176,6 +200,9 @@ pub(crate) fn resolve(path: &str) -> Option<Route> {
     }
     match segments.as_slice() {
         ["api", "v1", "agents", id] => return Some(Route::Agent((*id).to_owned())),
+        ["api", "v1", "services", rest @ ..] => {
+            return ServiceRoute::resolve(rest).map(Route::Services);
+        }
         ["api", "v1", "operations", id] => return Some(Route::Operation((*id).to_owned())),
         ["api", "v1", "transactions", id] => {
             return Some(Route::TransactionStatus((*id).to_owned()));
@@ -235,6 +262,7 @@ impl Route {
             | Self::Legacy(_)
             | Self::Teardown
             | Self::KillTask
+            | Self::Services(_)
             | Self::Logging
             | Self::Transaction
             | Self::Members(_)
@@ -279,6 +307,7 @@ impl Route {
             | Self::Legacy(_)
             | Self::Teardown
             | Self::KillTask
+            | Self::Services(_)
             | Self::Servers
             | Self::Members(_)
             | Self::Snapshot
@@ -360,6 +389,9 @@ impl Route {
             | Self::Members(_) => &[Method::POST],
             Self::MaintenanceSchedule | Self::Purges => &[Method::GET, Method::HEAD, Method::POST],
             Self::Quota => &[Method::GET, Method::HEAD, Method::POST, Method::DELETE],
+            Self::Services(ServiceRoute::All) => &[Method::GET, Method::HEAD, Method::POST],
+            Self::Services(ServiceRoute::One(_)) => &[Method::GET, Method::HEAD, Method::DELETE],
+            Self::Services(_) => &[Method::POST],
             Self::Weights => &[Method::GET, Method::HEAD, Method::PUT],
             Self::Acls => &[Method::GET, Method::HEAD, Method::PUT, Method::POST],
             // Mesos accepts every method here.

@@ -38,10 +38,20 @@ pub(super) async fn to_request(
     framework_id: &FrameworkId,
     accept: call::Accept,
 ) -> Result<SchedulerRequest, ApiError> {
-    let offer_ids = parts::offer_ids(&accept.offer_ids);
-    let refuse = parts::refuse_duration(accept.filters.as_ref());
     // A stale read suffices: the leader applies every write before it responds.
     let state = app.view(request, Consistency::Stale).await?.state;
+    Ok(validate_accept(app, state, framework_id, accept).await?)
+}
+
+/// Validates and authorizes each operation of an ACCEPT, as the framework's principal.
+pub(crate) async fn validate_accept(
+    app: &App,
+    state: Arc<StateSnapshot>,
+    framework_id: &FrameworkId,
+    accept: call::Accept,
+) -> Result<SchedulerRequest, InvalidWire> {
+    let offer_ids = parts::offer_ids(&accept.offer_ids);
+    let refuse = parts::refuse_duration(accept.filters.as_ref());
     // The leader rejects an unknown framework regardless of the operations.
     let Some(framework) = state.framework(framework_id) else {
         return Ok(SchedulerRequest::Accept { offer_ids, steps: Vec::new(), refuse });

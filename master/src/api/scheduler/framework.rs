@@ -15,20 +15,20 @@ use crate::leader::constraints::offer_constraints;
 use crate::state::command::Subscription;
 
 /// The fields common to SUBSCRIBE and UPDATE_FRAMEWORK.
-pub(super) struct FrameworkDescription {
-    pub(super) info: v1::FrameworkInfo,
-    pub(super) suppressed_roles: Vec<String>,
-    pub(super) offer_constraints: Option<OfferConstraints>,
+pub(crate) struct FrameworkDescription {
+    pub(crate) info: v1::FrameworkInfo,
+    pub(crate) suppressed_roles: Vec<String>,
+    pub(crate) offer_constraints: Option<OfferConstraints>,
 }
 
 /// Whether an unset principal defaults to the authenticated one.
-pub(super) enum Defaults<'a> {
+pub(crate) enum Defaults<'a> {
     Principal(Option<&'a Principal>),
     Nothing,
 }
 
 /// Validates the description. Returns the subscription, or the message of the first violated rule.
-pub(super) fn subscription(
+pub(crate) fn subscription(
     app: &App,
     description: FrameworkDescription,
     defaults: &Defaults<'_>,
@@ -62,7 +62,7 @@ pub(super) fn subscription(
 }
 
 /// Checks that the framework may subscribe to its roles.
-pub(super) fn authorize(
+pub(crate) fn authorize(
     app: &App,
     subscription: &Subscription,
 ) -> Result<(), crate::auth::Forbidden> {

@@ -7,13 +7,13 @@
 //! - `subscribe.rs`, `encode/`: the event stream
 //! - `calls.rs`, `accept.rs`: all other calls
 
-mod accept;
+pub(super) mod accept;
 mod calls;
 mod decode;
 mod encode;
-mod framework;
+pub(super) mod framework;
 mod patterns;
-mod subscribe;
+pub(super) mod subscribe;
 
 use axum::body::Body;
 use axum::response::Response;

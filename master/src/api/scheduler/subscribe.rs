@@ -36,7 +36,14 @@ pub(super) async fn open(
         ));
     }
     let stream_id = fresh_stream_id();
-    let source = match subscribe_request(app, request, call, stream_id.clone()) {
+    let state = app.view(request, Consistency::Stale).await?.state;
+    let subscribing = subscribe_request(app, request, call, stream_id.clone()).and_then(|it| {
+        match it.framework_id.as_ref().and_then(|id| state.service_of(id)) {
+            Some(service) => Err(format!("The framework belongs to service '{}'", service.name())),
+            None => Ok(it),
+        }
+    });
+    let source = match subscribing {
         Ok(subscribing) => {
             let opened = app.handle.subscribe(subscribing).await;
             EventSource::Leader(opened.map_err(|refusal| to_api_error(app, request, refusal))?)
@@ -114,7 +121,7 @@ fn respond(source: EventSource, stream_id: &StreamId, encoder: Encoder) -> Respo
 }
 
 /// Returns a random version 4 UUID as a stream id.
-fn fresh_stream_id() -> StreamId {
+pub(crate) fn fresh_stream_id() -> StreamId {
     let mut bytes = ((u128::from(random()) << 64) | u128::from(random())).to_be_bytes();
     bytes[6] = (bytes[6] & 0x0f) | 0x40;
     bytes[8] = (bytes[8] & 0x3f) | 0x80;

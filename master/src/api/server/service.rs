@@ -43,6 +43,11 @@ impl Service {
         audit_buffer::flush_periodically(self.app.audit_buffer(), self.app.handle.clone())
     }
 
+    /// Returns the task that schedules services while this master leads.
+    pub(crate) fn schedule_services(&self) -> impl Future<Output = ()> + Send + use<> {
+        crate::api::services::driver::run(Arc::clone(&self.app))
+    }
+
     /// Handles a request from the client at `source`.
     pub(crate) async fn handle(
         mut self,

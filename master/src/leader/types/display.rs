@@ -207,6 +207,7 @@ fn response_line(f: &mut fmt::Formatter<'_>, response: &Response) -> fmt::Result
         | Response::Subscribed { .. }
         | Response::AcceptApplied { .. }
         | Response::Reclaimed(_)
+        | Response::Service(_)
         | Response::Rejected(_) => write!(f, "{response}"),
     }
 }

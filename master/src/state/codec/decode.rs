@@ -148,6 +148,7 @@ impl Reader {
             | Row::Weight { .. }
             | Row::Maintenance(_)
             | Row::Acls(_)
+            | Row::Service(_)
             | Row::Guarded(_)
             | Row::Purge(_)
             | Row::MemberOperation(_)) => {
@@ -214,6 +215,7 @@ impl Reader {
                 self.state.maintenance = Arc::new(*maintenance);
             }
             Row::Acls(text) => self.state.acls = Some(text),
+            Row::Service(it) => self.state.services.insert_mut(it.name().to_owned(), it.into()),
             Row::Guarded(role) => self.state.guarded_roles.insert(role),
             Row::Purge(purge) => self.state.purges.insert_mut(purge.id, *purge),
             Row::MemberOperation(it) => self.state.member_operations.insert_mut(it.id, *it),

@@ -135,6 +135,7 @@ impl FrameworkReader {
             | Row::Forgotten { .. }
             | Row::Maintenance(_)
             | Row::Acls(_)
+            | Row::Service(_)
             | Row::Alarm(_)
             | Row::Guarded(_)
             | Row::Ownership(_)

@@ -20,6 +20,7 @@
 //! the same for each retained removed framework, oldest first, with its number
 //! Tombstone (id, number)*, by id
 //! Quota*, Weight*, by role; Maintenance and Acls if set; Guarded*, by role
+//! Service*, by name
 //! Purge*, MemberOperation*, by id
 //! per gone agent, oldest first:  Gone · GoneHeld (resource, count)*
 //! Forgotten (work directory, id, last order)*, by work directory
@@ -63,6 +64,7 @@ use super::operations::idempotency::KeyEntry;
 use super::operations::transactions::TransactionRecord;
 use super::reservations::ownership::purges::Purge;
 use super::reservations::safeguards::{Safeguard, VolumeName};
+use super::services::Service;
 use super::{Alarm, LEVEL, LeaderRecord, State, StateSnapshot};
 
 pub use self::decode::from_chunks;
@@ -171,6 +173,7 @@ enum Row {
     },
     Maintenance(Box<Maintenance>),
     Acls(SharedStr),
+    Service(Box<Service>),
     Forgotten {
         checkpoint_id: CheckpointId,
         forgotten: ForgottenAgent,
@@ -352,6 +355,7 @@ fn rows(state: &State) -> impl Iterator<Item = Row> + '_ {
         .chain(maintenance)
         .chain(state.acls.clone().map(Row::Acls))
         .chain(state.guarded_roles.iter().cloned().map(Row::Guarded))
+        .chain(state.services().map(|service| Row::Service(Box::new(service.clone()))))
         .chain(state.purges().map(|purge| Row::Purge(Box::new(purge.clone()))))
         .chain(state.member_operations().map(|it| Row::MemberOperation(Box::new(it.clone()))))
         .chain(state.gone_agents().flat_map(gone_rows))

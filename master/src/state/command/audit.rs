@@ -99,6 +99,7 @@ impl CommandKind {
     #[must_use]
     pub const fn is_request(&self) -> bool {
         match self {
+            Self::Service(command) => command.is_request(),
             Self::RegisterAgent(_)
             | Self::Operate { .. }
             | Self::Safeguard { .. }

@@ -2,6 +2,7 @@
 //! log, so fields may only be added, with `#[serde(default)]`, and serialized names never change.
 //!
 //! - `accept.rs`: the body of an ACCEPT command
+//! - `service/`: commands on services
 //! - `response.rs`, `rejection/`: replicated results
 //! - `effect.rs`, `notice.rs`: messages and events that the leader sends afterwards
 //! - `audit.rs`, `audit_diff.rs`: data for the audit log
@@ -18,6 +19,7 @@ pub mod limits;
 pub mod notice;
 pub mod rejection;
 mod response;
+pub mod service;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -45,6 +47,7 @@ pub use self::effect::{Change, Effect};
 pub use self::notice::{FeedbackState, Notice, OperationStatus};
 pub use self::rejection::{RegistrationRefusal, Rejection};
 pub use self::response::{Response, SyncStatus};
+use self::service::ServiceCommand;
 use super::agents::presence::Away;
 use super::agents::reconcile::{Choice, DiskState};
 use super::cluster::members::{ChangeId, Outcome};
@@ -292,6 +295,8 @@ pub enum CommandKind {
     },
     /// Change a cluster-wide setting.
     SetRule(Box<Rule>),
+    /// Create, change or delete a service.
+    Service(Box<ServiceCommand>),
     /// Mark agents as away after a ping timeout. Agents that are already absent are skipped.
     #[serde(rename = "Depart")]
     MarkAway {
@@ -405,6 +410,7 @@ impl CommandKind {
     pub fn required_level(&self) -> u32 {
         match self {
             Self::SetRule(rule) => rule.required_level(),
+            Self::Service(_) => level::SERVICES,
             Self::RecordRequests { requests, .. }
                 if requests.iter().any(|it| it.outcome == EdgeOutcome::Started) =>
             {

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::audit_diff::AuditDiff;
 use super::rejection::{Rejection, list};
+use super::service::ServiceOutcome;
 use crate::state::cluster::members::ChangeId;
 use crate::state::operations::transactions::TransactionId;
 use crate::state::reservations::ownership::ReclaimOrder;
@@ -82,6 +83,8 @@ pub enum Response {
     /// The orders that leases and purges issued. The command does not name them, so the audit log
     /// reads them from here.
     Reclaimed(Vec<ReclaimOrder>),
+    /// A request on a service succeeded.
+    Service(Box<ServiceOutcome>),
     /// The command was rejected.
     Rejected(Rejection),
 }
@@ -108,6 +111,7 @@ impl fmt::Display for Response {
                 write!(f, "judged, unused {}, made {}", list(unused), list(produced))
             }
             Self::Reclaimed(orders) => write!(f, "reclaimed by {} orders", orders.len()),
+            Self::Service(outcome) => outcome.fmt(f),
             Self::RuleSet => f.write_str("ruled"),
             Self::Amended(AuditDiff { before, after }) => {
                 write!(f, "ruled {after:?} for {before:?}")

@@ -248,6 +248,7 @@ impl KeyTable {
             Response::Accepted { .. }
             | Response::Transacted { .. }
             | Response::RuleSet
+            | Response::Service(_)
             | Response::PurgeStarted { .. }
             | Response::MemberChangeAccepted { .. }
             | Response::Done => true,
@@ -345,6 +346,7 @@ fn body_digest(command: &Command) -> [u8; 32] {
             digest(&("operate", versions, [(agent_id, operation)].as_slice()))
         }
         CommandKind::SetRule(rule) => digest(&("rule", rule)),
+        CommandKind::Service(it) => digest(&("service", &it.name, &it.action)),
         CommandKind::Transact { transaction_id: _, members } => {
             let operations: Vec<_> = members.iter().map(|m| (&m.agent_id, &m.operation)).collect();
             digest(&("transact", versions, operations.as_slice()))

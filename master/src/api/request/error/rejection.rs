@@ -6,6 +6,7 @@ use resources::operation::Operation;
 use crate::auth::Viewer;
 use crate::state::TaskName;
 use crate::state::command::rejection::{QuotaRefusal, Rejection, list};
+use crate::state::command::service::ServiceRefusal;
 use crate::state::operations::name;
 
 /// A rejection with the context needed to report it.
@@ -54,6 +55,13 @@ impl RejectionError {
             | Rejection::Activation { .. }
             | Rejection::Maintenance { .. }
             | Rejection::TransactionSize { .. } => StatusCode::BAD_REQUEST,
+            Rejection::Service { refusal, .. } => match refusal {
+                ServiceRefusal::Unknown | ServiceRefusal::UnknownInstance(_) => {
+                    StatusCode::NOT_FOUND
+                }
+                ServiceRefusal::Invalid(_) => StatusCode::BAD_REQUEST,
+                _ => StatusCode::CONFLICT,
+            },
             Rejection::Quota { refusal, .. } => match refusal {
                 QuotaRefusal::Overcommitted { by_old_call: true, .. } => StatusCode::CONFLICT,
                 QuotaRefusal::Invalid { .. }
@@ -148,6 +156,7 @@ impl RejectionError {
             Rejection::Framework { refusal, .. } => refusal.to_string(),
             other @ (Rejection::VolumesGuarded { .. }
             | Rejection::SharesRemain { .. }
+            | Rejection::Service { .. }
             | Rejection::Quota { .. }
             | Rejection::Activation { .. }
             | Rejection::Reconcile { .. }

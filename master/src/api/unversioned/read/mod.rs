@@ -93,6 +93,7 @@ pub(crate) async fn samples(app: &App) -> Vec<Sample> {
         is_leader: matches!(app.leader_watch.leader_location(), LeaderLocation::Local(_)),
         raft: RaftStats::from_status(&status),
         counts: app.handle.counts(),
+        services: app.services.counts.lock().clone(),
         ..MetricInputs::default()
     };
     // A stale read does not block. If it fails, the other metrics are still reported.

@@ -126,6 +126,7 @@ impl Core {
             }
             Response::Done
             | Response::RuleSet
+            | Response::Service(_)
             | Response::Amended(_)
             | Response::Reclaimed(_)
             | Response::PurgeStarted { .. }

@@ -356,6 +356,7 @@ pub(crate) fn answer(request_id: RequestId, response: &Response) -> Action {
         Response::Rejected(rejection) => Err(SchedulerError::Invalid(rejection.to_string())),
         Response::Done
         | Response::RuleSet
+        | Response::Service(_)
         | Response::Amended(_)
         | Response::Reclaimed(_)
         | Response::PurgeStarted { .. }

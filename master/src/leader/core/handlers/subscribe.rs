@@ -87,6 +87,7 @@ impl Core {
             Response::Rejected(_)
             | Response::Done
             | Response::RuleSet
+            | Response::Service(_)
             | Response::Amended(_)
             | Response::Reclaimed(_)
             | Response::PurgeStarted { .. }

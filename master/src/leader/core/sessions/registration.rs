@@ -143,6 +143,7 @@ impl Sessions {
             }
             Response::Done
             | Response::RuleSet
+            | Response::Service(_)
             | Response::Amended(_)
             | Response::Reclaimed(_)
             | Response::PurgeStarted { .. }

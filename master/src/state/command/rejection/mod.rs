@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::limits::{PENDING_ORDERS_MAX, TRANSACTION_OPERATIONS_MAX};
+use super::service::ServiceRefusal;
 use crate::state::agents::reconcile::ReconcileRefusal;
 use crate::state::frameworks::tasks::TaskName;
 use crate::state::operations::idempotency::{IdempotencyKey, KeyQuota};
@@ -262,6 +263,14 @@ pub enum Rejection {
         /// The detailed reason.
         refusal: QuotaRefusal,
     },
+    /// A command on a service was rejected.
+    #[error("service '{name}' {refusal}")]
+    Service {
+        /// The service's name.
+        name: String,
+        /// The detailed reason.
+        refusal: ServiceRefusal,
+    },
     /// The agent cannot be reactivated or drained.
     #[error("agent {agent_id} {refusal}")]
     Activation {
@@ -309,6 +318,7 @@ impl Rejection {
             | Self::VersionMismatch { .. }
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
+            | Self::Service { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }
             | Self::ClusterFormed { .. }
@@ -343,6 +353,7 @@ impl Rejection {
             | Self::Invalid { .. }
             | Self::Overloaded { .. }
             | Self::KeyReused { .. }
+            | Self::Service { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }

@@ -52,6 +52,7 @@ impl Rejection {
             | Self::VersionMismatch { .. }
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
+            | Self::Service { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }
@@ -86,6 +87,7 @@ impl Rejection {
             | Self::Maintenance { .. }
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
+            | Self::Service { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }
@@ -124,6 +126,7 @@ impl Rejection {
             | Self::VersionMismatch { .. }
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
+            | Self::Service { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }
@@ -157,6 +160,7 @@ impl Rejection {
             | Self::VersionMismatch { .. }
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
+            | Self::Service { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }
@@ -193,6 +197,7 @@ impl Rejection {
             | Self::VersionMismatch { .. }
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
+            | Self::Service { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }
@@ -228,6 +233,7 @@ impl Rejection {
             | Self::VersionMismatch { .. }
             | Self::DuplicateOperation { .. }
             | Self::KeyReused { .. }
+            | Self::Service { .. }
             | Self::KeyTableFull { .. }
             | Self::TooLarge { .. }
             | Self::TransactionSize { .. }

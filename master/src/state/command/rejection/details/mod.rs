@@ -26,6 +26,7 @@ impl Rejection {
                 format!("{} on agent {agent_id}", names(volumes).join(", "))
             }
             Self::Framework { framework_id, .. } => format!("framework {framework_id}"),
+            Self::Service { name, .. } => format!("service {name}"),
             Self::Quota { role, .. } => format!("quota of role {role}"),
             Self::Maintenance { refusal } => refusal.object(),
             Self::SharesRemain { agent_id, volume, .. } => {
@@ -67,6 +68,7 @@ impl Rejection {
             Self::VolumesGuarded { guard, .. } => vec![format!("a volume that is not {guard}")],
             Self::Framework { refusal, .. } => vec![refusal.wanted().to_owned()],
             Self::Quota { refusal, .. } => vec![refusal.wanted()],
+            Self::Service { refusal, .. } => vec![refusal.wanted().to_owned()],
             Self::Activation { refusal, .. } => vec![refusal.wanted().to_owned()],
             Self::Reconcile { .. } => vec!["one choice for each object that differs".to_owned()],
             Self::Maintenance { refusal } => vec![refusal.wanted()],
@@ -121,6 +123,7 @@ impl Rejection {
             Self::Activation { refusal, .. } => vec![format!("an agent that {refusal}")],
             Self::Reconcile { refusal, .. } => vec![refusal.to_string()],
             Self::UnknownAgent { .. }
+            | Self::Service { .. }
             | Self::Framework { .. }
             | Self::Maintenance { .. }
             | Self::Invalid { .. }
@@ -143,6 +146,7 @@ impl Rejection {
             Self::VolumesInUse { tasks, .. } => tasks.iter().map(task_label).collect(),
             Self::VolumesGuarded { volumes, .. } => names(volumes),
             Self::Framework { framework_id, .. } => vec![format!("framework {framework_id}")],
+            Self::Service { name, .. } => vec![format!("service {name}")],
             Self::Quota { role, .. } => vec![format!("role {role}")],
             Self::Maintenance { refusal } => vec![refusal.object()],
             Self::SharesRemain { volume, .. } => vec![name(volume)],
@@ -206,6 +210,7 @@ impl Rejection {
             }
             Self::Framework { refusal, .. } => refusal.hint(),
             Self::Quota { refusal, .. } => refusal.hint(),
+            Self::Service { refusal, .. } => refusal.hint(),
             Self::Activation { refusal, .. } => refusal.hint(),
             Self::Reconcile { refusal, .. } => refusal.hint(),
             Self::Maintenance { refusal } => refusal.hint(),

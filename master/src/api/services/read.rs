@@ -1,0 +1,79 @@
+//! `GET /api/v1/services` and `GET /api/v1/services/{name}`.
+
+use axum::response::Response;
+use resources::types::id::AgentId;
+use resources::types::truncate;
+use serde::Serialize;
+
+use crate::api::app::App;
+use crate::api::render::respond;
+use crate::api::request::error::ApiError;
+use crate::api::request::route::ServiceRoute;
+use crate::api::request::{ApiRequest, staleness};
+use crate::auth::{Action, Viewer};
+use crate::leader::View;
+use crate::services::instance::Context;
+use crate::services::status::{ServiceStatus, agents_to_explain, status};
+use crate::state::services::holdings::Holdings;
+use crate::state::services::{Lifecycle, Service};
+
+#[derive(Serialize)]
+struct Listing {
+    services: Vec<ServiceStatus>,
+}
+
+pub(crate) async fn call(
+    app: &App,
+    request: &ApiRequest,
+    route: &ServiceRoute,
+) -> Result<Response, ApiError> {
+    let consistency = request.consistency()?;
+    let (view, viewer) = (app.view(request, consistency).await?, app.viewer(request));
+    let mut response = if let ServiceRoute::One(name) = route {
+        let service = view.state.service(name).filter(|it| is_visible(&viewer, it));
+        let text = || format!("Service '{}' does not exist", truncate::text(name));
+        let service = service.ok_or_else(|| ApiError::NotFound(text()))?;
+        let holdings = Holdings::of(&view.state, name);
+        respond::json(request, &describe(app, &view, &holdings, service).await)?
+    } else {
+        let (mut holdings, mut services) = (Holdings::default(), Vec::new());
+        let visible: Vec<&Service> =
+            view.state.services().filter(|it| is_visible(&viewer, it)).collect();
+        if !visible.is_empty() {
+            holdings.refresh(&view.state);
+        }
+        for service in visible {
+            services.push(describe(app, &view, &holdings, service).await);
+        }
+        respond::json(request, &Listing { services })?
+    };
+    staleness::add_headers(&app.handle, consistency, view.applied, &mut response);
+    Ok(response)
+}
+
+/// A definition has the command and environment of its tasks, so it is as visible as they are.
+fn is_visible(viewer: &Viewer<'_>, service: &Service) -> bool {
+    let definition = &service.definition;
+    service.lifecycle != Lifecycle::Deleted
+        && viewer.can_view_role(definition.role.as_str())
+        && viewer.may(Action::ViewTask, Some(definition.acl_user()))
+}
+
+async fn describe(app: &App, view: &View, holdings: &Holdings, service: &Service) -> ServiceStatus {
+    let memory = app.services.memories.lock().get(service.name()).cloned().unwrap_or_default();
+    // Only the leader has sessions. A stale read on a follower shows what the log says.
+    let is_leader = matches!(view.leadership, crate::leader::Leadership::Leading { .. });
+    let is_connected = |id: &AgentId| {
+        let is_present = || view.state.agent(id).is_some_and(|it| it.presence.is_present());
+        if is_leader { view.is_connected(id) } else { is_present() }
+    };
+    let (state, now) = (&*view.state, view.now);
+    let context = Context { state, holdings, service, is_connected: &is_connected, now };
+    let agents = agents_to_explain(&context, &memory);
+    // A new leader that is still rebuilding its allocator has no findings yet.
+    let findings = match agents.as_slice() {
+        [] => Vec::new(),
+        agents => app.handle.explain(&service.framework_id, agents).await.unwrap_or_default(),
+    };
+    status(&context, &memory, &findings)
+}

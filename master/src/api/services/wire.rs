@@ -1,0 +1,189 @@
+//! Builds the Mesos messages of a service's framework. They pass the same validation as those of
+//! any other framework.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use proto::convert;
+use proto::mesos::v1;
+use proto::mesos::v1::framework_info::{Capability, capability};
+use proto::mesos::v1::offer::operation;
+use proto::mesos::v1::scheduler::call;
+use proto::mesos::v1::volume::source;
+use resources::format::wire::Format;
+
+use crate::services::offers::{Acceptance, Launch};
+use crate::state::services::definition::{Health, Probe};
+use crate::state::services::{FAILOVER_TIMEOUT, Service, framework_name};
+
+const STOP_GRACE_MS: u64 = 30_000;
+const HEALTH_INTERVAL_MS: u64 = 1_000;
+const HEALTH_TIMEOUT_MS: u64 = 5_000;
+const HEALTH_GRACE_MS: u64 = 60_000;
+const HEALTH_FAILURES: u32 = 10;
+/// The delay before the first check, so that a quick server is healthy within one interval.
+const HEALTH_DELAY_MS: u64 = 200;
+
+pub(super) fn framework_info(service: &Service) -> v1::FrameworkInfo {
+    let roles: Vec<String> = service.active_roles().iter().map(ToString::to_string).collect();
+    let mut capabilities = vec![
+        capability::Type::MultiRole,
+        capability::Type::PartitionAware,
+        capability::Type::ReservationRefinement,
+        capability::Type::TaskKillingState,
+    ];
+    let earlier = service.rollout.iter().flat_map(|rollout| rollout.definitions.values());
+    if earlier.chain([&service.definition]).any(|it| it.resources.contains_key("gpus")) {
+        capabilities.push(capability::Type::GpuResources);
+    }
+    // An offer of nothing but disk lets a volume grow.
+    let no_minimum = v1::OfferFilters { min_allocatable_resources: Some(Default::default()) };
+    v1::FrameworkInfo {
+        name: framework_name(service.name()),
+        principal: service.principal.as_ref().map(ToString::to_string),
+        failover_timeout: Some(FAILOVER_TIMEOUT.as_secs_f64()),
+        checkpoint: Some(true),
+        capabilities: capabilities
+            .iter()
+            .map(|it| Capability { r#type: Some((*it).into()) })
+            .collect(),
+        offer_filters: roles.iter().map(|role| (role.clone(), no_minimum.clone())).collect(),
+        roles,
+        ..v1::FrameworkInfo::default()
+    }
+}
+
+pub(super) fn accept(call: &Acceptance) -> call::Accept {
+    let operations = call.operations.iter();
+    let mut operations: Vec<v1::offer::Operation> =
+        operations.map(|it| convert::operation::to_wire(it, None, Format::Post)).collect();
+    let task_infos = call.launches.iter().map(|launch| task_info(call, launch)).collect();
+    operations.push(v1::offer::Operation {
+        r#type: Some(operation::Type::Launch.into()),
+        launch: Some(operation::Launch { task_infos }),
+        ..Default::default()
+    });
+    call::Accept {
+        offer_ids: call.offer_ids.iter().map(|id| v1::OfferId { value: id.to_string() }).collect(),
+        operations,
+        filters: Some(v1::Filters { refuse_seconds: Some(0.0) }),
+    }
+}
+
+fn task_info(call: &Acceptance, launch: &Launch) -> v1::TaskInfo {
+    let definition = &launch.definition;
+    let resources = launch.resources.iter().map(|resource| {
+        convert::resource::to_wire(&resource.clone().allocated_to(&call.role), Format::Post)
+    });
+    let uris = definition.uris.iter().map(|uri| v1::command_info::Uri {
+        value: uri.value.clone(),
+        executable: Some(uri.executable),
+        extract: Some(uri.extract),
+        cache: Some(uri.cache),
+        output_file: uri.output_file.clone(),
+    });
+    let ports = launch.ports.iter().map(|(name, number)| v1::Port {
+        number: port_number(*number),
+        name: Some(name.clone()),
+        ..v1::Port::default()
+    });
+    let grace = definition.stop_grace_ms.unwrap_or(STOP_GRACE_MS).saturating_mul(1_000_000);
+    let grace = v1::DurationInfo { nanoseconds: i64::try_from(grace).unwrap_or(i64::MAX) };
+    v1::TaskInfo {
+        name: definition.instance_name(launch.index),
+        task_id: v1::TaskId { value: launch.task_id.to_string() },
+        agent_id: v1::AgentId { value: call.agent_id.to_string() },
+        resources: resources.collect(),
+        command: Some(v1::CommandInfo {
+            uris: uris.collect(),
+            // An agent that is not root runs every task as its own user.
+            user: (definition.user.is_some() || definition.image.is_none())
+                .then(|| definition.acl_user().to_owned()),
+            ..command(definition.command.as_ref(), &launch.environment)
+        }),
+        container: container(launch),
+        health_check: definition.health.as_ref().map(|health| health_check(health, launch)),
+        kill_policy: Some(v1::KillPolicy { grace_period: Some(grace) }),
+        discovery: Some(v1::DiscoveryInfo {
+            visibility: v1::discovery_info::Visibility::Cluster.into(),
+            name: Some(definition.name.clone()),
+            ports: Some(v1::Ports { ports: ports.collect() }),
+            ..v1::DiscoveryInfo::default()
+        }),
+        ..v1::TaskInfo::default()
+    }
+}
+
+fn port_number(port: u64) -> u32 {
+    u32::try_from(port).unwrap_or(u32::MAX)
+}
+
+fn command(script: Option<&String>, environment: &BTreeMap<String, String>) -> v1::CommandInfo {
+    let variables = environment.iter().map(|(name, value)| v1::environment::Variable {
+        name: name.clone(),
+        value: Some(value.clone()),
+        ..Default::default()
+    });
+    v1::CommandInfo {
+        value: script.cloned(),
+        shell: Some(script.is_some()),
+        environment: Some(v1::Environment { variables: variables.collect() }),
+        ..v1::CommandInfo::default()
+    }
+}
+
+fn container(launch: &Launch) -> Option<v1::ContainerInfo> {
+    let image = launch.definition.image.as_ref().map(|name| v1::Image {
+        r#type: v1::image::Type::Docker.into(),
+        docker: Some(v1::image::Docker { name: name.clone(), ..Default::default() }),
+        ..v1::Image::default()
+    });
+    let volumes = launch.mounts.iter().map(|(name, path)| v1::Volume {
+        container_path: path.clone(),
+        mode: v1::volume::Mode::Rw.into(),
+        source: Some(v1::volume::Source {
+            r#type: Some(source::Type::SandboxPath.into()),
+            sandbox_path: Some(source::SandboxPath {
+                r#type: Some(source::sandbox_path::Type::Self_.into()),
+                path: name.clone(),
+            }),
+            ..Default::default()
+        }),
+        ..v1::Volume::default()
+    });
+    (image.is_some() || !launch.mounts.is_empty()).then(|| v1::ContainerInfo {
+        r#type: v1::container_info::Type::Mesos.into(),
+        mesos: image.map(|image| v1::container_info::MesosInfo { image: Some(image.into()) }),
+        volumes: volumes.collect(),
+        ..v1::ContainerInfo::default()
+    })
+}
+
+fn health_check(health: &Health, launch: &Launch) -> v1::HealthCheck {
+    let seconds = |ms: u64| Some(Duration::from_millis(ms).as_secs_f64());
+    let port = |name: &String| port_number(launch.ports.get(name).copied().unwrap_or_default());
+    let mut check = v1::HealthCheck {
+        delay_seconds: seconds(HEALTH_DELAY_MS),
+        interval_seconds: seconds(health.interval_ms.unwrap_or(HEALTH_INTERVAL_MS)),
+        timeout_seconds: seconds(health.timeout_ms.unwrap_or(HEALTH_TIMEOUT_MS)),
+        grace_period_seconds: seconds(health.grace_ms.unwrap_or(HEALTH_GRACE_MS)),
+        consecutive_failures: Some(health.failures.unwrap_or(HEALTH_FAILURES)),
+        ..v1::HealthCheck::default()
+    };
+    let kind = match &health.probe {
+        Probe::Tcp { port: name } => {
+            check.tcp = Some(v1::health_check::TcpCheckInfo { port: port(name), protocol: None });
+            v1::health_check::Type::Tcp
+        }
+        Probe::Http { port: name, path } => {
+            let (port, path) = (port(name), Some(path.clone()));
+            check.http = Some(v1::health_check::HttpCheckInfo { port, path, ..Default::default() });
+            v1::health_check::Type::Http
+        }
+        Probe::Command(script) => {
+            check.command = Some(command(Some(script), &launch.environment));
+            v1::health_check::Type::Command
+        }
+    };
+    v1::HealthCheck { r#type: Some(kind.into()), ..check }
+}

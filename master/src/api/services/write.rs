@@ -1,0 +1,234 @@
+//! The mutating endpoints of services: apply, scale, restart, replace and delete. The caller needs
+//! `manage_services` for the role, and the permissions for what the scheduler will do for it.
+
+use axum::response::Response;
+use resources::operation::Operation;
+use resources::resource::Resource;
+use resources::resource::value::Value;
+use resources::types::id::Principal;
+use resources::types::role::Role;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::api::app::App;
+use crate::api::render::respond;
+use crate::api::request::ApiRequest;
+use crate::api::request::error::{ApiError, RejectionError};
+use crate::api::request::options::{Options, RunMode};
+use crate::api::request::route::ServiceRoute;
+use crate::api::write::{admin, rules};
+use crate::auth::Action;
+use crate::leader::{Consistency, View};
+use crate::services::file;
+use crate::state::command::rejection::Rejection;
+use crate::state::command::service::{
+    ServiceAction, ServiceCommand, ServiceOutcome, ServiceRefusal,
+};
+use crate::state::command::{CommandKind, level};
+use crate::state::services::definition::{Definition, check_name};
+use crate::state::services::holdings::{Holdings, Owner, Part, Site};
+use crate::state::{self, Moment, State};
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Scale {
+    instances: u32,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Target {
+    instance: Option<String>,
+}
+
+#[derive(Serialize)]
+struct Answer<'a> {
+    name: &'a str,
+    #[serde(flatten)]
+    outcome: &'a ServiceOutcome,
+    dry_run: bool,
+}
+
+pub(crate) async fn call(
+    app: &App,
+    request: &mut ApiRequest,
+    route: &ServiceRoute,
+) -> Result<Response, ApiError> {
+    let options = Options::for_cluster(request)?;
+    let body = request.bytes().await?;
+    let (name, action) = parse(request, route, &body)?;
+    app.check_level(level::SERVICES)?;
+    let view = app.view(request, Consistency::Linearizable).await?;
+    let authorized_role = view.state.service(&name).map(|it| it.definition.role.clone());
+    let command = ServiceCommand { name: name.clone(), authorized_role, action };
+    let kind = CommandKind::Service(Box::new(command.clone()));
+    request.set_command(&kind);
+    authorize(app, request.principal.as_ref(), &view.state, &command)?;
+    let refuse = |rejection| {
+        ApiError::Rejected(Box::new(RejectionError::new(rejection, &app.viewer(request))))
+    };
+    check_stopped(&view, &command)
+        .map_err(|refusal| refuse(Rejection::Service { name: name.clone(), refusal }))?;
+    if app.handle.is_disk_full() && matches!(command.action, ServiceAction::Apply { .. }) {
+        return Err(ApiError::DiskFull);
+    }
+    let dry_run = options.run_mode == RunMode::DryRun;
+    let response = if dry_run {
+        let now = Moment { index: view.applied, clock: view.now, wall: view.now };
+        let command = request.caller(None).command(Default::default(), kind);
+        State::clone(&view.state).apply(now, &command).0
+    } else {
+        admin::execute_cluster(app, request, options, kind).await?
+    };
+    app.services.changed.notify_one();
+    match response {
+        state::Response::Service(outcome) => {
+            respond::json(request, &Answer { name: &name, outcome: &outcome, dry_run })
+        }
+        state::Response::Rejected(rejection) => Err(refuse(rejection)),
+        other => Err(ApiError::Internal(format!("not a response on a service: {other}"))),
+    }
+}
+
+fn parse(
+    request: &ApiRequest,
+    route: &ServiceRoute,
+    body: &[u8],
+) -> Result<(String, ServiceAction), ApiError> {
+    let instance = || {
+        let instance = json::<Target>(body)?.instance;
+        // The limit of a service's name leaves no room for the index.
+        let name = instance.as_deref().map(|it| it.rsplit_once('-').unwrap_or((it, "")));
+        match name {
+            Some((name, index)) if check_name(name).is_err() || index.parse::<u32>().is_err() => {
+                Err(ApiError::bad_request("Expecting 'instance' to be a name such as 'cache-0'"))
+            }
+            Some(_) | None => Ok(instance),
+        }
+    };
+    let (name, action) = match route {
+        ServiceRoute::All => {
+            let text = std::str::from_utf8(body)
+                .map_err(|_| ApiError::bad_request("The definition is not UTF-8"))?;
+            let definition =
+                file::parse(text).map_err(|it| ApiError::bad_request(it.to_string()))?;
+            let (name, definition) = (definition.name.clone(), Box::new(definition));
+            let allows_data_loss = flag(request, "allow_data_loss")?;
+            return Ok((name, ServiceAction::Apply { definition, allows_data_loss }));
+        }
+        ServiceRoute::One(name) => {
+            (name, ServiceAction::Delete { deletes_volumes: flag(request, "delete_volumes")? })
+        }
+        ServiceRoute::Scale(name) => {
+            (name, ServiceAction::Scale { instances: json::<Scale>(body)?.instances })
+        }
+        ServiceRoute::Restart(name) => (name, ServiceAction::Restart { instance: instance()? }),
+        ServiceRoute::Replace(name) => {
+            let absent = || ApiError::bad_request("Expecting 'instance' to be present");
+            let instance = instance()?.ok_or_else(absent)?;
+            (name, ServiceAction::Replace { instance, is_forced: flag(request, "force")? })
+        }
+    };
+    check_name(name).map_err(|rule| ApiError::NotFound(format!("No such service: {rule}")))?;
+    Ok((name.clone(), action))
+}
+
+fn json<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
+    let body: &[u8] = if body.is_empty() { b"{}" } else { body };
+    serde_json::from_slice(body).map_err(|error| {
+        ApiError::bad_request(format!(
+            "Malformed body: {}",
+            resources::types::truncate::text(&error.to_string())
+        ))
+    })
+}
+
+fn flag(request: &ApiRequest, name: &str) -> Result<bool, ApiError> {
+    match request.query()?.get(name).map(String::as_str) {
+        None | Some("false") => Ok(false),
+        Some("true") => Ok(true),
+        Some(_) => {
+            Err(ApiError::bad_request(format!("Expecting '{name}' to be 'true' or 'false'")))
+        }
+    }
+}
+
+fn authorize(
+    app: &App,
+    principal: Option<&Principal>,
+    state: &State,
+    command: &ServiceCommand,
+) -> Result<(), ApiError> {
+    let authorizer = &app.config.authorizer;
+    let may_manage = |role: &Role| authorizer.role(principal, Action::ManageService, role.as_str());
+    command.authorized_role.iter().try_for_each(may_manage)?;
+    match &command.action {
+        ServiceAction::Apply { definition, .. } => {
+            may_manage(&definition.role)?;
+            authorize_definition(app, principal, definition)?;
+        }
+        // The scheduler stops the instances as the caller.
+        ServiceAction::Delete { .. } => {
+            authorizer.framework(principal, &command.authorized_role.iter().cloned().collect())?;
+        }
+        _ => {}
+    }
+    if authorizer.has_no_acls() {
+        return Ok(());
+    }
+    // A request that the state refuses puts nothing at risk, and `apply` gives the reason.
+    for at_risk in state.volumes_at_risk(principal, command).unwrap_or_default() {
+        let agent = state.agent_by_checkpoint(&at_risk.checkpoint_id);
+        let volume = agent.and_then(|it| it.total.find_volume(&at_risk.role, &at_risk.volume_id));
+        let destroy = Operation::Destroy { volumes: volume.into_iter().cloned().collect() };
+        authorizer.operation(principal, &destroy, |volume| Some(volume.creator().cloned()))?;
+    }
+    Ok(())
+}
+
+/// Refuses at once what every ACCEPT for this definition would be refused for.
+fn authorize_definition(
+    app: &App,
+    principal: Option<&Principal>,
+    definition: &Definition,
+) -> Result<(), ApiError> {
+    let (authorizer, role) = (&app.config.authorizer, &definition.role);
+    rules::check_allowed(app, [role])?;
+    authorizer.framework(principal, &[role.clone()].into())?;
+    let user = definition.acl_user();
+    if !app.config.allows_root && user == "root" {
+        return Err(ApiError::Forbidden(
+            "tasks may not run as root with --root-submissions=false; set 'user'".to_owned(),
+        ));
+    }
+    authorizer.task(principal, user)?;
+    let owner = Owner { service: &definition.name, index: 0, part: Part::Amounts };
+    let resources = definition.resources.iter().map(|(name, amount)| {
+        let resource = Resource::plain(name.as_str(), Value::Scalar(*amount));
+        resource.push_reservation(owner.reservation(role, principal))
+    });
+    let reserve = Operation::Reserve { resources: resources.collect(), source: Vec::new() };
+    authorizer.operation(principal, &reserve, |_| None)?;
+    if !definition.volumes.is_empty() {
+        authorizer.role(principal, Action::CreateVolume, role.as_str())?;
+    }
+    Ok(())
+}
+
+/// Refuses to replace an instance that may still run on a disconnected agent, unless forced.
+fn check_stopped(view: &View, command: &ServiceCommand) -> Result<(), ServiceRefusal> {
+    let ServiceAction::Replace { instance, is_forced: false } = &command.action else {
+        return Ok(());
+    };
+    let Some(service) = view.state.service(&command.name) else { return Ok(()) };
+    let Some(index) = service.index_of(instance) else { return Ok(()) };
+    let holdings = Holdings::of(&view.state, &command.name);
+    let may_run = |site: &&Site| {
+        let is_forced = service.abandonment(site).is_some_and(|it| it.is_forced);
+        !is_forced && site.is_used(&view.state) && !view.is_connected(&site.agent_id)
+    };
+    service.sites(&holdings, index).into_iter().find(may_run).map_or(Ok(()), |site| {
+        let (instance, agent) = (instance.clone(), site.agent_id.to_string());
+        Err(ServiceRefusal::MayStillRun { instance, agent })
+    })
+}

@@ -1,0 +1,299 @@
+//! Derives the condition of each instance from the state: where it belongs, whether it runs, and
+//! what it needs next.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use resources::resource::Resource;
+use resources::task::TaskState;
+use resources::types::id::AgentId;
+use resources::types::time::Timestamp;
+use serde::Serialize;
+
+use super::layout::{Layout, Tenant};
+use super::memory::{History, Memory, parse_task_id};
+use crate::state::reservations::safeguards::volume_name;
+use crate::state::services::holdings::{Holdings, Part, Site};
+use crate::state::services::{Home, Service};
+use crate::state::{Activation, Agent, AgentStatus, Framework, State, Task};
+
+/// The inputs of a pass over one service.
+#[derive(Clone, Copy)]
+pub struct Context<'a> {
+    /// The replicated state.
+    pub state: &'a State,
+    /// The sites of the service's instances in that state.
+    pub holdings: &'a Holdings,
+    /// The service.
+    pub service: &'a Service,
+    /// Returns whether an agent has a session with the leader.
+    pub is_connected: &'a (dyn Fn(&AgentId) -> bool + Sync),
+    /// Cluster time.
+    pub now: Timestamp,
+}
+
+/// The state of an instance.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Phase {
+    /// It needs an offer.
+    Pending,
+    /// Its task is launched and does not run yet.
+    Starting,
+    /// Its task runs.
+    Running,
+    /// Its task is being stopped.
+    Stopping,
+    /// It has failed repeatedly and restarts after a delay.
+    Backoff,
+    /// It waits for its agent, its previous task or its peers.
+    Waiting,
+}
+
+/// What an instance would do with an offer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Want {
+    Nothing,
+    /// Reserve resources and create volumes, but not start yet.
+    Reserve,
+    Start,
+}
+
+/// One instance that is desired or still has a task.
+pub(super) struct Instance<'a> {
+    pub(super) tenant: Tenant<'a>,
+    /// The revision that it should run.
+    pub(super) revision: u64,
+    pub(super) home: Option<&'a Site>,
+    /// The agent of its home, unless that is gone.
+    pub(super) agent: Option<&'a Agent>,
+    /// The reservations at its home, without volumes that are in the trash or discarded.
+    pub(super) held: Vec<(Part, Resource)>,
+    pub(super) layout: Layout,
+    /// Its live task, other than one on an abandoned site.
+    pub(super) task: Option<&'a Task>,
+    pub(super) is_up_to_date: bool,
+    pub(super) is_healthy: bool,
+    pub(super) history: History,
+    pub(super) phase: Phase,
+    pub(super) reason: Option<String>,
+    pub(super) want: Want,
+    /// The live tasks that must end.
+    pub(super) to_stop: Vec<&'a Task>,
+    /// Whether it gives up its home, having no volumes there and an agent that is out of service.
+    pub(super) vacates: bool,
+    /// Whether its reservations must not change.
+    pub(super) is_frozen: bool,
+}
+
+impl<'a> Context<'a> {
+    pub(super) fn framework(&self) -> Option<&'a Framework> {
+        self.state.framework(&self.service.framework_id)
+    }
+
+    /// Returns why nothing can start on an agent now, as a predicate of the agent.
+    pub(super) fn obstacle(&self, agent: &Agent) -> Option<&'static str> {
+        match agent.activation {
+            Activation::Draining(_) | Activation::Drained(_) => Some("is drained"),
+            Activation::Deactivated => Some("is deactivated"),
+            Activation::Active if !(self.is_connected)(&agent.id) => Some("is disconnected"),
+            Activation::Active if agent.status != AgentStatus::Registered => {
+                Some("disagrees with the log (see `holdfast agent reconcile`)")
+            }
+            Activation::Active => None,
+        }
+    }
+
+    /// Returns all instances by index.
+    pub(super) fn survey(&self, memory: &Memory) -> Vec<Instance<'a>> {
+        let mut tasks: BTreeMap<u32, Vec<&'a Task>> = BTreeMap::new();
+        for task in self.framework().into_iter().flat_map(|framework| framework.tasks.values()) {
+            if let Some((index, _)) = parse_task_id(self.service, &task.task_id) {
+                tasks.entry(index).or_default().push(task);
+            }
+        }
+        let indexes: BTreeSet<u32> =
+            (0..self.service.desired()).chain(tasks.keys().copied()).collect();
+        let instances = indexes.into_iter().map(|index| {
+            let history = memory.instances.get(&index).cloned().unwrap_or_default();
+            self.instance(index, tasks.get(&index).map_or(&[], Vec::as_slice), history)
+        });
+        let mut instances: Vec<Instance<'a>> = instances.collect();
+        self.wait_for_peers(&mut instances);
+        instances
+    }
+
+    fn instance(&self, index: u32, tasks: &[&'a Task], history: History) -> Instance<'a> {
+        let Self { state, holdings, service, now, .. } = *self;
+        let (revision, definition) = service.target(index);
+        let tenant = Tenant { service, definition, index };
+        let home = service.home(state, holdings, index);
+        let held = home.site().map(|site| self.held(site)).unwrap_or_default();
+        let sites = service.sites(holdings, index);
+        let is_abandoned = |task: &&Task| {
+            sites.iter().any(|it| it.agent_id == task.agent_id && service.abandonment(it).is_some())
+        };
+        let live = tasks.iter().copied().filter(|task| !task.is_ended());
+        let (to_stop, own): (Vec<&Task>, Vec<&Task>) = live.partition(is_abandoned);
+        let task = own.first().copied();
+        let is_current = |it: &Task| parse_task_id(service, &it.task_id) == Some((index, revision));
+        let is_healthy = |task: &Task| {
+            // An earlier revision may have had no check.
+            let has_check = definition.health.is_some() && is_current(task);
+            (self.is_connected)(&task.agent_id) && history.is_healthy(task, has_check, now)
+        };
+        let mut instance = Instance {
+            tenant,
+            revision,
+            home: home.site(),
+            agent: home.site().and_then(|site| state.agent(&site.agent_id)),
+            layout: tenant.layout(&held),
+            held,
+            task,
+            is_up_to_date: task.is_some_and(is_current),
+            is_healthy: task.is_some_and(is_healthy),
+            history,
+            phase: Phase::Waiting,
+            reason: None,
+            want: Want::Nothing,
+            to_stop,
+            vacates: false,
+            is_frozen: matches!(home, Home::Ambiguous(..)),
+        };
+        match (task, home) {
+            (Some(task), _) => self.assess_live(&mut instance, task),
+            (None, _) if index >= service.desired() => instance.phase = Phase::Stopping,
+            (None, Home::Ambiguous(one, other)) => {
+                instance.reason = Some(format!(
+                    "it has volumes on both {} and {}; destroy or move those of one agent",
+                    one.agent_id, other.agent_id
+                ));
+            }
+            (None, Home::None | Home::At(_)) => self.assess_stopped(&mut instance, &sites, tasks),
+        }
+        instance
+    }
+
+    fn held(&self, site: &Site) -> Vec<(Part, Resource)> {
+        let volumes = self.service.volumes(self.state, site);
+        let is_usable = |(_, it): &&(Part, Resource)| {
+            !it.is_persistent_volume() || volumes.iter().any(|(_, volume)| *volume == it)
+        };
+        site.parts.iter().filter(is_usable).cloned().collect()
+    }
+
+    fn assess_live(&self, instance: &mut Instance<'a>, task: &'a Task) {
+        let is_desired = instance.tenant.index < self.service.desired();
+        if !is_desired {
+            instance.to_stop.push(task);
+        } else if !instance.is_up_to_date && !instance.is_frozen {
+            // Reserve first, so that an update that does not fit stops nothing.
+            if instance.layout.missing.is_empty() {
+                instance.to_stop.push(task);
+            } else if self.now >= instance.history.not_before {
+                instance.want = Want::Reserve;
+            }
+        }
+        instance.phase = if !(self.is_connected)(&task.agent_id) {
+            instance.reason = Some(format!(
+                "its agent {} is disconnected, and it may still run there; bring the agent back, \
+                 or use `holdfast service replace {} --force`",
+                task.agent_id, task.name
+            ));
+            Phase::Waiting
+        } else if task.kill.is_some() || task.state == TaskState::Killing || !is_desired {
+            Phase::Stopping
+        } else if task.state == TaskState::Running {
+            Phase::Running
+        } else {
+            Phase::Starting
+        };
+    }
+
+    fn assess_stopped(&self, instance: &mut Instance<'a>, sites: &[&Site], tasks: &[&Task]) {
+        instance.reason = self.home_obstacle(instance);
+        if instance.reason.is_some() {
+            return;
+        }
+        if self.now < instance.history.not_before {
+            instance.phase = Phase::Backoff;
+            return;
+        }
+        let is_written_off = |site: &Site| {
+            let is_forced = self.service.abandonment(site).is_some_and(|it| it.is_forced);
+            is_forced && !(self.is_connected)(&site.agent_id)
+        };
+        if let Some(site) = sites.iter().find(|it| it.is_used(self.state) && !is_written_off(it)) {
+            let agent_id = &site.agent_id;
+            instance.reason = Some(format!("a task may still use its resources on {agent_id}"));
+            if !instance.layout.missing.is_empty() {
+                instance.want = Want::Reserve;
+            }
+        } else if tasks.iter().any(|it| it.is_ended() && (self.is_connected)(&it.agent_id)) {
+            // The task's final status decides the backoff.
+            instance.phase = Phase::Stopping;
+        } else {
+            (instance.phase, instance.want) = (Phase::Pending, Want::Start);
+        }
+    }
+
+    /// Returns why an instance cannot start at its home.
+    fn home_obstacle(&self, instance: &mut Instance<'a>) -> Option<String> {
+        let (site, Tenant { definition, index, .. }) = (instance.home?, instance.tenant);
+        let (agent_id, name) = (&site.agent_id, definition.instance_name(index));
+        let replace = format!("`holdfast service replace {name}` starts it anew elsewhere");
+        let Some(agent) = instance.agent else {
+            return Some(format!("its agent {agent_id} is gone, with its volumes; {replace}"));
+        };
+        let volumes = instance.layout.task.iter().filter_map(volume_name).collect::<Vec<_>>();
+        if let Some(obstacle) = self.obstacle(agent) {
+            instance.vacates = volumes.is_empty() && !agent.activation.is_active();
+            return Some(format!("its agent {agent_id} {obstacle}; {replace}"));
+        }
+        let (_, id) = volumes.iter().find(|volume| !agent.is_available(volume))?;
+        Some(format!("the directory of its volume {id} on {agent_id} is missing or was replaced"))
+    }
+
+    /// Delays the first start of a service until all instances have their addresses.
+    fn wait_for_peers(&self, instances: &mut [Instance<'a>]) {
+        let has_started = |it: &Framework| !(it.tasks.is_empty() && it.completed_tasks.is_empty());
+        if !self.service.definition.wait_for_peers || self.framework().is_some_and(has_started) {
+            return;
+        }
+        let Some(late) = instances.iter().find(|it| !it.layout.missing.is_empty()) else { return };
+        let late = late.tenant.definition.instance_name(late.tenant.index);
+        for instance in instances.iter_mut().filter(|it| it.want == Want::Start) {
+            if instance.layout.missing.is_empty() {
+                (instance.phase, instance.want) = (Phase::Waiting, Want::Nothing);
+                instance.reason = Some(format!("its peer {late} has no address yet"));
+            } else {
+                instance.want = Want::Reserve;
+            }
+        }
+    }
+
+    /// Returns the failure domains that the desired instances have.
+    pub(super) fn domains(&self, instances: &[Instance<'a>]) -> BTreeSet<String> {
+        let desired = instances.iter().filter(|it| it.tenant.index < self.service.desired());
+        desired.filter_map(|it| self.service.definition.placement.domain(it.agent?)).collect()
+    }
+
+    /// Checks that an instance without a home may be placed on an agent.
+    pub(super) fn admits(
+        &self,
+        index: u32,
+        agent: &Agent,
+        domains: &BTreeSet<String>,
+    ) -> Result<(), String> {
+        let mut abandoned = self.service.abandoned.iter();
+        if abandoned.any(|it| it.index == index && it.checkpoint_id == agent.checkpoint_id) {
+            return Err("has yet to release the replaced instance".to_owned());
+        }
+        self.service.definition.placement.check(agent, domains)
+    }
+}
+
+/// Returns the address at which other machines reach an agent's tasks.
+pub(super) fn host(agent: &Agent) -> &str {
+    let is_usable = !matches!(agent.info.host.as_str(), "" | "0.0.0.0" | "::" | "[::]");
+    if is_usable { &agent.info.host } else { &agent.info.hostname }
+}

@@ -1,0 +1,185 @@
+//! What the scheduler remembers about one service between passes: failures, backoff and timers. A
+//! new leader rebuilds it from the framework's completed tasks. Safety never depends on it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use resources::task::TaskState;
+use resources::types::id::TaskId;
+use resources::types::time::Timestamp;
+
+use crate::state::services::Service;
+use crate::state::{Framework, Task};
+
+/// An instance that has been healthy for this long has no consecutive failures any more.
+const STABLE_AFTER: Duration = Duration::from_secs(10);
+/// An instance without a health check is healthy once it has run for this long.
+const UNCHECKED_HEALTHY_AFTER: Duration = Duration::from_secs(1);
+/// The delay after the second consecutive failure. It doubles with each further one.
+const BACKOFF_MIN: Duration = Duration::from_millis(250);
+const BACKOFF_MAX: Duration = Duration::from_secs(60);
+/// ACCEPTs that one start may take without a delay: reserve, resize, launch.
+const ATTEMPTS_FREE: u32 = 3;
+
+/// The scheduler's memory of one service.
+#[derive(Debug, Clone, Default)]
+pub struct Memory {
+    /// The number of the first completed task that is not counted yet. `None` before the first
+    /// pass.
+    next_completed: Option<u64>,
+    /// Only desired instances have an entry.
+    pub(super) instances: BTreeMap<u32, History>,
+    /// The instances that wanted an offer in the last pass, and whether to start on it.
+    pub(super) demand: BTreeSet<(u32, bool)>,
+    /// When the demand last grew or was partly met.
+    pub(super) demand_since: Timestamp,
+    pub(super) revived_at: Timestamp,
+    /// Why the framework cannot subscribe.
+    pub subscribe_error: Option<String>,
+    /// Why the last release failed, and when.
+    pub release_error: Option<(String, Timestamp)>,
+    /// Failures since the driver last read this field.
+    pub new_failures: u64,
+}
+
+/// The recent past of one instance.
+#[derive(Debug, Clone, Default)]
+pub(super) struct History {
+    /// The revision that the counts refer to.
+    revision: u64,
+    pub(super) failures: u32,
+    /// ACCEPTs since the instance last had a task of that revision.
+    attempts: u32,
+    pub(super) not_before: Timestamp,
+    /// The task that is running and passes its check, and since when.
+    passing: Option<(TaskId, Timestamp)>,
+    pub(super) last_exit: Option<Arc<Task>>,
+    /// Why the master refused the last ACCEPT or launch.
+    pub(super) error: Option<String>,
+}
+
+/// Returns a task id: `<instance>.<revision>.<number>`.
+pub(super) fn task_id(instance: &str, revision: u64, number: u64) -> TaskId {
+    TaskId::parse(format!("{instance}.{revision}.{number}")).expect("names are checked and short")
+}
+
+/// Returns the index and revision in a task id.
+#[must_use]
+pub fn parse_task_id(service: &Service, task_id: &TaskId) -> Option<(u32, u64)> {
+    let mut parts = task_id.as_str().split('.');
+    Some((service.index_of(parts.next()?)?, parts.next()?.parse().ok()?))
+}
+
+/// Returns the delay after this many consecutive failures.
+fn backoff(failures: u32) -> Duration {
+    let doublings = failures.checked_sub(2).map(|doublings| doublings.min(16));
+    doublings.map_or(Duration::ZERO, |it| (BACKOFF_MIN * (1 << it)).min(BACKOFF_MAX))
+}
+
+/// Returns whether the log shows a task as running and, if it has a check, as passing it.
+pub(super) fn is_passing(task: &Task, has_check: bool) -> bool {
+    let healthy = task.status().and_then(|status| status.healthy);
+    task.state == TaskState::Running && task.kill.is_none() && healthy.unwrap_or(!has_check)
+}
+
+/// Returns whether a task ended while it failed its health check.
+pub(super) fn was_unhealthy(task: &Task) -> bool {
+    task.status().is_some_and(|status| status.healthy == Some(false))
+}
+
+impl History {
+    /// Returns whether the instance counts as healthy with this task.
+    pub(super) fn is_healthy(&self, task: &Task, has_check: bool, now: Timestamp) -> bool {
+        let has_settled = |(id, since): &(TaskId, Timestamp)| {
+            *id == task.task_id && now.since(*since) >= UNCHECKED_HEALTHY_AFTER
+        };
+        is_passing(task, has_check) && (has_check || self.passing.as_ref().is_some_and(has_settled))
+    }
+
+    fn record_exit(&mut self, task: &Arc<Task>, now: Timestamp) {
+        let ran_for = task.status().map_or(Duration::ZERO, |it| it.at.since(task.launched_at));
+        let was_stable = ran_for >= STABLE_AFTER && !was_unhealthy(task);
+        self.failures = if was_stable { 1 } else { self.failures.saturating_add(1) };
+        self.not_before = now + backoff(self.failures);
+        self.attempts = 0;
+        self.last_exit = Some(Arc::clone(task));
+    }
+
+    fn observe_task(&mut self, task: &Task, has_check: bool, since: Timestamp, now: Timestamp) {
+        if !is_passing(task, has_check) {
+            return;
+        }
+        if self.passing.as_ref().is_none_or(|(id, _)| *id != task.task_id) {
+            self.passing = Some((task.task_id.clone(), since));
+        }
+        if self.passing.as_ref().is_some_and(|(_, since)| now.since(*since) >= STABLE_AFTER) {
+            self.failures = 0;
+        }
+    }
+}
+
+impl Memory {
+    /// Takes note of the tasks that have ended or become healthy since the last pass.
+    pub fn observe(&mut self, service: &Service, framework: &Framework, now: Timestamp) {
+        self.instances.split_off(&service.desired());
+        for index in 0..service.desired() {
+            let (revision, _) = service.target(index);
+            let history = self.instances.entry(index).or_default();
+            if history.revision != revision {
+                *history =
+                    History { revision, passing: history.passing.take(), ..History::default() };
+            }
+        }
+        let is_first = self.next_completed.is_none();
+        let next = self.next_completed.unwrap_or(0);
+        for (_, task) in framework.completed_tasks.range(next..) {
+            let Some((index, revision)) = parse_task_id(service, &task.task_id) else { continue };
+            let history = self.instances.get_mut(&index).filter(|it| it.revision == revision);
+            match history {
+                Some(history) if task.kill.is_some() => history.failures = 0,
+                Some(history) => {
+                    history.record_exit(task, now);
+                    self.new_failures += u64::from(!is_first);
+                }
+                None => {}
+            }
+        }
+        self.next_completed = Some(framework.completed_tasks.last().map_or(0, |(it, _)| it + 1));
+        // A new leader trusts what is running, unless an update depends on it.
+        let since = if is_first && service.rollout.is_none() { Timestamp::default() } else { now };
+        for task in framework.tasks.values().filter(|task| !task.is_ended()) {
+            let Some((index, revision)) = parse_task_id(service, &task.task_id) else { continue };
+            let Some(history) = self.instances.get_mut(&index) else { continue };
+            if revision == history.revision {
+                (history.attempts, history.error) = (0, None);
+            }
+            history.observe_task(task, service.target(index).1.health.is_some(), since, now);
+        }
+    }
+
+    /// Counts an ACCEPT for an instance. Many without a task mean that its operations fail.
+    pub(super) fn record_attempt(&mut self, index: u32, now: Timestamp) {
+        let Some(history) = self.instances.get_mut(&index) else { return };
+        history.attempts = history.attempts.saturating_add(1);
+        history.not_before = now + backoff((history.attempts + 1).saturating_sub(ATTEMPTS_FREE));
+    }
+
+    /// Records why the master refused to reserve for an instance or to launch it.
+    pub fn record_error(&mut self, index: u32, error: &str) {
+        if let Some(history) = self.instances.get_mut(&index) {
+            history.error = Some(error.to_owned());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn backoff_starts_at_zero_and_doubles_up_to_a_minute() {
+        let delays = [0, 1, 2, 3, 4, 9, 10, u32::MAX].map(|it| backoff(it).as_millis());
+        assert_eq!(delays, [0, 0, 250, 500, 1_000, 32_000, 60_000, 60_000]);
+    }
+}

@@ -1,0 +1,31 @@
+//! The scheduler of services, as a pure core. `api/services/driver.rs` runs it on the leader, as
+//! one ordinary framework per service. See docs/services.md.
+//!
+//! Each pass derives every instance from the replicated state and returns the next steps. The core
+//! remembers only backoff and timers, so a new leader continues at any point.
+//!
+//! An instance never runs twice, by these rules:
+//!
+//! 1. A task runs on reservations that carry its instance's labels, and the state counts them as
+//!    used until the agent confirms the task's end. Silence confirms nothing.
+//! 2. An instance starts only while none of its reservations, on any agent, is used. The exceptions
+//!    are an operator's word: `agent gone`, and `service replace --force`.
+//! 3. The driver starts a pass only when the outcome of all earlier ACCEPTs is in the state. After
+//!    an unknown outcome it subscribes again, which is a later entry in the same log.
+//!
+//! - `file/`: parses and renders service files
+//! - `layout.rs`: compares an instance's reservations with its definition
+//! - `memory.rs`: failures, backoff and timers
+//! - `instance.rs`: the condition of each instance, and what it needs
+//! - `offers.rs`: places and starts instances on offers
+//! - `plan.rs`: one pass: updates, kills, releases and the demand for offers
+//! - `status.rs`: the state of a service and its instances, for users
+#![deny(clippy::disallowed_types, clippy::disallowed_methods)]
+
+pub mod file;
+pub mod instance;
+mod layout;
+pub mod memory;
+pub mod offers;
+pub mod plan;
+pub mod status;

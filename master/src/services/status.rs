@@ -1,0 +1,355 @@
+//! The state of a service and its instances as users see it, with the reason for every delay.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use resources::resource::value::Scalar;
+use resources::types::id::{AgentId, FrameworkId, Principal, TaskId, VolumeId};
+use resources::types::role::Role;
+use serde::Serialize;
+
+use super::instance::{Context, Instance, Phase, Want, host};
+use super::memory::{Memory, was_unhealthy};
+use crate::allocator::obstacle::{Evidence, Finding, Holder, Obstacle};
+use crate::state::Agent;
+use crate::state::services::Lifecycle;
+
+/// Maximum number of agents that the reason of a pending instance considers.
+pub const EXPLAINED_AGENTS_MAX: usize = 256;
+/// Maximum number of pending instances of one service that get a detailed reason.
+const EXPLAINED_INSTANCES_MAX: usize = 16;
+/// Maximum number of different causes in one reason.
+const CAUSES_MAX: usize = 4;
+
+/// The state of a service.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Condition {
+    /// All desired instances are healthy on the current revision, and no other runs.
+    Ready,
+    /// Instances are being placed, started or removed.
+    Deploying,
+    /// Instances are restarting in turn on a new revision.
+    Updating,
+    /// An update has stopped, because an instance fails on the new revision.
+    Halted,
+    /// An instance fails or waits for its agent.
+    Degraded,
+    /// The service is being deleted.
+    Deleting,
+}
+
+/// Services and instances by state, for metrics.
+#[derive(Debug, Clone, Default)]
+pub struct ServiceCounts {
+    /// The number of services in each state.
+    pub services: BTreeMap<Condition, usize>,
+    /// The number of instances in each state.
+    pub instances: BTreeMap<Phase, usize>,
+    /// The number of healthy instances.
+    pub healthy: usize,
+    /// Tasks of instances that ended without being asked to, while this process led.
+    pub failures: u64,
+}
+
+/// A service in a response.
+#[derive(Debug, Serialize)]
+pub struct ServiceStatus {
+    name: String,
+    role: Role,
+    principal: Option<Principal>,
+    revision: u64,
+    framework_id: FrameworkId,
+    state: Condition,
+    reason: Option<String>,
+    desired: u32,
+    running: usize,
+    ready: usize,
+    definition: serde_json::Value,
+    instances: Vec<InstanceStatus>,
+    kept_volumes: Vec<KeptVolume>,
+}
+
+#[derive(Debug, Serialize)]
+struct InstanceStatus {
+    name: String,
+    index: u32,
+    state: Phase,
+    healthy: bool,
+    up_to_date: bool,
+    agent_id: Option<AgentId>,
+    host: Option<String>,
+    ports: BTreeMap<String, u64>,
+    task_id: Option<TaskId>,
+    volumes: Vec<VolumeId>,
+    reason: Option<String>,
+    failures: u32,
+    last_exit: Option<Exit>,
+}
+
+/// The last task of an instance that ended without being asked to.
+#[derive(Debug, Serialize)]
+struct Exit {
+    task_id: TaskId,
+    agent_id: AgentId,
+    state: String,
+    message: String,
+}
+
+/// A volume that no desired instance uses.
+#[derive(Debug, Serialize)]
+struct KeptVolume {
+    id: VolumeId,
+    agent_id: AgentId,
+    size_mb: i64,
+}
+
+/// Returns the state of a service, and the index in `instances` of the one that is the cause.
+fn condition(context: &Context<'_>, instances: &[Instance<'_>]) -> (Condition, Option<usize>) {
+    let service = context.service;
+    let find = |test: &dyn Fn(&Instance<'_>) -> bool| instances.iter().position(test);
+    let is_ready = |it: &Instance<'_>| it.is_healthy && it.is_up_to_date;
+    let unready = find(&|it| !is_ready(it) || it.tenant.index >= service.desired());
+    if service.lifecycle != Lifecycle::Active {
+        return (Condition::Deleting, unready);
+    }
+    if service.rollout.is_some() {
+        // One exit is not yet a verdict on the revision: the task may have been killed.
+        let failing = find(&|it| {
+            let history = &it.history;
+            let was_unhealthy = history.last_exit.as_deref().is_some_and(was_unhealthy);
+            let fails = history.failures > 1 || history.failures == 1 && was_unhealthy;
+            let is_refused = history.error.is_some() && it.phase == Phase::Backoff;
+            it.revision == service.revision && !is_ready(it) && (fails || is_refused)
+        });
+        return failing.map_or((Condition::Updating, unready), |at| (Condition::Halted, Some(at)));
+    }
+    let failing = find(&|it| {
+        let is_stuck = matches!(it.phase, Phase::Waiting | Phase::Backoff);
+        !is_ready(it) && (is_stuck || it.history.failures > 0)
+    });
+    match (failing, unready) {
+        (Some(at), _) => (Condition::Degraded, Some(at)),
+        (None, Some(at)) => (Condition::Deploying, Some(at)),
+        (None, None) => (Condition::Ready, None),
+    }
+}
+
+/// Adds a service and its instances to the counts.
+pub(super) fn count(context: &Context<'_>, instances: &[Instance<'_>], counts: &mut ServiceCounts) {
+    if context.service.lifecycle != Lifecycle::Deleted {
+        *counts.services.entry(condition(context, instances).0).or_default() += 1;
+    }
+    for instance in instances {
+        *counts.instances.entry(instance.phase).or_default() += 1;
+        counts.healthy += usize::from(instance.is_healthy);
+    }
+}
+
+/// Returns the agents for which [`status`] wants the allocator's findings.
+#[must_use]
+pub fn agents_to_explain(context: &Context<'_>, memory: &Memory) -> Vec<AgentId> {
+    let instances = context.survey(memory);
+    let wanting = instances.iter().filter(|it| it.want != Want::Nothing);
+    let wanting: Vec<&Instance<'_>> = wanting.take(EXPLAINED_INSTANCES_MAX).collect();
+    let mut agents: BTreeSet<&AgentId> =
+        wanting.iter().filter_map(|it| Some(&it.agent?.id)).collect();
+    if wanting.iter().any(|it| it.home.is_none()) {
+        agents.extend(context.state.agents().take(EXPLAINED_AGENTS_MAX).map(|agent| &agent.id));
+    }
+    agents.into_iter().cloned().collect()
+}
+
+/// Describes a service.
+#[must_use]
+pub fn status(context: &Context<'_>, memory: &Memory, findings: &[Finding]) -> ServiceStatus {
+    let (service, instances) = (context.service, context.survey(memory));
+    let (state, cause) = condition(context, &instances);
+    let explainer = Explainer { context, findings, domains: context.domains(&instances) };
+    let mut budget = EXPLAINED_INSTANCES_MAX;
+    let described = instances.iter().map(|instance| {
+        let reason = instance.reason.clone().or_else(|| {
+            if instance.want == Want::Nothing || instance.history.error.is_some() {
+                return delay(context, instance);
+            }
+            let Some(rest) = budget.checked_sub(1) else {
+                return Some("it waits for an offer, like the instances before it".to_owned());
+            };
+            budget = rest;
+            Some(memory.subscribe_error.clone().unwrap_or_else(|| explainer.explain(instance)))
+        });
+        describe(context, instance, reason)
+    });
+    let described: Vec<InstanceStatus> = described.collect();
+    let cause = cause.and_then(|at| described.get(at)).map(|it| match &it.reason {
+        Some(reason) => format!("{}: {reason}", it.name),
+        None => format!("{} is {:?}", it.name, it.state).to_lowercase(),
+    });
+    let release_error = memory.release_error.as_ref().map(|(error, _)| error.clone());
+    ServiceStatus {
+        name: service.name().to_owned(),
+        role: service.definition.role.clone(),
+        principal: service.principal.clone(),
+        revision: service.revision,
+        framework_id: service.framework_id.clone(),
+        state,
+        reason: (memory.subscribe_error.clone().or(cause).or(release_error))
+            .or_else(|| deletion_delay(context)),
+        desired: service.desired(),
+        running: instances.iter().filter(|it| it.phase == Phase::Running).count(),
+        ready: instances.iter().filter(|it| it.is_healthy).count(),
+        definition: super::file::render(&service.definition),
+        instances: described,
+        kept_volumes: kept_volumes(context, &instances),
+    }
+}
+
+fn deletion_delay(context: &Context<'_>) -> Option<String> {
+    let Context { state, holdings, service, .. } = *context;
+    let mut sites = service.all_sites(holdings).into_iter();
+    let is_deleting = service.lifecycle != Lifecycle::Active;
+    let site = sites.find(|site| is_deleting && service.delays_deletion(state, site))?;
+    let name = service.definition.instance_name(site.index);
+    Some(format!("{name}: its resources on {} are not released yet", site.agent_id))
+}
+
+/// Returns why an instance that needs no offer is not healthy.
+fn delay(context: &Context<'_>, instance: &Instance<'_>) -> Option<String> {
+    let history = &instance.history;
+    if let Some(error) = &history.error {
+        return Some(error.clone());
+    }
+    if instance.phase == Phase::Backoff {
+        let seconds = history.not_before.since(context.now).as_secs() + 1;
+        let message = history.last_exit.as_ref().and_then(|task| task.status()?.message);
+        return Some(match message.filter(|_| history.failures > 0) {
+            Some(message) => {
+                format!("{message} ({} times in a row); restart in {seconds} s", history.failures)
+            }
+            None => format!(
+                "its operations fail on the agent (see `holdfast operation list`); retry in \
+                 {seconds} s"
+            ),
+        });
+    }
+    let has_check = instance.tenant.definition.health.is_some();
+    let is_failing = instance.phase == Phase::Running && !instance.is_healthy && has_check;
+    is_failing.then(|| "its health check does not pass".to_owned())
+}
+
+fn describe(context: &Context<'_>, it: &Instance<'_>, reason: Option<String>) -> InstanceStatus {
+    let agent_id = it.task.map(|task| &task.agent_id).or(it.home.map(|site| &site.agent_id));
+    let agent = agent_id.and_then(|id| context.state.agent(id));
+    InstanceStatus {
+        name: it.tenant.definition.instance_name(it.tenant.index),
+        index: it.tenant.index,
+        state: it.phase,
+        healthy: it.is_healthy,
+        up_to_date: it.is_up_to_date && it.revision == context.service.revision,
+        agent_id: agent_id.cloned(),
+        host: agent.map(|agent| host(agent).to_owned()),
+        ports: it.layout.ports.clone(),
+        task_id: it.task.map(|task| task.task_id.clone()),
+        volumes: it.layout.task.iter().filter_map(|it| it.volume_id().cloned()).collect(),
+        reason,
+        failures: it.history.failures,
+        last_exit: it.history.last_exit.as_ref().map(|task| Exit {
+            task_id: task.task_id.clone(),
+            agent_id: task.agent_id.clone(),
+            state: task.state.to_string(),
+            message: task.status().and_then(|it| it.message).unwrap_or_default().to_owned(),
+        }),
+    }
+}
+
+fn kept_volumes(context: &Context<'_>, instances: &[Instance<'_>]) -> Vec<KeptVolume> {
+    let Context { state, holdings, service, .. } = *context;
+    let desired = instances.iter().filter(|it| it.tenant.index < service.desired());
+    let used: BTreeSet<(&AgentId, &VolumeId)> = desired
+        .flat_map(|it| {
+            it.layout.task.iter().filter_map(|r| Some((&it.home?.agent_id, r.volume_id()?)))
+        })
+        .collect();
+    let mut kept = Vec::new();
+    for site in service.all_sites(holdings) {
+        let volumes = service.volumes(state, site).into_iter();
+        for (_, volume) in volumes.filter(|_| state.agent(&site.agent_id).is_some()) {
+            if let Some(id) = volume.volume_id().filter(|id| !used.contains(&(&site.agent_id, *id)))
+            {
+                let size_mb = volume.value.as_scalar().map_or(0, Scalar::milli) / 1_000;
+                kept.push(KeptVolume { id: id.clone(), agent_id: site.agent_id.clone(), size_mb });
+            }
+        }
+    }
+    kept
+}
+
+/// Explains why instances get no suitable offer.
+struct Explainer<'a, 'c> {
+    context: &'c Context<'a>,
+    findings: &'c [Finding],
+    domains: BTreeSet<String>,
+}
+
+impl Explainer<'_, '_> {
+    fn explain(&self, instance: &Instance<'_>) -> String {
+        let agents: Vec<&Agent> = match instance.agent {
+            Some(agent) => vec![agent],
+            None => self.context.state.agents().take(EXPLAINED_AGENTS_MAX).collect(),
+        };
+        let mut causes: BTreeMap<String, Vec<&AgentId>> = BTreeMap::new();
+        for agent in agents {
+            let Some(cause) = self.cause(instance, agent) else {
+                return format!("it waits for an offer from agent {}", agent.id);
+            };
+            causes.entry(cause).or_default().push(&agent.id);
+        }
+        let mut causes: Vec<(String, Vec<&AgentId>)> = causes.into_iter().collect();
+        causes.sort_by_key(|(_, agents)| std::cmp::Reverse(agents.len()));
+        let lines = causes.iter().take(CAUSES_MAX).map(|(cause, agents)| match agents.as_slice() {
+            [only] => format!("agent {only} {cause}"),
+            all => format!("each of {} agents {cause}", all.len()),
+        });
+        let lines: Vec<String> = lines.collect();
+        if lines.is_empty() { "no agent is registered".to_owned() } else { lines.join("; ") }
+    }
+
+    /// Returns what keeps an instance from an agent, as a predicate of the agent.
+    fn cause(&self, instance: &Instance<'_>, agent: &Agent) -> Option<String> {
+        let (context, tenant) = (self.context, instance.tenant);
+        if let Some(obstacle) = context.obstacle(agent) {
+            return Some(obstacle.to_owned());
+        }
+        let admitted = context.admits(tenant.index, agent, &self.domains);
+        if let Some(constraint) = admitted.err().filter(|_| instance.home.is_none()) {
+            return Some(constraint);
+        }
+        let mut free = agent.total.unreserved();
+        free.subtract_all(&agent.used);
+        if let Err(need) = tenant.reserve(&instance.layout.missing, &free) {
+            return Some(format!("has too little free for {need}"));
+        }
+        let role = &tenant.definition.role;
+        let finding = self.findings.iter().find(|finding| {
+            finding.role == *role && finding.agent_id.as_ref().is_none_or(|id| *id == agent.id)
+        })?;
+        let explained = |it: Obstacle| Some(format!("is not offered: {it}. {}", it.hint()));
+        let has_quota = context.state.quotas().next().is_some();
+        let is_short = tenant.reserve(&instance.layout.missing, &finding.free).is_err();
+        match (finding.obstacle, &finding.evidence) {
+            (Some(Obstacle::Resources), Evidence::Resources { taken, .. }) => {
+                let own = Holder::Offer(context.service.framework_id.clone());
+                let mut holders = taken.iter().map(|(holder, _)| holder);
+                let is_held = holders.any(|it| matches!(it, Holder::Offer(_)) && *it != own);
+                is_held.then(|| "is on offer to another framework, which has not answered".into())
+            }
+            // Offers that quota has trimmed are too small, so the service declines them.
+            (Some(Obstacle::Refused), _) if has_quota && !is_short => explained(Obstacle::Quota),
+            (None, _) if has_quota && is_short => explained(Obstacle::Quota),
+            (None | Some(Obstacle::Refused), _) if is_short => {
+                Some("is partly on offer to another framework, which has not answered".to_owned())
+            }
+            (None | Some(Obstacle::Refused | Obstacle::Suppressed | Obstacle::Offered), _) => None,
+            (Some(obstacle), _) => explained(obstacle),
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! The reasons for which a command on a service is rejected.
+
+use resources::types::id::{Principal, VolumeId};
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+/// The reason that a command on a service is rejected. The text follows the service's name.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Error)]
+pub enum ServiceRefusal {
+    /// No service has this name.
+    #[error("does not exist")]
+    Unknown,
+    /// The service has no instance of this name.
+    #[error("has no instance '{0}'")]
+    UnknownInstance(String),
+    /// The definition breaks a rule or a limit.
+    #[error("is invalid: {0}")]
+    Invalid(String),
+    /// The change would lose data, and the caller did not allow that.
+    #[error("would lose data: {}; confirm with --allow-data-loss", .0.join("; "))]
+    DataLoss(Vec<String>),
+    /// The change would move a protected volume to the trash.
+    #[error("has the protected volume {0}")]
+    Protected(VolumeId),
+    /// Only the principal of a reservation can add to it.
+    #[error("has the volume {volume_id}, which '{principal}' cannot grow: another reserved it")]
+    OtherReserver {
+        /// The volume that would grow.
+        volume_id: VolumeId,
+        /// The caller.
+        principal: Principal,
+    },
+    /// The instance may still run on a disconnected agent.
+    #[error(
+        "may still run {instance} on the disconnected agent {agent}, and an instance must never \
+         run twice; if that machine is off or cut off from all clients, confirm with --force"
+    )]
+    MayStillRun {
+        /// The instance's name.
+        instance: String,
+        /// The agent's id.
+        agent: String,
+    },
+    /// The service's framework cannot be torn down.
+    #[error("owns this framework; delete the service instead")]
+    OwnsFramework,
+    /// Another change prevents this one for now.
+    #[error("{0}")]
+    Busy(String),
+}
+
+impl ServiceRefusal {
+    /// Returns what the request needs in order to succeed.
+    pub(crate) const fn wanted(&self) -> &'static str {
+        match self {
+            Self::Unknown => "an existing service",
+            Self::UnknownInstance(_) => "an existing instance",
+            Self::Invalid(_) => "a valid definition",
+            Self::DataLoss(_) => "a change that keeps all data",
+            Self::Protected(_) => "volumes that are not protected",
+            Self::OtherReserver { .. } => "the principal of the reservation",
+            Self::MayStillRun { .. } => "an instance that is known to have stopped",
+            Self::OwnsFramework => "a framework that belongs to no service",
+            Self::Busy(_) => "a service with no other change in progress",
+        }
+    }
+
+    /// Returns one sentence on what to do next.
+    pub(crate) const fn hint(&self) -> &'static str {
+        match self {
+            Self::Unknown => "List the services with `holdfast service list`",
+            Self::UnknownInstance(_) => "List the instances with `holdfast service inspect`",
+            Self::Invalid(_) => "Correct the definition and apply it again",
+            Self::DataLoss(_) => "Export the volumes first if you need their data",
+            Self::Protected(_) => "Lift the protection with `holdfast volume unprotect`",
+            Self::OtherReserver { .. } => "Apply it as the principal who created the service",
+            Self::MayStillRun { .. } => "Bring the agent back, or make sure that it stays off",
+            Self::OwnsFramework => "Use `holdfast service delete`, which keeps the volumes",
+            Self::Busy(_) => "Check `holdfast service inspect` and try again",
+        }
+    }
+}

@@ -1,0 +1,230 @@
+//! Applies a definition: creates a service, or starts the update of an existing one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use resources::task::framework::FrameworkInfo;
+use resources::types::id::{FrameworkId, Principal};
+use resources::types::raw_message::RawMessage;
+
+use super::definition::{DEFINITION_BYTES_MAX, Definition};
+use super::holdings::{Holdings, Site};
+use super::record::{Lifecycle, Rollout, Service};
+use super::{FAILOVER_TIMEOUT, Revised, framework_name};
+use crate::state::command::service::{ServiceChange, ServiceRefusal};
+use crate::state::command::{Effect, Response, Subscription};
+use crate::state::{Moment, State};
+
+/// Maximum number of services, including deleted ones that still have volumes.
+const SERVICES_MAX: usize = 10_000;
+/// Maximum number of earlier revisions that instances of one service may be on.
+const REVISIONS_MAX: usize = 4;
+/// Maximum number of roles that one service may have had.
+const ROLES_MAX: usize = 16;
+
+impl Service {
+    /// Sets the number of instances. Those beyond it return on the current revision.
+    pub(super) fn scale(&mut self, instances: u32) {
+        Arc::make_mut(&mut self.definition).instances = instances;
+        if let Some(rollout) = &mut self.rollout {
+            rollout.remove(|index| index >= instances);
+        }
+    }
+
+    /// Starts a new revision. Every instance stays on its own until its turn.
+    pub(super) fn start_rollout(&mut self) -> Result<(), ServiceRefusal> {
+        let mut rollout = self.rollout.take().unwrap_or_default();
+        for index in 0..self.desired() {
+            rollout.behind.entry(index).or_insert(self.revision);
+        }
+        rollout.definitions.insert(self.revision, Arc::clone(&self.definition));
+        rollout.remove(|_| false);
+        if rollout.definitions.len() > REVISIONS_MAX {
+            return Err(ServiceRefusal::Busy(format!(
+                "has instances on {REVISIONS_MAX} earlier revisions, which is the limit; let the \
+                 update finish, or scale to 0 first"
+            )));
+        }
+        self.revision += 1;
+        rollout.has_started = false;
+        self.rollout = Some(rollout).filter(|rollout| !rollout.behind.is_empty());
+        Ok(())
+    }
+
+    /// Marks for the trash the volumes that an instance loses by leaving the `old` definition.
+    pub(super) fn discard_lost(&mut self, state: &State, sites: &[&Site], old: &Definition) {
+        let new = Arc::clone(&self.definition);
+        let sites: Vec<&Site> = sites.iter().copied().filter(|it| it.role == old.role).collect();
+        self.discard(state, &sites, |name| {
+            old.volume(name).is_some() && (old.role != new.role || new.volume(name).is_none())
+        });
+    }
+}
+
+impl Rollout {
+    /// Puts the selected instances on the current revision, and drops unused definitions.
+    pub(super) fn remove(&mut self, is_selected: impl Fn(u32) -> bool) {
+        self.behind.retain(|index, _| !is_selected(*index));
+        let used: BTreeSet<u64> = self.behind.values().copied().collect();
+        self.definitions.retain(|revision, _| used.contains(revision));
+    }
+}
+
+/// Checks a definition without the state.
+///
+/// # Errors
+/// States the first rule or limit that it breaks.
+pub(super) fn check(definition: &Definition) -> Result<(), ServiceRefusal> {
+    definition.check().map_err(ServiceRefusal::Invalid)?;
+    let bytes = rmp_serde::to_vec(definition).map_or(usize::MAX, |encoded| encoded.len());
+    if bytes > DEFINITION_BYTES_MAX {
+        let text = format!("it has {bytes} bytes, more than {DEFINITION_BYTES_MAX}");
+        return Err(ServiceRefusal::Invalid(text));
+    }
+    Ok(())
+}
+
+impl State {
+    /// Returns the record of a new service, whose framework the caller must still add.
+    pub(super) fn new_service(
+        &self,
+        principal: Option<&Principal>,
+        definition: &Definition,
+    ) -> Result<Revised, ServiceRefusal> {
+        if self.services.size() >= SERVICES_MAX {
+            let text = format!("cannot be created: the limit is {SERVICES_MAX} services");
+            return Err(ServiceRefusal::Busy(text));
+        }
+        let mut service = Service {
+            definition: Arc::new(definition.clone()),
+            revision: 1,
+            principal: principal.cloned(),
+            framework_id: FrameworkId::parse("none").expect("a constant of the form of an id"),
+            lifecycle: Lifecycle::Active,
+            rollout: None,
+            roles: [definition.role.clone()].into(),
+            shrinkable: BTreeSet::new(),
+            abandoned: Vec::new(),
+            discarded: BTreeSet::new(),
+        };
+        // What an earlier service of this name left on gone agents is not this one's.
+        let holdings = Holdings::of(self, &definition.name);
+        for site in service.all_sites(&holdings) {
+            if self.agent(&site.agent_id).is_none() {
+                service.abandon(site, false);
+            }
+        }
+        Ok(Revised { service, change: ServiceChange::Created, differences: Vec::new() })
+    }
+
+    /// Returns the record of an existing or deleted service with a new definition.
+    pub(super) fn updated_service(
+        &self,
+        old: &Service,
+        principal: Option<&Principal>,
+        (new, allows_data_loss): (&Definition, bool),
+    ) -> Result<Revised, ServiceRefusal> {
+        let holdings = Holdings::of(self, old.name());
+        let sites = old.all_sites(&holdings);
+        let is_active = old.lifecycle == Lifecycle::Active;
+        let has_data = is_active || sites.iter().any(|site| !old.volumes(self, site).is_empty());
+        let losses = if has_data { old.definition.losses(new) } else { Vec::new() };
+        if !losses.is_empty() && !allows_data_loss {
+            return Err(ServiceRefusal::DataLoss(losses));
+        }
+        self.check_growth(old, &sites, principal, new)?;
+        let mut service = old.clone();
+        if old.definition.needs_restart(new) || !is_active {
+            service.start_rollout()?;
+        }
+        service.roles.insert(new.role.clone());
+        if service.roles.len() > ROLES_MAX {
+            let text = format!("it has had {ROLES_MAX} roles, which is the limit");
+            return Err(ServiceRefusal::Invalid(text));
+        }
+        service.shrinkable = shrinkable(old, new);
+        service.definition = Arc::new(new.clone());
+        service.scale(new.instances);
+        (service.lifecycle, service.principal) = (Lifecycle::Active, principal.cloned());
+        let mut all_lost = service.clone();
+        all_lost.discard_lost(self, &sites, &old.definition);
+        self.check_unprotected(&all_lost)?;
+        // Instances that are behind need their volumes until their turn.
+        for site in sites.iter().filter(|_| has_data) {
+            if service.target(site.index).0 == service.revision {
+                service.discard_lost(self, &[site], old.target(site.index).1);
+            }
+        }
+        let mut differences = old.definition.differences(new);
+        if old.principal != service.principal {
+            let name =
+                |it: &Service| it.principal.as_ref().map_or("none", Principal::as_str).to_owned();
+            differences.push(format!("principal: {} -> {}", name(old), name(&service)));
+        }
+        let change = match (is_active, differences.is_empty()) {
+            (false, _) => ServiceChange::Created,
+            (true, false) => ServiceChange::Updated,
+            (true, true) => ServiceChange::Unchanged,
+        };
+        Ok(Revised { service, change, differences })
+    }
+
+    /// Rejects the growth of a volume that the scheduler could not reserve more disk for.
+    fn check_growth(
+        &self,
+        service: &Service,
+        sites: &[&Site],
+        principal: Option<&Principal>,
+        new: &Definition,
+    ) -> Result<(), ServiceRefusal> {
+        let Some(principal) = principal else { return Ok(()) };
+        let sites = sites.iter().filter(|site| site.role == new.role);
+        for (name, volume) in sites.flat_map(|site| service.volumes(self, site)) {
+            let grows = new.volume(name).is_some_and(|it| it.size > volume.value.quantity());
+            let reserver = volume.reservations.last().and_then(|top| top.principal.as_ref());
+            if let Some(id) = volume.volume_id().filter(|_| grows && reserver != Some(principal)) {
+                let (volume_id, principal) = (id.clone(), principal.clone());
+                return Err(ServiceRefusal::OtherReserver { volume_id, principal });
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds a service's framework. The scheduler completes its info when it subscribes.
+    pub(super) fn add_service_framework(
+        &mut self,
+        now: Moment,
+        service: &mut Service,
+    ) -> Result<Vec<Effect>, ServiceRefusal> {
+        let info = FrameworkInfo {
+            name: framework_name(service.name()),
+            user: String::new(),
+            principal: service.principal.clone(),
+            roles: service.active_roles(),
+            capabilities: BTreeSet::new(),
+            failover_timeout: FAILOVER_TIMEOUT,
+            checkpoint: true,
+            hostname: String::new(),
+            min_allocatable: BTreeMap::new(),
+            wire: RawMessage::default(),
+        };
+        let (suppressed, constraints) = (info.roles.clone(), RawMessage::default());
+        let subscribed = self.subscribe(now, None, &Subscription { info, suppressed, constraints });
+        let Ok((Response::Subscribed { framework_id, .. }, effects)) = subscribed else {
+            return Err(ServiceRefusal::Busy("must wait until the cluster is formed".to_owned()));
+        };
+        service.framework_id = framework_id;
+        Ok(effects)
+    }
+}
+
+/// Returns the volumes that may shrink under the new definition.
+fn shrinkable(old: &Service, new: &Definition) -> BTreeSet<String> {
+    let volumes = new.volumes.iter().filter(|volume| {
+        old.definition.volume(&volume.name).is_some_and(|before| {
+            let was_shrinkable = old.shrinkable.contains(&volume.name);
+            volume.size < before.size || volume.size == before.size && was_shrinkable
+        })
+    });
+    volumes.map(|volume| volume.name.clone()).collect()
+}
