@@ -27,15 +27,15 @@ pub(super) fn samples(counts: &ServiceCounts) -> Vec<Sample> {
     };
     let services = CONDITIONS.map(|(condition, name)| {
         let count = counts.services.get(&condition);
-        gauge("holdfast_services", "Services by state.", count).label("state", name)
+        gauge("master_services", "Services by state.", count).label("state", name)
     });
     let instances = PHASES.map(|(phase, name)| {
         let (help, count) = ("Instances of services by state.", counts.instances.get(&phase));
-        gauge("holdfast_service_instances", help, count).label("state", name)
+        gauge("master_service_instances", help, count).label("state", name)
     });
     let help = "Instances of services that are healthy.";
-    let healthy = gauge("holdfast_service_instances_healthy", help, Some(&counts.healthy));
+    let healthy = gauge("master_service_instances_healthy", help, Some(&counts.healthy));
     let help = "Tasks of instances that ended without being asked to.";
-    let failures = Sample::counter("holdfast_service_failures_total", help, counts.failures);
+    let failures = Sample::counter("master_service_failures_total", help, counts.failures);
     services.into_iter().chain(instances).chain([healthy, failures]).collect()
 }

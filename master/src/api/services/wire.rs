@@ -40,6 +40,8 @@ pub(super) fn framework_info(service: &Service) -> v1::FrameworkInfo {
     let no_minimum = v1::OfferFilters { min_allocatable_resources: Some(Default::default()) };
     v1::FrameworkInfo {
         name: framework_name(service.name()),
+        // Only checked: a subscription cannot change the user that the framework was added with.
+        user: service.definition.acl_user().to_owned(),
         principal: service.principal.as_ref().map(ToString::to_string),
         failover_timeout: Some(FAILOVER_TIMEOUT.as_secs_f64()),
         checkpoint: Some(true),
@@ -96,9 +98,7 @@ fn task_info(call: &Acceptance, launch: &Launch) -> v1::TaskInfo {
         resources: resources.collect(),
         command: Some(v1::CommandInfo {
             uris: uris.collect(),
-            // An agent that is not root runs every task as its own user.
-            user: (definition.user.is_some() || definition.image.is_none())
-                .then(|| definition.acl_user().to_owned()),
+            user: definition.user.clone(),
             ..command(definition.command.as_ref(), &launch.environment)
         }),
         container: container(launch),

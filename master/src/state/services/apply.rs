@@ -7,7 +7,7 @@ use resources::task::framework::FrameworkInfo;
 use resources::types::id::{FrameworkId, Principal};
 use resources::types::raw_message::RawMessage;
 
-use super::definition::{DEFINITION_BYTES_MAX, Definition};
+use super::definition::{DEFAULT_USER, DEFINITION_BYTES_MAX, Definition};
 use super::holdings::{Holdings, Site};
 use super::record::{Lifecycle, Rollout, Service};
 use super::{FAILOVER_TIMEOUT, Revised, framework_name};
@@ -198,7 +198,7 @@ impl State {
     ) -> Result<Vec<Effect>, ServiceRefusal> {
         let info = FrameworkInfo {
             name: framework_name(service.name()),
-            user: String::new(),
+            user: DEFAULT_USER.to_owned(),
             principal: service.principal.clone(),
             roles: service.active_roles(),
             capabilities: BTreeSet::new(),

@@ -17,6 +17,10 @@ pub const ITEMS_MAX: usize = 32;
 /// Maximum size of a definition file.
 pub const DEFINITION_BYTES_MAX: usize = 64 * 1024;
 
+/// The user of a definition that names none. An agent that is not root uses its own instead, and
+/// an image may choose another.
+pub const DEFAULT_USER: &str = "root";
+
 /// What a service should be.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Definition {
@@ -182,7 +186,7 @@ impl Definition {
     /// agent or those that its image asks for, and either may be root's.
     #[must_use]
     pub fn acl_user(&self) -> &str {
-        self.user.as_deref().unwrap_or("root")
+        self.user.as_deref().unwrap_or(DEFAULT_USER)
     }
 
     /// Checks the rules that the scheduler relies on. The parser checks most of them first, because
