@@ -6,6 +6,7 @@
 //! - `environment.rs`: the environment of tasks and executors
 //! - `resource_flag.rs`: `--resources`
 //! - `isolation.rs`: limits, mounts and containers
+//! - `volumes.rs`: hard limits on the sizes of volumes
 //! - `fetcher.rs`, `images.rs`, `logs.rs`: downloads, images and log rotation
 //!
 //! This module reads the files that flags name but does not inspect the machine;
@@ -20,6 +21,7 @@ pub mod logs;
 mod resource_flag;
 mod tls;
 pub(crate) mod token;
+mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -44,6 +46,7 @@ pub use edge::address::Address;
 
 pub use self::access::{Access, AccessFlags};
 pub use self::tls::{TlsFlags, TlsIdentity};
+pub use self::volumes::{VolumeEnforcement, VolumeFlags};
 
 /// Upper limit of `--executor-reregistration-timeout`, as in Mesos.
 const REREGISTRATION_TIMEOUT_MAX: Duration = Duration::from_secs(15);
@@ -81,6 +84,9 @@ pub struct Flags {
     /// JSON file with the `principal` and `secret` for authenticating to the masters
     #[arg(long, value_name = "FILE")]
     pub credential: Option<String>,
+    /// Flags for the sizes of volumes
+    #[command(flatten)]
+    pub volumes: VolumeFlags,
     /// TLS flags
     #[command(flatten)]
     pub tls: TlsFlags,
@@ -215,6 +221,8 @@ pub struct Config {
     pub resources: Resources,
     /// All resource names in `--resources`, including those with an amount of zero.
     pub resource_names: BTreeSet<String>,
+    /// The hard limit that new volumes get.
+    pub volume_enforcement: VolumeEnforcement,
     /// Role of detected resources.
     pub default_role: Role,
     /// The attributes for placement constraints.
@@ -326,13 +334,17 @@ impl Flags {
             .map_err(|error| invalid_flag("join-cluster", error, "the id of a cluster"))?;
         let hostname = self.hostname.filter(|name| !name.is_empty());
         let credential = self.credential.filter(|path| !path.is_empty());
+        let isolation = self.isolation.config()?;
         Ok(Config {
             masters: masters(&self.master.unwrap_or_default())?,
             join_cluster,
             hostname: hostname.unwrap_or_else(|| listen.host.clone()),
             listen,
             advertise,
-            isolation: self.isolation.config()?,
+            volume_enforcement: self
+                .volumes
+                .enforcement(isolation.has(isolation::Isolator::DiskXfs))?,
+            isolation,
             fetcher: self.fetcher.config(work_dir.as_ref())?,
             images: self.images.config(work_dir.as_ref())?,
             logs: self.logs.config()?,
@@ -427,6 +439,7 @@ impl Flags {
         ];
         let given = optional.into_iter().filter_map(|(name, text)| Some((name, text.as_ref()?)));
         let texts = given.chain(always).map(|(name, text)| (name.to_owned(), text.clone()));
+        let texts = texts.chain(self.volumes.values());
         let texts = texts.chain(self.fetcher.values()).chain(self.images.values());
         let texts = texts.chain(self.logs.values()).chain(self.isolation.values());
         texts.chain(self.access.values()).collect()

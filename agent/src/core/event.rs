@@ -33,6 +33,8 @@ pub(crate) enum Event {
     VolumesCreated(Seq, Result<Vec<Marker>, String>),
     /// The directories of a DESTROY are durably moved or emptied.
     VolumesRemoved(Seq),
+    /// The result of changing a volume's hard limit. After an error the limit is unchanged.
+    VolumeResized(Seq, Result<(), String>),
     /// The result of a periodic volume check.
     VolumesChecked(Vec<VolumeCheck>),
     /// The work directory's disk became full, or has space again.
@@ -246,6 +248,26 @@ pub(crate) enum VolumeStep {
         /// The volumes with their checkpoint records.
         volumes: Vec<(Resource, Option<VolumeRecord>)>,
     },
+    /// Change the volume's hard limit, if it has one.
+    Resize {
+        /// The order's sequence number.
+        seq: Seq,
+        /// The volume and its new size.
+        resize: Box<VolumeResize>,
+    },
+}
+
+/// A change of a volume's size.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct VolumeResize {
+    /// The volume at its old size.
+    pub(crate) volume: Resource,
+    /// Its checkpoint record.
+    pub(crate) record: Option<VolumeRecord>,
+    /// The new size.
+    pub(crate) bytes: u64,
+    /// Whether an earlier run of the process may have executed this order and later ones.
+    pub(crate) is_replayed: bool,
 }
 
 /// The source of a CREATE, which determines how an existing directory is treated.
@@ -283,15 +305,14 @@ pub(crate) struct DurableState {
     pub(crate) tasks: DurableTasks,
 }
 
-/// Returns whether an operation creates or removes directories.
+/// Returns whether an operation creates, resizes or removes volumes on disk.
 pub(crate) fn touches_directories(operation: &Operation) -> bool {
     match operation {
-        Operation::Create { .. } | Operation::Destroy { .. } => true,
-        Operation::Reserve { .. }
-        | Operation::Unreserve { .. }
+        Operation::Create { .. }
+        | Operation::Destroy { .. }
         | Operation::Grow { .. }
-        | Operation::Shrink { .. }
-        | Operation::Launch(_) => false,
+        | Operation::Shrink { .. } => true,
+        Operation::Reserve { .. } | Operation::Unreserve { .. } | Operation::Launch(_) => false,
     }
 }
 
@@ -352,6 +373,9 @@ impl fmt::Display for VolumeStep {
                     None => format!("{volume} without a record"),
                 });
                 write!(f, "remove {seq} [{}]", list(volumes))
+            }
+            Self::Resize { seq, resize } => {
+                write!(f, "resize {seq} [{}] to {} bytes", resize.volume, resize.bytes)
             }
         }
     }

@@ -160,6 +160,7 @@ impl Core {
             Event::VolumesCreated(seq, markers) => {
                 self.on_volumes_created(seq, markers, &mut actions)
             }
+            Event::VolumeResized(seq, result) => self.on_volume_resized(seq, result, &mut actions),
             Event::VolumesRemoved(seq) => self.on_volumes_removed(seq, &mut actions),
             Event::VolumesChecked(checks) => self.on_volumes_checked(checks, &mut actions),
             Event::DiskFull(is_full) => self.is_disk_full = is_full,

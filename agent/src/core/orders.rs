@@ -1,9 +1,9 @@
 //! Executes orders in sequence, one batch at a time. Nothing is reported until one transaction
 //! holds all effects of the batch.
 //!
-//! A batch without CREATE or DESTROY takes one checkpoint. Any other batch is first stored as
-//! *intents*. Each directory is then created or moved before the next order is examined, and a
-//! final checkpoint stores the outcomes and clears the intents. After a crash in between, the
+//! A batch that changes no volume takes one checkpoint. Any other batch is first stored as
+//! *intents*. Each volume is then created, resized or moved before the next order is examined, and
+//! a final checkpoint stores the outcomes and clears the intents. After a crash in between, the
 //! orders are replayed from the state before the batch; the directory steps are idempotent.
 //!
 //! The trash is emptied only after the final checkpoint, so that a directory created later in the
@@ -12,6 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use resources::cluster::message::{Order, OrderResult, Outcome};
+use resources::cluster::usage::size_bytes;
 use resources::operation::Operation;
 use resources::resource::Resource;
 use resources::set::Resources;
@@ -19,8 +20,8 @@ use resources::types::id::Seq;
 use resources::types::raw_message::RawMessage;
 
 use super::event::{
-    Action, CompletedOrder, CreateSource, Marker, VolumeKey, VolumeRecord, VolumeStep, Write,
-    operation_name, touches_directories,
+    Action, CompletedOrder, CreateSource, Marker, VolumeKey, VolumeRecord, VolumeResize,
+    VolumeStep, Write, operation_name, touches_directories,
 };
 use super::{BATCH_ORDERS_MAX, Core, PENDING_ORDERS_MAX};
 
@@ -164,6 +165,24 @@ impl Core {
         self.advance(actions);
     }
 
+    /// Resumes the batch with the result of the pending GROW_VOLUME or SHRINK_VOLUME.
+    pub(super) fn on_volume_resized(
+        &mut self,
+        seq: Seq,
+        result: Result<(), String>,
+        actions: &mut Vec<Action>,
+    ) {
+        let Some(order) = self.take_waiting(seq) else { return };
+        match result {
+            Ok(()) => self.finish_order(order),
+            Err(reason) => {
+                self.failed_seq = seq;
+                self.fail_order(order, reason);
+            }
+        }
+        self.advance(actions);
+    }
+
     fn take_waiting(&mut self, seq: Seq) -> Option<Order> {
         let waiting = &mut self.batch.as_mut()?.waiting;
         waiting.take_if(|order| order.seq == seq)
@@ -278,11 +297,18 @@ impl Core {
                 let volumes = volumes.iter().map(|volume| (volume.clone(), record(volume)));
                 Some(VolumeStep::Destroy { seq: order.seq, volumes: volumes.collect() })
             }
-            Operation::Reserve { .. }
-            | Operation::Unreserve { .. }
-            | Operation::Grow { .. }
-            | Operation::Shrink { .. }
-            | Operation::Launch(_) => None,
+            Operation::Grow { volume, .. } | Operation::Shrink { volume, .. } => {
+                let mut converted = order.operation.converted().into_iter();
+                let resized = converted.find(|resource| resource.volume_id().is_some())?;
+                let resize = Box::new(VolumeResize {
+                    volume: (**volume).clone(),
+                    record: VolumeKey::of(volume).and_then(|key| self.volumes.get(&key).copied()),
+                    bytes: size_bytes(&resized),
+                    is_replayed,
+                });
+                Some(VolumeStep::Resize { seq: order.seq, resize })
+            }
+            Operation::Reserve { .. } | Operation::Unreserve { .. } | Operation::Launch(_) => None,
         }
     }
 

@@ -3,7 +3,7 @@
 
 use resources::resource::Resource;
 
-use super::event::{Action, Pause, UnavailableVolume, VolumeCheck, VolumeRecord};
+use super::event::{Action, Pause, UnavailableVolume, VolumeCheck, VolumeKey, VolumeRecord};
 use super::{Core, Session};
 
 impl Core {
@@ -14,6 +14,14 @@ impl Core {
             Some((volume.clone(), *record))
         });
         recorded.collect()
+    }
+
+    /// Returns the volumes that no task or executor holds.
+    pub(crate) fn unused_volumes(&self) -> Vec<Resource> {
+        let is_unused = |volume: &&Resource| {
+            VolumeKey::of(volume).is_some_and(|key| self.tasks.user_of(&key).is_none())
+        };
+        self.total.volumes().filter(is_unused).cloned().collect()
     }
 
     /// Applies the result of a volume check. Ignores volumes destroyed or recreated since the

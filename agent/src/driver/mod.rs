@@ -114,12 +114,14 @@ impl Driver {
         event_loop.update_monitors();
         let thread = spawn("agent-core", move || {
             event_loop.run(inbox);
+            let (volumes, unused) = (event_loop.volumes.clone(), event_loop.core.unused_volumes());
             drop(event_loop);
             for thread in [worker, trash_thread, timer_thread] {
                 if thread.join().is_err() {
                     error!("a thread of the agent panicked");
                 }
             }
+            volumes.unmount_unused(&unused);
         })?;
         Ok(Self { thread, handle })
     }
@@ -167,6 +169,9 @@ fn change_volumes(
                     abort(&failure.to_string());
                 }
                 Event::VolumesRemoved(seq)
+            }
+            VolumeStep::Resize { seq, resize } => {
+                Event::VolumeResized(seq, volumes.resize(&resize))
             }
         };
         if inputs.blocking_send(Input::Event(event)).is_err() {

@@ -333,6 +333,7 @@ impl<T: Fn(EmulatedEvent) + Send> EventLoop<T> {
                 Event::VolumesCreated(seq, Ok(volumes.iter().map(|_| marker).collect()))
             }
             VolumeStep::Destroy { seq, .. } => Event::VolumesRemoved(seq),
+            VolumeStep::Resize { seq, .. } => Event::VolumeResized(seq, Ok(())),
         });
     }
 

@@ -203,6 +203,7 @@ impl EmulatedStorage {
                 }
                 Ok(Event::VolumesRemoved(seq))
             }
+            VolumeStep::Resize { seq, .. } => Ok(Event::VolumeResized(seq, Ok(()))),
         }
     }
 }

@@ -7,11 +7,11 @@ use axum::response::Response;
 use edge::auth::{Action, Viewer};
 use edge::files::{Attachment, Endpoint, FileError, FileResponse, Files, serve_query};
 use edge::form;
-use resources::resource::volume_path::volume_path;
 
 use super::access::Users;
 use super::{Server, api, current_view, json_response, plain, recovering};
 use crate::driver::{ExecutorView, View};
+use crate::storage::volumes::enforcement::possible_paths;
 
 /// The virtual path of the log in Mesos.
 const LOG: &str = "/slave/log";
@@ -76,8 +76,7 @@ fn volumes(view: &View, executor: &ExecutorView, work_dir: &Path) -> Vec<PathBuf
     let tasks = tasks.filter(|task| !task.status.state.is_terminal());
     let used = tasks.flat_map(|task| &task.row.info.resources);
     let used = used.chain(executor.row.info.iter().flat_map(|info| &info.resources));
-    let work_dir = work_dir.to_str().unwrap_or_default();
-    used.filter_map(|resource| volume_path(work_dir, resource)).map(PathBuf::from).collect()
+    used.flat_map(|resource| possible_paths(work_dir, resource)).collect()
 }
 
 /// Runs a file operation on a blocking thread and maps its error to a response.

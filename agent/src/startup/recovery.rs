@@ -30,7 +30,7 @@ use crate::startup::progress::Progress;
 use crate::startup::{detect, disks, duplicate, reconfiguration};
 use crate::storage::checkpoint;
 use crate::storage::checkpoint::{Checkpoint, StartRecord, Stored};
-use crate::storage::volumes::{Volumes, root_of};
+use crate::storage::volumes::{Volumes, enforcement, root_of};
 
 /// The recovered state that the driver starts from.
 #[derive(Debug)]
@@ -71,14 +71,7 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
     let known = last.map_or(&[][..], |info| &info.resources);
     let declared = detect::resources(config, known)?;
     let unmounted = disks::check(work_dir, &declared, known)?;
-    let info = AgentInfo {
-        hostname: config.hostname.clone(),
-        host: config.advertise.host.clone(),
-        port: config.advertise.port,
-        version: MESOS_VERSION.to_owned(),
-        attributes: config.attributes.clone(),
-        resources: declared.into(),
-    };
+    let info = describe_agent(config, declared);
     let boot_id = detect::boot_id(config);
     let path = checkpoint::path_of(work_dir);
     let forgets_agent_id = reconfiguration::compare(config, &stored, &info, &boot_id, &path)?;
@@ -108,7 +101,8 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
         join_cluster(cluster_id, &mut durable, &checkpoint)?;
     }
     let volumes =
-        Volumes::new(work_dir, &checkpoint_id, &*info.resources, |root| unmounted.contains(root));
+        Volumes::new(work_dir, &checkpoint_id, &*info.resources, |root| unmounted.contains(root))
+            .with_enforcement(config.volume_enforcement.clone());
     drop_stale_intents(
         |volume, seq| volumes.is_created_after(volume, seq),
         &mut durable,
@@ -129,6 +123,17 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
     let core = Core::new(identity, settings, durable, total, unavailable);
     let gc_delay = config.executors.gc_delay;
     Ok(Recovered { core, checkpoint, volumes, launch_context: context, gc_delay })
+}
+
+fn describe_agent(config: &Config, declared: Vec<Resource>) -> AgentInfo {
+    AgentInfo {
+        hostname: config.hostname.clone(),
+        host: config.advertise.host.clone(),
+        port: config.advertise.port,
+        version: MESOS_VERSION.to_owned(),
+        attributes: config.attributes.clone(),
+        resources: declared.into(),
+    }
 }
 
 /// Moves the work directory to another cluster, unless it already belongs to it. Incarnation 0 is
@@ -205,6 +210,9 @@ fn refresh_records(
 fn accessed_volumes(operation: &Operation) -> Vec<Resource> {
     match operation {
         Operation::Create { volumes } | Operation::Destroy { volumes } => volumes.clone(),
+        Operation::Grow { volume, .. } | Operation::Shrink { volume, .. } => {
+            vec![(**volume).clone()]
+        }
         Operation::Launch(launch) => launch.needed().volumes().cloned().collect(),
         _ => Vec::new(),
     }
@@ -251,6 +259,8 @@ fn probe_isolation(
     work_dir: &Path,
     info: &AgentInfo,
 ) -> Result<Isolation, RunError> {
+    enforcement::probe(&config.volume_enforcement, work_dir, &info.resources)
+        .map_err(RunError::Isolation)?;
     let disks = info.resources.iter().filter_map(|resource| Some(root_of(work_dir, resource)?.1));
     let stores = [&config.images.store_dir, &config.fetcher.cache_dir].into_iter();
     let stores = stores.filter_map(|directory| std::path::absolute(directory).ok());

@@ -2,6 +2,7 @@
 //!
 //! - `checkpoint/`: the database of orders, resources, volumes and tasks
 //! - `volumes/`: the directories of persistent volumes
+//! - `limits/`: images and project quotas, which enforce the sizes of volumes
 //! - `usage/`: measures how full the volumes are
 //! - `mounts.rs`: the mount table
 //! - `failpoint.rs`: crash injection for tests
@@ -11,6 +12,7 @@
 
 pub(crate) mod checkpoint;
 pub(crate) mod failpoint;
+pub(crate) mod limits;
 pub(crate) mod mounts;
 pub(crate) mod usage;
 pub(crate) mod volumes;

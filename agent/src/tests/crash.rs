@@ -224,7 +224,7 @@ fn killed_anywhere_in_each_operation_on_a_mount_disk() {
     }
 }
 
-/// A batch without directories, and one with: grow and shrink never touch files (V04).
+/// Grow and shrink never touch the files of a directory volume (V04).
 #[test]
 fn v04_killed_anywhere_while_a_volume_is_resized() {
     let build_scenario = || {

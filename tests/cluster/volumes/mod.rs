@@ -2,6 +2,7 @@
 //!
 //! - `usage.rs`: bytes and inodes in use
 //! - `hard_sizes.rs`: volumes on ext4 images
+//! - `project_quotas.rs`: volumes with XFS project quotas
 //! - `naming.rs`: how commands name volumes and reservations
 //! - `backup.rs`: export and import
 //! - `moves.rs`: moves between agents
@@ -10,4 +11,5 @@ mod backup;
 mod hard_sizes;
 mod moves;
 mod naming;
+mod project_quotas;
 mod usage;

@@ -1,4 +1,5 @@
-//! Measures the usage of each volume periodically on a background thread.
+//! Measures the usage of each volume periodically on a background thread. The kernel knows the
+//! usage of a volume with a hard limit; any other is walked.
 //!
 //! - `tree.rs`: adds up a directory tree
 
@@ -132,6 +133,16 @@ fn measure_all(volumes: &Volumes, list: &[Resource], before: &Usage) -> Usage {
 
 /// Measures one volume, unless its directory is missing.
 fn measure(volumes: &Volumes, volume: &Resource) -> Option<VolumeUsage> {
+    if let Some((enforcement, space)) = volumes.space_of(volume) {
+        return Some(VolumeUsage {
+            bytes: space.bytes,
+            inodes: space.inodes,
+            limit_bytes: size_bytes(volume),
+            available: Some((space.available_bytes, space.available_inodes)),
+            enforcement,
+            is_partial: false,
+        });
+    }
     let path = volumes.path_of(volume).ok().filter(|path| path.is_dir())?;
     let tree = walk(&path);
     Some(VolumeUsage {

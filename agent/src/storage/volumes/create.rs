@@ -15,6 +15,7 @@ use rustix::fs::{AtFlags, Mode};
 use rustix::io::Errno;
 use tracing::{info, warn};
 
+use resources::cluster::usage::size_bytes;
 use resources::resource::Resource;
 use resources::types::id::Seq;
 
@@ -26,6 +27,7 @@ use super::stamp::{self, Stamp, StampedDirectory};
 use super::{LEFTOVERS, Root, VolumeLocation, Volumes, name_of};
 use crate::core::event::{CreateSource, Marker};
 use crate::storage::failpoint;
+use crate::storage::limits::Limit;
 
 /// One volume of a CREATE order.
 struct NewVolume {
@@ -35,6 +37,16 @@ struct NewVolume {
     position: usize,
     name: String,
     location: VolumeLocation,
+    size_bytes: u64,
+}
+
+/// What a CREATE has made so far, and removes again if it fails.
+#[derive(Default)]
+struct Made {
+    /// New directories, each with its parent.
+    directories: Vec<(OwnedFd, OsString)>,
+    limits: Vec<(VolumeLocation, Limit)>,
+    stamped: Vec<VolumeLocation>,
 }
 
 /// The action that a CREATE takes on an existing directory.
@@ -58,14 +70,22 @@ impl Volumes {
         volumes: &[Resource],
         source: CreateSource,
     ) -> Result<Vec<Marker>, String> {
-        let mut created = Vec::new();
-        let markers = self.create_all(seq, volumes, source, &mut created);
+        let mut made = Made::default();
+        let markers = self.create_all(seq, volumes, source, &mut made);
         if markers.is_err() {
-            for (parent, name) in created.iter().rev() {
+            for (location, limit) in &made.limits {
+                self.remove_new_limit(location, *limit);
+            }
+            for (parent, name) in made.directories.iter().rev() {
                 // Roll back only the directories that this call created, and only if they are
                 // empty.
                 if let Err(errno) = rustix::fs::unlinkat(parent, name, AtFlags::REMOVEDIR) {
                     warn!(?name, %errno, "cannot remove a directory of a failed CREATE");
+                }
+            }
+            for location in made.stamped.iter().filter(|it| it.open().err() == Some(Errno::NOENT)) {
+                if let VolumeLocation::Directory { root, relative } = location {
+                    stamp::remove_file(root, relative);
                 }
             }
         }
@@ -89,27 +109,65 @@ impl Volumes {
         seq: Seq,
         volumes: &[Resource],
         source: CreateSource,
-        created: &mut Vec<(OwnedFd, OsString)>,
+        made: &mut Made,
     ) -> Result<Vec<Marker>, String> {
         let mut prepared = Vec::new();
         for (position, volume) in volumes.iter().enumerate() {
             let (name, location) = (name_of(volume), self.locate(volume)?);
-            let new_volume = NewVolume { seq, source, position, name, location };
+            let size_bytes = size_bytes(volume);
+            let new_volume = NewVolume { seq, source, position, name, location, size_bytes };
             let existing = match &new_volume.location {
                 VolumeLocation::Mount(root) => self.prepare_mount(&new_volume, root)?,
                 VolumeLocation::Directory { root, relative } => {
                     self.check_unclaimed(&new_volume.location)?;
-                    self.prepare_directory(&new_volume, root, relative, created)
+                    self.prepare_directory(&new_volume, root, relative, &mut made.directories)
                         .map_err(new_volume.failure())?
                 }
             };
-            prepared.push((new_volume, existing));
+            let limit = self.choose_limit(&new_volume, existing, made)?;
+            prepared.push((new_volume, existing, limit));
         }
         // Stamp last: a failed CREATE must not turn an operator's files into leftovers.
-        let finish = |(new_volume, existing): &(NewVolume, Existing)| {
-            self.finish(new_volume, *existing).map_err(new_volume.failure())
-        };
-        prepared.iter().map(finish).collect()
+        let mut markers = Vec::new();
+        for (new_volume, existing, limit) in &prepared {
+            markers.push(self.finish(new_volume, *existing, *limit).map_err(new_volume.failure())?);
+            made.stamped.push(new_volume.location.clone());
+        }
+        // Images follow their stamps, so that a replay does not take one for an operator's file.
+        for (new_volume, ..) in prepared.iter().filter(|(.., limit)| *limit == Some(Limit::Image)) {
+            let provided = self.provide_image(&new_volume.location, new_volume.size_bytes);
+            if provided.map_err(|reason| new_volume.limit_failure(&reason))? {
+                made.limits.push((new_volume.location.clone(), Limit::Image));
+            }
+        }
+        Ok(markers)
+    }
+
+    /// Returns the limit of a new volume. One that is replayed or recreated keeps the limit that it
+    /// had, whatever the flags are now.
+    fn choose_limit(
+        &self,
+        new_volume: &NewVolume,
+        existing: Existing,
+        made: &mut Made,
+    ) -> Result<Option<Limit>, String> {
+        let location = &new_volume.location;
+        let directory = location.open().map_err(new_volume.failure())?;
+        let found = StampedDirectory::read(location, &directory).map_err(new_volume.failure())?;
+        let is_empty = list_entries(&directory, 1).map_err(new_volume.failure())?.is_empty();
+        let is_replayed = found.original().is_some_and(|stamp| stamp.seq == new_volume.seq);
+        let is_recreated = new_volume.source == CreateSource::Recreated && !is_empty;
+        match existing {
+            Existing::Later => return Ok(None),
+            Existing::Adopted if is_replayed || is_recreated => return Ok(found.limit()),
+            Existing::Adopted | Existing::Vacant | Existing::Leftover => {}
+        }
+        let limit = self.new_limit(location, new_volume.size_bytes, is_empty);
+        let limit = limit.map_err(|reason| new_volume.limit_failure(&reason))?;
+        if let Some(quota @ Limit::Quota(_)) = limit {
+            made.limits.push((location.clone(), quota));
+        }
+        Ok(limit)
     }
 
     /// Fails if the directory is a volume of another agent that shares this PATH disk and may still
@@ -227,7 +285,12 @@ impl Volumes {
     }
 
     /// Restricts the directory's permissions, stamps it, and syncs it.
-    fn finish(&self, new_volume: &NewVolume, existing: Existing) -> rustix::io::Result<Marker> {
+    fn finish(
+        &self,
+        new_volume: &NewVolume,
+        existing: Existing,
+        limit: Option<Limit>,
+    ) -> rustix::io::Result<Marker> {
         let directory = new_volume.location.open()?;
         let marker = marker_of(&directory)?;
         if existing != Existing::Later {
@@ -236,7 +299,7 @@ impl Volumes {
             } else {
                 restrict_to_owner(&directory);
             }
-            self.stamp(&new_volume.name, new_volume.seq, marker)
+            Stamp { limit, ..self.stamp(&new_volume.name, new_volume.seq, marker) }
                 .write_to(&new_volume.location, &directory);
         }
         rustix::fs::fsync(&directory)?;
@@ -246,6 +309,10 @@ impl Volumes {
 }
 
 impl NewVolume {
+    fn limit_failure(&self, reason: &str) -> String {
+        format!("cannot make {}: {reason}", self.location.path().display())
+    }
+
     fn failure(&self) -> impl Fn(Errno) -> String {
         let verb = if matches!(self.location, VolumeLocation::Mount(_)) { "use" } else { "make" };
         move |errno| {

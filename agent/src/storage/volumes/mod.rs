@@ -6,6 +6,7 @@
 //! place. Agents that share a PATH disk each empty only their own trash.
 //!
 //! - `create.rs`: CREATE, and the data left by earlier volumes
+//! - `enforcement.rs`: hard limits, and where the data of a volume is
 //! - `stamp.rs`: identifies directories across reboots and restores
 //! - `trash.rs`: moves directories to the trash and empties it
 //! - `directory.rs`, `removal.rs`: directory operations on file descriptors
@@ -15,6 +16,7 @@
 
 mod create;
 pub(crate) mod directory;
+pub(crate) mod enforcement;
 mod removal;
 pub(crate) mod stamp;
 mod trash;
@@ -37,8 +39,10 @@ use resources::types::id::{CheckpointId, Seq};
 use self::directory::{is_unmounted, marker_of, open_path, open_root, reclaim, restrict_to_owner};
 use self::removal::remove_contents;
 use self::stamp::{Stamp, StampedDirectory, Verdict};
+use crate::config::VolumeEnforcement;
 use crate::core::event::{Marker, VolumeKey, VolumeRecord};
 use crate::storage::failpoint;
+use crate::storage::limits::Limit;
 
 /// The directory at a disk's root for volumes that await deletion.
 pub(crate) const TRASH: &str = ".trash";
@@ -71,6 +75,8 @@ pub(crate) struct Volumes {
     roots: BTreeMap<PathBuf, Root>,
     /// The number of leftover entries on all disks, shared among clones.
     leftovers: Arc<AtomicUsize>,
+    /// The limit that new volumes get.
+    enforcement: VolumeEnforcement,
 }
 
 /// The kind of a disk root.
@@ -83,7 +89,7 @@ enum Root {
 }
 
 /// The location of a volume.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 enum VolumeLocation {
     /// A directory below the disk's root.
     Directory { root: PathBuf, relative: PathBuf },
@@ -134,12 +140,8 @@ impl Volumes {
             owner: owner.clone(),
             roots,
             leftovers: Arc::default(),
+            enforcement: VolumeEnforcement::None,
         }
-    }
-
-    /// Returns the path of a volume's directory.
-    pub(crate) fn path_of(&self, volume: &Resource) -> Result<PathBuf, String> {
-        self.locate(volume).map(|location| location.path())
     }
 
     /// Returns whether this volume's directory was created by an order after `seq` or by another
@@ -181,6 +183,7 @@ impl Volumes {
             match &location {
                 VolumeLocation::Mount(root) => clear_mount(root, is_volume)?,
                 VolumeLocation::Directory { root, relative } => {
+                    let _lock = self.lift_limit(volume, record.as_ref(), &location);
                     self.discard(root, relative, &format!("{seq}-{n}"), is_volume)?;
                 }
             }
@@ -188,13 +191,17 @@ impl Volumes {
         Ok(())
     }
 
-    /// Checks that the volume's directory exists and matches its record. The error is the reason.
+    /// Checks that the volume's directory exists and matches its record, and mounts its image if it
+    /// has one. The error is the reason.
     pub(crate) fn verify(&self, volume: &Resource, record: &VolumeRecord) -> Result<(), String> {
         let location = self.locate(volume)?;
         let found = location
             .open()
             .and_then(|directory| self.identify(volume, record, &location, &directory));
         let problem = match found {
+            Ok((found, Verdict::Same)) if found.limit() == Some(Limit::Image) => {
+                return self.ensure_mounted(&location, found.marker);
+            }
             Ok((_, Verdict::Same)) => return Ok(()),
             Ok((_, Verdict::Later)) => "a later volume was made there".to_owned(),
             Ok((_, Verdict::Foreign)) => "another agent has made a volume there".to_owned(),
@@ -228,13 +235,18 @@ impl Volumes {
         else {
             return None;
         };
-        let stamp = self.stamp(&name_of(volume), record.create_seq, found.marker);
+        let limit = found.limit();
+        let stamp =
+            Stamp { limit, ..self.stamp(&name_of(volume), record.create_seq, found.marker) };
         if !found.is_current(&location, &stamp) {
             if !is_used && found.stamps().all(|stamp| stamp.volume.is_none()) {
                 restrict_to_owner(&directory);
             }
             stamp.write_to(&location, &directory);
             rustix::fs::fsync(&directory).ok()?;
+        }
+        if let Some(limit) = limit {
+            self.restore_limit(volume, &location, limit);
         }
         Some(found.marker)
     }
@@ -262,7 +274,7 @@ impl Volumes {
     fn stamp(&self, volume: &str, seq: Seq, directory: Marker) -> Stamp {
         let (owner, volume) = (self.owner.clone(), Some(volume.to_owned()));
         let work_dir = self.work_dir.to_str().map(str::to_owned);
-        Stamp { owner, work_dir, seq, volume, directory, is_destroyed: false }
+        Stamp { owner, work_dir, seq, volume, directory, is_destroyed: false, limit: None }
     }
 
     fn locate(&self, volume: &Resource) -> Result<VolumeLocation, String> {

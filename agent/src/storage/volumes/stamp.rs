@@ -27,6 +27,7 @@ use super::VolumeLocation;
 use super::directory::{IfMissing, marker_of, open_parent};
 use crate::core::event::{Marker, VolumeRecord};
 use crate::storage::checkpoint;
+use crate::storage::limits::Limit;
 
 /// Upper bound on the size of a stamp.
 const BYTES_MAX: usize = 4_096;
@@ -46,6 +47,9 @@ pub(super) struct Stamp {
     pub(super) directory: Marker,
     /// Whether a DESTROY has emptied this mount since.
     pub(super) is_destroyed: bool,
+    /// The volume's hard limit, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) limit: Option<Limit>,
 }
 
 /// Contents of a stamp file.
@@ -96,6 +100,11 @@ impl StampedDirectory {
     /// Returns all stamps, including copied ones.
     pub(super) fn stamps(&self) -> impl Iterator<Item = &Stamp> {
         self.attribute.iter().chain(self.file.iter().map(|(stamp, _)| stamp))
+    }
+
+    /// Returns the hard limit of the volume in this directory.
+    pub(super) fn limit(&self) -> Option<Limit> {
+        self.original().or_else(|| self.stamps().next())?.limit
     }
 
     /// Returns the stamp that was written for this directory. A stamp copied here with another
@@ -153,7 +162,8 @@ impl Stamp {
     }
 
     /// Stamps a directory, as far as its file system allows. The attribute is durable with the
-    /// directory's next sync. The file is not synced: each start rewrites one that was lost.
+    /// directory's next sync. The file is synced only if it records a limit: each start
+    /// rewrites any other that was lost.
     pub(super) fn write_to(&self, location: &VolumeLocation, directory: &OwnedFd) {
         let value = serde_json::to_vec(self).expect("a stamp is plain data");
         let attribute =
@@ -174,7 +184,13 @@ impl Stamp {
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::TRUNC;
         let file = open_file(location, flags, IfMissing::MakePrivate)?;
         let contents = StampFile { stamp: self.clone(), file: marker_of(&file)? };
-        File::from(file).write_all(&serde_json::to_vec(&contents)?)
+        let mut file = File::from(file);
+        file.write_all(&serde_json::to_vec(&contents)?)?;
+        if let (Some(_), VolumeLocation::Directory { root, relative }) = (self.limit, location) {
+            file.sync_all()?;
+            rustix::fs::fsync(open_parent(root, &file_path(relative), IfMissing::Fail)?)?;
+        }
+        Ok(())
     }
 }
 
@@ -246,6 +262,7 @@ fn parse(value: &[u8]) -> Option<Stamp> {
             volume: None,
             directory: Marker::new(device.parse().ok()?, inode.parse().ok()?),
             is_destroyed: false,
+            limit: None,
         })
     })
 }

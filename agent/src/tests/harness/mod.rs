@@ -219,6 +219,10 @@ impl Agent {
                         failpoint::pass("the volumes are out of the way");
                         events.push(Event::VolumesRemoved(seq));
                     }
+                    Action::Volumes(VolumeStep::Resize { seq, resize }) => {
+                        let resized = self.recovered.volumes.resize(&resize);
+                        events.push(Event::VolumeResized(seq, resized));
+                    }
                     Action::EmptyTrash(upto) => self.recovered.volumes.empty_trash(upto),
                     Action::Send(message) => self.sent.push(message),
                     Action::Exit(reason) => self.exit = Some(reason),
