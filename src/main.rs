@@ -53,12 +53,18 @@ pub(crate) const AGENT: Process = Process {
 
 /// The hidden subcommand with which an agent starts each executor's supervisor.
 const SUPERVISE: &str = "supervise";
+/// The hidden subcommand with which an agent starts the keeper of a nested container.
+const NEST: &str = "nest";
 
 fn main() -> ExitCode {
     if std::env::args_os().nth(1).is_some_and(|word| word == SUPERVISE) {
         // Tasks must not inherit the agent's huge page setting.
         PageSize::Huge.apply();
         return agent::supervise();
+    }
+    if std::env::args_os().nth(1).is_some_and(|word| word == NEST) {
+        PageSize::Huge.apply();
+        return agent::keep_nested();
     }
     telemetry::abort_on_panic();
     exit::code(run())

@@ -53,6 +53,7 @@ pub use crate::emulated::{
     CheckpointSummary, Directories, EmulatedAgent, EmulatedEvent, ProcessEvent, Processes,
     SimulatedMachine, emulate,
 };
+pub use crate::exec::nested::keep_nested;
 use crate::exec::runner::SupervisorCommand;
 pub use crate::exec::supervisor::supervise;
 use crate::session::Stop;
@@ -224,6 +225,8 @@ async fn run_agent(config: Config) -> Result<(), RunError> {
         work_dir: config.work_dir.clone(),
         log_file: config.log_file.clone(),
         verbosity: config.verbosity.clone(),
+        nested: exec::nested::Containers::new(config.logs),
+        images: Some(config.images.clone()),
     });
     let identity = config.identity.clone();
     let server_tls = identity.as_ref().filter(|own| own.serves_https).map(|own| own.tls.clone());

@@ -86,6 +86,12 @@ impl Tokens {
         serde_json::from_slice(&claims).ok().filter(|_| scheme.eq_ignore_ascii_case("bearer"))
     }
 
+    /// The container in the claims, if it is the current run of an executor.
+    pub(crate) fn container(&self, claims: Claims) -> Option<String> {
+        let is_current = self.containers.lock().values().any(|current| *current == claims.cid);
+        is_current.then_some(claims.cid)
+    }
+
     /// Whether the claims are those of the current run of this executor.
     pub(crate) fn allows(&self, claims: &Claims, name: &ExecutorName) -> bool {
         claims.fid == name.framework_id.as_str()

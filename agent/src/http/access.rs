@@ -38,6 +38,12 @@ pub(super) async fn authenticate(
     })
 }
 
+/// Returns the container of the running executor whose token the request has, if any.
+pub(super) fn executor_container(server: &Server, headers: &HeaderMap) -> Option<String> {
+    let tokens = server.access.executor_tokens.as_deref()?;
+    tokens.container(tokens.verify(headers.get(AUTHORIZATION)?.to_str().ok()?)?)
+}
+
 /// Refuses a call that gives full access to tasks' data if the agent belongs to a secured cluster
 /// but its own port is open. Otherwise an upgrade would open that cluster.
 pub(super) fn require_secured_port(server: &Server) -> Result<(), Box<Response>> {

@@ -1,12 +1,12 @@
 //! Validates calls to the agent's `POST /api/v1` and serves the read-only ones. See
 //! `docs/reference/operator-api.md`.
 
-use axum::body::Bytes;
+use axum::body::{Body, Bytes};
 use axum::http::header::CONTENT_TYPE;
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::{IntoResponse as _, Response as Answer};
-use edge::auth::Viewer;
+use edge::auth::{Action, Viewer};
 use edge::media::{self, ContentTypeError, Media};
 use edge::version;
 use prost::Message as _;
@@ -22,23 +22,58 @@ use resources::operation::Operation;
 use resources::resource::stable_id::operation_uuid;
 use resources::types::id::{AgentId, OperationId};
 
-use super::{Server, access, plain, process, render};
+use super::nested::{self, Caller};
+use super::{
+    Server, access, current_view, method_not_allowed, plain, process, read_body, ready_driver,
+    recovering, render,
+};
+use crate::config::images::ImageConfig;
 use crate::core::event::CompletedOrder;
 use crate::driver::{View, agent_info};
+use crate::exec::image;
 use crate::metrics;
 
-/// Handles one call. The HTTP method is already checked.
-pub(super) async fn call(
+/// Handles one request. It authenticates the client itself, since an executor's token is enough for
+/// the calls on nested containers, and reads the body itself, since one call is streamed.
+pub(super) async fn serve(
+    server: &Server,
+    parts: &Parts,
+    body: Body,
+) -> Result<Answer, Box<Answer>> {
+    let Parts { headers, method, .. } = parts;
+    let own_container = access::executor_container(server, headers);
+    let (principal, refusal) = match access::authenticate(server, "/api/v1", headers).await {
+        Ok(principal) => (principal, None),
+        Err(refusal) if own_container.is_some() => (None, Some(refusal)),
+        Err(refusal) => return Err(refusal),
+    };
+    let viewer = Viewer::new(&server.access.authorizer, principal.as_ref());
+    let caller = own_container.as_deref().map_or(Caller::Client(&viewer), Caller::Executor);
+    if method == Method::POST && nested::is_streamed(headers) {
+        return nested::attach_input(server, caller, headers, body).await;
+    }
+    let body = read_body(body).await?;
+    ready_driver(server).ok_or_else(recovering)?;
+    if method != Method::POST {
+        return Err(method_not_allowed(method).into());
+    }
+    let call: Call = decode(headers, &body)?;
+    if nested::serves(call.r#type()) {
+        return nested::call(server, caller, headers, call).await;
+    }
+    refusal.map_or(Ok(()), Err)?;
+    let view = current_view(server).await.ok_or_else(recovering)?;
+    Ok(answer(parts, call, view, server, &viewer).await)
+}
+
+/// Handles a call that is not about nested containers.
+async fn answer(
     Parts { headers, uri, .. }: &Parts,
-    body: &Bytes,
+    call: Call,
     view: View,
     server: &Server,
     viewer: &Viewer<'_>,
 ) -> Answer {
-    let call: Call = match decode(headers, body) {
-        Ok(call) => call,
-        Err(rejection) => return *rejection,
-    };
     let Some(kind) = call.r#type else {
         return bad_request("Failed to validate agent::Call: Expecting 'type' to be present");
     };
@@ -51,6 +86,9 @@ pub(super) async fn call(
             Err(rejection) => *rejection,
         };
     }
+    if let (Type::PruneImages, Some(images)) = (kind, &server.images) {
+        return prune_images(call, images.clone(), viewer).await;
+    }
     if kind == Type::GetFlags && !viewer.can_view_flags() {
         return access::forbidden("view the flags");
     }
@@ -61,6 +99,18 @@ pub(super) async fn call(
         None => {
             plain(StatusCode::NOT_IMPLEMENTED, format!("{} is not supported", kind.as_str_name()))
         }
+    }
+}
+
+async fn prune_images(call: Call, config: ImageConfig, viewer: &Viewer<'_>) -> Answer {
+    if !viewer.may(Action::PruneImages, None) {
+        return access::forbidden("prune images");
+    }
+    let excluded = call.prune_images.unwrap_or_default();
+    let prune = move || image::prune(&config, &excluded.excluded_images);
+    match tokio::task::spawn_blocking(prune).await.unwrap_or_else(|error| Err(error.to_string())) {
+        Ok(_) => StatusCode::OK.into_response(),
+        Err(reason) => plain(StatusCode::INTERNAL_SERVER_ERROR, reason),
     }
 }
 
@@ -97,7 +147,7 @@ pub(super) fn not_acceptable() -> Answer {
     plain(StatusCode::NOT_ACCEPTABLE, text)
 }
 
-fn encode(response: &Response, media: Media) -> Answer {
+pub(super) fn encode(response: &Response, media: Media) -> Answer {
     let body = match media {
         Media::Json => json::encode_response(response),
         Media::Protobuf => response.encode_to_vec(),

@@ -5,6 +5,7 @@
 //! - `listener.rs`: connections, TLS and timeouts
 //! - `access.rs`: authentication and ACL filtering
 //! - `api.rs`, `render.rs`, `process.rs`: the v1 agent API
+//! - `nested/`: its calls for nested containers
 //! - `executor.rs`: the executor API
 //! - `state.rs`, `frameworks.rs`: `/state`
 //! - `containers.rs`: `/containers` and `/monitor/statistics`
@@ -19,6 +20,7 @@ mod executor;
 mod files;
 mod frameworks;
 mod listener;
+mod nested;
 mod process;
 mod render;
 mod state;
@@ -28,7 +30,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use axum::body::Bytes;
+use axum::body::{Body, Bytes};
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use edge::auth::Viewer;
@@ -44,7 +46,9 @@ use axum::http::{Method, StatusCode};
 
 pub(crate) use self::listener::serve;
 use crate::config::Access;
+use crate::config::images::ImageConfig;
 use crate::driver::{Handle, State, View};
+use crate::exec::nested::Containers;
 use crate::metrics;
 use crate::startup::progress::Progress;
 
@@ -75,6 +79,10 @@ pub(crate) struct Server {
     pub(crate) log_file: Option<PathBuf>,
     /// The log level, adjustable at run time.
     pub(crate) verbosity: Verbosity,
+    /// The nested containers.
+    pub(crate) nested: Containers,
+    /// The image store, if there is one.
+    pub(crate) images: Option<ImageConfig>,
 }
 
 impl Server {
@@ -86,6 +94,10 @@ impl Server {
 async fn dispatch(server: &Server, request: Request) -> Response {
     let (parts, body) = request.into_parts();
     let path = route(parts.uri.path());
+    if path == "/api/v1" {
+        let response = api::serve(server, &parts, body).await;
+        return jsonp(parts.uri.query(), response.unwrap_or_else(|rejection| *rejection)).await;
+    }
     let principal = match access::authenticate(server, path, &parts.headers).await {
         Ok(principal) => principal,
         Err(rejection) => return *rejection,
@@ -94,10 +106,9 @@ async fn dispatch(server: &Server, request: Request) -> Response {
     if !access::may_read(path, &viewer) {
         return access::forbidden("access this endpoint");
     }
-    let body = match timeout(BODY_TIME_MAX, axum::body::to_bytes(body, BODY_BYTES_MAX)).await {
-        Ok(Ok(body)) => body,
-        Ok(Err(_)) => return plain(StatusCode::PAYLOAD_TOO_LARGE, "body is larger than 8 MiB"),
-        Err(_) => return api::bad_request(BODY_TIMEOUT_MESSAGE),
+    let body = match read_body(body).await {
+        Ok(body) => body,
+        Err(rejection) => return *rejection,
     };
     let response = match path {
         "/health" if is_ready(server) => StatusCode::OK.into_response(),
@@ -131,7 +142,6 @@ async fn dispatch(server: &Server, request: Request) -> Response {
         }
         // Return without `jsonp` wrapping, which would buffer the endless stream.
         "/api/v1/executor" => return v1_executor(server, &parts, &body).await,
-        "/api/v1" => v1(server, &parts, &body, &viewer).await,
         _ => StatusCode::NOT_FOUND.into_response(),
     };
     jsonp(parts.uri.query(), response).await
@@ -193,17 +203,12 @@ fn method_not_allowed(method: &Method) -> Response {
     (StatusCode::METHOD_NOT_ALLOWED, [(ALLOW, "POST")], text).into_response()
 }
 
-async fn v1(
-    server: &Server,
-    parts: &axum::http::request::Parts,
-    body: &Bytes,
-    viewer: &Viewer<'_>,
-) -> Response {
-    let Some(view) = current_view(server).await else { return recovering() };
-    if parts.method != Method::POST {
-        return method_not_allowed(&parts.method);
+async fn read_body(body: Body) -> Result<Bytes, Box<Response>> {
+    match timeout(BODY_TIME_MAX, axum::body::to_bytes(body, BODY_BYTES_MAX)).await {
+        Ok(Ok(body)) => Ok(body),
+        Ok(Err(_)) => Err(plain(StatusCode::PAYLOAD_TOO_LARGE, "body is larger than 8 MiB").into()),
+        Err(_) => Err(api::bad_request(BODY_TIMEOUT_MESSAGE).into()),
     }
-    api::call(parts, body, view, server, viewer).await
 }
 
 /// Returns the longest known path that is a prefix of `path` in whole segments, as libprocess
@@ -272,7 +277,9 @@ async fn jsonp(query: Option<&str>, response: Response) -> Response {
         !name.is_empty()
             && name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '$'))
     };
-    let (Some(name), true) = (name.filter(is_name), is_json) else { return response };
+    // Wrapping would buffer a stream without limit.
+    let is_finite = axum::body::HttpBody::size_hint(response.body()).exact().is_some();
+    let (Some(name), true) = (name.filter(is_name), is_json && is_finite) else { return response };
     let body = match axum::body::to_bytes(response.into_body(), usize::MAX).await {
         Ok(body) => String::from_utf8_lossy(&body).into_owned(),
         Err(error) => return plain(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
@@ -283,8 +290,6 @@ async fn jsonp(query: Option<&str>, response: Response) -> Response {
 /// Calls the server without sockets, for whole-agent tests.
 #[cfg(test)]
 pub(crate) mod testing {
-    use axum::body::Body;
-
     use super::*;
 
     fn server(driver: &Handle) -> Server {
@@ -299,6 +304,8 @@ pub(crate) mod testing {
             work_dir: PathBuf::new(),
             log_file: None,
             verbosity: Verbosity::default(),
+            nested: Containers::default(),
+            images: None,
         }
     }
 

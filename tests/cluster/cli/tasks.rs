@@ -226,3 +226,18 @@ fn kill_needs_its_own_rule_where_teardown_is_restricted() {
     printed(&dev, &kill, None);
     assert_eq!(run.exit_code(), Some(143));
 }
+
+#[test]
+fn logs_are_complete_across_rotations() {
+    let flags =
+        ["--agent-flag=container-log-max-size=1KB", "--agent-flag=container-log-max-files=99"];
+    let dev = DevCluster::start_with(1, 1, &flags);
+    let script = format!("echo $MESOS_TASK_ID; {AWAIT_GO}; seq 5000");
+    let run = Background::start(cli(&dev, "run", Some(&script)));
+    let id = run.line();
+    go(&dev);
+    let numbers: Vec<String> = (1..=5000).map(|number| number.to_string()).collect();
+    assert_eq!(std::iter::from_fn(|| run.next_line()).collect::<Vec<_>>(), numbers);
+    let tail = printed(&dev, &format!("task logs -n 4000 {id}"), None);
+    assert_eq!(tail.lines().collect::<Vec<_>>(), numbers[1000..]);
+}

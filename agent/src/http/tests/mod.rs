@@ -47,6 +47,8 @@ pub(super) fn server(driver: Option<Handle>) -> Server {
         work_dir: PathBuf::new(),
         log_file: None,
         verbosity: Verbosity::default(),
+        nested: Containers::default(),
+        images: None,
     }
 }
 

@@ -73,7 +73,7 @@ pub(crate) struct Run {
     #[arg(long, value_name = "DURATION", value_parser = mutation::duration)]
     pending_timeout: Option<Duration>,
     /// The program and its arguments [default: the image's]
-    #[arg(last = true, required_unless_present = "image", value_name = "COMMAND")]
+    #[arg(trailing_var_arg = true, required_unless_present = "image", value_name = "COMMAND")]
     command: Vec<String>,
 }
 

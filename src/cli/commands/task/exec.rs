@@ -10,7 +10,7 @@ use proto::mesos::v1::agent::process_io::{self, control, data};
 use proto::mesos::v1::agent::{Call, ProcessIo, Response};
 use proto::mesos::v1::{self, ContainerId, TtyInfo};
 use proto::recordio;
-use reqwest::header::{ACCEPT, CONTENT_TYPE};
+use reqwest::header::{ACCEPT, CONNECTION, CONTENT_TYPE};
 use reqwest::{Method, RequestBuilder};
 use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
@@ -49,7 +49,7 @@ pub(crate) struct Exec {
     #[arg(short, long)]
     user: Option<String>,
     /// The program and its arguments
-    #[arg(last = true, required = true, value_name = "COMMAND")]
+    #[arg(trailing_var_arg = true, required = true, value_name = "COMMAND")]
     command: Vec<String>,
 }
 
@@ -197,7 +197,9 @@ impl Session {
         }
         let request = self.agent.request(Method::POST, "/api/v1").header(CONTENT_TYPE, RECORDIO);
         let request = request.header("message-content-type", PROTOBUF).body(body);
-        match request.send().await {
+        // The agent may answer before the body ends, and then closes the connection. It must not be
+        // reused for the next call meanwhile.
+        match request.header(CONNECTION, "close").send().await {
             Ok(response) => self.agent.check(response).await.map(drop),
             // The agent closes the connection if the command ends with input unread.
             Err(error) if !error.is_connect() => Ok(()),
