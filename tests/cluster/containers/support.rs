@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Instant;
 
 use chaos::client::wait;
 use chaos::cluster::Member;
@@ -102,7 +103,8 @@ impl Isolated {
     }
 
     /// Reads one event. Keeps offers and statuses, and acknowledges the latter.
-    async fn receive(&mut self, description: &str) {
+    async fn receive(&mut self, description: &str, begin: Instant) {
+        assert!(begin.elapsed() < DEADLINE, "timed out: {description}; {:#?}", self.statuses);
         let event = self.framework.next(description, |event| Some(event.clone())).await;
         self.offers.extend(event["offers"]["offers"].as_array().into_iter().flatten().cloned());
         self.offers.retain(|offer| offer["id"] != event["rescind"]["offer_id"]);
@@ -117,7 +119,7 @@ impl Isolated {
 
     /// Waits until the offers hold a CPU and the volumes that `needed` mentions.
     pub(crate) async fn wait_for_offers(&mut self, needed: &Value) {
-        let ids = volume_ids(needed);
+        let (ids, begin) = (volume_ids(needed), Instant::now());
         loop {
             let offered = self.offers.iter().flat_map(|it| it["resources"].as_array().unwrap());
             let offered = Value::Array(offered.cloned().collect());
@@ -126,7 +128,11 @@ impl Isolated {
             {
                 break;
             }
-            self.receive("an offer").await;
+            // A volume alone is too small to be offered, so it comes only with the rest.
+            if !self.offers.is_empty() {
+                self.framework.decline(0.0, &std::mem::take(&mut self.offers)).await;
+            }
+            self.receive("an offer", begin).await;
         }
     }
 
@@ -175,12 +181,13 @@ impl Isolated {
 
     /// Returns the first status of a task that is wanted or terminal.
     pub(crate) async fn status(&mut self, id: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
+        let begin = Instant::now();
         loop {
             let mut own = self.statuses.iter().filter(|status| status["task_id"]["value"] == id);
             if let Some(found) = own.find(|status| is_wanted(status) || is_terminal(status)) {
                 return found.clone();
             }
-            self.receive(&format!("a status of {id}")).await;
+            self.receive(&format!("a status of {id}"), begin).await;
         }
     }
 
@@ -246,13 +253,12 @@ impl Isolated {
 
     /// Kills the agent with SIGKILL.
     pub(crate) async fn kill_agent(&mut self) {
-        while self.offers.is_empty() {
-            self.receive("an offer").await;
-        }
+        let begin = Instant::now();
+        self.wait_for_offers(&Value::Null).await;
         self.dev.cluster.signal(Member::Agent(0), Signal::KILL).unwrap();
         self.dev.cluster.wait_for_exit(&[Member::Agent(0)], DEADLINE).await.unwrap();
         while !self.offers.is_empty() {
-            self.receive("the rescinds").await;
+            self.receive("the rescinds", begin).await;
         }
     }
 
