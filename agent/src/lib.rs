@@ -220,6 +220,7 @@ async fn run_agent(config: Config) -> Result<(), RunError> {
         driver: driver_rx,
         flags: config.flags.clone(),
         access: config.access.clone(),
+        masters: session::MasterClient::new(&config),
         progress: Arc::clone(&progress),
         started_at: SystemTime::now(),
         work_dir: config.work_dir.clone(),

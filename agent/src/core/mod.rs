@@ -10,6 +10,7 @@
 //! - `orders.rs`: executes batches of orders
 //! - `requests.rs`: unnumbered instructions from the leader, and task output
 //! - `volume_status.rs`: volumes that become unavailable or return
+//! - `volume_locks.rs`: volumes whose data is being copied
 //! - `shutdown.rs`: graceful shutdown, removal and adoption
 //! - `display.rs`: one-line rendering of messages
 //! - `tasks/`: executors, tasks and status updates
@@ -29,6 +30,7 @@ mod orders;
 mod requests;
 mod shutdown;
 pub(crate) mod tasks;
+pub(crate) mod volume_locks;
 mod volume_status;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -71,6 +73,8 @@ pub(crate) struct Core {
     forget_upto: Option<Seq>,
     volumes: BTreeMap<VolumeKey, VolumeRecord>,
     unavailable: BTreeMap<VolumeKey, UnavailableVolume>,
+    /// The locked volumes, each with the sequence number of its CREATE.
+    locks: BTreeMap<VolumeKey, (Seq, volume_locks::Activity)>,
     /// While set, new tasks and volumes are rejected.
     is_disk_full: bool,
     intents: Vec<Order>,
@@ -123,6 +127,7 @@ impl Core {
             forget_upto: None,
             volumes: durable.volumes,
             unavailable,
+            locks: BTreeMap::new(),
             is_disk_full: false,
             intents: durable.intents,
             queue: VecDeque::new(),

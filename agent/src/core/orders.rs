@@ -206,7 +206,8 @@ impl Core {
                 self.fail_order(order, error.to_string());
                 continue;
             }
-            if let Some(reason) = self.failure_reason(&order) {
+            let conflict = self.lock_conflict(&order.operation);
+            if let Some(reason) = conflict.or_else(|| self.failure_reason(&order)) {
                 if matches!(order.operation, Operation::Destroy { .. }) {
                     self.failed_seq = order.seq;
                 }

@@ -42,6 +42,7 @@ pub(super) struct EventLoop {
     pub(super) checkpoint: Checkpoint,
     pub(super) headroom: Headroom,
     pub(super) volumes: Volumes,
+    pub(super) guards: super::volume_locks::Guards,
     pub(super) stream: Option<Stream>,
     pub(super) is_registered: bool,
     pub(super) counters: Counters,
@@ -65,6 +66,7 @@ pub(super) struct EventLoop {
 
 impl EventLoop {
     pub(super) fn run(&mut self, mut inbox: mpsc::Receiver<Input>) {
+        self.roll_back_imports();
         self.step(Event::Started);
         self.check_disk();
         let mut next_input = None;
@@ -127,6 +129,7 @@ impl EventLoop {
                     // An error means that the caller has dropped the receiver.
                     let _unread = reply.send(self.view());
                 }
+                Input::Lock(key, kind, reply) => drop(reply.send(self.lock_volume(key, kind))),
                 Input::Stop => {
                     self.step(Event::Tasks(vec![TaskEvent::FlushAll]));
                     return;
@@ -154,6 +157,7 @@ impl EventLoop {
     }
 
     pub(super) fn step(&mut self, event: Event) {
+        self.release_volumes();
         let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let clock = Clock { elapsed: self.started_at.elapsed(), wall: Timestamp::default() + wall };
         self.step_core(Event::Tasks(vec![TaskEvent::Tick(clock)]));

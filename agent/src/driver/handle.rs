@@ -10,9 +10,10 @@ use resources::cluster::message::{AgentMessage, Fence, MasterMessage};
 use resources::task::{ExecutorName, TaskStatus};
 use resources::types::id::{AgentId, TaskId};
 
-use super::View;
-use crate::core::event::{Event, Pause};
+use super::{View, VolumeLock};
+use crate::core::event::{Event, Pause, VolumeKey};
 use crate::core::tasks::event::TaskEvent;
+use crate::core::volume_locks::Activity;
 
 /// Distinguishes a stream from earlier ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -104,6 +105,7 @@ pub(crate) enum Input {
     View(oneshot::Sender<View>),
     UsageChanged,
     Tick,
+    Lock(VolumeKey, Activity, oneshot::Sender<Result<VolumeLock, String>>),
     Stop,
 }
 
@@ -154,6 +156,16 @@ impl Handle {
         let (reply, view) = oneshot::channel();
         self.send(Input::View(reply)).await;
         view.await.ok()
+    }
+    /// Locks a volume without waiting. The error is the reason why that is not possible now.
+    pub(crate) async fn lock_volume(
+        &self,
+        key: VolumeKey,
+        activity: Activity,
+    ) -> Result<VolumeLock, String> {
+        let (reply, lock) = oneshot::channel();
+        self.send(Input::Lock(key, activity, reply)).await;
+        lock.await.unwrap_or_else(|_| Err("the agent is stopping".to_owned()))
     }
     /// Shuts down all executors. The state becomes `Retired` when none is left.
     pub(crate) async fn retire(&self) {

@@ -10,6 +10,7 @@
 //! - `view.rs`: a snapshot of the agent for readers
 //! - `agent_info.rs`: the `AgentInfo` message for executors and the HTTP API
 //! - `reporting.rs`, `counters.rs`: log and count checkpointed changes
+//! - `volume_locks.rs`: locks volumes for copies, and rolls back interrupted imports
 //! - `volume_monitor.rs`: checks the volumes periodically
 //!
 //! At most 1,024 inputs are queued. A storage failure aborts the process.
@@ -20,6 +21,7 @@ mod event_loop;
 mod handle;
 mod reporting;
 mod view;
+mod volume_locks;
 pub(crate) mod volume_monitor;
 
 use std::collections::BTreeSet;
@@ -38,6 +40,7 @@ pub(crate) use self::handle::{
     EventSender, ExecutorCallError, Handle, Input, Signal, State, Stream, StreamId, Subscription,
 };
 pub(crate) use self::view::{ExecutorView, TaskView, View};
+pub(crate) use self::volume_locks::VolumeLock;
 use crate::core::event::{Event, VolumeStep};
 use crate::exec::runner::{Runner, SupervisorCommand, gc};
 use crate::startup::recovery::Recovered;
@@ -91,6 +94,7 @@ impl Driver {
             checkpoint,
             headroom: Headroom::new(&launch_context.work_dir),
             volumes,
+            guards: volume_locks::Guards::new(launch_context.work_dir.clone()),
             stream: None,
             is_registered: false,
             counters: Counters::default(),

@@ -226,6 +226,7 @@ impl<T: Fn(EmulatedEvent) + Send> EventLoop<T> {
             | Input::Call(..)
             | Input::View(_)
             | Input::UsageChanged
+            | Input::Lock(..)
             | Input::Stop => {}
         }
     }

@@ -8,6 +8,7 @@
 //! - `nested/`: its calls for nested containers
 //! - `executor.rs`: the executor API
 //! - `state.rs`, `frameworks.rs`: `/state`
+//! - `volumes/`: export and import of volumes
 //! - `containers.rs`: `/containers` and `/monitor/statistics`
 //! - `files.rs`, `task_log.rs`: `/files/*`
 //!
@@ -25,6 +26,7 @@ mod process;
 mod render;
 mod state;
 mod task_log;
+mod volumes;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -69,6 +71,8 @@ pub(crate) struct Server {
     pub(crate) flags: std::collections::BTreeMap<String, String>,
     /// Authentication and authorization.
     pub(crate) access: Access,
+    /// Reaches the leader, which checks the tickets for volumes.
+    pub(crate) masters: crate::session::MasterClient,
     /// The progress of recovery.
     pub(crate) progress: Arc<Progress>,
     /// The start time of the process.
@@ -93,6 +97,9 @@ impl Server {
 
 async fn dispatch(server: &Server, request: Request) -> Response {
     let (parts, body) = request.into_parts();
+    if let path @ (volumes::EXPORT | volumes::IMPORT) = parts.uri.path() {
+        return Box::pin(volumes::serve(server, path, &parts, body)).await;
+    }
     let path = route(parts.uri.path());
     if path == "/api/v1" {
         let response = api::serve(server, &parts, body).await;
@@ -299,6 +306,7 @@ pub(crate) mod testing {
             driver,
             flags,
             access: Access::default(),
+            masters: crate::session::MasterClient::default(),
             progress: Arc::default(),
             started_at: SystemTime::now(),
             work_dir: PathBuf::new(),

@@ -4,6 +4,7 @@
 //!
 //! - `leader_finder/`: which master to try next, and when
 //! - `foreign_masters.rs`: masters of another cluster
+//! - `master_client.rs`: single HTTP requests to the leader
 //! - `pool.rs`: connections
 //!
 //! A lasting outage logs one warning, and its end one info line. Messages are limited to 16 MiB,
@@ -11,6 +12,7 @@
 
 mod foreign_masters;
 mod leader_finder;
+mod master_client;
 mod pool;
 
 use std::error::Error as _;
@@ -33,6 +35,7 @@ use resources::cluster::message::{MasterMessage, Retry};
 use resources::types::id::Term;
 
 use self::leader_finder::{AttemptOutcome, LeaderFinder, Timeouts};
+pub(crate) use self::master_client::MasterClient;
 pub use self::pool::{ConnectionPool, Transport};
 use crate::config::{Address, Config};
 use crate::core::event::Pause;

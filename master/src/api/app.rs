@@ -17,6 +17,7 @@ use super::request::ApiRequest;
 use super::request::audit_buffer::AuditBuffer;
 use super::request::error::ApiError;
 use super::request::redirect::{self, LeaderLocation, LeaderWatch};
+use super::request::tickets::Tickets;
 use crate::auth::{Realm, Viewer};
 use crate::config::Config;
 use crate::leader::{Consistency, Handle, ReadFailure, View};
@@ -33,6 +34,7 @@ pub(crate) struct App {
     pub(super) feed: Feed,
     pub(super) services: ServiceReports,
     pub(super) audit_buffer: Arc<AuditBuffer>,
+    pub(super) tickets: Tickets,
     pub(super) started: Instant,
 }
 
@@ -61,6 +63,7 @@ impl App {
             counters: Counters::default(),
             services: ServiceReports::default(),
             audit_buffer: Arc::default(),
+            tickets: Tickets::default(),
             started: Instant::now(),
         }
     }

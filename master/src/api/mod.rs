@@ -164,6 +164,8 @@ async fn dispatch_leader(
         | Route::Teardown
         | Route::KillTask
         | Route::Transaction
+        | Route::IssueTicket
+        | Route::RedeemTicket
         | Route::Members(_)
         | Route::Machine(_)
         | Route::CancelPurge(_)
@@ -262,6 +264,8 @@ async fn dispatch_write(
         Route::Teardown => teardown::legacy(app, request).await,
         Route::KillTask => extension::tasks::kill(app, request).await,
         Route::Transaction => transaction::call(app, request).await,
+        Route::IssueTicket => write::volume_tickets::issue(app, request).await,
+        Route::RedeemTicket => write::volume_tickets::redeem(app, request).await,
         Route::Members(call) => servers::change(app, request, *call).await,
         Route::Machine(mode) => maintenance::write_machines(app, request, *mode).await,
         Route::Reconcile(id) => reconcile::call(app, request, id).await,

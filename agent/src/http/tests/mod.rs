@@ -42,6 +42,7 @@ pub(super) fn server(driver: Option<Handle>) -> Server {
         driver,
         flags: [("k".to_owned(), "v".to_owned())].into(),
         access: Access::default(),
+        masters: crate::session::MasterClient::default(),
         progress: Arc::default(),
         started_at: SystemTime::now(),
         work_dir: PathBuf::new(),

@@ -8,6 +8,7 @@
 //! - `audit_buffer/`: audits requests that never reach the log
 //! - `redirect.rs`: locates the leader
 //! - `staleness.rs`: headers of stale reads
+//! - `tickets.rs`: one-time tickets for the data of volumes
 //! - `error/`: errors and their status codes
 
 pub(super) mod audit_buffer;
@@ -18,6 +19,7 @@ pub(super) mod options;
 pub(super) mod redirect;
 pub(super) mod route;
 pub(super) mod staleness;
+pub(super) mod tickets;
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;

@@ -63,6 +63,8 @@ pub(crate) enum Route {
     MaintenanceSchedule,
     MaintenanceStatus,
     Machine(MachineMode),
+    IssueTicket,
+    RedeemTicket,
     Acls,
     Permission,
     Audit,
@@ -173,6 +175,8 @@ const EXACT: &[(&str, Route)] = &[
     ("api/v1/reservations", Route::Reservations),
     ("api/v1/volumes", Route::Volumes),
     ("api/v1/purges", Route::Purges),
+    ("api/v1/volume-tickets", Route::IssueTicket),
+    ("api/v1/volume-tickets/redeem", Route::RedeemTicket),
     ("api/v1/acls", Route::Acls),
     ("api/v1/acls/may", Route::Permission),
     ("api/v1/audit", Route::Audit),
@@ -233,7 +237,9 @@ impl Route {
     /// Returns the authentication realm, or `None` for open endpoints.
     pub(crate) fn realm(&self) -> Option<Realm> {
         match self {
-            Self::Health | Self::Ready | Self::Version | Self::Redirect => None,
+            Self::Health | Self::Ready | Self::Version | Self::Redirect | Self::RedeemTicket => {
+                None
+            }
             Self::Flags
             | Self::Metrics
             | Self::MetricsSnapshot
@@ -276,6 +282,7 @@ impl Route {
             | Self::Purges
             | Self::Purge(_)
             | Self::CancelPurge(_)
+            | Self::IssueTicket
             | Self::Machine(_) => Some(Realm::Readwrite),
             Self::Scheduler => Some(Realm::Scheduler),
         }
@@ -331,6 +338,8 @@ impl Route {
             | Self::Purges
             | Self::Purge(_)
             | Self::CancelPurge(_)
+            | Self::IssueTicket
+            | Self::RedeemTicket
             | Self::Machine(_) => ServedBy::Leader,
         }
     }
@@ -386,6 +395,8 @@ impl Route {
             | Self::AgentPrincipal(_)
             | Self::Machine(_)
             | Self::CancelPurge(_)
+            | Self::IssueTicket
+            | Self::RedeemTicket
             | Self::Members(_) => &[Method::POST],
             Self::MaintenanceSchedule | Self::Purges => &[Method::GET, Method::HEAD, Method::POST],
             Self::Quota => &[Method::GET, Method::HEAD, Method::POST, Method::DELETE],

@@ -8,6 +8,7 @@
 //! - `rules.rs`: executes cluster-wide rules
 //! - `admin.rs`: executes administrative commands
 //! - `dry_run.rs`: responses to `?dry_run=true`
+//! - `volume_tickets.rs`: authorizes and audits exports and imports
 
 pub(super) mod admin;
 pub(super) mod admission;
@@ -16,3 +17,4 @@ pub(super) mod dry_run;
 pub(super) mod execute;
 pub(super) mod force_destroy;
 pub(super) mod rules;
+pub(super) mod volume_tickets;

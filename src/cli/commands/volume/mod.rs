@@ -1,8 +1,10 @@
 //! `holdfast volume`: lists, inspects, destroys and resizes volumes.
 //!
+//! - `backup.rs`: `volume export` and `volume import`
 //! - `create.rs`: `volume create`
 //! - `safeguard.rs`: protection and the trash
 
+mod backup;
 mod create;
 mod safeguard;
 
@@ -52,6 +54,12 @@ pub(crate) enum Command {
     /// Restore a volume that was destroyed with --grace, before the grace period ends
     #[command(after_help = "Example: holdfast volume restore v1")]
     Restore(SafeguardArgs),
+    /// Write a volume's data as a tar archive
+    #[command(after_help = "Example: holdfast volume export v1 -f v1.tar --freeze")]
+    Export(backup::Export),
+    /// Fill an empty, unused volume from a tar archive; all or nothing
+    #[command(after_help = "Example: holdfast volume import v1 -f v1.tar")]
+    Import(backup::Import),
     /// Protect a volume from being destroyed
     #[command(after_help = "Example: holdfast volume protect v1")]
     Protect(SafeguardArgs),
@@ -126,6 +134,8 @@ pub(crate) async fn run(
         }
         Command::Inspect(which) => inspect(output, &which.find(client).await?),
         Command::Create(create) => create.run(client, output, principal).await,
+        Command::Export(export) => export.run(client, output).await,
+        Command::Import(import) => import.run(client, output).await,
         Command::Restore(care) => care.send(client, output, "RESTORE").await,
         Command::Protect(care) => care.send(client, output, "PROTECT").await,
         Command::Unprotect(care) => care.send(client, output, "UNPROTECT").await,

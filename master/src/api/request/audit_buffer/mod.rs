@@ -147,6 +147,22 @@ impl AuditBuffer {
         self.queue.lock().add(EdgeRequest { subject, ..audit_record(request, call, outcome) });
     }
 
+    /// Records a failed request that has no command but a target.
+    pub(crate) fn record_refusal(
+        &self,
+        request: &ApiRequest,
+        call: &str,
+        subject: Subject,
+        failure: &ApiError,
+    ) {
+        request.is_audited.store(true, Ordering::Relaxed);
+        let mode = AuditMode { is_dry_run: false, is_logged: false };
+        if let Some(outcome) = mode.outcome(Some(failure)) {
+            let record = audit_record(request, call, outcome);
+            self.queue.lock().add(EdgeRequest { subject: Some(subject), ..record });
+        }
+    }
+
     /// Records a rule.
     pub(crate) fn record_rule(
         &self,
@@ -199,13 +215,18 @@ pub(crate) async fn flush_periodically(buffer: Arc<AuditBuffer>, handle: Handle)
 /// Records an action that bypasses the log. It is recorded first, because this master may no longer
 /// lead afterwards.
 pub(crate) async fn record_started(handle: &Handle, request: &ApiRequest, call: &str) {
-    let requests = vec![audit_record(request, call, EdgeOutcome::Started)];
-    let kind = CommandKind::RecordRequests { requests, omitted: 0 };
+    let kind = started(request, call, None);
     if handle.level() >= kind.required_level()
         && let Err(error) = handle.execute(Request::internal(kind)).await
     {
         tracing::info!(%error, "cannot record the request in the audit log");
     }
+}
+
+/// Returns the command that records the start of an action outside the state machine.
+pub(crate) fn started(request: &ApiRequest, call: &str, subject: Option<Subject>) -> CommandKind {
+    let record = EdgeRequest { subject, ..audit_record(request, call, EdgeOutcome::Started) };
+    CommandKind::RecordRequests { requests: vec![record], omitted: 0 }
 }
 
 fn audit_record(request: &ApiRequest, call: &str, outcome: EdgeOutcome) -> EdgeRequest {

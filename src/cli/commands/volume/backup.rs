@@ -1,0 +1,348 @@
+//! `holdfast volume export` and `import`: stream a tar archive from or to a volume's agent.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, IsTerminal as _, Read, Write};
+use std::os::fd::AsFd as _;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use clap::Args;
+use indicatif::HumanBytes;
+use reqwest::{Method, RequestBuilder, Response};
+use serde_json::{Value, json};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::mpsc;
+
+use crate::cli::client::Client;
+use crate::cli::client::agent::{AgentClient, streamed_body};
+use crate::cli::client::call::{Key, MutatingCall, query};
+use crate::cli::output::{Output, print_data, print_line, text};
+use crate::cli::resolve::volume::{Volume, VolumeSelector};
+use crate::exit::Failure;
+use crate::progress::Progress;
+
+/// The size of the pieces in which an archive is uploaded.
+const CHUNK_BYTES: usize = 256 << 10;
+/// The width of the progress bar in characters.
+const BAR_WIDTH: u64 = 20;
+/// The interval at which the progress of an upload is updated.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Flags of `volume export`.
+#[derive(Debug, Args)]
+pub(crate) struct Export {
+    #[command(flatten)]
+    which: VolumeSelector,
+    /// Tar file to write, or - for standard output
+    #[arg(short, long, value_name = "FILE")]
+    file: PathBuf,
+    /// Pause the tasks that use the volume while it is read, for a crash-consistent copy
+    #[arg(long)]
+    freeze: bool,
+}
+
+/// Flags of `volume import`.
+#[derive(Debug, Args)]
+pub(crate) struct Import {
+    #[command(flatten)]
+    which: VolumeSelector,
+    /// Uncompressed tar file to read, or - for standard input
+    #[arg(short, long, value_name = "FILE")]
+    file: PathBuf,
+    /// Accept symbolic links that point outside the volume; the import never follows them
+    #[arg(long)]
+    allow_external_links: bool,
+}
+
+impl Export {
+    pub(super) async fn run(self, client: &mut Client, output: Output) -> Result<(), Failure> {
+        let volume = self.which.find(client).await?;
+        let mut destination = Destination::create(&self.file)?;
+        let has_temporary_file = destination.paths.is_some();
+        let bytes = tokio::select! {
+            bytes = self.download(client, &volume, &mut destination.file) => bytes?,
+            Ok(()) = interrupted(), if has_temporary_file => {
+                return Err(Failure::Refused("interrupted; the export is incomplete".to_owned()));
+            }
+        };
+        destination.commit().map_err(|error| self.write_failure(&error))?;
+        if is_standard_stream(&self.file) {
+            Ok(())
+        } else if output.is_data() {
+            let file = self.file.to_string_lossy();
+            print_data(output, &json!({"id": volume.id, "file": file, "bytes": bytes}))
+        } else {
+            let (size, file) = (HumanBytes(bytes), self.file.display());
+            print_line(&format!("exported volume {} to {file} ({size})", volume.id))
+        }
+    }
+
+    async fn download(
+        &self,
+        client: &mut Client,
+        volume: &Volume,
+        file: &mut File,
+    ) -> Result<u64, Failure> {
+        let (agent, request) = begin(client, volume, "export", ("freeze", self.freeze)).await?;
+        let mut meter = Meter::start(format!("exporting {}", volume.id), None);
+        let response = request.send().await.map_err(|error| agent.failure(&error))?;
+        let mut response = check(&agent, response).await?;
+        let estimate = response.headers().get("holdfast-estimated-bytes");
+        meter.total = estimate.and_then(|value| value.to_str().ok()?.parse().ok());
+        let broken_off = |_| {
+            let agent_id = &volume.agent_id;
+            Failure::Refused(format!("the export broke off; see the log of agent {agent_id}"))
+        };
+        let mut bytes = 0;
+        while let Some(chunk) = response.chunk().await.map_err(broken_off)? {
+            file.write_all(&chunk).map_err(|error| self.write_failure(&error))?;
+            bytes += chunk.len() as u64;
+            meter.show(bytes);
+        }
+        Ok(bytes)
+    }
+
+    fn write_failure(&self, error: &io::Error) -> Failure {
+        Failure::Refused(format!("cannot write {}: {error}", self.file.display()))
+    }
+}
+
+impl Import {
+    pub(super) async fn run(self, client: &mut Client, output: Output) -> Result<(), Failure> {
+        let unreadable = |error| format!("cannot read {}: {error}", self.file.display());
+        let file = self.open().map_err(|error| Failure::Usage(unreadable(error)))?;
+        let size = file.metadata().ok().filter(fs::Metadata::is_file).map(|found| found.len());
+        let volume = self.which.find(client).await?;
+        let option = ("allow_external_links", self.allow_external_links);
+        let (agent, request) = begin(client, &volume, "import", option).await?;
+        let ((chunks, body), sent) = (streamed_body(), Arc::<AtomicU64>::default());
+        // A blocking task of the runtime would delay the exit while standard input is idle.
+        let counter = Arc::clone(&sent);
+        let reader = std::thread::spawn(move || upload(file, &chunks, &counter));
+        let meter = Meter::start(format!("importing {}", volume.id), size);
+        let mut sending = std::pin::pin!(request.body(body).send());
+        let response = loop {
+            match tokio::time::timeout(PROGRESS_INTERVAL, &mut sending).await {
+                Ok(response) => break response,
+                Err(_) => meter.show(sent.load(Ordering::Relaxed)),
+            }
+        };
+        drop(meter);
+        let response = match response {
+            Ok(response) => check(&agent, response).await?,
+            Err(error) if error.is_connect() => return Err(agent.failure(&error)),
+            Err(error) => {
+                let read = reader.is_finished().then(|| reader.join().ok()).flatten();
+                return Err(match read {
+                    Some(Err(error)) => Failure::Refused(unreadable(error)),
+                    Some(Ok(())) | None => lost(&agent.failure(&error)),
+                });
+            }
+        };
+        let summary = response.json().await.map_err(|error| lost(&agent.failure(&error)))?;
+        print_summary(output, &volume, summary)
+    }
+
+    fn open(&self) -> io::Result<File> {
+        let file = if is_standard_stream(&self.file) {
+            File::from(io::stdin().as_fd().try_clone_to_owned()?)
+        } else {
+            File::open(&self.file)?
+        };
+        if file.is_terminal() || file.metadata()?.is_dir() {
+            return Err(io::Error::other("expected a tar archive, not a terminal or directory"));
+        }
+        Ok(file)
+    }
+}
+
+/// Gets a ticket from the leader, and returns the request for the volume's agent.
+async fn begin(
+    client: &mut Client,
+    volume: &Volume,
+    access: &str,
+    (option, is_set): (&str, bool),
+) -> Result<(AgentClient, RequestBuilder), Failure> {
+    let agent = client.agent(&volume.agent_id).await?;
+    let name = [("role", volume.role.as_str()), ("id", volume.id.as_str())];
+    let target = [("agent_id", volume.agent_id.as_str()), ("access", access)];
+    let call = MutatingCall {
+        path: query("/api/v1/volume-tickets", name.into_iter().chain(target)),
+        body: &json!({}),
+        wait: Duration::ZERO,
+        // A key lets the client repeat the call, which at worst leaves a ticket unused.
+        key: Key::Generated(format!("{:032x}", rand::random::<u128>())),
+        if_version: None,
+    };
+    let issued = client.execute(&call).await?.body.unwrap_or_default();
+    let path = query(&format!("/api/v1/volumes/{access}?{option}={is_set}"), name);
+    let request = agent.request(Method::POST, &path);
+    Ok((agent, request.header("holdfast-ticket", text(&issued["ticket"]))))
+}
+
+/// Maps an error status to a failure. Its outcome is always known: nothing has changed.
+async fn check(agent: &AgentClient, response: Response) -> Result<Response, Failure> {
+    agent.check(response).await.map_err(|failure| match failure {
+        Failure::Unknown(text) => Failure::Refused(text),
+        other => other,
+    })
+}
+
+fn lost(failure: &Failure) -> Failure {
+    let (Failure::Refused(reason) | Failure::Unknown(reason)) = failure else {
+        return Failure::Unknown("the outcome is unknown".to_owned());
+    };
+    Failure::Unknown(format!(
+        "the outcome is unknown: {reason}; the volume has either all of the data or none, so \
+         repeat the import, which is refused if the volume is not empty"
+    ))
+}
+
+/// Sends a file until it ends or the request is over.
+fn upload(
+    mut file: File,
+    chunks: &mpsc::Sender<io::Result<Bytes>>,
+    sent: &AtomicU64,
+) -> io::Result<()> {
+    let mut buffer = vec![0; CHUNK_BYTES];
+    loop {
+        let length = match file.read(&mut buffer) {
+            Ok(length) => length,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+            Err(error) => {
+                drop(chunks.blocking_send(Err(error.kind().into())));
+                return Err(error);
+            }
+        };
+        let chunk = Bytes::copy_from_slice(&buffer[..length]);
+        if length == 0 || chunks.blocking_send(Ok(chunk)).is_err() {
+            return Ok(());
+        }
+        sent.fetch_add(length as u64, Ordering::Relaxed);
+    }
+}
+
+fn print_summary(output: Output, volume: &Volume, mut summary: Value) -> Result<(), Failure> {
+    if output.is_data() {
+        summary["id"] = json!(volume.id);
+        return print_data(output, &summary);
+    }
+    let [entries, bytes, unowned] =
+        ["entries", "bytes", "unowned"].map(|key| summary[key].as_u64().unwrap_or_default());
+    let size = HumanBytes(bytes);
+    print_line(&format!("imported {entries} entries ({size}) into volume {}", volume.id))?;
+    if unowned > 0 {
+        print_line(&format!(
+            "{unowned} entries now belong to the agent's user, which is not root"
+        ))?;
+    }
+    Ok(())
+}
+
+fn is_standard_stream(path: &Path) -> bool {
+    path == Path::new("-")
+}
+
+async fn interrupted() -> io::Result<()> {
+    let mut terminate = signal(SignalKind::terminate())?;
+    tokio::select! {
+        _ = terminate.recv() => Ok(()),
+        interrupted = tokio::signal::ctrl_c() => interrupted,
+    }
+}
+
+/// The output of an export. A regular file is replaced only by a complete, durable archive.
+struct Destination {
+    file: File,
+    /// The temporary and the final path.
+    paths: Option<(PathBuf, PathBuf)>,
+}
+
+impl Destination {
+    fn create(path: &Path) -> Result<Self, Failure> {
+        let opened = Self::open(path);
+        let opened = opened.map_err(|it| Failure::Usage(format!("{}: {it}", path.display())))?;
+        if opened.file.is_terminal() {
+            let text = "an archive is not written to a terminal; redirect it, or name a file";
+            return Err(Failure::Usage(text.to_owned()));
+        }
+        Ok(opened)
+    }
+
+    fn open(path: &Path) -> io::Result<Self> {
+        if is_standard_stream(path) {
+            return Ok(Self {
+                file: io::stdout().as_fd().try_clone_to_owned()?.into(),
+                paths: None,
+            });
+        }
+        if fs::metadata(path).is_ok_and(|found| !found.is_file()) {
+            return Ok(Self { file: OpenOptions::new().write(true).open(path)?, paths: None });
+        }
+        let path = fs::canonicalize(path).or_else(|_| std::path::absolute(path))?;
+        let temporary = path.with_added_extension(format!("{}.partial", std::process::id()));
+        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
+        Ok(Self { file, paths: Some((temporary, path)) })
+    }
+
+    fn commit(self) -> io::Result<()> {
+        let Some((temporary, path)) = &self.paths else { return Ok(()) };
+        self.file.sync_all()?;
+        fs::rename(temporary, path)?;
+        File::open(path.parent().unwrap_or(path))?.sync_all()
+    }
+}
+
+impl Drop for Destination {
+    fn drop(&mut self) {
+        // After a commit the temporary file is gone already.
+        drop(self.paths.as_ref().map(|(temporary, _)| fs::remove_file(temporary)));
+    }
+}
+
+/// A progress bar with the amount and the rate of a transfer.
+struct Meter {
+    progress: Progress,
+    label: String,
+    total: Option<u64>,
+    started: Instant,
+}
+
+impl Meter {
+    fn start(label: String, total: Option<u64>) -> Self {
+        Self { progress: Progress::start(&label), label, total, started: Instant::now() }
+    }
+
+    fn show(&self, bytes: u64) {
+        let elapsed = self.started.elapsed();
+        self.progress.set_text(|| format!("{} {}", self.label, bar(bytes, self.total, elapsed)));
+    }
+}
+
+fn bar(bytes: u64, total: Option<u64>, elapsed: Duration) -> String {
+    let millis = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX).max(1);
+    let (done, rate) = (HumanBytes(bytes), HumanBytes(bytes.saturating_mul(1000) / millis));
+    let Some(total) = total.map(|total| total.max(bytes).max(1)) else {
+        return format!("{done}, {rate}/s");
+    };
+    let filled = bytes.saturating_mul(BAR_WIDTH) / total;
+    let cells: String = (0..BAR_WIDTH).map(|cell| if cell < filled { '#' } else { '-' }).collect();
+    format!("[{cells}] {done} of {}, {rate}/s", HumanBytes(total))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_bar_shows_the_share_and_never_overflows() {
+        let bar = |total| bar(2 << 20, total, Duration::from_secs(2));
+        assert_eq!(bar(Some(8 << 20)), "[#####---------------] 2.00 MiB of 8.00 MiB, 1.00 MiB/s");
+        assert_eq!(bar(Some(0)), "[####################] 2.00 MiB of 2.00 MiB, 1.00 MiB/s");
+        assert_eq!(bar(None), "2.00 MiB, 1.00 MiB/s");
+    }
+}
