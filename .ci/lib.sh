@@ -45,6 +45,10 @@ install_tools() {
   cargo clippy --version >/dev/null 2>&1 || rustup component add clippy
   install_packages bsdutils curl e2fsprogs iproute2 jq libnss-wrapper nftables openssl prometheus \
     python3-venv shellcheck unzip xz-utils
+  # Containers, and the databases that the examples run.
+  install_packages attr busybox-static catatonit docker-registry runc skopeo umoci \
+    etcd-client etcd-server mariadb-server postgresql redis-server
+  command -v npm >/dev/null || install_packages npm
   python3 -m venv target/ci-venv
   target/ci-venv/bin/pip install --quiet --disable-pip-version-check \
     pyyaml==6.0.3 ruff==0.17.8 mypy==2.5.0
