@@ -21,6 +21,7 @@ use resources::types::time::Timestamp;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
+use super::runtime::agent_outbox::Fenced;
 use super::runtime::event_loop::TICK;
 use super::*;
 use crate::machine::Replica;
