@@ -19,6 +19,8 @@ pub(crate) struct ClusterSize {
     pub(crate) agents: u64,
     pub(crate) operators: u64,
     pub(crate) schedulers: u64,
+    /// Whether an operator runs services.
+    pub(crate) has_services: bool,
 }
 
 /// A kind of fault. Master faults usually hit the leader.
@@ -170,6 +172,7 @@ impl FaultProfile {
                 agents: random.random_range(1..=3),
                 operators: random.random_range(1..=3),
                 schedulers: 0,
+                has_services: false,
             },
             duration: Duration::from_secs(6),
             fault_interval_ms: interval_ms..interval_ms * 2,
@@ -193,6 +196,8 @@ impl FaultProfile {
         }
         // Use two schedulers, so that one is waiting for the volume that the other releases.
         profile.size.schedulers = if random.random_ratio(1, 3) { 2 } else { 0 };
+        profile.size.has_services =
+            random.random_ratio(1, 3) || std::env::var_os("SIM_SERVICES").is_some();
         profile
     }
 

@@ -8,6 +8,7 @@ use resources::cluster::message::{Fence, OrderResult};
 use resources::types::id::{OperationId, Seq, Term};
 
 use crate::checks::Violation;
+use crate::checks::services::ServiceObservations;
 use crate::clients::leadership_probe::DualLeaders;
 
 /// A volume directory that an agent removed.
@@ -46,6 +47,7 @@ pub(crate) struct Observations {
     pub(crate) is_deposed_queried: bool,
     /// Operations that a master acknowledged to an operator.
     pub(crate) accepted: BTreeSet<OperationId>,
+    pub(crate) services: ServiceObservations,
     /// The first invariant violation.
     pub(crate) violation: Option<Violation>,
 }

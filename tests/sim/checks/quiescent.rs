@@ -57,6 +57,7 @@ pub(crate) fn are_all_resources_free(masters: &Masters) -> bool {
         running.master.node().read(|replica| {
             let state = replica.state();
             state.frameworks().next().is_none()
+                && super::services::are_deleted(state)
                 && state.agents().all(|it| it.used.is_empty() && it.stopping.is_empty())
         })
     })
@@ -71,6 +72,7 @@ pub(crate) fn check_final_state(run: &FinalState<'_>) -> Result<(), Violation> {
     volumes_have_their_directories(run)?;
     removals_have_a_destroy(run)?;
     purges_are_unique(run.state)?;
+    super::services::volumes_are_made_once(run.state, &run.observations.services)?;
     reservations_match_the_models(run)
 }
 

@@ -3,6 +3,7 @@
 //! - `http.rs`: the HTTP client
 //! - `operator.rs`, `operator_model.rs`: an operator, and its model of the expected state
 //! - `scheduler.rs`: a scheduler that runs short-lived frameworks
+//! - `services.rs`: an operator of services
 //! - `leadership_probe.rs`: looks for stale responses from a deposed leader
 //! - `probe.rs`: checks that the cluster serves requests
 
@@ -12,3 +13,4 @@ pub(crate) mod operator;
 pub(crate) mod operator_model;
 pub(crate) mod probe;
 pub(crate) mod scheduler;
+pub(crate) mod services;

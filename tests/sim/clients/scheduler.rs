@@ -72,8 +72,9 @@ impl Scheduler {
         let leader = match send(&self.target, &HttpRequest::get("/frameworks"), TIMEOUT).await {
             SendResult::Response(response) if response.status.is_success() => {
                 let body = response.json().unwrap();
-                let remaining = body["frameworks"].as_array().unwrap();
-                for framework in remaining {
+                let mut remaining = body["frameworks"].as_array().unwrap().clone();
+                remaining.retain(|it| !it["name"].as_str().unwrap().starts_with("service:"));
+                for framework in &remaining {
                     self.tear_down(json!({"value": framework["id"]})).await;
                 }
                 return remaining.is_empty();

@@ -28,7 +28,7 @@ use crate::nodes::processes::ProcessTable;
 use crate::observations::{Observations, Removal};
 
 /// The resources of every agent.
-const RESOURCES: &str = "cpus:16;mem:4096;disk:8192";
+const RESOURCES: &str = "cpus:16;mem:4096;disk:8192;ports:[31000-31099]";
 const CHECKPOINT: &str = "checkpoint";
 
 pub(crate) fn name(id: u64) -> String {

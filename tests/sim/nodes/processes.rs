@@ -2,7 +2,7 @@
 //! ground truth for which process uses a volume, independent of master and agent state.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use agent::{ProcessEvent, Processes};
@@ -114,6 +114,27 @@ impl ProcessTable {
         }
     }
 
+    /// Records a violation if any machine runs another task of the same instance of a service. The
+    /// id of such a task is the instance's name, a dot and more.
+    fn expect_instance_stopped(&self, task_id: &TaskId) {
+        let Some((instance, _)) = task_id.as_str().split_once('.') else { return };
+        let machines = self.observations.lock().services.machines.clone();
+        for table in machines.iter().filter_map(Weak::upgrade) {
+            let executors = table.executors.lock();
+            let mut tasks = executors.values().flat_map(|executor| &executor.tasks);
+            let other = tasks.find(|(id, task)| {
+                id.as_str().split('.').next() == Some(instance)
+                    && task.end.is_none_or(|(at, _)| at > self.now())
+            });
+            if let Some((other, _)) = other {
+                let (here, there) = (self.machine, table.machine);
+                let violation =
+                    format!("{task_id} starts on a{here} while {other} runs on a{there}");
+                self.observations.lock().violation.get_or_insert(violation);
+            }
+        }
+    }
+
     /// Returns zero one time in five, and otherwise a random delay below `max_ms`.
     fn random_delay(&self, max_ms: u64) -> Duration {
         let mut random = self.random.lock();
@@ -142,6 +163,7 @@ impl Processes for ProcessTable {
         for volume in volumes(resources).into_iter().chain(from_tasks) {
             self.expect_unused(&volume, &format!("the launch of {name}"));
         }
+        tasks.iter().for_each(|task| self.expect_instance_stopped(&task.task_id));
         *self.started_count.lock() += 1;
         // Schedulers use each executor id for one launch.
         let mut executor = Executor { volumes: volumes(resources), ..Executor::default() };

@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures::future::{try_join, try_join_all};
+use futures::future::{try_join_all, try_join3};
 use parking_lot::Mutex;
 use raft::adapter::runtime::SeedGuard;
 use raft_test_support::disk::SimDisk;
@@ -42,6 +42,7 @@ use self::triggered_faults::PreviousStep;
 use crate::checks::{self, FinalState, InvariantChecker, Violation};
 use crate::clients::operator::{ClientContext, Operator};
 use crate::clients::scheduler::Scheduler;
+use crate::clients::services::ServiceOperator;
 use crate::clients::{leadership_probe, operator};
 use crate::fault_profile::{ClusterSize, Fault, FaultProfile, LivenessScenario};
 use crate::nodes::agent::VolumeDirs;
@@ -207,8 +208,9 @@ impl World {
             return Err(violation);
         }
         self.no_master_exits()?;
-        let (running, observations) = (self.running.lock(), self.observations.lock());
+        let (running, mut observations) = (self.running.lock(), self.observations.lock());
         self.checker.check(&running, &observations, self.sim.elapsed())?;
+        checks::services::check(&running, &mut observations.services)?;
         Ok(clients_done)
     }
 
@@ -304,6 +306,7 @@ impl World {
                 state.frameworks().map(|it| (&it.id, &it.connection)).collect();
             let used: Vec<String> = state.agents().map(|it| it.used.to_string()).collect();
             self.trace.push(format!("m{id} has frameworks {frameworks:?}, which use {used:?}"));
+            self.trace.extend(state.services().map(|it| format!("m{id} has {it:?}")));
         }
         for (id, machine) in &self.agents {
             self.trace.push(format!("a{id} runs {:?}", machine.processes.running()));
@@ -323,7 +326,9 @@ fn clients(sim: &mut Sim<'static>, random: &mut StdRng, size: ClusterSize, share
     let operators = try_join_all(operators);
     let schedulers =
         (1..=size.schedulers).map(|id| Scheduler::new(id, random.random(), shared.clone()).run());
-    let all = try_join(operators, try_join_all(schedulers));
+    let schedulers = try_join_all(schedulers);
+    let services = size.has_services.then(|| ServiceOperator::new(random.random(), shared.clone()));
+    let all = try_join3(operators, schedulers, try_join_all(services.map(ServiceOperator::run)));
     sim.client(operator::MACHINE, async { all.await.map(drop) });
     let probe_context = shared.clone();
     sim.host(leadership_probe::MACHINE, move || leadership_probe::run(probe_context.clone()));
@@ -341,6 +346,7 @@ fn agents(
     let machines = (1..=profile.size.agents).map(|id| {
         let disk = SimDisk::default();
         let processes = Arc::new(ProcessTable::new(id, random.random(), observations.clone()));
+        observations.lock().services.machines.push(Arc::downgrade(&processes));
         let volume_dirs = Arc::new(VolumeDirs::new(
             id,
             disk.clone(),
