@@ -63,7 +63,8 @@ impl Registry {
         }
         let folder = tempfile::tempdir().unwrap();
         let address = format!("127.0.0.1:{}", free_port());
-        let mut config = json!({"version": "0.1", "http": {"addr": address}, "log": {"level": "error"},
+        let mut config = json!({"version": "0.1", "http": {"addr": address},
+            "log": {"level": "error"},
             "storage": {"filesystem": {"rootdirectory": folder.path().join("data")}}});
         change(&mut config, folder.path());
         // JSON is valid YAML.

@@ -60,7 +60,7 @@ impl Reference {
         format!("{}/{}", self.registry, self.path)
     }
 
-    /// Adds the port to a host such as `registry`, which skopeo would take for a user of Docker Hub.
+    /// Adds the port to a host such as `registry`, which skopeo would take for a Docker Hub user.
     pub(super) fn qualified(mut self, default_port: u16) -> Self {
         if !looks_like_host(&self.registry) {
             self.registry = format!("{}:{default_port}", self.registry);
