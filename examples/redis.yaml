@@ -8,9 +8,9 @@ role: db
 image: redis:7
 command: >
   exec redis-server --bind 127.0.0.1 --port $PORT_MAIN
-  --dir data --appendonly yes --appendfsync always
+  --dir /data --appendonly yes --appendfsync always
 resources: {cpus: 0.5, mem: 256MiB}
 ports: [main]
 volumes:
-  - {name: data, path: data, size: 1GiB}
+  - {name: data, path: /data, size: 1GiB}
 health: {tcp: main}

@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-TIMEOUT_SECONDS = 600
+TIMEOUT_SECONDS = 60
 
 
 class Cluster:
@@ -88,14 +88,14 @@ def start_and_restart(cluster: Cluster, name: str) -> tuple[float, float]:
 
 def placement(cluster: Cluster, agents: int, instances: int) -> float:
     """Seconds until all instances of a new service run on emulated agents."""
-    swarm = ["bench", "agents", f"--count={agents}", f"--idle={TIMEOUT_SECONDS}"]
+    swarm = ["bench", "agents", f"--count={agents}", f"--idle={2 * TIMEOUT_SECONDS}"]
     command = [cluster.program, *swarm, "--dir", cluster.folder]
     with subprocess.Popen(command, stdout=subprocess.DEVNULL) as emulator:
         try:
             wait_until(lambda: len(cluster.run("agent", "list")) == agents, pause=0.25)
             begin = time.monotonic()
             cluster.apply("many", instances, "exec sleep 3600")
-            wait_until(lambda: len(cluster.running("many")) == instances, pause=0.25)
+            wait_until(lambda: len(cluster.running("many")) == instances, pause=0.5)
             return time.monotonic() - begin
         finally:
             emulator.terminate()
@@ -109,6 +109,8 @@ def main() -> None:
     parser.add_argument("--agents", type=int, default=100, help="emulated agents")
     parser.add_argument("--instances", type=int, default=1000, help="instances to place on them")
     flags = parser.parse_args()
+    # Like Ctrl-C, SIGTERM then stops the clusters.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
 
     with local_cluster(flags, agents=2) as cluster:
         rounds = [start_and_restart(cluster, f"bench{number}") for number in range(flags.rounds)]

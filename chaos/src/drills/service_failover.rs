@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::fixture::{DEADLINE, Fixture, Options};
 use super::outcome::{Report, Round};
-use super::postgres::Database;
+use super::postgres::{Database, VOLUME_MIB};
 use crate::check::slots::verdict::Failures;
 use crate::client::wait;
 use crate::cluster::Member;
@@ -113,6 +113,12 @@ async fn run_round(
     if must_restart && process::arguments(server).contains(&before["ports"]["main"].to_string()) {
         checked.violations.push(format!("the old server, process {server}, still runs"));
     }
-    let target = format!("{}-0", database.name());
+    let volumes = database.volumes(fixture).await?;
+    let sizes: Vec<String> = volumes.iter().map(|volume| volume["size"].to_string()).collect();
+    let has_grown = !steps.contains(&Step::Update) || sizes == [(VOLUME_MIB + round).to_string()];
+    if sizes.len() != 1 || !has_grown {
+        checked.violations.push(format!("{} has volumes of {sizes:?} MB", database.name()));
+    }
+    let target = fixture.cluster.name(agent);
     Ok(Round { round, target, fault: fault.to_owned(), recovery_ms, ..checked })
 }

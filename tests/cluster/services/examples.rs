@@ -5,7 +5,8 @@ use std::path::Path;
 
 use super::cli::{run, stdout};
 use crate::containers::registry::Registry;
-use crate::support::harness::DevCluster;
+use crate::containers::support::CgroupRoot;
+use crate::support::harness::{DevCluster, free_port};
 
 /// Returns whether all of these paths exist, and skips the test if not.
 fn is_installed(paths: &[&str]) -> bool {
@@ -15,7 +16,7 @@ fn is_installed(paths: &[&str]) -> bool {
 
 /// Starts a cluster whose agents have ports of their own, outside the ephemeral range.
 fn cluster(agents: u16, flags: &[&str]) -> DevCluster {
-    let port = crate::support::harness::free_port();
+    let port = free_port();
     let resources =
         format!("--agent-resources=cpus:4;mem:4096;disk:8192;ports:[{port}-{}]", port + 19);
     DevCluster::start_with(1, agents, &[&[resources.as_str()], flags].concat())
@@ -61,7 +62,10 @@ fn redis_from_an_image_keeps_its_keys() {
     }
     let Some(registry) = Registry::start() else { return };
     registry.push_redis("redis:7");
-    let dev = cluster(1, &[&format!("--agent-flag={}", registry.flag())]);
+    let cgroups = CgroupRoot::new();
+    let flags = [registry.flag(), cgroups.flag(), "isolation=auto".to_owned()];
+    let flags = flags.map(|flag| format!("--agent-flag={flag}"));
+    let dev = cluster(1, &flags.each_ref().map(String::as_str));
     check(
         &dev,
         "redis",

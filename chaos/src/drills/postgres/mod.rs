@@ -17,12 +17,16 @@ use tokio::task::JoinHandle;
 use self::psql::{Ledger, Psql};
 use super::fixture::{DEADLINE, Fixture};
 use super::outcome::Round;
+use super::workload::operator_call;
 use crate::client::services::PATH;
 use crate::client::wait;
 use crate::cluster::process;
 use crate::report::record::invariant::Invariant;
 
 const EXAMPLE: &str = include_str!("../../../../examples/postgres.yaml");
+
+/// The size of the volume in the first version of the definition.
+pub(super) const VOLUME_MIB: usize = 1024;
 
 /// A service with one instance, and the client that writes to it.
 pub(super) struct Database {
@@ -77,7 +81,7 @@ impl Database {
             ("role: db", "role: drill".to_owned()),
             ("change-me", self.psql.password.clone()),
             ("mem: 512MiB", format!("mem: {}MiB", 512 + version)),
-            ("size: 1GiB", format!("size: {}MiB", 1024 + version)),
+            ("size: 1GiB", format!("size: {}MiB", VOLUME_MIB + version)),
         ] {
             ensure!(text.contains(old), "examples/postgres.yaml has no '{old}'");
             text = text.replace(old, &new);
@@ -166,7 +170,26 @@ impl Database {
             let service = workload.client.service(&workload.masters, &self.name).await?;
             service.map_or(Ok(()), |service| Err(service["instances"].to_string()))
         })
+        .await?;
+        // In the trash, the volume would hold its disk for a day.
+        wait::until("the volume is destroyed", DEADLINE, async || {
+            let volumes = self.volumes(fixture).await.map_err(|error| format!("{error:#}"))?;
+            let Some(volume) = volumes.first() else { return Ok(()) };
+            let agent = volume["agent_id"].as_str().unwrap_or_default();
+            let call = operator_call(agent, "DESTROY_VOLUMES", &[volume["resource"].clone()]);
+            let sent = change(fixture, (Method::POST, "/api/v1"), &call.to_string()).await;
+            Err(format!("{} remains: {sent:?}", volume["id"]))
+        })
         .await
+    }
+
+    /// Lists the service's volumes on all agents, including those in the trash.
+    pub(super) async fn volumes(&self, fixture: &Fixture) -> anyhow::Result<Vec<Value>> {
+        let leader = fixture.leader_address().await?;
+        let volumes = fixture.workload.client.get(&leader, "/api/v1/volumes").await;
+        let mut volumes: Vec<Value> = serde_json::from_value(volumes.map_err(anyhow::Error::msg)?)?;
+        volumes.retain(|volume| volume["id"].as_str().is_some_and(|id| id.starts_with(&self.name)));
+        Ok(volumes)
     }
 }
 

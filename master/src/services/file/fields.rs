@@ -55,7 +55,8 @@ impl<'a> Field<'a> {
 
     fn mismatch(self, expected: &str) -> InvalidFile {
         let found = match &self.node.value {
-            Value::Null => "nothing".to_owned(),
+            Value::Null => "null".to_owned(),
+            Value::Omitted => "nothing".to_owned(),
             Value::Text(text) => quote(text),
             Value::List(_) => "a list".to_owned(),
             Value::Map(_) => "a mapping".to_owned(),
@@ -72,7 +73,9 @@ impl<'a> Field<'a> {
         match &self.node.value {
             Value::Text(text) if text.contains('\0') => Err(self.error("contains a NUL character")),
             Value::Text(text) => Ok(text),
-            Value::Null | Value::List(_) | Value::Map(_) => Err(self.mismatch(expected)),
+            Value::Null | Value::Omitted | Value::List(_) | Value::Map(_) => {
+                Err(self.mismatch(expected))
+            }
         }
     }
 
@@ -116,6 +119,7 @@ impl<'a> Field<'a> {
                 Err(self.error(format!("{} entries exceed the limit of {max}", nodes.len())))
             }
             Value::List(nodes) => Ok(nodes.iter().map(|node| Self { node, ..self }).collect()),
+            Value::Omitted => Ok(Vec::new()),
             Value::Null | Value::Text(_) | Value::Map(_) => {
                 Err(self.mismatch(&format!("a list such as {example}")))
             }
@@ -125,6 +129,7 @@ impl<'a> Field<'a> {
     fn raw_entries(self, example: &str) -> Result<&'a [Entry], InvalidFile> {
         match &self.node.value {
             Value::Map(entries) => Ok(entries),
+            Value::Omitted => Ok(&[]),
             Value::Null | Value::Text(_) | Value::List(_) => {
                 Err(self.mismatch(&format!("a mapping such as {example}")))
             }
@@ -153,7 +158,8 @@ impl<'a> Field<'a> {
     }
 }
 
-/// A mapping with fixed keys. A key whose value is null counts as absent.
+/// A mapping with fixed keys. A key whose value is `null` counts as absent. A key without a value
+/// does not: `user:` from an unset template variable must not mean the default user.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Fields<'a> {
     parent: Field<'a>,

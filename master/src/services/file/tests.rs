@@ -107,7 +107,7 @@ fn sizes_are_binary_in_every_spelling() {
 }
 
 /// Text of `CACHE`, its replacement, the line of the error, and a part of its message.
-const MISTAKES: [(&str, &str, usize, &str); 38] = [
+const MISTAKES: [(&str, &str, usize, &str); 41] = [
     ("instances", "instnaces", 3, "'instnaces' in the service; did you mean 'instances'?"),
     ("instances", "replicas", 3, "did you mean 'instances'?"),
     ("health", "healthCheck", 9, "did you mean 'health'?"),
@@ -138,7 +138,10 @@ const MISTAKES: [(&str, &str, usize, &str); 38] = [
     ("tcp: main", "tcp: main, command: x", 9, "exactly one of"),
     ("tcp: main", "tcp: main, interval: 5", 9, "did you mean 5s?"),
     ("cache", "My Cache", 1, "did you mean 'my-cache'?"),
-    ("role: db", "role:", 2, "the service has no role"),
+    ("role: db", "role: null", 2, "the service has no role"),
+    ("user: nobody", "user:", 4, "user: expected a user name, found nothing"),
+    ("name: ", "name:\u{a0}", 2, "line 1 has a space that is not ASCII"),
+    ("name:", "// mine\nname:", 2, "start the comment on line 1 with #"),
     ("instances: 2", "instances: -2", 3, "a whole number from 0 to 10000"),
     ("user: nobody", "env: {PORT_MAIN: 1}", 4, "Holdfast sets this variable"),
     ("user: nobody", "env: [A=b]", 4, "expected a mapping such as {NAME: value}"),

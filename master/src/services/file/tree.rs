@@ -20,7 +20,10 @@ pub(super) struct Node {
 
 #[derive(Debug, Clone)]
 pub(super) enum Value {
+    /// An explicit `null`.
     Null,
+    /// Nothing after a key, or an empty document.
+    Omitted,
     Text(String),
     List(Vec<Node>),
     /// The entries in the order of the file. Their keys are distinct.
@@ -39,7 +42,7 @@ impl Node {
     /// Returns a lower bound of the bytes that it takes to write the node without aliases.
     fn size(&self) -> usize {
         1 + match &self.value {
-            Value::Null => 0,
+            Value::Null | Value::Omitted => 0,
             Value::Text(text) => text.len(),
             Value::List(nodes) => nodes.iter().map(Self::size).sum(),
             Value::Map(entries) => entries.iter().map(|it| it.key.len() + it.node.size()).sum(),
@@ -54,7 +57,7 @@ pub(super) fn read(text: &str) -> Result<Node, InvalidFile> {
     let mut root = None;
     while let Some(node) = reader.node(0)? {
         match node.value {
-            Value::Null => {}
+            Value::Null | Value::Omitted => {}
             _ if root.is_some() => {
                 let message = "a second document starts here; put each service in its own file";
                 return Err(InvalidFile::at(node.line, message));
@@ -91,14 +94,12 @@ impl Reader<'_> {
             }
             let anchor = event.anchor_id();
             let value = match event {
-                Event::Scalar { value, style, .. } => {
-                    let is_null = matches!(&*value, "" | "~" | "null" | "Null" | "NULL");
-                    if is_null && style.is_plain() {
-                        Value::Null
-                    } else {
-                        Value::Text(value.into())
-                    }
-                }
+                Event::Scalar { value, style, .. } => match &*value {
+                    _ if style.is_omitted() => Value::Omitted,
+                    "" if style.is_plain() => Value::Omitted,
+                    "~" | "null" | "Null" | "NULL" if style.is_plain() => Value::Null,
+                    text => Value::Text(text.to_owned()),
+                },
                 Event::SequenceStart { .. } => Value::List(self.list(depth + 1)?),
                 Event::MappingStart { .. } => Value::Map(self.map(depth + 1)?),
                 Event::Alias { anchor_id, .. } => self.alias(anchor_id, line)?,
@@ -134,7 +135,9 @@ impl Reader<'_> {
             }
             let node = match self.node(depth)? {
                 // The parser locates an omitted value at the token after it.
-                None | Some(Node { value: Value::Null, .. }) => Node { line, value: Value::Null },
+                None | Some(Node { value: Value::Omitted, .. }) => {
+                    Node { line, value: Value::Omitted }
+                }
                 Some(node) => node,
             };
             entries.push(Entry { key, line, node });
@@ -154,17 +157,27 @@ impl Reader<'_> {
     }
 }
 
-/// Adds the usual cause, if the line shows one, to the parser's message.
+/// Adds the usual cause to the parser's message. The parser often notices it one line late.
 fn syntax_error(text: &str, error: &ScanError) -> InvalidFile {
     let line = error.marker().line();
-    let source = text.lines().nth(line.saturating_sub(1)).unwrap_or_default();
-    let indentation = &source[..source.len() - source.trim_start().len()];
-    let hint = if indentation.chars().any(|c| c != ' ') {
-        "; indent with plain spaces"
-    } else if source.trim_start().starts_with("command:") {
-        "; write `command: |` and put the command, indented, on the next line"
-    } else {
-        ""
-    };
+    let suspects = (1..=line).zip(text.lines()).skip(line.saturating_sub(2));
+    let hint = suspects.filter_map(|(number, source)| {
+        let content = source.trim_start();
+        let is_odd_space = |c: char| c.is_whitespace() && !c.is_ascii();
+        Some(if source.contains(is_odd_space) {
+            format!("line {number} has a space that is not ASCII; type it again")
+        } else if source[..source.len() - content.len()].contains('\t') && number == line {
+            "indent with spaces".to_owned()
+        } else if content.starts_with("//") {
+            format!("start the comment on line {number} with #")
+        } else if content.starts_with("```") {
+            "remove the Markdown fence".to_owned()
+        } else if content.starts_with("command:") && number == line {
+            "write `command: |` and put the command, indented, on the next line".to_owned()
+        } else {
+            return None;
+        })
+    });
+    let hint = hint.last().map(|hint| format!("; {hint}")).unwrap_or_default();
     InvalidFile::at(line, format!("invalid YAML or JSON: {}{hint}", error.info()))
 }

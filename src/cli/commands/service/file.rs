@@ -17,6 +17,7 @@ pub(super) fn read(path: &Path) -> Result<String, Failure> {
     let usage = |reason: String| Failure::Usage(format!("{name}: {reason}"));
     let bytes = if is_stdin { read_all(io::stdin()) } else { File::open(path).and_then(read_all) };
     let text = decode(bytes.map_err(|error| usage(error.to_string()))?).map_err(usage)?;
+    master::services::file::parse(&text).map_err(|error| usage(error.to_string()))?;
     Ok(text)
 }
 

@@ -59,7 +59,7 @@ pub(crate) enum Command {
     /// Show a service's instances, and why any of them is not running
     #[command(after_help = "Example: holdfast service inspect cache")]
     Inspect {
-        /// Name of the service
+        /// Name of the service or of one of its instances
         #[arg(value_parser = name)]
         service: String,
         #[command(flatten)]

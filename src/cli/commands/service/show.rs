@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{PATH, entries};
+use super::{PATH, entries, service_of};
 use crate::cli::client::Client;
 use crate::cli::commands::task::logs::{Stream, last_lines};
 use crate::cli::listing::Listing;
@@ -45,13 +45,21 @@ pub(super) fn reason(object: &Value) -> String {
     human::translate(&text(&object["reason"]))
 }
 
-/// Fetches a service and renders it.
+/// Fetches a service, by its name or that of an instance, and renders it.
 pub(super) async fn inspect(
     client: &mut Client,
     output: Output,
     name: &str,
 ) -> Result<String, Failure> {
-    let mut service = client.get(&format!("{PATH}/{name}")).await?;
+    let mut service = client.find(&format!("{PATH}/{name}")).await?;
+    if let (None, Some(owner)) = (&service, service_of(name)) {
+        service = client.find(&format!("{PATH}/{owner}")).await?;
+        let is_named = |instance: &Value| instance["name"] == name;
+        service = service.filter(|service| entries(&service["instances"]).iter().any(is_named));
+    }
+    let mut service = service.ok_or_else(|| {
+        Failure::Refused(format!("no service matches '{name}'; see: holdfast service list"))
+    })?;
     add_logs(client, &mut service).await;
     if output.is_data() {
         return output.data(&service);

@@ -91,7 +91,7 @@ impl Watcher {
             _ if is_deletion => Verdict::Failed("has been applied again".to_owned()),
             _ if service["revision"].as_u64() < self.revision => Verdict::InProgress,
             "ready" => Verdict::Done,
-            "halted" => Verdict::Failed(format!("has halted: {}", show::reason(service))),
+            "halted" => Verdict::Failed("has halted its update".to_owned()),
             _ => instances.iter().find(is_crashing).map_or(Verdict::InProgress, |instance| {
                 let (name, failures) = (text(&instance["name"]), &instance["failures"]);
                 Verdict::Failed(format!(
@@ -106,7 +106,11 @@ impl Watcher {
 async fn explain(client: &mut Client, mut service: Value, cause: &str) -> String {
     show::add_logs(client, &mut service).await;
     let first = escape::line(format!("service {} {cause}", text(&service["name"])));
-    let details = show::problems(&service).into_iter().map(|line| format!("{DETAIL_INDENT}{line}"));
+    let mut problems = show::problems(&service);
+    if problems.is_empty() {
+        problems.push(escape::line(show::reason(&service)));
+    }
+    let details = problems.into_iter().map(|line| format!("{DETAIL_INDENT}{line}"));
     std::iter::once(first).chain(details).collect::<Vec<_>>().join("\n")
 }
 
@@ -164,7 +168,7 @@ mod tests {
         let exit = json!({"task_id": format!("s-0.{failures}")});
         let instance =
             json!({"name": "s-0", "healthy": false, "failures": failures, "last_exit": exit});
-        json!({"state": state, "revision": revision, "reason": "why", "instances": [instance]})
+        json!({"state": state, "revision": revision, "instances": [instance]})
     }
 
     #[test]
@@ -176,7 +180,7 @@ mod tests {
             (service("updating", 2, 5), Verdict::InProgress),
             (service("updating", 2, 1), Verdict::InProgress),
             (service("updating", 2, 6), failed("is not ready: s-0 has failed 6 times in a row")),
-            (service("halted", 2, 1), failed("has halted: why")),
+            (service("halted", 2, 1), failed("has halted its update")),
             (service("ready", 3, 0), Verdict::Done),
         ] {
             assert_eq!(watcher.judge(&view, false), verdict, "{view}");
