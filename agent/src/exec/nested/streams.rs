@@ -9,11 +9,11 @@ use std::sync::Arc;
 
 use axum::body::Bytes;
 use parking_lot::Mutex;
-use rustix::io::{Errno, ioctl_fionbio};
+use rustix::io::ioctl_fionbio;
 use rustix::pty::{self, OpenptFlags};
 use rustix::termios::{Winsize, tcsetwinsize};
 use tokio::io::Interest;
-use tokio::io::unix::AsyncFd;
+use tokio::net::unix::pipe::{Receiver, Sender};
 use tokio::sync::{mpsc, watch};
 
 use super::Exit;
@@ -53,7 +53,7 @@ pub(crate) struct WindowSize {
     pub(crate) columns: u16,
 }
 
-pub(super) type Readers = Vec<(Stream, AsyncFd<OwnedFd>)>;
+pub(super) type Readers = Vec<(Stream, Receiver)>;
 
 /// Creates a terminal or three pipes. Returns the agent's ends, and the command's. The latter
 /// belong to `uid`, since only their owner can reopen them as `/dev/stdout`.
@@ -76,14 +76,14 @@ pub(super) fn open(
             (input.into(), readers, [stdin.into(), stdout.into(), stderr.into()])
         };
     stdio.iter().try_for_each(|fd| fchown(fd, Some(uid), None))?;
-    let register = |fd: OwnedFd, interest| {
-        ioctl_fionbio(&fd, true)?;
-        AsyncFd::with_interest(fd, interest)
-    };
-    let input = Input { fd: register(input, Interest::WRITABLE)?, is_terminal: terminal.is_some() };
+    // The pipe types only need a non-blocking descriptor, so they serve for a terminal too.
+    ioctl_fionbio(&input, true)?;
+    let input =
+        Input { fd: Sender::from_owned_fd_unchecked(input)?, is_terminal: terminal.is_some() };
     terminal.map_or(Ok(()), |size| input.resize(size))?;
-    let readers = readers.into_iter().map(|(stream, fd)| {
-        register(fd, Interest::READABLE).map(|registered| (stream, registered))
+    let readers = readers.into_iter().map(|(stream, fd)| -> io::Result<_> {
+        ioctl_fionbio(&fd, true)?;
+        Ok((stream, Receiver::from_owned_fd_unchecked(fd)?))
     });
     Ok((input, readers.collect::<io::Result<_>>()?, stdio))
 }
@@ -91,7 +91,7 @@ pub(super) fn open(
 /// The standard input of a container.
 #[derive(Debug)]
 pub(crate) struct Input {
-    fd: AsyncFd<OwnedFd>,
+    fd: Sender,
     pub(crate) is_terminal: bool,
 }
 
@@ -99,13 +99,13 @@ impl Input {
     /// Writes all bytes, waiting for the command to read them.
     pub(crate) async fn write(&self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
-            let mut guard = self.fd.writable().await?;
             // A terminal that has hung up stays ready, although writes to it would block.
-            if guard.ready().is_write_closed() {
+            if self.fd.ready(Interest::WRITABLE).await?.is_write_closed() {
                 return Err(io::ErrorKind::BrokenPipe.into());
             }
-            if let Ok(written) = guard.try_io(|fd| Ok(rustix::io::write(fd.get_ref(), bytes)?)) {
-                bytes = &bytes[written?..];
+            match self.fd.try_write(bytes) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                written => bytes = &bytes[written?..],
             }
         }
         Ok(())
@@ -114,7 +114,7 @@ impl Input {
     /// Resizes the terminal, which sends SIGWINCH to its foreground processes.
     pub(crate) fn resize(&self, WindowSize { rows, columns }: WindowSize) -> io::Result<()> {
         let size = Winsize { ws_row: rows, ws_col: columns, ws_xpixel: 0, ws_ypixel: 0 };
-        Ok(tcsetwinsize(self.fd.get_ref(), size)?)
+        Ok(tcsetwinsize(&self.fd, size)?)
     }
 }
 
@@ -192,15 +192,21 @@ impl Output {
     async fn copy(
         &self,
         stream: Stream,
-        fd: AsyncFd<OwnedFd>,
+        fd: Receiver,
         mut exit: watch::Receiver<Option<Exit>>,
-    ) -> AsyncFd<OwnedFd> {
+    ) -> Receiver {
         let (mut buffer, mut bytes_after_exit) = (vec![0; CHUNK_BYTES], 0);
         while bytes_after_exit < BYTES_AFTER_EXIT_MAX {
             let has_exited = exit.borrow_and_update().is_some();
-            match rustix::io::read(fd.get_ref(), buffer.as_mut_slice()) {
-                Err(Errno::AGAIN) if !has_exited => tokio::select! {
-                    Ok(mut guard) = fd.readable() => guard.clear_ready(),
+            // After the exit the kernel is asked directly: the runtime may not have seen the data.
+            let read = if has_exited {
+                rustix::io::read(&fd, buffer.as_mut_slice()).map_err(io::Error::from)
+            } else {
+                fd.try_read(&mut buffer)
+            };
+            match read.map_err(|error| error.kind()) {
+                Err(io::ErrorKind::WouldBlock) if !has_exited => tokio::select! {
+                    Ok(()) = fd.readable() => {}
                     changed = exit.changed() => if changed.is_err() { break },
                 },
                 // A terminal reports EIO when no process has it open.
