@@ -2,7 +2,7 @@
 # authentication. The members find each other in HOLDFAST_PEERS_PEER.
 #
 #   holdfast service apply -f examples/etcd.yaml --wait
-#   holdfast task exec etcd-0 -- sh -c 'etcdctl --endpoints 127.0.0.1:$PORT_CLIENT member list'
+#   holdfast task exec etcd-0 -- sh -c 'curl -s 127.0.0.1:$PORT_CLIENT/v3/cluster/member/list -d {}'
 name: etcd
 role: db
 instances: 3

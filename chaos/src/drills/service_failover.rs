@@ -114,8 +114,8 @@ async fn run_round(
         checked.violations.push(format!("the old server, process {server}, still runs"));
     }
     let volumes = database.volumes(fixture).await?;
-    let sizes: Vec<String> = volumes.iter().map(|volume| volume["size"].to_string()).collect();
-    let has_grown = !steps.contains(&Step::Update) || sizes == [(VOLUME_MIB + round).to_string()];
+    let sizes: Vec<f64> = volumes.iter().filter_map(|volume| volume["size"].as_f64()).collect();
+    let has_grown = !steps.contains(&Step::Update) || sizes == [(VOLUME_MIB + round) as f64];
     if sizes.len() != 1 || !has_grown {
         checked.violations.push(format!("{} has volumes of {sizes:?} MB", database.name()));
     }

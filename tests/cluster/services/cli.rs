@@ -64,10 +64,12 @@ fn task_ids(dev: &DevCluster) -> Vec<Value> {
     service["instances"].as_array().unwrap().iter().map(|it| it["task_id"].clone()).collect()
 }
 
+/// Lists the volumes that are not in the trash.
 fn volume_ids(dev: &DevCluster) -> Vec<String> {
     let list = stdout(run(dev, &["volume", "list", "--sort-by=id", "-o", "json"]));
     let list: Vec<Value> = serde_json::from_str(&list).unwrap();
-    list.iter().map(|volume| volume["id"].as_str().unwrap().to_owned()).collect()
+    let kept = list.iter().filter(|volume| volume["restorable_for"].is_null());
+    kept.map(|volume| volume["id"].as_str().unwrap().to_owned()).collect()
 }
 
 #[test]
@@ -106,7 +108,7 @@ fn every_subcommand_changes_what_it_says() {
     assert_eq!(volume_ids(&dev), volumes);
     failure(&run(&dev, &["service", "inspect", "idle"]), 1);
     service("delete idle --delete-volumes --wait");
-    assert!(!volume_ids(&dev).contains(&"idle-0-data".to_owned()));
+    assert_eq!((volumes.len(), volume_ids(&dev).len()), (2, 0));
     dev.assert_no_errors();
 }
 

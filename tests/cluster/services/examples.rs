@@ -76,9 +76,12 @@ fn redis_from_an_image_keeps_its_keys() {
 
 #[test]
 fn etcd_members_find_each_other_and_keep_their_keys() {
-    if is_installed(&["/usr/bin/etcd", "/usr/bin/etcdctl"]) {
-        let etcdctl = "ETCDCTL_API=3 etcdctl --endpoints 127.0.0.1:$PORT_CLIENT";
-        let read = format!("{etcdctl} get k --print-value-only");
-        check(&cluster(2, &[]), "etcd", &format!("{etcdctl} put k kept"), (2, &read));
+    if is_installed(&["/usr/bin/etcd", "/usr/bin/curl", "/usr/bin/jq"]) {
+        let curl = "curl -fsS --noproxy '*' 127.0.0.1:$PORT_CLIENT/v3/kv";
+        // The key is "k" and the value "kept", in Base64.
+        let write = format!(r#"{curl}/put -d '{{"key": "aw==", "value": "a2VwdA=="}}'"#);
+        let read =
+            format!(r#"{curl}/range -d '{{"key": "aw=="}}' | jq -r '.kvs[0].value | @base64d'"#);
+        check(&cluster(2, &[]), "etcd", &write, (2, &read));
     }
 }
