@@ -10,7 +10,10 @@ use edge::form;
 
 use super::access::Users;
 use super::{Server, api, current_view, json_response, plain, recovering};
+use crate::core::tasks::row::ExecutorKind;
 use crate::driver::{ExecutorView, View};
+use crate::exec::isolation::host::Isolation;
+use crate::exec::runner::protocol::TASKS;
 use crate::storage::volumes::enforcement::possible_paths;
 
 /// The virtual path of the log in Mesos.
@@ -48,9 +51,13 @@ pub(super) fn served_files(view: &View, server: &Server, viewer: &Viewer<'_>) ->
     });
     let mut attachments: Vec<Attachment> = log.into_iter().collect();
     let users = Users::of(view);
-    let completed = view.completed_executors.iter().map(|executor| (executor, Vec::new()));
+    let completed =
+        view.completed_executors.iter().map(|executor| (executor, Vec::<PathBuf>::new()));
     let live = view.executors.iter();
-    let live = live.map(|executor| (executor, volumes(view, executor, &server.work_dir)));
+    let live = live.map(|executor| {
+        let volumes = volumes(view, executor, &server.work_dir);
+        (executor, volumes.into_iter().map(|(_, path)| path).collect())
+    });
     // If an executor has several runs, the latest one gets the alias.
     for (executor, link_targets) in completed.chain(live) {
         let ExecutorView { name, directory, .. } = executor;
@@ -64,19 +71,44 @@ pub(super) fn served_files(view: &View, server: &Server, viewer: &Viewer<'_>) ->
             link_targets: link_targets.clone(),
             is_permitted,
         };
-        attachments.extend([directory.display().to_string(), alias].map(attachment));
+        let names = [directory.display().to_string(), alias];
+        // On the host, the mount point of a volume is an empty directory.
+        if !link_targets.is_empty() && Isolation::recorded(&executor.run_dir).hidden.is_some() {
+            // Of two paths of a volume, the later one is served.
+            let volumes = volumes(view, executor, &server.work_dir).into_iter();
+            for (place, path) in volumes.filter(|(_, path)| path.is_dir()) {
+                attachments.extend(names.iter().map(|name| Attachment {
+                    path: path.clone(),
+                    ..attachment(format!("{name}/{place}"))
+                }));
+            }
+        }
+        attachments.extend(names.map(attachment));
     }
     Files { attachments }
 }
 
-/// Returns the paths of the volumes that the executor currently uses. Only links to these are
-/// followed: a task can create other links, and an ended task's volume may have a new owner.
-fn volumes(view: &View, executor: &ExecutorView, work_dir: &Path) -> Vec<PathBuf> {
+/// Returns the volumes that the executor currently uses: the place of each in the sandbox, and its
+/// directory. Only links to these are followed: a task can create other links, and an ended task's
+/// volume may have a new owner.
+fn volumes(view: &View, executor: &ExecutorView, work_dir: &Path) -> Vec<(String, PathBuf)> {
     let tasks = view.tasks.iter().filter(|task| executor.owns(task));
-    let tasks = tasks.filter(|task| !task.status.state.is_terminal());
-    let used = tasks.flat_map(|task| &task.row.info.resources);
-    let used = used.chain(executor.row.info.iter().flat_map(|info| &info.resources));
-    used.flat_map(|resource| possible_paths(work_dir, resource)).collect()
+    let tasks = tasks.filter(|task| !task.status.state.is_terminal()).map(|task| {
+        let has_directory = executor.row.kind == ExecutorKind::Default;
+        let prefix = has_directory.then(|| format!("{TASKS}/{}/", task.name.task_id));
+        (prefix.unwrap_or_default(), &task.row.info.resources)
+    });
+    let own = executor.row.info.iter().map(|info| (String::new(), &info.resources));
+    let mut found = Vec::new();
+    for (prefix, resources) in tasks.chain(own) {
+        for resource in resources {
+            let mount = resource.disk.as_ref().and_then(|disk| disk.volume.as_ref());
+            let Some(mount) = mount else { continue };
+            let paths = possible_paths(work_dir, resource).into_iter();
+            found.extend(paths.map(|path| (format!("{prefix}{}", mount.container_path), path)));
+        }
+    }
+    found
 }
 
 /// Runs a file operation on a blocking thread and maps its error to a response.

@@ -256,7 +256,7 @@ async fn volume_is_linked_before_the_task_is_delivered() {
 #[tokio::test]
 async fn an_executor_that_does_not_read_is_disconnected_and_loses_no_task() {
     let fixture = Fixture::new(DiskKind::Root);
-    let mut agent = LiveAgent::start(&fixture, &GRACE).await;
+    let agent = LiveAgent::start(&fixture, &GRACE).await;
     let first = launch(1, &[task("t1")], Some((executor("e"), true)), true);
     agent.send(MasterMessage::Orders(vec![first])).await;
     wait_for_executor(&fixture, "e").await;

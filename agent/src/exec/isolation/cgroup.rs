@@ -179,6 +179,10 @@ impl Cgroup {
 
     /// Sets the limits of a new cgroup.
     pub(crate) fn limit(&self, policy: Policy, limits: &Limits) -> io::Result<()> {
+        // Before Linux 5.11, a v1 limit may not cover the cgroups below.
+        if self.number("memory.use_hierarchy") == Some(0) {
+            self.write("memory.use_hierarchy", 1)?;
+        }
         self.set_cpu(policy, limits)?;
         self.set_memory(policy, limits, UNLIMITED)
     }

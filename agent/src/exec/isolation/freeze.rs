@@ -1,7 +1,7 @@
 //! Suspends all processes of a task, for a consistent copy of its volumes.
 //!
-//! Whoever freezes a task holds a shared lock on a marker file beside its entry. The task is thawed
-//! by whoever finds the marker unlocked: the last holder, or the supervisor if the agent has died.
+//! Each freeze holds a shared lock on a marker file beside the task's entry. The last holder thaws
+//! the task. If the agent dies, the supervisor finds the marker unlocked and does it instead.
 
 use std::fs::{self, File};
 use std::io;

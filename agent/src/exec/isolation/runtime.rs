@@ -60,7 +60,7 @@ pub(crate) struct Runtime {
     pub(crate) sandbox_directory: PathBuf,
 }
 
-/// What a container needs in addition to its [`Launch`].
+/// The settings of a container that its [`Launch`] lacks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Container {
     pub(crate) runtime: Runtime,

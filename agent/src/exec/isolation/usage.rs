@@ -79,7 +79,10 @@ fn cpu(cgroup: &Cgroup, leaves: &[Cgroup]) -> Option<Cpu> {
     Some(Cpu {
         user: time("user")?,
         system: time("system")?,
-        cap: cgroup.cpu_cap(),
+        cap: cgroup
+            .cpu_cap()
+            .or_else(|| leaves.iter().map(Cgroup::cpu_cap).sum())
+            .filter(|cap| *cap > 0),
         periods: highest("nr_periods"),
         throttled_periods: highest("nr_throttled"),
         throttled: cgroup.pick(Duration::from_nanos(throttled), Duration::from_micros(throttled)),

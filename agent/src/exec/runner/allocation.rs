@@ -27,7 +27,7 @@ const CURRENT_FILE: &str = "allocation";
 /// Attempts to read an entry that is about to be written: about a second.
 const ENTRY_ATTEMPTS: usize = 10;
 
-/// What a custom executor holds together with its live tasks.
+/// The resources of a custom executor together with its live tasks.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Current {
     allocation: Allocation,
@@ -84,7 +84,8 @@ fn bytes(milli: u64) -> u64 {
 fn quota(context: &LaunchContext, resource: &Resource) -> Option<VolumeQuota> {
     let disk = resource.disk.as_ref()?;
     let is_mount = resource.disk_source().is_some_and(|it| it.kind == DiskSourceKind::Mount);
-    if is_mount || disk.volume.as_ref()?.mode == VolumeMode::Ro {
+    let is_read_only = disk.volume.as_ref()?.mode == VolumeMode::Ro;
+    if is_mount || is_read_only || context.volumes.space_of(resource).is_some() {
         return None;
     }
     let id = disk.persistence.as_ref()?.id.to_string();
@@ -115,7 +116,7 @@ pub(super) fn update<'t>(
         let is_ended = |plan: &&VolumePlan| !task_volumes.contains(plan) && !own.contains(plan);
         for plan in before.task_volumes.iter().filter(is_ended) {
             if let Err(error) = entry.detach(plan) {
-                warn!(%error, volume = %plan.source.display(), "a volume stays mounted in an executor");
+                warn!(%error, volume = %plan.source.display(), "cannot unmount a volume");
             }
         }
     }

@@ -17,7 +17,7 @@ use crate::exec::runner::volume::{PRIVATE, set_access};
 /// The index of a task, or `None` for the custom executor.
 pub(super) type Slot = Option<usize>;
 
-/// What a process needs to start, apart from its plan.
+/// The user and image of a process that is ready to start.
 pub(super) struct Prepared {
     pub(super) user: User,
     pub(super) image: Option<Image>,

@@ -8,6 +8,7 @@ use std::io::{self, BufReader, Write as _};
 use std::os::unix::net::UnixStream;
 use std::sync::mpsc::Sender;
 use std::thread;
+use std::time::Duration;
 
 use rustix::io::Errno;
 use rustix::process::{Signal, WaitOptions};
@@ -18,6 +19,9 @@ use crate::exec::isolation::enter::{self, Launch, Streams};
 use crate::exec::isolation::runtime::Container;
 use crate::exec::runner::SupervisorCommand;
 use crate::exec::runner::protocol::{JobOrder, encode_frame, read_frame};
+
+/// Time for a keeper to start its task. Meanwhile the supervisor takes no orders.
+const START_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The keeper's first message: the task's pid, or why it did not start. The second and last one
 /// is the wait status.
@@ -34,8 +38,16 @@ pub(super) fn start(
     let program = SupervisorCommand::of_this_process();
     let (mut keeper, socket) =
         enter::spawn_helper(&program, &JobOrder::Keep, &(launch, container), streams, false)?;
+    socket.set_read_timeout(Some(START_TIMEOUT))?;
     let mut messages = BufReader::new(socket);
-    let started: Option<Started> = read_frame(&mut messages)?;
+    let started: Option<Started> =
+        read_frame(&mut messages).map_err(|error| match error.kind() {
+            io::ErrorKind::WouldBlock => {
+                io::Error::other(format!("timed out after {START_TIMEOUT:?}"))
+            }
+            _ => error,
+        })?;
+    messages.get_ref().set_read_timeout(None)?;
     let started = started.ok_or_else(|| io::Error::other("its keeper process was killed"))?;
     let (pid, keeper_pid, inputs) =
         (started.map_err(io::Error::other)?, keeper.id(), inputs.clone());

@@ -192,8 +192,14 @@ fn unsupported_field(result: Result<(), InvalidTask>) -> &'static str {
 #[test]
 fn unsupported_container_fields_are_refused_by_name() {
     let image = json!({"type": "DOCKER", "docker": {"name": "redis"}});
-    let source = |source: Value| json!({"volumes": [{"container_path": "a", "mode": "RW", "source": source}]});
-    let docker = |key: &str, value: Value| json!({"type": "DOCKER", "docker": {"image": "redis", key: value}});
+    let source = |source: Value| {
+        let volume = json!({"container_path": "a", "mode": "RW", "source": source});
+        json!({"volumes": [volume]})
+    };
+    let docker = |key: &str, value: Value| {
+        let docker = json!({"image": "redis", key: value});
+        json!({"type": "DOCKER", "docker": docker})
+    };
     let linux = |key: &str, value: Value| json!({"linux_info": {key: value}});
     let ports = json!([{"host_port": 1, "container_port": 2}]);
     let reference = json!({"type": "REFERENCE", "reference": {"name": "a"}});

@@ -1,14 +1,23 @@
 //! Measures two latencies that a framework sees on a local cluster: from an ACCEPT (RESERVE, CREATE
 //! and LAUNCH of `true` on the new volume) to TASK_FINISHED, and from the start of an agent to its
-//! first offer.
+//! first offer. As root, `isolation.rs` also measures the cost of isolation.
 //!
-//! Run with `cargo bench --bench launch`.
+//! Run with `cargo bench --bench launch`; add `-- isolation` for that part alone.
 #![expect(clippy::unwrap_used, reason = "any error should abort the benchmark")]
 #![expect(clippy::print_stdout, reason = "the benchmark prints its results")]
 
-use std::net::TcpListener;
+#[expect(dead_code, reason = "the cluster tests use the rest")]
+#[path = "../../cluster/containers/support.rs"]
+mod isolated;
+mod isolation;
+#[expect(dead_code, reason = "the cluster tests use the rest")]
+#[path = "../../cluster/containers/registry.rs"]
+mod registry;
+#[expect(dead_code, reason = "the cluster tests use the rest")]
+#[path = "../../cluster/support/mod.rs"]
+mod support;
+
 use std::path::Path;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use chaos::client::scheduler::{Subscribed, Subscription};
@@ -16,6 +25,8 @@ use chaos::client::{Client, Outcome};
 use chaos::cluster::process::Signal;
 use chaos::cluster::{Cluster, Member};
 use serde_json::{Value, json};
+
+use crate::support::harness::DevCluster;
 
 /// Number of launches to measure.
 const ROUNDS: usize = 200;
@@ -25,6 +36,9 @@ const STARTS: usize = 10;
 
 /// The masters' `--allocation-interval`, in milliseconds.
 const INTERVAL_MS: u128 = 200;
+
+/// The default, which the test harness would turn off.
+const AUDIT_LOG: &str = "--master-flag=audit-trail-mb=64";
 
 const ROLE: &str = "bench";
 
@@ -141,22 +155,6 @@ impl Framework {
     }
 }
 
-fn holdfast(arguments: &[&str]) {
-    let status = Command::new(env!("CARGO_BIN_EXE_holdfast")).args(arguments).status().unwrap();
-    assert!(status.success(), "{arguments:?}");
-}
-
-fn free_port() -> u16 {
-    let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
-    (20_000..31_000)
-        .step_by(40)
-        .find(|port| {
-            let others = (port + 1000..port + 1009).chain(port + 2000..port + 2009);
-            (*port..port + 20).chain(others).all(is_free)
-        })
-        .expect("a free block of ports")
-}
-
 fn print_percentiles(label: &str, mut times: Vec<Duration>) {
     times.sort_unstable();
     let percentile_ms =
@@ -207,15 +205,11 @@ async fn measure(dir: &Path) {
 }
 
 fn main() {
-    let folder = tempfile::tempdir().unwrap();
-    let dir = folder.path().join("cluster");
-    let path = dir.to_str().unwrap().to_owned();
-    let interval = format!("allocation-interval={INTERVAL_MS}ms");
-    let port = free_port().to_string();
-    let flags =
-        ["--detach", "--agents", "1", "--dir", &path, "--port", &port, "--master-flag", &interval];
-    holdfast(&[&["dev"][..], &flags].concat());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    runtime.block_on(measure(&dir));
-    holdfast(&["dev", "stop", "--dir", &path]);
+    if std::env::args().all(|argument| argument != "isolation") {
+        let interval = format!("--master-flag=allocation-interval={INTERVAL_MS}ms");
+        let dev = DevCluster::start_with(3, 1, &[&interval, AUDIT_LOG]);
+        runtime.block_on(measure(&dev.dir()));
+    }
+    runtime.block_on(isolation::measure());
 }
