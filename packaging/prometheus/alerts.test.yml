@@ -209,6 +209,19 @@ tests:
       - {eval_time: 290m, alertname: HoldfastVolumeNearlyFull}
   - interval: 1m
     input_series:
+      - series: 'master_services{instance="m1:5050",state="halted"}'
+        values: 0+0x119 2+0x59 0+0x119
+    alert_rule_test:
+      - {eval_time: 110m, alertname: HoldfastServicesFailing}
+      - eval_time: 170m
+        alertname: HoldfastServicesFailing
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: The cluster has 2 degraded or halted services.
+      - {eval_time: 290m, alertname: HoldfastServicesFailing}
+  - interval: 1m
+    input_series:
       - series: 'agent_volume_leftovers{instance="a1:5051",job="holdfast-agent"}'
         values: 0+0x119 2+0x89 0+0x89
     alert_rule_test:

@@ -103,6 +103,13 @@ groups:
         annotations:
           summary: Volume {{ $labels.volume }} is {{ $value | humanizePercentage }} full.
 
+      - alert: HoldfastServicesFailing
+        expr: sum(master_services{state=~"degraded|halted"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The cluster has {{ $value }} degraded or halted services.
+
       - alert: HoldfastVolumeLeftovers
         expr: agent_volume_leftovers > 0
         for: 1h

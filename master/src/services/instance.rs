@@ -49,7 +49,7 @@ pub enum Phase {
     Waiting,
 }
 
-/// What an instance would do with an offer.
+/// The use that an instance has for an offer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Want {
     Nothing,

@@ -40,7 +40,7 @@ impl fmt::Display for Need {
     }
 }
 
-/// How an instance's reservations serve its definition.
+/// An instance's reservations, matched against its definition.
 #[derive(Debug, Default)]
 pub(super) struct Layout {
     pub(super) missing: Vec<Need>,

@@ -21,6 +21,8 @@ const BACKOFF_MIN: Duration = Duration::from_millis(250);
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// ACCEPTs that one start may take without a delay: reserve, resize, launch.
 const ATTEMPTS_FREE: u32 = 3;
+/// ACCEPTs without a task after which an instance counts as unable to start.
+const ATTEMPTS_STUCK: u32 = 6;
 
 /// The scheduler's memory of one service.
 #[derive(Debug, Clone, Default)]
@@ -32,12 +34,12 @@ pub struct Memory {
     pub(super) instances: BTreeMap<u32, History>,
     /// The instances that wanted an offer in the last pass, and whether to start on it.
     pub(super) demand: BTreeSet<(u32, bool)>,
-    /// When the demand last grew or was partly met.
+    /// The time at which the demand last grew or was partly met.
     pub(super) demand_since: Timestamp,
     pub(super) revived_at: Timestamp,
-    /// Why the framework cannot subscribe.
+    /// The error of the last subscription, if it failed.
     pub subscribe_error: Option<String>,
-    /// Why the last release failed, and when.
+    /// The error of the last release, with its time.
     pub release_error: Option<(String, Timestamp)>,
     /// Failures since the driver last read this field.
     pub new_failures: u64,
@@ -55,7 +57,7 @@ pub(super) struct History {
     /// The task that is running and passes its check, and since when.
     passing: Option<(TaskId, Timestamp)>,
     pub(super) last_exit: Option<Arc<Task>>,
-    /// Why the master refused the last ACCEPT or launch.
+    /// The error with which the master refused the last ACCEPT or launch.
     pub(super) error: Option<String>,
 }
 
@@ -95,6 +97,11 @@ impl History {
             *id == task.task_id && now.since(*since) >= UNCHECKED_HEALTHY_AFTER
         };
         is_passing(task, has_check) && (has_check || self.passing.as_ref().is_some_and(has_settled))
+    }
+
+    /// Returns whether its ACCEPTs keep being refused, or keep failing on the agent.
+    pub(super) const fn is_stuck(&self) -> bool {
+        self.attempts >= ATTEMPTS_STUCK
     }
 
     fn record_exit(&mut self, task: &Arc<Task>, now: Timestamp) {

@@ -29,3 +29,5 @@ pub mod memory;
 pub mod offers;
 pub mod plan;
 pub mod status;
+#[cfg(test)]
+mod tests;

@@ -11,7 +11,9 @@ use super::instance::{Context, Instance, Phase, Want, host};
 use super::memory::{Memory, was_unhealthy};
 use crate::allocator::obstacle::{Evidence, Finding, Holder, Obstacle};
 use crate::state::Agent;
+use crate::state::operations::{OperationState, name};
 use crate::state::services::Lifecycle;
+use crate::state::services::holdings::owner;
 
 /// Maximum number of agents that the reason of a pending instance considers.
 pub const EXPLAINED_AGENTS_MAX: usize = 256;
@@ -118,8 +120,7 @@ fn condition(context: &Context<'_>, instances: &[Instance<'_>]) -> (Condition, O
             let history = &it.history;
             let was_unhealthy = history.last_exit.as_deref().is_some_and(was_unhealthy);
             let fails = history.failures > 1 || history.failures == 1 && was_unhealthy;
-            let is_refused = history.error.is_some() && it.phase == Phase::Backoff;
-            it.revision == service.revision && !is_ready(it) && (fails || is_refused)
+            it.revision == service.revision && !is_ready(it) && (fails || history.is_stuck())
         });
         return failing.map_or((Condition::Updating, unready), |at| (Condition::Halted, Some(at)));
     }
@@ -165,9 +166,13 @@ pub fn status(context: &Context<'_>, memory: &Memory, findings: &[Finding]) -> S
     let (service, instances) = (context.service, context.survey(memory));
     let (state, cause) = condition(context, &instances);
     let explainer = Explainer { context, findings, domains: context.domains(&instances) };
+    let has_stuck = instances.iter().any(|it| it.history.is_stuck());
+    let failed = if has_stuck { failed_operations(context) } else { BTreeMap::new() };
     let mut budget = EXPLAINED_INSTANCES_MAX;
     let described = instances.iter().map(|instance| {
-        let reason = instance.reason.clone().or_else(|| {
+        let is_stuck = instance.history.is_stuck() && instance.history.error.is_none();
+        let failure = failed.get(&instance.tenant.index).filter(|_| is_stuck);
+        let reason = instance.reason.clone().or_else(|| failure.cloned()).or_else(|| {
             if instance.want == Want::Nothing || instance.history.error.is_some() {
                 return delay(context, instance);
             }
@@ -203,6 +208,21 @@ pub fn status(context: &Context<'_>, memory: &Memory, findings: &[Finding]) -> S
     }
 }
 
+/// Describes the latest failed operation of each instance. Scans all retained operations.
+fn failed_operations(context: &Context<'_>) -> BTreeMap<u32, String> {
+    let failed = context.state.operations().filter(|it| it.state == OperationState::Failed);
+    let mut failed: Vec<_> = failed.collect();
+    failed.sort_by_key(|record| record.settled_at);
+    let described = failed.into_iter().filter_map(|record| {
+        let resources = record.operation.converted();
+        let own =
+            resources.iter().find_map(owner).filter(|it| it.service == context.service.name());
+        let (kind, message) = (name(&record.operation), record.message.as_ref()?);
+        Some((own?.index, format!("{kind} failed on agent {}: {message}", record.agent_id)))
+    });
+    described.collect()
+}
+
 fn deletion_delay(context: &Context<'_>) -> Option<String> {
     let Context { state, holdings, service, .. } = *context;
     let mut sites = service.all_sites(holdings).into_iter();
@@ -225,10 +245,7 @@ fn delay(context: &Context<'_>, instance: &Instance<'_>) -> Option<String> {
             Some(message) => {
                 format!("{message} ({} times in a row); restart in {seconds} s", history.failures)
             }
-            None => format!(
-                "its operations fail on the agent (see `holdfast operation list`); retry in \
-                 {seconds} s"
-            ),
+            None => format!("its last start did not succeed; retry in {seconds} s"),
         });
     }
     let has_check = instance.tenant.definition.health.is_some();

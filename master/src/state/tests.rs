@@ -2,7 +2,7 @@
 //! tables. The tests modify the state directly.
 
 #[path = "../../benches/rig/mod.rs"]
-mod rig;
+pub(crate) mod rig;
 
 use std::collections::BTreeMap;
 

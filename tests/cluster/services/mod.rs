@@ -4,8 +4,10 @@
 //! - `cli.rs`: `holdfast service`
 //! - `bad_input.rs`: invalid definitions
 //! - `examples.rs`: the files in `examples/`
+//! - `readme.rs`: the README's example
 
 mod bad_input;
 mod cli;
 mod examples;
 mod lifecycle;
+mod readme;

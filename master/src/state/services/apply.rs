@@ -107,7 +107,7 @@ impl State {
             abandoned: Vec::new(),
             discarded: BTreeSet::new(),
         };
-        // What an earlier service of this name left on gone agents is not this one's.
+        // Volumes on gone agents belong to an earlier service of this name.
         let holdings = Holdings::of(self, &definition.name);
         for site in service.all_sites(&holdings) {
             if self.agent(&site.agent_id).is_none() {

@@ -38,7 +38,7 @@ pub struct Owner<'a> {
     pub service: &'a str,
     /// The instance's index.
     pub index: u32,
-    /// What the instance uses the resource for.
+    /// The resource's purpose.
     pub part: Part,
 }
 

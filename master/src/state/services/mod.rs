@@ -14,6 +14,7 @@ pub mod holdings;
 mod placement;
 mod record;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -322,6 +323,7 @@ impl State {
         }
         drop(earlier);
         if let Some(rollout) = &mut service.rollout {
+            let indexes: BTreeSet<u32> = indexes.iter().copied().collect();
             rollout.remove(|index| indexes.contains(&index));
             rollout.has_started = true;
             if indexes.is_empty() && rollout.behind.is_empty() {

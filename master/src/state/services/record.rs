@@ -92,7 +92,7 @@ impl Discarded {
     }
 }
 
-/// Where an instance belongs.
+/// The site that an instance belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Home<'a> {
     /// The instance has not been placed.

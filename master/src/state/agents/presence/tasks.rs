@@ -108,7 +108,7 @@ impl State {
         };
         let Some(task) = framework.tasks.get(&name.task_id) else { return Vec::new() };
         let (reason, message) = cause;
-        // An agent reports health only when it changes, and the scheduler of services reads it here.
+        // An agent reports health only when it changes, so a service needs it kept.
         let is_instance = self.service_of(&name.framework_id).is_some();
         let status = TaskStatus {
             healthy: task.status().and_then(|known| known.healthy).filter(|_| is_instance),

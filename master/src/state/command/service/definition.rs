@@ -21,7 +21,7 @@ pub const DEFINITION_BYTES_MAX: usize = 64 * 1024;
 /// an image may choose another.
 pub const DEFAULT_USER: &str = "root";
 
-/// What a service should be.
+/// The desired state of a service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Definition {
     /// The name, which is unique in the cluster. Instances are called `<name>-<index>`.
@@ -85,7 +85,7 @@ pub struct Volume {
 /// A health check. Timings that are `None` take their defaults.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Health {
-    /// What is checked.
+    /// The test to make.
     pub probe: Probe,
     /// Time between checks. The default is 1 second.
     pub interval_ms: Option<u64>,
@@ -182,8 +182,8 @@ impl Definition {
         format!("{}-{index}", self.name)
     }
 
-    /// Returns the user that the ACLs must permit. Without one, an instance has the privileges of its
-    /// agent or those that its image asks for, and either may be root's.
+    /// Returns the user that the ACLs must permit. Without one, an instance has the privileges of
+    /// its agent or those that its image asks for, and either may be root's.
     #[must_use]
     pub fn acl_user(&self) -> &str {
         self.user.as_deref().unwrap_or(DEFAULT_USER)

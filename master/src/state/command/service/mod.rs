@@ -114,7 +114,7 @@ pub struct ServiceOutcome {
     pub differences: Vec<String>,
 }
 
-/// What a request did to a service.
+/// The effect of a request on a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ServiceChange {
