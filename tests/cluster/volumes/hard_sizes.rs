@@ -45,9 +45,11 @@ pub(super) async fn fill_and_grow(dev: &DevCluster, enforcement: &str) {
                 LC_ALL=C dd if=/dev/zero of=data/fill bs=1M count=100 2>&1 | grep 'No space left'";
     run_on(dev, "v1", fill).await;
     run_on(dev, "v2", "dd if=/dev/zero of=data/fill bs=1M count=8").await;
-    let full = listed(&cli, "v1", |volume| volume["used_percent"].as_u64() >= Some(98)).await;
+    let full = listed(&cli, "v1", |volume| volume["used_percent"].as_u64() >= Some(95)).await;
     assert_eq!((&full["enforcement"], &full["used_inodes"]), (&enforcement.into(), &2.into()));
     assert!((50.0..=64.0).contains(&full["used_mb"].as_f64().unwrap()), "{full}");
+    let findings = String::from_utf8(cli.run("doctor").stdout).unwrap();
+    assert!(findings.contains("error: volumes that are full"), "{findings}");
 
     // A hard limit cannot be forced below the data.
     cli.fails("volume shrink v1 --by 32", "add --force");

@@ -18,8 +18,8 @@ const ROUND_TRIP_MAX: f64 = 0.05;
 const CLOCK_SKEW_MAX: f64 = 1.0;
 /// Percentage from which a volume is nearly full.
 const NEARLY_FULL: u64 = 90;
-/// Percentage from which a volume is full. A file system refuses writes just before 100.
-const FULL: u64 = 99;
+/// Percentage from which a volume is full. ext4 refuses large writes a few percent before 100.
+const FULL: u64 = 95;
 /// Maximum number of agents or volumes named in a finding.
 const NAMED_MAX: usize = 5;
 
@@ -337,9 +337,13 @@ mod tests {
             json!({"id": "v", "role": "ads", "agent_id": "c-S0", "size": 64.0,
                 "used_percent": percent})
         };
-        let found = volumes(&[300, 90, 89].map(volume)).map(|it| (it.severity, it.message));
+        let found = volumes(&[300, 95, 90, 89].map(volume)).map(|it| (it.severity, it.message));
         let expected = [
-            (Severity::Problem, "are full or over their size: S0/ads/v (300% of 64 MB)"),
+            (
+                Severity::Problem,
+                "are full or over their size: S0/ads/v (300% of 64 MB), \
+                 S0/ads/v (95% of 64 MB)",
+            ),
             (Severity::Note, "are nearly full: S0/ads/v (90% of 64 MB)"),
         ];
         let expected = expected.map(|(severity, text)| (severity, format!("volumes that {text}")));

@@ -1,6 +1,7 @@
 //! Tests the status, text, headers and JSON form of every error.
 
 use resources::cluster::message::Retry;
+use resources::operation::Operation;
 use resources::resource::Resource;
 use resources::types::id::{LogIndex, Principal, Seq, VolumeId};
 use resources::types::role::Role;
@@ -226,5 +227,22 @@ fn z03_errors_omit_hidden_resources() {
         for word in ["zz-secret", "12345", "3-7"] {
             assert!(!shown.contains(word), "{shown}");
         }
+    }
+}
+
+#[test]
+fn volumes_in_use_are_reported_for_the_rejected_operation() {
+    let volume = || Box::new(resource("disk(a):5").remove(0));
+    let destroy = Operation::Destroy { volumes: vec![*volume()] };
+    let grow = Operation::Grow { volume: volume(), addition: volume() };
+    let in_use =
+        Rejection::VolumesInUse { agent_id: agent_id(), volumes: Vec::new(), tasks: Vec::new() };
+    let second = Rejection::Member { position: 1, rejection: Box::new(in_use.clone()) };
+    for (rejection, name) in [(in_use, "DESTROY"), (second, "GROW_VOLUME")] {
+        let mut failure = rejected(rejection);
+        if let ApiError::Rejected(error) = &mut failure {
+            error.name_operation([&destroy, &grow]);
+        }
+        check(&failure, 400, &format!("Invalid {name} operation on agent c-S0: Persistent"), None);
     }
 }
