@@ -113,7 +113,7 @@ async fn a_custom_executor_gets_the_limits_and_volumes_of_its_tasks() {
     let volume = agent.volume("v", 8.0).await;
     fs::write(agent.volume_path("v").join("file"), "").unwrap();
     let (seen, gone) = (until_exists("data/file"), "while [ -e data/file ]; do sleep 0.05; done");
-    let line = format!("{seen}; echo > seen; {gone}; echo > gone; exec {MEMORY_HOG}");
+    let line = format!("echo > up; {seen}; echo > seen; {gone}; echo > gone; exec {MEMORY_HOG}");
     let executor = json!({"executor_id": {"value": "e"}, "command": {"value": line},
         "resources": [unreserved("mem", 32.0)]});
     for mut task in [with_resource(task("first", "", 32.0), &volume), task("second", "", 32.0)] {
@@ -121,6 +121,8 @@ async fn a_custom_executor_gets_the_limits_and_volumes_of_its_tasks() {
         agent.run(task).await;
     }
     agent.statistics("e", |it| it["mem_soft_limit_bytes"] == f64::from(96 << 20)).await;
+    // The test makes the calls of the executor, which it cannot do before that has started.
+    read_when_written(&agent.sandbox("e").join("up")).await;
     let http = reqwest::Client::builder().no_proxy().build().unwrap();
     let url = format!("http://{}/api/v1/executor", agent.agent_address());
     let call = |mut call: Value| {
