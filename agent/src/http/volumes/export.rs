@@ -126,8 +126,8 @@ fn stream(key: &VolumeKey, lock: VolumeLock, prepared: Prepared, mut writer: pip
     // The body ends last, so that the client finds the volume usable again.
     drop((root, frozen, lock));
     match written {
-        Ok(summary) => {
-            info!(volume = %key, entries = summary.entries, bytes = summary.bytes, "export finished");
+        Ok(archive::Summary { entries, bytes, .. }) => {
+            info!(volume = %key, entries, bytes, "export finished");
         }
         Err(error) => {
             warn!(volume = %key, %error, "export failed");

@@ -126,5 +126,5 @@ fn malformed(keyword: &str, value: &[u8]) -> io::Error {
 
 /// Returns the number of bytes that fill up the last block of this much data.
 pub(super) fn padding(bytes: u64) -> usize {
-    (bytes.wrapping_neg() % TAR_BLOCK_BYTES as u64) as usize
+    usize::try_from(bytes.wrapping_neg() % TAR_BLOCK_BYTES as u64).expect("less than a block")
 }

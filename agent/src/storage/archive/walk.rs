@@ -168,8 +168,8 @@ impl Contents {
         first_extent(&self.file, offset..size)
     }
 
-    /// Reads a range in pieces that do not cross a multiple of `BLOCK_BYTES`. Data that a truncation
-    /// has removed reads as zeros.
+    /// Reads a range in pieces that do not cross a multiple of `BLOCK_BYTES`. Data that a
+    /// truncation has removed reads as zeros.
     pub(super) fn read(
         &self,
         range: Range<u64>,

@@ -242,7 +242,7 @@ impl Entry {
         let subject = request.subject.clone().unwrap_or_default();
         let (outcome, detail) = match &request.outcome {
             EdgeOutcome::DryRun => ("tried", String::new()),
-            EdgeOutcome::Started => ("begun", String::new()),
+            EdgeOutcome::Started => ("begun", to_strings(subject.before.clone()).join(", ")),
             EdgeOutcome::Refused { status, reason } => ("refused", format!("{status}: {reason}")),
         };
         Self {

@@ -1,5 +1,5 @@
-//! The tickets with which callers prove to an agent that the leader has authorized and audited their
-//! access to a volume. They live in this master's memory and are valid once, for one minute.
+//! The tickets with which callers prove to an agent that the leader has authorized and audited
+//! their access to a volume. They live in this master's memory and are valid once, for one minute.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -23,7 +23,7 @@ use crate::state::command::audit::Subject;
 const TICKET: HeaderName = HeaderName::from_static("holdfast-ticket");
 const PARAMETERS: [&str; 4] = ["agent_id", "role", "id", "access"];
 
-/// Handles `POST /api/v1/volume-tickets`. The ticket exists only once its audit record is committed.
+/// Handles `POST /api/v1/volume-tickets`. The audit record is committed before the ticket exists.
 pub(crate) async fn issue(app: &App, request: &ApiRequest) -> Result<Response, ApiError> {
     let grant = parse(request)?;
     let (call, action) = if grant.is_import {

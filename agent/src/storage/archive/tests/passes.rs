@@ -120,6 +120,9 @@ fn damage_and_excess_data_are_detected() {
     assert_eq!(error.unwrap_err().kind(), io::ErrorKind::FileTooLarge);
 }
 
+/// Few paths, so that changes meet. `a-` sorts before `a/a` as a string, but not as a path.
+const PATHS: &str = "[ab](/[ab])?|a-";
+
 /// Applies one change. Many are impossible in the current tree, and fail harmlessly.
 fn change(kind: u8, path: &Path, other: &Path) -> io::Result<()> {
     match kind {
@@ -137,7 +140,7 @@ proptest! {
 
     #[test]
     fn any_changes_and_interruptions_converge(
-        rounds in vec((vec((0..6_u8, "[ab](/[ab])?|a-", "[ab](/[ab])?|a-"), 1..12), 0..200_usize), 3),
+        rounds in vec((vec((0..6_u8, PATHS, PATHS), 1..12), 0..200_usize), 3),
     ) {
         let fixture = Fixture::new();
         for (changes, percent) in rounds {
