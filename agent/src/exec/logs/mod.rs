@@ -75,8 +75,14 @@ pub(crate) fn start(
 /// there, so a link is not followed and a pipe is not waited for.
 pub(crate) fn open(directory: &Path, name: &str, user: &User) -> io::Result<File> {
     let path = directory.join(name);
-    user.run_as(|| open_regular(&path))
-        .map_err(|error| io::Error::other(format!("cannot open {}: {error}", path.display())))
+    user.run_as(|| open_regular(&path)).map_err(|error| {
+        let advice = if error.kind() == io::ErrorKind::PermissionDenied {
+            "; the task's user needs search permission (x) on every directory of this path"
+        } else {
+            ""
+        };
+        io::Error::other(format!("cannot open {}: {error}{advice}", path.display()))
+    })
 }
 
 fn open_regular(path: &Path) -> io::Result<File> {
