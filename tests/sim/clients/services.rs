@@ -110,7 +110,8 @@ impl ServiceOperator {
             "role": "services",
             "instances": self.random.random_range(1..=INSTANCES_MAX),
             "command": "serve",
-            "resources": {"cpus": 0.1, "mem": format!("{mem}MiB")},
+            // No CPUs, because the other operators may reserve all of them.
+            "resources": {"mem": format!("{mem}MiB")},
             "ports": ["main"],
         });
         if name == "db" {
