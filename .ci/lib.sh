@@ -93,6 +93,7 @@ run_drills() {
   drill masters leader-kill --rounds $((3 * factor))
   drill masters framework-failover --rounds $((3 * factor)) --tasks 12
   drill masters service-failover --rounds $((5 * factor))
+  drill masters volume-move --rounds $((4 * factor))
   stop_cluster masters
 
   # These masters give up on an agent quickly, so that the drills need not wait.

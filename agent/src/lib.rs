@@ -12,6 +12,7 @@
 //! - `session`: leader discovery and the gRPC stream to the leader
 //! - `storage`: the checkpoint and the volume directories
 //! - `exec`: the supervisor process of each executor, and the agent's side of it
+//! - `transfer`: copies volumes from and to other agents, for moves
 //! - `http`, `metrics`: the HTTP API and the metrics
 //!
 //! The agent runs on Linux only. Tasks are ordinary processes unless `--isolation` is set.
@@ -26,6 +27,7 @@ mod metrics;
 mod session;
 mod startup;
 mod storage;
+mod transfer;
 
 use std::path::{Path, PathBuf};
 use std::pin::pin;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::drills::{
     agent_kill, agent_partition, agent_reboot, disk_full, dropped_packets, fixture,
     framework_failover, large_state, leader_kill, lost_answers, masters_wiped, outcome,
-    quiet_leader, replace_members, service_failover, stale_checkpoint, storm,
+    quiet_leader, replace_members, service_failover, stale_checkpoint, storm, volume_move,
 };
 use crate::report::record::Record;
 
@@ -28,6 +28,8 @@ pub enum Drill {
     FrameworkFailover,
     /// Kills the leader, agent and task of a database.
     ServiceFailover,
+    /// Kills the leader, source and target while a database moves.
+    VolumeMove,
     /// Replaces all masters.
     ReplaceMembers,
     /// Kills an agent with orders in flight.
@@ -81,7 +83,7 @@ pub struct DrillSummary {
 impl Drill {
     /// All drills, broadest first. `masters-wiped` must precede `replace-members`, because masters
     /// that joined an existing cluster cannot bootstrap a new one.
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 19] = [
         Self::Storm,
         Self::Partitions,
         Self::KillStorm,
@@ -89,6 +91,7 @@ impl Drill {
         Self::LeaderKill,
         Self::FrameworkFailover,
         Self::ServiceFailover,
+        Self::VolumeMove,
         Self::AgentKill,
         Self::AgentReboot,
         Self::AgentPartition,
@@ -119,6 +122,7 @@ impl Drill {
             Self::LeaderKill => "leader-kill",
             Self::FrameworkFailover => "framework-failover",
             Self::ServiceFailover => "service-failover",
+            Self::VolumeMove => "volume-move",
             Self::ReplaceMembers => "replace-members",
             Self::AgentKill => "agent-kill-mid-operation",
             Self::AgentReboot => "agent-reboot",
@@ -144,6 +148,7 @@ impl Drill {
             Self::LeaderKill => "The leader dies with calls in flight",
             Self::FrameworkFailover => "The leader dies under a framework with tasks on volumes",
             Self::ServiceFailover => "The leader, agent and task of a PostgreSQL service die",
+            Self::VolumeMove => "The leader, source and target die while PostgreSQL moves",
             Self::ReplaceMembers => "Every master is replaced by another one with calls in flight",
             Self::AgentKill => "An agent dies with orders in flight",
             Self::AgentReboot => "An agent dies with its tasks and restarts with a new boot id",
@@ -171,7 +176,10 @@ impl Drill {
             Self::DroppedPackets => 9,
             Self::ReplaceMembers | Self::DiskFull | Self::LostAnswers => 6,
             Self::AgentPartition | Self::MastersWiped => 5,
-            Self::AgentReboot | Self::StaleCheckpoint | Self::ServiceFailover => 4,
+            Self::AgentReboot
+            | Self::StaleCheckpoint
+            | Self::ServiceFailover
+            | Self::VolumeMove => 4,
             Self::LeaderKill | Self::FrameworkFailover | Self::AgentKill => 2,
         })
     }
@@ -266,6 +274,7 @@ impl Drill {
             }
             Self::LargeState => from_report(large_state::run(agent_options, plan.time).await?),
             Self::ServiceFailover => from_report(service_failover::run(agent_options).await?),
+            Self::VolumeMove => from_report(volume_move::run(agent_options).await?),
             Self::AgentKill => from_report(agent_kill::run(agent_options).await?),
             Self::AgentReboot => from_report(agent_reboot::run(agent_options).await?),
             Self::AgentPartition => from_report(agent_partition::run(agent_options).await?),

@@ -6,6 +6,7 @@
 //!
 //! - [`state`]: the replicated state; commands in, responses and effects out (pure)
 //! - [`allocator`]: decides which resources are offered to which framework (pure)
+//! - [`moves`]: the leader's part in moving volumes between agents (pure)
 //! - [`history`]: recent events for subscribers
 //! - [`machine`]: adapts the state to the `raft` crate
 //! - [`leader`]: sessions, offers, proposals and reads
@@ -25,6 +26,7 @@ pub mod config;
 pub mod history;
 pub mod leader;
 pub mod machine;
+pub mod moves;
 pub mod offline;
 mod process;
 pub mod services;

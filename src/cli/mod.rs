@@ -124,6 +124,11 @@ enum Command {
         #[command(subcommand)]
         command: volume::Command,
     },
+    /// List, inspect and cancel moves of volumes between agents
+    Move {
+        #[command(subcommand)]
+        command: volume::moves::Command,
+    },
     /// Apply several operations, on one or more agents, as one atomic transaction
     Apply(apply::Apply),
     /// Destroy the unprotected volumes and release the dynamic reservations of a role, framework or
@@ -308,6 +313,7 @@ pub(crate) async fn run(argv: &[String]) -> Result<(), Failure> {
             reservation::run(&mut client, output, principal, command).await
         }
         Command::Volume { command } => volume::run(&mut client, output, principal, command).await,
+        Command::Move { command } => volume::moves::run(&mut client, output, command).await,
         Command::Apply(apply) => apply::run(&mut client, output, apply).await,
         Command::Purge { command } => purge::run(&mut client, output, command).await,
         Command::Explain { command } => explain::run(&mut client, output, principal, command).await,

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use chaos::drills::fixture::Options;
 use chaos::drills::{
     agent_kill, agent_partition, agent_reboot, disk_full, masters_wiped, service_failover,
-    stale_checkpoint,
+    stale_checkpoint, volume_move,
 };
 use chaos::report::record::Record;
 use clap::Command;
@@ -42,10 +42,11 @@ pub(super) enum AgentDrill {
     MastersWiped,
     DiskFull,
     ServiceFailover,
+    VolumeMove,
 }
 
 impl AgentDrill {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 8] = [
         Self::AgentKill,
         Self::AgentReboot,
         Self::AgentPartition,
@@ -53,6 +54,7 @@ impl AgentDrill {
         Self::MastersWiped,
         Self::DiskFull,
         Self::ServiceFailover,
+        Self::VolumeMove,
     ];
 
     pub(super) fn parse(name: &str) -> Option<Self> {
@@ -76,6 +78,7 @@ impl AgentDrill {
             Self::MastersWiped => "drill masters-wiped",
             Self::DiskFull => "drill disk-full",
             Self::ServiceFailover => "drill service-failover",
+            Self::VolumeMove => "drill volume-move",
         }
     }
 
@@ -104,6 +107,10 @@ impl AgentDrill {
                 "Fills the disk of an agent, the leader or a follower, and checks that \
                  nothing acknowledged is lost"
             }
+            Self::VolumeMove => {
+                "Moves a PostgreSQL instance between agents while the leader, the source and the \
+                 target are killed, and checks that no committed row is lost"
+            }
             Self::ServiceFailover => {
                 "Kills the leader, agent and server of a PostgreSQL service and updates it, and \
                  checks that no committed row is lost"
@@ -124,6 +131,7 @@ impl AgentDrill {
             Self::MastersWiped => masters_wiped::run(options).await,
             Self::DiskFull => disk_full::run(options).await,
             Self::ServiceFailover => service_failover::run(options).await,
+            Self::VolumeMove => volume_move::run(options).await,
         };
         let name = self.name();
         let report =

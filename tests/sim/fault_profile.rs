@@ -21,6 +21,8 @@ pub(crate) struct ClusterSize {
     pub(crate) schedulers: u64,
     /// Whether an operator runs services.
     pub(crate) has_services: bool,
+    /// Whether an operator moves volumes and instances.
+    pub(crate) has_moves: bool,
 }
 
 /// A kind of fault. Master faults usually hit the leader.
@@ -173,6 +175,7 @@ impl FaultProfile {
                 operators: random.random_range(1..=3),
                 schedulers: 0,
                 has_services: false,
+                has_moves: false,
             },
             duration: Duration::from_secs(6),
             fault_interval_ms: interval_ms..interval_ms * 2,
@@ -198,6 +201,12 @@ impl FaultProfile {
         profile.size.schedulers = if random.random_ratio(1, 3) { 2 } else { 0 };
         profile.size.has_services =
             random.random_ratio(1, 3) || std::env::var_os("SIM_SERVICES").is_some();
+        let wants_moves = random.random_ratio(1, 2) && profile.size.has_services;
+        profile.size.has_moves = wants_moves && profile.size.agents > 1;
+        if std::env::var_os("SIM_MOVES").is_some() {
+            let size = &mut profile.size;
+            (size.has_services, size.has_moves, size.agents) = (true, true, size.agents.max(2));
+        }
         profile
     }
 

@@ -5,7 +5,7 @@
 //! `SIM_SEEDS=1000 cargo test --profile sim --test sim -- --exact storms --nocapture` runs 1,000
 //! seeds. `SIM_JOBS=2` runs two at a time, and `SIM_FIRST=5000` sets the first seed. A failing seed
 //! prints the command that replays it; add that seed to `corpus.txt`. `SIM_SERVICES=1` adds
-//! services to every seed instead of one in three.
+//! services to every seed instead of one in three, and `SIM_MOVES=1` adds moves too.
 //!
 //! - `fault_profile.rs`: the cluster size and the faults that a seed selects
 //! - `world/`: the simulation loop and fault injection

@@ -8,6 +8,7 @@ use resources::cluster::message::{Fence, OrderResult};
 use resources::types::id::{OperationId, Seq, Term};
 
 use crate::checks::Violation;
+use crate::checks::moves::MoveObservations;
 use crate::checks::services::ServiceObservations;
 use crate::clients::leadership_probe::DualLeaders;
 
@@ -48,6 +49,7 @@ pub(crate) struct Observations {
     /// Operations that a master acknowledged to an operator.
     pub(crate) accepted: BTreeSet<OperationId>,
     pub(crate) services: ServiceObservations,
+    pub(crate) moves: MoveObservations,
     /// The first invariant violation.
     pub(crate) violation: Option<Violation>,
 }

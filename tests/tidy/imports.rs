@@ -12,16 +12,17 @@ use super::{Source, assert_none, root, sources};
 const LAYERS: [(&str, &str); 10] = [
     (
         "master/src",
-        "state allocator history machine leader services config metrics api process offline",
+        "state moves allocator history machine leader services config metrics api process offline",
     ),
     (
         "master/src/api",
-        "dns request render app write scheduler unversioned extension services operator grpc zk server",
+        "dns request render app write scheduler unversioned extension services moves operator \
+         grpc zk server",
     ),
     ("master/src/leader", "constraints types core runtime handle"),
     (
         "master/src/state",
-        "command agents operations frameworks reservations cluster services queries codec",
+        "command agents operations frameworks reservations cluster services moves queries codec",
     ),
     (
         "raft/src",
@@ -29,7 +30,7 @@ const LAYERS: [(&str, &str); 10] = [
          leadership node lifecycle offline",
     ),
     ("common/resources/src", "containers types resource set operation task cluster format"),
-    ("agent/src", "core config storage exec startup driver session metrics http emulated"),
+    ("agent/src", "core config storage transfer exec startup driver session metrics http emulated"),
     ("chaos/src", "wait outcome report cluster client check drills catalog"),
     ("src/cli", "output client resource resolve selection watch listing mutation commands"),
     ("proto/src", "fields limits json writer recordio codec zk convert"),

@@ -5,7 +5,7 @@ use super::{assert_none, sources};
 
 /// Modules without clock, randomness, hash map, float arithmetic, lock, thread, `async` or I/O:
 /// the root file, which carries the `deny` block, and the imports allowed besides `std`.
-const PURE: [(&str, &[&str]); 6] = [
+const PURE: [(&str, &[&str]); 7] = [
     (
         "common/resources/src/lib.rs",
         &[
@@ -31,6 +31,7 @@ const PURE: [(&str, &[&str]); 6] = [
     ),
     ("master/src/leader/types/mod.rs", LEADER_IMPORTS),
     ("master/src/leader/core/mod.rs", LEADER_IMPORTS),
+    ("master/src/moves/mod.rs", &["resources", "crate::state"]),
     ("agent/src/core/mod.rs", &["resources", "serde", "thiserror", "crate::core", "super", "self"]),
 ];
 
@@ -41,6 +42,7 @@ const LEADER_IMPORTS: &[&str] = &[
     "crate::state",
     "crate::allocator",
     "crate::leader::constraints",
+    "crate::moves",
     "crate::leader::types",
     "crate::leader::core",
     "super",

@@ -13,6 +13,7 @@ use super::tasks::event::{RunnerAction, TaskEvent, TaskWrite};
 use resources::cluster::message::{
     AgentInfo, AgentMessage, Fence, MasterMessage, Order, OrderResult, Outcome, Retry,
 };
+use resources::cluster::transfer::{Transfer, TransferReport};
 use resources::operation::Operation;
 use resources::resource::Resource;
 use resources::types::id::{AgentId, OperationId, Seq, VolumeId};
@@ -37,6 +38,8 @@ pub(crate) enum Event {
     VolumeResized(Seq, Result<(), String>),
     /// The result of a periodic volume check.
     VolumesChecked(Vec<VolumeCheck>),
+    /// The progress of a transfer, for the leader.
+    Transfer(TransferReport),
     /// The work directory's disk became full, or has space again.
     DiskFull(bool),
     /// Unregister now, without waiting for status acknowledgements.
@@ -67,6 +70,8 @@ pub(crate) enum Action {
     },
     /// The latest list of masters from the cluster.
     Masters(Vec<String>),
+    /// Run these transfers, and stop all others.
+    Transfers(Vec<Transfer>),
     /// Close the stream and search for the leader again.
     Close {
         /// The reason, for the log.
@@ -417,6 +422,7 @@ impl fmt::Display for Action {
                 write!(f, "{pings_missed_max} may be missed")
             }
             Self::Masters(masters) => write!(f, "use masters {}", masters.join(",")),
+            Self::Transfers(transfers) => write!(f, "transfers {}", list(transfers)),
             Self::Close { reason, pause } => write!(f, "close, {pause:?} pause: {reason}"),
             Self::EmptyTrash(upto) => write!(f, "empty the trash up to {upto}"),
             Self::Discrepancy { seq, local, remote } => {

@@ -38,6 +38,7 @@ use std::collections::{BTreeMap, VecDeque};
 use resources::cluster::message::{
     AgentMessage, Fence, Instruction, MasterMessage, Order, Registration,
 };
+use resources::cluster::transfer::Scheme;
 use resources::set::Resources;
 use resources::types::id::{AgentId, ClusterId, Seq};
 
@@ -64,6 +65,8 @@ pub(crate) struct Core {
     masters: Vec<String>,
     /// Random for each process.
     nonce: u64,
+    /// The protocol of the agent's port.
+    scheme: Scheme,
     /// All resources with operations applied. Corresponds to `applied_seq` unless a batch is
     /// active.
     total: Resources,
@@ -112,7 +115,7 @@ impl Core {
         total: Resources,
         unavailable: BTreeMap<VolumeKey, UnavailableVolume>,
     ) -> Self {
-        let nonce = settings.nonce;
+        let (nonce, scheme) = (settings.nonce, settings.scheme);
         let tasks = Tasks::new(settings, durable.agent_id.clone(), durable.tasks);
         Self {
             identity,
@@ -120,6 +123,7 @@ impl Core {
             fence: durable.fence,
             masters: durable.masters,
             nonce,
+            scheme,
             total,
             applied_seq: durable.applied_seq,
             failed_seq: durable.failed_seq,
@@ -168,6 +172,11 @@ impl Core {
             Event::VolumeResized(seq, result) => self.on_volume_resized(seq, result, &mut actions),
             Event::VolumesRemoved(seq) => self.on_volumes_removed(seq, &mut actions),
             Event::VolumesChecked(checks) => self.on_volumes_checked(checks, &mut actions),
+            Event::Transfer(report) => {
+                if matches!(self.session, Session::Registered(_)) {
+                    actions.push(Action::Send(AgentMessage::Transfer(report)));
+                }
+            }
             Event::DiskFull(is_full) => self.is_disk_full = is_full,
             Event::Unregister => self.shutdown.is_forced = true,
             Event::Tasks(events) => events.into_iter().for_each(|event| self.tasks.step(event)),
@@ -315,7 +324,7 @@ impl Core {
             }
             MasterMessage::Orders(orders) => self.enqueue_orders(orders, actions),
             MasterMessage::Acknowledge { upto } => self.acknowledge(upto),
-            MasterMessage::Transfers(_) => {}
+            MasterMessage::Transfers(transfers) => actions.push(Action::Transfers(transfers)),
             MasterMessage::SendTotal => {
                 self.is_total_requested = true;
                 self.send_deferred(actions);
@@ -432,7 +441,7 @@ impl Core {
             checkpoint_id: self.identity.checkpoint_id.clone(),
             boot_counter: self.identity.boot_counter,
             process_nonce: Some(self.nonce),
-            transfer_scheme: None,
+            transfer_scheme: Some(self.scheme),
             agent_id: self.agent_id.clone(),
             fence: self.fence.clone(),
             info: self.identity.info.clone(),

@@ -30,6 +30,7 @@ use crate::storage::checkpoint::Checkpoint;
 use crate::storage::checkpoint::free_space::Headroom;
 use crate::storage::usage::{self, Usage, UsageMonitor};
 use crate::storage::volumes::Volumes;
+use crate::transfer::Transfers;
 
 /// Stop merging queued order messages once a batch has this many orders.
 const ORDERS_MAX: usize = 1_024;
@@ -42,6 +43,7 @@ pub(super) struct EventLoop {
     pub(super) checkpoint: Checkpoint,
     pub(super) headroom: Headroom,
     pub(super) volumes: Volumes,
+    pub(super) transfers: Transfers,
     pub(super) guards: super::volume_locks::Guards,
     pub(super) stream: Option<Stream>,
     pub(super) is_registered: bool,
@@ -260,6 +262,7 @@ impl EventLoop {
                 }
             }
             Action::Masters(masters) => drop(self.masters.send_replace(masters)),
+            Action::Transfers(all) => self.transfers.assign(all, &self.core.recorded_volumes()),
             Action::Close { reason, pause } => {
                 self.signal(Signal::Close { reason, pause });
                 self.drop_stream();

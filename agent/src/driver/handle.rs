@@ -14,6 +14,7 @@ use super::{View, VolumeLock};
 use crate::core::event::{Event, Pause, VolumeKey};
 use crate::core::tasks::event::TaskEvent;
 use crate::core::volume_locks::Activity;
+use crate::transfer::Transfers;
 
 /// Distinguishes a stream from earlier ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -112,6 +113,8 @@ pub(crate) enum Input {
 /// A cloneable handle to the event loop.
 #[derive(Debug, Clone)]
 pub(crate) struct Handle {
+    /// `None` in an emulated agent.
+    pub(crate) transfers: Option<Transfers>,
     pub(super) inputs: mpsc::Sender<Input>,
     pub(super) state: watch::Receiver<State>,
     pub(super) masters: watch::Receiver<Vec<String>>,
@@ -137,7 +140,7 @@ impl Handle {
         state: watch::Receiver<State>,
         masters: watch::Receiver<Vec<String>>,
     ) -> Self {
-        Self { inputs, state, masters }
+        Self { transfers: None, inputs, state, masters }
     }
     /// Replaces the current stream. The core then registers on the new one.
     pub(crate) async fn opened(&self, stream: Stream) {

@@ -47,6 +47,7 @@ use crate::startup::recovery::Recovered;
 use crate::storage::checkpoint::free_space::Headroom;
 use crate::storage::usage::{self, Usage, UsageMonitor};
 use crate::storage::volumes::Volumes;
+use crate::transfer::Transfers;
 
 /// Capacity of the input queue. Senders wait when it is full.
 const INPUTS_MAX: usize = 1_024;
@@ -65,8 +66,12 @@ impl Driver {
         let (inputs, inbox) = mpsc::channel(INPUTS_MAX);
         let (state_tx, state) = watch::channel(State::Recovering);
         let (masters_tx, masters) = watch::channel(Vec::new());
-        let handle = Handle { inputs: inputs.clone(), state, masters };
-        let Recovered { core, checkpoint, volumes, launch_context, gc_delay } = recovered;
+        let Recovered { tls, core, checkpoint, volumes, launch_context, gc_delay } = recovered;
+        let reports = inputs.clone();
+        let report = move |report| drop(reports.try_send(Input::Event(Event::Transfer(report))));
+        let transfers = Transfers::new(&launch_context.work_dir, volumes.clone(), tls, report);
+        let handle =
+            Handle { transfers: Some(transfers.clone()), inputs: inputs.clone(), state, masters };
         let runtime = tokio::runtime::Handle::current();
         let events = EventSender(inputs.clone());
         let (timer, deadlines) = thread_channel::channel();
@@ -80,8 +85,10 @@ impl Driver {
         let (steps, steps_rx) = thread_channel::channel();
         let (trash, trash_rx) = thread_channel::channel();
         let worker = {
-            let volumes = volumes.clone();
-            spawn("agent-volumes", move || change_volumes(&volumes, &steps_rx, &inputs))?
+            let (volumes, transfers) = (volumes.clone(), transfers.clone());
+            spawn("agent-volumes", move || {
+                change_volumes(&volumes, &transfers, &steps_rx, &inputs)
+            })?
         };
         let trash_thread = {
             let volumes = volumes.clone();
@@ -95,6 +102,7 @@ impl Driver {
             headroom: Headroom::new(&launch_context.work_dir),
             volumes,
             guards: volume_locks::Guards::new(launch_context.work_dir.clone()),
+            transfers,
             stream: None,
             is_registered: false,
             counters: Counters::default(),
@@ -118,6 +126,7 @@ impl Driver {
         event_loop.update_monitors();
         let thread = spawn("agent-core", move || {
             event_loop.run(inbox);
+            event_loop.transfers.assign(Vec::new(), &[]);
             let (volumes, unused) = (event_loop.volumes.clone(), event_loop.core.unused_volumes());
             drop(event_loop);
             for thread in [worker, trash_thread, timer_thread] {
@@ -160,6 +169,7 @@ fn measure_usage(
 
 fn change_volumes(
     volumes: &Volumes,
+    transfers: &Transfers,
     steps: &thread_channel::Receiver<VolumeStep>,
     inputs: &mpsc::Sender<Input>,
 ) {
@@ -169,6 +179,7 @@ fn change_volumes(
                 Event::VolumesCreated(seq, volumes.create(seq, &requested, source))
             }
             VolumeStep::Destroy { seq, volumes: destroyed } => {
+                transfers.release(destroyed.iter().map(|(volume, _)| volume));
                 if let Err(failure) = volumes.destroy(seq, &destroyed) {
                     abort(&failure.to_string());
                 }

@@ -3,11 +3,13 @@
 //!
 //! - `storage.rs`: a checkpoint and volume directories that survive restarts
 //! - `processes.rs`: simulated executors and tasks
+//! - `transfers.rs`: simulated copies for moves
 //!
 //! An emulated agent has no HTTP server and no custom executors.
 
 mod processes;
 mod storage;
+mod transfers;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -18,6 +20,7 @@ use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 
 use resources::cluster::message::{AgentInfo, AgentMessage, Fence, MasterMessage, OrderResult};
+use resources::cluster::transfer::TransferStatus;
 use resources::task::{ExecutorName, StatusSource, TaskState, TaskStatus};
 use resources::types::id::{CheckpointId, Seq, TaskId};
 use resources::types::raw_message::RawMessage;
@@ -27,6 +30,7 @@ use self::processes::Runner;
 pub use self::processes::{ProcessEvent, Processes};
 use self::storage::EmulatedStorage;
 pub use self::storage::{CheckpointSummary, Directories, SimulatedMachine};
+use self::transfers::Transfers;
 use crate::config::{Address, Config};
 use crate::core::Core;
 use crate::core::event::{Action, DurableState, Event, Identity, Marker, VolumeStep, Write};
@@ -132,6 +136,7 @@ struct EventLoop<T> {
     storage: Option<EmulatedStorage>,
     /// Only in a simulation; without it tasks start and end at once.
     runner: Option<Runner>,
+    transfers: Transfers,
     /// Whether the disk has failed, after which nothing may be sent.
     is_aborted: bool,
     stream: Option<Stream>,
@@ -158,6 +163,7 @@ impl<T: Fn(EmulatedEvent) + Send> EventLoop<T> {
             core,
             storage,
             runner: None,
+            transfers: Transfers::default(),
             is_aborted: false,
             stream: None,
             is_registered: false,
@@ -176,6 +182,7 @@ impl<T: Fn(EmulatedEvent) + Send> EventLoop<T> {
             let tick = self.core.next_tick().and_then(|at| self.started_at.checked_add(at));
             let end = self.runner.as_ref().and_then(|runner| runner.processes.next_end());
             let tick = tick.into_iter().chain(end.map(|wait| Instant::now() + wait)).min();
+            let tick = tick.into_iter().chain(self.transfers.due_at()).min();
             // All arms are cancel-safe: a directory change takes effect only when its arm
             // completes.
             let input = tokio::select! {
@@ -218,6 +225,11 @@ impl<T: Fn(EmulatedEvent) + Send> EventLoop<T> {
             Input::Tick => {
                 let events = self.runner.as_mut().map(Runner::poll_events).unwrap_or_default();
                 self.step(Event::Tasks(events));
+                let storage = self.storage.as_ref();
+                let reports = self.transfers.poll(|transfer| {
+                    storage.map_or(TransferStatus::Done, |storage| storage.copy(transfer))
+                });
+                reports.into_iter().for_each(|report| self.step(Event::Transfer(report)));
             }
             // These are stale, or come only from the real agent's HTTP server and driver.
             Input::Received(..)
@@ -300,6 +312,7 @@ impl<T: Fn(EmulatedEvent) + Send> EventLoop<T> {
                 (self.observer)(EmulatedEvent::Registered);
             }
             Action::Masters(masters) => drop(self.masters.send_replace(masters)),
+            Action::Transfers(transfers) => self.transfers.assign(transfers),
             Action::Close { reason, pause } => {
                 self.signal(Signal::Close { reason, pause });
                 self.drop_stream();

@@ -10,6 +10,7 @@ use rand::{Rng as _, SeedableRng as _};
 use tokio::time::{Instant, sleep_until};
 
 use resources::cluster::message::{AgentInfo, Fence};
+use resources::cluster::transfer::{Transfer, TransferStatus};
 use resources::resource::Resource;
 use resources::set::Resources;
 use resources::types::id::{CheckpointId, OperationId, Seq};
@@ -74,6 +75,8 @@ pub trait Directories: Send + Sync + 'static {
     fn is_created_after(&self, volume: &Resource, seq: Seq) -> bool;
     /// Returns the inode number of the volume's directory, if it exists.
     fn find(&self, volume: &Resource) -> Option<u64>;
+    /// Continues to copy the volumes of a transfer to this machine, and returns its status.
+    fn copy(&self, transfer: &Transfer) -> TransferStatus;
 }
 
 /// A summary of a checkpoint, for a simulation's invariant checks.
@@ -126,6 +129,10 @@ pub(super) struct EmulatedStorage {
 }
 
 impl EmulatedStorage {
+    pub(super) fn copy(&self, transfer: &Transfer) -> TransferStatus {
+        self.directories.copy(transfer)
+    }
+
     /// Recovers a core from the simulated machine.
     pub(super) fn open(
         machine: SimulatedMachine,

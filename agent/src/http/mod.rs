@@ -49,6 +49,7 @@ use axum::http::{Method, StatusCode};
 pub(crate) use self::listener::serve;
 use crate::config::Access;
 use crate::config::images::ImageConfig;
+use crate::core::volume_locks::Activity;
 use crate::driver::{Handle, State, View};
 use crate::exec::nested::Containers;
 use crate::metrics;
@@ -96,6 +97,10 @@ impl Server {
 }
 
 async fn dispatch(server: &Server, request: Request) -> Response {
+    // A transfer is authenticated by the secret of its move.
+    if request.uri().path().starts_with(crate::transfer::PATH) {
+        return serve_transfer(server, request).await;
+    }
     let (parts, body) = request.into_parts();
     if let path @ (volumes::EXPORT | volumes::IMPORT) = parts.uri.path() {
         return Box::pin(volumes::serve(server, path, &parts, body)).await;
@@ -152,6 +157,14 @@ async fn dispatch(server: &Server, request: Request) -> Response {
         _ => StatusCode::NOT_FOUND.into_response(),
     };
     jsonp(parts.uri.query(), response).await
+}
+
+async fn serve_transfer(server: &Server, request: Request) -> Response {
+    let Some(driver) = &ready_driver(server) else { return recovering() };
+    let Some(transfers) = &driver.transfers else { return recovering() };
+    // The masters refuse exports and imports during a move, but one may have started before it.
+    let check_idle = |key| async move { driver.lock_volume(key, Activity::Move).await.map(drop) };
+    transfers.serve(request, check_idle).await
 }
 
 /// Serves `/metrics/snapshot`. All metrics are instant, so `timeout` is only validated.

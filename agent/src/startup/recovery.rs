@@ -10,6 +10,7 @@ use rand::Rng as _;
 use tracing::{error, info, warn};
 
 use resources::cluster::message::{AgentInfo, Fence, Order};
+use resources::cluster::transfer::Scheme;
 use resources::operation::Operation;
 use resources::operation::conversion::apply_checkpointed;
 use resources::resource::Resource;
@@ -41,6 +42,8 @@ pub(crate) struct Recovered {
     pub(crate) checkpoint: Checkpoint,
     /// The volume directories.
     pub(crate) volumes: Volumes,
+    /// The certificates for connections to other agents.
+    pub(crate) tls: Option<tls::Tls>,
     /// The agent-wide settings for launching executors.
     pub(crate) launch_context: LaunchContext,
     /// Age at which finished sandboxes are removed.
@@ -122,7 +125,8 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
     decode_launch_facts(&mut durable);
     let core = Core::new(identity, settings, durable, total, unavailable);
     let gc_delay = config.executors.gc_delay;
-    Ok(Recovered { core, checkpoint, volumes, launch_context: context, gc_delay })
+    let tls = config.identity.as_ref().map(|identity| identity.tls.clone());
+    Ok(Recovered { tls, core, checkpoint, volumes, launch_context: context, gc_delay })
 }
 
 fn describe_agent(config: &Config, declared: Vec<Resource>) -> AgentInfo {
@@ -270,8 +274,10 @@ fn probe_isolation(
 
 /// Builds the core's executor settings. `nonce` makes the ids of this run unique.
 pub(crate) fn settings(config: &Config, nonce: u64) -> Settings {
+    let serves_https = config.identity.as_ref().is_some_and(|identity| identity.serves_https);
     Settings {
         nonce,
+        scheme: if serves_https { Scheme::Https } else { Scheme::Http },
         registration_timeout: config.executors.registration_timeout,
         reregistration_timeout: config.executors.reregistration_timeout,
         shutdown_grace: config.executors.shutdown_grace,

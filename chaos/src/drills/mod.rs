@@ -4,7 +4,7 @@
 //! - On masters: `leader_kill`, `framework_failover`, `replace_members`, `quiet_leader`,
 //!   `masters_wiped`, `large_state`, `dropped_packets`
 //! - On agents: `agent_kill`, `agent_reboot`, `agent_partition`, `stale_checkpoint`, `lost_answers`
-//! - On both: `disk_full`, `storm`, `service_failover`
+//! - On both: `disk_full`, `storm`, `service_failover`, `volume_move`
 //! - Shared: `workload` (calls), `fixture` (setup and checks), `links` (virtual network), `outcome`
 //!   (reports), `postgres` (a database under load), `cleanup`
 
@@ -28,4 +28,5 @@ pub mod replace_members;
 pub mod service_failover;
 pub mod stale_checkpoint;
 pub mod storm;
+pub mod volume_move;
 pub mod workload;

@@ -9,6 +9,7 @@
 //! - `unversioned/`: `/state`, `/slaves`, `/reserve` and the other unversioned endpoints
 //! - `extension/`: endpoints that Mesos does not have
 //! - `services/`: the endpoints of services, and the driver of their scheduler
+//! - `moves.rs`: moves of volumes and of the instances of services
 //! - `grpc/`: agent sessions and the operator stream
 //! - `zk/`: leader detection over the ZooKeeper protocol
 //!
@@ -26,6 +27,7 @@ mod app;
 pub(crate) mod dns;
 mod extension;
 pub mod grpc;
+mod moves;
 mod operator;
 mod render;
 mod request;
@@ -161,6 +163,7 @@ async fn dispatch_leader(
             audit::list(app, request).await
         }
         Route::Legacy(_)
+        | Route::CancelMove(_)
         | Route::Teardown
         | Route::KillTask
         | Route::Transaction
@@ -172,6 +175,7 @@ async fn dispatch_leader(
         | Route::AgentPrincipal(_)
         | Route::Reconcile(_) => dispatch_write(app, route, request).await,
         Route::Quota
+        | Route::Moves
         | Route::Weights
         | Route::MaintenanceSchedule
         | Route::Acls
@@ -191,6 +195,8 @@ async fn dispatch_leader(
         | Route::Agent(_)
         | Route::Operations
         | Route::Operation(_)
+        | Route::Moves
+        | Route::Move(_)
         | Route::TransactionStatus(_)
         | Route::Reservations
         | Route::Volumes
@@ -263,6 +269,8 @@ async fn dispatch_write(
         Route::Legacy(call) => forms::call(app, request, *call).await,
         Route::Teardown => teardown::legacy(app, request).await,
         Route::KillTask => extension::tasks::kill(app, request).await,
+        Route::Moves => moves::start(app, request).await,
+        Route::CancelMove(id) => moves::cancel(app, request, id).await,
         Route::Transaction => transaction::call(app, request).await,
         Route::IssueTicket => write::volume_tickets::issue(app, request).await,
         Route::RedeemTicket => write::volume_tickets::redeem(app, request).await,
@@ -294,6 +302,8 @@ fn render_state(
         Route::Tasks => read::tasks(context, request),
         Route::Roles => read::roles(app, context, request),
         Route::Agents => agents::agents(app, view, request),
+        Route::Moves => moves::list(app, view, request),
+        Route::Move(id) => moves::show(app, view, request, id),
         Route::Operations => operations::list(app, view, request),
         Route::Operation(id) => operations::get(app, view, request, id),
         Route::TransactionStatus(id) => transaction::get(app, view, request, id),

@@ -11,6 +11,7 @@ use serde::Serialize;
 
 use super::layout::{Layout, Tenant};
 use super::memory::{History, Memory, parse_task_id};
+use crate::state::moves::Move;
 use crate::state::reservations::safeguards::volume_name;
 use crate::state::services::holdings::{Holdings, Part, Site};
 use crate::state::services::{Home, Service};
@@ -85,6 +86,22 @@ pub(super) struct Instance<'a> {
     pub(super) is_frozen: bool,
 }
 
+impl Instance<'_> {
+    /// Leaves the reservations to a move. The instance may restart until the move stops it.
+    fn yield_to(&mut self, job: &Move) {
+        let changes = !(self.layout.missing.is_empty() && self.layout.surplus.is_empty());
+        if job.stops_instance() || changes {
+            self.want = Want::Nothing;
+            if self.phase == Phase::Pending {
+                self.phase = Phase::Waiting;
+            }
+        }
+        if job.stops_instance() || self.reason.is_none() {
+            self.reason = Some(format!("move {} takes it to {}", job.id, job.request.target));
+        }
+    }
+}
+
 impl<'a> Context<'a> {
     pub(super) fn framework(&self) -> Option<&'a Framework> {
         self.state.framework(&self.service.framework_id)
@@ -141,6 +158,7 @@ impl<'a> Context<'a> {
             let has_check = definition.health.is_some() && is_current(task);
             (self.is_connected)(&task.agent_id) && history.is_healthy(task, has_check, now)
         };
+        let moving = state.move_of_instance(&definition.instance_name(index));
         let mut instance = Instance {
             tenant,
             revision,
@@ -157,7 +175,7 @@ impl<'a> Context<'a> {
             want: Want::Nothing,
             to_stop,
             vacates: false,
-            is_frozen: matches!(home, Home::Ambiguous(..)),
+            is_frozen: moving.is_some() || matches!(home, Home::Ambiguous(..)),
         };
         match (task, home) {
             (Some(task), _) => self.assess_live(&mut instance, task),
@@ -169,6 +187,9 @@ impl<'a> Context<'a> {
                 ));
             }
             (None, Home::None | Home::At(_)) => self.assess_stopped(&mut instance, &sites, tasks),
+        }
+        if let Some(job) = moving {
+            instance.yield_to(job);
         }
         instance
     }

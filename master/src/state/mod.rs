@@ -14,6 +14,7 @@
 //! - `frameworks/`: subscriptions, ACCEPT and tasks
 //! - `cluster/`: quota, weights, maintenance, ACLs and membership changes
 //! - `services/`: definitions of services
+//! - `moves/`: jobs that move volumes between agents
 //! - `codec/`: snapshot encoding
 #![deny(
     clippy::disallowed_types,
@@ -28,6 +29,7 @@ pub mod cluster;
 pub mod codec;
 pub mod command;
 pub mod frameworks;
+pub mod moves;
 pub mod operations;
 mod queries;
 pub mod reservations;
@@ -68,6 +70,7 @@ pub use self::command::{Change, Command, CommandKind, Effect, Response, SourceAd
 pub use self::frameworks::apply_accept::VoidAccept;
 pub use self::frameworks::tasks::{KillRequest, Task, TaskName};
 pub use self::frameworks::{Connection, Framework};
+use self::moves::Moves;
 pub use self::operations::dry_run::{DryRun, OperationRequest};
 use self::operations::idempotency::{KeyLimits, KeyLookup, KeyName, KeyTable};
 pub use self::operations::transactions::{TransactionId, TransactionRecord, TransactionState};
@@ -77,7 +80,7 @@ use self::reservations::ownership::purges::{Purge, PurgeId};
 use self::services::Service;
 
 /// The highest feature level that this build supports.
-pub const LEVEL: u32 = level::SERVICES;
+pub const LEVEL: u32 = level::MOVES;
 
 /// The log position and time at which a command is applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -120,6 +123,7 @@ pub struct State {
     settled_next: u64,
     /// Transactions that still have an operation in `operations`.
     transactions: PersistentMap<TransactionId, Arc<TransactionRecord>>,
+    moves: Moves,
     keys: KeyTable,
     alarms: VecDeque<Alarm>,
     frameworks: PersistentMap<FrameworkId, Arc<Framework>>,
@@ -195,6 +199,7 @@ impl Default for State {
             settled: Trie::default(),
             settled_next: 0,
             transactions: PersistentMap::default(),
+            moves: Moves::default(),
             keys: KeyTable::default(),
             alarms: VecDeque::new(),
             frameworks: PersistentMap::default(),
@@ -298,6 +303,7 @@ impl State {
             }
             CommandKind::CancelPurge { purge_id } => Ok(self.cancel_purge(*purge_id)),
             CommandKind::Reclaim { agent_id, name } => Ok(self.reclaim(now, agent_id, name)),
+            CommandKind::Move(change) => self.apply_move(now, command.principal.as_ref(), change),
             CommandKind::Transact { transaction_id, members } => {
                 self.transact(now, command, transaction_id, members)
             }

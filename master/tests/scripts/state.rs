@@ -96,6 +96,7 @@ impl Runner {
             "show" => return self.show(line.words[1]),
             "reservations" => return self.reservations(line.words[1]),
             "operations" => return self.state.operations().map(ToString::to_string).collect(),
+            "moves" => return self.state.moves().map(ToString::to_string).collect(),
             "transactions" => return self.state.transactions().map(ToString::to_string).collect(),
             "keys" => return vec![format!("{} keys", self.state.keys().len())],
             "alarms" => {

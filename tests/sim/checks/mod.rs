@@ -2,12 +2,14 @@
 //!
 //! - `always.rs`: invariants that must hold after every step
 //! - `quiescent.rs`: invariants that must hold once faults and load have stopped
+//! - `moves.rs`: invariants of moves
 //! - `services.rs`: invariants of services
 //!
 //! Invariants on a single event or response are checked where it arrives: in `observations.rs`,
 //! `clients/` and `nodes/processes.rs`.
 
 mod always;
+pub(crate) mod moves;
 mod quiescent;
 pub(crate) mod services;
 

@@ -57,6 +57,7 @@ pub(crate) fn are_all_resources_free(masters: &Masters) -> bool {
         running.master.node().read(|replica| {
             let state = replica.state();
             state.frameworks().next().is_none()
+                && super::moves::are_settled(state)
                 && super::services::are_deleted(state)
                 && state.agents().all(|it| it.used.is_empty() && it.stopping.is_empty())
         })

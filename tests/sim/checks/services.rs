@@ -107,7 +107,9 @@ pub(crate) fn volumes_are_made_once(
     seen: &ServiceObservations,
 ) -> Result<(), Violation> {
     let mut made: BTreeMap<String, usize> = BTreeMap::new();
-    for record in state.operations().filter(|it| it.state == OperationState::Finished) {
+    // A move makes a copy of a volume, not a new one.
+    let own = state.operations().filter(|it| !it.operation_id.as_str().starts_with("move-"));
+    for record in own.filter(|it| it.state == OperationState::Finished) {
         let Operation::Create { volumes } = &record.operation else { continue };
         for owner in volumes.iter().filter_map(owner) {
             *made.entry(format!("{}-{}", owner.service, owner.index)).or_default() += 1;

@@ -4,11 +4,13 @@
 //! - `operator.rs`, `operator_model.rs`: an operator, and its model of the expected state
 //! - `scheduler.rs`: a scheduler that runs short-lived frameworks
 //! - `services.rs`: an operator of services
+//! - `mover.rs`: an operator who moves volumes and instances
 //! - `leadership_probe.rs`: looks for stale responses from a deposed leader
 //! - `probe.rs`: checks that the cluster serves requests
 
 pub(crate) mod http;
 pub(crate) mod leadership_probe;
+pub(crate) mod mover;
 pub(crate) mod operator;
 pub(crate) mod operator_model;
 pub(crate) mod probe;

@@ -19,6 +19,7 @@ use raft_test_support::disk::SimDisk;
 use raft_test_support::network::{RefusedAddresses, SimNetwork};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
+use resources::cluster::transfer::{Transfer, TransferStatus};
 use resources::resource::Resource;
 use resources::types::id::Seq;
 use tokio::sync::watch;
@@ -220,6 +221,9 @@ impl Directories for VolumeDirs {
             self.observations.lock().create_failures += 1;
             return Err("no space left on device".to_owned());
         }
+        if needs_space {
+            self.observations.lock().moves.created(self.id, volume_name(volume));
+        }
         state.created_count += 1;
         let is_stray = self.observations.lock().is_restored(self.id);
         let fresh = VolumeDir { number: state.created_count, created_by: seq, is_stray };
@@ -248,6 +252,17 @@ impl Directories for VolumeDirs {
 
     fn is_created_after(&self, volume: &Resource, seq: Seq) -> bool {
         self.state.lock().dirs.get(&volume_name(volume)).is_some_and(|dir| dir.created_by > seq)
+    }
+
+    fn copy(&self, transfer: &Transfer) -> TransferStatus {
+        let roll = self.state.lock().random.random_range(0..20);
+        match roll {
+            0 if self.is_low_on_disk => {
+                TransferStatus::Failed("no space left on device".to_owned())
+            }
+            0..6 => TransferStatus::Retrying("the connection was reset".to_owned()),
+            _ => self.observations.lock().copy(self.id, transfer),
+        }
     }
 
     fn find(&self, volume: &Resource) -> Option<u64> {

@@ -96,6 +96,11 @@ impl ProcessTable {
         executors.iter().filter(|(_, it)| it.is_alive()).map(|(name, _)| name.to_string()).collect()
     }
 
+    /// Returns whether this is the table of `machine`, and a process there may write to `volume`.
+    pub(crate) fn has_user(&self, machine: u64, volume: &str) -> bool {
+        self.machine == machine && self.executors.lock().values().any(|it| it.uses(volume))
+    }
+
     /// Returns how many executors were ever started.
     pub(crate) fn started_count(&self) -> u64 {
         *self.started_count.lock()
@@ -162,6 +167,7 @@ impl Processes for ProcessTable {
         let from_tasks = tasks.iter().flat_map(|task| volumes(&task.resources));
         for volume in volumes(resources).into_iter().chain(from_tasks) {
             self.expect_unused(&volume, &format!("the launch of {name}"));
+            self.observations.lock().record_launch_on(self.machine, volume);
         }
         tasks.iter().for_each(|task| self.expect_instance_stopped(&task.task_id));
         *self.started_count.lock() += 1;

@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures::future::{try_join_all, try_join3};
+use futures::future::{try_join_all, try_join4};
 use parking_lot::Mutex;
 use raft::adapter::runtime::SeedGuard;
 use raft_test_support::disk::SimDisk;
@@ -40,6 +40,7 @@ use self::members::Replacement;
 use self::restored::DiskSwaps;
 use self::triggered_faults::PreviousStep;
 use crate::checks::{self, FinalState, InvariantChecker, Violation};
+use crate::clients::mover::Mover;
 use crate::clients::operator::{ClientContext, Operator};
 use crate::clients::scheduler::Scheduler;
 use crate::clients::services::ServiceOperator;
@@ -210,6 +211,7 @@ impl World {
         self.no_master_exits()?;
         let (running, mut observations) = (self.running.lock(), self.observations.lock());
         self.checker.check(&running, &observations, self.sim.elapsed())?;
+        checks::moves::check(&running, &mut observations)?;
         checks::services::check(&running, &mut observations.services)?;
         Ok(clients_done)
     }
@@ -282,6 +284,7 @@ impl World {
         })?;
         let end = &mut self.trace;
         end.push(format!("index {index}, {} operations", state.operations().count()));
+        end.push(format!("moves finished and undone: {:?}", observations.moves.outcomes()));
         end.push(format!("leaders {:?}", self.checker.leaders()));
         for (id, (checkpoint, _)) in &disks {
             end.push(format!("a{id} at {}: {}", checkpoint.applied_seq, checkpoint.total));
@@ -306,6 +309,7 @@ impl World {
                 state.frameworks().map(|it| (&it.id, &it.connection)).collect();
             let used: Vec<String> = state.agents().map(|it| it.used.to_string()).collect();
             self.trace.push(format!("m{id} has frameworks {frameworks:?}, which use {used:?}"));
+            self.trace.extend(state.moves().map(|it| format!("m{id} has {it}")));
             self.trace.extend(state.services().map(|it| format!("m{id} has {it:?}")));
         }
         for (id, machine) in &self.agents {
@@ -328,7 +332,10 @@ fn clients(sim: &mut Sim<'static>, random: &mut StdRng, size: ClusterSize, share
         (1..=size.schedulers).map(|id| Scheduler::new(id, random.random(), shared.clone()).run());
     let schedulers = try_join_all(schedulers);
     let services = size.has_services.then(|| ServiceOperator::new(random.random(), shared.clone()));
-    let all = try_join3(operators, schedulers, try_join_all(services.map(ServiceOperator::run)));
+    let mover = size.has_moves.then(|| Mover::new(random.random(), shared.clone()).run());
+    let mover = try_join_all(mover);
+    let all =
+        try_join4(operators, schedulers, try_join_all(services.map(ServiceOperator::run)), mover);
     sim.client(operator::MACHINE, async { all.await.map(drop) });
     let probe_context = shared.clone();
     sim.host(leadership_probe::MACHINE, move || leadership_probe::run(probe_context.clone()));

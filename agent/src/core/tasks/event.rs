@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use resources::cluster::transfer::Scheme;
 use resources::resource::Resource;
 use resources::task::{ExecutorName, StatusReason, TaskInfo, TaskState, TaskStatus};
 use resources::types::id::{ExecutorId, FrameworkId, Seq, TaskId, UpdateId};
@@ -27,6 +28,8 @@ pub(crate) struct Clock {
 pub(crate) struct Settings {
     /// A random number that makes container ids and status UUIDs unique.
     pub(crate) nonce: u64,
+    /// The protocol of the agent's port.
+    pub(crate) scheme: Scheme,
     /// Time for a new executor to subscribe.
     pub(crate) registration_timeout: Duration,
     /// Time for an executor to resubscribe after an agent restart.

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use axum::response::Response;
+use resources::cluster::transfer::MoveId;
 use resources::cluster::usage::{MEGABYTE, UsageReport, VolumeUsage, size_bytes};
 use resources::format::wire::ResourceForm;
 use resources::resource::stable_id::{VolumeKey, reservation_id};
@@ -112,6 +113,12 @@ struct VolumeEntry {
     unavailable: bool,
     /// Whether the volume is protected from DESTROY.
     protected: bool,
+    /// The move that has locked the volume or left it behind.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    move_id: Option<MoveId>,
+    /// Whether it is the incomplete copy of a move.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    incoming: bool,
     /// Seconds left to restore the volume, while it is in the trash.
     restorable_for: Option<f64>,
     resource: ResourceForm,
@@ -351,6 +358,8 @@ fn volume(
         confirmed: agent.has_confirmed(&[reserved].into_iter().collect()),
         unavailable,
         protected: matches!(safeguard, Some(Safeguard::Protected)),
+        move_id: agent.move_of(reserved),
+        incoming: safeguard.is_none() && agent.is_inactive_copy(reserved),
         restorable_for: match safeguard {
             Some(Safeguard::Trashed { until, .. }) => Some(until.since(now).as_secs_f64()),
             Some(Safeguard::Protected) | None => None,

@@ -53,6 +53,9 @@ pub(crate) enum Route {
     Operation(String),
     Transaction,
     TransactionStatus(String),
+    Moves,
+    Move(String),
+    CancelMove(String),
     Reservations,
     Volumes,
     Purges,
@@ -172,6 +175,7 @@ const EXACT: &[(&str, Route)] = &[
     ("api/v1/operations", Route::Operations),
     ("api/v1/tasks/kill", Route::KillTask),
     ("api/v1/transaction", Route::Transaction),
+    ("api/v1/moves", Route::Moves),
     ("api/v1/reservations", Route::Reservations),
     ("api/v1/volumes", Route::Volumes),
     ("api/v1/purges", Route::Purges),
@@ -207,6 +211,8 @@ pub(crate) fn resolve(path: &str) -> Option<Route> {
         ["api", "v1", "services", rest @ ..] => {
             return ServiceRoute::resolve(rest).map(Route::Services);
         }
+        ["api", "v1", "moves", id] => return Some(Route::Move((*id).to_owned())),
+        ["api", "v1", "moves", id, "cancel"] => return Some(Route::CancelMove((*id).to_owned())),
         ["api", "v1", "operations", id] => return Some(Route::Operation((*id).to_owned())),
         ["api", "v1", "transactions", id] => {
             return Some(Route::TransactionStatus((*id).to_owned()));
@@ -271,6 +277,9 @@ impl Route {
             | Self::Services(_)
             | Self::Logging
             | Self::Transaction
+            | Self::Moves
+            | Self::Move(_)
+            | Self::CancelMove(_)
             | Self::Members(_)
             | Self::Reconcile(_)
             | Self::AgentPrincipal(_)
@@ -316,6 +325,9 @@ impl Route {
             | Self::KillTask
             | Self::Services(_)
             | Self::Servers
+            | Self::Moves
+            | Self::Move(_)
+            | Self::CancelMove(_)
             | Self::Members(_)
             | Self::Snapshot
             | Self::Agents
@@ -380,6 +392,7 @@ impl Route {
             | Self::TransactionStatus(_)
             | Self::Reservations
             | Self::Volumes
+            | Self::Move(_)
             | Self::Permission
             | Self::Audit
             | Self::AuditVerify
@@ -397,6 +410,7 @@ impl Route {
             | Self::CancelPurge(_)
             | Self::IssueTicket
             | Self::RedeemTicket
+            | Self::CancelMove(_)
             | Self::Members(_) => &[Method::POST],
             Self::MaintenanceSchedule | Self::Purges => &[Method::GET, Method::HEAD, Method::POST],
             Self::Quota => &[Method::GET, Method::HEAD, Method::POST, Method::DELETE],
@@ -404,6 +418,7 @@ impl Route {
             Self::Services(ServiceRoute::One(_)) => &[Method::GET, Method::HEAD, Method::DELETE],
             Self::Services(_) => &[Method::POST],
             Self::Weights => &[Method::GET, Method::HEAD, Method::PUT],
+            Self::Moves => &[Method::GET, Method::HEAD, Method::POST],
             Self::Acls => &[Method::GET, Method::HEAD, Method::PUT, Method::POST],
             // Mesos accepts every method here.
             Self::Redirect | Self::Logging => &[],

@@ -13,7 +13,7 @@ use super::admin::agent_not_found;
 use super::execute::call_leader;
 use crate::api::app::App;
 use crate::api::render::respond;
-use crate::api::request::error::ApiError;
+use crate::api::request::error::{ApiError, RejectionError};
 use crate::api::request::tickets::Grant;
 use crate::api::request::{ApiRequest, audit_buffer};
 use crate::auth::Action;
@@ -93,5 +93,7 @@ async fn check_volume(app: &App, request: &ApiRequest, grant: &Grant) -> Result<
     let agent = view.state.agent(agent_id).ok_or_else(agent_not_found)?;
     let volume = agent.total.find_volume(role, id);
     let missing = || ApiError::NotFound(format!("Agent {agent_id} has no volume {role}:{id}"));
-    volume.map(drop).ok_or_else(missing)
+    let unlocked = agent.check_not_moving(std::slice::from_ref(volume.ok_or_else(missing)?));
+    unlocked
+        .map_err(|it| ApiError::Rejected(Box::new(RejectionError::new(it, &app.viewer(request)))))
 }

@@ -59,6 +59,7 @@ use self::tasks::Tasks;
 use super::types::event::{Action, Event, Origin, Proposal, SessionId, SessionViews, WaiterId};
 use super::types::request::WaitError;
 use super::types::scheduler::{InverseOfferResponse, Offer, SchedulerEvent};
+use crate::moves::Mover;
 use crate::state::State;
 use crate::state::command::{CommandKind, Notice};
 
@@ -92,6 +93,7 @@ pub struct Core {
     pub(super) liveness: Liveness,
     agent_gc: AgentGc,
     reclaimer: Reclaimer,
+    pub(super) mover: Mover,
     /// Agents that asked to unregister, kept until all their reports are in the log.
     pub(super) unregistering: BTreeMap<AgentId, SessionId>,
     pub(super) frameworks: Frameworks,
@@ -150,6 +152,7 @@ impl Core {
             ),
             agent_gc: AgentGc::new(settings.agent_gc),
             reclaimer: Reclaimer::default(),
+            mover: Mover::default(),
             unregistering: BTreeMap::new(),
             frameworks: Frameworks::new(settings.agent_reregister_timeout),
             offers: Offers::new(settings.allocator, settings.offer_timeout),
@@ -308,6 +311,7 @@ impl Core {
         let mut actions = self.sessions.close_all();
         self.sessions.clear_registered();
         self.unregistering.clear();
+        self.mover = Mover::default();
         actions.extend(self.frameworks.reset());
         self.offers.reset();
         self.tasks = Tasks::default();
@@ -367,6 +371,7 @@ impl Core {
         actions.extend(self.liveness.tick(state, &self.sessions, now));
         actions.extend(self.agent_gc.tick(state, now, self.wall(now)));
         actions.extend(self.reclaimer.tick(state, &mut self.sessions, now));
+        actions.extend(self.tick_moves(state, now));
         actions.extend(self.frameworks.send_heartbeats(now));
         actions.extend(self.frameworks.tick(state, now));
         let expired = self.offers.withdraw_expired(now);

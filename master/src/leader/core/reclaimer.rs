@@ -9,7 +9,8 @@ use resources::types::time::Timestamp;
 use super::sessions::Sessions;
 use crate::leader::types::event::{Action, Origin, Proposal};
 use crate::state::command::SyncStatus;
-use crate::state::{Agent, State};
+use crate::state::command::moves::MoveCommand;
+use crate::state::{Agent, CommandKind, State};
 
 /// Time between scans while nothing is due. Each scan visits every agent.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -49,6 +50,10 @@ impl Reclaimer {
                 actions.extend(sessions.force_reregistration(&agent.id));
             }
             proposals.extend(expired_trash(agent, sessions, now).take(STEPS_MAX));
+            if agent.has_moved_to_release() {
+                let kind = Box::new(CommandKind::Move(MoveCommand::Release(agent.id.clone())));
+                proposals.push(Proposal::Command { principal: None, source: None, kind });
+            }
             if let due @ 1.. = agent.steps_due(now, state.level()) {
                 proposals.push(Proposal::Reclaim { agent_id: agent.id.clone() });
                 steps += due;

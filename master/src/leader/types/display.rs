@@ -195,6 +195,7 @@ fn response_line(f: &mut fmt::Formatter<'_>, response: &Response) -> fmt::Result
         Response::Accepted { operation_id, resource_version, .. } => {
             write!(f, "accepted {operation_id} version {resource_version}")
         }
+        Response::MoveStarted { move_id } => write!(f, "move {move_id}"),
         Response::Transacted { transaction_id, versions, .. } => {
             write!(f, "transacted {transaction_id}")?;
             versions.iter().try_for_each(|(id, version)| write!(f, " {id} version {version}"))

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use resources::cluster::message::{AgentMessage, MasterMessage, Registration};
+use resources::cluster::transfer::{Scheme, TransferReport};
 use resources::cluster::usage::UsageReport;
 use resources::containers::trie::Trie;
 use resources::resource::Resource;
@@ -309,6 +310,12 @@ pub enum Action {
 /// An agent's live session, as readers see it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionView {
+    /// The protocol with which the agent serves transfers; `None` if its release has none.
+    #[serde(skip)]
+    pub transfer_scheme: Option<Scheme>,
+    /// The agent's latest reports of running moves.
+    #[serde(skip)]
+    pub transfers: Vec<TransferReport>,
     /// Cluster time at which the session became live.
     pub connected_at: Timestamp,
     /// The agent's source address.

@@ -63,12 +63,12 @@ impl Agent {
         unconfirmed
     }
 
-    /// Returns the resources withheld from offers: the trash, purge claims, expired leases, and the
-    /// volumes and ports that an unknown process may be using.
+    /// Returns the resources withheld from offers: the trash, purge claims, expired leases, locks
+    /// of moves, and the volumes and ports that an unknown process may be using.
     #[must_use]
     pub fn withheld(&self) -> Resources {
         let mut withheld: Resources = self.trashed().collect();
-        let others = [self.expired(), self.possibly_used()];
+        let others = [self.expired(), self.possibly_used(), self.withheld_by_moves()];
         for part in self.claims().map(|(_, claimed)| claimed).chain(&others) {
             // The parts may overlap.
             withheld.subtract_all(part);

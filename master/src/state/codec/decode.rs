@@ -130,6 +130,10 @@ impl Reader {
                 self.finish_agent()?;
                 self.read_transaction(*record);
             }
+            Row::Move(job) => {
+                self.finish_agent()?;
+                self.state.moves.insert(*job);
+            }
             Row::Key(entry) => {
                 self.finish_agent()?;
                 self.state.keys.can_insert(&entry).then_some(()).ok_or(out_of_place)?;
@@ -229,6 +233,7 @@ impl Reader {
             | Row::Settled { .. }
             | Row::Transaction(_)
             | Row::Key(_)
+            | Row::Move(_)
             | Row::Framework(_)
             | Row::Task(_)
             | Row::CompletedTask { .. }

@@ -128,6 +128,7 @@ impl FrameworkReader {
             | Row::Settled { .. }
             | Row::Transaction(_)
             | Row::Key(_)
+            | Row::Move(_)
             | Row::Quota(_)
             | Row::Weight { .. }
             | Row::Gone(_)

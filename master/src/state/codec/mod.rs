@@ -15,6 +15,7 @@
 //! Settled (number, record)*, oldest first
 //! Transaction*, by id
 //! Key*, oldest first
+//! Move*, the running ones first
 //! per framework, by id:  Framework · Task* · CompletedTask (number, task)*
 //!     · Unacknowledged (record)*, by framework-assigned id
 //! the same for each retained removed framework, oldest first, with its number
@@ -59,6 +60,7 @@ use super::agents::{Agent, AgentStatus};
 use super::cluster::maintenance::Maintenance;
 use super::cluster::members::MemberOperation;
 use super::frameworks::tasks::{Executor, Hold, Process, TaskRow};
+use super::moves::Move;
 use super::operations::OperationRecord;
 use super::operations::idempotency::KeyEntry;
 use super::operations::transactions::TransactionRecord;
@@ -145,6 +147,7 @@ enum Row {
     },
     Transaction(Box<TransactionRecord>),
     Key(Box<KeyEntry>),
+    Move(Box<Move>),
     Alarm(Alarm),
     End {
         rows: u64,
@@ -349,6 +352,7 @@ fn rows(state: &State) -> impl Iterator<Item = Row> + '_ {
         .chain(settled)
         .chain(transactions)
         .chain(keys)
+        .chain(state.moves().map(|job| Row::Move(Box::new(job.clone()))))
         .chain(frameworks::rows(state))
         .chain(quotas)
         .chain(weights)

@@ -4,6 +4,7 @@
 use std::iter;
 use std::sync::Arc;
 
+use resources::cluster::transfer::MoveId;
 use resources::resource::Resource;
 use resources::resource::stack::Stack;
 use resources::set::Resources;
@@ -12,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::state::reservations::ownership::Ownership;
 use crate::state::reservations::ownership::leases::Lease;
+use crate::state::reservations::ownership::locks::Lock;
 use crate::state::reservations::ownership::purges::{Claim, PurgeId, Scope};
 use crate::state::reservations::safeguards::VolumeName;
 
@@ -22,10 +24,11 @@ pub(super) enum OwnershipRow {
     Lease(Stack, Lease),
     Claim { id: PurgeId, scope: Arc<Scope>, last_order: Seq },
     Claimed(PurgeId, Resource),
+    Lock(MoveId, Lock),
 }
 
 pub(super) fn rows(ownership: &Ownership) -> impl Iterator<Item = OwnershipRow> {
-    let Ownership { reservers, creators, leases, claims, safeguards: _ } = ownership;
+    let Ownership { reservers, creators, leases, claims, locks, safeguards: _ } = ownership;
     let reservers = reservers.iter().map(|(it, id)| OwnershipRow::Reserver(it.clone(), id.clone()));
     let creators = creators.iter().map(|(it, id)| OwnershipRow::Creator(it.clone(), id.clone()));
     let leases = leases.iter().map(|(stack, lease)| OwnershipRow::Lease(stack.clone(), *lease));
@@ -34,7 +37,8 @@ pub(super) fn rows(ownership: &Ownership) -> impl Iterator<Item = OwnershipRow> 
         iter::once(head)
             .chain(remaining.iter().map(move |one| OwnershipRow::Claimed(id, one.clone())))
     });
-    reservers.chain(creators).chain(leases).chain(claims)
+    let locks = locks.iter().map(|(id, lock)| OwnershipRow::Lock(*id, lock.clone()));
+    reservers.chain(creators).chain(leases).chain(claims).chain(locks)
 }
 
 /// Reads one row. Returns `None` if it is out of place.
@@ -43,6 +47,7 @@ pub(super) fn read_row(ownership: &mut Ownership, row: OwnershipRow) -> Option<(
         OwnershipRow::Reserver(stack, id) => ownership.reservers.insert_mut(stack, id),
         OwnershipRow::Creator(name, id) => ownership.creators.insert_mut(name, id),
         OwnershipRow::Lease(stack, lease) => ownership.leases.insert_mut(stack, lease),
+        OwnershipRow::Lock(id, lock) => ownership.locks.insert_mut(id, lock),
         OwnershipRow::Claim { id, scope, last_order } => {
             ownership
                 .claims

@@ -100,6 +100,7 @@ impl CommandKind {
     pub const fn is_request(&self) -> bool {
         match self {
             Self::Service(command) => command.is_request(),
+            Self::Move(command) => command.is_request(),
             Self::RegisterAgent(_)
             | Self::Operate { .. }
             | Self::Safeguard { .. }

@@ -38,3 +38,5 @@ pub const QUICK_DIGESTS: u32 = 9;
 pub const HARDENING: u32 = 10;
 /// Services, and ACL actions that earlier masters reject.
 pub const SERVICES: u32 = 11;
+/// Moves of volumes between agents.
+pub const MOVES: u32 = 12;

@@ -3,6 +3,7 @@
 //!
 //! - `accept.rs`: the body of an ACCEPT command
 //! - `service/`: commands on services
+//! - `moves.rs`: the commands of moves
 //! - `response.rs`, `rejection/`: replicated results
 //! - `effect.rs`, `notice.rs`: messages and events that the leader sends afterwards
 //! - `audit.rs`, `audit_diff.rs`: data for the audit log
@@ -16,6 +17,7 @@ mod display;
 pub mod effect;
 pub mod level;
 pub mod limits;
+pub mod moves;
 pub mod notice;
 pub mod rejection;
 mod response;
@@ -44,6 +46,7 @@ use serde::{Deserialize, Serialize};
 pub use self::accept::Accept;
 pub use self::audit::{EdgeOutcome, EdgeRequest};
 pub use self::effect::{Change, Effect};
+use self::moves::MoveCommand;
 pub use self::notice::{FeedbackState, Notice, OperationStatus};
 pub use self::rejection::{RegistrationRefusal, Rejection};
 pub use self::response::{Response, SyncStatus};
@@ -160,6 +163,8 @@ pub enum CommandKind {
         /// A new, unique prefix for the ids of the resulting operations.
         name: OperationId,
     },
+    /// Start, advance or end a move of volumes.
+    Move(MoveCommand),
     /// Run several operations on one or more agents, atomically.
     Transact {
         /// A new, unique id for the transaction.
@@ -416,6 +421,7 @@ impl CommandKind {
             {
                 level::OWNERSHIP
             }
+            Self::Move(_) => level::MOVES,
             Self::RecordRequests { .. } => level::SECURITY,
             Self::Safeguard { .. } | Self::EmptyTrash { .. } => level::SAFEGUARDS,
             Self::Renew { .. }

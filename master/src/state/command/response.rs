@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use resources::cluster::transfer::MoveId;
 use resources::resource::Resource;
 use resources::types::id::{AgentId, FrameworkId, OperationId};
 use serde::{Deserialize, Serialize};
@@ -46,6 +47,11 @@ pub enum Response {
         operation_ids: Vec<OperationId>,
         /// Each agent's resource version after the transaction.
         versions: BTreeMap<AgentId, u64>,
+    },
+    /// The move started.
+    MoveStarted {
+        /// The move's id.
+        move_id: MoveId,
     },
     /// The framework is subscribed.
     Subscribed {
@@ -104,6 +110,7 @@ impl fmt::Display for Response {
                 operation_ids.iter().try_for_each(|id| write!(f, " {id}"))?;
                 versions.iter().try_for_each(|(id, version)| write!(f, " {id} version {version}"))
             }
+            Self::MoveStarted { move_id } => write!(f, "move {move_id} started"),
             Self::Subscribed { framework_id, epoch } => {
                 write!(f, "subscribed {framework_id}@{epoch}")
             }

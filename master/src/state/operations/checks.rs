@@ -69,6 +69,7 @@ impl Agent {
             Operation::Destroy { volumes } => {
                 let volumes = self.stored_volumes(volumes)?;
                 self.check_no_safeguard(SafeguardKind::Protected, &volumes)?;
+                self.check_not_moving(&volumes)?;
                 self.check_unused(&volumes)?;
                 Operation::Destroy { volumes }
             }
@@ -95,6 +96,7 @@ impl Agent {
     fn check_resizable(&self, volume: &Resource) -> Result<(), Rejection> {
         let volumes = std::slice::from_ref(volume);
         self.check_no_safeguard(SafeguardKind::Trashed, volumes)?;
+        self.check_not_moving(volumes)?;
         if self.has_unknown_processes() { self.check_unused(volumes) } else { Ok(()) }
     }
 

@@ -13,6 +13,7 @@ use thiserror::Error;
 
 use crate::state::Moment;
 use crate::state::codec::{digest, encoded_bytes};
+use crate::state::command::moves::{MoveCommand, MoveRequest};
 use crate::state::command::rejection::Rejection;
 use crate::state::command::{Command, CommandKind, Response, level, limits};
 
@@ -246,6 +247,7 @@ impl KeyTable {
     ) {
         let is_kept = match response {
             Response::Accepted { .. }
+            | Response::MoveStarted { .. }
             | Response::Transacted { .. }
             | Response::RuleSet
             | Response::Service(_)
@@ -351,8 +353,13 @@ fn body_digest(command: &Command) -> [u8; 32] {
             let operations: Vec<_> = members.iter().map(|m| (&m.agent_id, &m.operation)).collect();
             digest(&("transact", versions, operations.as_slice()))
         }
+        CommandKind::Move(MoveCommand::Start(request)) => {
+            let MoveRequest { subject, target, bytes_per_second, grace, .. } = &**request;
+            digest(&("move", subject, target, bytes_per_second, grace))
+        }
         kind @ (CommandKind::FormCluster { .. }
         | CommandKind::AnnounceLeader { .. }
+        | CommandKind::Move(_)
         | CommandKind::RegisterAgent(_)
         | CommandKind::Confirm { .. }
         | CommandKind::RecordDivergence { .. }

@@ -53,6 +53,10 @@ pub enum SafeguardKind {
     Protected,
     /// The volume is in the trash.
     Trashed,
+    /// A move has locked the volume.
+    Moving,
+    /// A move left the volume in the trash, and its current copy is on another agent.
+    Moved,
 }
 
 impl fmt::Display for SafeguardKind {
@@ -60,6 +64,8 @@ impl fmt::Display for SafeguardKind {
         f.write_str(match self {
             Self::Protected => "protected",
             Self::Trashed => "in the trash",
+            Self::Moving => "locked by a move",
+            Self::Moved => "left behind by a move",
         })
     }
 }
@@ -212,6 +218,10 @@ impl State {
     ) -> Result<(Response, Vec<Effect>), Rejection> {
         let checked = self.known_agent(agent_id)?.check_safeguard_action(volumes, action);
         let volumes = checked.map_err(|rejection| self.with_blocking_tasks(rejection))?;
+        self.check_safeguard_of_moved(agent_id, &volumes, action)?;
+        if action == SafeguardAction::Restore {
+            self.unlock_restored(agent_id, &volumes);
+        }
         if let Some(agent) = self.agent_mut(agent_id) {
             for name in volumes.iter().filter_map(volume_name) {
                 agent.apply_safeguard(name, action, now, principal);

@@ -7,7 +7,6 @@
 use std::collections::BTreeMap;
 
 use resources::resource::{Label, Reservation, ReservationKind, Resource};
-use resources::set::Resources;
 use resources::types::id::{AgentId, CheckpointId, Principal};
 use resources::types::role::Role;
 
@@ -158,12 +157,14 @@ impl Holdings {
         let mut known = 0;
         for agent in state.agents() {
             let version = Some(agent.resource_version);
-            self.add_agent((&agent.id, &agent.checkpoint_id), version, &agent.total);
+            // An instance that is being moved is on one agent at a time.
+            let current = || agent.total.iter().filter(|it| !agent.is_inactive_copy(it));
+            self.add_agent((&agent.id, &agent.checkpoint_id), version, current);
             known += 1;
         }
         // The volumes of a gone agent count, so that their instance does not restart without them.
         for gone in state.gone_agents().filter(|gone| !gone.resources.is_empty()) {
-            self.add_agent((&gone.agent_id, &gone.checkpoint_id), None, &gone.resources);
+            self.add_agent((&gone.agent_id, &gone.checkpoint_id), None, || gone.resources.iter());
             known += 1;
         }
         if self.scanned.len() > known {
@@ -176,14 +177,19 @@ impl Holdings {
         }
     }
 
-    fn add_agent(&mut self, ids: (&AgentId, &CheckpointId), version: Option<u64>, all: &Resources) {
+    fn add_agent<'a, I: Iterator<Item = &'a Resource>>(
+        &mut self,
+        ids: (&AgentId, &CheckpointId),
+        version: Option<u64>,
+        all: impl FnOnce() -> I,
+    ) {
         let (agent_id, checkpoint_id) = ids;
         if self.scanned.get(agent_id).is_some_and(|scan| scan.version == version) {
             return;
         }
         self.remove_agent(agent_id);
         let mut instances = Vec::new();
-        for resource in all.iter() {
+        for resource in all() {
             let Some((owner, role)) = owner(resource).zip(resource.reservation_role()) else {
                 continue;
             };

@@ -106,6 +106,7 @@ impl State {
         }
         let outcome = ServiceOutcome { change, revision: service.revision, differences };
         self.services.insert_mut(name.clone(), Arc::new(service));
+        effects.extend(self.review_moves_of_service(now, name));
         if change == ServiceChange::Deleted {
             effects.extend(self.clean_up_service(now, name));
         }

@@ -8,7 +8,8 @@ use tokio::time::Instant;
 
 use super::{PATH, find, id, registry_entries};
 use crate::cli::client::Client;
-use crate::cli::client::call::MutatingCall;
+use crate::cli::client::call::{Key, MutatingCall};
+use crate::cli::commands::volume::moves;
 use crate::cli::mutation::{Mutation, confirm, duration, show_dry_run};
 use crate::cli::output::{Output, print_data, print_line, text};
 use crate::cli::resource;
@@ -51,6 +52,11 @@ pub(crate) struct Drain {
     /// Upper limit for each task's kill grace period [default: the task's kill policy]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     max_grace_period: Option<Duration>,
+    /// First move the instances of services to other agents, one at a time, with their volumes
+    #[arg(long)]
+    move_volumes: bool,
+    #[command(flatten)]
+    copy: moves::CopyFlags,
     /// Permanently remove the agent once it is drained
     #[arg(long)]
     mark_gone: bool,
@@ -141,14 +147,23 @@ pub(super) async fn drain(
     output: Output,
     command: Drain,
 ) -> Result<(), Failure> {
+    if command.copy.is_given() && !command.move_volumes {
+        let text = "--rate-limit and --keep-source apply only with --move-volumes";
+        return Err(Failure::Usage(text.to_owned()));
+    }
     let agent = find_agent(client, &command.change.agent).await?;
     if !(command.yes || command.change.mutation.is_dry_run()) {
         let (id, tasks) = (text(&agent["id"]), &agent["tasks"]);
         confirm(&if command.mark_gone {
             format!("Drain agent {id} and permanently remove it, {}?", describe_loss(&agent)?)
+        } else if command.move_volumes {
+            format!("Move the services off agent {id}, then drain it and kill its other tasks?")
         } else {
             format!("Drain agent {id} and kill its {tasks} tasks?")
         })?;
+    }
+    if command.move_volumes {
+        move_instances(client, output, &agent, &command).await?;
     }
     let mut body = agent_id_body(&agent);
     body["mark_gone"] = json!(command.mark_gone);
@@ -166,6 +181,33 @@ pub(super) async fn drain(
         return show(output, id, state);
     }
     Ok(())
+}
+
+/// Moves the instances off an agent, which is deactivated so that no new one is placed on it.
+async fn move_instances(
+    client: &mut Client,
+    output: Output,
+    agent: &Value,
+    command: &Drain,
+) -> Result<(), Failure> {
+    let mutation = &command.change.mutation;
+    let toggles = agent["activation"] == "ACTIVE" && !mutation.is_dry_run();
+    let send = async |client: &mut Client, kind: &str| {
+        let body = json!({"type": kind, kind.to_lowercase(): agent_id_body(agent)});
+        let key = Key::Generated(format!("cli-{:032x}", rand::random::<u128>()));
+        let call = MutatingCall { wait: Duration::ZERO, key, ..mutation.call("/api/v1", &body) };
+        client.execute(&call).await.map(drop)
+    };
+    if toggles {
+        send(client, "DEACTIVATE_AGENT").await?;
+    }
+    let moved = moves::evacuate(client, output, id(agent)?, &command.copy, mutation.is_dry_run());
+    let moved = moved.await;
+    // An instance that a failed move has stopped can only restart on an active agent.
+    if toggles && matches!(moved, Err(Failure::Refused(_) | Failure::Conflict(_))) {
+        send(client, "REACTIVATE_AGENT").await?;
+    }
+    moved
 }
 
 /// Builds the `agent_id` part of a call.

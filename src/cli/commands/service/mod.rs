@@ -97,6 +97,9 @@ pub(crate) enum Command {
         #[command(flatten)]
         change: Change,
     },
+    /// Move an instance with its volumes to another agent; it runs during most of the copy
+    #[command(after_help = "Example: holdfast service move cache-1 --to S1 --wait")]
+    Move(super::volume::moves::MoveInstance),
     /// Stop and delete a service; its volumes are kept
     #[command(after_help = "Example: holdfast service delete cache --delete-volumes")]
     Delete {
@@ -122,6 +125,7 @@ pub(crate) async fn run(
             let fetch = async |client: &mut Client| Ok(show::list(&client.get(PATH).await?));
             return view.show(client, output, fetch).await;
         }
+        Command::Move(command) => return command.run(client, output).await,
         Command::Inspect { service, watch } => {
             let fetch = async |client: &mut Client| show::inspect(client, output, &service).await;
             return watch.show(client, fetch).await;

@@ -6,6 +6,7 @@
 
 mod backup;
 mod create;
+pub(crate) mod moves;
 mod safeguard;
 
 use std::sync::Arc;
@@ -60,6 +61,9 @@ pub(crate) enum Command {
     /// Fill an empty, unused volume from a tar archive; all or nothing
     #[command(after_help = "Example: holdfast volume import v1 -f v1.tar")]
     Import(backup::Import),
+    /// Move an unused volume with its data to another agent
+    #[command(after_help = "Example: holdfast volume move v1 --to S1 --wait")]
+    Move(moves::MoveVolume),
     /// Protect a volume from being destroyed
     #[command(after_help = "Example: holdfast volume protect v1")]
     Protect(SafeguardArgs),
@@ -137,6 +141,7 @@ pub(crate) async fn run(
         Command::Export(export) => export.run(client, output).await,
         Command::Import(import) => import.run(client, output).await,
         Command::Restore(care) => care.send(client, output, "RESTORE").await,
+        Command::Move(command) => command.run(client, output).await,
         Command::Protect(care) => care.send(client, output, "PROTECT").await,
         Command::Unprotect(care) => care.send(client, output, "UNPROTECT").await,
         Command::Destroy(Destroy {

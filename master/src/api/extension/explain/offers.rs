@@ -166,6 +166,7 @@ fn withheld(agent: &Agent) -> Vec<(String, Resources)> {
     let mut holders = vec![
         ("unconfirmed operations".to_owned(), agent.unconfirmed()),
         ("the trash".to_owned(), agent.trashed().collect()),
+        ("moves".to_owned(), agent.withheld_by_moves()),
         ("unavailable volumes".to_owned(), agent.unavailable.iter().collect()),
     ];
     holders

@@ -133,6 +133,7 @@ impl Core {
             | Response::MemberChangeAccepted { .. }
             | Response::Registered { .. }
             | Response::Accepted { .. }
+            | Response::MoveStarted { .. }
             | Response::Transacted { .. }
             | Response::Subscribed { .. } => self.offers.discard(&hold.offers),
         }

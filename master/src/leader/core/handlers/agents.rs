@@ -52,6 +52,9 @@ impl Core {
                 }
                 actions
             }
+            MessageOutcome::Transfer(agent_id, report) => {
+                self.transfer_reported(state, &agent_id, report, now)
+            }
             MessageOutcome::Exited(agent_id, exited) => {
                 self.tasks.exited(&agent_id, exited);
                 Vec::new()
@@ -87,6 +90,7 @@ impl Core {
             self.inverse_offers.invalidate_agents();
         }
         for (agent_id, last_seen) in changed {
+            self.mover.session_changed(&agent_id);
             let is_live = self.sessions.is_live(&agent_id);
             let since = last_seen.unwrap_or(now);
             let session = if is_live { Session::Live } else { Session::None { since } };

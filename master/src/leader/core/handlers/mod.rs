@@ -4,6 +4,7 @@
 //! - `subscribe.rs`, `accept.rs`, `scheduler.rs`: SUBSCRIBE, ACCEPT and the other scheduler calls
 //! - `reconciliation.rs`: statuses that the master generates
 //! - `agents.rs`: agent messages and session changes
+//! - `moves.rs`: the transfers and steps of moves
 //! - `decided.rs`: outcomes of proposals
 //! - `applied.rs`, `rules.rs`: effects of applied entries
 //! - `explain.rs`: explains why a framework gets no offers
@@ -13,6 +14,7 @@ mod agents;
 mod applied;
 mod decided;
 pub mod explain;
+mod moves;
 pub(super) mod operator;
 mod reconciliation;
 mod rules;

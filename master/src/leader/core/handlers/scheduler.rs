@@ -363,6 +363,7 @@ pub(crate) fn answer(request_id: RequestId, response: &Response) -> Action {
         | Response::MemberChangeAccepted { .. }
         | Response::Registered { .. }
         | Response::Accepted { .. }
+        | Response::MoveStarted { .. }
         | Response::Transacted { .. }
         | Response::Subscribed { .. }
         | Response::AcceptApplied { .. } => Ok(()),

@@ -94,6 +94,7 @@ impl Core {
             | Response::MemberChangeAccepted { .. }
             | Response::Registered { .. }
             | Response::Accepted { .. }
+            | Response::MoveStarted { .. }
             | Response::Transacted { .. }
             | Response::AcceptApplied { .. } => {
                 let failure = ProposeFailure::Overloaded { retry_after: RETRY_AFTER };

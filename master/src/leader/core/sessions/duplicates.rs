@@ -10,6 +10,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use resources::cluster::message::{AgentInfo, MasterMessage, Registration};
+use resources::cluster::transfer::Scheme;
 use resources::types::id::{AgentId, CheckpointId, Seq};
 use resources::types::shared_str::SharedStr;
 use resources::types::time::Timestamp;
@@ -31,6 +32,7 @@ const PROBES_MAX: usize = 64;
 #[derive(Debug)]
 pub(super) struct Peer {
     pub(super) checkpoint_id: CheckpointId,
+    pub(super) transfer_scheme: Option<Scheme>,
     process: Process,
     applied_seq: Seq,
     unavailable_volumes: usize,
@@ -70,6 +72,7 @@ impl Peer {
         let AgentInfo { hostname, host, port, .. } = &registration.info;
         Self {
             checkpoint_id: registration.checkpoint_id.clone(),
+            transfer_scheme: registration.transfer_scheme,
             process: Process {
                 nonce: registration.process_nonce,
                 boot_counter: registration.boot_counter,

@@ -16,6 +16,7 @@ mod reports;
 use std::collections::{BTreeMap, BTreeSet};
 
 use resources::cluster::message::{AgentMessage, ExecutorExit, Instruction, MasterMessage, Order};
+use resources::cluster::transfer::{Transfer, TransferReport};
 use resources::containers::trie::Trie;
 use resources::task::{ExecutorName, StatusUpdate};
 use resources::types::id::{AgentId, CheckpointId, Principal, Seq};
@@ -69,6 +70,8 @@ pub(crate) enum MessageOutcome {
     Done(Vec<Action>),
     /// Task status updates.
     Statuses(AgentId, Vec<StatusUpdate>),
+    /// The progress of a transfer.
+    Transfer(AgentId, TransferReport),
     /// Executor exits.
     Exited(AgentId, Vec<ExecutorExit>),
     /// The agent wants to unregister.
@@ -260,7 +263,7 @@ impl Sessions {
             }
             AgentMessage::Unregister => return MessageOutcome::Unregister(agent_id),
             AgentMessage::Statuses(updates) => return MessageOutcome::Statuses(agent_id, updates),
-            AgentMessage::Transfer(_) => Vec::new(),
+            AgentMessage::Transfer(report) => return MessageOutcome::Transfer(agent_id, report),
             AgentMessage::Exited(exited) => return MessageOutcome::Exited(agent_id, exited),
             AgentMessage::FrameworkMessage { executor, data } => {
                 return MessageOutcome::ExecutorMessage { agent_id, executor, data };
@@ -348,6 +351,19 @@ impl Sessions {
     pub(super) fn acknowledge(&self, agent_id: &AgentId, upto: Seq) -> Option<Action> {
         let id = self.live.get(agent_id)?;
         Some(Action::Send(*id, Box::new(MasterMessage::Acknowledge { upto })))
+    }
+
+    pub(super) fn send_transfers(&self, agent_id: &AgentId, all: Vec<Transfer>) -> Option<Action> {
+        Some(Action::Send(*self.live.get(agent_id)?, Box::new(MasterMessage::Transfers(all))))
+    }
+
+    /// Publishes an agent's latest report of a running move.
+    pub(super) fn record_transfer(&mut self, state: &State, id: &AgentId, report: TransferReport) {
+        let Some(view) = self.views.live.get_mut(id) else { return };
+        view.transfers.retain(|known| known.move_id != report.move_id);
+        view.transfers.push(report);
+        view.transfers.retain(|it| state.find_move(it.move_id).is_some_and(|job| job.is_running()));
+        self.revision += 1;
     }
 
     /// Sends an instruction to an agent if it is live.

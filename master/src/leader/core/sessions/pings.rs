@@ -111,7 +111,15 @@ mod tests {
         sessions.by_id.get_mut(&id).unwrap().live = Some(session);
         sessions.by_ping_time.insert((now, id));
         sessions.live.insert(agent_id.clone(), id);
-        sessions.views.live.insert(agent_id, SessionView { connected_at: now, address });
+        sessions.views.live.insert(
+            agent_id,
+            SessionView {
+                transfer_scheme: None,
+                transfers: Vec::new(),
+                connected_at: now,
+                address,
+            },
+        );
     }
 
     fn pinged(actions: &[Action]) -> Vec<u64> {

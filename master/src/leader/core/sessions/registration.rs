@@ -149,6 +149,7 @@ impl Sessions {
             | Response::PurgeStarted { .. }
             | Response::MemberChangeAccepted { .. }
             | Response::Accepted { .. }
+            | Response::MoveStarted { .. }
             | Response::Transacted { .. }
             | Response::Subscribed { .. }
             | Response::AcceptApplied { .. } => {
@@ -204,7 +205,12 @@ impl Sessions {
         if !self.masters.is_empty() {
             actions.push(live.ping(id, MasterMessage::Masters(self.masters.clone())));
         }
-        let view = SessionView { connected_at: now, address: session.address.clone() };
+        let view = SessionView {
+            transfer_scheme: session.peer.as_ref().and_then(|peer| peer.transfer_scheme),
+            transfers: Vec::new(),
+            connected_at: now,
+            address: session.address.clone(),
+        };
         self.by_ping_time.insert((now, id));
         self.views.live.insert(agent_id.clone(), view);
         self.views.registered.insert(agent_id.clone(), ());

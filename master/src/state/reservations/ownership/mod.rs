@@ -3,15 +3,18 @@
 //! and attaches to a later one with the same name.
 //!
 //! - `leases.rs`: reservations with a time to live
+//! - `locks.rs`: the resources that moves have locked
 //! - `purges.rs`: bulk removal by role, framework or label
 //! - `reclaim.rs`: issues the orders that leases and purges need
 
 pub mod leases;
+pub(crate) mod locks;
 pub mod purges;
 mod reclaim;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use resources::cluster::transfer::MoveId;
 use resources::containers::persistent::PersistentMap;
 use resources::operation::Operation;
 use resources::resource::stack::Stack;
@@ -19,6 +22,7 @@ use resources::resource::{Reservation, Resource};
 use resources::types::id::FrameworkId;
 
 use self::leases::Lease;
+use self::locks::Lock;
 use self::purges::{Claim, PurgeId};
 pub use self::reclaim::ReclaimOrder;
 use super::safeguards::{Safeguard, VolumeName, volume_name};
@@ -34,6 +38,7 @@ pub(crate) struct Ownership {
     pub(crate) creators: PersistentMap<VolumeName, FrameworkId>,
     pub(crate) leases: PersistentMap<Stack, Lease>,
     pub(crate) claims: PersistentMap<PurgeId, Claim>,
+    pub(crate) locks: PersistentMap<MoveId, Lock>,
     /// Protected and trashed volumes. Snapshots store them in the agent's own row.
     pub(crate) safeguards: PersistentMap<VolumeName, Safeguard>,
 }
@@ -111,6 +116,7 @@ impl Agent {
         new_stacks: &BTreeSet<Stack>,
     ) {
         self.update_claims(order);
+        self.update_locks(order);
         let owner = context.framework.map(|(id, _)| id);
         match order {
             Operation::Reserve { resources, source } => {

@@ -205,6 +205,12 @@ impl Rejection {
             Self::VolumesGuarded { guard: SafeguardKind::Protected, .. } => {
                 "Remove the protection first, with `holdfast volume unprotect`"
             }
+            Self::VolumesGuarded { guard: SafeguardKind::Moving, .. } => {
+                "Wait for the move or cancel it; see `holdfast move list`"
+            }
+            Self::VolumesGuarded { guard: SafeguardKind::Moved, .. } => {
+                "Move the current copy back, or destroy it before you restore this one"
+            }
             Self::VolumesGuarded { guard: SafeguardKind::Trashed, .. } => {
                 "Take it out of the trash first, with `holdfast volume restore`"
             }

@@ -1,0 +1,349 @@
+//! `/api/v1/moves`: starts, previews, lists and cancels moves. The state machine checks a move;
+//! this file adds what only the leader knows, which is the agents' sessions.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use axum::response::Response;
+use http::StatusCode;
+use raft::adapter::runtime::random;
+use resources::cluster::transfer::{MoveId, Scheme, Secret, TransferReport, TransferStatus};
+use resources::format::parse;
+use resources::resource::Resource;
+use resources::types::id::{AgentId, CheckpointId, Principal, VolumeId};
+use resources::types::role::Role;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::api::app::App;
+use crate::api::render::selection::Selection;
+use crate::api::render::{respond, unversioned};
+use crate::api::request::ApiRequest;
+use crate::api::request::error::{ApiError, RejectionError, capitalize};
+use crate::api::request::options::{Options, RunMode};
+use crate::api::write::{admin, rules};
+use crate::auth::{Action, Forbidden};
+use crate::leader::{Consistency, View};
+use crate::state::command::level;
+use crate::state::command::moves::{MoveCommand, MoveRequest, MoveSubject};
+use crate::state::moves::{Move, Phase};
+use crate::state::services::holdings::owner;
+use crate::state::{self, Agent, CommandKind, Rejection, State};
+
+/// How long the source's copy stays in the trash, unless the request says otherwise.
+const GRACE_DEFAULT: Duration = Duration::from_secs(24 * 3_600);
+/// The lowest rate limit. Below it, a block would take longer than the agents wait for data.
+const BYTES_PER_SECOND_MIN: u64 = 64 << 10;
+/// Agents that are tried when the request names no target.
+const CANDIDATES_MAX: usize = 64;
+
+/// The body of a request. It has either `volume` or `instance`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Body {
+    volume: Option<VolumeName>,
+    instance: Option<String>,
+    to: Option<AgentId>,
+    bytes_per_second: Option<u64>,
+    grace: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct VolumeName {
+    agent_id: AgentId,
+    role: String,
+    id: VolumeId,
+}
+
+/// The status of a move.
+#[derive(Serialize)]
+struct Entry<'a> {
+    move_id: MoveId,
+    state: &'static str,
+    role: &'a Role,
+    instance: Option<&'a str>,
+    volumes: Vec<&'a VolumeId>,
+    from: &'a AgentId,
+    to: &'a AgentId,
+    principal: Option<&'a Principal>,
+    bytes_per_second: Option<u64>,
+    copied_bytes: u64,
+    /// Why the move failed, or what it waits for.
+    reason: Option<String>,
+    /// Wall times in seconds.
+    started_at: f64,
+    stopped_at: Option<f64>,
+    ended_at: Option<f64>,
+}
+
+/// Handles `POST /api/v1/moves`. Returns 202 with the move's status once it is committed.
+pub(crate) async fn start(app: &App, request: &mut ApiRequest) -> Result<Response, ApiError> {
+    let options = Options::for_cluster(request)?;
+    let body: Body = serde_json::from_slice(&request.bytes().await?)
+        .map_err(|error| ApiError::bad_request(format!("Invalid move: {error}")))?;
+    app.check_level(level::MOVES)?;
+    let request = &*request;
+    let view = app.view(request, Consistency::Linearizable).await?;
+    let (subject, source) = subject(app, request, &view.state, &body)?;
+    let mut wanted = MoveRequest {
+        subject,
+        target: body.to.clone().unwrap_or_else(|| source.clone()),
+        bytes_per_second: check_rate(body.bytes_per_second)?,
+        grace: grace(body.grace.as_deref())?,
+        scheme: scheme(&view, &source)?,
+        secret: Secret(format!("{:016x}{:016x}", random(), random())),
+        source,
+    };
+    let rejected = |rejection| {
+        ApiError::Rejected(Box::new(RejectionError::new(rejection, &app.viewer(request))))
+    };
+    if body.to.is_some() {
+        scheme(&view, &wanted.target)?;
+    } else {
+        wanted.target = choose_target(&view, &wanted).map_err(rejected)?;
+    }
+    let kind = CommandKind::Move(MoveCommand::Start(Box::new(wanted.clone())));
+    request.set_command(&kind);
+    if options.run_mode == RunMode::DryRun {
+        try_move(&view.state, wanted.clone()).map_err(rejected)?;
+        let preview = json!({"dry_run": true, "from": wanted.source, "to": wanted.target});
+        return respond::json(request, &preview);
+    }
+    let state::Response::MoveStarted { move_id } =
+        admin::execute_cluster(app, request, options, kind).await?
+    else {
+        unreachable!("the start of a move replies with its id");
+    };
+    // A stale read suffices: the leader applies every write before it responds.
+    let view = app.view(request, Consistency::Stale).await?;
+    let mut response = show(app, &view, request, &move_id.to_string())?;
+    *response.status_mut() = StatusCode::ACCEPTED;
+    Ok(response)
+}
+
+/// Handles `POST /api/v1/moves/{id}/cancel` and returns the resulting status, which is `FINISHED`
+/// if the switch came first.
+pub(crate) async fn cancel(
+    app: &App,
+    request: &ApiRequest,
+    id: &str,
+) -> Result<Response, ApiError> {
+    let options = Options::for_cluster(request)?;
+    let mut view = app.view(request, Consistency::Linearizable).await?;
+    let job = find(app, &view.state, request, id)?;
+    let kind = CommandKind::Move(MoveCommand::Cancel(job.id));
+    request.set_command(&kind);
+    authorize(app, request, &job.role)?;
+    if options.run_mode == RunMode::Real {
+        admin::execute_cluster(app, request, options, kind).await?;
+        view = app.view(request, Consistency::Stale).await?;
+    }
+    show(app, &view, request, id)
+}
+
+/// Handles `GET /api/v1/moves`.
+pub(crate) fn list(app: &App, view: &View, request: &ApiRequest) -> Result<Response, ApiError> {
+    let fields = ["move_id", "state", "role", "instance", "from", "to", "principal"];
+    let (selection, viewer) = (Selection::of(request, &fields)?, app.viewer(request));
+    let visible = view.state.moves().filter(|job| viewer.can_view_role(job.role.as_str()));
+    let mut jobs: Vec<&Move> = visible.collect();
+    jobs.sort_by_key(|job| job.id);
+    let key = |job: &Move| [format!("{:020}", job.id.0), String::new()];
+    selection.respond(request, jobs.into_iter().map(|job| (key(job), entry(view, job))))
+}
+
+/// Handles `GET /api/v1/moves/{id}`.
+pub(crate) fn show(
+    app: &App,
+    view: &View,
+    request: &ApiRequest,
+    id: &str,
+) -> Result<Response, ApiError> {
+    respond::json(request, &entry(view, find(app, &view.state, request, id)?))
+}
+
+fn find<'a>(
+    app: &App,
+    state: &'a State,
+    request: &ApiRequest,
+    id: &str,
+) -> Result<&'a Move, ApiError> {
+    let job = id.parse().ok().and_then(|number| state.find_move(MoveId(number)));
+    let job = job.filter(|job| app.viewer(request).can_view_role(job.role.as_str()));
+    job.ok_or_else(|| ApiError::NotFound("No move found with specified ID".to_owned()))
+}
+
+fn authorize(app: &App, request: &ApiRequest, role: &Role) -> Result<(), Forbidden> {
+    let viewer = app.viewer(request);
+    // The response and the errors describe the role's resources.
+    if viewer.may(Action::MoveVolume, Some(role.as_str())) && viewer.can_view_role(role.as_str()) {
+        return Ok(());
+    }
+    Err(Forbidden::of(request.principal.as_ref(), "move", &format!("volumes of role '{role}'")))
+}
+
+fn check_rate(rate: Option<u64>) -> Result<Option<u64>, ApiError> {
+    match rate {
+        Some(rate @ ..BYTES_PER_SECOND_MIN) => Err(ApiError::bad_request(format!(
+            "The rate limit is {rate} bytes per second; the minimum is {BYTES_PER_SECOND_MIN}"
+        ))),
+        rate => Ok(rate),
+    }
+}
+
+fn grace(text: Option<&str>) -> Result<Duration, ApiError> {
+    let parsed = text.map_or(Ok(GRACE_DEFAULT), parse::duration);
+    parsed.map_err(|error| ApiError::bad_request(format!("Malformed 'grace': {error}")))
+}
+
+/// Authorizes a request, and returns what it moves and the agent that has it.
+fn subject(
+    app: &App,
+    request: &ApiRequest,
+    state: &State,
+    body: &Body,
+) -> Result<(MoveSubject, AgentId), ApiError> {
+    match (&body.volume, &body.instance) {
+        (Some(VolumeName { agent_id, role, id }), None) => {
+            let role = rules::owner_role(role)?;
+            authorize(app, request, &role)?;
+            let volume = state.agent(agent_id).and_then(|it| it.total.find_volume(&role, id));
+            if let Some(owner) =
+                volume.and_then(owner).filter(|it| state.service(it.service).is_some())
+            {
+                let instance = format!("{}-{}", owner.service, owner.index);
+                return Err(ApiError::bad_request(format!(
+                    "Volume '{id}' belongs to instance '{instance}' of a service; use \
+                     `holdfast service move {instance}`"
+                )));
+            }
+            Ok((MoveSubject::Volume(role, id.clone()), agent_id.clone()))
+        }
+        (None, Some(name)) => find_instance(app, request, state, name),
+        _ => Err(ApiError::bad_request("Expecting either 'volume' or 'instance'")),
+    }
+}
+
+fn find_instance(
+    app: &App,
+    request: &ApiRequest,
+    state: &State,
+    name: &str,
+) -> Result<(MoveSubject, AgentId), ApiError> {
+    let unknown = || {
+        let text = format!("No agent has an instance '{name}'; instances are named like 'cache-0'");
+        ApiError::NotFound(text)
+    };
+    let (subject, agent_id) = state.locate_instance(name).ok_or_else(unknown)?;
+    let held = state.agent(&agent_id).ok_or_else(unknown)?.resources_to_move(&subject);
+    if !held.iter().all(|resource| app.viewer(request).can_view(resource)) {
+        return Err(unknown());
+    }
+    for role in held.iter().filter_map(Resource::reservation_role) {
+        authorize(app, request, role)?;
+    }
+    Ok((subject, agent_id))
+}
+
+/// Returns the protocol of an agent's port. Fails if the agent cannot take part in a move now.
+fn scheme(view: &View, agent_id: &AgentId) -> Result<Scheme, ApiError> {
+    let text = match view.sessions.get(agent_id).map(|session| session.transfer_scheme) {
+        Some(Some(scheme)) => return Ok(scheme),
+        Some(None) => capitalize(&crate::moves::outdated(agent_id)),
+        None => match view.state.agent(agent_id) {
+            None => admin::UNKNOWN_AGENT.to_owned(),
+            Some(agent) if agent.presence.is_present() && !view.has_registered(agent_id) => {
+                let reason = "an agent of the move has not yet registered with the new leader";
+                return Err(ApiError::Overloaded { reason, retry_after: Duration::from_secs(1) });
+            }
+            Some(_) => format!("Agent {agent_id} is not connected; wait until it is back"),
+        },
+    };
+    Err(ApiError::bad_request(text))
+}
+
+fn try_move(state: &State, wanted: MoveRequest) -> Result<(), Rejection> {
+    let kind = CommandKind::Move(MoveCommand::Start(Box::new(wanted)));
+    state.dry_run_command(&BTreeMap::new(), &kind).map(drop)
+}
+
+/// Returns the agent with the most unreserved disk that can take the move. If none can, the error
+/// is that of the first.
+fn choose_target(view: &View, wanted: &MoveRequest) -> Result<AgentId, Rejection> {
+    let is_candidate = |agent: &&Agent| {
+        agent.id != wanted.source
+            && agent.activation.is_active()
+            && scheme(view, &agent.id).is_ok()
+            && view.state.has_attributes_for(&wanted.subject, agent)
+    };
+    let mut candidates: Vec<&Agent> = view.state.agents().filter(is_candidate).collect();
+    candidates.sort_by_cached_key(|agent| {
+        let disks = agent.total.iter().filter(|it| it.name == "disk" && !it.is_reserved());
+        Reverse(disks.map(|disk| disk.value.quantity()).max())
+    });
+    let mut first_error = None;
+    for agent in candidates.into_iter().take(CANDIDATES_MAX) {
+        match try_move(&view.state, MoveRequest { target: agent.id.clone(), ..wanted.clone() }) {
+            Ok(()) => return Ok(agent.id.clone()),
+            Err(rejection) => first_error = first_error.or(Some(rejection)),
+        }
+    }
+    Err(first_error.unwrap_or_else(|| Rejection::Invalid {
+        agent_id: wanted.source.clone(),
+        operation: "MOVE".to_owned(),
+        reason: format!("no other active agent can take {}", wanted.subject),
+    }))
+}
+
+fn entry<'a>(view: &'a View, job: &'a Move) -> Entry<'a> {
+    let current_id = |checkpoint_id: &CheckpointId, former: &'a AgentId| {
+        view.state.agent_by_checkpoint(checkpoint_id).map_or(former, |agent| &agent.id)
+    };
+    let from = current_id(&job.source, &job.request.source);
+    let to = current_id(&job.target, &job.request.target);
+    let reports = view.sessions.get(to).into_iter().flat_map(|session| &session.transfers);
+    let is_copying = matches!(job.phase, Phase::Copying | Phase::Syncing);
+    let mut reports = reports.filter(|it| is_copying && it.pass == job.pass);
+    let report = reports.find(|report| report.move_id == job.id);
+    Entry {
+        move_id: job.id,
+        state: job.phase.name(),
+        role: &job.role,
+        instance: job.instance(),
+        volumes: job.volumes.iter().filter_map(Resource::volume_id).collect(),
+        from,
+        to,
+        principal: job.principal.as_ref(),
+        bytes_per_second: job.request.bytes_per_second,
+        copied_bytes: job.copied_bytes.saturating_add(report.map_or(0, |report| report.bytes)),
+        reason: reason(view, job, [from, to], report),
+        started_at: unversioned::seconds(job.started_at),
+        stopped_at: job.stopped_at.filter(|_| job.instance().is_some()).map(unversioned::seconds),
+        ended_at: job.ended_at.map(unversioned::seconds),
+    }
+}
+
+fn reason(
+    view: &View,
+    job: &Move,
+    agents: [&AgentId; 2],
+    report: Option<&TransferReport>,
+) -> Option<String> {
+    if let Phase::Failed(reason) = &job.phase {
+        return Some(reason.clone());
+    }
+    for id in agents.into_iter().filter(|_| job.is_running()) {
+        if !view.is_connected(id) {
+            return Some(format!("waiting for agent {id} to connect"));
+        }
+        if view.state.agent(id).is_some_and(|agent| agent.accepts_operations().is_err()) {
+            return Some(format!("waiting for agent {id} to be reconciled"));
+        }
+    }
+    match &report?.status {
+        TransferStatus::Retrying(error) => Some(format!("retrying after an error: {error}")),
+        TransferStatus::Running | TransferStatus::Done | TransferStatus::Failed(_) => None,
+    }
+}

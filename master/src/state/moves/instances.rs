@@ -1,0 +1,96 @@
+//! What a service requires of the move of an instance: its placement holds on the target, and a
+//! replacement or a deletion takes precedence.
+
+use std::collections::BTreeSet;
+
+use resources::resource::Resource;
+use resources::types::id::{AgentId, CheckpointId};
+
+use super::Move;
+use crate::state::agents::Agent;
+use crate::state::command::Effect;
+use crate::state::command::moves::MoveSubject;
+use crate::state::services::holdings::{Holdings, instance_labels};
+use crate::state::services::{Lifecycle, Service};
+use crate::state::{Moment, State};
+
+impl State {
+    fn service_of_instance(&self, name: &str) -> Option<(&Service, u32)> {
+        let service = self.service(name.rsplit_once('-')?.0)?;
+        Some((service, service.index_of(name)?))
+    }
+
+    fn service_of_subject(&self, subject: &MoveSubject) -> Option<(&Service, u32)> {
+        let MoveSubject::Instance { name, .. } = subject else { return None };
+        self.service_of_instance(name)
+    }
+
+    /// Returns the subject that moves an instance, and the agent that has it. Visits every agent.
+    #[must_use]
+    pub fn locate_instance(&self, name: &str) -> Option<(MoveSubject, AgentId)> {
+        let (service, index) = self.service_of_instance(name)?;
+        let holdings = Holdings::of(self, service.name());
+        let agent_id = service.home(self, &holdings, index).site()?.agent_id.clone();
+        let labels = instance_labels(service.name(), index);
+        Some((MoveSubject::Instance { name: name.to_owned(), labels }, agent_id))
+    }
+
+    /// Returns whether an agent has the attributes that the subject of a move needs.
+    #[must_use]
+    pub fn has_attributes_for(&self, subject: &MoveSubject, agent: &Agent) -> bool {
+        let placement = self.service_of_subject(subject).map(|(it, _)| &it.definition.placement);
+        placement.is_none_or(|placement| placement.check(agent, &BTreeSet::new()).is_ok())
+    }
+
+    /// Checks the placement on the target, also against the targets of other running moves.
+    pub(super) fn check_placement(
+        &self,
+        subject: &MoveSubject,
+        target: &Agent,
+    ) -> Result<(), String> {
+        let found = self.service_of_subject(subject);
+        let Some((service, index)) = found.filter(|(it, index)| *index < it.desired()) else {
+            return Ok(());
+        };
+        let placement = &service.definition.placement;
+        let targets = self.moves_of_service(service.name());
+        let targets = targets.filter_map(|job| self.agent_by_checkpoint(&job.target));
+        let taken = targets.filter_map(|agent| placement.domain(agent)).collect();
+        let admitted = self.admits_instance(service, index, target);
+        admitted.and_then(|()| placement.check(target, &taken)).map_err(|it| format!("it {it}"))
+    }
+
+    /// Checks that the service is not giving up the instance's place or volumes on these agents.
+    pub(super) fn check_service_keeps(
+        &self,
+        subject: &MoveSubject,
+        agents: [&CheckpointId; 2],
+        volumes: &[Resource],
+    ) -> Result<(), String> {
+        let Some((service, index)) = self.service_of_subject(subject) else { return Ok(()) };
+        let mut abandoned = service.abandoned.iter().filter(|it| it.index == index);
+        let mut discarded = service.discarded.iter().filter(|it| it.checkpoint_id == *agents[0]);
+        if matches!(service.lifecycle, Lifecycle::Deleting { .. }) {
+            Err(format!("the service of {subject} is being deleted"))
+        } else if abandoned.any(|it| agents.contains(&&it.checkpoint_id)) {
+            Err(format!("{subject} is being replaced"))
+        } else if discarded.any(|it| volumes.iter().any(|v| v.volume_id() == Some(&it.volume_id))) {
+            Err(format!("a volume of {subject} is being deleted"))
+        } else {
+            Ok(())
+        }
+    }
+
+    fn moves_of_service<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Move> {
+        self.running_moves().filter(move |job| {
+            job.instance().and_then(|it| it.rsplit_once('-')).is_some_and(|(of, _)| of == name)
+        })
+    }
+
+    /// Fails the moves that a change of their service rules out, so that their locks do not block
+    /// its cleanup.
+    pub(crate) fn review_moves_of_service(&mut self, now: Moment, name: &str) -> Vec<Effect> {
+        let ids: Vec<_> = self.moves_of_service(name).map(|job| job.id).collect();
+        ids.into_iter().flat_map(|id| self.advance_move(now, id)).collect()
+    }
+}

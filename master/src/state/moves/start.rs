@@ -1,0 +1,322 @@
+//! Starts a move: checks the request, and gives the target the same reservations and volumes as the
+//! source has. The work is done on a copy of the state, so a rejection changes nothing.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use resources::cluster::transfer::MoveId;
+use resources::operation::Operation;
+use resources::resource::value::{Range, Ranges, Value};
+use resources::resource::{Disk, DiskSourceKind, ReservationKind, Resource};
+use resources::set::Resources;
+use resources::types::id::{AgentId, OperationId, Principal};
+use resources::types::role::Role;
+
+use super::{Move, Phase, RUNNING_MOVES_MAX};
+use crate::state::agents::Agent;
+use crate::state::command::moves::{MoveRequest, MoveSubject};
+use crate::state::command::{Effect, Rejection, Response};
+use crate::state::frameworks::tasks::dedup_capacity_changes;
+use crate::state::reservations::ownership::locks::{Lock, LockKind, Part};
+use crate::state::reservations::ownership::purges::Scope;
+use crate::state::reservations::safeguards::{SafeguardKind, volume_name};
+use crate::state::{Moment, State};
+
+fn refusal(agent_id: &AgentId, reason: String) -> Rejection {
+    Rejection::Invalid { agent_id: agent_id.clone(), operation: "MOVE".to_owned(), reason }
+}
+
+impl Agent {
+    /// Returns this agent's usable resources of the subject of a move.
+    #[must_use]
+    pub fn resources_to_move(&self, subject: &MoveSubject) -> Vec<Resource> {
+        match subject {
+            MoveSubject::Volume(role, id) => {
+                self.total.find_volume(role, id).into_iter().cloned().collect()
+            }
+            MoveSubject::Instance { labels, .. } => {
+                let is_trashed = |resource: &Resource| {
+                    self.safeguard(resource).is_some_and(|it| it.kind() == SafeguardKind::Trashed)
+                };
+                let scope = Scope::Labels(labels.clone());
+                let all = self.in_scope(&scope);
+                all.filter(|it| !self.is_inactive_copy(it) && !is_trashed(it)).cloned().collect()
+            }
+        }
+    }
+
+    /// Checks that an agent can take part in a new move.
+    fn check_ready_to_move(&self) -> Result<(), Rejection> {
+        if !self.presence.is_present() {
+            let reason = "the agent is absent; wait until it is back".to_owned();
+            return Err(refusal(&self.id, reason));
+        }
+        self.accepts_operations()
+    }
+}
+
+impl State {
+    pub(super) fn start_move(
+        &mut self,
+        now: Moment,
+        principal: Option<&Principal>,
+        request: &MoveRequest,
+    ) -> Result<(Response, Vec<Effect>), Rejection> {
+        let source = Arc::clone(self.known_agent(&request.source)?);
+        let target_agent = self.known_agent(&request.target)?;
+        let target = target_agent.checkpoint_id.clone();
+        let wanted = source.resources_to_move(&request.subject);
+        let Some(role) = wanted.first().and_then(Resource::reservation_role).cloned() else {
+            return Err(refusal(&source.id, format!("the agent has no {}", request.subject)));
+        };
+        let volumes: Vec<Resource> =
+            wanted.iter().filter(|it| it.is_persistent_volume()).cloned().collect();
+        self.check_agents_of_move(request)?;
+        self.check_subject_of_move(&source, request, &volumes)?;
+        self.check_service_keeps(&request.subject, [&source.checkpoint_id, &target], &volumes)
+            .and_then(|()| self.check_placement(&request.subject, target_agent))
+            .map_err(|reason| refusal(&request.target, reason))?;
+
+        let (mut draft, id) = (self.clone(), self.moves.next_id());
+        let mut effects = draft.release_older_copies(now, &source, &request.target, &volumes);
+        let placed = place(draft.known_agent(&request.target)?, &wanted)?;
+        let operation_ids = draft.prepare_target(now, id, request, &placed, &mut effects)?;
+        draft.check_quota_of_move(&request.target, &role, &placed)?;
+
+        let kind = match request.subject {
+            MoveSubject::Volume(..) => LockKind::Stopped,
+            MoveSubject::Instance { .. } => LockKind::Original,
+        };
+        let parts = wanted.into_iter().zip(&placed);
+        let parts =
+            parts.map(|(resource, placed)| Part { resource, depth: placed.depth }).collect();
+        let incoming = Lock { kind: LockKind::Incoming, parts: placed };
+        for (agent_id, lock) in [(&source.id, Lock { kind, parts }), (&request.target, incoming)] {
+            let agent = draft.agent_mut(agent_id).expect("found above");
+            agent.ownership.locks.insert_mut(id, lock);
+            agent.bump_version(now.index);
+            effects.push(Effect::CapacityChanged(agent_id.clone()));
+        }
+        draft.moves.insert(Move {
+            id,
+            request: request.clone(),
+            principal: principal.cloned(),
+            role,
+            source: source.checkpoint_id.clone(),
+            target,
+            volumes,
+            operation_ids,
+            phase: Phase::Preparing,
+            pass: 0,
+            copied_bytes: 0,
+            started_at: now.wall,
+            stopped_at: None,
+            ended_at: None,
+        });
+        *self = draft;
+        Ok((Response::MoveStarted { move_id: id }, dedup_capacity_changes(effects)))
+    }
+
+    fn check_agents_of_move(&self, request: &MoveRequest) -> Result<(), Rejection> {
+        let target = self.known_agent(&request.target)?;
+        let refuse = |reason| Err(refusal(&target.id, reason));
+        if request.source == request.target {
+            return refuse(format!("{} is on this agent already", request.subject));
+        }
+        self.known_agent(&request.source)?.check_ready_to_move()?;
+        target.check_ready_to_move()?;
+        if !target.activation.is_active() {
+            return refuse("the agent is deactivated or drained; reactivate it first".to_owned());
+        }
+        if self.moves.running.size() >= RUNNING_MOVES_MAX {
+            return refuse(format!("{RUNNING_MOVES_MAX} moves are running; wait until one ends"));
+        }
+        Ok(())
+    }
+
+    fn check_subject_of_move(
+        &self,
+        source: &Agent,
+        request: &MoveRequest,
+        volumes: &[Resource],
+    ) -> Result<(), Rejection> {
+        let subject = &request.subject;
+        let refuse = |reason: &str| Err(refusal(&source.id, format!("{subject} {reason}")));
+        if let MoveSubject::Instance { name, .. } = subject
+            && let Some(job) = self.move_of_instance(name)
+        {
+            return refuse(&format!("is being moved already, by move {}", job.id));
+        }
+        source.check_not_moving(volumes)?;
+        source.check_no_safeguard(SafeguardKind::Trashed, volumes)?;
+        if volumes.iter().filter_map(volume_name).any(|name| !source.is_available(&name)) {
+            return refuse("has an unavailable directory; restore it first");
+        }
+        if source.claims().any(|(_, claimed)| volumes.iter().any(|it| claimed.contains_one(it))) {
+            return refuse("is being purged");
+        }
+        if matches!(subject, MoveSubject::Volume(..))
+            && let Err(in_use) = source.check_unused(volumes)
+        {
+            let in_use = self.with_blocking_tasks(in_use);
+            let users: Vec<String> = in_use.tasks().iter().map(ToString::to_string).collect();
+            return refuse(&format!("is in use; stop its tasks first: {}", users.join(", ")));
+        }
+        Ok(())
+    }
+
+    /// Reserves and creates on the target, for the same owners as on the source.
+    fn prepare_target(
+        &mut self,
+        now: Moment,
+        id: MoveId,
+        request: &MoveRequest,
+        placed: &[Part],
+        effects: &mut Vec<Effect>,
+    ) -> Result<Vec<OperationId>, Rejection> {
+        let source = Arc::clone(self.known_agent(&request.source)?);
+        let before = Arc::clone(self.known_agent(&request.target)?);
+        let mut operations = Vec::new();
+        for Part { resource, depth } in placed {
+            for length in depth + 1..=resource.reservations.len() {
+                let reservations = resource.reservations[..length].to_vec().into();
+                let resources = vec![Resource { reservations, ..resource.to_plain_disk() }];
+                operations.push(Operation::Reserve { resources, source: Vec::new() });
+            }
+            if resource.is_persistent_volume() {
+                operations.push(Operation::Create { volumes: vec![resource.clone()] });
+            }
+        }
+        let ids = operations.iter();
+        let ids = ids.map(|it| self.order_for_move(now, id, &request.target, it, effects));
+        let ids = ids.collect::<Result<_, _>>()?;
+        let ownership = &mut self.agent_mut(&request.target).expect("found above").ownership;
+        for Part { resource, .. } in placed {
+            if let Some((name, creator)) = volume_name(resource).zip(source.owner(resource)) {
+                ownership.creators.insert_mut(name, creator.clone());
+            }
+            let stack = &resource.reservations;
+            if let Some(reserver) = source.reserver(stack)
+                && before.total.iter().all(|other| other.reservations != *stack)
+            {
+                ownership.reservers.insert_mut(stack.clone(), reserver.clone());
+            }
+        }
+        Ok(ids)
+    }
+
+    /// Checks the role's limits after the target's reservations were made. Both copies count.
+    fn check_quota_of_move(
+        &self,
+        target: &AgentId,
+        role: &Role,
+        placed: &[Part],
+    ) -> Result<(), Rejection> {
+        let top = role.as_str().split('/').next().and_then(|top| Role::parse(top).ok());
+        let Some((role, quota)) = top.as_ref().and_then(|top| Some((top, self.quota(top)?))) else {
+            return Ok(());
+        };
+        let consumption = self.consumption([role]).remove(role).unwrap_or_default();
+        for (name, limit) in &quota.limits.0 {
+            let is_added = |part: &Part| part.depth == 0 && part.resource.name.as_str() == name;
+            let consumed = consumption.get(name);
+            if consumed > *limit && placed.iter().any(is_added) {
+                let reason = format!(
+                    "with both copies, role '{role}' would have {name}:{consumed}, and its quota \
+                     limit is {name}:{limit}; raise the limit for the move"
+                );
+                return Err(refusal(target, reason));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Chooses the target's counterpart of each resource.
+fn place(target: &Agent, wanted: &[Resource]) -> Result<Vec<Part>, Rejection> {
+    let mut free = target.total.available(&target.used);
+    free.subtract_all(&target.withheld_unused());
+    let mut parts = Vec::new();
+    for resource in wanted {
+        if let Some((role, id)) = target.volume_named_like(resource).and_then(volume_name) {
+            let reason = format!("role '{role}' has another volume '{id}' on this agent");
+            return Err(refusal(&target.id, reason));
+        }
+        let fitting = candidates(&free, resource).filter_map(|entry| take(entry, resource));
+        // Prefer what is reserved already, then the same kind of disk, then the smallest MOUNT.
+        let best = fitting.min_by_key(|taken| {
+            let is_other_kind = disk_kind(taken) != disk_kind(resource);
+            (Reverse(taken.reservations.len()), is_other_kind, taken.value.quantity())
+        });
+        let taken = best.ok_or_else(|| refusal(&target.id, shortage(&free, resource)))?;
+        free.subtract(&taken);
+        let source = taken.disk.as_ref().and_then(|disk| disk.source.clone());
+        let disk = match &resource.disk {
+            Some(disk) if resource.is_persistent_volume() => {
+                Some(Arc::new(Disk { source, ..Disk::clone(disk) }))
+            }
+            Some(_) | None => taken.disk,
+        };
+        let resource = Resource { value: taken.value, disk, ..resource.clone() };
+        parts.push(Part { resource, depth: taken.reservations.len() });
+    }
+    Ok(parts)
+}
+
+fn disk_kind(resource: &Resource) -> Option<DiskSourceKind> {
+    resource.disk_source().map(|source| source.kind)
+}
+
+/// Returns the free entries that dynamic reservations can turn into the wanted resource. A whole
+/// MOUNT disk is used only for a volume that has one now.
+fn candidates<'a>(free: &'a Resources, wanted: &'a Resource) -> impl Iterator<Item = &'a Resource> {
+    free.iter().filter(|entry| {
+        let missing = wanted.reservations.strip_prefix(&entry.reservations[..]);
+        let is_usable_disk = match disk_kind(entry) {
+            None | Some(DiskSourceKind::Path) => true,
+            Some(DiskSourceKind::Mount) => disk_kind(wanted) == Some(DiskSourceKind::Mount),
+            Some(DiskSourceKind::Block | DiskSourceKind::Raw) => false,
+        };
+        entry.name == wanted.name
+            && !entry.is_persistent_volume()
+            && is_usable_disk
+            && missing.is_some_and(|it| it.iter().all(|it| it.kind == ReservationKind::Dynamic))
+    })
+}
+
+/// Returns the part of a free entry that serves as the wanted resource. Ports keep their numbers if
+/// those are free.
+fn take(entry: &Resource, wanted: &Resource) -> Option<Resource> {
+    let value = if entry.value.contains(&wanted.value) {
+        if entry.is_indivisible() { entry.value.clone() } else { wanted.value.clone() }
+    } else if let (Value::Ranges(free), Value::Ranges(wanted)) = (&entry.value, &wanted.value) {
+        Value::Ranges(lowest(free, wanted.count())?)
+    } else {
+        return None;
+    };
+    Some(Resource { value, ..entry.clone() })
+}
+
+/// Returns the lowest `count` numbers, if there are that many.
+fn lowest(free: &Ranges, mut count: u64) -> Option<Ranges> {
+    let mut taken = Vec::new();
+    for range in free.iter() {
+        let Some(last) = count.checked_sub(1) else { break };
+        let end = range.end.min(range.begin.saturating_add(last));
+        count -= end - range.begin + 1;
+        taken.push(Range { begin: range.begin, end });
+    }
+    (count == 0).then(|| Ranges::from_unsorted(taken))
+}
+
+fn shortage(free: &Resources, wanted: &Resource) -> String {
+    let needed = wanted.human();
+    let is_static = wanted.reservations.iter().any(|it| it.kind == ReservationKind::Static);
+    match candidates(free, wanted).max_by_key(|entry| entry.value.quantity()) {
+        Some(most) => format!("the move needs {needed}, and only {} is free", most.human()),
+        None if is_static => {
+            format!("the move needs {needed}, and none with this static reservation is free")
+        }
+        None => format!("the move needs {needed}, and none is free"),
+    }
+}

@@ -1,0 +1,170 @@
+//! Invariants of moves: the switch goes to a copy with the source's final data, no process uses a
+//! copy that is not the current one, and nothing is left behind. The data of a volume is modelled
+//! as a number, which every launch on it changes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Weak;
+
+use master::state::State;
+use master::state::moves::{Move, Phase};
+use resources::cluster::transfer::{MoveId, Transfer, TransferStatus};
+use resources::types::id::{CheckpointId, LogIndex};
+
+use super::Violation;
+use crate::nodes::agent::volume_name;
+use crate::nodes::master::Masters;
+use crate::observations::Observations;
+
+/// The role of the one volume that is moved without a service.
+pub(crate) const ROLE: &str = "moved";
+
+/// A volume's directory: the machine, and `role/id`.
+type Directory = (u64, String);
+
+/// The data in all directories, and the moves that have been seen to end.
+#[derive(Debug, Default)]
+pub(crate) struct MoveObservations {
+    data: BTreeMap<Directory, u64>,
+    writes: u64,
+    left_behind: BTreeSet<Directory>,
+    /// Whether each ended move has switched.
+    ended: BTreeMap<MoveId, bool>,
+    checked: LogIndex,
+}
+
+impl MoveObservations {
+    /// Gives a directory data that no other has.
+    fn write(&mut self, directory: Directory) {
+        self.writes += 1;
+        self.data.insert(directory, self.writes);
+    }
+
+    pub(crate) fn created(&mut self, machine: u64, volume: String) {
+        self.left_behind.remove(&(machine, volume.clone()));
+        self.write((machine, volume));
+    }
+
+    /// Returns the number of moves that have switched, and of those that were undone.
+    pub(crate) fn outcomes(&self) -> (usize, usize) {
+        let finished = self.ended.values().filter(|has_switched| **has_switched).count();
+        (finished, self.ended.len() - finished)
+    }
+}
+
+impl Observations {
+    fn is_in_use(&self, (machine, volume): &Directory) -> bool {
+        let mut tables = self.services.machines.iter().filter_map(Weak::upgrade);
+        tables.any(|table| table.has_user(*machine, volume))
+    }
+
+    /// Records that a process starts to write to a volume.
+    pub(crate) fn record_launch_on(&mut self, machine: u64, volume: String) {
+        if self.moves.left_behind.contains(&(machine, volume.clone())) {
+            let violation = format!("a task uses {volume} on a{machine} after it has moved away");
+            self.violation.get_or_insert(violation);
+        }
+        self.moves.write((machine, volume));
+    }
+
+    /// Copies the volumes of a transfer to a machine. A copy of a volume in use is inconsistent.
+    pub(crate) fn copy(&mut self, machine: u64, transfer: &Transfer) -> TransferStatus {
+        let id = transfer.move_id;
+        match self.moves.ended.get(&id) {
+            // A real agent stops the copy before it destroys the volume.
+            Some(false) => return TransferStatus::Running,
+            Some(true) => {
+                self.violation.get_or_insert(format!("a{machine} copies after the switch of {id}"));
+            }
+            None => {}
+        }
+        let address = &transfer.source.as_ref().unwrap().address;
+        let source = machine_number(address.split(':').next().unwrap());
+        for volume in transfer.volumes.iter().map(volume_name) {
+            let (from, to) = ((source, volume.clone()), (machine, volume));
+            if self.is_in_use(&to) {
+                self.violation
+                    .get_or_insert(format!("move {id} overwrites {to:?}, which is in use"));
+            }
+            match self.moves.data.get(&from).filter(|_| !self.is_in_use(&from)).copied() {
+                Some(data) => drop(self.moves.data.insert(to, data)),
+                None => self.moves.write(to),
+            }
+        }
+        TransferStatus::Done
+    }
+}
+
+fn machine_number(hostname: &str) -> u64 {
+    hostname.trim_start_matches('a').parse().unwrap()
+}
+
+/// Checks each new state that any master reaches. No agent has learned of it yet.
+pub(crate) fn check(masters: &Masters, seen: &mut Observations) -> Result<(), Violation> {
+    for running in masters.values() {
+        running.master.node().read_at(|applied, replica| {
+            if applied <= seen.moves.checked {
+                return Ok(());
+            }
+            seen.moves.checked = applied;
+            let state = replica.state();
+            for job in state.moves().filter(|job| !job.is_running()) {
+                let has_switched = job.phase == Phase::Finished;
+                if seen.moves.ended.insert(job.id, has_switched).is_none() && has_switched {
+                    switch_keeps_the_data(state, job, seen)?;
+                }
+            }
+            one_copy_is_usable(state)
+        })?;
+    }
+    Ok(())
+}
+
+fn switch_keeps_the_data(
+    state: &State,
+    job: &Move,
+    seen: &mut Observations,
+) -> Result<(), Violation> {
+    let machine =
+        |id: &CheckpointId| machine_number(&state.agent_by_checkpoint(id).unwrap().info.hostname);
+    for volume in job.volumes.iter().map(volume_name) {
+        let (from, to) = ((machine(&job.source), volume.clone()), (machine(&job.target), volume));
+        if seen.is_in_use(&from) || seen.moves.data.get(&from) != seen.moves.data.get(&to) {
+            return Err(format!("{job}, but {to:?} lacks the last writes to {from:?}"));
+        }
+        seen.moves.left_behind.insert(from);
+    }
+    Ok(())
+}
+
+/// Checks that the plain volume has one current copy, and that no other could be offered.
+fn one_copy_is_usable(state: &State) -> Result<(), Violation> {
+    if state.moves().all(|job| job.role.as_str() != ROLE) {
+        return Ok(());
+    }
+    let mut current = 0;
+    for agent in state.agents() {
+        for volume in agent.total.volumes().filter(|it| volume_name(it).starts_with(ROLE)) {
+            if !agent.is_inactive_copy(volume) {
+                current += 1;
+            } else if !agent.withheld().contains_one(volume) {
+                return Err(format!("{volume} on {} is not current, but is offered", agent.id));
+            }
+        }
+    }
+    if current == 1 {
+        Ok(())
+    } else {
+        Err(format!("{current} copies of the moved volume are usable"))
+    }
+}
+
+/// Returns whether all moves have ended and released everything but the current copy.
+pub(crate) fn are_settled(state: &State) -> bool {
+    let all = state.agents().flat_map(|agent| agent.total.iter().map(move |it| (agent, it)));
+    let (mut is_locked, mut reserved) = (false, 0);
+    for (agent, resource) in all {
+        is_locked |= agent.move_of(resource).is_some();
+        reserved += usize::from(resource.reservation_role().is_some_and(|it| it.as_str() == ROLE));
+    }
+    state.running_moves().next().is_none() && !is_locked && reserved <= 1
+}

@@ -1,0 +1,134 @@
+//! An operator who moves one plain volume and the instances of the services between agents, and
+//! cancels some of the moves. The invariants are in `checks/moves.rs`.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use hyper::StatusCode;
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom as _;
+use rand::{Rng, SeedableRng};
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use crate::checks::Violation;
+use crate::checks::moves::ROLE;
+use crate::clients::http::{HttpRequest, HttpResponse, SendResult, send};
+use crate::clients::operator::ClientContext;
+use crate::clients::operator_model::{call, reserved};
+
+const PATH: &str = "/api/v1/moves";
+const INSTANCES: [&str; 4] = ["db-0", "db-0", "db-1", "web-0"];
+const TIMEOUT: Duration = Duration::from_millis(700);
+const PAUSE: Duration = Duration::from_millis(40);
+
+pub(crate) struct Mover {
+    random: StdRng,
+    shared: ClientContext,
+    /// The master to try first.
+    target: String,
+    /// The number of requests so far, for idempotency keys.
+    requests: u64,
+    /// The agent on which the plain volume's first disk is reserved.
+    first_agent: Option<String>,
+}
+
+impl Mover {
+    pub(crate) fn new(seed: u64, shared: ClientContext) -> Self {
+        let mut random = StdRng::seed_from_u64(seed);
+        let target = shared.any_master(&mut random);
+        Self { random, shared, target, requests: 0, first_agent: None }
+    }
+
+    pub(crate) async fn run(mut self) -> turmoil::Result {
+        self.shared.wait_for_load_phase().await;
+        while !self.shared.should_stop.load(Ordering::Relaxed) {
+            sleep(Duration::from_millis(self.random.random_range(1..200))).await;
+            let agents = self.list("/api/v1/agents").await?;
+            let Some(agent) = agents.choose(&mut self.random) else { continue };
+            let agent_id = agent["id"].as_str().unwrap();
+            match self.random.random_range(0..12) {
+                0 => self.cancel().await?,
+                1..5 => self.move_volume(agent_id).await?,
+                _ => {
+                    let instance = *INSTANCES.choose(&mut self.random).unwrap();
+                    self.start(json!({"instance": instance}), agent_id).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Moves the plain volume, or takes the next step to create it.
+    async fn move_volume(&mut self, agent_id: &str) -> Result<(), Violation> {
+        let mut disk = reserved(ROLE, "disk", 16);
+        let Some(first_agent) = self.first_agent.clone() else {
+            let reserve = call(agent_id, "RESERVE", json!({"resources": [disk]}));
+            let response = self.send(HttpRequest::post("/api/v1", &reserve)).await?;
+            self.first_agent = response.status.is_success().then(|| agent_id.to_owned());
+            return Ok(());
+        };
+        let copies = self.list(&format!("/api/v1/volumes?role={ROLE}")).await?;
+        // A request for a copy that is not the current one must be refused.
+        match copies.choose(&mut self.random) {
+            Some(copy) if copy["confirmed"] == true => {
+                let volume = json!({"agent_id": copy["agent_id"], "role": ROLE, "id": "v"});
+                self.start(json!({"volume": volume}), agent_id).await
+            }
+            Some(_) => Ok(()),
+            None => {
+                let mount = json!({"container_path": "data", "mode": "RW"});
+                disk["disk"] = json!({"persistence": {"id": "v"}, "volume": mount});
+                let create = call(&first_agent, "CREATE", json!({"volumes": [disk]}));
+                self.send(HttpRequest::post("/api/v1", &create)).await.map(drop)
+            }
+        }
+    }
+
+    /// Asks for a move. Many are refused, for example because the subject is moving already.
+    async fn start(&mut self, mut body: Value, agent_id: &str) -> Result<(), Violation> {
+        body["grace"] = json!(format!("{}ms", self.random.random_range(0..3_000)));
+        if self.random.random_bool(0.5) {
+            body["to"] = json!(agent_id);
+        }
+        let response = self.send(HttpRequest::post(PATH, &body)).await?;
+        if response.text().contains("Invalid move") { Err(response.text()) } else { Ok(()) }
+    }
+
+    async fn cancel(&mut self) -> Result<(), Violation> {
+        let moves = self.list(PATH).await?;
+        let Some(job) = moves.last() else { return Ok(()) };
+        let path = format!("{PATH}/{}/cancel", job["move_id"]);
+        let response = self.send(HttpRequest::post(&path, &json!({}))).await?;
+        let has_ended = response.json().is_some_and(|job| !job["ended_at"].is_null());
+        if has_ended { Ok(()) } else { Err(format!("{path} got {}", response.text())) }
+    }
+
+    async fn list(&mut self, path: &str) -> Result<Vec<Value>, Violation> {
+        let response = self.send(HttpRequest::get(path)).await?;
+        let entries = response.json().and_then(|body| body.as_array().cloned());
+        entries.ok_or_else(|| format!("{path} got {}", response.text()))
+    }
+
+    /// Repeats a request under one idempotency key until the leader has decided it.
+    async fn send(&mut self, mut request: HttpRequest) -> Result<HttpResponse, Violation> {
+        self.requests += 1;
+        request.key = Some(format!("mover-{}", self.requests));
+        loop {
+            let leader = match send(&self.target, &request, TIMEOUT).await {
+                SendResult::Response(it) if it.status == StatusCode::INTERNAL_SERVER_ERROR => {
+                    return Err(format!("{} failed: {}", request.path, it.text()));
+                }
+                SendResult::Response(it)
+                    if it.status.is_success() || it.status.is_client_error() =>
+                {
+                    return Ok(it);
+                }
+                SendResult::Response(response) => response.leader,
+                SendResult::NotSent | SendResult::NoResponse => None,
+            };
+            self.target = leader.unwrap_or_else(|| self.shared.any_master(&mut self.random));
+            sleep(PAUSE).await;
+        }
+    }
+}
