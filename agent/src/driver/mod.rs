@@ -32,6 +32,8 @@ use std::time::Instant;
 use tokio::sync::{mpsc, watch};
 use tracing::error;
 
+use resources::types::id::Seq;
+
 pub(crate) use self::agent_info::agent_info;
 pub(crate) use self::counters::Counters;
 use self::event_loop::EventLoop;
@@ -83,19 +85,13 @@ impl Driver {
         let sandbox_gc = gc::start(&launch_context.work_dir, gc_delay)?;
         let monitor = volume_monitor::start(volumes.clone(), inputs.clone())?;
         let (steps, steps_rx) = thread_channel::channel();
-        let (trash, trash_rx) = thread_channel::channel();
         let worker = {
             let (volumes, transfers) = (volumes.clone(), transfers.clone());
             spawn("agent-volumes", move || {
                 change_volumes(&volumes, &transfers, &steps_rx, &inputs)
             })?
         };
-        let trash_thread = {
-            let volumes = volumes.clone();
-            spawn("agent-trash", move || {
-                trash_rx.iter().for_each(|upto| volumes.empty_trash(upto))
-            })?
-        };
+        let (trash, trash_thread) = spawn_trash_thread(volumes.clone())?;
         let mut event_loop = EventLoop {
             core,
             checkpoint,
@@ -157,6 +153,15 @@ impl Driver {
 
 fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> std::io::Result<JoinHandle<()>> {
     thread::Builder::new().name(name.to_owned()).spawn(run)
+}
+
+/// Starts the thread that empties the trash up to each sequence number that it receives.
+fn spawn_trash_thread(
+    volumes: Volumes,
+) -> std::io::Result<(thread_channel::Sender<Seq>, JoinHandle<()>)> {
+    let (sender, receiver) = thread_channel::channel();
+    let run = move || receiver.iter().for_each(|upto| volumes.empty_trash(upto));
+    Ok((sender, spawn("agent-trash", run)?))
 }
 
 fn measure_usage(

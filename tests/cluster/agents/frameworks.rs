@@ -106,7 +106,7 @@ async fn disk_freed_by_shrink_is_offered_again() {
         "shrink_volume": {"volume": volume_for("a", "v1", 100.0), "subtract": {"value": 60.0}},
     });
     framework.accept(&[&offer], &[shrink]).await;
-    assert_eq!(framework.operation_status("shrink").await["state"], "OPERATION_FINISHED");
+    // Waiting for the operation's status would discard an offer that arrives before it.
     loop {
         let offer = framework.offers().await.remove(0);
         let reserved: f64 = offer["resources"]

@@ -63,17 +63,23 @@ impl Stream {
             return Sent::Done;
         }
         let executor = &self.executor;
-        match self.event(command, context).map(|event| self.events.try_send(event)) {
-            Ok(Ok(())) => {}
-            Ok(Err(TrySendError::Full(_))) => {
+        let event = match self.event(command, context) {
+            Ok(event) => event,
+            Err(reason) => {
+                warn!(executor, reason, "cannot encode an executor event");
+                return Sent::Done;
+            }
+        };
+        match self.events.try_send(event) {
+            Ok(()) => {}
+            Err(TrySendError::Full(_)) => {
                 warn!(executor, "the executor has {EVENTS_MAX} unread events and is disconnected");
                 self.has_overflowed = true;
                 return Sent::Overflowed;
             }
-            Ok(Err(TrySendError::Closed(_))) => {
+            Err(TrySendError::Closed(_)) => {
                 warn!(executor, "the executor is not connected; event dropped");
             }
-            Err(reason) => warn!(executor, reason, "cannot encode an executor event"),
         }
         Sent::Done
     }

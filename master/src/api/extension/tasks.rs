@@ -61,8 +61,8 @@ fn authorize(
     let unknown = || ApiError::NotFound(format!("Framework {framework_id} has no task {task_id}"));
     let framework = state.framework(framework_id).ok_or_else(unknown)?;
     let completed = || {
-        let tasks = framework.completed_tasks.values().filter(|task| task.task_id == *task_id);
-        tasks.last().map(AsRef::as_ref)
+        let mut tasks = framework.completed_tasks.values();
+        tasks.rfind(|task| task.task_id == *task_id).map(AsRef::as_ref)
     };
     let task = state.task(framework_id, task_id).or_else(completed).ok_or_else(unknown)?;
     let info = stored_info::task(task);

@@ -19,7 +19,7 @@ use crate::cli::selection::Fields;
 use crate::exit::Failure;
 
 use self::reconcile::Reconcile;
-pub(crate) use crate::cli::resolve::agent::{PATH, all, find, id, resolve};
+pub(crate) use crate::cli::resolve::agent::{PATH, all, find, id};
 
 /// Subcommands that make `holdfast agent` an operator command rather than the agent process.
 pub(crate) const SUBCOMMANDS: [&str; 8] =

@@ -251,16 +251,23 @@ impl Framework<'_> {
             }
         };
         // The output of a lost task cannot be completed.
-        while status["state"] != "TASK_LOST" {
+        if status["state"] != "TASK_LOST" {
+            self.finish_output().await?;
+        }
+        self.stopped_with.take().map_or_else(|| outcome(&status), Err)
+    }
+
+    /// Waits until all output of the ended task is printed.
+    async fn finish_output(&mut self) -> Result<(), Failure> {
+        loop {
             tokio::select! {
                 printed = next_printed(&mut self.printers) => match printed {
-                    None => break,
+                    None => return Ok(()),
                     Some(printed) => self.stopped_with = self.stopped_with.take().or(printed.err()),
                 },
                 () = self.interrupts.next() => return Err(Failure::Exit(exit::INTERRUPTED)),
             }
         }
-        self.stopped_with.take().map_or_else(|| outcome(&status), Err)
     }
 
     async fn call(&mut self, kind: &str, body: Value) -> Result<(), Failure> {

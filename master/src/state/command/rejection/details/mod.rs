@@ -202,18 +202,7 @@ impl Rejection {
             Self::VolumesInUse { .. } => {
                 "Wait until the tasks that use it have ended, or kill them"
             }
-            Self::VolumesGuarded { guard: SafeguardKind::Protected, .. } => {
-                "Remove the protection first, with `holdfast volume unprotect`"
-            }
-            Self::VolumesGuarded { guard: SafeguardKind::Moving, .. } => {
-                "Wait for the move or cancel it; see `holdfast move list`"
-            }
-            Self::VolumesGuarded { guard: SafeguardKind::Moved, .. } => {
-                "Move the current copy back, or destroy it before you restore this one"
-            }
-            Self::VolumesGuarded { guard: SafeguardKind::Trashed, .. } => {
-                "Take it out of the trash first, with `holdfast volume restore`"
-            }
+            Self::VolumesGuarded { guard, .. } => safeguard_hint(*guard),
             Self::Framework { refusal, .. } => refusal.hint(),
             Self::Quota { refusal, .. } => refusal.hint(),
             Self::Service { refusal, .. } => refusal.hint(),
@@ -326,4 +315,15 @@ fn names(resources: &[Resource]) -> Vec<String> {
 
 fn texts(resources: &[Resource]) -> Vec<String> {
     resources.iter().map(ToString::to_string).collect()
+}
+
+const fn safeguard_hint(guard: SafeguardKind) -> &'static str {
+    match guard {
+        SafeguardKind::Protected => "Remove the protection first, with `holdfast volume unprotect`",
+        SafeguardKind::Moving => "Wait for the move or cancel it; see `holdfast move list`",
+        SafeguardKind::Moved => {
+            "Move the current copy back, or destroy it before you restore this one"
+        }
+        SafeguardKind::Trashed => "Take it out of the trash first, with `holdfast volume restore`",
+    }
 }

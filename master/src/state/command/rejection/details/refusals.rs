@@ -151,7 +151,7 @@ impl RegistrationRefusal {
             Self::DigestMismatch => "Check the agent's work directory",
             Self::MachineDown { .. } => "Wait until an operator brings the machine up",
             Self::Incompatible { .. } => {
-                "Declare at least what the reservations and volumes are made of"
+                "Declare at least the resources that its reservations and volumes use"
             }
             Self::Gone { .. } => {
                 "Start the agent with a new work directory; the old one keeps its data"
