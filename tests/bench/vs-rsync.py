@@ -11,6 +11,8 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Callable
+from functools import partial
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
@@ -87,7 +89,7 @@ def compare(cluster: Cluster, name: str, fill: Callable[[Path], None], rounds: i
     copy, times = cluster.folder / "rsync", []
     for _ in range(rounds):
         rsync = ["rsync", "-a", f"{cluster.settle('v')}/", str(copy)]
-        row = timed(lambda command=rsync: subprocess.run(command, check=True), os.sync)
+        row = timed(partial(subprocess.run, rsync, check=True), os.sync)
         shutil.rmtree(copy)
         os.sync()
         times.append(row + timed(lambda: cluster.call("volume move v --wait --keep-source 0s")))
@@ -108,7 +110,7 @@ def downtime(cluster: Cluster, mebibytes: int, rounds: int) -> None:
         file = cluster.settle("clock-0-data") / "times"
         while (times := [float(it) for it in file.read_text().split()])[-1] < ended_at:
             time.sleep(0.05)
-        gaps.append(max(after - before for before, after in zip(times, times[1:], strict=False)))
+        gaps.append(max(after - before for before, after in pairwise(times)))
     print(f"downtime with {mebibytes} MiB: {statistics.median(gaps):.2f} s", flush=True)
 
 
@@ -126,7 +128,7 @@ def main() -> None:
         try:
             print(f"peak memory of an idle agent: {max(cluster.peak_memory()):.0f} MiB")
             for size in 64, flags.mebibytes:
-                fill = lambda path, size=size: large_files(path, size)  # noqa: E731
+                fill = partial(large_files, mebibytes=size)
                 compare(cluster, f"{size} MiB in files of 64 MiB", fill, flags.rounds)
             name = f"{flags.files} files of 1 KiB"
             compare(cluster, name, lambda path: small_files(path, flags.files), flags.rounds)
