@@ -47,7 +47,7 @@ install_tools() {
     python3-venv shellcheck unzip xz-utils
   # Containers, and the databases that the examples run.
   install_packages attr busybox-static catatonit docker-registry runc skopeo umoci \
-    etcd-client etcd-server mariadb-server postgresql redis-server
+    etcd-server mariadb-server postgresql redis-server
   command -v npm >/dev/null || install_packages npm
   python3 -m venv target/ci-venv
   target/ci-venv/bin/pip install --quiet --disable-pip-version-check \
