@@ -10,7 +10,7 @@
 //! - `driver`: the event loop
 //! - `emulated`: an agent without real disks or processes, for benchmarks and simulations
 //! - `session`: leader discovery and the gRPC stream to the leader
-//! - `storage`: the checkpoint and the volume directories
+//! - `storage`: the checkpoint, and the volumes with their limits, usage and archives
 //! - `exec`: the supervisor process of each executor, and the agent's side of it
 //! - `transfer`: copies volumes from and to other agents, for moves
 //! - `http`, `metrics`: the HTTP API and the metrics

@@ -41,11 +41,16 @@ impl Manual {
     /// is a placeholder.
     fn error(&self, words: &[&str]) -> Option<String> {
         let mut command = "holdfast".to_owned();
-        let mut words = words.iter();
+        // The words after `--` belong to another program.
+        let mut words = words.iter().take_while(|word| **word != "--");
         while let Some(word) = words.next() {
             if word.starts_with('-') && *word != "-" {
                 let name = flag_of(word);
-                match self.0[&command].get(&name) {
+                let flags = &self.0[&command];
+                let is_short = |letter| flags.contains_key(&format!("-{letter}"));
+                match flags.get(&name) {
+                    // Combined short flags, such as `-it`.
+                    None if name.chars().skip(1).all(is_short) => {}
                     None => return Some(format!("{command} has no {name}")),
                     Some(true) if !word.contains('=') => {
                         words.next();

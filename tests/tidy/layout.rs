@@ -77,6 +77,7 @@ fn top_level_folders_are_known() {
         "chaos",
         "common",
         "docs",
+        "examples",
         "master",
         "packaging",
         "proto",

@@ -43,7 +43,7 @@ impl Transfers {
         job.spawn(move |job| {
             let _working = job.working.lock();
             if let Err(error) = transfers.send(job, index, inventory, sender) {
-                // The target sees a truncated stream and asks again, unless the leader ends the move.
+                // The target sees a truncated stream and asks again, unless the move has ended.
                 job.record_error(index, &error);
             }
         });

@@ -94,7 +94,12 @@ async fn run_round(
 /// Starts a move and returns the path of its status. The source's copy is kept so briefly that some
 /// moves return to it and others find it released.
 async fn start(fixture: &Fixture, instance: &str, to: &str) -> anyhow::Result<String> {
-    let body = json!({"instance": instance, "to": to, "bytes_per_second": BYTES_PER_SECOND, "grace": "3s"});
+    let body = json!({
+        "instance": instance,
+        "to": to,
+        "bytes_per_second": BYTES_PER_SECOND,
+        "grace": "3s",
+    });
     let (client, masters) = (&fixture.workload.client, &fixture.workload.masters);
     let job = client.change(masters, (Method::POST, PATH), &body.to_string(), DEADLINE).await?;
     Ok(format!("{PATH}/{}", job["move_id"]))

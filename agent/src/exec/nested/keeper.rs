@@ -32,7 +32,7 @@ use crate::exec::supervisor::user::User;
 
 const TASK_ENDED: &str = "the task has ended";
 
-/// What a keeper runs.
+/// The job of a keeper.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Plan {
     pub(super) entry: Entry,

@@ -43,7 +43,7 @@ const SIGNALS_MAX: usize = 16;
 /// The values of a `ContainerID`, from the executor's container down.
 pub(crate) type Name = Vec<String>;
 
-/// What a nested container inherits from its parent.
+/// The settings that a nested container inherits from its parent.
 #[derive(Debug, Clone)]
 pub(crate) struct Context {
     /// The task or executor that it runs in.

@@ -27,7 +27,7 @@ const ENTRY_BYTES_MIN: u64 = 256;
 const WRITEBACK_BYTES: u64 = 16 << 20;
 const PRIVATE_FILE: Mode = Mode::RUSR.union(Mode::WUSR);
 
-/// What a stream may contain.
+/// Limits on the content of a stream.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Limits {
     /// The maximum amount of data, without holes.

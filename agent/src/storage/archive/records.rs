@@ -38,7 +38,7 @@ pub(super) struct Item {
     pub(super) change: Change,
 }
 
-/// What the receiver does with an entry.
+/// The receiver's action for an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Change {
     Keep,

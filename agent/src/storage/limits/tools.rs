@@ -1,7 +1,7 @@
 //! Runs system tools, and locks the directory of an image.
 //!
-//! Each tool that works on an image inherits the lock as its standard input. If the agent is killed while a tool runs, the
-//! next agent therefore waits for that tool before it touches the volume.
+//! Each tool that works on an image inherits the lock as its standard input. If the agent is killed
+//! while a tool runs, the next agent therefore waits for that tool before it touches the volume.
 
 use std::ffi::OsStr;
 use std::os::fd::OwnedFd;

@@ -24,7 +24,7 @@ use crate::storage::limits::{IfLocked, Limit, LockedDirectory, Space, quota};
 /// The directory of the mount points of all images, relative to the work directory.
 const MOUNTS: &str = "volumes/mounts";
 
-/// Checks that the machine supports `enforcement` on the `declared` disks. The error names the flag.
+/// Checks that the host supports `enforcement` on the `declared` disks. The error names the flag.
 pub(crate) fn probe(
     enforcement: &VolumeEnforcement,
     work_dir: &Path,

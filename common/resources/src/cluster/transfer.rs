@@ -52,7 +52,7 @@ pub struct Transfer {
     pub secret: Secret,
     /// This agent's copies of the volumes. Both agents get them in the same order.
     pub volumes: Vec<Resource>,
-    /// Where the target fetches the data. `None` on the source.
+    /// The agent that serves the data. `None` on the source.
     pub source: Option<Source>,
 }
 

@@ -14,7 +14,7 @@ const LIFETIME: Duration = Duration::from_secs(60);
 /// The maximum number of unused tickets.
 const TICKETS_MAX: usize = 4_096;
 
-/// What a ticket allows.
+/// The access that a ticket grants.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Grant {
     pub(crate) agent_id: AgentId,

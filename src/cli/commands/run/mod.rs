@@ -205,7 +205,7 @@ struct Framework<'a> {
     task: Value,
     /// The task's id and agent, once it is launched.
     launched: Option<Value>,
-    /// What the latest offer lacked.
+    /// The resources that the latest offer lacked.
     shortage: Option<String>,
     /// The latest reason printed for the pending task.
     explanation: String,
@@ -241,7 +241,8 @@ impl Framework<'_> {
                 () = sleep_until(wake_at), if self.launched.is_none() => {
                     let reason = self.explain().await?;
                     if give_up_at.is_some_and(|at| at <= Instant::now()) {
-                        return Err(Failure::Refused(format!("the task is still pending: {reason}")));
+                        let message = format!("the task is still pending: {reason}");
+                        return Err(Failure::Refused(message));
                     }
                     if reason != self.explanation {
                         note(&format!("the task is pending: {reason}"));

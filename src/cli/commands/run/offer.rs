@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::cli::output::{abbreviate, human, text};
 
-/// What the task needs.
+/// The requirements of the task.
 #[derive(Debug)]
 pub(super) struct Needs {
     pub(super) cpus: f64,
