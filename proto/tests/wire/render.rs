@@ -103,6 +103,7 @@ proptest! {
         let given = v1::TaskInfo { command: None, executor: None, ..given };
         let info = given.encode_to_vec();
         let v1::TaskInfo { labels, discovery, container, health_check, kill_policy, .. } = given;
+        let container = container.map(v1::ContainerInfo::without_secrets);
         let expected = v1::Task {
             labels, discovery, container, health_check, kill_policy,
             limits: given.limits,

@@ -20,7 +20,10 @@ pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
 pub(crate) const ROLE: &str = "ads";
 
 static NEXT_PORT_BLOCK: AtomicU32 = AtomicU32::new(0);
-/// Lock files of the port blocks that this process uses. They are held until it exits.
+/// The number of port blocks that stay reserved. There are fewer blocks than tests, so the oldest
+/// reservation, whose test has long ended, is released.
+const PORT_LOCKS_MAX: usize = 100;
+/// Lock files of the port blocks that this process has used most recently, oldest first.
 static PORT_LOCKS: Mutex<Vec<File>> = Mutex::new(Vec::new());
 
 /// Reserves a free block of 40 ports and returns the first. The peer ports (+1,000) and `zk://`
@@ -37,7 +40,11 @@ pub(crate) fn free_port() -> u16 {
         let mut ports =
             (port..port + 20).chain(port + 1000..port + 1009).chain(port + 2000..port + 2009);
         if lock.try_lock().is_ok() && ports.all(is_free) {
-            PORT_LOCKS.lock().unwrap().push(lock);
+            let mut locks = PORT_LOCKS.lock().unwrap();
+            locks.push(lock);
+            if locks.len() > PORT_LOCKS_MAX {
+                locks.remove(0);
+            }
             return port;
         }
     }
