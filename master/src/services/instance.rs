@@ -17,6 +17,9 @@ use crate::state::services::holdings::{Holdings, Part, Site};
 use crate::state::services::{Home, Service};
 use crate::state::{Activation, Agent, AgentStatus, Framework, State, Task};
 
+/// The predicate of an agent whose release has no containers.
+const NEEDS_UPGRADE: &str = "must be upgraded to run an image or mount a volume";
+
 /// The inputs of a pass over one service.
 #[derive(Clone, Copy)]
 pub struct Context<'a> {
@@ -28,6 +31,8 @@ pub struct Context<'a> {
     pub service: &'a Service,
     /// Returns whether an agent has a session with the leader.
     pub is_connected: &'a (dyn Fn(&AgentId) -> bool + Sync),
+    /// Returns whether an agent runs a release without containers.
+    pub is_outdated: &'a (dyn Fn(&AgentId) -> bool + Sync),
     /// Cluster time.
     pub now: Timestamp,
 }
@@ -208,7 +213,9 @@ impl<'a> Context<'a> {
             instance.to_stop.push(task);
         } else if !instance.is_up_to_date && !instance.is_frozen {
             // Reserve first, so that an update that does not fit stops nothing.
-            if instance.layout.missing.is_empty() {
+            if self.needs_upgrade(instance.tenant.index, &task.agent_id) {
+                instance.reason = Some(format!("its agent {} {NEEDS_UPGRADE}", task.agent_id));
+            } else if instance.layout.missing.is_empty() {
                 instance.to_stop.push(task);
             } else if self.now >= instance.history.not_before {
                 instance.want = Want::Reserve;
@@ -309,7 +316,17 @@ impl<'a> Context<'a> {
         if abandoned.any(|it| it.index == index && it.checkpoint_id == agent.checkpoint_id) {
             return Err("has yet to release the replaced instance".to_owned());
         }
+        if self.needs_upgrade(index, &agent.id) {
+            return Err(NEEDS_UPGRADE.to_owned());
+        }
         self.service.definition.placement.check(agent, domains)
+    }
+
+    /// Returns whether an instance needs a container, which the agent's release cannot provide.
+    fn needs_upgrade(&self, index: u32, agent_id: &AgentId) -> bool {
+        let (_, definition) = self.service.target(index);
+        let has_mounts = definition.volumes.iter().any(|volume| volume.path.contains('/'));
+        (definition.image.is_some() || has_mounts) && (self.is_outdated)(agent_id)
     }
 }
 

@@ -39,6 +39,7 @@ struct World {
     memory: Memory,
     holdings: Holdings,
     disconnected: BTreeSet<AgentId>,
+    outdated: BTreeSet<AgentId>,
     /// Whether every pass is the first of a new leader, which starts from a snapshot.
     fails_over: bool,
 }
@@ -64,10 +65,19 @@ fn file(changes: &Value) -> String {
 impl World {
     /// Starts a cluster with one agent for each list of attributes.
     fn new(agents: &[&str]) -> Self {
-        let (state, now, memory, holdings, disconnected) = Default::default();
+        let (state, now, memory, holdings, disconnected, outdated) = Default::default();
         let (index, principal, fails_over) = (0, None, false);
-        let mut world =
-            Self { state, index, now, principal, memory, holdings, disconnected, fails_over };
+        let mut world = Self {
+            state,
+            index,
+            now,
+            principal,
+            memory,
+            holdings,
+            disconnected,
+            outdated,
+            fails_over,
+        };
         world.apply(CommandKind::FormCluster { cluster_id: "c".parse().unwrap() });
         world.apply(CommandKind::RaiseLevel { level: level::SERVICES });
         agents.iter().for_each(|text| world.add_agent(text, plain(AGENT)));
@@ -118,6 +128,7 @@ impl World {
         self.holdings.refresh(&self.state);
         let Some(service) = self.state.service("db") else { return Plan::default() };
         let is_connected = |id: &AgentId| !self.disconnected.contains(id);
+        let is_outdated = |id: &AgentId| self.outdated.contains(id);
         let mut offers = Vec::new();
         for agent in self.state.agents().filter(|agent| is_connected(&agent.id)) {
             let mut free = agent.total.clone();
@@ -136,7 +147,14 @@ impl World {
             });
         }
         let (state, holdings, now) = (&self.state, &self.holdings, self.now);
-        let context = Context { state, holdings, service, is_connected: &is_connected, now };
+        let context = Context {
+            state,
+            holdings,
+            service,
+            is_connected: &is_connected,
+            is_outdated: &is_outdated,
+            now,
+        };
         let counts = &mut ServiceCounts::default();
         let plan = plan(&context, &mut self.memory, &offers, self.index, counts);
         let answered = plan.declines.len() + plan.accepts.len();
@@ -225,7 +243,15 @@ impl World {
         let (state, holdings) = (&self.state, &Holdings::of(&self.state, "db"));
         let (service, now) = (state.service("db").unwrap(), self.now);
         let is_connected = |id: &AgentId| !self.disconnected.contains(id);
-        let context = Context { state, holdings, service, is_connected: &is_connected, now };
+        let is_outdated = |id: &AgentId| self.outdated.contains(id);
+        let context = Context {
+            state,
+            holdings,
+            service,
+            is_connected: &is_connected,
+            is_outdated: &is_outdated,
+            now,
+        };
         serde_json::to_value(status(&context, &self.memory, &[])).unwrap()
     }
 
@@ -406,4 +432,20 @@ fn a_deleted_service_without_volumes_leaves_nothing() {
     world.settle();
     assert_eq!((world.state.services().count(), world.state.frameworks().count()), (0, 0));
     assert_eq!(world.reserved(0), "");
+}
+
+#[test]
+fn an_image_needs_an_upgraded_agent() {
+    let mut world = World::new(&["rack:a"]);
+    world.outdated.insert(agent(0));
+    world.deploy(&json!({"instances": 1}));
+    let task_id = world.each("task_id")[0].clone();
+    world.deploy(&json!({"image": "redis:7"}));
+    assert_eq!(world.each("task_id"), json!([task_id, null]));
+    for index in 0..2 {
+        assert!(world.reason(index).contains("c-S0 must be upgraded"), "{}", world.reason(index));
+    }
+    world.outdated.clear();
+    world.settle();
+    assert_eq!(world.status()["state"], "ready");
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use proto::convert;
 use proto::convert::InvalidWire;
 use proto::convert::scheduler as parts;
+use proto::convert::task::unsupported::RunBy;
 use proto::convert::task::{InvalidTask, LaunchContext, RequestedExecutor, RequestedTask};
 use proto::mesos::v1::offer;
 use proto::mesos::v1::offer::operation::Type;
@@ -20,6 +21,7 @@ use resources::task::{StatusReason, TaskInfo};
 use resources::types::id::{AgentId, FrameworkId, Principal};
 use resources::types::role::Role;
 
+use super::outdated;
 use crate::api::app::App;
 use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
@@ -58,10 +60,12 @@ pub(crate) async fn validate_accept(
     };
     let offers = app.handle.offers(offer_ids.clone()).await;
     let info = Arc::clone(&framework.info);
+    let target = OfferTarget::of(framework_id, &offers);
     let mut validator = AcceptValidator {
         authorizer: &app.config.authorizer,
         admits_root: app.config.allows_root,
-        target: OfferTarget::of(framework_id, &offers),
+        is_agent_outdated: app.handle.is_outdated(&target.agent_id),
+        target,
         created: BTreeMap::new(),
         framework_id,
         state,
@@ -112,6 +116,8 @@ struct AcceptValidator<'a> {
     info: Arc<FrameworkInfo>,
     state: Arc<StateSnapshot>,
     target: OfferTarget,
+    /// Whether the agent runs a release that ignores containers and limits.
+    is_agent_outdated: bool,
     /// Volumes created by earlier operations of this call, which are not in the state yet.
     created: BTreeMap<VolumeName, Resource>,
 }
@@ -222,8 +228,27 @@ impl AcceptValidator<'_> {
         if let Err(message) = self.may_run(parsed.user()) {
             return Some(TaskRefusal { reason: StatusReason::TaskUnauthorized, message });
         }
-        let invalid = parsed.check(&self.target()).err()?;
-        Some(TaskRefusal { reason: StatusReason::TaskInvalid, message: invalid.to_string() })
+        let message = parsed.check(&self.target()).err().map(|invalid| invalid.to_string());
+        let (executor, tasks) = (parsed.executor.as_ref(), std::slice::from_ref(parsed));
+        let message = message.or_else(|| self.check_release(executor, tasks))?;
+        Some(TaskRefusal { reason: StatusReason::TaskInvalid, message })
+    }
+
+    /// Returns the error for a launch with a field that the agent's release would ignore.
+    fn check_release(
+        &self,
+        executor: Option<&RequestedExecutor>,
+        tasks: &[RequestedTask],
+    ) -> Option<String> {
+        if !self.is_agent_outdated {
+            return None;
+        }
+        let is_custom = executor.is_some_and(|it| it.message.command.is_some());
+        let run_by = if is_custom { RunBy::Executor } else { RunBy::Agent };
+        let of_tasks = tasks.iter().find_map(|task| outdated::task_field(task, run_by));
+        let field = of_tasks.or_else(|| executor.and_then(outdated::executor_field))?;
+        let agent_id = &self.target.agent_id;
+        Some(format!("agent {agent_id} runs a release that ignores '{field}'; upgrade the agent"))
     }
 
     fn may_run(&self, user: Option<&str>) -> Result<(), String> {
@@ -291,9 +316,10 @@ impl AcceptValidator<'_> {
         if let Err(message) = users.try_for_each(|user| self.may_run(user)) {
             return Some(TaskRefusal { reason: StatusReason::TaskGroupUnauthorized, message });
         }
-        let invalid: InvalidTask = executor.check_group(tasks, &self.target()).err()?;
-        let (reason, message) = (StatusReason::TaskGroupInvalid, invalid.to_string());
-        Some(TaskRefusal { reason, message })
+        let invalid: Option<InvalidTask> = executor.check_group(tasks, &self.target()).err();
+        let message = invalid.map(|invalid| invalid.to_string());
+        let message = message.or_else(|| self.check_release(Some(executor), tasks))?;
+        Some(TaskRefusal { reason: StatusReason::TaskGroupInvalid, message })
     }
 
     fn target(&self) -> LaunchContext<'_> {

@@ -6,12 +6,14 @@
 //! - `framework.rs`, `patterns.rs`: validate `FrameworkInfo` and offer constraints
 //! - `subscribe.rs`, `encode/`: the event stream
 //! - `calls.rs`, `accept.rs`: all other calls
+//! - `outdated.rs`: task fields that need an upgraded agent
 
 pub(super) mod accept;
 mod calls;
 mod decode;
 mod encode;
 pub(super) mod framework;
+mod outdated;
 mod patterns;
 pub(super) mod subscribe;
 

@@ -189,6 +189,7 @@ impl Driver {
     fn plan<'a>(&mut self, view: &'a View) -> (Vec<Planned<'a>>, ServiceCounts) {
         self.holdings.refresh(&view.state);
         let is_connected = |agent_id: &AgentId| view.is_connected(agent_id);
+        let is_outdated = |agent_id: &AgentId| view.is_outdated(agent_id);
         let (mut plans, mut counts) = (Vec::new(), ServiceCounts::default());
         for service in view.state.services() {
             let entry = self.entries.get_mut(service.name());
@@ -208,7 +209,14 @@ impl Driver {
                 }
             }
             let (state, holdings, now) = (&*view.state, &self.holdings, view.now);
-            let context = Context { state, holdings, service, is_connected: &is_connected, now };
+            let context = Context {
+                state,
+                holdings,
+                service,
+                is_connected: &is_connected,
+                is_outdated: &is_outdated,
+                now,
+            };
             let plan = plan(&context, memory, &offers, view.applied.0, &mut counts);
             counts.failures += std::mem::take(&mut memory.new_failures);
             plans.push((service, plan, statuses));

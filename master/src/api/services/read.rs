@@ -67,8 +67,16 @@ async fn describe(app: &App, view: &View, holdings: &Holdings, service: &Service
         let is_present = || view.state.agent(id).is_some_and(|it| it.presence.is_present());
         if is_leader { view.is_connected(id) } else { is_present() }
     };
+    let is_outdated = |id: &AgentId| view.is_outdated(id);
     let (state, now) = (&*view.state, view.now);
-    let context = Context { state, holdings, service, is_connected: &is_connected, now };
+    let context = Context {
+        state,
+        holdings,
+        service,
+        is_connected: &is_connected,
+        is_outdated: &is_outdated,
+        now,
+    };
     let agents = agents_to_explain(&context, &memory);
     // A new leader that is still rebuilding its allocator has no findings yet.
     let findings = match agents.as_slice() {

@@ -73,6 +73,13 @@ impl Handle {
         self.shared.sessions.borrow().usage.get(agent_id).cloned()
     }
 
+    /// Returns whether an agent is connected and runs a release without containers and moves.
+    #[must_use]
+    pub fn is_outdated(&self, agent_id: &AgentId) -> bool {
+        let sessions = self.shared.sessions.borrow();
+        sessions.live.get(agent_id).is_some_and(|session| session.transfer_scheme.is_none())
+    }
+
     /// Waits until the local state satisfies the requested consistency.
     async fn catch_up(&self, consistency: Consistency) -> Result<(), ReadFailure> {
         self.shared.node.check_not_quarantined().map_err(|_| ReadFailure::Quarantined)?;

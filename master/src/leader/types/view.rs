@@ -146,6 +146,11 @@ impl View {
     pub fn is_connected(&self, agent_id: &AgentId) -> bool {
         self.sessions.contains_key(agent_id)
     }
+    /// Returns whether the agent is connected and runs a release without containers and moves.
+    #[must_use]
+    pub fn is_outdated(&self, agent_id: &AgentId) -> bool {
+        self.sessions.get(agent_id).is_some_and(|session| session.transfer_scheme.is_none())
+    }
     /// Returns whether the agent has registered with this leader.
     #[must_use]
     pub fn has_registered(&self, agent_id: &AgentId) -> bool {

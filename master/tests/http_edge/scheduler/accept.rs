@@ -246,3 +246,28 @@ async fn accept_of_an_invalid_offer_fails_its_operations() {
         assert_eq!((state.as_str(), reason.as_str()), ("TASK_DROPPED", "REASON_INVALID_OFFERS"));
     }
 }
+
+/// The agent of these tests registers as one of release 28d7c57 does.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_outdated_agent_gets_no_field_that_it_would_ignore() {
+    let cluster = Cluster::start(1, 1, &[]).await;
+    let leader = cluster.leader().await;
+    let agent = Agent::register(&leader, "a1", "cpus:8;mem:1024").await;
+    let mut framework = Framework::subscribe(&leader).await;
+    let offer = framework.offer().await;
+    let container = |key: &str, value: Value| json!({"container": {"type": "MESOS", key: value}});
+    let image = json!({"image": {"type": "DOCKER", "docker": {"name": "redis:7"}}});
+    let rlimits = json!({"rlimits": [{"type": "RLMT_NOFILE", "soft": 64, "hard": 64}]});
+    let cases = [
+        ("limits", json!({"limits": {"cpus": {"value": 2}}})),
+        ("container.mesos.image", container("mesos", image)),
+        ("container.rlimit_info", container("rlimit_info", rlimits)),
+    ];
+    let tasks: Vec<Value> = cases.iter().map(|(field, set)| task(&agent, field, set)).collect();
+    assert_eq!(framework.accept(&offer, &json!([launch(&tasks)])).await, 202);
+    for (field, _) in cases {
+        let (state, _, message) = framework.task(field).await;
+        assert_eq!(state, "TASK_ERROR");
+        assert!(message.contains(&format!("ignores '{field}'; upgrade the agent")), "{message}");
+    }
+}
