@@ -326,7 +326,8 @@ async fn an_unhealthy_task_is_killed() {
             command: Some(command),
             delay_seconds: Some(0.0),
             interval_seconds: Some(0.01),
-            grace_period_seconds: Some(0.0),
+            // Failures count only after the first success, because the task may start slowly.
+            grace_period_seconds: Some(3600.0),
             consecutive_failures: Some(2),
             ..Default::default()
         });
