@@ -136,7 +136,10 @@ impl<'a> Context<'a> {
         let indexes: BTreeSet<u32> =
             (0..self.service.desired()).chain(tasks.keys().copied()).collect();
         let instances = indexes.into_iter().map(|index| {
-            let history = memory.instances.get(&index).cloned().unwrap_or_default();
+            // A read may see a new revision before the scheduler's next pass does.
+            let (revision, _) = self.service.target(index);
+            let history = memory.instances.get(&index).map(|it| it.for_revision(revision));
+            let history = history.unwrap_or_default();
             self.instance(index, tasks.get(&index).map_or(&[], Vec::as_slice), history)
         });
         let mut instances: Vec<Instance<'a>> = instances.collect();

@@ -91,6 +91,15 @@ pub(super) fn was_unhealthy(task: &Task) -> bool {
 }
 
 impl History {
+    /// Returns the history as it applies to a revision. The failures of another do not count.
+    pub(super) fn for_revision(&self, revision: u64) -> Self {
+        if self.revision == revision {
+            self.clone()
+        } else {
+            Self { revision, passing: self.passing.clone(), ..Self::default() }
+        }
+    }
+
     /// Returns whether the instance counts as healthy with this task.
     pub(super) fn is_healthy(&self, task: &Task, has_check: bool, now: Timestamp) -> bool {
         let has_settled = |(id, since): &(TaskId, Timestamp)| {
@@ -134,8 +143,7 @@ impl Memory {
             let (revision, _) = service.target(index);
             let history = self.instances.entry(index).or_default();
             if history.revision != revision {
-                *history =
-                    History { revision, passing: history.passing.take(), ..History::default() };
+                *history = history.for_revision(revision);
             }
         }
         let is_first = self.next_completed.is_none();

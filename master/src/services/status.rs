@@ -268,7 +268,8 @@ fn describe(context: &Context<'_>, it: &Instance<'_>, reason: Option<String>) ->
         task_id: it.task.map(|task| task.task_id.clone()),
         volumes: it.layout.task.iter().filter_map(|it| it.volume_id().cloned()).collect(),
         reason,
-        failures: it.history.failures,
+        // Clients judge an update by this count, so it leaves out earlier revisions.
+        failures: if it.revision == context.service.revision { it.history.failures } else { 0 },
         last_exit: it.history.last_exit.as_ref().map(|task| Exit {
             task_id: task.task_id.clone(),
             agent_id: task.agent_id.clone(),

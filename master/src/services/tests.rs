@@ -449,3 +449,18 @@ fn an_image_needs_an_upgraded_agent() {
     world.settle();
     assert_eq!(world.status()["state"], "ready");
 }
+
+#[test]
+fn failures_of_an_earlier_revision_do_not_halt_an_update() {
+    let mut world = World::new(&["rack:a"]);
+    world.deploy(&json!({}));
+    for history in world.memory.instances.values_mut() {
+        history.failures = 3;
+    }
+    assert_eq!(world.each("failures"), json!([3, 3]));
+    world.define(&json!({"command": "serve better"}), false).unwrap();
+    // No pass runs here, so the memory still describes the first revision.
+    world.request(ServiceAction::Advance { revision: 2, indexes: vec![0] }).unwrap();
+    assert_eq!(world.status()["state"], "updating");
+    assert_eq!(world.each("failures"), json!([0, 0]));
+}
