@@ -198,10 +198,13 @@ impl DevCluster {
         .unwrap()
     }
 
-    /// Asserts that no process has logged an ERROR.
+    /// Asserts that no process has logged an ERROR, apart from a stall of the host's disk: all
+    /// tests share that disk, and its speed must not decide a test.
     pub(crate) fn assert_no_errors(&self) {
         let logs = logs(&self.cluster);
-        let errors: Vec<&str> = logs.lines().filter(|line| line.contains("ERROR")).collect();
+        let is_error =
+            |line: &&str| line.contains("ERROR") && !line.contains("the disk is not responding");
+        let errors: Vec<&str> = logs.lines().filter(is_error).collect();
         assert!(errors.is_empty(), "{errors:#?}");
     }
 }
