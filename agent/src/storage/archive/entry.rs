@@ -201,7 +201,7 @@ fn is_portable(name: &[u8]) -> bool {
     !matches!(name, b"trusted.holdfast.made" | b"user.holdfast.made" | b"security.selinux")
 }
 
-/// The calls for extended attributes have no `*at` form, so this path stands in for the directory.
+/// The calls for extended attributes have no `*at` form, so this path names the directory.
 fn proc_path(parent: BorrowedFd<'_>, name: &OsStr) -> PathBuf {
     Path::new(&format!("/proc/self/fd/{}", parent.as_raw_fd())).join(name)
 }
