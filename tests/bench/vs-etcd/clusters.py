@@ -1,0 +1,192 @@
+"""A Holdfast cluster and an etcd cluster on loopback, with the same methods and default timeouts."""
+
+import http.client
+import json
+import os
+import select
+import signal
+import socket
+import subprocess
+import time
+from contextlib import closing
+from pathlib import Path
+from urllib.parse import urlsplit
+
+from load import TIMEOUT, BenchError, etcd_outage_ms, etcd_puts, output, wrk
+
+
+def request(port, path, body=None):
+    """Returns the headers and the body of a response that is not an error."""
+    with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=TIMEOUT)) as connection:
+        method = "GET" if body is None else "POST"
+        connection.request(method, path, body, {"Content-Type": "application/json"})
+        response = connection.getresponse()
+        text = response.read().decode()
+    if response.status >= 400:
+        raise BenchError(f"port {port}, {path}: {response.status} {text}")
+    return response.headers, text
+
+
+def wait_for(port, path):
+    """Polls until the request succeeds."""
+    deadline = time.monotonic() + TIMEOUT
+    while True:
+        try:
+            return request(port, path)
+        except (OSError, BenchError) as error:
+            if time.monotonic() > deadline:
+                raise BenchError(f"port {port} is not ready after {TIMEOUT} s: {error}") from error
+        time.sleep(0.01)
+
+
+class Cluster:
+    """Three members, numbered from 0, on consecutive ports."""
+
+    def __init__(self, folder, port):
+        self.folder, self.ports, self.children = folder, [port, port + 1, port + 2], {}
+
+    def spawn(self, member):
+        with open(self.folder / f"member{member}.log", "ab") as log:
+            self.children[member] = subprocess.Popen(self.argv(member), stdout=log, stderr=log)
+
+    def pid(self, member):
+        return self.children[member].pid
+
+    def kill(self, member):
+        """Kills a member, which need not be a child process, and waits for its exit."""
+        with os.fdopen(os.pidfd_open(self.pid(member))) as process:
+            os.kill(self.pid(member), signal.SIGKILL)
+            select.select([process], [], [])
+
+    def restart_ms(self, member):
+        self.kill(member)
+        begin = time.monotonic()
+        self.spawn(member)
+        wait_for(self.ports[member], self.ready_path)
+        return (time.monotonic() - begin) * 1000
+
+    def wait_until_ready(self):
+        for port in self.ports:
+            wait_for(port, self.ready_path)
+
+    def cpu_seconds(self):
+        """The user and system time of all members."""
+        stats = [Path(f"/proc/{self.pid(member)}/stat").read_text() for member in range(3)]
+        ticks = sum(int(n) for stat in stats for n in stat.rpartition(")")[2].split()[11:13])
+        return ticks / os.sysconf("SC_CLK_TCK")
+
+    def close(self):
+        for child in self.children.values():
+            child.kill()
+            child.wait()
+
+
+class Holdfast(Cluster):
+    name, ready_path = "Holdfast", "/ready"
+
+    def __init__(self, folder, port, program):
+        super().__init__(folder, port)
+        self.program, self.agent = program, None
+
+    def start(self):
+        self.run("dev", "--detach", "--port", self.ports[0])
+        port = self.ports[self.leader()]
+        self.agent = json.loads(request(port, "/slaves")[1])["slaves"][0]["id"]
+        # With half of the CPUs reserved, concurrent calls succeed in any order.
+        request(port, "/api/v1", self.call("reserve_resources", 2))
+
+    def run(self, *words):
+        return output(self.program, *words, "--dir", self.folder)
+
+    def bench(self, *words):
+        return json.loads(self.run("bench", *words, "-o", "json"))[0]
+
+    def entry(self, member):
+        return json.loads((self.folder / "cluster.json").read_text())["masters"][member]
+
+    def argv(self, member):
+        return self.entry(member)["argv"]
+
+    def pid(self, member):
+        return super().pid(member) if member in self.children else self.entry(member)["pid"]
+
+    def leader(self):
+        self.wait_until_ready()
+        headers, _ = wait_for(self.ports[0], "/redirect")
+        return self.ports.index(urlsplit(headers["Location"]).port)
+
+    def call(self, name, cpus):
+        resource = {"type": "SCALAR", "name": "cpus", "scalar": {"value": cpus}}
+        resource["reservations"] = [{"type": "DYNAMIC", "role": "ads"}]
+        arguments = {"agent_id": {"value": self.agent}, "resources": [resource]}
+        return json.dumps({"type": name.upper(), name: arguments}, separators=(",", ":"))
+
+    def load(self, member, clients, seconds):
+        bodies = [self.call(name, 0.001) for name in ("reserve_resources", "unreserve_resources")]
+        return wrk(f"http://127.0.0.1:{self.ports[member]}/api/v1", bodies, clients, seconds)
+
+    def failover_ms(self, method):
+        return self.bench("failover", "--by", method, "--rounds", 1)["median_ms"]
+
+    def close(self):
+        super().close()
+        if (self.folder / "cluster.json").exists():
+            self.run("dev", "stop")
+
+
+class Etcd(Cluster):
+    name, ready_path = "etcd", "/health"
+
+    def start(self):
+        # Fails if a port is taken, so that the load never goes to another server.
+        for port in range(self.ports[0], self.ports[0] + 6):
+            socket.create_server(("127.0.0.1", port)).close()
+        self.folder.mkdir()
+        for member in range(3):
+            self.spawn(member)
+        self.wait_until_ready()
+
+    def argv(self, member):
+        client = f"http://127.0.0.1:{self.ports[member]}"
+        peers = [f"http://127.0.0.1:{port + 3}" for port in self.ports]
+        return [
+            "etcd",
+            f"--name=m{member}",
+            f"--data-dir={self.folder}/m{member}",
+            f"--listen-client-urls={client}",
+            f"--advertise-client-urls={client}",
+            f"--listen-peer-urls={peers[member]}",
+            f"--initial-advertise-peer-urls={peers[member]}",
+            "--initial-cluster=" + ",".join(f"m{n}={peer}" for n, peer in enumerate(peers)),
+            f"--quota-backend-bytes={8 << 30}",
+            "--logger=zap",
+            "--log-level=error",
+        ]
+
+    def leader(self):
+        self.wait_until_ready()
+        for member, port in enumerate(self.ports):
+            status = json.loads(request(port, "/v3/maintenance/status", "{}")[1])
+            if status.get("leader") == status["header"]["member_id"]:
+                return member
+        raise BenchError("etcd has no leader")
+
+    def load(self, member, clients, seconds):
+        return etcd_puts(self.ports[member], clients, seconds)
+
+    def failover_ms(self, method):
+        leader = self.leader()
+        pid, survivors = self.pid(leader), self.ports[:leader] + self.ports[leader + 1 :]
+        if method == "kill":
+            outage = etcd_outage_ms(survivors, lambda: self.kill(leader))
+            self.spawn(leader)
+        else:
+
+            def freeze():
+                os.kill(pid, signal.SIGSTOP)
+                os.waitpid(pid, os.WUNTRACED)
+
+            outage = etcd_outage_ms(survivors, freeze)
+            os.kill(pid, signal.SIGCONT)
+        self.wait_until_ready()
+        return outage
