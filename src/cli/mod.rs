@@ -44,6 +44,7 @@ use self::commands::doctor;
 use self::commands::events;
 use self::commands::explain;
 use self::commands::framework;
+use self::commands::init;
 use self::commands::maintenance;
 use self::commands::manual;
 use self::commands::operation;
@@ -64,7 +65,7 @@ use client::target::Target;
 use watch::Watch;
 
 /// Commands that contact no master, and so must work even if the current context is invalid.
-const WITHOUT_CLUSTER: [&str; 4] = ["context", "recover", "man", "completion"];
+const WITHOUT_CLUSTER: [&str; 5] = ["context", "init", "recover", "man", "completion"];
 
 /// Raft-replicated cluster master for dynamic reservations and persistent volumes
 #[derive(Debug, Parser)]
@@ -100,6 +101,10 @@ enum Command {
     /// Benchmark a cluster (see: holdfast bench --help)
     #[command(disable_help_flag = true)]
     Bench,
+    /// Write the configurations, certificates, credentials and ACLs of a secured cluster
+    #[command(after_help = "Example: holdfast init --masters 10.0.0.1,10.0.0.2,10.0.0.3 \
+                            --agents 10.0.0.4,10.0.0.5 --out production")]
+    Init(init::Init),
     /// Show the masters' roles and digests, and a summary of the agents
     #[command(after_help = "Example: holdfast status --watch")]
     Status(Watch),
@@ -236,10 +241,11 @@ enum Command {
 /// Builds the clap definition. Each noun's help lists the examples of its subcommands.
 fn definition() -> clap::Command {
     Cli::command().mut_subcommands(|noun| {
-        let examples: Vec<String> = noun.get_subcommands().filter_map(example).collect();
+        let mut examples: Vec<String> = noun.get_subcommands().filter_map(example).collect();
         if examples.is_empty() {
             return noun;
         }
+        examples.splice(0..0, example(&noun));
         let examples = format!("Examples:\n  {}", examples.join("\n  "));
         noun.after_help(examples)
     })
@@ -305,6 +311,7 @@ pub(crate) async fn run(argv: &[String]) -> Result<(), Failure> {
             Err(Failure::Usage(text.to_owned()))
         }
         Command::Agent { command } => agent::run(&mut client, output, command).await,
+        Command::Init(init) => init::run(output, init, &matches),
         Command::Status(watch) => status::run(&mut client, output, &watch).await,
         Command::Top(top) => top::run(&mut client, &top).await,
         Command::Doctor => doctor::run(&mut client, output).await,

@@ -1,7 +1,7 @@
-//! `holdfast context list|show|use|set|remove`. Edits preserve the file's comments and layout.
+//! `holdfast context list|show|use|set|import|remove`. Edits keep the file's comments and layout.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use clap::{ArgMatches, Subcommand};
 use serde_json::{Map, Value, json};
@@ -38,6 +38,13 @@ pub(crate) enum Command {
         /// Context name
         name: String,
     },
+    /// Save the contexts in a file, replacing those with the same names
+    #[command(after_help = "Example: holdfast context import production/clients/context.toml")]
+    Import {
+        /// File with contexts, as written by `holdfast init`
+        #[arg(value_name = "FILE")]
+        path: PathBuf,
+    },
     /// Delete a context; the cluster is not affected
     #[command(after_help = "Example: holdfast context remove production")]
     Remove {
@@ -66,18 +73,8 @@ pub(crate) fn run(output: Output, command: Command, matches: &ArgMatches) -> Res
             let masters = masters.map(|(_, masters)| format!(": {}", masters.join(",")));
             print_line(&format!("the current context is {name}{}", masters.unwrap_or_default()))
         }
-        Command::Set { name } => {
-            let mut document = document(&file)?;
-            let contexts = document.entry(CONTEXTS).or_insert_with(|| {
-                // Write only `[context.NAME]` headers, without a bare `[context]`.
-                let mut contexts = Table::new();
-                contexts.set_implicit(true);
-                Item::Table(contexts)
-            });
-            contexts[name.as_str()] = Item::Table(flags_table(matches)?);
-            write(&file.path, &document)?;
-            print_line(&format!("{}: saved {name}; see: holdfast context use", file.path.display()))
-        }
+        Command::Set { name } => save(&file, vec![(name, flags_table(matches)?)]),
+        Command::Import { path } => save(&file, read_contexts(&path)?),
         Command::Remove { name } => {
             file.context(&name, "context remove")?;
             let mut document = document(&file)?;
@@ -91,6 +88,41 @@ pub(crate) fn run(output: Output, command: Command, matches: &ArgMatches) -> Res
             print_line(&format!("{}: removed {name}", file.path.display()))
         }
     }
+}
+
+/// Adds or replaces contexts.
+fn save(file: &File, new: Vec<(String, Table)>) -> Result<(), Failure> {
+    let mut document = document(file)?;
+    let contexts = document.entry(CONTEXTS).or_insert_with(|| {
+        // Write only `[context.NAME]` headers, without a bare `[context]`.
+        let mut contexts = Table::new();
+        contexts.set_implicit(true);
+        Item::Table(contexts)
+    });
+    let mut names = Vec::new();
+    for (name, context) in new {
+        contexts[name.as_str()] = Item::Table(context);
+        names.push(name);
+    }
+    write(&file.path, &document)?;
+    let names = names.join(", ");
+    print_line(&format!("{}: saved {names}; see: holdfast context use", file.path.display()))
+}
+
+/// Reads the contexts of another file. Their paths are relative to that file.
+fn read_contexts(path: &Path) -> Result<Vec<(String, Table)>, Failure> {
+    let usage = |reason: &str| Failure::Usage(format!("{}: {reason}", path.display()));
+    let text = fs::read_to_string(path).map_err(|error| usage(&error.to_string()))?;
+    let (source, folder) = (File::parse(path.to_owned(), text)?, path.with_file_name(""));
+    let mut contexts = Vec::new();
+    for name in source.names() {
+        let flags = source.context(name, "context import")?;
+        contexts.push((name.to_owned(), context_table(flags, &folder)?));
+    }
+    if contexts.is_empty() {
+        return Err(usage("expected a table such as [context.production]"));
+    }
+    Ok(contexts)
 }
 
 /// Returns a context as JSON.
@@ -136,16 +168,22 @@ fn flags_table(matches: &ArgMatches) -> Result<Table, Failure> {
         let text = "context set: --master is missing: expected the addresses of the masters";
         return Err(Failure::Usage(text.to_owned()));
     }
-    let mut context = Table::new();
-    for flag in FLAGS.into_iter().filter(|flag| is_on_command_line(matches, flag)) {
+    let flags = FLAGS.into_iter().filter(|flag| is_on_command_line(matches, flag)).map(|flag| {
         let values = matches.get_raw(&id(flag)).into_iter().flatten();
-        let mut values: Vec<String> =
-            values.map(|value| value.to_string_lossy().into_owned()).collect();
+        (flag, values.map(|value| value.to_string_lossy().into_owned()).collect())
+    });
+    context_table(flags.collect(), Path::new(""))
+}
+
+/// Converts flags to a TOML table. Relative paths start at `folder`.
+fn context_table(flags: Vec<(&str, Vec<String>)>, folder: &Path) -> Result<Table, Failure> {
+    let mut context = Table::new();
+    for (flag, mut values) in flags {
         let is_file = !["master", "principal"].contains(&flag);
         if is_file {
             // Store absolute paths, which work from any directory.
             for value in &mut values {
-                let path = std::path::absolute(&value);
+                let path = std::path::absolute(folder.join(&value));
                 let path = path.map_err(|error| Failure::Usage(format!("--{flag}: {error}")))?;
                 *value = path.display().to_string();
             }

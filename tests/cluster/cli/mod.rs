@@ -4,6 +4,7 @@
 //! - `tasks.rs`: `run`, and the logs, details and kills of tasks
 //! - `contexts.rs`, `terminal.rs`: client configuration, colours and completion
 //! - `startup.rs`, `dev_stop.rs`, `logs.rs`: starting, stopping and logging
+//! - `init/`: the files of a secured cluster, and a cluster that runs on them
 //! - `doctor.rs`, `bundle.rs`: diagnostics
 //! - `drill.rs`: drills and benchmarks
 //! - `tour.rs`: replays `docs/getting-started.md`
@@ -13,6 +14,7 @@ mod contexts;
 mod dev_stop;
 mod doctor;
 mod drill;
+mod init;
 mod lists;
 mod logs;
 mod operator;

@@ -1,0 +1,93 @@
+//! The principals of a new cluster, their secrets, and ACLs that deny whatever they do not need.
+
+use edge::auth::Action;
+use rand::distr::{Alphanumeric, SampleString as _};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::inventory::{Host, Kind};
+
+/// Administers the cluster and runs services.
+pub(super) const OPERATOR: &str = "operator";
+/// Reads metrics.
+pub(super) const MONITOR: &str = "monitor";
+/// Adds a new master to the cluster.
+pub(super) const JOIN: &str = "join";
+/// The start of each agent's principal.
+const AGENT_PREFIX: &str = "agent@";
+/// 190 bits.
+const SECRET_LENGTH: usize = 32;
+
+/// The file of `--credential`.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Credential {
+    pub(super) principal: String,
+    pub(super) secret: String,
+}
+
+impl Credential {
+    pub(super) fn generate(principal: &str) -> Self {
+        let secret = Alphanumeric.sample_string(&mut rand::rng(), SECRET_LENGTH);
+        Self { principal: principal.to_owned(), secret }
+    }
+
+    pub(super) fn generate_for_agent(host: &Host) -> Self {
+        // Basic authentication cannot carry the colons of an IPv6 address.
+        Self::generate(&format!("{AGENT_PREFIX}{host}").replace(':', "-"))
+    }
+
+    pub(super) fn hashed(self) -> Self {
+        Self { secret: edge::auth::hash(&self.secret), ..self }
+    }
+}
+
+/// The file of `--credentials`.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Credentials {
+    pub(super) credentials: Vec<Credential>,
+}
+
+impl Credentials {
+    /// Replaces the agents' entries, and returns whether they differed. Their secrets are not
+    /// hashed, because a new leader would have to run Argon2 once for every agent.
+    pub(super) fn set_agents(&mut self, agents: &[Credential]) -> bool {
+        let is_agent =
+            |it: &mut Credential| it.principal.starts_with(AGENT_PREFIX) || agents.contains(it);
+        let old: Vec<_> = self.credentials.extract_if(.., is_agent).collect();
+        self.credentials.extend_from_slice(agents);
+        old != agents
+    }
+}
+
+/// The principals that can authenticate to a process, apart from agents.
+pub(super) fn clients(kind: Kind) -> &'static [&'static str] {
+    match kind {
+        Kind::Master => &[OPERATOR, MONITOR, JOIN],
+        Kind::Agent => &[OPERATOR, MONITOR],
+    }
+}
+
+pub(super) fn acls(kind: Kind) -> Value {
+    let any = || json!({"type": "ANY"});
+    let only = |names: &[&str]| json!({"values": names});
+    let mut acls = json!({"permissive": false});
+    for &action in Action::ALL {
+        let key = action.object_key();
+        let rule = |subjects: Value, objects: Value| json!({"principals": subjects, key: objects});
+        let operator = rule(only(&[OPERATOR]), any());
+        let rules = match (kind, action) {
+            // Agents are not listed, so that the rule also holds for later ones. Registration
+            // needs a host's certificate in addition.
+            (Kind::Master, Action::RegisterAgent) => {
+                vec![rule(only(clients(kind)), json!({"type": "NONE"})), rule(any(), any())]
+            }
+            (Kind::Master, Action::ManageServers) => vec![operator, rule(only(&[JOIN]), any())],
+            (_, Action::GetEndpoint) => {
+                vec![operator, rule(only(&[MONITOR]), only(&["/metrics/snapshot"]))]
+            }
+            _ => vec![operator],
+        };
+        acls[action.key()] = rules.into();
+    }
+    acls
+}

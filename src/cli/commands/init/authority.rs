@@ -1,0 +1,92 @@
+//! Certificate authorities and the certificates that they issue. The certificate `NAME.pem` has its
+//! ECDSA P-256 key in `NAME-key.pem`.
+
+use std::time::{Duration, SystemTime};
+
+use rcgen::{
+    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
+    KeyUsagePurpose,
+};
+use tls::{ClientAuth, Files, Tls};
+
+use super::directory::Directory;
+use super::inventory::Host;
+use crate::exit::Failure;
+
+const DAY: Duration = Duration::from_secs(24 * 3600);
+/// An authority is not renewed, so it is valid for the life of a cluster.
+const AUTHORITY_DAYS: u16 = 30 * 365;
+
+/// A certificate authority with its key.
+pub(super) struct Authority {
+    issuer: Issuer<'static, KeyPair>,
+    /// Its certificate.
+    pub(super) pem: String,
+}
+
+impl Authority {
+    /// Writes the key and the certificate of an authority, unless they exist.
+    pub(super) fn create(dir: &mut Directory, name: &str, title: &str) -> Result<(), Failure> {
+        let (key, file) = (ensure_key(dir, name)?, format!("{name}.pem"));
+        let mut params = with_validity(CertificateParams::default(), AUTHORITY_DAYS);
+        params.distinguished_name.push(DnType::CommonName, title);
+        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        let certificate = params.self_signed(&key).map_err(|error| dir.failure(&file, error))?;
+        dir.write_once(&file, |_| Ok(certificate.pem()))
+    }
+
+    pub(super) fn load(dir: &Directory, name: &str) -> Result<Self, Failure> {
+        let (file, key_file) = (format!("{name}.pem"), format!("{name}-key.pem"));
+        let key = dir.parse(&key_file, KeyPair::from_pem)?;
+        let issuer = dir.parse(&file, |pem| Issuer::from_ca_cert_pem(pem, key))?;
+        // rcgen would sign with a key that does not belong to the certificate.
+        let (cert, key) = (Some(dir.path(&file).into()), Some(dir.path(&key_file).into()));
+        Tls::load(Files { cert, key, ca: None }, ClientAuth::Optional)
+            .map_err(|error| Failure::Refused(format!("init: {error}")))?;
+        Ok(Self { issuer, pem: dir.read(&file)? })
+    }
+
+    /// Writes a new certificate for a host. An existing key is kept.
+    pub(super) fn issue(
+        &self,
+        dir: &mut Directory,
+        name: &str,
+        host: &Host,
+        days: u16,
+    ) -> Result<(), Failure> {
+        let (key, file) = (ensure_key(dir, name)?, format!("{name}.pem"));
+        let certificate = CertificateParams::new([host.to_string()]).and_then(|mut params| {
+            params.distinguished_name.push(DnType::CommonName, host.to_string());
+            params.is_ca = IsCa::ExplicitNoCa;
+            params.use_authority_key_identifier_extension = true;
+            params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+            params.extended_key_usages =
+                vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+            with_validity(params, days).signed_by(&key, &self.issuer)
+        });
+        let certificate = certificate.map_err(|error| dir.failure(&file, error))?;
+        dir.write(&file, &certificate.pem())
+    }
+}
+
+/// Reads a key, after generating it if there is none.
+fn ensure_key(dir: &mut Directory, name: &str) -> Result<KeyPair, Failure> {
+    let file = format!("{name}-key.pem");
+    dir.write_once(&file, |dir| {
+        // An interruption must not leave the new key beside the certificate of a deleted one.
+        dir.remove(&format!("{name}.pem"))?;
+        Ok(KeyPair::generate().map_err(|error| dir.failure(&file, error))?.serialize_pem())
+    })?;
+    dir.parse(&file, KeyPair::from_pem)
+}
+
+fn with_validity(mut params: CertificateParams, days: u16) -> CertificateParams {
+    let now = SystemTime::now();
+    // Backdated for hosts whose clocks are behind.
+    params.not_before = (now - DAY).into();
+    params.not_after = (now + DAY * u32::from(days)).into();
+    // The default serial number is derived from the key, so a renewal would repeat it.
+    params.serial_number = Some(rand::random::<[u8; 16]>().to_vec().into());
+    params
+}

@@ -1,0 +1,108 @@
+//! The TOML files of masters, agents and the operator.
+
+use toml_edit::{Array, DocumentMut, Key, value};
+
+use super::access::{Credential, OPERATOR};
+use super::inventory::{Host, Inventory, Kind, PEER_PORT_OFFSET, toml_error};
+
+/// The directories of a process on its host.
+pub(super) struct Paths {
+    /// Holds its certificates, credentials and ACLs.
+    pub(super) files: String,
+    pub(super) work_dir: String,
+}
+
+/// Returns a master's configuration. A master that is added later needs `join`.
+pub(super) fn master(
+    inventory: &Inventory,
+    host: &Host,
+    paths: &Paths,
+    join: Option<Credential>,
+) -> String {
+    let mut config = DocumentMut::new();
+    config["id"] = value(i64::from(inventory.masters[host]));
+    if let Some(Credential { principal, secret }) = join {
+        let oldest = &inventory.master_addresses()[0];
+        config["join"] = value(format!("https://{principal}:{secret}@{oldest}"));
+    } else {
+        let port = inventory.port + PEER_PORT_OFFSET;
+        let peers = inventory.initial_masters.iter().zip(1..);
+        let peers: Vec<_> =
+            peers.map(|(host, id)| format!("{id}={}", host.address(port))).collect();
+        config["peers"] = value(peers.join(","));
+    }
+    listen(&mut config, inventory, host, inventory.port);
+    let files = [
+        ("peer-tls-cert", "peer.pem"),
+        ("peer-tls-key", "peer-key.pem"),
+        ("peer-tls-ca", "peer-ca.pem"),
+        ("credentials", "credentials.json"),
+    ];
+    secure(&mut config, paths, &files, &["http", "frameworks", "agents"]);
+    with_header(Kind::Master, host, &config)
+}
+
+/// Returns an agent's configuration.
+pub(super) fn agent(inventory: &Inventory, host: &Host, paths: &Paths) -> String {
+    let mut config = DocumentMut::new();
+    config["master"] = value(inventory.master_addresses().join(","));
+    config["hostname"] = value(host.to_string());
+    listen(&mut config, inventory, host, inventory.port + 1);
+    if !inventory.in_place {
+        config["isolation"] = value("auto");
+    }
+    let files = [("credential", "credential.json"), ("http-credentials", "credentials.json")];
+    secure(&mut config, paths, &files, &["http-readonly", "http-readwrite", "http-executors"]);
+    with_header(Kind::Agent, host, &config)
+}
+
+/// Updates the masters in an agent's configuration, and keeps the rest of it.
+pub(super) fn with_masters(text: &str, inventory: &Inventory) -> Result<String, String> {
+    let config = text.parse::<DocumentMut>();
+    let mut config = config.map_err(|error| toml_error(text, error.span(), error.message()))?;
+    let masters = inventory.master_addresses().join(",");
+    if config.get("master").and_then(|old| old.as_str()) == Some(masters.as_str()) {
+        return Ok(text.to_owned());
+    }
+    config["master"] = value(masters);
+    Ok(config.to_string())
+}
+
+/// Returns the operator's context.
+pub(super) fn context(name: &str, inventory: &Inventory) -> String {
+    let masters: Array = inventory.master_addresses().into_iter().collect();
+    format!(
+        "# For `holdfast context import`. Paths are relative to this file.\n\
+         [context.{}]\n\
+         master = {masters}\n\
+         credential = \"{OPERATOR}.json\"\n\
+         tls-ca = \"ca.pem\"\n",
+        Key::new(name)
+    )
+}
+
+fn listen(config: &mut DocumentMut, inventory: &Inventory, host: &Host, port: u16) {
+    if host.is_literal() || inventory.in_place {
+        config["listen"] = value(host.address(port));
+    } else {
+        // Many distributions resolve a machine's own name to a loopback address.
+        config["listen"] = value(format!("0.0.0.0:{port}"));
+        config["advertise"] = value(host.address(port));
+    }
+}
+
+/// Sets the paths that all processes have, those in `files`, and the `authenticate-` flags.
+fn secure(config: &mut DocumentMut, paths: &Paths, files: &[(&str, &str)], callers: &[&str]) {
+    config["work-dir"] = value(&paths.work_dir);
+    let tls = [("tls-cert", "host.pem"), ("tls-key", "host-key.pem"), ("tls-ca", "ca.pem")];
+    for &(flag, file) in tls.iter().chain(files).chain(&[("acls", "acls.json")]) {
+        config[flag] = value(format!("{}/{file}", paths.files));
+    }
+    for caller in callers {
+        config[format!("authenticate-{caller}").as_str()] = value(true);
+    }
+}
+
+fn with_header(kind: Kind, host: &Host, config: &DocumentMut) -> String {
+    format!("# The {kind} on {host}. Each key is a flag of `holdfast {kind}`.\n{config}")
+}

@@ -1,0 +1,134 @@
+//! The output directory. Files are named by their relative paths, are readable only by their owner,
+//! and appear complete or not at all.
+
+use std::fmt::Display;
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::path::Path;
+
+use crate::exit::Failure;
+
+/// The file that is being written. Only an interrupted command leaves it behind.
+const PARTIAL: &str = ".partial";
+
+/// An output directory, locked against concurrent commands.
+pub(super) struct Directory {
+    /// An absolute path.
+    root: String,
+    written: Vec<String>,
+    _lock: File,
+}
+
+impl Directory {
+    pub(super) fn create(path: &Path) -> Result<Self, Failure> {
+        fs::create_dir_all(path).map_err(|error| unusable(path, error))?;
+        Self::open(path)
+    }
+
+    pub(super) fn open(path: &Path) -> Result<Self, Failure> {
+        let root = path.canonicalize().map_err(|error| unusable(path, error))?;
+        let root = root.to_str().ok_or_else(|| unusable(path, "the path is not UTF-8"))?;
+        let lock = File::open(root).map_err(|error| unusable(path, error))?;
+        lock.lock().map_err(|error| unusable(path, error))?;
+        Ok(Self { root: root.to_owned(), written: Vec::new(), _lock: lock })
+    }
+
+    /// The last component of the directory's path.
+    pub(super) fn name(&self) -> &str {
+        self.root.rsplit('/').next().unwrap_or_default()
+    }
+
+    pub(super) fn path(&self, file: &str) -> String {
+        format!("{}/{file}", self.root)
+    }
+
+    /// The files that this command has changed.
+    pub(super) fn written(&self) -> &[String] {
+        &self.written
+    }
+
+    /// Returns false only if the file is certainly absent, so that an I/O error or a dangling link
+    /// never leads to a key being replaced.
+    pub(super) fn has(&self, file: &str) -> bool {
+        !fs::symlink_metadata(self.path(file)).is_err_and(|it| it.kind() == io::ErrorKind::NotFound)
+    }
+
+    pub(super) fn is_empty(&self) -> Result<bool, Failure> {
+        let mut entries = fs::read_dir(&self.root).map_err(|error| self.failure("", error))?;
+        Ok(entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == PARTIAL)))
+    }
+
+    pub(super) fn read(&self, file: &str) -> Result<String, Failure> {
+        fs::read_to_string(self.path(file)).map_err(|error| self.failure(file, error))
+    }
+
+    /// Reads and parses a file, without any byte order mark.
+    pub(super) fn parse<T, E: Display>(
+        &self,
+        file: &str,
+        parse: impl FnOnce(&str) -> Result<T, E>,
+    ) -> Result<T, Failure> {
+        let text = self.read(file)?;
+        parse(text.trim_start_matches('\u{feff}')).map_err(|error| self.failure(file, error))
+    }
+
+    /// Writes a file only if it does not exist.
+    pub(super) fn write_once(
+        &mut self,
+        file: &str,
+        text: impl FnOnce(&Self) -> Result<String, Failure>,
+    ) -> Result<(), Failure> {
+        if self.has(file) {
+            return Ok(());
+        }
+        let text = text(self)?;
+        self.write(file, &text)
+    }
+
+    /// Creates or replaces a file, unless it has this text already.
+    pub(super) fn write(&mut self, file: &str, text: &str) -> Result<(), Failure> {
+        if self.read(file).is_ok_and(|old| old == text) {
+            return Ok(());
+        }
+        self.remove(PARTIAL)?;
+        File::options()
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(self.path(PARTIAL))
+            .and_then(|mut out| out.write_all(text.as_bytes()).and_then(|()| out.sync_all()))
+            .map_err(|error| self.failure(file, error))?;
+        self.rename(PARTIAL, file)
+    }
+
+    pub(super) fn rename(&mut self, from: &str, to: &str) -> Result<(), Failure> {
+        let folder = self.path(to.rsplit_once('/').map_or("", |(folder, _)| folder));
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(folder)
+            .and_then(|()| fs::rename(self.path(from), self.path(to)))
+            .map_err(|error| self.failure(to, error))?;
+        if self.written.last().is_none_or(|last| last != to) {
+            self.written.push(to.to_owned());
+        }
+        Ok(())
+    }
+
+    /// Deletes a file if it exists.
+    pub(super) fn remove(&self, file: &str) -> Result<(), Failure> {
+        if !self.has(file) {
+            return Ok(());
+        }
+        fs::remove_file(self.path(file)).map_err(|error| self.failure(file, error))
+    }
+
+    pub(super) fn failure(&self, file: &str, error: impl Display) -> Failure {
+        Failure::Refused(format!("init: {}: {error}", self.path(file)))
+    }
+}
+
+fn unusable(path: &Path, error: impl Display) -> Failure {
+    Failure::Usage(format!("init: --out {}: {error}", path.display()))
+}

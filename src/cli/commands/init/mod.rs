@@ -1,0 +1,260 @@
+//! `holdfast init`: writes the files of a secured cluster. It contacts no host.
+//!
+//! Every form of the command updates the list of hosts and writes the files that are missing or
+//! outdated, so repeating an interrupted command completes it.
+//!
+//! - `inventory.rs`: the list of hosts, `cluster.toml`
+//! - `configs.rs`: the configurations of masters, agents and the operator
+//! - `access.rs`: principals, their secrets and the ACLs
+//! - `authority.rs`: the certificate authorities
+//! - `generate.rs`: the layout of the output directory
+//! - `directory.rs`: atomic writes of private files
+
+mod access;
+mod authority;
+mod configs;
+mod directory;
+mod generate;
+mod inventory;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Args, Subcommand, value_parser};
+use serde_json::json;
+
+use self::directory::Directory;
+use self::generate::{CONTEXT, Certificates, Generator};
+use self::inventory::{DAYS_MAX, Host, Inventory, Kind, PORT_MAX};
+use crate::cli::output::{Output, print, print_data, table};
+use crate::exit::Failure;
+
+const INVENTORY: &str = "cluster.toml";
+
+/// Flags of `init`.
+#[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
+pub(crate) struct Init {
+    #[command(flatten)]
+    create: Option<Create>,
+    #[command(subcommand)]
+    command: Option<Command>,
+}
+
+#[derive(Debug, Args)]
+struct Create {
+    /// Host names or IP addresses of the masters, usually three or five
+    #[arg(long, value_name = "HOST,…", value_delimiter = ',', required = true)]
+    masters: Vec<Host>,
+    /// Host names or IP addresses of the agents; a host can run both a master and an agent
+    #[arg(long, value_name = "HOST,…", value_delimiter = ',')]
+    agents: Vec<Host>,
+    /// New or empty output directory; the operator's context is named after it
+    #[arg(long, value_name = "DIR")]
+    out: PathBuf,
+    /// Public port of the masters; agents use this port + 1, and Raft this port + 1000
+    #[arg(long, default_value = "5050")]
+    #[arg(value_parser = value_parser!(u16).range(1..=i64::from(PORT_MAX)))]
+    port: u16,
+    /// Days for which the hosts' certificates are valid
+    #[arg(long, value_name = "N", default_value = "365")]
+    #[arg(value_parser = value_parser!(u16).range(1..=i64::from(DAYS_MAX)))]
+    days: u16,
+    /// Use the output directory instead of /etc/holdfast and /var/lib/holdfast, to try a cluster on
+    /// this machine's loopback addresses
+    #[arg(long)]
+    in_place: bool,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Write the files of more masters or agents
+    #[command(after_help = "Example: holdfast init add --agents 10.0.0.6 --out production")]
+    Add(Hosts),
+    /// Archive the files of masters or agents, and withdraw those agents' credentials
+    #[command(after_help = "Example: holdfast init remove --masters 10.0.0.2 --out production")]
+    Remove(Hosts),
+    /// Issue new certificates for the existing keys of all hosts
+    #[command(after_help = "Example: holdfast init renew --out production")]
+    Renew {
+        /// Output directory of the first `holdfast init`
+        #[arg(long, value_name = "DIR")]
+        out: PathBuf,
+        /// Days for which the certificates are valid [default: as before]
+        #[arg(long, value_name = "N")]
+        #[arg(value_parser = value_parser!(u16).range(1..=i64::from(DAYS_MAX)))]
+        days: Option<u16>,
+    },
+}
+
+#[derive(Debug, Args)]
+struct Hosts {
+    /// Host names or IP addresses of masters
+    #[arg(long, value_name = "HOST,…", value_delimiter = ',', required_unless_present = "agents")]
+    masters: Vec<Host>,
+    /// Host names or IP addresses of agents
+    #[arg(long, value_name = "HOST,…", value_delimiter = ',')]
+    agents: Vec<Host>,
+    /// Output directory of the first `holdfast init`
+    #[arg(long, value_name = "DIR")]
+    out: PathBuf,
+}
+
+/// The directory that a command has written to, and the operator's next steps.
+type Outcome = (Directory, Vec<String>);
+
+/// Runs the command.
+pub(crate) fn run(output: Output, init: Init, matches: &ArgMatches) -> Result<(), Failure> {
+    if matches.value_source("master") == Some(ValueSource::CommandLine) {
+        return Err(usage("--master does not apply; name the masters' hosts with --masters"));
+    }
+    let (dir, steps) = match (init.command, init.create) {
+        (Some(Command::Add(hosts)), _) => add(&hosts),
+        (Some(Command::Remove(hosts)), _) => remove(&hosts),
+        (Some(Command::Renew { out, days }), _) => renew(&out, days),
+        (None, Some(flags)) => create(&flags),
+        (None, None) => Err(usage("--masters and --out are required")),
+    }?;
+    if output.is_data() {
+        return print_data(output, &json!({"written": dir.written(), "next": steps}));
+    }
+    let mut folders: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for file in dir.written() {
+        let (folder, name) = file.rsplit_once('/').unwrap_or((".", file));
+        folders.entry(folder).or_default().push(name);
+    }
+    let rows: Vec<_> =
+        folders.into_iter().map(|(folder, names)| [folder.to_owned(), names.join(" ")]).collect();
+    let summary = if rows.is_empty() {
+        "all files are up to date\n".to_owned()
+    } else {
+        table::render(&["DIRECTORY", "WRITTEN"], &rows)
+    };
+    print(&format!("{summary}\nNext:\n  {}\n", steps.join("\n  ")))
+}
+
+fn create(flags: &Create) -> Result<Outcome, Failure> {
+    let mut inventory = Inventory {
+        port: flags.port,
+        days: flags.days,
+        in_place: flags.in_place,
+        initial_masters: flags.masters.clone(),
+        ..Inventory::default()
+    };
+    inventory.add(&flags.masters, &flags.agents).map_err(usage)?;
+    let mut dir = Directory::create(&flags.out)?;
+    if dir.has(INVENTORY) {
+        if read_inventory(&dir)? != inventory {
+            let text = "has other hosts or settings; use `holdfast init add`, or another --out";
+            return Err(dir.failure(INVENTORY, text));
+        }
+    } else if !dir.is_empty()? {
+        return Err(dir.failure("", "the directory is not empty; choose another --out"));
+    }
+    save_inventory(&mut dir, &inventory)?;
+    Generator::open(&mut dir)?.write(&mut dir, &inventory, Certificates::Keep)?;
+    let mut steps = copy_steps(&dir, &inventory);
+    steps.extend(start_steps(&dir, &inventory, &flags.masters, &flags.agents));
+    steps.push(import_step(&dir));
+    steps.push(format!("holdfast context use {}", dir.name()));
+    Ok((dir, steps))
+}
+
+fn add(hosts: &Hosts) -> Result<Outcome, Failure> {
+    let (mut dir, mut inventory, generator) = open(&hosts.out)?;
+    inventory.add(&hosts.masters, &hosts.agents).map_err(usage)?;
+    save_inventory(&mut dir, &inventory)?;
+    generator.write(&mut dir, &inventory, Certificates::Keep)?;
+    let mut steps = update_steps(&dir, &inventory, hosts);
+    steps.extend(start_steps(&dir, &inventory, &hosts.masters, &hosts.agents));
+    let promote = |host: &Host| format!("holdfast server promote {}", inventory.masters[host]);
+    steps.extend(hosts.masters.iter().map(promote));
+    Ok((dir, steps))
+}
+
+fn remove(hosts: &Hosts) -> Result<Outcome, Failure> {
+    let (mut dir, mut inventory, generator) = open(&hosts.out)?;
+    let ids = inventory.remove(&hosts.masters, &hosts.agents).map_err(usage)?;
+    for (kind, host) in Kind::label(&hosts.masters, &hosts.agents) {
+        generate::archive(&mut dir, kind, host)?;
+    }
+    generator.write(&mut dir, &inventory, Certificates::Keep)?;
+    // Saved last, because a repeated command must still find the hosts.
+    save_inventory(&mut dir, &inventory)?;
+    let mut steps = update_steps(&dir, &inventory, hosts);
+    steps.extend(ids.iter().map(|id| format!("holdfast server remove {id}")));
+    Ok((dir, steps))
+}
+
+fn renew(out: &Path, days: Option<u16>) -> Result<Outcome, Failure> {
+    let (mut dir, mut inventory, generator) = open(out)?;
+    inventory.days = days.unwrap_or(inventory.days);
+    save_inventory(&mut dir, &inventory)?;
+    generator.write(&mut dir, &inventory, Certificates::Renew)?;
+    let mut steps = copy_steps(&dir, &inventory);
+    steps.push(format!("Renew again within {} days. No restart is needed.", inventory.days));
+    Ok((dir, steps))
+}
+
+fn open(out: &Path) -> Result<(Directory, Inventory, Generator), Failure> {
+    let mut dir = Directory::open(out)?;
+    let inventory = read_inventory(&dir)?;
+    let generator = Generator::open(&mut dir)?;
+    Ok((dir, inventory, generator))
+}
+
+fn read_inventory(dir: &Directory) -> Result<Inventory, Failure> {
+    dir.parse(INVENTORY, Inventory::parse)
+}
+
+fn save_inventory(dir: &mut Directory, inventory: &Inventory) -> Result<(), Failure> {
+    let text = toml::to_string(inventory).map_err(|error| dir.failure(INVENTORY, error))?;
+    dir.write(INVENTORY, &format!("# Maintained by `holdfast init`.\n{text}"))
+}
+
+fn copy_steps(dir: &Directory, inventory: &Inventory) -> Vec<String> {
+    if inventory.in_place {
+        return Vec::new();
+    }
+    vec![
+        format!("For each host: scp -rp {}/HOST/* root@HOST:/etc/holdfast/", dir.path("hosts")),
+        "On each master: chown -R holdfast: /etc/holdfast/master*".to_owned(),
+    ]
+}
+
+/// The steps that tell the existing hosts and the operator about a change of hosts.
+fn update_steps(dir: &Directory, inventory: &Inventory, changed: &Hosts) -> Vec<String> {
+    let mut steps = copy_steps(dir, inventory);
+    if !changed.agents.is_empty() {
+        steps.push("Restart the masters one at a time, so that they read credentials.json.".into());
+    }
+    if !changed.masters.is_empty() {
+        steps.push(import_step(dir));
+    }
+    steps
+}
+
+fn import_step(dir: &Directory) -> String {
+    format!("holdfast context import {}", dir.path(CONTEXT))
+}
+
+fn start_steps(
+    dir: &Directory,
+    inventory: &Inventory,
+    masters: &[Host],
+    agents: &[Host],
+) -> Vec<String> {
+    let steps = Kind::label(masters, agents).map(|(kind, host)| {
+        if inventory.in_place {
+            format!("holdfast {kind} --config {}.toml &", dir.path(&kind.folder(host)))
+        } else {
+            format!("On {host}: systemctl enable --now holdfast-{kind}")
+        }
+    });
+    steps.collect()
+}
+
+fn usage(text: impl std::fmt::Display) -> Failure {
+    Failure::Usage(format!("init: {text}"))
+}

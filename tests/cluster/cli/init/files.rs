@@ -1,0 +1,124 @@
+//! The files that `holdfast init` writes, keeps and refuses to write.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+
+use serde_json::Value;
+
+use super::Workspace;
+
+const INIT: &str = "init --masters M1.example. --agents fd00::1 --out out";
+const MASTER: &str = "hosts/m1.example/master";
+
+/// Reads all files below a folder of the output, and checks that they are private.
+fn contents(work: &Workspace, folder: &str) -> BTreeMap<String, String> {
+    let mut files = BTreeMap::new();
+    for entry in fs::read_dir(work.path(folder)).unwrap().map(Result::unwrap) {
+        let name = format!("{folder}{}", entry.file_name().display());
+        assert_eq!(entry.metadata().unwrap().permissions().mode() & 0o077, 0, "{name}");
+        if entry.path().is_dir() {
+            files.extend(contents(work, &format!("{name}/")));
+        } else {
+            files.insert(name.clone(), work.read(&name));
+        }
+    }
+    files
+}
+
+/// Runs a command, and returns the existing files that it changed.
+fn changed_by(work: &Workspace, line: &str) -> Vec<String> {
+    let mut before = contents(work, "");
+    work.run(line);
+    before.retain(|name, text| work.read(name) != *text);
+    before.into_keys().collect()
+}
+
+fn edit(work: &Workspace, file: &str, from: &str, to: &str) {
+    fs::write(work.path(file), work.read(file).replace(from, to)).unwrap();
+}
+
+#[test]
+fn later_commands_keep_keys_and_edits() {
+    let work = Workspace::new();
+    work.run(INIT);
+    assert!(work.read(&format!("{MASTER}.toml")).contains(r#"advertise = "m1.example:5050""#));
+    let operator: Value = serde_json::from_str(&work.read("clients/operator.json")).unwrap();
+    let secret = operator["secret"].as_str().unwrap();
+    assert!(!contents(&work, "hosts/").values().any(|text| text.contains(secret)));
+
+    let (credentials, agent) = (format!("{MASTER}/credentials.json"), "hosts/fd00::1/agent.toml");
+    edit(&work, &credentials, "monitor", "alice");
+    edit(&work, &format!("{MASTER}/acls.json"), "monitor", "alice");
+    edit(&work, agent, "auto", "disk/du");
+    assert_eq!(changed_by(&work, INIT), [""; 0]);
+    assert_eq!(
+        changed_by(&work, "init renew --out out"),
+        ["fd00::1/agent/host", "m1.example/master/host", "m1.example/master/peer"]
+            .map(|name| format!("hosts/{name}.pem"))
+    );
+    assert_eq!(
+        changed_by(&work, "init add --masters m2 --agents m2 --out out"),
+        ["clients/context.toml", "cluster.toml", agent, &credentials]
+    );
+    for expected in ["m1.example:5050,m2:5050", "[fd00::1]:5051", "disk/du"] {
+        assert!(work.read(agent).contains(expected), "{expected}");
+    }
+    assert!(work.read("hosts/m2/master/acls.json").contains("alice"));
+    assert_eq!(work.read("hosts/m2/master/credentials.json"), work.read(&credentials));
+    assert!(["alice", "agent@m2"].iter().all(|name| work.read(&credentials).contains(name)));
+
+    // A host that returns gets a new id and key.
+    let key = work.read("hosts/m2/master/peer-key.pem");
+    work.run("init remove --masters m2 --agents m2 --out out");
+    assert!(!work.read(&credentials).contains("agent@m2"));
+    work.run("init add --masters m2 --out out");
+    assert!(work.read("hosts/m2/master.toml").contains("id = 3\njoin = "));
+    assert_eq!(work.read("removed/m2/1/master/peer-key.pem"), key);
+    assert_ne!(work.read("hosts/m2/master/peer-key.pem"), key);
+
+    // The certificate of a deleted key is replaced with it.
+    fs::remove_file(work.path("hosts/m2/master/peer-key.pem")).unwrap();
+    assert_eq!(changed_by(&work, "init add --masters m2 --out out"), ["hosts/m2/master/peer.pem"]);
+}
+
+#[test]
+fn bad_input_changes_nothing() {
+    let work = Workspace::new();
+    for (flags, expected) in [
+        ("--agents a", "--masters"),
+        ("--masters a,b,A", "--masters lists a twice"),
+        ("--masters a:5050", "--port"),
+        ("--masters a,,b", "expected a host name"),
+        ("--masters ../a", "expected a host name"),
+        ("--masters 10.0.0.256", "expected a host name"),
+        ("--masters 0.0.0.0", "can reach"),
+        ("--masters a --port 65000", "--port"),
+        ("--masters a --days 0", "--days"),
+    ] {
+        work.assert_fails(&format!("init {flags} --out out"), expected);
+    }
+    assert!(!work.path("").exists());
+
+    work.run(INIT);
+    let before = contents(&work, "");
+    for (line, expected) in [
+        ("init --masters a --out out", "other hosts"),
+        ("init --masters a --out .", "not empty"),
+        ("init renew --out .", "cluster.toml"),
+        ("init add --agents a --master b:1 --out out", "--masters"),
+        ("init remove --agents fd00::1,a --out out", "a is not an agent"),
+        ("init remove --masters m1.example --out out", "last master"),
+        ("context import out/cluster.toml", "[context.NAME]"),
+    ] {
+        work.assert_fails(line, expected);
+    }
+    // An authority whose key is missing or wrong is neither replaced nor used.
+    let key = "authorities/ca-key.pem";
+    fs::remove_file(work.path(key)).unwrap();
+    work.assert_fails("init add --agents a --out out", key);
+    fs::copy(work.path("authorities/peer-ca-key.pem"), work.path(key)).unwrap();
+    work.assert_fails("init renew --out out", key);
+    fs::write(work.path(key), &before[key]).unwrap();
+    assert_eq!(contents(&work, ""), before);
+}

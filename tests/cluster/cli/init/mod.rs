@@ -1,0 +1,56 @@
+//! Tests of `holdfast init`.
+//!
+//! - `files.rs`: the files that it writes, keeps and refuses to write
+//! - `running.rs`: a cluster that runs on those files
+
+mod files;
+mod running;
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::{Command, Output};
+
+use tempfile::TempDir;
+
+use crate::support::harness::{command, stderr_of};
+
+/// An operator's working directory, with contexts of its own. The output directory is `out`.
+struct Workspace(TempDir);
+
+impl Workspace {
+    fn new() -> Self {
+        Self(tempfile::tempdir().unwrap())
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let mut command = command(&line.split(' ').collect::<Vec<_>>());
+        command.current_dir(self.0.path()).env("XDG_CONFIG_HOME", self.0.path());
+        command
+    }
+
+    /// Returns standard output on success, and standard error otherwise.
+    fn try_run(&self, line: &str) -> Result<String, String> {
+        let output: Output = self.command(line).output().unwrap();
+        if !output.status.success() {
+            return Err(stderr_of(&output));
+        }
+        Ok(String::from_utf8(output.stdout).unwrap())
+    }
+
+    fn run(&self, line: &str) -> String {
+        self.try_run(line).unwrap_or_else(|error| panic!("{line}: {error}"))
+    }
+
+    fn assert_fails(&self, line: &str, expected: &str) {
+        let error = self.try_run(line).expect_err(line);
+        assert!(error.contains(expected), "{line}: {error}");
+    }
+
+    fn path(&self, file: &str) -> PathBuf {
+        self.0.path().join("out").join(file)
+    }
+
+    fn read(&self, file: &str) -> String {
+        fs::read_to_string(self.path(file)).unwrap()
+    }
+}

@@ -1,0 +1,182 @@
+//! Runs three masters and two agents on the unchanged output of `holdfast init`.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::process::Child;
+
+use chaos::client::wait;
+use chaos::cluster::process::{self, Signal};
+use reqwest::{Certificate, Client};
+use serde_json::{Value, json};
+use tls::{ClientAuth, Files, Tls};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+
+use super::Workspace;
+use crate::support::harness::{DEADLINE, free_port};
+
+const MASTERS: [&str; 3] = ["127.0.0.1", "127.0.0.2", "127.0.0.3"];
+const AGENTS: [&str; 2] = ["127.0.0.3", "127.0.0.4"];
+const NEW_HOST: &str = "127.0.0.5";
+
+struct Secured {
+    work: Workspace,
+    port: u16,
+    /// By kind and host.
+    processes: BTreeMap<(&'static str, &'static str), Child>,
+}
+
+impl Secured {
+    /// Starts or restarts a process.
+    fn start(&mut self, kind: &'static str, host: &'static str) {
+        self.start_with(kind, host, &format!("--config out/hosts/{host}/{kind}.toml"));
+    }
+
+    fn start_with(&mut self, kind: &'static str, host: &'static str, flags: &str) {
+        if let Some(mut old) = self.processes.remove(&(kind, host)) {
+            old.kill().unwrap();
+            old.wait().unwrap();
+        }
+        let log = File::create(self.work.path(&format!("{kind}-{host}.log"))).unwrap();
+        let mut command = self.work.command(&format!("{kind} {flags}"));
+        self.processes.insert((kind, host), command.stderr(log).spawn().unwrap());
+    }
+
+    fn log(&self, kind: &str, host: &str) -> String {
+        self.work.read(&format!("{kind}-{host}.log"))
+    }
+
+    async fn wait_for_log(&self, kind: &str, host: &str, text: &str) {
+        let is_logged = async || self.log(kind, host).find(text).ok_or_else(|| host.to_owned());
+        wait::until(text, DEADLINE, is_logged).await.unwrap();
+    }
+
+    /// Waits until the output of a command contains `text` this many times.
+    async fn wait_for(&self, line: &str, text: &str, count: usize) {
+        let is_shown = async || {
+            let output = self.work.try_run(line)?;
+            if output.matches(text).count() == count { Ok(()) } else { Err(output) }
+        };
+        wait::until(line, DEADLINE, is_shown).await.unwrap();
+    }
+
+    async fn check_public_port(&self, host: &str, port: u16, post_paths: [&str; 2]) {
+        let ca = Certificate::from_pem(self.work.read("clients/ca.pem").as_bytes()).unwrap();
+        let http = Client::builder().no_proxy().add_root_certificate(ca).build().unwrap();
+        let url = |path: &str| format!("https://{host}:{port}{path}");
+        let monitor: Value = serde_json::from_str(&self.work.read("clients/monitor.json")).unwrap();
+        let secret = monitor["secret"].as_str();
+        let mut requests = vec![
+            (http.get(url("/metrics")).basic_auth("monitor", secret), 200),
+            (http.get(url("/flags")).basic_auth("monitor", secret), 403),
+            (http.get(url("/flags")).basic_auth("operator", secret), 401),
+        ];
+        let get_paths = ["/state", "/flags", "/metrics", "/files/browse?path=/"];
+        requests.extend(get_paths.map(|path| (http.get(url(path)), 401)));
+        let call = json!({"type": "SUBSCRIBE"});
+        requests.extend(post_paths.map(|path| (http.post(url(path)).json(&call), 401)));
+        for (request, expected) in requests {
+            let response = request.send().await.unwrap();
+            assert_eq!(response.status().as_u16(), expected, "{}", response.url());
+        }
+    }
+
+    /// Opens HTTP/2 on a Raft port with one of that host's certificates, and reads a byte.
+    async fn call_peer_port(&self, host: &str, certificate: Option<&str>) -> std::io::Result<u8> {
+        let file = |name: String| self.work.path(&format!("hosts/{host}/master/{name}.pem"));
+        let files = Files {
+            cert: certificate.map(|name| file(name.to_owned())),
+            key: certificate.map(|name| file(format!("{name}-key"))),
+            ca: Some(file("peer-ca".to_owned())),
+        };
+        let tls = Tls::load(files, ClientAuth::Optional).unwrap();
+        let socket = TcpStream::connect((host, self.port + 1000)).await.unwrap();
+        let mut stream = tls.connect(socket, host).await?;
+        stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").await?;
+        stream.read_u8().await
+    }
+
+    async fn check_all_ports(&self) {
+        for host in MASTERS {
+            self.check_public_port(host, self.port, ["/api/v1", "/api/v1/scheduler"]).await;
+            self.call_peer_port(host, Some("peer")).await.unwrap();
+            self.call_peer_port(host, Some("host")).await.unwrap_err();
+            self.call_peer_port(host, None).await.unwrap_err();
+        }
+        for host in AGENTS {
+            self.check_public_port(host, self.port + 1, ["/api/v1", "/api/v1/executor"]).await;
+        }
+    }
+
+    /// Starts the new agent without the settings that match `omitted`, and waits for its refusal.
+    async fn check_agent_needs(&mut self, omitted: &[&str], refusal: &str) {
+        let config = self.work.read(&format!("hosts/{NEW_HOST}/agent.toml"));
+        let lines = config.lines().filter(|line| !omitted.iter().any(|key| line.starts_with(key)));
+        fs::write(self.work.path("partial.toml"), lines.collect::<Vec<_>>().join("\n")).unwrap();
+        self.start_with("agent", NEW_HOST, "--config out/partial.toml");
+        self.wait_for_log("agent", NEW_HOST, refusal).await;
+        assert!(!self.work.run("agent list").contains(NEW_HOST));
+    }
+}
+
+impl Drop for Secured {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            for (kind, host) in self.processes.keys() {
+                eprintln!("--- {kind} {host}\n{}", self.log(kind, host));
+            }
+        }
+        // Agents sort first. SIGUSR1 makes them kill their tasks.
+        for ((kind, _), child) in &mut self.processes {
+            let signal = if *kind == "agent" { Signal::USR1 } else { Signal::KILL };
+            process::signal(child.id(), signal).unwrap();
+            child.wait().unwrap();
+        }
+    }
+}
+
+#[tokio::test]
+async fn cluster_runs_a_service_and_refuses_callers_without_credentials() {
+    let (work, port) = (Workspace::new(), free_port());
+    let hosts = format!("--masters {} --agents {}", MASTERS.join(","), AGENTS.join(","));
+    work.run(&format!("init {hosts} --out out --in-place --port {port}"));
+    work.run("context import out/clients/context.toml");
+    work.run("context use out");
+    fs::write(work.path("counter.yaml"), include_str!("../../../../examples/counter.yaml"))
+        .unwrap();
+    let mut cluster = Secured { work, port, processes: BTreeMap::new() };
+    for host in MASTERS {
+        cluster.start("master", host);
+    }
+    for host in AGENTS {
+        cluster.start("agent", host);
+    }
+    cluster.wait_for("agent list", "\n", 1 + AGENTS.len()).await;
+    cluster.work.run("service apply -f out/counter.yaml --wait");
+    let history = cluster.work.run("task exec counter-0 -- cat data/history");
+    assert_eq!(history, "counter-0 started at 0\n");
+    cluster.check_all_ports().await;
+    for file in ["clients/monitor", "clients/join", "hosts/127.0.0.4/agent/credential"] {
+        for action in ["run_tasks", "reserve", "view_tasks", "manage_acls"] {
+            let line = format!("auth can-i {action} --credential out/{file}.json");
+            cluster.work.assert_fails(&line, "not allowed");
+        }
+    }
+
+    cluster.work.run("init renew --out out");
+    for (kind, host) in cluster.processes.keys() {
+        cluster.wait_for_log(kind, host, "reloaded the TLS certificates").await;
+    }
+    cluster.check_all_ports().await;
+
+    cluster.work.run(&format!("init add --masters {NEW_HOST} --agents {NEW_HOST} --out out"));
+    for host in MASTERS.into_iter().chain([NEW_HOST]) {
+        cluster.start("master", host);
+    }
+    cluster.wait_for("server list", " answering ", 3).await;
+    cluster.work.run("server promote 4");
+    cluster.check_agent_needs(&["credential"], "missing or wrong credential").await;
+    cluster.check_agent_needs(&["tls-cert", "tls-key"], "must present a certificate").await;
+    cluster.start("agent", NEW_HOST);
+    cluster.wait_for("agent list", "\n", 2 + AGENTS.len()).await;
+}
