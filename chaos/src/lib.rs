@@ -1,6 +1,6 @@
 //! Black-box fault drills: they run real processes, use only the public API, and check the recorded
-//! histories. This crate imports no product crate, so a product bug cannot also hide in its own
-//! checker. It needs Linux; network and disk faults also need namespaces.
+//! histories. Of the product, this crate imports only the client, so a bug in a server cannot also
+//! hide in its own checker. It needs Linux; network and disk faults also need namespaces.
 //!
 //! - `cluster/`: local processes, and their disks and networks
 //! - `client/`: API clients and observers

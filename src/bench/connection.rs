@@ -1,4 +1,6 @@
 //! An HTTP/1.1 connection that sends prebuilt requests, without pooling, redirects or retries.
+//! Measured requests use it instead of the `client` crate, so that no failure is hidden and the
+//! load generator takes little CPU time from the masters.
 
 use std::io;
 
@@ -6,7 +8,7 @@ use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
-use hyper::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE, HOST, LOCATION};
+use hyper::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE, HOST};
 use hyper::http::request::Builder;
 use hyper::{HeaderMap, Response};
 use hyper_util::rt::TokioIo;
@@ -73,10 +75,7 @@ pub(super) struct HttpResponse {
 impl HttpResponse {
     /// `host:port` of the `Location`.
     pub(super) fn leader(&self) -> Option<String> {
-        let location = self.headers.get(LOCATION)?.to_str().ok()?;
-        let rest = location.strip_prefix("http:").unwrap_or(location).strip_prefix("//")?;
-        let authority = rest.split('/').next()?;
-        (!authority.is_empty()).then(|| authority.to_owned())
+        client::redirect_target(&self.headers)
     }
 
     /// Formats the status and the start of the body for error messages.

@@ -76,7 +76,7 @@ async fn measure_once(
     agent_id: &str,
     count: usize,
 ) -> Result<RunResult, String> {
-    let (_, leader) = api.get("/api/v1/agents").await?;
+    let leader = api.leader().await?;
     let path = format!("/api/v1/reservations?agent_id={agent_id}");
     let (masters, path) = if flags.stale {
         (api.masters.clone(), format!("{path}&consistency=stale"))

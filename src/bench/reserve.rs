@@ -103,7 +103,7 @@ async fn measure_once(
     agents: &[String],
     count: usize,
 ) -> Result<RunResult, String> {
-    let (_, leader) = api.get("/api/v1/agents").await?;
+    let leader = api.leader().await?;
     let reservation = |number: usize| Reservation {
         agent_id: agents[number % agents.len()].clone(),
         label: flags.distinct.then(|| format!("client-{number}")),

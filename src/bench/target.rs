@@ -2,23 +2,22 @@
 //! go through here.
 
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use chaos::client::{Credential, trusted_file, wait};
+use chaos::client::{credential_of_master, trusted_file};
 use chaos::cluster::{Cluster, Member};
+use client::{Client, Credential, Request};
 use serde_json::Value;
 
-use super::connection::{Connection, Identity, Request};
+use super::connection::Identity;
 use crate::cli::Output;
 
 /// The default master address.
 const MASTER_DEFAULT: &str = "127.0.0.1:5050";
 /// Timeout of a setup call, including retries.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
-/// Timeout of one attempt.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Flags that select the cluster under test.
 #[derive(Debug, clap::Args)]
@@ -43,6 +42,8 @@ pub(super) struct Target {
 
 /// The API of the cluster under test.
 pub(super) struct ClusterApi {
+    /// The client for unmeasured calls.
+    pub(super) client: Client,
     /// Public addresses of all masters that are known.
     pub(super) masters: Vec<String>,
     /// Process ids of all masters; empty when they run elsewhere.
@@ -80,7 +81,7 @@ impl ClusterApi {
             _ => None,
         };
         let credential = match (given, cluster) {
-            (None, Some(cluster)) => Credential::of_master(cluster.argv(Member::Master(0)))
+            (None, Some(cluster)) => credential_of_master(cluster.argv(Member::Master(0)))
                 .map_err(|error| format!("{error:#}"))?,
             (given, _) => given,
         };
@@ -101,58 +102,22 @@ impl ClusterApi {
             let pair = format!("{}:{}", credential.principal, credential.secret);
             format!("Basic {}", STANDARD.encode(pair))
         });
+        let client = Client::new(&masters, credential.clone(), None);
+        let client = client.map_err(|error| format!("--master {error}"))?;
         let principal = credential.map(|credential| credential.principal);
         Ok(Self {
-            masters,
+            masters: client.masters().to_vec(),
+            client: client.with_deadline(RETRY_TIMEOUT),
             pids: pids.unwrap_or_default(),
             identity: Identity { authorization },
             principal: principal.or_else(|| target.principal.clone()),
         })
     }
 
-    /// Sends a request to the leader until it returns `expected`; returns the body and the leader's
-    /// address. The request must be safe to retry.
-    pub(super) async fn send(
-        &self,
-        request: impl Fn(&str) -> Request,
-        expected: u16,
-    ) -> Result<(Vec<u8>, String), String> {
-        let begin = Instant::now();
-        let mut address = self.masters[0].clone();
-        for attempt in 1.. {
-            let result = async {
-                let mut connection = Connection::open(&address).await?;
-                let response = connection.exchange(&request(&address)).await?;
-                let summary = (response.status, response.leader(), response.text());
-                std::io::Result::Ok((summary, response.body.to_vec()))
-            };
-            let result = tokio::time::timeout(ATTEMPT_TIMEOUT, result).await;
-            let (next, reason) = match result {
-                Ok(Ok(((status, ..), body))) if status == expected => return Ok((body, address)),
-                Ok(Ok(((307, leader, text), _))) => (leader, text),
-                Ok(Ok(((503 | 504, _, text), _))) => (None, text),
-                Ok(Ok(((_, _, text), _))) => return Err(format!("{address} answers {text}")),
-                Ok(Err(error)) => (None, error.to_string()),
-                Err(_) => (None, format!("no answer within {} s", ATTEMPT_TIMEOUT.as_secs())),
-            };
-            if begin.elapsed() > RETRY_TIMEOUT {
-                return Err(format!("no leader: {address}: {reason}"));
-            }
-            if next.is_none() {
-                wait::pause().await;
-            }
-            address = next.unwrap_or_else(|| self.masters[attempt % self.masters.len()].clone());
-        }
-        unreachable!("the loop is unbounded")
-    }
-
-    /// GET of `path` at the leader, and the leader's address.
-    pub(super) async fn get(&self, path: &str) -> Result<(Value, String), String> {
-        let request = |address: &str| self.identity.get(address, path);
-        let (body, address) = self.send(request, 200).await?;
-        let value = serde_json::from_slice(&body)
-            .map_err(|error| format!("{address}{path} is not valid JSON: {error}"))?;
-        Ok((value, address))
+    /// Returns the leader's address.
+    pub(super) async fn leader(&self) -> Result<String, String> {
+        self.client.servers().await.map_err(|error| error.to_string())?;
+        self.client.leader().ok_or_else(|| "no leader".to_owned())
     }
 
     /// POSTs `body` to the leader with a random idempotency key, so that retries are safe.
@@ -167,20 +132,17 @@ impl ClusterApi {
         key: &str,
         body: &Value,
     ) -> Result<(), String> {
-        let body = body.to_string();
-        let request = |address: &str| self.identity.post(address, path, Some(key), &body);
-        self.send(request, 202).await.map(drop)
+        let sent = self.client.send(Request::post(path, body).key(key)).await;
+        sent.map(drop).map_err(|error| format!("{path}: {error}"))
     }
 
     /// Ids of `count` agents that are connected, and the leader's address.
     pub(super) async fn agents(&self, count: usize) -> Result<(Vec<String>, String), String> {
-        let (agents, leader) = self.get("/api/v1/agents").await?;
-        let connected = agents.as_array().into_iter().flatten();
-        let connected = connected.filter(|agent| agent["connected"] == true);
-        let ids = connected.filter_map(|agent| agent["id"].as_str().map(str::to_owned));
+        let agents = self.client.agents(&[("connected", "true")]).await;
+        let ids = agents.map_err(|error| error.to_string())?.into_iter().map(|agent| agent.id);
         let ids: Vec<String> = ids.take(count).collect();
         match ids.len() {
-            enough if enough == count => Ok((ids, leader)),
+            enough if enough == count => Ok((ids, self.leader().await?)),
             found => Err(format!("{count} agents are needed, and {found} are connected")),
         }
     }

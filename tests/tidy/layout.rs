@@ -11,15 +11,17 @@ const FOLDER_ENTRIES_MAX: usize = 15;
 const LIST_FOLDERS: [&str; 2] = ["/commands", "/drills"];
 
 /// The folder of each library crate, and the workspace crates that it may depend on.
-pub(crate) const CRATES: [(&str, &[&str]); 8] = [
+pub(crate) const CRATES: [(&str, &[&str]); 10] = [
     ("common/resources", &[]),
     ("proto", &["resources"]),
     ("common/tls", &[]),
+    ("common/schema", &[]),
+    ("client", &["schema", "tls"]),
     ("common/edge", &["resources", "proto"]),
     ("raft", &["resources", "proto", "tls"]),
-    ("master", &["resources", "proto", "tls", "edge", "raft"]),
+    ("master", &["resources", "proto", "tls", "edge", "raft", "schema"]),
     ("agent", &["resources", "proto", "tls", "edge"]),
-    ("chaos", &[]),
+    ("chaos", &["client"]),
 ];
 
 type Manifest = BTreeMap<String, toml::Value>;
@@ -75,6 +77,7 @@ fn top_level_folders_are_known() {
     let known: BTreeSet<&str> = [
         "agent",
         "chaos",
+        "client",
         "common",
         "docs",
         "examples",

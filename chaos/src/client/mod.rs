@@ -1,21 +1,20 @@
-//! The drills' HTTP client. It sends one call to one address and classifies the outcome. It does
-//! not follow redirects, because drills need to see them.
+//! The drills' use of the `client` crate. Calls that a checker judges are sent once to one address,
+//! because drills need to see each redirect and lost response. Others use [`Client::api`].
 //!
 //! - `scheduler.rs`: the scheduler API
-//! - `services.rs`: the services API
 //! - `observe.rs`: reads the state of masters and agents
 //! - `monitor.rs`: records faults and leaders in the background
 
 pub mod monitor;
 pub mod observe;
 pub mod scheduler;
-pub mod services;
 
 use std::fs;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use reqwest::Certificate;
+use client::tls::{ClientAuth, Files, Tls};
+use client::{Credential, Method, Request, SendError, StatusCode, Transport, redirect_target};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -23,46 +22,26 @@ pub use crate::outcome::Outcome;
 use crate::report::record::Record;
 pub use crate::wait;
 
-/// A call that takes longer counts as one with unknown outcome.
-const CALL_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Header that names the operation of an accepted call.
-const OPERATION_ID: &str = "holdfast-operation-id";
-
-/// An effectively infinite timeout, for streams.
-const NO_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 60 * 60);
-
-/// An HTTP Basic credential.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-pub struct Credential {
-    /// The user name, also recorded in the caller's reservations.
-    pub principal: String,
-    /// The password.
-    pub secret: String,
-}
-
 #[derive(Deserialize)]
 struct CredentialFile {
     credentials: Vec<Credential>,
 }
 
-impl Credential {
-    /// Returns the first plaintext credential in a master's `--credentials` file.
-    ///
-    /// # Errors
-    /// Fails if the file cannot be read or has only hashes.
-    pub fn of_master(argv: &[String]) -> anyhow::Result<Option<Self>> {
-        let Some(path) = flag(argv, "--credentials") else { return Ok(None) };
-        let path = path.strip_prefix("file://").unwrap_or(path);
-        let text = fs::read_to_string(path).with_context(|| format!("credentials {path}"))?;
-        let file: CredentialFile =
-            serde_json::from_str(&text).with_context(|| format!("credentials {path}"))?;
-        let has_any = !file.credentials.is_empty();
-        let plain = file.credentials.into_iter().find(|it| !it.secret.starts_with("$argon2"));
-        let reason = "every secret is hashed; a local cluster needs at least one plaintext secret";
-        anyhow::ensure!(plain.is_some() || !has_any, "credentials {path}: {reason}");
-        Ok(plain)
-    }
+/// Returns the first plaintext credential in a master's `--credentials` file.
+///
+/// # Errors
+/// Fails if the file cannot be read or has only hashes.
+pub fn credential_of_master(argv: &[String]) -> anyhow::Result<Option<Credential>> {
+    let Some(path) = flag(argv, "--credentials") else { return Ok(None) };
+    let path = path.strip_prefix("file://").unwrap_or(path);
+    let text = fs::read_to_string(path).with_context(|| format!("credentials {path}"))?;
+    let file: CredentialFile =
+        serde_json::from_str(&text).with_context(|| format!("credentials {path}"))?;
+    let has_any = !file.credentials.is_empty();
+    let plain = file.credentials.into_iter().find(|it| !it.secret.starts_with("$argon2"));
+    let reason = "every secret is hashed; a local cluster needs at least one plaintext secret";
+    anyhow::ensure!(plain.is_some() || !has_any, "credentials {path}: {reason}");
+    Ok(plain)
 }
 
 /// Returns the certificate file that verifies a master with these arguments, if it uses TLS.
@@ -92,10 +71,8 @@ pub struct Reply {
 /// An HTTP client for black-box use.
 #[derive(Debug, Clone)]
 pub struct Client {
-    http: reqwest::Client,
-    /// Trusted certificates; empty without TLS.
-    roots: Vec<Certificate>,
-    credential: Option<Credential>,
+    transport: Transport,
+    tls: Option<Tls>,
     record: Record,
 }
 
@@ -105,7 +82,7 @@ impl Client {
     /// # Errors
     /// Fails if the HTTP client cannot be built.
     pub fn new(credential: Option<Credential>) -> anyhow::Result<Self> {
-        Self::build(credential, Vec::new())
+        Self::build(credential, None)
     }
 
     /// Creates a client for a master with these arguments, using its first credential and TLS if it
@@ -114,15 +91,19 @@ impl Client {
     /// # Errors
     /// Fails if a file cannot be read or the HTTP client cannot be built.
     pub fn of_master(argv: &[String]) -> anyhow::Result<Self> {
-        let read = |path| fs::read(path).with_context(|| format!("certificates {path}"));
-        let trusted = trusted_file(argv).map(read).transpose()?;
-        let roots = trusted.map(|pem| Certificate::from_pem_bundle(&pem)).transpose()?;
-        Self::build(Credential::of_master(argv)?, roots.unwrap_or_default())
+        let load = |path: &str| {
+            let files = Files { ca: Some(path.into()), ..Files::default() };
+            Tls::load(files, ClientAuth::Optional).context("certificates")
+        };
+        Self::build(credential_of_master(argv)?, trusted_file(argv).map(load).transpose()?)
     }
 
-    fn build(credential: Option<Credential>, roots: Vec<Certificate>) -> anyhow::Result<Self> {
-        let http = http(CALL_TIMEOUT, &roots)?;
-        Ok(Self { http, roots, credential, record: Record::default() })
+    fn build(credential: Option<Credential>, tls: Option<Tls>) -> anyhow::Result<Self> {
+        Ok(Self {
+            transport: Transport::new(credential, tls.as_ref())?,
+            tls,
+            record: Record::default(),
+        })
     }
 
     /// Returns a copy with its own connections and the given `timeout`.
@@ -130,7 +111,8 @@ impl Client {
     /// # Errors
     /// Fails if the HTTP client cannot be built.
     pub fn with_timeout(&self, timeout: Duration) -> anyhow::Result<Self> {
-        Ok(Self { http: http(timeout, &self.roots)?, ..self.clone() })
+        let transport = Transport::new(self.transport.credential().cloned(), self.tls.as_ref())?;
+        Ok(Self { transport: transport.with_timeout(timeout), ..self.clone() })
     }
 
     /// Makes the client record its outcomes in `record`.
@@ -139,29 +121,24 @@ impl Client {
         Self { record: record.clone(), ..self }
     }
 
-    /// Builds the URL of `path` at `address`.
-    pub(crate) fn url(&self, address: &str, path: &str) -> String {
-        let scheme = if self.roots.is_empty() { "http" } else { "https" };
-        format!("{scheme}://{address}{path}")
+    /// Returns a client on the same connections that finds the leader and retries until `deadline`.
+    ///
+    /// # Errors
+    /// Fails if an address is malformed.
+    pub fn api(&self, masters: &[String], deadline: Duration) -> anyhow::Result<client::Client> {
+        Ok(client::Client::with_transport(masters, self.transport.clone())?.with_deadline(deadline))
     }
 
     /// The principal of this client's calls.
     #[must_use]
     pub fn principal(&self) -> Option<&str> {
-        self.credential.as_ref().map(|credential| credential.principal.as_str())
+        self.transport.credential().map(|credential| credential.principal.as_str())
     }
 
     /// `principal:secret` of this client's calls, as `--join` takes it.
     pub(crate) fn login(&self) -> Option<String> {
         let login = |own: &Credential| format!("{}:{}", own.principal, own.secret);
-        self.credential.as_ref().map(login)
-    }
-
-    fn with_auth(&self, request: reqwest::RequestBuilder) -> reqwest::RequestBuilder {
-        match &self.credential {
-            Some(credential) => request.basic_auth(&credential.principal, Some(&credential.secret)),
-            None => request,
-        }
+        self.transport.credential().map(login)
     }
 
     /// GETs `path` at `address` and parses the JSON body.
@@ -178,8 +155,18 @@ impl Client {
     /// # Errors
     /// Describes any result other than a 200.
     pub async fn text(&self, address: &str, path: &str) -> Result<String, String> {
-        let request = self.with_auth(self.http.get(self.url(address, path)));
-        read(&format!("{address}{path}"), request).await
+        self.read(address, path, &Request::get(path)).await
+    }
+
+    async fn read(&self, address: &str, path: &str, request: &Request) -> Result<String, String> {
+        let response = self.transport.send(address, request).await.map_err(|it| it.to_string())?;
+        match (response.status, &response.interruption) {
+            (_, Some(reason)) => Err(reason.clone()),
+            (StatusCode::OK, None) => Ok(String::from_utf8_lossy(&response.body).into_owned()),
+            (status, None) => {
+                Err(format!("{address}{path} answers {status} {}", response.message()))
+            }
+        }
     }
 
     /// POST of a v1 operator call to `address`.
@@ -189,7 +176,7 @@ impl Client {
 
     /// POST of a v1 operator call to `address`, with a query such as `?wait=checkpointed`.
     pub async fn call_with(&self, address: &str, query: &str, call: &Value) -> Outcome {
-        self.post(&self.url(address, &format!("/api/v1{query}")), call, None).await
+        self.send(address, &format!("/api/v1{query}"), call).await
     }
 
     /// POSTs a v1 operator call with an idempotency key, so that it can be retried.
@@ -199,13 +186,12 @@ impl Client {
 
     /// POST of `body` to any other `path` at `address`, under a key.
     pub async fn send_keyed(&self, address: &str, path: &str, key: &str, body: &Value) -> Outcome {
-        let url = self.url(address, path);
-        self.post(&url, body, Some(("idempotency-key", key))).await
+        self.send_with_reply(address, path, Some(key), body).await.outcome
     }
 
     /// POSTs a v1 operator call and returns the outcome with the operation id.
     pub async fn operate(&self, address: &str, call: &Value) -> Reply {
-        self.reply(&self.url(address, "/api/v1"), call, None).await
+        self.send_with_reply(address, "/api/v1", None, call).await
     }
 
     /// POST of `body` to `path` at `address`, under a key if there is one.
@@ -216,8 +202,8 @@ impl Client {
         key: Option<&str>,
         body: &Value,
     ) -> Reply {
-        let header = key.map(|key| ("idempotency-key", key));
-        self.reply(&self.url(address, path), body, header).await
+        let request = key.into_iter().fold(Request::post(path, body), Request::key);
+        self.reply(address, &request).await
     }
 
     /// POSTs a read-only v1 operator call and parses the JSON body.
@@ -225,8 +211,7 @@ impl Client {
     /// # Errors
     /// Describes any result other than a 200 with JSON.
     pub async fn read_call(&self, address: &str, call: &Value) -> Result<Value, String> {
-        let request = self.http.post(self.url(address, "/api/v1")).json(call);
-        let text = read(address, self.with_auth(request)).await?;
+        let text = self.read(address, "/api/v1", &Request::post("/api/v1", call)).await?;
         serde_json::from_str(&text).map_err(|error| format!("{address}: {error}"))
     }
 
@@ -241,9 +226,9 @@ impl Client {
         call: Option<&Value>,
         accept: &str,
     ) -> reqwest::Result<usize> {
-        let url = self.url(address, path);
-        let request = call.map_or_else(|| self.http.get(&url), |it| self.http.post(&url).json(it));
-        let request = self.with_auth(request.header("accept", accept)).timeout(NO_TIMEOUT);
+        let start = |method| self.transport.builder(method, &self.transport.url(address, path));
+        let request = call.map_or_else(|| start(Method::GET), |it| start(Method::POST).json(it));
+        let request = request.header("accept", accept);
         let (mut response, mut bytes) = (request.send().await?.error_for_status()?, 0);
         while let Some(chunk) = response.chunk().await? {
             bytes += chunk.len();
@@ -253,49 +238,28 @@ impl Client {
 
     /// POST of `body` to any other `path` at `address`.
     pub async fn send(&self, address: &str, path: &str, body: &Value) -> Outcome {
-        self.post(&self.url(address, path), body, None).await
+        self.send_with_reply(address, path, None, body).await.outcome
     }
 
-    /// Starts a POST without a timeout.
-    pub(crate) fn post_without_timeout(&self, url: &str) -> reqwest::RequestBuilder {
-        self.with_auth(self.http.post(url)).timeout(NO_TIMEOUT)
-    }
-
-    /// POSTs a call with an optional extra header.
-    pub(crate) async fn post(
-        &self,
-        url: &str,
-        call: &Value,
-        header: Option<(&str, &str)>,
-    ) -> Outcome {
-        self.reply(url, call, header).await.outcome
-    }
-
-    async fn reply(&self, url: &str, call: &Value, header: Option<(&str, &str)>) -> Reply {
-        let reply = self.exchange(url, call, header).await;
+    async fn reply(&self, address: &str, request: &Request) -> Reply {
+        let reply = self.exchange(address, request).await;
         self.record.record_outcome(&reply.outcome);
         reply
     }
 
-    async fn exchange(&self, url: &str, call: &Value, header: Option<(&str, &str)>) -> Reply {
+    async fn exchange(&self, address: &str, request: &Request) -> Reply {
         let without_id = |outcome| Reply { outcome, operation_id: None };
-        let mut request = self.with_auth(self.http.post(url).json(call));
-        if let Some((name, value)) = header {
-            request = request.header(name, value);
-        }
-        let response = match request.send().await {
+        let response = match self.transport.send(address, request).await {
             Ok(response) => response,
-            Err(error) if error.is_connect() => {
+            Err(SendError::NotConnected(_)) => {
                 return without_id(Outcome::NotExecuted { leader: None });
             }
-            Err(error) => return without_id(Outcome::Unknown { reason: cause(&error) }),
+            Err(error) => return without_id(Outcome::Unknown { reason: error.to_string() }),
         };
-        let status = response.status().as_u16();
-        let header = |name: &str| response.headers().get(name)?.to_str().ok().map(str::to_owned);
-        let leader = header("location").as_deref().and_then(authority);
-        let operation_id = header(OPERATION_ID);
+        let (status, text) = (response.status.as_u16(), response.message());
+        let leader = redirect_target(&response.headers);
+        let operation_id = response.header("holdfast-operation-id").map(str::to_owned);
         // The status line alone decides the outcome, even if the body is truncated.
-        let text = response.text().await.unwrap_or_default();
         match status {
             200 | 202 => Reply { outcome: Outcome::Accepted, operation_id },
             307 | 503 => without_id(Outcome::NotExecuted { leader }),
@@ -307,56 +271,9 @@ impl Client {
     }
 }
 
-fn http(timeout: Duration, roots: &[Certificate]) -> reqwest::Result<reqwest::Client> {
-    let builder = reqwest::Client::builder()
-        .redirect(reqwest::redirect::Policy::none())
-        .no_proxy()
-        .timeout(timeout);
-    roots.iter().fold(builder, |http, root| http.add_root_certificate(root.clone())).build()
-}
-
-/// Returns the body of a 200. `from` names the source in errors.
-async fn read(from: &str, request: reqwest::RequestBuilder) -> Result<String, String> {
-    let response = request.send().await.map_err(|error| cause(&error))?;
-    let status = response.status();
-    let text = response.text().await.map_err(|error| cause(&error))?;
-    match status {
-        reqwest::StatusCode::OK => Ok(text),
-        status => Err(format!("{from} answers {status} {text}")),
-    }
-}
-
-/// `host:port` of a protocol-relative `Location`.
-pub(crate) fn authority(location: &str) -> Option<String> {
-    let rest = location.split_once("//").filter(|(scheme, _)| !scheme.contains('/'))?.1;
-    let authority = rest.split('/').next()?;
-    (!authority.is_empty()).then(|| authority.to_owned())
-}
-
-/// The innermost cause: the outer texts of the HTTP library only repeat the address.
-pub(crate) fn cause(error: &reqwest::Error) -> String {
-    let mut cause: &dyn std::error::Error = error;
-    while let Some(inner) = cause.source() {
-        cause = inner;
-    }
-    cause.to_string()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn authority_of_a_location() {
-        for (location, expected) in [
-            ("//127.0.0.1:5050/master/api/v1?x=1", Some("127.0.0.1:5050")),
-            ("//127.0.0.1:5050", Some("127.0.0.1:5050")),
-            ("http://a:1/x", Some("a:1")),
-            ("/relative", None),
-        ] {
-            assert_eq!(authority(location).as_deref(), expected, "{location}");
-        }
-    }
 
     #[tokio::test]
     async fn refused_connection_is_not_executed() {

@@ -2,9 +2,10 @@
 //! not follow redirects.
 
 use anyhow::{Context as _, bail};
+use client::{Method, Request, redirect_target, root_cause};
 use serde_json::Value;
 
-use crate::client::{Client, Outcome, authority, cause};
+use crate::client::{Client, Outcome};
 
 /// Header that names a subscription.
 pub const STREAM_ID: &str = "Mesos-Stream-Id";
@@ -40,7 +41,8 @@ pub enum Subscribed {
 impl Client {
     /// SUBSCRIBE at one address.
     pub async fn subscribe(&self, address: &str, call: &Value) -> Subscribed {
-        let request = self.post_without_timeout(&self.url(address, PATH)).json(call);
+        let request =
+            self.transport.builder(Method::POST, &self.transport.url(address, PATH)).json(call);
         let response = match request.send().await {
             Ok(response) => response,
             Err(_) => return Subscribed::NotLeader(None),
@@ -56,7 +58,7 @@ impl Client {
                 records: Records::default(),
             })),
             (200, None) => Subscribed::Refused(format!("no {STREAM_ID}")),
-            (307, _) => Subscribed::NotLeader(header("location").as_deref().and_then(authority)),
+            (307, _) => Subscribed::NotLeader(redirect_target(response.headers())),
             (503, _) => Subscribed::NotLeader(None),
             (status, _) => {
                 let text = response.text().await.unwrap_or_default();
@@ -67,8 +69,7 @@ impl Client {
 
     /// Sends any other scheduler call to the master that serves the stream.
     pub async fn schedule(&self, address: &str, stream_id: &str, call: &Value) -> Outcome {
-        let url = self.url(address, PATH);
-        self.post(&url, call, Some((STREAM_ID, stream_id))).await
+        self.reply(address, &Request::post(PATH, call).header(STREAM_ID, stream_id)).await.outcome
     }
 }
 
@@ -88,7 +89,7 @@ impl Subscription {
                 Ok(Some(bytes)) => self.records.push(&bytes),
                 Ok(None) => return Ok(None),
                 Err(error) => {
-                    tracing::debug!(cause = cause(&error), "a stream broke");
+                    tracing::debug!(cause = root_cause(&error), "a stream broke");
                     return Ok(None);
                 }
             }

@@ -5,8 +5,8 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use client::schema::{InstanceStatus, ServiceState};
 use rand::Rng as _;
-use serde_json::Value;
 
 use super::fixture::{DEADLINE, Fixture, Options};
 use super::outcome::{Report, Round};
@@ -63,7 +63,7 @@ async fn run_round(
     database.wait_for_commits(ROWS).await?;
     let before = database.ready(fixture).await?;
     let server = database.server_pid(fixture).await?;
-    let agent = fixture.workload.agents.iter().position(|id| before["agent_id"] == **id);
+    let agent = fixture.workload.agents.iter().position(|id| before.agent_id.as_ref() == Some(id));
     let agent = Member::Agent(agent.context("the instance is on an agent outside this cluster")?);
     let leader = Member::Master(fixture.leader().await?);
 
@@ -91,9 +91,9 @@ async fn run_round(
         database.wait_for_commits(ROWS).await?;
     }
     fixture.start_dead()?;
-    let has_recovered = |service: &Value| {
-        let is_new = service["instances"][0]["task_id"] != before["task_id"];
-        service["state"] == "ready" && (is_new || !must_restart)
+    let has_recovered = |state: ServiceState, instance: &InstanceStatus| {
+        let is_new = instance.task_id != before.task_id;
+        state == ServiceState::Ready && (is_new || !must_restart)
     };
     database.wait_until(fixture, "the service recovers", has_recovered).await?;
     database.wait_for_commits(1).await?;
@@ -104,17 +104,18 @@ async fn run_round(
     database.wait_for_commits(ROWS).await?;
     let mut checked = database.verify(fixture).await?;
     let after = database.ready(fixture).await?;
-    let kept =
-        ["agent_id", "ports", "volumes"].into_iter().chain((!must_restart).then_some("task_id"));
-    let changed = kept.filter(|key| before[key] != after[key]);
-    let changed =
-        changed.map(|key| format!("{key} changed from {} to {}", before[key], after[key]));
-    checked.violations.extend(changed.chain(settled.violations));
-    if must_restart && process::arguments(server).contains(&before["ports"]["main"].to_string()) {
+    let [old, new] = [&before, &after].map(|it| {
+        (&it.agent_id, &it.ports, &it.volumes, it.task_id.as_ref().filter(|_| !must_restart))
+    });
+    if old != new {
+        checked.violations.push(format!("the instance changed from {old:?} to {new:?}"));
+    }
+    checked.violations.extend(settled.violations);
+    if must_restart && process::arguments(server).contains(&before.ports["main"].to_string()) {
         checked.violations.push(format!("the old server, process {server}, still runs"));
     }
     let volumes = database.volumes(fixture).await?;
-    let sizes: Vec<f64> = volumes.iter().filter_map(|volume| volume["size"].as_f64()).collect();
+    let sizes: Vec<f64> = volumes.iter().map(|volume| volume.size).collect();
     let has_grown = !steps.contains(&Step::Update) || sizes == [(VOLUME_MIB + round) as f64];
     if sizes.len() != 1 || !has_grown {
         checked.violations.push(format!("{} has volumes of {sizes:?} MB", database.name()));

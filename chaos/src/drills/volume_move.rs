@@ -5,26 +5,28 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
+use client::schema::{InstanceStatus, MoveState, MoveStatus, ServiceState, StartMove};
 use rand::Rng as _;
-use reqwest::Method;
-use serde_json::{Value, json};
 
 use super::fixture::{DEADLINE, Fixture, Options};
 use super::outcome::{Report, Round};
 use super::postgres::Database;
 use crate::check::slots::verdict::Failures;
-use crate::client::wait;
+use crate::client::{Outcome, wait};
 use crate::cluster::Member;
 use crate::cluster::process::Signal;
 
-const PATH: &str = "/api/v1/moves";
 /// Rows that must be committed before and after each move.
 const ROWS: usize = 50;
 /// Slows the copy of a new database to about a second, so that kills hit it.
 const BYTES_PER_SECOND: u64 = 48 << 20;
 /// The phases of a move, each with the longest time from its start to the kills, in milliseconds.
-const PHASES: [(&str, u64); 4] =
-    [("PREPARING", 10), ("COPYING", 600), ("STOPPING", 50), ("SYNCING", 150)];
+const PHASES: [(MoveState, u64); 4] = [
+    (MoveState::Preparing, 10),
+    (MoveState::Copying, 600),
+    (MoveState::Stopping, 50),
+    (MoveState::Syncing, 150),
+];
 
 /// Runs the drill, cleans up, and returns a report with any violations.
 ///
@@ -48,7 +50,7 @@ async fn run_round(
     database.wait_for_commits(ROWS).await?;
     let before = database.ready(fixture).await?;
     let agents = fixture.workload.agents.clone();
-    let source = agents.iter().position(|id| before["agent_id"] == **id);
+    let source = agents.iter().position(|id| before.agent_id.as_ref() == Some(id));
     let source = source.context("the instance is on an agent outside this cluster")?;
     let target = (source + fixture.rng.random_range(1..agents.len())) % agents.len();
     let candidates = [
@@ -63,22 +65,22 @@ async fn run_round(
     let pause = Duration::from_millis(fixture.rng.random_range(0..PHASES[phase].1));
 
     let instance = format!("{}-0", database.name());
-    let path = start(fixture, &instance, &agents[target]).await?;
-    let is_earlier = |job: &Value| PHASES[..phase].iter().any(|(name, _)| job["state"] == *name);
+    let move_id = start(fixture, &instance, &agents[target]).await?;
+    let is_earlier = |job: &MoveStatus| PHASES[..phase].iter().any(|(name, _)| job.state == *name);
     let mut violations = Vec::new();
-    let job = watch(fixture, &path, |job| !is_earlier(job), &mut violations).await?;
+    let job = watch(fixture, move_id, |job| !is_earlier(job), &mut violations).await?;
     wait::sleep(pause).await;
     let killed_at = Instant::now();
     victims.iter().try_for_each(|victim| fixture.cluster.signal(*victim, Signal::KILL))?;
-    let state = job["state"].as_str().unwrap_or_default().to_lowercase();
+    let state = job.state.as_str().to_lowercase();
     let fault = format!("{} killed, {state}", names.join(" and "));
     fixture.cluster.wait_for_exit(&victims, DEADLINE).await?;
     fixture.start_dead()?;
 
-    let job = watch(fixture, &path, |job| !job["ended_at"].is_null(), &mut violations).await?;
-    ensure!(job["state"] == "FINISHED", "the move is {}: {}", job["state"], job["reason"]);
-    let runs_on_target = |service: &Value| {
-        service["state"] == "ready" && service["instances"][0]["agent_id"] == *agents[target]
+    let job = watch(fixture, move_id, |job| job.ended_at.is_some(), &mut violations).await?;
+    ensure!(job.state == MoveState::Finished, "the move is {:?}: {:?}", job.state, job.reason);
+    let runs_on_target = |state: ServiceState, instance: &InstanceStatus| {
+        state == ServiceState::Ready && instance.agent_id.as_ref() == Some(&agents[target])
     };
     database.wait_until(fixture, "the instance runs on the target", runs_on_target).await?;
     database.wait_for_commits(1).await?;
@@ -91,51 +93,39 @@ async fn run_round(
     Ok(Round { round, target: instance, fault, recovery_ms, ..checked })
 }
 
-/// Starts a move and returns the path of its status. The source's copy is kept so briefly that some
+/// Starts a move and returns its id. The source's copy is kept so briefly that some
 /// moves return to it and others find it released.
-async fn start(fixture: &Fixture, instance: &str, to: &str) -> anyhow::Result<String> {
-    let body = json!({
-        "instance": instance,
-        "to": to,
-        "bytes_per_second": BYTES_PER_SECOND,
-        "grace": "3s",
-    });
-    let (client, masters) = (&fixture.workload.client, &fixture.workload.masters);
-    let job = client.change(masters, (Method::POST, PATH), &body.to_string(), DEADLINE).await?;
-    Ok(format!("{PATH}/{}", job["move_id"]))
-}
-
-/// Reads from whichever master leads.
-async fn read(fixture: &Fixture, path: &str) -> Result<Value, String> {
-    let mut result = Err("there is no master".to_owned());
-    for master in &fixture.workload.masters {
-        result = fixture.workload.client.get(master, path).await;
-        if result.is_ok() {
-            break;
-        }
-    }
-    result
+async fn start(fixture: &Fixture, instance: &str, to: &str) -> anyhow::Result<u64> {
+    let body = StartMove {
+        volume: None,
+        instance: Some(instance.to_owned()),
+        to: Some(to.to_owned()),
+        bytes_per_second: Some(BYTES_PER_SECOND),
+        grace: Some("3s".to_owned()),
+    };
+    let job = fixture.api()?.start_move(&body).send().await?;
+    fixture.record.record_outcome(&Outcome::Accepted);
+    Ok(job.move_id)
 }
 
 /// Polls a move until `condition` holds, and checks each time that one copy is usable.
 async fn watch(
     fixture: &Fixture,
-    path: &str,
-    condition: impl Fn(&Value) -> bool,
+    move_id: u64,
+    condition: impl Fn(&MoveStatus) -> bool,
     violations: &mut Vec<String>,
-) -> anyhow::Result<Value> {
-    let mut wrong = None;
+) -> anyhow::Result<MoveStatus> {
+    let (api, mut wrong) = (fixture.api()?, None);
     let job = wait::until("the move advances", DEADLINE, async || {
-        let job = read(fixture, path).await?;
-        let id = job["volumes"][0].as_str().unwrap_or_default();
-        let copies = read(fixture, &format!("/api/v1/volumes?id={id}")).await?;
-        let is_usable =
-            |copy: &&Value| copy["incoming"] != true && copy["restorable_for"].is_null();
-        let usable = copies.as_array().into_iter().flatten().filter(is_usable).count();
+        let job = api.move_status(move_id).await.map_err(|error| error.to_string())?;
+        let job = job.ok_or("the move does not exist")?;
+        let id = job.volumes.first().map_or("", String::as_str);
+        let copies = api.volumes(&[("id", id)]).await.map_err(|error| error.to_string())?;
+        let usable = copies.iter().filter(|it| !it.incoming && it.restorable_for.is_none()).count();
         if usable != 1 {
-            wrong = Some(format!("{usable} copies of {id} are usable: {copies}"));
+            wrong = Some(format!("{usable} copies of {id} are usable: {copies:?}"));
         }
-        if condition(&job) { Ok(job) } else { Err(job.to_string()) }
+        if condition(&job) { Ok(job) } else { Err(format!("{job:?}")) }
     })
     .await;
     violations.extend(wrong);
@@ -144,12 +134,13 @@ async fn watch(
 
 /// Checks that the moves have left nothing on other agents, and deletes the service.
 async fn tear_down(fixture: &mut Fixture, database: &mut Database) -> anyhow::Result<()> {
-    let path = format!("/api/v1/reservations?label=holdfast.service={}", database.name());
+    let api = fixture.api()?;
+    let label = format!("holdfast.service={}", database.name());
     let released = wait::until("only one agent has reservations", DEADLINE, async || {
-        let all = read(fixture, &path).await?;
-        let mut reservations = all.as_array().into_iter().flatten();
-        let is_on_one_agent = reservations.all(|it| it["agent_id"] == all[0]["agent_id"]);
-        if is_on_one_agent { Ok(()) } else { Err(all.to_string()) }
+        let all = api.reservations(&[("label", label.as_str())]).await;
+        let all = all.map_err(|error| error.to_string())?;
+        let is_on_one_agent = all.iter().all(|it| it.agent_id == all[0].agent_id);
+        if is_on_one_agent { Ok(()) } else { Err(format!("{all:?}")) }
     })
     .await;
     database.delete(fixture).await?;

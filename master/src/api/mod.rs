@@ -111,6 +111,7 @@ async fn dispatch_local(
 ) -> Result<Response, ApiError> {
     match route {
         Route::Health => Ok(read::health()),
+        Route::OpenApi => Ok(respond::openapi()),
         Route::Ready => read::ready(app),
         Route::Version => read::version(request),
         Route::Flags => read::flags(app, request),
@@ -209,6 +210,7 @@ async fn dispatch_leader(
         | Route::Purge(_)
         | Route::MaintenanceStatus => dispatch_read(app, route, request).await,
         Route::Health
+        | Route::OpenApi
         | Route::Ready
         | Route::Version
         | Route::Flags

@@ -11,17 +11,16 @@ use raft::adapter::runtime::random;
 use resources::cluster::transfer::{MoveId, Scheme, Secret, TransferReport, TransferStatus};
 use resources::format::parse;
 use resources::resource::Resource;
-use resources::types::id::{AgentId, CheckpointId, Principal, VolumeId};
+use resources::types::id::{AgentId, CheckpointId, VolumeId};
 use resources::types::role::Role;
-use serde::{Deserialize, Serialize};
-use serde_json::json;
+use schema::{MovePreview, MoveState, MoveStatus, StartMove, VolumeName, filters};
 
 use crate::api::app::App;
 use crate::api::render::selection::Selection;
 use crate::api::render::{respond, unversioned};
-use crate::api::request::ApiRequest;
 use crate::api::request::error::{ApiError, RejectionError, capitalize};
 use crate::api::request::options::{Options, RunMode};
+use crate::api::request::{ApiRequest, negotiate};
 use crate::api::write::{admin, rules};
 use crate::auth::{Action, Forbidden};
 use crate::leader::{Consistency, View};
@@ -38,58 +37,20 @@ const BYTES_PER_SECOND_MIN: u64 = 64 << 10;
 /// Agents that are tried when the request names no target.
 const CANDIDATES_MAX: usize = 64;
 
-/// The body of a request. It has either `volume` or `instance`.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Body {
-    volume: Option<VolumeName>,
-    instance: Option<String>,
-    to: Option<AgentId>,
-    bytes_per_second: Option<u64>,
-    grace: Option<String>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct VolumeName {
-    agent_id: AgentId,
-    role: String,
-    id: VolumeId,
-}
-
-/// The status of a move.
-#[derive(Serialize)]
-struct Entry<'a> {
-    move_id: MoveId,
-    state: &'static str,
-    role: &'a Role,
-    instance: Option<&'a str>,
-    volumes: Vec<&'a VolumeId>,
-    from: &'a AgentId,
-    to: &'a AgentId,
-    principal: Option<&'a Principal>,
-    bytes_per_second: Option<u64>,
-    copied_bytes: u64,
-    /// Why the move failed, or what it waits for.
-    reason: Option<String>,
-    /// Wall times in seconds.
-    started_at: f64,
-    stopped_at: Option<f64>,
-    ended_at: Option<f64>,
-}
-
 /// Handles `POST /api/v1/moves`. Returns 202 with the move's status once it is committed.
 pub(crate) async fn start(app: &App, request: &mut ApiRequest) -> Result<Response, ApiError> {
     let options = Options::for_cluster(request)?;
-    let body: Body = serde_json::from_slice(&request.bytes().await?)
+    let body: StartMove = negotiate::json_object(&request.bytes().await?)
         .map_err(|error| ApiError::bad_request(format!("Invalid move: {error}")))?;
+    let to = body.to.as_ref().map(AgentId::parse).transpose();
+    let to = to.map_err(|error| ApiError::invalid("to", error))?;
     app.check_level(level::MOVES)?;
     let request = &*request;
     let view = app.view(request, Consistency::Linearizable).await?;
     let (subject, source) = subject(app, request, &view.state, &body)?;
     let mut wanted = MoveRequest {
         subject,
-        target: body.to.clone().unwrap_or_else(|| source.clone()),
+        target: to.unwrap_or_else(|| source.clone()),
         bytes_per_second: check_rate(body.bytes_per_second)?,
         grace: grace(body.grace.as_deref())?,
         scheme: scheme(&view, &source)?,
@@ -108,8 +69,8 @@ pub(crate) async fn start(app: &App, request: &mut ApiRequest) -> Result<Respons
     request.set_command(&kind);
     if options.run_mode == RunMode::DryRun {
         try_move(&view.state, wanted.clone()).map_err(rejected)?;
-        let preview = json!({"dry_run": true, "from": wanted.source, "to": wanted.target});
-        return respond::json(request, &preview);
+        let (from, to) = (wanted.source.to_string(), wanted.target.to_string());
+        return respond::json(request, &MovePreview { dry_run: true, from, to });
     }
     let state::Response::MoveStarted { move_id } =
         admin::execute_cluster(app, request, options, kind).await?
@@ -145,8 +106,7 @@ pub(crate) async fn cancel(
 
 /// Handles `GET /api/v1/moves`.
 pub(crate) fn list(app: &App, view: &View, request: &ApiRequest) -> Result<Response, ApiError> {
-    let fields = ["move_id", "state", "role", "instance", "from", "to", "principal"];
-    let (selection, viewer) = (Selection::of(request, &fields)?, app.viewer(request));
+    let (selection, viewer) = (Selection::of(request, filters::MOVES)?, app.viewer(request));
     let visible = view.state.moves().filter(|job| viewer.can_view_role(job.role.as_str()));
     let mut jobs: Vec<&Move> = visible.collect();
     jobs.sort_by_key(|job| job.id);
@@ -203,13 +163,16 @@ fn subject(
     app: &App,
     request: &ApiRequest,
     state: &State,
-    body: &Body,
+    body: &StartMove,
 ) -> Result<(MoveSubject, AgentId), ApiError> {
     match (&body.volume, &body.instance) {
         (Some(VolumeName { agent_id, role, id }), None) => {
+            let agent_id =
+                AgentId::parse(agent_id).map_err(|error| ApiError::invalid("agent_id", error))?;
+            let id = VolumeId::parse(id).map_err(|error| ApiError::invalid("id", error))?;
             let role = rules::owner_role(role)?;
             authorize(app, request, &role)?;
-            let volume = state.agent(agent_id).and_then(|it| it.total.find_volume(&role, id));
+            let volume = state.agent(&agent_id).and_then(|it| it.total.find_volume(&role, &id));
             if let Some(owner) =
                 volume.and_then(owner).filter(|it| state.service(it.service).is_some())
             {
@@ -219,7 +182,7 @@ fn subject(
                      `holdfast service move {instance}`"
                 )));
             }
-            Ok((MoveSubject::Volume(role, id.clone()), agent_id.clone()))
+            Ok((MoveSubject::Volume(role, id), agent_id))
         }
         (None, Some(name)) => find_instance(app, request, state, name),
         _ => Err(ApiError::bad_request("Expecting either 'volume' or 'instance'")),
@@ -297,7 +260,7 @@ fn choose_target(view: &View, wanted: &MoveRequest) -> Result<AgentId, Rejection
     }))
 }
 
-fn entry<'a>(view: &'a View, job: &'a Move) -> Entry<'a> {
+fn entry<'a>(view: &'a View, job: &'a Move) -> MoveStatus {
     let current_id = |checkpoint_id: &CheckpointId, former: &'a AgentId| {
         view.state.agent_by_checkpoint(checkpoint_id).map_or(former, |agent| &agent.id)
     };
@@ -307,15 +270,28 @@ fn entry<'a>(view: &'a View, job: &'a Move) -> Entry<'a> {
     let is_copying = matches!(job.phase, Phase::Copying | Phase::Syncing);
     let mut reports = reports.filter(|it| is_copying && it.pass == job.pass);
     let report = reports.find(|report| report.move_id == job.id);
-    Entry {
-        move_id: job.id,
-        state: job.phase.name(),
-        role: &job.role,
-        instance: job.instance(),
-        volumes: job.volumes.iter().filter_map(Resource::volume_id).collect(),
-        from,
-        to,
-        principal: job.principal.as_ref(),
+    MoveStatus {
+        move_id: job.id.0,
+        state: match job.phase {
+            Phase::Preparing => MoveState::Preparing,
+            Phase::Copying => MoveState::Copying,
+            Phase::Stopping => MoveState::Stopping,
+            Phase::Syncing => MoveState::Syncing,
+            Phase::Finished => MoveState::Finished,
+            Phase::Cancelled => MoveState::Cancelled,
+            Phase::Failed(_) => MoveState::Failed,
+        },
+        role: job.role.to_string(),
+        instance: job.instance().map(str::to_owned),
+        volumes: job
+            .volumes
+            .iter()
+            .filter_map(Resource::volume_id)
+            .map(ToString::to_string)
+            .collect(),
+        from: from.to_string(),
+        to: to.to_string(),
+        principal: job.principal.as_ref().map(ToString::to_string),
         bytes_per_second: job.request.bytes_per_second,
         copied_bytes: job.copied_bytes.saturating_add(report.map_or(0, |report| report.bytes)),
         reason: reason(view, job, [from, to], report),

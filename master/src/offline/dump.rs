@@ -101,7 +101,7 @@ pub async fn state(work_dir: &Path, at: Option<LogIndex>) -> Result<Dump, raft::
 /// # Errors
 /// Fails if it cannot be read or a master has it open.
 pub fn audit_log(work_dir: &Path) -> io::Result<Vec<Value>> {
-    Ok(raft::verify_audit_log(work_dir)?.iter().map(audit_range).collect())
+    Ok(raft::verify_audit_log(work_dir)?.iter().map(|it| json!(audit_range(it))).collect())
 }
 
 fn entry(entry: &LogEntry<Command>) -> Value {

@@ -7,7 +7,7 @@ use resources::resource::Resource;
 use resources::task::TaskState;
 use resources::types::id::AgentId;
 use resources::types::time::Timestamp;
-use serde::Serialize;
+pub use schema::InstanceState as Phase;
 
 use super::layout::{Layout, Tenant};
 use super::memory::{History, Memory, parse_task_id};
@@ -35,24 +35,6 @@ pub struct Context<'a> {
     pub is_outdated: &'a (dyn Fn(&AgentId) -> bool + Sync),
     /// Cluster time.
     pub now: Timestamp,
-}
-
-/// The state of an instance.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Phase {
-    /// It needs an offer.
-    Pending,
-    /// Its task is launched and does not run yet.
-    Starting,
-    /// Its task runs.
-    Running,
-    /// Its task is being stopped.
-    Stopping,
-    /// It has failed repeatedly and restarts after a delay.
-    Backoff,
-    /// It waits for its agent, its previous task or its peers.
-    Waiting,
 }
 
 /// The use that an instance has for an offer.

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use resources::resource::value::Scalar;
-use resources::types::id::{AgentId, FrameworkId, Principal, TaskId, VolumeId};
-use resources::types::role::Role;
-use serde::Serialize;
+use resources::types::id::{AgentId, VolumeId};
+pub use schema::ServiceState as Condition;
+use schema::{InstanceExit, InstanceStatus, KeptVolume, ServiceStatus};
 
 use super::instance::{Context, Instance, Phase, Want, host};
 use super::memory::{Memory, was_unhealthy};
@@ -22,24 +22,6 @@ const EXPLAINED_INSTANCES_MAX: usize = 16;
 /// Maximum number of different causes in one reason.
 const CAUSES_MAX: usize = 4;
 
-/// The state of a service.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Condition {
-    /// All desired instances are healthy on the current revision, and no other runs.
-    Ready,
-    /// Instances are being placed, started or removed.
-    Deploying,
-    /// Instances are restarting in turn on a new revision.
-    Updating,
-    /// An update has stopped, because an instance fails on the new revision.
-    Halted,
-    /// An instance fails or waits for its agent.
-    Degraded,
-    /// The service is being deleted.
-    Deleting,
-}
-
 /// Services and instances by state, for metrics.
 #[derive(Debug, Clone, Default)]
 pub struct ServiceCounts {
@@ -51,58 +33,6 @@ pub struct ServiceCounts {
     pub healthy: usize,
     /// Tasks of instances that ended without being asked to, while this process led.
     pub failures: u64,
-}
-
-/// A service in a response.
-#[derive(Debug, Serialize)]
-pub struct ServiceStatus {
-    name: String,
-    role: Role,
-    principal: Option<Principal>,
-    revision: u64,
-    framework_id: FrameworkId,
-    state: Condition,
-    reason: Option<String>,
-    desired: u32,
-    running: usize,
-    ready: usize,
-    definition: serde_json::Value,
-    instances: Vec<InstanceStatus>,
-    kept_volumes: Vec<KeptVolume>,
-}
-
-#[derive(Debug, Serialize)]
-struct InstanceStatus {
-    name: String,
-    index: u32,
-    state: Phase,
-    healthy: bool,
-    up_to_date: bool,
-    agent_id: Option<AgentId>,
-    host: Option<String>,
-    ports: BTreeMap<String, u64>,
-    task_id: Option<TaskId>,
-    volumes: Vec<VolumeId>,
-    reason: Option<String>,
-    failures: u32,
-    last_exit: Option<Exit>,
-}
-
-/// The last task of an instance that ended without being asked to.
-#[derive(Debug, Serialize)]
-struct Exit {
-    task_id: TaskId,
-    agent_id: AgentId,
-    state: String,
-    message: String,
-}
-
-/// A volume that no desired instance uses.
-#[derive(Debug, Serialize)]
-struct KeptVolume {
-    id: VolumeId,
-    agent_id: AgentId,
-    size_mb: i64,
 }
 
 /// Returns the state of a service, and the index in `instances` of the one that is the cause.
@@ -192,10 +122,10 @@ pub fn status(context: &Context<'_>, memory: &Memory, findings: &[Finding]) -> S
     let release_error = memory.release_error.as_ref().map(|(error, _)| error.clone());
     ServiceStatus {
         name: service.name().to_owned(),
-        role: service.definition.role.clone(),
-        principal: service.principal.clone(),
+        role: service.definition.role.to_string(),
+        principal: service.principal.as_ref().map(ToString::to_string),
         revision: service.revision,
-        framework_id: service.framework_id.clone(),
+        framework_id: service.framework_id.to_string(),
         state,
         reason: (memory.subscribe_error.clone().or(cause).or(release_error))
             .or_else(|| deletion_delay(context)),
@@ -262,17 +192,22 @@ fn describe(context: &Context<'_>, it: &Instance<'_>, reason: Option<String>) ->
         state: it.phase,
         healthy: it.is_healthy,
         up_to_date: it.is_up_to_date && it.revision == context.service.revision,
-        agent_id: agent_id.cloned(),
+        agent_id: agent_id.map(ToString::to_string),
         host: agent.map(|agent| host(agent).to_owned()),
         ports: it.layout.ports.clone(),
-        task_id: it.task.map(|task| task.task_id.clone()),
-        volumes: it.layout.task.iter().filter_map(|it| it.volume_id().cloned()).collect(),
+        task_id: it.task.map(|task| task.task_id.to_string()),
+        volumes: it
+            .layout
+            .task
+            .iter()
+            .filter_map(|it| it.volume_id().map(ToString::to_string))
+            .collect(),
         reason,
         // Clients judge an update by this count, so it leaves out earlier revisions.
         failures: if it.revision == context.service.revision { it.history.failures } else { 0 },
-        last_exit: it.history.last_exit.as_ref().map(|task| Exit {
-            task_id: task.task_id.clone(),
-            agent_id: task.agent_id.clone(),
+        last_exit: it.history.last_exit.as_ref().map(|task| InstanceExit {
+            task_id: task.task_id.to_string(),
+            agent_id: task.agent_id.to_string(),
             state: task.state.to_string(),
             message: task.status().and_then(|it| it.message).unwrap_or_default().to_owned(),
         }),
@@ -294,7 +229,11 @@ fn kept_volumes(context: &Context<'_>, instances: &[Instance<'_>]) -> Vec<KeptVo
             if let Some(id) = volume.volume_id().filter(|id| !used.contains(&(&site.agent_id, *id)))
             {
                 let size_mb = volume.value.as_scalar().map_or(0, Scalar::milli) / 1_000;
-                kept.push(KeptVolume { id: id.clone(), agent_id: site.agent_id.clone(), size_mb });
+                kept.push(KeptVolume {
+                    id: id.to_string(),
+                    agent_id: site.agent_id.to_string(),
+                    size_mb,
+                });
             }
         }
     }

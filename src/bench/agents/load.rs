@@ -2,10 +2,10 @@
 //! failover.
 
 use std::ops::Range;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use chaos::client::{Client, Outcome, wait};
+use chaos::client::Client;
+use client::Request;
 use serde_json::{Value, json};
 use tokio::runtime::Builder;
 use tokio::sync::watch;
@@ -16,8 +16,8 @@ use crate::bench::calls::{ROLE, Reservation, Verb};
 /// Operations in one transaction, below the limit of the masters.
 const OPERATIONS_PER_TRANSACTION: usize = 500;
 
-/// Counter for idempotency keys.
-static NEXT_KEY: AtomicU64 = AtomicU64::new(0);
+/// The pause between attempts. It is short, because it adds to the measured latency.
+const RETRY_DELAY: Duration = Duration::from_millis(2);
 
 /// Transactions in flight.
 const IN_FLIGHT: usize = 8;
@@ -42,17 +42,13 @@ pub(crate) async fn reservations(
         .flat_map(|id| numbers.clone().map(move |number| labelled(id, number.to_string())))
         .map(|reservation| reservation.member(Verb::Reserve))
         .peekable();
-    let mut calls = JoinSet::new();
+    let (api, mut calls) = (api(client, masters)?, JoinSet::new());
     while all.peek().is_some() {
         let operations: Vec<Value> = all.by_ref().take(OPERATIONS_PER_TRANSACTION).collect();
         if calls.len() >= IN_FLIGHT {
             flatten_join(calls.join_next().await)?;
         }
-        let (client, masters) = (client.clone(), masters.to_vec());
-        let body = json!({"operations": operations});
-        calls.spawn(async move {
-            commit(&client, &masters, &masters[0], "/api/v1/transaction", &body).await.map(drop)
-        });
+        calls.spawn(commit(api.clone(), "/api/v1/transaction", json!({"operations": operations})));
     }
     while let Some(ended) = calls.join_next().await {
         flatten_join(Some(ended))?;
@@ -66,36 +62,14 @@ pub(crate) fn flatten_join(ended: Option<JoinResult>) -> Result<(), String> {
     ended.map_or(Ok(()), |ended| ended.map_err(|error| error.to_string())?)
 }
 
-/// Retries a call with an idempotency key until a leader accepts it, since a busy cluster may lose
-/// its leader. Returns the address that answered.
-async fn commit(
-    client: &Client,
-    masters: &[String],
-    first: &str,
-    path: &str,
-    body: &Value,
-) -> Result<String, String> {
-    let begin = Instant::now();
-    let number = NEXT_KEY.fetch_add(1, Ordering::Relaxed);
-    let key = format!("bench-{}-{number}", std::process::id());
-    let mut target = first.to_owned();
-    for attempt in 1.. {
-        let answer = client.send_keyed(&target, path, &key, body).await;
-        let next = || masters[attempt % masters.len()].clone();
-        match answer {
-            Outcome::Accepted => break,
-            Outcome::NotExecuted { leader } if begin.elapsed() < STALL_TIMEOUT => {
-                target = leader.unwrap_or_else(next);
-                wait::pause().await;
-            }
-            Outcome::Unknown { .. } if begin.elapsed() < STALL_TIMEOUT => {
-                target = next();
-                wait::pause().await;
-            }
-            other => return Err(format!("{path}: {other:?}")),
-        }
-    }
-    Ok(target)
+fn api(client: &Client, masters: &[String]) -> Result<client::Client, String> {
+    let api = client.api(masters, STALL_TIMEOUT).map_err(|error| format!("{error:#}"))?;
+    Ok(api.with_retry_delay(RETRY_DELAY))
+}
+
+async fn commit(api: client::Client, path: &str, body: Value) -> Result<(), String> {
+    let sent = api.send(Request::post(path, &body).random_key()).await;
+    sent.map(drop).map_err(|error| format!("{path}: {error}"))
 }
 
 /// Interval between calls during a failover, regardless of earlier responses.
@@ -147,7 +121,7 @@ async fn reserve_until_stopped(
     let mut calls: JoinSet<Result<Call, String>> = JoinSet::new();
     let mut number = 0;
     let mut done = Vec::new();
-    let leader = watch::Sender::new(masters[0].clone());
+    let api = api(&client, &masters)?;
     // Also stops if the benchmark has failed and dropped the sender.
     while matches!(stopped.has_changed(), Ok(false)) {
         ticks.tick().await;
@@ -159,12 +133,11 @@ async fn reserve_until_stopped(
         }
         let id = &ids[number * 7919 % ids.len()];
         let body = labelled(id, format!("storm-{number}")).call(Verb::Reserve);
-        let (client, masters, leader) = (client.clone(), masters.clone(), leader.clone());
+        let api = api.clone();
         number += 1;
         calls.spawn(async move {
             let start = begin.elapsed();
-            let known = leader.borrow().clone();
-            leader.send_replace(commit(&client, &masters, &known, "/api/v1", &body).await?);
+            commit(api, "/api/v1", body).await?;
             Ok((start, begin.elapsed().saturating_sub(start)))
         });
     }

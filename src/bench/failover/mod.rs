@@ -225,12 +225,8 @@ impl Bench {
             Method::Kill | Method::Freeze | Method::Transfer => {
                 let ids: Vec<u64> = self.cluster.layout().masters.iter().map(|m| m.id).collect();
                 let next = ids[(leader + 1) % ids.len()];
-                let path = "/api/v1/servers/transfer-leader";
-                let request = |address: &str| {
-                    let body = json!({"to": next}).to_string();
-                    self.api.identity.post(address, path, None, &body)
-                };
-                self.api.send(request, 200).await?;
+                let transfer = self.api.client.transfer_leader(Some(next));
+                transfer.send().await.map_err(|error| error.to_string())?;
             }
         }
         wait::sleep(SETTLE_TIME).await;

@@ -4,6 +4,7 @@
 use std::io;
 
 use bytes::Bytes;
+use client::{Transport, root_cause};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use reqwest::{Body, Method, RequestBuilder, Response, StatusCode};
@@ -11,7 +12,7 @@ use tokio::sync::mpsc;
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::{Client, Credential, cause, error};
+use super::{Client, Credential, basic, error};
 use crate::exit::{DETAIL_INDENT, Failure};
 
 /// Number of chunks that a streamed request body buffers.
@@ -28,10 +29,9 @@ pub(crate) struct AgentSettings {
 /// A client of one agent.
 #[derive(Debug, Clone)]
 pub(crate) struct AgentClient {
-    http: reqwest::Client,
+    transport: Transport,
     /// Scheme and address.
     base: String,
-    credential: Option<Credential>,
 }
 
 impl Client {
@@ -41,23 +41,23 @@ impl Client {
         let Some(address) = entry["address"].as_str() else {
             return Err(Failure::Refused(format!("agent {agent_id} has no address")));
         };
-        let scheme = if self.agents.is_plaintext { "http" } else { self.scheme };
-        Ok(AgentClient {
-            http: self.http.clone(),
-            base: format!("{scheme}://{address}"),
-            credential: self.agents.credential.clone().or_else(|| self.credential.clone()),
-        })
+        let mut transport = self.api.transport().clone();
+        if let Some(credential) = &self.agents.credential {
+            transport = transport.with_credential(basic(credential));
+        }
+        let base = if self.agents.is_plaintext {
+            format!("http://{address}")
+        } else {
+            transport.url(address, "")
+        };
+        Ok(AgentClient { transport, base })
     }
 }
 
 impl AgentClient {
     /// Starts a request for a path with query, with the caller's credential.
     pub(crate) fn request(&self, method: Method, path: &str) -> RequestBuilder {
-        let builder = self.http.request(method, format!("{}{path}", self.base));
-        match &self.credential {
-            Some(credential) => builder.basic_auth(&credential.principal, Some(&credential.secret)),
-            None => builder,
-        }
+        self.transport.builder(method, &format!("{}{path}", self.base))
     }
 
     /// Sends a request and returns its response if the status is a success.
@@ -85,7 +85,7 @@ impl AgentClient {
 
     /// Describes a failed connection, or a response body that broke off.
     pub(crate) fn failure(&self, error: &reqwest::Error) -> Failure {
-        let text = format!("agent {}: {}", self.base, cause(error));
+        let text = format!("agent {}: {}", self.base, root_cause(error));
         if tls::reason(error).is_some() {
             let hint = "if the agents have no certificates, pass --agent-plaintext";
             return Failure::Refused(format!("{text}\n{DETAIL_INDENT}next: {hint}"));

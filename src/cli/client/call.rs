@@ -1,7 +1,9 @@
-//! The request and result types of mutating calls, and query-string encoding.
+//! The request and result types of mutating calls.
 
 use std::time::Duration;
 
+pub(crate) use client::query;
+use client::{Method, Request};
 use serde_json::Value;
 
 /// The idempotency key of a call.
@@ -13,16 +15,6 @@ pub(crate) enum Key {
     Given(String),
     /// A random key. It is dropped if the masters' key table is full.
     Generated(String),
-}
-
-impl Key {
-    /// Returns the header value.
-    pub(crate) fn text(&self) -> Option<&str> {
-        match self {
-            Self::None => None,
-            Self::Given(key) | Self::Generated(key) => Some(key),
-        }
-    }
 }
 
 /// A mutating call.
@@ -40,6 +32,21 @@ pub(crate) struct MutatingCall<'a> {
     pub(crate) if_version: Option<u64>,
 }
 
+impl MutatingCall<'_> {
+    pub(super) fn request(&self, method: Method) -> Request {
+        let body = self.body.as_str().map_or_else(|| self.body.to_string(), str::to_owned);
+        let mut request = Request::new(method, &self.path).body(body).may_take(self.wait);
+        if let Some(version) = self.if_version {
+            request = request.if_version(version);
+        }
+        match &self.key {
+            Key::None => request,
+            Key::Given(key) => request.key(key),
+            Key::Generated(key) => request.generated_key(key),
+        }
+    }
+}
+
 /// A mutating call that was accepted, or the answer to a dry run.
 #[derive(Debug)]
 pub(crate) struct Accepted {
@@ -47,23 +54,4 @@ pub(crate) struct Accepted {
     pub(crate) operation_id: Option<String>,
     /// The body of the answer, when it has one.
     pub(crate) body: Option<Value>,
-}
-
-/// Appends percent-encoded query parameters to `path`, which may already have a query.
-pub(crate) fn query<'a>(path: &str, pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
-    let pairs = pairs.into_iter().map(|(name, value)| format!("{name}={}", encoded(value)));
-    let pairs: Vec<String> = pairs.collect();
-    let separator = match path.contains('?') {
-        _ if pairs.is_empty() => "",
-        true => "&",
-        false => "?",
-    };
-    format!("{path}{separator}{}", pairs.join("&"))
-}
-
-fn encoded(text: &str) -> String {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~/".contains(&byte);
-    let encode_byte =
-        |byte| if plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") };
-    text.bytes().map(encode_byte).collect()
 }

@@ -1,9 +1,10 @@
 //! Turns a master's error response into a `Failure` with the right exit code: a one-line message,
 //! followed by indented details.
 
-use reqwest::StatusCode;
+use client::{Cause, ConfigError, Error, Response, StatusCode, redirect_target};
 use serde_json::{Map, Value};
 
+use super::LEADER_TIMEOUT;
 use crate::cli::output::{escape, human};
 use crate::exit::{DETAIL_INDENT, Failure};
 
@@ -15,6 +16,70 @@ const DETAILS: [(&str, &str); 5] = [
     ("blocked_by", "blocked by"),
     ("hint", "next"),
 ];
+
+/// Prefix of the 503 message of a master that knows no leader.
+const NO_LEADER: &str = "No leader";
+
+pub(super) fn of_config(error: ConfigError) -> Failure {
+    Failure::Usage(match error {
+        ConfigError::Http(error) => return Failure::Refused(error.to_string()),
+        ConfigError::MissingCa(master) => format!(
+            "--master {master}: expected --tls-ca, the CA that signed the masters' certificates"
+        ),
+        ConfigError::Address(_) => format!("--master {error}"),
+        ConfigError::NoMasters | ConfigError::MixedSchemes => format!("--master: {error}"),
+    })
+}
+
+pub(super) fn of_call(error: Error, masters: &[String]) -> Failure {
+    match error {
+        Error::Refused(response) => failure(response.status, &response.body),
+        Error::Unavailable(Cause::Status(it))
+            if it.status == StatusCode::SERVICE_UNAVAILABLE
+                && !it.message().starts_with(NO_LEADER) =>
+        {
+            Failure::Refused(of_response(&it))
+        }
+        Error::Unavailable(cause) => Failure::NoLeader(format!(
+            "no leader answered within {} s (masters {}): {}",
+            LEADER_TIMEOUT.as_secs(),
+            masters.join(","),
+            of_cause(&cause)
+        )),
+        Error::Unknown { key, cause } => Failure::Unknown(unknown_outcome(key.as_deref(), &cause)),
+        Error::Invalid(_) | Error::Decode(_) => Failure::Refused(error.to_string()),
+    }
+}
+
+/// Describes an unknown outcome, and the safe ways to learn it.
+fn unknown_outcome(key: Option<&str>, cause: &Cause) -> String {
+    let retry = key.map_or_else(String::new, |key| {
+        format!(
+            "; repeat the command with --key {key} to get the result without executing it twice"
+        )
+    });
+    let Cause::Status(response) = cause else {
+        return format!("the outcome is unknown: {cause}{retry}");
+    };
+    let text = of_response(response);
+    let (text, details) = text.split_once('\n').unwrap_or((&text, ""));
+    let id = response.operation_id().map(|id| format!("; see: holdfast operation wait {id}"));
+    format!("{text}{}{retry}\n{details}", id.unwrap_or_default())
+}
+
+pub(super) fn of_cause(cause: &Cause) -> String {
+    match cause {
+        Cause::Connection(reason) => reason.clone(),
+        Cause::Status(response) => of_response(response),
+    }
+}
+
+pub(super) fn of_response(response: &Response) -> String {
+    match redirect_target(&response.headers) {
+        Some(leader) => format!("redirects to {leader}"),
+        None => text(response.status, &response.body),
+    }
+}
 
 /// Maps an error response to a failure.
 pub(crate) fn failure(status: StatusCode, body: &[u8]) -> Failure {

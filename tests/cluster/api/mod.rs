@@ -6,6 +6,7 @@
 //! - `redirects.rs`, `zk.rs`: leader discovery
 //! - `clients.rs`, `http2.rs`, `mesos_bugs.rs`: compatibility, and Mesos bugs that are not
 //!   reproduced
+//! - `typed_client.rs`: the `client` crate
 //! - `security.rs`: TLS, authentication and ACLs
 
 mod bad_input;
@@ -19,4 +20,5 @@ mod redirects;
 mod request_limits;
 mod security;
 mod transactions;
+mod typed_client;
 mod zk;

@@ -9,17 +9,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anyhow::{Context as _, ensure};
+use client::schema::{
+    InstanceStatus, Operation, ServiceState, ServiceStatus, TransactionRequest, Volume,
+};
 use parking_lot::Mutex;
-use reqwest::Method;
-use serde_json::Value;
 use tokio::task::JoinHandle;
 
 use self::psql::{Ledger, Psql};
 use super::fixture::{DEADLINE, Fixture};
 use super::outcome::Round;
-use super::workload::operator_call;
-use crate::client::services::PATH;
-use crate::client::wait;
+use crate::client::{Outcome, wait};
 use crate::cluster::process;
 use crate::report::record::invariant::Invariant;
 
@@ -62,8 +61,8 @@ impl Database {
         self.apply(fixture, 0).await?;
         self.ready(fixture).await?;
         self.query(fixture, "CREATE TABLE drill (id bigint PRIMARY KEY)").await?;
-        let (workload, ledger) = (Arc::clone(&fixture.workload), Arc::clone(&self.ledger));
-        let writer = self.psql.clone().write_rows(workload, self.name.clone(), ledger);
+        let (api, ledger) = (fixture.api()?, Arc::clone(&self.ledger));
+        let writer = self.psql.clone().write_rows(api, self.name.clone(), ledger);
         self.writer = Some(tokio::spawn(writer));
         self.wait_for_commits(1).await
     }
@@ -86,37 +85,36 @@ impl Database {
             ensure!(text.contains(old), "examples/postgres.yaml has no '{old}'");
             text = text.replace(old, &new);
         }
-        change(fixture, (Method::POST, PATH), &text).await
+        fixture.api()?.apply_service_file(&text).send().await?;
+        fixture.record.record_outcome(&Outcome::Accepted);
+        Ok(())
     }
 
-    /// Waits until the service's JSON satisfies `condition`, and returns its instance.
+    /// Waits until the service's state and instance satisfy `condition`, and returns the instance.
     pub(super) async fn wait_until(
         &self,
         fixture: &Fixture,
         description: &str,
-        condition: impl Fn(&Value) -> bool,
-    ) -> anyhow::Result<Value> {
-        let workload = &fixture.workload;
+        condition: impl Fn(ServiceState, &InstanceStatus) -> bool,
+    ) -> anyhow::Result<InstanceStatus> {
+        let api = fixture.api()?;
         wait::until(description, DEADLINE, async || {
-            let service = workload.client.service(&workload.masters, &self.name).await?;
-            let service = service.ok_or("the service is not listed")?;
-            if condition(&service) {
-                Ok(service["instances"][0].clone())
-            } else {
-                Err(format!("it is {}: {}", service["state"], service["instances"]))
-            }
+            let service = api.service(&self.name).await.map_err(|error| error.to_string())?;
+            let ServiceStatus { state, instances, .. } = service.ok_or("it does not exist")?;
+            let found = instances.first().filter(|it| condition(state, it)).cloned();
+            found.ok_or_else(|| format!("it is {state:?}: {instances:?}"))
         })
         .await
     }
 
     /// Returns the instance as the leader shows it.
-    pub(super) async fn instance(&self, fixture: &Fixture) -> anyhow::Result<Value> {
-        self.wait_until(fixture, "the service is listed", |_| true).await
+    pub(super) async fn instance(&self, fixture: &Fixture) -> anyhow::Result<InstanceStatus> {
+        self.wait_until(fixture, "the service is listed", |_, _| true).await
     }
 
     /// Waits until the instance is up to date and healthy, and returns it.
-    pub(super) async fn ready(&self, fixture: &Fixture) -> anyhow::Result<Value> {
-        self.wait_until(fixture, "the service is ready", |service| service["state"] == "ready")
+    pub(super) async fn ready(&self, fixture: &Fixture) -> anyhow::Result<InstanceStatus> {
+        self.wait_until(fixture, "the service is ready", |state, _| state == ServiceState::Ready)
             .await
     }
 
@@ -140,7 +138,7 @@ impl Database {
         let file = self.psql.query(&instance, "SELECT pg_read_file('postmaster.pid')").await?;
         let pid = file.lines().next().unwrap_or_default().parse().context("postmaster.pid")?;
         // In another PID namespace, the number would name an unrelated process here.
-        let is_server = process::arguments(pid).contains(&instance["ports"]["main"].to_string());
+        let is_server = process::arguments(pid).contains(&instance.ports["main"].to_string());
         ensure!(is_server, "process {pid} is not the server of {}", self.name);
         Ok(pid)
     }
@@ -163,44 +161,31 @@ impl Database {
     /// Stops the writer, and deletes the service with its volume.
     pub(super) async fn delete(&mut self, fixture: &Fixture) -> anyhow::Result<()> {
         self.writer.take().inspect(JoinHandle::abort);
-        let path = format!("{PATH}/{}?delete_volumes=true", self.name);
-        change(fixture, (Method::DELETE, &path), "").await?;
-        let workload = &fixture.workload;
+        let api = fixture.api()?;
+        api.delete_service(&self.name).delete_volumes().send().await?;
         wait::until("the service is deleted", DEADLINE, async || {
-            let service = workload.client.service(&workload.masters, &self.name).await?;
-            service.map_or(Ok(()), |service| Err(service["instances"].to_string()))
+            let service = api.service(&self.name).await.map_err(|error| error.to_string())?;
+            service.map_or(Ok(()), |service| Err(format!("{:?}", service.instances)))
         })
         .await?;
         // In the trash, the volume would hold its disk for a day.
         wait::until("the volume is destroyed", DEADLINE, async || {
             let volumes = self.volumes(fixture).await.map_err(|error| format!("{error:#}"))?;
             let Some(volume) = volumes.first() else { return Ok(()) };
-            let agent = volume["agent_id"].as_str().unwrap_or_default();
-            let call = operator_call(agent, "DESTROY_VOLUMES", &[volume["resource"].clone()]);
-            let sent = change(fixture, (Method::POST, "/api/v1"), &call.to_string()).await;
-            Err(format!("{} remains: {sent:?}", volume["id"]))
+            let destroy = [Operation::destroy([volume.resource.clone()])];
+            let call = TransactionRequest::default().on(&volume.agent_id, destroy);
+            let sent = api.apply_transaction(&call).send().await;
+            Err(format!("{} remains: {sent:?}", volume.id))
         })
         .await
     }
 
     /// Lists the service's volumes on all agents, including those in the trash.
-    pub(super) async fn volumes(&self, fixture: &Fixture) -> anyhow::Result<Vec<Value>> {
-        let leader = fixture.leader_address().await?;
-        let volumes = fixture.workload.client.get(&leader, "/api/v1/volumes").await;
-        let mut volumes: Vec<Value> = serde_json::from_value(volumes.map_err(anyhow::Error::msg)?)?;
-        volumes.retain(|volume| volume["id"].as_str().is_some_and(|id| id.starts_with(&self.name)));
+    pub(super) async fn volumes(&self, fixture: &Fixture) -> anyhow::Result<Vec<Volume>> {
+        let mut volumes = fixture.api()?.volumes(&[]).await?;
+        volumes.retain(|volume| volume.id.starts_with(&self.name));
         Ok(volumes)
     }
-}
-
-/// Sends a mutating call to the leader, through any failover.
-pub(super) async fn change(
-    fixture: &Fixture,
-    call: (Method, &str),
-    body: &str,
-) -> anyhow::Result<()> {
-    let workload = &fixture.workload;
-    workload.client.change(&workload.masters, call, body, DEADLINE).await.map(drop)
 }
 
 /// Compares the table with the ids that were committed. The ids from 1 to `sent` were attempted.

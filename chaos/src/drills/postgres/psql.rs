@@ -6,16 +6,16 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{Context as _, ensure};
+use client::Client;
+use client::schema::InstanceStatus;
 use parking_lot::Mutex;
-use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::Command;
 use tokio::time::timeout;
 
 use crate::client::wait;
 use crate::drills::fixture::DEADLINE;
-use crate::drills::workload::Workload;
 
 /// Pause before the writer connects again.
 const RECONNECT_DELAY: Duration = Duration::from_millis(50);
@@ -51,8 +51,8 @@ impl Psql {
     }
 
     /// Builds a client for an instance of a local cluster. It exits at the first error.
-    fn command(&self, instance: &Value) -> anyhow::Result<Command> {
-        let port = instance["ports"]["main"].as_u64().context("the instance has no port")?;
+    fn command(&self, instance: &InstanceStatus) -> anyhow::Result<Command> {
+        let port = instance.ports.get("main").context("the instance has no port")?;
         let mut command = Command::new(&self.program);
         command.env_clear().env("PGPASSWORD", &self.password).env("PGCONNECT_TIMEOUT", "10");
         command.args(["--no-psqlrc", "--quiet", "--no-align", "--tuples-only"]);
@@ -63,7 +63,11 @@ impl Psql {
     }
 
     /// Runs one statement, and returns its rows as lines.
-    pub(super) async fn query(&self, instance: &Value, sql: &str) -> anyhow::Result<String> {
+    pub(super) async fn query(
+        &self,
+        instance: &InstanceStatus,
+        sql: &str,
+    ) -> anyhow::Result<String> {
         let output = self.command(instance)?.arg("--command").arg(sql).output();
         let output = timeout(DEADLINE, output).await.with_context(|| sql.to_owned())??;
         ensure!(output.status.success(), "{sql}: {}", String::from_utf8_lossy(&output.stderr));
@@ -71,26 +75,23 @@ impl Psql {
     }
 
     /// Writes rows until it is aborted, following the instance to its current port.
-    pub(super) async fn write_rows(
-        self,
-        workload: Arc<Workload>,
-        name: String,
-        ledger: Arc<Mutex<Ledger>>,
-    ) {
+    pub(super) async fn write_rows(self, api: Client, name: String, ledger: Arc<Mutex<Ledger>>) {
         loop {
-            let ended = match workload.client.service(&workload.masters, &name).await {
-                Ok(service) => {
-                    self.session(&service.unwrap_or_default()["instances"][0], &ledger).await
-                }
-                Err(error) => Err(anyhow!(error)),
-            };
+            let ended = self.session(&api, &name, &ledger).await;
             ledger.lock().last_error = ended.unwrap_or_else(|error| format!("{error:#}"));
             wait::sleep(RECONNECT_DELAY).await;
         }
     }
 
     /// Writes rows, each in its own transaction, until the connection ends. Returns psql's message.
-    async fn session(&self, instance: &Value, ledger: &Mutex<Ledger>) -> anyhow::Result<String> {
+    async fn session(
+        &self,
+        api: &Client,
+        name: &str,
+        ledger: &Mutex<Ledger>,
+    ) -> anyhow::Result<String> {
+        let service = api.service(name).await?.context("the service does not exist")?;
+        let instance = service.instances.first().context("the service has no instance")?;
         let mut child = self.command(instance)?.spawn()?;
         let mut input = child.stdin.take().context("psql has no input")?;
         let mut output = BufReader::new(child.stdout.take().context("psql has no output")?).lines();

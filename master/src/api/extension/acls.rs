@@ -1,13 +1,10 @@
 //! Runtime access control lists. `GET /api/v1/acls` returns the active ACLs, `PUT` replaces them on
 //! every master, and `GET /api/v1/acls/may` checks one permission.
 
-use std::collections::BTreeMap;
-
 use axum::response::Response;
 use resources::types::id::Principal;
 use resources::types::shared_str::SharedStr;
-use serde::Serialize;
-use serde_json::Value;
+use schema::{AclSource, ActiveAcls, Permission};
 
 use crate::api::app::App;
 use crate::api::render::respond;
@@ -21,14 +18,6 @@ use crate::state::cluster::acls::AclUpdate;
 use crate::state::command::level;
 use crate::state::command::limits::ACL_BYTES_MAX;
 
-/// The active ACLs and their origin.
-#[derive(Serialize)]
-struct ActiveAcls {
-    /// `cluster`, `flags`, or `none` (everything is allowed).
-    source: &'static str,
-    acls: Option<Value>,
-}
-
 /// Handles `GET /api/v1/acls`. Requires the permission to view flags, since ACLs start as a flag.
 pub(crate) fn show(app: &App, view: &View, request: &ApiRequest) -> Result<Response, ApiError> {
     if !app.viewer(request).can_view_flags() {
@@ -36,9 +25,13 @@ pub(crate) fn show(app: &App, view: &View, request: &ApiRequest) -> Result<Respo
     }
     let from_flags = app.config.authorizer.startup_json();
     let active = match (view.state.acls(), from_flags) {
-        (Some(text), _) => ActiveAcls { source: "cluster", acls: serde_json::from_str(text).ok() },
-        (None, Some(text)) => ActiveAcls { source: "flags", acls: serde_json::from_str(text).ok() },
-        (None, None) => ActiveAcls { source: "none", acls: None },
+        (Some(text), _) => {
+            ActiveAcls { source: AclSource::Cluster, acls: serde_json::from_str(text).ok() }
+        }
+        (None, Some(text)) => {
+            ActiveAcls { source: AclSource::Flags, acls: serde_json::from_str(text).ok() }
+        }
+        (None, None) => ActiveAcls { source: AclSource::None, acls: None },
     };
     respond::json(request, &active)
 }
@@ -68,7 +61,7 @@ pub(crate) async fn write(app: &App, request: &mut ApiRequest) -> Result<Respons
     } else {
         Err(Forbidden::of(principal, "replace", "the access control lists"))
     };
-    let is_forced = request.query()?.get("force").is_some_and(|force| force == "true");
+    let is_forced = request.flag("force")?;
     let keeps_access = acls.as_ref().is_none_or(|acls| acls.may_replace(principal));
     if permitted.is_ok() && !keeps_access && !is_forced {
         return Err(ApiError::bad_request(
@@ -84,7 +77,7 @@ pub(crate) async fn write(app: &App, request: &mut ApiRequest) -> Result<Respons
     let response = rules::set(app, request, Rule::Acls(update), permitted).await?;
     // Apply the new ACLs here before responding. Other masters do so when they apply the entry.
     apply_acls(&app.config.authorizer, app.handle.acls().borrow().as_ref());
-    Ok(response)
+    Ok(respond::or_done(response))
 }
 
 /// Handles `GET /api/v1/acls/may?action=KEY&object=NAME`, where `KEY` is a key of Mesos' ACL JSON.
@@ -107,7 +100,7 @@ pub(crate) fn check_permission(app: &App, request: &ApiRequest) -> Result<Respon
         Action::ManageAcls => authorizer.may_replace(subject),
         _ => authorizer.may(subject, *action, query.get("object").map(String::as_str)),
     };
-    respond::json(request, &BTreeMap::from([("allowed", is_allowed)]))
+    respond::json(request, &Permission { allowed: is_allowed })
 }
 
 /// Activates the replicated ACLs, or those from the flags if the cluster has none.

@@ -4,18 +4,17 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use axum::response::Response;
-use resources::format::wire::ResourceForm;
 use resources::resource::Resource;
-use resources::types::id::{AgentId, LogIndex, Principal};
+use resources::types::id::{AgentId, LogIndex};
 use resources::types::time::Timestamp;
-use serde::Serialize;
+use schema::filters::{self, GONE};
+use schema::{AgentActivation, AgentPresence, Digest, Drain, Leader, Quarantine, RaftRole, Server};
 
 use super::reconcile;
-use super::reconcile::Discrepancy;
 use crate::api::app::App;
 use crate::api::render::respond::json;
 use crate::api::render::selection::Selection;
-use crate::api::render::unversioned;
+use crate::api::render::{typed, unversioned};
 use crate::api::request::error::ApiError;
 use crate::api::request::{ApiRequest, staleness};
 use crate::auth::Viewer;
@@ -26,65 +25,6 @@ use crate::state::agents::activation::Activation;
 use crate::state::agents::gone::GoneAgent;
 use crate::state::agents::presence::Presence;
 
-/// The body of `/api/v1/server`.
-#[derive(Serialize)]
-struct Server {
-    id: u64,
-    role: &'static str,
-    term: u64,
-    leader: Option<Leader>,
-    /// The members as this master knows them, available even without a leader.
-    members: Vec<super::servers::Entry>,
-    last_log: u64,
-    committed: u64,
-    applied: u64,
-    digest: Digest,
-    cluster_id: Option<String>,
-    advertise: String,
-    /// How long the current disk write has been stalled, if it is.
-    disk_stalled_seconds: Option<f64>,
-    /// Whether the disk is full. Such a master leads only if no other can.
-    disk_full: bool,
-    /// The 99th percentile latency of recent log writes, each with one fsync.
-    fsync_p99_seconds: Option<f64>,
-    /// The current minimum election timeout. A slow disk may have raised it.
-    election_timeout_seconds: f64,
-    /// This master's clock, in Unix time.
-    time: f64,
-    /// The detected divergence, while this master's state is being rebuilt.
-    quarantine: Option<Quarantine>,
-    /// The last index at which the leader compared the digests of all masters.
-    compared: Option<u64>,
-    /// The number of divergences detected since this process started.
-    divergences: u64,
-    version: &'static str,
-    /// The active feature level. It stays below `level_known`, the highest that this build
-    /// supports, until all masters have reported support.
-    level: u32,
-    level_known: u32,
-}
-
-/// A state digest that differs from the majority's.
-#[derive(Serialize)]
-struct Quarantine {
-    index: u64,
-    sha256: String,
-    majority_sha256: String,
-}
-
-#[derive(Serialize)]
-struct Leader {
-    id: u64,
-    advertise: String,
-}
-
-/// The hash of all batches and responses up to an index. It is equal on every master.
-#[derive(Serialize)]
-struct Digest {
-    index: u64,
-    sha256: String,
-}
-
 /// Returns this master's own status. Never redirected.
 pub(crate) fn server(app: &App, request: &ApiRequest) -> Result<Response, ApiError> {
     let status = app.handle.status();
@@ -93,12 +33,12 @@ pub(crate) fn server(app: &App, request: &ApiRequest) -> Result<Response, ApiErr
     let (role, term, leader) = match app.handle.leadership() {
         Leadership::Leading { term } => {
             let advertise = config.advertise.to_string();
-            ("leader", term, Some(Leader { id: config.id.0, advertise }))
+            (RaftRole::Leader, term, Some(Leader { id: config.id.0, advertise }))
         }
         Leadership::Following { master_id, advertise, term } => {
-            ("follower", term, Some(Leader { id: master_id.0, advertise }))
+            (RaftRole::Follower, term, Some(Leader { id: master_id.0, advertise }))
         }
-        Leadership::Unknown => ("candidate", status.term, None),
+        Leadership::Unknown => (RaftRole::Candidate, status.term, None),
     };
     let (index, sha256) = status.digest;
     let server = Server {
@@ -125,92 +65,24 @@ pub(crate) fn server(app: &App, request: &ApiRequest) -> Result<Response, ApiErr
         }),
         compared: status.comparisons.index.map(|index| index.0),
         divergences: status.comparisons.divergences,
-        version: edge::version::HOLDFAST_VERSION,
+        version: edge::version::HOLDFAST_VERSION.to_owned(),
         level: app.handle.level(),
         level_known: LEVEL,
     };
     json(request, &server)
 }
 
-/// One entry of `/api/v1/agents`.
-#[derive(Serialize)]
-struct AgentEntry<'a> {
-    id: &'a str,
-    checkpoint_id: &'a str,
-    /// The only principal that may register it.
-    principal: Option<&'a str>,
-    hostname: &'a str,
-    address: String,
-    version: &'a str,
-    status: String,
-    connected: bool,
-    presence: &'static str,
-    /// Seconds until a disconnected agent is marked unreachable.
-    unreachable_in: Option<f64>,
-    /// The wall time at which the agent became unreachable or unregistered.
-    absent_since: Option<f64>,
-    activation: &'static str,
-    drain: Option<DrainEntry>,
-    tasks: usize,
-    resource_version: u64,
-    confirmed_seq: u64,
-    last_seq: u64,
-    pending: usize,
-    unavailable: Vec<ResourceForm>,
-    total: Vec<ResourceForm>,
-    /// The differences between the agent's disk and the log, if any.
-    discrepancy: Option<Discrepancy>,
-}
-
-/// The settings of a running or finished drain.
-#[derive(Serialize)]
-struct DrainEntry {
-    since: f64,
-    max_grace_secs: Option<f64>,
-    mark_gone: bool,
-}
-
-/// One entry of `/api/v1/agents?gone=true`, oldest first.
-#[derive(Serialize)]
-struct GoneEntry<'a> {
-    id: &'a str,
-    checkpoint_id: &'a str,
-    hostname: &'a str,
-    address: String,
-    presence: &'static str,
-    absent_since: f64,
-    /// The agent's last reservations and volumes. Kept only for recently removed agents.
-    held: Vec<ResourceForm>,
-}
-
-/// The fields that agents can be filtered by.
-const AGENT_FIELDS: &[&str] = &[
-    "id",
-    "hostname",
-    "status",
-    "connected",
-    "presence",
-    "activation",
-    "version",
-    "checkpoint_id",
-    GONE,
-];
-/// The fields that gone agents can be filtered by.
-const GONE_FIELDS: &[&str] = &["id", "hostname", "checkpoint_id", GONE];
-/// The query parameter that selects gone agents.
-const GONE: &str = "gone";
-
 /// Lists all known agents, connected or not, or with `?gone=true` those marked gone.
 pub(crate) fn agents(app: &App, view: &View, request: &ApiRequest) -> Result<Response, ApiError> {
     let viewer = app.viewer(request);
-    if request.query()?.get(GONE).is_some_and(|gone| gone == "true") {
-        let mut selection = Selection::of(request, GONE_FIELDS)?;
+    if request.flag(GONE)? {
+        let mut selection = Selection::of(request, filters::GONE_AGENTS)?;
         selection.take(GONE);
         let sort_key = |gone: &GoneAgent| [format!("{:020}", gone.number), String::new()];
         let gone = view.state.gone_agents().map(|gone| (sort_key(gone), gone_entry(&viewer, gone)));
         return selection.respond(request, gone);
     }
-    let mut selection = Selection::of(request, AGENT_FIELDS)?;
+    let mut selection = Selection::of(request, filters::AGENTS)?;
     selection.take(GONE);
     let entries = view.state.agents().map(|agent| {
         let entry = entry(&viewer, agent, view.is_connected(&agent.id), view.now);
@@ -219,22 +91,17 @@ pub(crate) fn agents(app: &App, view: &View, request: &ApiRequest) -> Result<Res
     selection.respond(request, entries)
 }
 
-fn entry<'a>(
-    viewer: &Viewer<'_>,
-    agent: &'a Agent,
-    is_connected: bool,
-    now: Timestamp,
-) -> AgentEntry<'a> {
+fn entry(viewer: &Viewer<'_>, agent: &Agent, is_connected: bool, now: Timestamp) -> schema::Agent {
     let forms = |resources: &mut dyn Iterator<Item = &Resource>| {
-        resources.filter(|resource| viewer.can_view(resource)).map(unversioned::to_form).collect()
+        resources.filter(|resource| viewer.can_view(resource)).map(typed::resource).collect()
     };
-    AgentEntry {
-        id: agent.id.as_str(),
-        checkpoint_id: agent.checkpoint_id.as_str(),
-        principal: agent.principal.as_ref().map(Principal::as_str),
-        hostname: &agent.info.hostname,
+    schema::Agent {
+        id: agent.id.to_string(),
+        checkpoint_id: agent.checkpoint_id.to_string(),
+        principal: agent.principal.as_ref().map(ToString::to_string),
+        hostname: agent.info.hostname.clone(),
         address: unversioned::authority(&agent.info.host, agent.info.port),
-        version: &agent.info.version,
+        version: agent.info.version.clone(),
         status: agent.status.to_string(),
         connected: is_connected,
         presence: presence(agent),
@@ -246,7 +113,7 @@ fn entry<'a>(
             }
         },
         activation: activation(agent),
-        drain: agent.activation.drain().map(|drain| DrainEntry {
+        drain: agent.activation.drain().map(|drain| Drain {
             since: unversioned::seconds(drain.since),
             max_grace_secs: drain.max_grace.map(|grace| grace.as_secs_f64()),
             mark_gone: drain.mark_gone,
@@ -263,22 +130,22 @@ fn entry<'a>(
 }
 
 /// Returns the API name of an agent's presence.
-pub(crate) const fn presence(agent: &Agent) -> &'static str {
+pub(crate) const fn presence(agent: &Agent) -> AgentPresence {
     match agent.presence {
-        Presence::Present => "HERE",
-        Presence::Away(_) => "AWAY",
-        Presence::Unreachable { .. } => "UNREACHABLE",
-        Presence::Unregistered { .. } => "UNREGISTERED",
+        Presence::Present => AgentPresence::Here,
+        Presence::Away(_) => AgentPresence::Away,
+        Presence::Unreachable { .. } => AgentPresence::Unreachable,
+        Presence::Unregistered { .. } => AgentPresence::Unregistered,
     }
 }
 
 /// Returns the API name of an agent's activation state.
-pub(crate) const fn activation(agent: &Agent) -> &'static str {
+pub(crate) const fn activation(agent: &Agent) -> AgentActivation {
     match agent.activation {
-        Activation::Active => "ACTIVE",
-        Activation::Deactivated => "DEACTIVATED",
-        Activation::Draining(_) => "DRAINING",
-        Activation::Drained(_) => "DRAINED",
+        Activation::Active => AgentActivation::Active,
+        Activation::Deactivated => AgentActivation::Deactivated,
+        Activation::Draining(_) => AgentActivation::Draining,
+        Activation::Drained(_) => AgentActivation::Drained,
     }
 }
 
@@ -300,19 +167,19 @@ pub(crate) async fn agent(
     Ok(response)
 }
 
-fn gone_entry<'a>(viewer: &Viewer<'_>, gone: &'a GoneAgent) -> GoneEntry<'a> {
-    GoneEntry {
-        id: gone.agent_id.as_str(),
-        checkpoint_id: gone.checkpoint_id.as_str(),
-        hostname: &gone.info.hostname,
+fn gone_entry(viewer: &Viewer<'_>, gone: &GoneAgent) -> schema::GoneAgent {
+    schema::GoneAgent {
+        id: gone.agent_id.to_string(),
+        checkpoint_id: gone.checkpoint_id.to_string(),
+        hostname: gone.info.hostname.clone(),
         address: unversioned::authority(&gone.info.host, gone.info.port),
-        presence: "GONE",
+        presence: AgentPresence::Gone,
         absent_since: unversioned::seconds(gone.at),
         held: gone
             .resources
             .iter()
             .filter(|resource| viewer.can_view(resource))
-            .map(unversioned::to_form)
+            .map(typed::resource)
             .collect(),
     }
 }

@@ -8,8 +8,7 @@ use axum::response::Response;
 use raft::{AuditEntry, AuditRange};
 use resources::operation::Operation;
 use resources::types::id::{LogIndex, OperationId};
-use serde::Serialize;
-use serde_json::{Value, json};
+use schema::{AuditOutcome, AuditRecord, VerifiedRange};
 
 use crate::api::app::App;
 use crate::api::render::respond;
@@ -28,34 +27,6 @@ use crate::state::reservations::ownership::ReclaimOrder;
 const LIMIT_DEFAULT: usize = 100;
 /// The maximum value of `limit`.
 const LIMIT_MAX: usize = 10_000;
-
-/// One audited request.
-#[derive(Debug, Clone, PartialEq, Serialize)]
-struct Entry {
-    /// The log index. `slot` is the command's position in that entry.
-    index: u64,
-    slot: usize,
-    /// Wall time in seconds.
-    time: f64,
-    principal: Option<String>,
-    source: String,
-    call: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    agent_id: Option<String>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    operation_ids: Vec<String>,
-    /// The resources that the operations consumed; `after` has those they produced.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    before: Vec<String>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    after: Vec<String>,
-    /// `accepted`, `refused`, `tried` or `begun`.
-    outcome: &'static str,
-    /// The result, or the details of the request.
-    detail: String,
-    /// The number of identical requests merged into this entry.
-    times: u32,
-}
 
 /// Handles `GET /api/v1/audit`: the latest requests, newest last. With `?after=INDEX` it returns
 /// those after that index, for incremental export.
@@ -79,7 +50,7 @@ pub(crate) async fn list(app: &App, request: &ApiRequest) -> Result<Response, Ap
 }
 
 /// Returns the latest `limit` requests.
-async fn latest_entries(app: &App, limit: usize) -> io::Result<VecDeque<Entry>> {
+async fn latest_entries(app: &App, limit: usize) -> io::Result<VecDeque<AuditRecord>> {
     let mut entries = VecDeque::new();
     for age in 0.. {
         let Some(recorded) = app.handle.read_audit_file(age).await? else { break };
@@ -95,8 +66,12 @@ async fn latest_entries(app: &App, limit: usize) -> io::Result<VecDeque<Entry>> 
 
 /// Returns the first requests after a log index. A log entry is never split, so the next page can
 /// start after the last index returned.
-async fn entries_after(app: &App, after: LogIndex, limit: usize) -> io::Result<VecDeque<Entry>> {
-    let mut entries: VecDeque<Entry> = VecDeque::new();
+async fn entries_after(
+    app: &App,
+    after: LogIndex,
+    limit: usize,
+) -> io::Result<VecDeque<AuditRecord>> {
+    let mut entries: VecDeque<AuditRecord> = VecDeque::new();
     let file_starts = app.handle.audit_file_starts().await?;
     for age in (0..file_starts.len()).rev() {
         let is_before = age > 0 && file_starts[age - 1].0 <= after.0.saturating_add(1);
@@ -145,31 +120,32 @@ fn read_error(error: &io::Error) -> ApiError {
 type AppliedBatch = AuditEntry<Command, Outcome>;
 
 /// Returns the audited requests in one log entry.
-fn entries_of(recorded: &AppliedBatch) -> Vec<Entry> {
+fn entries_of(recorded: &AppliedBatch) -> Vec<AuditRecord> {
     let outcomes = recorded.batch.commands.iter().zip(&recorded.responses).enumerate();
     let entries = outcomes.flat_map(|(slot, (command, response))| {
-        let entry = || Entry::new(recorded, slot, command, response);
+        let entry = || from_command(recorded, slot, command, response);
         match (&command.kind, response) {
             (CommandKind::RecordRequests { requests, omitted }, _) => {
                 let index = recorded.index.0;
-                let listed =
-                    requests.iter().map(|request| Entry::from_edge_request(index, slot, request));
-                listed.chain((*omitted > 0).then(|| entry().for_omitted(*omitted))).collect()
+                let listed = requests.iter().map(|request| from_edge_request(index, slot, request));
+                listed.chain((*omitted > 0).then(|| for_omitted(entry(), *omitted))).collect()
             }
             (_, Outcome::Reclaimed(orders)) => {
-                orders.iter().map(|it| entry().for_order(it)).collect()
+                orders.iter().map(|it| for_order(entry(), it)).collect()
             }
             (_, Outcome::MemberChangeAccepted { change_id }) => {
-                vec![Entry {
+                vec![AuditRecord {
                     operation_ids: vec![change_id.to_string()],
-                    outcome: "begun",
+                    outcome: AuditOutcome::Begun,
                     ..entry()
                 }]
             }
             (_, Outcome::Amended(AuditDiff { before, after })) => {
-                vec![Entry { before: before.clone(), after: after.clone(), ..entry() }]
+                vec![AuditRecord { before: before.clone(), after: after.clone(), ..entry() }]
             }
-            (_, Outcome::Service(it)) => vec![Entry { after: it.differences.clone(), ..entry() }],
+            (_, Outcome::Service(it)) => {
+                vec![AuditRecord { after: it.differences.clone(), ..entry() }]
+            }
             (CommandKind::EmptyTrash { .. }, Outcome::Accepted { .. }) => vec![entry()],
             (kind, _) => kind.is_request().then(entry).into_iter().collect(),
         }
@@ -181,85 +157,92 @@ fn to_strings(resources: Vec<impl ToString>) -> Vec<String> {
     resources.iter().map(ToString::to_string).collect()
 }
 
-impl Entry {
-    fn new(recorded: &AppliedBatch, slot: usize, command: &Command, response: &Outcome) -> Self {
-        let is_refused = matches!(response, Outcome::Rejected(_));
-        let (call, operations) = call_and_operations(&command.kind);
-        Self {
-            index: recorded.index.0,
-            slot,
-            time: unversioned::seconds(recorded.batch.wall),
-            principal: command.principal.as_ref().map(ToString::to_string),
-            source: command.source.to_string(),
-            call,
-            agent_id: command.kind.agent_id().map(ToString::to_string),
-            operation_ids: operations.iter().map(|(id, _)| id.to_string()).collect(),
-            before: operations
-                .iter()
-                .flat_map(|(_, operation)| to_strings(operation.consumed()))
-                .collect(),
-            after: operations
-                .iter()
-                .flat_map(|(_, operation)| to_strings(operation.converted()))
-                .collect(),
-            outcome: if is_refused { "refused" } else { "accepted" },
-            detail: match (operations.is_empty(), is_refused) {
-                (false, _) => response.to_string(),
-                (true, false) => command.kind.to_string(),
-                (true, true) => format!("{}: {response}", command.kind),
-            },
-            times: 1,
-        }
+fn from_command(
+    recorded: &AppliedBatch,
+    slot: usize,
+    command: &Command,
+    response: &Outcome,
+) -> AuditRecord {
+    let is_refused = matches!(response, Outcome::Rejected(_));
+    let (call, operations) = call_and_operations(&command.kind);
+    AuditRecord {
+        index: recorded.index.0,
+        slot,
+        time: unversioned::seconds(recorded.batch.wall),
+        principal: command.principal.as_ref().map(ToString::to_string),
+        source: command.source.to_string(),
+        call,
+        agent_id: command.kind.agent_id().map(ToString::to_string),
+        operation_ids: operations.iter().map(|(id, _)| id.to_string()).collect(),
+        before: operations
+            .iter()
+            .flat_map(|(_, operation)| to_strings(operation.consumed()))
+            .collect(),
+        after: operations
+            .iter()
+            .flat_map(|(_, operation)| to_strings(operation.converted()))
+            .collect(),
+        outcome: if is_refused { AuditOutcome::Refused } else { AuditOutcome::Accepted },
+        detail: match (operations.is_empty(), is_refused) {
+            (false, _) => response.to_string(),
+            (true, false) => command.kind.to_string(),
+            (true, true) => format!("{}: {response}", command.kind),
+        },
+        times: 1,
     }
+}
 
-    /// Describes one order issued by a lease expiry or purge, in place of the command that issued
-    /// it.
-    fn for_order(self, order: &ReclaimOrder) -> Self {
-        let purge = order.purge_id.map(|id| format!("purge {id}"));
-        Self {
-            principal: order.principal.as_ref().map(ToString::to_string),
-            call: name(&order.operation).to_owned(),
-            operation_ids: vec![order.operation_id.to_string()],
-            before: to_strings(order.operation.consumed()),
-            after: to_strings(order.operation.converted()),
-            detail: purge.unwrap_or_else(|| "the lease expired".to_owned()),
-            ..self
-        }
+/// Describes one order issued by a lease expiry or purge, in place of the command that issued
+/// it.
+fn for_order(command: AuditRecord, order: &ReclaimOrder) -> AuditRecord {
+    let purge = order.purge_id.map(|id| format!("purge {id}"));
+    AuditRecord {
+        principal: order.principal.as_ref().map(ToString::to_string),
+        call: name(&order.operation).to_owned(),
+        operation_ids: vec![order.operation_id.to_string()],
+        before: to_strings(order.operation.consumed()),
+        after: to_strings(order.operation.converted()),
+        detail: purge.unwrap_or_else(|| "the lease expired".to_owned()),
+        ..command
     }
+}
 
-    /// Describes requests that were only counted.
-    fn for_omitted(self, count: u64) -> Self {
-        Self {
-            call: "OTHERS".to_owned(),
-            outcome: "refused",
-            detail: "includes dry runs; too many callers to list each".to_owned(),
-            times: u32::try_from(count).unwrap_or(u32::MAX),
-            ..self
-        }
+/// Describes requests that were only counted.
+fn for_omitted(command: AuditRecord, count: u64) -> AuditRecord {
+    AuditRecord {
+        call: "OTHERS".to_owned(),
+        outcome: AuditOutcome::Refused,
+        detail: "includes dry runs; too many callers to list each".to_owned(),
+        times: u32::try_from(count).unwrap_or(u32::MAX),
+        ..command
     }
+}
 
-    fn from_edge_request(index: u64, slot: usize, request: &EdgeRequest) -> Self {
-        let subject = request.subject.clone().unwrap_or_default();
-        let (outcome, detail) = match &request.outcome {
-            EdgeOutcome::DryRun => ("tried", String::new()),
-            EdgeOutcome::Started => ("begun", to_strings(subject.before.clone()).join(", ")),
-            EdgeOutcome::Refused { status, reason } => ("refused", format!("{status}: {reason}")),
-        };
-        Self {
-            index,
-            slot,
-            time: unversioned::seconds(request.at),
-            principal: request.principal.as_ref().map(ToString::to_string),
-            source: request.source.to_string(),
-            call: request.call.to_string(),
-            agent_id: subject.agent_id.as_ref().map(ToString::to_string),
-            operation_ids: Vec::new(),
-            before: to_strings(subject.before),
-            after: to_strings(subject.after),
-            outcome,
-            detail,
-            times: request.times,
+fn from_edge_request(index: u64, slot: usize, request: &EdgeRequest) -> AuditRecord {
+    let subject = request.subject.clone().unwrap_or_default();
+    let (outcome, detail) = match &request.outcome {
+        EdgeOutcome::DryRun => (AuditOutcome::Tried, String::new()),
+        EdgeOutcome::Started => {
+            (AuditOutcome::Begun, to_strings(subject.before.clone()).join(", "))
         }
+        EdgeOutcome::Refused { status, reason } => {
+            (AuditOutcome::Refused, format!("{status}: {reason}"))
+        }
+    };
+    AuditRecord {
+        index,
+        slot,
+        time: unversioned::seconds(request.at),
+        principal: request.principal.as_ref().map(ToString::to_string),
+        source: request.source.to_string(),
+        call: request.call.to_string(),
+        agent_id: subject.agent_id.as_ref().map(ToString::to_string),
+        operation_ids: Vec::new(),
+        before: to_strings(subject.before),
+        after: to_strings(subject.after),
+        outcome,
+        detail,
+        times: request.times,
     }
 }
 
@@ -279,7 +262,6 @@ fn call_and_operations(kind: &CommandKind) -> (String, Vec<(&OperationId, &Opera
 }
 
 /// Describes a verified range of the audit log.
-pub(crate) fn audit_range(range: &AuditRange) -> Value {
-    let digest = hex::encode(range.digest);
-    json!({"first": range.first.0, "last": range.last.0, "sha256": digest})
+pub(crate) fn audit_range(range: &AuditRange) -> VerifiedRange {
+    VerifiedRange { first: range.first.0, last: range.last.0, sha256: hex::encode(range.digest) }
 }

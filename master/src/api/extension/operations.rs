@@ -2,88 +2,71 @@
 
 use axum::response::Response;
 use resources::cluster::members::MemberChange;
-use resources::format::wire::ResourceForm;
 use resources::resource::Resource;
-use resources::types::id::{OperationId, Principal};
-use serde::Serialize;
+use resources::types::id::OperationId;
+use schema::{OperationStatus, filters};
 
 use crate::api::app::App;
 use crate::api::render::respond::json;
 use crate::api::render::selection::{Selection, SortKey};
-use crate::api::render::unversioned;
+use crate::api::render::{typed, unversioned};
 use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
 use crate::auth::Action;
 use crate::leader::View;
 use crate::state::cluster::members::MemberOperation;
-use crate::state::operations::{OperationRecord, name};
+use crate::state::operations::{OperationRecord, OperationState, name};
 
-/// One entry of `/api/v1/operations`.
-#[derive(Serialize)]
-pub(crate) struct OperationEntry<'a> {
-    operation_id: OperationId,
-    /// The agent; `seq` is the order's sequence number on it. Both are `None` for a membership
-    /// change.
-    agent_id: Option<&'a str>,
-    seq: Option<u64>,
-    #[serde(rename = "type")]
-    kind: &'static str,
-    state: String,
-    message: Option<String>,
-    principal: Option<&'a str>,
-    submitted_at: f64,
-    settled_at: Option<f64>,
-    transaction_id: Option<&'a str>,
-    /// The requesting framework. `framework_operation_id` is the id that it chose.
-    framework_id: Option<&'a str>,
-    framework_operation_id: Option<&'a str>,
-    resources: Vec<ResourceForm>,
-}
-
-impl<'a> From<&'a OperationRecord> for OperationEntry<'a> {
-    fn from(record: &'a OperationRecord) -> Self {
-        let converted: Vec<Resource> = record.operation.converted();
-        Self {
-            operation_id: record.operation_id.clone(),
-            agent_id: Some(record.agent_id.as_str()),
-            seq: Some(record.seq.0),
-            kind: name(&record.operation),
-            state: record.state.to_string(),
-            message: record.message.clone(),
-            principal: record.principal.as_ref().map(Principal::as_str),
-            submitted_at: unversioned::seconds(record.submitted_at),
-            settled_at: record.settled_at.map(unversioned::seconds),
-            transaction_id: record.transaction_id.as_ref().map(|id| id.as_str()),
-            framework_id: record.framework_id.as_ref().map(|id| id.as_str()),
-            framework_operation_id: record.framework_operation_id.as_ref().map(OperationId::as_str),
-            resources: converted.iter().map(unversioned::to_form).collect(),
-        }
+pub(super) fn order_status(record: &OperationRecord) -> OperationStatus {
+    let converted: Vec<Resource> = record.operation.converted();
+    OperationStatus {
+        operation_id: record.operation_id.to_string(),
+        agent_id: Some(record.agent_id.to_string()),
+        seq: Some(record.seq.0),
+        kind: name(&record.operation).to_owned(),
+        state: api_state(record.state),
+        message: record.message.clone(),
+        principal: record.principal.as_ref().map(ToString::to_string),
+        submitted_at: unversioned::seconds(record.submitted_at),
+        settled_at: record.settled_at.map(unversioned::seconds),
+        transaction_id: record.transaction_id.as_ref().map(ToString::to_string),
+        framework_id: record.framework_id.as_ref().map(ToString::to_string),
+        framework_operation_id: record.framework_operation_id.as_ref().map(ToString::to_string),
+        resources: converted.iter().map(typed::resource).collect(),
     }
 }
 
-impl<'a> From<&'a MemberOperation> for OperationEntry<'a> {
-    fn from(operation: &'a MemberOperation) -> Self {
-        Self {
-            operation_id: operation.id.into(),
-            agent_id: None,
-            seq: None,
-            kind: match operation.change {
-                MemberChange::Add { .. } => "ADD_SERVER",
-                MemberChange::Promote { .. } => "PROMOTE_SERVER",
-                MemberChange::Remove { .. } => "REMOVE_SERVER",
-                MemberChange::Replace { .. } => "REPLACE_SERVER",
-                MemberChange::TransferLeader { .. } => "TRANSFER_LEADER",
-            },
-            state: operation.state().to_string(),
-            message: Some(operation.to_string()),
-            principal: operation.principal.as_ref().map(Principal::as_str),
-            submitted_at: unversioned::seconds(operation.submitted_at),
-            settled_at: operation.end.as_ref().map(|(at, _)| unversioned::seconds(*at)),
-            transaction_id: None,
-            framework_id: None,
-            framework_operation_id: None,
-            resources: Vec::new(),
+fn change_status(operation: &MemberOperation) -> OperationStatus {
+    OperationStatus {
+        operation_id: OperationId::from(operation.id).to_string(),
+        agent_id: None,
+        seq: None,
+        kind: match operation.change {
+            MemberChange::Add { .. } => "ADD_SERVER",
+            MemberChange::Promote { .. } => "PROMOTE_SERVER",
+            MemberChange::Remove { .. } => "REMOVE_SERVER",
+            MemberChange::Replace { .. } => "REPLACE_SERVER",
+            MemberChange::TransferLeader { .. } => "TRANSFER_LEADER",
         }
+        .to_owned(),
+        state: api_state(operation.state()),
+        message: Some(operation.to_string()),
+        principal: operation.principal.as_ref().map(ToString::to_string),
+        submitted_at: unversioned::seconds(operation.submitted_at),
+        settled_at: operation.end.as_ref().map(|(at, _)| unversioned::seconds(*at)),
+        transaction_id: None,
+        framework_id: None,
+        framework_operation_id: None,
+        resources: Vec::new(),
+    }
+}
+
+const fn api_state(state: OperationState) -> schema::OperationState {
+    match state {
+        OperationState::Pending => schema::OperationState::Pending,
+        OperationState::Finished => schema::OperationState::Finished,
+        OperationState::Failed => schema::OperationState::Failed,
+        OperationState::GoneByOperator => schema::OperationState::GoneByOperator,
     }
 }
 
@@ -94,7 +77,7 @@ enum AnyOperation<'a> {
     Change(&'a MemberOperation),
 }
 
-impl<'a> AnyOperation<'a> {
+impl AnyOperation<'_> {
     /// Returns the sort key: log index, then operation number. Zero padding makes the strings sort
     /// numerically.
     fn sort_key(self) -> SortKey {
@@ -107,10 +90,10 @@ impl<'a> AnyOperation<'a> {
         [numbers.join("."), format!("{last:020}")]
     }
 
-    fn entry(self) -> OperationEntry<'a> {
+    fn entry(self) -> OperationStatus {
         match self {
-            Self::Order(record) => record.into(),
-            Self::Change(operation) => operation.into(),
+            Self::Order(record) => order_status(record),
+            Self::Change(operation) => change_status(operation),
         }
     }
 }
@@ -126,13 +109,10 @@ fn membership_changes<'a>(
     view.state.member_operations().filter(move |_| is_allowed)
 }
 
-/// The fields that operations can be filtered by.
-const OPERATION_FIELDS: &[&str] =
-    &["agent_id", "state", "type", "principal", "framework_id", "transaction_id", "operation_id"];
-
 /// Lists pending and recently finished operations that match the query, in order of acceptance.
 pub(crate) fn list(app: &App, view: &View, request: &ApiRequest) -> Result<Response, ApiError> {
-    let (mut selection, viewer) = (Selection::of(request, OPERATION_FIELDS)?, app.viewer(request));
+    let (mut selection, viewer) =
+        (Selection::of(request, filters::OPERATIONS)?, app.viewer(request));
     let (agent_id, state) = (selection.take("agent_id"), selection.take("state"));
     let matches_filter =
         |wanted: &Option<String>, text: &str| wanted.as_ref().is_none_or(|it| it == text);

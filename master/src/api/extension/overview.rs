@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use axum::response::Response;
 use resources::resource::value::Scalar;
 use resources::types::role::Role;
-use serde::Serialize;
+use schema::{AgentCounts, Overview, RoleReservations, VolumeSummary};
 
-use super::inventory::{UsageFields, megabytes};
+use super::inventory::{megabytes, usage_fields};
 use super::servers;
 use crate::api::app::App;
-use crate::api::render::feed::recent::{self, EventSummary};
+use crate::api::render::feed::recent;
 use crate::api::render::read_context::ReadContext;
 use crate::api::render::respond;
 use crate::api::request::ApiRequest;
@@ -30,56 +30,6 @@ const EVENTS_MAX: usize = 20;
 /// The resources that rank roles by reservation size, most significant first.
 const RANKING_RESOURCES: [&str; 3] = ["disk", "mem", "cpus"];
 
-/// The body of `/api/v1/overview`.
-#[derive(Serialize)]
-struct Overview {
-    term: u64,
-    applied: u64,
-    members: Vec<servers::Entry>,
-    agents: AgentCounts,
-    /// Operations finished under this leader since its process started. Two samples give a rate.
-    operations_ended: u64,
-    /// Orders that their agents have not confirmed.
-    orders_pending: usize,
-    /// The roles with the largest reservations.
-    roles: Vec<RoleReservations>,
-    /// The number of roles with reservations.
-    roles_all: usize,
-    /// The fullest volumes, fullest first.
-    volumes: Vec<VolumeSummary>,
-    /// Oldest first.
-    events: Vec<EventSummary>,
-}
-
-/// Agent counts by state. Each agent counts once.
-#[derive(Default, Serialize)]
-struct AgentCounts {
-    active: usize,
-    /// Connected but deactivated, draining or drained.
-    deactivated: usize,
-    away: usize,
-    /// Unreachable or unregistered.
-    unreachable: usize,
-}
-
-/// The total reserved for one role on all agents.
-#[derive(Serialize)]
-struct RoleReservations {
-    role: String,
-    reserved: BTreeMap<String, f64>,
-}
-
-/// The size and usage of one volume.
-#[derive(Serialize)]
-struct VolumeSummary {
-    id: String,
-    role: String,
-    agent_id: String,
-    size: f64,
-    #[serde(flatten)]
-    usage: UsageFields,
-}
-
 /// Reserved totals by role and resource name.
 type Sums<'a> = BTreeMap<&'a Role, BTreeMap<&'a str, Scalar>>;
 
@@ -93,7 +43,7 @@ pub(crate) fn read(
     let (mut agents, mut orders_pending) = (AgentCounts::default(), 0);
     let mut sums = Sums::new();
     for agent in view.state.agents() {
-        agents.count(agent, view.is_connected(&agent.id));
+        count(&mut agents, agent, view.is_connected(&agent.id));
         orders_pending += agent.pending.len();
         for resource in agent.total.iter().filter(|resource| viewer.can_view(resource)) {
             let reserved = resource.reservation_role().zip(resource.value.as_scalar());
@@ -111,7 +61,7 @@ pub(crate) fn read(
         role: volume.key.role.to_string(),
         agent_id: volume.key.agent_id.to_string(),
         size: megabytes(volume.size_bytes),
-        usage: UsageFields::new(&volume.usage, volume.size_bytes),
+        usage: usage_fields(&volume.usage, volume.size_bytes),
     });
     let overview = Overview {
         term: view.term.0,
@@ -128,18 +78,14 @@ pub(crate) fn read(
     respond::json(request, &overview)
 }
 
-impl AgentCounts {
-    fn count(&mut self, agent: &Agent, is_connected: bool) {
-        let counter = match agent.presence {
-            Presence::Unreachable { .. } | Presence::Unregistered { .. } => &mut self.unreachable,
-            Presence::Present | Presence::Away(_) if !is_connected => &mut self.away,
-            Presence::Present | Presence::Away(_) if agent.activation.is_active() => {
-                &mut self.active
-            }
-            Presence::Present | Presence::Away(_) => &mut self.deactivated,
-        };
-        *counter += 1;
-    }
+fn count(counts: &mut AgentCounts, agent: &Agent, is_connected: bool) {
+    let counter = match agent.presence {
+        Presence::Unreachable { .. } | Presence::Unregistered { .. } => &mut counts.unreachable,
+        Presence::Present | Presence::Away(_) if !is_connected => &mut counts.away,
+        Presence::Present | Presence::Away(_) if agent.activation.is_active() => &mut counts.active,
+        Presence::Present | Presence::Away(_) => &mut counts.deactivated,
+    };
+    *counter += 1;
 }
 
 fn largest(sums: Sums<'_>) -> Vec<RoleReservations> {

@@ -5,18 +5,19 @@ use std::collections::BTreeMap;
 
 use axum::response::Response;
 use http::StatusCode;
-use resources::format::wire::ResourceForm;
 use resources::operation::Operation;
 use resources::operation::validate::LABELS_MAX;
 use resources::resource::{Label, Resource};
-use resources::types::id::{AgentId, FrameworkId, Principal};
-use serde::{Deserialize, Serialize};
-use serde_json::json;
+use resources::types::id::FrameworkId;
+use schema::{
+    LabelSelector, PurgeAction, PurgeItem, PurgePreview, PurgeRequest, PurgeStarted, PurgeState,
+    PurgeStatus, filters,
+};
 
 use crate::api::app::App;
 use crate::api::render::respond;
 use crate::api::render::selection::{Selection, too_many_labels};
-use crate::api::render::unversioned;
+use crate::api::render::{typed, unversioned};
 use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
 use crate::api::request::options::{Options, RunMode};
@@ -26,53 +27,6 @@ use crate::leader::Consistency;
 use crate::state;
 use crate::state::reservations::ownership::purges::{Purge, PurgeId, Scope};
 use crate::state::{Agent, CommandKind, State, SyncStatus};
-
-/// The body of a purge request: exactly one scope.
-#[derive(Deserialize)]
-#[serde(rename_all = "snake_case")]
-enum PurgeRequest {
-    Role(String),
-    FrameworkId(FrameworkId),
-    Labels(Vec<LabelSelector>),
-}
-
-/// A label selector. Unknown fields are rejected, since a misspelt `value` would widen the scope.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct LabelSelector {
-    key: String,
-    value: Option<String>,
-}
-
-/// The current status of a purge.
-#[derive(Serialize)]
-struct Entry<'a> {
-    purge_id: PurgeId,
-    scope: String,
-    /// `RUNNING`, `FINISHED` or `CANCELLED`.
-    state: &'static str,
-    principal: Option<&'a Principal>,
-    /// Wall time in seconds.
-    started_at: f64,
-    destroyed: u64,
-    unreserved: u64,
-    kept: u64,
-    /// The agents on which the purge is unfinished.
-    agents: Vec<&'a AgentId>,
-    /// The resources for which no order has been issued yet.
-    objects: Vec<PurgeItem<'a>>,
-}
-
-/// A volume or a reserved resource, and what a purge does with it.
-#[derive(Serialize)]
-struct PurgeItem<'a> {
-    agent_id: &'a AgentId,
-    /// `destroy`, `unreserve` or `keep`.
-    action: &'static str,
-    /// The reason why the resource is kept or the action is delayed.
-    reason: Option<String>,
-    resource: ResourceForm,
-}
 
 /// Handles `POST /api/v1/purges`. Returns 202 with the purge id once it is committed and applied.
 pub(crate) async fn start(app: &App, request: &mut ApiRequest) -> Result<Response, ApiError> {
@@ -89,16 +43,15 @@ pub(crate) async fn start(app: &App, request: &mut ApiRequest) -> Result<Respons
         return Err(Forbidden::of(request.principal.as_ref(), "purge", &all).into());
     }
     if options.run_mode == RunMode::DryRun {
-        let objects: Vec<PurgeItem<'_>> =
-            in_scope().map(|(agent, it)| PurgeItem::of(agent, it)).collect();
-        return respond::json(request, &json!({"dry_run": true, "objects": objects}));
+        let objects: Vec<PurgeItem> = in_scope().map(|(agent, it)| item(agent, it)).collect();
+        return respond::json(request, &PurgePreview { dry_run: true, objects });
     }
     let state::Response::PurgeStarted { purge_id: id } =
         admin::execute_cluster(app, request, options, kind).await?
     else {
         unreachable!("a purge command replies with a purge id");
     };
-    let mut response = respond::json(request, &json!({"purge_id": id}))?;
+    let mut response = respond::json(request, &PurgeStarted { purge_id: id.0 })?;
     *response.status_mut() = StatusCode::ACCEPTED;
     Ok(response)
 }
@@ -125,9 +78,9 @@ pub(crate) async fn cancel(
 /// GET /api/v1/purges.
 pub(crate) fn list(app: &App, state: &State, request: &ApiRequest) -> Result<Response, ApiError> {
     authorize(app, request)?;
-    let selection = Selection::of(request, &["purge_id", "scope", "state", "principal"])?;
+    let selection = Selection::of(request, filters::PURGES)?;
     let entries = entries(state, state.purges(), &app.viewer(request)).into_iter();
-    let keyed = entries.map(|entry| ([format!("{:020}", entry.purge_id.0), String::new()], entry));
+    let keyed = entries.map(|entry| ([format!("{:020}", entry.purge_id), String::new()], entry));
     selection.respond(request, keyed)
 }
 
@@ -148,7 +101,9 @@ fn scope(body: &[u8]) -> Result<Scope, ApiError> {
     })?;
     match parsed {
         PurgeRequest::Role(name) => rules::owner_role(&name).map(Scope::Role),
-        PurgeRequest::FrameworkId(id) => Ok(Scope::Framework(id)),
+        PurgeRequest::FrameworkId(id) => FrameworkId::parse(id)
+            .map(Scope::Framework)
+            .map_err(|error| ApiError::invalid("framework_id", error)),
         PurgeRequest::Labels(labels) if labels.is_empty() => {
             Err(ApiError::bad_request("Expecting a label: without any, everything would be purged"))
         }
@@ -206,55 +161,56 @@ fn entries<'a>(
     state: &'a State,
     purges: impl IntoIterator<Item = &'a Purge>,
     viewer: &Viewer<'_>,
-) -> Vec<Entry<'a>> {
-    let mut entries: BTreeMap<PurgeId, Entry<'a>> =
-        purges.into_iter().map(|purge| (purge.id, Entry::from_purge(purge, viewer))).collect();
+) -> Vec<PurgeStatus> {
+    let mut entries: BTreeMap<PurgeId, PurgeStatus> =
+        purges.into_iter().map(|purge| (purge.id, ended_status(purge, viewer))).collect();
     for agent in state.agents() {
         for (id, remaining) in agent.claims() {
             let Some(entry) = entries.get_mut(&id) else { continue };
-            entry.state = "RUNNING";
-            entry.agents.push(&agent.id);
+            entry.state = PurgeState::Running;
+            entry.agents.push(agent.id.to_string());
             let visible = remaining.iter().filter(|resource| viewer.can_view(resource));
-            entry.objects.extend(visible.map(|resource| PurgeItem::of(agent, resource)));
+            entry.objects.extend(visible.map(|resource| item(agent, resource)));
         }
     }
     entries.into_values().collect()
 }
 
-impl<'a> Entry<'a> {
-    fn from_purge(purge: &'a Purge, viewer: &Viewer<'_>) -> Self {
-        Self {
-            purge_id: purge.id,
-            scope: match &purge.scope {
-                Scope::Role(role) if !viewer.can_view_role(role.as_str()) => "role".to_owned(),
-                scope => scope.to_string(),
-            },
-            state: if purge.is_cancelled { "CANCELLED" } else { "FINISHED" },
-            principal: purge.principal.as_ref(),
-            started_at: unversioned::seconds(purge.started_at),
-            destroyed: purge.destroyed,
-            unreserved: purge.unreserved,
-            kept: purge.kept,
-            agents: Vec::new(),
-            objects: Vec::new(),
-        }
+fn ended_status(purge: &Purge, viewer: &Viewer<'_>) -> PurgeStatus {
+    PurgeStatus {
+        purge_id: purge.id.0,
+        scope: match &purge.scope {
+            Scope::Role(role) if !viewer.can_view_role(role.as_str()) => "role".to_owned(),
+            scope => scope.to_string(),
+        },
+        state: if purge.is_cancelled { PurgeState::Cancelled } else { PurgeState::Finished },
+        principal: purge.principal.as_ref().map(ToString::to_string),
+        started_at: unversioned::seconds(purge.started_at),
+        destroyed: purge.destroyed,
+        unreserved: purge.unreserved,
+        kept: purge.kept,
+        agents: Vec::new(),
+        objects: Vec::new(),
     }
 }
 
-impl<'a> PurgeItem<'a> {
-    fn of(agent: &'a Agent, resource: &Resource) -> Self {
-        let wait = if !agent.presence.is_present() {
-            Some("once the agent is back")
-        } else if agent.status.sync_status() != SyncStatus::InSync {
-            Some("once the agent is reconciled")
-        } else {
-            agent.used.counterpart(resource).map(|_| "once its tasks have ended")
-        };
-        let (action, reason) = match agent.skip_reason(resource) {
-            Some(skip_reason) => ("keep", Some(skip_reason.to_string())),
-            None if resource.is_persistent_volume() => ("destroy", wait.map(str::to_owned)),
-            None => ("unreserve", wait.map(str::to_owned)),
-        };
-        Self { agent_id: &agent.id, action, reason, resource: unversioned::to_form(resource) }
+fn item(agent: &Agent, resource: &Resource) -> PurgeItem {
+    let wait = if !agent.presence.is_present() {
+        Some("once the agent is back")
+    } else if agent.status.sync_status() != SyncStatus::InSync {
+        Some("once the agent is reconciled")
+    } else {
+        agent.used.counterpart(resource).map(|_| "once its tasks have ended")
+    };
+    let (action, reason) = match agent.skip_reason(resource) {
+        Some(skip_reason) => (PurgeAction::Keep, Some(skip_reason.to_string())),
+        None if resource.is_persistent_volume() => (PurgeAction::Destroy, wait.map(str::to_owned)),
+        None => (PurgeAction::Unreserve, wait.map(str::to_owned)),
+    };
+    PurgeItem {
+        agent_id: agent.id.to_string(),
+        action,
+        reason,
+        resource: typed::resource(resource),
     }
 }

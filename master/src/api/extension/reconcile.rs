@@ -5,18 +5,17 @@
 use std::collections::BTreeSet;
 
 use axum::response::Response;
-use resources::format::wire::ResourceForm;
 use resources::operation::Operation;
 use resources::resource::Resource;
 use resources::types::id::AgentId;
-use serde::{Deserialize, Serialize};
+use schema::{CheckFailure, DifferingObject, Discrepancy, ReconcileRequest, ReconcileResponse};
 
 use crate::api::app::App;
 use crate::api::render::respond;
-use crate::api::render::unversioned;
-use crate::api::request::ApiRequest;
-use crate::api::request::error::{ApiError, ErrorBody, RejectionError};
+use crate::api::render::typed;
+use crate::api::request::error::{ApiError, RejectionError};
 use crate::api::request::options::{Options, RunMode};
+use crate::api::request::{ApiRequest, negotiate};
 use crate::api::write::admin;
 use crate::auth::Viewer;
 use crate::leader::Consistency;
@@ -29,33 +28,6 @@ use crate::state::command::{CommandKind, SyncStatus};
 /// was to recreate would be forgotten instead.
 const TOO_MANY_TO_RECREATE: &str = "too many objects differ to recreate them: put back the newer \
     disk of the side that was restored; --accept would forget them, and leave their files in place";
-
-/// The differences between an agent and the log, as `/api/v1/agents` shows them.
-#[derive(Serialize)]
-pub(crate) struct Discrepancy {
-    #[serde(rename = "standing")]
-    sync_status: String,
-    /// The last order applied on the agent's disk. `None` until the agent has reported its
-    /// resources.
-    applied_seq: Option<u64>,
-    /// Identifies the agent's report. A call that passes it is rejected if the report has changed.
-    digest: Option<String>,
-    /// Resources that the agent has and the log does not.
-    foreign: Vec<DifferingObject>,
-    /// Resources that the log has and the agent does not.
-    missing: Vec<DifferingObject>,
-    /// Whether the lists are truncated.
-    #[serde(rename = "is_cut")]
-    is_truncated: bool,
-    next_step: String,
-}
-
-#[derive(Serialize)]
-struct DifferingObject {
-    name: String,
-    next_step: &'static str,
-    resource: ResourceForm,
-}
 
 /// Returns the differences on an agent that the caller may view.
 pub(super) fn discrepancy(agent: &Agent, viewer: &Viewer<'_>) -> Option<Discrepancy> {
@@ -93,8 +65,8 @@ pub(super) fn discrepancy(agent: &Agent, viewer: &Viewer<'_>) -> Option<Discrepa
      -> Vec<DifferingObject> {
         let numbered = list.iter().zip(1..).filter(|(resource, _)| viewer.can_view(resource));
         let object = |(resource, number): (&Resource, usize)| {
-            let next_step = next_step(resource);
-            let (name, resource) = (format!("{kind}-{number}"), unversioned::to_form(resource));
+            let next_step = next_step(resource).to_owned();
+            let (name, resource) = (format!("{kind}-{number}"), typed::resource(resource));
             DifferingObject { name, next_step, resource }
         };
         numbered.map(object).collect()
@@ -143,40 +115,6 @@ fn digest(disk_state: DiskState) -> String {
     format!("{:032x}", disk_state.digest)
 }
 
-/// The request body. Objects are named as in the agent's entry, or as `role/id` for volumes.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-struct ReconcileBody {
-    digest: Option<String>,
-    accept: bool,
-    keep: bool,
-    adopt: Vec<String>,
-    forget: Vec<String>,
-    recreate: Vec<String>,
-}
-
-/// The response body, also for a dry run.
-#[derive(Serialize)]
-struct ReconcileResponse {
-    agent_id: String,
-    dry_run: bool,
-    adopted: Vec<ResourceForm>,
-    forgotten: Vec<ResourceForm>,
-    recreated: Vec<ResourceForm>,
-    /// Whether the differences were truncated. The agent is then asked to report again.
-    #[serde(rename = "is_cut")]
-    is_truncated: bool,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    failing: Vec<CheckFailure>,
-}
-
-#[derive(Serialize)]
-struct CheckFailure {
-    status: u16,
-    #[serde(flatten)]
-    report: ErrorBody,
-}
-
 /// Handles `POST /api/v1/agents/{id}/reconcile`.
 pub(crate) async fn call(
     app: &App,
@@ -185,7 +123,7 @@ pub(crate) async fn call(
 ) -> Result<Response, ApiError> {
     let options = Options::of(request)?;
     let body = request.bytes().await?;
-    let body: ReconcileBody = serde_json::from_slice(&body).map_err(|error| {
+    let body: ReconcileRequest = negotiate::json_object(&body).map_err(|error| {
         ApiError::bad_request(format!("Expecting {{\"accept\":true}} or choices: {error}"))
     })?;
     let view = app.view(request, Consistency::Linearizable).await?;
@@ -224,7 +162,7 @@ pub(crate) async fn call(
     };
     request.set_command(&kind);
     authorize(app, request, &choices)?;
-    let mut response = ReconcileResponse::new(&agent_id, &choices, &app.viewer(request));
+    let mut response = describe(&agent_id, &choices, &app.viewer(request));
     response.is_truncated = agent.is_difference_truncated(&difference);
     if response.is_truncated && choices.iter().any(|choice| matches!(choice, Choice::Recreate(_))) {
         return Err(ApiError::bad_request(TOO_MANY_TO_RECREATE));
@@ -233,9 +171,7 @@ pub(crate) async fn call(
         response.dry_run = true;
         if let Err(rejection) = view.state.try_reconcile(&agent_id, disk_state, &choices) {
             let refused = Box::new(RejectionError::new(rejection, &app.viewer(request)));
-            let failure = ApiError::Rejected(refused);
-            let (status, report) = (failure.status().as_u16(), failure.to_body());
-            response.failing.push(CheckFailure { status, report });
+            response.failing.push(CheckFailure::from(&ApiError::Rejected(refused)));
         }
         return respond::json(request, &response);
     }
@@ -244,36 +180,34 @@ pub(crate) async fn call(
     respond::json(request, &response)
 }
 
-impl ReconcileResponse {
-    fn new(agent_id: &AgentId, choices: &[Choice], viewer: &Viewer<'_>) -> Self {
-        let (mut adopted, mut forgotten, mut recreated) = (Vec::new(), Vec::new(), Vec::new());
-        for choice in choices {
-            let (list, resource) = match choice {
-                Choice::Adopt(resource) => (&mut adopted, resource),
-                Choice::Forget(resource) => (&mut forgotten, resource),
-                Choice::Recreate(resource) => (&mut recreated, resource),
-            };
-            if viewer.can_view(resource) {
-                list.push(unversioned::to_form(resource));
-            }
+fn describe(agent_id: &AgentId, choices: &[Choice], viewer: &Viewer<'_>) -> ReconcileResponse {
+    let (mut adopted, mut forgotten, mut recreated) = (Vec::new(), Vec::new(), Vec::new());
+    for choice in choices {
+        let (list, resource) = match choice {
+            Choice::Adopt(resource) => (&mut adopted, resource),
+            Choice::Forget(resource) => (&mut forgotten, resource),
+            Choice::Recreate(resource) => (&mut recreated, resource),
+        };
+        if viewer.can_view(resource) {
+            list.push(typed::resource(resource));
         }
-        let (agent_id, failing) = (agent_id.to_string(), Vec::new());
-        Self {
-            agent_id,
-            dry_run: false,
-            adopted,
-            forgotten,
-            recreated,
-            is_truncated: false,
-            failing,
-        }
+    }
+    let (agent_id, failing) = (agent_id.to_string(), Vec::new());
+    ReconcileResponse {
+        agent_id,
+        dry_run: false,
+        adopted,
+        forgotten,
+        recreated,
+        is_truncated: false,
+        failing,
     }
 }
 
 /// One choice for each object that the body names. `accept` and `keep` cover all the others:
 /// foreign objects are adopted, and missing ones are forgotten unless `recreates` selects them.
 fn choices(
-    body: &ReconcileBody,
+    body: &ReconcileRequest,
     difference: &Difference,
     recreates: impl Fn(&Resource) -> bool,
 ) -> Result<Vec<Choice>, ApiError> {
@@ -384,7 +318,7 @@ mod tests {
     }
 
     fn check(body: &str, expected: Result<&[&str], &str>) {
-        let body: ReconcileBody = serde_json::from_str(body).unwrap();
+        let body: ReconcileRequest = serde_json::from_str(body).unwrap();
         let found =
             choices(&body, &difference(), |_| false).map_err(|failure| format!("{failure:?}"));
         match (found, expected) {

@@ -8,8 +8,8 @@ use axum::response::Response;
 use edge::media::Media;
 use raft::{Member, MemberChange, MembershipError, Role};
 use resources::types::id::MasterId;
+use schema::{AddMember, MemberId, MemberRole, ReplaceMember, TransferLeader};
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 
 use crate::api::app::App;
 use crate::api::render::respond;
@@ -29,41 +29,20 @@ use crate::state::command::{CommandKind, level};
 /// 20 seconds to catch up.
 const WAIT_MAX: Duration = Duration::from_secs(25);
 
-/// One entry of `/api/v1/servers`.
-#[derive(Debug, Serialize)]
-pub(crate) struct Entry {
-    id: u64,
-    role: &'static str,
-    leader: bool,
-    peer: String,
-    /// The member's public address, once known.
-    advertise: Option<String>,
-    /// Whether the member responded within the maximum election timeout. Only the leader knows.
-    answering: Option<bool>,
-    /// The last index known to be on the member's disk. `lag` is the number of entries it is
-    /// behind.
-    matched: Option<u64>,
-    lag: Option<u64>,
-    /// The round-trip time from the responding master, if measured recently.
-    round_trip_seconds: Option<f64>,
-}
-
-impl Entry {
-    fn of(member: Member, leader: Option<MasterId>) -> Self {
-        Self {
-            id: member.id.0,
-            role: match member.role {
-                Role::Voter => "voter",
-                Role::Learner => "learner",
-            },
-            leader: leader == Some(member.id),
-            peer: member.address,
-            advertise: member.advertise,
-            answering: member.is_responsive,
-            matched: member.matched.map(|index| index.0),
-            lag: member.lag,
-            round_trip_seconds: member.round_trip.map(|round_trip| round_trip.as_secs_f64()),
-        }
+fn entry(member: Member, leader: Option<MasterId>) -> schema::Member {
+    schema::Member {
+        id: member.id.0,
+        role: match member.role {
+            Role::Voter => MemberRole::Voter,
+            Role::Learner => MemberRole::Learner,
+        },
+        leader: leader == Some(member.id),
+        peer: member.address,
+        advertise: member.advertise,
+        answering: member.is_responsive,
+        matched: member.matched.map(|index| index.0),
+        lag: member.lag,
+        round_trip_seconds: member.round_trip.map(|round_trip| round_trip.as_secs_f64()),
     }
 }
 
@@ -72,42 +51,14 @@ pub(crate) fn list(app: &App, request: &ApiRequest) -> Result<Response, ApiError
     respond::json(request, &entries(app))
 }
 
-pub(crate) fn entries(app: &App) -> Vec<Entry> {
+pub(crate) fn entries(app: &App) -> Vec<schema::Member> {
     let leader = match app.handle.leadership() {
         Leadership::Leading { .. } => Some(app.config.id),
         Leadership::Following { master_id, .. } => Some(master_id),
         Leadership::Unknown => None,
     };
     let members = app.handle.members().into_iter();
-    members.map(|member| Entry::of(member, leader)).collect()
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct MemberIdBody {
-    id: u64,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct AddBody {
-    id: u64,
-    peer: String,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct ReplaceBody {
-    old: u64,
-    new: u64,
-    peer: String,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct TransferBody {
-    #[serde(default)]
-    to: Option<u64>,
+    members.map(|member| entry(member, leader)).collect()
 }
 
 /// Executes a membership change, or checks it in a dry run.
@@ -187,30 +138,30 @@ async fn change_via_log(
 fn decode(call: MemberCall, body: &[u8]) -> Result<MemberChange, ApiError> {
     Ok(match call {
         MemberCall::Add => {
-            let AddBody { id, peer } = parse(body, r#"{"id":4,"peer":"host:port"}"#)?;
+            let AddMember { id, peer } = parse(body, r#"{"id":4,"peer":"host:port"}"#)?;
             MemberChange::Add { id: member(id)?, peer: address(&peer)? }
         }
         MemberCall::Promote => MemberChange::Promote { id: parse_member_id(body)? },
         MemberCall::Remove => MemberChange::Remove { id: parse_member_id(body)? },
         MemberCall::Replace => {
             let example = r#"{"old":1,"new":4,"peer":"host:port"}"#;
-            let ReplaceBody { old, new, peer } = parse(body, example)?;
+            let ReplaceMember { old, new, peer } = parse(body, example)?;
             MemberChange::Replace { old: member(old)?, new: member(new)?, peer: address(&peer)? }
         }
         MemberCall::TransferLeader => {
-            let TransferBody { to } = parse(body, r#"{} or {"to":2}"#)?;
+            let TransferLeader { to } = parse(body, r#"{} or {"to":2}"#)?;
             MemberChange::TransferLeader { to: to.map(member).transpose()? }
         }
     })
 }
 
 fn parse_member_id(body: &[u8]) -> Result<MasterId, ApiError> {
-    let MemberIdBody { id } = parse(body, r#"{"id":4}"#)?;
+    let MemberId { id } = parse(body, r#"{"id":4}"#)?;
     member(id)
 }
 
 fn parse<T: DeserializeOwned>(body: &[u8], example: &str) -> Result<T, ApiError> {
-    serde_json::from_slice(body)
+    negotiate::json_object(body)
         .map_err(|error| ApiError::bad_request(format!("Expecting {example}: {error}")))
 }
 
@@ -272,6 +223,7 @@ mod tests {
         check_refused(MemberCall::Add, r#"{"id":4,"peer":"a"}"#, "host:port");
         check_refused(MemberCall::Add, r#"{"id":4,"peer":"0.0.0.0:1"}"#, "reach it");
         check_refused(MemberCall::Remove, r#"{"id":4,"force":true}"#, "unknown field `force`");
+        check_refused(MemberCall::TransferLeader, " [2]", "expected an object");
         check_refused(MemberCall::TransferLeader, "7", "Expecting {}");
     }
 }

@@ -3,40 +3,33 @@
 
 use std::collections::BTreeMap;
 
-use axum::body::Body;
 use axum::response::Response;
 use resources::format::parse;
 use resources::types::id::{FrameworkId, TaskId};
-use serde::Deserialize;
+use schema::KillTask;
 
 use crate::api::app::App;
+use crate::api::render::respond;
 use crate::api::render::unversioned::stored_info;
-use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
 use crate::api::request::options::{Options, RunMode};
+use crate::api::request::{ApiRequest, negotiate};
 use crate::api::write::{admin, dry_run};
 use crate::auth::{Action, Forbidden};
 use crate::leader::Consistency;
 use crate::state::State;
 use crate::state::command::CommandKind;
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct KillBody {
-    framework_id: FrameworkId,
-    task_id: TaskId,
-    /// A duration such as `30s`, instead of the task's kill policy.
-    grace: Option<String>,
-}
-
 /// Handles the route. Killing a task that has ended succeeds, so a retry is safe.
 pub(crate) async fn kill(app: &App, request: &mut ApiRequest) -> Result<Response, ApiError> {
     let options = Options::for_cluster(request)?;
-    let KillBody { framework_id, task_id, grace } = serde_json::from_slice(&request.bytes().await?)
+    let KillTask { framework_id, task_id, grace } = negotiate::json_object(&request.bytes().await?)
         .map_err(|error| ApiError::bad_request(format!("Invalid body: {error}")))?;
     let grace = grace.as_deref().map(parse::duration).transpose();
-    let grace =
-        grace.map_err(|error| ApiError::bad_request(format!("Invalid 'grace': {error}")))?;
+    let grace = grace.map_err(|error| ApiError::invalid("grace", error))?;
+    let framework_id = FrameworkId::parse(framework_id)
+        .map_err(|error| ApiError::invalid("framework_id", error))?;
+    let task_id = TaskId::parse(task_id).map_err(|error| ApiError::invalid("task_id", error))?;
     let kind =
         CommandKind::Kill { framework_id: framework_id.clone(), task_id: task_id.clone(), grace };
     request.set_command(&kind);
@@ -47,8 +40,7 @@ pub(crate) async fn kill(app: &App, request: &mut ApiRequest) -> Result<Response
     }
     drop(state);
     admin::execute_cluster(app, request, options, kind).await?;
-    // An empty body has no content type.
-    Ok(Response::new(Body::empty()))
+    Ok(respond::done())
 }
 
 fn authorize(

@@ -14,9 +14,10 @@ use proto::json::{self, ElementDecoder, JsonError, Node};
 use proto::limits::Limit;
 use proto::mesos::v1::offer;
 use resources::types::id::AgentId;
-use serde::{Deserialize, Serialize};
+use schema::TransactionStatus;
+use serde::Deserialize;
 
-use super::operations::OperationEntry;
+use super::operations::order_status;
 use crate::api::app::App;
 use crate::api::render::respond;
 use crate::api::render::unversioned;
@@ -27,8 +28,9 @@ use crate::api::write::admission::AgentOperation;
 use crate::api::write::execute;
 use crate::leader::View;
 use crate::state::command::limits::TRANSACTION_OPERATIONS_MAX;
-use crate::state::operations::transactions::TransactionId;
+use crate::state::operations::transactions::{TransactionId, TransactionState};
 
+/// A `schema::TransactionRequest` whose operations are left to the decoder of Mesos messages.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Body<'a> {
@@ -124,23 +126,6 @@ fn only_agent(operations: &[AgentOperation]) -> Result<AgentId, ApiError> {
     }
 }
 
-/// The status of a transaction.
-#[derive(Serialize)]
-struct TransactionEntry<'a> {
-    transaction_id: &'a str,
-    state: String,
-    principal: Option<&'a str>,
-    submitted_at: f64,
-    settled_at: Option<f64>,
-    /// The number of operations that their agents have not confirmed.
-    pending: u64,
-    /// The operations that failed on their agents.
-    failed: Vec<&'a str>,
-    operation_ids: Vec<&'a str>,
-    /// The operations whose records are still retained.
-    operations: Vec<OperationEntry<'a>>,
-}
-
 /// Returns a transaction's status, or 404 if the caller may view none of its operations.
 pub(crate) fn get(
     app: &App,
@@ -156,9 +141,9 @@ pub(crate) fn get(
     let is_visible = |id: &&resources::types::id::OperationId| {
         view.state.operation(id).is_none_or(|record| viewer.can_view_operation(&record.operation))
     };
-    let shown: Vec<OperationEntry<'_>> = records()
+    let shown: Vec<_> = records()
         .filter(|record| viewer.can_view_operation(&record.operation))
-        .map(OperationEntry::from)
+        .map(order_status)
         .collect();
     if shown.is_empty() {
         return Err(unknown());
@@ -167,15 +152,20 @@ pub(crate) fn get(
         ids.iter().filter(is_visible).map(ToString::to_string).collect()
     };
     let (failed, operation_ids) = (names(&transaction.failed), names(&transaction.operation_ids));
-    let entry = TransactionEntry {
-        transaction_id: transaction.transaction_id.as_str(),
-        state: transaction.state().to_string(),
-        principal: transaction.principal.as_ref().map(resources::types::id::Principal::as_str),
+    let entry = TransactionStatus {
+        transaction_id: transaction.transaction_id.to_string(),
+        state: match transaction.state() {
+            TransactionState::Committed => schema::TransactionState::Committed,
+            TransactionState::Finished => schema::TransactionState::Finished,
+            TransactionState::Partial => schema::TransactionState::Partial,
+            TransactionState::Failed => schema::TransactionState::Failed,
+        },
+        principal: transaction.principal.as_ref().map(ToString::to_string),
         submitted_at: unversioned::seconds(transaction.submitted_at),
         settled_at: transaction.settled_at.map(unversioned::seconds),
         pending: transaction.pending,
-        failed: failed.iter().map(String::as_str).collect(),
-        operation_ids: operation_ids.iter().map(String::as_str).collect(),
+        failed,
+        operation_ids,
         operations: shown,
     };
     respond::json(request, &entry)

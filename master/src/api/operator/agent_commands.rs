@@ -8,12 +8,13 @@ use proto::mesos::v1;
 use proto::mesos::v1::master::Call;
 use proto::mesos::v1::master::call::{Type, drain_agent};
 use resources::types::id::{AgentId, Principal};
-use serde::Deserialize;
+use schema::AgentPrincipal;
 
 use crate::api::app::App;
-use crate::api::request::ApiRequest;
+use crate::api::render::respond;
 use crate::api::request::error::ApiError;
 use crate::api::request::options::Options;
+use crate::api::request::{ApiRequest, negotiate};
 use crate::api::write::admin::{self, UNKNOWN_AGENT, agent_not_found};
 use crate::auth::{Action, Forbidden};
 use crate::state::command::CommandKind;
@@ -42,15 +43,6 @@ pub(crate) async fn call(
     admin::execute(app, request, options, command.agent_id, command.kind).await
 }
 
-/// The body of `POST /api/v1/agents/{id}/principal`.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct PrincipalBody {
-    /// Must be present: `null` removes the binding.
-    #[serde(deserialize_with = "Option::deserialize")]
-    principal: Option<String>,
-}
-
 /// Moves an agent to another principal. That hands over all its volumes, so it requires the same
 /// permission as MARK_AGENT_GONE.
 pub(crate) async fn set_principal(
@@ -60,7 +52,7 @@ pub(crate) async fn set_principal(
 ) -> Result<Response, ApiError> {
     let options = Options::of(request)?;
     let body = request.bytes().await?;
-    let body: PrincipalBody = serde_json::from_slice(&body).map_err(|error| {
+    let body: AgentPrincipal = negotiate::json_object(&body).map_err(|error| {
         ApiError::bad_request(format!("Expecting {{\"principal\": NAME or null}}: {error}"))
     })?;
     if body.principal.as_ref().is_some_and(String::is_empty) {
@@ -72,7 +64,9 @@ pub(crate) async fn set_principal(
     let command = AgentCommand { agent_id, kind, permissions: &[(Action::MarkAgentGone, "move")] };
     request.set_command(&command.kind);
     authorize(app, request, &command)?;
-    admin::execute(app, request, options, command.agent_id, command.kind).await
+    admin::execute(app, request, options, command.agent_id, command.kind)
+        .await
+        .map(respond::or_done)
 }
 
 impl AgentCommand {

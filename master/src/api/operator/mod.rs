@@ -31,6 +31,7 @@ use super::app::App;
 use super::extension::{explain, leases, safeguard};
 use super::render::offers::Offers;
 use super::render::read_context::ReadContext;
+use super::render::respond::or_done;
 use super::render::roles::Roles;
 use super::render::{v1_messages, v1_state};
 use super::request::call_kind::{Kind, is_mutating, kind_of};
@@ -56,7 +57,7 @@ pub(crate) async fn call(app: &App, request: &mut ApiRequest) -> Result<Response
     }
     check(kind, &call)?;
     let media = negotiate::response_media(request.headers())?;
-    match kind_of(kind) {
+    let response = match kind_of(kind) {
         Kind::Read => serve_read(app, request, kind, media).await,
         Kind::Mutating => unreachable!("mutating calls are handled above"),
         Kind::Teardown => match &call.teardown {
@@ -89,7 +90,9 @@ pub(crate) async fn call(app: &App, request: &mut ApiRequest) -> Result<Response
         Kind::Unknown => {
             Err(ApiError::NotImplemented("Call type UNKNOWN is not supported".to_owned()))
         }
-    }
+    }?;
+    let is_own = matches!(kind, Type::SafeguardVolumes | Type::GuardRole | Type::RenewReservations);
+    Ok(if is_own && matches!(media, Media::Json) { or_done(response) } else { response })
 }
 
 /// Executes an operation on resources.

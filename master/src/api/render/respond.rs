@@ -1,5 +1,7 @@
 //! Builds JSON responses, or JSONP ones if the request has `?jsonp=`.
 
+use std::sync::LazyLock;
+
 use axum::body::Body;
 use axum::response::Response;
 use edge::media::Media;
@@ -32,6 +34,29 @@ pub(crate) fn json(request: &ApiRequest, value: &impl Serialize) -> Result<Respo
     let mut response = Response::new(Body::from(body));
     response.headers_mut().insert(CONTENT_TYPE, content_type(callback));
     Ok(response)
+}
+
+/// Responds with the OpenAPI document.
+pub(crate) fn openapi() -> Response {
+    static DOCUMENT: LazyLock<String> = LazyLock::new(|| schema::openapi::document().to_string());
+    constant(DOCUMENT.as_str())
+}
+
+/// Responds with `{}`. A dry run has the same status and a JSON body, so generated clients always
+/// parse the body.
+pub(crate) fn done() -> Response {
+    constant("{}")
+}
+
+/// Replaces the empty 200 of Mesos' convention with [`done`].
+pub(crate) fn or_done(response: Response) -> Response {
+    if response.headers().contains_key(CONTENT_TYPE) { response } else { done() }
+}
+
+fn constant(json: &'static str) -> Response {
+    let mut response = Response::new(Body::from(json));
+    response.headers_mut().insert(CONTENT_TYPE, Media::Json.header());
+    response
 }
 
 /// Like `json`, for a list. Entries take several times the memory of their JSON, so each is

@@ -8,7 +8,8 @@ use edge::form;
 use http::HeaderValue;
 use http::header::LINK;
 use resources::operation::validate::LABELS_MAX;
-use resources::resource::Label;
+use schema::Label;
+use schema::filters::{BOOLEAN, LABEL};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -18,8 +19,6 @@ use crate::api::request::error::ApiError;
 
 /// Query parameters that are not field filters.
 const NON_FILTER_PARAMS: [&str; 4] = ["limit", "after", "consistency", "jsonp"];
-/// The query parameter that filters by label.
-pub(crate) const LABEL: &str = "label";
 
 /// The filters and page of a list request.
 pub(crate) struct Selection {
@@ -44,6 +43,9 @@ impl Selection {
             let known = known.join("', '");
             let text = format!("Cannot filter by '{name}'; the fields are '{known}'");
             return Err(ApiError::bad_request(text));
+        }
+        for name in BOOLEAN {
+            request.flag(name)?;
         }
         let query = request.query()?;
         if form::pairs(request.head.uri.query().unwrap_or_default()).count() > query.len() {
@@ -88,7 +90,7 @@ impl Selection {
     pub(crate) fn matches_labels(&self, labels: &[Label]) -> bool {
         self.labels.iter().all(|(key, value)| {
             labels.iter().any(|label| {
-                let actual = label.value.as_ref().map_or("", |actual| actual.as_str());
+                let actual = label.value.as_deref().unwrap_or_default();
                 label.key.as_str() == key && value.as_ref().is_none_or(|value| value == actual)
             })
         })

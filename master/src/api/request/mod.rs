@@ -134,6 +134,17 @@ impl ApiRequest {
         query.map_err(|error| ApiError::bad_request(format!("Malformed query string: {error}")))
     }
 
+    /// Parses a boolean query parameter, which is false by default.
+    pub(crate) fn flag(&self, name: &str) -> Result<bool, ApiError> {
+        match self.query()?.get(name).map(String::as_str) {
+            None | Some("false") => Ok(false),
+            Some("true") => Ok(true),
+            Some(other) => Err(ApiError::bad_request(format!(
+                "Expecting '{name}' to be 'true' or 'false', found '{other}'"
+            ))),
+        }
+    }
+
     /// Parses the `consistency` query parameter.
     pub(crate) fn consistency(&self) -> Result<Consistency, ApiError> {
         match self.query()?.get("consistency").map(String::as_str) {

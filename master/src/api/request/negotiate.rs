@@ -1,7 +1,8 @@
-//! Maps the content negotiation failures of `edge::media` to API errors.
+//! Maps the content negotiation failures of `edge::media` to API errors, and parses JSON bodies.
 
 use edge::media::{self, ContentTypeError, Media};
 use http::HeaderMap;
+use serde::de::{DeserializeOwned, Error as _, Unexpected};
 
 use super::error::ApiError;
 
@@ -18,4 +19,13 @@ pub(crate) fn request_media(headers: &HeaderMap) -> Result<Media, ApiError> {
 /// Returns the media type for the response.
 pub(crate) fn response_media(headers: &HeaderMap) -> Result<Media, ApiError> {
     media::of_response(headers).ok_or(ApiError::NotAcceptable)
+}
+
+/// Parses a body that must be a JSON object. serde alone would also read a struct from an array,
+/// so that `[]` would be a call with all defaults.
+pub(crate) fn json_object<T: DeserializeOwned>(body: &[u8]) -> serde_json::Result<T> {
+    if body.trim_ascii_start().starts_with(b"[") {
+        return Err(serde_json::Error::invalid_type(Unexpected::Seq, &"an object"));
+    }
+    serde_json::from_slice(body)
 }

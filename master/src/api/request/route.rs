@@ -20,6 +20,7 @@ pub(crate) enum MachineMode {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Route {
     Health,
+    OpenApi,
     Ready,
     Version,
     Flags,
@@ -82,19 +83,6 @@ pub(crate) enum ServiceRoute {
     Scale(String),
     Restart(String),
     Replace(String),
-}
-
-impl ServiceRoute {
-    fn resolve(segments: &[&str]) -> Option<Self> {
-        Some(match *segments {
-            [] => Self::All,
-            [name] => Self::One(name.to_owned()),
-            [name, "scale"] => Self::Scale(name.to_owned()),
-            [name, "restart"] => Self::Restart(name.to_owned()),
-            [name, "replace"] => Self::Replace(name.to_owned()),
-            _ => return None,
-        })
-    }
 }
 
 /// The unversioned mutating endpoints.
@@ -162,6 +150,8 @@ const PREFIXES: &[(&str, Route)] = &[
 /// Matched as a whole, before any prefix.
 const EXACT: &[(&str, Route)] = &[
     ("redirect", Route::Redirect),
+    ("api/v1/openapi.json", Route::OpenApi),
+    ("api/v1/services", Route::Services(ServiceRoute::All)),
     ("api/v1/server", Route::Server),
     ("api/v1/servers", Route::Servers),
     ("api/v1/overview", Route::Overview),
@@ -187,6 +177,26 @@ const EXACT: &[(&str, Route)] = &[
     ("api/v1/audit/verify", Route::AuditVerify),
 ];
 
+/// Builds a route from the id in its path.
+type RouteOf = fn(String) -> Route;
+
+/// The segments before and after the id in `api/v1/<collection>/<id>/…`.
+const WITH_ID: &[(&str, &[&str], RouteOf)] = &[
+    ("agents", &[], Route::Agent),
+    ("agents", &["principal"], Route::AgentPrincipal),
+    ("agents", &["reconcile"], Route::Reconcile),
+    ("moves", &[], Route::Move),
+    ("moves", &["cancel"], Route::CancelMove),
+    ("operations", &[], Route::Operation),
+    ("purges", &[], Route::Purge),
+    ("purges", &["cancel"], Route::CancelPurge),
+    ("services", &[], |name| Route::Services(ServiceRoute::One(name))),
+    ("services", &["scale"], |name| Route::Services(ServiceRoute::Scale(name))),
+    ("services", &["restart"], |name| Route::Services(ServiceRoute::Restart(name))),
+    ("services", &["replace"], |name| Route::Services(ServiceRoute::Replace(name))),
+    ("transactions", &[], Route::TransactionStatus),
+];
+
 /// Returns the endpoint for `path`, if any.
 pub(crate) fn resolve(path: &str) -> Option<Route> {
     let mut segments: Vec<Cow<'_, str>> = path
@@ -206,26 +216,12 @@ pub(crate) fn resolve(path: &str) -> Option<Route> {
     {
         return Some(route.clone());
     }
-    match segments.as_slice() {
-        ["api", "v1", "agents", id] => return Some(Route::Agent((*id).to_owned())),
-        ["api", "v1", "services", rest @ ..] => {
-            return ServiceRoute::resolve(rest).map(Route::Services);
+    if let ["api", "v1", collection, id, rest @ ..] = segments.as_slice() {
+        let found =
+            WITH_ID.iter().find(|(before, after, _)| before == collection && *after == rest);
+        if found.is_some() || *collection == "services" {
+            return found.map(|(_, _, route)| route((*id).to_owned()));
         }
-        ["api", "v1", "moves", id] => return Some(Route::Move((*id).to_owned())),
-        ["api", "v1", "moves", id, "cancel"] => return Some(Route::CancelMove((*id).to_owned())),
-        ["api", "v1", "operations", id] => return Some(Route::Operation((*id).to_owned())),
-        ["api", "v1", "transactions", id] => {
-            return Some(Route::TransactionStatus((*id).to_owned()));
-        }
-        ["api", "v1", "purges", id] => return Some(Route::Purge((*id).to_owned())),
-        ["api", "v1", "purges", id, "cancel"] => return Some(Route::CancelPurge((*id).to_owned())),
-        ["api", "v1", "agents", id, "principal"] => {
-            return Some(Route::AgentPrincipal((*id).to_owned()));
-        }
-        ["api", "v1", "agents", id, "reconcile"] => {
-            return Some(Route::Reconcile((*id).to_owned()));
-        }
-        _ => {}
     }
     let mut prefix = path.as_str();
     for count in (1..=segments.len()).rev() {
@@ -243,9 +239,12 @@ impl Route {
     /// Returns the authentication realm, or `None` for open endpoints.
     pub(crate) fn realm(&self) -> Option<Realm> {
         match self {
-            Self::Health | Self::Ready | Self::Version | Self::Redirect | Self::RedeemTicket => {
-                None
-            }
+            Self::Health
+            | Self::OpenApi
+            | Self::Ready
+            | Self::Version
+            | Self::Redirect
+            | Self::RedeemTicket => None,
             Self::Flags
             | Self::Metrics
             | Self::MetricsSnapshot
@@ -301,6 +300,7 @@ impl Route {
     pub(crate) fn served_by(&self) -> ServedBy {
         match self {
             Self::Health
+            | Self::OpenApi
             | Self::Ready
             | Self::Version
             | Self::Flags
@@ -369,6 +369,7 @@ impl Route {
         const READ: &[Method] = &[Method::GET, Method::HEAD];
         match self {
             Self::Health
+            | Self::OpenApi
             | Self::Ready
             | Self::Version
             | Self::Flags
@@ -428,6 +429,8 @@ impl Route {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
 
     fn check(path: &str, expected: Option<Route>) {
@@ -483,6 +486,42 @@ mod tests {
         check("/master", None);
         check("/master/master/slaves", None);
         check("/masterx/slaves", None);
+    }
+
+    #[test]
+    fn openapi_document_has_exactly_the_routes_that_mesos_lacks() {
+        let mesos = "health version flags metrics/snapshot logging files slaves state tasks roles \
+            state-summary api/v1/scheduler reserve unreserve create-volumes destroy-volumes quota \
+            frameworks weights teardown maintenance machine redirect";
+        let is_own =
+            |path: &str| !mesos.split(' ').any(|it| std::path::Path::new(path).starts_with(it));
+        let fixed = PREFIXES.iter().chain(EXACT).map(|(path, _)| (*path).to_owned());
+        let with_id = WITH_ID
+            .iter()
+            .map(|(before, after, _)| [&["api/v1", *before, "ID"][..], *after].concat().join("/"));
+        let mut served = BTreeSet::new();
+        for path in fixed.chain(with_id).filter(|path| is_own(path)) {
+            let route = resolve(&path).unwrap();
+            let (is_open, redirects) =
+                (route.realm().is_none(), route.served_by() == ServedBy::Leader);
+            for method in route.methods().iter().filter(|method| **method != Method::HEAD) {
+                served.insert((format!("{method} /{path}"), is_open, redirects));
+            }
+        }
+        let (document, mut documented) = (schema::openapi::document(), BTreeSet::new());
+        let id = regex::Regex::new(r"\{\w+\}").unwrap();
+        for (path, methods) in document["paths"].as_object().unwrap() {
+            for (method, it) in methods.as_object().unwrap() {
+                let name = format!("{} {}", method.to_uppercase(), id.replace(path, "ID"));
+                documented.insert((
+                    name,
+                    it["security"].is_array(),
+                    it["responses"]["307"].is_object(),
+                ));
+            }
+        }
+        let differences: Vec<_> = served.symmetric_difference(&documented).collect();
+        assert!(differences.is_empty(), "see common/schema/src/openapi/routes.rs: {differences:?}");
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use axum::response::Response;
 use resources::types::id::AgentId;
 use resources::types::truncate;
-use serde::Serialize;
+use schema::{ServiceList, ServiceStatus};
 
 use crate::api::app::App;
 use crate::api::render::respond;
@@ -13,14 +13,9 @@ use crate::api::request::{ApiRequest, staleness};
 use crate::auth::{Action, Viewer};
 use crate::leader::View;
 use crate::services::instance::Context;
-use crate::services::status::{ServiceStatus, agents_to_explain, status};
+use crate::services::status::{agents_to_explain, status};
 use crate::state::services::holdings::Holdings;
 use crate::state::services::{Lifecycle, Service};
-
-#[derive(Serialize)]
-struct Listing {
-    services: Vec<ServiceStatus>,
-}
 
 pub(crate) async fn call(
     app: &App,
@@ -45,7 +40,7 @@ pub(crate) async fn call(
         for service in visible {
             services.push(describe(app, &view, &holdings, service).await);
         }
-        respond::json(request, &Listing { services })?
+        respond::json(request, &ServiceList { services })?
     };
     staleness::add_headers(&app.handle, consistency, view.applied, &mut response);
     Ok(response)

@@ -7,47 +7,27 @@ use resources::resource::Resource;
 use resources::resource::value::Value;
 use resources::types::id::Principal;
 use resources::types::role::Role;
+use schema::{ReplaceInstance, RestartService, ScaleService, ServiceResponse};
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 
 use crate::api::app::App;
 use crate::api::render::respond;
-use crate::api::request::ApiRequest;
 use crate::api::request::error::{ApiError, RejectionError};
 use crate::api::request::options::{Options, RunMode};
 use crate::api::request::route::ServiceRoute;
+use crate::api::request::{ApiRequest, negotiate};
 use crate::api::write::{admin, rules};
 use crate::auth::Action;
 use crate::leader::{Consistency, View};
 use crate::services::file;
 use crate::state::command::rejection::Rejection;
 use crate::state::command::service::{
-    ServiceAction, ServiceCommand, ServiceOutcome, ServiceRefusal,
+    ServiceAction, ServiceChange, ServiceCommand, ServiceOutcome, ServiceRefusal,
 };
 use crate::state::command::{CommandKind, level};
 use crate::state::services::definition::{Definition, check_name};
 use crate::state::services::holdings::{Holdings, Owner, Part, Site};
 use crate::state::{self, Moment, State};
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Scale {
-    instances: u32,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Target {
-    instance: Option<String>,
-}
-
-#[derive(Serialize)]
-struct Answer<'a> {
-    name: &'a str,
-    #[serde(flatten)]
-    outcome: &'a ServiceOutcome,
-    dry_run: bool,
-}
 
 pub(crate) async fn call(
     app: &App,
@@ -83,7 +63,17 @@ pub(crate) async fn call(
     app.services.changed.notify_one();
     match response {
         state::Response::Service(outcome) => {
-            respond::json(request, &Answer { name: &name, outcome: &outcome, dry_run })
+            let ServiceOutcome { change, revision, differences } = ServiceOutcome::clone(&outcome);
+            let change = match change {
+                ServiceChange::Created => schema::ServiceChange::Created,
+                ServiceChange::Updated => schema::ServiceChange::Updated,
+                ServiceChange::Unchanged => schema::ServiceChange::Unchanged,
+                ServiceChange::Deleted => schema::ServiceChange::Deleted,
+            };
+            respond::json(
+                request,
+                &ServiceResponse { name, change, revision, differences, dry_run },
+            )
         }
         state::Response::Rejected(rejection) => Err(refuse(rejection)),
         other => Err(ApiError::Internal(format!("not a response on a service: {other}"))),
@@ -95,17 +85,6 @@ fn parse(
     route: &ServiceRoute,
     body: &[u8],
 ) -> Result<(String, ServiceAction), ApiError> {
-    let instance = || {
-        let instance = json::<Target>(body)?.instance;
-        // The limit of a service's name leaves no room for the index.
-        let name = instance.as_deref().map(|it| it.rsplit_once('-').unwrap_or((it, "")));
-        match name {
-            Some((name, index)) if check_name(name).is_err() || index.parse::<u32>().is_err() => {
-                Err(ApiError::bad_request("Expecting 'instance' to be a name such as 'cache-0'"))
-            }
-            Some(_) | None => Ok(instance),
-        }
-    };
     let (name, action) = match route {
         ServiceRoute::All => {
             let text = std::str::from_utf8(body)
@@ -113,44 +92,46 @@ fn parse(
             let definition =
                 file::parse(text).map_err(|it| ApiError::bad_request(it.to_string()))?;
             let (name, definition) = (definition.name.clone(), Box::new(definition));
-            let allows_data_loss = flag(request, "allow_data_loss")?;
+            let allows_data_loss = request.flag("allow_data_loss")?;
             return Ok((name, ServiceAction::Apply { definition, allows_data_loss }));
         }
         ServiceRoute::One(name) => {
-            (name, ServiceAction::Delete { deletes_volumes: flag(request, "delete_volumes")? })
+            (name, ServiceAction::Delete { deletes_volumes: request.flag("delete_volumes")? })
         }
         ServiceRoute::Scale(name) => {
-            (name, ServiceAction::Scale { instances: json::<Scale>(body)?.instances })
+            (name, ServiceAction::Scale { instances: json::<ScaleService>(body)?.instances })
         }
-        ServiceRoute::Restart(name) => (name, ServiceAction::Restart { instance: instance()? }),
+        ServiceRoute::Restart(name) => {
+            let instance =
+                json::<RestartService>(body)?.instance.map(check_instance).transpose()?;
+            (name, ServiceAction::Restart { instance })
+        }
         ServiceRoute::Replace(name) => {
-            let absent = || ApiError::bad_request("Expecting 'instance' to be present");
-            let instance = instance()?.ok_or_else(absent)?;
-            (name, ServiceAction::Replace { instance, is_forced: flag(request, "force")? })
+            let instance = check_instance(json::<ReplaceInstance>(body)?.instance)?;
+            (name, ServiceAction::Replace { instance, is_forced: request.flag("force")? })
         }
     };
     check_name(name).map_err(|rule| ApiError::NotFound(format!("No such service: {rule}")))?;
     Ok((name.clone(), action))
 }
 
+fn check_instance(instance: String) -> Result<String, ApiError> {
+    // The limit of a service's name leaves no room for the index.
+    let (name, index) = instance.rsplit_once('-').unwrap_or((&instance, ""));
+    if check_name(name).is_err() || index.parse::<u32>().is_err() {
+        return Err(ApiError::bad_request("Expecting 'instance' to be a name such as 'cache-0'"));
+    }
+    Ok(instance)
+}
+
 fn json<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
     let body: &[u8] = if body.is_empty() { b"{}" } else { body };
-    serde_json::from_slice(body).map_err(|error| {
+    negotiate::json_object(body).map_err(|error| {
         ApiError::bad_request(format!(
             "Malformed body: {}",
             resources::types::truncate::text(&error.to_string())
         ))
     })
-}
-
-fn flag(request: &ApiRequest, name: &str) -> Result<bool, ApiError> {
-    match request.query()?.get(name).map(String::as_str) {
-        None | Some("false") => Ok(false),
-        Some("true") => Ok(true),
-        Some(_) => {
-            Err(ApiError::bad_request(format!("Expecting '{name}' to be 'true' or 'false'")))
-        }
-    }
 }
 
 fn authorize(

@@ -2,20 +2,18 @@
 //! Nothing is written to the log.
 
 use std::collections::BTreeMap;
-use std::num::NonZeroUsize;
 
 use axum::response::Response;
-use resources::format::wire::ResourceForm;
 use resources::resource::Resource;
 use resources::types::id::AgentId;
-use serde::Serialize;
+use schema::{CheckFailure, DryRun, ResourceChange};
 
 use super::admin;
 use crate::api::app::App;
 use crate::api::render::respond;
-use crate::api::render::unversioned;
+use crate::api::render::typed;
 use crate::api::request::ApiRequest;
-use crate::api::request::error::{ApiError, ErrorBody, RejectionError};
+use crate::api::request::error::{ApiError, RejectionError};
 use crate::auth::Viewer;
 use crate::leader::{Consistency, Mutation, ReadFailure, Request};
 use crate::state::State;
@@ -28,56 +26,6 @@ use crate::state::operations::dry_run::{AgentChange, FailedCheck};
 /// The list of failing checks ends after this many bytes. Each check may quote a long list of the
 /// agent's ports, so the size of the request does not bound it.
 const FAILING_BYTES_MAX: u64 = 4 << 20;
-
-/// The response body. At most one of `changes` and `failing` is non-empty.
-#[derive(Serialize)]
-struct DryRunResponse {
-    dry_run: bool,
-    would_be_accepted: bool,
-    changes: Vec<Change>,
-    failing: Vec<CheckFailure>,
-    /// The number of further failing checks that did not fit.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    failing_omitted: Option<NonZeroUsize>,
-}
-
-/// The resources that an agent would lose and gain.
-#[derive(Serialize)]
-struct Change {
-    agent_id: String,
-    /// The current version, for use in `If-Match`.
-    resource_version: u64,
-    removed: Vec<ResourceForm>,
-    added: Vec<ResourceForm>,
-}
-
-/// The response for a command on a whole agent or framework.
-#[derive(Serialize)]
-struct CommandResponse {
-    #[serde(flatten)]
-    answer: DryRunResponse,
-    #[serde(flatten)]
-    amendment: AuditDiff,
-    /// The number of tasks that would end.
-    tasks: usize,
-}
-
-/// The response for a rule, with its values before and after.
-#[derive(Serialize)]
-struct RuleResponse {
-    #[serde(flatten)]
-    answer: DryRunResponse,
-    #[serde(flatten)]
-    amendment: AuditDiff,
-}
-
-/// A failing check, as the error that the real call could return.
-#[derive(Serialize)]
-struct CheckFailure {
-    status: u16,
-    #[serde(flatten)]
-    report: ErrorBody,
-}
 
 /// Asks the leader for the outcome that a request would have.
 pub(crate) async fn answer(
@@ -95,23 +43,19 @@ pub(crate) async fn answer(
     while bytes < FAILING_BYTES_MAX
         && let Some(next) = failed.next()
     {
-        let next = CheckFailure::of(next, proposed, &viewer);
+        let next = check_failure(next, proposed, &viewer);
         bytes += encoded_bytes(&next);
         failing.push(next);
     }
-    let answer = DryRunResponse {
-        dry_run: true,
-        would_be_accepted: failing.is_empty(),
-        changes: outcome.changes.iter().map(|change| Change::of(change, &viewer)).collect(),
-        failing,
-        failing_omitted: NonZeroUsize::new(failed.len()),
-    };
+    let changes = outcome.changes.iter().map(|it| resource_change(it, &viewer)).collect();
+    let failing_omitted = Some(failed.len()).filter(|count| *count > 0);
+    let answer = DryRun { failing_omitted, ..result(changes, failing) };
     match &proposed.kind {
         Mutation::SetRule(rule) if may_view_rule(&viewer, rule) => {
             // A stale read suffices: the dry run has passed a read barrier.
             let view = app.view(request, Consistency::Stale).await?;
             let amendment = view.state.dry_run_rule(rule);
-            respond::json(request, &RuleResponse { answer, amendment })
+            respond::json(request, &with_diff(answer, amendment))
         }
         _ => respond::json(request, &answer),
     }
@@ -137,14 +81,16 @@ pub(crate) fn verdict(
     request: &ApiRequest,
     error: Option<&ApiError>,
 ) -> Result<Response, ApiError> {
-    let answer = DryRunResponse {
-        dry_run: true,
-        would_be_accepted: error.is_none(),
-        changes: Vec::new(),
-        failing: error.into_iter().map(CheckFailure::from).collect(),
-        failing_omitted: None,
-    };
-    respond::json(request, &answer)
+    respond::json(request, &result(Vec::new(), error.into_iter().map(CheckFailure::from).collect()))
+}
+
+fn result(changes: Vec<ResourceChange>, failing: Vec<CheckFailure>) -> DryRun {
+    let would_be_accepted = failing.is_empty();
+    DryRun { dry_run: true, would_be_accepted, changes, failing, ..DryRun::default() }
+}
+
+fn with_diff(answer: DryRun, diff: AuditDiff) -> DryRun {
+    DryRun { before: Some(diff.before), after: Some(diff.after), ..answer }
 }
 
 /// Dry-runs a command on one agent or framework.
@@ -172,50 +118,36 @@ pub(crate) fn command(
         }
         _ => 0,
     };
-    let changes = change.iter().map(|change| Change::of(change, &viewer)).collect();
-    let answer = DryRunResponse {
-        dry_run: true,
-        would_be_accepted: failing.is_empty(),
-        changes,
-        failing,
-        failing_omitted: None,
+    let changes = change.iter().map(|change| resource_change(change, &viewer)).collect();
+    let answer = DryRun { tasks: Some(tasks), ..result(changes, failing) };
+    respond::json(request, &with_diff(answer, amendment))
+}
+
+fn resource_change(change: &AgentChange, viewer: &Viewer<'_>) -> ResourceChange {
+    let forms = |resources: &[Resource]| {
+        resources.iter().filter(|resource| viewer.can_view(resource)).map(typed::resource).collect()
     };
-    respond::json(request, &CommandResponse { answer, amendment, tasks })
-}
-
-impl Change {
-    fn of(change: &AgentChange, viewer: &Viewer<'_>) -> Self {
-        let forms = |resources: &[Resource]| {
-            resources
-                .iter()
-                .filter(|resource| viewer.can_view(resource))
-                .map(unversioned::to_form)
-                .collect()
-        };
-        Self {
-            agent_id: change.agent_id.to_string(),
-            resource_version: change.resource_version,
-            removed: forms(&change.removed),
-            added: forms(&change.added),
-        }
+    ResourceChange {
+        agent_id: change.agent_id.to_string(),
+        resource_version: change.resource_version,
+        removed: forms(&change.removed),
+        added: forms(&change.added),
     }
 }
 
-impl CheckFailure {
-    fn of(failed: FailedCheck, proposed: &Request, viewer: &Viewer<'_>) -> Self {
-        let mut rejected = RejectionError::new(failed.rejection, viewer);
-        // For a single operation, the invalid element's index is parsed from the reason instead.
-        rejected.index = match proposed.kind {
-            Mutation::Operate(..) | Mutation::SetRule(_) | Mutation::Admin(_) => None,
-            Mutation::Transact(_) => failed.position,
-        };
-        match &proposed.kind {
-            Mutation::Operate(_, operation) => rejected.name_operation([operation]),
-            Mutation::Transact(members) => rejected.name_operation(members.iter().map(|it| &it.1)),
-            Mutation::SetRule(_) | Mutation::Admin(_) => {}
-        }
-        Self::from(&ApiError::Rejected(Box::new(rejected)))
+fn check_failure(failed: FailedCheck, proposed: &Request, viewer: &Viewer<'_>) -> CheckFailure {
+    let mut rejected = RejectionError::new(failed.rejection, viewer);
+    // For a single operation, the invalid element's index is parsed from the reason instead.
+    rejected.index = match proposed.kind {
+        Mutation::Operate(..) | Mutation::SetRule(_) | Mutation::Admin(_) => None,
+        Mutation::Transact(_) => failed.position,
+    };
+    match &proposed.kind {
+        Mutation::Operate(_, operation) => rejected.name_operation([operation]),
+        Mutation::Transact(members) => rejected.name_operation(members.iter().map(|it| &it.1)),
+        Mutation::SetRule(_) | Mutation::Admin(_) => {}
     }
+    CheckFailure::from(&ApiError::Rejected(Box::new(rejected)))
 }
 
 impl From<&ApiError> for CheckFailure {

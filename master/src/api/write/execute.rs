@@ -10,7 +10,7 @@ use futures::future;
 use http::header::ETAG;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use resources::types::id::{AgentId, OperationId};
-use serde::Serialize;
+use schema::TransactionResponse;
 use tokio::time::Instant;
 
 use super::admission::AgentOperation;
@@ -110,14 +110,6 @@ async fn execute_operation(
     Ok(Outcome::Applied(applied))
 }
 
-/// The response body of a transaction.
-#[derive(Serialize)]
-struct TransactionResponse<'a> {
-    transaction_id: &'a str,
-    operation_ids: Vec<&'a str>,
-    resource_versions: BTreeMap<&'a str, u64>,
-}
-
 /// Builds the HTTP response for an operation or a transaction.
 fn respond(request: &ApiRequest, outcome: Outcome) -> Result<Response, ApiError> {
     let mut response = match outcome {
@@ -134,9 +126,9 @@ fn respond(request: &ApiRequest, outcome: Outcome) -> Result<Response, ApiError>
             versions,
         }) => {
             let body = TransactionResponse {
-                transaction_id: transaction_id.as_str(),
-                operation_ids: operation_ids.iter().map(OperationId::as_str).collect(),
-                resource_versions: versions.iter().map(|(id, it)| (id.as_str(), *it)).collect(),
+                transaction_id: transaction_id.to_string(),
+                operation_ids: operation_ids.iter().map(ToString::to_string).collect(),
+                resource_versions: versions.iter().map(|(id, it)| (id.to_string(), *it)).collect(),
             };
             let mut response = respond::json(request, &body)?;
             set_header(response.headers_mut(), TRANSACTION_ID, transaction_id.as_str());

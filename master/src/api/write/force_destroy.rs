@@ -18,14 +18,7 @@ pub(crate) async fn check(
     request: &ApiRequest,
     operations: &[AgentOperation],
 ) -> Result<(), ApiError> {
-    let is_forced = match request.query()?.get("force").map(String::as_str) {
-        None | Some("false") => false,
-        Some("true") => true,
-        Some(other) => {
-            let text = format!("Expecting 'force' to be 'true' or 'false', found '{other}'");
-            return Err(ApiError::bad_request(text));
-        }
-    };
+    let is_forced = request.flag("force")?;
     let destroys = |(_, operation): &AgentOperation| matches!(operation, Operation::Destroy { .. });
     if is_forced || !operations.iter().any(destroys) {
         return Ok(());

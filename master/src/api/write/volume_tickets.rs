@@ -7,7 +7,7 @@ use axum::response::{IntoResponse as _, Response};
 use http::{HeaderName, StatusCode};
 use resources::types::id::{AgentId, VolumeId};
 use resources::types::role::Role;
-use serde_json::json;
+use schema::VolumeTicket;
 
 use super::admin::agent_not_found;
 use super::execute::call_leader;
@@ -51,7 +51,7 @@ pub(crate) async fn issue(app: &App, request: &ApiRequest) -> Result<Response, A
         reason: "too many unused volume tickets",
         retry_after: Duration::from_secs(10),
     })?;
-    respond::json(request, &json!({"ticket": ticket}))
+    respond::json(request, &VolumeTicket { ticket })
 }
 
 /// Handles `POST /api/v1/volume-tickets/redeem`. The ticket is the only credential.

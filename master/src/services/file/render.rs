@@ -1,83 +1,85 @@
 //! Converts a `Definition` back to the shape of its file.
 
-use serde_json::{Value, json};
+use schema::{
+    HealthCheck, HttpProbe, Placement, ServiceDefinition, ServiceResources, ServiceUri,
+    ServiceVolume,
+};
+use serde_json::Number;
 
-use super::STANDARD_RESOURCES;
 use super::units::{format_duration, format_size};
 use crate::state::services::definition::{Definition, Health, Probe, Spread, Uri, Volume};
 
 /// Returns the definition in a form that [`super::parse`] accepts. Unset keys are left out.
 #[must_use]
-pub fn render(definition: &Definition) -> Value {
-    let spread = definition.placement.spread.as_ref().map(|spread| match spread {
-        Spread::Agent => "agent",
+pub fn render(definition: &Definition) -> ServiceDefinition {
+    let resources = amounts(definition);
+    let definition = definition.clone();
+    let spread = definition.placement.spread.map(|spread| match spread {
+        Spread::Agent => "agent".to_owned(),
         Spread::Attribute(name) => name,
     });
-    let placement = json!({"spread": spread, "attributes": definition.placement.attributes});
-    let volume =
-        |it: &Volume| json!({"name": it.name, "path": it.path, "size": format_size(it.size)});
-    without_empty(json!({
-        "name": definition.name,
-        "role": definition.role.as_str(),
-        "instances": definition.instances,
-        "user": definition.user,
-        "image": definition.image,
-        "command": definition.command,
-        "env": definition.env,
-        "uris": definition.uris.iter().map(uri).collect::<Vec<_>>(),
-        "resources": amounts(definition),
-        "ports": definition.ports,
-        "volumes": definition.volumes.iter().map(volume).collect::<Vec<_>>(),
-        "health": definition.health.as_ref().map(health),
-        "placement": without_empty(placement),
-        "wait_for_peers": definition.wait_for_peers.then_some(true),
-        "stop_grace": definition.stop_grace_ms.map(format_duration),
-    }))
-}
-
-fn without_empty(mut object: Value) -> Value {
-    if let Value::Object(entries) = &mut object {
-        entries.retain(|_, value| ![Value::Null, json!([]), json!({})].contains(value));
+    let placement = Placement { spread, attributes: definition.placement.attributes };
+    ServiceDefinition {
+        name: definition.name,
+        role: definition.role.to_string(),
+        instances: Some(definition.instances),
+        user: definition.user,
+        image: definition.image,
+        command: definition.command,
+        env: definition.env,
+        uris: definition.uris.into_iter().map(uri).collect(),
+        resources,
+        ports: definition.ports,
+        volumes: definition.volumes.into_iter().map(volume).collect(),
+        health: definition.health.map(health),
+        placement: Some(placement).filter(|it| *it != Placement::default()),
+        wait_for_peers: definition.wait_for_peers,
+        stop_grace: definition.stop_grace_ms.map(format_duration),
     }
-    object
 }
 
-fn uri(uri: &Uri) -> Value {
-    without_empty(json!({
-        "value": uri.value,
-        "executable": uri.executable,
-        "extract": uri.extract,
-        "cache": uri.cache,
-        "output_file": uri.output_file,
-    }))
+fn volume(volume: Volume) -> ServiceVolume {
+    ServiceVolume { name: volume.name, path: Some(volume.path), size: format_size(volume.size) }
 }
 
-fn amounts(definition: &Definition) -> Value {
-    let mut amounts = json!({});
+fn uri(uri: Uri) -> ServiceUri {
+    ServiceUri {
+        value: uri.value,
+        executable: Some(uri.executable),
+        extract: Some(uri.extract),
+        cache: Some(uri.cache),
+        output_file: uri.output_file,
+    }
+}
+
+fn amounts(definition: &Definition) -> ServiceResources {
+    let mut amounts = ServiceResources::default();
     for (name, amount) in &definition.resources {
-        let value = match name.as_str() {
-            "mem" | "disk" => json!(format_size(*amount)),
-            _ if amount.is_whole() => json!(amount.milli() / 1000),
-            _ => json!(amount.to_f64()),
-        };
-        if STANDARD_RESOURCES.contains(&name.as_str()) {
-            amounts[name] = value;
-        } else {
-            amounts["custom"][name] = value;
+        let whole = amount.is_whole().then(|| Number::from(amount.milli() / 1000));
+        let number = whole.or_else(|| Number::from_f64(amount.to_f64()));
+        match name.as_str() {
+            "cpus" => amounts.cpus = number,
+            "gpus" => amounts.gpus = number,
+            "mem" => amounts.mem = Some(format_size(*amount)),
+            "disk" => amounts.disk = Some(format_size(*amount)),
+            _ => amounts.custom.extend(number.map(|number| (name.clone(), number))),
         }
     }
     amounts
 }
 
-fn health(health: &Health) -> Value {
-    let mut object = match &health.probe {
-        Probe::Tcp { port } => json!({"tcp": port}),
-        Probe::Http { port, path } => json!({"http": {"port": port, "path": path}}),
-        Probe::Command(command) => json!({"command": command}),
+fn health(health: Health) -> HealthCheck {
+    let mut check = HealthCheck {
+        interval: health.interval_ms.map(format_duration),
+        timeout: health.timeout_ms.map(format_duration),
+        grace: health.grace_ms.map(format_duration),
+        failures: health.failures,
+        ..HealthCheck::default()
     };
-    object["interval"] = json!(health.interval_ms.map(format_duration));
-    object["timeout"] = json!(health.timeout_ms.map(format_duration));
-    object["grace"] = json!(health.grace_ms.map(format_duration));
-    object["failures"] = json!(health.failures);
-    without_empty(object)
+    match health.probe {
+        Probe::Tcp { port } => check.tcp = Some(port),
+        Probe::Http { port, path } => check.http = Some(HttpProbe { port, path: Some(path) }),
+        Probe::Command(command) => check.command = Some(command),
+    }
+    check
 }

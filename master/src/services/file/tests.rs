@@ -5,6 +5,10 @@ use serde_json::json;
 
 use super::*;
 
+fn render(definition: &Definition) -> serde_json::Value {
+    json!(super::render(definition))
+}
+
 const CACHE: &str = "\
 name: cache
 role: db

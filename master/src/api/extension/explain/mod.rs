@@ -199,7 +199,7 @@ fn with_agent(view: &View, viewer: &Viewer<'_>, agent: &Agent, finding: Finding)
     let mut states = Vec::new();
     let mut add = |text: &str| states.push(text.to_owned());
     if !agent.presence.is_present() {
-        add(agents::presence(agent));
+        add(agents::presence(agent).as_str());
     } else if !view.is_connected(&agent.id) {
         add("DISCONNECTED");
     }
@@ -207,7 +207,7 @@ fn with_agent(view: &View, viewer: &Viewer<'_>, agent: &Agent, finding: Finding)
         add(&agent.status.to_string());
     }
     if !agent.activation.is_active() {
-        add(agents::activation(agent));
+        add(agents::activation(agent).as_str());
     }
     if viewer.can_view_maintenance() && state.unavailability(info).is_some() {
         add("MAINTENANCE");

@@ -115,7 +115,7 @@ pub(super) fn refused(failure: &ApiError) -> Refused {
     let report = failure.to_body();
     Refused {
         status: failure.status().as_u16().into(),
-        code: report.code.to_owned(),
+        code: report.code,
         message: report.message,
         agent_id: report.agent_id,
         wanted: report.wanted.unwrap_or_default(),

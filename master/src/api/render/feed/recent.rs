@@ -1,7 +1,7 @@
 //! Short summaries of the latest events, for clients that poll instead of subscribing.
 
 use resources::set::Resources;
-use serde::Serialize;
+use schema::EventSummary;
 
 use super::cache::{EventSet, FeedEvent};
 use super::encode;
@@ -9,19 +9,6 @@ use crate::auth::Viewer;
 use crate::history::Event;
 use crate::leader::{EventRecord, Handle};
 use crate::state::operations::name;
-
-/// A one-line summary of an event.
-#[derive(Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct EventSummary {
-    place: String,
-    /// Wall time in seconds.
-    time: u64,
-    #[serde(rename = "type")]
-    kind: &'static str,
-    /// The id of the affected object.
-    about: String,
-    detail: String,
-}
 
 /// Returns the latest events that the caller may view, oldest first.
 pub(crate) fn latest(handle: &Handle, viewer: &Viewer<'_>, count: usize) -> Vec<EventSummary> {
@@ -85,5 +72,11 @@ fn summarize(entry: &FeedEvent) -> Option<EventSummary> {
         }
     };
     let time = entry.record.at.as_nanos() / 1_000_000_000;
-    Some(EventSummary { place: entry.record.cursor.to_string(), time, kind, about, detail })
+    Some(EventSummary {
+        place: entry.record.cursor.to_string(),
+        time,
+        kind: kind.to_owned(),
+        about,
+        detail,
+    })
 }

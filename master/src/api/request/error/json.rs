@@ -2,24 +2,9 @@
 
 use http::StatusCode;
 use resources::types::id::AgentId;
-use serde::Serialize;
+use schema::ErrorBody;
 
 use super::ApiError;
-
-/// The JSON form of an error.
-#[derive(Debug, Clone, PartialEq, Serialize)]
-pub(crate) struct ErrorBody {
-    pub(crate) code: &'static str,
-    pub(crate) message: String,
-    pub(crate) agent_id: Option<String>,
-    pub(crate) wanted: Option<Vec<String>>,
-    pub(crate) available: Option<Vec<String>>,
-    pub(crate) blocked_by: Option<Vec<String>>,
-    pub(crate) hint: String,
-    /// The position of the invalid element in the request's list.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) index: Option<u64>,
-}
 
 impl ApiError {
     /// Returns the gRPC code name for the HTTP status.
@@ -46,7 +31,7 @@ impl ApiError {
     /// Builds the JSON form with this message.
     pub(crate) fn body_with_message(&self, message: &str) -> ErrorBody {
         let mut body = ErrorBody {
-            code: self.code(),
+            code: self.code().to_owned(),
             message: message.to_owned(),
             agent_id: None,
             wanted: None,

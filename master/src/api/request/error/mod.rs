@@ -23,8 +23,8 @@ use resources::types::id::{AgentId, OperationId};
 use crate::auth::{Forbidden, Realm};
 use crate::leader::ProposeFailure;
 
-pub(crate) use json::ErrorBody;
 pub(crate) use rejection::RejectionError;
+pub(crate) use schema::ErrorBody;
 pub(crate) use text::capitalize;
 
 /// The response header with the operation id.
@@ -118,6 +118,11 @@ impl ErrorFormat {
 impl ApiError {
     pub(crate) fn bad_request(text: impl Into<String>) -> Self {
         Self::BadRequest { text: text.into(), index: None }
+    }
+
+    /// Returns a 400 for an invalid field of the body.
+    pub(crate) fn invalid(field: &str, error: impl std::fmt::Display) -> Self {
+        Self::bad_request(format!("Invalid '{field}': {error}"))
     }
 
     /// Returns a 400 for an invalid list element.

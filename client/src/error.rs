@@ -1,0 +1,55 @@
+//! The errors of the client. They tell apart a call that had no effect from one that may have.
+
+use crate::response::Response;
+
+/// A client cannot be created.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the error messages document the variants")]
+pub enum ConfigError {
+    #[error("expected the address of at least one master")]
+    NoMasters,
+    #[error("'{0}': expected host:port")]
+    Address(String),
+    #[error("{0}: expected the CA that signed the masters' certificates")]
+    MissingCa(String),
+    #[error("expected http:// or https://, not both")]
+    MixedSchemes,
+    #[error(transparent)]
+    Http(#[from] reqwest::Error),
+}
+
+/// A failed call.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// A master refused the call, or an agent failed an operation that the call waited for.
+    #[error("{0}")]
+    Refused(Box<Response>),
+    /// No leader took the call before the deadline. It was not executed.
+    #[error("no leader is available: {0}")]
+    Unavailable(Cause),
+    /// The call was sent, and may or may not have been executed.
+    #[error("the outcome is unknown: {cause}")]
+    Unknown {
+        /// The idempotency key. Repeat the call with it to learn the outcome.
+        key: Option<String>,
+        /// The last failure.
+        cause: Cause,
+    },
+    /// The request is malformed, or a certificate was rejected. It was not executed.
+    #[error("{0}")]
+    Invalid(String),
+    /// The call succeeded, but its response is not of the expected type.
+    #[error("cannot decode the response: {0}")]
+    Decode(#[from] serde_json::Error),
+}
+
+/// The reason why an attempt did not decide a call.
+#[derive(Debug, thiserror::Error)]
+pub enum Cause {
+    /// The connection failed or timed out.
+    #[error("{0}")]
+    Connection(String),
+    /// A master answered with a redirect or a 5xx status.
+    #[error("{0}")]
+    Status(Box<Response>),
+}

@@ -1,0 +1,294 @@
+//! Finds the leader and retries. Any request is sent again if it was certainly not executed
+//! (connection refused, 307, 503). After a lost response, only a repeatable one is.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use reqwest::StatusCode;
+use tls::Tls;
+
+use crate::error::{Cause, ConfigError, Error};
+use crate::request::Request;
+use crate::response::{Response, redirect_target};
+use crate::transport::{Credential, SendError, Transport};
+
+/// The masters keep a key for at least 5 minutes. A later repeat could execute the call again.
+const KEY_RETRY_MAX: Duration = Duration::from_secs(270);
+
+/// A client of one cluster. Clones share connections and the leader's address.
+#[derive(Debug, Clone)]
+pub struct Client {
+    transport: Transport,
+    masters: Vec<String>,
+    leader: Arc<Mutex<Option<String>>>,
+    deadline: Duration,
+    retry_delay: Duration,
+    pub(crate) allows_stale: bool,
+}
+
+/// The meaning of one attempt.
+enum Attempt {
+    Decided(Response),
+    NotExecuted(Cause),
+    Lost(Cause),
+    Invalid(String),
+}
+
+impl Client {
+    /// Creates a client. Each master is `host:port`, with or without a scheme. The default scheme
+    /// is HTTPS if `tls` is given.
+    ///
+    /// # Errors
+    /// Fails if there is no address, or one is malformed.
+    pub fn new(
+        masters: impl IntoIterator<Item = impl AsRef<str>>,
+        credential: Option<Credential>,
+        tls: Option<&Tls>,
+    ) -> Result<Self, ConfigError> {
+        let masters: Vec<String> =
+            masters.into_iter().map(|it| it.as_ref().trim().to_owned()).collect();
+        let with_scheme = |scheme: &str| masters.iter().find(|master| master.starts_with(scheme));
+        let tls = match (with_scheme("http://"), with_scheme("https://")) {
+            (Some(_), Some(_)) => return Err(ConfigError::MixedSchemes),
+            (None, Some(it)) if tls.is_none() => return Err(ConfigError::MissingCa(it.clone())),
+            (Some(_), None) => None,
+            (None, _) => tls,
+        };
+        Self::with_transport(&masters, Transport::new(credential, tls)?)
+    }
+
+    /// Creates a client that uses the connections, scheme and timeout of `transport`.
+    ///
+    /// # Errors
+    /// Fails if there is no address, or one is malformed.
+    pub fn with_transport(masters: &[String], transport: Transport) -> Result<Self, ConfigError> {
+        if masters.is_empty() {
+            return Err(ConfigError::NoMasters);
+        }
+        Ok(Self {
+            transport,
+            masters: masters.iter().map(|master| address(master)).collect::<Result<_, _>>()?,
+            leader: Arc::default(),
+            deadline: Duration::from_secs(30),
+            retry_delay: Duration::from_millis(20),
+            allows_stale: false,
+        })
+    }
+
+    /// Replaces the time after which a call starts no further attempt, which is 30 s.
+    #[must_use]
+    pub fn with_deadline(self, deadline: Duration) -> Self {
+        Self { deadline, ..self }
+    }
+
+    /// Replaces the pause between attempts, which is 20 ms.
+    #[must_use]
+    pub fn with_retry_delay(self, retry_delay: Duration) -> Self {
+        Self { retry_delay, ..self }
+    }
+
+    /// Returns a client whose reads any master answers from its local state, even without a quorum.
+    #[must_use]
+    pub fn stale(&self) -> Self {
+        Self { allows_stale: true, leader: Arc::default(), ..self.clone() }
+    }
+
+    /// Returns the transport, for requests to one specific process.
+    #[must_use]
+    pub fn transport(&self) -> &Transport {
+        &self.transport
+    }
+
+    /// Returns the configured masters, followed by the discovered ones.
+    #[must_use]
+    pub fn masters(&self) -> &[String] {
+        &self.masters
+    }
+
+    /// Returns the master that answered last. After a write or a linearizable read, that is the
+    /// leader.
+    #[must_use]
+    pub fn leader(&self) -> Option<String> {
+        self.leader.lock().clone()
+    }
+
+    /// Adds a `host:port` to the masters to try.
+    pub fn add_master(&mut self, address: &str) {
+        if !self.masters.iter().any(|known| known == address) {
+            self.masters.push(address.to_owned());
+        }
+    }
+
+    /// Adds all current members, so that the client outlives the masters that it was given.
+    ///
+    /// # Errors
+    /// Fails if the members cannot be listed.
+    pub async fn discover(&mut self) -> Result<(), Error> {
+        for address in self.servers().await?.into_iter().filter_map(|member| member.advertise) {
+            self.add_master(&address);
+        }
+        Ok(())
+    }
+
+    /// Sends a request to the leader, and returns its response if the status is a success.
+    ///
+    /// # Errors
+    /// The variant says whether the request may have been executed.
+    pub async fn send(&self, request: Request) -> Result<Response, Error> {
+        self.send_with_progress(request, &|_| {}).await
+    }
+
+    /// Like [`Self::send`], and reports the number of bytes received so far to `progress`.
+    ///
+    /// # Errors
+    /// The variant says whether the request may have been executed.
+    pub async fn send_with_progress(
+        &self,
+        request: Request,
+        progress: &(dyn Fn(usize) + Sync),
+    ) -> Result<Response, Error> {
+        // Boxed to keep the futures of all callers small.
+        let result = Box::pin(self.retry(&request, progress)).await;
+        match result {
+            Err(Error::Refused(response))
+                if response.status == StatusCode::TOO_MANY_REQUESTS && request.is_key_generated =>
+            {
+                Box::pin(self.retry(&Request { key: None, ..request }, progress)).await
+            }
+            result => result,
+        }
+    }
+
+    async fn retry(
+        &self,
+        request: &Request,
+        progress: &(dyn Fn(usize) + Sync),
+    ) -> Result<Response, Error> {
+        let begin = Instant::now();
+        let unknown = |cause| Error::Unknown { key: request.key.clone(), cause };
+        let (mut next, mut turn, mut is_redirected) = (self.leader(), 0, false);
+        // The last attempt of a write that may have been executed.
+        let mut lost: Option<Cause> = None;
+        let mut deadline = self.deadline;
+        loop {
+            let address = next.take().unwrap_or_else(|| {
+                turn += 1;
+                self.masters[(turn - 1) % self.masters.len()].clone()
+            });
+            match self.attempt(&address, request, is_redirected, progress).await {
+                Attempt::Decided(mut response) => {
+                    *self.leader.lock() = Some(address);
+                    response.follows_lost_attempt = lost.is_some();
+                    return match (response.status.as_u16(), lost) {
+                        (200..300, _) => Ok(response),
+                        // These depend on the moment, so the lost attempt may have passed.
+                        (429 | 507, Some(cause)) => Err(unknown(cause)),
+                        (..=499 | 501 | 507, _) => Err(Error::Refused(Box::new(response))),
+                        _ => Err(unknown(Cause::Status(Box::new(response)))),
+                    };
+                }
+                Attempt::Invalid(reason) => {
+                    return Err(lost.map_or(Error::Invalid(reason), unknown));
+                }
+                Attempt::Lost(cause) => {
+                    let elapsed = begin.elapsed();
+                    if !request.is_read {
+                        // Time spent waiting for agents does not count.
+                        let waited = elapsed.min(request.wait.unwrap_or_default());
+                        deadline = self.deadline.saturating_add(waited).min(KEY_RETRY_MAX);
+                    }
+                    let is_wait_over = matches!(cause, Cause::Status(_))
+                        && request.wait.is_some_and(|wait| elapsed >= wait);
+                    if !request.is_repeatable() || is_wait_over || elapsed >= deadline {
+                        return Err(unknown(cause));
+                    }
+                    lost = Some(cause).filter(|_| !request.is_read);
+                }
+                Attempt::NotExecuted(cause) if begin.elapsed() >= deadline => {
+                    return Err(lost.map_or(Error::Unavailable(cause), unknown));
+                }
+                Attempt::NotExecuted(Cause::Status(it)) => next = redirect_target(&it.headers),
+                Attempt::NotExecuted(Cause::Connection(_)) => {}
+            }
+            // During an election, masters may redirect to each other.
+            if next.is_none() || is_redirected {
+                tokio::time::sleep(self.retry_delay).await;
+            }
+            is_redirected = next.is_some();
+        }
+    }
+
+    async fn attempt(
+        &self,
+        address: &str,
+        request: &Request,
+        is_redirected: bool,
+        progress: &(dyn Fn(usize) + Sync),
+    ) -> Attempt {
+        let total = self.transport.timeout_of(request);
+        // A master that was not named as the leader may be frozen while another one leads.
+        let can_fail_over = !is_redirected
+            && request.is_repeatable()
+            && self.masters.iter().any(|it| it != address);
+        let head = if can_fail_over { self.transport.probe_timeout(request) } else { total };
+        let located = |reason: &str| format!("{address}: {reason}");
+        let connection = |reason: &str| Cause::Connection(located(reason));
+        let response = match self.transport.start(address, request, head, Some(total)).await {
+            Ok(head) => Response::read(head, progress).await,
+            Err(SendError::NotConnected(it)) => return Attempt::NotExecuted(connection(&it)),
+            Err(SendError::NoResponse(it)) => return Attempt::Lost(connection(&it)),
+            Err(SendError::Invalid(it)) => return Attempt::Invalid(located(&it)),
+        };
+        match (response.status.as_u16(), &response.interruption) {
+            (307 | 503, _) => Attempt::NotExecuted(Cause::Status(Box::new(response))),
+            (502 | 504, _) => Attempt::Lost(Cause::Status(Box::new(response))),
+            (200..300, Some(it)) if request.is_repeatable() => Attempt::Lost(connection(it)),
+            _ => Attempt::Decided(response),
+        }
+    }
+
+    /// Opens a stream, such as SUBSCRIBE, on the leader. Tries each master once and follows its
+    /// redirects. The body has no timeout.
+    ///
+    /// # Errors
+    /// Fails if no leader answers, or if it refuses the request.
+    pub async fn open(&self, request: &Request) -> Result<reqwest::Response, Error> {
+        let timeout = self.transport.probe_timeout(request);
+        let mut cause = Cause::Connection(String::new());
+        for master in &self.masters {
+            let mut next = Some(master.clone());
+            // The redirect's target may have lost leadership and redirect again.
+            for _ in 0..=self.masters.len() {
+                let Some(address) = next.take() else { break };
+                cause = match self.transport.start(&address, request, timeout, None).await {
+                    Ok(stream) if stream.status() == StatusCode::OK => return Ok(stream),
+                    Ok(head) => {
+                        let response = Box::new(Response::read(head, &|_| {}).await);
+                        if !matches!(response.status.as_u16(), 307 | 503) {
+                            return Err(Error::Refused(response));
+                        }
+                        next = redirect_target(&response.headers);
+                        Cause::Status(response)
+                    }
+                    Err(SendError::Invalid(it)) => {
+                        return Err(Error::Invalid(format!("{address}: {it}")));
+                    }
+                    Err(error) => Cause::Connection(format!("{address}: {error}")),
+                };
+            }
+        }
+        Err(Error::Unavailable(cause))
+    }
+}
+
+/// Returns the `host:port` of a master's address or URL.
+fn address(master: &str) -> Result<String, ConfigError> {
+    let bare = master.strip_prefix("http://").or_else(|| master.strip_prefix("https://"));
+    let bare = bare.unwrap_or(master).trim_end_matches('/');
+    let port = bare.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
+    let is_valid = port.is_some_and(|port| port > 0)
+        && !bare.contains(['/', '?', '#'])
+        && reqwest::Url::parse(&format!("http://{bare}")).is_ok();
+    if is_valid { Ok(bare.to_owned()) } else { Err(ConfigError::Address(bare.to_owned())) }
+}

@@ -1,0 +1,35 @@
+//! A typed client of the Holdfast API. It finds the leader, and retries a call through a failover
+//! without executing it twice.
+//!
+//! ```no_run
+#![doc = include_str!("../examples/volume.rs")]
+//! ```
+//!
+//! [`Client`] has a method for each of Holdfast's own routes. Mesos' calls take a [`Request`] with
+//! any JSON body. The layers, lowest first:
+//!
+//! - `request.rs`, `response.rs`, `error.rs`: the messages, and the reasons for a failure
+//! - `transport.rs`: one attempt at one address
+//! - `leader.rs`: leader discovery and retries
+//! - `reads.rs`, `writes.rs`: the typed routes
+
+mod error;
+mod leader;
+mod reads;
+mod request;
+mod response;
+#[cfg(test)]
+mod tests;
+mod transport;
+mod writes;
+
+pub use reqwest::{Method, StatusCode};
+pub use {schema, tls};
+
+pub use crate::error::{Cause, ConfigError, Error};
+pub use crate::leader::Client;
+pub use crate::reads::Filters;
+pub use crate::request::{Request, query};
+pub use crate::response::{Response, redirect_target};
+pub use crate::transport::{Credential, SendError, Transport, root_cause};
+pub use crate::writes::Call;

@@ -1,0 +1,143 @@
+//! Tests discovery and retries against scripted masters.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::{TcpListener, TcpSocket};
+
+use super::*;
+
+/// Closes the connection without a response.
+const LOST: &str = "";
+const TRUNCATED: &str = "202 \r\ncontent-length: 9|{";
+
+struct Master {
+    address: String,
+    /// The heads of the requests so far.
+    requests: Arc<Mutex<Vec<String>>>,
+}
+
+impl Master {
+    /// Answers with each `status and headers|body` in turn, and then repeats the last.
+    async fn start(script: &[&str]) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let script: Vec<String> = script.iter().map(ToString::to_string).collect();
+        let requests = Arc::new(Mutex::new(Vec::new()));
+        let seen = Arc::clone(&requests);
+        tokio::spawn(async move {
+            for step in script.iter().chain(script.last().into_iter().cycle()) {
+                let mut stream = BufReader::new(listener.accept().await.unwrap().0);
+                let mut head = String::new();
+                while stream.read_line(&mut head).await.unwrap() > 2 {}
+                seen.lock().push(head);
+                if let Some((head, body)) = step.split_once('|') {
+                    let text = format!("HTTP/1.1 {head} \r\nconnection: close\r\n\r\n{body}");
+                    stream.write_all(text.as_bytes()).await.unwrap();
+                }
+            }
+        });
+        Self { address, requests }
+    }
+
+    fn client(&self) -> Client {
+        Client::new([&self.address], None, None).unwrap()
+    }
+
+    /// Returns `k` for each request with the key `k`, and `-` for each other.
+    fn keys(&self) -> String {
+        let mark = |head: &String| if head.contains("idempotency-key: k\r") { 'k' } else { '-' };
+        self.requests.lock().iter().map(mark).collect()
+    }
+}
+
+fn write() -> Request {
+    Request::new(Method::POST, "/x")
+}
+
+#[tokio::test]
+async fn a_request_is_repeated_only_if_that_is_safe() {
+    let cases = [
+        (write(), vec!["503|", "307|", "202|"], "---", "ok"),
+        (write(), vec![LOST, "202|"], "-", "unknown"),
+        (write(), vec!["504|", "202|"], "-", "unknown"),
+        (write(), vec![TRUNCATED], "-", "ok"),
+        (write().read_only(), vec![LOST, TRUNCATED, "200|"], "---", "ok"),
+        (write().key("k"), vec![LOST, "504|", "503|", TRUNCATED, "202|"], "kkkkk", "ok"),
+        (write().key("k"), vec!["409|"], "k", "refused"),
+        (write().key("k"), vec!["507|"], "k", "refused"),
+        (write().key("k"), vec!["429|"], "k", "refused"),
+        (write().key("k"), vec!["500|"], "k", "unknown k"),
+        (write().key("k").may_take(Duration::ZERO), vec!["504|", "202|"], "k", "unknown k"),
+        (write().key("k").may_take(Duration::from_secs(200)), vec!["504|", "202|"], "kk", "ok"),
+        (write().generated_key("k"), vec!["429|", "202|"], "k-", "ok"),
+        (write().generated_key("k"), vec!["429|", LOST, "202|"], "k-", "unknown"),
+        (write().generated_key("k"), vec![LOST, "429|", "202|"], "kk", "unknown k"),
+        (write().key("a\nb"), vec!["202|"], "", "invalid"),
+        (Request::get("?x"), vec!["200|"], "", "invalid"),
+    ];
+    for (request, script, keys, expected) in cases {
+        let master = Master::start(&script).await;
+        let outcome = match master.client().send(request).await {
+            Ok(_) => "ok".to_owned(),
+            Err(Error::Refused(_)) => "refused".to_owned(),
+            Err(Error::Invalid(_)) => "invalid".to_owned(),
+            Err(Error::Unknown { key, .. }) => format!("unknown {}", key.unwrap_or_default()),
+            Err(other) => other.to_string(),
+        };
+        assert_eq!((master.keys().as_str(), outcome.trim()), (keys, expected), "{script:?}");
+    }
+}
+
+#[tokio::test]
+async fn the_error_at_the_deadline_remembers_a_lost_attempt() {
+    let master = Master::start(&[LOST, "503|"]).await;
+    let client = master.client().with_deadline(Duration::from_millis(100));
+    assert!(matches!(client.send(write().random_key()).await, Err(Error::Unknown { .. })));
+    assert!(matches!(client.send(write().random_key()).await, Err(Error::Unavailable(_))));
+}
+
+#[tokio::test]
+async fn the_leader_is_found_and_remembered() {
+    let leader = Master::start(&["200|"]).await;
+    let follower = Master::start(&[&format!("307 \r\nlocation: //{}/x|", leader.address)]).await;
+    // Bound but not listening, so it refuses connections.
+    let dead = TcpSocket::new_v4().unwrap();
+    dead.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let masters = [dead.local_addr().unwrap().to_string(), follower.address.clone()];
+    let credential = Credential { principal: "x".to_owned(), secret: "hidden".to_owned() };
+    let client = Client::new(masters, Some(credential), None).unwrap();
+    client.send(write()).await.unwrap();
+    client.clone().send(write()).await.unwrap();
+    assert_eq!([follower.keys(), leader.keys()], ["-", "--"]);
+    assert!(leader.requests.lock()[0].contains("authorization: Basic eDpoaWRkZW4="));
+    assert_eq!(client.leader(), Some(leader.address));
+    assert!(!format!("{client:?}").contains("hidden"));
+}
+
+#[tokio::test]
+async fn lists_follow_links_and_values_are_encoded() {
+    let script = ["200 \r\nlink: </l?after=1>; rel=\"next\"|[1]", "200|[2]", "404|"];
+    let master = Master::start(&script).await;
+    let client = master.client();
+    assert_eq!(client.stale().list::<u8>("/l", &[("a", "b&c +")]).await.unwrap(), [1, 2]);
+    assert_eq!(client.agent("a/b?").await.unwrap(), None);
+    let requests = master.requests.lock();
+    let paths: Vec<&str> = requests.iter().filter_map(|it| it.split(' ').nth(1)).collect();
+    let first = "/l?consistency=stale&a=b%26c%20%2B&limit=10000";
+    assert_eq!(paths, [first, "/l?after=1", "/api/v1/agents/a%2Fb%3F"]);
+}
+
+#[test]
+fn addresses_are_checked() {
+    let new = |masters: &[&str]| Client::new(masters, None, None);
+    assert_eq!(new(&[" http://a:1/ ", "[::1]:2"]).unwrap().masters(), ["a:1", "[::1]:2"]);
+    for bad in ["", "a", "a:0", ":1", "a:70000", "a b:1", "a/b:1", "zk://a:1"] {
+        assert!(matches!(new(&[bad]), Err(ConfigError::Address(_))), "{bad}");
+    }
+    assert!(matches!(new(&[]), Err(ConfigError::NoMasters)));
+    assert!(matches!(new(&["https://a:1"]), Err(ConfigError::MissingCa(_))));
+    assert!(matches!(new(&["https://a:1", "http://b:1"]), Err(ConfigError::MixedSchemes)));
+}

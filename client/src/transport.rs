@@ -1,0 +1,180 @@
+//! Sends one request to one address, without redirects or retries.
+
+use std::fmt;
+use std::time::Duration;
+
+use reqwest::{Method, RequestBuilder};
+use tls::Tls;
+
+use crate::request::Request;
+use crate::response::Response;
+
+/// The default timeout of one attempt.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// An HTTP Basic credential.
+#[derive(Clone, PartialEq, Eq, serde::Deserialize)]
+pub struct Credential {
+    /// The user name.
+    pub principal: String,
+    /// The password.
+    pub secret: String,
+}
+
+impl fmt::Debug for Credential {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Credential").field("principal", &self.principal).finish_non_exhaustive()
+    }
+}
+
+/// An attempt that got no response.
+#[derive(Debug, thiserror::Error)]
+pub enum SendError {
+    /// There was no connection, so the request was not executed.
+    #[error("{0}")]
+    NotConnected(String),
+    /// The request may have been executed.
+    #[error("{0}")]
+    NoResponse(String),
+    /// The request is malformed or a certificate was rejected, so a retry cannot help.
+    #[error("{0}")]
+    Invalid(String),
+}
+
+/// Connections to masters or agents. Clones share them.
+#[derive(Debug, Clone)]
+pub struct Transport {
+    http: reqwest::Client,
+    scheme: &'static str,
+    credential: Option<Credential>,
+    pub(crate) timeout: Duration,
+}
+
+impl Transport {
+    /// Creates a transport, which uses HTTPS if `tls` is given.
+    ///
+    /// # Errors
+    /// Fails if the HTTP library cannot be initialized.
+    pub fn new(credential: Option<Credential>, tls: Option<&Tls>) -> reqwest::Result<Self> {
+        let http = reqwest::Client::builder().redirect(reqwest::redirect::Policy::none());
+        let http = http.no_proxy().connect_timeout(TIMEOUT);
+        let (http, scheme) = match tls {
+            Some(tls) => (http.use_preconfigured_tls(tls.client_config()), "https"),
+            None => (http, "http"),
+        };
+        Ok(Self { http: http.build()?, scheme, credential, timeout: TIMEOUT })
+    }
+
+    /// Replaces the timeout of one attempt, which is 10 s.
+    #[must_use]
+    pub fn with_timeout(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
+    }
+
+    /// Replaces the credential.
+    #[must_use]
+    pub fn with_credential(self, credential: Credential) -> Self {
+        Self { credential: Some(credential), ..self }
+    }
+
+    /// Returns the credential.
+    #[must_use]
+    pub fn credential(&self) -> Option<&Credential> {
+        self.credential.as_ref()
+    }
+
+    /// Returns the URL of `path` at `address`.
+    #[must_use]
+    pub fn url(&self, address: &str, path: &str) -> String {
+        format!("{}://{address}{path}", self.scheme)
+    }
+
+    /// Starts an authenticated request without a timeout, for streams in either direction.
+    pub fn builder(&self, method: Method, url: &str) -> RequestBuilder {
+        let builder = self.http.request(method, url);
+        match &self.credential {
+            Some(credential) => builder.basic_auth(&credential.principal, Some(&credential.secret)),
+            None => builder,
+        }
+    }
+
+    /// Sends a request once, and returns the response whatever its status.
+    ///
+    /// # Errors
+    /// Fails if no status arrives.
+    pub async fn send(&self, address: &str, request: &Request) -> Result<Response, SendError> {
+        let timeout = self.timeout_of(request);
+        let head = self.start(address, request, timeout, Some(timeout)).await?;
+        Ok(Response::read(head, &|_| {}).await)
+    }
+
+    /// Like [`Self::send`], but gives up early on a process that seems frozen.
+    ///
+    /// # Errors
+    /// Fails if no status arrives.
+    pub async fn probe(&self, address: &str, request: &Request) -> Result<Response, SendError> {
+        let timeout = Some(self.timeout_of(request));
+        let head = self.start(address, request, self.probe_timeout(request), timeout).await?;
+        Ok(Response::read(head, &|_| {}).await)
+    }
+
+    pub(crate) fn timeout_of(&self, request: &Request) -> Duration {
+        self.timeout.saturating_add(request.wait.unwrap_or_default())
+    }
+
+    /// Returns the time without a status after which a process seems frozen.
+    pub(crate) fn probe_timeout(&self, request: &Request) -> Duration {
+        // A long read sends its status at once, and a waiting write does not.
+        let wait = request.wait.filter(|_| !request.is_read).unwrap_or_default();
+        (self.timeout / 10 * 3).saturating_add(wait)
+    }
+
+    /// Sends a request and returns as soon as the head of the response has arrived.
+    pub(crate) async fn start(
+        &self,
+        address: &str,
+        request: &Request,
+        head_timeout: Duration,
+        total_timeout: Option<Duration>,
+    ) -> Result<reqwest::Response, SendError> {
+        // Any other text would become part of the address.
+        if !request.path.starts_with('/') {
+            return Err(SendError::Invalid(format!("'{}' is not an absolute path", request.path)));
+        }
+        let mut builder = self.builder(request.method.clone(), &self.url(address, &request.path));
+        builder = builder.header("holdfast-errors", "json");
+        for (name, value) in &request.headers {
+            builder = builder.header(name.as_str(), value.as_str());
+        }
+        if let Some(key) = &request.key {
+            builder = builder.header("idempotency-key", key.as_str());
+        }
+        if let Some(body) = &request.body {
+            builder = builder.header("content-type", "application/json").body(body.clone());
+        }
+        if let Some(timeout) = total_timeout {
+            builder = builder.timeout(timeout);
+        }
+        let Ok(sent) = tokio::time::timeout(head_timeout, builder.send()).await else {
+            let seconds = head_timeout.as_secs_f64();
+            return Err(SendError::NoResponse(format!("no answer within {seconds} s")));
+        };
+        sent.map_err(|error| match root_cause(&error) {
+            cause if error.is_builder() || tls::reason(&error).is_some() => {
+                SendError::Invalid(cause)
+            }
+            cause if error.is_connect() => SendError::NotConnected(cause),
+            cause => SendError::NoResponse(cause),
+        })
+    }
+}
+
+/// Returns the TLS error or the innermost cause; the outer errors only repeat the address.
+#[must_use]
+pub fn root_cause(error: &reqwest::Error) -> String {
+    let mut cause: &dyn std::error::Error = error;
+    while let Some(inner) = cause.source() {
+        cause = inner;
+    }
+    tls::reason(error).unwrap_or_else(|| cause.to_string())
+}

@@ -1,0 +1,63 @@
+//! The query parameters that filter each list. The master refuses all others.
+
+/// Filters by the labels of a reservation.
+pub const LABEL: &str = "label";
+/// Selects the agents that were marked gone instead of the others.
+pub const GONE: &str = "gone";
+/// The filters whose value is `true` or `false`.
+pub const BOOLEAN: &[&str] =
+    &["connected", "confirmed", "unavailable", "protected", "shared", GONE];
+
+/// The filters of `/api/v1/agents`.
+pub const AGENTS: &[&str] = &[
+    "id",
+    "hostname",
+    "status",
+    "connected",
+    "presence",
+    "activation",
+    "version",
+    "checkpoint_id",
+    GONE,
+];
+/// The filters of `/api/v1/agents?gone=true`.
+pub const GONE_AGENTS: &[&str] = &["id", "hostname", "checkpoint_id", GONE];
+/// The filters of `/api/v1/reservations`.
+pub const RESERVATIONS: &[&str] = &[
+    "agent_id",
+    "role",
+    "principal",
+    "framework_id",
+    "type",
+    "hostname",
+    "agent_state",
+    "confirmed",
+    "reservation_id",
+    LABEL,
+];
+/// The filters of `/api/v1/volumes`.
+pub const VOLUMES: &[&str] = &[
+    "agent_id",
+    "role",
+    "id",
+    "creator",
+    "framework_id",
+    "hostname",
+    "agent_state",
+    "confirmed",
+    "unavailable",
+    "protected",
+    "shared",
+    "disk_type",
+    "enforcement",
+    "reservation_id",
+    "volume",
+    LABEL,
+];
+/// The filters of `/api/v1/operations`.
+pub const OPERATIONS: &[&str] =
+    &["agent_id", "state", "type", "principal", "framework_id", "transaction_id", "operation_id"];
+/// The filters of `/api/v1/moves`.
+pub const MOVES: &[&str] = &["move_id", "state", "role", "instance", "from", "to", "principal"];
+/// The filters of `/api/v1/purges`.
+pub const PURGES: &[&str] = &["purge_id", "scope", "state", "principal"];

@@ -1,0 +1,126 @@
+//! Access control lists and the audit log.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use utoipa::ToSchema;
+
+/// Access control lists in Mesos' JSON format. Each key other than `permissive` is an action, such
+/// as `reserve_resources`. Each of its rules has `principals` and the action's objects, such as
+/// `roles`.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct Acls {
+    /// The result if no rule matches. The default is true.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub permissive: Option<bool>,
+    /// The rules of each action. The first match decides.
+    #[serde(flatten)]
+    pub rules: BTreeMap<String, Vec<BTreeMap<String, AclEntities>>>,
+}
+
+/// The principals or objects of a rule: either `type` or `values`.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct AclEntities {
+    /// A wildcard.
+    #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub kind: Option<AclEntitiesType>,
+    /// The names that match.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub values: Option<Vec<String>>,
+}
+
+string_enum! {
+    /// `ANY` matches everything and allows it, and `NONE` matches everything and denies it. `SOME`
+    /// goes with `values`.
+    AclEntitiesType {
+        Any = "ANY",
+        None = "NONE",
+        Some = "SOME",
+    }
+}
+
+/// The ACLs in force.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct ActiveAcls {
+    /// Their origin.
+    pub source: AclSource,
+    /// The document as it was given, including the keys that Holdfast ignores.
+    #[schema(value_type = Option<Acls>)]
+    pub acls: Option<Value>,
+}
+
+string_enum! {
+    /// ACLs come from the replicated state or from the master's flags. With `none`, everything is
+    /// allowed.
+    AclSource {
+        Cluster = "cluster",
+        Flags = "flags",
+        None = "none",
+    }
+}
+
+/// The result of a permission check.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct Permission {
+    /// Whether the ACLs allow the action.
+    pub allowed: bool,
+}
+
+/// One audited request.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct AuditRecord {
+    /// The log index.
+    pub index: u64,
+    /// The command's position in that log entry.
+    pub slot: usize,
+    /// Unix time in seconds.
+    pub time: f64,
+    /// The caller.
+    pub principal: Option<String>,
+    /// The caller's address.
+    pub source: String,
+    /// The name of the call.
+    pub call: String,
+    /// The agent concerned.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub agent_id: Option<String>,
+    /// The operations of the call.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub operation_ids: Vec<String>,
+    /// The resources consumed, or the settings replaced.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub before: Vec<String>,
+    /// The resources produced, or the new settings.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub after: Vec<String>,
+    /// The kind of result.
+    pub outcome: AuditOutcome,
+    /// The result, or the details of the request.
+    pub detail: String,
+    /// The number of identical requests merged into this record.
+    pub times: u32,
+}
+
+string_enum! {
+    /// `tried` marks a dry run, and `begun` a call that is recorded before its result is known.
+    AuditOutcome {
+        Accepted = "accepted",
+        Refused = "refused",
+        Tried = "tried",
+        Begun = "begun",
+    }
+}
+
+/// A part of the audit log whose digest chain is intact.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct VerifiedRange {
+    /// The first log index.
+    pub first: u64,
+    /// The last log index.
+    pub last: u64,
+    /// The digest at `last`.
+    pub sha256: String,
+}
