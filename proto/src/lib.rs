@@ -6,6 +6,7 @@
 //! - `convert`: conversion between wire messages and domain types
 //! - `recordio`: the framing of streamed responses
 //! - `codec`: the gRPC codec
+//! - `v0`: the messages of libmesos' drivers
 //! - `zk`: ZooKeeper's client protocol
 //! - `fields`, `writer`: low-level protobuf access and a streaming serializer
 
@@ -15,6 +16,7 @@ mod fields;
 pub mod json;
 pub mod limits;
 pub mod recordio;
+pub mod v0;
 mod writer;
 pub mod zk;
 

@@ -33,7 +33,7 @@ const LAYERS: [(&str, &str); 10] = [
     ("agent/src", "core config storage transfer exec startup driver session metrics http emulated"),
     ("chaos/src", "wait outcome report cluster client check drills catalog"),
     ("src/cli", "output client resource resolve selection watch listing mutation commands"),
-    ("proto/src", "fields limits json writer recordio codec zk convert"),
+    ("proto/src", "fields limits json writer recordio codec zk v0 convert"),
 ];
 
 /// Imports that still point upwards, one per line. Lines may be removed but not added.

@@ -17,7 +17,7 @@ pub(crate) const CRATES: [(&str, &[&str]); 10] = [
     ("common/tls", &[]),
     ("common/schema", &[]),
     ("client", &["schema", "tls"]),
-    ("common/edge", &["resources", "proto"]),
+    ("common/edge", &["resources", "proto", "tls"]),
     ("raft", &["resources", "proto", "tls"]),
     ("master", &["resources", "proto", "tls", "edge", "raft", "schema"]),
     ("agent", &["resources", "proto", "tls", "edge"]),

@@ -9,6 +9,8 @@ use super::{ConfigError, invalid_flag};
 const FLAG: &str = "executor-environment-variables";
 /// Mesos' default `PATH`, used if the agent has none.
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+/// Inherited variables that programs on libmesos need.
+const DRIVER_VARIABLES: [&str; 2] = ["LIBPROCESS_IP", "MESOS_NATIVE_JAVA_LIBRARY"];
 
 /// Combines the flag with the search path, locale and time zone among the agent's variables.
 pub(super) fn task_environment(
@@ -19,7 +21,9 @@ pub(super) fn task_environment(
         inherited.filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
     let mut all = BTreeMap::from([("PATH".to_owned(), DEFAULT_PATH.to_owned())]);
     all.extend(inherited.filter(|(name, _)| {
-        matches!(name.as_str(), "PATH" | "LANG" | "LANGUAGE" | "TZ") || name.starts_with("LC_")
+        matches!(name.as_str(), "PATH" | "LANG" | "LANGUAGE" | "TZ")
+            || name.starts_with("LC_")
+            || DRIVER_VARIABLES.contains(&name.as_str())
     }));
     if let Some(flag) = flag.filter(|flag| !flag.is_empty()) {
         all.extend(parse(flag)?);

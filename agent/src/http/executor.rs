@@ -143,7 +143,7 @@ fn error_response(rejection: ExecutorCallError) -> Response {
     }
 }
 
-fn subscription(
+pub(super) fn subscription(
     executor: ExecutorName,
     subscribe: v1::executor::call::Subscribe,
 ) -> Result<Subscription, String> {
@@ -160,7 +160,7 @@ fn subscription(
     })
 }
 
-fn parse_update(wire: v1::TaskStatus) -> Result<TaskStatus, String> {
+pub(super) fn parse_update(wire: v1::TaskStatus) -> Result<TaskStatus, String> {
     if wire.uuid.is_none() {
         return Err("Expecting 'uuid' to be present".to_owned());
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use edge::timeouts::{HEAD_TIME_MAX, SlowClientGuard};
-use edge::{keepalive, timeouts};
+use edge::{keepalive, libprocess, timeouts};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
@@ -19,6 +19,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Duration, timeout};
 use tracing::{debug, warn};
 
+use super::v0::Executors;
 use super::{Server, dispatch, route};
 
 /// Time for open requests to finish at shutdown.
@@ -34,6 +35,8 @@ enum Client {
     /// A local executor. It calls rarely and treats a closed connection as an agent failure, so it
     /// gets no idle timeout.
     Executor,
+    /// Likewise, but it uses the v0 protocol.
+    V0Executor,
     Other,
 }
 
@@ -46,6 +49,8 @@ pub(crate) async fn serve(
 ) {
     let graceful = GracefulShutdown::new();
     let mut connections = JoinSet::new();
+    let executors = Executors::new(Arc::clone(&server), tls.clone());
+    connections.spawn(Arc::clone(&executors).reconnect());
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
@@ -61,14 +66,21 @@ pub(crate) async fn serve(
             }
         };
         let (watcher, tls, server) = (graceful.watcher(), tls.clone(), Arc::clone(&server));
-        let mut stop = stop.clone();
+        let (mut stop, executors) = (stop.clone(), Arc::clone(&executors));
         connections.spawn(async move {
+            let opening = Box::pin(async {
+                if tls.is_some() && libprocess::is_unencrypted(&stream).await {
+                    executors.refuse_unencrypted(stream, peer).await;
+                    return None;
+                }
+                open(stream, peer, tls).await
+            });
             let opened = tokio::select! {
-                opened = open(stream, peer, tls) => opened,
+                opened = opening => opened,
                 _ = stop.wait_for(|is_stopped| *is_stopped) => None,
             };
             if let Some((stream, client)) = opened {
-                serve_connection(stream, client, server, watcher).await;
+                serve_connection(stream, client, peer, server, executors, watcher).await;
             }
         });
     }
@@ -103,6 +115,7 @@ impl Client {
         let path = first_bytes.split(|byte| b" ?".contains(byte)).nth(1);
         match path.and_then(|path| str::from_utf8(path).ok()).map(route) {
             Some("/api/v1/executor") => Self::Executor,
+            _ if libprocess::starts_message(first_bytes) => Self::V0Executor,
             Some(_) | None => Self::Other,
         }
     }
@@ -111,7 +124,9 @@ impl Client {
 async fn serve_connection(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     client: Client,
+    peer: SocketAddr,
     server: Arc<Server>,
+    executors: Arc<Executors>,
     watcher: Watcher,
 ) {
     let guard = SlowClientGuard::default();
@@ -120,7 +135,11 @@ async fn serve_connection(
         request_guard.record_request();
         let (server, request_guard, version) =
             (Arc::clone(&server), request_guard.clone(), request.version());
+        let executors = Arc::clone(&executors);
         async move {
+            if libprocess::is_message(&request) {
+                return Ok(Box::pin(executors.handle(request.map(Body::new), peer)).await);
+            }
             let response = dispatch(&server, request.map(Body::new)).await;
             Ok::<_, Infallible>(request_guard.watch(response, version))
         }
@@ -128,6 +147,8 @@ async fn serve_connection(
     let mut builder = timeouts::server();
     if client == Client::Executor {
         builder.http1().header_read_timeout(None);
+    } else if client == Client::V0Executor {
+        libprocess::configure(&mut builder);
     }
     let connection = builder.serve_connection(TokioIo::new(stream), service).into_owned();
     let result = tokio::select! {
@@ -152,7 +173,9 @@ mod tests {
         client_end.write_all(request.as_bytes()).await.unwrap();
         let (graceful, server) = (GracefulShutdown::new(), super::super::tests::server(None));
         let client = Client::of(request.as_bytes());
-        tokio::spawn(serve_connection(server_end, client, Arc::new(server), graceful.watcher()));
+        let (server, peer) = (Arc::new(server), SocketAddr::from(([127, 0, 0, 1], 1)));
+        let (executors, watcher) = (Executors::new(Arc::clone(&server), None), graceful.watcher());
+        tokio::spawn(serve_connection(server_end, client, peer, server, executors, watcher));
         let mut received = Vec::new();
         timeout(Duration::from_secs(3_600), client_end.read_to_end(&mut received))
             .await
@@ -185,6 +208,8 @@ mod tests {
             let request = format!("POST {prefix}/api/v1/executor HTTP/1.1\r\n\r\n");
             assert_eq!(response_until_closed(&request).await, None, "{request}");
         }
+        let message = "POST /slave(1)/mesos.internal.StatusUpdateMessage HTTP/1.1\r\n\r\n";
+        assert_eq!(response_until_closed(message).await, None);
     }
 
     #[tokio::test(start_paused = true)]

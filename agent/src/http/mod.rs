@@ -7,6 +7,7 @@
 //! - `api.rs`, `render.rs`, `process.rs`: the v1 agent API
 //! - `nested/`: its calls for nested containers
 //! - `executor.rs`: the executor API
+//! - `v0/`: the adapter for libmesos' executor driver
 //! - `state.rs`, `frameworks.rs`: `/state`
 //! - `volumes/`: export and import of volumes
 //! - `containers.rs`: `/containers` and `/monitor/statistics`
@@ -26,6 +27,7 @@ mod process;
 mod render;
 mod state;
 mod task_log;
+mod v0;
 mod volumes;
 
 use std::path::PathBuf;

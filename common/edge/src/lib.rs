@@ -3,6 +3,7 @@
 //! - `auth`: authentication and ACL-based authorization
 //! - `timeouts`, `keepalive`: limits on slow clients and dead connections
 //! - `form`, `media`: query strings, form bodies and content negotiation
+//! - `libprocess`: the transport of libmesos' drivers
 //! - `files`: the `/files/*` endpoints
 //! - `system`, `prometheus`: host metrics and the Prometheus text format
 //! - `version`: the body of `/version`
@@ -16,6 +17,7 @@ pub mod files;
 pub mod flag_value;
 pub mod form;
 pub mod keepalive;
+pub mod libprocess;
 pub mod media;
 pub mod prometheus;
 pub mod system;

@@ -61,10 +61,14 @@ pub struct Flags {
     #[arg(long, num_args = 0..=1, require_equals = true)]
     #[arg(default_value = "false", default_missing_value = "true")]
     pub authenticate_http_frameworks: bool,
-    /// The same as --authenticate-http-frameworks: all frameworks use HTTP
+    /// The same as --authenticate-http-frameworks; both cover v0 drivers and the v1 API
     #[arg(long, num_args = 0..=1, require_equals = true)]
     #[arg(default_value = "false", default_missing_value = "true")]
     pub authenticate_frameworks: bool,
+    /// Connect back to any address that a v0 scheduler driver advertises, as is needed behind NAT
+    #[arg(long, num_args = 0..=1, require_equals = true)]
+    #[arg(default_value = "false", default_missing_value = "true")]
+    pub allow_driver_address_mismatch: bool,
     /// Require agents to authenticate
     #[arg(long, num_args = 0..=1, require_equals = true)]
     #[arg(default_value = "false", default_missing_value = "true")]

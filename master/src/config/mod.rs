@@ -91,6 +91,8 @@ pub struct Config {
     pub weights: BTreeMap<Role, Weight>,
     /// Whether frameworks may run as root.
     pub allows_root: bool,
+    /// Whether a v0 driver may advertise another address than the one it connects from.
+    pub allows_driver_address_mismatch: bool,
     /// Time between heartbeats of the leader.
     pub heartbeat: Duration,
     /// Shortest election timeout; the longest is twice it.
@@ -289,6 +291,7 @@ impl Flags {
             weights: self.role_weights(whitelist.as_ref())?,
             whitelist,
             allows_root: self.root_submissions,
+            allows_driver_address_mismatch: self.allow_driver_address_mismatch,
             allocator: self.allocator()?,
             offer_timeout: self.offer_timeout,
             agent_reregister_timeout: self.agent_reregister_timeout,
@@ -402,6 +405,7 @@ impl Flags {
         put("authenticate_http_frameworks", switch(all || frameworks));
         put("authenticate_frameworks", switch(self.authenticate_frameworks));
         put("authenticate_agents", switch(self.authenticate_agents));
+        put("allow_driver_address_mismatch", switch(self.allow_driver_address_mismatch));
         put("zk_tls", switch(self.tls.zk_tls));
         put("audit_trail_mb", self.audit_trail_mb.to_string());
         put("root_submissions", switch(self.root_submissions));

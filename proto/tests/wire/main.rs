@@ -14,3 +14,4 @@ mod render;
 mod samples;
 mod session;
 mod tasks;
+mod v0;

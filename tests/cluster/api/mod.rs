@@ -8,6 +8,7 @@
 //!   reproduced
 //! - `typed_client.rs`: the `client` crate
 //! - `security.rs`: TLS, authentication and ACLs
+//! - `v0/`: the protocol of libmesos' drivers
 
 mod bad_input;
 mod clients;
@@ -21,4 +22,5 @@ mod request_limits;
 mod security;
 mod transactions;
 mod typed_client;
+mod v0;
 mod zk;

@@ -294,7 +294,7 @@ fn is_in_use(core: &Core, volume: &Resource) -> bool {
 }
 
 /// The event that fails one task of a running executor before it has started.
-fn launch_failure(executor: &ExecutorName, task_id: TaskId, reason: &str) -> TaskEvent {
+pub(crate) fn launch_failure(executor: &ExecutorName, task_id: TaskId, reason: &str) -> TaskEvent {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let status = TaskStatus {
         task_id,

@@ -202,6 +202,7 @@ impl Planner<'_> {
             plan.environment.entry(name.to_owned()).or_insert(value);
         };
         add("MESOS_EXECUTOR_SHUTDOWN_GRACE_PERIOD", format_duration(grace));
+        add("LIBPROCESS_PORT", "0".to_owned());
         add("MESOS_CHECKPOINT", u8::from(is_checkpointing).to_string());
         if is_checkpointing {
             add("MESOS_RECOVERY_TIMEOUT", RECOVERY_TIMEOUT.to_owned());

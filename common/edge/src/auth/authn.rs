@@ -8,6 +8,7 @@ use base64::prelude::BASE64_STANDARD;
 use resources::types::id::Principal;
 use thiserror::Error;
 
+use super::cram_md5::Challenge;
 use super::credentials::{Credentials, SecretCheck, digest};
 use super::hashes::HashVerifier;
 
@@ -122,6 +123,23 @@ impl Authenticator {
             return if self.required.agents { Err(Unauthenticated) } else { Ok(None) };
         }
         self.check(authorization).await.map(Some)
+    }
+
+    /// Returns the principal of a v0 driver that has answered a CRAM-MD5 challenge. As for agents,
+    /// the response is checked whenever credentials are configured.
+    ///
+    /// # Errors
+    /// Fails if the response is wrong, or only a hash of the secret is known.
+    pub fn driver(
+        &self,
+        challenge: Challenge,
+        response: &[u8],
+    ) -> Result<Option<Principal>, Unauthenticated> {
+        if self.credentials.is_empty() && !self.required.frameworks {
+            return Ok(None);
+        }
+        let principal = challenge.verify(response, |name| self.credentials.cram_md5_key(name));
+        principal.map(Some).ok_or(Unauthenticated)
     }
 
     async fn check(&self, authorization: Option<&str>) -> Result<Principal, Unauthenticated> {

@@ -1,5 +1,5 @@
 //! Mesos' credentials file, `{"credentials":[{"principal":"p","secret":"s"}]}`, extended to accept
-//! Argon2 hashes in PHC format. Plain secrets are kept only as SHA-256 digests, so neither debug
+//! Argon2 hashes in PHC format. Plain secrets are kept only as digests, so neither debug
 //! output nor comparison timing leaks them.
 
 use std::collections::BTreeMap;
@@ -12,6 +12,8 @@ use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq;
 use thiserror::Error;
 
+use super::cram_md5::Key;
+
 /// Prefix of a PHC hash. A plain secret must not start with it.
 const HASH_PREFIX: &str = "$argon2";
 
@@ -22,7 +24,7 @@ pub struct Credentials(BTreeMap<Principal, Secret>);
 /// The stored form of a secret.
 #[derive(Clone)]
 enum Secret {
-    Digest(Digest),
+    Digest(Digest, Key),
     /// An Argon2 hash, which is deliberately slow to verify.
     Hash(String),
 }
@@ -84,7 +86,7 @@ impl Credentials {
                 return Err(InvalidCredentials::EmptyPrincipal(index));
             }
             let secret = match entry.secret.starts_with(HASH_PREFIX) {
-                false => Secret::Digest(digest(&entry.secret)),
+                false => Secret::Digest(digest(&entry.secret), Key::new(&entry.secret)),
                 true if is_hash(&entry.secret) => Secret::Hash(entry.secret),
                 true => return Err(InvalidCredentials::Hash(index)),
             };
@@ -99,15 +101,23 @@ impl Credentials {
         self.0.is_empty()
     }
 
+    /// Returns a principal's CRAM-MD5 key, which cannot be derived from an Argon2 hash.
+    pub(super) fn cram_md5_key(&self, principal: &Principal) -> Option<Key> {
+        match self.0.get(principal)? {
+            Secret::Digest(_, key) => Some(key.clone()),
+            Secret::Hash(_) => None,
+        }
+    }
+
     /// Compares a secret in constant time if it is stored as a digest. Otherwise returns the hash
     /// to verify, if any.
     pub(super) fn check(&self, principal: &Principal, presented: &Digest) -> SecretCheck<'_> {
         let is_equal = |stored: &Digest| bool::from(presented.ct_eq(stored));
         let any_hash = || self.0.values().find_map(Secret::hash);
         match self.0.get(principal) {
-            Some(Secret::Digest(stored)) if is_equal(stored) => SecretCheck::Valid,
+            Some(Secret::Digest(stored, _)) if is_equal(stored) => SecretCheck::Valid,
             Some(Secret::Hash(hash)) => SecretCheck::Hashed { hash, is_own: true },
-            Some(Secret::Digest(_)) => SecretCheck::Invalid,
+            Some(Secret::Digest(..)) => SecretCheck::Invalid,
             None if is_equal(&[0; 32]) => SecretCheck::Invalid,
             None => any_hash()
                 .map_or(SecretCheck::Invalid, |hash| SecretCheck::Hashed { hash, is_own: false }),
@@ -118,7 +128,7 @@ impl Credentials {
 impl Secret {
     fn hash(&self) -> Option<&str> {
         match self {
-            Self::Digest(_) => None,
+            Self::Digest(..) => None,
             Self::Hash(hash) => Some(hash),
         }
     }

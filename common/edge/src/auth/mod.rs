@@ -5,6 +5,7 @@
 //! - `credentials.rs`: the credentials file
 //! - `hashes.rs`: verification of Argon2 hashes, with a cache
 //! - `authn.rs`: HTTP Basic authentication and realms
+//! - `cram_md5.rs`: challenge-response authentication of v0 drivers
 //! - `action.rs`: the actions that ACLs can govern
 //! - `acls/`: parsing and matching of ACLs
 //! - `authz/`: the permissions that each request needs
@@ -14,6 +15,7 @@ mod acls;
 mod action;
 mod authn;
 mod authz;
+mod cram_md5;
 mod credentials;
 mod hashes;
 mod viewer;
@@ -22,6 +24,7 @@ pub use acls::{Acls, InvalidAcls};
 pub use action::{Action, ObjectKind};
 pub use authn::{AuthRequirements, Authenticator, Realm, Unauthenticated};
 pub use authz::{AclSnapshot, Authorizer, Forbidden};
+pub use cram_md5::Challenge;
 pub use credentials::{Credentials, InvalidCredentials};
 pub use hashes::hash;
 pub use viewer::Viewer;

@@ -7,6 +7,7 @@
 //! - `subscribe.rs`, `encode/`: the event stream
 //! - `calls.rs`, `accept.rs`: all other calls
 //! - `outdated.rs`: task fields that need an upgraded agent
+//! - `v0/`: the adapter for libmesos' scheduler driver
 
 pub(super) mod accept;
 mod calls;
@@ -16,6 +17,7 @@ pub(super) mod framework;
 mod outdated;
 mod patterns;
 pub(super) mod subscribe;
+pub(super) mod v0;
 
 use axum::body::Body;
 use axum::response::Response;

@@ -36,14 +36,7 @@ pub(super) async fn open(
         ));
     }
     let stream_id = fresh_stream_id();
-    let state = app.view(request, Consistency::Stale).await?.state;
-    let subscribing = subscribe_request(app, request, call, stream_id.clone()).and_then(|it| {
-        match it.framework_id.as_ref().and_then(|id| state.service_of(id)) {
-            Some(service) => Err(format!("The framework belongs to service '{}'", service.name())),
-            None => Ok(it),
-        }
-    });
-    let source = match subscribing {
+    let source = match admit(app, request, call, stream_id.clone()).await? {
         Ok(subscribing) => {
             let opened = app.handle.subscribe(subscribing).await;
             EventSource::Leader(opened.map_err(|refusal| to_api_error(app, request, refusal))?)
@@ -54,6 +47,22 @@ pub(super) async fn open(
     let view = app.view(request, Consistency::Stale).await?;
     let master = v1_messages::master(&view, &app.config).get_master.and_then(|get| get.master_info);
     Ok(respond(source, &stream_id, Encoder::new(media, master)))
+}
+
+/// Validates and authorizes a SUBSCRIBE. The inner error is sent to the framework as an event.
+pub(super) async fn admit(
+    app: &App,
+    request: &ApiRequest,
+    call: Call,
+    stream_id: StreamId,
+) -> Result<Result<SubscribeRequest, String>, ApiError> {
+    let state = app.view(request, Consistency::Stale).await?.state;
+    Ok(subscribe_request(app, request, call, stream_id).and_then(|it| {
+        match it.framework_id.as_ref().and_then(|id| state.service_of(id)) {
+            Some(service) => Err(format!("The framework belongs to service '{}'", service.name())),
+            None => Ok(it),
+        }
+    }))
 }
 
 /// Builds the request for the leader, or the error to send on the stream.

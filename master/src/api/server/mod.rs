@@ -11,12 +11,13 @@ pub(super) mod service;
 use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, HttpBody as _};
 use axum::response::Response;
 use edge::timeouts::{HEAD_TIME_MAX, SlowClientGuard};
-use edge::{keepalive, timeouts};
+use edge::{keepalive, libprocess, timeouts};
 use http::header::{CONNECTION, CONTENT_LENGTH};
 use http::{HeaderValue, Method, Version};
 use hyper::body::Incoming;
@@ -148,6 +149,8 @@ async fn accept(
     signals: ShutdownSignals,
 ) {
     let mut connections = JoinSet::new();
+    let mut background = JoinSet::new();
+    background.spawn(Arc::clone(&service.drivers).watch_leadership());
     loop {
         // All branches are cancel-safe.
         tokio::select! {
@@ -178,6 +181,7 @@ async fn accept(
         tracing::info!(open = connections.len(), "drain timed out; closing open connections");
     }
     connections.shutdown().await;
+    service.drivers.stop();
 }
 
 /// The context for serving one connection.
@@ -203,8 +207,15 @@ impl Connection {
         let mut stream = match &self.tls {
             None => Stream::from(stream),
             Some(tls) => {
+                let accept = Box::pin(async {
+                    if libprocess::is_unencrypted(&stream).await {
+                        self.service.drivers.refuse_unencrypted(stream, self.address).await;
+                        return None;
+                    }
+                    tls.accept(stream, self.address).await
+                });
                 let handshake = tokio::select! {
-                    handshake = tls.accept(stream, self.address) => handshake,
+                    handshake = accept => handshake,
                     () = self.signals.stop.cancelled() => return,
                 };
                 let Some(stream) = handshake else { return };
@@ -220,7 +231,7 @@ impl Connection {
             () = self.signals.stop.cancelled() => return,
         };
         if !fast_path::matches_prefix(&first[..length]) {
-            return self.serve_general(stream).await;
+            return self.serve_general(stream, libprocess::starts_message(&first[..length])).await;
         }
         let peer = self.peer.clone();
         // Move the socket to the other runtime's reactor.
@@ -287,9 +298,10 @@ impl Connection {
         }
     }
 
-    async fn serve_general(self, stream: Stream) {
+    async fn serve_general(self, stream: Stream, is_driver: bool) {
         let is_certified = stream.has_peer_certificate();
-        serve(stream, self.service, self.peer, is_certified, self.signals).await;
+        let client = Client { address: self.address, is_certified, is_driver };
+        serve(stream, self.service, client, self.signals).await;
     }
 }
 
@@ -299,16 +311,25 @@ pub(crate) async fn serve_stream(
     service: Service,
     peer: SocketAddr,
 ) {
-    serve(stream, service, source_of(peer), false, ShutdownSignals::default()).await;
+    let client = Client { address: peer, is_certified: false, is_driver: false };
+    serve(stream, service, client, ShutdownSignals::default()).await;
+}
+
+/// The other end of a connection.
+struct Client {
+    address: SocketAddr,
+    is_certified: bool,
+    /// Whether its first request is a v0 message.
+    is_driver: bool,
 }
 
 async fn serve(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     service: Service,
-    peer: SourceAddr,
-    is_certified: bool,
+    Client { address, is_certified, is_driver }: Client,
     signals: ShutdownSignals,
 ) {
+    let (peer, drivers) = (source_of(address), Arc::clone(&service.drivers));
     let guard = SlowClientGuard::default();
     let io = TokioIo::new(stream);
     let (service_signals, source, request_guard) = (signals.clone(), peer.clone(), guard.clone());
@@ -322,6 +343,9 @@ async fn serve(
         // Boxed because an HTTP/2 stream keeps this future's memory for as long as its response
         // lasts.
         Box::pin(async move {
+            if libprocess::is_message(&request) {
+                return Ok(Box::pin(service.drivers.handle(request.map(Body::new), address)).await);
+            }
             let is_head = version == Version::HTTP_2 && request.method() == Method::HEAD;
             let response = service.handle(request, source).await?;
             let response = if is_head { strip_body(response) } else { response };
@@ -331,6 +355,9 @@ async fn serve(
         })
     });
     let mut builder = timeouts::server();
+    if is_driver {
+        libprocess::configure(&mut builder);
+    }
     // Vectored writes stay on. Without them, hyper copies each record into a buffer that never
     // shrinks, and the first record of a subscriber holds the whole state.
     builder.http1().max_buf_size(BUFFER_BYTES_MAX);
@@ -343,6 +370,7 @@ async fn serve(
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
         why = guard.timed_out() => Err(why.into()),
+        () = drivers.unused(address), if is_driver => Err("the driver has no session".into()),
         () = signals.stop.cancelled() => {
             connection.as_mut().graceful_shutdown();
             connection.await

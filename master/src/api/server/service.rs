@@ -21,6 +21,7 @@ use crate::api::grpc::operator::OperatorGrpcService;
 use crate::api::request::ApiRequest;
 use crate::api::request::audit_buffer;
 use crate::api::request::error::ErrorFormat;
+use crate::api::scheduler::v0::Drivers;
 use crate::api::{finish, handle_request};
 use crate::state::command::SourceAddr;
 
@@ -30,12 +31,18 @@ use crate::state::command::SourceAddr;
 pub(crate) struct Service {
     app: Arc<App>,
     agents: Arc<AgentGrpcService>,
+    pub(super) drivers: Arc<Drivers>,
     operators: OperatorServiceServer<OperatorGrpcService>,
 }
 
 impl Service {
     pub(crate) fn new(app: Arc<App>, agents: AgentGrpcService) -> Self {
-        Self { operators: operator::service(Arc::clone(&app)), app, agents: Arc::new(agents) }
+        Self {
+            drivers: Drivers::new(Arc::clone(&app)),
+            operators: operator::service(Arc::clone(&app)),
+            app,
+            agents: Arc::new(agents),
+        }
     }
 
     /// Returns the task that flushes the audit buffer to the log. It never completes.

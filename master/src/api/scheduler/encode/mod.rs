@@ -44,7 +44,8 @@ impl Encoder {
         Some(records::frame(self.media, &event))
     }
 
-    fn event(&mut self, event: SchedulerEvent) -> Option<Event> {
+    /// Like `record`, without the serialization.
+    pub(super) fn event(&mut self, event: SchedulerEvent) -> Option<Event> {
         Some(match event {
             SchedulerEvent::Subscribed(framework_id, info) => {
                 self.format = Some(OfferFormat::of(&info));

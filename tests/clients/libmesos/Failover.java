@@ -1,0 +1,19 @@
+import java.io.File;
+import java.util.List;
+import org.apache.spark.SparkConf;
+import org.apache.spark.api.java.JavaSparkContext;
+
+/** A Spark job that creates DIR/started and runs until DIR/resume exists. Argument: DIR */
+public class Failover {
+  public static void main(String[] args) {
+    String dir = args[0];
+    try (JavaSparkContext spark = new JavaSparkContext(new SparkConf().setAppName("failover"))) {
+      int sum = spark.parallelize(List.of(1, 2, 3, 4), 2).map(n -> {
+        new File(dir, "started").createNewFile();
+        while (!new File(dir, "resume").exists()) Thread.sleep(100);
+        return n * n;
+      }).reduce(Integer::sum);
+      System.out.println("SUM " + sum);
+    }
+  }
+}
