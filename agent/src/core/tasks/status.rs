@@ -191,8 +191,8 @@ impl Tasks {
 /// Returns a status UUID that is unique on this agent.
 fn uuid(nonce: u64, number: u64) -> UpdateId {
     let mut bytes = (u128::from(nonce) << 64 | u128::from(number)).to_be_bytes();
-    // Set the version (8) and variant bits.
-    bytes[6] = (bytes[6] & 0x0f) | 0x80;
+    // Set the version (4) and variant bits. libmesos aborts on a version above 5.
+    bytes[6] = (bytes[6] & 0x0f) | 0x40;
     bytes[8] = (bytes[8] & 0x3f) | 0x80;
     UpdateId(bytes)
 }
