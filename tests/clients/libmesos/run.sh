@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs unmodified clients of the v0 protocol against local clusters of HOLDFAST.
 #
-#   tests/clients/libmesos/run.sh HOLDFAST SPARK_DIR [volumes|mesos-go|spark|secret|failover]...
+#   tests/clients/libmesos/run.sh HOLDFAST SPARK_DIR [volumes|follower|mesos-go|spark|secret|failover]...
 #
 # SPARK_DIR has a setup.sh that installs Spark in site/pyspark and the driver as native/libmesos.so,
 # and a run.sh that verifies one job. Unless it is set up already, that is done in a copy.
@@ -11,7 +11,7 @@ set -euo pipefail
 holdfast=$(realpath "$1")
 spark=$(realpath "$2")
 shift 2
-[ $# -gt 0 ] || set -- volumes mesos-go spark secret failover
+[ $# -gt 0 ] || set -- volumes follower mesos-go spark secret failover
 here=$(realpath "$(dirname "$0")")
 port=${PORT:-8050}
 dir=$(mktemp -d)
@@ -20,6 +20,7 @@ client=
 
 stop() {
   [ -z "$client" ] || kill "$client" 2>/dev/null || true
+  client=
   [ ! -d "$cluster" ] || "$holdfast" dev stop --dir "$cluster" >/dev/null
   rm -rf "$cluster"
 }
@@ -60,6 +61,12 @@ await() {
 }
 frameworks() { [ "$(curl -sfL -m 5 "http://$master/frameworks" | jq "$1")" = true ]; }
 
+# Sets leader, and points master at a follower.
+choose_follower() {
+  leader=$(curl -sfL "http://$master/state" | jq -r '.leader | ltrimstr("master@")')
+  master=$(layout "first(.masters[].http | select(. != \"$leader\"))")
+}
+
 check_volumes() {
   start 1
   for mode in implicit explicit; do
@@ -69,6 +76,14 @@ check_volumes() {
     await_client
     await frameworks '.frameworks == []'
   done
+}
+
+check_follower() {
+  start 3
+  choose_follower
+  start_client java -cp "$dir/clients.jar:$SPARK_HOME/jars/*" Volumes "$master" implicit
+  await grep "Got error 'This master is not the leader.*$leader" "$dir/client.log"
+  echo "ok: the driver is told the leader's address"
 }
 
 check_mesos_go() {
@@ -98,7 +113,7 @@ start_with_secret() {
 
 check_failover() {
   start_with_secret 3
-  local leader setting settings=()
+  local setting settings=()
   for setting in ui.enabled=false cores.max=1 executor.memory=512m task.maxFailures=1 \
     driver.host=127.0.0.1 executorEnv.SPARK_LOCAL_IP=127.0.0.1 "executorEnv.SPARK_HOME=$SPARK_HOME" \
     mesos.principal=spark mesos.secret=s3cret; do
@@ -107,9 +122,8 @@ check_failover() {
   start_client "$SPARK_HOME/bin/spark-submit" --master "mesos://$zk" --class Failover \
     "${settings[@]}" "$dir/clients.jar" "$dir"
   await test -e "$dir/started"
-  leader=$(curl -sfL "http://$master/state" | jq -r '.leader | ltrimstr("master@")')
+  choose_follower
   kill -KILL "$(layout ".masters[] | select(.http == \"$leader\").pid")"
-  master=$(layout "first(.masters[].http | select(. != \"$leader\"))")
   await frameworks '.frameworks[0] | .active and .reregistered_time > .registered_time'
   echo "ok: Spark has subscribed at the new leader"
   touch "$dir/resume"
@@ -133,6 +147,7 @@ for check in "$@"; do
   echo "== $check"
   case $check in
     volumes) check_volumes ;;
+    follower) check_follower ;;
     mesos-go) check_mesos_go ;;
     spark) start 1; spark_jobs ;;
     secret) start_with_secret 1; PRINCIPAL=spark SECRET=s3cret spark_jobs ;;
