@@ -50,7 +50,7 @@ impl NodeConfig {
     /// openraft's minimum election timeout is also its deadline for a vote, so it must cover a
     /// round trip and an fsync: 350 ms with our defaults. Its maximum is the leader lease, which
     /// must expire before a leader is presumed dead. openraft's followers wait for the sum of both;
-    /// `leadership/failover/` starts an election earlier, after 600 to 800 ms of silence.
+    /// `leadership/failover/` starts an election earlier, after 325 to 800 ms of silence.
     pub(crate) fn openraft_config(&self) -> Result<Config, openraft::ConfigError> {
         let beyond_heartbeat = self.heartbeat + Duration::from_millis(1);
         let timeout_min = (self.election_timeout * 7 / 6).max(beyond_heartbeat);

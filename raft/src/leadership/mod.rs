@@ -4,12 +4,14 @@
 //! instead as soon as the leader has been silent for the longest election timeout, was found dead,
 //! or is this node and has resigned.
 //!
-//! - `failover/`: fast elections after the leader's process dies
+//! - `failover/`: fast elections after the leader's process dies or goes silent
+//! - `jitter.rs`: how late a healthy leader's messages can be
 //! - `handover.rs`: choosing a successor and stepping down
 //! - `quorum_loss.rs`: pausing a leader that has lost its quorum
 
 pub(crate) mod failover;
 pub(crate) mod handover;
+mod jitter;
 pub(crate) mod quorum_loss;
 
 use std::fmt;
@@ -27,6 +29,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use self::jitter::Gaps;
 use crate::adapter::types::{Types, Vote};
 use crate::machine::Machine;
 
@@ -96,6 +99,9 @@ struct Contact {
     leader: u64,
     boot: u64,
     at: Instant,
+    /// When the first message of this term arrived.
+    first_at: Instant,
+    gaps: Gaps,
     is_marked_dead: bool,
 }
 
@@ -118,7 +124,12 @@ impl LeaderContact {
                 return;
             }
             let at = Instant::now();
-            *last = Some(Contact { term, leader, boot, at, is_marked_dead: false });
+            let (mut first_at, mut gaps) = (at, last.map(|last| last.gaps).unwrap_or_default());
+            if let Some(last) = last.filter(|last| last.term == term) {
+                first_at = last.first_at;
+                gaps.record(at - last.at, at);
+            }
+            *last = Some(Contact { term, leader, boot, at, first_at, gaps, is_marked_dead: false });
         }
         // This runs thousands of times a second, so wake the watcher only if it is waiting.
         if self.is_watcher_waiting.swap(false, Ordering::AcqRel) {
@@ -129,6 +140,10 @@ impl LeaderContact {
     /// Returns the time of the last message from a leader.
     pub(crate) fn last(&self) -> Option<Instant> {
         self.last.lock().map(|contact| contact.at)
+    }
+
+    fn latest(&self) -> Option<Contact> {
+        *self.last.lock()
     }
 
     /// Returns the incarnation that last sent a message with this vote.

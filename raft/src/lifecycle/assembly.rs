@@ -436,6 +436,10 @@ impl<M: Machine> Parts<M> {
         Failover {
             id: config.id.0,
             lease: config.lease(),
+            timeout_min: config.election_timeout,
+            heartbeat: config.heartbeat,
+            yielded: None.into(),
+            dialer: self.dialer.clone(),
             timeout: config.election_timeout_max(),
             disk_reserve: self.disk_reserve.clone(),
             raft: self.raft.clone(),

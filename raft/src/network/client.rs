@@ -117,6 +117,16 @@ impl<M: Machine> Dialer<M> {
         Ok(self.connection(target, &Peer { addr, store: 0 }, lane))
     }
 
+    /// Returns whether a member responds to a pre-vote request and grants it.
+    pub(crate) async fn grants_pre_vote(
+        &self,
+        target: u64,
+        request: &VoteRequest<Types<M>>,
+    ) -> bool {
+        let Ok(peer) = self.member(target, Lane::Control) else { return false };
+        peer.request_vote(request, CALL_TIMEOUT, true).await.is_ok_and(|it| it.vote_granted)
+    }
+
     fn connection(&self, target: u64, node: &Peer, lane: Lane) -> Connection<M> {
         let (shared, address) = (self.shared.clone(), node.addr.clone());
         Connection { shared, target, address, lane, heartbeats: Heartbeats::new() }

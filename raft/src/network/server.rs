@@ -245,7 +245,7 @@ impl<M: Machine> RaftService for PeerService<M> {
         self.check_caller(&request)?;
         self.check_healthy()?;
         let request = codec::vote_request_from_wire::<M>(request.get_ref()).map_err(invalid)?;
-        // A transfer is authorised by a live leader, so no probe is needed.
+        // A live leader or a quorum of early pre-votes has authorised this, so no probe is needed.
         if request.leadership_transfer {
             self.leader_contact.record_handover()
         } else {
@@ -262,6 +262,9 @@ impl<M: Machine> RaftService for PeerService<M> {
         self.check_caller(&request)?;
         self.check_healthy()?;
         let request = codec::vote_request_from_wire::<M>(request.get_ref()).map_err(invalid)?;
+        if let Some(response) = self.failover.grant_early(&request).await {
+            return Ok(self.respond(codec::vote_response_to_wire::<M>(&response)));
+        }
         self.failover.before_vote(request.vote.leader_id().term()).await;
         let response = self.raft.pre_vote(request).await.map_err(stopped)?;
         Ok(self.respond(codec::vote_response_to_wire::<M>(&response)))

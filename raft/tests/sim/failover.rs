@@ -41,7 +41,51 @@ fn silent_leader_is_left_to_the_election_timeout() {
     assert_eq!((counts.found_dead, counts.fast_elections), (0, 0), "{counts:?}");
 }
 
-/// The first election starts after the longest election timeout, and within a third more.
+/// A leader whose messages have been punctual is replaced in one term, before its lease expires.
+#[test]
+fn punctual_leader_is_replaced_before_its_lease_expires() {
+    for (seed, size) in (340..348).zip([3, 5].into_iter().cycle()) {
+        let mut world = World::of_size(seed, size);
+        world.set_round_trip(Duration::from_millis(2));
+        let (leader, term) = world.settle();
+        world.run(Duration::from_secs(2));
+        world.write(leader, 0..5);
+        world.isolate(leader);
+        let cut = world.elapsed();
+        let (_, next_term) = world.settle_without(leader);
+        let gap = world.elapsed() - cut;
+        assert_eq!(next_term, Term(term.0 + 1), "seed {seed}");
+        assert!((300..450).contains(&gap.as_millis()), "seed {seed}: {gap:?}");
+    }
+}
+
+/// A follower that alone has lost the leader gets no early pre-vote.
+#[test]
+fn silence_at_one_follower_causes_no_election() {
+    let mut world = World::new(348);
+    let (leader, term) = world.settle();
+    world.run(Duration::from_secs(2));
+    let (near, far) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    world.keep_only(&[(leader, near), (near, far)]);
+    world.run(Duration::from_secs(3));
+    assert_eq!([leader, near, far].map(|id| world.status(id).unwrap().term), [term; 3]);
+}
+
+/// Slow links keep the longest election timeout.
+#[test]
+fn slow_links_get_no_early_election() {
+    let mut world = World::new(349);
+    world.set_round_trip(Duration::from_millis(80));
+    let (leader, term) = world.settle();
+    world.run(Duration::from_secs(2));
+    world.isolate(leader);
+    world.run(Duration::from_millis(450));
+    assert_eq!([1, 2, 3].map(|id| world.status(id).unwrap().term), [term; 3]);
+    assert!(world.settle_without(leader).1 > term);
+}
+
+/// For a leader that is still new, the first election starts after the longest election timeout,
+/// and within a third more.
 #[test]
 fn silent_leader_is_challenged_soon_after_the_election_timeout() {
     for seed in 312..318 {

@@ -1,9 +1,7 @@
 //! Schedules elections after the leader's death. Candidates campaign one at a time in order of id,
-//! because two at once would both win the pre-vote and split the vote. A leader that is merely
-//! silent is handled by a randomized timeout.
+//! because two at once would both win the pre-vote and split the vote.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -13,13 +11,12 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
 
 use super::{CurrentLeader, Failover, ProbeTarget, Verdict};
-use crate::adapter::runtime;
 use crate::adapter::types::{Types, Vote};
 use crate::machine::Machine;
 
 /// Delay between consecutive candidates. It exceeds the skew in detecting the death plus one
 /// pre-vote round, after which an ongoing election is visible through its vote.
-const STAGGER: Duration = Duration::from_millis(25);
+pub(super) const STAGGER: Duration = Duration::from_millis(25);
 /// Minimum time allowed for an election before the next attempt.
 const ELECTION_TIME_MIN: Duration = Duration::from_millis(150);
 /// Fsyncs allowed per election. One takes about six in sequence, and an earlier retry would abort
@@ -29,7 +26,12 @@ const SYNCS_PER_ELECTION: u32 = 8;
 const ROUNDS: u32 = 6;
 
 /// Returns the position of `own_id` among the candidates, or `None` if it is not a voter.
-fn rank(voters: &BTreeSet<u64>, leader: u64, dead: &BTreeSet<u64>, own_id: u64) -> Option<u32> {
+pub(super) fn rank(
+    voters: &BTreeSet<u64>,
+    leader: u64,
+    dead: &BTreeSet<u64>,
+    own_id: u64,
+) -> Option<u32> {
     let mut order = voters.iter().filter(|id| **id != leader && !dead.contains(id));
     order.position(|id| *id == own_id).and_then(|rank| u32::try_from(rank).ok())
 }
@@ -72,38 +74,6 @@ impl<M: Machine> Failover<M> {
             tracing::info!(round, rank, dead = current.leader.node, "starting an election");
             if self.raft.trigger().elect(true).await.is_err() {
                 return;
-            }
-        }
-    }
-
-    /// Campaigns once whenever the leader has been silent for the timeout plus a random jitter of
-    /// up to a third of it. openraft's own timer fires later and handles the retries. Never
-    /// returns.
-    pub(crate) async fn watch_silence(self: Arc<Self>) {
-        let mut handled = None;
-        loop {
-            let Some(last_contact) =
-                self.leader_contact.last().filter(|last_contact| Some(*last_contact) != handled)
-            else {
-                tokio::time::sleep(self.timeout).await;
-                continue;
-            };
-            handled = Some(last_contact);
-            tokio::time::sleep_until(last_contact + self.timeout).await;
-            if self.leader_contact.last() != handled {
-                continue;
-            }
-            let jitter = u32::from(runtime::random().to_le_bytes()[0]);
-            tokio::time::sleep(self.timeout / 3 * jitter / 256).await;
-            let is_eligible = !self.stall.is_stalled()
-                && !self.disk_reserve.is_full()
-                && self.digests.divergence().is_none();
-            if is_eligible
-                && self.leader_contact.last() == handled
-                && self.current_leader().await.is_some()
-            {
-                // Fails only when the core has stopped.
-                drop(self.raft.trigger().elect(true).await);
             }
         }
     }

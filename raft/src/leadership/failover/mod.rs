@@ -4,16 +4,17 @@
 //! death with its own probe, releases its own lease on that leader, and campaigns in order of id.
 //! Releasing the lease is the only change to consensus: votes, terms, the log and the commit rule
 //! are untouched, so a false verdict costs at most an election. It does rule out lease reads, so
-//! `apply/reads.rs` always uses ReadIndex. A leader that is merely silent is handled by the
-//! election timeout.
+//! `apply/reads.rs` always uses ReadIndex.
 //!
 //! - `connections.rs`: tracks the connections of each peer process
 //! - `probe.rs`: checks whether a process is dead
 //! - `election.rs`: schedules the candidates
+//! - `silence.rs`: replaces a leader whose connections stay open
 
 mod connections;
 mod election;
 mod probe;
+mod silence;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,7 +24,9 @@ use std::time::Duration;
 use openraft::RaftState;
 use openraft::raft::TransferLeaderRequest;
 use openraft::vote::RaftLeaderId;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use crate::adapter::types::{Raft, Types, Vote};
 use crate::health::disk_reserve::DiskReserve;
@@ -32,6 +35,7 @@ use crate::health::watchdog::DiskStall;
 use crate::leadership::LeaderContact;
 use crate::log::store::LogStore;
 use crate::machine::Machine;
+use crate::network::Dialer;
 use crate::status::FailoverCounts;
 
 pub(crate) use connections::{Incarnation, PeerConnection, PeerConnections};
@@ -48,6 +52,12 @@ pub(crate) struct Failover<M: Machine> {
     pub(crate) lease: Duration,
     /// The silence after which a leader is presumed dead: the longest election timeout.
     pub(crate) timeout: Duration,
+    /// The shortest election timeout.
+    pub(crate) timeout_min: Duration,
+    pub(crate) heartbeat: Duration,
+    /// The start of the last silence in which this node left the early election to a lower id.
+    pub(crate) yielded: Mutex<Option<Instant>>,
+    pub(crate) dialer: Dialer<M>,
     pub(crate) disk_reserve: Arc<DiskReserve>,
     pub(crate) raft: Raft<M>,
     pub(crate) log: LogStore<M>,
