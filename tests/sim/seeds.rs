@@ -29,6 +29,14 @@ impl SeedRun {
         Some((numbers.next()?, numbers.next()?))
     }
 
+    /// Returns how often the run exercised each feature.
+    pub(crate) fn coverage(&self) -> impl Iterator<Item = (&str, u64)> {
+        self.output.lines().filter_map(|line| {
+            let (what, count) = line.strip_prefix("trace covered ")?.split_once(": ")?;
+            Some((what, count.parse().ok()?))
+        })
+    }
+
     /// Formats the failure and the command that reproduces it.
     fn failure_report(&self) -> String {
         let messages: Vec<&str> =
@@ -48,7 +56,10 @@ impl SeedRun {
 
 /// Returns the command that replays `seed`.
 fn replay_command(seed: u64) -> String {
-    format!("{SEED_VAR}={seed} cargo test --test sim -- --exact replay --nocapture")
+    let switches = ["SIM_SERVICES", "SIM_MOVES"].into_iter();
+    let set = switches.filter(|name| std::env::var_os(name).is_some());
+    let set: String = set.flat_map(|name| [name, "=1 "]).collect();
+    format!("{set}{SEED_VAR}={seed} cargo test --test sim -- --exact replay --nocapture")
 }
 
 /// Prints the line that tells the parent process that the seed passed.
@@ -97,7 +108,7 @@ pub(crate) fn run(seeds: impl IntoIterator<Item = u64>, jobs: usize) -> Vec<Seed
     }
 }
 
-/// Prints the simulation speed, and panics with a report for each seed that failed.
+/// Prints the simulation speed and coverage, and panics with a report for each seed that failed.
 pub(crate) fn assert_passed(runs: &[SeedRun]) {
     let times: BTreeMap<u64, (u64, u64)> =
         runs.iter().filter_map(|run| Some((run.seed, run.times_ms()?))).collect();
@@ -110,6 +121,11 @@ pub(crate) fn assert_passed(runs: &[SeedRun]) {
         simulated / 1000,
         simulated / cpu.max(1),
     );
+    let mut totals: BTreeMap<&str, u64> = BTreeMap::new();
+    for (what, count) in runs.iter().flat_map(SeedRun::coverage) {
+        *totals.entry(what).or_default() += count;
+    }
+    totals.iter().for_each(|(what, total)| println!("  {what}: {total}"));
     let failed: Vec<String> =
         runs.iter().filter(|run| run.times_ms().is_none()).map(SeedRun::failure_report).collect();
     assert!(failed.is_empty(), "{}", failed.join("\n"));

@@ -5,7 +5,7 @@ use super::{assert_none, sources};
 
 /// Modules without clock, randomness, hash map, float arithmetic, lock, thread, `async` or I/O:
 /// the root file, which carries the `deny` block, and the imports allowed besides `std`.
-const PURE: [(&str, &[&str]); 7] = [
+const PURE: [(&str, &[&str]); 8] = [
     (
         "common/resources/src/lib.rs",
         &[
@@ -32,6 +32,20 @@ const PURE: [(&str, &[&str]); 7] = [
     ("master/src/leader/types/mod.rs", LEADER_IMPORTS),
     ("master/src/leader/core/mod.rs", LEADER_IMPORTS),
     ("master/src/moves/mod.rs", &["resources", "crate::state"]),
+    (
+        "master/src/services/mod.rs",
+        &[
+            "resources",
+            "serde",
+            "serde_json",
+            "serde_saphyr",
+            "crate::state",
+            "crate::allocator",
+            "crate::leader::types",
+            "super",
+            "self",
+        ],
+    ),
     ("agent/src/core/mod.rs", &["resources", "serde", "thiserror", "crate::core", "super", "self"]),
 ];
 

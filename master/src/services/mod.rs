@@ -20,8 +20,20 @@
 //! - `offers.rs`: places and starts instances on offers
 //! - `plan.rs`: one pass: updates, kills, releases and the demand for offers
 //! - `status.rs`: the state of a service and its instances, for users
-#![deny(clippy::disallowed_types, clippy::disallowed_methods)]
+#![deny(
+    clippy::disallowed_types,
+    clippy::disallowed_methods,
+    clippy::float_arithmetic,
+    clippy::wildcard_enum_match_arm,
+    clippy::match_wildcard_for_single_variants
+)]
 
+#[allow(
+    clippy::float_arithmetic,
+    clippy::wildcard_enum_match_arm,
+    clippy::match_wildcard_for_single_variants,
+    reason = "parses decimal numbers and a YAML library's events, before anything is replicated"
+)]
 pub mod file;
 pub mod instance;
 mod layout;
@@ -30,4 +42,5 @@ pub mod offers;
 pub mod plan;
 pub mod status;
 #[cfg(test)]
+#[allow(clippy::wildcard_enum_match_arm, reason = "the tests look for one kind of response")]
 mod tests;

@@ -34,6 +34,8 @@ pub(crate) struct ServiceObservations {
     pub(crate) replacements: BTreeMap<String, usize>,
     /// Set by the operator after its last change, and cleared once the services have converged.
     pub(crate) awaits_convergence: bool,
+    /// How often an instance was started.
+    pub(crate) starts: u64,
     /// The last log position that was checked.
     checked: LogIndex,
 }

@@ -123,6 +123,7 @@ impl ProcessTable {
     /// id of such a task is the instance's name, a dot and more.
     fn expect_instance_stopped(&self, task_id: &TaskId) {
         let Some((instance, _)) = task_id.as_str().split_once('.') else { return };
+        self.observations.lock().services.starts += 1;
         let machines = self.observations.lock().services.machines.clone();
         for table in machines.iter().filter_map(Weak::upgrade) {
             let executors = table.executors.lock();

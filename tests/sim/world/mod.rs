@@ -284,7 +284,10 @@ impl World {
         })?;
         let end = &mut self.trace;
         end.push(format!("index {index}, {} operations", state.operations().count()));
-        end.push(format!("moves finished and undone: {:?}", observations.moves.outcomes()));
+        let (finished, undone) = observations.moves.outcomes();
+        end.push(format!("covered moves finished: {finished}"));
+        end.push(format!("covered moves undone: {undone}"));
+        end.push(format!("covered starts of instances: {}", observations.services.starts));
         end.push(format!("leaders {:?}", self.checker.leaders()));
         for (id, (checkpoint, _)) in &disks {
             end.push(format!("a{id} at {}: {}", checkpoint.applied_seq, checkpoint.total));
