@@ -13,11 +13,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use resources::cluster::transfer::{MoveId, Source, Transfer, TransferReport, TransferStatus};
+use resources::operation::Operation;
 use resources::types::id::AgentId;
 use resources::types::time::Timestamp;
 
 use crate::state::command::moves::MoveCommand;
 use crate::state::moves::{Move, Phase};
+use crate::state::reservations::safeguards::volume_name;
 use crate::state::{Agent, State};
 
 /// Time after which a proposal that had no effect is made again.
@@ -81,6 +83,9 @@ impl Mover {
                 outputs.extend(self.propose(job.id, MoveCommand::Advance(job.id), now));
             }
             let [Some(source), Some(target)] = agents else { continue };
+            if has_pending_changes(job, source) {
+                continue;
+            }
             for (agent, from) in [(source, None), (target, Some(source_of(job, source)))] {
                 if let Some(transfer) = transfer(job, agent, from) {
                     wanted.entry(agent.id.clone()).or_default().push(transfer);
@@ -150,6 +155,19 @@ impl Mover {
 #[must_use]
 pub fn outdated(agent_id: &AgentId) -> String {
     format!("agent {agent_id} runs a release that cannot move volumes; upgrade it first")
+}
+
+/// Returns whether the source has yet to confirm the creation or resize of a volume of the move.
+/// Until then its directory may be missing, or still be that of a destroyed volume with this id.
+fn has_pending_changes(job: &Move, source: &Agent) -> bool {
+    let is_moved = |it| job.volumes.iter().any(|moved| volume_name(moved) == volume_name(it));
+    source.pending.values().any(|record| match &record.operation {
+        Operation::Create { volumes } | Operation::Destroy { volumes } => {
+            volumes.iter().any(is_moved)
+        }
+        Operation::Grow { volume, .. } | Operation::Shrink { volume, .. } => is_moved(volume),
+        Operation::Reserve { .. } | Operation::Unreserve { .. } | Operation::Launch(_) => false,
+    })
 }
 
 fn source_of(job: &Move, source: &Agent) -> Source {

@@ -25,6 +25,7 @@
 //!
 //! Scheduler calls are in `scheduler_calls.rs`. The inbox counts as drained after each line.
 
+mod moves;
 mod scheduler_calls;
 
 use std::collections::BTreeMap;
