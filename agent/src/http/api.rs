@@ -52,7 +52,7 @@ pub(super) async fn serve(
     if method == Method::POST && nested::is_streamed(headers) {
         return nested::attach_input(server, caller, headers, body).await;
     }
-    let body = read_body(body).await?;
+    let body = read_body(headers, body).await?;
     ready_driver(server).ok_or_else(recovering)?;
     if method != Method::POST {
         return Err(method_not_allowed(method).into());

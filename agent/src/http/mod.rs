@@ -38,6 +38,7 @@ use axum::body::{Body, Bytes};
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use edge::auth::Viewer;
+use edge::encoding::{self, InvalidEncoding};
 use edge::files::Endpoint;
 use edge::timeouts::{BODY_TIME_MAX, BODY_TIMEOUT_MESSAGE};
 use edge::verbosity::Verbosity;
@@ -46,7 +47,7 @@ use tokio::sync::watch;
 use tokio::time::{Duration, timeout};
 
 use axum::http::header::{ALLOW, CONTENT_TYPE, RETRY_AFTER};
-use axum::http::{Method, StatusCode};
+use axum::http::{HeaderMap, Method, StatusCode};
 
 pub(crate) use self::listener::serve;
 use crate::config::Access;
@@ -120,7 +121,7 @@ async fn dispatch(server: &Server, request: Request) -> Response {
     if !access::may_read(path, &viewer) {
         return access::forbidden("access this endpoint");
     }
-    let body = match read_body(body).await {
+    let body = match read_body(&parts.headers, body).await {
         Ok(body) => body,
         Err(rejection) => return *rejection,
     };
@@ -225,9 +226,15 @@ fn method_not_allowed(method: &Method) -> Response {
     (StatusCode::METHOD_NOT_ALLOWED, [(ALLOW, "POST")], text).into_response()
 }
 
-async fn read_body(body: Body) -> Result<Bytes, Box<Response>> {
+async fn read_body(headers: &HeaderMap, body: Body) -> Result<Bytes, Box<Response>> {
     match timeout(BODY_TIME_MAX, axum::body::to_bytes(body, BODY_BYTES_MAX)).await {
-        Ok(Ok(body)) => Ok(body),
+        Ok(Ok(body)) => encoding::decode(headers, body, BODY_BYTES_MAX).map_err(|error| {
+            let status = match error {
+                InvalidEncoding::TooLarge(_) => StatusCode::PAYLOAD_TOO_LARGE,
+                _ => StatusCode::BAD_REQUEST,
+            };
+            plain(status, error.to_string()).into()
+        }),
         Ok(Err(_)) => Err(plain(StatusCode::PAYLOAD_TOO_LARGE, "body is larger than 8 MiB").into()),
         Err(_) => Err(api::bad_request(BODY_TIMEOUT_MESSAGE).into()),
     }

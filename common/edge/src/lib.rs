@@ -4,6 +4,7 @@
 //! - `timeouts`, `keepalive`: limits on slow clients and dead connections
 //! - `form`, `media`: query strings, form bodies and content negotiation
 //! - `libprocess`: the transport of libmesos' drivers
+//! - `encoding`: compressed request bodies
 //! - `files`: the `/files/*` endpoints
 //! - `system`, `prometheus`: host metrics and the Prometheus text format
 //! - `version`: the body of `/version`
@@ -13,6 +14,7 @@
 
 pub mod address;
 pub mod auth;
+pub mod encoding;
 pub mod files;
 pub mod flag_value;
 pub mod form;

@@ -28,6 +28,7 @@ use std::time::Duration;
 
 use axum::body::{Body, Bytes};
 use axum::extract::Request;
+use edge::encoding::{self, InvalidEncoding};
 use edge::form::{self, InvalidForm};
 use edge::timeouts::{BODY_TIME_MAX, BODY_TIMEOUT_MESSAGE};
 use http::header::{CONTENT_LENGTH, EXPECT};
@@ -156,8 +157,16 @@ impl ApiRequest {
         }
     }
 
-    /// Reads the whole body, within the size and time limits.
+    /// Reads and decompresses the whole body, within the size and time limits.
     pub(crate) async fn bytes(&mut self) -> Result<Bytes, ApiError> {
+        let body = self.raw_bytes().await?;
+        encoding::decode(self.headers(), body, BODY_BYTES_MAX).map_err(|error| match error {
+            InvalidEncoding::TooLarge(_) => too_large(),
+            other => ApiError::bad_request(other.to_string()),
+        })
+    }
+
+    async fn raw_bytes(&mut self) -> Result<Bytes, ApiError> {
         let mut body = match std::mem::replace(&mut self.body, BodyState::TimedOut) {
             BodyState::Unread(body) => body.into_inner(),
             BodyState::Read(bytes) => {

@@ -7,7 +7,7 @@
 //! (`holdfast bench reserve --clients 512`).
 
 use axum::response::Response;
-use http::header::{CONTENT_LENGTH, EXPECT};
+use http::header::{CONTENT_ENCODING, CONTENT_LENGTH, EXPECT};
 use http::{Method, Request, Version};
 use proto::mesos::v1::master::Call;
 use proto::mesos::v1::master::call::Type;
@@ -47,6 +47,7 @@ pub(crate) fn is_eligible<B>(request: &Request<B>) -> bool {
         && PATHS.contains(&request.uri().path())
         && request.uri().query().is_none()
         && !request.headers().contains_key(EXPECT)
+        && !request.headers().contains_key(CONTENT_ENCODING)
 }
 
 /// Returns the call if it is mutating and this master leads. Any other decoded call is stored in
@@ -109,6 +110,7 @@ mod tests {
             Request::post("/api/v1/scheduler").header(CONTENT_LENGTH, "10"),
             Request::get("/api/v1").header(CONTENT_LENGTH, "10"),
             Request::post("/api/v1").header(CONTENT_LENGTH, "10").header(EXPECT, "100-continue"),
+            Request::post("/api/v1").header(CONTENT_LENGTH, "10").header(CONTENT_ENCODING, "gzip"),
         ] {
             let request = request.body(()).unwrap();
             assert!(!is_eligible(&request), "{request:?}");
