@@ -41,6 +41,8 @@ impl Tasks {
         reason: StatusReason,
         message: &str,
     ) -> TaskStatus {
+        // The results of checks stay in every status.
+        let last = self.tasks.get(name).and_then(|task| task.status.last.as_ref());
         TaskStatus {
             task_id: name.task_id.clone(),
             state,
@@ -52,9 +54,9 @@ impl Tasks {
             uuid: None,
             at: self.clock.wall,
             unreachable_at: None,
-            healthy: None,
+            healthy: last.and_then(|last| last.healthy),
             data: RawMessage::default(),
-            wire: RawMessage::default(),
+            wire: last.map(|last| last.wire.clone()).unwrap_or_default(),
         }
     }
 

@@ -279,6 +279,7 @@ impl ExecutorMonitor {
             pid,
             healthy,
             finding: result,
+            is_unchecked,
             nested,
             limitation,
         } = kind
@@ -294,7 +295,7 @@ impl ExecutorMonitor {
             if limitation.is_some() { StatusSource::Agent } else { StatusSource::Executor };
         let wire = v1::TaskStatus {
             container_status: Some(container),
-            check_status: result.map(|result| check_status(&result)),
+            check_status: result.map(|result| check_status(&result, is_unchecked)),
             limitation: limitation.map(|limitation| limitation.to_wire()),
             ..Default::default()
         };
@@ -333,7 +334,7 @@ pub(super) fn container_status(
     }
 }
 
-fn check_status(result: &ProbeResult) -> v1::CheckStatusInfo {
+fn check_status(result: &ProbeResult, is_unchecked: bool) -> v1::CheckStatusInfo {
     use v1::check_status_info::{Command, Http, Tcp};
     let of_type = |kind: v1::check_info::Type| v1::CheckStatusInfo {
         r#type: Some(kind.into()),
@@ -345,7 +346,7 @@ fn check_status(result: &ProbeResult) -> v1::CheckStatusInfo {
             ..of_type(v1::check_info::Type::Command)
         },
         ProbeResult::Tcp(is_open) => v1::CheckStatusInfo {
-            tcp: Some(Tcp { succeeded: Some(*is_open) }),
+            tcp: Some(Tcp { succeeded: (!is_unchecked).then_some(*is_open) }),
             ..of_type(v1::check_info::Type::Tcp)
         },
         ProbeResult::Http(status_code) => v1::CheckStatusInfo {

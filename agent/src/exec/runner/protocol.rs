@@ -292,6 +292,9 @@ pub(crate) enum EventKind {
         healthy: Option<bool>,
         /// The result of its check.
         finding: Option<ProbeResult>,
+        /// Whether the check has no result yet, so that `finding` gives only its type.
+        #[serde(default)]
+        is_unchecked: bool,
         /// For a task of a group, its container id within the executor's.
         #[serde(default)]
         nested: Option<String>,

@@ -3,12 +3,13 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, BufRead as _, BufReader, Write as _};
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::sync::mpsc::Sender;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use reqwest::redirect::Policy;
 use rustix::process::Signal;
 
 use super::Input;
@@ -20,6 +21,9 @@ use crate::exec::runner::protocol::{CheckPlan, Probe, ProbeResult, Program};
 
 /// The HTTP status codes that count as healthy by default.
 const HEALTHY_STATUSES: std::ops::Range<u32> = 200..400;
+/// An HTTP probe fails after this many redirects.
+const REDIRECTS_MAX: usize = 10;
+const STATUS_LINE_BYTES_MAX: u64 = 1_024;
 
 /// The checks of one task.
 pub(super) struct Probes {
@@ -45,9 +49,9 @@ struct Check {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum ProbeOutcome {
     /// The result of a check changed.
-    Changed(ProbeResult),
+    Changed,
     /// The health changed, or failed once more.
-    Healthy(bool),
+    Health,
     /// The health check failed too often; the task must be killed.
     FailedTooOften,
 }
@@ -106,6 +110,21 @@ impl Probes {
     /// Returns the task's health, if a health check has reported it.
     pub(super) fn health(&self) -> Option<bool> {
         self.checks.iter().find_map(|check| check.is_healthy)
+    }
+
+    /// Returns the last result of the task's check, or a failure of its type before the first.
+    pub(super) fn finding(&self) -> Option<ProbeResult> {
+        let check = self.checks.iter().find(|check| check.plan.health.is_none())?;
+        Some(check.last.clone().unwrap_or(match check.plan.probe {
+            Probe::Command(..) => ProbeResult::Command(None),
+            Probe::Tcp(_) => ProbeResult::Tcp(false),
+            Probe::Http { .. } => ProbeResult::Http(None),
+        }))
+    }
+
+    /// Returns whether the task's check has no result yet.
+    pub(super) fn is_unchecked(&self) -> bool {
+        self.checks.iter().all(|check| check.last.is_none())
     }
 
     /// Starts the probes that are due and kills those that have timed out.
@@ -172,13 +191,13 @@ impl Probes {
         }
         let Some(health) = &check.plan.health else {
             let is_new = check.last.as_ref() != Some(&result);
-            check.last = Some(result.clone());
-            return is_new.then_some(ProbeOutcome::Changed(result));
+            check.last = Some(result);
+            return is_new.then_some(ProbeOutcome::Changed);
         };
         if is_success(&check.plan.probe, &result) {
             check.failures = 0;
             let was_healthy = check.is_healthy.replace(true);
-            return (was_healthy != Some(true)).then_some(ProbeOutcome::Healthy(true));
+            return (was_healthy != Some(true)).then_some(ProbeOutcome::Health);
         }
         let age = check.started_at.map(|started_at| now.saturating_duration_since(started_at));
         if check.is_healthy.is_none() && age.is_some_and(|age| age < health.grace) {
@@ -189,7 +208,7 @@ impl Probes {
         if health.failures_max > 0 && check.failures >= health.failures_max {
             return Some(ProbeOutcome::FailedTooOften);
         }
-        Some(ProbeOutcome::Healthy(false))
+        Some(ProbeOutcome::Health)
     }
 }
 
@@ -234,9 +253,13 @@ fn probe_port(probe: &Probe, timeout: Duration) -> ProbeResult {
     match probe {
         Probe::Command(..) => ProbeResult::Command(None),
         Probe::Tcp(port) => ProbeResult::Tcp(connect(*port, timeout).is_ok()),
-        Probe::Http { port, path, is_tls, .. } => {
-            let status = if *is_tls { https_status } else { http_status };
-            ProbeResult::Http(status(*port, path, timeout).ok())
+        Probe::Http { port, path, is_tls, statuses } => {
+            let status = if *is_tls {
+                final_status("https", *port, path, statuses, timeout)
+            } else {
+                http_status(*port, path, statuses, timeout)
+            };
+            ProbeResult::Http(status.ok())
         }
     }
 }
@@ -247,8 +270,10 @@ fn connect(port: u16, timeout: Duration) -> io::Result<TcpStream> {
     TcpStream::connect_timeout(&address, timeout.max(Duration::from_millis(1)))
 }
 
-/// Sends a GET and returns the status code. Only the status line is read.
-fn http_status(port: u16, path: &str, timeout: Duration) -> io::Result<u32> {
+/// Sends a GET and returns the status code. Only the status line is read, which suits minimal
+/// servers. A redirect needs a full client, so the request is then repeated with one.
+fn http_status(port: u16, path: &str, expected: &[u32], timeout: Duration) -> io::Result<u32> {
+    let started_at = Instant::now();
     let mut stream = connect(port, timeout)?;
     stream.set_read_timeout(Some(timeout.max(Duration::from_millis(1))))?;
     let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
@@ -257,20 +282,79 @@ fn http_status(port: u16, path: &str, timeout: Duration) -> io::Result<u32> {
         format!("GET {path} HTTP/1.1\r\nHost: 127.0.0.1:{port}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes())?;
     let mut line = String::new();
-    BufReader::new(stream).read_line(&mut line)?;
-    let status = line.split(' ').nth(1).and_then(|word| word.parse().ok());
-    status.ok_or_else(|| io::Error::other("no HTTP answer"))
+    BufReader::new(stream.take(STATUS_LINE_BYTES_MAX)).read_line(&mut line)?;
+    match line.split_whitespace().nth(1).and_then(|word| word.parse().ok()) {
+        Some(301..=303 | 307 | 308) => final_status(
+            "http",
+            port,
+            &path,
+            expected,
+            timeout.saturating_sub(started_at.elapsed()),
+        ),
+        status => status.ok_or_else(|| io::Error::other("no HTTP answer")),
+    }
 }
 
-/// Sends a GET over TLS. As in Mesos, the certificate is not verified: it is rarely issued for
-/// 127.0.0.1.
-fn https_status(port: u16, path: &str, timeout: Duration) -> io::Result<u32> {
+/// Sends a GET and follows redirects whose status is not `expected`. As in Mesos, certificates are
+/// not verified: they are rarely issued for 127.0.0.1.
+fn final_status(
+    scheme: &str,
+    port: u16,
+    path: &str,
+    expected: &[u32],
+    timeout: Duration,
+) -> io::Result<u32> {
     let client = reqwest::Client::builder().no_proxy().danger_accept_invalid_certs(true);
-    let client = client.redirect(reqwest::redirect::Policy::none());
-    let url = format!("https://127.0.0.1:{port}/{}", path.strip_prefix('/').unwrap_or(path));
+    let expected = expected.to_vec();
+    let client = client.redirect(Policy::custom(move |attempt| {
+        if expected.contains(&attempt.status().as_u16().into()) {
+            attempt.stop()
+        } else {
+            Policy::limited(REDIRECTS_MAX).redirect(attempt)
+        }
+    }));
+    let url = format!("{scheme}://127.0.0.1:{port}/{}", path.strip_prefix('/').unwrap_or(path));
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
         let request = client.build().map_err(io::Error::other)?.get(url).send();
         let response = tokio::time::timeout(timeout, request).await?.map_err(io::Error::other)?;
         Ok(response.status().as_u16().into())
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use super::*;
+
+    #[test]
+    fn http_probes_follow_redirects() {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let port = listener.local_addr().unwrap().port();
+        thread::spawn(move || {
+            for mut stream in listener.incoming().flatten() {
+                let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+                let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+                let (status, location) = match head[0].split(' ').nth(1).unwrap() {
+                    "/to-up" => (302, "/up"),
+                    "/to-down" => (301, "/down"),
+                    "/loop" => (307, "/loop"),
+                    "/up" => (200, ""),
+                    _ => (503, ""),
+                };
+                let response = format!("HTTP/1.0 {status} X\r\nLocation: {location}\r\n\r\n");
+                stream.write_all(response.as_bytes()).unwrap();
+            }
+        });
+        for (path, statuses, expected) in [
+            ("/up", vec![], Some(200)),
+            ("/to-up", vec![], Some(200)),
+            ("/to-down", vec![], Some(503)),
+            ("/to-down", vec![301], Some(301)),
+            ("/loop", vec![], None),
+        ] {
+            let probe = Probe::Http { port, path: path.to_owned(), statuses, is_tls: false };
+            assert_eq!(probe_port(&probe, Duration::MAX), ProbeResult::Http(expected), "{path}");
+        }
+    }
 }

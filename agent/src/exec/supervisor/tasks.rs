@@ -302,22 +302,13 @@ impl ProcessSet {
             task.probes.pause(now);
         }
         let Some(outcome) = task.probes.evaluate(check, result, now) else { return Vec::new() };
-        let (reason, is_healthy, result) = match &outcome {
-            ProbeOutcome::Changed(result) => {
-                (StatusReason::TaskCheckStatusUpdated, None, Some(result.clone()))
-            }
-            ProbeOutcome::Healthy(is_healthy) => {
-                (StatusReason::TaskHealthCheckStatusUpdated, Some(*is_healthy), None)
-            }
-            ProbeOutcome::FailedTooOften => {
-                (StatusReason::TaskHealthCheckStatusUpdated, Some(false), None)
+        let reason = match outcome {
+            ProbeOutcome::Changed => StatusReason::TaskCheckStatusUpdated,
+            ProbeOutcome::Health | ProbeOutcome::FailedTooOften => {
+                StatusReason::TaskHealthCheckStatusUpdated
             }
         };
-        let mut status = task.status(TaskState::Running, Some(reason), None);
-        if let EventKind::Status { healthy, finding, .. } = &mut status {
-            (*healthy, *finding) = (is_healthy, result);
-        }
-        let mut events = vec![status];
+        let mut events = vec![task.status(TaskState::Running, Some(reason), None)];
         if outcome == ProbeOutcome::FailedTooOften {
             events.extend(self.stop(index, None, Cause::Unhealthy));
         }
@@ -435,7 +426,8 @@ impl Task {
             message,
             pid: self.running.as_ref().map(Running::pid),
             healthy: self.probes.health(),
-            finding: None,
+            finding: self.probes.finding(),
+            is_unchecked: self.probes.is_unchecked(),
             nested: self.nested.clone(),
             limitation: None,
         }

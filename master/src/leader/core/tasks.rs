@@ -79,11 +79,12 @@ pub(super) fn route(state: &State, agent_id: &AgentId, update: &StatusUpdate) ->
     };
     let known = task.status();
     let is_repeat = status.uuid.is_some() && known.is_some_and(|known| known.uuid == status.uuid);
-    let is_same = known.is_some_and(|known| known.state == status.state);
-    // The health of a service's instance must survive a failover.
-    let is_same = is_same
-        && (known.and_then(|known| known.healthy) == status.healthy
-            || state.service_of(framework_id).is_none());
+    // Reconciliation repeats the stored status, so it must have the current results of checks.
+    let is_same = known.is_some_and(|known| {
+        known.state == status.state
+            && known.healthy == status.healthy
+            && known.wire == status.wire.as_bytes()
+    });
     let changes = *latest != task.state || !(is_repeat || is_same && !status.state.is_terminal());
     if changes { Route::Log } else { Route::Forward }
 }
