@@ -1,4 +1,4 @@
-//! POSIX resource limits from `rlimit_info`.
+//! POSIX resource limits from `rlimit_info`, and the default limit on open files.
 
 use std::io;
 
@@ -8,6 +8,21 @@ use rustix::process::Resource;
 use serde::{Deserialize, Serialize};
 
 use super::limits::UNLIMITED;
+
+/// The usual soft limit on open files. Above it `select` fails, and some programs spend time or
+/// memory in proportion to the limit.
+const OPEN_FILES: u64 = 1_024;
+
+/// Gives this process, and so the task that it starts, the usual soft limit on open files. A soft
+/// limit below the hard limit is the operator's choice and stays.
+pub(crate) fn reset_open_files() -> io::Result<()> {
+    let mut limit = rustix::process::getrlimit(Resource::Nofile);
+    if limit.current == limit.maximum && limit.current.is_none_or(|soft| soft > OPEN_FILES) {
+        limit.current = Some(OPEN_FILES);
+        rustix::process::setrlimit(Resource::Nofile, limit)?;
+    }
+    Ok(())
+}
 
 /// One resource limit of a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

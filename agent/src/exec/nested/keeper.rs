@@ -134,6 +134,7 @@ pub fn keep_nested() -> ExitCode {
 
 fn keep() -> io::Result<()> {
     close_fds::set_fds_cloexec_threadsafe(3, &[]);
+    crate::exec::isolation::rlimits::reset_open_files()?;
     // A signal to the agent's process group must not end the keeper before it has cleaned up.
     rustix::process::setsid()?;
     rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;

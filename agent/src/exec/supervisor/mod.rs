@@ -40,8 +40,8 @@ use self::event_log::EventLog;
 use self::prepare::{Prepared, Slot};
 use self::process::Exit;
 use self::tasks::ProcessSet;
-use crate::exec::isolation::enter;
 use crate::exec::isolation::limits::Limitation;
+use crate::exec::isolation::{enter, rlimits};
 use crate::exec::runner::protocol::{
     Claim, EventKind, Job, JobOrder, ProbeResult, SOCKET, SUPERVISOR_VERSION, SupervisorIdentity,
     read_frame,
@@ -86,6 +86,10 @@ fn run() -> io::Result<()> {
     // Without a buffer, because descriptors may follow.
     let first = read_frame(&mut agent)?;
     agent.set_read_timeout(None)?;
+    // A DEFAULT executor needs descriptors for any number of tasks, which its keepers start.
+    if !matches!(&first, Some(JobOrder::Begin(job)) if job.group.is_some()) {
+        rlimits::reset_open_files()?;
+    }
     if matches!(first, Some(JobOrder::Enter)) {
         return enter::run_helper(agent);
     }
