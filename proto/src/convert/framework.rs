@@ -53,7 +53,8 @@ pub fn id_from_wire(wire: &v1::FrameworkInfo) -> Result<Option<FrameworkId>, Inv
     framework_rules::id(wire.id.as_ref().map(|id| id.value.as_str()))
 }
 
-/// Returns the framework's original message, with its id and effective principal.
+/// Returns the framework's original message, with its id and the effective user, principal and
+/// checkpoint flag, which a resubscription cannot change.
 #[must_use]
 pub fn to_wire(info: &FrameworkInfo, id: &FrameworkId) -> v1::FrameworkInfo {
     // The stored bytes were encoded by `from_wire`. If they do not decode, use the domain fields.
@@ -63,6 +64,7 @@ pub fn to_wire(info: &FrameworkInfo, id: &FrameworkId) -> v1::FrameworkInfo {
         name: info.name.clone(),
         user: info.user.clone(),
         principal: info.principal.as_ref().map(ToString::to_string),
+        checkpoint: (info.checkpoint || given.checkpoint.is_some()).then_some(info.checkpoint),
         ..given
     }
 }

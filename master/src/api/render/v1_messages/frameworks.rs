@@ -69,15 +69,9 @@ pub(crate) fn from_state(
     }
 }
 
-/// Returns the stored `FrameworkInfo` with the assigned id and effective principal.
+/// Returns the stored `FrameworkInfo` with the assigned id and the effective values.
 pub(crate) fn info(framework: &Framework) -> v1::FrameworkInfo {
-    v1::FrameworkInfo {
-        id: Some(framework_id(&framework.id)),
-        user: framework.info.user.clone(),
-        name: framework.info.name.clone(),
-        principal: framework.info.principal.as_ref().map(ToString::to_string),
-        ..stored_info::framework(framework)
-    }
+    proto::convert::framework::to_wire(&framework.info, &framework.id)
 }
 
 fn offer_resources(offer: &Offer) -> Vec<v1::Resource> {

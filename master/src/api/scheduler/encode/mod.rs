@@ -129,7 +129,12 @@ impl Encoder {
             message: status.message.clone(),
             converted_resources: converted.unwrap_or_default(),
             uuid: status.uuid.map(|uuid| v1::Uuid { value: uuid.0.to_vec().into() }),
-            agent_id: status.agent_id.as_ref().map(agent),
+            // As in Mesos, an operation that the master rejects has no agent.
+            agent_id: status
+                .agent_id
+                .as_ref()
+                .filter(|_| status.state != FeedbackState::Error)
+                .map(agent),
             resource_provider_id: None,
         }
     }
