@@ -408,6 +408,18 @@ impl<M: Machine> Node<M> {
         self.inner.handshake.advertise_of(id.0)
     }
 
+    /// Returns the durations of recent group commits, oldest first.
+    #[must_use]
+    pub fn commit_times(&self) -> Vec<Duration> {
+        self.inner.log.commit_times()
+    }
+
+    /// Returns the size of the newest snapshot, or 0 without one.
+    #[must_use]
+    pub fn snapshot_bytes(&self) -> u64 {
+        self.inner.snapshots.length()
+    }
+
     /// Returns this node's current status.
     #[must_use]
     pub fn status(&self) -> Status {

@@ -1,7 +1,7 @@
 //! Raft metrics: log indexes, disk latency, divergence checks and failover.
 
 use super::inputs::RaftStats;
-use super::{Sample, count, flag, number};
+use super::{Sample, count, flag, number, timer};
 
 pub(super) fn samples(raft: &RaftStats) -> Vec<Sample> {
     let mut samples = vec![
@@ -18,12 +18,11 @@ pub(super) fn samples(raft: &RaftStats) -> Vec<Sample> {
         Sample::gauge("master_raft_masters", "Members of the cluster.", number(raft.masters))
             .mesos("registrar/log/ensemble_size"),
         Sample::only_mesos("registrar/log/recovered", flag(raft.applied >= raft.committed)),
+        Sample::only_mesos("registrar/registry_size_bytes", count(raft.snapshot_bytes)),
     ];
     if let Some(p50) = raft.commit_p50 {
         let help = "Median latency of a log write, including its fsync.";
         samples.push(Sample::gauge("master_raft_fsync_p50_seconds", help, p50.as_secs_f64()));
-        let milliseconds = p50.as_secs_f64() * 1000.0;
-        samples.push(Sample::only_mesos("registrar/state_store_ms/p50", milliseconds));
     }
     if let Some(p99) = raft.commit_p99 {
         let help = "99th percentile latency of a log write, including its fsync.";
@@ -31,9 +30,8 @@ pub(super) fn samples(raft: &RaftStats) -> Vec<Sample> {
             Sample::gauge("master_raft_fsync_p99_seconds", help, p99.as_secs_f64())
                 .mesos("registrar/log/fsync_p99_secs"),
         );
-        let milliseconds = p99.as_secs_f64() * 1000.0;
-        samples.push(Sample::only_mesos("registrar/state_store_ms/p99", milliseconds));
     }
+    samples.extend(timer("registrar/state_store_ms", &raft.commit_times));
     samples.extend(comparison(raft));
     samples.extend(timing(raft));
     samples.extend(failover(raft));

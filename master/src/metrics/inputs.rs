@@ -48,6 +48,9 @@ pub(crate) struct RaftStats {
     pub(crate) masters: usize,
     pub(crate) commit_p50: Option<Duration>,
     pub(crate) commit_p99: Option<Duration>,
+    /// The durations of recent log writes, oldest first.
+    pub(crate) commit_times: Vec<Duration>,
+    pub(crate) snapshot_bytes: u64,
     /// Time since a quorum last acknowledged this leader; `None` on a follower.
     pub(crate) last_quorum_ack: Option<Duration>,
     pub(crate) timing: Option<Timing>,
@@ -81,6 +84,7 @@ impl RaftStats {
             is_quarantined: status.quarantine.is_some(),
             comparisons: status.comparisons,
             follower_losses: status.follower_losses,
+            ..Self::default()
         }
     }
 }

@@ -6,6 +6,7 @@
 //! - `process.rs`, `consensus.rs`: process and Raft metrics
 //! - `agents.rs`, `frameworks.rs`, `operations.rs`: metrics of agents, frameworks and operations
 //! - `amounts.rs`, `roles.rs`, `quota.rs`: resources for the cluster, per role and per quota
+//! - `event_loop.rs`: the leader's messages, queues and allocation cycles
 //! - `volumes.rs`: the usage of volumes
 //! - `services.rs`: services and their instances
 
@@ -13,6 +14,7 @@ mod agents;
 mod amounts;
 mod consensus;
 mod counters;
+mod event_loop;
 mod frameworks;
 mod inputs;
 mod operations;
@@ -24,6 +26,7 @@ mod totals;
 mod volumes;
 
 use std::borrow::Cow;
+use std::time::Duration;
 
 use edge::prometheus::{Kind, Series, render};
 
@@ -83,6 +86,7 @@ pub(crate) fn samples(inputs: &MetricInputs, counters: &Counters) -> Vec<Sample>
     samples.extend(amounts::samples(inputs));
     samples.extend(roles::samples(inputs));
     samples.extend(frameworks::samples(inputs));
+    samples.extend(event_loop::samples(&inputs.counts));
     samples.extend(quota::samples(inputs));
     samples.extend(services::samples(&inputs.services));
     samples.extend(operations::samples(inputs));
@@ -95,6 +99,32 @@ pub(crate) fn samples(inputs: &MetricInputs, counters: &Counters) -> Vec<Sample>
 /// Renders samples in the Prometheus text format, version 0.0.4.
 pub(crate) fn prometheus(samples: &[Sample]) -> String {
     render(samples.iter().filter_map(|sample| Some((sample.series.as_ref()?, sample.value))))
+}
+
+/// Returns the keys of a Mesos timer: the last duration and the statistics of all, in milliseconds.
+fn timer<'a>(name: &'static str, times: impl IntoIterator<Item = &'a Duration>) -> Vec<Sample> {
+    const QUANTILES: [(&str, usize); 8] = [
+        ("min", 0),
+        ("p50", 5_000),
+        ("p90", 9_000),
+        ("p95", 9_500),
+        ("p99", 9_900),
+        ("p999", 9_990),
+        ("p9999", 9_999),
+        ("max", 10_000),
+    ];
+    let mut times: Vec<f64> = times.into_iter().copied().map(milliseconds).collect();
+    let Some(last) = times.last().copied() else { return Vec::new() };
+    times.sort_by(f64::total_cmp);
+    let quantiles = QUANTILES.map(|(key, rank)| (key, times[(times.len() - 1) * rank / 10_000]));
+    let statistics = quantiles.into_iter().chain([("count", number(times.len()))]);
+    let statistics =
+        statistics.map(|(key, value)| Sample::only_mesos(format!("{name}/{key}"), value));
+    statistics.chain([Sample::only_mesos(name, last)]).collect()
+}
+
+fn milliseconds(time: Duration) -> f64 {
+    time.as_secs_f64() * 1000.0
 }
 
 /// Converts a count to `f64`, the type of all metric values.

@@ -46,3 +46,13 @@ fn mesos_names_are_unique() {
     assert_eq!(unique.len(), names.len());
     assert!(names.iter().any(|name| name == "master/disk_total"));
 }
+
+#[test]
+fn timers_have_the_last_value_and_quantiles() {
+    assert_eq!(timer("t", &Vec::new()), []);
+    let times: Vec<Duration> = (1..=100).rev().map(Duration::from_secs).collect();
+    let samples = timer("t", &times);
+    for (name, value) in [("t", 1e3), ("t/p90", 9e4), ("t/max", 1e5), ("t/count", 100.0)] {
+        assert!(samples.contains(&Sample::only_mesos(name, value)), "{name}: {samples:?}");
+    }
+}

@@ -327,7 +327,7 @@ fn clone_error(error: &io::Error) -> io::Error {
 /// Durations of the recent group commits.
 #[derive(Debug, Default)]
 pub(crate) struct CommitTimes {
-    recent: VecDeque<Duration>,
+    pub(crate) recent: VecDeque<Duration>,
     /// Start of the write in progress, if any.
     pub(crate) writing_since: Option<Instant>,
 }

@@ -1,6 +1,7 @@
 //! Counters of the leader's activity since the process started. Only metrics read them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use resources::task::TaskState;
 use resources::types::id::{AgentId, FrameworkId};
@@ -32,6 +33,80 @@ pub struct Counts {
     pub calls: BTreeMap<&'static str, u64>,
     /// Task status updates received from agents.
     pub status_updates: u64,
+    /// Other messages from agents and frameworks.
+    pub(crate) messages: MessageCounts,
+    pub(crate) queues: QueueLengths,
+    pub(crate) cycles: CycleStats,
+    /// The time from this master's last election until its state was current.
+    pub(crate) takeover_time: Duration,
+}
+
+/// Counters of messages from agents and frameworks.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct MessageCounts {
+    /// Messages that reached the core outside a term.
+    pub(crate) dropped: u64,
+    /// Agent sessions and framework subscriptions with an authenticated principal.
+    pub(crate) authenticated: u64,
+    /// Subscriptions with a framework id.
+    pub(crate) resubscriptions: u64,
+    /// Streams that their scheduler closed.
+    pub(crate) streams_closed: u64,
+    /// Launch operations in ACCEPT calls.
+    pub(crate) launches: u64,
+    pub(crate) executor_exits: u64,
+    pub(crate) statuses: Deliveries,
+    pub(crate) acknowledgements: Deliveries,
+    pub(crate) to_executors: Deliveries,
+    pub(crate) to_frameworks: Deliveries,
+}
+
+/// Counters of relayed messages. One is invalid if its task or its recipient is missing.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Deliveries {
+    pub(crate) valid: u64,
+    pub(crate) invalid: u64,
+}
+
+impl Deliveries {
+    pub(super) fn record(&mut self, is_valid: bool) {
+        self.valid += u64::from(is_valid);
+        self.invalid += u64::from(!is_valid);
+    }
+}
+
+/// The lengths of the event loop's queues at the last tick.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct QueueLengths {
+    pub(crate) calls: usize,
+    pub(crate) agent_messages: usize,
+    pub(crate) applied_entries: usize,
+    pub(crate) proposals: usize,
+}
+
+/// Statistics of allocation cycles.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct CycleStats {
+    pub(crate) runs: u64,
+    /// The durations of the ticks that ran a cycle.
+    pub(crate) times: RecentTimes,
+    /// The times by which cycles were overdue.
+    pub(crate) delays: RecentTimes,
+}
+
+/// The last 512 durations, oldest first.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct RecentTimes(pub(crate) VecDeque<Duration>);
+
+impl RecentTimes {
+    const SAMPLES_MAX: usize = 512;
+
+    pub(crate) fn record(&mut self, time: Duration) {
+        if self.0.len() == Self::SAMPLES_MAX {
+            self.0.pop_front();
+        }
+        self.0.push_back(time);
+    }
 }
 
 /// Counters of agent state transitions.

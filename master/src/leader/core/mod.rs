@@ -246,6 +246,7 @@ impl Core {
                 if self.active_term.is_none() {
                     return vec![Action::Close(session_id)];
                 }
+                self.counts.messages.authenticated += u64::from(principal.is_some());
                 self.sessions.on_opened(session_id, principal, address);
                 Vec::new()
             }
@@ -377,6 +378,8 @@ impl Core {
         let expired = self.offers.withdraw_expired(now);
         actions.extend(self.notify_rescinded(expired));
         if self.offers.is_cycle_due(now) {
+            self.counts.cycles.runs += 1;
+            self.counts.cycles.delays.record(self.offers.cycle_delay(now));
             let invalidated = self.offers.sync_stale_agents(state);
             actions.extend(self.notify_rescinded(invalidated));
             actions.extend(self.make_offers(state, now));

@@ -2,6 +2,7 @@
 //! never run on the event loop's thread.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use raft::ProposeError;
 use resources::cluster::usage::UsageReport;
@@ -71,6 +72,12 @@ impl Handle {
     #[must_use]
     pub fn usage(&self, agent_id: &AgentId) -> Option<UsageReport> {
         self.shared.sessions.borrow().usage.get(agent_id).cloned()
+    }
+
+    /// Returns the durations of recent log writes, oldest first, and the newest snapshot's size.
+    #[must_use]
+    pub fn storage_stats(&self) -> (Vec<Duration>, u64) {
+        (self.shared.node.commit_times(), self.shared.node.snapshot_bytes())
     }
 
     /// Returns whether an agent is connected and runs a release without containers and moves.

@@ -10,7 +10,7 @@ use resources::types::id::{ClusterId, StreamId, Term};
 use resources::types::time::Timestamp;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
-use tokio::time::{Interval, MissedTickBehavior};
+use tokio::time::{Instant, Interval, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
 use super::agent_outbox::Outboxes;
@@ -22,7 +22,7 @@ use super::scheduler_streams::Streams;
 use super::term::QuorumCheck;
 use super::waiters::Waiters;
 use crate::leader::Config;
-use crate::leader::core::counters::Counts;
+use crate::leader::core::counters::{Counts, QueueLengths};
 use crate::leader::core::{Core, Pings, Settings};
 use crate::leader::types::event::{Event, SessionViews};
 use crate::leader::types::view::{Leadership, MasterIdentity};
@@ -50,8 +50,8 @@ pub(crate) struct Leader {
     pub(super) waiters: Waiters,
     pub(super) raft: watch::Receiver<NodeLeadership>,
     pub(super) applied_batches: Option<mpsc::UnboundedReceiver<AppliedBatch<Replica>>>,
-    /// The term for which this master is becoming leader.
-    pub(super) pending_term: Option<Term>,
+    /// The time at which this master began to assume a term, until it has done so.
+    pub(super) assuming_since: Option<Instant>,
     pub(super) has_quorum: bool,
     pub(super) quorum_check: QuorumCheck,
     pub(super) is_cluster_id_stored: bool,
@@ -123,7 +123,7 @@ impl Leader {
             waiters: Waiters::default(),
             raft: node.leadership(),
             applied_batches: None,
-            pending_term: None,
+            assuming_since: None,
             has_quorum: false,
             quorum_check: QuorumCheck::default(),
             is_cluster_id_stored: false,
@@ -226,6 +226,12 @@ impl Leader {
         let since_ack = self.node.status().last_quorum_ack;
         self.check_quorum(since_ack);
         events.extend(self.waiters.sweep());
+        self.core.counts.queues = QueueLengths {
+            calls: self.inbox.len(),
+            agent_messages: self.agents_inbox.len(),
+            applied_entries: self.applied_batches.as_ref().map_or(0, mpsc::UnboundedReceiver::len),
+            proposals: self.proposer.queued(),
+        };
         self.counts.send_if_modified(|current| {
             let has_changed = **current != *self.core.counts();
             if has_changed {

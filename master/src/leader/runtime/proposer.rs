@@ -118,6 +118,11 @@ impl Proposer {
         failed.collect()
     }
 
+    /// Returns the number of commands that wait for a batch.
+    pub(super) fn queued(&self) -> usize {
+        self.queue.len()
+    }
+
     /// Returns the cluster time, or zero outside a term.
     pub(crate) fn now(&self) -> Timestamp {
         self.clock.now().unwrap_or_default()

@@ -7,9 +7,11 @@ use std::time::Duration;
 
 use resources::cluster::message::Fence;
 use resources::types::id::Term;
+use resources::types::time::Timestamp;
 use tokio::time::Instant;
 
 use super::event_loop::{Job, Leader};
+use crate::leader::core::Core;
 use crate::leader::types::event::{Action, Event};
 use crate::state::State;
 
@@ -28,7 +30,8 @@ impl Leader {
             let has_tick = events.iter().any(|event| matches!(event, Event::Tick { .. }));
             let mut decide = |state: &State| {
                 let is_over = || started.elapsed() >= SLICE_TIME_MAX;
-                let actions = run_slice(&mut events, is_over, |event| core.step(state, event, now));
+                let actions =
+                    run_slice(&mut events, is_over, |event| timed_step(core, state, event, now));
                 (actions, fence(state, core.term()))
             };
             // A tick cannot be split and may offer every agent, so it runs on a copy of the state,
@@ -101,6 +104,17 @@ impl Leader {
         }
         None
     }
+}
+
+/// Steps the core, and records the duration of a tick that runs an allocation cycle.
+fn timed_step(core: &mut Core, state: &State, event: Event, now: Timestamp) -> Vec<Action> {
+    let started = matches!(event, Event::Tick { .. }).then(Instant::now);
+    let runs = core.counts.cycles.runs;
+    let actions = core.step(state, event, now);
+    if let Some(started) = started.filter(|_| core.counts.cycles.runs > runs) {
+        core.counts.cycles.times.record(started.elapsed());
+    }
+    actions
 }
 
 /// Processes at least one event, then more until `is_over`. The rest stay queued for the next

@@ -47,10 +47,10 @@ impl Leader {
     /// Starts to assume the node's term, unless that is in progress or done.
     pub(crate) fn start_term(&mut self) {
         let NodeLeadership::Leading { term } = *self.raft.borrow() else { return };
-        if self.pending_term.is_some() || self.core.term() == Some(term) {
+        if self.assuming_since.is_some() || self.core.term() == Some(term) {
             return;
         }
-        self.pending_term = Some(term);
+        self.assuming_since = Some(tokio::time::Instant::now());
         let node = self.node.clone();
         self.jobs.spawn(async move {
             let result = node.become_leader(term, |_, replica| replica.state().clock()).await;
@@ -64,11 +64,12 @@ impl Leader {
         result: Result<Assumed, ProposeError>,
         events: &mut Vec<Event>,
     ) {
-        self.pending_term = None;
+        let elapsed = self.assuming_since.take().map(|since| since.elapsed());
         let is_leading = *self.raft.borrow() == NodeLeadership::Leading { term };
         match result {
             Ok((clock, batches)) if is_leading => {
                 tracing::info!(%term, "became leader");
+                self.core.counts.takeover_time = elapsed.unwrap_or_default();
                 self.applied_batches = Some(batches);
                 // A new leader was just acknowledged by a quorum.
                 self.has_quorum = true;

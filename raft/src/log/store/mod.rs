@@ -153,6 +153,11 @@ impl<M: Machine> LogStore<M> {
         self.shared.cache.read().purge_index_for(bytes)
     }
 
+    /// Returns the durations of recent group commits, oldest first.
+    pub(crate) fn commit_times(&self) -> Vec<Duration> {
+        self.shared.commit_times.lock().recent.iter().copied().collect()
+    }
+
     /// Returns the median duration of recent group commits.
     pub(crate) fn commit_p50(&self) -> Option<Duration> {
         self.shared.commit_times.lock().p50()

@@ -96,6 +96,7 @@ pub(crate) async fn samples(app: &App) -> Vec<Sample> {
         services: app.services.counts.lock().clone(),
         ..MetricInputs::default()
     };
+    (inputs.raft.commit_times, inputs.raft.snapshot_bytes) = app.handle.storage_stats();
     // A stale read does not block. If it fails, the other metrics are still reported.
     if let Ok(view) = app.handle.view(Consistency::Stale).await {
         if inputs.is_leader {

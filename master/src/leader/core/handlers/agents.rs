@@ -23,7 +23,10 @@ impl Core {
         message: AgentMessage,
         now: Timestamp,
     ) -> Vec<Action> {
-        let Some(term) = self.term() else { return vec![Action::Close(session_id)] };
+        let Some(term) = self.term() else {
+            self.counts.messages.dropped += 1;
+            return vec![Action::Close(session_id)];
+        };
         if let AgentMessage::Register(registration) = message {
             return self.sessions.register(state, term, session_id, registration, now);
         }
@@ -36,6 +39,7 @@ impl Core {
                 let mut actions = Vec::new();
                 for (destination, update) in routes {
                     self.counts.status_updates += 1;
+                    self.counts.messages.statuses.record(!matches!(destination, Route::Discard(_)));
                     match destination {
                         Route::Log => self.tasks.report(&agent_id, update),
                         Route::Forward => {
@@ -56,6 +60,7 @@ impl Core {
                 self.transfer_reported(state, &agent_id, report, now)
             }
             MessageOutcome::Exited(agent_id, exited) => {
+                self.counts.messages.executor_exits += exited.len() as u64;
                 self.tasks.exited(&agent_id, exited);
                 Vec::new()
             }
@@ -65,6 +70,7 @@ impl Core {
             }
             MessageOutcome::ExecutorMessage { agent_id, executor, data } => {
                 let stream = self.frameworks.stream(&executor.framework_id);
+                self.counts.messages.to_frameworks.record(stream.is_some());
                 let action = stream.map(|stream| {
                     stream.send(SchedulerEvent::Message { agent_id, executor, data })
                 });

@@ -17,6 +17,7 @@ use crate::leader::types::event::{Action, Origin, Proposal, RequestId};
 use crate::leader::types::request::ProposeFailure;
 use crate::leader::types::scheduler::{SchedulerCall, SchedulerError, SchedulerRequest};
 use crate::state::State;
+use crate::state::command::accept::Step;
 use crate::state::command::{CommandKind, Response};
 use crate::state::frameworks::Framework;
 use crate::state::frameworks::tasks::KillRequest;
@@ -50,6 +51,7 @@ impl Core {
         now: Timestamp,
     ) -> Vec<Action> {
         if self.term().is_none() {
+            self.counts.messages.dropped += 1;
             let error = SchedulerError::Propose(ProposeFailure::NotLeader);
             return vec![Action::AnswerScheduler(request_id, Err(error))];
         }
@@ -78,7 +80,9 @@ impl Core {
             return vec![Action::AnswerScheduler(request_id, Err(error))];
         }
         self.counts.record_call(call.request.name());
-        if matches!(call.request, SchedulerRequest::Accept { .. }) {
+        if let SchedulerRequest::Accept { steps, .. } = &call.request {
+            let launches = steps.iter().filter(|step| !matches!(step, Step::Operate { .. }));
+            self.counts.messages.launches += launches.count() as u64;
             return self.accept(state, framework, request_id, call, now);
         }
         let SchedulerCall { principal, source, request, .. } = *call;
@@ -139,6 +143,7 @@ impl Core {
                 CallOutcome::done(self.sessions.instruct(&agent_id, message))
             }
             SchedulerRequest::Message { agent_id, executor_id, data } => {
+                self.counts.messages.to_executors.record(self.sessions.is_live(&agent_id));
                 let executor = ExecutorName { framework_id, executor_id };
                 let message = Instruction::ExecutorMessage { executor, data };
                 CallOutcome::done(self.sessions.instruct(&agent_id, message))
@@ -256,6 +261,7 @@ impl Core {
         let framework_id = framework.id.clone();
         self.tasks.acknowledged(&framework_id, &task_id, uuid);
         let task = framework.tasks.get(&task_id);
+        self.counts.messages.acknowledgements.record(task.is_some());
         let status = task.and_then(|task| task.status());
         let is_terminal =
             status.is_some_and(|known| known.uuid == Some(uuid) && known.state.is_terminal());

@@ -23,12 +23,15 @@ impl Core {
         request: Box<SubscribeRequest>,
     ) -> Vec<Action> {
         if self.term().is_none() {
+            self.counts.messages.dropped += 1;
             let error = SchedulerError::Propose(ProposeFailure::NotLeader);
             return vec![
                 Action::AnswerScheduler(request_id, Err(error)),
                 Action::EndStream(request.stream_id),
             ];
         }
+        self.counts.messages.authenticated += u64::from(request.principal.is_some());
+        self.counts.messages.resubscriptions += u64::from(request.framework_id.is_some());
         // Leave all validation to `apply`: this master may have been deposed and its state be
         // stale.
         let proposal = Proposal::Command {
@@ -141,6 +144,7 @@ impl Core {
     /// Handles a stream that the scheduler closed: the framework gets no more offers.
     pub(crate) fn stream_ended(&mut self, stream_id: &StreamId) -> Vec<Action> {
         if let Some(framework_id) = self.frameworks.on_stream_closed(stream_id) {
+            self.counts.messages.streams_closed += 1;
             self.offers.framework_disconnected(&framework_id);
             self.status_retries.remove_framework(&framework_id);
         }

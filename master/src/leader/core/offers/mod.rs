@@ -140,6 +140,11 @@ impl Offers {
     pub(super) fn is_cycle_due(&self, now: Timestamp) -> bool {
         self.is_ready && (now >= self.next_cycle_at || self.is_urgent)
     }
+    /// Returns the time by which the next cycle is overdue.
+    pub(super) fn cycle_delay(&self, now: Timestamp) -> Duration {
+        let is_first = self.next_cycle_at == Timestamp::default();
+        if is_first { Duration::ZERO } else { now.since(self.next_cycle_at.min(now)) }
+    }
     /// Runs an allocation cycle and creates one slice of offers, grouped by framework and role.
     /// Later calls finish the remainder before a new cycle starts.
     pub(crate) fn run_cycle(
