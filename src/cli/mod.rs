@@ -44,6 +44,7 @@ use self::commands::doctor;
 use self::commands::events;
 use self::commands::explain;
 use self::commands::framework;
+use self::commands::import;
 use self::commands::init;
 use self::commands::maintenance;
 use self::commands::manual;
@@ -195,6 +196,11 @@ enum Command {
         #[command(subcommand)]
         command: maintenance::Command,
     },
+    /// Copy settings from a Mesos cluster
+    Import {
+        #[command(subcommand)]
+        command: import::Command,
+    },
     /// Rebuild a single-master cluster from one survivor after the majority is permanently lost
     #[command(after_help = "Example: holdfast recover --work-dir m3 --dry-run")]
     Recover(recover::Recover),
@@ -334,6 +340,7 @@ pub(crate) async fn run(argv: &[String]) -> Result<(), Failure> {
         Command::Quota { command } => quota::run(&mut client, output, command).await,
         Command::Weight { command } => weight::run(&mut client, output, command).await,
         Command::Maintenance { command } => maintenance::run(&mut client, output, command).await,
+        Command::Import { command } => import::run(&mut client, output, command).await,
         Command::Recover(recover) => recover::run(output, recover).await,
         Command::Debug { command } => debug::run(&mut client, output, command).await,
         Command::Events(events) => events::run(&client, output, events).await,

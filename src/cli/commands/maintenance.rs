@@ -122,7 +122,7 @@ fn update(set: &Set) -> Result<Value, Failure> {
     Ok(json!({"type": "UPDATE_MAINTENANCE_SCHEDULE", "update_maintenance_schedule": body}))
 }
 
-fn name(machine: &Value) -> String {
+pub(super) fn name(machine: &Value) -> String {
     let part = |key: &str| machine[key].as_str().filter(|text| !text.is_empty());
     match (part("hostname"), part("ip")) {
         (Some(hostname), Some(ip)) => format!("{hostname}@{ip}"),
@@ -131,7 +131,7 @@ fn name(machine: &Value) -> String {
     }
 }
 
-fn windows(schedule: &Value) -> Listing {
+pub(super) fn windows(schedule: &Value) -> Listing {
     let windows = schedule["windows"].as_array().map_or(&[][..], Vec::as_slice);
     let mut rows = Vec::new();
     for window in windows {

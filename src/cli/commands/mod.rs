@@ -13,6 +13,7 @@ pub(super) mod doctor;
 pub(super) mod events;
 pub(super) mod explain;
 pub(super) mod framework;
+pub(super) mod import;
 pub(super) mod init;
 pub(super) mod maintenance;
 pub(super) mod manual;

@@ -169,7 +169,7 @@ fn list(quotas: &Value, roles: &Value) -> Listing {
 }
 
 /// Formats a map of `{"value": …}` scalars.
-fn amounts(scalars: &Value) -> String {
+pub(super) fn amounts(scalars: &Value) -> String {
     let entries = scalars.as_object().into_iter().flatten();
     resource::amounts(entries.map(|(name, scalar)| (name, &scalar["value"])))
 }
