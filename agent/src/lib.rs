@@ -97,6 +97,14 @@ pub enum RunError {
     /// The checkpoint cannot be opened.
     #[error("{0}")]
     Checkpoint(String),
+    /// The work directory is, or should be, that of a Mesos agent, and cannot be used.
+    #[error("{}: {reason}", path.display())]
+    Mesos {
+        /// The file or directory.
+        path: PathBuf,
+        /// The problem and its remedy.
+        reason: String,
+    },
     /// The checkpoint is inconsistent.
     #[error(
         "the checkpoint is corrupt: {0}; keep a copy of the work directory and restore it from a \

@@ -1,5 +1,7 @@
 //! Defines all agent metrics with their Mesos and Prometheus names, and renders both formats.
 
+use std::fs;
+use std::path::Path;
 use std::time::Duration;
 
 use edge::prometheus::{Kind, Series, render};
@@ -8,7 +10,9 @@ use serde_json::{Map, Value};
 use resources::set::Resources;
 use resources::task::TaskState;
 
+use crate::core::tasks::Phase;
 use crate::driver::{Counters, View};
+use crate::exec::isolation::runtime::BUNDLES;
 use crate::exec::isolation::usage::Usage as ContainerUsage;
 use crate::exec::runner::process::usage;
 use crate::startup::progress::Progress;
@@ -93,9 +97,7 @@ fn samples(uptime: Duration, progress: &Progress, view: Option<&View>) -> Vec<Sa
 fn totals(total: &Resources, used: &Resources) -> impl Iterator<Item = Sample> {
     let help = "Resources of the agent; mem and disk in megabytes.";
     TOTALS.into_iter().flat_map(move |name| {
-        let amount = total.scalar(name).unwrap_or_default().to_f64();
-        let in_use = used.scalar(name).unwrap_or_default().to_f64();
-        let ratio = if amount > 0.0 { in_use / amount } else { 0.0 };
+        let [amount, in_use, ratio] = utilization(name, total, used);
         [
             gauge("agent_resources_capacity", help, amount)
                 .label("resource", name)
@@ -108,6 +110,12 @@ fn totals(total: &Resources, used: &Resources) -> impl Iterator<Item = Sample> {
                 .mesos(format!("slave/{name}_percent")),
         ]
     })
+}
+
+/// Returns the total, the used amount and their ratio.
+fn utilization(name: &str, total: &Resources, used: &Resources) -> [f64; 3] {
+    let [amount, in_use] = [total, used].map(|set| set.scalar(name).unwrap_or_default().to_f64());
+    [amount, in_use, if amount > 0.0 { in_use / amount } else { 0.0 }]
 }
 
 fn orders(view: &View) -> Vec<Sample> {
@@ -150,8 +158,7 @@ fn tasks(view: &View) -> Vec<Sample> {
         }),
         gauge("agent_executors", "Executors that run, or are about to.", {
             number(view.executors.len() as u64)
-        })
-        .mesos("slave/executors_running"),
+        }),
         gauge("agent_frameworks", "Frameworks with a task or an executor here.", {
             number(view.frameworks.len() as u64)
         })
@@ -236,6 +243,45 @@ fn containers(view: &View) -> Vec<Sample> {
     samples
 }
 
+/// Returns the metrics that have only a Mesos name. Reads directories.
+fn only_mesos(view: &View) -> Vec<(String, f64)> {
+    let entries = |path: &Path| fs::read_dir(path).into_iter().flatten().flatten();
+    let cached = entries(&view.fetcher.cache_dir).filter_map(|it| Some(it.metadata().ok()?.len()));
+    let bundles = view.executors.iter().flat_map(|it| entries(&it.run_dir.join(BUNDLES)));
+    let in_phase =
+        |phase| view.executors.iter().filter(|it| it.phase == Some(phase)).count() as u64;
+    let registering = [Phase::Starting, Phase::Recovering, Phase::Reregistering].map(in_phase);
+    let counters = &view.counters;
+    let counts = [
+        ("slave/executors_registering", registering.iter().sum::<u64>()),
+        ("slave/executors_running", in_phase(Phase::Running)),
+        ("slave/executors_terminating", in_phase(Phase::Terminating)),
+        ("slave/executors_terminated", counters.executors_ended),
+        ("slave/container_launch_errors", counters.launch_errors),
+        ("slave/valid_status_updates", counters.statuses.succeeded),
+        ("slave/invalid_status_updates", counters.statuses.failed),
+        ("slave/valid_framework_messages", counters.messages.succeeded),
+        ("slave/invalid_framework_messages", counters.messages.failed),
+        ("slave/executor_directory_max_allowed_age_secs", view.gc_delay.as_secs()),
+        ("gc/path_removals_succeeded", view.gc.removed),
+        ("gc/path_removals_failed", view.gc.failed),
+        ("gc/path_removals_pending", view.gc.pending),
+        ("containerizer/fetcher/task_fetches_succeeded", counters.fetches.succeeded),
+        ("containerizer/fetcher/task_fetches_failed", counters.fetches.failed),
+        ("containerizer/fetcher/cache_size_total_bytes", view.fetcher.cache_size),
+        ("containerizer/fetcher/cache_size_used_bytes", cached.sum()),
+        ("containerizer/mesos/filesystem/containers_new_rootfs", bundles.count() as u64),
+    ];
+    let mut values = Vec::from(counts.map(|(name, count)| (name.to_owned(), number(count))));
+    values.push(("slave/recovery_time_secs".to_owned(), counters.recovery_time.as_secs_f64()));
+    let [total, used] = [&view.total, &view.used()].map(|set| set.filter(|it| it.revocable));
+    for name in TOTALS {
+        let keys = ["total", "used", "percent"].map(|it| format!("slave/{name}_revocable_{it}"));
+        values.extend(keys.into_iter().zip(utilization(name, &total, &used)));
+    }
+    values
+}
+
 /// Renders the Mesos format: one JSON object of names and numbers.
 pub(crate) fn snapshot(
     uptime: Duration,
@@ -245,7 +291,13 @@ pub(crate) fn snapshot(
     let named = |sample: Sample| Some((sample.mesos?, sample.value.into()));
     let system =
         edge::system::gauges().into_iter().map(|(name, value)| (name.into(), value.into()));
-    samples(uptime, progress, view).into_iter().filter_map(named).chain(system).collect()
+    let others = view.into_iter().flat_map(only_mesos).map(|(name, value)| (name, value.into()));
+    samples(uptime, progress, view)
+        .into_iter()
+        .filter_map(named)
+        .chain(system)
+        .chain(others)
+        .collect()
 }
 
 /// Renders the Prometheus text exposition format 0.0.4.

@@ -60,6 +60,10 @@ pub struct Flags {
     /// Move this work directory to the cluster with this id, keeping reservations and volumes
     #[arg(long, value_name = "CLUSTER_ID")]
     pub join_cluster: Option<String>,
+    /// Take over the id, reservations and volumes of the stopped Mesos agent in --work-dir
+    #[arg(long, num_args = 0..=1, require_equals = true, action = clap::ArgAction::Set)]
+    #[arg(value_name = "BOOL", default_value = "false", default_missing_value = "true")]
+    pub import_mesos: bool,
     /// Address of the agent's HTTP server
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:5051")]
     pub listen: String,
@@ -211,6 +215,8 @@ pub struct Config {
     pub masters: Vec<Address>,
     /// The cluster to move the work directory to, regardless of its current cluster.
     pub join_cluster: Option<ClusterId>,
+    /// Whether to import the work directory from Mesos, unless that is done.
+    pub imports_mesos: bool,
     /// The listen address of the HTTP server.
     pub listen: Address,
     /// The address advertised to clients and masters.
@@ -338,6 +344,7 @@ impl Flags {
         Ok(Config {
             masters: masters(&self.master.unwrap_or_default())?,
             join_cluster,
+            imports_mesos: self.import_mesos,
             hostname: hostname.unwrap_or_else(|| listen.host.clone()),
             listen,
             advertise,
@@ -442,6 +449,7 @@ impl Flags {
         let texts = texts.chain(self.volumes.values());
         let texts = texts.chain(self.fetcher.values()).chain(self.images.values());
         let texts = texts.chain(self.logs.values()).chain(self.isolation.values());
+        let texts = texts.chain([("import_mesos".to_owned(), self.import_mesos.to_string())]);
         texts.chain(self.access.values()).collect()
     }
 }

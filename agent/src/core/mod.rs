@@ -437,6 +437,7 @@ impl Core {
     }
 
     fn registration(&self) -> Registration {
+        let is_import = is_unregistered_import(self.fence.as_ref(), self.applied_seq);
         Registration {
             checkpoint_id: self.identity.checkpoint_id.clone(),
             boot_counter: self.identity.boot_counter,
@@ -451,8 +452,15 @@ impl Core {
             unavailable: self.unavailable.values().map(|entry| entry.volume.clone()).collect(),
             tasks: self.tasks.report(),
             executors: self.tasks.named_executors(),
+            imported: is_import.then(|| self.total.checkpointed().iter().cloned().collect()),
         }
     }
+}
+
+/// Returns whether a work directory was imported from Mesos and has not joined a cluster yet. The
+/// import is the only order that comes without a fence.
+pub(crate) fn is_unregistered_import(fence: Option<&Fence>, applied_seq: Seq) -> bool {
+    fence.is_none() && applied_seq > Seq(0)
 }
 
 /// Returns instructions for moving the agent to the cluster that responded.

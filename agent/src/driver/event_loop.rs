@@ -21,7 +21,7 @@ use super::view::{ExecutorView, TaskView, View};
 use super::volume_monitor::{UnavailableVolumes, VolumeMonitor};
 use super::{abort, agent_info, volume_monitor};
 use crate::core::Core;
-use crate::core::event::{Action, Event, Pause, VolumeKey, VolumeStep};
+use crate::core::event::{Action, Event, Pause, VolumeKey, VolumeStep, Write};
 use crate::core::tasks::event::{Clock, RunnerAction, TaskEvent};
 use crate::core::tasks::row::{ExecutorRow, TaskName};
 use crate::exec::runner::gc::SandboxGc;
@@ -53,7 +53,7 @@ pub(super) struct EventLoop {
     pub(super) state: watch::Sender<State>,
     pub(super) masters: watch::Sender<Vec<String>>,
     pub(super) runner: Runner,
-    /// The origin of the core's monotonic clock.
+    /// The start of recovery, and the origin of the core's monotonic clock.
     pub(super) started_at: Instant,
     pub(super) timer: thread_channel::Sender<Option<Instant>>,
     /// The deadline last sent to the timer thread.
@@ -163,6 +163,7 @@ impl EventLoop {
         let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let clock = Clock { elapsed: self.started_at.elapsed(), wall: Timestamp::default() + wall };
         self.step_core(Event::Tasks(vec![TaskEvent::Tick(clock)]));
+        self.counters.record(&event, &self.core, &self.runner, self.is_registered);
         self.step_core(event);
         let alarm_at = self.core.next_tick().and_then(|at| self.started_at.checked_add(at));
         if alarm_at != self.alarm_at {
@@ -225,32 +226,38 @@ impl EventLoop {
         self.volume_monitor.set(self.core.recorded_volumes());
     }
 
+    fn commit(&mut self, writes: &[Write]) {
+        // Links go first: after a crash in between, the end of their task is handled again.
+        writes.iter().for_each(|write| self.runner.unlink_ended(write, &self.core));
+        let started_at = Instant::now();
+        if let Err(failure) = self.checkpoint.commit(writes) {
+            abort(&failure.to_string());
+        }
+        self.counters.checkpoints += 1;
+        self.counters.checkpoint_time += started_at.elapsed();
+        self.report_writes(writes);
+        if writes.iter().any(affects_monitors) {
+            self.update_monitors();
+        }
+        if writes.iter().any(ends_executor) {
+            let core = &self.core;
+            self.runner.retain_streams(|name| core.executors().any(|(other, _)| other == name));
+        }
+    }
+
     fn execute(&mut self, action: Action) {
         match action {
-            Action::Checkpoint(writes) => {
-                let started_at = Instant::now();
-                if let Err(failure) = self.checkpoint.commit(&writes) {
-                    abort(&failure.to_string());
-                }
-                self.counters.checkpoints += 1;
-                self.counters.checkpoint_time += started_at.elapsed();
-                self.report_writes(&writes);
-                if writes.iter().any(affects_monitors) {
-                    self.update_monitors();
-                }
-                if writes.iter().any(ends_executor) {
-                    let core = &self.core;
-                    self.runner
-                        .retain_streams(|name| core.executors().any(|(other, _)| other == name));
-                }
-            }
+            Action::Checkpoint(writes) => self.commit(&writes),
             Action::Volumes(step) => {
                 if self.steps.send(step).is_err() {
                     abort("the thread that changes volumes has ended");
                 }
             }
             Action::Send(message) => self.send(message),
-            Action::Recovered => self.set_state(State::Ready),
+            Action::Recovered => {
+                self.counters.recovery_time = self.started_at.elapsed();
+                self.set_state(State::Ready);
+            }
             Action::Registered { agent_id, ping_interval, .. } => {
                 self.is_registered = true;
                 self.counters.registrations += 1;
@@ -360,13 +367,17 @@ impl EventLoop {
             disk_usage: self.usage.borrow().clone(),
             is_disk_full: self.headroom.is_full(),
             leftovers: self.volumes.leftovers(),
+            gc: *self.sandbox_gc.counts.borrow(),
+            gc_delay: self.sandbox_gc.policy.delay,
+            fetcher: self.runner.fetcher().clone(),
         }
     }
 
     fn executor(&self, name: &ExecutorName, row: &ExecutorRow) -> ExecutorView {
         let directory = self.runner.sandbox(name, row);
         let run_dir = self.runner.run_directory(row);
-        ExecutorView { name: name.clone(), row: row.clone(), directory, run_dir }
+        let phase = self.core.executor_phase(name);
+        ExecutorView { name: name.clone(), row: row.clone(), directory, run_dir, phase }
     }
 }
 

@@ -68,7 +68,8 @@ impl Driver {
         let (inputs, inbox) = mpsc::channel(INPUTS_MAX);
         let (state_tx, state) = watch::channel(State::Recovering);
         let (masters_tx, masters) = watch::channel(Vec::new());
-        let Recovered { tls, core, checkpoint, volumes, launch_context, gc_delay } = recovered;
+        let Recovered { tls, core, checkpoint, volumes, launch_context, gc_policy, started_at } =
+            recovered;
         let reports = inputs.clone();
         let report = move |report| drop(reports.try_send(Input::Event(Event::Transfer(report))));
         let transfers = Transfers::new(&launch_context.work_dir, volumes.clone(), tls, report);
@@ -82,7 +83,7 @@ impl Driver {
             spawn("agent-timer", move || run_timer(&deadlines, &inputs))?
         };
         let (usage_monitor, usage) = measure_usage(volumes.clone(), inputs.clone())?;
-        let sandbox_gc = gc::start(&launch_context.work_dir, gc_delay)?;
+        let sandbox_gc = gc::start(&launch_context.work_dir, gc_policy)?;
         let monitor = volume_monitor::start(volumes.clone(), inputs.clone())?;
         let (steps, steps_rx) = thread_channel::channel();
         let worker = {
@@ -107,7 +108,7 @@ impl Driver {
             state: state_tx,
             masters: masters_tx,
             runner: Runner::new(runtime, events, program, launch_context),
-            started_at: Instant::now(),
+            started_at,
             timer,
             alarm_at: None,
             usage_monitor,

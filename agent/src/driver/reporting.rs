@@ -71,6 +71,7 @@ fn report_writes(write: &Write, counters: &mut Counters) {
                 }
             }
         }
+        Write::Tasks(TaskWrite::Executor(_, None)) => counters.executors_ended += 1,
         Write::Masters(masters) => info!(masters = masters.join(","), "stored the list of masters"),
         Write::Volume(volume, _) => info!(%volume, "volume created"),
         Write::RemoveVolume(volume) => info!(%volume, "volume destroyed"),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use resources::cluster::message::Order;
 use resources::set::Resources;
@@ -9,9 +10,11 @@ use resources::task::ExecutorName;
 use resources::types::id::{AgentId, FrameworkId, Seq};
 
 use super::counters::Counters;
+use crate::config::fetcher::FetcherConfig;
 use crate::core::event::{CompletedOrder, Identity, UnavailableVolume};
-use crate::core::tasks::CompletedTask;
 use crate::core::tasks::row::{ExecutorRow, FrameworkRow, StatusRow, TaskName, TaskRow};
+use crate::core::tasks::{CompletedTask, Phase};
+use crate::exec::runner::gc::GcCounts;
 use crate::storage::usage::Usage;
 
 /// The agent at one moment.
@@ -51,6 +54,10 @@ pub(crate) struct View {
     pub(crate) is_disk_full: bool,
     /// Directories of earlier volumes that were moved aside.
     pub(crate) leftovers: usize,
+    /// The results of removing old sandboxes, and the age at which that happens.
+    pub(crate) gc: GcCounts,
+    pub(crate) gc_delay: Duration,
+    pub(crate) fetcher: FetcherConfig,
 }
 
 /// An executor.
@@ -64,6 +71,8 @@ pub(crate) struct ExecutorView {
     pub(crate) directory: PathBuf,
     /// The directory shared with its supervisor.
     pub(crate) run_dir: PathBuf,
+    /// The phase of the current run.
+    pub(crate) phase: Option<Phase>,
 }
 
 /// A task.

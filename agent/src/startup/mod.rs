@@ -6,6 +6,7 @@
 //! - `disks.rs`: validation of PATH and MOUNT disks
 //! - `reconfiguration.rs`: the flag changes allowed between starts
 //! - `duplicate.rs`: blocks a cloned work directory
+//! - `mesos/`: imports the work directory of a Mesos agent
 //! - `progress.rs`: progress for `/health` and the metrics
 //!
 //! A damaged checkpoint is never repaired or replaced automatically.
@@ -13,6 +14,7 @@
 mod detect;
 pub(crate) mod disks;
 pub(crate) mod duplicate;
+mod mesos;
 pub(crate) mod progress;
 pub(crate) mod reconfiguration;
 pub(crate) mod recovery;

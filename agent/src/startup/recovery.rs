@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::time::Duration;
+use std::time::Instant;
 
 use edge::version::MESOS_VERSION;
 use rand::Rng as _;
@@ -19,16 +19,17 @@ use resources::types::id::{CheckpointId, ClusterId, Incarnation, Seq, Term};
 
 use crate::RunError;
 use crate::config::Config;
-use crate::core::Core;
 use crate::core::event::{
     DurableState, Identity, UnavailableVolume, VolumeKey, VolumeRecord, Write,
 };
 use crate::core::tasks::event::Settings;
+use crate::core::{Core, is_unregistered_import};
 use crate::exec::isolation::host::Isolation;
+use crate::exec::runner::gc::GcPolicy;
 use crate::exec::runner::plan;
 use crate::exec::runner::plan::LaunchContext;
 use crate::startup::progress::Progress;
-use crate::startup::{detect, disks, duplicate, reconfiguration};
+use crate::startup::{detect, disks, duplicate, mesos, reconfiguration};
 use crate::storage::checkpoint;
 use crate::storage::checkpoint::{Checkpoint, StartRecord, Stored};
 use crate::storage::volumes::{Volumes, enforcement, root_of};
@@ -46,8 +47,10 @@ pub(crate) struct Recovered {
     pub(crate) tls: Option<tls::Tls>,
     /// The agent-wide settings for launching executors.
     pub(crate) launch_context: LaunchContext,
-    /// Age at which finished sandboxes are removed.
-    pub(crate) gc_delay: Duration,
+    /// The rules for removing finished sandboxes.
+    pub(crate) gc_policy: GcPolicy,
+    /// The time at which recovery began.
+    pub(crate) started_at: Instant,
 }
 
 /// Returns 128 random bits in hexadecimal.
@@ -55,19 +58,21 @@ pub(crate) fn random_hex() -> String {
     format!("{:032x}", rand::rng().random::<u128>())
 }
 
+/// Returns an id for a new checkpoint.
+pub(super) fn random_id() -> CheckpointId {
+    CheckpointId::parse(random_hex()).expect("hexadecimal digits are an id")
+}
+
 /// Recovers the agent from its work directory. Nothing is written until all checks have passed, so
-/// a refused start leaves the work directory unchanged.
+/// a refused start leaves the work directory unchanged, apart from a completed import from Mesos.
 pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered, RunError> {
-    let work_dir = &config.work_dir;
+    let (started_at, work_dir) = (Instant::now(), &config.work_dir);
     std::fs::create_dir_all(work_dir).map_err(|source| RunError::io(work_dir, source))?;
     let work_dir = &work_dir.canonicalize().map_err(|source| RunError::io(work_dir, source))?;
     duplicate::check(work_dir)?;
-    let stored = match Checkpoint::inspect(work_dir)? {
-        Some(stored) => stored,
-        None => {
-            Stored::fresh(CheckpointId::parse(random_hex()).expect("hexadecimal digits are an id"))
-        }
-    };
+    mesos::import(config, work_dir)?;
+    let stored = Checkpoint::inspect(work_dir)?.unwrap_or_else(|| Stored::fresh(random_id()));
+    let config = &mesos::resume(config, work_dir, stored.origin.as_ref())?;
     progress.expect(stored.durable.volumes.len());
     progress.step();
     let last = stored.last_start.as_ref().map(|(_, info)| info);
@@ -96,7 +101,7 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
     checkpoint.start(&start).map_err(|failure| RunError::Storage(failure.to_string()))?;
     progress.step();
 
-    let Stored { checkpoint_id, mut durable, .. } = stored;
+    let Stored { checkpoint_id, mut durable, origin, .. } = stored;
     if forgets_agent_id {
         durable.agent_id = None;
     }
@@ -124,9 +129,9 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
     let settings = settings(config, rand::rng().random());
     decode_launch_facts(&mut durable);
     let core = Core::new(identity, settings, durable, total, unavailable);
-    let gc_delay = config.executors.gc_delay;
+    let gc_policy = GcPolicy { delay: config.executors.gc_delay, is_imported: origin.is_some() };
     let tls = config.identity.as_ref().map(|identity| identity.tls.clone());
-    Ok(Recovered { tls, core, checkpoint, volumes, launch_context: context, gc_delay })
+    Ok(Recovered { tls, core, checkpoint, volumes, launch_context: context, gc_policy, started_at })
 }
 
 fn describe_agent(config: &Config, declared: Vec<Resource>) -> AgentInfo {
@@ -149,7 +154,9 @@ fn join_cluster(
     checkpoint: &Checkpoint,
 ) -> Result<(), RunError> {
     let former = durable.fence.as_ref().map(|fence| &fence.cluster_id);
-    if former == Some(cluster_id) {
+    if former == Some(cluster_id)
+        || is_unregistered_import(durable.fence.as_ref(), durable.applied_seq)
+    {
         return Ok(());
     }
     info!(from = former.map(ClusterId::as_str), to = %cluster_id, "joining a cluster");
@@ -322,11 +329,13 @@ pub(crate) fn apply_to_declared(
     path: &Path,
 ) -> Result<Resources, RunError> {
     let declared: Resources = info.resources.iter().collect();
-    let Some((_, last)) = &stored.last_start else { return Ok(declared) };
+    let last = stored.last_start.as_ref().map(|(_, info)| &*info.resources);
+    let imported = stored.origin.as_ref().map(|origin| &*origin.resources);
+    let Some(last) = last.or(imported) else { return Ok(declared) };
     let applied = apply_checkpointed(&declared, &stored.total.checkpointed());
     applied.map_err(|source| RunError::IncompatibleResources {
         path: path.display().to_string(),
         source,
-        earlier: reconfiguration::describe(&last.resources.iter().collect()),
+        earlier: reconfiguration::describe(&last.iter().collect()),
     })
 }

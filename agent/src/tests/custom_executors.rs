@@ -250,6 +250,8 @@ async fn volume_is_linked_before_the_task_is_delivered() {
     assert_eq!(agent.terminal_state("t2").await, TaskState::Failed);
     assert!(agent.message_of("t2").contains("'data' exists"), "{}", agent.message_of("t2"));
     assert_eq!(fs::read_link(&link).unwrap(), fixture.directory("v1"));
+    Api(&agent).update("e", "t1", "TASK_FINISHED", UUIDS[0]).await;
+    assert!(!link.exists());
     agent.stop().await;
 }
 

@@ -96,6 +96,27 @@ async fn volumes_appear_at_their_container_path() {
 }
 
 #[tokio::test]
+async fn links_to_volumes_end_with_their_task_or_executor() {
+    let mut fixture = Fixture::new(DiskKind::Root);
+    let mut live = LiveAgent::start(&fixture, &[]).await;
+    let mut orders = vec![fixture.reserve(3), fixture.create(&[("a", 1), ("b", 1), ("c", 1)])];
+    let task = |id: &str, line: &str| Task::shell(id, line).with(fixture.volume(id, 1));
+    let group = [task("a", "touch data/file"), task("b", "sleep 1000")];
+    orders.push(launch(3, &group, Some((default_executor("e"), true)), true));
+    orders.push(launch(4, &[task("c", "touch data/file; kill -9 $PPID; sleep 1000")], None, true));
+    live.send(MasterMessage::Orders(orders)).await;
+    live.until_state("a", TaskState::Finished).await;
+    live.until_state("b", TaskState::Running).await;
+    live.until_state("c", TaskState::Failed).await;
+    let links = [("e", "tasks/a/data"), ("e", "tasks/b/data"), ("c", "data")];
+    let exist = || links.map(|(executor, link)| sandbox(&fixture, executor).join(link).exists());
+    assert_eq!(exist(), [false, true, false]);
+    live.stop().await;
+    assert_eq!(exist(), [false; 3]);
+    assert!(["a", "c"].iter().all(|id| fixture.directory(id).join("file").exists()));
+}
+
+#[tokio::test]
 async fn launch_failure_reports_its_cause() {
     let fixture = Fixture::new(DiskKind::Root);
     let mut live = LiveAgent::start(&fixture, &[]).await;

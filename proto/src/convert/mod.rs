@@ -6,12 +6,14 @@
 //! - `offer`, `scheduler`: offers and the fields of scheduler calls
 //! - `quota`, `maintenance`: quota, weights and maintenance schedules
 //! - `agent`: the master-agent protocol
+//! - `mesos_checkpoint`: the files in the work directory of a Mesos agent
 //! - `render`: fast serialization of tasks and agents for large responses
 
 pub mod agent;
 pub mod attribute;
 pub mod framework;
 pub mod maintenance;
+pub mod mesos_checkpoint;
 pub mod offer;
 pub mod operation;
 pub mod quota;

@@ -8,6 +8,7 @@ mod convert;
 mod damaged;
 mod golden;
 mod laws;
+mod mesos_checkpoint;
 mod operator;
 mod recorded;
 mod render;

@@ -5,9 +5,13 @@
 //!   failures
 //! - `frameworks.rs`, `task_groups.rs`, `task_security.rs`: running tasks
 //! - `resource_release.rs`: when resources become available again
+//! - `mesos_import.rs`, `mesos_behaviour.rs`: the migration from Mesos, and details that its users
+//!   rely on
 
 mod frameworks;
 mod identity;
+mod mesos_behaviour;
+mod mesos_import;
 mod reconcile;
 mod resource_release;
 mod task_groups;

@@ -70,7 +70,7 @@ pub(crate) struct Executor {
 
 /// The lifecycle phase of an executor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Phase {
+pub(crate) enum Phase {
     /// The agent has restarted and is looking for its supervisor.
     Recovering,
     /// The executor was recovered and has not resubscribed yet.

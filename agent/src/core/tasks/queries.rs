@@ -7,8 +7,28 @@ use resources::task::{ExecutorName, TaskReport};
 use resources::types::id::FrameworkId;
 
 use super::row::{ExecutorKind, ExecutorRow, FrameworkRow, StatusRow, TaskName, TaskRow};
-use super::{CompletedTask, Executor, Task, Tasks};
+use super::{CompletedTask, Executor, Phase, Task, Tasks};
+use crate::core::Core;
 use crate::core::event::VolumeKey;
+
+impl Core {
+    /// Returns the row of a current or recently completed task.
+    pub(crate) fn task_row(&self, name: &TaskName) -> Option<&TaskRow> {
+        let completed = || self.tasks.completed_tasks.iter().rfind(|task| task.name == *name);
+        self.tasks.tasks.get(name).map(|task| &task.row).or_else(|| Some(&completed()?.row))
+    }
+
+    /// Returns the row of a current or recently completed executor.
+    pub(crate) fn executor_row(&self, name: &ExecutorName) -> Option<&ExecutorRow> {
+        let completed = || self.tasks.completed_executors.iter().rfind(|(it, _)| it == name);
+        self.tasks.executors.get(name).map(|it| &it.row).or_else(|| Some(&completed()?.1))
+    }
+
+    /// Returns the phase of an executor that has not ended.
+    pub(crate) fn executor_phase(&self, name: &ExecutorName) -> Option<Phase> {
+        self.tasks.executors.get(name).map(|executor| executor.phase)
+    }
+}
 
 impl Tasks {
     /// Returns the tasks that are live or whose terminal status is unacknowledged.

@@ -36,6 +36,8 @@ use self::download::Downloader;
 pub(crate) use self::uri::{FilePlan, plan};
 use super::supervisor::user::User;
 
+/// The start of the message of a failed fetch, by which the agent counts them.
+pub(crate) const FAILURE_PREFIX: &str = "cannot fetch";
 const FILE_MODE: u32 = 0o644;
 const EXECUTABLE_MODE: u32 = 0o755;
 
@@ -48,7 +50,7 @@ pub(crate) fn fetch(
 ) -> Result<(), String> {
     let fetcher = Fetcher { plan, directory, user, cancel };
     let fetched = if plan.is_local() { user.run_as(|| fetcher.copy()) } else { fetcher.download() };
-    fetched.map_err(|error| format!("cannot fetch {}: {error}", uri::redacted(&plan.source)))
+    fetched.map_err(|error| format!("{FAILURE_PREFIX} {}: {error}", uri::redacted(&plan.source)))
 }
 
 /// Returns the SHA-256 hash in hexadecimal.

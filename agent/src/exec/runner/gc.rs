@@ -12,6 +12,7 @@ use std::thread;
 use std::time::{Duration, SystemTime};
 
 use rustix::mount::UnmountFlags;
+use tokio::sync::watch;
 use tracing::{debug, info, warn};
 
 use super::plan::run_directory;
@@ -25,28 +26,53 @@ const INTERVAL_MAX: Duration = Duration::from_secs(3_600);
 /// Minimum wait for a timed sweep. A change in the set of executors also triggers one.
 const INTERVAL_MIN: Duration = Duration::from_millis(200);
 
+/// The rules for removing sandboxes.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct GcPolicy {
+    /// Age at which a finished sandbox is removed.
+    pub(crate) delay: Duration,
+    /// Whether the work directory comes from Mesos, whose sandboxes must stay unchanged.
+    pub(crate) is_imported: bool,
+}
+
+/// The results of all sweeps, for the metrics.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct GcCounts {
+    pub(crate) removed: u64,
+    pub(crate) failed: u64,
+    /// Finished sandboxes that have not expired yet.
+    pub(crate) pending: u64,
+}
+
 /// A handle to the garbage collection thread.
 #[derive(Debug)]
-pub(crate) struct SandboxGc(mpsc::Sender<BTreeSet<String>>);
+pub(crate) struct SandboxGc {
+    updates: mpsc::Sender<BTreeSet<String>>,
+    pub(crate) counts: watch::Receiver<GcCounts>,
+    pub(crate) policy: GcPolicy,
+}
 
 impl SandboxGc {
     /// Replaces the set of live container ids.
     pub(crate) fn set(&self, live: BTreeSet<String>) {
-        if self.0.send(live).is_err() {
+        if self.updates.send(live).is_err() {
             debug!("sandboxes are not removed any more");
         }
     }
 }
 
 /// Starts the garbage collection thread, which exits when the handle is dropped.
-pub(crate) fn start(work_dir: &Path, delay: Duration) -> std::io::Result<SandboxGc> {
+pub(crate) fn start(work_dir: &Path, policy: GcPolicy) -> std::io::Result<SandboxGc> {
     let (updates_tx, updates) = mpsc::channel();
+    let (counts_tx, counts) = watch::channel(GcCounts::default());
     let work_dir = work_dir.to_owned();
     let run = move || {
         // No sandbox is known to be unused until the first set arrives.
         let Ok(mut live) = updates.recv() else { return };
+        let mut counts = GcCounts::default();
         loop {
-            let wait = sweep_once(&work_dir, delay, &live);
+            let wait = sweep_once(&work_dir, policy, &live, &mut counts);
+            counts_tx.send_replace(counts);
             match updates.recv_timeout(wait.clamp(INTERVAL_MIN, INTERVAL_MAX)) {
                 Ok(next) => live = next,
                 Err(RecvTimeoutError::Timeout) => {}
@@ -58,11 +84,18 @@ pub(crate) fn start(work_dir: &Path, delay: Duration) -> std::io::Result<Sandbox
         }
     };
     thread::Builder::new().name("agent-gc".to_owned()).spawn(run)?;
-    Ok(SandboxGc(updates_tx))
+    Ok(SandboxGc { updates: updates_tx, counts, policy })
 }
 
 /// Removes expired sandboxes and returns the time until the next one expires.
-fn sweep_once(work_dir: &Path, delay: Duration, live: &BTreeSet<String>) -> Duration {
+fn sweep_once(
+    work_dir: &Path,
+    policy: GcPolicy,
+    live: &BTreeSet<String>,
+    counts: &mut GcCounts,
+) -> Duration {
+    let GcPolicy { delay, is_imported } = policy;
+    counts.pending = 0;
     let mut next = INTERVAL_MAX;
     for sandbox in sandboxes(work_dir) {
         let Some(container) = sandbox.file_name().and_then(|name| name.to_str()) else { continue };
@@ -70,19 +103,28 @@ fn sweep_once(work_dir: &Path, delay: Duration, live: &BTreeSet<String>) -> Dura
             continue;
         }
         let run = run_directory(work_dir, container);
+        // Only the sandboxes of this agent have a run directory.
+        if is_imported && !run.exists() {
+            continue;
+        }
         let age =
             age_of(&run.join(EVENT_LOG_FILE)).or_else(|| age_of(&sandbox)).unwrap_or_default();
         if age < delay {
             make_private(&sandbox);
             next = next.min(delay - age);
+            counts.pending += 1;
             continue;
         }
         match remove_tree(&sandbox).and_then(|()| remove_tree(&run)) {
             Ok(()) => {
                 info!(path = %sandbox.display(), "old sandbox removed");
                 remove_empty_parents(&sandbox);
+                counts.removed += 1;
             }
-            Err(error) => warn!(path = %sandbox.display(), %error, "a sandbox cannot be removed"),
+            Err(error) => {
+                warn!(path = %sandbox.display(), %error, "a sandbox cannot be removed");
+                counts.failed += 1;
+            }
         }
     }
     next
@@ -155,6 +197,26 @@ fn remove_empty_parents(sandbox: &Path) {
 mod tests {
     use super::*;
 
+    fn sweep(work_dir: &Path, delay: Duration, live: &BTreeSet<String>) -> Duration {
+        sweep_once(work_dir, GcPolicy { delay, is_imported: false }, live, &mut GcCounts::default())
+    }
+
+    #[test]
+    fn sandboxes_of_mesos_are_kept() {
+        let folder = tempfile::tempdir().unwrap();
+        let runs = folder.path().join("slaves/S0/frameworks/f/executors/t/runs");
+        for path in [runs.join("mesos"), runs.join("own"), run_directory(folder.path(), "own")] {
+            fs::create_dir_all(path).unwrap();
+        }
+        let mut counts = GcCounts::default();
+        for (delay, removed, pending) in [(INTERVAL_MAX, 0, 1), (Duration::ZERO, 1, 0)] {
+            let policy = GcPolicy { delay, is_imported: true };
+            sweep_once(folder.path(), policy, &BTreeSet::new(), &mut counts);
+            assert_eq!(counts, GcCounts { removed, failed: 0, pending });
+        }
+        assert_eq!(subdirectories(&runs), [runs.join("mesos")]);
+    }
+
     #[test]
     fn open_sandboxes_are_closed_when_their_run_has_ended() {
         let folder = tempfile::tempdir().unwrap();
@@ -163,7 +225,7 @@ mod tests {
             fs::create_dir_all(runs.join(run)).unwrap();
             fs::set_permissions(runs.join(run), fs::Permissions::from_mode(0o755)).unwrap();
         }
-        sweep_once(folder.path(), INTERVAL_MAX, &BTreeSet::from(["live".to_owned()]));
+        sweep(folder.path(), INTERVAL_MAX, &BTreeSet::from(["live".to_owned()]));
         let mode = |run| fs::metadata(runs.join(run)).unwrap().permissions().mode() & 0o777;
         assert_eq!((mode("ended"), mode("live")), (0o700, 0o755));
     }
@@ -190,15 +252,15 @@ mod tests {
             test_support::skip("needs the right to mount");
         }
         let live = BTreeSet::from(["live".to_owned()]);
-        let wait = sweep_once(work_dir, Duration::from_secs(60), &live);
+        let wait = sweep(work_dir, Duration::from_secs(60), &live);
         assert!(wait <= Duration::from_secs(60) && runs.join("old").exists());
-        sweep_once(work_dir, Duration::ZERO, &live);
+        sweep(work_dir, Duration::ZERO, &live);
         if is_mounted {
             rustix::mount::unmount(&elsewhere, UnmountFlags::DETACH).unwrap();
         }
         assert!(!runs.join("old").exists());
         assert!(runs.join("live/data/precious").exists());
-        sweep_once(work_dir, Duration::ZERO, &BTreeSet::new());
+        sweep(work_dir, Duration::ZERO, &BTreeSet::new());
         assert!(!work_dir.join("slaves/S0/frameworks/f").exists());
         assert!(volume.join("precious").exists());
     }

@@ -7,6 +7,7 @@
 //! - `monitor.rs`: one async task per executor
 //! - `executor_stream.rs`: the event streams of custom executors
 //! - `volume.rs`: ownership and permissions of volumes
+//! - `links.rs`: removes the links to volumes that are no longer used
 //! - `process.rs`: reads `/proc` and kills processes
 //! - `gc.rs`: removes old sandboxes
 
@@ -14,6 +15,7 @@ pub(crate) mod allocation;
 mod check;
 pub(crate) mod executor_stream;
 pub(crate) mod gc;
+mod links;
 mod monitor;
 pub(crate) mod plan;
 pub(crate) mod process;
@@ -38,6 +40,7 @@ use resources::types::time::Timestamp;
 use self::monitor::ExecutorMonitor;
 use self::plan::LaunchContext;
 use self::protocol::JobOrder;
+use crate::config::fetcher::FetcherConfig;
 use crate::core::Core;
 use crate::core::event::VolumeKey;
 use crate::core::tasks::event::{ExecutorCommand, ExecutorLaunch, RunnerAction, TaskEvent};
@@ -91,6 +94,11 @@ impl Runner {
     /// Sets the agent id used in sandbox paths and task environments.
     pub(crate) fn set_agent_id(&mut self, agent_id: &str) {
         agent_id.clone_into(&mut self.context.agent_id);
+    }
+
+    /// Returns the settings of the fetcher.
+    pub(crate) fn fetcher(&self) -> &FetcherConfig {
+        &self.context.fetcher
     }
 
     /// Executes an action of the core.

@@ -2,6 +2,7 @@
 //! rows are written together.
 //!
 //! - `row.rs`, `load.rs`: writing and reading rows
+//! - `origin.rs`: the checkpoint of a work directory from Mesos
 //! - `overlay.rs`: opens the file without modifying it
 //! - `preallocated.rs`, `free_space.rs`: keep commits working on a full disk
 //! - `error.rs`: errors
@@ -13,6 +14,7 @@
 //! |---|---|---|
 //! | `meta` | `version`, `checkpoint_id`, `boot_counter`, `boot_id`, `info` | one each |
 //! | `meta` | `agent_id`, `fence`, `masters`, `applied`, `failed` | one each |
+//! | `meta` | `mesos` | the state that was imported from Mesos, if any |
 //! | `resources` | resource without amount, mount and creator | (resource, shares) |
 //! | `intents` | seq | order that is started but not settled |
 //! | `settled` | seq | unacknowledged outcome, with its operation |
@@ -33,6 +35,7 @@
 mod error;
 pub(crate) mod free_space;
 mod load;
+mod origin;
 mod overlay;
 mod preallocated;
 mod row;
@@ -54,6 +57,7 @@ use resources::types::id::CheckpointId;
 
 pub(crate) use self::error::{OpenError, StorageFailure};
 use self::load::LoadError;
+pub(crate) use self::origin::{MesosOrigin, is_new};
 use self::overlay::Overlay;
 use self::preallocated::Preallocated;
 use self::row::{encode, write};
@@ -92,6 +96,8 @@ pub(crate) struct Stored {
     pub(crate) durable: DurableState,
     /// All resources at `durable.applied_seq`.
     pub(crate) total: Resources,
+    /// Set if the work directory was imported from Mesos.
+    pub(crate) origin: Option<MesosOrigin>,
     /// The format version of the rows.
     version: u64,
 }
@@ -105,6 +111,7 @@ impl Stored {
             last_start: None,
             durable: DurableState::default(),
             total: Resources::new(),
+            origin: None,
             version: FORMAT_VERSION,
         }
     }
@@ -177,7 +184,7 @@ impl Checkpoint {
     pub(crate) fn open(work_dir: &Path, checkpoint_id: &CheckpointId) -> Result<Self, OpenError> {
         let path = path_of(work_dir);
         if is_absent(&path)? {
-            create(work_dir, &path, checkpoint_id)?;
+            create(work_dir, &path, |database| initialize(database, checkpoint_id))?;
         }
         let database = open_database(work_dir, &path)?;
         let name = work_dir.join(ID_FILE);
@@ -296,7 +303,11 @@ fn evidence_of_use(work_dir: &Path, recorded_id: Option<&str>) -> Option<String>
 
 /// Creates the file under a temporary name and renames it, so that a partial file is never taken
 /// for a checkpoint. The file and its directories are durable on return.
-fn create(work_dir: &Path, path: &Path, checkpoint_id: &CheckpointId) -> Result<(), OpenError> {
+fn create(
+    work_dir: &Path,
+    path: &Path,
+    fill: impl FnOnce(&Database) -> Result<(), StorageFailure>,
+) -> Result<(), OpenError> {
     let directory = work_dir.join("meta");
     fs::create_dir_all(&directory).map_err(|source| io_error(&directory, source))?;
     let temp_path = directory.join("agent.redb.new");
@@ -308,7 +319,7 @@ fn create(work_dir: &Path, path: &Path, checkpoint_id: &CheckpointId) -> Result<
     let file = File::options().write(true).create_new(true).mode(PRIVATE).open(&temp_path);
     file.map_err(|source| io_error(&temp_path, source))?;
     let database = Database::create(&temp_path).map_err(|error| open_error(&temp_path, error))?;
-    initialize(&database, checkpoint_id)
+    fill(&database)
         .map_err(|failure| io_error(&temp_path, std::io::Error::other(failure.to_string())))?;
     database.close().map_err(|error| open_error(&temp_path, error))?;
     sync(&temp_path)?;

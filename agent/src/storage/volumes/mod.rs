@@ -6,6 +6,7 @@
 //! place. Agents that share a PATH disk each empty only their own trash.
 //!
 //! - `create.rs`: CREATE, and the data left by earlier volumes
+//! - `adopt.rs`: takes over the directories of a Mesos agent
 //! - `enforcement.rs`: hard limits, and where the data of a volume is
 //! - `stamp.rs`: identifies directories across reboots and restores
 //! - `trash.rs`: moves directories to the trash and empties it
@@ -14,6 +15,7 @@
 //! Only a disk's root is trusted. Below it, no symbolic link is followed and no other file system
 //! is entered. See `docs/reference/agents.md`.
 
+mod adopt;
 mod create;
 pub(crate) mod directory;
 pub(crate) mod enforcement;

@@ -137,6 +137,10 @@ pub struct Registration {
     /// Running executors, in ascending order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub executors: Vec<ExecutorName>,
+    /// The reservations and volumes that the agent has imported from Mesos, until a cluster has
+    /// admitted it. `agent_id` is then its id in Mesos.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub imported: Option<Vec<Resource>>,
     /// A random number that distinguishes this process from one started on a copy of its work
     /// directory. Only the leader needs it, so it is not logged. Older agents send none.
     #[serde(skip)]

@@ -1,6 +1,8 @@
 //! The resources that each operation consumes and produces, and their atomic application to a set.
 //! Master and agent share this code, so they compute the same totals.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -313,6 +315,28 @@ pub fn apply_checkpointed(
         total.add(resource);
     }
     Ok(total)
+}
+
+/// Like [`apply_checkpointed`], for reservations and volumes that no operation has validated.
+///
+/// # Errors
+/// Describes the first object that is invalid or does not fit the declared resources.
+pub fn apply_imported(declared: &Resources, imported: &[Resource]) -> Result<Resources, String> {
+    let mut names = BTreeSet::new();
+    for volume in imported.iter().filter(|resource| resource.is_persistent_volume()) {
+        let name = volume.reservation_role().zip(volume.volume_id());
+        if !name.is_some_and(|name| names.insert(name)) {
+            return Err(format!("{} is unreserved or is listed twice", volume.human()));
+        }
+    }
+    apply_checkpointed(declared, &imported.iter().collect()).map_err(|mismatch| match mismatch {
+        CheckpointMismatch::NotCheckpointable { resource } => {
+            format!("{} is not a dynamic reservation or a volume", resource.human())
+        }
+        CheckpointMismatch::Missing { resource, .. } => {
+            format!("{} does not fit the agent's resources", resource.human())
+        }
+    })
 }
 
 /// Strips the volume and all dynamic reservations, giving the resource as it was declared.

@@ -7,6 +7,7 @@
 //!
 //! - `confirm.rs`: applies an agent's confirmation of orders
 //! - `reconcile/`: compares a registration with the log and resolves differences
+//! - `import.rs`: admits agents that come from Mesos
 //! - `sync_status.rs`: whether the agent's disk matches the log
 //! - `usage.rs`: used and free resources
 //! - `presence/`: away, unreachable and unregistered agents
@@ -18,6 +19,7 @@ pub mod activation;
 mod confirm;
 pub mod gc;
 pub mod gone;
+mod import;
 pub mod presence;
 mod principal;
 pub mod reconcile;
@@ -233,17 +235,22 @@ impl State {
     }
 
     fn admit(&mut self, now: Moment, registration: &Registration) -> (Response, Vec<Effect>) {
-        let id = self.former_id(registration).unwrap_or_else(|| self.fresh_agent_id());
+        let id = self.imported_id(registration).or_else(|| self.former_id(registration));
+        let id = id.unwrap_or_else(|| self.fresh_agent_id());
         let mut agent = Agent::from_registration(id.clone(), registration, now);
         self.share_declared(&mut agent);
-        let alarm = agent.adopt_unknown_history(registration);
+        let alarm = if agent.adopt_imported(registration) {
+            None
+        } else {
+            agent.adopt_unknown_history(registration)
+        };
         let sync_status = agent.status.sync_status();
         let checkpoint_id = agent.checkpoint_id.clone();
         self.agents_by_checkpoint.insert(checkpoint_id.clone(), id.clone());
         self.agents.insert(id.clone(), Arc::new(agent));
         let change = Change::AgentAdded(id.clone(), checkpoint_id);
         let mut effects = vec![Effect::Change(change)];
-        if let Some(text) = alarm {
+        for text in alarm.into_iter().chain(import::id_alarm(&id, registration)) {
             effects.extend(self.raise_alarm(now.index, text));
         }
         self.record_unknown_processes(&id, registration);
@@ -264,6 +271,13 @@ impl State {
         if neighbor.ownership == agent.ownership {
             agent.ownership = neighbor.ownership.clone();
         }
+    }
+
+    /// Returns whether a current, gone or garbage-collected agent has this id.
+    fn is_agent_id_taken(&self, id: &AgentId) -> bool {
+        self.agents.contains_key(id)
+            || self.gone_agent(id).is_some()
+            || self.forgotten_ids.contains_key(id)
     }
 
     /// Returns a new id, `<cluster id>-S<n>`. The counter is replicated, so no id is issued twice.

@@ -40,3 +40,5 @@ pub const HARDENING: u32 = 10;
 pub const SERVICES: u32 = 11;
 /// Moves of volumes between agents.
 pub const MOVES: u32 = 12;
+/// Agents that bring their id, reservations and volumes from Mesos.
+pub const MESOS_IMPORT: u32 = 13;

@@ -422,6 +422,7 @@ impl CommandKind {
                 level::OWNERSHIP
             }
             Self::Move(_) => level::MOVES,
+            Self::RegisterAgent(it) if it.imported.is_some() => level::MESOS_IMPORT,
             Self::RecordRequests { .. } => level::SECURITY,
             Self::Safeguard { .. } | Self::EmptyTrash { .. } => level::SAFEGUARDS,
             Self::Renew { .. }

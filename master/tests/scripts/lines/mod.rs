@@ -350,6 +350,7 @@ pub(crate) fn registration(work_dir: &str, line: &Line<'_>) -> Registration {
         unavailable: line.named.get("unavailable").map(|text| list(text)).unwrap_or_default(),
         tasks: schedulers::task_reports(line.text("tasks")),
         executors: schedulers::executor_names(line.text("executors")),
+        imported: line.named.get("imported").map(|text| list(text)),
     }
 }
 

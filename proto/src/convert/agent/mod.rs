@@ -248,6 +248,10 @@ impl From<&Registration> for wire::Register {
             executors: registration.executors.iter().map(Into::into).collect(),
             process_nonce: registration.process_nonce,
             transfers_use_https: registration.transfer_scheme.map(|it| it == Scheme::Https),
+            imported: registration
+                .imported
+                .as_ref()
+                .map(|it| wire::Imported { resources: list_to_wire(it, Format::Post) }),
         }
     }
 }
@@ -262,6 +266,10 @@ impl TryFrom<wire::Register> for Registration {
             boot_counter: register.boot_counter,
             process_nonce: register.process_nonce,
             transfer_scheme: register.transfers_use_https.map(transfers::scheme),
+            imported: register
+                .imported
+                .map(|it| list_from_wire("imported", it.resources))
+                .transpose()?,
             agent_id: id("agent_id", register.agent_id.map(AgentId::parse).transpose())?,
             fence: register.fence.map(Fence::try_from).transpose()?,
             info: register.info.ok_or(InvalidWire::Absent("info"))?.try_into()?,

@@ -162,7 +162,8 @@ impl Authorizer {
 
     /// Authorizes an agent registration. If any resource is statically reserved, the principal
     /// needs permission to reserve for each role, and for `*` if some resources are unreserved. An
-    /// agent without reservations needs no such permission.
+    /// agent without reservations needs no such permission. The roles of reservations imported from
+    /// Mesos need it too.
     ///
     /// # Errors
     /// Returns the first missing permission. The agent may retry, since ACLs can change.
@@ -185,7 +186,9 @@ impl Authorizer {
             let role = resource.reservation_role().map_or("*", |role| role.as_str());
             reserve(role)
         });
-        let declared: BTreeSet<Permission> = declared.collect();
+        let imported = registration.imported.iter().flatten();
+        let imported = imported.filter_map(|resource| for_role(reserve, resource));
+        let declared: BTreeSet<Permission> = declared.chain(imported).collect();
         self.check_all(principal, [register].into_iter().chain(declared))
     }
 

@@ -128,6 +128,7 @@ fn registration_checks_static_and_unreserved_roles() {
             boot_counter: 1,
             process_nonce: None,
             transfer_scheme: None,
+            imported: None,
             agent_id: None,
             fence: None,
             resources_digest: declared.digest(),
@@ -163,6 +164,12 @@ fn registration_checks_static_and_unreserved_roles() {
     assert!(may(Some("web"), "disk(ads):5"));
     assert!(!may(Some("web"), "cpus:1;disk(ads):5"), "'*' is a role here");
     assert!(may(Some("web"), "cpus:1"), "no reservation, no permission to reserve");
+    for (role, is_allowed) in [("ads", true), ("eng", false)] {
+        let imported = Some(vec![reserved(&[(role, None)])]);
+        let registration = Registration { imported, ..registration("cpus:1") };
+        let result = authorizer.registration(Some(&Principal::new("web")), &registration);
+        assert_eq!(result.is_ok(), is_allowed, "{role}");
+    }
     assert!(!may(Some("other"), "disk(ads):5"));
     assert!(!may(None, "disk(ads):5"));
     assert!(Authorizer::default().registration(None, &registration("cpus:1")).is_ok());

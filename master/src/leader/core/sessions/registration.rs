@@ -9,12 +9,17 @@ use resources::types::time::Timestamp;
 
 use super::backoff::{REGISTRATIONS_IN_FLIGHT_MAX, RetryAdvice};
 use super::{LiveSession, Peer, Sessions};
+use crate::leader::core::RETRY_AFTER;
 use crate::leader::core::order_batches::order_messages;
 use crate::leader::types::event::{Action, Origin, Proposal, SessionId, SessionView};
 use crate::state::agents::reconcile::{Comparison, compare, with_compatible_digest};
+use crate::state::codec::encoded_bytes;
 use crate::state::command::rejection::Rejection;
-use crate::state::command::{Response, SyncStatus};
+use crate::state::command::{Response, SyncStatus, level};
 use crate::state::{Agent, State};
+
+/// Maximum encoded size of the imported reservations and volumes in a registration.
+const IMPORTED_BYTES_MAX: u64 = 512 << 10;
 
 impl Sessions {
     pub(crate) fn register(
@@ -22,7 +27,7 @@ impl Sessions {
         state: &State,
         term: Term,
         id: SessionId,
-        registration: Box<Registration>,
+        mut registration: Box<Registration>,
         now: Timestamp,
     ) -> Vec<Action> {
         let Some(session) = self.by_id.get_mut(&id) else { return Vec::new() };
@@ -47,6 +52,9 @@ impl Sessions {
             // first.
             let reason = "the cluster was restored and begins a new incarnation".to_owned();
             return self.reject(id, reason, RetryAdvice::LATER);
+        }
+        if let Err(reason) = prepare_import(state, &mut registration) {
+            return self.reject(id, reason.to_owned(), RetryAdvice::after(RETRY_AFTER));
         }
         let peer = Peer::new(&registration);
         let mut actions = match self.resolve_duplicate(state, id, &peer, now) {
@@ -219,6 +227,19 @@ impl Sessions {
         self.live.insert(agent_id, id);
         actions
     }
+}
+
+/// Checks that the cluster can record an import from Mesos. A list that is too large for a log
+/// entry is dropped: the agent is then admitted as diverged, and reconciled in several steps.
+fn prepare_import(state: &State, registration: &mut Registration) -> Result<(), &'static str> {
+    let Some(imported) = &mut registration.imported else { return Ok(()) };
+    if state.level() < level::MESOS_IMPORT {
+        return Err("an agent from Mesos can join once every master has answered and is upgraded");
+    }
+    if encoded_bytes(&*imported) > IMPORTED_BYTES_MAX {
+        imported.clear();
+    }
+    Ok(())
 }
 
 /// Returns the operator's reconciliation decision, which the agent must receive before any order.

@@ -39,10 +39,7 @@ impl State {
         let id = registration.agent_id.clone().filter(|_| was_lost)?;
         let prefix = format!("{}-S", self.cluster_id.as_ref()?);
         let number: u64 = id.as_str().strip_prefix(&prefix)?.parse().ok()?;
-        let is_taken = self.agents.contains_key(&id)
-            || self.gone_agent(&id).is_some()
-            || self.forgotten_ids.contains_key(&id);
-        if is_taken {
+        if self.is_agent_id_taken(&id) {
             return None;
         }
         self.next_agent_number = self.next_agent_number.max(number.saturating_add(1));

@@ -6,6 +6,7 @@
 //! | other cluster, or invalid resources | | | rejected |
 //! | unknown | none | as declared | admitted |
 //! | unknown | some | as declared | admitted, sequence continues |
+//! | unknown, from Mesos | the import | as imported | admitted with its reservations and volumes |
 //! | unknown | some | differs | admitted, DIVERGED |
 //! | known | after the last issued | equal | sequence continues |
 //! | known | after the last issued | differs | DIVERGED |

@@ -1,0 +1,52 @@
+//! Creates the checkpoint of a work directory that comes from Mesos.
+
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+
+use resources::cluster::message::Attribute;
+use resources::resource::Resource;
+use resources::set::Resources;
+use resources::types::id::CheckpointId;
+
+use super::row::{encode, write};
+use super::{
+    Checkpoint, ID_FILE, META, OpenError, create, diff_totals, initialize, is_absent, path_of,
+};
+use crate::core::event::Write;
+
+/// The state of the Mesos agent at the time of the import.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct MesosOrigin {
+    pub(crate) hostname: Option<String>,
+    pub(crate) attributes: Vec<Attribute>,
+    /// The declared and detected resources.
+    pub(crate) resources: Vec<Resource>,
+    /// The digest of the reservations and volumes.
+    pub(crate) digest: u128,
+}
+
+/// Returns whether a work directory has never had a checkpoint.
+pub(crate) fn is_new(work_dir: &Path) -> Result<bool, OpenError> {
+    Ok(is_absent(&path_of(work_dir))? && is_absent(&work_dir.join(ID_FILE))?)
+}
+
+impl Checkpoint {
+    /// Creates a checkpoint with all imported rows, or none at all.
+    pub(crate) fn create_imported(
+        work_dir: &Path,
+        checkpoint_id: &CheckpointId,
+        origin: &MesosOrigin,
+        total: &Resources,
+        rows: &[Write],
+    ) -> Result<(), OpenError> {
+        create(work_dir, &path_of(work_dir), |database| {
+            initialize(database, checkpoint_id)?;
+            let transaction = database.begin_write()?;
+            transaction.open_table(META)?.insert("mesos", encode(origin).as_slice())?;
+            write(&transaction, &diff_totals(&Resources::new(), total))?;
+            rows.iter().try_for_each(|row| write(&transaction, row))?;
+            Ok(transaction.commit()?)
+        })
+    }
+}
