@@ -27,7 +27,7 @@ pub fn document() -> Value {
             schemas.extend(endpoint.schemas);
         }
     }
-    json!({
+    let mut document = json!({
         "openapi": "3.1.0",
         "info": {
             "title": "Holdfast",
@@ -44,7 +44,24 @@ pub fn document() -> Value {
             "responses": endpoint::error_responses(),
             "securitySchemes": {"basic": {"type": "http", "scheme": "basic"}},
         },
-    })
+    });
+    mark_unsigned(&mut document);
+    document
+}
+
+/// Corrects the format of unsigned integers, which utoipa gives the range of the signed type.
+fn mark_unsigned(value: &mut Value) {
+    if value["minimum"].is_number()
+        && let Some(Value::String(format)) = value.get_mut("format")
+        && format.starts_with("int")
+    {
+        format.insert(0, 'u');
+    }
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(mark_unsigned),
+        Value::Object(fields) => fields.values_mut().for_each(mark_unsigned),
+        _ => {}
+    }
 }
 
 #[cfg(test)]
@@ -63,6 +80,13 @@ mod tests {
         for target in targets {
             assert!(document.pointer(target).is_some(), "{target}");
         }
+    }
+
+    #[test]
+    fn integers_have_the_range_of_their_type() {
+        let schemas = &document()["components"]["schemas"];
+        assert_eq!(schemas["MemberId"]["properties"]["id"]["format"], "uint64");
+        assert_eq!(schemas["DurationInfo"]["properties"]["nanoseconds"]["format"], "int64");
     }
 
     #[test]
