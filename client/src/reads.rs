@@ -118,6 +118,21 @@ impl Client {
         self.list("/api/v1/purges", filters).await
     }
 
+    /// Lists the elections that the first master that answers has seen, newest first.
+    pub async fn elections(&self) -> Result<Vec<Election>, Error> {
+        self.get("/api/v1/elections").await
+    }
+
+    /// Returns one page of summaries. The parameters are fields, `q`, `sort`, `limit` and others.
+    pub async fn search(
+        &self,
+        kind: SearchKind,
+        parameters: Filters<'_>,
+    ) -> Result<SearchPage, Error> {
+        let path = format!("/api/v1/search/{}", kind.as_str());
+        self.get(&query(&path, parameters.iter().copied())).await
+    }
+
     /// Lists services.
     pub async fn services(&self) -> Result<Vec<ServiceStatus>, Error> {
         Ok(self.get::<ServiceList>("/api/v1/services").await?.services)
