@@ -269,3 +269,17 @@ async fn a_dead_master_is_not_replaced_by_itself() {
     assert_eq!(output.status.code(), Some(5), "{}", stderr_of(&output));
     assert!(stderr_of(&output).contains("answer"), "{}", stderr_of(&output));
 }
+
+#[tokio::test]
+async fn replacing_the_only_voter_fails_and_blocks_no_later_change() {
+    let dev = DevCluster::start(1, 0);
+    let [_, unused] = addresses(&dev, 2);
+    for new in ["1", "2"] {
+        for flag in ["--dry-run", "--yes"] {
+            let output = server(&dev, &["replace", "1", new, &unused, flag]);
+            assert_eq!(output.status.code(), Some(5), "{}", stderr_of(&output));
+            assert!(stderr_of(&output).contains("only voter"), "{}", stderr_of(&output));
+        }
+    }
+    assert_success(&server(&dev, &["promote", "1"]));
+}

@@ -24,6 +24,7 @@ impl Handle {
     /// # Errors
     /// Returns a [`MembershipError`] that says why the change is not possible.
     pub async fn change_members(&self, change: &MemberChange) -> Result<(), MembershipError> {
+        self.check_successor(change)?;
         tracing::info!(%change, "starting membership change");
         let changed = self.node().change_members(change).await;
         match &changed {
@@ -38,7 +39,24 @@ impl Handle {
     /// # Errors
     /// Returns the error that the change would fail with.
     pub async fn check_member_change(&self, change: &MemberChange) -> Result<(), MembershipError> {
+        self.check_successor(change)?;
         self.node().check_member_change(change).await
+    }
+
+    /// Refuses to replace or move the only voter. It would have to hand over leadership first, and
+    /// that failure counts as transient, so the change would block all later ones forever.
+    fn check_successor(&self, change: &MemberChange) -> Result<(), MembershipError> {
+        let MemberChange::Replace { old, new, peer } = change else { return Ok(()) };
+        let mut voters = self.members();
+        voters.retain(|member| member.role == raft::Role::Voter);
+        match voters.as_slice() {
+            [only] if only.id == *old && (old != new || only.address != *peer) => {
+                let reason =
+                    format!("master {old} is the only voter; add and promote another first");
+                Err(MembershipError::Impossible { reason })
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Subscribes to the replicated ACLs. The channel closes when a snapshot replaces the state.
