@@ -1,0 +1,56 @@
+"""Keeps the cluster from acting on a generated address, URI, image or command."""
+
+import json
+import os
+from urllib.parse import unquote, urlsplit
+
+import requests
+import schemathesis
+
+# The leader connects to the `peer` in these bodies, even in a dry run. It gets its own address.
+CONNECTING = ("/api/v1/servers/add", "/api/v1/servers/replace")
+# A service would fetch and run things, and new ACLs would lock the test out.
+DRY_RUN_ONLY = ("/api/v1/services", "/api/v1/acls")
+
+URL = os.environ["CLUSTER_URL"]
+PEER = os.environ["CLUSTER_PEER"]
+
+
+def with_own_peer(body):
+    if isinstance(body, dict):
+        return {**body, "peer": PEER} if isinstance(body.get("peer"), str) else body
+    return []
+
+
+@schemathesis.hook
+def before_call(ctx, case, kwargs):
+    if case.method.upper() == "GET":
+        return
+    if case.path in CONNECTING and case.media_type:
+        case.body = with_own_peer(case.body)
+    if case.path in DRY_RUN_ONLY:
+        case.query = {"dry_run": "true"}
+
+
+def is_harmless(request):
+    if not request.url.startswith(URL + "/"):
+        return False
+    url = urlsplit(request.url)
+    path = "/" + "/".join(filter(None, unquote(url.path).split("/")))
+    if request.method == "GET" or not request.body:
+        return True
+    if path.endswith(CONNECTING):
+        body = json.loads(request.body)
+        return body == with_own_peer(body)
+    return not path.endswith(DRY_RUN_ONLY) or url.query == "dry_run=true"
+
+
+def checked_send(adapter, request, *args, **kwargs):
+    """Checks the final bytes too, in case a request has not passed through `before_call`."""
+    if not is_harmless(request):
+        raise RuntimeError(f"refusing to send {request.method} {request.url}")
+    return send(adapter, request, *args, **kwargs)
+
+
+send = requests.adapters.HTTPAdapter.send
+requests.adapters.HTTPAdapter.send = checked_send
