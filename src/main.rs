@@ -116,8 +116,9 @@ fn master(argv: &[String]) -> Result<(), Failure> {
     let runtime = runtime(&mut Builder::new_multi_thread())?;
     runtime.spawn(verbosity.follow(move |level| filter.raise(level)));
     runtime.spawn(huge_pages::enable_when_grown());
+    let ui = ui::handler(config.identities.public.clone(), cli::SHARED_WITH_UI);
     runtime
-        .block_on(master::run(config))
+        .block_on(master::run(config, Some(ui)))
         .map_err(|error| Failure::Refused(format!("master: {}", exit::error_chain(error))))
 }
 

@@ -118,13 +118,13 @@ impl From<StartError> for RunError {
 /// # Errors
 /// Fails if the master cannot start. A storage failure at run time aborts the process instead.
 #[inline(never)]
-pub fn run(config: Config) -> BoxFuture<'static, Result<(), RunError>> {
+pub fn run(config: Config, ui: Option<api::WebUi>) -> BoxFuture<'static, Result<(), RunError>> {
     // A future is compiled in the crate that polls it. Boxing it keeps the code in this crate and
     // saves the caller a second copy.
-    Box::pin(serve(config))
+    Box::pin(serve(config, ui))
 }
 
-async fn serve(mut config: Config) -> Result<(), RunError> {
+async fn serve(mut config: Config, ui: Option<api::WebUi>) -> Result<(), RunError> {
     for flag in &config.ignored {
         tracing::warn!("{}", crate::config::IgnoredFlags::warning(flag));
     }
@@ -151,7 +151,8 @@ async fn serve(mut config: Config) -> Result<(), RunError> {
     api::apply_acls(&config.authorizer, handle.acls().borrow().as_ref());
     background.spawn(acl_sync::watch_acls(handle.clone(), config.authorizer.clone()));
     background.spawn(handle.clone().run_membership_worker());
-    let service = service(&handle, &config);
+    let service = service(&handle, &config).with_ui(ui);
+    background.spawn(service.watch_elections());
     background.spawn(service.schedule_services());
     if config.audit_bytes > 0 {
         background.spawn(service.flush_audit_buffer());

@@ -108,12 +108,15 @@ pub(super) fn describe(cluster: &Cluster, ready: &Ready) -> String {
         None => (String::new(), "curl -s http".to_owned()),
         Some(ca) => (format!(" --tls-ca {ca}"), format!("curl -s --cacert {ca} https")),
     };
+    let scheme = if tls_flag.is_empty() { "http" } else { "https" };
     format!(
         "{table}\n\
+         Web UI: {scheme}://{}/ui/\n\n\
          Try next:\n  \
          {program} --master {}{tls_flag} status\n  \
          {curl}://{}/slaves\n  \
          {program} drill leader-kill --dir {}\n",
+        layout.masters[0].http,
         cluster.masters().join(","),
         layout.masters[ready.leader].http,
         cluster.dir().display(),

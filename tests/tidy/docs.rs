@@ -106,6 +106,7 @@ pub(crate) fn texts() -> BTreeMap<String, String> {
     let mut paths = vec![root().join("README.md")];
     paths.extend(files(&root().join("docs")));
     paths.extend(files(&root().join("packaging")));
+    paths.retain(|path| path.extension().is_none_or(|extension| extension != "png"));
     let read = |path: PathBuf| {
         let name = path.strip_prefix(root()).unwrap().display().to_string();
         (name, fs::read_to_string(path).unwrap().replace("\\\n", " "))

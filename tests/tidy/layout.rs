@@ -11,13 +11,14 @@ const FOLDER_ENTRIES_MAX: usize = 15;
 const LIST_FOLDERS: [&str; 2] = ["/commands", "/drills"];
 
 /// The folder of each library crate, and the workspace crates that it may depend on.
-pub(crate) const CRATES: [(&str, &[&str]); 10] = [
+pub(crate) const CRATES: [(&str, &[&str]); 11] = [
     ("common/resources", &[]),
     ("proto", &["resources"]),
     ("common/tls", &[]),
     ("common/schema", &[]),
     ("client", &["schema", "tls"]),
     ("common/edge", &["resources", "proto", "tls"]),
+    ("ui", &["resources", "tls"]),
     ("raft", &["resources", "proto", "tls"]),
     ("master", &["resources", "proto", "tls", "edge", "raft", "schema"]),
     ("agent", &["resources", "proto", "tls", "edge"]),
@@ -88,6 +89,7 @@ fn top_level_folders_are_known() {
         "src",
         "target",
         "tests",
+        "ui",
     ]
     .into();
     let entries = fs::read_dir(root()).unwrap().map(|entry| entry.unwrap());

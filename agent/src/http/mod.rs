@@ -100,6 +100,9 @@ impl Server {
 }
 
 async fn dispatch(server: &Server, request: Request) -> Response {
+    if edge::cross_site::is_refused(&request) {
+        return plain(StatusCode::FORBIDDEN, edge::cross_site::REFUSAL);
+    }
     // A transfer is authenticated by the secret of its move.
     if request.uri().path().starts_with(crate::transfer::PATH) {
         return serve_transfer(server, request).await;

@@ -15,6 +15,7 @@ use super::render::offers::Offers;
 use super::render::read_context::OwnedReadContext;
 use super::request::ApiRequest;
 use super::request::audit_buffer::AuditBuffer;
+use super::request::elections::Elections;
 use super::request::error::ApiError;
 use super::request::redirect::{self, LeaderLocation, LeaderWatch};
 use super::request::tickets::Tickets;
@@ -30,6 +31,7 @@ pub(crate) struct App {
     pub(super) handle: Handle,
     pub(super) config: Arc<Config>,
     pub(super) leader_watch: LeaderWatch,
+    pub(super) elections: Elections,
     pub(super) counters: Counters,
     pub(super) feed: Feed,
     pub(super) services: ServiceReports,
@@ -60,6 +62,7 @@ impl App {
             feed: Feed::new(handle.clone(), config.subscribers_max),
             handle,
             config,
+            elections: Elections::default(),
             counters: Counters::default(),
             services: ServiceReports::default(),
             audit_buffer: Arc::default(),

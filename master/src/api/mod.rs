@@ -8,6 +8,7 @@
 //! - `scheduler/`: the Mesos v1 scheduler API
 //! - `unversioned/`: `/state`, `/slaves`, `/reserve` and the other unversioned endpoints
 //! - `extension/`: endpoints that Mesos does not have
+//! - `search/`: search, sorting and paging
 //! - `services/`: the endpoints of services, and the driver of their scheduler
 //! - `moves.rs`: moves of volumes and of the instances of services
 //! - `grpc/`: agent sessions and the operator stream
@@ -32,6 +33,7 @@ mod operator;
 mod render;
 mod request;
 mod scheduler;
+mod search;
 mod server;
 mod services;
 mod unversioned;
@@ -64,6 +66,7 @@ pub(crate) use self::app::App;
 pub(crate) use self::extension::acls::apply_acls;
 pub(crate) use self::extension::audit::audit_range;
 pub(crate) use self::server::service::Service;
+pub use self::server::web::{LocalApi, WebUi};
 pub(crate) use self::server::{Runtimes, Server, bind, serve_stream};
 
 async fn handle_request(app: &App, mut request: ApiRequest) -> Response {
@@ -126,6 +129,7 @@ async fn dispatch_local(
             Err(ApiError::Redirect { location: format!("//{leader}") })
         }
         Route::Server => agents::server(app, request),
+        Route::Elections => respond::json(request, &app.elections.list()),
         Route::AuditVerify => audit::verify(app, request).await,
         Route::Logging => process::toggle(app, request),
         Route::Files(endpoint) => process::files(app, request, *endpoint).await,
@@ -199,6 +203,7 @@ async fn dispatch_leader(
         | Route::Moves
         | Route::Move(_)
         | Route::TransactionStatus(_)
+        | Route::Search(_)
         | Route::Reservations
         | Route::Volumes
         | Route::Quota
@@ -218,6 +223,7 @@ async fn dispatch_leader(
         | Route::MetricsSnapshot
         | Route::Redirect
         | Route::AuditVerify
+        | Route::Elections
         | Route::Logging
         | Route::Files(_)
         | Route::Server => unreachable!("served_by() serves these routes on any master"),
@@ -235,6 +241,7 @@ async fn dispatch_read(
     check_method(route, request)?;
     match route {
         Route::Agent(id) => return agents::agent(app, request, consistency, id).await,
+        Route::Search(kind) => return Box::pin(search::call(app, request, kind)).await,
         Route::Reservations => return inventory::reservations(app, request, consistency).await,
         Route::Volumes => return inventory::volumes(app, request, consistency).await,
         _ => {}

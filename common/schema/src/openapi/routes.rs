@@ -53,6 +53,17 @@ fn cluster() -> Vec<Endpoint> {
         get("/api/v1/overview", "get_overview", "Summarize the cluster")
             .reads_state()
             .returns::<Overview>(200, "The summary."),
+        get("/api/v1/search/{kind}", "search", "Search, sort and page summaries")
+            .describe("Any field of an item can also be given as a parameter, to filter by it.")
+            .id::<SearchKind>()
+            .reads_state()
+            .query::<String>("q", "Up to 8 words that must all occur, in any case.")
+            .query::<String>("sort", "The field to sort by; descending with `-` before it.")
+            .query::<u32>("offset", "The number of matches to skip.")
+            .query::<u32>("limit", "The page size: 50 by default, at most 1,000.")
+            .query::<String>("sum", "Fields to add up, separated by commas.")
+            .query::<String>("from", "For the audit log, the `next` of the previous page.")
+            .returns::<SearchPage>(200, "One page."),
         get("/api/v1/snapshot", "get_snapshot", "Download a backup").errors(&[307]).content(
             200,
             "application/octet-stream",
@@ -73,6 +84,8 @@ fn servers() -> Vec<Endpoint> {
     vec![
         get("/api/v1/server", "get_server", "Read this master's status")
             .returns::<Server>(200, "The status."),
+        get("/api/v1/elections", "list_elections", "List the elections that this master saw")
+            .returns_list::<Election>("At most 100, newest first."),
         get("/api/v1/servers", "list_servers", "List the masters")
             .consistent()
             .returns_list::<Member>("The members."),

@@ -104,7 +104,7 @@ pub(crate) async fn verify(app: &App, request: &ApiRequest) -> Result<Response, 
     respond::json(request, &ranges.iter().map(audit_range).collect::<Vec<_>>())
 }
 
-fn authorize(app: &App, request: &ApiRequest) -> Result<(), ApiError> {
+pub(crate) fn authorize(app: &App, request: &ApiRequest) -> Result<(), ApiError> {
     let principal = request.principal.as_ref();
     if app.config.authorizer.may(principal, Action::AccessMesosLog, None) {
         Ok(())
@@ -113,14 +113,14 @@ fn authorize(app: &App, request: &ApiRequest) -> Result<(), ApiError> {
     }
 }
 
-fn read_error(error: &io::Error) -> ApiError {
+pub(crate) fn read_error(error: &io::Error) -> ApiError {
     ApiError::Internal(format!("cannot read the audit log: {error}"))
 }
 
 type AppliedBatch = AuditEntry<Command, Outcome>;
 
 /// Returns the audited requests in one log entry.
-fn entries_of(recorded: &AppliedBatch) -> Vec<AuditRecord> {
+pub(crate) fn entries_of(recorded: &AppliedBatch) -> Vec<AuditRecord> {
     let outcomes = recorded.batch.commands.iter().zip(&recorded.responses).enumerate();
     let entries = outcomes.flat_map(|(slot, (command, response))| {
         let entry = || from_command(recorded, slot, command, response);

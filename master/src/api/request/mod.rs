@@ -7,12 +7,14 @@
 //! - `call_kind.rs`: categories of v1 operator calls
 //! - `audit_buffer/`: audits requests that never reach the log
 //! - `redirect.rs`: locates the leader
+//! - `elections.rs`: the history of leaders
 //! - `staleness.rs`: headers of stale reads
 //! - `tickets.rs`: one-time tickets for the data of volumes
 //! - `error/`: errors and their status codes
 
 pub(super) mod audit_buffer;
 pub(super) mod call_kind;
+pub(super) mod elections;
 pub(super) mod error;
 pub(super) mod negotiate;
 pub(super) mod options;

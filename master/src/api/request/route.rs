@@ -58,6 +58,8 @@ pub(crate) enum Route {
     Move(String),
     CancelMove(String),
     Reservations,
+    Search(String),
+    Elections,
     Volumes,
     Purges,
     Purge(String),
@@ -160,6 +162,7 @@ const EXACT: &[(&str, Route)] = &[
     ("api/v1/servers/remove", Route::Members(MemberCall::Remove)),
     ("api/v1/servers/replace", Route::Members(MemberCall::Replace)),
     ("api/v1/servers/transfer-leader", Route::Members(MemberCall::TransferLeader)),
+    ("api/v1/elections", Route::Elections),
     ("api/v1/snapshot", Route::Snapshot),
     ("api/v1/agents", Route::Agents),
     ("api/v1/operations", Route::Operations),
@@ -190,6 +193,7 @@ const WITH_ID: &[(&str, &[&str], RouteOf)] = &[
     ("operations", &[], Route::Operation),
     ("purges", &[], Route::Purge),
     ("purges", &["cancel"], Route::CancelPurge),
+    ("search", &[], Route::Search),
     ("services", &[], |name| Route::Services(ServiceRoute::One(name))),
     ("services", &["scale"], |name| Route::Services(ServiceRoute::Scale(name))),
     ("services", &["restart"], |name| Route::Services(ServiceRoute::Restart(name))),
@@ -265,9 +269,11 @@ impl Route {
             | Self::Operation(_)
             | Self::TransactionStatus(_)
             | Self::Reservations
+            | Self::Search(_)
             | Self::Volumes
             | Self::Audit
             | Self::AuditVerify
+            | Self::Elections
             | Self::MaintenanceStatus => Some(Realm::Readonly),
             Self::Operator
             | Self::Legacy(_)
@@ -308,6 +314,7 @@ impl Route {
             | Self::MetricsSnapshot
             | Self::Redirect
             | Self::AuditVerify
+            | Self::Elections
             | Self::Logging
             | Self::Files(_)
             | Self::Server => ServedBy::AnyMaster,
@@ -339,6 +346,7 @@ impl Route {
             | Self::AgentPrincipal(_)
             | Self::TransactionStatus(_)
             | Self::Reservations
+            | Self::Search(_)
             | Self::Volumes
             | Self::Quota
             | Self::Weights
@@ -392,11 +400,13 @@ impl Route {
             | Self::Operation(_)
             | Self::TransactionStatus(_)
             | Self::Reservations
+            | Self::Search(_)
             | Self::Volumes
             | Self::Move(_)
             | Self::Permission
             | Self::Audit
             | Self::AuditVerify
+            | Self::Elections
             | Self::Purge(_)
             | Self::MaintenanceStatus => READ,
             Self::Operator

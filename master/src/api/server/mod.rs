@@ -3,10 +3,12 @@
 //! requests in flight get 3 seconds to finish.
 //!
 //! - `service.rs`: routes a request to gRPC or HTTP, and to a runtime
+//! - `web.rs`: mounts the web UI and refuses cross-site requests
 //! - `fast_path.rs`: handles small mutating calls on the leader's runtime
 
 mod fast_path;
 pub(super) mod service;
+pub(super) mod web;
 
 use std::convert::Infallible;
 use std::io;

@@ -14,6 +14,7 @@ use tonic::server::NamedService;
 use tower::Service as _;
 
 use super::fast_path;
+use super::web::{self, WebUi};
 use crate::api::app::App;
 use crate::api::grpc::agent::AgentGrpcService;
 use crate::api::grpc::operator;
@@ -33,6 +34,7 @@ pub(crate) struct Service {
     agents: Arc<AgentGrpcService>,
     pub(super) drivers: Arc<Drivers>,
     operators: OperatorServiceServer<OperatorGrpcService>,
+    ui: Option<WebUi>,
 }
 
 impl Service {
@@ -42,7 +44,18 @@ impl Service {
             operators: operator::service(Arc::clone(&app)),
             app,
             agents: Arc::new(agents),
+            ui: None,
         }
+    }
+
+    pub(crate) fn with_ui(self, ui: Option<WebUi>) -> Self {
+        Self { ui, ..self }
+    }
+
+    /// Returns the task that records elections.
+    pub(crate) fn watch_elections(&self) -> impl Future<Output = ()> + Send + use<> {
+        let app = Arc::clone(&self.app);
+        async move { app.elections.watch(&app.handle).await }
     }
 
     /// Returns the task that flushes the audit buffer to the log. It never completes.
@@ -61,7 +74,14 @@ impl Service {
         request: http::Request<hyper::body::Incoming>,
         source: SourceAddr,
     ) -> Result<Response, Infallible> {
+        if edge::cross_site::is_refused(&request) {
+            let request = ApiRequest::new(request.map(Body::new), source);
+            return Ok(Box::pin(web::refuse(&self.app, request)).await);
+        }
         let path = request.uri().path();
+        if let Some(ui) = self.ui.as_ref().filter(|_| web::is_ui_path(path)) {
+            return Ok(ui(request.map(Body::new), web::local_api(self.app, source)).await);
+        }
         let is_operator_call = is_service_path::<OperatorServiceServer<OperatorGrpcService>>(path);
         if !is_operator_call && !is_service_path::<AgentGrpcService>(path) {
             return Ok(
@@ -88,7 +108,7 @@ impl Service {
         should_move: CancellationToken,
     ) -> Result<Response, Infallible> {
         // Rare futures are boxed to keep this one small.
-        if !fast_path::is_eligible(&request) {
+        if !fast_path::is_eligible(&request) || edge::cross_site::is_refused(&request) {
             should_move.cancel();
             return Box::pin(run_on(self.handle(request, source), &general)).await;
         }

@@ -78,7 +78,7 @@ impl Cluster {
             let config: Config = flags.into_config().unwrap();
             cluster.addresses.push(format!("127.0.0.1:{port}"));
             cluster.masters.push(tokio::spawn(async move {
-                master::run(config).await.unwrap_or_else(|error| panic!("{error}"));
+                master::run(config, None).await.unwrap_or_else(|error| panic!("{error}"));
             }));
         }
         for address in &cluster.addresses {

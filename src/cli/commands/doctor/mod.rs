@@ -1,7 +1,8 @@
 //! `holdfast doctor`: queries every master, prints their status and reports problems. `finding.rs`
-//! holds the checks.
+//! holds the checks, and `web.rs` runs them for the web UI.
 
 mod finding;
+pub(crate) mod web;
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 

@@ -1,0 +1,247 @@
+//! Actions take three steps: a form, the API's dry run, and the confirmation. The page of the dry
+//! run holds the call's body and an idempotency key. Confirming therefore sends exactly what was
+//! previewed, and a repeated submission acts once, on any master.
+//!
+//! - `catalog.rs`: the texts, inputs and permission of each action
+//! - `calls.rs`: turns a form into a call
+
+mod calls;
+mod catalog;
+
+use axum::response::{IntoResponse as _, Redirect};
+use http::StatusCode;
+use serde_json::{Value, json};
+
+pub(crate) use self::catalog::Action;
+use self::catalog::Field;
+use crate::api::{Call, Error};
+use crate::context::Context;
+use crate::url::{self, Params};
+use crate::view::format::{self, Json as _};
+use crate::view::{Body, Button, Form, Input, Link, Notice, Page, Reply, cell};
+
+/// The parameters that name the subject of an action.
+const SUBJECT: [&str; 5] = ["agent", "role", "id", "reservation", "service"];
+
+impl Action {
+    /// Returns the button that starts this action. `object` is its object in the ACLs.
+    pub(crate) async fn button(self, cx: &Context, given: &[(&str, &str)], object: &str) -> Button {
+        let spec = self.spec();
+        let check = url::query("/api/v1/acls/may", &[("action", spec.acl), ("object", object)]);
+        // Without a role there is nothing to check yet. The API decides in any case.
+        let is_open = object.is_empty() && matches!(self, Self::Reserve | Self::Create);
+        let obstacle = if cx.api.is_stale() {
+            "Actions are disabled while there is no leader"
+        } else if !is_open && cx.api.get_stale(&check).await.is_ok_and(|it| it["allowed"] == false)
+        {
+            "You are not authorized to do this"
+        } else {
+            ""
+        };
+        let link = Link::new(spec.label, url::query(&url::page(&["actions", spec.name]), given));
+        Button { link, class: self.class(), is_post: spec.fields.is_empty(), obstacle }
+    }
+}
+
+pub(crate) async fn serve(cx: &Context, name: &str, is_post: bool) -> Result<Reply, Error> {
+    let action = Action::named(name).ok_or_else(|| Error::missing("action", name))?;
+    let (spec, mut params) = (action.spec(), cx.params.clone());
+    let step = if is_post { cx.params.get("step") } else { "edit" };
+    let outcome = match step {
+        "edit" => calls::prefill(cx, action, &mut params).await,
+        "confirm" => match execute(cx, action).await {
+            Ok(next) => return Ok(Reply::Raw(Redirect::to(&next).into_response())),
+            Err(error) => Err(error),
+        },
+        _ => preview(cx, action, &mut params).await,
+    };
+    let mut error = match outcome {
+        Err(error) if error.challenge.is_some() => return Err(error),
+        outcome => outcome.err(),
+    };
+    // If the outcome is unknown, the next attempt must have the same body and key.
+    let is_previewed = match &mut error {
+        Some(error) if step == "confirm" && error.status.is_server_error() => {
+            error.details = vec!["Confirm again: the change is made at most once.".to_owned()];
+            true
+        }
+        Some(error) => error.field == "confirmation",
+        None => step != "edit",
+    };
+    let (list, subject) = action.subject(&params);
+    let mut page = Page::detail(list, spec.title, "").subtitle(spec.about);
+    page.status = error.as_ref().map_or(StatusCode::OK, |error| error.status);
+    page.crumbs.extend(subject);
+    let mut form = if is_previewed { confirmation(action, &params) } else { Form::default() };
+    form.action = url::query(&cx.path, &SUBJECT.map(|name| (name, params.get(name))));
+    form.cancel = page.crumbs.last().map(|crumb| crumb.href.clone()).unwrap_or_default();
+    for field in spec.fields {
+        let own = error.take_if(|error| error.field == field.name);
+        form.inputs.push(input(cx, field, params.get(field.name), own).await);
+    }
+    form.errors.extend(error.as_ref().map(Notice::from));
+    Ok(Reply::Page(page.section("", Body::Form(Box::new(form)))))
+}
+
+async fn input(cx: &Context, field: &Field, value: &str, error: Option<Error>) -> Input {
+    let (kind, key) = match field.name {
+        "agent" | "to" => ("agents", "id"),
+        "role" => ("roles", "name"),
+        _ => ("", ""),
+    };
+    let known = match kind {
+        "" => Value::Null,
+        kind => cx.search(kind, &[]).await.unwrap_or_default(),
+    };
+    let known = known.list("items");
+    let suggestions = known.iter().map(|item| {
+        let namesakes = known.iter().filter(|other| other["hostname"] == item["hostname"]);
+        let hostname = item["hostname"].as_str().filter(|_| namesakes.count() == 1);
+        hostname.unwrap_or(item.str(key)).to_owned()
+    });
+    Input {
+        name: field.name,
+        label: field.label,
+        help: field.help,
+        value: value.to_owned(),
+        choices: field.choices.iter().map(|it| (it.0, it.1, it.0 == value)).collect(),
+        suggestions: suggestions.collect(),
+        error: error.as_ref().map(Notice::from),
+    }
+}
+
+/// Runs the dry run, and stores its result, the call and a new key in `params`.
+async fn preview(cx: &Context, action: Action, params: &mut Params) -> Result<(), Error> {
+    // A refused form keeps the values as they were typed.
+    let mut normalized = params.clone();
+    let mut body = Box::pin(calls::body(cx, action, &mut normalized)).await?;
+    let refused = |error| locate(cx, action, &body, error);
+    let path = format!("{}?dry_run=true", calls::path(action, params, &body));
+    let call = Call { path: &path, body: Some(&body.to_string()), key: None };
+    let (_, answer) = cx.api.send(call).await.map_err(refused)?;
+    if let Some(failure) = answer.list("failing").first() {
+        let status = failure.text("status").parse().unwrap_or(StatusCode::CONFLICT);
+        return Err(refused(Error::from_json(status, failure)));
+    }
+    if action == Action::Move {
+        body["to"] = answer["to"].clone();
+    }
+    *params = normalized;
+    params.0.extend([
+        ("key".to_owned(), format!("ui-{:032x}", rand::random::<u128>())),
+        ("call".to_owned(), body.to_string()),
+        ("dry_run".to_owned(), answer.to_string()),
+    ]);
+    Ok(())
+}
+
+/// Assigns the API's refusal to the input that it names. Other refusals appear below all inputs.
+fn locate(cx: &Context, action: Action, body: &Value, mut error: Error) -> Error {
+    let message = error.message.to_lowercase();
+    let index = message.split_once("resources[").and_then(|it| it.1.split(']').next());
+    let resource = match index.and_then(|index| index.parse::<usize>().ok()) {
+        Some(index) => {
+            body["reserve_resources"]["resources"][index]["name"].as_str().or(Some("disk"))
+        }
+        None => error
+            .details
+            .iter()
+            .find_map(|it| it.strip_prefix("Wanted: ")?.split([':', '(']).next()),
+    };
+    error.field = match (action, resource) {
+        _ if !matches!(error.status.as_u16(), 400 | 409) => "",
+        (Action::Resize | Action::Scale | Action::Unreserve, _) => action.spec().fields[0].name,
+        _ if message.contains("invalid role") || message.contains("cannot be reserved") => "role",
+        _ if message.contains("persistence id") => "id",
+        _ if message.contains("container path") => "path",
+        (Action::Create, Some("disk")) => "size",
+        (_, Some(name)) if !message.contains("label") => {
+            ["cpus", "mem", "disk"].into_iter().find(|it| *it == name).unwrap_or_default()
+        }
+        _ => "",
+    };
+    for text in error.details.iter_mut().chain([&mut error.message]) {
+        *text = (cx.shared.translate)(text);
+    }
+    error
+}
+
+fn confirmation(action: Action, params: &Params) -> Form {
+    let answer: Value = serde_json::from_str(params.get("dry_run")).unwrap_or_default();
+    let mut changes = Vec::new();
+    for (class, key) in [("removed", "before"), ("added", "after"), ("note", "differences")] {
+        let resources = answer.list("changes").iter().flat_map(|change| change.list(class));
+        changes.extend(resources.map(|resource| (class, format::resource(resource))));
+        changes.extend(answer.strings(key).into_iter().map(|text| (class, text.to_owned())));
+    }
+    let note = match (action, params.get("grace")) {
+        (Action::Destroy, "none") => "The data is deleted at once and cannot be restored.".into(),
+        (Action::Destroy, grace) => format!("The volume can be restored for {grace}."),
+        (Action::Drain, _) => format!("Tasks that will be stopped: {}", answer["tasks"]),
+        (Action::Move, _) => {
+            let [from, to] = ["from", "to"].map(|key| cell::suffix(answer.str(key)));
+            format!("The volume moves from agent {from} to agent {to}.")
+        }
+        _ if answer["change"] == "unchanged" => "Nothing changes.".into(),
+        _ if changes.is_empty() => action.spec().about.into(),
+        _ => String::new(),
+    };
+    changes.extend((!note.is_empty()).then_some(("note", note)));
+    Form {
+        changes,
+        hidden: ["key", "call", "dry_run"].map(|name| (name, params.get(name).to_owned())).into(),
+        confirm: Some((action.spec().title, action.class())),
+        challenge: if action == Action::Destroy { params.get("id") } else { "" }.to_owned(),
+        ..Form::default()
+    }
+}
+
+/// Sends the previewed call, and returns the URL of the page that shows its result.
+async fn execute(cx: &Context, action: Action) -> Result<String, Error> {
+    let params = &cx.params;
+    let (call, key, id) = (params.get("call"), params.get("key"), params.get("id"));
+    let body = serde_json::from_str(call).ok().filter(|_| !key.is_empty());
+    let body: Value = body.ok_or_else(|| Error::invalid("Preview the action first."))?;
+    if action == Action::Destroy && params.get("confirmation") != id {
+        let text = format!("Nothing was destroyed. Type the volume's id, {id}, to confirm.");
+        return Err(Error::invalid(text).at("confirmation"));
+    }
+    let path = calls::path(action, params, &body);
+    let (headers, _) = cx.api.send(Call { path: &path, body: Some(call), key: Some(key) }).await?;
+    let header = |name| headers.get(name).and_then(|it| it.to_str().ok()).unwrap_or_default();
+    let mut pairs = vec![
+        ("done", action.spec().name),
+        ("operation", header("holdfast-operation-id")),
+        ("transaction", header("holdfast-transaction-id")),
+    ];
+    let (agent, role) = (params.get("agent"), params.get("role"));
+    let path = match action {
+        Action::Reserve | Action::Unreserve => {
+            pairs.extend([("agent_id", agent), ("role", role)]);
+            url::page(&["reservations"])
+        }
+        Action::Create => url::page(&["volumes", agent, role, id]),
+        Action::Destroy if params.get("grace") == "none" => url::page(&["volumes"]),
+        _ => action.subject(params).1.unwrap_or_default().href,
+    };
+    Ok(url::query(&path, &pairs))
+}
+
+/// Reports on the action that led to this page. An agent can still fail an accepted operation.
+pub(crate) async fn outcome(cx: &Context) -> Option<Notice> {
+    let spec = Action::named(cx.notices.get("done"))?.spec();
+    let operations = match (cx.notices.get("transaction"), cx.notices.get("operation")) {
+        ("", "") => Value::Null,
+        ("", id) => json!([cx.get("operations", id).await.unwrap_or_default()]),
+        (id, _) => cx.get("transactions", id).await.unwrap_or_default()["operations"].take(),
+    };
+    let is_unfinished = |it: &&Value| it.is_object() && it["state"] != "OPERATION_FINISHED";
+    let Some(operation) = operations.elements().iter().find(is_unfinished) else {
+        return Some(Notice::new("good", spec.done).link("Dismiss", cx.link(&[])));
+    };
+    let notice = match operation.str("state") {
+        "OPERATION_PENDING" => Notice::new("info", "Accepted, and waiting for the agent"),
+        _ => Notice::new("bad", "The operation failed on the agent").line(operation.str("message")),
+    };
+    Some(notice.link("View operation", url::page(&["operations", operation.str("operation_id")])))
+}

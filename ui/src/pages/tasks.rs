@@ -1,0 +1,215 @@
+//! The page of a task with its log, and its sandbox. The master reads both from the task's agent,
+//! so the browser needs no access to agents.
+
+use axum::response::{IntoResponse as _, Response};
+use futures::StreamExt as _;
+use http::StatusCode;
+use http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
+use serde_json::{Value, json};
+
+use super::agents::why_pending;
+use super::list::List;
+use crate::api::{self, CALL_TIMEOUT, Error};
+use crate::context::Context;
+use crate::url;
+use crate::view::cell::{self, field};
+use crate::view::format::{self, Json as _};
+use crate::view::{Body, Button, Link, Page, Reply, Section};
+
+/// The bytes of a log or file on one page. Escaping makes them up to five times as long.
+const TEXT_BYTES: usize = 32 << 10;
+const LOG_LINES: &str = "500";
+/// The bytes of those lines that are read at most.
+const LOG_BYTES_MAX: usize = 16 << 20;
+
+/// The deepest directory that can be opened. Each level adds a link with the path so far.
+const DEPTH_MAX: usize = 64;
+
+static FILES: List = List {
+    columns: &[
+        ("Name", "name", |it| cell::link(it.str("name"), it.str("href"))),
+        ("Size", "-size", |it| cell::text(format::bytes(it.number("size")))),
+        ("Mode", "", |it| field(it, "mode").class("mono")),
+        ("Owner", "uid", |it| field(it, "uid")),
+        ("Modified", "-mtime", |it| cell::age(it, "mtime")),
+    ],
+    sort: "name",
+    empty: ("This directory is empty", "Files appear here as the task writes them."),
+    ..List::BLANK
+};
+
+/// A task as an entry of `/tasks`, and access to its agent.
+struct Sandbox<'a> {
+    cx: &'a Context,
+    task: Value,
+    /// The URL of the task's page.
+    href: String,
+}
+
+impl<'a> Sandbox<'a> {
+    async fn open(cx: &'a Context, framework: &str, id: &str) -> Result<Self, Error> {
+        if cx.params.get("path").matches('/').count() > DEPTH_MAX {
+            return Err(Error::invalid(format!("The path has more than {DEPTH_MAX} levels.")));
+        }
+        let path = url::query("/tasks", &[("framework_id", framework), ("task_id", id)]);
+        let task = cx.api.get(&path).await?.list("tasks").first().cloned();
+        let task = task.ok_or_else(|| Error::missing("task", id))?;
+        Ok(Self { cx, task, href: url::page(&["tasks", framework, id]) })
+    }
+
+    async fn get(&self, path: &str, pairs: &[(&str, &str)]) -> Result<Response, Error> {
+        let agent = self.cx.get("agents", self.task.str("slave_id")).await?;
+        if agent["presence"] != "HERE" {
+            let text = "The task's agent is not connected, so its files cannot be read.";
+            return Err(Error::new(StatusCode::SERVICE_UNAVAILABLE, text));
+        }
+        self.cx.api.agent(agent.str("address"), &url::query(path, pairs)).await
+    }
+
+    async fn json(&self, path: &str, pairs: &[(&str, &str)]) -> Result<Value, Error> {
+        let response = self.get(path, pairs).await?;
+        Ok(api::within(CALL_TIMEOUT, api::json(response)).await?.1)
+    }
+
+    /// Returns the agent's name for the file in the `path` parameter.
+    fn path(&self) -> String {
+        let task = &self.task;
+        let executor = Some(task.str("executor_id")).filter(|id| !id.is_empty());
+        let (framework, executor) = (task.str("framework_id"), executor.unwrap_or(task.str("id")));
+        let path = self.cx.params.get("path").trim_start_matches('/');
+        format!("/framework/{framework}/executor/{executor}/latest/{path}")
+    }
+
+    fn link(&self, page: &str, path: &str) -> String {
+        url::query(&format!("{}/{page}", self.href), &[("path", path)])
+    }
+
+    /// Starts the page of the file or directory in the `path` parameter.
+    fn page(&self) -> Page {
+        let mut page = Page::detail("Tasks", "Sandbox", "");
+        page.crumbs.push(Link::new(self.task.str("name"), &self.href));
+        let mut parent = String::new();
+        for name in self.cx.params.get("path").split('/').filter(|name| !name.is_empty()) {
+            page.crumbs.push(Link::new(&page.title, self.link("files", &parent)));
+            (page.title, parent) = (name.to_owned(), format!("{parent}/{name}"));
+        }
+        page
+    }
+
+    async fn log(&self, stream: &str) -> Result<String, Error> {
+        let mut container = &self.task["statuses"][0]["container_status"]["container_id"];
+        while container["parent"].is_object() {
+            container = &container["parent"];
+        }
+        let pairs = [
+            ("framework_id", self.task.str("framework_id")),
+            ("task_id", self.task.str("id")),
+            ("executor_id", self.task.str("executor_id")),
+            ("container_id", container.str("value")),
+            ("stream", stream),
+            ("tail", LOG_LINES),
+        ];
+        let mut chunks = self.get("/files/log", &pairs).await?.into_body().into_data_stream();
+        let (mut tail, mut read) = (Vec::new(), 0);
+        while let Some(chunk) = chunks.next().await {
+            let chunk = chunk.map_err(api::unreadable)?;
+            read += chunk.len();
+            if read > LOG_BYTES_MAX {
+                return Err(Error::invalid(
+                    "The last lines exceed 16 MiB. Open the sandbox files.",
+                ));
+            }
+            tail.extend_from_slice(&chunk);
+            tail.drain(..tail.len().saturating_sub(TEXT_BYTES));
+        }
+        Ok(String::from_utf8_lossy(&tail).into_owned())
+    }
+}
+
+fn button(text: &str, href: String) -> Button {
+    Button { link: Link::new(text, href), class: "", is_post: false, obstacle: "" }
+}
+
+pub(super) async fn detail(cx: &Context, framework: &str, id: &str) -> Result<Page, Error> {
+    let key = [("id", id), ("framework_id", framework), ("sort", "-launched_at")];
+    let (task, sandbox) =
+        futures::try_join!(cx.find("tasks", &key), Sandbox::open(cx, framework, id))?;
+    let mut page = Page::detail("Tasks", task.str("name"), task.str("state"));
+    page.buttons.push(button("Sandbox files", sandbox.link("files", "")));
+    if matches!(task.str("state"), "TASK_STAGING" | "TASK_STARTING") {
+        page.sections.push(why_pending(cx, &task).await?);
+    }
+    let stream = Some(cx.params.get("stream")).filter(|it| !it.is_empty()).unwrap_or("stdout");
+    let log = api::within(CALL_TIMEOUT, sandbox.log(stream)).await;
+    let mut log = Section::new("Log", log.map_or_else(|error| Body::error(&error), Body::Log));
+    for name in ["stdout", "stderr"] {
+        log.links.push(Link::new(name, cx.link(&[("stream", name)])).current(name == stream));
+    }
+    let status = &sandbox.task["statuses"][0];
+    let facts = vec![
+        ("Id", cell::text(id).class("mono")),
+        ("Framework", cell::framework(&task)),
+        ("Agent", cell::agent(&task)),
+        ("Role", cell::role(&task)),
+        ("CPUs", cell::amount(&task, "cpus")),
+        ("Memory", cell::amount(&task, "mem")),
+        ("Ports", field(&sandbox.task["resources"], "ports")),
+        ("Volumes", cell::volumes(&task)),
+        ("Launched", cell::time(&task, "launched_at")),
+        ("Healthy", field(status, "healthy")),
+        ("Last status", field(&task, "message")),
+        ("Labels", cell::labels(&sandbox.task)),
+    ];
+    Ok(page.section("", Body::facts(facts)).with(log))
+}
+
+pub(super) async fn directory(cx: &Context, framework: &str, id: &str) -> Result<Page, Error> {
+    let sandbox = Sandbox::open(cx, framework, id).await?;
+    let listed = match sandbox.json("/files/browse", &[("path", &sandbox.path())]).await {
+        // The target of a symbolic link may be a file.
+        Err(error) if error.status == 400 => return file(cx, framework, id).await,
+        listed => listed?,
+    };
+    let entries = listed.elements().iter().map(|it| {
+        let name = it.str("path").rsplit('/').next().unwrap_or_default();
+        let page = if it.str("mode").starts_with('-') { "file" } else { "files" };
+        let slash = if it.str("mode").starts_with('d') { "/" } else { "" };
+        let href = sandbox.link(page, &format!("{}/{name}", cx.params.get("path")));
+        json!({"name": format!("{name}{slash}"), "href": href, "size": it["size"],
+            "mode": it["mode"], "uid": it["uid"], "mtime": it["mtime"]})
+    });
+    Ok(sandbox.page().section("", FILES.local(cx, &entries.collect::<Vec<_>>())?))
+}
+
+pub(super) async fn file(cx: &Context, framework: &str, id: &str) -> Result<Page, Error> {
+    let sandbox = Sandbox::open(cx, framework, id).await?;
+    let (path, step) = (sandbox.path(), TEXT_BYTES as u64);
+    let from = Some(cx.params.get("offset")).filter(|it| !it.is_empty()).unwrap_or("0");
+    let offset: u64 = from.parse().map_err(|_| Error::invalid("The offset is not a number."))?;
+    let size = sandbox.json("/files/read", &[("path", &path)]).await?["offset"].as_u64();
+    let (size, length) = (size.unwrap_or_default(), step.to_string());
+    let part = [("offset", from), ("path", &path), ("length", &length)];
+    let text = format::shorten(sandbox.json("/files/read", &part).await?.str("data"), TEXT_BYTES);
+    let end = offset.saturating_add(step).min(size);
+    let mut section = Section::new(&format!("Bytes {offset}–{end} of {size}"), Body::Text(text));
+    let link = |text, offset: u64| Link::new(text, cx.link(&[("offset", &offset.to_string())]));
+    section.links.extend((offset > 0).then(|| link("Previous", offset.saturating_sub(step))));
+    if end < size {
+        section.links.extend([link("Next", end), link("End", size - step)]);
+    }
+    let mut page = sandbox.page().with(section);
+    page.buttons.push(button("Download", sandbox.link("download", cx.params.get("path"))));
+    Ok(page)
+}
+
+/// Streams a file. None of the agent's headers is passed on, so a browser never renders it.
+pub(super) async fn download(cx: &Context, framework: &str, id: &str) -> Result<Reply, Error> {
+    let sandbox = Sandbox::open(cx, framework, id).await?;
+    let body = sandbox.get("/files/download", &[("path", &sandbox.path())]).await?.into_body();
+    let name = url::join("", &[cx.params.get("path").rsplit('/').next().unwrap_or_default()]);
+    let headers = [
+        (CONTENT_TYPE, "application/octet-stream".to_owned()),
+        (CONTENT_DISPOSITION, format!("attachment; filename*=UTF-8''{}", &name[1..])),
+    ];
+    Ok(Reply::Raw((headers, body).into_response()))
+}

@@ -1,0 +1,139 @@
+//! JSON values, amounts and times as text.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use resources::format::wire::ResourceForm;
+use resources::resource::Resource;
+use serde_json::Value;
+
+/// Reads the members of a JSON object. A missing one is empty or zero.
+pub(crate) trait Json {
+    fn str(&self, key: &str) -> &str;
+    /// Formats a member of any type.
+    fn text(&self, key: &str) -> String;
+    fn number(&self, key: &str) -> f64;
+    fn list(&self, key: &str) -> &[Value];
+    fn strings(&self, key: &str) -> Vec<&str>;
+    fn elements(&self) -> &[Value];
+}
+
+impl Json for Value {
+    fn str(&self, key: &str) -> &str {
+        self[key].as_str().unwrap_or_default()
+    }
+
+    fn text(&self, key: &str) -> String {
+        match &self[key] {
+            Self::Null => String::new(),
+            Self::String(text) => text.clone(),
+            Self::Bool(flag) => if *flag { "Yes" } else { "No" }.to_owned(),
+            Self::Number(_) => self.number(key).to_string(),
+            Self::Array(_) => self.strings(key).join(", "),
+            object @ Self::Object(_) => object.to_string(),
+        }
+    }
+
+    fn number(&self, key: &str) -> f64 {
+        self[key].as_f64().unwrap_or_default()
+    }
+
+    fn list(&self, key: &str) -> &[Value] {
+        self[key].elements()
+    }
+
+    fn strings(&self, key: &str) -> Vec<&str> {
+        self.list(key).iter().filter_map(Self::as_str).collect()
+    }
+
+    fn elements(&self) -> &[Value] {
+        self.as_array().map_or(&[], Vec::as_slice)
+    }
+}
+
+pub(crate) fn shorten(text: &str, chars_max: usize) -> String {
+    let cut = text.char_indices().nth(chars_max);
+    cut.map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))
+}
+
+pub(crate) fn capitalize(text: &str) -> String {
+    let mut chars = text.chars();
+    chars.next().into_iter().flat_map(char::to_uppercase).chain(chars).collect()
+}
+
+/// Turns a constant such as `TASK_RUNNING` or `GROW_VOLUME` into lowercase words.
+pub(crate) fn words(name: &str) -> String {
+    let name = name.trim_start_matches("TASK_").trim_start_matches("OPERATION_");
+    name.to_lowercase().replace('_', " ")
+}
+
+/// Formats a positive number with thousands separators and at most three decimals.
+pub(crate) fn number(value: f64) -> String {
+    let mut text = format!("{value:.3}");
+    for at in (1..text.len().saturating_sub(6)).rev().step_by(3) {
+        text.insert(at, ',');
+    }
+    text.trim_end_matches('0').trim_end_matches('.').to_owned()
+}
+
+pub(crate) fn bytes(mut value: f64) -> String {
+    let mut unit = "B";
+    for larger in ["KB", "MB", "GB", "TB", "PB"] {
+        if value >= 1024.0 {
+            (value, unit) = (value / 1024.0, larger);
+        }
+    }
+    format!("{}\u{a0}{unit}", number((value * 10.0).round() / 10.0))
+}
+
+/// Formats an amount of the named resource.
+pub(crate) fn amount(name: &str, value: f64) -> String {
+    let is_size = matches!(name, "mem" | "disk") && value > 0.0;
+    if is_size { bytes(value * 1024.0 * 1024.0) } else { number(value) }
+}
+
+pub(crate) fn duration(seconds: f64) -> String {
+    match seconds {
+        ..0.01 => format!("{:.1} ms", seconds * 1000.0),
+        ..1.0 => format!("{:.0} ms", seconds * 1000.0),
+        ..10.0 => format!("{} s", number((seconds * 10.0).round() / 10.0)),
+        ..90.0 => format!("{seconds:.0} s"),
+        ..5_400.0 => format!("{:.0} min", seconds / 60.0),
+        ..172_800.0 => format!("{:.0} h", seconds / 3_600.0),
+        _ => format!("{:.0} days", seconds / 86_400.0),
+    }
+}
+
+/// Returns the Unix time.
+pub(crate) fn now() -> f64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64()
+}
+
+#[expect(clippy::cast_possible_truncation, reason = "fractions of a second are not shown")]
+pub(crate) fn utc(seconds: f64) -> String {
+    let time = jiff::Timestamp::from_second(seconds as i64);
+    time.map(|time| time.to_string().replace('T', " ").replace('Z', " UTC")).unwrap_or_default()
+}
+
+pub(crate) fn parse_resource(json: &Value) -> Option<Resource> {
+    serde_json::from_value::<ResourceForm>(json.clone()).ok()?.try_into().ok()
+}
+
+/// Formats a resource as the command line does.
+pub(crate) fn resource(json: &Value) -> String {
+    parse_resource(json).map_or_else(|| json.to_string(), |it| it.human().to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn amounts_and_times() {
+        let numbers = [0.0, 0.25, 100.0, 1_000.0, 1_234_567.5].map(number);
+        assert_eq!(numbers, ["0", "0.25", "100", "1,000", "1,234,567.5"]);
+        assert_eq!(amount("mem", 1_536.0), "1.5\u{a0}GB");
+        assert_eq!([0.042, 2.0, 86_400.0].map(duration), ["42 ms", "2 s", "24 h"]);
+        assert_eq!(utc(86_461.5), "1970-01-02 00:01:01 UTC");
+        assert_eq!(shorten("äöü", 2), "äö…");
+    }
+}

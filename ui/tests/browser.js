@@ -1,0 +1,360 @@
+// Uses the web UI in Chromium. The tests share one cluster and build on each other.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { appendFileSync, writeFileSync } from "node:fs";
+import { createServer } from "node:http";
+import { join } from "node:path";
+import { after, afterEach, test } from "node:test";
+
+import { SECRET, TIMEOUT_MS, startBrowser, startCluster, until } from "./support.js";
+
+const MARKUP = "<script>window.injected=1</script><img src=x id=injected>";
+
+const { root, masters, agents, cli, file, leader } = await startCluster();
+const browser = await startBrowser();
+after(() => browser.close());
+
+// A follower serves most tests, so that its calls to the leader are covered.
+const firstLeader = await leader();
+const baseURL = `http://${masters.find((master) => master !== firstLeader).http}`;
+const violations = [];
+afterEach(() => assert.deepEqual(violations.splice(0), []));
+
+async function open(username) {
+  const httpCredentials = { username, password: SECRET };
+  const tab = await browser.newPage({ baseURL, httpCredentials });
+  tab.setDefaultTimeout(TIMEOUT_MS);
+  tab.on("pageerror", (error) => violations.push(error.message));
+  tab.on("console", (message) => {
+    if (/Content.Security.Policy/.test(message.text())) violations.push(message.text());
+  });
+  return tab;
+}
+
+const page = await open("ops");
+const see = (selector, hasText, tab = page) => tab.locator(selector, { hasText }).first().waitFor();
+const control = (text, tab = page) => tab.locator(`main :is(a, button):text-is("${text}")`).first();
+const column = (label, tab = page) => tab.locator(`td[data-label="${label}"]`).allInnerTexts();
+const reservations = (role) => cli("reservation", "list", "--field", `role=${role}`);
+
+async function click(text, tab = page) {
+  await Promise.all([tab.waitForEvent("load"), control(text, tab).click()]);
+}
+
+async function preview(values, tab = page) {
+  for (const [label, value] of Object.entries(values)) {
+    await tab.getByLabel(label, { exact: true }).fill(value);
+  }
+  await click("Preview", tab);
+}
+
+/** Chooses an action, previews it if it has inputs, confirms it and waits for the result. */
+async function act(label, values, result) {
+  await click(label);
+  if (values) await preview(values);
+  assert.deepEqual(await page.locator("#action [role=alert]").allInnerTexts(), []);
+  await page.locator("button[value=confirm]").click();
+  await see("#notices", result);
+}
+
+test("the root leads to the UI, which needs credentials and forbids framing", async () => {
+  const headers = (await page.goto("/")).headers();
+  assert.equal(page.url(), `${baseURL}/ui/`);
+  assert.match(headers["content-security-policy"], /^default-src 'none';.*frame-ancestors 'none'/);
+  assert.doesNotMatch(headers["content-security-policy"], /unsafe|\*/);
+  await see(".empty", "No operations yet");
+  assert.equal((await fetch(`${baseURL}/ui/volumes`)).status, 401);
+});
+
+test("a wrong value keeps the form and shows the reason", async () => {
+  await click("Reserve");
+  await preview({ Agent: "S0", Role: "ads", CPUs: "many", Labels: `note=${MARKUP}` });
+  await see("#help-cpus", "'many' is not a number");
+  await preview({ CPUs: "1", Role: "a b" });
+  await see("#help-role", "invalid role");
+  await preview({ CPUs: "100", Role: "ads" });
+  await see("#help-cpus", "Available: cpus 4");
+  assert.equal(await page.getByLabel("Agent").inputValue(), "S0");
+  assert.equal(await page.getByLabel("CPUs").inputValue(), "100");
+  assert.equal(await page.getByLabel("Labels").inputValue(), `note=${MARKUP}`);
+});
+
+test("reserving shows the dry run first, and repeated submissions act once", async () => {
+  await preview({ CPUs: "1", Disk: "200" });
+  await see("#preview .added", /cpus 1 .*role ads/);
+  assert.deepEqual(await reservations("ads"), []);
+  const redirected = await page.locator("#action").evaluate((form) => {
+    const body = new URLSearchParams([...new FormData(form), ["step", "confirm"]]);
+    const submit = async () => (await fetch(form.action, { method: "POST", body })).redirected;
+    return Promise.all([submit(), submit()]);
+  });
+  assert.deepEqual(redirected, [true, true]);
+  await control("Reserve resources").dblclick();
+  await see("#notices", "Resources reserved");
+  const [{ quantities, principal }] = await reservations("ads");
+  assert.deepEqual([quantities, principal], [{ cpus: 1, disk: 200 }, "ops"]);
+});
+
+test("markup in a label stays text", async () => {
+  await see("td .tag", MARKUP);
+  await page.getByRole("link", { name: "rsv-" }).click();
+  await see(".facts .tag", MARKUP);
+  assert.equal(await page.evaluate(() => window.injected), undefined);
+});
+
+test("a volume is created, resized, protected, destroyed, restored and moved", async () => {
+  await act("Create volume", { "Volume id": "v1", Size: "64" }, "Volume created");
+  // The second size needs more disk than is reserved.
+  for (const size of [128, 300, 100]) {
+    await act("Resize", { Size: String(size) }, "Volume resized");
+    assert.equal((await cli("volume", "inspect", "v1")).size, size);
+  }
+  await act("Protect", null, "Volume protected");
+  await see(".title .badge", "protected");
+  await act("Unprotect", null, "Protection removed");
+
+  await click("Destroy");
+  await preview({});
+  await page.getByLabel("to confirm").fill("v2");
+  await click("Destroy volume");
+  await see("[role=alert]", "Nothing was destroyed");
+  assert.equal((await cli("volume", "inspect", "v1")).restorable_for, null);
+  await page.getByLabel("to confirm").fill("v1");
+  await click("Destroy volume");
+  await see(".title .badge", "trash");
+  await act("Restore", null, "Volume restored");
+  await see(".title .badge", "ready");
+
+  await act("Move", {}, "Move started");
+  await see(".notice", "to agent S1: finished");
+  await click("View the new copy");
+  await see(".title .badge", "ready");
+});
+
+test("a volume on new disk is destroyed at once, and its disk unreserved", async () => {
+  await page.goto("/ui/volumes");
+  const values = { Agent: "S1", Role: "a/b?#", "Volume id": "x&y%", Size: "32" };
+  await act("Create volume", values, "Volume created");
+  await click("Destroy");
+  await page.getByLabel("Delete the data").selectOption("At once");
+  await preview({});
+  await page.getByLabel("to confirm").fill("x&y%");
+  await click("Destroy volume");
+  await see("#notices", "Volume destroyed");
+  await page.goto("/ui/reservations?q=a/b");
+  await page.getByRole("link", { name: "rsv-" }).click();
+  await act("Unreserve", {}, "Resources unreserved");
+  assert.deepEqual(await reservations("a/b?#"), []);
+});
+
+test("a task's log is followed, and logs and files stay text", async () => {
+  const feed = join(root, "feed");
+  writeFileSync(feed, "first line\n");
+  const service = {
+    name: "feed",
+    role: "db",
+    instances: 1,
+    command: `echo '${MARKUP}' > page.html; exec tail -f ${feed}`,
+    resources: { cpus: 2.5, mem: "64MiB" },
+    volumes: [{ name: "data", size: "32MiB" }],
+  };
+  await cli("service", "apply", "-f", file("feed.json", service), "--wait");
+  await page.goto("/ui/tasks");
+  await click("feed-0");
+  await see("#log", "first line");
+  appendFileSync(feed, `${MARKUP}\n`);
+  await see("#log", MARKUP);
+  assert.equal(await page.evaluate(() => window.injected), undefined);
+
+  await click("Sandbox files");
+  await click("page.html");
+  await see("pre", MARKUP);
+  const download = await page.request.get(await control("Download").getAttribute("href"));
+  assert.match(download.headers()["content-disposition"], /^attachment/);
+  assert.equal(await download.text(), `${MARKUP}\n`);
+});
+
+test("a service is restarted and scaled, and a pending instance is explained", async () => {
+  await page.goto("/ui/services/feed");
+  const task = await control("feed-0").getAttribute("href");
+  await act("Restart", {}, "Restart started");
+  await control("feed-0").and(page.locator(`:not([href="${task}"])`)).waitFor();
+  await act("Scale", { Instances: "3" }, "Service scaled");
+  await see("section", /Why is this pending.*too little free/s);
+  await click("Why no offer?");
+  await see("section", "(role db)");
+});
+
+test("lists are searched, sorted and paged through their URL", async () => {
+  const operations = Array.from({ length: 60 }, (_, index) => {
+    const labels = { labels: [{ key: "shard", value: `n${index + 1}` }] };
+    const reservations = [{ type: "DYNAMIC", role: "bulk", principal: "ops", labels }];
+    const resources = [{ name: "mem", type: "SCALAR", scalar: { value: index + 1 }, reservations }];
+    return { agent_id: "S0", type: "RESERVE", reserve: { resources } };
+  });
+  await cli("apply", "-f", file("bulk.json", { operations }), "--wait");
+  await page.goto("/ui/reservations");
+  await page.keyboard.type("/BULK shard\n");
+  await page.waitForURL(/q=BULK/);
+  await click("Memory");
+  await click("Next");
+  await page.reload();
+  await see(".pager", "51–60 of 60");
+  assert.deepEqual((await column("Memory")).map(parseFloat), [10, 9, 8, 7, 6, 5, 4, 3, 2, 1]);
+
+  await page.goto("/ui/audit?q=shrink&outcome=accepted");
+  assert.deepEqual((await column("Principal")).map((text) => text.split(/\s/)[0]), ["ops"]);
+  for (const list of ["volumes", "services", "audit"]) {
+    for (const query of ["sort=colour", "colour=red", "page=0", "jsonp=f"]) {
+      assert.equal((await page.request.get(`/ui/${list}?${query}`)).status(), 400, query);
+    }
+  }
+});
+
+test("the audit log's cursor visits each entry once, in both directions", async () => {
+  const search = async (query) => (await page.request.get(`/api/v1/search/audit?${query}`)).json();
+  const ids = ({ items }) => items.map((entry) => entry.id);
+  const all = ids(await search("limit=12"));
+  assert.equal(all.length, 12);
+  const forward = await search(`limit=5&from=${all[2]}`);
+  assert.deepEqual([...ids(forward), forward.next], all.slice(2, 8));
+  const backward = await search(`sort=-time&from=${all[11]}`);
+  assert.deepEqual([ids(backward).reverse(), backward.next], [all, null]);
+});
+
+test("every kind of link leads to a page that fits a phone", async () => {
+  await page.setViewportSize({ width: 360, height: 740 });
+  const [links, shown] = [new Map([["/ui/", "/ui/"]]), new Set()];
+  // The loop also visits the entries that it adds.
+  for (const [kind, href] of links) {
+    const path = kind.split("?")[0];
+    const isNew = !shown.has(path) && !path.endsWith("download");
+    const response = await (isNew ? page.goto(href) : page.request.get(href));
+    assert.equal(response.status(), 200, href);
+    if (!isNew) continue;
+    shown.add(path);
+    assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 360, href);
+    for (const link of await page.evaluate(() => [...document.links].map((it) => it.href))) {
+      const url = new URL(link);
+      // Past operations name this role, which no longer exists.
+      if (url.pathname.includes("/a/b")) continue;
+      const found = url.pathname.replace(/[^/]*\d[^/]*/g, "ID") + url.search.replace(/\d/g, "");
+      if (!links.has(found)) links.set(found, link);
+    }
+  }
+  assert.ok(shown.size > 30, [...shown].join(" "));
+  await page.setViewportSize({ width: 1280, height: 720 });
+});
+
+test("a read-only principal sees only its roles and cannot act", async () => {
+  const tab = await open("viewer");
+  for (const list of ["", "roles", "reservations", "operations", "volumes"]) {
+    await tab.goto(`/ui/${list}`);
+    assert.deepEqual([...new Set(await column("Role", tab))], ["ads"], list);
+  }
+  await tab.goto("/ui/volumes?state=ready");
+  await click("v1", tab);
+  for (const action of ["Resize", "Move", "Protect", "Destroy"]) {
+    assert.ok(await control(action, tab).isDisabled(), action);
+  }
+  for (const list of ["services", "frameworks", "tasks", "reservations?q=shard"]) {
+    await tab.goto(`/ui/${list}`);
+    assert.equal(await tab.locator(".empty").count(), 1, list);
+  }
+  assert.equal((await tab.goto("/ui/roles/db")).status(), 404);
+  assert.equal((await tab.goto("/ui/audit")).status(), 403);
+  await tab.goto("/ui/actions/reserve");
+  await preview({ Agent: "S0", Role: "ads", Memory: "1" }, tab);
+  await see("#action [role=alert]", "principal 'viewer' may not", tab);
+
+  // Another principal's preview does not help.
+  await page.goto("/ui/volumes?state=ready");
+  await click("v1");
+  await click("Protect");
+  const form = await page.locator("#action").evaluate((it) => Object.fromEntries(new FormData(it)));
+  const forged = await tab.request.post(page.url(), { form: { ...form, step: "confirm" } });
+  assert.equal(forged.status(), 403);
+  await tab.close();
+});
+
+test("masters and agents refuse cross-site requests, but not other clients", async (t) => {
+  const site = createServer((_, response) => response.end("<!doctype html><form></form>"));
+  await once(site.listen(0, "127.0.0.1"), "listening");
+  t.after(() => site.close().closeAllConnections());
+  const [master, agent] = [(await leader()).http, agents[0].http];
+  const stack = [{ type: "DYNAMIC", role: "forged", principal: "ops" }];
+  const resource = { name: "mem", type: "SCALAR", scalar: { value: 1 }, reservations: stack };
+  const [{ agent_id: slaveId }] = await reservations("bulk");
+  const form = { slaveId, resources: JSON.stringify([resource]) };
+  for (const host of ["127.0.0.1", "cluster.test"]) {
+    for (const [method, target] of [
+      ["post", `${master}/reserve`],
+      ["post", `${master}/api/v1`],
+      ["post", `${master}/ui/actions/reserve`],
+      ["get", `${master}/logging/toggle`],
+      ["post", `${agent}/api/v1`],
+      ["get", `${agent}/logging/toggle`],
+    ]) {
+      const action = `http://${target.replace("127.0.0.1", host)}`;
+      await page.goto(`http://other.test:${site.address().port}/`);
+      const answer = page.waitForResponse((response) => response.url().startsWith(action));
+      await page.evaluate(([attributes, fields]) => {
+        for (const [name, value] of Object.entries(fields)) {
+          document.forms[0].append(Object.assign(document.createElement("input"), { name, value }));
+        }
+        Object.assign(document.forms[0], attributes).submit();
+      }, [{ method, action }, form]);
+      assert.equal((await answer).status(), 403, action);
+      await see("body", "cross-site request refused");
+    }
+  }
+  assert.deepEqual(await reservations("forged"), []);
+  assert.equal((await page.request.post(`http://${master}/reserve`, { form })).status(), 202);
+});
+
+test("an agent is drained and reactivated, also under a host name", async () => {
+  await page.goto(`${baseURL.replace("127.0.0.1", "cluster.test")}/ui/agents`);
+  await page.getByRole("link", { name: "(S1)" }).click();
+  await act("Drain", { "Longest grace period": "1s" }, "Drain started");
+  await see(".title .badge", "drained");
+  await act("Reactivate", null, "Agent reactivated");
+});
+
+test("pages continue when the leader is killed, and turn stale without a quorum", async () => {
+  const killed = await leader();
+  const [survivor, third] = masters.filter((master) => master !== killed);
+  const path = "/ui/reservations?role=late";
+  const onLeader = await open("ops");
+  await onLeader.goto(`http://${killed.http}${path}`);
+  await page.goto(`http://${survivor.http}${path}`);
+  await page.getByRole("searchbox").fill("half typed");
+  process.kill(killed.pid, "SIGKILL");
+  await see("#notices", /The leader changed.*was elected in term/);
+  await see("#notices", `Master ${killed.id} stopped answering`, onLeader);
+  await cli("reservation", "create", "--agent", "S0", "--role", "late", "--resources", "mem:7");
+  for (const tab of [page, onLeader]) {
+    await see("td", "late", tab);
+    assert.ok(tab.url().endsWith(path), tab.url());
+  }
+  assert.equal(await page.getByRole("searchbox").inputValue(), "half typed");
+  await onLeader.goto(`http://${survivor.http}/ui/`);
+  await see(".notice", `does not reach master ${killed.id}`, onLeader);
+  await click("View masters", onLeader);
+  await see('td[data-label="Time without a leader"]', /\d m?s/, onLeader);
+  await onLeader.goto(`http://${survivor.http}/ui/actions/reserve`);
+
+  process.kill(third.pid, "SIGKILL");
+  await see("#notices", /No quorum.*stale/);
+  await until("the form is disabled", () => control("Preview", onLeader).isDisabled());
+  await page.reload();
+  assert.deepEqual(await column("Role"), ["late"]);
+  assert.ok(await control("Reserve").isDisabled());
+  for (const link of await page.locator("aside nav a").all()) {
+    const href = `http://${survivor.http}${await link.getAttribute("href")}`;
+    assert.equal((await page.request.get(href)).status(), 200, href);
+  }
+
+  process.kill(survivor.pid, "SIGKILL");
+  await see("#offline", "No master answers");
+});
