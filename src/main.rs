@@ -2,7 +2,8 @@
 //!
 //! - `cli/`: operator commands
 //! - `dev/`, `drill/`, `bench/`: local cluster, fault drills and benchmarks
-//! - `flags.rs`: flags of processes, from argv, environment and config file
+//! - `flags/`: flags of processes, from argv, environment and config file
+//! - `document.rs`: JSON, YAML and TOML files
 //! - `exit.rs`, `progress.rs`, `telemetry.rs`: exit codes, progress line and logging
 //! - `fd_limit.rs`, `huge_pages.rs`, `signals.rs`: process setup
 
@@ -12,12 +13,13 @@ use mimalloc::MiMalloc;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::exit::Failure;
-use crate::flags::{Origins, Process};
+use crate::flags::{Notes, Origins, Process};
 use crate::huge_pages::PageSize;
 
 mod bench;
 mod cli;
 mod dev;
+mod document;
 mod drill;
 mod exit;
 mod fd_limit;
@@ -99,9 +101,10 @@ fn run() -> Result<(), Failure> {
 
 fn master(argv: &[String]) -> Result<(), Failure> {
     huge_pages::restart_with_small_pages(PageSize::Huge);
-    let (flags, origins) = MASTER.parse::<master::config::Flags>(argv)?;
-    let config = flags.into_config().map_err(|error| usage("master", &origins, error))?;
-    let filter = telemetry::start(&telemetry::server_default())?;
+    let (flags, origins, notes) = MASTER.parse_with_notes::<master::config::Flags>(argv)?;
+    let mut config = flags.into_config().map_err(|error| usage("master", &origins, error))?;
+    let filter = start_logging(&notes)?;
+    config.flags.extend(notes.values);
     for exposure in config.exposures() {
         tracing::warn!("{exposure}");
     }
@@ -124,9 +127,10 @@ fn master(argv: &[String]) -> Result<(), Failure> {
 
 fn agent(argv: &[String]) -> Result<(), Failure> {
     huge_pages::restart_with_small_pages(PageSize::Small);
-    let (flags, origins) = AGENT.parse::<agent::config::Flags>(argv)?;
-    let config = flags.into_config().map_err(|error| usage("agent", &origins, error))?;
-    let filter = telemetry::start(&telemetry::server_default())?;
+    let (flags, origins, notes) = AGENT.parse_with_notes::<agent::config::Flags>(argv)?;
+    let mut config = flags.into_config().map_err(|error| usage("agent", &origins, error))?;
+    let filter = start_logging(&notes)?;
+    config.flags.extend(notes.values);
     let verbosity = config.verbosity.clone();
     let runtime = runtime(Builder::new_multi_thread().worker_threads(AGENT_THREADS))?;
     runtime.spawn(verbosity.follow(move |level| filter.raise(level)));
@@ -136,6 +140,14 @@ fn agent(argv: &[String]) -> Result<(), Failure> {
         let text = format!("agent: {}", exit::error_chain(error));
         if is_permanent { Failure::Usage(text) } else { Failure::Refused(text) }
     })
+}
+
+fn start_logging(notes: &Notes) -> Result<telemetry::Filter, Failure> {
+    let filter = telemetry::start(&telemetry::server_default(notes.log_filter))?;
+    for warning in &notes.warnings {
+        tracing::warn!("{warning}");
+    }
+    Ok(filter)
 }
 
 fn usage(process: &str, origins: &Origins, error: impl std::error::Error) -> Failure {

@@ -13,10 +13,10 @@ use crate::cli::output::escape;
 use crate::exit::Failure;
 use crate::progress::StderrWriter;
 
-/// Returns the default filter of masters and agents: INFO, without the Raft library's messages that
-/// duplicate ours.
-pub(crate) fn server_default() -> String {
-    format!("info,{}", master::CONSENSUS_LOG_FILTER)
+/// Returns the default filter of masters and agents: `level`, without the Raft library's messages
+/// that duplicate ours.
+pub(crate) fn server_default(level: &str) -> String {
+    format!("{level},{}", master::CONSENSUS_LOG_FILTER)
 }
 
 const FILTER_VARIABLE: &str = "HOLDFAST_LOG";

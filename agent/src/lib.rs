@@ -205,7 +205,10 @@ pub fn run(config: Config) -> BoxFuture<'static, Result<(), RunError>> {
 
 async fn run_agent(config: Config) -> Result<(), RunError> {
     for flag in &config.ignored_flags {
-        info!("--{flag} is accepted but ignored");
+        warn!("--{flag} is accepted but ignored");
+    }
+    for warning in &config.warnings {
+        warn!("{warning}");
     }
     let listen = config.listen.to_string();
     let listen_error = |source| RunError::Listen { address: listen.clone(), source };

@@ -86,7 +86,7 @@ fn every_documented_flag_parses() {
     .unwrap();
     assert_eq!(config.advertise.to_string(), "h:1");
     assert_eq!(config.election_timeout.as_millis(), 500);
-    for name in ["max_completed_frameworks", "cluster"] {
+    for name in ["max_completed_frameworks", "publish_per_framework_metrics"] {
         assert!(config.ignored.contains(&name), "{name}");
     }
     assert_eq!(config.flags["cluster"], "");

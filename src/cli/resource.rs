@@ -75,8 +75,10 @@ pub(super) fn describe(json: &Value) -> String {
 
 /// Reads `cpus:1;mem:128`.
 pub(super) fn parse(flag: &str, text: &str) -> Result<Vec<Resource>, Failure> {
-    let parsed = parse::resources_text(text, &Role::star())
-        .map_err(|error| Failure::Usage(format!("{flag} '{text}': {error}")))?;
+    let usage = |reason: String| Failure::Usage(format!("{flag} '{text}': {reason}"));
+    let strict = edge::input::declaration::resources(text).map_err(usage)?;
+    let parsed =
+        parse::resources_text(&strict, &Role::star()).map_err(|error| usage(error.to_string()))?;
     let parsed: Vec<Resource> = parsed.iter().cloned().collect();
     if parsed.is_empty() {
         return Err(Failure::Usage(format!("{flag} '{text}': expected resources like cpus:1")));

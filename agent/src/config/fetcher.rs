@@ -93,20 +93,10 @@ pub(super) fn timeout(flag: &'static str, text: &str) -> Result<Duration, Config
     timeout.ok_or_else(|| invalid_flag(flag, format!("'{text}'"), "a duration such as 30secs"))
 }
 
-/// Parses a whole number with a unit, such as `10MB`, `10MiB` or `10m`. Only 0 needs no unit.
+/// Parses a number with a unit, such as `10MB`, `10MiB` or `10m`. Only 0 needs no unit.
 pub(super) fn size(flag: &'static str, text: &str) -> Result<u64, ConfigError> {
-    let bytes = || {
-        let text = text.trim().to_ascii_uppercase();
-        let Some(unit_start) = text.find(|c: char| !c.is_ascii_digit()) else {
-            return text.parse().ok().filter(|number: &u64| *number == 0);
-        };
-        let (number, unit) = text.split_at(unit_start);
-        let unit = unit.trim().replace("IB", "B");
-        let power = UNITS.iter().position(|name| *name == unit || name[..1] == unit)?;
-        number.parse::<u64>().ok()?.checked_mul(1 << (10 * power))
-    };
-    let expected = "a whole number with B, KB, MB, GB or TB, such as 10MB";
-    bytes().ok_or_else(|| invalid_flag(flag, format!("'{text}'"), expected))
+    let expected = "a number with B, KB, MB, GB or TB, such as 10MB";
+    edge::input::size::bytes(text).ok_or_else(|| invalid_flag(flag, format!("'{text}'"), expected))
 }
 
 /// Formats a size with the largest unit that represents it exactly.
@@ -126,7 +116,7 @@ mod tests {
         for (text, expected) in cases.into_iter().chain([("10m", "10MB")]) {
             assert_eq!(format_size(size("flag", text).unwrap()), expected);
         }
-        for text in ["", "10", "MB", "-1MB", "1.5GB", "1PB", "99999999999TB"] {
+        for text in ["", "10", "MB", "-1MB", "1,5GB", "1PB", "99999999999TB"] {
             assert!(size("flag", text).is_err(), "{text}");
         }
     }

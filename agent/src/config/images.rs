@@ -82,9 +82,8 @@ pub struct ImageGcConfig {
 
 impl ImageFlags {
     pub(super) fn config(&self, work_dir: &Path) -> Result<ImageConfig, ConfigError> {
-        let listed = self.docker_insecure_registries.as_deref().unwrap_or_default().split(',');
-        let listed = listed.map(str::trim).filter(|text| !text.is_empty());
-        let mut insecure_registries = listed
+        let listed = self.docker_insecure_registries.as_deref().unwrap_or_default();
+        let mut insecure_registries = edge::input::list(listed)
             .map(|text| registry("docker-insecure-registries", text))
             .collect::<Result<Vec<_>, _>>()?;
         let default_registry = registry("docker-registry", &self.docker_registry)?;

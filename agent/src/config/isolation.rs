@@ -6,6 +6,7 @@ use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
 use clap::{ArgAction, Args};
+use edge::input::list as names;
 use resources::format::parse;
 
 use super::{ConfigError, invalid_flag};
@@ -217,10 +218,6 @@ impl IsolationFlags {
         ];
         values.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
     }
-}
-
-fn names(list: &str) -> impl Iterator<Item = &str> {
-    list.split(',').map(str::trim).filter(|name| !name.is_empty())
 }
 
 /// Returns whether a path consists of one or more ordinary names.

@@ -4,7 +4,8 @@
 //! - `token.rs`: the tokens that authenticate executors
 //! - `tls.rs`: certificates
 //! - `environment.rs`: the environment of tasks and executors
-//! - `resource_flag.rs`: `--resources`
+//! - `declaration.rs`: `--resources`, `--attributes` and `--hostname`
+//! - `masters.rs`: `--master`
 //! - `isolation.rs`: limits, mounts and containers
 //! - `volumes.rs`: hard limits on the sizes of volumes
 //! - `fetcher.rs`, `images.rs`, `logs.rs`: downloads, images and log rotation
@@ -13,30 +14,31 @@
 //! `startup/detect.rs` does. See `docs/configuration.md`.
 
 mod access;
+mod declaration;
 mod environment;
 pub mod fetcher;
 pub mod images;
 pub mod isolation;
 pub mod logs;
-mod resource_flag;
+mod masters;
 mod tls;
 pub(crate) mod token;
 mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use clap::Args;
+use edge::input;
 use edge::verbosity::Verbosity;
 use serde::Deserialize;
 use thiserror::Error;
 
-use resources::cluster::message::Attribute;
+use resources::cluster::message::{Attribute, Domain};
 use resources::format::parse;
 use resources::set::Resources;
 use resources::types::id::ClusterId;
@@ -45,16 +47,20 @@ use resources::types::role::Role;
 pub use edge::address::Address;
 
 pub use self::access::{Access, AccessFlags};
+pub use self::declaration::Literal;
+pub use self::masters::ZkUrl;
 pub use self::tls::{TlsFlags, TlsIdentity};
 pub use self::volumes::{VolumeEnforcement, VolumeFlags};
 
 /// Upper limit of `--executor-reregistration-timeout`, as in Mesos.
 const REREGISTRATION_TIMEOUT_MAX: Duration = Duration::from_secs(15);
+const DOMAIN_FORMAT: &str = r#"{"fault_domain":{"region":{"name":"…"},"zone":{"name":"…"}}}"#;
 
 /// The agent's unparsed flags. [`Flags::into_config`] validates them.
 #[derive(Debug, Clone, Args)]
 pub struct Flags {
-    /// Public addresses of the masters, in any order: H:P1,H:P2,H:P3
+    /// Public addresses of the masters, in any order: H:P1,H:P2,H:P3; or their --zk-listen
+    /// addresses as zk://H:P,…/mesos
     #[arg(long, value_name = "H:P,…")]
     pub master: Option<String>,
     /// Move this work directory to the cluster with this id, keeping reservations and volumes
@@ -82,6 +88,9 @@ pub struct Flags {
     /// Name shown to users and frameworks; default: host of --listen
     #[arg(long, value_name = "NAME")]
     pub hostname: Option<String>,
+    /// Region and zone, as Mesos' `DomainInfo` or a file containing it
+    #[arg(long, value_name = "JSON|FILE")]
+    pub domain: Option<String>,
     /// Role for resources that do not specify one
     #[arg(long, value_name = "ROLE", default_value = "*")]
     pub default_role: String,
@@ -213,6 +222,8 @@ impl fmt::Debug for Credential {
 pub struct Config {
     /// The addresses from `--master`.
     pub masters: Vec<Address>,
+    /// The URL from `--master`, if it has one in place of addresses.
+    pub zk: Option<ZkUrl>,
     /// The cluster to move the work directory to, regardless of its current cluster.
     pub join_cluster: Option<ClusterId>,
     /// Whether to import the work directory from Mesos, unless that is done.
@@ -235,6 +246,12 @@ pub struct Config {
     pub attributes: Vec<Attribute>,
     /// Name shown to users.
     pub hostname: String,
+    /// The fault domain.
+    pub domain: Option<Domain>,
+    /// Other readings of the resources, attributes and hostname, which a checkpoint may hold.
+    pub literal: Literal,
+    /// Likely mistakes in the flags, to be logged at startup.
+    pub warnings: Vec<String>,
     /// The certificates, if TLS is enabled.
     pub identity: Option<TlsIdentity>,
     /// The credential sent to the masters, if any.
@@ -330,19 +347,27 @@ impl Flags {
         };
         let default_role = Role::parse(self.default_role.clone())
             .map_err(|error| invalid_flag("default-role", error, "a role"))?;
+        let mut reader = declaration::Reader::default();
         let (resources, resource_names) =
-            resource_flag::parse(self.resources.as_deref().unwrap_or_default(), &default_role)?;
-        let attributes = parse::attributes(self.attributes.as_deref().unwrap_or_default())
-            .map_err(|error| invalid_flag("attributes", error, "name:value;name:value"))?;
+            reader.resources(self.resources.as_deref().unwrap_or_default(), &default_role)?;
+        let attributes = reader.attributes(self.attributes.as_deref().unwrap_or_default())?;
+        let hostname = reader.hostname(self.hostname.as_deref().unwrap_or_default())?;
+        let domain = self.domain.filter(|text| !text.is_empty());
+        let domain = domain.as_deref().map(input::json::domain).transpose();
+        let domain = domain.map_err(|reason| invalid_flag("domain", reason, DOMAIN_FORMAT))?;
+        let (masters, zk) = masters::parse(&self.master.unwrap_or_default())?;
         let join_cluster = self.join_cluster.filter(|id| !id.is_empty()).map(ClusterId::parse);
         let join_cluster = join_cluster
             .transpose()
             .map_err(|error| invalid_flag("join-cluster", error, "the id of a cluster"))?;
-        let hostname = self.hostname.filter(|name| !name.is_empty());
         let credential = self.credential.filter(|path| !path.is_empty());
         let isolation = self.isolation.config()?;
         Ok(Config {
-            masters: masters(&self.master.unwrap_or_default())?,
+            masters,
+            zk,
+            domain,
+            literal: reader.literal,
+            warnings: reader.warnings,
             join_cluster,
             imports_mesos: self.import_mesos,
             hostname: hostname.unwrap_or_else(|| listen.host.clone()),
@@ -417,8 +442,10 @@ impl Flags {
 
     fn flag_values(&self) -> BTreeMap<String, String> {
         let variables = self.executor_environment_variables.as_deref().map(environment::redacted);
+        let master = self.master.as_deref().map(masters::without_credentials);
         let optional = [
-            ("master", &self.master),
+            ("master", &master),
+            ("domain", &self.domain),
             ("join_cluster", &self.join_cluster),
             ("advertise", &self.advertise),
             ("work_dir", &self.work_dir),
@@ -470,20 +497,6 @@ fn address(flag: &'static str, text: &str) -> Result<Address, ConfigError> {
     Address::parse_lenient(text).ok_or_else(|| invalid_flag(flag, format!("'{text}'"), "HOST:PORT"))
 }
 
-fn masters(text: &str) -> Result<Vec<Address>, ConfigError> {
-    let mut masters = Vec::new();
-    for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
-        let master = address("master", part)?;
-        if !masters.contains(&master) {
-            masters.push(master);
-        }
-    }
-    if masters.is_empty() {
-        return Err(missing_flag("master", "the masters' addresses, HOST:PORT,HOST:PORT,…"));
-    }
-    Ok(masters)
-}
-
 fn policy(text: &str) -> Result<ReconfigurationPolicy, ConfigError> {
     match text {
         "equal" => Ok(ReconfigurationPolicy::Equal),
@@ -495,9 +508,9 @@ fn policy(text: &str) -> Result<ReconfigurationPolicy, ConfigError> {
 }
 
 pub(crate) fn read_file(flag: &'static str, path: &str) -> Result<String, ConfigError> {
-    fs::read_to_string(path)
+    input::read_file(path)
         .map_err(|error| invalid_flag(flag, format!("{path}: {error}"), "a readable file"))
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -13,7 +13,7 @@ struct Cli {
     flags: Flags,
 }
 
-fn parse_flags(extra_args: &[&str]) -> Result<Config, ConfigError> {
+pub(crate) fn parse_flags(extra_args: &[&str]) -> Result<Config, ConfigError> {
     let base = ["agent", "--master", "h1:5050,h2:5050", "--work-dir", "/w"];
     Cli::try_parse_from(base.iter().chain(extra_args)).unwrap().flags.into_config()
 }
@@ -96,4 +96,33 @@ fn each_exposure_names_the_flag_that_closes_it() {
     ];
     assert_eq!(flags(&[]), all);
     assert_eq!(flags(&[all[2]]), [all[0], all[1], all[3]]);
+}
+
+#[test]
+fn doubtful_declarations_start_with_a_warning() {
+    let json = r#"--resources=[{"name":"ports","type":"RANGES","rolle":"a",
+        "ranges":{"range":[{"begin":1.0,"end":2.0}]}}]"#;
+    for (flag, warning) in [
+        ("--resources=cpus:1 5", "has a space"),
+        ("--resources=cpu:1", "did you mean 'cpus'"),
+        ("--attributes=\"rack:a", "unmatched quote"),
+        ("--attributes=file:///dev/null", "is empty"),
+        (json, "'rolle' in [0]; did you mean 'role'"),
+    ] {
+        let warnings = parse_flags(&[flag]).unwrap().warnings;
+        assert!(matches!(&warnings[..], [only] if only.contains(warning)), "{warnings:?}");
+    }
+    assert!(parse_flags(&["--resources=cpus:1; mem:1G;"]).unwrap().warnings.is_empty());
+}
+
+#[test]
+fn zk_url_is_parsed_and_its_secret_is_not_shown() {
+    let parse = |url| Cli::parse_from(["a", "--work-dir=w", "--master", url]).flags.into_config();
+    let config = parse("zk://user:hunter2@a:1,b:2/mesos/").unwrap();
+    assert!(!format!("{config:?}").contains("hunter2"));
+    let url = config.zk.unwrap();
+    assert_eq!((url.servers.len(), url.path.as_str()), (2, "/mesos"));
+    for url in ["zk://user:hunter2@a:1", "zk://user:hunter2@a/mesos", "zk:///mesos"] {
+        assert!(!parse(url).unwrap_err().to_string().contains("hunter2"));
+    }
 }

@@ -21,6 +21,6 @@ pub(crate) fn agent_info(identity: &Identity, agent_id: Option<&AgentId>) -> v1:
         attributes: info.attributes.iter().map(convert::attribute::to_wire).collect(),
         id,
         port: Some(info.port.into()),
-        ..Default::default()
+        domain: info.domain.as_deref().map(convert::domain::to_wire),
     }
 }

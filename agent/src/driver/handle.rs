@@ -1,7 +1,9 @@
 //! The interface through which sessions, the HTTP server and the runner reach the event loop.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use tracing::debug;
 
@@ -115,6 +117,8 @@ pub(crate) enum Input {
 pub(crate) struct Handle {
     /// `None` in an emulated agent.
     pub(crate) transfers: Option<Transfers>,
+    /// The name of the master that last accepted a stream.
+    pub(crate) master_hostname: Arc<Mutex<Option<String>>>,
     pub(super) inputs: mpsc::Sender<Input>,
     pub(super) state: watch::Receiver<State>,
     pub(super) masters: watch::Receiver<Vec<String>>,
@@ -140,7 +144,7 @@ impl Handle {
         state: watch::Receiver<State>,
         masters: watch::Receiver<Vec<String>>,
     ) -> Self {
-        Self { transfers: None, inputs, state, masters }
+        Self { transfers: None, master_hostname: Arc::default(), inputs, state, masters }
     }
     /// Replaces the current stream. The core then registers on the new one.
     pub(crate) async fn opened(&self, stream: Stream) {

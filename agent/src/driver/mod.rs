@@ -73,8 +73,10 @@ impl Driver {
         let reports = inputs.clone();
         let report = move |report| drop(reports.try_send(Input::Event(Event::Transfer(report))));
         let transfers = Transfers::new(&launch_context.work_dir, volumes.clone(), tls, report);
-        let handle =
-            Handle { transfers: Some(transfers.clone()), inputs: inputs.clone(), state, masters };
+        let handle = Handle {
+            transfers: Some(transfers.clone()),
+            ..Handle::new(inputs.clone(), state, masters)
+        };
         let runtime = tokio::runtime::Handle::current();
         let events = EventSender(inputs.clone());
         let (timer, deadlines) = thread_channel::channel();

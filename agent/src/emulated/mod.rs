@@ -95,6 +95,7 @@ pub async fn emulate(
         version: edge::version::MESOS_VERSION.to_owned(),
         attributes: config.attributes.clone(),
         resources: config.resources.iter().cloned().collect(),
+        domain: config.domain.clone().map(Box::new),
     };
     let runner = machine.as_ref().map(|machine| Runner::new(machine.processes.clone()));
     let (core, storage) = match machine {

@@ -69,6 +69,10 @@ pub(super) fn state(view: View, server: &Server, viewer: &Viewer<'_>) -> Value {
     });
     if let (Value::Object(state), Value::Object(rest)) = (&mut state, rest) {
         state.extend(rest);
+        let master = super::ready_driver(server).and_then(|it| it.master_hostname.lock().clone());
+        state.extend(master.map(|name| ("master_hostname".to_owned(), json!(name))));
+        let domain = info.domain.as_deref().map(proto::convert::domain::to_json);
+        state.extend(domain.map(|domain| ("domain".to_owned(), domain)));
         if viewer.can_view_flags() {
             state.insert("flags".to_owned(), json!(server.flags));
         }

@@ -6,6 +6,7 @@
 //! - `foreign_masters.rs`: masters of another cluster
 //! - `master_client.rs`: single HTTP requests to the leader
 //! - `pool.rs`: connections
+//! - `zk.rs`: leader lookup at a `zk://` URL
 //!
 //! A lasting outage logs one warning, and its end one info line. Messages are limited to 16 MiB,
 //! and at most 1,024 wait to be sent.
@@ -14,6 +15,7 @@ mod foreign_masters;
 mod leader_finder;
 mod master_client;
 mod pool;
+mod zk;
 
 use std::error::Error as _;
 use std::time::Duration;
@@ -72,10 +74,20 @@ pub(crate) async fn run(
 ) -> Result<(), Stop> {
     let mut finder = LeaderFinder::new(config.masters.clone(), seed);
     let header = authorization(config);
+    let mut detector = zk::Detector::new(config);
     let mut stream_count = 0;
     loop {
         stream_count += 1;
         finder.update_masters(&driver.masters());
+        if let Some(detector) = &mut detector
+            && (finder.is_empty() || (finder.is_in_outage() && detector.is_due()))
+        {
+            tokio::select! {
+                leader = Box::pin(detector.leader()) => finder.detected(leader),
+                () = stopped(&mut stop) => return Ok(()),
+            }
+            continue;
+        }
         let target = finder.target();
         let id = StreamId(stream_count);
         let attempt = Attempt { driver: &driver, pool, header: header.as_ref(), id };
@@ -155,6 +167,9 @@ impl Attempt<'_> {
         };
         finder.set_reconnect_delay(reconnect_delay(response.metadata()));
         let accepts_usage = response.metadata().contains_key(convert::ACCEPTS_USAGE);
+        let hostname = response.metadata().get(convert::MASTER_HOSTNAME);
+        let hostname = hostname.and_then(|name| name.to_str().ok()).unwrap_or(&target.host);
+        *self.driver.master_hostname.lock() = Some(hostname.to_owned());
         let (signals, signals_rx) = mpsc::unbounded_channel();
         self.driver.opened(Stream { id: self.id, outbox, signals, accepts_usage }).await;
         self.forward_messages(response.into_inner(), signals_rx, target, finder).await

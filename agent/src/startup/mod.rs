@@ -7,6 +7,7 @@
 //! - `reconfiguration.rs`: the flag changes allowed between starts
 //! - `duplicate.rs`: blocks a cloned work directory
 //! - `mesos/`: imports the work directory of a Mesos agent
+//! - `literal.rs`: flags that the last start read literally
 //! - `progress.rs`: progress for `/health` and the metrics
 //!
 //! A damaged checkpoint is never repaired or replaced automatically.
@@ -14,6 +15,7 @@
 mod detect;
 pub(crate) mod disks;
 pub(crate) mod duplicate;
+mod literal;
 mod mesos;
 pub(crate) mod progress;
 pub(crate) mod reconfiguration;

@@ -82,6 +82,15 @@ fn difference(
             is_addition: false,
         });
     }
+    let is_addition = last.domain.is_none();
+    if last.domain != current.domain && !(is_addition && policy == ReconfigurationPolicy::Additive)
+    {
+        let text = |info: &AgentInfo| {
+            info.domain.as_ref().map(|it| format!("{}/{}", it.region, it.zone)).unwrap_or_default()
+        };
+        let (expected, found) = (text(last), text(current));
+        return Some(Difference { flag: "domain", expected, found, is_addition });
+    }
     let (before, after) = (&last.attributes, &current.attributes);
     if !attributes_fit(before, after, policy) {
         return Some(Difference {
@@ -151,7 +160,7 @@ fn is_same_or_extended(old: &Attribute, new: &Attribute) -> bool {
     }
 }
 
-fn attributes(attributes: &[Attribute]) -> String {
+pub(super) fn attributes(attributes: &[Attribute]) -> String {
     let text = |attribute: &Attribute| match &attribute.value {
         AttributeValue::Scalar(scalar) => format!("{}:{scalar}", attribute.name),
         AttributeValue::Ranges(ranges) => format!("{}:{ranges}", attribute.name),
@@ -162,6 +171,7 @@ fn attributes(attributes: &[Attribute]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use resources::cluster::message::Domain;
     use resources::format::parse;
     use resources::types::role::Role;
 
@@ -179,6 +189,7 @@ mod tests {
                 .iter()
                 .cloned()
                 .collect(),
+            domain: None,
         }
     }
 
@@ -208,6 +219,24 @@ mod tests {
                 let found = difference(&last, &current, policy);
                 assert_eq!(found.is_none(), expected, "{resources} {attributes}: {found:?}");
             }
+        }
+    }
+
+    #[test]
+    fn a_domain_may_be_added_but_not_changed() {
+        let in_zone = |zone: Option<&str>| {
+            let domain = zone.map(|zone| Domain { region: "eu".into(), zone: zone.into() });
+            AgentInfo { domain: domain.map(Box::new), ..info("cpus:4", "") }
+        };
+        for (last, current, allowed) in [
+            (Some("a"), Some("a"), [true, true]),
+            (None, Some("a"), [false, true]),
+            (Some("a"), Some("b"), [false, false]),
+            (Some("a"), None, [false, false]),
+        ] {
+            let allows = |policy| difference(&in_zone(last), &in_zone(current), policy).is_none();
+            let policies = [ReconfigurationPolicy::Equal, ReconfigurationPolicy::Additive];
+            assert_eq!(policies.map(allows), allowed);
         }
     }
 

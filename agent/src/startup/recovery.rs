@@ -76,6 +76,7 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
     progress.expect(stored.durable.volumes.len());
     progress.step();
     let last = stored.last_start.as_ref().map(|(_, info)| info);
+    let config = &super::literal::choose(config, last)?;
     let known = last.map_or(&[][..], |info| &info.resources);
     let declared = detect::resources(config, known)?;
     let unmounted = disks::check(work_dir, &declared, known)?;
@@ -134,7 +135,7 @@ pub(crate) fn recover(config: &Config, progress: &Progress) -> Result<Recovered,
     Ok(Recovered { tls, core, checkpoint, volumes, launch_context: context, gc_policy, started_at })
 }
 
-fn describe_agent(config: &Config, declared: Vec<Resource>) -> AgentInfo {
+pub(super) fn describe_agent(config: &Config, declared: Vec<Resource>) -> AgentInfo {
     AgentInfo {
         hostname: config.hostname.clone(),
         host: config.advertise.host.clone(),
@@ -142,6 +143,7 @@ fn describe_agent(config: &Config, declared: Vec<Resource>) -> AgentInfo {
         version: MESOS_VERSION.to_owned(),
         attributes: config.attributes.clone(),
         resources: declared.into(),
+        domain: config.domain.clone().map(Box::new),
     }
 }
 

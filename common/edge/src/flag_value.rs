@@ -1,7 +1,8 @@
 //! Reads flags that hold either inline JSON or the path of a JSON file, as in Mesos.
 
-use std::fs;
 use std::io;
+
+use crate::input;
 
 /// Returns the value itself if it is inline JSON, or else the contents of the file it names.
 ///
@@ -11,7 +12,7 @@ pub fn content(value: &str) -> io::Result<String> {
     if value.trim_start().starts_with(['{', '[']) {
         Ok(value.to_owned())
     } else {
-        fs::read_to_string(path(value))
+        input::read_file(path(value))
     }
 }
 

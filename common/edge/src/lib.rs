@@ -12,6 +12,7 @@
 //! - `address`: `host:port` addresses
 //! - `verbosity`: temporary changes of the log level
 //! - `flag_value`: flags that take either inline JSON or a file path
+//! - `input`: files and values as people write them
 
 pub mod address;
 pub mod auth;
@@ -20,6 +21,7 @@ pub mod encoding;
 pub mod files;
 pub mod flag_value;
 pub mod form;
+pub mod input;
 pub mod keepalive;
 pub mod libprocess;
 pub mod media;

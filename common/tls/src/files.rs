@@ -77,7 +77,8 @@ impl Files {
             (None, Some(_)) => missing(FileKind::Cert, "required with a key"),
             (Some(cert), Some(key)) => {
                 let chain = certificates(FileKind::Cert, cert)?;
-                let key = PrivateKeyDer::from_pem_file(key)
+                let key = read_pem(key)
+                    .and_then(|pem| PrivateKeyDer::from_pem_slice(&pem))
                     .map_err(|error| pem_error(FileKind::Key, key, &error, "a private key"))?;
                 Ok(Some(Identity { chain, key }))
             }
@@ -114,9 +115,16 @@ pub(crate) struct Identity {
     pub(crate) key: PrivateKeyDer<'static>,
 }
 
+/// Reads a file without its byte order marks, each of which would hide the section after it.
+fn read_pem(path: &Path) -> Result<Vec<u8>, pem::Error> {
+    let bytes = fs::read(path).map_err(pem::Error::Io)?;
+    Ok(String::from_utf8_lossy(&bytes).replace('\u{feff}', "").into_bytes())
+}
+
 fn certificates(kind: FileKind, path: &Path) -> Result<Vec<CertificateDer<'static>>, LoadError> {
     let failed = |error: &pem::Error| pem_error(kind, path, error, "certificates");
-    let certs = CertificateDer::pem_file_iter(path).map_err(|error| failed(&error))?;
+    let pem = read_pem(path).map_err(|error| failed(&error))?;
+    let certs = CertificateDer::pem_slice_iter(&pem);
     let certs: Vec<_> = certs.collect::<Result<_, _>>().map_err(|error| failed(&error))?;
     if certs.is_empty() { Err(failed(&pem::Error::NoItemsFound)) } else { Ok(certs) }
 }

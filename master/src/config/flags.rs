@@ -8,6 +8,7 @@ use clap::Args;
 use super::IgnoredFlags;
 use super::agent_gc::AgentGcFlags;
 use super::agent_removal::RemovalFlags;
+use super::description::DescriptionFlags;
 use super::observability::ObservabilityFlags;
 use super::tls::TlsFlags;
 
@@ -129,6 +130,12 @@ pub struct Flags {
     /// Initial role weights, used only if the cluster has none (deprecated in Mesos)
     #[arg(long, value_name = "ROLE=WEIGHT,…")]
     pub weights: Option<String>,
+    /// Resources that do not count towards fair shares
+    #[arg(long, value_name = "NAME,…")]
+    pub fair_sharing_excluded_resource_names: Option<String>,
+    /// Names and the fault domain
+    #[command(flatten)]
+    pub description: DescriptionFlags,
     /// Limits on marking agents unreachable
     #[command(flatten)]
     pub removal: RemovalFlags,

@@ -73,22 +73,10 @@ ignored_flags! {
         max_completed_tasks_per_framework: number = "1000", "the last 1000 are kept";
         max_unreachable_tasks_per_framework: number = "1000", "all unreachable tasks are kept";
         rate_limits: json_or_file, "calls of frameworks are not rate-limited";
-        domain: json_or_file, "offers do not depend on regions or zones";
-        cluster: text, "the name appears only in /flags";
-        hostname: text, "use --advertise";
-        ip: text, "only --listen and --peer-listen decide where the master listens";
-        advertise_ip: text, "use --advertise";
-        advertise_port: number, "use --advertise";
-        logging_level: text = "INFO", "set the environment variable HOLDFAST_LOG";
     }
     switches {
         publish_per_framework_metrics = "true", "metrics per framework are always published";
     }
-}
-
-#[expect(clippy::unnecessary_wraps, reason = "clap's value parsers return a result")]
-fn text(value: &str) -> Result<String, String> {
-    Ok(value.to_owned())
 }
 
 fn switch(value: &str) -> Result<String, String> {
@@ -131,6 +119,6 @@ mod tests {
             let expected = format!("--{} is ignored: {reason}", flag.get_long().unwrap());
             assert_eq!(IgnoredFlags::warning(flag.get_id().as_str()), expected);
         }
-        assert_eq!(command.get_arguments().count(), 14);
+        assert_eq!(command.get_arguments().count(), 7);
     }
 }

@@ -29,7 +29,7 @@ impl Flags {
 
 fn peers(text: &str) -> Result<Peers, ConfigError> {
     let mut peers = Peers::new();
-    for entry in text.split(',').map(str::trim).filter(|entry| !entry.is_empty()) {
+    for entry in edge::input::list(text) {
         let fail = |reason: String| ConfigError::Peer { entry: entry.to_owned(), reason };
         let (id, address) = entry.split_once('=').ok_or_else(|| fail("found no '='".to_owned()))?;
         let id = match id.trim().parse::<u64>() {

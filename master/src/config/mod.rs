@@ -4,6 +4,7 @@
 //!
 //! - `flags.rs`: the main flags and their help texts
 //! - `agent_gc.rs`, `agent_removal.rs`, `observability.rs`, `tls.rs`: groups of flags
+//! - `description.rs`: names and the fault domain
 //! - `ignored.rs`: Mesos flags that have no effect
 //! - `members.rs`, `offers.rs`: validation of membership and allocator flags
 //! - `join.rs`: the value of `--join`
@@ -11,6 +12,7 @@
 
 mod agent_gc;
 mod agent_removal;
+mod description;
 mod exposure;
 mod flags;
 mod ignored;
@@ -25,6 +27,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use edge::input;
 use edge::verbosity::Verbosity;
 use resources::cluster::weight::Weight;
 use resources::types::id::MasterId;
@@ -35,6 +38,7 @@ use crate::auth::{Acls, AuthRequirements, Authenticator, Authorizer, Credentials
 use crate::{allocator, leader};
 
 pub use self::tls::{Identities, TlsFlags};
+pub use description::Description;
 pub use edge::address::{Address, InvalidAddress};
 pub use flags::Flags;
 pub use ignored::IgnoredFlags;
@@ -67,6 +71,8 @@ pub struct Config {
     pub advertise: Address,
     /// The IP address of [`Config::advertise`], if known.
     pub ip: Option<IpAddr>,
+    /// Names and the fault domain.
+    pub description: Description,
     /// Listen address for Raft peers.
     pub peer_listen: Address,
     /// Listen address for `zk://…/mesos` leader detection, if enabled.
@@ -269,6 +275,7 @@ impl Flags {
         let whitelist = self.roles.as_deref().map(whitelist).transpose()?;
         let entries = self.dormant.entries();
         let ignored = entries.iter().filter(|entry| entry.given.is_some()).map(|e| e.name);
+        let description = self.description.validate(&advertise)?;
         Ok(Config {
             id,
             flags: self.values(&listen, &advertise, &peer_listen, join.as_ref()),
@@ -292,7 +299,8 @@ impl Flags {
             whitelist,
             allows_root: self.root_submissions,
             allows_driver_address_mismatch: self.allow_driver_address_mismatch,
-            allocator: self.allocator()?,
+            allocator: self.allocator(description.domain.as_ref())?,
+            description,
             offer_timeout: self.offer_timeout,
             agent_reregister_timeout: self.agent_reregister_timeout,
             removal: self.removal.removal(),
@@ -349,7 +357,8 @@ impl Flags {
                     path: given.clone(),
                     reason,
                 };
-                let text = std::fs::read_to_string(edge::flag_value::path(given))
+                let text = input::read_file(edge::flag_value::path(given))
+                    .map(|text| input::json::credentials(&text))
                     .map_err(|error| file(error.to_string()))?;
                 Some(Credentials::parse(&text).map_err(|error| file(error.to_string()))?)
             }
@@ -371,6 +380,7 @@ impl Flags {
             reason,
         };
         let text = edge::flag_value::content(given).map_err(|error| fail(error.to_string()))?;
+        let text = input::json::acls(&text);
         Acls::parse(&text).map(Authorizer::new).map_err(|error| fail(error.to_string()))
     }
 
@@ -426,7 +436,7 @@ impl Flags {
         for (name, value) in self.removal.values() {
             put(name, value);
         }
-        for (name, value) in self.watching.values() {
+        for (name, value) in self.watching.values().chain(self.description.values()) {
             put(name, value);
         }
         for (name, value) in [
@@ -451,7 +461,7 @@ fn address(flag: &'static str, value: &str) -> Result<Address, ConfigError> {
 /// Parses `--roles`. As in Mesos, `*` is always allowed.
 fn whitelist(text: &str) -> Result<BTreeSet<Role>, ConfigError> {
     let mut roles = BTreeSet::from([Role::star()]);
-    for entry in text.split(',').filter(|entry| !entry.is_empty()) {
+    for entry in input::list(text) {
         let role = Role::parse(entry)
             .map_err(|reason| ConfigError::Role { entry: entry.to_owned(), reason })?;
         roles.insert(role);

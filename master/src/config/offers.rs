@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use edge::flag_value;
+use edge::{flag_value, input};
+use resources::cluster::message::Domain;
 use resources::cluster::weight::{InvalidWeight, Weight};
 use resources::resource::quantity::Quantities;
 use resources::types::role::Role;
@@ -17,8 +18,8 @@ impl Flags {
     ///
     /// # Errors
     /// Fails on the first invalid flag or unreadable file.
-    pub(super) fn allocator(&self) -> Result<Settings, ConfigError> {
-        let defaults = Settings::default();
+    pub(super) fn allocator(&self, domain: Option<&Domain>) -> Result<Settings, ConfigError> {
+        let excluded = self.fair_sharing_excluded_resource_names.as_deref().unwrap_or_default();
         Ok(Settings {
             allocation_interval: self.allocation_interval,
             min_allocatable: self.min_allocatable()?,
@@ -26,17 +27,21 @@ impl Flags {
             whitelist: self.agent_whitelist()?,
             recovery_timeout: self.allocator_recovery_timeout,
             recovery_percent: percent(self.allocator_agent_recovery_factor),
-            ..defaults
+            excluded_from_fairness: input::list(excluded).map(str::to_owned).collect(),
+            region: domain.map(|domain| domain.region.clone()),
         })
     }
 
     fn min_allocatable(&self) -> Result<MinAllocatable, ConfigError> {
         let parts = self.min_allocatable_resources.split('|').map(str::trim);
         let parts = parts.filter(|part| !part.is_empty()).map(|part| {
-            Quantities::parse(part).map_err(|error| ConfigError::Value {
-                flag: "min-allocatable-resources",
-                value: part.to_owned(),
-                reason: error.to_string(),
+            let parse = |text: String| Quantities::parse(&text).map_err(|error| error.to_string());
+            input::declaration::quantities(part).and_then(parse).map_err(|reason| {
+                ConfigError::Value {
+                    flag: "min-allocatable-resources",
+                    value: part.to_owned(),
+                    reason,
+                }
             })
         });
         Ok(MinAllocatable(parts.collect::<Result<_, _>>()?))
@@ -47,13 +52,13 @@ impl Flags {
         let Some(given) = self.whitelist.as_deref().filter(|given| *given != "*") else {
             return Ok(None);
         };
-        let text = std::fs::read_to_string(flag_value::path(given));
+        let text = input::read_file(flag_value::path(given));
         let text = text.map_err(|error| ConfigError::File {
             flag: "whitelist",
             path: given.chars().take(QUOTED_CHARACTERS_MAX).collect(),
             reason: error.to_string(),
         })?;
-        let names = text.lines().map(str::trim).filter(|name| !name.is_empty());
+        let names = input::lines(&text).flat_map(input::list);
         Ok(Some(names.map(str::to_owned).collect()))
     }
 
@@ -66,8 +71,7 @@ impl Flags {
         allowed: Option<&BTreeSet<Role>>,
     ) -> Result<BTreeMap<Role, Weight>, ConfigError> {
         let text = self.weights.as_deref().unwrap_or_default();
-        let entries = text.split(',').map(str::trim).filter(|entry| !entry.is_empty());
-        let entries = entries.map(|entry| {
+        let entries = input::list(text).map(|entry| {
             let fail = |reason: String| ConfigError::Value {
                 flag: "weights",
                 value: entry.to_owned(),
@@ -75,6 +79,7 @@ impl Flags {
             };
             let (role, weight) =
                 entry.split_once('=').ok_or_else(|| fail("expected role=weight".to_owned()))?;
+            let (role, weight) = (input::unquote(role), input::unquote(weight));
             let role = Role::parse(role).map_err(|error| fail(error.to_string()))?;
             if allowed.is_some_and(|allowed| !allowed.contains(&role)) {
                 return Err(fail("expected a role of --roles".to_owned()));
@@ -97,6 +102,8 @@ impl Flags {
         values.extend(self.offer_timeout.map(|value| ("offer_timeout", duration_text(value))));
         values.extend(self.whitelist.clone().map(|value| ("whitelist", value)));
         values.extend(self.weights.clone().map(|value| ("weights", value)));
+        let excluded = self.fair_sharing_excluded_resource_names.clone();
+        values.extend(excluded.map(|value| ("fair_sharing_excluded_resource_names", value)));
         values.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
     }
 }

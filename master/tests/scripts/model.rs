@@ -208,6 +208,7 @@ impl Simulation {
                 version: "0.1.0".to_owned(),
                 attributes: Vec::new(),
                 resources: list(DECLARED).into(),
+                domain: None,
             },
             applied_seq: Seq(self.executed() as u64),
             resources_digest: self.disk.digest(),

@@ -2,6 +2,7 @@
 //! of an operation are checked by `resources::operation::validate` and the state machine.
 //!
 //! - `resource`, `operation`, `attribute`: resources, operations and agent attributes
+//! - `domain`: fault domains
 //! - `framework`, `task`, `status`: frameworks, tasks and their statuses
 //! - `offer`, `scheduler`: offers and the fields of scheduler calls
 //! - `quota`, `maintenance`: quota, weights and maintenance schedules
@@ -11,6 +12,7 @@
 
 pub mod agent;
 pub mod attribute;
+pub mod domain;
 pub mod framework;
 pub mod maintenance;
 pub mod mesos_checkpoint;

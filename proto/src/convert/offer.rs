@@ -81,7 +81,7 @@ impl OfferFormat {
             url: Some(url(agent)),
             unavailability: None,
             allocation_info: self.allocation(role),
-            domain: None,
+            domain: agent.domain.as_deref().map(super::domain::to_wire),
         }
     }
 }
@@ -155,6 +155,7 @@ mod tests {
             version: String::new(),
             attributes: parse::attributes("rack:r1").unwrap(),
             resources: [].into(),
+            domain: None,
         }
     }
 

@@ -6,6 +6,7 @@
 //! - `node.rs`, `decode.rs`: parse JSON and transcode it to protobuf
 //! - `encode.rs`, `scalar.rs`: transcode protobuf to JSON
 //! - `required.rs`: finds missing required fields
+//! - `names.rs`: finds unknown keys and enum values
 //! - `list.rs`: bodies with several messages
 //! - `error.rs`: the errors, in Mesos' wording
 
@@ -13,6 +14,7 @@ mod decode;
 mod encode;
 mod error;
 mod list;
+mod names;
 mod node;
 mod required;
 pub(crate) mod scalar;
@@ -23,6 +25,7 @@ use prost::{Message, Name};
 
 pub use crate::json::error::{BinaryError, JsonError};
 pub use crate::json::list::ElementDecoder;
+pub use crate::json::names::{UnknownName, check_names};
 pub use crate::json::node::{Node, parse};
 
 use crate::json::decode::Transcoded;

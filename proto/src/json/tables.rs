@@ -115,6 +115,10 @@ impl MessageTable {
 }
 
 impl EnumTable {
+    pub(crate) fn names(&self) -> Vec<&'static str> {
+        self.0.iter().map(|(_, name)| *name).collect()
+    }
+
     pub(crate) fn number(&self, name: &str) -> Option<i32> {
         self.0.iter().find(|(_, known)| *known == name).map(|(number, _)| *number)
     }

@@ -144,6 +144,7 @@ pub(super) fn registration() -> Registration {
                 .map(|value| Attribute { name: "a".into(), value })
                 .collect(),
             resources: samples().into(),
+            domain: None,
         },
         applied_seq: Seq(2),
         resources_digest: u128::MAX - 1,

@@ -2,7 +2,6 @@
 //! `--context` names it, or if it is the current one and no master is given. The command line
 //! overrides the context, which overrides the environment.
 
-use std::fs;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 
@@ -37,7 +36,7 @@ impl File {
     /// Reads the file; a missing file counts as empty.
     pub(crate) fn read() -> Result<Self, Failure> {
         let path = path()?;
-        let text = match fs::read_to_string(&path) {
+        let text = match edge::input::read_file(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
             Err(error) => return Err(Failure::Usage(format!("{}: {error}", path.display()))),
@@ -47,13 +46,8 @@ impl File {
 
     pub(crate) fn parse(path: PathBuf, text: String) -> Result<Self, Failure> {
         let location = path.display();
-        let table = text.parse::<Table>().map_err(|error| {
-            let line = error.span().map_or(1, |span| text[..span.start].lines().count().max(1));
-            Failure::Usage(format!(
-                "{location}: line {line} is not valid TOML: {}",
-                error.message()
-            ))
-        })?;
+        let table = crate::document::toml(&text)
+            .map_err(|reason| Failure::Usage(format!("{location}: {reason}")))?;
         let invalid = |key: &str, expected: &str| {
             Err(Failure::Usage(format!("{location}, key '{key}': expected {expected}")))
         };

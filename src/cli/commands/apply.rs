@@ -1,11 +1,12 @@
 //! `holdfast apply -f FILE`: submits several operations as one transaction. The file is the body of
 //! `POST /api/v1/transaction` in JSON, YAML or TOML; agent names are resolved to ids.
 
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
 use clap::Args;
+use edge::input::json::describe;
+use proto::json::check_names;
+use proto::mesos::v1::offer::Operation;
 use serde_json::{Map, Value, json};
 
 use super::{agent, quota};
@@ -31,7 +32,7 @@ Example: holdfast apply -f changes.json --dry-run";
 #[derive(Debug, Args)]
 #[command(after_help = FORMAT_HELP)]
 pub(crate) struct Apply {
-    /// File of operations: JSON, or YAML or TOML by file extension; - reads standard input
+    /// File of operations in JSON, YAML or TOML; - reads standard input
     #[arg(short = 'f', long = "file", value_name = "FILE")]
     file: PathBuf,
     #[command(flatten)]
@@ -62,18 +63,14 @@ fn reserved_roles(body: &Value) -> Vec<&str> {
 /// Reads and parses the file.
 fn read(path: &Path) -> Result<Map<String, Value>, Failure> {
     let usage = |reason: String| Failure::Usage(format!("--file {}: {reason}", path.display()));
-    let mut text = String::new();
-    if path == Path::new("-") {
-        io::stdin().read_to_string(&mut text).map_err(|error| usage(error.to_string()))?;
-    } else {
-        text = fs::read_to_string(path).map_err(|error| usage(error.to_string()))?;
+    let parsed = crate::document::read(path).map_err(usage)?;
+    // The masters skip unknown keys, as Mesos does, so a misspelt one would change the operation.
+    for (index, operation) in parsed[OPERATIONS].as_array().into_iter().flatten().enumerate() {
+        let mut members = operation.as_object().cloned().unwrap_or_default();
+        members.remove("agent_id");
+        check_names::<Operation>(&members.into())
+            .map_err(|unknown| usage(format!("{OPERATIONS}[{index}]: {}", describe(&unknown))))?;
     }
-    let parsed: Value = match path.extension().and_then(|extension| extension.to_str()) {
-        Some("toml") => toml::from_str(&text).map_err(|error| usage(error.message().to_owned()))?,
-        Some("yaml" | "yml") => serde_saphyr::from_str(&text)
-            .map_err(|error| usage(error.original_error().to_string()))?,
-        _ => serde_json::from_str(&text).map_err(|error| usage(error.to_string()))?,
-    };
     match parsed {
         Value::Object(body) if body.get(OPERATIONS).is_some_and(Value::is_array) => Ok(body),
         _ => Err(usage(format!("expected an object with a list '{OPERATIONS}'"))),
@@ -120,7 +117,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let written = |name: &str, text: &str| {
             let path = folder.path().join(name);
-            fs::write(&path, text).unwrap();
+            std::fs::write(&path, text).unwrap();
             read(&path)
         };
         let operation = json!([{"agent_id": "S1", "type": "RESERVE"}]);
@@ -130,7 +127,7 @@ mod tests {
         let table = "[[operations]]\nagent_id = \"S1\"\ntype = \"RESERVE\"\n";
         assert_eq!(written("a.toml", table).unwrap()[OPERATIONS], operation);
         let list = "operations:\n- agent_id: S1\n  type: RESERVE\n";
-        assert_eq!(written("a.yaml", list).unwrap()[OPERATIONS], operation);
+        assert_eq!(written("A.YAML", list).unwrap()[OPERATIONS], operation);
         for (name, text) in [
             ("b.json", "[]"),
             ("c.json", "{"),
@@ -138,6 +135,8 @@ mod tests {
             ("e.yaml", "a: ["),
             ("g.yml", "a: 1"),
             ("f", "{}"),
+            ("key.yaml", "operations: [{reserve: {resources: [{rol: a}]}}]"),
+            ("value.yaml", "operations: [{type: RESERV}]"),
         ] {
             assert!(matches!(written(name, text), Err(Failure::Usage(_))), "{name}");
         }

@@ -108,8 +108,7 @@ async fn acls(client: &mut Client, output: Output, args: Acls) -> Result<(), Fai
             let usage = |error: &dyn std::fmt::Display| {
                 Failure::Usage(format!("--set {}: {error}", path.display()))
             };
-            let text = std::fs::read_to_string(path).map_err(|error| usage(&error))?;
-            serde_json::from_str(&text).map_err(|error| usage(&error))?
+            crate::document::read(path).map_err(|error| usage(&error))?
         }
     };
     let mutation = args.mutation.forced(args.force);

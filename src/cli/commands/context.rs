@@ -112,7 +112,7 @@ fn save(file: &File, new: Vec<(String, Table)>) -> Result<(), Failure> {
 /// Reads the contexts of another file. Their paths are relative to that file.
 fn read_contexts(path: &Path) -> Result<Vec<(String, Table)>, Failure> {
     let usage = |reason: &str| Failure::Usage(format!("{}: {reason}", path.display()));
-    let text = fs::read_to_string(path).map_err(|error| usage(&error.to_string()))?;
+    let text = edge::input::read_file(path).map_err(|error| usage(&error.to_string()))?;
     let (source, folder) = (File::parse(path.to_owned(), text)?, path.with_file_name(""));
     let mut contexts = Vec::new();
     for name in source.names() {

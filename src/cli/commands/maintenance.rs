@@ -116,8 +116,9 @@ pub(crate) async fn run(
 
 fn update(set: &Set) -> Result<Value, Failure> {
     let fail = |reason: String| Failure::Usage(format!("{}: {reason}", set.file.display()));
-    let text = std::fs::read_to_string(&set.file).map_err(|error| fail(error.to_string()))?;
-    let schedule: Value = serde_json::from_str(&text).map_err(|error| fail(error.to_string()))?;
+    let schedule = crate::document::read(&set.file).map_err(fail)?;
+    proto::json::check_names::<proto::mesos::v1::maintenance::Schedule>(&schedule)
+        .map_err(|unknown| fail(edge::input::json::describe(&unknown)))?;
     let body = json!({"schedule": schedule});
     Ok(json!({"type": "UPDATE_MAINTENANCE_SCHEDULE", "update_maintenance_schedule": body}))
 }

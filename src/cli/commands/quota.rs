@@ -1,7 +1,8 @@
 //! `holdfast quota list|set|remove`.
 
 use clap::{Args, Subcommand};
-use resources::resource::quantity::{InvalidQuantities, Limits, Quantities};
+use edge::input::declaration;
+use resources::resource::quantity::{Limits, Quantities};
 use resources::resource::value::Scalar;
 use resources::types::role::Role;
 use serde_json::{Value, json};
@@ -35,7 +36,7 @@ pub(crate) struct Set {
     #[arg(value_parser = resource::role)]
     role: Role,
     /// Guaranteed resources, such as cpus:4;mem:1024
-    #[arg(long, value_name = "LIST", default_value = "", value_parser = Quantities::parse)]
+    #[arg(long, value_name = "LIST", default_value = "", value_parser = guarantees)]
     guarantee: Quantities,
     /// Resource limits; resources that are not listed are unlimited
     #[arg(long, value_name = "LIST", default_value = "", value_parser = limits)]
@@ -61,8 +62,12 @@ pub(crate) struct Remove {
     mutation: Mutation,
 }
 
-fn limits(text: &str) -> Result<Limits, InvalidQuantities> {
-    Limits::parse(text)
+fn guarantees(text: &str) -> Result<Quantities, String> {
+    Quantities::parse(&declaration::quantities(text)?).map_err(|error| error.to_string())
+}
+
+fn limits(text: &str) -> Result<Limits, String> {
+    Limits::parse(&declaration::quantities(text)?).map_err(|error| error.to_string())
 }
 
 /// Runs the subcommand.
@@ -101,6 +106,10 @@ fn update(set: &Set) -> Result<Value, Failure> {
         return Err(Failure::Usage(text.to_owned()));
     }
     let limits = set.limit.0.iter().map(|(name, amount)| (name.as_str(), *amount));
+    let names = set.guarantee.iter().chain(limits.clone()).map(|(name, _)| name);
+    for warning in names.filter_map(declaration::name_warning) {
+        eprintln!("warning: {warning}");
+    }
     let config = json!({
         "role": set.role.as_str(),
         "guarantees": scalars(set.guarantee.iter()),

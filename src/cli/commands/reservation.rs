@@ -87,10 +87,16 @@ pub(crate) struct ReservationSpec {
 
 /// Converts a time to live into its reservation label.
 fn ttl(text: &str) -> Result<Label, String> {
-    if mutation::duration(text)? < TTL_MIN {
+    let ttl = mutation::duration(text)?;
+    if ttl < TTL_MIN {
         return Err(format!("expected {TTL_MIN:?} or more"));
     }
-    Ok(Label { key: TTL_LABEL.into(), value: Some(text.into()) })
+    // The masters read the label as one number with one unit.
+    let text = match resources::format::parse::stored_duration(text) {
+        Some(_) => text.to_owned(),
+        None => format!("{}secs", ttl.as_secs_f64()),
+    };
+    Ok(Label { key: TTL_LABEL.into(), value: Some(text.as_str().into()) })
 }
 
 impl ReservationSpec {

@@ -124,7 +124,7 @@ impl LeaderFinder {
     pub(super) fn new(masters: Vec<Address>, seed: u64) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
         let mut order: VecDeque<usize> = (0..masters.len()).collect();
-        order.rotate_left(rng.random_range(0..masters.len()));
+        order.rotate_left(rng.random_range(0..masters.len().max(1)));
         Self {
             configured: masters.clone(),
             masters,
@@ -159,6 +159,23 @@ impl LeaderFinder {
             self.order = (0..masters.len()).collect();
             self.masters = masters;
             self.deprioritize_last_master();
+        }
+    }
+
+    /// Returns whether no master is known, as before the first lookup at a `zk://` URL.
+    pub(super) const fn is_empty(&self) -> bool {
+        self.masters.is_empty()
+    }
+
+    /// Returns whether the known masters have failed for longer than an election takes.
+    pub(super) const fn is_in_outage(&self) -> bool {
+        self.is_outage_logged
+    }
+
+    /// Makes the leader at a `zk://` URL the configured master, from the next update of the list.
+    pub(super) fn detected(&mut self, leader: Option<Address>) {
+        if let Some(leader) = leader {
+            self.configured = vec![leader];
         }
     }
 

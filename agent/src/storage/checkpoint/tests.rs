@@ -107,6 +107,7 @@ fn info() -> AgentInfo {
         version: "1".to_owned(),
         attributes: Vec::new(),
         resources: [].into(),
+        domain: None,
     }
 }
 

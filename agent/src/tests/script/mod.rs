@@ -84,6 +84,7 @@ impl Model {
             version: "1".to_owned(),
             attributes: Vec::new(),
             resources: [].into(),
+            domain: None,
         };
         let checkpoint_id = CheckpointId::parse("k1").unwrap();
         let identity = Identity { checkpoint_id, boot_counter, info };

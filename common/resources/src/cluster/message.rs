@@ -87,6 +87,18 @@ pub struct AgentInfo {
     pub attributes: Vec<Attribute>,
     /// The resources from the command line, without dynamic reservations or volumes.
     pub resources: Arc<[Resource]>,
+    /// The fault domain, if one is configured.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub domain: Option<Box<Domain>>,
+}
+
+/// The fault domain of a master or an agent.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Domain {
+    /// The region, such as a data centre.
+    pub region: String,
+    /// The zone within the region, such as a rack.
+    pub zone: String,
 }
 
 /// One attribute of an agent.

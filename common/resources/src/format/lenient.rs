@@ -80,6 +80,10 @@ impl Visitor<'_> for UnsignedVisitor {
     fn visit_u64<E: Error>(self, value: u64) -> Result<u64, E> {
         Ok(value)
     }
+    fn visit_f64<E: Error>(self, value: f64) -> Result<u64, E> {
+        // A whole number is printed without a fraction.
+        value.to_string().parse().map_err(|_| E::invalid_value(Unexpected::Float(value), &self))
+    }
     fn visit_i64<E: Error>(self, value: i64) -> Result<u64, E> {
         u64::try_from(value).map_err(|_| E::invalid_value(Unexpected::Signed(value), &self))
     }

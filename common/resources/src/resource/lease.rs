@@ -41,9 +41,9 @@ pub fn ttl(stack: &[Reservation]) -> Result<Option<Duration>, InvalidTtl> {
         return Err(InvalidTtl::Duplicate);
     }
     let text = label.value.as_deref().unwrap_or_default();
-    match parse::duration(text) {
-        Ok(ttl) if ttl >= TTL_MIN => Ok(Some(ttl)),
-        Ok(_) | Err(_) => Err(InvalidTtl::Value(text.to_owned())),
+    match parse::stored_duration(text) {
+        Some(ttl) if ttl >= TTL_MIN => Ok(Some(ttl)),
+        Some(_) | None => Err(InvalidTtl::Value(text.to_owned())),
     }
 }
 

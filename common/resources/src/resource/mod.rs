@@ -342,3 +342,16 @@ pub enum VolumeMode {
     /// Read only.
     Ro,
 }
+
+/// Returns the standard resource that a name most likely means, such as `cpus` for `CPU`.
+#[must_use]
+pub fn standard_name(name: &str) -> Option<&'static str> {
+    match name.to_ascii_lowercase().as_str() {
+        "cpus" | "cpu" => Some("cpus"),
+        "mem" | "memory" | "ram" => Some("mem"),
+        "disk" | "disks" => Some("disk"),
+        "ports" | "port" => Some("ports"),
+        "gpus" | "gpu" => Some("gpus"),
+        _ => None,
+    }
+}

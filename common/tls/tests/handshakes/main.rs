@@ -236,3 +236,16 @@ fn unusable_files_are_rejected() {
     check(Files { key: Some(one.cert), ..complete }, "expected a private key in PEM");
     check(Files::default(), "expected a CA certificate");
 }
+
+#[tokio::test]
+async fn files_saved_on_windows_are_read() {
+    let dir = TempDir::new().unwrap();
+    let ca = Authority::new(dir.path(), "ours");
+    let pair = ca.issue(dir.path(), "master", Validity::Valid);
+    for path in [&pair.cert, &pair.key, &ca.ca] {
+        let text = std::fs::read_to_string(path).unwrap().replace('\n', "\r\n");
+        std::fs::write(path, format!("\u{feff}{text}")).unwrap();
+    }
+    let master = load(Some(&pair), Some(&ca), ClientAuth::Required);
+    assert_eq!(outcome(&master, &master).await, "known");
+}

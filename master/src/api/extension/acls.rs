@@ -49,6 +49,7 @@ pub(crate) async fn write(app: &App, request: &mut ApiRequest) -> Result<Respons
     }
     let text = std::str::from_utf8(&body)
         .map_err(|_| ApiError::bad_request("Expecting access control lists as JSON"))?;
+    let text = &*edge::input::json::acls(text);
     let acls = match text.trim() {
         "null" => None,
         lists => Some(Acls::parse_strictly(lists).map_err(|error| {

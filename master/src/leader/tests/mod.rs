@@ -211,6 +211,7 @@ fn registration(applied: &[Operation]) -> Registration {
             version: "0.1.0".to_owned(),
             attributes: Vec::new(),
             resources: declared.into(),
+            domain: None,
         },
         applied_seq: Seq(applied.len() as u64),
         resources_digest: total.digest(),

@@ -1,5 +1,7 @@
 //! Typed access to the tree. Every error names the line, the key and what was expected.
 
+use edge::input::closest;
+
 use super::tree::{Entry, Node, Value};
 use super::{InvalidFile, quote};
 
@@ -189,17 +191,6 @@ impl<'a> Fields<'a> {
             InvalidFile::at(empty.map_or(node.line, |entry| entry.line), message)
         })
     }
-}
-
-/// Returns the word of `known` that `word` most likely misspells.
-pub(super) fn closest<'a>(word: &str, known: &[&'a str]) -> Option<&'a str> {
-    let word = word.to_lowercase();
-    let distance = |known: &str| strsim::damerau_levenshtein(&word, known);
-    let is_close = |known: &&str| {
-        let extends = known.len() > 2 && word.starts_with(known);
-        extends || distance(known) <= (known.len() / 3).max(1)
-    };
-    known.iter().copied().filter(is_close).min_by_key(|known| distance(known))
 }
 
 /// Guesses what an unknown key was meant to be.

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 
+use edge::input::closest;
 use resources::resource::value::Scalar;
 use resources::types::role::Role;
 
-use super::fields::{Field, closest};
+use super::fields::Field;
 use super::tree::Node;
 use super::{InvalidFile, STANDARD_RESOURCES, quote, units};
 use crate::state::services::definition::{

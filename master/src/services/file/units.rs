@@ -6,9 +6,8 @@ use resources::resource::value::Scalar;
 
 use super::quote;
 
-/// Each size unit with its number of MiB.
-const SIZE_UNITS: [(&str, f64); 4] =
-    [("KiB", 1.0 / 1024.0), ("MiB", 1.0), ("GiB", 1024.0), ("TiB", 1024.0 * 1024.0)];
+/// The units that errors suggest.
+const SIZE_UNITS: [&str; 4] = ["KiB", "MiB", "GiB", "TiB"];
 
 /// A size without a unit is in MiB. Outside this range, GiB or bytes are the likelier intention.
 const PLAUSIBLE_MIB: std::ops::Range<f64> = 16.0..16.0 * 1024.0 * 1024.0;
@@ -55,16 +54,11 @@ pub(super) fn size(text: &str) -> Result<Scalar, String> {
         };
         return Err(format!("{} needs a unit; did you mean {meant}?", quote(text)));
     }
-    let unit_lowercase = unit.to_lowercase();
-    let found = SIZE_UNITS.iter().find_map(|(name, mib)| {
-        let rest = unit_lowercase.strip_prefix(&name[..1].to_lowercase())?;
-        Some((name, mib, ["", "b", "i", "ib"].contains(&rest)))
-    });
-    match found {
-        Some((_, mib, true)) => scalar(text, number * mib),
-        Some((name, _, false)) => {
-            Err(format!("unknown unit {}; did you mean {number}{name}?", quote(unit)))
-        }
+    if let Some(size) = edge::input::size::megabytes(text) {
+        return scalar(text, size);
+    }
+    match SIZE_UNITS.iter().find(|name| unit.to_uppercase().starts_with(&name[..1])) {
+        Some(name) => Err(format!("unknown unit {}; did you mean {number}{name}?", quote(unit))),
         None => Err(format!(
             "unknown unit {}; use KiB, MiB, GiB or TiB, as in {number}MiB",
             quote(unit)
@@ -106,16 +100,8 @@ pub(super) fn duration_ms(text: &str) -> Result<u64, String> {
     if text.parse::<f64>().is_ok_and(|number| number > 0.0) {
         return Err(format!("{} needs a unit; did you mean {text}s?", quote(text)));
     }
-    let unit_start = text.trim_end_matches(char::is_alphabetic).len();
-    let (number, unit) = text.split_at(unit_start);
-    let unit = match unit {
-        "" | "sec" | "second" | "seconds" => "s",
-        "minute" | "minutes" => "m",
-        "hour" | "hours" => "h",
-        unit => unit,
-    };
-    let duration = parse::duration(&format!("{number}{unit}"));
-    let duration = duration
+    let is_zero = text.parse::<f64>() == Ok(0.0);
+    let duration = parse::duration(if is_zero { "0s" } else { text })
         .map_err(|_| format!("{} is not a duration such as 500ms, 30s or 5m", quote(text)))?;
     let ms = u64::try_from(duration.as_millis()).ok().filter(|ms| *ms <= DURATION_MS_MAX);
     ms.ok_or_else(|| format!("{} is more than the limit of 24h", quote(text)))

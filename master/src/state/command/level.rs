@@ -42,3 +42,5 @@ pub const SERVICES: u32 = 11;
 pub const MOVES: u32 = 12;
 /// Agents that bring their id, reservations and volumes from Mesos.
 pub const MESOS_IMPORT: u32 = 13;
+/// Fault domains of agents.
+pub const DOMAINS: u32 = MESOS_IMPORT;

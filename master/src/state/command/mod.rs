@@ -423,6 +423,7 @@ impl CommandKind {
             }
             Self::Move(_) => level::MOVES,
             Self::RegisterAgent(it) if it.imported.is_some() => level::MESOS_IMPORT,
+            Self::RegisterAgent(agent) if agent.info.domain.is_some() => level::DOMAINS,
             Self::RecordRequests { .. } => level::SECURITY,
             Self::Safeguard { .. } | Self::EmptyTrash { .. } => level::SAFEGUARDS,
             Self::Renew { .. }

@@ -42,7 +42,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use resources::cluster::machine::{MachineId, Unavailability, Window};
-use resources::cluster::message::{AgentInfo, Fence, OrderResult, Outcome, Registration};
+use resources::cluster::message::{AgentInfo, Domain, Fence, OrderResult, Outcome, Registration};
 use resources::cluster::quota::{Quota, QuotaConfig};
 use resources::cluster::transfer::Scheme;
 use resources::operation::Operation;
@@ -339,6 +339,10 @@ pub(crate) fn registration(work_dir: &str, line: &Line<'_>) -> Registration {
             version: "0.1.0".to_owned(),
             attributes: Vec::new(),
             resources: declares.into(),
+            domain: line
+                .named
+                .get("region")
+                .map(|&name| Box::new(Domain { region: name.into(), zone: "a".into() })),
         },
         applied_seq: Seq(line.number("applied", 0)),
         resources_digest: match line.named.get("digest") {

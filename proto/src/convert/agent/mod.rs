@@ -20,7 +20,7 @@ use resources::types::id::{
 };
 
 use crate::convert::resource::{list_from_wire, list_to_wire};
-use crate::convert::{InvalidWire, attribute, operation};
+use crate::convert::{InvalidWire, attribute, domain, operation};
 use crate::holdfast::agent as wire;
 use crate::holdfast::agent::agent_envelope::Message as FromAgent;
 use crate::holdfast::agent::master_envelope::Message as FromMaster;
@@ -30,6 +30,8 @@ use crate::holdfast::agent::refused;
 pub const PROTOCOL_VERSION: u32 = 1;
 /// The response metadata with which a master says that it understands `Usage` messages.
 pub const ACCEPTS_USAGE: &str = "holdfast-accepts-usage";
+/// The response metadata with the leader's `--hostname`, if that is not its advertised host.
+pub const MASTER_HOSTNAME: &str = "holdfast-hostname";
 
 impl From<&AgentMessage> for wire::AgentEnvelope {
     fn from(message: &AgentMessage) -> Self {
@@ -300,6 +302,7 @@ impl From<&AgentInfo> for wire::AgentInfo {
             version: info.version.clone(),
             attributes: info.attributes.iter().map(attribute::to_wire).collect(),
             resources: list_to_wire(&*info.resources, Format::Post),
+            domain: info.domain.as_deref().map(domain::to_wire),
         }
     }
 }
@@ -315,6 +318,7 @@ impl TryFrom<wire::AgentInfo> for AgentInfo {
             version: info.version,
             attributes: attribute::list_from_wire(info.attributes)?,
             resources: list_from_wire("resources", info.resources)?.into(),
+            domain: info.domain.and_then(domain::from_wire).map(Box::new),
         })
     }
 }

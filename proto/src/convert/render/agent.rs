@@ -92,6 +92,8 @@ impl Render for RenderedAgentInfo<'_> {
         writer.prebuilt_list((5, "attributes"), &attributes);
         writer.id((6, "id"), Some(self.id.as_str()));
         writer.number((8, "port"), self.declared.port.into());
+        let domain = self.declared.domain.as_deref().map(crate::convert::domain::to_wire);
+        writer.prebuilt((10, "domain"), domain.as_ref());
     }
 }
 

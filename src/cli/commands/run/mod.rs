@@ -83,13 +83,7 @@ fn cpus(text: &str) -> Result<f64, &'static str> {
 }
 
 fn megabytes(text: &str) -> Result<f64, &'static str> {
-    let number = text.trim_end_matches(char::is_alphabetic);
-    let factor = match text[number.len()..].to_lowercase().as_str() {
-        "" | "m" | "mb" | "mib" => Some(1.0),
-        "g" | "gb" | "gib" => Some(1024.0),
-        _ => None,
-    };
-    let amount = factor.zip(cpus(number).ok()).map(|(factor, number)| factor * number);
+    let amount = edge::input::size::megabytes(text).filter(|amount| *amount >= 0.001);
     amount.ok_or("expected a size such as 512, 512MiB or 2GiB")
 }
 
@@ -121,13 +115,16 @@ impl Run {
         let user =
             user.ok_or_else(|| Failure::Usage("the local user has no name; set --user".into()))?;
         let capabilities = ["MULTI_ROLE", "RESERVATION_REFINEMENT", "SHARED_RESOURCES"];
+        // A task runs in another region only if the user names its place.
+        let is_placed = self.agent.is_some() || self.volume.is_some();
+        let capabilities = capabilities.into_iter().chain(is_placed.then_some("REGION_AWARE"));
         let mut info = json!({
             "name": "holdfast run",
             "user": user,
             "roles": [role],
             "checkpoint": true,
             "failover_timeout": FAILOVER_TIMEOUT.as_secs_f64(),
-            "capabilities": capabilities.map(|name| json!({"type": name})),
+            "capabilities": capabilities.map(|name| json!({"type": name})).collect::<Value>(),
         });
         if let Some(principal) = principal {
             info["principal"] = json!(principal);

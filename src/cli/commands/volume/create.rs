@@ -51,7 +51,7 @@ pub(crate) struct VolumeSpec {
     /// Role that the disk is reserved for
     #[arg(long, value_parser = resource::role, required_unless_present = "reservation")]
     role: Option<Role>,
-    /// Size in MB
+    /// Size in MB, or with a unit such as 10G
     #[arg(long, value_name = "MB")]
     size: String,
     /// Path at which tasks see the volume: a single name in their sandbox

@@ -104,7 +104,7 @@ pub(crate) struct Destroy {
 pub(crate) struct Resize {
     #[command(flatten)]
     which: VolumeSelector,
-    /// Size change in MB
+    /// Size change in MB, or with a unit such as 10G
     #[arg(long, value_name = "MB")]
     by: String,
     #[command(flatten)]

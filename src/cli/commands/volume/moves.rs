@@ -109,16 +109,8 @@ impl CopyFlags {
 
 /// Parses bytes per second. As in Mesos, MB and MiB are the same.
 fn rate(given: &str) -> Result<u64, String> {
-    let size = given.strip_suffix("/s").unwrap_or(given);
-    let (number, unit) = size.split_at(size.find(|c: char| !c.is_ascii_digit()).unwrap_or(0));
-    let shift = match unit {
-        "KiB" | "KB" => Some(10),
-        "MiB" | "MB" => Some(20),
-        "GiB" | "GB" => Some(30),
-        _ => None,
-    };
-    let bytes = number.parse::<u64>().ok().zip(shift).and_then(|(n, it)| n.checked_mul(1 << it));
-    bytes.ok_or_else(|| "expected a whole number and KiB, MiB or GiB, such as 50MiB".to_owned())
+    let bytes = edge::input::size::bytes(given.strip_suffix("/s").unwrap_or(given));
+    bytes.ok_or_else(|| "expected a number and KiB, MiB or GiB, such as 50MiB".to_owned())
 }
 
 /// Runs a subcommand of `holdfast move`.
@@ -369,7 +361,7 @@ mod tests {
     fn a_rate_needs_a_unit() {
         assert_eq!(rate("50MiB"), Ok(50 << 20));
         assert_eq!(rate("512KB/s"), Ok(512 << 10));
-        for bad in ["50", "MiB", "1.5GiB", "-1MiB", "50Mbit", "99999999999999GiB"] {
+        for bad in ["50", "MiB", "1,5GiB", "-1MiB", "50Mbit", "99999999999999GiB"] {
             assert!(rate(bad).is_err(), "{bad}");
         }
     }

@@ -139,6 +139,7 @@ fn registration_checks_static_and_unreserved_roles() {
                 version: "1.11.0".to_owned(),
                 attributes: Vec::new(),
                 resources: declared.iter().cloned().collect(),
+                domain: None,
             },
             applied_seq: Seq(0),
             settled: Vec::new(),

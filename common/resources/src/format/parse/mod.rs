@@ -1,5 +1,8 @@
 //! Parses the text formats of `--resources`, `--attributes`, values and durations. The caller
 //! parses JSON and passes it in as `ResourceForm`s.
+//!
+//! The grammar of resources and attributes is that of Mesos, and agents' checkpoints depend on it.
+//! `common/edge/src/input/` rewrites what people type into this grammar.
 
 #[cfg(test)]
 mod tests;
@@ -324,14 +327,47 @@ const UNITS: [(&[&str], u128); 8] = [
 /// Maximum decimal places. This gives nanosecond precision even for weeks.
 const DECIMALS_MAX: usize = 15;
 
-/// Parses a decimal number with a unit, such as `1.5secs`.
+/// Parses decimal numbers with units in descending order, such as `1.5secs`, `2 Hours` or `1h30m`.
 ///
 /// # Errors
 /// Fails on malformed input and on durations above 2^64 nanoseconds.
 pub fn duration(text: &str) -> Result<Duration, InvalidDuration> {
-    duration_nanos(text.trim())
+    compound_nanos(text.trim())
         .map(Duration::from_nanos)
         .ok_or_else(|| InvalidDuration { text: text.to_owned() })
+}
+
+/// Parses one number with one of Mesos' units or its abbreviation. The state machine reads the TTL
+/// of a lease with this function, so accepting more needs a feature level.
+#[must_use]
+pub fn stored_duration(text: &str) -> Option<Duration> {
+    duration_nanos(text.trim()).map(Duration::from_nanos)
+}
+
+fn compound_nanos(mut rest: &str) -> Option<u64> {
+    let (mut sum, mut last_unit) = (0_u64, u64::MAX);
+    loop {
+        let (number, tail) = rest.split_at(rest.find(char::is_alphabetic)?);
+        rest = tail.trim_start_matches(char::is_alphabetic);
+        let written = &tail[..tail.len() - rest.len()];
+        let lowercase = written.to_lowercase();
+        let unit = match lowercase.as_str() {
+            // A capital M may mean months.
+            _ if written == "M" => return None,
+            "msec" | "msecs" | "millisecond" | "milliseconds" => "ms",
+            "sec" | "second" | "seconds" => "s",
+            "minute" | "minutes" => "m",
+            "hr" | "hour" | "hours" => "h",
+            "day" => "d",
+            "week" => "w",
+            unit => unit,
+        };
+        last_unit = duration_nanos(&format!("1{unit}")).filter(|nanos| *nanos < last_unit)?;
+        sum = sum.checked_add(duration_nanos(&format!("{}{unit}", number.trim()))?)?;
+        if rest.is_empty() {
+            return Some(sum);
+        }
+    }
 }
 
 fn duration_nanos(text: &str) -> Option<u64> {

@@ -20,6 +20,13 @@ fn durations() {
     check("1days", Some(86_400_000_000_000));
     check("2weeks", Some(1_209_600_000_000_000));
     check("0ns", Some(0));
+    for text in ["1h30m", "1 Hour 30 minutes", "90MINS"] {
+        check(text, Some(5_400_000_000_000));
+        assert_eq!(stored_duration(text), None, "the state machine must still reject {text}");
+    }
+    for unclear in ["1h30", "30m1h", "1m1m", "1M", "1 5s", "1,5s"] {
+        check(unclear, None);
+    }
     for bad in ["", "5", "s", ".s", "1.2.3s", "-1s", "1 fortnight", "1e3s", "99999999999w"] {
         check(bad, None);
     }

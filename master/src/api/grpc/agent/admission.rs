@@ -19,6 +19,7 @@ pub(super) struct Admission {
     authenticator: Authenticator,
     authorizer: Authorizer,
     requires_certificates: bool,
+    requires_domain: bool,
     audit_buffer: Arc<AuditBuffer>,
 }
 
@@ -29,6 +30,7 @@ impl Admission {
             authenticator: config.authenticator.clone(),
             authorizer: config.authorizer.clone(),
             requires_certificates: config.identities.requires_agent_certs,
+            requires_domain: config.description.requires_agent_domain,
             audit_buffer,
         }
     }
@@ -56,7 +58,7 @@ impl Admission {
         })
     }
 
-    /// Checks the ACLs, and that the agent does not belong to another principal.
+    /// Checks the ACLs, the fault domain, and that the agent does not belong to another principal.
     pub(super) fn authorize(
         &self,
         source: &SourceAddr,
@@ -65,6 +67,10 @@ impl Admission {
     ) -> Result<(), Status> {
         if let Err(forbidden) = self.authorizer.registration(principal, registration) {
             return Err(self.deny(source, principal, &forbidden.to_string()));
+        }
+        if self.requires_domain && registration.info.domain.is_none() {
+            let reason = "the masters have --require-agent-domain; start the agent with --domain";
+            return Err(self.deny(source, principal, reason));
         }
         // With authentication switched off no agent could prove its principal.
         if !self.authenticator.has_credentials() {

@@ -18,7 +18,7 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Request, Response};
 use hyper::body::Incoming;
 use proto::codec::SmallBuffers;
-use proto::convert::agent::{ACCEPTS_USAGE, master_to_wire};
+use proto::convert::agent::{ACCEPTS_USAGE, MASTER_HOSTNAME, master_to_wire};
 use proto::holdfast::agent::agent_service_server::SERVICE_NAME;
 use proto::holdfast::agent::{AgentEnvelope, MasterEnvelope};
 use resources::cluster::message::AgentMessage;
@@ -55,6 +55,7 @@ pub(crate) struct AgentGrpcService {
     handle: Handle,
     admission: Arc<Admission>,
     queue: Arc<ReconnectQueue>,
+    hostname: Option<HeaderValue>,
 }
 
 impl NamedService for AgentGrpcService {
@@ -67,6 +68,9 @@ impl AgentGrpcService {
             admission: Arc::new(Admission::new(handle.clone(), config, audit_buffer)),
             handle,
             queue: ReconnectQueue::new(config.agent_ping_timeout),
+            hostname: HeaderValue::from_str(&config.description.hostname)
+                .ok()
+                .filter(|name| name != config.advertise.host()),
         }
     }
 
@@ -121,6 +125,9 @@ impl AgentGrpcService {
         wait_ms.set_sensitive(true);
         response.headers_mut().insert(RECONNECT_DELAY_KEY, wait_ms);
         response.headers_mut().insert(ACCEPTS_USAGE, HeaderValue::from_static("1"));
+        if let Some(hostname) = &self.hostname {
+            response.headers_mut().insert(MASTER_HOSTNAME, hostname.clone());
+        }
         Ok(response)
     }
 

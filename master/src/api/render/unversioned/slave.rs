@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use proto::convert::domain;
 use resources::cluster::message::{Attribute, AttributeValue};
 use resources::format::wire::ResourceForm;
 use resources::set::Resources;
@@ -24,6 +25,8 @@ pub(crate) struct Slave<'a> {
     pid: String,
     version: &'a str,
     attributes: BTreeMap<&'a str, Amount>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    domain: Option<serde_json::Value>,
     registered_time: f64,
     #[serde(skip_serializing_if = "Option::is_none")]
     reregistered_time: Option<f64>,
@@ -89,6 +92,8 @@ pub(crate) struct RecoveredSlave<'a> {
     hostname: &'a str,
     port: u16,
     attributes: BTreeMap<&'a str, Amount>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    domain: Option<serde_json::Value>,
 }
 
 impl<'a> Slave<'a> {
@@ -107,6 +112,7 @@ impl<'a> Slave<'a> {
             pid: pid(agent),
             version: &agent.info.version,
             attributes: attributes(&agent.info.attributes),
+            domain: agent.info.domain.as_deref().map(domain::to_json),
             registered_time: seconds(agent.registered_at),
             reregistered_time: agent.reregistered_at.map(seconds),
             active: context.is_active(agent),
@@ -171,6 +177,7 @@ impl<'a> RecoveredSlave<'a> {
             hostname: &agent.info.hostname,
             port: agent.info.port,
             attributes: attributes(&agent.info.attributes),
+            domain: agent.info.domain.as_deref().map(domain::to_json),
         }
     }
 }

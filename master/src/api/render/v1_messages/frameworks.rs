@@ -98,7 +98,7 @@ fn offer(offer: &Offer) -> v1::Offer {
             .unavailability
             .as_ref()
             .map(convert::maintenance::unavailability_to_wire),
-        ..v1::Offer::default()
+        domain: offer.agent.domain.as_deref().map(convert::domain::to_wire),
     }
 }
 

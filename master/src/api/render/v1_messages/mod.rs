@@ -106,8 +106,14 @@ pub(crate) fn master_info(
 
 pub(crate) fn master(view: &View, config: &Config) -> Response {
     let cluster_id = view.state.cluster_id();
+    let mut info = master_info(cluster_id, config.id, &config.advertise, config.ip);
+    info.hostname = Some(config.description.hostname.clone());
+    if let Some(address) = &mut info.address {
+        address.hostname.clone_from(&info.hostname);
+    }
+    info.domain = config.description.domain.as_ref().map(proto::convert::domain::to_wire);
     let get_master = GetMaster {
-        master_info: Some(master_info(cluster_id, config.id, &config.advertise, config.ip)),
+        master_info: Some(info),
         start_time: Some(unversioned::seconds(view.identity.started_at)),
         elected_time: view.elected_at.map(unversioned::seconds),
     };

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use axum::response::Response;
 use edge::version::{self, Version};
+use proto::convert::domain;
 use serde::Serialize;
 
 use super::{frameworks, slaves};
@@ -28,6 +29,10 @@ struct Head<'a> {
     cluster_id: Option<&'a str>,
     pid: String,
     hostname: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cluster: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    domain: Option<serde_json::Value>,
     start_time: f64,
     #[serde(skip_serializing_if = "Option::is_none")]
     elected_time: Option<f64>,
@@ -50,6 +55,8 @@ struct LeaderInfo {
     pid: String,
     hostname: String,
     port: u16,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    domain: Option<serde_json::Value>,
 }
 
 impl LeaderInfo {
@@ -61,10 +68,12 @@ impl LeaderInfo {
             Leading::Unknown => return None,
         };
         let address: crate::config::Address = advertise.parse().ok()?;
+        let own = (id == app.config.id).then_some(&app.config.description);
         Some(Self {
             id: unversioned::master_id(view.state.cluster_id(), id),
             pid: unversioned::master_pid(&address),
-            hostname: address.host().to_owned(),
+            hostname: own.map_or(&address.host, |own| &own.hostname).clone(),
+            domain: own.and_then(|own| own.domain.as_ref()).map(domain::to_json),
             port: address.port(),
         })
     }
@@ -99,7 +108,9 @@ fn head<'a>(app: &'a App, context: &ReadContext<'a>) -> Head<'a> {
         id: unversioned::master_id(view.state.cluster_id(), app.config.id),
         cluster_id: view.state.cluster_id().map(resources::types::id::ClusterId::as_str),
         pid: unversioned::master_pid(&app.config.advertise),
-        hostname: app.config.advertise.host(),
+        hostname: &app.config.description.hostname,
+        cluster: app.config.description.cluster.as_deref(),
+        domain: app.config.description.domain.as_ref().map(domain::to_json),
         start_time: unversioned::seconds(view.identity.started_at),
         elected_time: view.elected_at.map(unversioned::seconds),
         leader: leader_info.as_ref().map(|leader| leader.pid.clone()),

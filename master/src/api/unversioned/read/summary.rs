@@ -21,6 +21,8 @@ use crate::api::request::error::ApiError;
 #[derive(Serialize)]
 struct StateSummary<'a, S: Serialize, F: Serialize> {
     hostname: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cluster: Option<&'a str>,
     slaves: S,
     frameworks: F,
 }
@@ -91,7 +93,8 @@ pub(crate) fn state_summary(
     let empty_agent = (Counts::default(), BTreeSet::new());
     let empty_framework = (Counts::default(), BTreeSet::new());
     let body = StateSummary {
-        hostname: app.config.advertise.host(),
+        hostname: &app.config.description.hostname,
+        cluster: app.config.description.cluster.as_deref(),
         slaves: lazily(|| {
             slaves.iter().map(|slave| {
                 let of_agent = task_counts.agents.get(slave.id());

@@ -163,6 +163,8 @@ fn profile(agent: &Agent) -> AgentProfile {
     AgentProfile {
         hostname: agent.info.hostname.as_str().into(),
         attributes: agent.info.attributes.as_slice().into(),
+        region: agent.info.domain.as_ref().map(|domain| domain.region.as_str().into()),
+        zone: agent.info.domain.as_ref().map(|domain| domain.zone.as_str().into()),
         ..AgentProfile::default()
     }
 }

@@ -91,6 +91,7 @@ fn registration(number: usize) -> Registration {
             version: "0.1.0".to_owned(),
             attributes: Vec::new(),
             resources: declared.iter().cloned().collect(),
+            domain: None,
         },
         applied_seq: Seq(0),
         resources_digest: declared.digest(),

@@ -56,6 +56,11 @@ impl Sessions {
         if let Err(reason) = prepare_import(state, &mut registration) {
             return self.reject(id, reason.to_owned(), RetryAdvice::after(RETRY_AFTER));
         }
+        if registration.info.domain.is_some() && state.level() < level::DOMAINS {
+            // An older master would drop the domain when it applies the registration.
+            let reason = "--domain can be recorded once every master has answered and is upgraded";
+            return self.reject(id, reason.to_owned(), RetryAdvice::LATER);
+        }
         let peer = Peer::new(&registration);
         let mut actions = match self.resolve_duplicate(state, id, &peer, now) {
             ControlFlow::Break(actions) => return actions,

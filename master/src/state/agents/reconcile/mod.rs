@@ -380,13 +380,15 @@ fn rebase(agent: &mut Agent, registration: &Registration) -> Result<(), Registra
 }
 
 /// Assigns a new id only if the agent discarded its id, restarted, and changed its hostname,
-/// attributes or resources. Otherwise a lost reply to a first registration would use up an id.
+/// attributes, resources or fault domain. Otherwise a lost reply to a first registration would use
+/// up an id.
 fn id_change(known: &Agent, registration: &Registration) -> IdChange {
     let identity =
         |info: &AgentInfo| (info.hostname.clone(), info.attributes.clone(), info.resources.clone());
     if registration.agent_id.is_none()
         && registration.boot_counter > known.boot_counter
-        && identity(&registration.info) != identity(&known.info)
+        && (identity(&registration.info) != identity(&known.info)
+            || registration.info.domain != known.info.domain)
     {
         IdChange::Supersede
     } else {

@@ -82,6 +82,7 @@ fn state() -> State {
             version: "1.11.0".to_owned(),
             attributes: parse::attributes("rack:r1;level:3;ids:[1-2,4-5]").unwrap(),
             resources: resources.iter().cloned().collect(),
+            domain: None,
         },
         applied_seq: Seq(0),
         settled: Vec::new(),

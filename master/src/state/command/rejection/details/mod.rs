@@ -212,8 +212,8 @@ impl Rejection {
             Self::Insufficient { blocked_by, .. } if !blocked_by.is_empty() => {
                 "Ask for less, or wait for the blocking operations and retry if one fails"
             }
-            Self::Insufficient { available, .. } if available.is_empty() => {
-                "Check role, principal and labels of the reservation: nothing there matches them"
+            Self::Insufficient { wanted, available, .. } if available.is_empty() => {
+                return absent_hint(wanted);
             }
             Self::Insufficient { .. } => "Ask for no more than what is available",
             Self::SharesRemain { .. } => "Wait until the other shares are released",
@@ -315,6 +315,26 @@ fn names(resources: &[Resource]) -> Vec<String> {
 
 fn texts(resources: &[Resource]) -> Vec<String> {
     resources.iter().map(ToString::to_string).collect()
+}
+
+/// The hint for resources of which the agent has nothing free.
+fn absent_hint(wanted: &[Resource]) -> String {
+    let misspelt = wanted.iter().find_map(|resource| {
+        let name = resource.name.as_str();
+        Some((name, resources::resource::standard_name(name).filter(|meant| *meant != name)?))
+    });
+    match (misspelt, wanted.iter().find(|resource| !resource.is_reserved())) {
+        (Some((name, meant)), _) => {
+            format!("The agent has no resource '{name}' available; did you mean '{meant}'?")
+        }
+        (None, Some(resource)) => format!(
+            "The agent has no unreserved '{}' available; check the name, or choose another agent",
+            resources::types::truncate::text(&resource.name)
+        ),
+        (None, None) => {
+            "Check role, principal and labels of the reservation: nothing there matches them".into()
+        }
+    }
 }
 
 const fn safeguard_hint(guard: SafeguardKind) -> &'static str {

@@ -1,13 +1,23 @@
 //! Parses the flags of a process from argv, then `HOLDFAST_<NAME>`, then the TOML file of
-//! `--config`, in that order of precedence. Underscores in flag names count as dashes. Errors are
-//! one line and name the source of the bad value.
+//! `--config`, and for a master or an agent then `MESOS_<NAME>`, in that order of precedence.
+//! Underscores in flag names count as dashes. Errors are one line and name the source of the bad
+//! value.
+//!
+//! - `sources.rs`: reads and merges the sources
+//! - `value.rs`: quotes, booleans, lists and `file://` values
+//! - `mesos/`: the flags of Mesos
+
+mod mesos;
+mod sources;
+mod value;
 
 use std::collections::BTreeMap;
-use std::fs;
 
 use clap::error::ErrorKind;
 use clap::{Arg, Args, Command};
 
+use self::mesos::Daemon;
+use self::sources::{Environment, Setting, Settings};
 use crate::exit::Failure;
 
 const CONFIG_FLAG: &str = "config";
@@ -38,7 +48,18 @@ impl Origins {
     }
 }
 
-/// A command that takes its flags from all three sources.
+/// The results of parsing that are not part of a master's or an agent's own flags.
+#[derive(Debug, Default)]
+pub(crate) struct Notes {
+    /// Settings that have no effect, to be logged.
+    pub(crate) warnings: Vec<String>,
+    /// Additional entries for `/flags`.
+    pub(crate) values: Vec<(String, String)>,
+    /// The log filter that `--logging-level` asks for.
+    pub(crate) log_filter: &'static str,
+}
+
+/// A command that takes its flags from all sources.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Process {
     /// The command words after `holdfast`.
@@ -71,146 +92,78 @@ impl Process {
             .help("TOML file with values for this command's flags, named without the leading --");
         // Otherwise the doc comment of `F` would replace the description.
         let command = F::augment_args(self.group().arg(config));
+        let command = command.args(self.daemon().into_iter().flat_map(|_| mesos::arguments()));
         command.about(self.about).long_about(None)
+    }
+
+    fn daemon(self) -> Option<Daemon> {
+        match self.name {
+            "master" => Some(Daemon::Master),
+            "agent" => Some(Daemon::Agent),
+            _ => None,
+        }
     }
 
     /// Parses its flags.
     pub(crate) fn parse<F: Args>(self, argv: &[String]) -> Result<(F, Origins), Failure> {
-        self.parse_with(argv, |name: &str| std::env::var_os(name))
+        self.parse_with_notes(argv).map(|(flags, origins, _)| (flags, origins))
+    }
+
+    /// Parses the flags of a master or an agent that is about to start.
+    pub(crate) fn parse_with_notes<F: Args>(
+        self,
+        argv: &[String],
+    ) -> Result<(F, Origins, Notes), Failure> {
+        let variables = std::env::vars_os();
+        let named = variables.filter_map(|(name, value)| Some((name.into_string().ok()?, value)));
+        self.parse_with(argv, &named.collect())
     }
 
     fn parse_with<F: Args>(
         self,
         argv: &[String],
-        lookup: impl Fn(&str) -> Option<std::ffi::OsString>,
-    ) -> Result<(F, Origins), Failure> {
-        let mut command = self.command::<F>().no_binary_name(true);
-        let argv: Vec<String> = argv.iter().map(|argument| with_dashes(argument)).collect();
-        let mut sources = Sources { argv, origins: Origins::default(), process: self.name };
-        let file = sources.file(&lookup)?;
-        sources.merge(&command, &lookup, file)?;
-        let Sources { argv, origins, .. } = sources;
-        let matches = command.try_get_matches_from_mut(argv);
-        let flags = matches.and_then(|matches| F::from_arg_matches(&matches));
-        match flags {
-            Ok(flags) => Ok((flags, origins)),
+        environment: &Environment,
+    ) -> Result<(F, Origins, Notes), Failure> {
+        let command = self.command::<F>().no_binary_name(true);
+        if self.daemon().is_some() && argv.iter().any(|word| word == "--version") {
+            return Err(Failure::Help(format!("holdfast {}\n", env!("CARGO_PKG_VERSION"))));
+        }
+        // The help must be available while the configuration is invalid.
+        let (words, origins, notes) = match argv.iter().find(|it| *it == "--help" || *it == "-h") {
+            Some(help) => (vec![help.clone()], Origins::default(), Notes::default()),
+            None => self
+                .merge(&command, argv, environment)
+                .map_err(|reason| Failure::Usage(format!("{}: {reason}", self.name)))?,
+        };
+        match command.try_get_matches_from(words).and_then(|it| F::from_arg_matches(&it)) {
+            Ok(flags) => Ok((flags, origins, notes)),
             Err(error) => Err(match failure(&error, self.name) {
                 Failure::Usage(line) => Failure::Usage(origins.explain(&line)),
                 other => other,
             }),
         }
     }
-}
 
-struct Sources {
-    argv: Vec<String>,
-    origins: Origins,
-    process: &'static str,
-}
-
-impl Sources {
-    /// Reads the file named by `--config` or its environment variable; returns its path and table.
-    fn file(
-        &self,
-        lookup: &impl Fn(&str) -> Option<std::ffi::OsString>,
-    ) -> Result<Option<(String, toml::Table)>, Failure> {
-        let mut path = self.environment(CONFIG_FLAG, lookup)?;
-        for (index, argument) in self.argv.iter().enumerate() {
-            if argument == "--config" {
-                path = self.argv.get(index + 1).cloned();
-            } else if let Some(value) = argument.strip_prefix("--config=") {
-                path = Some(value.to_owned());
-            }
-        }
-        let Some(path) = path else { return Ok(None) };
-        let usage =
-            |reason: &str| Failure::Usage(format!("{}: --config {path}: {reason}", self.process));
-        let text = fs::read_to_string(&path).map_err(|error| usage(&error.to_string()))?;
-        let table = text.parse::<toml::Table>().map_err(|error| {
-            let line = error.span().map_or(1, |span| text[..span.start].lines().count().max(1));
-            usage(&format!("line {line} is not valid TOML: {}", error.message()))
-        })?;
-        Ok(Some((path, table)))
-    }
-
-    fn environment(
-        &self,
-        name: &str,
-        lookup: &impl Fn(&str) -> Option<std::ffi::OsString>,
-    ) -> Result<Option<String>, Failure> {
-        let variable = variable(name);
-        let value = lookup(&variable).map(std::ffi::OsString::into_string).transpose();
-        value.map_err(|_| {
-            let process = self.process;
-            Failure::Usage(format!("{process}: environment variable {variable} is not UTF-8"))
-        })
-    }
-
-    /// Appends to argv the flags that are only in the environment or the file.
+    /// Turns all sources into one command line for clap.
     fn merge(
-        &mut self,
+        self,
         command: &Command,
-        lookup: &impl Fn(&str) -> Option<std::ffi::OsString>,
-        file: Option<(String, toml::Table)>,
-    ) -> Result<(), Failure> {
-        let (path, mut table) = file.unwrap_or_default();
-        for argument in command.get_arguments() {
-            let Some(name) = argument.get_long().filter(|name| *name != CONFIG_FLAG) else {
-                continue;
-            };
-            let key = [name.to_owned(), name.replace('-', "_")].into_iter();
-            let in_file = key.filter_map(|key| table.remove(&key).map(|value| (key, value))).last();
-            if self.is_in_argv(name) {
-                continue;
-            }
-            if let Some(value) = self.environment(name, lookup)? {
-                let origin = format!("environment variable {}", variable(name));
-                self.add(name, &[value], origin);
-            } else if let Some((key, value)) = in_file {
-                let values = to_arg_values(&value).ok_or_else(|| {
-                    let kind = value.type_str();
-                    Failure::Usage(format!(
-                        "{}: {path}: key '{key}' is a {kind}; expected a string, number, boolean \
-                         or list of strings",
-                        self.process
-                    ))
-                })?;
-                self.add(name, &values, format!("{path}, key '{key}'"));
+        argv: &[String],
+        environment: &Environment,
+    ) -> Result<(Vec<String>, Origins, Notes), String> {
+        let mut settings = Settings::read(command, self.daemon(), argv, environment)?;
+        let notes = self.daemon().map(|daemon| daemon.translate(&mut settings, environment));
+        let notes = notes.transpose()?.unwrap_or_default();
+        let (mut words, mut origins) = (Vec::new(), Origins::default());
+        for Setting { name, value, origin } in &settings.all {
+            words.extend(settings.argument(name).and_then(|it| value::to_word(it, value)));
+            if let Some(origin) = origin {
+                origins.add(name, origin.clone());
             }
         }
-        match table.keys().next() {
-            None => Ok(()),
-            Some(key) => Err(Failure::Usage(format!(
-                "{}: {path}: unknown key '{key}'; expected the name of a flag of holdfast {}",
-                self.process, self.process
-            ))),
-        }
+        words.extend(settings.rest);
+        Ok((words, origins, notes))
     }
-
-    fn is_in_argv(&self, name: &str) -> bool {
-        self.argv.iter().any(|argument| {
-            let given = argument.strip_prefix("--").map(|rest| rest.split('=').next());
-            given == Some(Some(name))
-        })
-    }
-
-    fn add(&mut self, name: &str, values: &[String], origin: String) {
-        self.argv.extend(values.iter().map(|value| format!("--{name}={value}")));
-        self.origins.add(name, origin);
-    }
-}
-
-/// Normalizes `--flag_name=value` to `--flag-name=value`.
-fn with_dashes(argument: &str) -> String {
-    let Some(rest) = argument.strip_prefix("--") else { return argument.to_owned() };
-    match rest.split_once('=') {
-        Some((name, value)) => format!("--{}={value}", name.replace('_', "-")),
-        None => format!("--{}", rest.replace('_', "-")),
-    }
-}
-
-fn variable(name: &str) -> String {
-    format!("HOLDFAST_{}", name.replace('-', "_").to_uppercase())
 }
 
 /// Converts a TOML value to command-line values.
@@ -248,7 +201,6 @@ pub(crate) fn failure(error: &clap::Error, name: &str) -> Failure {
 
 #[cfg(test)]
 mod tests {
-    use std::ffi::OsString;
     use std::io::Write as _;
 
     use super::*;
@@ -277,12 +229,10 @@ mod tests {
             temp_file.write_all(text.as_bytes()).unwrap();
             argv.push(format!("--config={}", temp_file.path().display()));
         }
-        let lookup = |name: &str| {
-            environment.iter().find(|(n, _)| *n == name).map(|(_, v)| OsString::from(v))
-        };
+        let environment = environment.iter().map(|&(name, value)| (name.into(), value.into()));
         let sample = Process { name: "sample", about: "A sample", example: "--id 1" };
-        match sample.parse_with::<Sample>(&argv, lookup) {
-            Ok((flags, _)) => Ok(flags),
+        match sample.parse_with::<Sample>(&argv, &environment.collect()) {
+            Ok((flags, ..)) => Ok(flags),
             Err(Failure::Usage(line)) => {
                 Err(line.replace(&temp_file.path().display().to_string(), "FILE"))
             }
@@ -319,7 +269,8 @@ mod tests {
             (vec!["--id=1", "--wrok-dir=x"], vec![], None, "exists: '--work-dir'"),
             (vec![], vec![("HOLDFAST_ID", "x")], None, "(from environment variable HOLDFAST_ID)"),
             (vec![], vec![], Some("id = \"x\""), "(from FILE, key 'id')"),
-            (vec!["--id=1"], vec![], Some("idd = 1"), "FILE: unknown key 'idd'"),
+            (vec!["--id=1"], vec![], Some("idd = 1"), "key 'idd'; did you mean 'id'?"),
+            (vec![], vec![], Some("id = ['1', '2']"), "takes one value, not a list"),
             (vec!["--id=1"], vec![], Some("a = 1\nb ="), "FILE: line 2 is not valid TOML"),
             (vec!["--id=1"], vec![], Some("[tag]\na = 1"), "key 'tag' is a table"),
             (vec!["--id=1", "--config=/nowhere/f"], vec![], None, "/nowhere/f: No such file"),

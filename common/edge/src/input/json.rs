@@ -1,0 +1,74 @@
+//! Hand-written Mesos messages, ACLs and credentials.
+
+use proto::json::UnknownName;
+use proto::mesos::v1::DomainInfo;
+use resources::cluster::message::Domain;
+use resources::types::truncate;
+use serde_json::{Value, json};
+
+use super::{boolean, closest, trim};
+use crate::flag_value;
+
+/// Describes a misspelt key or enum value, with the likely correction.
+#[must_use]
+pub fn describe(unknown: &UnknownName) -> String {
+    let UnknownName { path, name, known } = unknown;
+    let advice = match closest(name, known) {
+        Some(meant) => format!("did you mean '{meant}'?"),
+        None => format!("the known ones are {}", known.join(", ")),
+    };
+    let place = if path.is_empty() { String::new() } else { format!(" in {path}") };
+    format!("unknown name '{}'{place}; {advice}", truncate::text(name))
+}
+
+/// Parses `--domain`: Mesos' `DomainInfo` as JSON, or a file that contains it.
+///
+/// # Errors
+/// Fails on an unreadable file, an unknown key, and a missing region or zone.
+pub fn domain(flag: &str) -> Result<Domain, String> {
+    let text = flag_value::content(flag).map_err(|error| error.to_string())?;
+    let value = serde_json::from_str(&text).map_err(|error| error.to_string())?;
+    proto::json::check_names::<DomainInfo>(&value).map_err(|unknown| describe(&unknown))?;
+    let info = proto::json::decode(text.as_bytes()).map_err(|error| error.to_string())?;
+    proto::convert::domain::from_wire(info)
+        .map(|it| Domain { region: trim(&it.region).into(), zone: trim(&it.zone).into() })
+        .filter(|domain| !domain.region.is_empty() && !domain.zone.is_empty())
+        .ok_or_else(|| "'fault_domain' needs a named region and a named zone".to_owned())
+}
+
+/// Rewrites ACLs in the strict form, which masters of every version parse alike. As in Mesos, one
+/// value stands for a list of one, and a boolean may be quoted. Mistakes are left to the parser.
+#[must_use]
+pub fn acls(text: &str) -> String {
+    let Ok(Value::Object(given)) = serde_json::from_str(trim(text)) else { return text.to_owned() };
+    let mut strict = given.clone();
+    for (key, value) in &mut strict {
+        if key == "permissive" {
+            *value = value.as_str().and_then(boolean).map_or(value.take(), Value::Bool);
+            continue;
+        }
+        if value.is_object() {
+            *value = json!([value.take()]);
+        }
+        let rules = value.as_array_mut().into_iter().flatten().filter_map(Value::as_object_mut);
+        for side in rules.flat_map(|rule| rule.values_mut()) {
+            if let Some(values) = side.get_mut("values").filter(|values| values.is_string()) {
+                *values = json!([values.take()]);
+            }
+            if let Some(Value::String(kind)) = side.get_mut("type") {
+                kind.make_ascii_uppercase();
+            }
+        }
+    }
+    if strict == given { trim(text).to_owned() } else { Value::Object(strict).to_string() }
+}
+
+/// Rewrites credentials that have one entry in place of the list, which Mesos accepts.
+#[must_use]
+pub fn credentials(text: &str) -> String {
+    let file = serde_json::from_str::<Value>(text).ok().filter(|it| it["credentials"].is_object());
+    file.map_or_else(
+        || text.to_owned(),
+        |it| json!({"credentials": [it["credentials"]]}).to_string(),
+    )
+}

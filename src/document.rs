@@ -1,0 +1,83 @@
+//! Reads a hand-written document in JSON, YAML or TOML.
+
+use std::io;
+use std::path::Path;
+
+use edge::input;
+use serde_json::Value;
+
+/// Reads the text of a file, or of standard input for `-`.
+pub(crate) fn text(path: &Path) -> Result<String, String> {
+    let text =
+        if path == Path::new("-") { input::read(io::stdin()) } else { input::read_file(path) };
+    text.map_err(|error| error.to_string())
+}
+
+/// Reads and parses a document. Its extension gives the format, or else its first line does.
+pub(crate) fn read(path: &Path) -> Result<Value, String> {
+    let extension = path.extension().unwrap_or_default().to_string_lossy().to_lowercase();
+    parse(&text(path)?, &extension)
+}
+
+fn parse(text: &str, extension: &str) -> Result<Value, String> {
+    let first_line = input::lines(text).next().ok_or("the input is empty")?;
+    let is_assignment = first_line.split(':').next().is_some_and(|key| key.contains('='));
+    let format = match extension {
+        "json" | "toml" | "yaml" | "yml" => extension,
+        _ if first_line.starts_with('{') || first_line == "null" => "json",
+        _ if first_line.starts_with("[[") || is_assignment => "toml",
+        _ => "yaml",
+    };
+    match format {
+        "json" => serde_json::from_str(text).map_err(|error| format!("invalid JSON: {error}")),
+        "toml" => serde_json::to_value(toml(text)?).map_err(|error| error.to_string()),
+        _ => yaml(text),
+    }
+}
+
+/// Parses TOML. The error names the line.
+pub(crate) fn toml(text: &str) -> Result<toml::Table, String> {
+    text.parse::<toml::Table>().map_err(|error| {
+        let line = input::line_at(text.as_bytes(), error.span().map_or(0, |span| span.start));
+        format!("line {line} is not valid TOML: {}", error.message())
+    })
+}
+
+fn yaml(text: &str) -> Result<Value, String> {
+    let mut documents = serde_saphyr::from_str_multiple::<Value, Vec<Value>>(text)
+        .map_err(|error| format!("invalid YAML: {}", error.original_error()))?;
+    documents.retain(|document| !document.is_null());
+    match <[Value; 1]>::try_from(documents) {
+        Ok([document]) => Ok(document),
+        Err(all) if all.is_empty() => Err("the input is empty".to_owned()),
+        Err(all) => Err(format!(
+            "found {} YAML documents, separated by '---'; merge them into one",
+            all.len()
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn format_is_detected() {
+        for text in [r#"{"a": "b=c"}"#, "# note\na: b=c", "---\na: b=c\n---\n", "a = 'b=c'"] {
+            assert_eq!(parse(text, ""), Ok(serde_json::json!({"a": "b=c"})), "{text}");
+        }
+    }
+
+    #[test]
+    fn errors_name_the_cause() {
+        for (text, cause) in [
+            ("a: 1\n---\na: 2", "found 2 YAML documents"),
+            ("a=1\nb=2\na=3", "line 3 is not valid TOML"),
+            ("{a", "invalid JSON"),
+            ("---\n", "empty"),
+            ("", "empty"),
+        ] {
+            assert!(parse(text, "").unwrap_err().contains(cause), "{text}");
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! Converts the value of a flag, as it was written, to the form that the flag's parser expects.
+
+use std::path::Path;
+
+use clap::{Arg, ArgAction};
+use edge::input;
+
+/// Flags whose values are keywords, which may be in any letter case.
+const KEYWORD_FLAGS: [&str; 5] =
+    ["containerizers", "isolation", "reconfiguration-policy", "recover", "volume-enforcement"];
+
+/// Returns whether a flag is a boolean.
+pub(super) fn is_switch(argument: &Arg) -> bool {
+    argument.is_require_equals_set() || !argument.get_action().takes_values()
+}
+
+/// Returns the placeholder that `--help` shows, such as `FILE` or `ROLE,…`.
+fn placeholder(argument: &Arg) -> &str {
+    argument.get_value_names().and_then(<[_]>::first).map_or("", |name| name.as_str())
+}
+
+/// Converts a TOML list to the values of a flag. Returns `None` if the flag takes no list.
+pub(super) fn from_list(argument: Option<&Arg>, items: Vec<String>) -> Option<Vec<String>> {
+    let Some(argument) = argument.filter(|_| items.len() > 1) else { return Some(items) };
+    let separator = match argument.get_long() {
+        _ if matches!(argument.get_action(), ArgAction::Append) => return Some(items),
+        Some("resources" | "agent-resources" | "attributes") => ";",
+        Some("min-allocatable-resources") => "|",
+        _ if placeholder(argument).contains(',') => ",",
+        _ => return None,
+    };
+    Some(vec![items.join(separator)])
+}
+
+/// Removes whitespace and quotes around a value, and replaces `file://PATH` with the file's
+/// contents, as Mesos does. A flag that takes a file reads it itself.
+pub(super) fn clean(name: &str, argument: Option<&Arg>, written: &str) -> Result<String, String> {
+    let placeholder = argument.map_or("", placeholder);
+    let (takes_file, takes_directory) = (placeholder.contains("FILE"), placeholder == "DIR");
+    // An earlier start may have created a directory under the literal name.
+    if takes_directory && Path::new(written).is_dir() {
+        return Ok(written.to_owned());
+    }
+    // Quotes are valid in a role, and checkpointed resources may have that role.
+    let text = if name == "default-role" { input::trim(written) } else { input::unquote(written) };
+    let text = match text.strip_prefix("file://") {
+        Some(path) if name == "external-log-file" => path.to_owned(),
+        Some(path) if takes_directory && Path::new(path).is_dir() => path.to_owned(),
+        Some(path) if !takes_file => {
+            let contents = input::read_file(path).map_err(|it| format!("--{name} {text}: {it}"))?;
+            input::unquote(&input::lines(&contents).collect::<Vec<_>>().join("\n")).to_owned()
+        }
+        _ => text.to_owned(),
+    };
+    Ok(if KEYWORD_FLAGS.contains(&name) { text.to_ascii_lowercase() } else { text })
+}
+
+/// Returns the argument for clap, or `None` for a flag that is off unless it is present.
+pub(super) fn to_word(argument: &Arg, value: &str) -> Option<String> {
+    let name = argument.get_long()?;
+    match input::boolean(value).filter(|_| is_switch(argument)) {
+        Some(is_on) if argument.is_require_equals_set() => Some(format!("--{name}={is_on}")),
+        Some(is_on) => is_on.then(|| format!("--{name}")),
+        None => Some(format!("--{name}={value}")),
+    }
+}
