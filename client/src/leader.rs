@@ -170,6 +170,8 @@ impl Client {
         let (mut next, mut turn, mut is_redirected) = (self.leader(), 0, false);
         // The last attempt of a write that may have been executed.
         let mut lost: Option<Cause> = None;
+        // The last 503 explains an outage better than a failed connection to another master.
+        let mut unavailable: Option<Cause> = None;
         let mut deadline = self.deadline;
         loop {
             let address = next.take().unwrap_or_else(|| {
@@ -206,7 +208,11 @@ impl Client {
                     lost = Some(cause).filter(|_| !request.is_read);
                 }
                 Attempt::NotExecuted(cause) if begin.elapsed() >= deadline => {
-                    return Err(lost.map_or(Error::Unavailable(cause), unknown));
+                    let better = unavailable.filter(|_| matches!(cause, Cause::Connection(_)));
+                    return Err(lost.map_or(Error::Unavailable(better.unwrap_or(cause)), unknown));
+                }
+                Attempt::NotExecuted(Cause::Status(it)) if it.status.is_server_error() => {
+                    unavailable = Some(Cause::Status(it));
                 }
                 Attempt::NotExecuted(Cause::Status(it)) => next = redirect_target(&it.headers),
                 Attempt::NotExecuted(Cause::Connection(_)) => {}
@@ -273,6 +279,9 @@ impl Client {
                     }
                     Err(SendError::Invalid(it)) => {
                         return Err(Error::Invalid(format!("{address}: {it}")));
+                    }
+                    Err(_) if matches!(&cause, Cause::Status(it) if it.status.is_server_error()) => {
+                        cause
                     }
                     Err(error) => Cause::Connection(format!("{address}: {error}")),
                 };

@@ -70,6 +70,11 @@ fn unknown_outcome(key: Option<&str>, cause: &Cause) -> String {
 pub(super) fn of_cause(cause: &Cause) -> String {
     match cause {
         Cause::Connection(reason) => reason.clone(),
+        Cause::Status(response) if response.message().starts_with(NO_LEADER) => {
+            "a master is running, but there is no quorum; start or reconnect a majority of the \
+             masters (see: holdfast doctor)"
+                .to_owned()
+        }
         Cause::Status(response) => of_response(response),
     }
 }

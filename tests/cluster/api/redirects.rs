@@ -6,7 +6,7 @@ use chaos::cluster::process::Signal;
 use reqwest::StatusCode;
 use serde_json::json;
 
-use crate::support::harness::{DEADLINE, DevCluster};
+use crate::support::harness::{DEADLINE, DevCluster, holdfast, stderr_of};
 
 #[tokio::test]
 async fn followers_redirect_and_a_lone_master_serves_nothing() {
@@ -65,4 +65,6 @@ async fn followers_redirect_and_a_lone_master_serves_nothing() {
     let call = json!({"type": "GET_AGENTS"});
     let outcome = dev.client.call(&masters[survivor], &call).await;
     assert_eq!(outcome, Outcome::NotExecuted { leader: None });
+    let error = stderr_of(&holdfast(&["--master", &masters.join(","), "agent", "list"]));
+    assert!(error.contains("there is no quorum"), "{error}");
 }
