@@ -280,7 +280,7 @@ impl Client {
                     Err(SendError::Invalid(it)) => {
                         return Err(Error::Invalid(format!("{address}: {it}")));
                     }
-                    Err(_) if matches!(&cause, Cause::Status(it) if it.status.is_server_error()) => {
+                    Err(_) if matches!(&cause, Cause::Status(last) if last.status.is_server_error()) => {
                         cause
                     }
                     Err(error) => Cause::Connection(format!("{address}: {error}")),

@@ -39,6 +39,8 @@ const PURE: [(&str, &[&str]); 8] = [
             "serde",
             "serde_json",
             "serde_saphyr",
+            "schema",
+            "edge::input::closest",
             "crate::state",
             "crate::allocator",
             "crate::leader::types",

@@ -100,8 +100,8 @@ impl Server {
 }
 
 async fn dispatch(server: &Server, request: Request) -> Response {
-    if edge::cross_site::is_refused(&request) {
-        return plain(StatusCode::FORBIDDEN, edge::cross_site::REFUSAL);
+    if edge::auth::cross_site::is_refused(&request) {
+        return plain(StatusCode::FORBIDDEN, edge::auth::cross_site::REFUSAL);
     }
     // A transfer is authenticated by the secret of its move.
     if request.uri().path().starts_with(crate::transfer::PATH) {

@@ -1,7 +1,6 @@
 //! HTTP building blocks shared by the master and the agent. This crate depends on neither.
 //!
 //! - `auth`: authentication and ACL-based authorization
-//! - `cross_site`: refuses requests that other sites trigger in a browser
 //! - `timeouts`, `keepalive`: limits on slow clients and dead connections
 //! - `form`, `media`: query strings, form bodies and content negotiation
 //! - `libprocess`: the transport of libmesos' drivers
@@ -16,7 +15,6 @@
 
 pub mod address;
 pub mod auth;
-pub mod cross_site;
 pub mod encoding;
 pub mod files;
 pub mod flag_value;

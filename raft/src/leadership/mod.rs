@@ -99,7 +99,7 @@ struct Contact {
     leader: u64,
     boot: u64,
     at: Instant,
-    /// When the first message of this term arrived.
+    /// The arrival time of the first message of this term.
     first_at: Instant,
     gaps: Gaps,
     is_marked_dead: bool,

@@ -5,7 +5,6 @@
 //! - `contexts.rs`, `terminal.rs`: client configuration, colours and completion
 //! - `startup.rs`, `dev_stop.rs`, `logs.rs`: starting, stopping and logging
 //! - `init/`: the files of a secured cluster, and a cluster that runs on them
-//! - `mesos_flags.rs`: a cluster with the configuration of Mesos
 //! - `doctor.rs`, `bundle.rs`: diagnostics
 //! - `drill.rs`: drills and benchmarks
 //! - `tour.rs`: replays `docs/getting-started.md`
@@ -18,7 +17,6 @@ mod drill;
 mod init;
 mod lists;
 mod logs;
-mod mesos_flags;
 mod operator;
 mod purges;
 mod rules;

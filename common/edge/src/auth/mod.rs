@@ -6,6 +6,7 @@
 //! - `hashes.rs`: verification of Argon2 hashes, with a cache
 //! - `authn.rs`: HTTP Basic authentication and realms
 //! - `cram_md5.rs`: challenge-response authentication of v0 drivers
+//! - `cross_site.rs`: refuses requests that other sites trigger in a browser
 //! - `action.rs`: the actions that ACLs can govern
 //! - `acls/`: parsing and matching of ACLs
 //! - `authz/`: the permissions that each request needs
@@ -17,6 +18,7 @@ mod authn;
 mod authz;
 mod cram_md5;
 mod credentials;
+pub mod cross_site;
 mod hashes;
 mod viewer;
 

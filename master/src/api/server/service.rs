@@ -74,7 +74,7 @@ impl Service {
         request: http::Request<hyper::body::Incoming>,
         source: SourceAddr,
     ) -> Result<Response, Infallible> {
-        if edge::cross_site::is_refused(&request) {
+        if edge::auth::cross_site::is_refused(&request) {
             let request = ApiRequest::new(request.map(Body::new), source);
             return Ok(Box::pin(web::refuse(&self.app, request)).await);
         }
@@ -108,7 +108,7 @@ impl Service {
         should_move: CancellationToken,
     ) -> Result<Response, Infallible> {
         // Rare futures are boxed to keep this one small.
-        if !fast_path::is_eligible(&request) || edge::cross_site::is_refused(&request) {
+        if !fast_path::is_eligible(&request) || edge::auth::cross_site::is_refused(&request) {
             should_move.cancel();
             return Box::pin(run_on(self.handle(request, source), &general)).await;
         }

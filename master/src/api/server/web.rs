@@ -31,7 +31,7 @@ pub(super) fn local_api(app: Arc<App>, source: SourceAddr) -> LocalApi {
 
 /// Audits a cross-site request and responds with 403.
 pub(super) async fn refuse(app: &App, request: ApiRequest) -> Response {
-    let error = ApiError::Forbidden(edge::cross_site::REFUSAL.to_owned());
+    let error = ApiError::Forbidden(edge::auth::cross_site::REFUSAL.to_owned());
     let format = ErrorFormat::of(request.headers());
     app.audit_buffer.record(&request, Some(&error));
     request.discard().await;
