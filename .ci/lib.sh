@@ -43,8 +43,8 @@ install_packages() {
 install_tools() {
   cargo fmt --version >/dev/null 2>&1 || rustup component add rustfmt
   cargo clippy --version >/dev/null 2>&1 || rustup component add clippy
-  install_packages bsdutils curl e2fsprogs iproute2 jq libnss-wrapper nftables openssl prometheus \
-    python3-venv shellcheck unzip xz-utils
+  install_packages bsdutils chromium curl e2fsprogs iproute2 jq libnss-wrapper nftables openssl \
+    prometheus python3-venv shellcheck unzip xz-utils
   # Containers, and the databases that the examples run.
   install_packages attr busybox-static catatonit docker-registry runc skopeo umoci \
     etcd-server mariadb-server postgresql redis-server
