@@ -267,6 +267,7 @@ impl Client {
             // The redirect's target may have lost leadership and redirect again.
             for _ in 0..=self.masters.len() {
                 let Some(address) = next.take() else { break };
+                let has_answer = matches!(&cause, Cause::Status(it) if it.status.is_server_error());
                 cause = match self.transport.start(&address, request, timeout, None).await {
                     Ok(stream) if stream.status() == StatusCode::OK => return Ok(stream),
                     Ok(head) => {
@@ -280,9 +281,7 @@ impl Client {
                     Err(SendError::Invalid(it)) => {
                         return Err(Error::Invalid(format!("{address}: {it}")));
                     }
-                    Err(_) if matches!(&cause, Cause::Status(last) if last.status.is_server_error()) => {
-                        cause
-                    }
+                    Err(_) if has_answer => cause,
                     Err(error) => Cause::Connection(format!("{address}: {error}")),
                 };
             }
