@@ -130,10 +130,10 @@ fn config(masters: &[String]) -> Result<agent::Config, Failure> {
     flags.into_config().map_err(|error| Failure::Usage(format!("bench agents: {error}")))
 }
 
-/// Gives each agent a distinct advertised address, on which it does not listen.
+/// Gives each agent a distinct loopback address, on which it does not listen.
 fn identity(number: usize, pool: Arc<ConnectionPool>) -> EmulatedAgent {
     let (high, low) = (number / 250, number % 250 + 1);
-    let host = format!("10.{}.{}.{low}", high / 250, high % 250);
+    let host = format!("127.{}.{}.{low}", 100 + high / 250, high % 250);
     let advertise = Address { host, port: 5051 };
     EmulatedAgent { hostname: format!("emulated-{number}"), advertise, pool, machine: None }
 }
