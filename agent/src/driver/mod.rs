@@ -80,10 +80,8 @@ impl Driver {
         let runtime = tokio::runtime::Handle::current();
         let events = EventSender(inputs.clone());
         let (timer, deadlines) = thread_channel::channel();
-        let timer_thread = {
-            let inputs = inputs.clone();
-            spawn("agent-timer", move || run_timer(&deadlines, &inputs))?
-        };
+        let ticks = inputs.clone();
+        let timer_thread = spawn("agent-timer", move || run_timer(&deadlines, &ticks))?;
         let (usage_monitor, usage) = measure_usage(volumes.clone(), inputs.clone())?;
         let sandbox_gc = gc::start(&launch_context.work_dir, gc_policy)?;
         let monitor = volume_monitor::start(volumes.clone(), inputs.clone())?;

@@ -109,6 +109,16 @@ async fn wait_for_framework(dev: &DevCluster, pointer: &str, expected: Value) {
     wait::until(pointer, DEADLINE, probe).await.unwrap();
 }
 
+async fn wait_for_executor(dev: &DevCluster) {
+    let is_started = async || {
+        let state = dev.client.get(&dev.cluster.layout().agents[0].http, "/state").await?;
+        let sandbox = state["frameworks"][0]["executors"][0]["directory"].as_str();
+        let marker = format!("{}/started", sandbox.ok_or_else(|| state.to_string())?);
+        std::fs::metadata(marker).map_err(|error| error.to_string())
+    };
+    wait::until("the executor", DEADLINE, is_started).await.unwrap();
+}
+
 #[tokio::test]
 async fn a_v0_executor_runs_a_task_across_an_agent_restart() {
     let timeout = "--agent-flag=executor-reregistration-timeout=15secs";
@@ -117,13 +127,7 @@ async fn a_v0_executor_runs_a_task_across_an_agent_restart() {
     let mut scheduler = Driver::new(&format!("master@{}", dev.leader_address().await), None).await;
     let framework_id = scheduler.register().await;
     let agent_id = scheduler.launch("t").await.agent_id;
-    let is_started = async || {
-        let state = dev.client.get(&dev.cluster.layout().agents[0].http, "/state").await?;
-        let sandbox = state["frameworks"][0]["executors"][0]["directory"].as_str();
-        let marker = format!("{}/started", sandbox.ok_or_else(|| state.to_string())?);
-        std::fs::metadata(marker).map_err(|error| error.to_string())
-    };
-    wait::until("the executor", DEADLINE, is_started).await.unwrap();
+    wait_for_executor(&dev).await;
 
     let executor_id = v1::ExecutorId { value: "e".to_owned() };
     let register = RegisterExecutorMessage {
