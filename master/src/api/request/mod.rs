@@ -140,7 +140,8 @@ impl ApiRequest {
     /// Parses a boolean query parameter, which is false by default.
     pub(crate) fn flag(&self, name: &str) -> Result<bool, ApiError> {
         match self.query()?.get(name).map(String::as_str) {
-            None | Some("false") => Ok(false),
+            // Clients of the previous release may use these spellings.
+            None | Some("false" | "False" | "0") => Ok(false),
             Some("true") => Ok(true),
             Some(other) => Err(ApiError::bad_request(format!(
                 "Expecting '{name}' to be 'true' or 'false', found '{other}'"
