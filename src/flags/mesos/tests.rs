@@ -165,7 +165,7 @@ fn mistakes_are_named() {
         ("LIBPROCESS_SSL_ENABLED=1", "--tls-cert"),
         ("--no-acls", "boolean flag"),
         ("--no-root_submissions=false", "takes no value"),
-        ("--cluster=file:///nonexistent", "No such file"),
+        ("--cluster=file:///nonexistent/cluster", "No such file"),
     ] {
         let error = master(line).unwrap_err();
         assert!(error.contains(expected) && !error.contains("hunter2"), "{line}: {error}");
