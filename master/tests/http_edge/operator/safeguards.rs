@@ -60,7 +60,7 @@ async fn volumes_can_be_protected_trashed_and_restored() {
     let request = events::request(&volumes.leader, "?holdfast_events=true");
     let mut event_stream = EventStream::from_request(request).await;
     let response = volumes.safeguard("PROTECT", None).await;
-    assert_eq!((response.status, response.header("content-type")), (200, None));
+    assert_eq!((response.status, response.text.as_str()), (200, "{}"));
     assert_eq!(volumes.listed().await[0]["protected"], true);
     for response in
         [volumes.operate("DESTROY_VOLUMES").await, volumes.safeguard("TRASH", Some(1)).await]
