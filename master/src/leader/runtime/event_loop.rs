@@ -242,14 +242,18 @@ impl Leader {
         if self.core.term().is_some() {
             events.push(Event::Tick { has_quorum: self.has_quorum });
             events.push(Event::MastersKnown { addresses: self.master_addresses() });
-            let level = self.node.common_level();
-            if level > self.node.read(|replica| replica.state().level()) {
-                events.push(Event::LevelSupported { level });
-            }
+            events.extend(self.level_event());
         } else {
             self.start_term();
         }
         self.store_cluster_id();
+    }
+
+    /// Returns an event if all masters support a higher feature level than the active one.
+    pub(super) fn level_event(&self) -> Option<Event> {
+        let level = self.node.common_level();
+        let is_higher = level > self.node.read(|replica| replica.state().level());
+        is_higher.then_some(Event::LevelSupported { level })
     }
 
     /// Returns the public addresses of all members. For a member that this master has not contacted

@@ -44,7 +44,8 @@ impl Leader {
             for action in actions {
                 events.extend(self.execute(action, fence.as_ref()));
             }
-            if started.elapsed() >= SLICE_TIME_MAX {
+            // A new cluster has no fence yet. Its id and feature level must share a batch.
+            if started.elapsed() >= SLICE_TIME_MAX && fence.is_some() {
                 self.propose_batches();
                 tokio::task::yield_now().await;
             }

@@ -75,6 +75,7 @@ impl Leader {
                 self.has_quorum = true;
                 self.proposer.become_leader(term, clock);
                 events.push(Event::BecameLeader { term, wall: self.config.wall.now() });
+                events.extend(self.level_event());
             }
             Ok(_) => self.start_term(),
             Err(error) => {
@@ -102,9 +103,17 @@ impl Leader {
 
     /// Publishes the leadership to the API layer.
     pub(super) fn publish(&self) {
+        // A new cluster serves once its first batch has set its id and, if all masters have
+        // been in contact, its feature level.
+        let is_formed = self.is_cluster_id_stored
+            || self.node.read(|replica| replica.state().cluster_id().is_some());
         let current = match *self.raft.borrow() {
             NodeLeadership::Leading { term } if self.core.term() == Some(term) => {
-                if self.has_quorum { Leadership::Leading { term } } else { Leadership::Unknown }
+                if self.has_quorum && is_formed {
+                    Leadership::Leading { term }
+                } else {
+                    Leadership::Unknown
+                }
             }
             NodeLeadership::Leading { .. } | NodeLeadership::Unknown { .. } => Leadership::Unknown,
             NodeLeadership::Following { leader, term } => {
