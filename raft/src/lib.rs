@@ -52,7 +52,7 @@ mod offline;
 mod damage_tests;
 
 pub use adapter::env::Environment;
-pub use apply::audit_log::{AuditEntry, AuditRange, verify_audit_log};
+pub use apply::audit_log::{AuditEntry, AuditRange, EncodedAuditEntry, verify_audit_log};
 pub use config::{Limits, NodeConfig};
 pub use error::{ClusterIdError, FatalError, ProposeError, StartError, Wiped};
 pub use health::divergence::ComparisonStats;

@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::adapter::env::Network;
 use crate::adapter::types::{LogId, Proposal, Raft};
-use crate::apply::audit_log::{AuditEntry, AuditLog, AuditRange};
+use crate::apply::audit_log::{AuditLog, AuditRange, EncodedAuditEntry};
 use crate::apply::levels;
 use crate::apply::reads::{ReadBarrier, not_leader_error};
 use crate::apply::state_machine::StateMachine;
@@ -193,12 +193,9 @@ impl<M: Machine> Node<M> {
     /// `None` if there is no such file.
     ///
     /// # Errors
-    /// An I/O error, or `InvalidData` if an entry cannot be decoded.
-    pub async fn read_audit_log(
-        &self,
-        age: usize,
-    ) -> io::Result<Option<Vec<AuditEntry<M::Command, M::Response>>>> {
-        self.inner.audit_log.read::<M>(age).await
+    /// An I/O error.
+    pub async fn read_audit_log(&self, age: usize) -> io::Result<Option<Vec<EncodedAuditEntry>>> {
+        self.inner.audit_log.read(age).await
     }
 
     /// Returns the first index of each audit log file, newest file first.

@@ -54,11 +54,13 @@ async fn latest_entries(app: &App, limit: usize) -> io::Result<VecDeque<AuditRec
     let mut entries = VecDeque::new();
     for age in 0.. {
         let Some(recorded) = app.handle.read_audit_file(age).await? else { break };
-        for entry in recorded.iter().rev().flat_map(|one| entries_of(one).into_iter().rev()) {
-            if entries.len() == limit {
-                return Ok(entries);
+        for one in recorded.iter().rev() {
+            for entry in entries_of(&one.decode()?).into_iter().rev() {
+                if entries.len() == limit {
+                    return Ok(entries);
+                }
+                entries.push_front(entry);
             }
-            entries.push_front(entry);
         }
     }
     Ok(entries)
@@ -83,7 +85,7 @@ async fn entries_after(
             if entries.len() >= limit {
                 return Ok(entries);
             }
-            entries.extend(entries_of(one));
+            entries.extend(entries_of(&one.decode()?));
         }
     }
     Ok(entries)

@@ -42,7 +42,8 @@ pub(super) async fn search(
         let file = app.handle.read_audit_file(age).await.map_err(|error| read_error(&error))?;
         let file = in_order(&query, file.unwrap_or_default());
         for batch in file.iter().filter(|batch| indexes.contains(&batch.index.0)) {
-            let mut entries: Vec<_> = entries_of(batch).into_iter().enumerate().collect();
+            let batch = batch.decode().map_err(|error| read_error(&error))?;
+            let mut entries: Vec<_> = entries_of(&batch).into_iter().enumerate().collect();
             entries.retain(|(position, _)| range.contains(&(batch.index.0, *position)));
             for (position, entry) in in_order(&query, entries) {
                 let id = format!("{}-{position}", batch.index.0);

@@ -3,14 +3,13 @@
 
 use std::io;
 
-use raft::{AuditEntry, AuditRange, Member, MemberChange, MembershipError, ProposeError};
+use raft::{AuditRange, EncodedAuditEntry, Member, MemberChange, MembershipError, ProposeError};
 use resources::types::id::{AgentId, CheckpointId, LogIndex, Principal};
 use resources::types::shared_str::SharedStr;
 use tokio::sync::watch;
 
 use super::Handle;
 use crate::machine::Replica;
-use crate::state::command::{Command, Response};
 
 impl Handle {
     /// Returns the members known to this master.
@@ -83,10 +82,7 @@ impl Handle {
     ///
     /// # Errors
     /// Fails on an I/O error.
-    pub async fn read_audit_file(
-        &self,
-        age: usize,
-    ) -> io::Result<Option<Vec<AuditEntry<Command, Response>>>> {
+    pub async fn read_audit_file(&self, age: usize) -> io::Result<Option<Vec<EncodedAuditEntry>>> {
         self.node().read_audit_log(age).await
     }
 

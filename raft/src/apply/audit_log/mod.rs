@@ -15,12 +15,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use resources::types::id::LogIndex;
+use serde::de::DeserializeOwned;
 use sha2::{Digest as _, Sha256};
 
 use self::files::{Files, Frame};
 use crate::adapter::codec;
 use crate::adapter::env::{Environment, Executor};
-use crate::machine::{Batch, Machine};
+use crate::machine::Batch;
 use crate::snapshot::store::Checksum;
 
 /// Interval of the background writes.
@@ -55,6 +56,31 @@ pub struct AuditEntry<C, R> {
     pub batch: Batch<C>,
     /// One response per command.
     pub responses: Vec<R>,
+}
+
+/// An entry as stored. A file holds tens of thousands of commands, of which a reader needs few.
+#[derive(Debug, Clone)]
+pub struct EncodedAuditEntry {
+    /// Index in the Raft log.
+    pub index: LogIndex,
+    batch: Bytes,
+    responses: Bytes,
+}
+
+impl EncodedAuditEntry {
+    /// Decodes the commands and their responses.
+    ///
+    /// # Errors
+    /// `InvalidData` if they are not of these types.
+    pub fn decode<C: DeserializeOwned, R: DeserializeOwned>(&self) -> io::Result<AuditEntry<C, R>> {
+        let corrupt = |error: String| io::Error::new(io::ErrorKind::InvalidData, error);
+        Ok(AuditEntry {
+            index: self.index,
+            batch: codec::decode_batch(&self.batch).map_err(|error| corrupt(error.to_string()))?,
+            responses: rmp_serde::from_slice(&self.responses)
+                .map_err(|error| corrupt(error.to_string()))?,
+        })
+    }
 }
 
 /// A range of the audit log whose digest chain is intact.
@@ -131,13 +157,10 @@ impl AuditLog {
     }
 
     /// Reads the entries of one file, if it exists. The newest file has `age` 0.
-    pub(crate) async fn read<M: Machine>(
-        &self,
-        age: usize,
-    ) -> io::Result<Option<Vec<AuditEntry<M::Command, M::Response>>>> {
+    pub(crate) async fn read(&self, age: usize) -> io::Result<Option<Vec<EncodedAuditEntry>>> {
         let Some(shared) = &self.0 else { return Ok(None) };
         shared.write(false).await;
-        shared.with_files(move |files| files.read(age)?.map(|b| decode::<M>(&b)).transpose()).await
+        shared.with_files(move |files| Ok(files.read(age)?.map(split))).await
     }
 
     /// Returns the first index of each file, newest file first.
@@ -193,15 +216,12 @@ pub fn verify_audit_log(work_dir: &Path) -> io::Result<Vec<AuditRange>> {
     intact_ranges(&mut files, LogIndex(u64::MAX))
 }
 
-fn decode<M: Machine>(bytes: &[u8]) -> io::Result<Vec<AuditEntry<M::Command, M::Response>>> {
-    let corrupt = |error: String| io::Error::new(io::ErrorKind::InvalidData, error);
-    let entries = files::frames(bytes).map(|frame| {
-        Ok(AuditEntry {
-            index: LogIndex(frame.index),
-            batch: codec::decode_batch(frame.batch).map_err(|error| corrupt(error.to_string()))?,
-            responses: rmp_serde::from_slice(frame.responses)
-                .map_err(|error| corrupt(error.to_string()))?,
-        })
+fn split(file: Vec<u8>) -> Vec<EncodedAuditEntry> {
+    let file = Bytes::from(file);
+    let entries = files::frames(&file).map(|frame| EncodedAuditEntry {
+        index: LogIndex(frame.index),
+        batch: file.slice_ref(frame.batch),
+        responses: file.slice_ref(frame.responses),
     });
     entries.collect()
 }

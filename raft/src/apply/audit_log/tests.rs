@@ -4,7 +4,6 @@ use resources::types::time::Timestamp;
 use tempfile::TempDir;
 
 use super::*;
-use crate::log::storage_tests::Sum;
 use crate::machine::Batch;
 
 /// An audit log and its digest chain, driven as `apply` drives them.
@@ -60,10 +59,11 @@ async fn audit_log_continues_after_a_restart() {
     assert_eq!(fixture.verify().await, [(2, 8, true)]);
     let upto = fixture.audit_log.verify(LogIndex(index)).await.unwrap();
     assert_eq!((upto[0].last.0, upto[0].digest), (index, digest));
-    let read = fixture.audit_log.read::<Sum>(0).await.unwrap().unwrap();
-    let commands: Vec<u64> = read.iter().flat_map(|entry| entry.batch.commands.clone()).collect();
+    let read = fixture.audit_log.read(0).await.unwrap().unwrap();
+    let commands: Vec<u64> =
+        read.iter().flat_map(|entry| entry.decode::<u64, u64>().unwrap().batch.commands).collect();
     assert_eq!(commands, [1, 2, 3, 4]);
-    assert!(fixture.audit_log.read::<Sum>(1).await.unwrap().is_none());
+    assert!(fixture.audit_log.read(1).await.unwrap().is_none());
 }
 
 #[tokio::test]
