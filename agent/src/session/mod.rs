@@ -135,10 +135,11 @@ impl Attempt<'_> {
             Err(outcome) => return outcome,
         };
         let outcome = self.open_session(connection.channel.clone(), timeouts, target, finder).await;
-        // An agent that was asked to retry later returns to the same master, so keep the
-        // connection.
-        if !matches!(outcome, AttemptOutcome::RetryLater(..)) {
-            self.pool.evict(target, &connection).await;
+        match outcome {
+            // The agent returns to the same master, so keep the connection.
+            AttemptOutcome::RetryLater(..) => {}
+            AttemptOutcome::NotLeader(_) => self.pool.evict_later(target, &connection),
+            _ => self.pool.evict(target, &connection).await,
         }
         outcome
     }

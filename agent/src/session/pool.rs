@@ -23,6 +23,9 @@ use crate::config::Address;
 
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a connection to a follower stays open. During an election an agent asks each master
+/// many times, and one of them becomes the leader.
+const LINGER: Duration = Duration::from_secs(2);
 
 /// A byte stream to a master.
 pub trait Transport: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
@@ -33,14 +36,14 @@ type Connecting = BoxFuture<'static, io::Result<Box<dyn Transport>>>;
 /// The open connections of one agent, or of several emulated agents.
 #[derive(Default)]
 pub struct ConnectionPool {
-    open: Mutex<PoolState>,
+    open: Arc<Mutex<PoolState>>,
     /// A custom connector for TLS or a simulated network.
     connector: Option<Arc<dyn Fn(String) -> Connecting + Send + Sync>>,
 }
 
 impl fmt::Debug for ConnectionPool {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Lines").field("open", &self.open).finish_non_exhaustive()
+        f.debug_struct("ConnectionPool").field("open", &self.open).finish_non_exhaustive()
     }
 }
 
@@ -49,6 +52,15 @@ struct PoolState {
     connections: BTreeMap<Address, Connection>,
     /// The number of connections opened so far.
     opened_count: u64,
+}
+
+impl PoolState {
+    /// Removes a connection, unless a newer one has replaced it.
+    fn evict(&mut self, target: &Address, number: u64) {
+        if self.connections.get(target).is_some_and(|known| known.number == number) {
+            self.connections.remove(target);
+        }
+    }
 }
 
 /// One connection.
@@ -61,7 +73,7 @@ pub(super) struct Connection {
 impl ConnectionPool {
     /// Creates a pool that opens connections with `connect`, which receives `host:port`.
     pub fn with_connector(connect: impl Fn(String) -> Connecting + Send + Sync + 'static) -> Self {
-        Self { open: Mutex::default(), connector: Some(Arc::new(connect)) }
+        Self { open: Arc::default(), connector: Some(Arc::new(connect)) }
     }
 
     /// Creates a pool that uses TLS.
@@ -102,10 +114,16 @@ impl ConnectionPool {
 
     /// Removes a connection from the pool. It closes when its last session ends.
     pub(super) async fn evict(&self, target: &Address, connection: &Connection) {
-        let mut open = self.open.lock().await;
-        if open.connections.get(target).is_some_and(|known| known.number == connection.number) {
-            open.connections.remove(target);
-        }
+        self.open.lock().await.evict(target, connection.number);
+    }
+
+    /// Like `evict`, but leaves the connection available for a moment.
+    pub(super) fn evict_later(&self, target: &Address, connection: &Connection) {
+        let (open, target, number) = (Arc::clone(&self.open), target.clone(), connection.number);
+        tokio::spawn(async move {
+            tokio::time::sleep(LINGER).await;
+            open.lock().await.evict(&target, number);
+        });
     }
 
     async fn connect(
