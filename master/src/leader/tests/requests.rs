@@ -145,3 +145,11 @@ fn call_that_breaks_an_invariant_is_proposed() {
         "{actions:?}"
     );
 }
+
+#[tokio::test]
+async fn a_new_cluster_has_its_feature_level_when_it_starts_to_serve() {
+    let folder = tempfile::tempdir().unwrap();
+    let master = Master::start(folder.path()).await;
+    assert_eq!(master.handle.level(), crate::state::LEVEL);
+    master.stop().await;
+}
