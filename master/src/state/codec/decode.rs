@@ -124,7 +124,7 @@ impl Reader {
             }
             Row::Settled { number, record } => {
                 self.finish_agent()?;
-                self.read_settled(number, *record).ok_or(out_of_place)?;
+                self.read_settled(number, record).ok_or(out_of_place)?;
             }
             Row::Transaction(record) => {
                 self.finish_agent()?;
@@ -273,14 +273,14 @@ impl Reader {
     }
 
     /// Adds a settled operation. Returns `None` if its number is already taken.
-    fn read_settled(&mut self, number: u64, record: OperationRecord) -> Option<()> {
+    fn read_settled(&mut self, number: u64, record: Arc<OperationRecord>) -> Option<()> {
         if self.state.settled.contains_key(&number) {
             return None;
         }
         let id = record.operation_id.clone();
         self.state.settled.insert(number, id.clone());
         if self.state.operations.get(&id).is_none() {
-            self.state.operations.insert(id, Arc::new(record));
+            self.state.operations.insert(id, record);
         }
         Some(())
     }

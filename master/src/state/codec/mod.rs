@@ -143,7 +143,7 @@ enum Row {
     Pending(Box<OperationRecord>),
     Settled {
         number: u64,
-        record: Box<OperationRecord>,
+        record: Arc<OperationRecord>,
     },
     Transaction(Box<TransactionRecord>),
     Key(Box<KeyEntry>),
@@ -267,33 +267,30 @@ pub fn serializable_rows(snapshot: &StateSnapshot) -> impl Iterator<Item = impl 
 
 /// Encodes a snapshot lazily, one chunk at a time.
 pub fn chunks(snapshot: &StateSnapshot) -> impl Iterator<Item = Vec<u8>> + '_ {
-    Chunks { rows: rows(snapshot), count: 0, overflow: None, is_ended: false }
+    Chunks { rows: rows(snapshot), count: 0, overflow: Vec::new(), is_ended: false }
 }
 
 struct Chunks<I: Iterator<Item = Row>> {
     rows: I,
     count: u64,
-    overflow: Option<Vec<u8>>,
+    /// The encoded row that did not fit into the previous chunk.
+    overflow: Vec<u8>,
     is_ended: bool,
 }
 
 impl<I: Iterator<Item = Row>> Chunks<I> {
-    fn next_row(&mut self) -> Option<Vec<u8>> {
-        if let Some(overflow) = self.overflow.take() {
-            return Some(overflow);
-        }
-        let row = match self.rows.next() {
+    fn next_row(&mut self) -> Option<Row> {
+        match self.rows.next() {
             Some(row) => {
                 self.count += 1;
-                row
+                Some(row)
             }
-            None if self.is_ended => return None,
+            None if self.is_ended => None,
             None => {
                 self.is_ended = true;
-                Row::End { rows: self.count }
+                Some(Row::End { rows: self.count })
             }
-        };
-        Some(rmp_serde::to_vec_named(&row).expect("every row is serializable"))
+        }
     }
 }
 
@@ -301,15 +298,16 @@ impl<I: Iterator<Item = Row>> Iterator for Chunks<I> {
     type Item = Vec<u8>;
 
     fn next(&mut self) -> Option<Vec<u8>> {
-        let mut chunk = self.next_row()?;
+        let mut chunk = std::mem::take(&mut self.overflow);
         while let Some(row) = self.next_row() {
-            if chunk.len() + row.len() > CHUNK_BYTES_MAX {
-                self.overflow = Some(row);
+            let start = chunk.len();
+            encode_into(&mut chunk, &row);
+            if start > 0 && chunk.len() > CHUNK_BYTES_MAX {
+                self.overflow = chunk.split_off(start);
                 break;
             }
-            chunk.extend_from_slice(&row);
         }
-        Some(chunk)
+        (!chunk.is_empty()).then_some(chunk)
     }
 }
 
@@ -330,7 +328,7 @@ fn rows(state: &State) -> impl Iterator<Item = Row> + '_ {
         member_changes_made: state.member_change_count,
     };
     let settled = state.settled.iter().filter_map(|(number, id)| {
-        let record = Box::new(state.operation(id)?.clone());
+        let record = Arc::clone(state.operations.get(id)?);
         Some(Row::Settled { number: *number, record })
     });
     let transactions = state.transactions().map(|t| Row::Transaction(Box::new(t.clone())));
