@@ -12,7 +12,7 @@ use crate::resource::value::Value;
 use crate::resource::{Reservation, ReservationKind, Resource};
 use crate::set::Resources;
 use crate::set::delta::{Delta, Step, StepError};
-use crate::set::reverse_diff::{CachedDelta, ReverseDiff};
+use crate::set::reverse_diff::ReverseDiff;
 use crate::types::truncate;
 
 /// One step of an operation: the set must contain `consumed`, which becomes `converted`.
@@ -197,7 +197,6 @@ impl Resources {
     }
 
     /// Like `apply`, but updates the reverse diff so that it still yields the same earlier state.
-    /// Pass the returned delta to `ReverseDiff::advance` once the operation is confirmed.
     ///
     /// # Errors
     /// Fails like `check`, leaving the set unchanged.
@@ -205,11 +204,11 @@ impl Resources {
         &mut self,
         diff: &mut ReverseDiff,
         operation: &Operation,
-    ) -> Result<CachedDelta, ConversionError> {
+    ) -> Result<(), ConversionError> {
         let delta = self.delta_for(operation)?;
         self.apply_delta(&delta);
-        diff.record(&delta);
-        Ok(CachedDelta::of(delta))
+        diff.record(delta);
+        Ok(())
     }
 
     /// Computes the before and after of each entry that the operation touches.
@@ -245,7 +244,7 @@ impl Resources {
 }
 
 /// Computes the delta of any operation but a launch. `lookup` finds the current entries.
-pub(crate) fn compute_delta<'a>(
+fn compute_delta<'a>(
     operation: &Operation,
     lookup: impl Fn(&Key) -> Option<&'a SetEntry>,
 ) -> Result<Delta, StepError> {

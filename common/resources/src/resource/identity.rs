@@ -39,7 +39,7 @@ impl Encoder {
 }
 
 /// An owned identity key, for repeated lookups.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Key(Arc<[u8]>);
 
 impl Key {

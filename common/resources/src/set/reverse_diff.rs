@@ -2,56 +2,25 @@
 //! applied since, not on the size of the set.
 
 use std::cmp::Ordering;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::iter;
-use std::sync::Arc;
 
+use crate::containers::persistent::Shared;
 use crate::containers::trie::Trie;
-use crate::operation::Operation;
-use crate::operation::conversion::{ConversionError, compute_delta};
 use crate::resource::Resource;
 use crate::resource::identity::{Key, SetEntry};
 use crate::resource::sort_key::Encoder;
 use crate::set::Resources;
 use crate::set::delta::{Delta, Entry};
 
-/// The cached delta of a pending operation, reused when the operation is confirmed. It is only a
-/// cache, so all values compare equal.
-#[derive(Clone, Default)]
-pub struct CachedDelta(Option<Arc<Delta>>);
-
-impl CachedDelta {
-    pub(crate) fn of(delta: Delta) -> Self {
-        // A launch has an empty delta and must be checked again.
-        Self((!delta.entries().is_empty()).then(|| Arc::new(delta)))
-    }
-    /// Returns the cached delta if its `before` entries still match, so recomputing would give the
-    /// same.
-    fn if_valid<'a>(&self, stored: impl Fn(&Key) -> Option<&'a SetEntry>) -> Option<Arc<Delta>> {
-        let is_current = |entry: &Entry| entry.before.as_ref() == stored(&entry.key);
-        self.0.clone().filter(|delta| delta.entries().iter().all(is_current))
-    }
-}
-
-impl PartialEq for CachedDelta {
-    fn eq(&self, _: &Self) -> bool {
-        true
-    }
-}
-
-impl Eq for CachedDelta {}
-
-impl fmt::Debug for CachedDelta {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Trace")
-    }
-}
-
 /// The earlier state of a set. It is only meaningful together with that set.
 #[derive(Clone, Default)]
 pub struct ReverseDiff {
     /// The old values of the entries that differ. `None` means that the entry did not exist.
     entries: Trie<Key, Option<SetEntry>>,
+    /// One delta for each operation applied since, oldest first.
+    deltas: Shared<rpds::QueueSync<Delta>>,
 }
 
 impl ReverseDiff {
@@ -101,51 +70,26 @@ impl ReverseDiff {
         }
         subset
     }
-    /// Advances the earlier state by an operation that `set` already includes, reusing its cached
-    /// delta if possible.
-    ///
-    /// # Errors
-    /// Fails without changes if the operation does not apply to the earlier state.
-    pub fn advance(
-        &mut self,
-        set: &Resources,
-        operation: &Operation,
-        cached: &CachedDelta,
-    ) -> Result<(), ConversionError> {
-        if let Some(delta) = cached.if_valid(|key| self.get_entry(set, key)) {
-            self.advance_by(set, &delta);
-            return Ok(());
-        }
-        let delta = match operation {
-            Operation::Launch(_) => Err(()),
-            Operation::Reserve { .. }
-            | Operation::Unreserve { .. }
-            | Operation::Create { .. }
-            | Operation::Destroy { .. }
-            | Operation::Grow { .. }
-            | Operation::Shrink { .. } => {
-                compute_delta(operation, |key| self.get_entry(set, key)).map_err(|_| ())
+    /// Advances the earlier state by the `count` oldest operations that were applied since.
+    pub fn advance(&mut self, set: &Resources, count: usize) {
+        // Only the last change of each entry matters.
+        let mut changes = BTreeMap::new();
+        for _ in 0..count {
+            for entry in self.deltas.peek().into_iter().flat_map(Delta::entries) {
+                changes.insert(entry.key.clone(), entry.after.clone());
             }
-        };
-        let Ok(delta) = delta else {
-            // A launch only needs a check. For a failure, the check builds the detailed error.
-            let (consumed, converted) = (operation.consumed(), operation.converted());
-            return self.subset(set, consumed.iter().chain(&converted)).check(operation);
-        };
-        self.advance_by(set, &delta);
-        Ok(())
-    }
-    fn advance_by(&mut self, set: &Resources, delta: &Delta) {
-        for entry in delta.entries().iter().filter(|entry| !entry.is_unchanged()) {
-            if entry.after.as_ref() == set.get_entry(entry.key.as_bytes()) {
-                self.entries.remove(&entry.key);
+            self.deltas.dequeue_mut();
+        }
+        for (key, after) in changes {
+            if after.as_ref() == set.get_entry(key.as_bytes()) {
+                self.entries.remove(&key);
             } else {
-                self.entries.insert(entry.key.clone(), entry.after.clone());
+                self.entries.insert(key, after);
             }
         }
     }
     /// Records a delta applied to the set, so that the earlier state stays the same.
-    pub(crate) fn record(&mut self, delta: &Delta) {
+    pub(crate) fn record(&mut self, delta: Delta) {
         for Entry { key, before, after } in delta.entries() {
             match self.entries.get(key) {
                 Some(stored) if stored == after => self.entries.remove(key),
@@ -155,6 +99,7 @@ impl ReverseDiff {
                 Some(_) | None => {}
             }
         }
+        self.deltas.enqueue_mut(delta);
     }
     /// Returns the earlier entry for a key.
     fn get_entry<'a>(&'a self, set: &'a Resources, key: &Key) -> Option<&'a SetEntry> {

@@ -18,7 +18,7 @@ use resources::resource::Resource;
 use resources::resource::value::{Ranges, Scalar};
 use resources::resource::{DiskSource, ReservationKind};
 use resources::set::Resources;
-use resources::set::reverse_diff::{CachedDelta, ReverseDiff};
+use resources::set::reverse_diff::ReverseDiff;
 use resources::types::id::VolumeId;
 use resources::types::role::Role;
 
@@ -120,6 +120,7 @@ proptest! {
     fn reverse_diff_tracks_the_confirmed_state(
         set in set(),
         operations in vec(operation(), 1..6),
+        batch_size in 1_usize..4,
     ) {
         let mut expected = with_consumed(&set, &operations);
         let Fold { total, mut confirmed, failed } = fold(expected.clone(), operations.iter());
@@ -130,43 +131,14 @@ proptest! {
                 && confirmed.subset(&total, expected.iter()) == *expected
         };
         prop_assert!(matches_expected(&confirmed, &expected));
-        for (position, operation) in operations.iter().enumerate() {
-            if !failed.contains(&position) {
-                let result = confirmed.advance(&total, operation, &CachedDelta::default());
-                prop_assert_eq!(result, expected.apply(operation));
-                prop_assert!(matches_expected(&confirmed, &expected));
-            }
+        let applied: Vec<usize> = (0..operations.len()).filter(|at| !failed.contains(at)).collect();
+        for batch in applied.chunks(batch_size) {
+            confirmed.advance(&total, batch.len());
+            batch.iter().for_each(|at| expected.apply(&operations[*at]).unwrap());
+            prop_assert!(matches_expected(&confirmed, &expected));
         }
         // The diff must now be empty.
         prop_assert_eq!((confirmed, expected), (ReverseDiff::default(), total));
-    }
-
-    /// This also holds if an operation is skipped, so that later ones start from a different state.
-    #[test]
-    fn cached_delta_does_not_change_the_result(
-        set in set(),
-        operations in vec(operation(), 1..6),
-        skipped in 0_usize..8,
-    ) {
-        let start = with_consumed(&set, &operations);
-        let (mut total, mut earlier) = (start.clone(), ReverseDiff::default());
-        let mut delta = |operation: &Operation| {
-            total.apply_with_diff(&mut earlier, operation).unwrap_or_default()
-        };
-        let deltas = operations.iter().map(|operation| (operation, delta(operation)));
-        let deltas = deltas.enumerate().filter(|(position, _)| *position != skipped);
-        let deltas: Vec<(&Operation, CachedDelta)> = deltas.map(|(_, deltas)| deltas).collect();
-        let Fold { total, confirmed, failed } =
-            fold(start, deltas.iter().map(|(operation, _)| *operation));
-        let (mut cached, mut plain) = (confirmed.clone(), confirmed);
-        for (position, (operation, delta)) in deltas.iter().enumerate() {
-            if !failed.contains(&position) {
-                let result = cached.advance(&total, operation, delta);
-                let expected = plain.advance(&total, operation, &CachedDelta::default());
-                prop_assert_eq!(result, expected);
-                prop_assert_eq!(&cached, &plain);
-            }
-        }
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use resources::operation::Operation;
 use resources::operation::conversion::{Fold, fold};
 use resources::set::Resources;
-use resources::set::reverse_diff::{CachedDelta, ReverseDiff};
+use resources::set::reverse_diff::ReverseDiff;
 use resources::types::id::{AgentId, OperationId, Seq};
 use resources::types::time::Timestamp;
 
@@ -69,35 +69,10 @@ impl Agent {
     /// Fast path for when every order succeeded. The total already includes these orders and does
     /// not change, so the cost depends only on their size.
     fn confirm_all_finished(&mut self, executed: Vec<Arc<OperationRecord>>) -> ConfirmOutcome {
-        let mut outcome = ConfirmOutcome::default();
-        if self.pending.is_empty() {
-            debug_assert_eq!(
-                fold(self.confirmed(), executed.iter().map(|record| &record.operation)).total,
-                self.total
-            );
-            self.confirmed = ReverseDiff::default();
-            self.confirmed_seq = self.last_issued();
-            outcome.finished = executed;
-            return outcome;
-        }
-        for record in executed {
-            let seq = record.seq;
-            if outcome.discrepancy.is_none()
-                && let Err(error) =
-                    self.confirmed.advance(&self.total, &record.operation, &record.trace)
-            {
-                outcome.discrepancy =
-                    Some(format!("order {seq} folds and does not confirm: {error}"));
-            }
-            if outcome.discrepancy.is_some() {
-                // The earlier orders are confirmed; this one and the rest stay pending.
-                self.pending.insert(seq, record);
-            } else {
-                self.confirmed_seq = seq;
-                outcome.finished.push(record);
-            }
-        }
-        outcome
+        self.confirmed.advance(&self.total, executed.len());
+        debug_assert!(!self.pending.is_empty() || self.confirmed == ReverseDiff::default());
+        self.confirmed_seq = executed.last().map_or(self.confirmed_seq, |record| record.seq);
+        ConfirmOutcome { finished: executed, ..ConfirmOutcome::default() }
     }
 
     /// Slow path for when some order failed: recomputes the resources on a copy.
@@ -201,7 +176,6 @@ impl Agent {
 impl OperationRecord {
     fn finish(&mut self, wall: Timestamp) {
         (self.state, self.settled_at) = (OperationState::Finished, Some(wall));
-        self.trace = CachedDelta::default();
     }
 }
 
@@ -213,7 +187,6 @@ pub(crate) fn with_final_state(
     let updated = Arc::make_mut(&mut record);
     updated.state = state;
     updated.message = message;
-    updated.trace = CachedDelta::default();
     record
 }
 

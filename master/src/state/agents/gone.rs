@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use resources::cluster::message::AgentInfo;
 use resources::set::Resources;
-use resources::set::reverse_diff::CachedDelta;
 use resources::types::id::{AgentId, CheckpointId};
 use resources::types::time::Timestamp;
 
@@ -100,7 +99,6 @@ fn settle_as_gone(record: &Arc<OperationRecord>, wall: Timestamp) -> Arc<Operati
         state: OperationState::GoneByOperator,
         settled_at: Some(wall),
         message: Some("its agent is marked gone".to_owned()),
-        trace: CachedDelta::default(),
         ..(**record).clone()
     })
 }

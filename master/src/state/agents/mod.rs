@@ -78,7 +78,8 @@ pub struct Agent {
     pub reregistered_at: Option<Timestamp>,
     /// The declared resources, as a set.
     pub base: Arc<Resources>,
-    /// The resources at `confirmed_seq`, stored as a reverse diff against `total`.
+    /// The resources at `confirmed_seq`, stored as a reverse diff against `total`. It spans the
+    /// pending orders that have not failed.
     pub(super) confirmed: ReverseDiff,
     /// The last order that the agent confirmed.
     pub confirmed_seq: Seq,

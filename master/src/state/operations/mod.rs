@@ -23,7 +23,6 @@ use resources::operation::Operation;
 use resources::operation::conversion::ConversionError;
 use resources::resource::stable_id::operation_uuid;
 use resources::resource::value::Value;
-use resources::set::reverse_diff::CachedDelta;
 use resources::types::id::{AgentId, FrameworkId, LogIndex, OperationId, Principal, Seq};
 use resources::types::time::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -97,9 +96,6 @@ pub struct OperationRecord {
     /// Whether the final status was acknowledged or no longer needs to be.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_acknowledged: bool,
-    /// The entries of the agent's total that it changed, kept until it settles. Not serialized.
-    #[serde(skip)]
-    pub trace: CachedDelta,
 }
 
 impl OperationRecord {
@@ -229,10 +225,9 @@ impl Agent {
     ) -> Result<Arc<OperationRecord>, Box<(ConversionError, Operation)>> {
         // This must run first: once the total has changed, new reservations look like old ones.
         let new_stacks = self.new_reservations(context, &operation);
-        let cached_delta = match self.total.apply_with_diff(&mut self.confirmed, &operation) {
-            Ok(cached_delta) => cached_delta,
-            Err(error) => return Err(Box::new((error, operation))),
-        };
+        if let Err(error) = self.total.apply_with_diff(&mut self.confirmed, &operation) {
+            return Err(Box::new((error, operation)));
+        }
         let record = Arc::new(OperationRecord {
             operation_id: operation_id.clone(),
             agent_id: self.id.clone(),
@@ -250,7 +245,6 @@ impl Agent {
                 .framework
                 .and_then(|(_, framework_operation_id)| framework_operation_id.cloned()),
             is_acknowledged: false,
-            trace: cached_delta,
         });
         self.next_seq = self.next_seq.next();
         self.drop_safeguards(&record.operation);
