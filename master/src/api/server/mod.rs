@@ -252,22 +252,20 @@ impl Connection {
     /// Serves a connection that appears to carry mutating calls. Any other request moves it to the
     /// general runtime.
     async fn serve_fast_path(self, stream: Parked) {
-        let Self { service, runtimes, peer, signals, .. } = self;
+        let (peer, stop) = (self.peer.clone(), self.signals.stop.clone());
+        let general = self.runtimes.general.clone();
         let stream = match stream.unpark() {
             Ok(stream) => stream,
             Err(error) => return tracing::debug!(%error, peer = %peer, "connection lost"),
         };
-        let (service_signals, general, source) =
-            (signals.clone(), runtimes.general.clone(), peer.clone());
         let should_move = CancellationToken::new();
-        let move_signal = should_move.clone();
+        let shared = Arc::new((self, should_move.clone()));
         let io = TokioIo::new(stream);
         let service = service_fn(move |request: http::Request<Incoming>| {
-            let version = request.version();
-            let (service, signals, source) =
-                (service.clone(), service_signals.clone(), source.clone());
-            let (general, move_signal) = (runtimes.general.clone(), move_signal.clone());
+            let (version, shared) = (request.version(), Arc::clone(&shared));
             async move {
+                let (Self { service, runtimes, peer, signals, .. }, move_signal) = &*shared;
+                let (source, general) = (peer.clone(), &runtimes.general);
                 let response =
                     service.handle_fast_path(request, source, general, move_signal).await?;
                 Ok::<_, Infallible>(signals.close_if_draining(response, version))
@@ -281,7 +279,7 @@ impl Connection {
             let mut connection = std::pin::pin!(connection);
             let ended = tokio::select! {
                 ended = connection.as_mut() => ended,
-                () = signals.stop.cancelled() => {
+                () = stop.cancelled() => {
                     connection.as_mut().graceful_shutdown();
                     connection.await
                 }

@@ -101,16 +101,16 @@ impl Service {
     /// else may have a large or endless response, so it runs on `general`; `should_move` signals
     /// that the connection should follow.
     pub(super) async fn handle_fast_path(
-        self,
+        &self,
         request: http::Request<hyper::body::Incoming>,
         source: SourceAddr,
-        general: Runtime,
-        should_move: CancellationToken,
+        general: &Runtime,
+        should_move: &CancellationToken,
     ) -> Result<Response, Infallible> {
         // Rare futures are boxed to keep this one small.
         if !fast_path::is_eligible(&request) || edge::auth::cross_site::is_refused(&request) {
             should_move.cancel();
-            return Box::pin(run_on(self.handle(request, source), &general)).await;
+            return Box::pin(run_on(self.clone().handle(request, source), general)).await;
         }
         let mut api_request = ApiRequest::new(request.map(Body::new), source);
         match fast_path::decode_mutating(&self.app, &mut api_request).await {
@@ -124,9 +124,9 @@ impl Service {
             }
             None => {
                 should_move.cancel();
-                let app = self.app;
+                let app = Arc::clone(&self.app);
                 let job = async move { Ok(handle_request(&app, api_request).await) };
-                Box::pin(run_on(job, &general)).await
+                Box::pin(run_on(job, general)).await
             }
         }
     }
