@@ -334,8 +334,9 @@ impl Core {
     fn finish_order(&mut self, order: Order) {
         self.total.apply(&order.operation).expect("checked before, and nothing changed since");
         if let Some(batch) = &mut self.batch {
-            batch.touched.extend(order.operation.consumed());
-            batch.touched.extend(order.operation.converted());
+            for conversion in order.operation.conversions() {
+                batch.touched.extend(conversion.consumed.into_iter().chain(conversion.converted));
+            }
         }
         self.complete_order(order, Outcome::Finished);
     }

@@ -236,9 +236,9 @@ impl Checkpoint {
             }
         }
         if start.stored.version > load::VERSION_WITH_JOURNAL {
-            write(&transaction, &diff_totals(old, start.total))?;
+            write(&transaction, &[diff_totals(old, start.total)])?;
         } else {
-            write(&transaction, &diff_totals(&Resources::new(), start.total))?;
+            write(&transaction, &[diff_totals(&Resources::new(), start.total)])?;
             transaction.open_table(META)?.remove("total")?;
             transaction.delete_table(JOURNAL)?;
         }
@@ -258,9 +258,7 @@ impl Checkpoint {
     /// Makes all `writes` durable, or none.
     pub(crate) fn commit(&self, writes: &[Write]) -> Result<(), StorageFailure> {
         let transaction = self.database.begin_write()?;
-        for row in writes {
-            write(&transaction, row)?;
-        }
+        write(&transaction, writes)?;
         transaction.commit()?;
         Ok(())
     }

@@ -44,8 +44,8 @@ impl Checkpoint {
             initialize(database, checkpoint_id)?;
             let transaction = database.begin_write()?;
             transaction.open_table(META)?.insert("mesos", encode(origin).as_slice())?;
-            write(&transaction, &diff_totals(&Resources::new(), total))?;
-            rows.iter().try_for_each(|row| write(&transaction, row))?;
+            write(&transaction, &[diff_totals(&Resources::new(), total)])?;
+            write(&transaction, rows)?;
             Ok(transaction.commit()?)
         })
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use redb::WriteTransaction;
+use redb::{Table, WriteTransaction};
 use serde::{Deserialize, Serialize};
 
 use resources::cluster::message::{OrderResult, Outcome};
@@ -87,8 +87,18 @@ pub(super) fn key(resource: &Resource) -> Vec<u8> {
     encode(&resource)
 }
 
-/// Applies one write to the transaction.
-pub(super) fn write(transaction: &WriteTransaction, row: &Write) -> Result<(), StorageFailure> {
+/// Applies writes to the transaction, in order.
+pub(super) fn write(transaction: &WriteTransaction, rows: &[Write]) -> Result<(), StorageFailure> {
+    // A batch writes to this table once for each order.
+    let mut settled = transaction.open_table(SETTLED)?;
+    rows.iter().try_for_each(|row| write_row(transaction, &mut settled, row))
+}
+
+fn write_row(
+    transaction: &WriteTransaction,
+    settled: &mut Table<'_, u64, &'static [u8]>,
+    row: &Write,
+) -> Result<(), StorageFailure> {
     let put = |key: &str, value: &[u8]| -> Result<(), StorageFailure> {
         transaction.open_table(META)?.insert(key, value)?;
         Ok(())
@@ -118,13 +128,10 @@ pub(super) fn write(transaction: &WriteTransaction, row: &Write) -> Result<(), S
             }
         }
         Write::Complete(ended) => {
-            let mut table = transaction.open_table(SETTLED)?;
             let row = encode(&SettledRow::from(&**ended));
-            table.insert(ended.result.seq.0, row.as_slice())?;
+            settled.insert(ended.result.seq.0, row.as_slice())?;
         }
-        Write::Forget(upto) => {
-            transaction.open_table(SETTLED)?.retain_in(..=upto.0, |_, _| false)?;
-        }
+        Write::Forget(upto) => settled.retain_in(..=upto.0, |_, _| false)?,
         Write::Volume(key, record) => {
             let mut table = transaction.open_table(VOLUMES)?;
             let row = encode(&VolumeRow::from(record));
