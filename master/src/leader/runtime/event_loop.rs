@@ -183,6 +183,7 @@ impl Leader {
                 }
                 Some(message) = self.agents_inbox.recv() => self.receive(message, &mut events),
                 _ = ticks.tick() => self.on_tick(&mut events),
+                () = sleep_until(self.outboxes.flush_time()) => {}
                 // A new leader rebuilds the next slice of its allocator as soon as it is idle.
                 () = tokio::task::yield_now(), if self.core.is_rebuilding() => {}
             }
@@ -301,6 +302,13 @@ fn ticks() -> Interval {
     let mut ticks = tokio::time::interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     ticks
+}
+
+async fn sleep_until(time: Option<Instant>) {
+    match time {
+        Some(time) => tokio::time::sleep_until(time).await,
+        None => std::future::pending().await,
+    }
 }
 
 async fn next<T>(receiver: &mut Option<mpsc::UnboundedReceiver<T>>) -> Option<T> {

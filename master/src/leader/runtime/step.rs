@@ -51,6 +51,10 @@ impl Leader {
             }
         }
         self.propose_batches();
+        let is_due = self.outboxes.flush_time().is_some_and(|time| time <= Instant::now());
+        if is_due || !self.core.waiters.is_empty() {
+            self.outboxes.flush();
+        }
         if self.sessions_revision != self.core.sessions_revision() {
             self.sessions_revision = self.core.sessions_revision();
             self.sessions.send_replace(self.core.session_views());
