@@ -36,7 +36,7 @@ def costs(flags, sizes):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--holdfast", default="target/release/holdfast", help="the program")
+    parser.add_argument("--holdfast", default="target/dist/holdfast", help="the program")
     parser.add_argument("--port", type=int, default=9050, help="first port [default: 9050]")
     flags = parser.parse_args()
     small = costs(flags, BASE)

@@ -103,7 +103,7 @@ def placement(cluster: Cluster, agents: int, instances: int) -> float:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--holdfast", default="target/release/holdfast", help="the binary")
+    parser.add_argument("--holdfast", default="target/dist/holdfast", help="the binary")
     parser.add_argument("--port", type=int, default=15050, help="first port of the clusters")
     parser.add_argument("--rounds", type=int, default=10, help="services to start and kill")
     parser.add_argument("--agents", type=int, default=100, help="emulated agents")

@@ -138,7 +138,7 @@ def measure(cluster: Cluster, rounds: int) -> bool:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--holdfast", default="target/release/holdfast", help="the binary")
+    parser.add_argument("--holdfast", default="target/dist/holdfast", help="the binary")
     parser.add_argument("--port", type=int, default=15050, help="first port of the cluster")
     parser.add_argument("--agents", type=int, default=10_000, help="emulated agents")
     parser.add_argument("--reservations", type=int, default=10, help="reservations on each")

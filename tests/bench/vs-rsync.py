@@ -116,7 +116,7 @@ def downtime(cluster: Cluster, mebibytes: int, rounds: int) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--holdfast", default="target/release/holdfast")
+    parser.add_argument("--holdfast", default="target/dist/holdfast")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--mebibytes", type=int, default=1024, help="size of the large files")
     parser.add_argument("--files", type=int, default=100_000, help="number of small files")
