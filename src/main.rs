@@ -102,6 +102,7 @@ fn run() -> Result<(), Failure> {
 fn master(argv: &[String]) -> Result<(), Failure> {
     huge_pages::restart_with_small_pages(PageSize::Huge);
     let (flags, origins, notes) = MASTER.parse_with_notes::<master::config::Flags>(argv)?;
+    let has_ui = flags.web_ui;
     let mut config = flags.into_config().map_err(|error| usage("master", &origins, error))?;
     let filter = start_logging(&notes)?;
     config.flags.extend(notes.values);
@@ -119,9 +120,9 @@ fn master(argv: &[String]) -> Result<(), Failure> {
     let runtime = runtime(&mut Builder::new_multi_thread())?;
     runtime.spawn(verbosity.follow(move |level| filter.raise(level)));
     runtime.spawn(huge_pages::enable_when_grown());
-    let ui = ui::handler(config.identities.public.clone(), cli::SHARED_WITH_UI);
+    let ui = has_ui.then(|| ui::handler(config.identities.public.clone(), cli::SHARED_WITH_UI));
     runtime
-        .block_on(master::run(config, Some(ui)))
+        .block_on(master::run(config, ui))
         .map_err(|error| Failure::Refused(format!("master: {}", exit::error_chain(error))))
 }
 

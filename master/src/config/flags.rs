@@ -88,6 +88,10 @@ pub struct Flags {
     #[arg(long, num_args = 0..=1, require_equals = true, action = clap::ArgAction::Set)]
     #[arg(default_value = "true", default_missing_value = "true")]
     pub root_submissions: bool,
+    /// Whether to serve the web UI at /ui/
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true)]
+    #[arg(default_value = "true", default_missing_value = "true", action = clap::ArgAction::Set)]
+    pub web_ui: bool,
     /// Time between heartbeats of the leader
     #[arg(long, value_name = "DURATION", default_value = "100ms", value_parser = duration)]
     pub heartbeat_interval: Duration,

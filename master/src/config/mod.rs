@@ -418,6 +418,7 @@ impl Flags {
         put("allow_driver_address_mismatch", switch(self.allow_driver_address_mismatch));
         put("zk_tls", switch(self.tls.zk_tls));
         put("audit_trail_mb", self.audit_trail_mb.to_string());
+        put("web_ui", switch(self.web_ui));
         put("root_submissions", switch(self.root_submissions));
         put("heartbeat_interval", flags::duration_text(self.heartbeat_interval));
         put("election_timeout", flags::duration_text(self.election_timeout));

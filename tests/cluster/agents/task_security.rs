@@ -268,3 +268,14 @@ fn process_on_a_public_address_warns_about_open_endpoints() {
         assert_eq!(open_endpoint_warnings(process, "127.0.0.1", &[]), [""; 0]);
     }
 }
+
+/// The UI reads sandboxes on behalf of callers that cannot reach the agents.
+#[tokio::test]
+async fn the_web_ui_can_be_turned_off() {
+    let http = reqwest::Client::builder().no_proxy().build().unwrap();
+    for (flags, status) in [(&[][..], 200), (&["--master-flag=web-ui=false"], 404)] {
+        let dev = DevCluster::start_with(1, 1, flags);
+        let page = format!("http://{}/ui/tasks", dev.leader_address().await);
+        assert_eq!(http.get(page).send().await.unwrap().status(), status);
+    }
+}
