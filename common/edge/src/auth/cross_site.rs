@@ -54,6 +54,14 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_libprocess_header_does_not_bypass_the_check() {
+        let request = || Request::post("/master/mesos.X").header("libprocess-from", "s@m1:1");
+        assert!(crate::libprocess::is_message(&request().body(()).unwrap()));
+        let foreign = request().header(FETCH_SITE, "cross-site").body(()).unwrap();
+        assert!(!crate::libprocess::is_message(&foreign));
+    }
+
+    #[test]
     fn only_unsafe_requests_from_other_origins_are_refused() {
         const BROWSER: &str = "user-agent=Mozilla/5.0 accept-language=en";
         for (method, path, headers, expected) in [

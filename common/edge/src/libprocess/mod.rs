@@ -74,10 +74,13 @@ pub fn starts_message(bytes: &[u8]) -> bool {
     path.split(|byte| *byte == b'/').nth(1).is_some_and(|name| name.starts_with(b"mesos."))
 }
 
-/// Returns whether a request is a message.
+/// Returns whether a request is a message. A cross-site request is not, so that it is refused
+/// like any other.
 #[must_use]
 pub fn is_message<B>(request: &Request<B>) -> bool {
-    request.method() == Method::POST && sender(request).is_some()
+    request.method() == Method::POST
+        && sender(request).is_some()
+        && !crate::auth::cross_site::is_refused(request)
 }
 
 fn sender<B>(request: &Request<B>) -> Option<&[u8]> {
