@@ -91,6 +91,10 @@ impl CommandKind {
             | Self::SetAgentPrincipal { agent_id, .. }
             | Self::Drain { agent_id, .. } => Some(agent_id),
             Self::Accept { accept, .. } => Some(&accept.agent_id),
+            Self::Transact { members, .. } => {
+                let first = &members.first()?.agent_id;
+                members.iter().all(|member| member.agent_id == *first).then_some(first)
+            }
             _ => None,
         }
     }

@@ -330,4 +330,7 @@ async fn rejections_and_dry_runs_are_audited() {
         wait_for_audit_entry(&leader, "TRANSACTION", "refused").await["agent_id"],
         agent.id.as_str()
     );
+    bulk.execute_one(transaction_call(vec![reserve(agent.id.as_str(), 1.0)])).await;
+    let accepted = wait_for_audit_entry(&leader, "TRANSACTION", "accepted").await;
+    assert_eq!(accepted["agent_id"], agent.id.as_str());
 }
