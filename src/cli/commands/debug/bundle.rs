@@ -201,6 +201,7 @@ impl Collector {
         }
         print_line(&format!("{out}: {count} files; review them before sharing"))?;
         for (name, reason) in &self.missing {
+            let reason = reason.lines().next().unwrap_or_default();
             print_line(&format!("{DETAIL_INDENT}missing: {name}: {reason}"))?;
         }
         Ok(())
@@ -210,7 +211,8 @@ impl Collector {
 /// Fetches the tail of a master's or agent's log.
 async fn log_tail(client: &Client, address: &str, log: &str) -> Result<Vec<u8>, String> {
     // Without an offset, the response gives the file size in `offset`.
-    let size = client.get_at(address, &query("/files/read", [("path", log)])).await?;
+    let size = client.get_at(address, &query("/files/read", [("path", log)])).await;
+    let size = size.map_err(|error| format!("cannot read its --external-log-file: {error}"))?;
     let size = size["offset"].as_u64().unwrap_or_default();
     let begin = size.saturating_sub(LOG_BYTES_MAX);
     let (mut text, mut offset) = (String::new(), begin);
