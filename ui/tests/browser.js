@@ -63,7 +63,7 @@ test("the root leads to the UI, which needs credentials and forbids framing", as
   assert.equal(page.url(), `${baseURL}/ui/`);
   assert.match(headers["content-security-policy"], /^default-src 'none';.*frame-ancestors 'none'/);
   assert.doesNotMatch(headers["content-security-policy"], /unsafe|\*/);
-  await see(".empty", "No operations yet");
+  await see(".empty", "No operations to show");
   assert.equal((await fetch(`${baseURL}/ui/volumes`)).status, 401);
 });
 

@@ -58,7 +58,7 @@ pub(super) static VOLUMES: List = List {
     ],
     sort: "id",
     filters: &[("Protected", "state", "protected"), ("Trash", "state", "trash")],
-    empty: ("No volumes yet", "Choose Create volume, or declare volumes in a service."),
+    empty: ("No volumes to show", "Choose Create volume, or declare volumes in a service."),
     action: Some(Action::Create),
 };
 
@@ -78,7 +78,7 @@ pub(super) static FRAMEWORKS: List = List {
     ],
     sort: "name",
     filters: &[("Connected", "state", "connected"), ("Disconnected", "state", "disconnected")],
-    empty: ("No frameworks yet", "Point a Mesos scheduler at the masters, or apply a service."),
+    empty: ("No frameworks to show", "Point a Mesos scheduler at the masters, or apply a service."),
     action: None,
 };
 
@@ -100,7 +100,7 @@ pub(super) static TASKS: List = List {
     ],
     sort: "-launched_at",
     filters: &[("Live", "ended", "false"), ("Failed", "state", "TASK_FAILED")],
-    empty: ("No tasks yet", "Start one with “holdfast run”, or apply a service."),
+    empty: ("No tasks to show", "Start one with “holdfast run”, or apply a service."),
     action: None,
 };
 
@@ -121,6 +121,6 @@ pub(super) static OPERATIONS: List = List {
     ],
     sort: "-submitted_at",
     filters: &[("Pending", "state", "OPERATION_PENDING"), ("Failed", "state", "OPERATION_FAILED")],
-    empty: ("No operations yet", "Reserve resources or create a volume, and it appears here."),
+    empty: ("No operations to show", "Reserve resources or create a volume, and it appears here."),
     action: None,
 };

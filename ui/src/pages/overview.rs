@@ -22,7 +22,7 @@ static SHARES: List = List {
         ("Memory", "", |it| share(it, "mem")),
         ("Disk", "", |it| share(it, "disk")),
     ],
-    empty: ("No role has resources yet", "Choose Reserve to set some aside."),
+    empty: ("No roles with resources to show", "Choose Reserve to set some aside."),
     ..List::BLANK
 };
 

@@ -26,7 +26,7 @@ static ROLES: List = List {
         ("Guarantees", "", |it| quota_tags(it, "guarantees")),
         ("Weight", "-weight", |it| field(it, "weight")),
     ],
-    empty: ("No roles yet", "A role appears with its first reservation, framework or quota."),
+    empty: ("No roles to show", "A role appears with its first reservation, framework or quota."),
     ..List::BLANK
 };
 

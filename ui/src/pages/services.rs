@@ -25,7 +25,10 @@ static SERVICES: List = List {
     ],
     sort: "name",
     filters: &[("Degraded", "state", "degraded"), ("Deploying", "state", "deploying")],
-    empty: ("No services yet", "Describe one in a file and run “holdfast service apply -f FILE”."),
+    empty: (
+        "No services to show",
+        "Describe one in a file and run “holdfast service apply -f FILE”.",
+    ),
     action: None,
 };
 

@@ -156,7 +156,7 @@ pub(super) async fn detail(cx: &Context, framework: &str, id: &str) -> Result<Pa
         ("Ports", field(&sandbox.task["resources"], "ports")),
         ("Volumes", cell::volumes(&task)),
         ("Launched", cell::time(&task, "launched_at")),
-        ("Healthy", field(status, "healthy")),
+        ("Passed its last health check", field(status, "healthy")),
         ("Last status", field(&task, "message")),
         ("Labels", cell::labels(&sandbox.task)),
     ];
