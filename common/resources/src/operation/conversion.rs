@@ -7,11 +7,10 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::operation::Operation;
-use crate::resource::identity::{Key, SetEntry};
 use crate::resource::value::Value;
 use crate::resource::{Reservation, ReservationKind, Resource};
 use crate::set::Resources;
-use crate::set::delta::{Delta, Step, StepError};
+use crate::set::delta::{Delta, DeltaBuilder};
 use crate::set::reverse_diff::ReverseDiff;
 use crate::types::truncate;
 
@@ -223,48 +222,34 @@ impl Resources {
             let needed = launch.needed();
             return match needed.missing_in(self) {
                 None => Ok(Delta::default()),
-                Some(missing) => Err(self.insufficient(Box::new(missing.clone()))),
+                Some(missing) => Err(self.insufficient(missing)),
             };
         }
-        let delta = compute_delta(operation, |key| self.get_entry(key.as_bytes()));
-        delta.map_err(|error| match error {
-            StepError::Missing(wanted) => self.insufficient(wanted),
-            StepError::Other(why) => why,
-        })
+        let mut steps = operation.conversions();
+        if let Operation::Grow { volume, .. } | Operation::Shrink { volume, .. } = operation
+            && let Some(stored) = self.counterpart(volume)
+        {
+            // Keep the stored mount and creator, which may differ from those in the request.
+            steps[0].converted[0].disk.clone_from(&stored.disk);
+        }
+        let mut delta = DeltaBuilder::new(self);
+        for step in &steps {
+            delta.convert(step)?;
+            if matches!(operation, Operation::Destroy { .. }) {
+                delta.check_destroyed(step)?;
+            }
+        }
+        delta.finish()
     }
-    fn insufficient(&self, wanted: Box<Resource>) -> ConversionError {
+    pub(crate) fn insufficient(&self, wanted: &Resource) -> ConversionError {
         let volume = wanted.reservation_role().zip(wanted.volume_id());
         let available = match volume {
             Some((role, id)) => self.find_volume(role, id),
-            None => self.counterpart(&wanted),
+            None => self.counterpart(wanted),
         };
         let available = available.cloned().map(Box::new);
-        ConversionError::Insufficient { wanted, available }
+        ConversionError::Insufficient { wanted: Box::new(wanted.clone()), available }
     }
-}
-
-/// Computes the delta of any operation but a launch. `lookup` finds the current entries.
-fn compute_delta<'a>(
-    operation: &Operation,
-    lookup: impl Fn(&Key) -> Option<&'a SetEntry>,
-) -> Result<Delta, StepError> {
-    let mut conversions = operation.conversions();
-    if let Operation::Grow { volume, .. } | Operation::Shrink { volume, .. } = operation
-        && let Some(stored) = lookup(&Key::of(volume))
-    {
-        // Keep the stored mount and creator, which may differ from those in the request.
-        conversions[0].converted[0].disk.clone_from(&stored.resource.disk);
-    }
-    let steps = Step::all_of(&conversions);
-    let mut delta = Delta::of(&steps, lookup);
-    for step in &steps {
-        delta.convert(step)?;
-        if matches!(operation, Operation::Destroy { .. }) {
-            delta.check_destroyed(step)?;
-        }
-    }
-    delta.check_conserved()?;
-    Ok(delta)
 }
 
 /// The result of applying pending operations to the confirmed resources.

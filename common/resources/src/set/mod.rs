@@ -294,8 +294,11 @@ impl Resources {
     }
     /// Applies the changed entries of a delta.
     pub(crate) fn apply_delta(&mut self, delta: &Delta) {
-        for entry in delta.entries().iter().filter(|entry| !entry.is_unchanged()) {
-            self.put(entry.key.as_bytes(), entry.after.clone());
+        for (key, entry) in delta.entries.iter().filter(|(_, entry)| !entry.is_unchanged()) {
+            match (&entry.after, self.set_entries.entry_mut(key.as_bytes())) {
+                (Some(after), Some((stored, ()))) => stored.clone_from(after),
+                (after, _) => self.put(key.as_bytes(), after.clone()),
+            }
         }
     }
 }

@@ -75,8 +75,8 @@ impl ReverseDiff {
         // Only the last change of each entry matters.
         let mut changes = BTreeMap::new();
         for _ in 0..count {
-            for entry in self.deltas.peek().into_iter().flat_map(Delta::entries) {
-                changes.insert(entry.key.clone(), entry.after.clone());
+            for (key, entry) in self.deltas.peek().into_iter().flat_map(|delta| &delta.entries) {
+                changes.insert(key.clone(), entry.after.clone());
             }
             self.deltas.dequeue_mut();
         }
@@ -90,7 +90,7 @@ impl ReverseDiff {
     }
     /// Records a delta applied to the set, so that the earlier state stays the same.
     pub(crate) fn record(&mut self, delta: Delta) {
-        for Entry { key, before, after } in delta.entries() {
+        for (key, Entry { before, after }) in &delta.entries {
             match self.entries.get(key) {
                 Some(stored) if stored == after => self.entries.remove(key),
                 None if before != after => {
