@@ -70,11 +70,11 @@ impl MasterClient {
         headers: &HeaderMap,
     ) -> Result<Response<String>, String> {
         let pool = self.tls.clone().map_or_else(ConnectionPool::default, ConnectionPool::with_tls);
-        let connection = pool.get(master, TIMEOUTS).await.map_err(|_| "cannot connect")?;
+        let (_, channel) = pool.get(master, TIMEOUTS).await.map_err(|_| "cannot connect")?;
         let request = Request::post(path).body(tonic::body::Body::empty());
         let mut request = request.map_err(|error| error.to_string())?;
         request.headers_mut().clone_from(headers);
-        let response = connection.channel.oneshot(request).await;
+        let response = channel.oneshot(request).await;
         let (head, body) = response.map_err(|error| error.to_string())?.into_parts();
         let body = to_bytes(Body::new(body), BODY_BYTES_MAX).await.map_err(|it| it.to_string())?;
         Ok(Response::from_parts(head, String::from_utf8_lossy(&body).into_owned()))

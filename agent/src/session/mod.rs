@@ -98,8 +98,10 @@ pub(crate) async fn run(
                 return Ok(());
             }
         };
-        driver.closed(StreamId(stream_count)).await;
         let pause = finder.next(&target, outcome, Instant::now())?;
+        if pause.is_zero() {
+            continue;
+        }
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
             () = stopped(&mut stop) => return Ok(()),
@@ -130,16 +132,16 @@ struct Attempt<'a> {
 impl Attempt<'_> {
     async fn run(&self, target: &Address, finder: &mut LeaderFinder) -> AttemptOutcome {
         let timeouts = finder.timeouts();
-        let connection = match self.pool.get(target, timeouts).await {
+        let (connection, channel) = match self.pool.get(target, timeouts).await {
             Ok(connection) => connection,
             Err(outcome) => return outcome,
         };
-        let outcome = self.open_session(connection.channel.clone(), timeouts, target, finder).await;
+        let outcome = self.open_session(channel, timeouts, target, finder).await;
         match outcome {
             // The agent returns to the same master, so keep the connection.
             AttemptOutcome::RetryLater(..) => {}
-            AttemptOutcome::NotLeader(_) => self.pool.evict_later(target, &connection),
-            _ => self.pool.evict(target, &connection).await,
+            AttemptOutcome::NotLeader(_) => self.pool.evict_later(&connection),
+            _ => self.pool.evict(&connection),
         }
         outcome
     }
@@ -173,7 +175,10 @@ impl Attempt<'_> {
         *self.driver.master_hostname.lock() = Some(hostname.to_owned());
         let (signals, signals_rx) = mpsc::unbounded_channel();
         self.driver.opened(Stream { id: self.id, outbox, signals, accepts_usage }).await;
-        self.forward_messages(response.into_inner(), signals_rx, target, finder).await
+        let outcome =
+            self.forward_messages(response.into_inner(), signals_rx, target, finder).await;
+        self.driver.closed(self.id).await;
+        outcome
     }
 
     /// Forwards messages until the stream is lost. All arms are cancel-safe.

@@ -4,15 +4,17 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use tls::Tls;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio::sync::Mutex;
+use tokio::sync::OnceCell;
 use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tower::service_fn;
@@ -36,7 +38,7 @@ type Connecting = BoxFuture<'static, io::Result<Box<dyn Transport>>>;
 /// The open connections of one agent, or of several emulated agents.
 #[derive(Default)]
 pub struct ConnectionPool {
-    open: Arc<Mutex<PoolState>>,
+    open: Arc<Connections>,
     /// A custom connector for TLS or a simulated network.
     connector: Option<Arc<dyn Fn(String) -> Connecting + Send + Sync>>,
 }
@@ -47,27 +49,17 @@ impl fmt::Debug for ConnectionPool {
     }
 }
 
+/// One connection, which its first user opens.
 #[derive(Debug, Default)]
-struct PoolState {
-    connections: BTreeMap<Address, Connection>,
-    /// The number of connections opened so far.
-    opened_count: u64,
-}
-
-impl PoolState {
-    /// Removes a connection, unless a newer one has replaced it.
-    fn evict(&mut self, target: &Address, number: u64) {
-        if self.connections.get(target).is_some_and(|known| known.number == number) {
-            self.connections.remove(target);
-        }
-    }
-}
-
-/// One connection.
-#[derive(Debug, Clone)]
 pub(super) struct Connection {
-    number: u64,
-    pub(super) channel: Channel,
+    channel: OnceCell<Channel>,
+    is_expiring: AtomicBool,
+}
+
+type Connections = Mutex<BTreeMap<Address, Arc<Connection>>>;
+
+fn remove(open: &Connections, connection: &Weak<Connection>) {
+    open.lock().retain(|_, known| Arc::as_ptr(known) != connection.as_ptr());
 }
 
 impl ConnectionPool {
@@ -89,41 +81,35 @@ impl ConnectionPool {
         })
     }
 
-    /// Returns the open connection to a master, or opens one. Other users of the pool wait
-    /// meanwhile.
+    /// Returns the open connection to a master, or opens one.
     pub(super) async fn get(
         &self,
         target: &Address,
         timeouts: Timeouts,
-    ) -> Result<Connection, AttemptOutcome> {
+    ) -> Result<(Arc<Connection>, Channel), AttemptOutcome> {
+        let connection = Arc::clone(self.open.lock().entry(target.clone()).or_default());
+        let opening =
+            connection.channel.get_or_try_init(|| Box::pin(self.connect(target, timeouts)));
+        let timed_out = |_| AttemptOutcome::Unreachable("connection timed out".to_owned());
         // Tonic's connect timeout does not cover the DNS lookup, so an outer one is needed.
-        let get_or_connect = async {
-            let mut open = self.open.lock().await;
-            if let Some(connection) = open.connections.get(target) {
-                return Ok(connection.clone());
-            }
-            let channel = self.connect(target, timeouts).await?;
-            open.opened_count += 1;
-            let connection = Connection { number: open.opened_count, channel };
-            open.connections.insert(target.clone(), connection.clone());
-            Ok(connection)
-        };
-        let timed_out = || Err(AttemptOutcome::Unreachable("connection timed out".to_owned()));
-        timeout(timeouts.connect * 2, get_or_connect).await.unwrap_or_else(|_| timed_out())
+        let channel = timeout(timeouts.connect * 2, opening).await.map_err(timed_out)??.clone();
+        Ok((connection, channel))
     }
 
     /// Removes a connection from the pool. It closes when its last session ends.
-    pub(super) async fn evict(&self, target: &Address, connection: &Connection) {
-        self.open.lock().await.evict(target, connection.number);
+    pub(super) fn evict(&self, connection: &Arc<Connection>) {
+        remove(&self.open, &Arc::downgrade(connection));
     }
 
     /// Like `evict`, but leaves the connection available for a moment.
-    pub(super) fn evict_later(&self, target: &Address, connection: &Connection) {
-        let (open, target, number) = (Arc::clone(&self.open), target.clone(), connection.number);
-        tokio::spawn(async move {
-            tokio::time::sleep(LINGER).await;
-            open.lock().await.evict(&target, number);
-        });
+    pub(super) fn evict_later(&self, connection: &Arc<Connection>) {
+        if !connection.is_expiring.swap(true, Ordering::Relaxed) {
+            let (open, connection) = (Arc::clone(&self.open), Arc::downgrade(connection));
+            tokio::spawn(async move {
+                tokio::time::sleep(LINGER).await;
+                remove(&open, &connection);
+            });
+        }
     }
 
     async fn connect(

@@ -208,6 +208,12 @@ fn large_cluster_backs_off_from_an_unresponsive_leader() {
 }
 
 #[test]
+fn large_cluster_waits_longer_for_a_busy_master() {
+    let finder = after_reconnect_delay(Duration::from_secs(3), Instant::now());
+    assert_eq!(finder.timeouts(), Timeouts { connect: CONNECT_MAX, response: RESPONSE_MAX });
+}
+
+#[test]
 fn small_cluster_retries_quickly() {
     let now = Instant::now();
     let mut finder = after_reconnect_delay(Duration::ZERO, now);
