@@ -192,7 +192,7 @@ impl LeaderFinder {
     /// Returns the timeouts for the current attempt.
     pub(super) fn timeouts(&self) -> Timeouts {
         let rounds = self.failures / self.master_count();
-        // After a long reconnect delay, many agents are ahead of this one, and the masters are busy.
+        // After a long reconnect delay, many agents are ahead of this one and the masters are busy.
         let scaled = |min: Duration, max| backoff(min.max(self.reconnect_delay), rounds, max);
         // Followers that have not noticed the failure still redirect to the lost leader.
         let is_new_leader =
