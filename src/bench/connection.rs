@@ -101,10 +101,7 @@ impl Connection {
     }
 
     /// Sends a request and returns the response as soon as its head has arrived.
-    ///
-    /// # Errors
-    /// Fails if the request is invalid or the connection breaks.
-    pub(super) async fn send(&mut self, request: &Request) -> io::Result<Response<Incoming>> {
+    async fn send(&mut self, request: &Request) -> io::Result<Response<Incoming>> {
         let request = request.0.clone().map_err(io::Error::other)?;
         self.sender.ready().await.map_err(io::Error::other)?;
         self.sender.send_request(request).await.map_err(io::Error::other)
@@ -113,7 +110,7 @@ impl Connection {
     /// Sends a request and reads its whole response.
     ///
     /// # Errors
-    /// Fails like [`Self::send`], or if the body is incomplete or larger than 256 MiB.
+    /// Fails if the request is invalid, the connection breaks, or the body exceeds 256 MiB.
     pub(super) async fn exchange(&mut self, request: &Request) -> io::Result<HttpResponse> {
         let (head, body) = self.send(request).await?.into_parts();
         let body = Limited::new(body, BODY_BYTES_MAX).collect().await.map_err(io::Error::other)?;

@@ -4,9 +4,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use http_body_util::BodyExt as _;
-use hyper::body::Incoming;
 use serde_json::json;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
@@ -28,6 +28,8 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 const SAMPLE_EVERY: usize = 16;
 /// Calls per second on each connection; low enough that slow responses do not reduce the rate.
 const CALLS_PER_CONNECTION: u32 = 10;
+/// Read buffer size of a subscriber.
+const READ_BYTES: usize = 96 << 10;
 /// The JSON that precedes an event's timestamp.
 const TIME_PREFIX: &[u8] = b"\"time\":{\"nanoseconds\":";
 
@@ -185,48 +187,71 @@ async fn measure(flags: &Flags) -> Result<Delivery, String> {
     })
 }
 
-/// Subscribes to new events. The stream is live once the response head has arrived.
-async fn subscribe(api: &ClusterApi, leader: &str) -> std::io::Result<(Connection, Incoming)> {
-    let path = "/api/v1?holdfast_events=true&after=now";
-    let request = api.identity.post(leader, path, None, r#"{"type":"SUBSCRIBE"}"#);
-    let mut connection = Connection::open(leader).await?;
-    let response = connection.send(&request).await?;
-    if response.status().is_success() {
-        Ok((connection, response.into_body()))
+/// Subscribes to new events on a plain socket. hyper's client passes each chunk through a channel,
+/// which would make the benchmark measure its own subscribers.
+async fn subscribe(api: &ClusterApi, leader: &str) -> std::io::Result<TcpStream> {
+    let body = r#"{"type":"SUBSCRIBE"}"#;
+    let authorization = api.identity.authorization.as_ref();
+    let request = format!(
+        "POST /api/v1?holdfast_events=true&after=now HTTP/1.1\r\nHost: {leader}\r\n{}\
+         Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
+        authorization.map(|value| format!("Authorization: {value}\r\n")).unwrap_or_default(),
+        body.len()
+    );
+    let mut stream = TcpStream::connect(leader).await?;
+    stream.write_all(request.as_bytes()).await?;
+    // The stream is live once the response head has arrived.
+    let mut head = Vec::new();
+    while !head.windows(4).any(|window| window == b"\r\n\r\n") {
+        head.push(stream.read_u8().await?);
+    }
+    if head.starts_with(b"HTTP/1.1 200") {
+        Ok(stream)
     } else {
-        Err(std::io::Error::other(format!("SUBSCRIBE failed with {}", response.status())))
+        let head = String::from_utf8_lossy(&head);
+        let status = head.lines().next().unwrap_or_default();
+        Err(std::io::Error::other(format!("SUBSCRIBE failed with {status}")))
     }
 }
 
-/// Counts events until the stream ends, without parsing their JSON.
-async fn listen(
-    (_connection, mut body): (Connection, Incoming),
-    subscriber: Arc<Subscriber>,
-    is_sampling: bool,
-) {
-    let mut received = Vec::new();
-    while let Some(Ok(frame)) = body.frame().await {
-        received.extend_from_slice(&frame.into_data().unwrap_or_default());
-        let mut unread = received.as_slice();
-        while let Some((record, rest)) = next_record(unread) {
-            if is_sampling && let Some(time) = time_of(record) {
-                let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-                let mut delays = subscriber.delays.lock().unwrap_or_else(PoisonError::into_inner);
-                delays.push(now.saturating_sub(time));
+/// Counts events until the stream ends. Each record is one HTTP chunk, so counting needs no JSON
+/// parsing.
+async fn listen(mut stream: TcpStream, subscriber: Arc<Subscriber>, is_sampling: bool) {
+    let mut partial = Vec::new();
+    while stream.readable().await.is_ok() {
+        // A fresh buffer reuses memory that is in the CPU cache; a thousand kept ones would not
+        // fit.
+        let mut bytes = Vec::with_capacity(partial.len() + READ_BYTES);
+        bytes.append(&mut partial);
+        let Ok(1..) = stream.read_buf(&mut bytes).await else { return };
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let (mut unread, mut events, mut delays) = (bytes.as_slice(), 0, Vec::new());
+        while let Some((record, rest)) = next_chunk(unread) {
+            if record.is_empty() {
+                return;
             }
             // Heartbeats and SUBSCRIBED end with a string, not `}}`, and are not counted.
-            subscriber.events.fetch_add(record.ends_with(b"}}").into(), Ordering::Relaxed);
+            events += u64::from(record.ends_with(b"}}"));
+            if is_sampling {
+                delays.extend(time_of(record).map(|time| now.saturating_sub(time)));
+            }
             unread = rest;
         }
-        let consumed = received.len() - unread.len();
-        received.drain(..consumed);
+        partial.extend_from_slice(unread);
+        subscriber.delays.lock().unwrap_or_else(PoisonError::into_inner).extend(delays);
+        subscriber.events.fetch_add(events, Ordering::Relaxed);
     }
 }
 
-/// Splits off the first RecordIO record, if it is complete.
-fn next_record(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (length, rest) = bytes.split_at(bytes.iter().position(|byte| *byte == b'\n')?);
-    rest[1..].split_at_checked(std::str::from_utf8(length).ok()?.parse().ok()?)
+/// Splits off the first chunk, if it is complete.
+fn next_chunk(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (mut length, mut rest) = (0_usize, bytes);
+    while let Some(digit) = char::from(*rest.first()?).to_digit(16) {
+        length = length.checked_mul(16)? + usize::try_from(digit).ok()?;
+        rest = &rest[1..];
+    }
+    let (chunk, rest) = rest.strip_prefix(b"\r\n")?.split_at_checked(length)?;
+    Some((chunk, rest.strip_prefix(b"\r\n")?))
 }
 
 /// Parses an event's timestamp, which is its last field.
@@ -285,13 +310,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_and_their_times() {
+    fn chunks_and_their_times() {
         let record = "{\"a\":1,\"time\":{\"nanoseconds\":1500000000}}";
-        let stream = format!("{}\n{record}3\n{{}}", record.len());
-        let (first, rest) = next_record(stream.as_bytes()).unwrap();
-        assert_eq!(first, record.as_bytes());
-        assert_eq!(time_of(first), Some(Duration::from_millis(1500)));
-        assert_eq!(next_record(rest), None, "its end is not there yet");
+        let stream = format!("{:x}\r\n{record}\r\n2\r\n{{}}", record.len());
+        let (chunk, rest) = next_chunk(stream.as_bytes()).unwrap();
+        assert_eq!(chunk, record.as_bytes());
+        assert_eq!(time_of(chunk), Some(Duration::from_millis(1500)));
+        assert_eq!(next_chunk(rest), None, "its end is not there yet");
+        assert_eq!(next_chunk(b"0\r\n\r\n"), Some((&[][..], &[][..])), "the last one");
         assert_eq!(time_of(b"{}"), None);
     }
 }

@@ -5,7 +5,9 @@
 //! - `service.rs`: routes a request to gRPC or HTTP, and to a runtime
 //! - `web.rs`: mounts the web UI and refuses cross-site requests
 //! - `fast_path.rs`: handles small mutating calls on the leader's runtime
+//! - `chunk_writer.rs`: writes event streams directly to the socket
 
+mod chunk_writer;
 mod fast_path;
 pub(super) mod service;
 pub(super) mod web;
@@ -33,6 +35,7 @@ use tokio::runtime::Handle as Runtime;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
+use self::chunk_writer::ChunkWriter;
 use self::service::Service;
 use super::request::ClientCertified;
 use crate::config::Address;
@@ -258,17 +261,17 @@ impl Connection {
             Ok(stream) => stream,
             Err(error) => return tracing::debug!(%error, peer = %peer, "connection lost"),
         };
-        let should_move = CancellationToken::new();
-        let shared = Arc::new((self, should_move.clone()));
-        let io = TokioIo::new(stream);
+        let (should_move, writer) = (CancellationToken::new(), ChunkWriter::default());
+        let io = TokioIo::new(writer.wrap(stream));
+        let shared = Arc::new((self, should_move.clone(), writer));
         let service = service_fn(move |request: http::Request<Incoming>| {
             let (version, shared) = (request.version(), Arc::clone(&shared));
             async move {
-                let (Self { service, runtimes, peer, signals, .. }, move_signal) = &*shared;
+                let (Self { service, runtimes, peer, signals, .. }, move_signal, writer) = &*shared;
                 let (source, general) = (peer.clone(), &runtimes.general);
                 let response =
                     service.handle_fast_path(request, source, general, move_signal).await?;
-                Ok::<_, Infallible>(signals.close_if_draining(response, version))
+                Ok::<_, Infallible>(signals.close_if_draining(writer.divert(response), version))
             }
         });
         let mut builder = http1::Builder::new();
@@ -330,12 +333,13 @@ async fn serve(
     signals: ShutdownSignals,
 ) {
     let (peer, drivers) = (source_of(address), Arc::clone(&service.drivers));
-    let guard = SlowClientGuard::default();
-    let io = TokioIo::new(stream);
+    let (guard, writer) = (SlowClientGuard::default(), ChunkWriter::default());
+    let io = TokioIo::new(writer.wrap(stream));
     let (service_signals, source, request_guard) = (signals.clone(), peer.clone(), guard.clone());
     let service = service_fn(move |mut request: http::Request<Incoming>| {
         request_guard.record_request();
-        let (version, request_guard) = (request.version(), request_guard.clone());
+        let (version, request_guard, writer) =
+            (request.version(), request_guard.clone(), writer.clone());
         let (service, signals, source) = (service.clone(), service_signals.clone(), source.clone());
         if is_certified {
             request.extensions_mut().insert(ClientCertified);
@@ -348,7 +352,7 @@ async fn serve(
             }
             let is_head = version == Version::HTTP_2 && request.method() == Method::HEAD;
             let response = service.handle(request, source).await?;
-            let response = if is_head { strip_body(response) } else { response };
+            let response = if is_head { strip_body(response) } else { writer.divert(response) };
             Ok::<_, Infallible>(
                 signals.close_if_draining(request_guard.watch(response, version), version),
             )
@@ -358,8 +362,8 @@ async fn serve(
     if is_driver {
         libprocess::configure(&mut builder);
     }
-    // Vectored writes stay on. Without them, hyper copies each record into a buffer that never
-    // shrinks, and the first record of a subscriber holds the whole state.
+    // Vectored writes stay on. Without them, hyper copies each body frame, however large, into a
+    // buffer that never shrinks.
     builder.http1().max_buf_size(BUFFER_BYTES_MAX);
     builder
         .http2()

@@ -12,6 +12,7 @@ use edge::media::Media;
 
 use crate::api::app::App;
 use crate::api::render::offers::Offers;
+use crate::api::render::records::Framing;
 use crate::api::render::{records, v1_state};
 use crate::api::request::ApiRequest;
 use crate::api::request::error::ApiError;
@@ -78,6 +79,7 @@ pub(crate) async fn open(
     let Leadership::Leading { term } = view.leadership else {
         return Err(app.not_leader_error(request));
     };
+    let (framing, principal) = (Framing::of(request.head.version), request.principal.clone());
     let from = match start {
         StartAt::State | StartAt::Now => EventCursor::end_of(view.applied),
         StartAt::After(cursor) => app.feed.check_cursor(cursor)?,
@@ -93,7 +95,7 @@ pub(crate) async fn open(
     };
     let params = StreamParams {
         from,
-        profile: SubscriberProfile { media, event_set, principal: request.principal.clone() },
+        profile: SubscriberProfile { media, event_set, framing, principal },
         term,
         leadership: app.handle.leadership_changes(),
         config: Arc::clone(&app.config),

@@ -39,11 +39,12 @@ pub(super) struct StreamParams {
 
 /// Builds the streaming response. `first` is the SUBSCRIBED record.
 pub(super) fn respond(feed: &Feed, first: Bytes, params: StreamParams) -> Response {
-    let media = params.profile.media;
+    let SubscriberProfile { media, framing, .. } = params.profile;
     let later = stream::unfold(Subscriber::new(feed, params), |mut subscriber| async move {
         Some((subscriber.next().await?, subscriber))
     });
-    let mut response = records::respond(stream::iter([first]).chain(later.flat_map(stream::iter)));
+    let pieces = stream::iter([framing.frame(first)]).chain(later).flat_map(stream::iter);
+    let mut response = framing.respond(pieces);
     response.headers_mut().insert(CONTENT_TYPE, media.header());
     response
 }
@@ -82,7 +83,7 @@ impl Subscriber {
         }
     }
 
-    /// Returns the next records, or `None` when the stream ends.
+    /// Returns the next chunks, or `None` when the stream ends.
     async fn next(&mut self) -> Option<Vec<Bytes>> {
         if std::mem::take(&mut self.should_pause) {
             let streams = u32::try_from(self.slot.subscriber_count()).unwrap_or(u32::MAX);
@@ -99,8 +100,7 @@ impl Subscriber {
                 return None;
             };
             self.cursor = upto;
-            // A read whose events were all filtered out may have stopped before the window's end.
-            if !records.is_empty() || !is_caught_up {
+            if !records.is_empty() {
                 self.should_pause = is_caught_up;
                 return Some(records);
             }
@@ -118,7 +118,7 @@ impl Subscriber {
     fn heartbeat(&mut self) -> Vec<Bytes> {
         self.heartbeat_due = Instant::now() + Duration::from_secs(u64::from(HEARTBEAT_SECONDS));
         let heartbeat = encode::heartbeat(self.cursor, self.profile.event_set);
-        vec![records::frame(self.profile.media, &heartbeat)]
+        self.profile.framing.frame(records::frame(self.profile.media, &heartbeat))
     }
 
     /// Returns whether the term has ended or the subscriber was evicted.

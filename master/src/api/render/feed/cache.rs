@@ -10,13 +10,10 @@ use resources::set::Resources;
 use resources::types::id::Principal;
 
 use super::encode;
-use crate::api::render::records;
+use crate::api::render::records::{self, Framing};
 use crate::auth::{AclSnapshot, Authorizer, Viewer};
 use crate::history::{EventCursor, Record};
 use crate::state::operations::OperationRecord;
-
-/// Encoded events, one record each.
-pub(crate) type Records = Arc<[Bytes]>;
 
 /// The event types that a client understands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,6 +29,7 @@ pub(crate) enum EventSet {
 pub(crate) struct SubscriberProfile {
     pub(crate) media: Media,
     pub(crate) event_set: EventSet,
+    pub(crate) framing: Framing,
     pub(crate) principal: Option<Principal>,
 }
 
@@ -69,7 +67,7 @@ pub(crate) struct Batch {
 
 /// The encoded records of a batch, by audience.
 enum EncodedCache {
-    Cached(Vec<(Audience, Records)>),
+    Cached(Vec<(Audience, Bytes)>),
     /// The batch is too old to cache. Lagging subscribers encode it on demand.
     Evicted,
 }
@@ -85,22 +83,22 @@ impl Batch {
     }
 
     /// Returns the records of all events visible to an audience.
-    pub(crate) fn encoded(&self, audience: &Audience) -> Records {
+    pub(crate) fn encoded(&self, audience: &Audience) -> Bytes {
         let mut cache = self.cache.lock();
         let EncodedCache::Cached(cached) = &mut *cache else {
             drop(cache);
             return encode_events(&self.events, audience);
         };
-        if let Some((_, records)) = cached.iter().find(|(other, _)| other == audience) {
-            return Arc::clone(records);
+        if let Some((_, bytes)) = cached.iter().find(|(other, _)| other == audience) {
+            return bytes.clone();
         }
-        let records = encode_events(&self.events, audience);
-        cached.push((audience.clone(), Arc::clone(&records)));
-        records
+        let bytes = encode_events(&self.events, audience);
+        cached.push((audience.clone(), bytes.clone()));
+        bytes
     }
 
     /// Encodes the events after a cursor, for a subscriber that resumes inside the batch.
-    pub(crate) fn encoded_after(&self, cursor: EventCursor, audience: &Audience) -> Records {
+    pub(crate) fn encoded_after(&self, cursor: EventCursor, audience: &Audience) -> Bytes {
         let begin = self.events.partition_point(|entry| entry.record.cursor <= cursor);
         encode_events(&self.events[begin..], audience)
     }
@@ -111,9 +109,11 @@ impl Batch {
     }
 }
 
-fn encode_events(entry: &[FeedEvent], Audience { profile, acls }: &Audience) -> Records {
+fn encode_events(entry: &[FeedEvent], Audience { profile, acls }: &Audience) -> Bytes {
     let authorizer = acls.authorizer();
     let viewer = Viewer::new(&authorizer, profile.principal.as_ref());
     let events = entry.iter().filter_map(|entry| encode::event(entry, &viewer, profile.event_set));
-    events.map(|event| records::frame(profile.media, &event)).collect()
+    let records = events.map(|event| records::frame(profile.media, &event));
+    let pieces: Vec<Bytes> = records.flat_map(|record| profile.framing.frame(record)).collect();
+    pieces.concat().into()
 }

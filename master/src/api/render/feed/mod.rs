@@ -92,7 +92,7 @@ pub(crate) struct LiveWindow {
 
 /// The result of one read of the window.
 pub(crate) struct FeedRead {
-    /// The subscriber's records, possibly none.
+    /// The subscriber's records from each batch, possibly empty.
     pub(crate) records: Vec<Bytes>,
     /// Every event up to this cursor is included or filtered out.
     pub(crate) upto: EventCursor,
@@ -149,18 +149,17 @@ impl LiveWindow {
         let begin = window.batches.partition_point(|((_, last), _)| *last <= cursor);
         let (mut result, mut bytes) =
             (FeedRead { records: Vec::new(), upto: cursor, is_caught_up: false }, 0);
-        for (count, ((first, last), batch)) in window.batches.range(begin..).enumerate() {
-            if bytes >= READ_BYTES_MAX || count == READ_BATCHES_MAX {
+        for ((first, last), batch) in window.batches.range(begin..) {
+            if bytes >= READ_BYTES_MAX || result.records.len() == READ_BATCHES_MAX {
                 return Ok(result);
             }
-            let records = if cursor < *first {
+            let text = if cursor < *first {
                 batch.encoded(audience)
             } else {
                 batch.encoded_after(cursor, audience)
             };
-            bytes += records.iter().map(Bytes::len).sum::<usize>();
-            result.upto = *last;
-            result.records.extend_from_slice(&records);
+            (bytes, result.upto) = (bytes + text.len(), *last);
+            result.records.push(text);
         }
         Ok(FeedRead { upto: upto.max(cursor), is_caught_up: true, ..result })
     }
