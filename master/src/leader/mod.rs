@@ -30,6 +30,7 @@ pub use self::core::counters::{AgentCounts, Counts, OfferCounts, OperationCounts
 pub use self::core::{AgentGcPolicy, Rate, RemovalPolicy, Share};
 pub use self::handle::Handle;
 pub(crate) use self::handle::events::{EventPage, EventRecord};
+pub(crate) use self::runtime::agent_outbox::Fenced;
 pub use self::runtime::clock::WallClock;
 pub use self::types::event::{SessionView, SessionViews};
 pub use self::types::request::{

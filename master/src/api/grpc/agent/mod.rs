@@ -2,9 +2,11 @@
 //! and the leader without interpreting them.
 //!
 //! - `admission.rs`: authentication and authorization
+//! - `frames.rs`: gRPC message framing, with a limit of 16 MiB per message
 //! - `queue.rs`: staggers reconnects after a failover
 
 mod admission;
+mod frames;
 mod queue;
 
 use std::pin::Pin;
@@ -13,24 +15,24 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use axum::body::Body;
-use futures::{Stream, StreamExt as _, stream};
+use bytes::Bytes;
+use futures::Stream;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Request, Response};
-use hyper::body::Incoming;
-use proto::codec::SmallBuffers;
-use proto::convert::agent::{ACCEPTS_USAGE, MASTER_HOSTNAME, master_to_wire};
+use hyper::body::{Body as _, Incoming};
+use proto::convert::agent::{ACCEPTS_USAGE, MASTER_HOSTNAME};
+use proto::holdfast::agent::AgentEnvelope;
 use proto::holdfast::agent::agent_service_server::SERVICE_NAME;
-use proto::holdfast::agent::{AgentEnvelope, MasterEnvelope};
 use resources::cluster::message::AgentMessage;
 use resources::types::id::Principal;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
-use tonic::codec::{Codec as _, EncodeBody, SingleMessageCompressionOverride};
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::server::NamedService;
-use tonic::{Code, Extensions, Status, Streaming};
+use tonic::{Extensions, Status};
 
 use self::admission::Admission;
+use self::frames::{Inbound, Outbound};
 use self::queue::{ReconnectQueue, ReconnectSlot};
 use crate::api::request::ClientCertified;
 use crate::api::request::audit_buffer::AuditBuffer;
@@ -40,8 +42,6 @@ use crate::state::command::SourceAddr;
 
 /// The one method of the service.
 const SESSION_PATH: &str = "/holdfast.agent.AgentService/Session";
-/// The maximum size of an agent message. A registration contains everything the agent declares.
-const MESSAGE_BYTES_MAX: usize = 16 << 20;
 /// How long a session request waits for a leader. Well below the agent's own timeout.
 const LEADER_WAIT_MAX: Duration = Duration::from_millis(250);
 /// The metadata key with which a follower returns the leader's address.
@@ -93,9 +93,9 @@ impl AgentGrpcService {
         let (close_status, close_receiver) = oneshot::channel();
         let slot = self.queue.join();
         let wait_ms = slot.wait_ms();
-        let mut codec = SmallBuffers::<MasterEnvelope, AgentEnvelope>::default();
         let reader = Box::pin(Reader {
-            envelopes: Streaming::new_request(codec.decoder(), body, None, Some(MESSAGE_BYTES_MAX)),
+            body,
+            inbound: Inbound::default(),
             principal: principal.clone(),
             source: source.clone(),
             admission: Arc::clone(&self.admission),
@@ -107,18 +107,7 @@ impl AgentGrpcService {
             .open_session(principal, source, reader)
             .await
             .ok_or_else(|| Status::unavailable("this master is stopping"))?;
-        let envelopes = messages.map(|(fence, message)| Ok(master_to_wire(&fence, &message)));
-        // If the reader rejected a message, its status ends the response.
-        let rejection =
-            stream::once(close_receiver).filter_map(|it| std::future::ready(it.ok().map(Err)));
-        let outbound = EncodeBody::new_server(
-            codec.encoder(),
-            envelopes.chain(rejection),
-            None,
-            SingleMessageCompressionOverride::default(),
-            None,
-        );
-        let mut response = Response::new(Body::new(outbound));
+        let mut response = Response::new(Body::new(Outbound::new(messages, close_receiver)));
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
         let mut wait_ms = HeaderValue::from(wait_ms);
         // The value differs between responses, so keep it out of the HPACK table.
@@ -155,7 +144,8 @@ impl AgentGrpcService {
 
 /// The inbound half of an agent's stream.
 struct Reader {
-    envelopes: Streaming<AgentEnvelope>,
+    body: Incoming,
+    inbound: Inbound,
     principal: Option<Principal>,
     source: SourceAddr,
     admission: Arc<Admission>,
@@ -169,26 +159,15 @@ impl Stream for Reader {
     type Item = Box<AgentMessage>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let Some(envelope) = ready!(self.envelopes.poll_next_unpin(context)) else {
-            return Poll::Ready(None);
-        };
-        let status = match envelope.map(convert_message) {
+        let Some(bytes) = ready!(self.poll_bytes(context)) else { return Poll::Ready(None) };
+        let status = match bytes.and_then(proto::codec::decode).map(convert_message) {
             Ok(message) => match message.as_ref().map(|message| self.authorize(message)) {
                 Some(Err(status)) => status,
                 Some(Ok(())) | None => return Poll::Ready(message),
             },
-            // Only transport errors have a source.
-            Err(status) if std::error::Error::source(&status).is_some() => {
-                tracing::debug!(error = %status, "agent stream failed");
-                return Poll::Ready(None);
-            }
             Err(status) => {
                 tracing::warn!(error = status.message(), "cannot decode an agent's message");
-                // tonic reports an oversized message as `OUT_OF_RANGE`, unlike other gRPC servers.
-                match status.code() {
-                    Code::OutOfRange => Status::resource_exhausted(status.message()),
-                    _ => status,
-                }
+                status
             }
         };
         // The receiver is dropped only with the stream.
@@ -198,6 +177,20 @@ impl Stream for Reader {
 }
 
 impl Reader {
+    /// Returns the bytes of the next message, or `None` at the end of the stream.
+    fn poll_bytes(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
+        loop {
+            if let Some(popped) = self.inbound.pop().transpose() {
+                return Poll::Ready(Some(popped.map_err(Status::from)));
+            }
+            let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
+            match frame.and_then(|frame| frame.map_err(log_stream_error).ok()?.into_data().ok()) {
+                Some(data) => self.inbound.push(&data),
+                None => return Poll::Ready(None),
+            }
+        }
+    }
+
     /// Authorizes a registration. Later messages concern the same agent and need no check.
     fn authorize(&self, message: &AgentMessage) -> Result<(), Status> {
         let AgentMessage::Register(registration) = message else { return Ok(()) };
@@ -210,6 +203,10 @@ impl Reader {
 fn convert_message(envelope: AgentEnvelope) -> Option<Box<AgentMessage>> {
     let message = AgentMessage::try_from(envelope).map(Box::new);
     message.map_err(|error| tracing::warn!(%error, "an agent sent an invalid message")).ok()
+}
+
+fn log_stream_error(error: impl std::error::Error) {
+    tracing::debug!(%error, "agent stream failed");
 }
 
 /// Returns the call's `authorization` header, if any.
