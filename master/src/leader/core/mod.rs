@@ -38,7 +38,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use resources::cluster::weight::Weight;
-use resources::types::id::{AgentId, FrameworkId, Incarnation, OfferId, OperationId, Term};
+use resources::types::id::{AgentId, FrameworkId, OfferId, OperationId, Term};
 use resources::types::role::Role;
 use resources::types::time::Timestamp;
 
@@ -126,16 +126,8 @@ struct ActiveTerm {
     /// Cluster time and wall time at the start of the term.
     clock: Timestamp,
     wall: Timestamp,
-}
-
-/// Proposes a new incarnation if the cluster was restored. The number derives from wall time
-/// because the same backup may be restored twice.
-fn new_incarnation(state: &State, wall: Timestamp) -> Option<Action> {
-    let by_time = wall.since(Timestamp::default()).as_secs();
-    let next = state.incarnation().0.saturating_add(1).max(by_time);
-    let kind = Box::new(CommandKind::NewIncarnation { incarnation: Incarnation(next) });
-    let proposal = Proposal::Command { principal: None, source: None, kind };
-    state.is_restored().then(|| Action::Propose(Origin::Internal, proposal))
+    /// Whether the first commands of the term must be proposed, initially or after a failure.
+    is_start_due: bool,
 }
 
 impl Core {
@@ -225,7 +217,7 @@ impl Core {
     fn dispatch(&mut self, state: &State, event: Event, now: Timestamp) -> Vec<Action> {
         match event {
             Event::BecameLeader { term, wall } => {
-                self.become_leader(state, ActiveTerm { term, wall, clock: now })
+                self.become_leader(state, ActiveTerm { term, wall, clock: now, is_start_due: true })
             }
             Event::SteppedDown => self.step_down(),
             Event::CallArrived { call_id, request } => {
@@ -283,15 +275,8 @@ impl Core {
         self.liveness.become_leader(active_term.clock);
         self.agent_gc.become_leader();
         self.reclaimer.become_leader();
-        let wall = active_term.wall;
         self.active_term = Some(active_term);
-        if state.cluster_id().is_none() {
-            actions.push(Action::Propose(Origin::Internal, Proposal::FormCluster));
-        }
-        // Agents of a restored cluster cannot register until the new incarnation is applied.
-        actions.extend(new_incarnation(state, wall));
-        actions.push(Action::Propose(Origin::Internal, Proposal::AnnounceLeader));
-        actions.extend(self.initial_weights(state));
+        actions.extend(self.propose_term_start(state));
         actions
     }
 
@@ -368,7 +353,8 @@ impl Core {
         self.report_batching.has_call_since_tick = false;
         self.sessions.retry_reports();
         self.tasks.retry();
-        let mut actions = self.sessions.ping(now);
+        let mut actions = self.propose_term_start(state);
+        actions.extend(self.sessions.ping(now));
         actions.extend(self.liveness.tick(state, &self.sessions, now));
         actions.extend(self.agent_gc.tick(state, now, self.wall(now)));
         actions.extend(self.reclaimer.tick(state, &mut self.sessions, now));

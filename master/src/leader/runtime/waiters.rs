@@ -131,6 +131,7 @@ impl Waiters {
             | Origin::Presence(_)
             | Origin::Unregister(_)
             | Origin::Removal(_)
+            | Origin::TermStart
             | Origin::Internal => {}
         }
     }

@@ -132,7 +132,7 @@ impl fmt::Display for Origin {
             Self::Presence(agent_id) => write!(f, "the presence of {agent_id}"),
             Self::Unregister(session_id) => write!(f, "the farewell of {session_id}"),
             Self::Removal(framework_id) => write!(f, "the removal of {framework_id}"),
-            Self::Internal => f.write_str("nobody"),
+            Self::Internal | Self::TermStart => f.write_str("nobody"),
         }
     }
 }

@@ -76,6 +76,8 @@ pub enum Origin {
     Unregister(SessionId),
     /// The removal of a framework after its failover timeout.
     Removal(FrameworkId),
+    /// The first commands of a term.
+    TermStart,
     /// The leader itself, which does not need the outcome.
     Internal,
 }

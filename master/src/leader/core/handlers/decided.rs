@@ -19,7 +19,7 @@ impl Core {
         now: Timestamp,
     ) -> Vec<Action> {
         match origin {
-            Origin::Internal => Vec::new(),
+            Origin::Internal | Origin::TermStart => Vec::new(),
             Origin::Session(id) => self.sessions.registration_decided(state, id, response, now),
             Origin::Report(agent_id) => {
                 self.sessions.report_decided(state, &agent_id, &response);
@@ -68,6 +68,10 @@ impl Core {
         match origin {
             // An unregistering agent retries until it gets a response.
             Origin::Internal | Origin::Unregister(_) => Vec::new(),
+            Origin::TermStart => {
+                self.term_start_failed();
+                Vec::new()
+            }
             Origin::Session(id) => self.sessions.registration_undecided(id),
             Origin::Report(agent_id) => {
                 self.sessions.report_undecided(&agent_id);

@@ -1,5 +1,6 @@
 //! The core's event handlers, as methods of `Core`.
 //!
+//! - `term_start.rs`: the first commands of a term
 //! - `operator.rs`: operator calls and read barriers
 //! - `subscribe.rs`, `accept.rs`, `scheduler.rs`: SUBSCRIBE, ACCEPT and the other scheduler calls
 //! - `reconciliation.rs`: statuses that the master generates
@@ -20,3 +21,4 @@ mod reconciliation;
 mod rules;
 mod scheduler;
 mod subscribe;
+mod term_start;

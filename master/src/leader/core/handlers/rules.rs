@@ -1,29 +1,13 @@
-//! Reacts to changes of quota, weights, role guards and maintenance by rescinding offers, and
-//! proposes the initial weights of a new cluster.
+//! Reacts to changes of quota, weights, role guards and maintenance by rescinding offers.
 
 use resources::types::id::AgentId;
 use resources::types::role::Role;
 
 use crate::leader::core::Core;
-use crate::leader::types::event::{Action, Origin, Proposal};
+use crate::leader::types::event::Action;
 use crate::state::State;
-use crate::state::cluster::rules::Rule;
-use crate::state::cluster::weights::WeightUpdate;
-use crate::state::command::CommandKind;
 
 impl Core {
-    /// Proposes the weights from `--weights`. As in Mesos, the flag applies only while no weight is
-    /// stored.
-    pub(crate) fn initial_weights(&self, state: &State) -> Option<Action> {
-        if self.weights.is_empty() || state.weights().next().is_some() {
-            return None;
-        }
-        let rule = Rule::Weights(WeightUpdate { weights: self.weights.clone() });
-        let kind = Box::new(CommandKind::SetRule(Box::new(rule)));
-        let proposal = Proposal::Command { principal: None, source: None, kind };
-        Some(Action::Propose(Origin::Internal, proposal))
-    }
-
     pub(crate) fn quota_updated(&mut self, state: &State, roles: &[Role]) -> Vec<Action> {
         let offers = self.offers.quota_updated(state, roles);
         self.notify_rescinded(offers)

@@ -1,0 +1,55 @@
+//! The first commands of a term. A leader can briefly lack a quorum and keep its term, so it
+//! proposes them again at the next tick if they fail.
+
+use resources::types::id::Incarnation;
+use resources::types::time::Timestamp;
+
+use crate::leader::core::Core;
+use crate::leader::types::event::{Action, Origin, Proposal};
+use crate::state::State;
+use crate::state::cluster::rules::Rule;
+use crate::state::cluster::weights::WeightUpdate;
+use crate::state::command::CommandKind;
+
+impl Core {
+    /// Proposes the first commands of the term, if they are due.
+    pub(crate) fn propose_term_start(&mut self, state: &State) -> Vec<Action> {
+        let Some(term) = self.active_term.as_mut().filter(|term| term.is_start_due) else {
+            return Vec::new();
+        };
+        term.is_start_due = false;
+        let proposals = [
+            state.cluster_id().is_none().then_some(Proposal::FormCluster),
+            new_incarnation(state, term.wall),
+            Some(Proposal::AnnounceLeader),
+            self.initial_weights(state),
+        ];
+        proposals.into_iter().flatten().map(|it| Action::Propose(Origin::TermStart, it)).collect()
+    }
+
+    pub(crate) const fn term_start_failed(&mut self) {
+        if let Some(term) = &mut self.active_term {
+            term.is_start_due = true;
+        }
+    }
+
+    /// Proposes the weights from `--weights`. As in Mesos, the flag applies only while no weight is
+    /// stored.
+    fn initial_weights(&self, state: &State) -> Option<Proposal> {
+        if self.weights.is_empty() || state.weights().next().is_some() {
+            return None;
+        }
+        let rule = Rule::Weights(WeightUpdate { weights: self.weights.clone() });
+        let kind = Box::new(CommandKind::SetRule(Box::new(rule)));
+        Some(Proposal::Command { principal: None, source: None, kind })
+    }
+}
+
+/// Proposes a new incarnation if the cluster was restored; agents cannot register until then. The
+/// number derives from wall time because the same backup may be restored twice.
+fn new_incarnation(state: &State, wall: Timestamp) -> Option<Proposal> {
+    let by_time = wall.since(Timestamp::default()).as_secs();
+    let next = state.incarnation().0.saturating_add(1).max(by_time);
+    let kind = Box::new(CommandKind::NewIncarnation { incarnation: Incarnation(next) });
+    state.is_restored().then_some(Proposal::Command { principal: None, source: None, kind })
+}
