@@ -47,8 +47,6 @@ use crate::driver::{Handle, Signal, Stream, StreamId};
 const OUTBOX_MAX: usize = 1_024;
 /// Maximum message size in both directions.
 const MESSAGE_BYTES_MAX: usize = 16 << 20;
-/// Time from opening the stream until the master must answer the registration.
-const WELCOME_TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of ping intervals without a ping after which the agent searches for another master.
 const MISSED_PINGS_MAX: u32 = 2;
 
@@ -191,7 +189,8 @@ impl Attempt<'_> {
     ) -> AttemptOutcome {
         // None until the agent is registered.
         let mut ping_timeout = None;
-        let deadline_after = |limit: Option<_>| Instant::now() + limit.unwrap_or(WELCOME_TIMEOUT);
+        let welcome_timeout = finder.welcome_timeout();
+        let deadline_after = |limit: Option<_>| Instant::now() + limit.unwrap_or(welcome_timeout);
         let mut deadline = deadline_after(ping_timeout);
         // The master closes the stream right after a rejection or `Unregistered`. Stop reading
         // then, so that the core's signal decides the outcome and not the end of the stream.

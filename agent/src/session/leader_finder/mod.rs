@@ -50,6 +50,8 @@ const RESPONSE_MAX: Duration = Duration::from_secs(5);
 /// Minimum response timeout for a leader reached by redirect. It is known to be alive, and if it is
 /// slow, that is from load, which a retry would only increase.
 const RESPONSE_REDIRECTED_MIN: Duration = Duration::from_secs(4);
+/// Minimum time from opening the stream until the master must answer the registration.
+const WELCOME_MIN: Duration = Duration::from_secs(5);
 
 /// The outcome of a connection attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -202,6 +204,12 @@ impl LeaderFinder {
             connect: scaled(CONNECT_MIN, CONNECT_MAX),
             response: scaled(response_min, RESPONSE_MAX),
         }
+    }
+
+    /// Returns how long a registration may take. The reconnect delay estimates the leader's work on
+    /// the agents ahead of this one, and registering again would only add to that work.
+    pub(super) const fn welcome_timeout(&self) -> Duration {
+        WELCOME_MIN.saturating_add(self.reconnect_delay)
     }
 
     /// Stores the reconnect delay that the master sent when it opened the session.

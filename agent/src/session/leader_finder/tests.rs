@@ -182,6 +182,14 @@ fn reconnect_delay_applies_once() {
     assert_eq!(pauses, [Ok(delay), Ok(Duration::ZERO)]);
 }
 
+#[test]
+fn registration_waits_longer_behind_many_agents() {
+    let mut finder = new_finder(&["a:1"]);
+    assert_eq!(finder.welcome_timeout(), Duration::from_secs(5));
+    finder.set_reconnect_delay(Duration::from_secs(12));
+    assert_eq!(finder.welcome_timeout(), Duration::from_secs(17));
+}
+
 /// Returns a finder that has lost its session and waited for its reconnect delay.
 fn after_reconnect_delay(delay: Duration, lost_at: Instant) -> LeaderFinder {
     let (mut finder, master) = (new_finder(&["a:1"]), address("a:1"));
