@@ -128,6 +128,8 @@ struct ActiveTerm {
     wall: Timestamp,
     /// Whether the first commands of the term must be proposed, initially or after a failure.
     is_start_due: bool,
+    /// Whether an operator's weights were proposed, which `--weights` must not overwrite.
+    has_weight_update: bool,
 }
 
 impl Core {
@@ -216,9 +218,10 @@ impl Core {
 
     fn dispatch(&mut self, state: &State, event: Event, now: Timestamp) -> Vec<Action> {
         match event {
-            Event::BecameLeader { term, wall } => {
-                self.become_leader(state, ActiveTerm { term, wall, clock: now, is_start_due: true })
-            }
+            Event::BecameLeader { term, wall } => self.become_leader(
+                state,
+                ActiveTerm { term, wall, clock: now, is_start_due: true, has_weight_update: false },
+            ),
             Event::SteppedDown => self.step_down(),
             Event::CallArrived { call_id, request } => {
                 self.call_arrived(state, call_id, request, now)

@@ -17,7 +17,7 @@
 //! full                               fails all proposals with a full queue
 //! barrier passed|failed · tick SECONDS [noquorum]
 //! settings [timeout=SECONDS] [interval=SECONDS] [limit=PERCENT] [rate=N/SECONDS]
-//!     [look=SECONDS] [old=SECONDS] [many=N]      must be the first line
+//!     [look=SECONDS] [old=SECONDS] [many=N] [weight=N] (of role `ads`)      must be the first line
 //! status S FRAMEWORK TASK STATE [uuid=N] [latest=STATE] · exited S FRAMEWORK EXECUTOR STATUS
 //! words S FRAMEWORK EXECUTOR TEXT    an executor's message to its framework
 //! offers                             lists the outstanding offers
@@ -90,7 +90,9 @@ impl Runner {
                 let seconds = |name| line.named.get(name).map(|text| text.parse().unwrap());
                 let settings = settings(seconds("timeout"), seconds("interval"));
                 let (removal, agent_gc) = (removal(&line), gc_settings(&line));
-                self.core = Core::new(Settings { removal, agent_gc, ..settings });
+                let weight = line.named.get("weight").map(|text| text.parse().unwrap());
+                let weights = weight.map(|it| ("ads".parse().unwrap(), it)).into_iter().collect();
+                self.core = Core::new(Settings { removal, agent_gc, weights, ..settings });
                 return Vec::new();
             }
             "offers" => {

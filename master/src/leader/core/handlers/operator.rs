@@ -9,6 +9,7 @@ use crate::leader::types::event::{Action, CallId, Origin, Proposal, RequestId};
 use crate::leader::types::request::{Mutation, ProposeFailure, Request, RequestError};
 use crate::leader::types::scheduler::{SchedulerCall, SchedulerError};
 use crate::state::State;
+use crate::state::cluster::rules::Rule;
 use crate::state::command::Response;
 use crate::state::command::rejection::Rejection;
 use crate::state::operations::name;
@@ -104,6 +105,9 @@ impl Core {
     ) -> Vec<Action> {
         self.report_batching =
             ReportBatching { has_call_in_batch: true, has_call_since_tick: true };
+        if let Some(term) = &mut self.active_term {
+            term.has_weight_update |= matches!(request.kind, Mutation::SetRule(Rule::Weights(_)));
+        }
         let rescinded = self.offers.rescind_for(state, call_id, &request, now);
         let mut actions = self.notify_rescinded(rescinded);
         actions.push(Action::Propose(Origin::Call(call_id), Proposal::Request(request)));

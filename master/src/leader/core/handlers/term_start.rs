@@ -1,5 +1,6 @@
 //! The first commands of a term. A leader can briefly lack a quorum and keep its term, so it
-//! proposes them again at the next tick if they fail.
+//! proposes them again at the next tick with a quorum if they fail. A failed proposal may still
+//! commit, so each must be safe to apply twice.
 
 use resources::types::id::Incarnation;
 use resources::types::time::Timestamp;
@@ -22,7 +23,7 @@ impl Core {
             state.cluster_id().is_none().then_some(Proposal::FormCluster),
             new_incarnation(state, term.wall),
             Some(Proposal::AnnounceLeader),
-            self.initial_weights(state),
+            if term.has_weight_update { None } else { self.initial_weights(state) },
         ];
         proposals.into_iter().flatten().map(|it| Action::Propose(Origin::TermStart, it)).collect()
     }
