@@ -84,7 +84,7 @@ fn storms() {
 fn corpus() {
     let lines = include_str!("corpus.txt").lines().filter(|line| !line.starts_with('#'));
     let seeds = lines.map(|line| line.split_whitespace().next().unwrap().parse().unwrap());
-    seeds::assert_passed(&seeds::run(seeds, 1));
+    seeds::assert_passed(&seeds::run(seeds, 2));
 }
 
 /// Checks that a seed produces the same trace in two processes, so that no real clock, hash order,
